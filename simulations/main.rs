@@ -16,14 +16,15 @@ use peerage::sim::{self, Expectation, Options, Outcome, Scenario};
 const SEEDS: std::ops::Range<u64> = if cfg!(debug_assertions) { 1..7 } else { 1..101 };
 
 #[test]
-fn every_story_ends_as_it_is_told_and_not_otherwise() {
+fn every_scenario_passes_and_fails_with_a_wrong_expectation() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("simulations");
     let told = files(&root);
     assert!(told.len() >= 12, "{told:?}");
     for path in told {
         // Add false expectations too: a scenario that passed with those would prove nothing.
         let mut scenario = read(&path);
-        let others: Vec<Expectation> = scenario.expects.iter().filter_map(another_end).collect();
+        let others: Vec<Expectation> =
+            scenario.expects.iter().filter_map(wrong_expectation).collect();
         let expected = others.len();
         assert!(expected > 0, "{} expects nothing of a key", path.display());
         scenario.expects.extend(others);
@@ -37,7 +38,7 @@ fn every_story_ends_as_it_is_told_and_not_otherwise() {
 }
 
 #[test]
-fn what_chance_has_found_is_found_no_more() {
+fn every_regression_scenario_passes() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("simulations/regressions");
     for path in files(&root) {
         let outcome = run(read(&path));
@@ -50,7 +51,7 @@ fn what_chance_has_found_is_found_no_more() {
 const NO_VALUE: &str = "what nobody has written";
 
 /// An expectation that must fail if `expectation` holds.
-fn another_end(expectation: &Expectation) -> Option<Expectation> {
+fn wrong_expectation(expectation: &Expectation) -> Option<Expectation> {
     match expectation {
         Expectation::Converged(_) => None,
         Expectation::Values(key, values) => {
@@ -78,7 +79,7 @@ fn read(path: &Path) -> Scenario {
 }
 
 #[test]
-fn random_scenarios_keep_every_promise() {
+fn random_scenarios_violate_no_invariant() {
     let seeds = seeds();
     println!("seeds {seeds:?}");
     let mut failures = String::new();
@@ -93,7 +94,7 @@ fn random_scenarios_keep_every_promise() {
         marks |= outcome.marks;
         if !outcome.violations.is_empty() {
             println!("seed {seed} failed");
-            write!(failures, "{}", story(&outcome)).expect("a string takes any text");
+            write!(failures, "{}", story(&outcome)).expect("writing to a String cannot fail");
         }
     }
     println!("{acknowledged} acknowledged writes, {contended} contended keys, {events} events");
@@ -114,7 +115,7 @@ fn calm_scenarios_refuse_nothing() {
 }
 
 #[test]
-fn one_seed_is_one_history() {
+fn a_seed_always_gives_the_same_trace() {
     for seed in [3, 14] {
         let (one, other) =
             (sim::run(Scenario::random(seed), false), sim::run(Scenario::random(seed), false));
@@ -124,7 +125,7 @@ fn one_seed_is_one_history() {
 
 /// Separate processes have different memory addresses and hash seeds, which must not affect a run.
 #[test]
-fn one_seed_is_one_history_in_every_process() {
+fn a_seed_gives_the_same_trace_in_every_process() {
     let process = || {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_peerage"));
         command.args(["sim", "run", "--seeds", "2", "--from", "3", "--jobs", "1", "--hashes"]);
@@ -141,10 +142,10 @@ fn one_seed_is_one_history_in_every_process() {
 }
 
 #[test]
-fn a_run_that_was_written_down_happens_again() {
+fn a_recorded_run_replays() {
     for seed in [3, 14] {
         let drawn = run(Scenario::random(seed));
-        let again = run(drawn.written_down());
+        let again = run(drawn.to_scenario());
         assert_same(&drawn, &again);
         assert_eq!(again.recorded, drawn.recorded, "seed {seed}");
     }
@@ -175,10 +176,10 @@ fn story(outcome: &Outcome) -> String {
     let seed = outcome.scenario.options.seed;
     let mut text = format!("\nseed {seed}: {:?}\n", outcome.tally);
     for violation in outcome.violations.iter().take(5) {
-        writeln!(text, "  {violation}").expect("a string takes any text");
+        writeln!(text, "  {violation}").expect("writing to a String cannot fail");
     }
     writeln!(text, "  again: PEERAGE_SEEDS={seed} cargo test --test simulations")
-        .expect("a string takes any text");
+        .expect("writing to a String cannot fail");
     text
 }
 
@@ -205,7 +206,7 @@ fn number(text: &str) -> u64 {
 mod lost_update;
 
 #[test]
-fn an_application_that_forgets_siblings_is_caught_and_its_mended_version_holds() {
+fn an_application_that_ignores_siblings_fails_and_its_fixed_version_passes() {
     let trial = lost_update::failure(false, 1..100).expect("an update is lost in some world");
     println!("{trial}");
     assert!(trial.outcome.violations.is_empty(), "{trial}");

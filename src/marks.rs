@@ -306,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_is_hit_where_its_condition_holds_and_taken_once() {
+    fn a_mark_is_hit_if_its_condition_holds_and_cleared_when_taken() {
         take();
         sometimes!("a dead link was closed");
         sometimes!("the disk was full", NAMES.is_empty());
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_are_united_and_know_what_is_missing() {
+    fn a_union_lists_its_hit_and_missed_marks() {
         take();
         sometimes!("a dead link was closed");
         let one = take();
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_stands_twice_in_the_table() {
+    fn names_are_unique() {
         for (index, name) in NAMES.iter().enumerate() {
             assert_eq!(place(name), index, "{name}");
         }

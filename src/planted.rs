@@ -326,7 +326,7 @@ pub(crate) const fn planted(_bug: impl Into<AnyBug> + Copy) -> bool {
 /// Whether `bug` is enabled on this thread.
 #[cfg(feature = "planted-bugs")]
 pub(crate) fn planted(bug: impl Into<AnyBug> + Copy) -> bool {
-    soil::holds(bug.into())
+    active::holds(bug.into())
 }
 
 /// Runs `act` with a bug planted in this thread, or with none.
@@ -336,13 +336,13 @@ pub(crate) fn planted(bug: impl Into<AnyBug> + Copy) -> bool {
 pub(crate) fn with<T>(bug: Option<AnyBug>, act: impl FnOnce() -> T) -> T {
     assert!(AVAILABLE || bug.is_none(), "this build has no planted bugs; see AVAILABLE");
     #[cfg(feature = "planted-bugs")]
-    let _guard = soil::plant(bug);
+    let _guard = active::plant(bug);
     act()
 }
 
 /// The bug planted on this thread.
 #[cfg(feature = "planted-bugs")]
-mod soil {
+mod active {
     use std::cell::Cell;
 
     use crate::planted::AnyBug;
@@ -374,7 +374,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_different_and_lead_back() {
+    fn names_are_unique_and_round_trip() {
         for bug in AnyBug::all() {
             assert_eq!(AnyBug::from_name(bug.name()), Some(bug));
             assert!(bug.about().trim().ends_with('.'), "{} is described", bug.name());
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bug_is_there_only_while_its_run_lasts() {
+    fn a_bug_is_planted_only_during_its_run() {
         let bug = Bug::TornFill;
         let planted_inside = with(AVAILABLE.then_some(bug.into()), || planted(bug));
         assert_eq!(planted_inside, AVAILABLE);

@@ -173,7 +173,7 @@ pub fn first_failure<A>(seeds: Range<u64>, application: impl Fn() -> A) -> Optio
 where
     A: Application + 'static,
 {
-    seeds.map(|seed| try_once(Options::swarm(seed), application())).find(|trial| !trial.is_right())
+    seeds.map(|seed| try_once(Options::swarm(seed), application())).find(|trial| !trial.passed())
 }
 
 /// Runs an application once with these options. Its clients replace those of the options.
@@ -230,7 +230,7 @@ impl Question {
 
     /// Sets the TTL of a write, in virtual microseconds (at least 1,000).
     #[must_use]
-    pub fn ending_after(mut self, us: u64) -> Self {
+    pub fn with_ttl(mut self, us: u64) -> Self {
         if let Request::Set { ttl_us, .. } = &mut self.request {
             *ttl_us = us.max(1_000) / 1_000 * 1_000;
         }
@@ -275,7 +275,7 @@ impl Draws<'_> {
 impl Trial {
     /// Whether the application's check passed and Peerage's invariants held. The application's
     /// check is ignored if disk faults destroyed every copy of some write.
-    pub fn is_right(&self) -> bool {
+    pub fn passed(&self) -> bool {
         let is_fair = self.outcome.tally.excused_keys == 0;
         self.outcome.violations.is_empty() && (self.verdict.is_ok() || !is_fair)
     }

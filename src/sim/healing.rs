@@ -17,7 +17,7 @@ use crate::is_full;
 const CLIENTS: usize = 40;
 
 /// Five nodes, partitioned into three and two, with `writes` writes on each side.
-fn cut_world(writes: usize, value_bytes: usize) -> World {
+fn partitioned_world(writes: usize, value_bytes: usize) -> World {
     let options = Options {
         nodes: 5,
         partitions: 64,
@@ -56,23 +56,23 @@ fn difference(world: &mut World) -> usize {
     let layout = view.and_then(|view| view.layout.clone()).expect("it is a member");
     let mut missing = 0;
     for key in world.truth.history.keys() {
-        let row = layout.row(world.truth.partition(key));
+        let replica_set = layout.row(world.truth.partition(key));
         let held: Vec<_> =
-            row.iter().map(|node| disks[world.hosts.places[node]].get(key)).collect();
+            replica_set.iter().map(|node| disks[world.hosts.places[node]].get(key)).collect();
         let known: BTreeMap<&Dot, &Bytes> = held.iter().flatten().copied().flatten().collect();
         for (dot, value) in known {
             let holders = held.iter().flatten().filter(|held| held.contains_key(dot)).count();
-            missing += (row.len() - holders) * (key.bytes.len() + value.len());
+            missing += (replica_set.len() - holders) * (key.bytes.len() + value.len());
         }
     }
     missing
 }
 
 #[test]
-fn both_sides_of_a_cut_are_equal_soon_and_are_sent_little_more_than_they_lack() {
+fn a_healed_partition_converges_quickly_with_little_extra_traffic() {
     // The short test uses longer values, so that fixed overhead weighs less.
     let (writes, value_bytes) = if is_full() { (10_000, 100) } else { (1_000, 400) };
-    let mut world = cut_world(writes, value_bytes);
+    let mut world = partitioned_world(writes, value_bytes);
     let missing = difference(&mut world);
     assert!(missing > writes * value_bytes, "each write is missing somewhere: {missing}");
     let (healed_us, before) = (world.env.now_us, world.env.tally.bytes);

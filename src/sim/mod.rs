@@ -22,6 +22,7 @@
 //! Times are virtual, in microseconds. Nodes are indexed from 0 (their "place") and are named n1,
 //! n2 and so on in output.
 
+mod aliases;
 pub mod application;
 mod clients;
 mod faults;
@@ -46,12 +47,12 @@ mod transactions;
 mod world;
 
 pub use faults::{
-    Area, Astray, CATALOGUE, ClientFault, Death, DiskFault, Dying, Fault, Kind, LinkFault, Names,
-    NodeFault, Part, RingStep, Rotting, Shape,
+    Area, BadWrite, CATALOGUE, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, Kind,
+    LinkFault, NodeFault, Part, RingStep, RotTarget, Shape,
 };
 pub use ordered::{Conditional, LogOptions, Verb};
 pub use run::{Outcome, run};
-pub use scenario::file::Complaint;
+pub use scenario::file::ParseError;
 pub use scenario::options::Options;
 pub use scenario::{
     Action, Answered, Context, Expectation, Forgery, ONLY_IF, Operation, Request, Scenario, Step,
@@ -59,6 +60,13 @@ pub use scenario::{
 pub use shrink::{Progress, Shrunk, shrink};
 pub use trace::payload::{Facts, Parcel, Told};
 pub use trace::{EventId, Lane, MARK_EVENTS, Trace, TraceEvent};
-pub use world::disk::{Damage, DiskFaults, Instead, SECTOR_BYTES, SimDisk, Unsynced};
+pub use world::disk::{Damage, DiskFaults, SECTOR_BYTES, SimDisk, Unsynced, WriteTarget};
 pub use world::network::{Copy, Network, NetworkFaults, Place};
 pub use world::{Tally, World};
+
+// The released names of these types.
+#[doc(hidden)]
+pub use self::{
+    BadWrite as Astray, CrashKind as Dying, DirectoryOps as Names, ParseError as Complaint,
+    RotTarget as Rotting, WriteTarget as Instead,
+};

@@ -17,7 +17,7 @@ use super::scenario::{Action, Answered, Expectation, Scenario, Step};
 use super::trace::Trace;
 use super::world::network::Place;
 use super::world::process::Process;
-use super::world::{Happening, LOOK_US, SETTLING_US, Tally, World};
+use super::world::{POLL_US, SETTLING_US, SimEvent, Tally, World};
 use super::{faults, ordered, races, search, transactions};
 use crate::hash::Key;
 use crate::marks::{self, Marks};
@@ -30,7 +30,7 @@ const HANDOFF_US: u64 = 30_000_000;
 /// Longer than any request may take.
 const STRAGGLERS_US: u64 = 5_000_000;
 /// Time allowed for the garbage collection of retry markers.
-const NOTES_US: u64 = 10_000_000;
+const MARKERS_US: u64 = 10_000_000;
 /// The bucket created to check that a healed cluster can agree on a layout.
 const LAST_BUCKET: &str = "last";
 
@@ -65,7 +65,7 @@ pub struct Outcome {
 ///
 /// When its options name a bug in a build that has none.
 pub fn run(scenario: Scenario, keep_trace: bool) -> Outcome {
-    planted::with(scenario.options.bug(), || carry_out(World::new(scenario, keep_trace)))
+    planted::with(scenario.options.bug(), || execute(World::new(scenario, keep_trace)))
 }
 
 /// Runs a scenario whose clients an application drives. Also returns the application and the final
@@ -76,44 +76,44 @@ pub(super) fn run_with(
 ) -> (Outcome, Driver, BTreeMap<Key, Vec<Bytes>>) {
     let mut world = World::new(scenario, false);
     world.driver = Some(driver);
-    live(&mut world);
+    run_phases(&mut world);
     let driver = world.driver.take().expect("the world keeps its driver");
-    let values = std::mem::take(&mut world.truth.verdicts);
-    (come_to(world), driver, values)
+    let values = std::mem::take(&mut world.truth.final_values);
+    (into_outcome(world), driver, values)
 }
 
-/// Runs a scenario until it violates the invariant `promise`, and returns that violation, if any.
-pub(super) fn break_promise(scenario: Scenario, promise: &'static str) -> Option<Violation> {
+/// Runs a scenario until it violates the invariant `invariant`, and returns that violation, if any.
+pub(super) fn find_violation(scenario: Scenario, invariant: &'static str) -> Option<Violation> {
     let violations = planted::with(scenario.options.bug(), || {
         let mut world = World::new(scenario, false);
-        world.wanted = Some(promise);
-        carry_out(world).violations
+        world.wanted = Some(invariant);
+        execute(world).violations
     });
-    violations.into_iter().find(|violation| violation.invariant == promise)
+    violations.into_iter().find(|violation| violation.invariant == invariant)
 }
 
-fn carry_out(mut world: World) -> Outcome {
-    live(&mut world);
-    come_to(world)
+fn execute(mut world: World) -> Outcome {
+    run_phases(&mut world);
+    into_outcome(world)
 }
 
 /// Runs all phases of a simulation.
-pub(super) fn live(world: &mut World) {
+pub(super) fn run_phases(world: &mut World) {
     // Discard coverage points from earlier runs on this thread.
     marks::take();
-    disturb_birth(world);
+    disturb_bootstrap(world);
     let founders: Vec<Place> = (0..world.env.options.founders()).collect();
     if world.wait(|world| world.hosts.is_one_cluster(&founders)) {
         ordered::create_buckets(world);
         work(world);
         world.clients.stop();
         faults::finish_ring_changes(world);
-        liveness::demand_liveness(world);
-        world.mend();
-        judge(world);
+        liveness::check_liveness(world);
+        world.heal();
+        check_final_state(world);
     } else {
         let text = world.hosts.states();
-        world.truth.complain("V1 a cluster is born", text);
+        world.truth.violate("V1 a cluster bootstraps", text);
     }
     check_batches(world);
     let GroundTruth { ordered, history, .. } = &mut world.truth;
@@ -123,7 +123,7 @@ pub(super) fn live(world: &mut World) {
 }
 
 /// Collects the outcome of a finished simulation.
-fn come_to(mut world: World) -> Outcome {
+fn into_outcome(mut world: World) -> Outcome {
     world.env.tally.spared = world.truth.budget.spared;
     world.env.tally.excused_keys = world.truth.history.excused() as u64;
     Outcome {
@@ -135,7 +135,7 @@ fn come_to(mut world: World) -> Outcome {
             + world.clients.transactions.acknowledged(),
         contended: world.truth.history.contended(),
         marks: marks::take(),
-        born_us: world.env.born_us,
+        born_us: world.env.bootstrapped_us,
         ended_us: world.env.now_us,
         scenario: world.scenario,
         recorded: world.env.recorded,
@@ -145,19 +145,19 @@ fn come_to(mut world: World) -> Outcome {
 
 impl Outcome {
     /// A scenario that replays this run, with all random requests and faults as explicit steps.
-    pub fn written_down(&self) -> Scenario {
-        self.scenario.written_down(self.recorded.clone())
+    pub fn to_scenario(&self) -> Scenario {
+        self.scenario.with_steps(self.recorded.clone())
     }
 }
 
 /// Injects faults during bootstrap and then heals them, after which bootstrap must complete.
-fn disturb_birth(world: &mut World) {
+fn disturb_bootstrap(world: &mut World) {
     let span_us = world.env.options.birth_trouble_us;
     if span_us == 0 {
         return;
     }
     for (at_us, fault) in Planner::new(&world.scenario, &world.env.rng).draw_bootstrap_faults() {
-        world.env.schedule(at_us, Happening::Fault(fault));
+        world.env.schedule(at_us, SimEvent::Fault(fault));
     }
     world.run_until(world.env.now_us + span_us);
     world.env.network.heal();
@@ -167,7 +167,7 @@ fn disturb_birth(world: &mut World) {
 
 /// The safety phase: runs the workload and the faults for the scenario's duration.
 fn work(world: &mut World) {
-    world.env.born_us = world.env.now_us;
+    world.env.bootstrapped_us = world.env.now_us;
     let until_us = world.env.now_us + world.env.options.duration_us;
     let mut planner = Planner::new(&world.scenario, &world.env.rng);
     let (drawn, scripted) = (planner.draw_faults(), &world.scenario.steps);
@@ -176,14 +176,14 @@ fn work(world: &mut World) {
         let event = match step.action.clone() {
             Action::Fault(fault) => {
                 world.env.recorded.push(step.clone());
-                Happening::Fault(fault)
+                SimEvent::Fault(fault)
             }
-            Action::Ask(operation) => Happening::Ask(Box::new(operation)),
+            Action::Ask(operation) => SimEvent::Ask(Box::new(operation)),
         };
         world.env.schedule(step.at_us, event);
     }
     for (delay_us, start) in newcomers {
-        world.env.schedule(delay_us, Happening::Fault(start));
+        world.env.schedule(delay_us, SimEvent::Fault(start));
     }
     world.with_clients(Clients::start);
     world.run_until(until_us);
@@ -191,18 +191,18 @@ fn work(world: &mut World) {
 }
 
 /// The final checks: reads every key from all replicas and compares it with its history.
-fn judge(world: &mut World) {
-    let mended_us = world.env.now_us;
+fn check_final_state(world: &mut World) {
+    let healed_us = world.env.now_us;
     let all: Vec<Place> = (0..world.hosts.len()).collect();
     if !world.wait(|world| world.hosts.is_one_cluster(&all) && world.clients.are_idle()) {
         let text = world.hosts.states();
-        return world.truth.complain("V1 a mended cluster works", text);
+        return world.truth.violate("V1 a healed cluster is live", text);
     }
-    converged::await_expected_equality(world, mended_us);
+    converged::await_expected_convergence(world, healed_us);
     world.create_bucket(0, String::from(LAST_BUCKET), None);
     if !world.wait(|world| world.hosts.iter().all(|host| host.has_bucket(LAST_BUCKET))) {
         let text = world.hosts.states();
-        return world.truth.complain("V1 a mended cluster agrees on a layout", text);
+        return world.truth.violate("V1 a healed cluster agrees on a layout", text);
     }
     // Requests whose clients have given up may still execute until their deadline.
     world.run_until(world.env.now_us + STRAGGLERS_US);
@@ -210,41 +210,43 @@ fn judge(world: &mut World) {
     if !world.wait_long(FINISHING_US, |world| logs(world) == 0) {
         let text =
             format!("batch logs were not cleared ({} left): {}", logs(world), world.hosts.states());
-        world.truth.complain("B1 a logged batch is finished", text);
+        world.truth.violate("B1 a logged batch completes", text);
     }
     let hints = |it: &World| it.hosts.processes().map(Process::hints).sum::<u64>();
     if !world.wait_long(HANDOFF_US, |world| hints(world) == 0) {
         let text =
             format!("hints were not delivered ({} left): {}", hints(world), world.hosts.states());
-        world.truth.complain("H1 hints arrive", text);
+        world.truth.violate("H1 hints are delivered", text);
     }
-    converged::await_equality(world);
+    converged::await_convergence(world);
     quorums::await_purges(world);
-    converged::excuse_what_is_being_rebuilt(&mut world.truth, &world.hosts);
+    converged::excuse_rebuilding(&mut world.truth, &world.hosts);
     // Read twice: the first round triggers read repair, and the second must find what the first
     // returned. First wait for retry markers to be collected, because that rewrites records.
-    world.run_until(world.puts.noted_us.map_or(0, |at_us| at_us + NOTES_US).max(world.env.now_us));
+    world.run_until(
+        world.puts.last_marker_us.map_or(0, |at_us| at_us + MARKERS_US).max(world.env.now_us),
+    );
     for round in 0..2 {
-        world.truth.verdicts.clear();
+        world.truth.final_values.clear();
         let end_us = world.env.now_us + SETTLING_US;
         while !undecided(world).is_empty() && world.env.now_us < end_us {
             let keys = undecided(world);
-            world.with_clients(|clients, io| clients.ask_verdicts(io, keys));
-            world.run_until(world.env.now_us + LOOK_US);
+            world.with_clients(|clients, io| clients.send_final_reads(io, keys));
+            world.run_until(world.env.now_us + POLL_US);
         }
         if let Some(key) = undecided(world).first().cloned() {
             let text = format!("no reply from all replicas within 20 s in round {round}");
-            world.truth.history.violate("V1 a mended cluster answers", &key, text);
+            world.truth.history.violate("V1 a healed cluster serves reads", &key, text);
             return;
         }
     }
-    races::judge(world);
-    transactions::judge(world);
+    races::check_final_state(world);
+    transactions::check_final_state(world);
     // Wait for the second round's repairs to reach the disks.
     world.run_until(world.env.now_us + STRAGGLERS_US);
     converged::check_converged(world);
     check_expected_values(world);
-    scans::look_at_rest(world);
+    scans::check_at_rest(world);
     search::search_at_rest(world);
 }
 
@@ -252,7 +254,7 @@ fn judge(world: &mut World) {
 fn check_expected_values(world: &mut World) {
     for expectation in world.scenario.expects.clone() {
         let Expectation::Values(key, mut expected) = expectation else { continue };
-        let mut found = world.truth.verdicts.get(&key).cloned().unwrap_or_default();
+        let mut found = world.truth.final_values.get(&key).cloned().unwrap_or_default();
         found.sort();
         expected.sort();
         if found != expected {
@@ -271,14 +273,14 @@ fn undecided(world: &World) -> Vec<Key> {
     });
     let keys: BTreeSet<&Key> =
         world.truth.history.keys().chain(&world.truth.ordered.keys).chain(expected).collect();
-    keys.into_iter().filter(|key| !world.truth.verdicts.contains_key(*key)).cloned().collect()
+    keys.into_iter().filter(|key| !world.truth.final_values.contains_key(*key)).cloned().collect()
 }
 
 /// Checks that each batch was stored entirely or not at all.
 fn check_batches(world: &mut World) {
     for batch in std::mem::take(&mut world.truth.batches) {
-        if let Some((key, text)) = world.truth.history.half_done(&batch) {
-            world.truth.history.violate("B1 batches are all or nothing", &key, text);
+        if let Some((key, text)) = world.truth.history.partial_batch(&batch) {
+            world.truth.history.violate("B1 batches are atomic", &key, text);
         }
     }
 }

@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 use super::faults::Fault;
 use super::oracle::Violation;
-use super::run::{break_promise, run};
+use super::run::{find_violation, run};
 use super::scenario::options::Options;
 use super::scenario::{Action, Context, Operation, Request, Scenario, Step};
 use super::world::disk::DiskFaults;
@@ -78,7 +78,7 @@ pub struct Shrunk {
 pub fn shrink(scenario: Scenario, report: &mut dyn FnMut(Progress) -> bool) -> Option<Shrunk> {
     let outcome = run(scenario, false);
     let violation = outcome.violations.first()?.clone();
-    let (best, born_us) = (outcome.written_down(), outcome.born_us);
+    let (best, born_us) = (outcome.to_scenario(), outcome.born_us);
     let seeds_max = SEEDS_MAX;
     let mut search =
         Search { best, violation, born_us, runs: 1, seeds_max, is_over: false, report };
@@ -369,7 +369,7 @@ impl Search<'_> {
             candidate.options.nodes = nodes;
             let replicas = usize::from(candidate.options.replicas);
             candidate.options.replicas =
-                u8::try_from(replicas.min(nodes)).expect("not more than there were");
+                u8::try_from(replicas.min(nodes)).expect("the count has not grown");
             candidate.steps =
                 candidate.steps.into_iter().filter_map(|s| within(s, nodes)).collect();
             if self.attempt_other(candidate) {
@@ -460,7 +460,7 @@ impl Search<'_> {
             }
             candidate.options.seed = first.wrapping_add(ahead);
             let run =
-                AssertUnwindSafe(|| break_promise(candidate.clone(), self.violation.invariant));
+                AssertUnwindSafe(|| find_violation(candidate.clone(), self.violation.invariant));
             // A failed assertion in the core is a different bug.
             let broken = catch_unwind(run).unwrap_or_default();
             self.runs += 1;
@@ -579,7 +579,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_part_in_a_failure_is_left_out() {
+    fn shrinking_removes_irrelevant_steps() {
         let shrunk = shrink(failing(), &mut |_| true).expect("it fails");
         assert_eq!((shrunk.scenario.faults(), shrunk.scenario.operations()), (0, 1));
         assert_eq!(shrunk.scenario.clients.len(), 1);
@@ -588,7 +588,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_has_as_many_dots_behind_it_as_its_length_needs() {
+    fn shrinking_minimises_the_padding_of_a_value() {
         let value = Bytes::from("w1...");
         assert_eq!(padded(&value, 0), "w1");
         assert_eq!(padded(&value, 4), "w1..");
@@ -596,7 +596,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_ends_when_it_is_told_to() {
+    fn shrinking_stops_on_request() {
         let mut runs = 0;
         let shrunk = shrink(failing(), &mut |progress| {
             runs = progress.runs;
@@ -607,7 +607,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scenario_that_holds_is_not_shrunk() {
+    fn a_passing_scenario_is_not_shrunk() {
         let mut scenario = failing();
         scenario.expects.clear();
         assert!(shrink(scenario, &mut |_| true).is_none());

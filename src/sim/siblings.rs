@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::application::{Answer, Application, Draws, Driver, End, Next, Question, try_once};
-use super::run::live;
+use super::run::run_phases;
 use super::scenario::options::Options;
 use super::scenario::{Context, Operation, Request, Scenario};
 use super::world::World;
@@ -66,7 +66,7 @@ impl Application for Writers {
 }
 
 #[test]
-fn a_key_that_everybody_writes_has_few_siblings_and_a_short_context() {
+fn a_contended_key_has_few_siblings_and_a_short_context() {
     let writes = if is_full() { 1_000 } else { 50 };
     let options = Options {
         nodes: 5,
@@ -80,19 +80,19 @@ fn a_key_that_everybody_writes_has_few_siblings_and_a_short_context() {
     let mut world = World::new(Scenario::of("writers", options), false);
     let writers = Writers { left: [writes; WRITERS], has_read: [false; WRITERS], most: 0 };
     world.driver = Some(Driver(Box::new(writers)));
-    live(&mut world);
+    run_phases(&mut world);
     assert_eq!(world.truth.history.violations(), []);
     let driver = world.driver.take().expect("the world keeps its driver");
     assert_eq!(driver.0.judge(&End::default()), Ok(()));
 
-    let (client, key) = (world.clients.judges().start, Key::plain(COUNTER));
+    let (client, key) = (world.clients.checkers().start, Key::plain(COUNTER));
     let request = Request::Get { key: key.clone(), siblings: true };
     let via = Some(0);
     world.with_clients(|clients, io| {
         clients.submit(io, Operation { client, via, request, level: Level::Quorum, expect: None })
     });
     world.run_until(world.env.now_us + 1_000_000);
-    let token = URL_SAFE_NO_PAD.decode(&world.clients.json[client].memory[&key].token).unwrap();
+    let token = URL_SAFE_NO_PAD.decode(&world.clients.json[client].contexts[&key].token).unwrap();
     let seen = decode_context(world.truth.partition(&key), &token).unwrap();
     println!("once quiet its context has {} entries", seen.len());
     assert!(seen.len() <= 3, "{seen:?}");

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_two_ranges_show_adds_up() {
+    fn measurements_of_two_seed_ranges_add_up() {
         let one = |found: bool, seed: u64, name: &str| Measured {
             tried: 1,
             found: u64::from(found),

@@ -16,7 +16,7 @@ use super::resp::replies::Reply;
 use super::resp::{Poll, words};
 use super::world::rng::Family;
 
-const ONLY_PUBLISHED: &str = "U1 subscribers get only what was published, once";
+const ONLY_PUBLISHED: &str = "U1 subscribers get only published messages, once";
 const DELIVERED: &str = "U2 a message reaches its subscribers";
 /// Time for all links to come up after a fault.
 const LINKING_US: u64 = 5_000_000;
@@ -112,9 +112,9 @@ impl PubSub {
         let network = &io.env.options.network;
         let may_repeat = network.dup > 0 || network.stale > 0;
         let receivers = last.number().and_then(|it| self.receivers.get_mut(&it));
-        let session = io.connections[client].session;
-        if !receivers.is_some_and(|it| it.insert((client, session)) || may_repeat) {
-            io.truth.complain(ONLY_PUBLISHED, format!("client {client} got {items:?}"));
+        let serial = io.connections[client].serial;
+        if !receivers.is_some_and(|it| it.insert((client, serial)) || may_repeat) {
+            io.truth.violate(ONLY_PUBLISHED, format!("client {client} got {items:?}"));
         }
     }
 
@@ -125,7 +125,7 @@ impl PubSub {
         let received = receivers.map_or(0, BTreeSet::len) as u64;
         let is_calm = io.truth.health.is_calm_since(sent_us.saturating_sub(LINKING_US));
         let has_missed = |(&client, &since_us): (&usize, &u64)| {
-            let connection = (client, io.connections[client].session);
+            let connection = (client, io.connections[client].serial);
             since_us < sent_us
                 && io.is_connected(client)
                 && receivers.is_some_and(|it| !it.contains(&connection))
@@ -135,14 +135,14 @@ impl PubSub {
                 "message {last_message} was counted {count} times and reached {receivers:?}, of \
                  the subscribers {subscribed:?}"
             );
-            io.truth.complain(DELIVERED, text);
+            io.truth.violate(DELIVERED, text);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::sim::run::live;
+    use crate::sim::run::run_phases;
     use crate::sim::{Scenario, World};
 
     #[test]
@@ -150,7 +150,7 @@ mod tests {
         let text = "name = \"news\"\nduration = \"8s\"\n[cluster]\nshards = 2\n\
                     [random]\nsubscribers = 3\n";
         let mut world = World::new(Scenario::from_toml(text).unwrap(), false);
-        live(&mut world);
+        run_phases(&mut world);
         assert_eq!(world.truth.history.violations(), []);
         assert!(world.clients.pubsub.receivers.values().filter(|it| it.len() == 3).count() > 10);
     }

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_ends_after_what_is_under_way_and_leaves_no_gap() {
+    fn stopping_finishes_the_running_seeds_and_leaves_no_gap() {
         let stop = AtomicBool::new(false);
         let mut taken = Vec::new();
         let work = |seed| {

@@ -160,7 +160,7 @@ fn heading(command: &str, shrunk: &Shrunk) -> String {
             columns = 3;
         }
         columns += word.chars().count() + 1;
-        write!(text, "{word} ").expect("a string takes any text");
+        write!(text, "{word} ").expect("writing to a String cannot fail");
     }
     format!("{}\n{}", text.trim_end(), shrunk.scenario.to_toml())
 }

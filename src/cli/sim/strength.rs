@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_interrupted_goes_on_where_it_stood() {
+    fn an_interrupted_measurement_resumes() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("state.json");
         let command = command(&path);

@@ -102,11 +102,11 @@ impl Ran {
     pub(super) fn told(&self, again: &str) -> String {
         let mut text = format!("VIOLATED: seed {}\n", self.seed);
         for broken in self.broken.iter().take(3) {
-            writeln!(text, "  {broken}").expect("a string takes any text");
+            writeln!(text, "  {broken}").expect("writing to a String cannot fail");
         }
         if self.broken.len() > 3 {
             writeln!(text, "  and {} more", self.broken.len() - 3)
-                .expect("a string takes any text");
+                .expect("writing to a String cannot fail");
         }
         text + again
     }
@@ -180,7 +180,7 @@ impl Summary {
     pub(super) fn text(&self, source: &Source, coverage: bool) -> String {
         let mut text = self.headline(source);
         let mut row = |name: &str, value: String| {
-            writeln!(text, "  {name:20} {value}").expect("a string takes any text");
+            writeln!(text, "  {name:20} {value}").expect("writing to a String cannot fail");
         };
         row("virtual time", HumanDuration(Duration::from_micros(self.virtual_us)).to_string());
         row("events", self.of_all(self.events));

@@ -70,17 +70,18 @@ pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
         counted(HumanCount(recorded.operations() as u64), "operation"),
         counted(HumanCount(outcome.acknowledged as u64), "write"),
     )
-    .expect("a string takes any text");
+    .expect("writing to a String cannot fail");
     for violation in outcome.violations.iter().take(SHOWN_MAX) {
-        writeln!(text, "  {violation}").expect("a string takes any text");
+        writeln!(text, "  {violation}").expect("writing to a String cannot fail");
     }
     if outcome.violations.len() > SHOWN_MAX {
         writeln!(text, "  and {} more", outcome.violations.len() - SHOWN_MAX)
-            .expect("a string takes any text");
+            .expect("writing to a String cannot fail");
     }
     if !outcome.violations.is_empty() {
         let timeline = report::timeline(outcome, &source.command("run", seed));
-        write!(text, "{}\n{timeline}", again(source, seed)).expect("a string takes any text");
+        write!(text, "{}\n{timeline}", again(source, seed))
+            .expect("writing to a String cannot fail");
     }
     text
 }

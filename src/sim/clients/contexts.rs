@@ -49,9 +49,9 @@ impl Client {
             Context::Absent => None,
             Context::Empty => Some(Claimed::token("", Claim::Seen(Seen::default()))),
             Context::LastRead => self
-                .memory
+                .contexts
                 .get(key)
-                .map(|memory| Claimed::token(&memory.token, Claim::Seen(memory.seen.clone()))),
+                .map(|cached| Claimed::token(&cached.token, Claim::Seen(cached.seen.clone()))),
             Context::Forged(forgery) => self.forge(io, key, forgery),
         };
         claimed.unwrap_or_else(|| {
@@ -75,7 +75,7 @@ impl Client {
             let token = URL_SAFE_NO_PAD.encode(encode_context(partition, &seen));
             Claimed::token(&token, Claim::Forged(seen))
         };
-        let memory = &self.memory;
+        let contexts = &self.contexts;
         match forgery {
             Forgery::OtherCluster => {
                 let stranger = Actor::new(NodeId([0xee; 16]).tag(), 3);
@@ -86,16 +86,16 @@ impl Client {
                 Some(made([(io.hosts[place].actor()?, FUTURE)].into_iter().collect()))
             }
             Forgery::OtherKey => {
-                let (other, memory) = memory.iter().find(|(other, _)| *other != key)?;
+                let (other, cached) = contexts.iter().find(|(other, _)| *other != key)?;
                 if io.truth.partition(other) != partition {
-                    return Some(Claimed::foreign(&memory.token));
+                    return Some(Claimed::foreign(&cached.token));
                 }
-                let token = URL_SAFE_NO_PAD.decode(&memory.token).ok()?;
+                let token = URL_SAFE_NO_PAD.decode(&cached.token).ok()?;
                 let seen = decode_context(partition, &token).ok()?;
-                Some(Claimed::token(&memory.token, Claim::Forged(seen)))
+                Some(Claimed::token(&cached.token, Claim::Forged(seen)))
             }
             Forgery::Damaged => {
-                let token = &memory.get(key)?.token;
+                let token = &contexts.get(key)?.token;
                 let (first, rest) = token.split_at_checked(1)?;
                 let other = if first == "A" { "B" } else { "A" };
                 Some(Claimed::foreign(&format!("{other}{rest}")))

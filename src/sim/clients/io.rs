@@ -9,7 +9,7 @@ use crate::hash::Key;
 use crate::sim::application::{Answer, Driver};
 use crate::sim::oracle::GroundTruth;
 use crate::sim::resp::Inbox;
-use crate::sim::world::Happening;
+use crate::sim::world::SimEvent;
 use crate::sim::world::clock::UNIX_MS_START;
 use crate::sim::world::env::Env;
 use crate::sim::world::host::Hosts;
@@ -30,9 +30,9 @@ pub(in crate::sim) struct Connection {
     /// The connected node and the incarnation of its process.
     pub(in crate::sim) peer: Option<(Place, u64)>,
     /// Connection number; data in flight on an earlier connection is dropped.
-    pub(in crate::sim) session: u64,
+    pub(in crate::sim) serial: u64,
     /// The node's wall clock when it sent the last reply, in milliseconds since the Unix epoch.
-    pub(in crate::sim) told_ms: u64,
+    pub(in crate::sim) reply_ms: u64,
     /// The value of the last plain read of each key on this connection.
     pub(super) shown: BTreeMap<Key, Bytes>,
     /// The RESP replies that have arrived, for a client that uses [`Io::send_resp`].
@@ -42,8 +42,8 @@ pub(in crate::sim) struct Connection {
 impl Io<'_> {
     /// The node to which a client is connected.
     pub(in crate::sim) fn node(&self, client: usize) -> Option<Place> {
-        let (place, life) = self.connections[client].peer?;
-        self.hosts.is_alive(place, life).then_some(place)
+        let (place, pid) = self.connections[client].peer?;
+        self.hosts.is_alive(place, pid).then_some(place)
     }
 
     pub(in crate::sim) fn is_connected(&self, client: usize) -> bool {
@@ -57,8 +57,8 @@ impl Io<'_> {
         if connected != Some(place) {
             self.hang_up(client);
             self.connections[client].shown.clear();
-            let machine = &self.hosts[place];
-            self.connections[client].peer = machine.view().map(|_| (place, machine.life));
+            let host = &self.hosts[place];
+            self.connections[client].peer = host.view().map(|_| (place, host.pid));
         }
         self.is_connected(client)
     }
@@ -85,7 +85,7 @@ impl Io<'_> {
     }
 
     pub(in crate::sim) fn hang_up(&mut self, client: usize) {
-        self.connections[client].session += 1;
+        self.connections[client].serial += 1;
         if let Some((place, _)) = self.connections[client].peer.take()
             && let Some(process) = &mut self.hosts[place].process
         {
@@ -97,9 +97,9 @@ impl Io<'_> {
 
     /// Sends bytes on a client's connection, which must be open.
     pub(in crate::sim) fn send(&mut self, client: usize, bytes: Bytes) {
-        let Connection { peer, session, .. } = self.connections[client];
-        let (place, life) = peer.expect("a client connects first");
-        let arrival = Happening::ToNode { place, life, client, session, bytes };
+        let Connection { peer, serial, .. } = self.connections[client];
+        let (place, pid) = peer.expect("a client connects first");
+        let arrival = SimEvent::ToNode { place, pid, client, serial, bytes };
         self.env.schedule(self.env.wire_us(client), arrival);
     }
 

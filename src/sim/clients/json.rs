@@ -13,9 +13,9 @@ use serde::Deserialize;
 use super::contexts::Claimed;
 use super::expiry::{expire, ttl};
 use super::io::Io;
-use super::retries::{Late, Tries, asks_for_previous, check_doubles};
-use super::scans::{Look, Replica};
-use super::sessions::Carried;
+use super::retries::{Attempts, SentWrite, asks_for_previous, check_doubles};
+use super::scans::{Query, Replica};
+use super::sessions::Session;
 use crate::api::Level;
 use crate::hash::{Key, PartitionId};
 use crate::sim::application;
@@ -27,11 +27,11 @@ use crate::sim::ordered::OrderedClient;
 use crate::sim::scenario::{Answered, Operation, Request};
 use crate::sim::search::{Found, Searcher};
 use crate::sim::trace::{Lane, payload};
-use crate::sim::world::Happening;
+use crate::sim::world::SimEvent;
 use crate::sim::world::env::Env;
 
 /// Client timeout, after which the outcome counts as unknown.
-pub(in crate::sim) const PATIENCE_US: u64 = 6_000_000;
+pub(in crate::sim) const CLIENT_TIMEOUT_US: u64 = 6_000_000;
 
 /// The invariant that is reported when a reply differs from a step's `expect`.
 pub(in crate::sim) const SCENARIO: &str = "the scenario expects";
@@ -50,16 +50,16 @@ pub(in crate::sim) struct Client {
     /// Operations queued behind the pending one.
     waiting: VecDeque<Operation>,
     operations: u64,
-    pub(in crate::sim) memory: BTreeMap<Key, Memory>,
+    pub(in crate::sim) contexts: BTreeMap<Key, CachedContext>,
     /// The key whose context token the client just received; cleared by its next operation.
-    pub(in crate::sim) learned: Option<Key>,
+    pub(in crate::sim) just_read: Option<Key>,
     /// A fault to inject into the next request.
-    pub(in crate::sim) next_is_half: Option<ClientFault>,
+    pub(in crate::sim) next_fault: Option<ClientFault>,
     /// Whether the client is still generating random operations.
     pub(in crate::sim) draws: bool,
     /// The write that is being retried.
-    tries: Option<Tries>,
-    pub(in crate::sim) carried: Carried,
+    attempts: Option<Attempts>,
+    pub(in crate::sim) session: Session,
     pub(in crate::sim) ordered: OrderedClient,
     /// Set if this is the client that searches.
     pub(in crate::sim) searcher: Option<Searcher>,
@@ -69,7 +69,7 @@ pub(in crate::sim) struct Client {
 
 /// A client's context token for a key, and the events that it stands for.
 #[derive(Clone, Debug)]
-pub(in crate::sim) struct Memory {
+pub(in crate::sim) struct CachedContext {
     pub(in crate::sim) token: String,
     pub(in crate::sim) seen: Seen,
 }
@@ -82,7 +82,7 @@ struct Pending {
     ring_epoch: u32,
     kind: Kind,
     /// Whether only half of the request was sent, in which case it must not be executed.
-    is_half: bool,
+    is_truncated: bool,
     expect: Option<Expected>,
 }
 
@@ -96,26 +96,26 @@ pub(in crate::sim) enum Kind {
     Write {
         key: Key,
         id: WriteId,
-        firm: bool,
+        at_quorum: bool,
         /// Whether the token is invalid for this key, so that the write must be refused.
         is_foreign: bool,
     },
     Bulk {
         first: Key,
         ids: Vec<WriteId>,
-        firm: bool,
+        at_quorum: bool,
     },
     /// A SCAN, COUNT or EXPLAIN.
-    Look(Look),
+    Query(Query),
     /// An OUTCOME query for a write; `fate` is the combined outcome of its attempts.
     Outcome {
-        late: Late,
+        late: SentWrite,
         fate: Fate,
     },
     /// A resend of a write after OUTCOME reported that it would never be applied.
-    Late(Late),
+    Resend(SentWrite),
     /// The final read of a key, which the history is checked against.
-    Verdict {
+    FinalRead {
         key: Key,
     },
     /// An operation on keys that a log orders, with its first key.
@@ -156,7 +156,7 @@ pub(in crate::sim) struct Answer {
 
 impl Client {
     pub(in crate::sim) fn new(index: usize, draws: bool, has_session: bool) -> Self {
-        Self { index, draws, carried: Carried::new(has_session), ..Self::default() }
+        Self { index, draws, session: Session::new(has_session), ..Self::default() }
     }
 
     /// Whether the client has no pending or queued operation.
@@ -179,15 +179,15 @@ impl Client {
             Some(searcher) => searcher.pause_us(env),
             None => env.rng.client.random_range(1..=env.options.pause_us()),
         };
-        env.schedule(delay, Happening::Client { client: self.index });
+        env.schedule(delay, SimEvent::Client { client: self.index });
     }
 
-    /// Begins an operation on an idle client. An unexpected reply violates the invariant `promise`.
+    /// Begins an operation on an idle client. An unexpected reply violates the invariant `invariant`.
     pub(in crate::sim) fn begin(
         &mut self,
         io: &mut Io<'_>,
         operation: Operation,
-        promise: &'static str,
+        invariant: &'static str,
     ) {
         if !io.connect(self.index, operation.via) {
             if let Some(expected) = operation.expect.filter(|e| *e != Answered::Unknown) {
@@ -197,7 +197,7 @@ impl Client {
                 );
                 let keys = operation.request.keys();
                 let key = keys.first().map_or_else(|| Key::plain(""), |key| (*key).clone());
-                io.truth.history.violate(promise, &key, text);
+                io.truth.history.violate(invariant, &key, text);
             }
             io.tell_driver(self.index, || application::Answer::Refused(String::from("no_node")));
             // Skip its write numbers, so that no later write reuses its values.
@@ -205,34 +205,35 @@ impl Client {
             return self.rest(io);
         }
         let Operation { request, level, expect, .. } = operation;
-        let expect = expect.map(|expect| (expect, promise));
+        let expect = expect.map(|expect| (expect, invariant));
         if io.truth.ordered.is_ordered_request(&request) {
             let prepared = self.ordered.begin(io, self.index, request, level);
             return self.ask(io, prepared, expect);
         }
         let named = io.id_of_write(self.index).map(|id| (id, request.mark()));
-        let (kind, line) = self.question(io, request, level);
-        let prepared = self.carried.attach(kind, line);
+        let (kind, line) = self.prepare(io, request, level);
+        let prepared = self.session.attach(kind, line);
         if let Some(named) = named.filter(|_| !prepared.0.writes().is_empty()) {
-            self.tries = Some(Tries::new(io, self.index, named, prepared.clone()));
+            self.attempts = Some(Attempts::new(io, self.index, named, prepared.clone()));
         }
         self.ask(io, prepared, expect);
     }
 
     /// Builds the bookkeeping and the JSON line of a request.
-    fn question(&mut self, io: &mut Io<'_>, request: Request, level: Level) -> Prepared {
+    fn prepare(&mut self, io: &mut Io<'_>, request: Request, level: Level) -> Prepared {
         let word = level.name();
         let id = io.id_of_write(self.index);
         let named = id.map_or_else(String::new, |id| format!(",\"request_id\":\"{id}\""));
-        let firm = level != Level::One;
+        let at_quorum = level != Level::One;
         // Otherwise it would go through the log, which the linearizability oracle covers.
-        let previous =
-            |id, context: &str| if firm && context.is_empty() { "" } else { asks_for_previous(id) };
+        let previous = |id, context: &str| {
+            if at_quorum && context.is_empty() { "" } else { asks_for_previous(id) }
+        };
         match request {
             Request::Get { key, siblings } => {
                 let fields = format!("\"siblings\":{siblings},\"level\":\"{word}\"");
                 let line = format!("{{\"cmd\":\"GET\",\"key\":{},{fields}}}\n", quoted(&key.bytes));
-                (Kind::Read { key, siblings, majority: firm }, line)
+                (Kind::Read { key, siblings, majority: at_quorum }, line)
             }
             Request::Set { key, value, context, ttl_us } => {
                 // A plain write with a TTL supersedes more than its connection was shown.
@@ -244,7 +245,7 @@ impl Client {
                 let fields =
                     format!("\"value\":{value},\"level\":\"{word}\"{field}{ttl}{shows}{named}");
                 let line = format!("{{\"cmd\":\"SET\",\"key\":{name},{fields}}}\n");
-                (Kind::Write { key, id, firm, is_foreign }, line)
+                (Kind::Write { key, id, at_quorum, is_foreign }, line)
             }
             Request::Delete { key, context } => {
                 let Claimed { field, claim, is_foreign } = self.claim(io, &key, context, false);
@@ -253,18 +254,18 @@ impl Client {
                 let shows = previous(id, &field);
                 let fields = format!("\"level\":\"{word}\"{field}{shows}{named}");
                 let line = format!("{{\"cmd\":\"DELETE\",\"key\":{name},{fields}}}\n");
-                (Kind::Write { key, id, firm, is_foreign }, line)
+                (Kind::Write { key, id, at_quorum, is_foreign }, line)
             }
             Request::Expire { key, ttl_us, only_if } => {
                 let (write, fields) = expire(io, self.index, &key, ttl_us, only_if);
                 let name = quoted(&key.bytes);
                 let line = format!("{{\"key\":{name},\"level\":\"{word}\"{fields}}}\n");
-                (Kind::Write { key, id: write, firm, is_foreign: false }, line)
+                (Kind::Write { key, id: write, at_quorum, is_foreign: false }, line)
             }
             Request::Bulk { items, isolated, ttl_us } => {
                 let require = if isolated { ",\"require\":\"isolated\"" } else { "" };
                 let fields = format!("\"level\":\"{word}\"{require}{}{named}", ttl(ttl_us));
-                let (kind, line) = bulk(io, self.index, &items, ttl_us, &fields, firm);
+                let (kind, line) = bulk(io, self.index, &items, ttl_us, &fields, at_quorum);
                 // With a TTL, an item becomes a delete if its coordinator's clock is past the
                 // expiry. It then leaves no value, so only batches without a TTL are checked for
                 // atomicity.
@@ -283,32 +284,32 @@ impl Client {
                 }
                 (kind, line)
             }
-            Request::Scan { limit } => Kind::look(Look::walk(limit, level, io.env.now_us)),
+            Request::Scan { limit } => Kind::query(Query::scan(limit, level, io.env.now_us)),
             Request::Conditional(_) => unreachable!("its keys are ordered"),
-            Request::Count => Kind::look(Look::Count { level, exactly: None }),
-            Request::Explain { key } => Kind::look(Look::Explain { key, at_rest: false }),
+            Request::Count => Kind::query(Query::Count { level, exactly: None }),
+            Request::Explain { key } => Kind::query(Query::Explain { key, at_rest: false }),
         }
     }
 
     /// Sends the final read of a key, at level `all`; its history is checked against the reply.
-    pub(in crate::sim) fn ask_verdict(&mut self, io: &mut Io<'_>, key: Key) {
-        let place = io.env.rng.judge.random_range(0..io.hosts.len());
+    pub(in crate::sim) fn send_final_read(&mut self, io: &mut Io<'_>, key: Key) {
+        let place = io.env.rng.checker.random_range(0..io.hosts.len());
         if io.connect(self.index, Some(place)) {
             if io.truth.ordered.is_ordered(&key) {
-                let prepared = self.ordered.begin_verdict(io, self.index, key);
+                let prepared = self.ordered.begin_final_read(io, self.index, key);
                 return self.ask(io, prepared, None);
             }
             let name = quoted(&key.bytes);
             let line =
                 format!("{{\"cmd\":\"GET\",\"key\":{name},\"siblings\":true,\"level\":\"all\"}}\n");
-            self.ask(io, (Kind::Verdict { key }, line), None);
+            self.ask(io, (Kind::FinalRead { key }, line), None);
         }
     }
 
     pub(in crate::sim) fn ask(
         &mut self,
         io: &mut Io<'_>,
-        (kind, question): Prepared,
+        (kind, line): Prepared,
         expect: Option<Expected>,
     ) {
         let client = self.index;
@@ -316,28 +317,28 @@ impl Client {
         io.env.tally.operations += 1;
         self.operations += 1;
         let number = self.operations;
-        let is_verdict = matches!(kind, Kind::Verdict { .. });
-        let half = self.next_is_half.take();
-        let is_half = half.is_some();
+        let is_final = matches!(kind, Kind::FinalRead { .. });
+        let half = self.next_fault.take();
+        let is_truncated = half.is_some();
         let ring_epoch = io.truth.ring.oldest_epochs.values().copied().min().unwrap_or(0);
         let pending =
-            Pending { number, began_us: io.env.now_us, ring_epoch, kind, is_half, expect };
+            Pending { number, began_us: io.env.now_us, ring_epoch, kind, is_truncated, expect };
         self.pending = Some(pending);
 
-        let mut bytes = Bytes::from(question);
-        let mut patience_us = PATIENCE_US;
+        let mut bytes = Bytes::from(line);
+        let mut timeout_us = CLIENT_TIMEOUT_US;
         if let Some(fault) = half {
             io.env.tally.half_requests += 1;
             bytes.truncate(bytes.len() / 2);
             if fault == ClientFault::HalfRequest {
-                patience_us = 2 * io.env.wire_us(client);
+                timeout_us = 2 * io.env.wire_us(client);
             }
         }
 
         let cause = io.env.trace.cause();
-        io.env.keep(Lane::Client(self.index), "ask", || payload::asked(&bytes, place, is_verdict));
+        io.env.keep(Lane::Client(self.index), "ask", || payload::asked(&bytes, place, is_final));
         io.send(client, bytes);
-        io.env.schedule(patience_us, Happening::GiveUp { client, operation: number });
+        io.env.schedule(timeout_us, SimEvent::Timeout { client, operation: number });
         io.env.trace.resume(cause);
     }
 
@@ -355,7 +356,7 @@ impl Client {
         let client = self.index;
         let Some(pending) = self.pending.take() else {
             let text = format!("client {client} got a reply without a request");
-            return io.truth.complain("V1 one answer to each question", text);
+            return io.truth.violate("V1 a request gets only one reply", text);
         };
         if matches!(pending.kind, Kind::Ordered(_)) {
             let fate = self.ordered.on_answer(io, client, bytes, pending.expect);
@@ -365,39 +366,39 @@ impl Client {
             Ok(answer) => answer,
             Err(error) => {
                 let text = format!("{error}: {}", bytes.escape_ascii());
-                return io.truth.complain("V1 answers can be read", text);
+                return io.truth.violate("V1 replies are well-formed", text);
             }
         };
-        if pending.is_half {
+        if pending.is_truncated {
             let text = format!("client {client} got a reply to an incomplete request");
-            io.truth.complain("V1 half a request is no request", text);
+            io.truth.violate("V1 a truncated request is not executed", text);
         }
         let fate = answer.fate();
         io.env.tally.count(fate);
-        if let Some((expected, promise)) = &pending.expect
+        if let Some((expected, invariant)) = &pending.expect
             && !answer.is(expected)
-            && !liveness::is_asked_again(io.env, io.truth, promise, &pending.kind, &answer)
+            && !liveness::retry_if_slow_disk(io.env, io.truth, invariant, &pending.kind, &answer)
         {
             let text = format!("expected the reply {expected}, got {}", bytes.escape_ascii());
-            io.truth.history.violate(promise, &pending.kind.key(), text);
+            io.truth.history.violate(invariant, &pending.kind.key(), text);
         }
         if pending.kind.is_asked_for() {
             let is_read = matches!(pending.kind, Kind::Read { .. });
             io.tell_driver(self.index, || answer.told(is_read));
         }
-        self.carried.on_answer(io, &pending.kind, &answer);
+        self.session.on_answer(io, &pending.kind, &answer);
         match pending.kind {
             Kind::Read { key, siblings, majority } => {
                 let reader = Reader { began_us: pending.began_us, majority };
                 self.on_read_answer(io, &key, siblings, reader, answer);
             }
-            Kind::Write { key, id, firm, is_foreign } => {
-                self.on_written(io, &[id], firm && answer.is_at_home(), fate);
+            Kind::Write { key, id, at_quorum, is_foreign } => {
+                self.on_written(io, &[id], at_quorum && answer.is_at_home(), fate);
                 if fate == Fate::Acknowledged {
                     if let Some(value) = answer.previous.map(Bytes::from) {
                         io.truth.history.replaced(io.truth.partition(&key), &key, id, &value);
                     }
-                    let (level, acks) = ((firm, pending.ring_epoch), answer.acks);
+                    let (level, acks) = ((at_quorum, pending.ring_epoch), answer.acks);
                     durable_output::check_acknowledged(io.truth, io.hosts, &key, id, level, acks);
                 }
                 if is_foreign && fate != Fate::Refused {
@@ -406,15 +407,15 @@ impl Client {
                 }
                 io.connections[client].shown.remove(&key);
             }
-            Kind::Bulk { ids, firm, .. } => self.on_written(io, &ids, firm, fate),
-            Kind::Look(Look::Search(probe)) => self.last_search = probe.check(io, bytes),
-            Kind::Look(look) => {
+            Kind::Bulk { ids, at_quorum, .. } => self.on_written(io, &ids, at_quorum, fate),
+            Kind::Query(Query::Search(probe)) => self.last_search = probe.check(io, bytes),
+            Kind::Query(query) => {
                 // The next page of a scan comes from the next node, if that one is serving.
                 let here = io.node(client).unwrap_or(0);
-                if let Some(next) = look.check(io, &answer)
+                if let Some(next) = query.check(io, &answer)
                     && (io.connect_after(client, here) || io.connect(client, Some(here)))
                 {
-                    return self.ask(io, Kind::look(next), pending.expect);
+                    return self.ask(io, Kind::query(next), pending.expect);
                 }
             }
             Kind::Outcome { late, fate } => {
@@ -423,8 +424,8 @@ impl Client {
                     return self.ask(io, resend, None);
                 }
             }
-            Kind::Late(late) => late.on_resent(io.truth, fate),
-            Kind::Verdict { key } => on_verdict(io, &key, &answer),
+            Kind::Resend(late) => late.on_resent(io.truth, fate),
+            Kind::FinalRead { key } => on_final_read(io, &key, &answer),
             Kind::Ordered(_) => unreachable!("it was handled above"),
         }
         self.end_attempt(io, fate);
@@ -432,21 +433,21 @@ impl Client {
 
     /// Sends whatever follows an attempt: a retry, a question about it, or the next operation.
     fn end_attempt(&mut self, io: &mut Io<'_>, fate: Fate) {
-        let next = match &mut self.tries {
-            Some(tries) => tries.retry(io, self.index, fate),
+        let next = match &mut self.attempts {
+            Some(attempts) => attempts.retry(io, self.index, fate),
             None => self.ordered.retry(io, self.index, fate),
         };
-        match next.or_else(|| self.tries.take()?.finish(io, self.index)) {
+        match next.or_else(|| self.attempts.take()?.finish(io, self.index)) {
             Some(prepared) => self.ask(io, prepared, None),
             None => self.rest(io),
         }
     }
 
     /// Records a write's outcome in the history, unless further attempts may still change it.
-    fn on_written(&mut self, io: &mut Io<'_>, ids: &[WriteId], firm: bool, fate: Fate) {
-        if fate == Fate::Acknowledged || self.tries.is_none() {
+    fn on_written(&mut self, io: &mut Io<'_>, ids: &[WriteId], at_quorum: bool, fate: Fate) {
+        if fate == Fate::Acknowledged || self.attempts.is_none() {
             for &id in ids {
-                io.truth.history.told(id, fate, io.env.now_us, firm);
+                io.truth.history.told(id, fate, io.env.now_us, at_quorum);
                 quorums::audit_reads_of(io.truth, io.hosts, id);
             }
         }
@@ -461,57 +462,57 @@ impl Client {
         answer: Answer,
     ) {
         let partition = io.truth.partition(key);
-        let told_ms = io.connections[self.index].told_ms;
+        let reply_ms = io.connections[self.index].reply_ms;
         io.note_time();
         if siblings && answer.ok {
             let values: Vec<Bytes> = answer.values.into_iter().map(Bytes::from).collect();
             check_doubles(io.truth, key, &values);
-            io.truth.history.check_living(partition, key, &values, told_ms, Some(reader));
+            io.truth.history.check_unexpired(partition, key, &values, reply_ms, Some(reader));
             io.truth.history.shown(partition, key, &values, Some(reader));
             if let Some(token) = answer.context {
                 let seen = io.truth.history.seen_by(partition, key, &values);
-                self.memory.insert(key.clone(), Memory { token, seen });
-                self.learned = Some(key.clone());
+                self.contexts.insert(key.clone(), CachedContext { token, seen });
+                self.just_read = Some(key.clone());
             }
         } else if let Some(value) = answer.value.map(Bytes::from) {
             let shown = std::slice::from_ref(&value);
             io.truth.history.shown(partition, key, shown, None);
-            io.truth.history.check_living(partition, key, shown, told_ms, Some(reader));
+            io.truth.history.check_unexpired(partition, key, shown, reply_ms, Some(reader));
             io.connections[self.index].shown.insert(key.clone(), value);
         }
     }
 
     /// Handles a client timeout, which is a violation unless the node died or was paused meanwhile.
-    pub(in crate::sim) fn on_give_up(&mut self, io: &mut Io<'_>, operation: u64) {
+    pub(in crate::sim) fn on_timeout(&mut self, io: &mut Io<'_>, operation: u64) {
         let Some(pending) = self.pending.take_if(|it| it.number == operation) else { return };
-        self.on_silence(io, &pending);
+        self.on_no_reply(io, &pending);
         if let Some(place) = io.node(self.index)
             && io.hosts[place].paused_until_us <= pending.began_us
-            && !pending.is_half
+            && !pending.is_truncated
         {
-            let (client, node, seconds) = (self.index, place + 1, PATIENCE_US / 1_000_000);
+            let (client, node, seconds) = (self.index, place + 1, CLIENT_TIMEOUT_US / 1_000_000);
             let kind = &pending.kind;
             let text =
                 format!("client {client} got no reply from n{node} within {seconds} s: {kind:?}");
-            io.truth.complain("V1 every question is answered", text);
+            io.truth.violate("V1 every request gets a reply", text);
         }
         io.hang_up(self.index);
-        self.end_attempt(io, pending.fate_of_silence());
+        self.end_attempt(io, pending.fate_without_reply());
     }
 
     /// Handles the death of the connected process.
     pub(in crate::sim) fn on_disconnect(&mut self, io: &mut Io<'_>) {
         let Some(pending) = self.pending.take() else { return };
         let cause = io.env.trace.cause();
-        self.on_silence(io, &pending);
-        self.end_attempt(io, pending.fate_of_silence());
+        self.on_no_reply(io, &pending);
+        self.end_attempt(io, pending.fate_without_reply());
         io.env.trace.resume(cause);
     }
 
     /// Handles a request that will never get a reply.
-    fn on_silence(&mut self, io: &mut Io<'_>, pending: &Pending) {
+    fn on_no_reply(&mut self, io: &mut Io<'_>, pending: &Pending) {
         io.env.tally.unknown += 1;
-        if pending.fate_of_silence() == Fate::Refused && self.tries.is_none() {
+        if pending.fate_without_reply() == Fate::Refused && self.attempts.is_none() {
             for &id in pending.kind.writes() {
                 io.truth.history.told(id, Fate::Refused, io.env.now_us, false);
             }
@@ -520,11 +521,11 @@ impl Client {
         if pending.kind.is_asked_for() {
             io.tell_driver(self.index, || application::Answer::Unknown);
         }
-        if let Some((expected, promise)) = &pending.expect
+        if let Some((expected, invariant)) = &pending.expect
             && *expected != Answered::Unknown
         {
             let text = format!("expected the reply {expected}, got none");
-            io.truth.history.violate(promise, &pending.kind.key(), text);
+            io.truth.history.violate(invariant, &pending.kind.key(), text);
         }
     }
 }
@@ -535,7 +536,7 @@ pub(in crate::sim) fn bulk(
     items: &[(Key, Bytes)],
     ttl_us: u64,
     rest: &str,
-    firm: bool,
+    at_quorum: bool,
 ) -> Prepared {
     let mut ids = Vec::new();
     let mut fields = Vec::new();
@@ -550,25 +551,25 @@ pub(in crate::sim) fn bulk(
     let fields = fields.join(",");
     let line = format!("{{\"cmd\":\"BULK_SET\",\"items\":[{fields}],{rest}}}\n");
     let first = items.first().map_or_else(|| Key::plain(""), |(key, _)| key.clone());
-    (Kind::Bulk { first, ids, firm }, line)
+    (Kind::Bulk { first, ids, at_quorum }, line)
 }
 
-fn on_verdict(io: &mut Io<'_>, key: &Key, answer: &Answer) {
+fn on_final_read(io: &mut Io<'_>, key: &Key, answer: &Answer) {
     if answer.ok {
         let values: Vec<Bytes> = answer.values.iter().cloned().map(Bytes::from).collect();
         io.note_time();
         check_doubles(io.truth, key, &values);
         io.truth.history.settled(io.truth.partition(key), key, &values);
-        io.truth.verdicts.insert(key.clone(), values);
+        io.truth.final_values.insert(key.clone(), values);
     }
 }
 
 impl Pending {
     /// The outcome if no reply comes: unknown, except that a partial request or an invalid token
     /// must never be applied.
-    fn fate_of_silence(&self) -> Fate {
+    fn fate_without_reply(&self) -> Fate {
         let is_foreign = matches!(self.kind, Kind::Write { is_foreign: true, .. });
-        if self.is_half || is_foreign { Fate::Refused } else { Fate::Open }
+        if self.is_truncated || is_foreign { Fate::Refused } else { Fate::Open }
     }
 }
 
@@ -624,14 +625,14 @@ impl Answer {
 
 impl Kind {
     /// The bookkeeping and JSON line of a SCAN, COUNT or EXPLAIN.
-    pub(in crate::sim) fn look(look: Look) -> Prepared {
-        let line = look.line();
-        (Self::Look(look), line)
+    pub(in crate::sim) fn query(query: Query) -> Prepared {
+        let line = query.line();
+        (Self::Query(query), line)
     }
 
     /// Whether the request is a client's own, whose reply goes to the application.
     fn is_asked_for(&self) -> bool {
-        !matches!(self, Self::Verdict { .. } | Self::Outcome { .. } | Self::Late(_))
+        !matches!(self, Self::FinalRead { .. } | Self::Outcome { .. } | Self::Resend(_))
     }
 
     /// The request's key; for a batch, the first.
@@ -639,13 +640,15 @@ impl Kind {
         match self {
             Self::Read { key, .. }
             | Self::Write { key, .. }
-            | Self::Outcome { late: Late { key, .. }, .. }
-            | Self::Late(Late { key, .. })
-            | Self::Verdict { key }
+            | Self::Outcome { late: SentWrite { key, .. }, .. }
+            | Self::Resend(SentWrite { key, .. })
+            | Self::FinalRead { key }
             | Self::Ordered(key)
-            | Self::Look(Look::Explain { key, .. })
+            | Self::Query(Query::Explain { key, .. })
             | Self::Bulk { first: key, .. } => key.clone(),
-            Self::Look(Look::Walk { .. } | Look::Count { .. } | Look::Search(_)) => Key::plain(""),
+            Self::Query(Query::Scan { .. } | Query::Count { .. } | Query::Search(_)) => {
+                Key::plain("")
+            }
         }
     }
 
@@ -655,16 +658,16 @@ impl Kind {
             Self::Write { id, .. } => std::slice::from_ref(id),
             Self::Bulk { ids, .. } => ids,
             Self::Read { .. }
-            | Self::Look(_)
+            | Self::Query(_)
             | Self::Outcome { .. }
-            | Self::Late(_)
+            | Self::Resend(_)
             | Self::Ordered(_)
-            | Self::Verdict { .. } => &[],
+            | Self::FinalRead { .. } => &[],
         }
     }
 }
 
 /// Encodes bytes as a JSON string. Scenario keys and values are text.
 pub(in crate::sim) fn quoted(bytes: &Bytes) -> String {
-    serde_json::to_string(&String::from_utf8_lossy(bytes)).expect("text has a form in JSON")
+    serde_json::to_string(&String::from_utf8_lossy(bytes)).expect("a string serialises to JSON")
 }

@@ -22,16 +22,18 @@ use super::scenario::{Action, Operation, Step};
 use super::search::Searcher;
 use super::subscribers::PubSub;
 use super::transactions::Transactions;
-use super::world::Happening;
+use super::world::SimEvent;
 use super::world::env::Env;
 use super::world::network::Place;
 use crate::hash::Key;
 use io::Io;
-pub(super) use json::{Answer, Client, Expected, Kind, PATIENCE_US, Prepared, SCENARIO, quoted};
+pub(super) use json::{
+    Answer, CLIENT_TIMEOUT_US, Client, Expected, Kind, Prepared, SCENARIO, quoted,
+};
 use workload::Workload;
 
 /// Number of checker clients, which send only the requests of the final checks.
-const JUDGES: usize = 4;
+const CHECKERS: usize = 4;
 /// Period of the timer of racers, probers and subscribers.
 const TICK_US: u64 = 100_000;
 
@@ -70,7 +72,7 @@ impl Clients {
         };
         let pipeline = |(index, first)| PipelineClient::new(index, first, &env.rng);
         Self {
-            json: (0..piped.end + JUDGES).map(client).collect(),
+            json: (0..piped.end + CHECKERS).map(client).collect(),
             keys: (0..options.keys).map(workload::key).collect(),
 
             timed: racers.start..pubsub.end,
@@ -83,8 +85,8 @@ impl Clients {
     }
 
     /// The indexes of the checker clients.
-    pub(super) fn judges(&self) -> Range<usize> {
-        self.json.len() - JUDGES..self.json.len()
+    pub(super) fn checkers(&self) -> Range<usize> {
+        self.json.len() - CHECKERS..self.json.len()
     }
 
     pub(super) fn are_idle(&self) -> bool {
@@ -96,7 +98,7 @@ impl Clients {
         self.pipelines.iter().for_each(|client| client.sleep(io.env));
         self.transactions.start(io.env);
         if !self.timed.is_empty() {
-            io.env.schedule(0, Happening::Tick);
+            io.env.schedule(0, SimEvent::Tick);
         }
         self.json.iter().filter(|client| client.draws).for_each(|client| client.think(io.env));
     }
@@ -104,13 +106,13 @@ impl Clients {
     /// Stops every JSON client after its current operation, and cancels pending client faults.
     pub(super) fn stop(&mut self) {
         for client in &mut self.json {
-            (client.draws, client.next_is_half) = (false, None);
+            (client.draws, client.next_fault) = (false, None);
         }
     }
 
     /// Passes an operation to its client, and records it as a step for replay.
     pub(super) fn submit(&mut self, io: &mut Io<'_>, operation: Operation) {
-        let at_us = io.env.since_birth_us();
+        let at_us = io.env.elapsed_us();
         io.env.recorded.push(Step { at_us, action: Action::Ask(operation.clone()) });
         self.json[operation.client].submit(io, operation);
     }
@@ -142,12 +144,12 @@ impl Clients {
         let next = driver.map(|driver| driver.next(client, &mut io.env.rng.client, writes + 1));
         let mut workload = Workload::new(io.env, &self.keys, writes);
         let (via, (request, level)) = match next {
-            None => workload.draw(node, &mut self.json[client].learned),
+            None => workload.draw(node, &mut self.json[client].just_read),
             Some(Next::Ask(Question { request, level })) => {
                 (workload.draw_via(node), (request, level))
             }
             Some(Next::Wait(us)) => {
-                return io.env.schedule(us.max(1), Happening::Client { client });
+                return io.env.schedule(us.max(1), SimEvent::Client { client });
             }
             Some(Next::Stop) => return self.json[client].draws = false,
         };
@@ -157,7 +159,7 @@ impl Clients {
     /// The timer of racers, probers and subscribers, which runs until the workload ends.
     pub(super) fn on_tick(&mut self, io: &mut Io<'_>) {
         io.truth.sample_health(io.env, io.hosts);
-        if io.env.since_birth_us() >= io.env.options.duration_us {
+        if io.env.elapsed_us() >= io.env.options.duration_us {
             self.races.end(io.env.now_us);
             self.probers.end();
             self.pubsub.end(io);
@@ -166,7 +168,7 @@ impl Clients {
         self.races.tick(io);
         self.probers.tick(io);
         self.pubsub.tick(io);
-        io.env.schedule(TICK_US, Happening::Tick);
+        io.env.schedule(TICK_US, SimEvent::Tick);
     }
 
     /// Takes the bytes that a node writes to a connection, if a RESP client awaits them.
@@ -186,9 +188,9 @@ impl Clients {
     }
 
     /// Sends the final reads of as many of these keys as there are idle clients.
-    pub(super) fn ask_verdicts(&mut self, io: &mut Io<'_>, keys: Vec<Key>) {
+    pub(super) fn send_final_reads(&mut self, io: &mut Io<'_>, keys: Vec<Key>) {
         let idle =
             self.json.iter_mut().filter(|it| it.is_idle() && !self.timed.contains(&it.index));
-        idle.zip(keys).for_each(|(client, key)| client.ask_verdict(io, key));
+        idle.zip(keys).for_each(|(client, key)| client.send_final_read(io, key));
     }
 }

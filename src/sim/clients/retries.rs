@@ -19,16 +19,16 @@ use crate::hash::Key;
 use crate::sim::oracle::{Claim, Fate, GroundTruth, WriteId};
 
 /// The invariant that a false outcome violates.
-const TRUE: &str = "O2 an outcome is true";
+const TRUE: &str = "O2 OUTCOME is correct";
 
 /// A write that is sent more than once.
 #[derive(Clone, Debug)]
-pub(in crate::sim) struct Tries {
+pub(in crate::sim) struct Attempts {
     id: RequestId,
     /// Fingerprint of the request; it decides whether and how the id is reused.
     mark: u64,
     /// The request line, followed by its bookkeeping.
-    question: String,
+    request_line: String,
     kind: Kind,
     /// Attempts remaining.
     left: u8,
@@ -39,32 +39,32 @@ pub(in crate::sim) struct Tries {
 
 /// A write whose attempts have all finished.
 #[derive(Clone, Debug)]
-pub(in crate::sim) struct Late {
+pub(in crate::sim) struct SentWrite {
     /// The write's key; for a batch, the first.
     pub(in crate::sim) key: Key,
     pub(in crate::sim) ids: Vec<WriteId>,
     /// The request line, for resending.
-    pub(in crate::sim) question: String,
+    pub(in crate::sim) request_line: String,
 }
 
-impl Tries {
+impl Attempts {
     /// Records the first attempt of a write.
     pub(super) fn new(
         io: &mut Io<'_>,
         client: usize,
         (id, mark): (RequestId, u64),
-        (kind, question): Prepared,
+        (kind, request_line): Prepared,
     ) -> Self {
         io.truth.history.named(kind.writes(), id);
         let (left, place) = (io.env.options.tries.saturating_sub(1), io.node(client).unwrap_or(0));
-        Self { id, mark, question, kind, left, place, fates: vec![] }
+        Self { id, mark, request_line, kind, left, place, fates: vec![] }
     }
 
     /// Handles the end of an attempt. Returns the next one, if any is left.
     pub(super) fn retry(&mut self, io: &mut Io<'_>, client: usize, fate: Fate) -> Option<Prepared> {
         self.fates.push(fate);
         io.connect_for_retry(client, &mut self.left, &mut self.place)
-            .then(|| (self.kind.clone(), self.question.clone()))
+            .then(|| (self.kind.clone(), self.request_line.clone()))
     }
 
     /// After the last attempt, queries the outcome or reuses the id.
@@ -82,12 +82,12 @@ impl Tries {
         if self.mark.is_multiple_of(share) {
             return self.reuse(io, client);
         }
-        let Self { id, question, kind, place, .. } = self;
+        let Self { id, request_line, kind, place, .. } = self;
         io.connect_after(client, place).then_some(())?;
         let key = kind.key();
         let name = quoted(&key.bytes);
         let line = format!("{{\"cmd\":\"OUTCOME\",\"key\":{name},\"request_id\":\"{id}\"}}\n");
-        let late = Late { key, ids: kind.writes().to_vec(), question };
+        let late = SentWrite { key, ids: kind.writes().to_vec(), request_line };
         Some((Kind::Outcome { late, fate }, line))
     }
 
@@ -97,7 +97,7 @@ impl Tries {
         let Self { id, mark, kind, place, .. } = self;
         let &first = kind.writes().first().filter(|_| io.connect(client, Some(*place)))?;
         let fields = format!("\"level\":\"quorum\",\"request_id\":\"{id}\"");
-        let (kind, question) = if let Kind::Bulk { .. } = kind {
+        let (kind, request_line) = if let Kind::Bulk { .. } = kind {
             // Use other keys, whose coordinators need not know the id, and in half of the cases one
             // of the original keys. Use no randomness, so that a recorded scenario replays
             // identically.
@@ -106,24 +106,24 @@ impl Tries {
             let same = (mark >> 7 & 1 == 0).then(|| kind.key());
             let all: BTreeSet<Key> = others.chain(same).collect();
             let items: Vec<_> = all.into_iter().zip((0..).map(|at| again(first, at))).collect();
-            let (kind, question) = bulk(io, client, &items, 0, &fields, true);
+            let (kind, request_line) = bulk(io, client, &items, 0, &fields, true);
             io.truth.batches.push(kind.writes().to_vec());
-            (kind, question)
+            (kind, request_line)
         } else {
             let key = kind.key();
             let value = again(first, 0);
             let write = io.truth.begin_write(&key, Some(&value), Claim::Known);
             let (name, value) = (quoted(&key.bytes), quoted(&value));
-            let question =
+            let request_line =
                 format!("{{\"cmd\":\"SET\",\"key\":{name},\"value\":{value},{fields}}}\n");
-            (Kind::Write { key, id: write, firm: true, is_foreign: false }, question)
+            (Kind::Write { key, id: write, at_quorum: true, is_foreign: false }, request_line)
         };
         io.truth.history.named(kind.writes(), *id);
-        Some((kind, question))
+        Some((kind, request_line))
     }
 }
 
-impl Late {
+impl SentWrite {
     /// Checks an OUTCOME reply. If the write will never be applied, returns it for resending.
     pub(super) fn on_outcome(
         self,
@@ -132,8 +132,8 @@ impl Late {
         fate: Fate,
         known: &str,
     ) -> Option<Prepared> {
-        let Late { key, ids, .. } = &self;
-        let is_excused = ids.iter().any(|&id| io.truth.history.was_not_stored_of(id));
+        let SentWrite { key, ids, .. } = &self;
+        let is_excused = ids.iter().any(|&id| io.truth.history.is_write_lost(id));
         if known == "not_applied" && !is_excused {
             io.env.tally.not_applied += 1;
             if fate == Fate::Acknowledged {
@@ -143,8 +143,8 @@ impl Late {
             for &id in ids {
                 io.truth.history.told(id, Fate::Refused, io.env.now_us, false);
             }
-            let (question, here) = (self.question.clone(), io.node(client).unwrap_or(0));
-            return io.connect_after(client, here).then_some((Kind::Late(self), question));
+            let (request_line, here) = (self.request_line.clone(), io.node(client).unwrap_or(0));
+            return io.connect_after(client, here).then_some((Kind::Resend(self), request_line));
         }
         if known == "applied" && fate == Fate::Refused {
             let text = String::from("every attempt was refused, but the write was applied");
@@ -156,7 +156,7 @@ impl Late {
     /// Checks the reply to such a resend. The history already has the write as refused, and checks
     /// that its value never appears.
     pub(super) fn on_resent(&self, truth: &mut GroundTruth, fate: Fate) {
-        let is_excused = self.ids.iter().any(|&id| truth.history.was_not_stored_of(id));
+        let is_excused = self.ids.iter().any(|&id| truth.history.is_write_lost(id));
         if fate == Fate::Acknowledged && !is_excused {
             let text = String::from("a write was reported as never applied, and was applied later");
             truth.history.violate(TRUE, &self.key, text);
@@ -169,7 +169,7 @@ pub(super) fn check_doubles(truth: &mut GroundTruth, key: &Key, values: &[Bytes]
     let twice = values.iter().enumerate().find(|(at, value)| values[..*at].contains(value));
     if let Some((_, value)) = twice {
         let text = format!("{} was returned twice", value.escape_ascii());
-        truth.history.violate("A1 a request shows once", key, text);
+        truth.history.violate("A1 a read returns a write once", key, text);
     }
 }
 

@@ -9,7 +9,7 @@ use super::io::Io;
 use super::{Answer, Kind, quoted};
 use crate::api::Level;
 use crate::hash::Key;
-use crate::sim::oracle::{GroundTruth, Walk};
+use crate::sim::oracle::{GroundTruth, Scan};
 use crate::sim::ordered::bucket_of;
 use crate::sim::scenario::Answered;
 use crate::sim::search::Probe;
@@ -20,22 +20,22 @@ use crate::sim::world::host::Hosts;
 const EXPLAINED: usize = 3;
 /// Time limit for the checks of the quiescent cluster, followed by their polling interval.
 const REST_US: u64 = 10_000_000;
-const GLANCE_US: u64 = 20_000;
+const POLL_US: u64 = 20_000;
 /// The invariant that a wrong count or listing violates.
-const COUNTED: &str = "C1 at rest all is counted and listed";
+const COUNTED: &str = "C1 counts and scans are exact when idle";
 
 /// A SCAN, COUNT or EXPLAIN in progress.
 #[derive(Clone, Debug)]
-pub(in crate::sim) enum Look {
+pub(in crate::sim) enum Query {
     /// A full scan; each page is requested from the next node.
-    Walk {
+    Scan {
         /// Maximum keys per page.
         limit: u32,
         level: Level,
         /// Cursor of the next page.
         cursor: String,
         /// The keys listed so far.
-        walk: Walk,
+        scan: Scan,
         /// The exact result required, if the cluster is quiescent.
         exactly: Option<BTreeSet<Key>>,
     },
@@ -69,17 +69,17 @@ struct Version {
     dot: String,
 }
 
-impl Look {
+impl Query {
     /// A scan that begins now.
-    pub(in crate::sim) fn walk(limit: u32, level: Level, now_us: u64) -> Self {
-        let (cursor, walk) = (String::from("0"), Walk::new(now_us, level != Level::One));
-        Self::Walk { limit, level, cursor, walk, exactly: None }
+    pub(in crate::sim) fn scan(limit: u32, level: Level, now_us: u64) -> Self {
+        let (cursor, scan) = (String::from("0"), Scan::new(now_us, level != Level::One));
+        Self::Scan { limit, level, cursor, scan, exactly: None }
     }
 
     /// The request line; for a scan, that of its next page.
     pub(in crate::sim) fn line(&self) -> String {
         match self {
-            Self::Walk { limit, level, cursor, .. } => format!(
+            Self::Scan { limit, level, cursor, .. } => format!(
                 "{{\"cmd\":\"SCAN\",\"cursor\":\"{cursor}\",\"limit\":{limit},\"level\":\"{}\"}}\n",
                 level.name()
             ),
@@ -99,23 +99,23 @@ impl Look {
             return None;
         }
         match self {
-            Self::Walk { limit, level, mut walk, exactly, .. } => {
-                answer.keys.iter().for_each(|key| walk.comes_by(Key::plain(key.clone())));
+            Self::Scan { limit, level, mut scan, exactly, .. } => {
+                answer.keys.iter().for_each(|key| scan.push(Key::plain(key.clone())));
                 let cursor = answer.cursor.clone().unwrap_or_default();
                 if cursor != "0" {
-                    return Some(Self::Walk { limit, level, cursor, walk, exactly });
+                    return Some(Self::Scan { limit, level, cursor, scan, exactly });
                 }
                 io.env.tally.walks += 1;
                 if let Some(expected) = exactly
-                    && walk.keys() != expected
+                    && scan.keys() != expected
                 {
-                    let text = format!("a scan returned {:?} instead of {expected:?}", walk.keys());
-                    io.truth.complain(COUNTED, text);
+                    let text = format!("a scan returned {:?} instead of {expected:?}", scan.keys());
+                    io.truth.violate(COUNTED, text);
                 }
                 let partitions = io.env.options.partitions;
                 // Expired values may be missing by now, along with those that they superseded.
                 io.note_time();
-                io.truth.history.walked(&walk, |key| key.token.partition(partitions));
+                io.truth.history.check_scan(&scan, |key| key.token.partition(partitions));
             }
             Self::Count { exactly, .. } => {
                 let counted = answer.count.unwrap_or(u64::MAX);
@@ -123,7 +123,7 @@ impl Look {
                 if counted > most || exactly.is_some_and(|expected| counted != expected) {
                     let there = exactly.unwrap_or(most);
                     let text = format!("the key count is {counted}, but should be {there}");
-                    io.truth.complain(COUNTED, text);
+                    io.truth.violate(COUNTED, text);
                 }
             }
             Self::Search(_) => unreachable!("the oracle of searches reads their replies"),
@@ -174,44 +174,44 @@ fn check_explained(
         }
     }
     for text in found {
-        truth.history.violate("O1 explanations tell what replicas hold", key, text);
+        truth.history.violate("O1 EXPLAIN matches the disks", key, text);
     }
 }
 
 /// Runs COUNT, EXPLAIN and SCAN once the cluster is quiescent and every key has been read, so
 /// that all replicas are up to date.
-pub(in crate::sim) fn look_at_rest(world: &mut World) {
-    let is_rebuilding = world.hosts.iter().any(|machine| machine.is_rebuilding);
+pub(in crate::sim) fn check_at_rest(world: &mut World) {
+    let is_rebuilding = world.hosts.iter().any(|host| host.is_rebuilding);
     // A value could expire between two of the checks and make them disagree.
-    if is_rebuilding || world.truth.history.has_ends() || world.env.has_primary() {
+    if is_rebuilding || world.truth.history.has_ttls() || world.env.has_primary() {
         return;
     }
-    world.truth.verdicts.retain(|key, _| bucket_of(key).is_none());
-    let there = world.truth.verdicts.iter().filter(|(_, values)| !values.is_empty());
+    world.truth.final_values.retain(|key, _| bucket_of(key).is_none());
+    let there = world.truth.final_values.iter().filter(|(_, values)| !values.is_empty());
     let keys: BTreeSet<Key> = there.map(|(key, _)| key.clone()).collect();
     let level = Level::All;
-    let mut looks = vec![Look::Count { level, exactly: Some(keys.len() as u64) }];
-    let explained = world.truth.verdicts.keys().take(EXPLAINED).cloned();
-    looks.extend(explained.map(|key| Look::Explain { key, at_rest: true }));
-    let mut walk = Look::walk(100, Level::Quorum, world.env.now_us);
-    if let Look::Walk { exactly, .. } = &mut walk {
+    let mut queries = vec![Query::Count { level, exactly: Some(keys.len() as u64) }];
+    let explained = world.truth.final_values.keys().take(EXPLAINED).cloned();
+    queries.extend(explained.map(|key| Query::Explain { key, at_rest: true }));
+    let mut scan = Query::scan(100, Level::Quorum, world.env.now_us);
+    if let Query::Scan { exactly, .. } = &mut scan {
         *exactly = Some(keys);
     }
-    looks.push(walk);
+    queries.push(scan);
     let end_us = world.env.now_us + REST_US;
-    for (client, look) in world.clients.judges().cycle().zip(looks) {
+    for (client, query) in world.clients.checkers().cycle().zip(queries) {
         while world.env.now_us < end_us && !world.clients.json[client].is_idle() {
-            world.run_until(world.env.now_us + GLANCE_US);
+            world.run_until(world.env.now_us + POLL_US);
         }
         world.with_clients(|clients, io| {
             let (checker, place) = (&mut clients.json[client], client % io.hosts.len());
             if checker.is_idle() && io.connect(client, Some(place)) {
-                checker.ask(io, Kind::look(look), Some((Answered::Ok, COUNTED)));
+                checker.ask(io, Kind::query(query), Some((Answered::Ok, COUNTED)));
             }
         });
     }
     while world.env.now_us < end_us && !world.clients.are_idle() {
-        world.run_until(world.env.now_us + GLANCE_US);
+        world.run_until(world.env.now_us + POLL_US);
     }
 }
 
@@ -223,23 +223,23 @@ mod tests {
     use crate::sim::scenario::options::Options;
 
     /// The invariants that are violated if, in a cluster under load, a request gets this reply.
-    fn broken(look: impl FnOnce(&World) -> (Look, String)) -> Vec<&'static str> {
+    fn broken(query: impl FnOnce(&World) -> (Query, String)) -> Vec<&'static str> {
         let mut world = World::new(Scenario::of("looks", Options::calm(5)), false);
         world.run_until(4_000_000);
         world.with_clients(Clients::start);
         world.run_until(8_000_000);
-        let (look, line) = look(&world);
+        let (query, line) = query(&world);
         let answer: Answer = serde_json::from_str(&line).unwrap();
-        assert!(world.with_clients(|_, io| look.check(io, &answer)).is_none());
+        assert!(world.with_clients(|_, io| query.check(io, &answer)).is_none());
         world.truth.history.violations().iter().map(|violation| violation.invariant).collect()
     }
 
     #[test]
-    fn a_count_that_is_wrong_at_rest_is_found() {
+    fn a_wrong_count_is_a_violation() {
         let count = |exactly, count: u64| {
             broken(|_| {
-                let look = Look::Count { level: Level::All, exactly };
-                (look, format!("{{\"ok\":true,\"count\":{count}}}"))
+                let query = Query::Count { level: Level::All, exactly };
+                (query, format!("{{\"ok\":true,\"count\":{count}}}"))
             })
         };
         assert!(count(Some(3), 3).is_empty());
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn an_explanation_of_what_a_replica_does_not_hold_is_found() {
+    fn explaining_a_version_that_a_replica_lacks_is_a_violation() {
         let explain = |dot: Option<&'static str>| {
             broken(|world| {
                 let siblings = world.truth.ledger.siblings(1);
@@ -264,10 +264,10 @@ mod tests {
                     "{{\"ok\":true,\"replicas\":[{{{replica},\"versions\":[{}]}}]}}",
                     versions.join(",")
                 );
-                (Look::Explain { key, at_rest: true }, line)
+                (Query::Explain { key, at_rest: true }, line)
             })
         };
         assert!(explain(None).is_empty());
-        assert!(explain(Some("00000001.7:3")).contains(&"O1 explanations tell what replicas hold"));
+        assert!(explain(Some("00000001.7:3")).contains(&"O1 EXPLAIN matches the disks"));
     }
 }

@@ -14,7 +14,7 @@ use crate::sim::oracle::Witnessed;
 
 /// A client's session token, and what the session has seen of each key.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Carried {
+pub(in crate::sim) struct Session {
     /// Checker clients use no session: a value that they saw may survive only on a replica that
     /// cannot serve it yet.
     is_enabled: bool,
@@ -22,7 +22,7 @@ pub(in crate::sim) struct Carried {
     keys: BTreeMap<Key, Witnessed>,
 }
 
-impl Carried {
+impl Session {
     pub(super) fn new(is_enabled: bool) -> Self {
         Self { is_enabled, ..Self::default() }
     }
@@ -61,11 +61,11 @@ impl Carried {
             }
             Kind::Write { .. }
             | Kind::Bulk { .. }
-            | Kind::Look(_)
+            | Kind::Query(_)
             | Kind::Outcome { .. }
-            | Kind::Late(_)
+            | Kind::Resend(_)
             | Kind::Ordered(_)
-            | Kind::Verdict { .. } => {}
+            | Kind::FinalRead { .. } => {}
         }
     }
 

@@ -33,7 +33,7 @@ pub(in crate::sim) struct Workload<'a> {
 
 impl<'a> Workload<'a> {
     pub(super) fn new(env: &'a mut Env, keys: &'a [Key], writes: u64) -> Self {
-        let elapsed_us = env.since_birth_us();
+        let elapsed_us = env.elapsed_us();
         Self { rng: &mut env.rng.client, options: &env.options, keys, writes, elapsed_us }
     }
 

@@ -4,7 +4,8 @@
 //! all of its faults.
 
 use super::{
-    Astray, ClientFault, Death, DiskFault, Dying, Fault, LinkFault, Names, NodeFault, Rotting,
+    BadWrite, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, LinkFault, NodeFault,
+    RotTarget,
 };
 use crate::sim::world::disk::Unsynced;
 use crate::sim::world::network::Place;
@@ -418,14 +419,14 @@ impl Fault {
 impl DiskFault {
     fn parts(&self) -> (&'static str, Vec<Part>) {
         match *self {
-            Self::Rot(rotting) => ("rot", vec![Part::Word(rotting.name())]),
+            Self::Rot(target) => ("rot", vec![Part::Word(target.name())]),
             Self::Error(call) => ("disk_error", vec![Part::Number(call)]),
             Self::Death(Death { after, of, how, back_us }) => {
                 let (of, how) = (Part::Word(of.name()), Part::Word(how.name()));
                 ("die_at_name", vec![of, Part::Number(after), how, Part::Time(back_us)])
             }
-            Self::Astray(Astray::Lost) => ("lost_write", Vec::new()),
-            Self::Astray(Astray::Misdirected) => ("misdirected_write", Vec::new()),
+            Self::Astray(BadWrite::Lost) => ("lost_write", Vec::new()),
+            Self::Astray(BadWrite::Misdirected) => ("misdirected_write", Vec::new()),
             Self::LoseFile => ("lost_file", Vec::new()),
             Self::Full { room, span_us } => {
                 ("disk_full", vec![Part::Number(room), Part::Time(span_us)])
@@ -439,17 +440,17 @@ impl DiskFault {
 
     fn of_parts(name: &str, parts: &[Part]) -> Option<Self> {
         Some(match (name, parts) {
-            ("rot", [Part::Word(word)]) => Self::Rot(Rotting::of(word)?),
+            ("rot", [Part::Word(word)]) => Self::Rot(RotTarget::of(word)?),
             ("disk_error", [Part::Number(call)]) => Self::Error(*call),
             (
                 "die_at_name",
                 [Part::Word(of), Part::Number(after), Part::Word(how), Part::Time(back_us)],
             ) => {
-                let (of, how) = (Names::of(of)?, Dying::of(how)?);
+                let (of, how) = (DirectoryOps::of(of)?, CrashKind::of(how)?);
                 Self::Death(Death { after: *after, of, how, back_us: *back_us })
             }
-            ("lost_write", []) => Self::Astray(Astray::Lost),
-            ("misdirected_write", []) => Self::Astray(Astray::Misdirected),
+            ("lost_write", []) => Self::Astray(BadWrite::Lost),
+            ("misdirected_write", []) => Self::Astray(BadWrite::Misdirected),
             ("lost_file", []) => Self::LoseFile,
             ("disk_full", [Part::Number(room), Part::Time(span_us)]) => {
                 Self::Full { room: *room, span_us: *span_us }
@@ -515,7 +516,7 @@ impl Unsynced {
     }
 }
 
-impl Names {
+impl DirectoryOps {
     const ALL: [Self; 2] = [Self::Any, Self::Manifest];
 
     fn name(self) -> &'static str {
@@ -530,7 +531,7 @@ impl Names {
     }
 }
 
-impl Dying {
+impl CrashKind {
     const ALL: [Self; 3] = [Self::Crash, Self::PowerLoss, Self::Rot];
 
     fn name(self) -> &'static str {
@@ -546,7 +547,7 @@ impl Dying {
     }
 }
 
-impl Rotting {
+impl RotTarget {
     const ALL: [Self; 7] = [
         Self::Anywhere,
         Self::Record,
@@ -570,7 +571,7 @@ impl Rotting {
     }
 
     fn of(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|rotting| rotting.name() == name)
+        Self::ALL.into_iter().find(|target| target.name() == name)
     }
 }
 
@@ -579,16 +580,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_fault_of_the_catalogue_is_one_that_its_fields_make_and_that_has_them() {
+    fn every_fault_round_trips_through_its_fields() {
         for kind in CATALOGUE {
             let parts: Vec<Part> = kind.fields.iter().map(|(_, shape)| some(*shape)).collect();
             let fault = Fault::of_parts(kind.name, &parts);
             let fault = fault.unwrap_or_else(|| panic!("{} is in the catalogue", kind.name));
             assert_eq!(fault.parts(), (kind.name, parts));
         }
-        assert_eq!(Rotting::ALL.map(Rotting::name), ROTTING);
-        assert_eq!(Dying::ALL.map(Dying::name), DEATHS);
-        assert_eq!(Names::ALL.map(Names::name), NAMES);
+        assert_eq!(RotTarget::ALL.map(RotTarget::name), ROTTING);
+        assert_eq!(CrashKind::ALL.map(CrashKind::name), DEATHS);
+        assert_eq!(DirectoryOps::ALL.map(DirectoryOps::name), NAMES);
     }
 
     fn some(shape: Shape) -> Part {

@@ -8,7 +8,7 @@ use rand::seq::SliceRandom as _;
 
 use super::planner::Plan;
 use super::{Fault, Planner};
-use crate::sim::world::Happening;
+use crate::sim::world::SimEvent;
 use crate::sim::world::disk::SECTOR_BYTES;
 use crate::sim::world::disk_events::Disks;
 use crate::sim::world::network::Place;
@@ -23,13 +23,13 @@ const DRAWS_MAX: u32 = 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskFault {
     /// Bit rot: a stored bit flips.
-    Rot(Rotting),
+    Rot(RotTarget),
     /// The nth disk operation from now fails; 1 is the next.
     Error(u64),
     /// The node goes down after a given number of directory operations.
     Death(Death),
     /// The next write is acknowledged, but lost or misdirected.
-    Astray(Astray),
+    Astray(BadWrite),
     /// A log segment is deleted.
     LoseFile,
     /// The disk is temporarily almost full.
@@ -52,7 +52,7 @@ pub enum DiskFault {
 
 /// A write that the disk acknowledges but does not perform correctly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Astray {
+pub enum BadWrite {
     /// A lost write: it never reaches the disk.
     Lost,
     /// A misdirected write: it lands in another sector of its file.
@@ -66,16 +66,16 @@ pub struct Death {
     /// pending, counting starts after it.
     pub after: u64,
     /// The directory operations that count.
-    pub of: Names,
+    pub of: DirectoryOps,
     /// The kind of crash.
-    pub how: Dying,
+    pub how: CrashKind,
     /// Downtime in microseconds.
     pub back_us: u64,
 }
 
 /// The directory operations that count towards a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Names {
+pub enum DirectoryOps {
     /// Any file creation, rename or removal.
     Any,
     /// Replacement of MANIFEST, which changes the log's set of segments.
@@ -84,7 +84,7 @@ pub enum Names {
 
 /// How a node goes down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dying {
+pub enum CrashKind {
     /// Process crash.
     Crash,
     /// Power loss.
@@ -95,7 +95,7 @@ pub enum Dying {
 
 /// The location of bit rot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rotting {
+pub enum RotTarget {
     /// Anywhere in any file of the log.
     Anywhere,
     /// In any record.
@@ -114,7 +114,7 @@ pub enum Rotting {
 
 /// The active and pending faults of a disk.
 #[derive(Clone, Debug, Default)]
-pub(in crate::sim) struct Trouble {
+pub(in crate::sim) struct ActiveDiskFaults {
     pub(in crate::sim) full_until_us: u64,
     slow_until_us: u64,
     slow_us: u64,
@@ -122,12 +122,12 @@ pub(in crate::sim) struct Trouble {
     was_slow_until_us: u64,
     pub(in crate::sim) stuck_until_us: u64,
     /// The fault for the next write that the budget allows.
-    pub(in crate::sim) astray: Option<Astray>,
+    pub(in crate::sim) astray: Option<BadWrite>,
     /// Pending crashes, in order.
     deaths: VecDeque<Death>,
 }
 
-impl Trouble {
+impl ActiveDiskFaults {
     /// When the last operation that began while the disk was slow or stuck completes.
     pub(in crate::sim) fn settled_us(&self, now_us: u64) -> u64 {
         let slowest_us = self.slow_until_us.min(now_us) + self.slow_us;
@@ -143,45 +143,45 @@ impl Trouble {
 impl Disks<'_> {
     pub(super) fn inject(&mut self, place: Place, fault: DiskFault) {
         let now_us = self.env.now_us;
-        let machine = &mut self.hosts[place];
+        let host = &mut self.hosts[place];
         match fault {
-            DiskFault::Rot(rotting) => self.rot(place, rotting),
+            DiskFault::Rot(target) => self.rot(place, target),
             DiskFault::Error(nth) => {
                 self.env.tally.disk_errors += 1;
-                machine.disk.fail_call(nth);
+                host.disk.fail_call(nth);
             }
-            DiskFault::Death(death) => machine.trouble.deaths.push_back(death),
-            DiskFault::Astray(astray) => machine.trouble.astray = Some(astray),
+            DiskFault::Death(death) => host.disk_faults.deaths.push_back(death),
+            DiskFault::Astray(astray) => host.disk_faults.astray = Some(astray),
             DiskFault::LoseFile => self.lose_file(place),
             DiskFault::Full { room, span_us } => {
                 self.env.tally.disks_full += 1;
                 // A short disk-full fault must not end a longer one that is still active.
-                let until_us = &mut machine.trouble.full_until_us;
+                let until_us = &mut host.disk_faults.full_until_us;
                 let is_full = *until_us > now_us;
                 *until_us = (*until_us).max(now_us + span_us);
-                let capacity = machine.disk.used() + room;
-                let earlier = if is_full { machine.disk.faults.capacity } else { u64::MAX };
-                machine.disk.faults.capacity = capacity.min(earlier);
+                let capacity = host.disk.used() + room;
+                let earlier = if is_full { host.disk.faults.capacity } else { u64::MAX };
+                host.disk.faults.capacity = capacity.min(earlier);
             }
             DiskFault::Slow { longest_us, span_us } => {
                 self.env.tally.disks_slow += 1;
-                machine.trouble.was_slow_until_us = machine.trouble.settled_us(now_us);
-                machine.trouble.slow_us = longest_us;
-                machine.trouble.slow_until_us = now_us + span_us;
+                host.disk_faults.was_slow_until_us = host.disk_faults.settled_us(now_us);
+                host.disk_faults.slow_us = longest_us;
+                host.disk_faults.slow_until_us = now_us + span_us;
             }
             DiskFault::Stuck(span_us) => {
                 self.env.tally.disks_slow += 1;
-                machine.trouble.stuck_until_us = now_us + span_us;
+                host.disk_faults.stuck_until_us = now_us + span_us;
             }
         }
     }
 
     /// Counts a directory operation on `file`, which may trigger a pending crash.
-    pub(in crate::sim) fn on_name(&mut self, place: Place, file: FileName) {
-        let deaths = &mut self.hosts[place].trouble.deaths;
+    pub(in crate::sim) fn on_directory_change(&mut self, place: Place, file: FileName) {
+        let deaths = &mut self.hosts[place].disk_faults.deaths;
         let counts = |death: &&mut Death| match death.of {
-            Names::Any => true,
-            Names::Manifest => file == FileName::Manifest,
+            DirectoryOps::Any => true,
+            DirectoryOps::Manifest => file == FileName::Manifest,
         };
         let Some(death) = deaths.front_mut().filter(counts) else { return };
         death.after = death.after.saturating_sub(1);
@@ -191,54 +191,54 @@ impl Disks<'_> {
         let Death { how, back_us, .. } = *death;
         deaths.pop_front();
         let dies = match how {
-            Dying::Crash | Dying::Rot => Fault::Crash(place),
-            Dying::PowerLoss => Fault::power_loss(place),
+            CrashKind::Crash | CrashKind::Rot => Fault::Crash(place),
+            CrashKind::PowerLoss => Fault::power_loss(place),
         };
-        self.env.schedule(0, Happening::Fault(dies));
-        if how == Dying::Rot {
-            let rots = Fault::Disk(place, DiskFault::Rot(Rotting::Last));
-            self.env.schedule(back_us / 2, Happening::Fault(rots));
+        self.env.schedule(0, SimEvent::Fault(dies));
+        if how == CrashKind::Rot {
+            let rots = Fault::Disk(place, DiskFault::Rot(RotTarget::Last));
+            self.env.schedule(back_us / 2, SimEvent::Fault(rots));
         }
-        self.env.schedule(back_us, Happening::Fault(Fault::Start(place)));
+        self.env.schedule(back_us, SimEvent::Fault(Fault::Start(place)));
     }
 
-    fn rot(&mut self, place: Place, rotting: Rotting) {
-        let mut chance = self.env.rng_now(Family::Damage, place, 0);
+    fn rot(&mut self, place: Place, target: RotTarget) {
+        let mut rng = self.env.rng_now(Family::Damage, place, 0);
         for _ in 0..DRAWS_MAX {
-            let Some((file, offset)) = self.draw_byte(place, rotting, &mut chance) else { return };
-            let bytes = match rotting {
-                Rotting::Sector => {
+            let Some((file, offset)) = self.draw_byte(place, target, &mut rng) else { return };
+            let bytes = match target {
+                RotTarget::Sector => {
                     let start = offset / SECTOR_BYTES as u64 * SECTOR_BYTES as u64;
                     start..start + SECTOR_BYTES as u64
                 }
-                Rotting::Anywhere
-                | Rotting::Record
-                | Rotting::Newest
-                | Rotting::Header
-                | Rotting::Sealed
-                | Rotting::Last => offset..offset + 1,
+                RotTarget::Anywhere
+                | RotTarget::Record
+                | RotTarget::Newest
+                | RotTarget::Header
+                | RotTarget::Sealed
+                | RotTarget::Last => offset..offset + 1,
             };
             let last = bytes.end - 1;
             let Some(torn) = self.truth.ledger.torn_by(place, file, &bytes) else { continue };
             if self.truth.ledger.is_settled(place, file, last)
                 && self.may_damage(place, file, &bytes)
             {
-                if rotting == Rotting::Sector {
+                if target == RotTarget::Sector {
                     self.hosts[place].disk.blank(file, &bytes);
                 } else {
-                    self.hosts[place].disk.rot(file, offset, chance.random());
+                    self.hosts[place].disk.rot(file, offset, rng.random());
                 }
                 // Recovery discards what looks like a torn tail, and no node can detect that loss.
-                self.truth.ledger.was_told_a_lie(place, &torn);
-                self.truth.history.were_not_stored(place, torn);
-                self.truth.ledger.spoil(place, file, &bytes);
+                self.truth.ledger.note_false_ack(place, &torn);
+                self.truth.history.note_lost(place, torn);
+                self.truth.ledger.note_corruption(place, file, &bytes);
                 self.env.tally.rotten_bits += 1;
                 self.env.trace.note(
                     self.env.now_us,
                     Some(place),
                     "rot",
                     &offset.to_le_bytes(),
-                    || format!("{rotting:?}, {file} at {bytes:?}"),
+                    || format!("{target:?}, {file} at {bytes:?}"),
                 );
                 return;
             }
@@ -248,38 +248,38 @@ impl Disks<'_> {
     fn draw_byte(
         &self,
         place: Place,
-        rotting: Rotting,
+        target: RotTarget,
         rng: &mut Xoshiro256PlusPlus,
     ) -> Option<(FileName, u64)> {
-        if rotting == Rotting::Anywhere {
+        if target == RotTarget::Anywhere {
             let drawn = self.hosts[place].disk.draw_byte(rng, |_| true)?;
             return Some((drawn.file, drawn.offset));
         }
-        let records = match rotting {
-            Rotting::Anywhere | Rotting::Record => self.truth.ledger.all(place),
-            Rotting::Newest | Rotting::Header | Rotting::Sector => {
+        let records = match target {
+            RotTarget::Anywhere | RotTarget::Record => self.truth.ledger.all(place),
+            RotTarget::Newest | RotTarget::Header | RotTarget::Sector => {
                 self.truth.ledger.all_newest(place)
             }
-            Rotting::Sealed => {
+            RotTarget::Sealed => {
                 let mut records = self.truth.ledger.all(place);
                 let newest = records.iter().map(|record| record.0).max();
                 records.retain(|record| Some(record.0) != newest);
                 records
             }
-            Rotting::Last => self.truth.ledger.all_last(place),
+            RotTarget::Last => self.truth.ledger.all_last(place),
         };
         if records.is_empty() {
             return None;
         }
         let (file, offset, length) = records[rng.random_range(0..records.len())];
-        let length = match rotting {
-            Rotting::Header => Inspected::header_bytes(),
-            Rotting::Sector => 1,
-            Rotting::Anywhere
-            | Rotting::Record
-            | Rotting::Newest
-            | Rotting::Sealed
-            | Rotting::Last => length,
+        let length = match target {
+            RotTarget::Header => Inspected::header_bytes(),
+            RotTarget::Sector => 1,
+            RotTarget::Anywhere
+            | RotTarget::Record
+            | RotTarget::Newest
+            | RotTarget::Sealed
+            | RotTarget::Last => length,
         };
         Some((file, rng.random_range(offset..offset + length)))
     }
@@ -294,9 +294,9 @@ impl Disks<'_> {
         files.shuffle(&mut self.env.rng_now(Family::Damage, place, 1));
         let records = InspectedSegment::header_bytes()..u64::MAX;
         if let Some(file) = files.into_iter().find(|file| self.may_damage(place, *file, &records)) {
-            let machine = &mut self.hosts[place];
-            machine.disk.lose_files(|other| other == file);
-            self.truth.ledger.after_loss(place, machine.node, &machine.disk);
+            let host = &mut self.hosts[place];
+            host.disk.lose_files(|other| other == file);
+            self.truth.ledger.after_loss(place, host.node, &host.disk);
         }
     }
 
@@ -324,19 +324,19 @@ impl Planner<'_> {
 
     /// Picks the location of bit rot. Most runs stick to one kind, so that a loss whose extent the
     /// node cannot determine does not mask the handling of smaller losses.
-    fn draw_rotting(&mut self) -> Rotting {
+    fn draw_rot_target(&mut self) -> RotTarget {
         let sort = self.streams.at(Family::Damage, 1, 0, 0).random_range(0..4_u8);
         let drawn = match sort {
             0 => self.rng.random_range(0..6_u8),
             sort => sort,
         };
         match drawn {
-            1 => Rotting::Newest,
-            2 => Rotting::Header,
-            3 => Rotting::Sector,
-            4 => Rotting::Sealed,
-            5 => Rotting::Anywhere,
-            _ => Rotting::Record,
+            1 => RotTarget::Newest,
+            2 => RotTarget::Header,
+            3 => RotTarget::Sector,
+            4 => RotTarget::Sealed,
+            5 => RotTarget::Anywhere,
+            _ => RotTarget::Record,
         }
     }
 
@@ -344,8 +344,8 @@ impl Planner<'_> {
     /// node is down may hit the log's tail, which then looks torn.
     pub(super) fn draw_rot(&mut self) -> Plan {
         let place = self.draw_bad_disk();
-        let rotting = self.draw_rotting();
-        let rot = Fault::Disk(place, DiskFault::Rot(rotting));
+        let target = self.draw_rot_target();
+        let rot = Fault::Disk(place, DiskFault::Rot(target));
         let dies_us = self.rng.random_range(1_000..500_000);
         let back_us = dies_us + self.rng.random_range(1_000..1_000_000);
         let (dies, starts) = ((dies_us, Fault::Crash(place)), (back_us, Fault::Start(place)));
@@ -361,7 +361,9 @@ impl Planner<'_> {
     /// the files, and the records that superseded them may be the last ones written.
     fn draw_torn_ends(&mut self, place: Place) -> Plan {
         let times = self.rng.random_range(1..=3);
-        (0..times).map(|_| self.draw_death(place, Names::Manifest, 2, Dying::Rot)).collect()
+        (0..times)
+            .map(|_| self.draw_death(place, DirectoryOps::Manifest, 2, CrashKind::Rot))
+            .collect()
     }
 
     /// Generates pairs of crashes: the first leaves unsynced directory entries, which the second
@@ -370,18 +372,29 @@ impl Planner<'_> {
         let place = self.draw_place();
         let mut deaths = Vec::new();
         for _ in 0..self.rng.random_range(1..=3) {
-            let (of, most) = [(Names::Any, 8), (Names::Manifest, 2), (Names::Manifest, 2)]
-                [self.rng.random_range(0..3)];
-            let first = self.draw_death(place, of, most, Dying::Crash);
-            let next = [Dying::Crash, Dying::PowerLoss, Dying::PowerLoss, Dying::PowerLoss]
-                [self.rng.random_range(0..4)];
-            deaths.extend([first, self.draw_death(place, Names::Any, 2, next)]);
+            let (of, most) =
+                [(DirectoryOps::Any, 8), (DirectoryOps::Manifest, 2), (DirectoryOps::Manifest, 2)]
+                    [self.rng.random_range(0..3)];
+            let first = self.draw_death(place, of, most, CrashKind::Crash);
+            let next = [
+                CrashKind::Crash,
+                CrashKind::PowerLoss,
+                CrashKind::PowerLoss,
+                CrashKind::PowerLoss,
+            ][self.rng.random_range(0..4)];
+            deaths.extend([first, self.draw_death(place, DirectoryOps::Any, 2, next)]);
         }
         deaths
     }
 
     /// A crash at one of the next `most` directory operations.
-    fn draw_death(&mut self, place: Place, of: Names, most: u64, how: Dying) -> (u64, Fault) {
+    fn draw_death(
+        &mut self,
+        place: Place,
+        of: DirectoryOps,
+        most: u64,
+        how: CrashKind,
+    ) -> (u64, Fault) {
         let after = self.rng.random_range(1..=most);
         let back_us = self.rng.random_range(1_000..500_000);
         (0, Fault::Disk(place, DiskFault::Death(Death { after, of, how, back_us })))
@@ -396,7 +409,7 @@ impl Planner<'_> {
     pub(super) fn draw_astray(&mut self) -> Plan {
         let place = self.draw_bad_disk();
         let lost = self.rng.random();
-        let astray = if lost { Astray::Lost } else { Astray::Misdirected };
+        let astray = if lost { BadWrite::Lost } else { BadWrite::Misdirected };
         vec![(0, Fault::Disk(place, DiskFault::Astray(astray)))]
     }
 

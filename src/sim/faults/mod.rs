@@ -18,8 +18,8 @@ pub use self::ring::RingStep;
 pub(super) use self::ring::finish_ring_changes;
 pub use catalogue::{Area, CATALOGUE, Kind, Part, Shape};
 pub use client::ClientFault;
-pub(super) use disk::Trouble;
-pub use disk::{Astray, Death, DiskFault, Dying, Names, Rotting};
+pub(super) use disk::ActiveDiskFaults;
+pub use disk::{BadWrite, CrashKind, Death, DirectoryOps, DiskFault, RotTarget};
 pub use network::LinkFault;
 pub(super) use operator::Operator;
 pub(super) use planner::Planner;
@@ -91,11 +91,11 @@ impl Fault {
 impl World {
     /// Heals all recoverable faults and waits for paused nodes. A node with a corrupt disk is
     /// restarted, so that it loses its in-memory state and must detect the corruption.
-    pub(super) fn mend(&mut self) {
+    pub(super) fn heal(&mut self) {
         for place in self.truth.budget.damaged.clone() {
             self.stop(place);
         }
-        self.end_copy();
+        self.end_clone();
         self.env.network.heal();
         self.env.keep_cuts();
         self.env.network.faults.loss = 0;
@@ -105,14 +105,14 @@ impl World {
         self.env.network.faults.queue = 0;
         let mut settled_us = self.env.now_us;
         for place in 0..self.hosts.len() {
-            let machine = &self.hosts[place];
-            let disk_us = machine.trouble.settled_us(self.env.now_us);
-            settled_us = settled_us.max(machine.paused_until_us).max(disk_us);
+            let host = &self.hosts[place];
+            let disk_us = host.disk_faults.settled_us(self.env.now_us);
+            settled_us = settled_us.max(host.paused_until_us).max(disk_us);
             self.hosts[place].clock = WallClock::default();
             self.hosts[place].slow = (0, 1);
-            self.hosts[place].disk.mend();
+            self.hosts[place].disk.heal();
             self.end_impairment(place);
-            self.hosts[place].trouble = Trouble::default();
+            self.hosts[place].disk_faults = ActiveDiskFaults::default();
             if self.truth.budget.damaged.contains(&place) {
                 // Remove the index files, which would let recovery skip the corrupt records.
                 self.hosts[place].disk.lose_files(|file| matches!(file, FileName::Sidecar(_)));
@@ -134,7 +134,7 @@ impl World {
         );
         self.env.trace.explain(|| payload::fault(&fault));
         if !matches!(fault, Fault::Client(..) | Fault::Node(_, NodeFault::Bucket(_))) {
-            self.end_copy();
+            self.end_clone();
         }
         match fault {
             Fault::Start(place) => self.start(place),
@@ -146,10 +146,10 @@ impl World {
                 for place in places {
                     self.env.tally.power_losses += 1;
                     self.stop(place);
-                    let mut chance = self.env.rng_now(Family::Disk, place, 0);
-                    self.hosts[place].disk.lose_power(unsynced, &mut chance);
-                    let machine = &self.hosts[place];
-                    self.truth.ledger.read_anew(place, machine.node, &machine.disk);
+                    let mut rng = self.env.rng_now(Family::Disk, place, 0);
+                    self.hosts[place].disk.lose_power(unsynced, &mut rng);
+                    let host = &self.hosts[place];
+                    self.truth.ledger.rescan(place, host.node, &host.disk);
                 }
             }
             Fault::Partition(groups) => {
@@ -176,7 +176,7 @@ impl World {
             Fault::Disk(place, fault) => self.disks().inject(place, fault),
             Fault::Client(client, fault) => {
                 if let Some(client) = self.clients.json.get_mut(client) {
-                    client.next_is_half = Some(fault);
+                    client.next_fault = Some(fault);
                 }
             }
         }

@@ -77,15 +77,15 @@ impl Operator {
     pub(super) fn renew(&mut self, truth: &mut GroundTruth, hosts: &mut Hosts, place: Place) {
         self.seed_with_all(hosts);
         self.removed.remove(&place);
-        let machine = &mut hosts[place];
-        machine.settings.public_key = Sha256::digest(machine.settings.public_key).into();
-        let (old, new) = (machine.node, machine.settings.node());
-        (machine.node, machine.first_life) = (new, machine.life + 1);
-        (machine.backup, machine.replaces, machine.is_rebuilding) = (None, false, false);
-        let faults = machine.disk.faults.clone();
-        machine.disk = SimDisk::default();
-        machine.disk.faults = faults;
-        truth.ledger.replace(place, new, &machine.disk);
+        let host = &mut hosts[place];
+        host.settings.public_key = Sha256::digest(host.settings.public_key).into();
+        let (old, new) = (host.node, host.settings.node());
+        (host.node, host.first_pid) = (new, host.pid + 1);
+        (host.backup, host.replaces, host.is_rebuilding) = (None, false, false);
+        let faults = host.disk.faults.clone();
+        host.disk = SimDisk::default();
+        host.disk.faults = faults;
+        truth.ledger.replace(place, new, &host.disk);
         hosts.places.remove(&old);
         hosts.places.insert(new, place);
     }
@@ -111,13 +111,13 @@ impl Operator {
     /// Any host may go away, so from now on every host has all others as its seeds.
     fn seed_with_all(&mut self, hosts: &mut Hosts) {
         let addrs: Vec<String> =
-            hosts.iter().map(|machine| machine.settings.cluster_addr.clone()).collect();
-        for (place, machine) in hosts.iter_mut().enumerate() {
-            let settings = &mut machine.settings;
+            hosts.iter().map(|host| host.settings.cluster_addr.clone()).collect();
+        for (place, host) in hosts.iter_mut().enumerate() {
+            let settings = &mut host.settings;
             let others = addrs.iter().filter(|addr| **addr != settings.cluster_addr);
             let before = std::mem::replace(&mut settings.seeds, others.cloned().collect());
             if before != settings.seeds {
-                self.first_seeds.insert(place, machine.life);
+                self.first_seeds.insert(place, host.pid);
             }
         }
     }
@@ -130,12 +130,12 @@ impl Operator {
             let owners = layout.row(partition).iter().filter_map(|node| hosts.places.get(node));
             let mut intact =
                 owners.filter(|it| **it != place && !truth.budget.damaged.contains(it));
-            !self.is_forced && truth.history.is_firm(partition, dot)
+            !self.is_forced && truth.history.is_at_quorum(partition, dot)
                 || intact.any(|&owner| truth.ledger.has_held(owner, (partition, dot)))
         };
         let lost: Vec<_> = truth.ledger.held(place).copied().filter(|it| !is_safe(it)).collect();
         for other in 0..hosts.len() {
-            truth.history.were_not_stored(other, lost.clone());
+            truth.history.note_lost(other, lost.clone());
         }
         truth.history.forgot(place);
         truth.ring.has_losses = true;
@@ -148,12 +148,11 @@ impl Operator {
         let mut present = (0..).zip(hosts.iter()).filter(|(it, _)| !self.is_removed(*it));
         !newest.is_changing()
             && hosts.lost_members(newest).next().is_none()
-            && present.all(|(_, machine)| {
-                let process = machine.process.as_ref().filter(|it| !it.has_commands());
+            && present.all(|(_, host)| {
+                let process = host.process.as_ref().filter(|it| !it.has_commands());
                 let layout = process.and_then(Process::view).and_then(|it| it.layout.as_ref());
-                layout.is_some_and(|it| {
-                    it.epoch == newest.epoch && it.roles.contains_key(&machine.node)
-                })
+                layout
+                    .is_some_and(|it| it.epoch == newest.epoch && it.roles.contains_key(&host.node))
             })
     }
 }
@@ -173,7 +172,7 @@ pub(super) fn may_lose(truth: &GroundTruth, hosts: &Hosts, place: Place) -> bool
 pub(super) fn advice(env: &Env, hosts: &Hosts, layout: &Layout) -> Option<(Place, Command)> {
     let lost = hosts.lost_members(layout).find(|&node| !layout.is_given_up(node))?;
     let name = layout.roles[&lost].name.clone();
-    let is_awaited = hosts.iter().any(|machine| machine.settings.name == name);
+    let is_awaited = hosts.iter().any(|host| host.settings.name == name);
     let command = if layout.roles.keys().any(|&node| layout.is_given_up(node)) {
         Command::Cancel
     } else {

@@ -15,7 +15,7 @@ use crate::sim::world::network::Place;
 use crate::sim::world::rng::{Family, SimRng};
 
 /// Time that bootstrap takes once all nodes are running.
-const BIRTH_US: u64 = 1_300_000;
+const BOOTSTRAP_US: u64 = 1_300_000;
 
 /// Faults, each with its delay in microseconds.
 pub(in crate::sim) type Plan = Vec<(u64, Fault)>;
@@ -46,7 +46,7 @@ impl<'a> Planner<'a> {
         for index in 0..self.options.birth_crashes {
             let mut rng = self.streams.at(Family::Process, index, 0, 1);
             let place = rng.random_range(0..founders);
-            at_us += rng.random_range(BIRTH_US / 2..2 * BIRTH_US);
+            at_us += rng.random_range(BOOTSTRAP_US / 2..2 * BOOTSTRAP_US);
             let fault = if rng.random() { Fault::Crash(place) } else { Fault::power_loss(place) };
             plan.push((at_us, fault));
             at_us += rng.random_range(1_000..300_000);

@@ -12,7 +12,7 @@ use crate::sim::oracle::GroundTruth;
 use crate::sim::world::World;
 use crate::sim::world::disk::SimDisk;
 use crate::sim::world::env::Env;
-use crate::sim::world::host::{Hosts, Machine};
+use crate::sim::world::host::{Host, Hosts};
 use crate::sim::world::network::Place;
 use crate::sim::world::process::Process;
 
@@ -53,8 +53,8 @@ impl World {
         match fault {
             NodeFault::Slow { factor, span_us } => {
                 self.env.tally.slow_nodes += 1;
-                let machine = &mut self.hosts[place];
-                machine.slow = (now_us + span_us, factor.max(1));
+                let host = &mut self.hosts[place];
+                host.slow = (now_us + span_us, factor.max(1));
             }
             NodeFault::Drift(ppm) => {
                 self.env.tally.clock_jumps += 1;
@@ -112,42 +112,42 @@ impl World {
     /// Starts a node from a copy of another node's directory, and so with that node's identity. The
     /// oracles ignore the clone's puts, because no guarantee may depend on a clone.
     fn clone_directory(&mut self, place: Place, of: Place) {
-        if !may_copy(&self.env, &self.hosts, place, of) {
+        if !may_clone(&self.env, &self.hosts, place, of) {
             self.truth.budget.spared += 1;
             return;
         }
         self.stop(place);
-        self.cut_loose(place);
+        self.close_links_to(place);
         let copy = self.hosts[of].disk.clone();
         let key = self.hosts[of].settings.public_key;
-        let machine = &mut self.hosts[place];
-        let own_key = std::mem::replace(&mut machine.settings.public_key, key);
-        let own_disk = std::mem::replace(&mut machine.disk, copy);
-        machine.own = Some((own_key, own_disk));
-        machine.node = machine.settings.node();
+        let host = &mut self.hosts[place];
+        let own_key = std::mem::replace(&mut host.settings.public_key, key);
+        let own_disk = std::mem::replace(&mut host.disk, copy);
+        host.original = Some((own_key, own_disk));
+        host.node = host.settings.node();
         self.start(place);
     }
 
     /// Closes all links to a host that is about to change identity. A peer that noticed the close
     /// later would attribute it to the link to the new identity.
-    pub(super) fn cut_loose(&mut self, place: Place) {
+    pub(super) fn close_links_to(&mut self, place: Place) {
         for other in 0..self.hosts.len() {
             self.unlink(other, place);
         }
     }
 
     /// Gives a node that runs as a clone its own directory and identity back.
-    pub(super) fn end_copy(&mut self) {
-        let Some(place) = self.hosts.iter().position(|machine| machine.own.is_some()) else {
+    pub(super) fn end_clone(&mut self) {
+        let Some(place) = self.hosts.iter().position(|host| host.original.is_some()) else {
             return;
         };
         self.stop(place);
-        self.cut_loose(place);
-        let machine = &mut self.hosts[place];
-        if let Some((key, disk)) = machine.own.take() {
-            machine.settings.public_key = key;
-            machine.disk = disk;
-            machine.node = machine.settings.node();
+        self.close_links_to(place);
+        let host = &mut self.hosts[place];
+        if let Some((key, disk)) = host.original.take() {
+            host.settings.public_key = key;
+            host.disk = disk;
+            host.node = host.settings.node();
         }
         self.start(place);
     }
@@ -158,15 +158,15 @@ impl World {
         self.truth.budget.damaged.insert(place);
         // A write of level `one` may have had its only copy here.
         let alone = self.truth.ledger.held_alone(place, self.hosts.len());
-        self.truth.history.were_not_stored(place, alone);
+        self.truth.history.note_lost(place, alone);
         self.truth.history.forgot(place);
         self.promises.forget(place);
         self.truth.ring.oldest_epochs.insert(place, 0);
         self.puts.hints.forget(place);
         disk.faults = self.hosts[place].disk.faults.clone();
-        let machine = &mut self.hosts[place];
-        machine.disk = disk;
-        self.truth.ledger.replace(place, machine.node, &machine.disk);
+        let host = &mut self.hosts[place];
+        host.disk = disk;
+        self.truth.ledger.replace(place, host.node, &host.disk);
         self.start(place);
     }
 }
@@ -174,17 +174,17 @@ impl World {
 /// Whether a node may run as a clone of another. All other nodes must be running and reach the
 /// original, so that they can tell the two apart. Otherwise two disks count as one, and it is
 /// impossible to know which of them holds an acknowledged write.
-fn may_copy(env: &Env, hosts: &Hosts, place: Place, of: Place) -> bool {
+fn may_clone(env: &Env, hosts: &Hosts, place: Place, of: Place) -> bool {
     let node = hosts[of].node;
-    let knows = |machine: &Machine| {
-        let member = machine.view().and_then(|view| view.members.get(&node));
+    let knows = |host: &Host| {
+        let member = host.view().and_then(|view| view.members.get(&node));
         member.is_some_and(|member| member.reachable)
     };
     let mut others = (0..).zip(hosts.iter()).filter(|(other, _)| ![place, of].contains(other));
     place != of
         && env.network.cuts().next().is_none()
         && hosts[of].process.is_some()
-        && others.all(|(_, machine)| knows(machine))
+        && others.all(|(_, host)| knows(host))
 }
 
 /// Whether a node's disk may be replaced by one with the extent `holds`. Every other member
@@ -193,12 +193,11 @@ fn may_replace_disk(truth: &mut GroundTruth, hosts: &Hosts, place: Place, holds:
     let replicas = truth.ring.fewest_copies(hosts, None);
     let node = hosts[place].node;
     let others = (0..).zip(hosts.iter()).filter(|(other, _)| *other != place);
-    let knows = |machine: &Machine| {
-        machine.process.as_ref().is_some_and(|process| process.remembers(node) > holds)
-    };
+    let knows =
+        |host: &Host| host.process.as_ref().is_some_and(|process| process.remembers(node) > holds);
     let may = truth.budget.may_damage(place, replicas)
         && !hosts[place].settings.seeds.is_empty()
-        && others.into_iter().all(|(_, machine)| knows(machine));
+        && others.into_iter().all(|(_, host)| knows(host));
     truth.budget.spared += u64::from(!may);
     may
 }

@@ -13,7 +13,7 @@ use crate::cluster::ring::{CODE_UNKNOWN_MEMBER, Command};
 use crate::sim::oracle::ring;
 use crate::sim::world::network::Place;
 use crate::sim::world::process::Process;
-use crate::sim::world::{Happening, World};
+use crate::sim::world::{SimEvent, World};
 
 /// Time limit for the ring changes that are under way when all faults are healed.
 const FINISHING_US: u64 = 90_000_000;
@@ -76,7 +76,7 @@ impl RingStep {
         })
     }
 
-    pub(in crate::sim) fn in_words(self) -> String {
+    pub(in crate::sim) fn describe(self) -> String {
         match self {
             Self::Join => String::from("joins the cluster"),
             Self::Remove => String::from("is to be removed"),
@@ -137,7 +137,7 @@ impl World {
 
     /// Turns a host that is down into a new node.
     fn renew(&mut self, place: Place) {
-        self.cut_loose(place);
+        self.close_links_to(place);
         self.promises.forget(place);
         self.puts.forget(place);
         self.operator.renew(&mut self.truth, &mut self.hosts, place);
@@ -148,13 +148,13 @@ impl World {
         ring::watch(&mut self.truth, &self.hosts, place);
         // The member that it was to replace is gone, so the operator drops the flag, as advised.
         self.hosts[place].replaces &= !why.starts_with(CODE_UNKNOWN_MEMBER);
-        if !why.starts_with(CODE_REMOVED) || self.hosts[place].own.is_some() {
+        if !why.starts_with(CODE_REMOVED) || self.hosts[place].original.is_some() {
             return false;
         }
         self.stop(place);
         if self.operator.retire(&mut self.truth, &mut self.hosts, place) {
             let join = Fault::Node(place, NodeFault::Ring(RingStep::Join));
-            self.env.schedule(REJOIN_US, Happening::Fault(join));
+            self.env.schedule(REJOIN_US, SimEvent::Fault(join));
         }
         true
     }
@@ -166,7 +166,7 @@ pub(in crate::sim) fn finish_ring_changes(world: &mut World) {
         return;
     }
     world.operator.returning.clear();
-    world.mend();
+    world.heal();
     let end_us = world.env.now_us + FINISHING_US;
     let is_settled = |it: &World| it.operator.is_settled(&it.truth, &it.hosts);
     loop {
@@ -181,7 +181,7 @@ pub(in crate::sim) fn finish_ring_changes(world: &mut World) {
         if !is_settled && world.env.now_us >= end_us {
             let status = world.hosts.processes().find_map(Process::ring_status);
             let text = format!("{status:?}; {}", world.hosts.states());
-            return world.truth.complain("V1 a ring change finishes", text);
+            return world.truth.violate("V1 a ring change finishes", text);
         }
         if is_settled {
             for place in removed {
@@ -201,12 +201,12 @@ fn restart_stranded_newcomers(world: &mut World) {
     if world.operator.removed.is_empty() {
         return;
     }
-    for (place, life) in std::mem::take(&mut world.operator.first_seeds) {
-        let machine = &world.hosts[place];
-        let view = machine.view();
+    for (place, pid) in std::mem::take(&mut world.operator.first_seeds) {
+        let host = &world.hosts[place];
+        let view = host.view();
         let is_stranded =
             view.is_some_and(|it| it.layout.is_none() && !it.reaches(world.hosts[0].node));
-        if machine.life == life && is_stranded {
+        if host.pid == pid && is_stranded {
             world.stop(place);
             world.start(place);
         }
@@ -237,14 +237,14 @@ impl Planner<'_> {
             let later_us = self.rng.random_range(0..2_000_000);
             steps.push((later_us, of(self.draw_place(), RingStep::Cancel)));
         }
-        let trouble = match self.rng.random_range(0..6_u8) {
+        let disk_faults = match self.rng.random_range(0..6_u8) {
             0 => self.draw_crash(),
             1 => self.draw_pause(),
             2 => self.draw_partition(),
             _ => Vec::new(),
         };
         let later_us = self.rng.random_range(0..2_000_000);
-        steps.extend(trouble.into_iter().map(|(at_us, fault)| (later_us + at_us, fault)));
+        steps.extend(disk_faults.into_iter().map(|(at_us, fault)| (later_us + at_us, fault)));
         steps
     }
 }

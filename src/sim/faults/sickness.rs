@@ -8,7 +8,7 @@ use super::{DiskFault, Fault, NodeFault, Planner, RingStep};
 use crate::api::Mode;
 use crate::sim::world::network::Place;
 use crate::sim::world::process::Process;
-use crate::sim::world::{Happening, World};
+use crate::sim::world::{SimEvent, World};
 
 /// The longest time that a stopping node takes to hand over.
 const HANDOVER_US: u64 = 1_000_000;
@@ -26,14 +26,14 @@ pub(in crate::sim) enum Stopping {
 impl World {
     pub(super) fn begin_stop(&mut self, place: Place) {
         self.with(place, |process, _, out| process.begin_stop(out));
-        let (life, stage) =
-            (self.hosts[place].life, Stopping::HandingOver(self.env.now_us + HANDOVER_US));
-        self.env.schedule(POLL_US, Happening::Stopping { place, life, stage });
+        let (pid, stage) =
+            (self.hosts[place].pid, Stopping::HandingOver(self.env.now_us + HANDOVER_US));
+        self.env.schedule(POLL_US, SimEvent::Stopping { place, pid, stage });
     }
 
-    pub(in crate::sim) fn on_stopping(&mut self, place: Place, life: u64, stage: Stopping) {
+    pub(in crate::sim) fn on_stopping(&mut self, place: Place, pid: u64, stage: Stopping) {
         let process =
-            self.hosts[place].process.as_ref().filter(|_| self.hosts.is_alive(place, life));
+            self.hosts[place].process.as_ref().filter(|_| self.hosts.is_alive(place, pid));
         let Some(process) = process else { return };
         let stage = match stage {
             Stopping::HandingOver(until_us)
@@ -47,14 +47,14 @@ impl World {
             }
             Stopping::Leaving => return self.stop(place),
         };
-        self.env.schedule(POLL_US, Happening::Stopping { place, life, stage });
+        self.env.schedule(POLL_US, SimEvent::Stopping { place, pid, stage });
     }
 
     /// Fills the memory of a process for a while, or frees it if the time is 0.
     pub(super) fn fill_memory(&mut self, place: Place, span_us: u64) {
         self.with(place, |process, _, out| process.set_memory_full(span_us > 0, out));
         if span_us > 0 {
-            self.env.schedule(span_us, Happening::Fault(step(place, RingStep::FullMemory(0))));
+            self.env.schedule(span_us, SimEvent::Fault(step(place, RingStep::FullMemory(0))));
         }
     }
 

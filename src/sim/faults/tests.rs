@@ -1,8 +1,8 @@
 //! Tests that each fault has its documented effect, in a small cluster without random faults.
 
 use super::{
-    Astray, ClientFault, Death, DiskFault, Dying, Fault, LinkFault, Names, NodeFault, Planner,
-    Rotting,
+    BadWrite, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, LinkFault, NodeFault,
+    Planner, RotTarget,
 };
 use crate::api::Level;
 use crate::hash::Key;
@@ -11,7 +11,7 @@ use crate::sim::scenario::options::Options;
 use crate::sim::scenario::{Context, Forgery, Operation, Request, Scenario};
 use crate::sim::world::network::Place;
 use crate::sim::world::rng::Family;
-use crate::sim::world::{Happening, World};
+use crate::sim::world::{SimEvent, World};
 use crate::store::{DiskOp, FileName};
 
 /// A three-node cluster that has been under load for a while.
@@ -34,48 +34,48 @@ fn shards(world: &World, place: Place) -> usize {
 }
 
 #[test]
-fn a_bit_rots_in_a_record_that_others_hold_and_on_a_minority_of_disks_only() {
+fn bit_rot_hits_only_replicated_records_on_a_minority_of_disks() {
     let mut world = world();
     let before = bytes_of(&world, 0);
     let records = world.truth.ledger.all(0).len();
-    world.on_fault(Fault::Disk(0, DiskFault::Rot(Rotting::Record)));
+    world.on_fault(Fault::Disk(0, DiskFault::Rot(RotTarget::Record)));
     let after = bytes_of(&world, 0);
     assert_eq!((0..before.len()).filter(|&at| before[at] != after[at]).count(), 1);
     assert_eq!(world.truth.ledger.all(0).len(), records - 1);
     let other = bytes_of(&world, 1);
-    world.on_fault(Fault::Disk(1, DiskFault::Rot(Rotting::Record)));
+    world.on_fault(Fault::Disk(1, DiskFault::Rot(RotTarget::Record)));
     assert_eq!(other, bytes_of(&world, 1), "a second disk of three is spared");
     assert!(world.truth.budget.spared > 0);
 }
 
 #[test]
-fn rot_finds_the_newest_record_of_a_key_its_header_and_its_sector() {
-    let changed = |rotting| {
+fn bit_rot_can_target_the_newest_record_its_header_or_its_sector() {
+    let changed = |target| {
         let mut world = world();
         let before = bytes_of(&world, 0);
         let newest = world.truth.ledger.all_newest(0);
-        world.on_fault(Fault::Disk(0, DiskFault::Rot(rotting)));
+        world.on_fault(Fault::Disk(0, DiskFault::Rot(target)));
         let after = bytes_of(&world, 0);
         let left = world.truth.ledger.all_newest(0);
-        assert!(newest.iter().any(|lies| !left.contains(lies)), "{rotting:?}");
+        assert!(newest.iter().any(|lies| !left.contains(lies)), "{target:?}");
         (0..before.len()).filter(|&at| before[at] != after[at]).count()
     };
-    assert_eq!(changed(Rotting::Newest), 1);
-    assert_eq!(changed(Rotting::Header), 1);
-    assert!((2..=512).contains(&changed(Rotting::Sector)));
+    assert_eq!(changed(RotTarget::Newest), 1);
+    assert_eq!(changed(RotTarget::Header), 1);
+    assert!((2..=512).contains(&changed(RotTarget::Sector)));
 }
 
 #[test]
-fn a_write_that_is_lost_is_in_no_memory_and_on_no_disk() {
+fn a_lost_write_marks_its_disk_as_damaged() {
     let mut world = world();
-    world.on_fault(Fault::Disk(2, DiskFault::Astray(Astray::Lost)));
+    world.on_fault(Fault::Disk(2, DiskFault::Astray(BadWrite::Lost)));
     world.run_until(10_000_000);
     assert_eq!(world.env.tally.writes_astray, 1);
     assert_eq!(world.truth.budget.damaged, [2].into());
 }
 
 #[test]
-fn a_segment_is_lost_once_its_records_lie_elsewhere_too() {
+fn a_segment_is_deleted_only_if_its_records_have_other_copies() {
     let mut options = Options { clients: 8, ops_per_s: 800, large: 900, ..Options::calm(1) };
     options.segment_bytes = 16 * 1024;
     let mut world = World::new(Scenario::of("large values", options), false);
@@ -95,7 +95,7 @@ fn a_segment_is_lost_once_its_records_lie_elsewhere_too() {
 }
 
 #[test]
-fn a_full_disk_has_room_again_by_itself() {
+fn a_disk_full_fault_ends_after_its_duration() {
     let mut world = world();
     world.on_fault(Fault::Disk(0, DiskFault::Full { room: 0, span_us: 2_000_000 }));
     let full = |world: &World| world.hosts[0].disk.faults.capacity < u64::MAX;
@@ -107,7 +107,7 @@ fn a_full_disk_has_room_again_by_itself() {
 }
 
 #[test]
-fn a_stuck_disk_completes_nothing_until_it_is_free() {
+fn a_stuck_disk_completes_nothing_until_the_fault_ends() {
     let mut world = world();
     world.on_fault(Fault::Disk(1, DiskFault::Stuck(3_000_000)));
     world.run_until(8_500_000);
@@ -119,13 +119,13 @@ fn a_stuck_disk_completes_nothing_until_it_is_free() {
 }
 
 #[test]
-fn a_slow_disk_takes_its_time_and_an_error_ends_the_process() {
+fn a_slow_disk_adds_latency_and_an_io_error_stops_the_process() {
     let mut world = world();
     let slow = DiskFault::Slow { longest_us: 900_000, span_us: 1_000_000 };
     world.on_fault(Fault::Disk(0, slow));
-    let trouble = &world.hosts[0].trouble;
-    assert_eq!(trouble.slow_us(world.env.now_us), Some(900_000));
-    assert_eq!(trouble.slow_us(world.env.now_us + 1_000_000), None);
+    let disk_faults = &world.hosts[0].disk_faults;
+    assert_eq!(disk_faults.slow_us(world.env.now_us), Some(900_000));
+    assert_eq!(disk_faults.slow_us(world.env.now_us + 1_000_000), None);
     // A failed read is retried and does not stop the process, so repeat the fault.
     while world.env.tally.ended == 0 && world.env.now_us < 9_000_000 {
         world.on_fault(Fault::Disk(1, DiskFault::Error(1)));
@@ -135,19 +135,15 @@ fn a_slow_disk_takes_its_time_and_an_error_ends_the_process() {
 }
 
 #[test]
-fn a_node_goes_down_at_the_name_that_was_told_and_comes_back() {
+fn a_node_crashes_at_the_chosen_directory_change_and_restarts() {
     let mut world = world();
     let name_changes = |world: &mut World| {
-        let mut chance = world.env.rng_now(Family::Disk, 1, 0);
-        world.disks().perform(
-            1,
-            DiskOp::Create { file: FileName::ManifestNew, bytes: 0 },
-            &mut chance,
-        )
+        let mut rng = world.env.rng_now(Family::Disk, 1, 0);
+        world.disks().perform(1, DiskOp::Create { file: FileName::ManifestNew, bytes: 0 }, &mut rng)
     };
-    let death = Death { after: 2, of: Names::Any, how: Dying::Crash, back_us: 500_000 };
+    let death = Death { after: 2, of: DirectoryOps::Any, how: CrashKind::Crash, back_us: 500_000 };
     world.on_fault(Fault::Disk(1, DiskFault::Death(death)));
-    let life = world.hosts[1].life;
+    let pid = world.hosts[1].pid;
     name_changes(&mut world).unwrap();
     world.run_until(world.env.now_us + 1);
     assert!(world.hosts[1].process.is_some(), "it was the first name");
@@ -155,21 +151,22 @@ fn a_node_goes_down_at_the_name_that_was_told_and_comes_back() {
     world.run_until(world.env.now_us + 1);
     assert!(world.hosts[1].process.is_none());
     world.run_until(world.env.now_us + 1_000_000);
-    assert!(world.hosts[1].life > life, "it is back");
+    assert!(world.hosts[1].pid > pid, "it is back");
 }
 
 /// The log's tail rots while the node is down, so recovery takes it for a torn tail.
 #[test]
-fn the_end_of_a_log_rots_when_its_node_dies_at_a_new_manifest() {
+fn a_crash_at_a_manifest_change_can_corrupt_the_log_tail() {
     let mut world = world();
-    let death = Death { after: 1, of: Names::Manifest, how: Dying::Rot, back_us: 500_000 };
+    let death =
+        Death { after: 1, of: DirectoryOps::Manifest, how: CrashKind::Rot, back_us: 500_000 };
     world.on_fault(Fault::Disk(1, DiskFault::Death(death)));
     let mut name_changes = |file| {
-        let mut chance = world.env.rng_now(Family::Disk, 1, 0);
+        let mut rng = world.env.rng_now(Family::Disk, 1, 0);
         let made = DiskOp::Create { file: FileName::ManifestNew, bytes: 0 };
-        world.disks().perform(1, made, &mut chance).unwrap();
+        world.disks().perform(1, made, &mut rng).unwrap();
         let renamed = DiskOp::Rename { from: FileName::ManifestNew, to: file };
-        world.disks().perform(1, renamed, &mut chance).unwrap();
+        world.disks().perform(1, renamed, &mut rng).unwrap();
         world.run_until(world.env.now_us + 1);
         world.hosts[1].process.is_some()
     };
@@ -199,7 +196,7 @@ fn a_slow_node_takes_fewer_turns() {
 }
 
 #[test]
-fn a_node_comes_back_with_other_shards_with_nothing_or_with_its_old_memory() {
+fn a_node_restarts_resharded_wiped_or_restored() {
     let mut world = world();
     world.on_fault(Fault::Node(0, NodeFault::Backup));
     world.on_fault(Fault::Node(0, NodeFault::Reshard(3)));
@@ -214,7 +211,7 @@ fn a_node_comes_back_with_other_shards_with_nothing_or_with_its_old_memory() {
 }
 
 #[test]
-fn a_clogged_way_and_a_message_cut_short_break_no_promise() {
+fn a_clogged_link_and_a_truncated_message_violate_nothing() {
     let mut world = world();
     world.on_fault(Fault::Link(0, 1, LinkFault::Clog(3_000_000)));
     world.on_fault(Fault::Link(1, 2, LinkFault::CutShort));
@@ -226,18 +223,18 @@ fn a_clogged_way_and_a_message_cut_short_break_no_promise() {
 /// The convergence oracle does not exempt corrupt nodes: a restarted process must detect the
 /// corruption from its disk alone, and reads must repair it.
 #[test]
-fn a_damaged_node_starts_anew_when_things_are_mended_and_must_be_equal_too() {
+fn healing_restarts_a_corrupt_node_which_must_converge_too() {
     let mut world = world();
-    world.on_fault(Fault::Disk(0, DiskFault::Rot(Rotting::Record)));
+    world.on_fault(Fault::Disk(0, DiskFault::Rot(RotTarget::Record)));
     world.clients.stop();
     world.run_until(15_000_000);
-    let lives = [0, 1].map(|place| world.hosts[place].life);
-    world.mend();
-    let lives_then = [0, 1].map(|place| world.hosts[place].life);
-    assert_eq!(lives_then, [lives[0] + 1, lives[1]], "only the damaged one starts anew");
+    let pids = [0, 1].map(|place| world.hosts[place].pid);
+    world.heal();
+    let pids_then = [0, 1].map(|place| world.hosts[place].pid);
+    assert_eq!(pids_then, [pids[0] + 1, pids[1]], "only the damaged one starts anew");
     world.run_until(25_000_000);
     for (file, offset, length) in world.truth.ledger.all(0) {
-        world.truth.ledger.spoil(0, file, &(offset..offset + length));
+        world.truth.ledger.note_corruption(0, file, &(offset..offset + length));
     }
     crate::sim::oracle::converged::check_converged(&mut world);
     let found = world.truth.history.violations();
@@ -249,7 +246,7 @@ fn broken(world: &World) -> Vec<&'static str> {
 }
 
 #[test]
-fn half_a_request_is_never_carried_out_and_its_client_goes_on() {
+fn a_truncated_request_is_never_executed_and_its_client_continues() {
     let mut world = world();
     for client in 0..6 {
         let silent = client % 2 == 0;
@@ -267,34 +264,34 @@ fn half_a_request_is_never_carried_out_and_its_client_goes_on() {
 
 /// A write by a checker client, which is otherwise idle.
 fn write(world: &World, context: Context) -> Operation {
-    let client = world.clients.judges().start;
+    let client = world.clients.checkers().start;
     let request = Request::Set { key: Key::plain("forged"), value: "1".into(), context, ttl_us: 0 };
     Operation { client, via: Some(0), request, level: Level::Quorum, expect: None }
 }
 
 #[test]
-fn an_answer_to_half_a_request_is_found() {
+fn a_reply_to_a_truncated_request_is_a_violation() {
     let mut world = world();
     let operation = write(&world, Context::Absent);
     let client = operation.client;
     world.on_fault(Fault::Client(client, ClientFault::Silence));
     world.with_clients(|clients, io| clients.json[client].begin(io, operation, ""));
     world.with_clients(|clients, io| clients.json[client].on_answer(io, b"{\"ok\":true}"));
-    assert!(broken(&world).contains(&"V1 half a request is no request"));
+    assert!(broken(&world).contains(&"V1 a truncated request is not executed"));
 }
 
 #[test]
-fn a_token_of_another_key_that_is_taken_is_found() {
+fn accepting_the_token_of_another_key_is_a_violation() {
     let mut world = world();
-    let client = world.clients.judges().start;
+    let client = world.clients.checkers().start;
     // Most keys lie in other partitions than this one.
     let donor = (0..6).find_map(|client| {
-        let memory = &world.clients.json[client].memory;
+        let contexts = &world.clients.json[client].contexts;
         let home = world.truth.partition(&Key::plain("forged"));
-        memory.iter().find(|(key, _)| world.truth.partition(key) != home)
+        contexts.iter().find(|(key, _)| world.truth.partition(key) != home)
     });
-    let (key, memory) = donor.map(|(key, memory)| (key.clone(), memory.clone())).unwrap();
-    world.clients.json[client].memory.insert(key, memory);
+    let (key, contexts) = donor.map(|(key, contexts)| (key.clone(), contexts.clone())).unwrap();
+    world.clients.json[client].contexts.insert(key, contexts);
     let operation = write(&world, Context::Forged(Forgery::OtherKey));
     world.with_clients(|clients, io| clients.json[client].begin(io, operation.clone(), ""));
     world.run_until(9_000_000);
@@ -305,7 +302,7 @@ fn a_token_of_another_key_that_is_taken_is_found() {
 }
 
 #[test]
-fn a_node_that_runs_from_the_directory_of_another_one_is_stopped_and_gets_its_own_back() {
+fn a_clone_stops_and_healing_restores_the_original() {
     let mut world = world();
     let identity = world.hosts[2].settings.node();
     world.on_fault(Fault::Node(2, NodeFault::Clone(0)));
@@ -314,20 +311,20 @@ fn a_node_that_runs_from_the_directory_of_another_one_is_stopped_and_gets_its_ow
     let why = world.hosts[2].ended.clone().unwrap_or_default();
     assert!(why.contains("have the same identity"), "{why}");
     world.clients.stop();
-    world.mend();
+    world.heal();
     assert_eq!(world.hosts[2].settings.node(), identity);
     assert!(world.wait(|world| world.hosts.is_one_cluster(&[0, 1, 2])));
 }
 
 #[test]
-fn a_node_that_comes_later_joins() {
+fn a_newcomer_joins() {
     let options = Options { nodes: 4, newcomers: 1, ..Options::calm(5) };
     let mut world = World::new(Scenario::of("newcomer", options), false);
     world.run_until(4_000_000);
     assert!(world.hosts.is_one_cluster(&[0, 1, 2]));
     assert!(world.hosts[3].process.is_none());
     for (delay_us, start) in Planner::new(&world.scenario, &world.env.rng).newcomer_starts(&[]) {
-        world.env.schedule(delay_us, Happening::Fault(start));
+        world.env.schedule(delay_us, SimEvent::Fault(start));
     }
     world.run_until(30_000_000);
     assert!(world.hosts.is_one_cluster(&[0, 1, 2, 3]));

@@ -138,18 +138,18 @@ impl Probe {
 
 #[cfg(test)]
 mod tests {
-    use crate::sim::run::live;
+    use crate::sim::run::run_phases;
     use crate::sim::{Scenario, World};
 
     #[test]
-    fn probes_go_on_beside_a_dead_minority_and_demand_nothing_of_a_dead_majority() {
+    fn probes_continue_with_a_dead_minority_and_pause_with_a_dead_majority() {
         for (dead, is_served) in [(r#"["n1"]"#, true), (r#"["n1", "n2"]"#, false)] {
             let text = format!(
                 "name = \"probes\"\nduration = \"10s\"\n[random]\nprobers = 1\n\
                  [[step]]\nat = \"0s\"\ndo = \"power_loss\"\nnodes = {dead}\n"
             );
             let mut world = World::new(Scenario::from_toml(&text).unwrap(), false);
-            live(&mut world);
+            run_phases(&mut world);
             assert_eq!(world.truth.history.violations(), []);
             assert_eq!(world.clients.probers.served_beside_sickness > 0, is_served);
         }

@@ -19,11 +19,11 @@ use crate::sim::world::network::Place;
 /// Time limit for convergence after the last fault.
 const HEALING_US: u64 = 30_000_000;
 /// Polling interval for comparing the disks.
-const GLANCE_US: u64 = 1_000_000;
+const POLL_US: u64 = 1_000_000;
 
 /// Excuses events held only by replicas that are being rebuilt, since no read can return them
 /// until the rebuild ends. A write of level `one` may be among them.
-pub(in crate::sim) fn excuse_what_is_being_rebuilt(truth: &mut GroundTruth, hosts: &Hosts) {
+pub(in crate::sim) fn excuse_rebuilding(truth: &mut GroundTruth, hosts: &Hosts) {
     let places = 0..hosts.len();
     let (rebuilding, ready): (Vec<Place>, Vec<Place>) =
         places.partition(|&place| hosts[place].is_rebuilding);
@@ -32,21 +32,21 @@ pub(in crate::sim) fn excuse_what_is_being_rebuilt(truth: &mut GroundTruth, host
         let alone =
             held.filter(|&event| ready.iter().all(|&other| !truth.ledger.has_held(other, event)));
         let alone = alone.collect();
-        truth.history.were_not_stored(place, alone);
+        truth.history.note_lost(place, alone);
     }
 }
 
 /// Waits for convergence within the scenario's time limit, if it sets one.
-pub(in crate::sim) fn await_expected_equality(world: &mut World, mended_us: u64) {
+pub(in crate::sim) fn await_expected_convergence(world: &mut World, healed_us: u64) {
     for expectation in world.scenario.expects.clone() {
         let Expectation::Converged(within_us) = expectation else { continue };
-        let differences = differences_until(world, mended_us + within_us);
-        complain_of(world, SCENARIO, differences);
+        let differences = differences_until(world, healed_us + within_us);
+        report_all(world, SCENARIO, differences);
     }
 }
 
 /// Waits for the replicas to converge without any reads.
-pub(in crate::sim) fn await_equality(world: &mut World) {
+pub(in crate::sim) fn await_convergence(world: &mut World) {
     // A replica that lost its clock does not know what its siblings superseded. With a
     // replication factor of up to three it hears from all others before it counts again. With
     // more, those that it did not hear from find out only when the key is read.
@@ -55,7 +55,7 @@ pub(in crate::sim) fn await_equality(world: &mut World) {
         return;
     }
     let differences = differences_until(world, world.env.now_us + HEALING_US);
-    complain_of(world, "C1 replicas become equal by themselves", differences);
+    report_all(world, "C1 replicas converge without reads", differences);
 }
 
 /// Runs until the replicas converge, or until `end_us`. Returns the remaining differences.
@@ -65,17 +65,17 @@ fn differences_until(world: &mut World, end_us: u64) -> Vec<(Key, String)> {
         if differences.is_empty() || world.env.now_us >= end_us {
             return differences;
         }
-        world.run_until(end_us.min(world.env.now_us + GLANCE_US));
+        world.run_until(end_us.min(world.env.now_us + POLL_US));
     }
 }
 
 /// Compares the disks of each key's replica set.
 pub(in crate::sim) fn check_converged(world: &mut World) {
     let differences = differences(world, true);
-    complain_of(world, "C1 replicas that were read are equal", differences);
+    report_all(world, "C1 replicas that were read are equal", differences);
 }
 
-fn complain_of(world: &mut World, invariant: &'static str, differences: Vec<(Key, String)>) {
+fn report_all(world: &mut World, invariant: &'static str, differences: Vec<(Key, String)>) {
     for (key, text) in differences {
         world.truth.history.violate(invariant, &key, text);
     }
@@ -92,9 +92,9 @@ fn differences(world: &mut World, were_read: bool) -> Vec<(Key, String)> {
     for key in truth.history.keys().chain(&truth.ordered.stored_keys) {
         // The last read of an ordered key asks no more than a majority, or only the primary.
         let were_read = were_read && !truth.ordered.is_ordered(key);
-        let row = layout.row(truth.partition(key)).iter();
+        let replica_set = layout.row(truth.partition(key)).iter();
         // Skip replicas that are being rebuilt: they accept writes but serve no reads.
-        let places: Vec<Place> = row
+        let places: Vec<Place> = replica_set
             .filter_map(|node| hosts.places.get(node).copied())
             .filter(|place| !hosts[*place].is_rebuilding)
             .collect();
@@ -102,7 +102,7 @@ fn differences(world: &mut World, were_read: bool) -> Vec<(Key, String)> {
         let held = |place: &Place| {
             let mut held = disks[*place].get(key).cloned().unwrap_or_default();
             held.retain(|dot, _| {
-                !truth.history.is_over(key, *dot) && !truth.ordered.expires(key, *dot)
+                !truth.history.is_expired(key, *dot) && !truth.ordered.expires(key, *dot)
             });
             if !were_read {
                 let partition = truth.partition(key);

@@ -43,7 +43,7 @@ pub(in crate::sim) struct Acks {
     pub(in crate::sim) fallback: usize,
 }
 
-const O1: &str = "O1 nothing leaves before it is durable";
+const O1: &str = "O1 nothing is sent before it is durable";
 
 impl Statement {
     /// Checks a claim of a message that is about to leave a node.
@@ -65,7 +65,7 @@ impl Statement {
                         "n{} reports {dot} as durable, but it was never on its disk",
                         place + 1
                     );
-                    truth.complain(O1, text);
+                    truth.violate(O1, text);
                 }
             }
             Self::Kept(partition, key, dots) => {
@@ -87,7 +87,7 @@ impl Statement {
                         "the clock sent by n{} includes {dot}, which is not yet durable",
                         place + 1
                     );
-                    truth.complain(O1, text);
+                    truth.violate(O1, text);
                 }
             }
         }
@@ -122,7 +122,7 @@ fn check_values(
     if let Some(entry) = wrong {
         let value = entry.payload.escape_ascii();
         let text = format!("n{} sent {value} as {}", place + 1, entry.dot);
-        truth.history.violate("W3 no wrong value is shipped", key, text);
+        truth.history.violate("W3 no wrong value is replicated", key, text);
     }
 }
 
@@ -140,14 +140,14 @@ pub(in crate::sim) fn check_acknowledged(
     let partition = truth.partition(key);
     let layouts = truth.ring.by_epoch.range(first_epoch..).map(|(_, layout)| layout);
     let sets = layouts.flat_map(|it| [Some(it.row(partition)), it.joint_row(partition)]);
-    let row = sets.flatten().map(<[_]>::len).min().unwrap_or(1);
-    let needed = if majority { row / 2 + 1 } else { 1 };
+    let replica_set = sets.flatten().map(<[_]>::len).min().unwrap_or(1);
+    let needed = if majority { replica_set / 2 + 1 } else { 1 };
     let acks = acks.unwrap_or(Acks { home: needed, fallback: 0 });
     // During a ring change `home` is of the set with fewer, which need not include the leader.
     let lacks_leader = acks.home == 0 && !truth.ring.has_changed();
     if lacks_leader || acks.home + acks.fallback < needed {
         let text = format!("write {} reports {acks:?}, but the required count is {needed}", id.0);
-        truth.history.violate("O1 acknowledged is durable", key, text);
+        truth.history.violate("O1 acknowledged writes are durable", key, text);
     }
     let places = 0..hosts.len();
     let count = |dots: &[Dot]| {
@@ -163,7 +163,7 @@ pub(in crate::sim) fn check_acknowledged(
     let copies = truth.history.dots_of(id).map(|dot| {
         let own = count(&[dot]);
         // A node that holds a successor of the event need not hold the event itself.
-        if is_enough(&own) { own } else { count(&truth.history.heirs(partition, key, dot)) }
+        if is_enough(&own) { own } else { count(&truth.history.descendants(partition, key, dot)) }
     });
     let copies: Vec<(usize, usize)> = copies.collect();
     let is_empty_retry = || {
@@ -179,11 +179,11 @@ pub(in crate::sim) fn check_acknowledged(
              copies on disk are {copies:?}",
             id.0
         );
-        truth.history.violate("O1 acknowledged is durable", key, text);
+        truth.history.violate("O1 acknowledged writes are durable", key, text);
     }
 }
 
 /// Whether a node's disk has held an event as a hint, or a disk falsely acknowledged it.
 fn is_kept(truth: &GroundTruth, place: Place, key: &Key, event: (PartitionId, Dot)) -> bool {
-    truth.ledger.has_kept(place, key, event.1) || truth.history.was_not_stored(event)
+    truth.ledger.has_kept(place, key, event.1) || truth.history.is_lost(event)
 }

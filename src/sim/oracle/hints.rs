@@ -38,15 +38,17 @@ impl Hints {
         }
         let layout = hosts[place].layout();
         let (Some(item), Some(layout)) = (self.0.remove(&name), layout) else { return };
-        let row = layout.row(record.partition).iter().filter(|&&node| !layout.is_given_up(node));
-        let members: Vec<Place> = row.filter_map(|node| hosts.places.get(node).copied()).collect();
+        let replica_set =
+            layout.row(record.partition).iter().filter(|&&node| !layout.is_given_up(node));
+        let members: Vec<Place> =
+            replica_set.filter_map(|node| hosts.places.get(node).copied()).collect();
         // Events that never reached the disk were lost in a crash, and nothing depends on them.
         let events = item.object.dots().chain(item.dots.iter().copied());
         let was_kept = |&dot: &Dot| truth.ledger.has_kept_as(place, &item.key, &record.key, dot);
         let kept: Vec<Dot> = events.filter(was_kept).collect();
         let lacks = |&(member, dot): &(Place, Dot)| {
-            let heirs = truth.history.heirs(record.partition, &item.key, dot);
-            !heirs.iter().any(|&dot| truth.is_on_disk(member, (record.partition, dot)))
+            let descendants = truth.history.descendants(record.partition, &item.key, dot);
+            !descendants.iter().any(|&dot| truth.is_on_disk(member, (record.partition, dot)))
         };
         let all = members.iter().flat_map(|&member| kept.iter().map(move |&dot| (member, dot)));
         if let Some((member, dot)) = all.into_iter().find(lacks) {
@@ -55,7 +57,7 @@ impl Hints {
                 place + 1,
                 member + 1
             );
-            truth.history.violate("H1 hints are kept until they have arrived", &item.key, text);
+            truth.history.violate("H1 hints are kept until delivered", &item.key, text);
         }
     }
 }
@@ -106,7 +108,7 @@ mod tests {
     /// Power loss drops a hint's latest events. Nothing depends on them, even if another hint of
     /// the key holds them (random seed 477) or the surviving context covers them (seed 1041).
     #[test]
-    fn a_hint_owes_only_what_its_own_records_named() {
+    fn a_hint_must_deliver_only_the_events_in_its_own_records() {
         assert!(complains(b"one", &dots()));
         assert!(!complains(b"other", &dots()));
         assert!(!complains(b"one", &[]));

@@ -22,9 +22,9 @@ pub(in crate::sim) struct Layouts {
 impl Layouts {
     /// Compares the nodes' current layouts with each other and with earlier ones.
     pub(in crate::sim) fn sample(&mut self, hosts: &Hosts, truth: &mut GroundTruth) {
-        for (place, machine) in hosts.iter().enumerate() {
-            if let Some(text) = machine.layout().and_then(|layout| self.broken(place, layout)) {
-                truth.complain("P2 members agree on one layout after the other", text);
+        for (place, host) in hosts.iter().enumerate() {
+            if let Some(text) = host.layout().and_then(|layout| self.broken(place, layout)) {
+                truth.violate("P2 each epoch has one layout", text);
             }
         }
     }
@@ -63,7 +63,7 @@ mod tests {
     use crate::cluster::ClusterId;
 
     #[test]
-    fn two_layouts_of_one_epoch_and_a_bucket_that_goes_are_found() {
+    fn conflicting_layouts_and_a_lost_bucket_are_violations() {
         let first = Layout::born(ClusterId([1; 16]), 4, 1, BTreeMap::new());
         let with = |epoch, name: &str| {
             let mut layout = Layout { epoch, ..first.clone() };

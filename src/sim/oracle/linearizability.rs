@@ -322,7 +322,7 @@ fn generalise(action: &Action, seen: &BTreeSet<&Bytes>) -> Action {
         && !seen.contains(value)
         && number(value).is_none()
     {
-        *value = Bytes::from_static(b"a value that nobody saw");
+        *value = Bytes::from_static(b"an unobserved value");
     }
     if let Action::Write { expiry: Some(at_us), .. } | Action::Expire { expiry: Some(at_us), .. } =
         &mut action
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_batch_is_never_seen() {
+    fn a_partial_batch_is_never_seen() {
         let batch = call((0, None), &[set("x", "1"), set("y", "1")]);
         let sees =
             |y| holds(&[batch.clone(), call((5, Some(6)), &[read("x", Some("1")), read("y", y)])]);

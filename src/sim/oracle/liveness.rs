@@ -8,12 +8,12 @@ use rand::seq::SliceRandom as _;
 use super::GroundTruth;
 use crate::api::Level;
 use crate::hash::Key;
-use crate::sim::clients::{Answer, Client, Kind, PATIENCE_US};
+use crate::sim::clients::{Answer, CLIENT_TIMEOUT_US, Client, Kind};
 use crate::sim::scenario::{Answered, Context, Operation, Request};
 use crate::sim::world::env::Env;
 use crate::sim::world::host::Hosts;
 use crate::sim::world::network::Place;
-use crate::sim::world::{LOOK_US, World};
+use crate::sim::world::{POLL_US, World};
 use crate::sim::{Conditional, Verb};
 
 /// Time allowed for failure detection and reconnection.
@@ -28,27 +28,28 @@ pub(in crate::sim) const SLOW_DISK_US: u64 = 100_000;
 /// The error codes of such a timeout; `damaged` if only corrupt replicas answered in time.
 const LATE: [&str; 4] = ["unavailable", "timed_out", "outcome_unknown", "damaged"];
 /// The invariant that an unresponsive core violates.
-const PROMISE: &str = "V1 a healed core answers";
+const MAJORITY_IS_LIVE: &str = "V1 a healed majority is live";
 
 /// Checker requests to retry after a timeout or a retryable error. If every disk operation takes
 /// 100 ms, an occasional timeout is acceptable, but the core must answer eventually.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Retries {
+pub(in crate::sim) struct CheckerRetries {
     until_us: u64,
     requests: Vec<Request>,
 }
 
-impl Retries {
+impl CheckerRetries {
     /// Whether a checker client asks again after a log did not answer in time. An election or a
     /// catch-up may be under way, but it must end before the deadline.
     pub(in crate::sim) fn takes(
         &mut self,
         now_us: u64,
-        promise: &str,
+        invariant: &str,
         request: &Request,
         code: &str,
     ) -> bool {
-        let is_retried = promise == PROMISE && LATE.contains(&code) && now_us < self.until_us;
+        let is_retried =
+            invariant == MAJORITY_IS_LIVE && LATE.contains(&code) && now_us < self.until_us;
         self.requests.extend(is_retried.then(|| request.clone()));
         is_retried
     }
@@ -56,60 +57,61 @@ impl Retries {
 
 /// Heals a majority of the nodes, stops the rest, and requires replies for every key for which
 /// the core has a quorum. In some runs the core is the whole cluster.
-pub(in crate::sim) fn demand_liveness(world: &mut World) {
+pub(in crate::sim) fn check_liveness(world: &mut World) {
     let nodes = world.hosts.len();
     // A node that has not joined yet may know only nodes that would stay down.
     let has_a_core = world.env.options.core_first && world.env.options.newcomers == 0;
     let smallest = if has_a_core { nodes / 2 + 1 } else { nodes };
     let mut core: Vec<Place> = (0..nodes).collect();
-    core.shuffle(&mut world.env.rng.judge);
-    let absent = core.split_off(world.env.rng.judge.random_range(smallest..=nodes));
+    core.shuffle(&mut world.env.rng.checker);
+    let absent = core.split_off(world.env.rng.checker.random_range(smallest..=nodes));
     for place in absent {
         world.stop(place);
         world.hosts[place].is_kept_down = true;
     }
-    world.mend();
+    world.heal();
     world.run_until(world.env.now_us + DETECTION_US);
     if world.wait(|world| world.hosts.is_one_cluster(&core)) {
-        question_core(world, &core);
+        query_core(world, &core);
     } else {
         let text = format!("{:?} cannot find each other: {}", named(&core), world.hosts.states());
-        world.truth.complain(PROMISE, text);
+        world.truth.violate(MAJORITY_IS_LIVE, text);
     }
-    for machine in world.hosts.iter_mut() {
-        machine.is_kept_down = false;
+    for host in world.hosts.iter_mut() {
+        host.is_kept_down = false;
     }
 }
 
-fn question_core(world: &mut World, core: &[Place]) {
+fn query_core(world: &mut World, core: &[Place]) {
     let mut questions = questions(&world.truth, &world.hosts, core);
     let end_us = world.env.now_us + CORE_ANSWERS_US;
     // Stop retrying early enough for the last reply to arrive before the deadline.
-    world.truth.retries.until_us = end_us - PATIENCE_US;
-    let judges = world.clients.judges();
+    world.truth.retries.until_us = end_us - CLIENT_TIMEOUT_US;
+    let checkers = world.clients.checkers();
     while world.env.now_us < end_us {
         questions.append(&mut world.truth.retries.requests);
-        for client in judges.clone() {
+        for client in checkers.clone() {
             if world.clients.json[client].is_idle()
                 && let Some(request) = questions.pop()
             {
-                let via = Some(core[world.env.rng.judge.random_range(0..core.len())]);
+                let via = Some(core[world.env.rng.checker.random_range(0..core.len())]);
                 let (level, expect) = (Level::Quorum, Some(Answered::Ok));
                 let operation = Operation { client, via, request, level, expect };
-                world
-                    .with_clients(|clients, io| clients.json[client].begin(io, operation, PROMISE));
+                world.with_clients(|clients, io| {
+                    clients.json[client].begin(io, operation, MAJORITY_IS_LIVE)
+                });
             }
         }
         if questions.is_empty()
             && world.truth.retries.requests.is_empty()
-            && world.clients.json[judges.clone()].iter().all(Client::is_idle)
+            && world.clients.json[checkers.clone()].iter().all(Client::is_idle)
         {
             return;
         }
-        world.run_until(world.env.now_us + LOOK_US);
+        world.run_until(world.env.now_us + POLL_US);
     }
     let text = format!("requests without a reply within 20 s: {}", questions.len());
-    world.truth.complain(PROMISE, text);
+    world.truth.violate(MAJORITY_IS_LIVE, text);
 }
 
 /// A read of every key and writes of some new keys, restricted to those for which the core has
@@ -141,27 +143,28 @@ fn probe(truth: &GroundTruth, key: Key) -> Request {
 
 /// Queues a retry of a checker request that timed out on slow disks, if time remains. Returns
 /// whether it did.
-pub(in crate::sim) fn is_asked_again(
+pub(in crate::sim) fn retry_if_slow_disk(
     env: &Env,
     truth: &mut GroundTruth,
-    promise: &str,
+    invariant: &str,
     kind: &Kind,
     answer: &Answer,
 ) -> bool {
     let is_late = answer.code.as_deref().is_some_and(|code| LATE.contains(&code));
     let is_slow = env.options.disk_us >= SLOW_DISK_US;
-    if promise != PROMISE || !is_slow || !is_late || env.now_us >= truth.retries.until_us {
+    if invariant != MAJORITY_IS_LIVE || !is_slow || !is_late || env.now_us >= truth.retries.until_us
+    {
         return false;
     }
     let request = match kind {
         Kind::Read { key, siblings, .. } => Request::Get { key: key.clone(), siblings: *siblings },
         Kind::Write { key, .. } => probe(truth, key.clone()),
         Kind::Bulk { .. }
-        | Kind::Look(_)
+        | Kind::Query(_)
         | Kind::Outcome { .. }
-        | Kind::Late(_)
+        | Kind::Resend(_)
         | Kind::Ordered(_)
-        | Kind::Verdict { .. } => return false,
+        | Kind::FinalRead { .. } => return false,
     };
     truth.retries.requests.push(request);
     true
@@ -171,13 +174,13 @@ pub(in crate::sim) fn is_asked_again(
 /// lost data.
 fn holds_majority(truth: &GroundTruth, hosts: &Hosts, core: &[Place], key: &Key) -> bool {
     let Some(layout) = hosts[core[0]].layout() else { return false };
-    let row = layout.row(truth.partition(key));
+    let replica_set = layout.row(truth.partition(key));
     let counts = |place: &&Place| {
-        let machine = &hosts[**place];
-        let is_whole = !machine.is_rebuilding && !truth.budget.damaged.contains(*place);
-        row.contains(&machine.node) && is_whole
+        let host = &hosts[**place];
+        let is_whole = !host.is_rebuilding && !truth.budget.damaged.contains(*place);
+        replica_set.contains(&host.node) && is_whole
     };
-    core.iter().filter(counts).count() > row.len() / 2
+    core.iter().filter(counts).count() > replica_set.len() / 2
 }
 
 /// The names of nodes.
@@ -192,7 +195,7 @@ mod tests {
     use crate::sim::scenario::options::Options;
 
     #[test]
-    fn a_core_that_does_not_find_itself_is_one_violation_and_leaves_nobody_down() {
+    fn a_majority_that_cannot_form_is_one_violation_and_keeps_no_node_down() {
         let options = Options { core_first: true, ..Options::calm(3) };
         let mut world = World::new(Scenario::of("no core", options), false);
         world.run_until(4_000_000);
@@ -200,10 +203,10 @@ mod tests {
             world.stop(place);
             world.hosts[place].is_kept_down = true;
         }
-        demand_liveness(&mut world);
+        check_liveness(&mut world);
         let broken: Vec<&str> =
             world.truth.history.violations().iter().map(|violation| violation.invariant).collect();
-        assert_eq!(broken, [PROMISE]);
-        assert!(world.hosts.iter().all(|machine| !machine.is_kept_down));
+        assert_eq!(broken, [MAJORITY_IS_LIVE]);
+        assert!(world.hosts.iter().all(|host| !host.is_kept_down));
     }
 }

@@ -22,7 +22,11 @@ pub(super) mod write_observer;
 
 pub(super) use durable_output::{Acks, Statement};
 
-pub use history::{Claim, Fate, History, Mint, Reader, Seen, Violation, Walk, Witnessed, WriteId};
+pub use history::{Claim, Fate, History, Mint, Reader, Scan, Seen, Violation, Witnessed, WriteId};
 pub(super) use layouts::Layouts;
 pub(super) use paxos::Promises;
 pub(super) use truth::GroundTruth;
+
+// The released name.
+#[doc(hidden)]
+pub use history::Scan as Walk;

@@ -15,7 +15,7 @@ const QUESTIONS_MAX: usize = 4_096;
 
 /// The peer requests that a node has received and not answered yet.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Questions(BTreeMap<(NodeId, CallId), Question>);
+pub(in crate::sim) struct PendingCalls(BTreeMap<(NodeId, CallId), Question>);
 
 #[derive(Debug)]
 enum Question {
@@ -26,7 +26,7 @@ enum Question {
     Forward(PartitionId),
 }
 
-impl Questions {
+impl PendingCalls {
     /// Records an incoming message if it is a request.
     pub(in crate::sim) fn note(&mut self, from: NodeId, message: &Message) {
         let (call, question) = match message.unfenced().1 {

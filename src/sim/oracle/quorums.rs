@@ -16,7 +16,7 @@ use crate::sim::world::World;
 use crate::sim::world::host::Hosts;
 use crate::sim::world::network::Place;
 
-const MEET: &str = "Q2 every quorum read meets every quorum write";
+const MEET: &str = "Q2 read and write quorums intersect";
 /// The most recent ring epochs that are tried as a coordinator's.
 const EPOCHS: usize = 7;
 /// Time limit for old owners to delete their copies, once the replicas are equal.
@@ -24,7 +24,7 @@ const PURGE_US: u64 = 20_000_000;
 
 /// Checks every acknowledged quorum write.
 pub(in crate::sim) fn audit_all_reads(truth: &mut GroundTruth, hosts: &Hosts) {
-    let mut writes = truth.history.firm_writes();
+    let mut writes = truth.history.quorum_writes();
     let stale = writes.find_map(|id| stale_read(truth, hosts, id));
     drop(writes);
     report_stale(truth, stale);
@@ -47,10 +47,10 @@ fn report_stale(truth: &mut GroundTruth, stale: Option<(Key, String)>) {
 
 /// Describes a quorum read that would miss this write.
 fn stale_read(truth: &GroundTruth, hosts: &Hosts, id: WriteId) -> Option<(Key, String)> {
-    let key = truth.history.key_if_firm(id)?;
+    let key = truth.history.key_if_at_quorum(id)?;
     let partition = truth.partition(key);
     let dots: Vec<Dot> = truth.history.dots_of(id).collect();
-    if dots.is_empty() || dots.iter().any(|&dot| truth.history.was_not_stored((partition, dot))) {
+    if dots.is_empty() || dots.iter().any(|&dot| truth.history.is_lost((partition, dot))) {
         return None;
     }
     truth.ring.by_epoch.values().rev().take(EPOCHS).find_map(|layout| {
@@ -61,9 +61,9 @@ fn stale_read(truth: &GroundTruth, hosts: &Hosts, id: WriteId) -> Option<(Key, S
         // A replica that knows a successor of the write need not know the write itself.
         let expired = dots.iter().flat_map(|&dot| truth.history.expired_attempts(partition, dot));
         let attempts = dots.iter().copied().chain(expired);
-        let heirs = attempts.flat_map(|dot| truth.history.heirs(partition, key, dot));
-        let heirs: Vec<Dot> = heirs.collect();
-        let stale = readable_without(truth, hosts, layout, partition, &heirs);
+        let descendants = attempts.flat_map(|dot| truth.history.descendants(partition, key, dot));
+        let descendants: Vec<Dot> = descendants.collect();
+        let stale = readable_without(truth, hosts, layout, partition, &descendants);
         let names: Vec<String> = stale.map(|place| format!("n{}", place + 1)).collect();
         (names.len() >= majority).then(|| {
             let (epoch, names) = (layout.ring_epoch(), names.join(", "));
@@ -87,9 +87,9 @@ fn readable_without<'a>(
 ) -> impl Iterator<Item = Place> + 'a {
     let places = layout.row(partition).iter().filter_map(|node| hosts.places.get(node).copied());
     places.filter(move |place| {
-        let machine = &hosts[*place];
-        let is_intact = machine.own.is_none() && !truth.budget.damaged.contains(place);
-        let process = machine.process.as_ref().filter(|_| is_intact);
+        let host = &hosts[*place];
+        let is_intact = host.original.is_none() && !truth.budget.damaged.contains(place);
+        let process = host.process.as_ref().filter(|_| is_intact);
         process.and_then(|it| it.ready_replica(partition)).is_some_and(|(epoch, clock)| {
             epoch <= layout.ring_epoch() && !dots.iter().any(|&dot| clock.contains(dot))
         })
@@ -113,10 +113,10 @@ pub(in crate::sim) fn await_purges(world: &mut World) {
 /// A node and a key that it stores without owning it.
 fn stray(truth: &GroundTruth, hosts: &Hosts) -> Option<(Place, Key)> {
     let layout = truth.ring.newest.as_ref()?;
-    (0..).zip(hosts.iter()).find_map(|(place, machine)| {
+    (0..).zip(hosts.iter()).find_map(|(place, host)| {
         let stored = truth.ledger.siblings(place);
         let is_stray = |key: &&Key| {
-            !layout.holds(machine.node, truth.partition(key))
+            !layout.holds(host.node, truth.partition(key))
                 && stored.get(key).is_some_and(|siblings| !siblings.is_empty())
         };
         truth.history.keys().find(is_stray).map(|key| (place, key.clone()))

@@ -21,8 +21,8 @@ pub(in crate::sim) fn check_replay(
     damage: &Damage,
     clocks: &BTreeMap<PartitionId, PartitionClock>,
 ) {
-    let machine = &hosts[place];
-    if truth.budget.damaged.contains(&place) || machine.disk.misreads > 0 {
+    let host = &hosts[place];
+    if truth.budget.damaged.contains(&place) || host.disk.misreads > 0 {
         return;
     }
     let missing = truth
@@ -31,24 +31,24 @@ pub(in crate::sim) fn check_replay(
         .find(|(partition, dot)| clocks.get(partition).is_none_or(|clock| !clock.contains(*dot)));
     if let Some((_, dot)) = missing.copied() {
         let text = format!("n{} did not recover {dot}, which was on its disk", place + 1);
-        truth.complain("W1 a start finds all that was durable", text);
+        truth.violate("W1 recovery finds all durable data", text);
     }
     if !damage.is_none() {
         let text = format!("n{} found {damage:?}", place + 1);
-        truth.complain("W2 what a crash leaves is no damage", text);
+        truth.violate("W2 a crash never looks like corruption", text);
     }
 }
 
 /// Reports a process that is still running after it handled a failed write or fsync.
 pub(in crate::sim) fn report_survivor(truth: &mut GroundTruth, place: Place, what: &str) {
     let text = format!("n{} kept running after {what} failed", place + 1);
-    truth.complain("W4 a failed write or sync ends the process", text);
+    truth.violate("W4 a failed write or fsync stops the process", text);
 }
 
 /// Checks the reason for which a process stopped itself.
 pub(in crate::sim) fn check_exit(truth: &mut GroundTruth, place: Place, why: &str) {
     if why.contains(&DiskError::Full.to_string()) {
         let text = format!("n{} ended: {why}", place + 1);
-        truth.complain("W5 a full disk ends no process", text);
+        truth.violate("W5 a full disk stops no process", text);
     }
 }

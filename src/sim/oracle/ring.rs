@@ -67,7 +67,7 @@ pub(in crate::sim) fn watch(truth: &mut GroundTruth, hosts: &Hosts, place: Place
         truth.ring.by_epoch.entry(layout.ring_epoch()).or_insert_with(|| Arc::clone(layout));
         truth.ring.newest = Some(Arc::clone(layout));
         // Until the next link, a batch that a sole replica shows may not be on its successor.
-        truth.history.rows_are_single &= layout.ring_epoch() == 0;
+        truth.history.has_single_replicas &= layout.ring_epoch() == 0;
     }
     let oldest = truth.ring.oldest_epochs.entry(place).or_default();
     if layout.ring_epoch() > 0 {

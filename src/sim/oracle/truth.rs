@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::ledger::{Event, Ledger};
-use super::liveness::Retries;
+use super::liveness::CheckerRetries;
 use super::ring::RingWatch;
 use super::{Claim, History, WriteId};
 use crate::hash::{Key, PartitionId};
@@ -29,7 +29,7 @@ pub(in crate::sim) struct GroundTruth {
     pub(in crate::sim) budget: Budget,
     pub(in crate::sim) ring: RingWatch,
     pub(in crate::sim) health: Health,
-    pub(in crate::sim) retries: Retries,
+    pub(in crate::sim) retries: CheckerRetries,
     /// Number of writes that clients have begun.
     pub(in crate::sim) writes: u64,
     /// The write that each value belongs to.
@@ -37,14 +37,14 @@ pub(in crate::sim) struct GroundTruth {
     /// The batches that clients sent, for the atomicity check.
     pub(in crate::sim) batches: Vec<Vec<WriteId>>,
     /// The results of the final reads.
-    pub(in crate::sim) verdicts: BTreeMap<Key, Vec<Bytes>>,
+    pub(in crate::sim) final_values: BTreeMap<Key, Vec<Bytes>>,
 }
 
 impl GroundTruth {
     pub(in crate::sim) fn new(env: &Env) -> Self {
         let mut truth = Self { partitions: env.options.partitions, ..Self::default() };
         truth.ring.founding_copies = env.options.founders().min(env.options.replicas.into());
-        truth.history.rows_are_single = truth.ring.founding_copies == 1;
+        truth.history.has_single_replicas = truth.ring.founding_copies == 1;
         truth.ordered.has_primary = env.has_primary();
         truth
     }
@@ -54,7 +54,7 @@ impl GroundTruth {
     }
 
     /// Reports a violation that concerns no particular key.
-    pub(in crate::sim) fn complain(&mut self, invariant: &'static str, text: String) {
+    pub(in crate::sim) fn violate(&mut self, invariant: &'static str, text: String) {
         self.history.violate(invariant, &Key::plain(""), text);
     }
 
@@ -75,7 +75,7 @@ impl GroundTruth {
     /// Passes the most advanced wall clock to the history. Clocks only advance, except through
     /// faults, which call this before they change a clock.
     pub(in crate::sim) fn note_time(&mut self, hosts: &Hosts, now_us: u64) {
-        let clocks = hosts.iter().map(|machine| machine.clock.unix_ms(now_us));
+        let clocks = hosts.iter().map(|host| host.clock.unix_ms(now_us));
         self.history.note_time(clocks.max().unwrap_or_default());
     }
 
@@ -83,7 +83,7 @@ impl GroundTruth {
     pub(in crate::sim) fn is_on_disk(&self, place: Place, event: Event) -> bool {
         self.ledger.has_held(place, event)
             || self.ledger.had_stored(place, event)
-            || self.history.was_not_stored(event)
+            || self.history.is_lost(event)
     }
 
     /// Records that a node lost data. Its clocks now have gaps that were not there when object

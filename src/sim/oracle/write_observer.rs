@@ -11,10 +11,10 @@ use crate::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX};
 use crate::shard::{Batch, Record, Seq};
 use crate::sim::clients::workload::VALUE_BYTES_MAX;
 use crate::sim::ordered;
-use crate::sim::trace::payload::{Facts, Said};
+use crate::sim::trace::payload::{Details, Facts};
 use crate::sim::trace::{EventId, Lane, payload};
 use crate::sim::world::env::Env;
-use crate::sim::world::host::{Hosts, Machine};
+use crate::sim::world::host::{Host, Hosts};
 use crate::sim::world::network::Place;
 use crate::sim::world::process::{Effect, Process};
 use crate::store::Damage;
@@ -27,7 +27,7 @@ pub(in crate::sim) struct WriteObserver {
     undurable: BTreeMap<PutId, Undurable>,
     pub(in crate::sim) hints: Hints,
     /// When a record with retry markers was last put.
-    pub(in crate::sim) noted_us: Option<u64>,
+    pub(in crate::sim) last_marker_us: Option<u64>,
 }
 
 /// A put that is not yet known to be durable.
@@ -45,9 +45,9 @@ struct Undurable {
 
 impl Effect {
     /// Whether the effect only reports a node's state to the oracles.
-    pub(in crate::sim) fn is_testimony(&self) -> bool {
+    pub(in crate::sim) fn is_report(&self) -> bool {
         let is_of_log = matches!(self, Self::Put(..) | Self::Durable(..) | Self::Recovered(..));
-        is_of_log || matches!(self, Self::BeganAnew | Self::Promised(..) | Self::Recalled(..))
+        is_of_log || matches!(self, Self::RolledBack | Self::Promised(..) | Self::Recalled(..))
     }
 }
 
@@ -61,7 +61,7 @@ impl WriteObserver {
         put: PutId,
         batch: &Batch,
     ) {
-        let (place, life, ..) = put;
+        let (place, pid, ..) = put;
         // Only the current actor mints. A dot of an older one was relearned from peers after
         // corruption here.
         let actor = hosts[place].actor();
@@ -71,7 +71,7 @@ impl WriteObserver {
             env.note(place, "put", &record.key.bytes);
             let is_ordered = truth.ordered.observe(&mut truth.history, &truth.values, put, record);
 
-            check_no_gap(truth, hosts, (place, life), record);
+            check_no_gap(truth, hosts, (place, pid), record);
             let minted = record.dots.iter().find(|dot| Some(dot.actor) == actor);
             // A node that gets a partition back is also sent the events that it minted there.
             let is_back = |dot: &Dot| {
@@ -87,7 +87,7 @@ impl WriteObserver {
                 if !hosts[place].process.as_ref().is_some_and(Process::is_epoch_durable) {
                     let text = format!("n{} issued {dot} before its epoch was durable", place + 1);
                     truth.history.violate(
-                        "D3 an actor mints once its epoch is durable",
+                        "D3 no dot is issued before its epoch is durable",
                         &record.key,
                         text,
                     );
@@ -101,7 +101,7 @@ impl WriteObserver {
                     value: entry.map(|entry| &entry.payload),
                     expiry_ms: entry.map_or(0, |entry| entry.expiry_ms),
                     replaced: &record.removed,
-                    at_the_cap: is_at_the_cap(record) || has_leapt(&hosts[place]),
+                    at_the_cap: is_at_the_cap(record) || has_jumped_ahead(&hosts[place]),
                     request: record.stamp.filter(|stamp| stamp.dot == dot).map(|stamp| stamp.id),
                     write: entry.and_then(|it| {
                         truth.values.get(&(record.key.clone(), it.payload.clone())).copied()
@@ -115,14 +115,14 @@ impl WriteObserver {
             check_dropped(truth, hosts, place, record);
             self.hints.on_put(truth, hosts, place, record);
             if record.object.ctx.has_notes() {
-                self.noted_us = Some(env.now_us);
+                self.last_marker_us = Some(env.now_us);
             }
             if !is_ordered {
                 truth.history.put(&record.key, &record.object);
             }
-            let is_over = |dot: &&Dot| truth.history.is_over(&record.key, **dot);
-            let over = record.removed.iter().filter(is_over);
-            dropped.extend(over.map(|&dot| (record.partition, dot)));
+            let is_expired = |dot: &&Dot| truth.history.is_expired(&record.key, **dot);
+            let expired = record.removed.iter().filter(is_expired);
+            dropped.extend(expired.map(|&dot| (record.partition, dot)));
             truth.ledger.put(place, record);
         }
         let group = batch.group.map(|group| group.id);
@@ -136,8 +136,8 @@ impl WriteObserver {
         truth: &mut GroundTruth,
         last: PutId,
     ) {
-        let (place, life, shard, _) = last;
-        let first = (place, life, shard, Seq(0));
+        let (place, pid, shard, _) = last;
+        let first = (place, pid, shard, Seq(0));
         let done: Vec<_> = self.undurable.range(first..=last).map(|(put, _)| *put).collect();
         let mut kept = Vec::new();
         for put in done {
@@ -148,7 +148,7 @@ impl WriteObserver {
         }
         if !kept.is_empty() {
             let facts = Facts::Durable(kept);
-            env.keep(Lane::Node(place), "durable", || Said { facts, ..Said::default() });
+            env.keep(Lane::Node(place), "durable", || Details { facts, ..Details::default() });
         }
     }
 
@@ -157,7 +157,7 @@ impl WriteObserver {
     pub(in crate::sim) fn on_recovered(
         &mut self,
         truth: &mut GroundTruth,
-        (place, life): (Place, u64),
+        (place, pid): (Place, u64),
         damage: &Damage,
         clocks: &BTreeMap<PartitionId, PartitionClock>,
     ) {
@@ -167,7 +167,7 @@ impl WriteObserver {
         };
         let doubtful: Vec<PutId> = self
             .undurable
-            .range((place, 0, 0, Seq(0))..(place, life, 0, Seq(0)))
+            .range((place, 0, 0, Seq(0))..(place, pid, 0, Seq(0)))
             .map(|(put, _)| *put)
             .collect();
         let mut batches: BTreeMap<(u64, u64), Vec<(PartitionId, Dot)>> = BTreeMap::new();
@@ -181,7 +181,7 @@ impl WriteObserver {
             let there = dots.iter().filter(|dot| found(dot)).count();
             if damage.is_none() && there > 0 && there < dots.len() {
                 let text = format!("n{} recovered only {there} of the events {dots:?}", place + 1);
-                truth.history.violate("B1 batches are all or nothing", &Key::plain(""), text);
+                truth.history.violate("B1 batches are atomic", &Key::plain(""), text);
             }
             for (partition, dot) in dots.into_iter().filter(found) {
                 truth.history.stored(place, partition, dot);
@@ -200,20 +200,20 @@ impl WriteObserver {
 }
 
 /// Whether a node's clock has jumped so far ahead that all losing siblings have aged out.
-fn has_leapt(machine: &Machine) -> bool {
-    u64::try_from(machine.clock.skew_ms).is_ok_and(|ahead| ahead > LOSER_AGE_MS_MAX)
+fn has_jumped_ahead(host: &Host) -> bool {
+    u64::try_from(host.clock.skew_ms).is_ok_and(|ahead| ahead > LOSER_AGE_MS_MAX)
 }
 
 /// Checks that a node has stored every dot that it minted before those of this record.
 fn check_no_gap(
     truth: &mut GroundTruth,
     hosts: &Hosts,
-    (place, life): (Place, u64),
+    (place, pid): (Place, u64),
     record: &Record,
 ) {
     let actor = hosts[place].actor();
     for &dot in record.dots.iter().filter(|dot| Some(dot.actor) == actor) {
-        if truth.ledger.skips_a_dot(life, (record.partition, dot)) {
+        if truth.ledger.skips_a_dot(pid, (record.partition, dot)) {
             let text = format!("n{} stored {dot}, but not the dot before it", place + 1);
             truth.history.violate("D3 every dot is stored", &record.key, text);
         }
@@ -236,7 +236,7 @@ fn check_dropped(truth: &mut GroundTruth, hosts: &Hosts, place: Place, record: &
     let back = record.object.dots().find(is_back);
     if let Some(dot) = back {
         let text = format!("n{} purged the expired {dot}, but has it again", place + 1);
-        truth.history.violate("E2 nothing that was over comes back", &record.key, text);
+        truth.history.violate("E2 no purged value reappears", &record.key, text);
     }
 }
 
@@ -260,7 +260,7 @@ mod tests {
     /// disk, together with a new one. It crashed before the put was durable and recovered only the
     /// old event. That must not be reported as a partial batch.
     #[test]
-    fn only_events_that_are_new_to_a_disk_come_all_or_not_at_all() {
+    fn batch_atomicity_counts_only_events_new_to_the_disk() {
         for (is_on_disk, expected) in [(true, 0), (false, 1)] {
             let mut world = World::new(Scenario::of("watch", Options::calm(3)), false);
             let [old, new] = [1, 2].map(|seq| Dot { actor: Actor(7), seq });

@@ -61,7 +61,7 @@ enum Order {
 enum Purpose {
     Work,
     /// The last read of a key.
-    Verdict,
+    FinalRead,
     /// The attempts are over, and the client asks what became of them.
     Outcome,
 }
@@ -78,7 +78,7 @@ impl Running {
             || *outcome == "applied" && !wrote.unwrap_or(self.is_open);
         if is_wrong {
             let text = format!("the outcome is {outcome}, but the attempts ended as {wrote:?}");
-            history.violate("O2 an outcome is true", key, text);
+            history.violate("O2 OUTCOME is correct", key, text);
         }
         self.is_open &= *outcome != "not_applied";
     }
@@ -184,14 +184,14 @@ impl OrderedClient {
     }
 
     /// A connected client reads an ordered key for the last time.
-    pub(in crate::sim) fn begin_verdict(
+    pub(in crate::sim) fn begin_final_read(
         &mut self,
         io: &mut Io<'_>,
         client: usize,
         key: Key,
     ) -> Prepared {
         let prepared = self.begin(io, client, Request::Get { key, siblings: true }, Level::Strict);
-        self.running.as_mut().expect("it has just begun").purpose = Purpose::Verdict;
+        self.running.as_mut().expect("it has just begun").purpose = Purpose::FinalRead;
         prepared
     }
 
@@ -209,7 +209,7 @@ impl OrderedClient {
         let key = running.request.keys().first().map_or_else(|| Key::plain(""), |&key| key.clone());
         if answer.is_null() || ["bad_request", "not_supported"].contains(&code) {
             let text = format!("{} was answered with {}", running.line, bytes.escape_ascii());
-            io.truth.history.violate("V1 answers can be read", &key, text);
+            io.truth.history.violate("V1 replies are well-formed", &key, text);
         }
         let has_result = answer["ok"] == true || RESULTS.contains(&code);
         let fate = match (has_result, answer["outcome"] == "unknown") {
@@ -224,12 +224,12 @@ impl OrderedClient {
             self.on_result(io, &mut running, &key, &answer);
         }
         let told = told(&running, &answer, fate);
-        if let Some((expected, promise)) = expect
+        if let Some((expected, invariant)) = expect
             && !is_expected(&expected, &told, &answer)
-            && !io.truth.retries.takes(io.env.now_us, promise, &running.request, code)
+            && !io.truth.retries.takes(io.env.now_us, invariant, &running.request, code)
         {
-            let text = format!("the answer should be {expected}, not {}", bytes.escape_ascii());
-            io.truth.history.violate(promise, &key, text);
+            let text = format!("expected the reply {expected}, got {}", bytes.escape_ascii());
+            io.truth.history.violate(invariant, &key, text);
         }
         if running.purpose == Purpose::Work {
             io.tell_driver(client, || told);
@@ -277,14 +277,17 @@ impl OrderedClient {
         if let (Request::Get { .. }, Some(token)) = (&running.request, answer["context"].as_str()) {
             self.tokens.insert(key.clone(), (token.to_owned(), value.clone()));
         }
-        if running.purpose == Purpose::Verdict {
+        if running.purpose == Purpose::FinalRead {
             let values = answer["values"].as_array().into_iter().flatten().filter_map(bytes);
-            io.truth.verdicts.insert(key.clone(), values.collect());
+            io.truth.final_values.insert(key.clone(), values.collect());
         }
         if running.order == Order::Nothing {
             let seen = running.call.steps.iter().zip(&results);
             let seen = seen.filter_map(|((key, _), it)| Some((key.clone(), it.value.clone()?)));
-            io.truth.ordered.glimpses.extend(seen.map(|(key, value)| (key, value, io.env.now_us)));
+            io.truth
+                .ordered
+                .unordered_reads
+                .extend(seen.map(|(key, value)| (key, value, io.env.now_us)));
         }
         let wrote = results.iter().any(|result| result.wrote == Some(true));
         io.truth.ordered.acknowledged += usize::from(wrote && running.call.ended.is_none());

@@ -24,7 +24,7 @@ use super::oracle::write_observer::PutId;
 use super::oracle::{GroundTruth, History, WriteId};
 use super::scenario::{self, Request};
 use super::world::World;
-use super::world::host::Machine;
+use super::world::host::Host;
 use super::world::network::Place;
 use crate::causality::Dot;
 use crate::hash::Key;
@@ -50,7 +50,7 @@ pub(super) struct Ordered {
     /// Every operation that may have had an effect, or that returned a result.
     calls: Vec<Call>,
     /// Values that reads returned which promise no order, and when.
-    glimpses: Vec<(Key, Bytes, u64)>,
+    unordered_reads: Vec<(Key, Bytes, u64)>,
     /// The keys that clients have named, and the same as they are stored.
     pub(super) keys: BTreeSet<Key>,
     pub(super) stored_keys: BTreeSet<Key>,
@@ -122,9 +122,9 @@ impl Ordered {
 
     /// Judges the whole history of the ordered keys.
     pub(super) fn check(&mut self, history: &mut History, has_true_clocks: bool) {
-        let Self { calls, glimpses, .. } = self;
+        let Self { calls, unordered_reads, .. } = self;
         let mut found = linearizability::check(calls, has_true_clocks);
-        for (key, value, at_us) in glimpses.iter() {
+        for (key, value, at_us) in unordered_reads.iter() {
             let mut steps =
                 calls.iter().filter(|call| call.began_us <= *at_us).flat_map(|it| &it.steps);
             let is_written = steps.any(|(other, action)| {
@@ -159,7 +159,7 @@ impl Ordered {
             let (ended, steps) = (Some((ended_us, vec![result])), vec![(key, Action::Read)]);
             self.calls.push(Call { began_us, ended, steps });
         } else {
-            self.glimpses.extend(value.map(|value| (key, value, ended_us)));
+            self.unordered_reads.extend(value.map(|value| (key, value, ended_us)));
         }
     }
 
@@ -193,7 +193,7 @@ pub(super) fn create_buckets(world: &mut World) {
         return;
     }
     let founders = world.env.options.founders();
-    let has_both = |host: &Machine| host.has_bucket(ORDINARY) && host.has_bucket(LINEARIZABLE);
+    let has_both = |host: &Host| host.has_bucket(ORDINARY) && host.has_bucket(LINEARIZABLE);
     for place in (0..founders).cycle().take(5) {
         for name in [ORDINARY, LINEARIZABLE] {
             world.create_bucket(place, name.to_owned(), Some(name == LINEARIZABLE));
@@ -202,7 +202,7 @@ pub(super) fn create_buckets(world: &mut World) {
             return;
         }
     }
-    world.truth.complain("V1 a cluster creates a bucket", world.hosts.states());
+    world.truth.violate("V1 a cluster creates a bucket", world.hosts.states());
 }
 
 /// Checks the vote in a put that has become durable.
@@ -213,6 +213,6 @@ pub(super) fn check_vote(truth: &mut GroundTruth, put: PutId) {
         && !truth.is_on_disk(place, event)
     {
         let text = format!("n{} accepted the slot after {}, which it lacks", place + 1, event.1);
-        truth.complain("L3 a replica accepts slots without gaps", text);
+        truth.violate("L3 a replica accepts slots without gaps", text);
     }
 }

@@ -21,7 +21,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::clients::io::Io;
 use super::oracle::GroundTruth;
-use super::world::Happening;
+use super::world::SimEvent;
 use super::world::env::Env;
 use super::world::rng::{Family, SimRng};
 use crate::hash::Key;
@@ -86,7 +86,7 @@ impl PipelineClient {
 
     /// Schedules the next poll.
     pub(in crate::sim) fn sleep(&self, env: &mut Env) {
-        env.schedule(POLL_US, Happening::Client { client: self.first });
+        env.schedule(POLL_US, SimEvent::Client { client: self.first });
     }
 
     /// Takes the bytes that a node writes to `connection`, if a pipeline waits for them there.
@@ -96,7 +96,7 @@ impl PipelineClient {
     }
 
     pub(in crate::sim) fn poll(&mut self, io: &mut Io<'_>) {
-        if io.env.since_birth_us() >= io.env.options.duration_us {
+        if io.env.elapsed_us() >= io.env.options.duration_us {
             return self.hang_up(io);
         }
         match self.sent.take() {
@@ -118,7 +118,7 @@ impl PipelineClient {
         let commands = self.draw();
         let mut text = String::from("KV.CONSISTENCY LEVEL quorum\r\n");
         for command in &commands {
-            write!(text, "{}\r\n", command.line()).expect("a string takes any text");
+            write!(text, "{}\r\n", command.line()).expect("writing to a String cannot fail");
         }
         io.send(connection, text.into());
         self.sent = Some(Sent { connection, at_us: io.env.now_us, commands, replies: Vec::new() });
@@ -138,7 +138,7 @@ impl PipelineClient {
             let (found, keys) = (reply.text(command), command.keys());
             let turn = sent.connection - self.first + 1;
             write!(self.transcript, " ({turn}) {} -> {found:.40};", command.line())
-                .expect("a string takes any text");
+                .expect("writing to a String cannot fail");
             if let Reply::Error(error) = reply {
                 if matches!(command, Command::Del(keys) if keys.len() > 1) {
                     // It may have deleted some of its keys.
@@ -209,7 +209,7 @@ pub(in crate::sim) fn is_pipeline_key(key: &Key) -> bool {
 fn is_excused(io: &Io<'_>, keys: &[&String]) -> bool {
     let has_lost_data = !io.truth.budget.damaged.is_empty()
         || io.env.tally.disks_replaced > 0
-        || io.hosts.iter().any(|machine| machine.disk.misreads > 0);
+        || io.hosts.iter().any(|host| host.disk.misreads > 0);
     let has_race = |key: &&String| io.truth.history.has_race(&Key::plain((*key).clone()));
     has_lost_data || keys.iter().any(has_race)
 }
@@ -217,18 +217,18 @@ fn is_excused(io: &Io<'_>, keys: &[&String]) -> bool {
 #[cfg(test)]
 mod tests {
 
-    use crate::sim::run::live;
+    use crate::sim::run::run_phases;
     use crate::sim::scenario::Scenario;
     use crate::sim::scenario::options::Options;
     use crate::sim::world::World;
 
     #[test]
-    fn in_a_calm_cluster_every_reply_is_checked_and_right() {
+    fn without_faults_every_reply_matches_the_model() {
         for (nodes, shards) in [(1, 3), (3, 1), (5, 2)] {
             let calm = Options { clients: 0, duration_us: 5_000_000, ..Options::calm(1) };
             let options = Options { nodes, shards, pipelines: 3, ..calm };
             let mut world = World::new(Scenario::of("pipelines", options), false);
-            live(&mut world);
+            run_phases(&mut world);
             assert_eq!(world.truth.history.violations(), []);
             for client in &world.clients.pipelines {
                 assert!(client.checked > 100, "{nodes} nodes: {}", client.checked);

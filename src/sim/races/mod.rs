@@ -24,7 +24,7 @@ use super::clients::io::Io;
 use super::resp::Poll;
 use super::resp::replies::Reply;
 use super::world::rng::{Family, SimRng};
-use super::world::{Happening, World};
+use super::world::{SimEvent, World};
 use crate::causality::Actor;
 use crate::hash::Key;
 use crate::shard::Record;
@@ -38,7 +38,7 @@ const PREFIX: &str = "log:{race";
 /// Time for links to come up and for a pending slot to be decided.
 const PENDING_US: u64 = 6_000_000;
 /// Time limit for each of the two final reads of all keys.
-const VERDICT_US: u64 = 60_000_000;
+const FINAL_READ_US: u64 = 60_000_000;
 const POLL_US: u64 = 100_000;
 /// The most bursts on the keys of one round.
 const BURSTS_MAX: u32 = 12;
@@ -61,7 +61,7 @@ pub(super) struct Races {
     leaders: BTreeMap<Bytes, BTreeSet<Actor>>,
     /// The final reads that have not succeeded and are not under way.
     last_reads: Vec<Operation>,
-    is_over: bool,
+    is_finished: bool,
     /// Writes whose clients were told that they took effect.
     pub(super) acknowledged: usize,
 }
@@ -189,7 +189,7 @@ impl Races {
                 let old = doubtful.choose(&mut workload.random).filter(|_| looks_back);
                 racer.queue.extend(old.copied().map(Operation::plain_read));
                 let delay_us = workload.random.random_range(0..=spread_us);
-                io.env.schedule(delay_us, Happening::Client { client });
+                io.env.schedule(delay_us, SimEvent::Client { client });
             }
         }
     }
@@ -202,7 +202,7 @@ impl Races {
                 self.record(racer, &operation, call, now_us);
             }
         }
-        self.is_over = true;
+        self.is_finished = true;
     }
 
     fn advance_all(&mut self, io: &mut Io<'_>) {
@@ -221,7 +221,7 @@ impl Races {
             if !self.on_reply(io.env.now_us, racer, &operation, call, reply.as_ref()) {
                 // The connection may still watch a key.
                 io.hang_up(client);
-                if self.is_over {
+                if self.is_finished {
                     return self.last_reads.insert(0, operation);
                 }
             }
@@ -243,7 +243,7 @@ impl Races {
             (_, _) => random.random_range(0..io.hosts.len()),
         };
         if !io.send_resp(client, via, &operation.pipeline()) {
-            return self.last_reads.extend(self.is_over.then_some(operation));
+            return self.last_reads.extend(self.is_finished.then_some(operation));
         }
         let is_plain_read = operation.form == Form::Single && operation.commands[0].is_read();
         let (role, commands) = match (operation.form, is_plain_read && !io.env.has_primary()) {
@@ -299,7 +299,7 @@ impl Races {
 
 /// Reads every key on the healed cluster, first plainly and then through the log, which would
 /// decide a slot that is still pending. Then judges each key's history.
-pub(super) fn judge(world: &mut World) {
+pub(super) fn check_final_state(world: &mut World) {
     let keys: Vec<RaceKey> = world.clients.races.calls.keys().copied().collect();
     if !world.clients.races.pending.is_empty() {
         world.truth.sample_health(&world.env, &world.hosts);
@@ -325,7 +325,7 @@ pub(super) fn judge(world: &mut World) {
 }
 
 fn finish_last_reads(world: &mut World) {
-    let end_us = world.env.now_us + VERDICT_US;
+    let end_us = world.env.now_us + FINAL_READ_US;
     let is_busy = |races: &Races| races.racers.iter().any(|racer| racer.sent.is_some());
     while !world.clients.races.last_reads.is_empty() || is_busy(&world.clients.races) {
         if world.env.now_us >= end_us {
@@ -335,7 +335,7 @@ fn finish_last_reads(world: &mut World) {
                 races.end(io.env.now_us);
                 races.connections.clone().for_each(|client| io.hang_up(client));
             });
-            return world.truth.complain("V1 a mended cluster answers", text);
+            return world.truth.violate("V1 a healed cluster serves reads", text);
         }
         world.with_clients(|clients, io| clients.races.advance_all(io));
         world.run_until(world.env.now_us + POLL_US);
@@ -344,7 +344,7 @@ fn finish_last_reads(world: &mut World) {
 
 #[cfg(test)]
 mod tests {
-    use crate::sim::run::live;
+    use crate::sim::run::run_phases;
     use crate::sim::{Scenario, World};
 
     /// With a primary the log orders everything, so this tests the model against the server.
@@ -353,7 +353,7 @@ mod tests {
         let text = "name = \"races\"\nduration = \"10s\"\n\
                     [cluster]\nmode = \"primary-secondary\"\n[random]\nracers = 4\n";
         let mut world = World::new(Scenario::from_toml(text).unwrap(), false);
-        live(&mut world);
+        run_phases(&mut world);
         assert_eq!(world.truth.history.violations(), []);
         assert!(world.clients.races.acknowledged > 150, "{}", world.clients.races.acknowledged);
     }

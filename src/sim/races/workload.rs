@@ -200,7 +200,7 @@ impl Operation {
             Form::LoopScript => script(
                 "local replies = {} for i, command in ipairs(cjson.decode(ARGV[1])) do \
                  replies[i] = redis.pcall(unpack(command)) end return replies",
-                &[serde_json::to_string(&commands).expect("words have a form in JSON")],
+                &[serde_json::to_string(&commands).expect("strings serialise to JSON")],
             ),
             Form::AbortedScript => {
                 script(&format!("local _ = {{{}}} redis.pcall('get', 'other')", calls()), &[])

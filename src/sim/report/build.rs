@@ -303,10 +303,10 @@ impl Builder<'_> {
     }
 
     fn contents(&self, parcel: &Parcel) -> Vec<String> {
-        let carried = parcel.carries.iter().map(|(_, dot, value)| {
+        let session = parcel.carries.iter().map(|(_, dot, value)| {
             format!("carries {} = {}", self.names.dot(*dot), value.escape_ascii())
         });
-        carried.collect()
+        session.collect()
     }
 
     fn arrive(&self, row: Row, event: &TraceEvent, heard: bool) -> Option<Row> {

@@ -27,7 +27,7 @@ pub(super) fn text(story: &Story) -> String {
             .collect();
         let (at_us, host, clock) = (row.at_us, &hosts[row.lane], known.join(","));
         writeln!(log, "{at_us} us {:?} {title}\n{host} {{{clock}}}", row.kind)
-            .expect("a string takes any text");
+            .expect("writing to a String cannot fail");
     }
     log
 }

@@ -66,7 +66,7 @@ fn every_report_of_a_seed_is_the_same_byte_for_byte() {
 }
 
 #[test]
-fn the_page_holds_the_story_that_json_holds() {
+fn the_html_page_embeds_the_json_report() {
     let outcome = broken();
     let page = html(&outcome, "again");
     let data = data_of(&page);
@@ -79,7 +79,7 @@ fn the_page_holds_the_story_that_json_holds() {
 }
 
 #[test]
-fn rows_name_only_rows_before_them_and_lanes_that_are_there() {
+fn rows_refer_only_to_earlier_rows_and_existing_lanes() {
     let story = story(&broken(), "again");
     assert!(story.rows.len() > 20, "{}", story.rows.len());
     for (place, row) in story.rows.iter().enumerate() {
@@ -102,16 +102,16 @@ fn rows_name_only_rows_before_them_and_lanes_that_are_there() {
 }
 
 #[test]
-fn the_past_by_clocks_is_the_past_by_parents() {
+fn vector_clocks_and_parents_give_the_same_causal_past() {
     let story = story(&broken(), "again");
     for row in &story.rows {
-        let (mut walked, mut open) = (BTreeSet::new(), vec![row.id]);
+        let (mut check_scan, mut open) = (BTreeSet::new(), vec![row.id]);
         while let Some(id) = open.pop() {
-            if walked.insert(id) {
+            if check_scan.insert(id) {
                 open.extend(&story.rows[id].parents);
             }
         }
-        assert_eq!(story.past(row.id), walked.into_iter().collect::<Vec<_>>());
+        assert_eq!(story.past(row.id), check_scan.into_iter().collect::<Vec<_>>());
     }
     let violation = story.violation.as_ref().expect("the run is broken");
     assert_eq!(violation.past.last(), Some(&violation.row));
@@ -120,7 +120,7 @@ fn the_past_by_clocks_is_the_past_by_parents() {
 }
 
 #[test]
-fn the_last_answer_comes_of_what_was_asked_before() {
+fn the_last_reply_causally_follows_earlier_requests() {
     let outcome = broken();
     let trace = &outcome.trace;
     let found = trace.events().iter().rposition(|event| event.kind == "answer");
@@ -130,7 +130,7 @@ fn the_last_answer_comes_of_what_was_asked_before() {
 }
 
 #[test]
-fn no_key_or_value_ends_the_script_or_begins_a_tag() {
+fn keys_and_values_are_escaped_in_html() {
     let key = "</script><script>alert(1)</script><!--{{data}}";
     let outcome = run(scenario(key, Some("</SCRIPT >")), true);
     let page = html(&outcome, "peerage sim run '</script>'");
@@ -143,7 +143,7 @@ fn no_key_or_value_ends_the_script_or_begins_a_tag() {
 }
 
 #[test]
-fn a_timeline_fits_its_columns_and_tells_the_whole_story() {
+fn a_timeline_fits_its_width_and_is_complete() {
     let text = timeline(&broken(), "peerage sim run basket.toml");
     assert!(text.lines().all(|line| line.chars().count() <= 160 && line.is_ascii()));
     for words in [
@@ -163,7 +163,7 @@ fn a_timeline_fits_its_columns_and_tells_the_whole_story() {
 }
 
 #[test]
-fn clocks_of_the_log_grow_by_one_on_their_own_host() {
+fn shiviz_clocks_grow_by_one_on_their_own_host() {
     let log = shiviz(&broken(), "again");
     let mut lines = log.lines();
     assert_eq!(lines.next(), Some(r"(?<event>.*)\n(?<host>\S*) (?<clock>{.*})"));
@@ -185,7 +185,7 @@ fn clocks_of_the_log_grow_by_one_on_their_own_host() {
 }
 
 #[test]
-fn a_run_that_held_has_a_story_too() {
+fn a_passing_run_has_a_report_too() {
     let outcome = run(scenario("basket", None), true);
     let story = story(&outcome, "again");
     assert!(story.held && story.violation.is_none());
@@ -195,7 +195,7 @@ fn a_run_that_held_has_a_story_too() {
 }
 
 #[test]
-fn a_long_story_leaves_out_its_beginning_and_says_so() {
+fn a_long_report_omits_its_oldest_events_and_says_so() {
     let outcome = broken();
     let whole = build::build(&outcome, "again", 1_000);
     let short = build::build(&outcome, "again", 30);

@@ -21,11 +21,11 @@ pub(super) fn text(story: &Story) -> String {
     let mut lines = Lines::new(story);
     let mut text = format!("{}: {}\n{}\n", story.name, story.replay, story.verdict);
     writeln!(text, "key {}; times in milliseconds since the cluster was bootstrapped", story.key)
-        .expect("a string takes any text");
-    writeln!(text, "{LEGEND}\n").expect("a string takes any text");
+        .expect("writing to a String cannot fail");
+    writeln!(text, "{LEGEND}\n").expect("writing to a String cannot fail");
     if story.left_out > 0 {
         writeln!(text, "earlier events omitted: {}", story.left_out)
-            .expect("a string takes any text");
+            .expect("writing to a String cannot fail");
     }
     text.push_str(&lines.names());
     let mut last_us = story.rows.first().map_or(0, |row| row.at_us);

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::sim::faults::{
-    Astray, ClientFault, Death, DiskFault, Dying, Fault, LinkFault, Names, NodeFault, Rotting,
+    BadWrite, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, LinkFault, NodeFault,
+    RotTarget,
 };
 use crate::sim::run::Outcome;
 use crate::sim::scenario::options::Options;
@@ -125,36 +126,36 @@ fn node_fault_in_words(fault: NodeFault) -> String {
         NodeFault::Wipe => String::from("its directory is wiped"),
         NodeFault::Backup => String::from("its directory is backed up"),
         NodeFault::Restore => String::from("its directory is restored from the backup"),
-        NodeFault::Ring(step) => step.in_words(),
+        NodeFault::Ring(step) => step.describe(),
         NodeFault::Clone(of) => format!("runs from a copy of the directory of n{}", of + 1),
     }
 }
 
 fn disk_fault_in_words(fault: &DiskFault) -> String {
     match fault {
-        DiskFault::Rot(Rotting::Sector) => String::from("a sector is zeroed"),
+        DiskFault::Rot(RotTarget::Sector) => String::from("a sector is zeroed"),
         DiskFault::Rot(
-            Rotting::Anywhere
-            | Rotting::Record
-            | Rotting::Newest
-            | Rotting::Header
-            | Rotting::Sealed
-            | Rotting::Last,
+            RotTarget::Anywhere
+            | RotTarget::Record
+            | RotTarget::Newest
+            | RotTarget::Header
+            | RotTarget::Sealed
+            | RotTarget::Last,
         ) => String::from("a bit flips"),
         DiskFault::Death(Death { after, of, how, .. }) => {
             let how = match how {
-                Dying::Crash => "dies",
-                Dying::PowerLoss => "loses power",
-                Dying::Rot => "dies with log corruption",
+                CrashKind::Crash => "dies",
+                CrashKind::PowerLoss => "loses power",
+                CrashKind::Rot => "dies with log corruption",
             };
             match of {
-                Names::Any => format!("{how} at file name change {after} from now"),
-                Names::Manifest => format!("{how} at MANIFEST change {after} from now"),
+                DirectoryOps::Any => format!("{how} at file name change {after} from now"),
+                DirectoryOps::Manifest => format!("{how} at MANIFEST change {after} from now"),
             }
         }
         DiskFault::Error(number) => format!("disk operation {number} from now fails"),
-        DiskFault::Astray(Astray::Lost) => String::from("the next write is lost"),
-        DiskFault::Astray(Astray::Misdirected) => String::from("the next write is misdirected"),
+        DiskFault::Astray(BadWrite::Lost) => String::from("the next write is lost"),
+        DiskFault::Astray(BadWrite::Misdirected) => String::from("the next write is misdirected"),
         DiskFault::LoseFile => String::from("a segment is deleted"),
         DiskFault::Full { span_us, .. } => format!("disk full for {}", span(*span_us)),
         DiskFault::Slow { span_us, .. } => format!("disk slow for {}", span(*span_us)),

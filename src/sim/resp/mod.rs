@@ -8,7 +8,7 @@ pub(super) mod replies;
 use std::fmt::Write as _;
 
 use super::clients::io::Io;
-use super::world::Happening;
+use super::world::SimEvent;
 use super::world::network::Place;
 use replies::Reply;
 
@@ -48,9 +48,10 @@ impl Io<'_> {
         }
         let mut text = String::new();
         for words in commands {
-            write!(text, "*{}\r\n", words.len()).expect("a string takes any text");
+            write!(text, "*{}\r\n", words.len()).expect("writing to a String cannot fail");
             for word in words {
-                write!(text, "${}\r\n{word}\r\n", word.len()).expect("a string takes any text");
+                write!(text, "${}\r\n{word}\r\n", word.len())
+                    .expect("writing to a String cannot fail");
             }
         }
         self.send(client, text.into());
@@ -64,7 +65,7 @@ impl Io<'_> {
         let Some(inbox) = &mut self.connections[client].inbox else { return false };
         inbox.replies.extend(replies::parse(bytes));
         if inbox.replies.len() >= inbox.expected {
-            self.env.schedule(self.env.wire_us(client), Happening::Client { client });
+            self.env.schedule(self.env.wire_us(client), SimEvent::Client { client });
         }
         true
     }

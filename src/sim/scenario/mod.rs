@@ -229,7 +229,7 @@ impl Scenario {
     }
 
     /// The same scenario with its random load and faults replaced by these recorded steps.
-    pub(super) fn written_down(&self, steps: Vec<Step>) -> Self {
+    pub(super) fn with_steps(&self, steps: Vec<Step>) -> Self {
         let mut clients = self.clients.clone();
         clients.extend((1..=self.options.clients).map(|number| format!("c{number}")));
         let options = self.options.clone().without_draws();

@@ -16,7 +16,7 @@ use crate::sim::world::network::NetworkFaults;
 
 /// The parameters of a run. Times are in virtual microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "each holds or not, whatever the others say")]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Options {
     /// The seed of all randomness in the run.
     pub seed: u64,
@@ -322,7 +322,7 @@ impl Options {
     fn in_theme(self, theme: u8) -> Self {
         match theme {
             0 => self.with_batches_on_full_disks(),
-            1 => self.with_an_end_that_rots(),
+            1 => self.with_rot_in_the_log_tail(),
             2 => self.with_hints_that_rot(),
             3 => self.with_careless_operators(),
             4 => self.with_regrets(),
@@ -345,7 +345,7 @@ impl Options {
     }
 
     /// The only fault is rot in the log's tail, right after large values have triggered compaction.
-    fn with_an_end_that_rots(self) -> Self {
+    fn with_rot_in_the_log_tail(self) -> Self {
         Self {
             nodes: self.nodes,
             shards: self.shards,

@@ -24,10 +24,10 @@ use crate::sim::world::World;
 use crate::sim::world::network::Place;
 
 const F1: &str = "F1 a search covers each partition once";
-const F2: &str = "F2 at rest a search finds what a scan would";
+const F2: &str = "F2 a search matches a scan when idle";
 /// The time in which a cluster at rest must answer a search, and the time between two checks.
 const REST_US: u64 = 40_000_000;
-const GLANCE_US: u64 = 50_000;
+const POLL_US: u64 = 50_000;
 
 /// The siblings of each key.
 type Values = BTreeMap<Key, Vec<Bytes>>;
@@ -126,15 +126,15 @@ impl Probe {
 
     fn check_hits(&mut self, io: &mut Io<'_>, found: &Found) {
         io.note_time();
-        let told_ms = io.connections[self.client].told_ms;
+        let reply_ms = io.connections[self.client].reply_ms;
         let mut keys = BTreeSet::new();
         for hit in &found.hits {
             let (key, values) = (Key::plain(hit.key.clone()), [Bytes::from(hit.value.clone())]);
-            io.truth.history.check_living(
+            io.truth.history.check_unexpired(
                 io.truth.partition(&key),
                 &key,
                 &values,
-                told_ms,
+                reply_ms,
                 Some(self.reader),
             );
             self.check_as_read(io, &key, &values, hit.siblings.is_none());
@@ -186,14 +186,14 @@ fn check_terms(io: &mut Io<'_>, found: &Found) {
         let values = io.truth.values.keys().map(|(_, value)| value);
         let most = values.filter(|it| if is_drawn(it) { is_own(it) } else { has_term(it) }).count();
         if *count > most as u64 {
-            io.truth.complain(F1, format!("{term} is counted {count} times, and in {most} values"));
+            io.truth.violate(F1, format!("{term} is counted {count} times, and in {most} values"));
         }
     }
 }
 
 /// Compares the searches of every node with one index over the final values.
 pub(in crate::sim) fn search_at_rest(world: &mut World) {
-    let is_rebuilding = world.hosts.iter().any(|machine| machine.is_rebuilding);
+    let is_rebuilding = world.hosts.iter().any(|host| host.is_rebuilding);
     let Some(client) = world.clients.json.iter().position(|it| it.searcher.is_some()) else {
         return;
     };
@@ -221,7 +221,7 @@ pub(in crate::sim) fn search_at_rest(world: &mut World) {
         let hits: Vec<String> = hits.collect();
         if hits != ranked || found.total != ranked.len() as u64 {
             let (node, total) = (place + 1, found.total);
-            world.truth.complain(F2, format!("n{node} finds {total}: {hits:?}, not {ranked:?}"));
+            world.truth.violate(F2, format!("n{node} finds {total}: {hits:?}, not {ranked:?}"));
         }
         let Some(found) = search_until_answered(world, client, place, r#""cmd":"TERMS""#) else {
             return;
@@ -229,7 +229,7 @@ pub(in crate::sim) fn search_at_rest(world: &mut World) {
         let listed: BTreeMap<_, _> =
             found.terms.into_iter().map(|it| (it.term, it.count)).collect();
         if listed != terms {
-            world.truth.complain(F2, format!("n{} lists {listed:?}, not {terms:?}", place + 1));
+            world.truth.violate(F2, format!("n{} lists {listed:?}, not {terms:?}", place + 1));
         }
     }
 }
@@ -237,7 +237,7 @@ pub(in crate::sim) fn search_at_rest(world: &mut World) {
 /// What the default bucket holds at the end; `None` if that is unknown, or values still expire.
 fn final_values(world: &World) -> Option<Values> {
     (world.env.options.pipelines == 0).then_some(())?;
-    let mut values = world.truth.verdicts.clone();
+    let mut values = world.truth.final_values.clone();
     if world.env.has_primary() {
         for (key, siblings) in world.truth.ledger.siblings(0) {
             if siblings.keys().any(|&dot| world.truth.ordered.expires(&key, dot)) {
@@ -247,7 +247,7 @@ fn final_values(world: &World) -> Option<Values> {
         }
     }
     values.retain(|key, _| key.bucket == BucketId::default());
-    Some(values).filter(|values| values.len() <= SEARCH_HITS_MAX && !world.truth.history.has_ends())
+    Some(values).filter(|values| values.len() <= SEARCH_HITS_MAX && !world.truth.history.has_ttls())
 }
 
 fn search_until_answered(
@@ -263,10 +263,10 @@ fn search_until_answered(
             let probe = Probe::new(client, world.env.now_us, Level::One);
             world.with_clients(|clients, io| probe.send(io, &mut clients.json, place, fields));
         }
-        world.run_until(world.env.now_us + GLANCE_US);
+        world.run_until(world.env.now_us + POLL_US);
     }
     if world.clients.json[client].last_search.is_none() {
-        world.truth.complain(F2, format!("n{} does not answer {fields}", place + 1));
+        world.truth.violate(F2, format!("n{} does not answer {fields}", place + 1));
     }
     world.clients.json[client].last_search.take()
 }

@@ -7,10 +7,10 @@ use crate::api::Level;
 use crate::api::search::IndexKind;
 use crate::hash::{BucketId, Key};
 use crate::sim::clients::io::Io;
-use crate::sim::clients::scans::Look;
+use crate::sim::clients::scans::Query;
 use crate::sim::clients::{Client, Kind, quoted};
 use crate::sim::world::env::Env;
-use crate::sim::world::host::Machine;
+use crate::sim::world::host::Host;
 use crate::sim::world::network::Place;
 use crate::sim::world::rng::Family;
 
@@ -68,7 +68,7 @@ impl Searcher {
         );
         // It goes on from where one of the writers is.
         if io.env.options.sessions && client > 0 && rng.random() {
-            let (token, seen) = clients[rng.random_range(0..client)].carried.snapshot();
+            let (token, seen) = clients[rng.random_range(0..client)].session.snapshot();
             probe.session = Some(seen);
             fields = format!(r#"{fields},"session":"{token}""#);
         }
@@ -82,7 +82,7 @@ impl Probe {
         if io.connect(self.client, Some(place)) {
             // Other requests would take longer than a simulated client waits.
             let line = format!("{{{fields},\"timeout_ms\":3000}}\n");
-            client.ask(io, (Kind::Look(Look::Search(Box::new(self))), line), None);
+            client.ask(io, (Kind::Query(Query::Search(Box::new(self))), line), None);
         } else {
             client.rest(io);
         }
@@ -90,7 +90,7 @@ impl Probe {
 }
 
 /// Whether this node knows that the default bucket has an index.
-pub(super) fn has_index(machine: &Machine) -> bool {
-    let indexes = machine.layout().map(|layout| &layout.extension.indexes);
+pub(super) fn has_index(host: &Host) -> bool {
+    let indexes = host.layout().map(|layout| &layout.extension.indexes);
     indexes.is_some_and(|indexes| indexes.of(BucketId::default()).kind != IndexKind::Off)
 }

@@ -18,7 +18,7 @@ use std::fmt;
 
 use super::world::network::Place;
 use crate::hash::Key;
-use payload::{Facts, Said};
+use payload::{Details, Facts};
 
 /// Number of events between hash checkpoints.
 pub const MARK_EVENTS: u64 = 1_024;
@@ -93,7 +93,7 @@ impl Trace {
         if self.events.is_multiple_of(MARK_EVENTS) {
             self.marks.push(self.hash);
         }
-        self.keep(at_us, lane, kind, || Said::text(text()));
+        self.keep(at_us, lane, kind, || Details::text(text()));
     }
 
     /// Stores an event, if events are kept, without hashing it. It must be determined by hashed
@@ -103,19 +103,19 @@ impl Trace {
         at_us: u64,
         lane: Lane,
         kind: &'static str,
-        said: impl FnOnce() -> Said,
+        details: impl FnOnce() -> Details,
     ) {
         let Some(kept) = &mut self.kept else { return };
         let id = EventId(kept.len());
-        let Said { text, keys, facts } = said();
+        let Details { text, keys, facts } = details();
         kept.push(TraceEvent { at_us, lane, kind, text, keys, cause: self.cause, facts });
         self.cause = Some(id);
     }
 
     /// Replaces the details of the last kept event.
-    pub(super) fn explain(&mut self, said: impl FnOnce() -> Said) {
+    pub(super) fn explain(&mut self, details: impl FnOnce() -> Details) {
         let Some(last) = self.kept.as_mut().and_then(|kept| kept.last_mut()) else { return };
-        let Said { text, keys, facts } = said();
+        let Details { text, keys, facts } = details();
         *last = TraceEvent { text, keys, facts, ..last.clone() };
     }
 
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_runs_are_equal_and_the_first_difference_is_named() {
+    fn traces_report_their_first_difference() {
         assert_eq!(run(true, None).first_difference(&run(true, None)), None);
         assert_eq!(run(false, None).hash(), run(true, None).hash());
         assert_eq!(run(true, Some(2_500)).first_difference(&run(true, None)), Some(2_500));
@@ -260,22 +260,22 @@ mod tests {
     }
 
     #[test]
-    fn the_past_of_an_event_is_its_lane_before_it_and_what_was_sent_to_it() {
+    fn a_causal_past_follows_lanes_and_messages() {
         let mut trace = Trace::new(true);
-        let mut happen = |lane, cause: Option<usize>| {
+        let mut dispatch = |lane, cause: Option<usize>| {
             trace.resume(cause.map(EventId));
-            trace.keep(0, lane, "event", Said::default);
+            trace.keep(0, lane, "event", Details::default);
             trace.cause().expect("it was kept").0
         };
         let (one, two) = (Lane::Node(0), Lane::Node(1));
-        let sent = happen(one, None);
-        let unheard = happen(Lane::Node(2), None);
-        let fault = happen(Lane::World, None);
-        let earlier = happen(two, None);
-        let arrived = happen(two, Some(sent));
-        let later_at_sender = happen(one, None);
-        let stopped = happen(one, Some(fault));
-        let other_fault = happen(Lane::World, None);
+        let sent = dispatch(one, None);
+        let unheard = dispatch(Lane::Node(2), None);
+        let fault = dispatch(Lane::World, None);
+        let earlier = dispatch(two, None);
+        let arrived = dispatch(two, Some(sent));
+        let later_at_sender = dispatch(one, None);
+        let stopped = dispatch(one, Some(fault));
+        let other_fault = dispatch(Lane::World, None);
         let past = |event| -> Vec<usize> {
             trace.causal_past(EventId(event)).into_iter().map(|id| id.0).collect()
         };

@@ -23,7 +23,7 @@ const TEXT_BYTES_MAX: usize = 60;
 
 /// The details of a kept event.
 #[derive(Clone, Debug, Default)]
-pub(in crate::sim) struct Said {
+pub(in crate::sim) struct Details {
     /// A human-readable description.
     pub(in crate::sim) text: String,
     /// The keys involved.
@@ -32,7 +32,7 @@ pub(in crate::sim) struct Said {
     pub(in crate::sim) facts: Facts,
 }
 
-impl Said {
+impl Details {
     /// Details that consist only of text.
     pub(in crate::sim) fn text(text: impl Into<String>) -> Self {
         Self { text: text.into(), ..Self::default() }
@@ -130,7 +130,7 @@ pub struct Parcel {
 }
 
 /// Describes a request that a client sends, from its JSON line.
-pub(in crate::sim) fn asked(line: &[u8], place: Place, verdict: bool) -> Said {
+pub(in crate::sim) fn asked(line: &[u8], place: Place, verdict: bool) -> Details {
     let question: Value = serde_json::from_slice(line).unwrap_or_default();
     let text_of = |value: &Value, field: &str| value[field].as_str().map(str::to_owned);
     let mut text = text_of(&question, "cmd").unwrap_or_default();
@@ -138,31 +138,31 @@ pub(in crate::sim) fn asked(line: &[u8], place: Place, verdict: bool) -> Said {
     let items = question["items"].as_array().map_or([].as_slice(), Vec::as_slice);
     for item in std::iter::once(&question).chain(items) {
         if let Some(key) = text_of(item, "key") {
-            write!(text, " {key}").expect("a string takes any text");
+            write!(text, " {key}").expect("writing to a String cannot fail");
             keys.push(Key::plain(key));
         }
         if let Some(value) = text_of(item, "value") {
-            write!(text, "={}", short(&value)).expect("a string takes any text");
+            write!(text, "={}", short(&value)).expect("writing to a String cannot fail");
         }
     }
     if let Some(level) = text_of(&question, "level") {
-        write!(text, " {level}").expect("a string takes any text");
+        write!(text, " {level}").expect("writing to a String cannot fail");
     }
     match question["context"].as_str() {
         Some("") => text.push_str(", has seen nothing"),
         Some(_) => text.push_str(", with a context"),
         None => {}
     }
-    Said { text, keys, facts: Facts::Asked { place, verdict } }
+    Details { text, keys, facts: Facts::Asked { place, verdict } }
 }
 
 /// Describes a request that a node receives.
-pub(in crate::sim) fn heard(line: &[u8], client: usize) -> Said {
-    Said { facts: Facts::Heard { client }, ..asked(line, 0, false) }
+pub(in crate::sim) fn heard(line: &[u8], client: usize) -> Details {
+    Details { facts: Facts::Heard { client }, ..asked(line, 0, false) }
 }
 
 /// Describes a reply. Its keys are taken from the request later.
-pub(in crate::sim) fn answered(bytes: &[u8], client: usize) -> Said {
+pub(in crate::sim) fn answered(bytes: &[u8], client: usize) -> Details {
     let answer: Value = serde_json::from_slice(bytes).unwrap_or_default();
     let outcome = match (answer["ok"].as_bool(), answer["outcome"].as_str()) {
         (Some(true), _) => Told::Ok,
@@ -181,17 +181,17 @@ pub(in crate::sim) fn answered(bytes: &[u8], client: usize) -> Said {
         Told::Refused => code.replace('_', " "),
         Told::Unknown => format!("unknown: {}", code.replace('_', " ")),
     };
-    Said { text, keys: Vec::new(), facts: Facts::Answered { client, outcome, values } }
+    Details { text, keys: Vec::new(), facts: Facts::Answered { client, outcome, values } }
 }
 
 /// Describes a request that gets no reply.
-pub(in crate::sim) fn silence(client: usize) -> Said {
+pub(in crate::sim) fn silence(client: usize) -> Details {
     let facts = Facts::Answered { client, outcome: Told::Unknown, values: Vec::new() };
-    Said { facts, ..Said::text("no answer") }
+    Details { facts, ..Details::text("no answer") }
 }
 
 /// Describes an outgoing frame.
-pub(in crate::sim) fn sent(bytes: &[u8], to: Place, copies: usize, cut: bool) -> Said {
+pub(in crate::sim) fn sent(bytes: &[u8], to: Place, copies: usize, cut: bool) -> Details {
     let parcel = match peer::decode(&mut BytesMut::from(bytes)) {
         Ok(Some(Frame::Shard(message))) => Some(message),
         Ok(
@@ -203,11 +203,11 @@ pub(in crate::sim) fn sent(bytes: &[u8], to: Place, copies: usize, cut: bool) ->
     let (keys, parcel) = parcel.map(|message| open(&message)).unzip();
     let text = format!("{} to n{}", parcel.as_ref().map_or("control", |p: &Parcel| p.name), to + 1);
     let keys = keys.unwrap_or_default();
-    Said { text, keys, facts: Facts::Sent { to, copies, cut, parcel } }
+    Details { text, keys, facts: Facts::Sent { to, copies, cut, parcel } }
 }
 
 /// Describes a put.
-pub(in crate::sim) fn put(record: &Record, minted: Option<Dot>) -> Said {
+pub(in crate::sim) fn put(record: &Record, minted: Option<Dot>) -> Details {
     let held: Vec<(Dot, Bytes)> = entries(&record.object).collect();
     let values: Vec<String> =
         held.iter().map(|(dot, value)| format!("{dot}={}", value.escape_ascii())).collect();
@@ -220,7 +220,7 @@ pub(in crate::sim) fn put(record: &Record, minted: Option<Dot>) -> Said {
     );
     let (learnt, replaced) = (record.dots.to_vec(), record.removed.to_vec());
     let facts = Facts::Put { minted, learnt, replaced, held };
-    Said { text, keys: vec![record.key.clone()], facts }
+    Details { text, keys: vec![record.key.clone()], facts }
 }
 
 fn entries(object: &Object) -> impl Iterator<Item = (Dot, Bytes)> + '_ {
@@ -244,8 +244,8 @@ fn short(value: &str) -> String {
 }
 
 /// Describes a fault.
-pub(in crate::sim) fn fault(fault: &Fault) -> Said {
-    Said { facts: Facts::Fault(fault.clone()), ..Said::text(format!("{fault:?}")) }
+pub(in crate::sim) fn fault(fault: &Fault) -> Details {
+    Details { facts: Facts::Fault(fault.clone()), ..Details::text(format!("{fault:?}")) }
 }
 
 /// The keys that a message names, and a summary of its contents.

@@ -17,7 +17,7 @@ use super::resp::TIMEOUT_US;
 use super::resp::replies::{self, Reply};
 use super::world::env::Env;
 use super::world::rng::{Family, SimRng};
-use super::world::{Happening, World};
+use super::world::{SimEvent, World};
 use crate::hash::Key;
 use oracle::{COMMITS, Facts};
 use workload::{LAST_WRITES, Next, Operation};
@@ -28,7 +28,7 @@ const PREAMBLE: [&str; 2] = ["SELECT 1", "KV.CONSISTENCY LEVEL quorum"];
 const POLL_US: u64 = 20_000;
 
 /// Time limit for the last reads.
-const VERDICT_US: u64 = 60_000_000;
+const FINAL_READ_US: u64 = 60_000_000;
 
 /// The clients, and what they were told.
 #[derive(Debug, Default)]
@@ -68,7 +68,7 @@ impl Transactions {
 
     pub(in crate::sim) fn start(&self, env: &mut Env) {
         for client in &self.clients {
-            env.schedule(POLL_US, Happening::Client { client: client.connection });
+            env.schedule(POLL_US, SimEvent::Client { client: client.connection });
         }
     }
 
@@ -84,7 +84,7 @@ impl Transactions {
     }
 
     pub(in crate::sim) fn poll(&mut self, io: &mut Io<'_>, index: usize) {
-        if io.env.since_birth_us() >= io.env.options.duration_us {
+        if io.env.elapsed_us() >= io.env.options.duration_us {
             // The outcome of what is under way stays unknown.
             return self.hang_up(io, index);
         }
@@ -93,7 +93,7 @@ impl Transactions {
             let operation = Operation::draw(random, &mut self.facts, io.env.now_us);
             self.send(io, index, operation, false);
         }
-        io.env.schedule(POLL_US, Happening::Client { client: self.clients[index].connection });
+        io.env.schedule(POLL_US, SimEvent::Client { client: self.clients[index].connection });
     }
 
     /// Looks at the replies of a client, and sends what follows them. Returns whether it is idle.
@@ -151,17 +151,17 @@ impl Transactions {
 }
 
 /// Reads everything once more on the healed cluster, and judges the whole history.
-pub(in crate::sim) fn judge(world: &mut World) {
+pub(in crate::sim) fn check_final_state(world: &mut World) {
     if world.clients.transactions.clients.is_empty() {
         return;
     }
     // The final reads of other keys use every connection, and one may still be under way here.
     let connection = world.clients.transactions.clients[0].connection;
     world.wait_long(TIMEOUT_US, |world| world.clients.json[connection].is_idle());
-    (0..LAST_WRITES).for_each(|kind| demand_commit(world, kind));
+    (0..LAST_WRITES).for_each(|kind| check_commit(world, kind));
     world.clients.transactions.last_reads =
         Operation::last_reads(&world.clients.transactions.facts);
-    let end_us = world.env.now_us + VERDICT_US;
+    let end_us = world.env.now_us + FINAL_READ_US;
     while world.env.now_us < end_us {
         if world.with_clients(|all, io| all.transactions.advance(io, 0)) {
             let Some(read) = world.clients.transactions.last_reads.last().cloned() else { break };
@@ -172,7 +172,7 @@ pub(in crate::sim) fn judge(world: &mut World) {
     world.with_clients(|all, io| all.transactions.hang_up(io, 0));
     if let Some(read) = world.clients.transactions.last_reads.last() {
         let text = format!("{read:?} got no result: {}", world.hosts.states());
-        world.truth.complain("V1 a mended cluster answers", text);
+        world.truth.violate("V1 a healed cluster serves reads", text);
     }
     for (invariant, text) in world.clients.transactions.facts.violations() {
         world.truth.history.violate(invariant, &Key::plain(""), text);
@@ -180,9 +180,9 @@ pub(in crate::sim) fn judge(world: &mut World) {
 }
 
 /// Sends writes of one kind until one commits.
-fn demand_commit(world: &mut World, kind: usize) {
+fn check_commit(world: &mut World, kind: usize) {
     let (before, end_us) =
-        (world.clients.transactions.acknowledged(), world.env.now_us + VERDICT_US);
+        (world.clients.transactions.acknowledged(), world.env.now_us + FINAL_READ_US);
     let mut last = None;
     while world.env.now_us < end_us {
         if world.with_clients(|all, io| all.transactions.advance(io, 0)) {
@@ -199,5 +199,5 @@ fn demand_commit(world: &mut World, kind: usize) {
     world.with_clients(|all, io| all.transactions.hang_up(io, 0));
     world
         .truth
-        .complain(COMMITS, format!("nothing like {last:?} commits: {}", world.hosts.states()));
+        .violate(COMMITS, format!("nothing like {last:?} commits: {}", world.hosts.states()));
 }

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) const ATOMIC: &str = "M1 transactions are all or nothing";
+pub(super) const ATOMIC: &str = "M1 transactions are atomic";
 pub(super) const NOTHING_LOST: &str = "M2 no field is lost";
 pub(super) const WATCHED: &str = "M3 WATCH prevents lost updates";
 pub(super) const COMMITS: &str = "M4 a healed cluster commits transactions";
@@ -135,7 +135,7 @@ impl Facts {
             return Some(format!("{read} {verb} {number}, which is {member:?}"));
         }
         let known = own.filter(|(number, _)| members.contains(number)).count();
-        (known < members.len()).then(|| format!("{read} has members that nobody added to it"))
+        (known < members.len()).then(|| format!("{read} has members that were never added"))
     }
 }
 
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_must_agree_with_what_was_settled_before_it() {
+    fn a_read_must_reflect_earlier_outcomes() {
         let added = Fate::Applied(1);
         assert_eq!(allows(added, None), [true, false]);
         assert_eq!(allows(Fate::Refused, None), [false, true]);
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_batch_and_a_lost_update_are_violations() {
+    fn a_partial_batch_and_a_lost_update_are_violations() {
         let mut facts = Facts::default();
         facts.batches.insert(1, Fate::Unknown);
         facts.on_last_batch(1, [false; 3]);

@@ -176,9 +176,9 @@ impl Operation {
             (Self::Change(change), _) => return change.on_result(fate, result, facts),
             (Self::Batch(number), _) => {
                 facts.batches.insert(number, fate);
-                let is_right =
+                let passed =
                     result.is_none_or(|it| it.items().get(1).and_then(Reply::number) == Some(1));
-                facts.expect(is_right, ATOMIC, || format!("batch {number} got {result:?}"));
+                facts.expect(passed, ATOMIC, || format!("batch {number} got {result:?}"));
             }
             (_, None) => return Next::Failed,
             (Self::Read(collection), Some(result)) => on_read(collection, result, time_us, facts),
@@ -238,8 +238,8 @@ impl Change {
         if let Some(result) = result {
             // The member was absent before it was added, and present before it was removed.
             let counts = result.items().get(..2).unwrap_or(std::slice::from_ref(result));
-            let is_right = counts.iter().all(|count| count.number() == Some(1));
-            facts.expect(is_right, NOTHING_LOST, || format!("{self:?} got {result:?}"));
+            let passed = counts.iter().all(|count| count.number() == Some(1));
+            facts.expect(passed, NOTHING_LOST, || format!("{self:?} got {result:?}"));
         }
         self.note(fate, facts);
         // Some writes are repeated although they succeeded, as if the reply had been lost.

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_drifts_stands_still_and_jumps_to_where_it_should_be() {
+    fn a_clock_drifts_freezes_and_catches_up() {
         let mut clock = WallClock::default();
         let second = 1_000_000;
         let shown = |clock: &WallClock, now_us| clock.unix_ms(now_us) - UNIX_MS_START;

@@ -85,14 +85,14 @@ pub struct SimDisk {
     /// Number of operations until the injected failure.
     fails_in: Option<u64>,
     /// Loses or misdirects the next write, which is still acknowledged.
-    astray: Option<Instead>,
+    astray: Option<WriteTarget>,
     /// Reads that failed or returned a flipped bit, since the counter was last reset.
     pub(in crate::sim) misreads: u64,
 }
 
 /// The destination of a lost or misdirected write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Instead {
+pub enum WriteTarget {
     /// The write never reaches the disk.
     Nowhere,
     /// The write lands at this offset of the same file.
@@ -247,7 +247,7 @@ impl SimDisk {
     }
 
     /// Stops injecting faults; existing corruption remains.
-    pub fn mend(&mut self) {
+    pub fn heal(&mut self) {
         self.faults = DiskFaults { names_reorder: self.faults.names_reorder, ..Default::default() };
         self.fails_in = None;
         self.astray = None;
@@ -259,7 +259,7 @@ impl SimDisk {
     }
 
     /// Loses or misdirects the next write, which is still acknowledged.
-    pub fn lead_astray(&mut self, instead: Instead) {
+    pub fn misdirect(&mut self, instead: WriteTarget) {
         self.astray = Some(instead);
     }
 
@@ -323,8 +323,8 @@ impl SimDisk {
             return Err(failed());
         }
         match self.astray.take() {
-            Some(Instead::Nowhere) => return Ok(DiskDone::Done),
-            Some(Instead::At(offset)) => {
+            Some(WriteTarget::Nowhere) => return Ok(DiskDone::Done),
+            Some(WriteTarget::At(offset)) => {
                 start = usize::try_from(offset).expect("a simulated offset fits memory");
             }
             None => {}
@@ -385,7 +385,7 @@ impl SimDisk {
 
     fn inode(&mut self, file: FileName) -> Result<&mut Inode, DiskError> {
         let inode = self.names.get(&file).ok_or(DiskError::NotFound)?;
-        Ok(self.inodes.get_mut(inode).expect("a name leads to its file"))
+        Ok(self.inodes.get_mut(inode).expect("a directory entry has an inode"))
     }
 
     fn change_name(&mut self, change: NameChange) {
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_synced_survives_and_what_is_not_may_go() {
+    fn power_loss_keeps_synced_data_and_may_drop_the_rest() {
         let (mut kept, mut gone) = (0, 0);
         for seed in 0..100 {
             let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
@@ -512,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_whose_name_was_not_synced_may_vanish() {
+    fn a_file_may_vanish_without_a_directory_fsync() {
         let vanished = (0..100)
             .filter(|&seed| {
                 let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
@@ -526,7 +526,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_after_a_failed_one_lies() {
+    fn an_fsync_after_a_failed_one_falsely_succeeds() {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
         let mut disk = SimDisk::default();
         for op in [DiskOp::Create { file: FILE, bytes: 512 }, DiskOp::SyncDir, write(0, b"x")] {
@@ -541,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_refuses_and_room_returns_with_a_removed_file() {
+    fn a_full_disk_refuses_writes_until_a_file_is_removed() {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
         let mut disk = SimDisk::default();
         disk.faults.capacity = 1024;
@@ -576,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bit_that_rots_stays_wrong_and_one_that_was_misread_does_not() {
+    fn bit_rot_is_permanent_and_a_misread_is_transient() {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
         let mut disk = filled(&mut rng);
         disk.faults.read_flip = 1_000_000;
@@ -593,7 +593,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sector_that_is_gone_is_zeros_and_nothing_beside_it() {
+    fn zeroing_a_sector_leaves_its_neighbours_intact() {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
         let mut disk = filled(&mut rng);
         for op in [write(512, &[7; 1_024]), DiskOp::Sync { file: FILE }] {
@@ -607,22 +607,22 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_goes_astray_is_acknowledged_and_synced_and_not_there() {
-        for instead in [Instead::Nowhere, Instead::At(1024)] {
+    fn a_lost_or_misdirected_write_reports_success() {
+        for instead in [WriteTarget::Nowhere, WriteTarget::At(1024)] {
             let mut rng = Xoshiro256PlusPlus::seed_from_u64(3);
             let mut disk = filled(&mut rng);
-            disk.lead_astray(instead);
+            disk.misdirect(instead);
             for op in [write(0, b"later"), DiskOp::Sync { file: FILE }] {
                 assert!(disk.perform(op, &mut rng).is_ok());
             }
             let stored = disk.stable(FILE).expect("it is there");
             assert_eq!(&stored[..5], b"first", "{instead:?}");
-            assert_eq!(&stored[1024..1029] == b"later", instead == Instead::At(1024));
+            assert_eq!(&stored[1024..1029] == b"later", instead == WriteTarget::At(1024));
         }
     }
 
     #[test]
-    fn a_loss_of_power_may_leave_all_or_nothing_of_what_was_not_synced() {
+    fn power_loss_can_keep_all_or_none_of_the_unsynced_data() {
         for (unsynced, is_left) in [(Unsynced::None, false), (Unsynced::All, true)] {
             let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
             let mut disk = filled(&mut rng);
@@ -636,7 +636,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_file_is_gone_at_once_and_after_a_loss_of_power() {
+    fn a_lost_file_stays_lost_after_power_loss() {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
         let mut disk = filled(&mut rng);
         disk.lose_files(|file| file == FILE);

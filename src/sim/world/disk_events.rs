@@ -6,12 +6,12 @@ use bytes::Bytes;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use super::disk::{Instead, SECTOR_BYTES};
+use super::disk::{SECTOR_BYTES, WriteTarget};
 use super::env::Env;
 use super::host::Hosts;
 use super::network::Place;
 use super::rng::Family;
-use crate::sim::faults::Astray;
+use crate::sim::faults::BadWrite;
 use crate::sim::oracle::GroundTruth;
 use crate::store::{DiskDone, DiskError, DiskOp, FileName};
 
@@ -52,7 +52,8 @@ impl Disks<'_> {
     /// The latency of an operation; `what` tells apart those of one instant.
     pub(super) fn delay_us(&self, place: Place, what: u64) -> u64 {
         let usual = self.env.options.disk_us;
-        let longest = self.hosts[place].trouble.slow_us(self.env.now_us).unwrap_or(usual).max(50);
+        let longest =
+            self.hosts[place].disk_faults.slow_us(self.env.now_us).unwrap_or(usual).max(50);
         self.env.rng_now(Family::Disk, place, what << 8).random_range(50..=longest)
     }
 
@@ -61,24 +62,24 @@ impl Disks<'_> {
         &mut self,
         place: Place,
         op: DiskOp,
-        chance: &mut Xoshiro256PlusPlus,
+        rng: &mut Xoshiro256PlusPlus,
     ) -> Result<DiskDone, DiskError> {
-        let machine = &mut self.hosts[place];
-        if machine.trouble.full_until_us <= self.env.now_us {
-            machine.disk.faults.capacity = u64::MAX;
+        let host = &mut self.hosts[place];
+        if host.disk_faults.full_until_us <= self.env.now_us {
+            host.disk.faults.capacity = u64::MAX;
         }
-        let node = machine.node;
+        let node = host.node;
         if let DiskOp::Write { file, offset, parts } = &op {
-            self.lead_astray(place, *file, *offset, parts);
+            self.misdirect(place, *file, *offset, parts);
         }
-        let is_copy = self.hosts[place].own.is_some();
+        let is_copy = self.hosts[place].original.is_some();
         let change = if is_copy { Change::Nothing } else { Change::of(&op) };
-        let result = self.hosts[place].disk.perform(op, chance);
+        let result = self.hosts[place].disk.perform(op, rng);
         let disk = &self.hosts[place].disk;
         match change {
             Change::Gone(file) => {
                 self.truth.ledger.on_remove(place, file);
-                self.on_name(place, file);
+                self.on_directory_change(place, file);
             }
             Change::Written(file, bytes) => self.truth.ledger.on_write(place, file, &bytes),
             Change::Synced(file) if result.is_ok() => {
@@ -93,7 +94,7 @@ impl Disks<'_> {
             }
             Change::Renamed(from, to) if result.is_ok() => {
                 self.truth.ledger.on_rename(place, from, to);
-                self.on_name(place, to);
+                self.on_directory_change(place, to);
             }
             Change::Synced(_) | Change::Renamed(..) | Change::Nothing => {}
         }
@@ -101,21 +102,21 @@ impl Disks<'_> {
     }
 
     /// Loses or misdirects this write, if such a fault is pending and the budget allows it.
-    fn lead_astray(&mut self, place: Place, file: FileName, offset: u64, parts: &[Bytes]) {
-        let Some(astray) = self.hosts[place].trouble.astray else { return };
+    fn misdirect(&mut self, place: Place, file: FileName, offset: u64, parts: &[Bytes]) {
+        let Some(astray) = self.hosts[place].disk_faults.astray else { return };
         let bytes = parts.concat();
         let events = self.truth.ledger.events_of(place, self.hosts.len(), (file, offset), &bytes);
         let Some(events) = events.filter(|events| !events.is_empty()) else { return };
         let length = bytes.len() as u64;
-        let mut chance = self.env.rng_now(Family::Damage, place, offset);
+        let mut rng = self.env.rng_now(Family::Damage, place, offset);
         let (instead, damaged) = match astray {
-            Astray::Lost => (Instead::Nowhere, offset..offset + length),
-            Astray::Misdirected => {
+            BadWrite::Lost => (WriteTarget::Nowhere, offset..offset + length),
+            BadWrite::Misdirected => {
                 let disk = &self.hosts[place].disk;
                 let room = disk.stable(file).map_or(0, <[u8]>::len).saturating_sub(bytes.len());
-                let sector = chance.random_range(0..=room / SECTOR_BYTES);
+                let sector = rng.random_range(0..=room / SECTOR_BYTES);
                 let start = (sector * SECTOR_BYTES) as u64;
-                (Instead::At(start), start..start + length)
+                (WriteTarget::At(start), start..start + length)
             }
         };
         if damaged.start != offset && damaged.contains(&offset)
@@ -123,11 +124,11 @@ impl Disks<'_> {
         {
             return;
         }
-        self.hosts[place].trouble.astray = None;
-        self.hosts[place].disk.lead_astray(instead);
-        self.truth.ledger.spoil(place, file, &damaged);
-        self.truth.ledger.was_told_a_lie(place, &events);
-        self.truth.history.were_not_stored(place, events);
+        self.hosts[place].disk_faults.astray = None;
+        self.hosts[place].disk.misdirect(instead);
+        self.truth.ledger.note_corruption(place, file, &damaged);
+        self.truth.ledger.note_false_ack(place, &events);
+        self.truth.history.note_lost(place, events);
         self.env.tally.writes_astray += 1;
         self.env.trace.note(self.env.now_us, Some(place), "astray", &offset.to_le_bytes(), || {
             format!("a write of {length} bytes to {file} at {offset}: {instead:?}")

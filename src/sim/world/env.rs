@@ -7,11 +7,11 @@ use rand::rngs::Xoshiro256PlusPlus;
 use super::event_queue::EventQueue;
 use super::network::{Network, Place};
 use super::rng::{Family, SimRng};
-use super::{Happening, Tally};
+use super::{SimEvent, Tally};
 use crate::api::Mode;
 use crate::sim::Options;
 use crate::sim::scenario::Step;
-use crate::sim::trace::payload::{Facts, Said};
+use crate::sim::trace::payload::{Details, Facts};
 use crate::sim::trace::{EventId, Lane, Trace};
 
 #[derive(Debug)]
@@ -19,9 +19,9 @@ pub(in crate::sim) struct Env {
     pub(in crate::sim) options: Options,
     pub(in crate::sim) now_us: u64,
     /// When bootstrap completed; step times count from here.
-    pub(in crate::sim) born_us: u64,
+    pub(in crate::sim) bootstrapped_us: u64,
     /// Each event, with the trace event that caused it.
-    queue: EventQueue<(Happening, Option<EventId>)>,
+    queue: EventQueue<(SimEvent, Option<EventId>)>,
     pub(in crate::sim) rng: SimRng,
     pub(in crate::sim) network: Network,
     pub(in crate::sim) trace: Trace,
@@ -37,7 +37,7 @@ impl Env {
         Self {
             options: options.clone(),
             now_us: 1_000_000,
-            born_us: 0,
+            bootstrapped_us: 0,
             queue: EventQueue::default(),
             rng: SimRng::new(options.seed),
             network,
@@ -47,12 +47,12 @@ impl Env {
         }
     }
 
-    pub(in crate::sim) fn schedule(&mut self, delay_us: u64, event: Happening) {
+    pub(in crate::sim) fn schedule(&mut self, delay_us: u64, event: SimEvent) {
         self.queue.plan(self.now_us + delay_us, (event, self.trace.cause()));
     }
 
     /// Advances the time to the next event and returns it, if it is due by `until_us`.
-    pub(super) fn next_event(&mut self, until_us: u64) -> Option<Happening> {
+    pub(super) fn next_event(&mut self, until_us: u64) -> Option<SimEvent> {
         let (at_us, (event, cause)) = self.queue.take_due(until_us)?;
         self.now_us = self.now_us.max(at_us);
         self.trace.resume(cause);
@@ -60,8 +60,8 @@ impl Env {
     }
 
     /// Microseconds since cluster bootstrap.
-    pub(in crate::sim) fn since_birth_us(&self) -> u64 {
-        self.now_us - self.born_us
+    pub(in crate::sim) fn elapsed_us(&self) -> u64 {
+        self.now_us - self.bootstrapped_us
     }
 
     pub(in crate::sim) fn has_primary(&self) -> bool {
@@ -94,14 +94,15 @@ impl Env {
         &mut self,
         lane: Lane,
         kind: &'static str,
-        said: impl FnOnce() -> Said,
+        details: impl FnOnce() -> Details,
     ) {
-        self.trace.keep(self.now_us, lane, kind, said);
+        self.trace.keep(self.now_us, lane, kind, details);
     }
 
     /// Traces the directed links that are currently cut.
     pub(in crate::sim) fn keep_cuts(&mut self) {
-        let said = || Said { facts: Facts::Cuts(self.network.cuts().collect()), ..Said::default() };
-        self.trace.keep(self.now_us, Lane::World, "cuts", said);
+        let details =
+            || Details { facts: Facts::Cuts(self.network.cuts().collect()), ..Details::default() };
+        self.trace.keep(self.now_us, Lane::World, "cuts", details);
     }
 }

@@ -27,7 +27,8 @@ impl<T> EventQueue<T> {
         self.planned = self.planned.checked_add(1).expect("no run has 2^32 events");
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
-            u32::try_from(self.slots.len() - 1).expect("fewer wait than were planned")
+            u32::try_from(self.slots.len() - 1)
+                .expect("fewer events are queued than were scheduled")
         });
         self.slots[slot as usize] = Some(event);
         let order = u64::from(self.planned) << 32 | u64::from(slot);
@@ -44,7 +45,7 @@ impl<T> EventQueue<T> {
         self.order.pop();
         let slot = u32::try_from(next & u128::from(u32::MAX)).expect("32 bits are left");
         self.free.push(slot);
-        Some((at_us, self.slots[slot as usize].take().expect("a planned event lies in its slot")))
+        Some((at_us, self.slots[slot as usize].take().expect("a queued event is in its slot")))
     }
 }
 
@@ -53,17 +54,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_come_by_their_time_and_then_in_the_order_of_their_planning() {
-        let mut agenda = EventQueue::default();
+    fn events_are_ordered_by_time_and_then_by_insertion() {
+        let mut queue = EventQueue::default();
         for (at_us, name) in [(7, "c"), (3, "a"), (7, "d"), (3, "b"), (9, "late")] {
-            agenda.plan(at_us, name);
+            queue.plan(at_us, name);
         }
-        let first = agenda.take_due(8);
-        agenda.plan(7, "e");
+        let first = queue.take_due(8);
+        queue.plan(7, "e");
         let mut taken: Vec<_> = first.into_iter().collect();
-        taken.extend(std::iter::from_fn(|| agenda.take_due(8)));
+        taken.extend(std::iter::from_fn(|| queue.take_due(8)));
         assert_eq!(taken, [(3, "a"), (3, "b"), (7, "c"), (7, "d"), (7, "e")]);
-        assert_eq!(agenda.take_due(9), Some((9, "late")));
-        assert_eq!(agenda.take_due(u64::MAX), None);
+        assert_eq!(queue.take_due(9), Some((9, "late")));
+        assert_eq!(queue.take_due(u64::MAX), None);
     }
 }

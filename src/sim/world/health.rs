@@ -65,7 +65,7 @@ impl Health {
 impl GroundTruth {
     /// Must be called after each fault, and often enough to see faults end.
     pub(in crate::sim) fn sample_health(&mut self, env: &Env, hosts: &Hosts) {
-        let nodes = (0..hosts.len()).map(|it| (hosts[it].life, self.condition(env, hosts, it)));
+        let nodes = (0..hosts.len()).map(|it| (hosts[it].pid, self.condition(env, hosts, it)));
         let nodes: Vec<_> = nodes.collect();
         let ring_epoch = self.ring.newest.as_ref().map_or(0, |layout| layout.ring_epoch());
         let (health, now_us) = (&mut self.health, env.now_us);
@@ -79,23 +79,23 @@ impl GroundTruth {
     }
 
     fn condition(&self, env: &Env, hosts: &Hosts, place: Place) -> Condition {
-        let (machine, now_us) = (&hosts[place], env.now_us);
-        let (trouble, process) = (&machine.trouble, machine.process.as_ref());
-        let clock_error_ms = machine.clock.unix_ms(now_us).abs_diff(UNIX_MS_START + now_us / 1_000);
+        let (host, now_us) = (&hosts[place], env.now_us);
+        let (disk_faults, process) = (&host.disk_faults, host.process.as_ref());
+        let clock_error_ms = host.clock.unix_ms(now_us).abs_diff(UNIX_MS_START + now_us / 1_000);
         let is_degraded = !env.network.is_reliable(now_us)
             || env.options.disk_us >= SLOW_DISK_US
             || self.ring.newest.as_ref().is_none_or(|layout| layout.is_changing())
             || self.budget.damaged.contains(&place)
-            || machine.disk.misreads > 0
-            || machine.is_rebuilding
-            || machine.own.is_some()
-            || machine.slow.0 > now_us
-            || trouble.settled_us(now_us) > now_us.max(trouble.stuck_until_us)
+            || host.disk.misreads > 0
+            || host.is_rebuilding
+            || host.original.is_some()
+            || host.slow.0 > now_us
+            || disk_faults.settled_us(now_us) > now_us.max(disk_faults.stuck_until_us)
             || clock_error_ms > CLOCK_ERROR_MS_MAX;
         let view = process.filter(|it| !it.is_impaired()).and_then(Process::view);
         let is_sick = view.is_none_or(|view| view.layout.is_none() || view.actor.is_none())
-            || machine.paused_until_us.max(trouble.stuck_until_us) > now_us
-            || trouble.full_until_us > now_us;
+            || host.paused_until_us.max(disk_faults.stuck_until_us) > now_us
+            || disk_faults.full_until_us > now_us;
         match (is_degraded, is_sick) {
             (true, _) => Condition::Degraded,
             (false, true) => Condition::Sick,
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_unbroken_calm_counts() {
+    fn only_an_unbroken_healthy_period_counts() {
         let health =
             Health { calm_periods: vec![(0, 10), (20, 24), (30, 50)], ..Health::default() };
         let after = |from_us| health.after_calm(from_us, 5);

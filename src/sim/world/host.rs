@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
 
-use super::Happening;
+use super::SimEvent;
 use super::clock::WallClock;
 use super::disk::SimDisk;
 use super::env::Env;
 use super::network::Place;
-use super::process::{Birth, Process, Shards};
+use super::process::{Process, Setup, Shards};
 use crate::api::Mode;
 use crate::causality::{Actor, NodeId};
 use crate::cluster::message::Extent;
@@ -19,7 +19,7 @@ use crate::cluster::{self, Layout, Settings, View};
 use crate::config::{Config, Durability};
 use crate::hash::BucketId;
 use crate::shard::SyncConfig;
-use crate::sim::faults::Trouble;
+use crate::sim::faults::ActiveDiskFaults;
 use crate::sim::scenario::options::Options;
 use crate::store::{DiskOp, IoId, LogConfig};
 use crate::time::{Mono, Now};
@@ -29,32 +29,32 @@ const SCRUB_MS: u64 = 5_000;
 /// Delay before a process that stopped itself is restarted.
 const RESTART_US: u64 = 500_000;
 /// The restart delay doubles each time a process runs for less than this.
-const SHORT_LIFE_US: u64 = 5_000_000;
+const QUICK_EXIT_US: u64 = 5_000_000;
 /// Maximum number of doublings of the restart delay.
 const DOUBLINGS_MAX: u32 = 3;
 
 /// All hosts, indexed by place.
 #[derive(Debug)]
 pub(in crate::sim) struct Hosts {
-    all: Vec<Machine>,
+    all: Vec<Host>,
     /// The host of each node. A clone is not listed.
     pub(in crate::sim) places: BTreeMap<NodeId, Place>,
 }
 
 /// A host: the state that outlives restarts, and the current process.
 #[derive(Debug)]
-pub(in crate::sim) struct Machine {
+pub(in crate::sim) struct Host {
     pub(in crate::sim) process: Option<Process>,
     /// Incarnation number of the current or last process.
-    pub(in crate::sim) life: u64,
+    pub(in crate::sim) pid: u64,
     /// The first incarnation that had the present identity.
-    pub(in crate::sim) first_life: u64,
+    pub(in crate::sim) first_pid: u64,
     /// Whether the node asks to replace the member of its name.
     pub(in crate::sim) replaces: bool,
     pub(in crate::sim) disk: SimDisk,
     /// Disk operations of the log that have not completed yet.
     pub(in crate::sim) in_flight: Vec<(IoId, DiskOp)>,
-    pub(in crate::sim) trouble: Trouble,
+    pub(in crate::sim) disk_faults: ActiveDiskFaults,
     pub(in crate::sim) settings: Settings,
     /// The node id: the digest of its key.
     pub(in crate::sim) node: NodeId,
@@ -66,7 +66,7 @@ pub(in crate::sim) struct Machine {
     /// A backup of the data directory, and its extent.
     pub(in crate::sim) backup: Option<(SimDisk, Extent)>,
     /// The host's own identity and data directory, set aside while it runs as a clone.
-    pub(in crate::sim) own: Option<([u8; 32], SimDisk)>,
+    pub(in crate::sim) original: Option<([u8; 32], SimDisk)>,
     /// Start time of the current process, and the number of consecutive short-lived processes.
     pub(in crate::sim) started: (u64, u32),
     pub(in crate::sim) paused_until_us: u64,
@@ -82,38 +82,38 @@ pub(in crate::sim) struct Machine {
 }
 
 impl Deref for Hosts {
-    type Target = [Machine];
+    type Target = [Host];
 
-    fn deref(&self) -> &[Machine] {
+    fn deref(&self) -> &[Host] {
         &self.all
     }
 }
 
 impl DerefMut for Hosts {
-    fn deref_mut(&mut self) -> &mut [Machine] {
+    fn deref_mut(&mut self) -> &mut [Host] {
         &mut self.all
     }
 }
 
 impl Hosts {
     pub(super) fn new(options: &Options) -> Self {
-        let all: Vec<_> = (0..options.nodes).map(|place| Machine::new(place, options)).collect();
-        Self { places: all.iter().map(|machine| machine.node).zip(0..).collect(), all }
+        let all: Vec<_> = (0..options.nodes).map(|place| Host::new(place, options)).collect();
+        Self { places: all.iter().map(|host| host.node).zip(0..).collect(), all }
     }
 
-    /// Whether incarnation `life` of the process at `place` is running.
-    pub(in crate::sim) fn is_alive(&self, place: Place, life: u64) -> bool {
-        self[place].process.is_some() && self[place].life == life
+    /// Whether incarnation `pid` of the process at `place` is running.
+    pub(in crate::sim) fn is_alive(&self, place: Place, pid: u64) -> bool {
+        self[place].process.is_some() && self[place].pid == pid
     }
 
     /// The running processes.
     pub(in crate::sim) fn processes(&self) -> impl Iterator<Item = &Process> {
-        self.iter().filter_map(|machine| machine.process.as_ref())
+        self.iter().filter_map(|host| host.process.as_ref())
     }
 
     /// Describes the state of every node, for error messages.
     pub(in crate::sim) fn states(&self) -> String {
-        self.iter().map(Machine::state).collect::<Vec<_>>().join("; ")
+        self.iter().map(Host::state).collect::<Vec<_>>().join("; ")
     }
 
     /// Whether these nodes are members of one cluster that lists all, and reach one another.
@@ -136,17 +136,17 @@ impl Hosts {
 
     /// Schedules a timer for the next deadline of a process.
     pub(in crate::sim) fn plan_wake(&mut self, env: &mut Env, place: Place) {
-        let Machine { process, turns, wakes_at, life, .. } = &mut self[place];
+        let Host { process, turns, wakes_at, pid, .. } = &mut self[place];
         let Some(deadline) = process.as_ref().and_then(|it| it.deadline(*turns)) else { return };
         let due_us = deadline.0.max(env.now_us + 1);
         if wakes_at.is_none_or(|wakes_at| due_us < wakes_at) {
             *wakes_at = Some(due_us);
-            env.schedule(due_us - env.now_us, Happening::Wake { place, life: *life, due_us });
+            env.schedule(due_us - env.now_us, SimEvent::Wake { place, pid: *pid, due_us });
         }
     }
 }
 
-impl Machine {
+impl Host {
     fn new(place: Place, options: &Options) -> Self {
         let digest = Sha256::new()
             .chain_update(options.seed.to_le_bytes())
@@ -173,19 +173,19 @@ impl Machine {
         disk.faults = options.disk.clone();
         Self {
             process: None,
-            life: 0,
-            first_life: 0,
+            pid: 0,
+            first_pid: 0,
             replaces: false,
             disk,
             in_flight: Vec::new(),
-            trouble: Trouble::default(),
+            disk_faults: ActiveDiskFaults::default(),
             node: settings.node(),
             settings,
             clock: WallClock::default(),
             slow: (0, 1),
             shards: options.shards,
             backup: None,
-            own: None,
+            original: None,
             started: (0, 0),
             paused_until_us: 0,
 
@@ -221,10 +221,10 @@ impl Machine {
 
     /// The supervisor's back-off before it restarts a process that stopped itself.
     pub(super) fn restart_us(&mut self, now_us: u64) -> u64 {
-        let (started_us, short_lives) = &mut self.started;
-        let is_short = now_us - *started_us < SHORT_LIFE_US;
-        *short_lives = if is_short { (*short_lives + 1).min(DOUBLINGS_MAX) } else { 0 };
-        RESTART_US << *short_lives
+        let (started_us, quick_exits) = &mut self.started;
+        let is_short = now_us - *started_us < QUICK_EXIT_US;
+        *quick_exits = if is_short { (*quick_exits + 1).min(DOUBLINGS_MAX) } else { 0 };
+        RESTART_US << *quick_exits
     }
 
     fn state(&self) -> String {
@@ -234,10 +234,10 @@ impl Machine {
             format!("{:?}, reaches {reached} of {}", view.phase, view.members.len())
         });
         let ended = self.ended.as_deref().unwrap_or_default();
-        format!("{}: life {}, {seen} {ended}", self.settings.name, self.life)
+        format!("{}: process {}, {seen} {ended}", self.settings.name, self.pid)
     }
 
-    pub(in crate::sim) fn birth(&self, options: &Options, seed: u64) -> Birth {
+    pub(in crate::sim) fn setup(&self, options: &Options, seed: u64) -> Setup {
         let config = Config {
             node_id: Some(self.settings.name.clone()),
             partitions: options.partitions,
@@ -270,6 +270,6 @@ impl Machine {
             prefers_primary: has_primary && settings.name == "n1",
             ..cluster::Options::default()
         };
-        Birth { settings, log, shards: self.shards, seed, sync, config, options }
+        Setup { settings, log, shards: self.shards, seed, sync, config, options }
     }
 }

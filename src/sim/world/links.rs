@@ -14,11 +14,11 @@ use super::host::Hosts;
 use super::network::{Copies, Place};
 use super::process::{Process, place_of};
 use super::rng::Family;
-use super::{Happening, World, peer_auth};
+use super::{SimEvent, World, peer_auth};
 use crate::causality::NodeId;
 use crate::cluster::message::CODE_STARTING;
 use crate::cluster::{self, Hello, Secret};
-use crate::sim::trace::payload::{Facts, Said};
+use crate::sim::trace::payload::{Details, Facts};
 use crate::sim::trace::{Lane, payload};
 use crate::wire::peer::{self, Frame};
 
@@ -42,20 +42,20 @@ pub(in crate::sim) struct Links {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::sim) struct Link {
     /// The incarnation of the process at the other end.
-    pub(in crate::sim) life: u64,
+    pub(in crate::sim) pid: u64,
     /// The epoch in the peer's handshake.
     generation: u32,
     /// When the link was established at this end.
     since_us: u64,
     /// When the other end has established it too; nothing sent from here arrives earlier.
-    whole_us: u64,
+    complete_us: u64,
 }
 
 impl Link {
-    /// Whether a reset from incarnation `life`, sent at `sent_us`, refers to this link rather than
+    /// Whether a reset from incarnation `pid`, sent at `sent_us`, refers to this link rather than
     /// an earlier one.
-    pub(in crate::sim) fn is_meant(&self, life: u64, sent_us: u64) -> bool {
-        self.life == life && self.since_us <= sent_us
+    pub(in crate::sim) fn matches_reset(&self, pid: u64, sent_us: u64) -> bool {
+        self.pid == pid && self.since_us <= sent_us
     }
 }
 
@@ -83,20 +83,20 @@ impl Links {
     pub(super) fn set_dials(
         &mut self,
         env: &mut Env,
-        (place, life): (Place, u64),
+        (place, pid): (Place, u64),
         addrs: BTreeSet<String>,
     ) {
         for addr in addrs.difference(&self.dials[place]).cloned() {
-            env.schedule(1, Happening::Dial { place, life, addr });
+            env.schedule(1, SimEvent::Dial { place, pid, addr });
         }
         self.dials[place] = addrs;
     }
 
     /// Resets the links of a process that has ended.
-    pub(super) fn close_all(&mut self, env: &mut Env, (place, life): (Place, u64)) {
+    pub(super) fn close_all(&mut self, env: &mut Env, (place, pid): (Place, u64)) {
         self.dials[place].clear();
         for (peer, link) in std::mem::take(&mut self.open[place]) {
-            reset(env, peer, link.life, place, life);
+            reset(env, peer, link.pid, place, pid);
         }
     }
 
@@ -112,8 +112,8 @@ impl Links {
         let Some((to, link)) = self.linked(hosts, place, to) else { return };
         env.tally.messages += 1;
         env.tally.bytes += bytes.len() as u64;
-        let lives = (hosts[place].life, link.life);
-        let opens_us = link.whole_us.saturating_sub(env.now_us);
+        let pids = (hosts[place].pid, link.pid);
+        let opens_us = link.complete_us.saturating_sub(env.now_us);
         let copies = pass(env, place, to, bytes.len());
         let cut = !env.network.passes(place, to);
         env.keep(Lane::Node(place), "send", || payload::sent(&bytes, to, copies.len(), cut));
@@ -131,7 +131,7 @@ impl Links {
                 bytes = damaged.freeze();
             }
             let delay_us = copy.delay_us.max(opens_us);
-            env.schedule(delay_us, Happening::Frame { place: to, from: place, lives, bytes });
+            env.schedule(delay_us, SimEvent::Frame { place: to, from: place, pids, bytes });
         }
     }
 
@@ -150,18 +150,18 @@ impl Links {
         &self,
         env: &mut Env,
         hosts: &Hosts,
-        (place, life): (Place, u64),
+        (place, pid): (Place, u64),
         addr: String,
     ) {
-        if !hosts.is_alive(place, life) || !self.dials[place].contains(&addr) {
+        if !hosts.is_alive(place, pid) || !self.dials[place].contains(&addr) {
             return;
         }
-        let mut chance = env.rng_now(Family::Process, place, REDIAL_US);
-        let pause = chance.random_range(REDIAL_US / 2..REDIAL_US * 2);
+        let mut rng = env.rng_now(Family::Process, place, REDIAL_US);
+        let pause = rng.random_range(REDIAL_US / 2..REDIAL_US * 2);
         let hello = self.hello_to(hosts, place, &addr);
-        env.schedule(pause, Happening::Dial { place, life, addr });
+        env.schedule(pause, SimEvent::Dial { place, pid, addr });
         if let Some((to, hello)) = hello {
-            greet(env, (place, life), None, to, hello);
+            greet(env, (place, pid), None, to, hello);
         }
     }
 
@@ -185,35 +185,35 @@ impl World {
         &mut self,
         place: Place,
         from: Place,
-        (from_life, to_life): (u64, u64),
+        (from_pid, to_pid): (u64, u64),
         bytes: Bytes,
     ) {
-        let life = self.hosts[place].life;
+        let pid = self.hosts[place].pid;
         let is_linked = self.links.open[place].contains_key(&from);
-        if !self.hosts.is_alive(place, to_life) || !is_linked {
+        if !self.hosts.is_alive(place, to_pid) || !is_linked {
             let facts = Facts::Arrived { from, heard: false };
-            self.env.keep(Lane::Node(place), "unheard", || Said { facts, ..Said::default() });
+            self.env.keep(Lane::Node(place), "unheard", || Details { facts, ..Details::default() });
             // Reset the connection, as a kernel does for data on an unknown connection.
-            return reset(&mut self.env, from, from_life, place, to_life);
+            return reset(&mut self.env, from, from_pid, place, to_pid);
         }
         self.env.note(place, "frame", &bytes);
         let facts = Facts::Arrived { from, heard: true };
-        self.env.trace.explain(|| Said { facts, ..Said::default() });
+        self.env.trace.explain(|| Details { facts, ..Details::default() });
         let node = self.hosts[from].node;
         let mut understood = true;
         self.with(place, |process, now, out| understood = process.on_frame(now, node, bytes, out));
         if !understood {
             self.unlink(place, from);
-            reset(&mut self.env, from, from_life, place, life);
+            reset(&mut self.env, from, from_pid, place, pid);
         }
     }
 
     /// A node closes its end of a link.
     pub(super) fn close_link(&mut self, place: Place, node: NodeId) {
         if let Some((peer, link)) = self.links.linked(&self.hosts, place, node) {
-            let life = self.hosts[place].life;
+            let pid = self.hosts[place].pid;
             self.unlink(place, peer);
-            reset(&mut self.env, peer, link.life, place, life);
+            reset(&mut self.env, peer, link.pid, place, pid);
         }
     }
 
@@ -227,7 +227,7 @@ impl World {
 
     fn link(&mut self, place: Place, to: Place, link: Link, hello: Hello, dialed: Option<String>) {
         let known = self.links.open[place].get(&to);
-        if known.is_some_and(|known| known.life >= link.life) {
+        if known.is_some_and(|known| known.pid >= link.pid) {
             return;
         }
         if known.is_some() {
@@ -240,9 +240,9 @@ impl World {
             if rival.generation > link.generation {
                 return;
             }
-            let life = self.hosts[place].life;
+            let pid = self.hosts[place].pid;
             self.unlink(place, at);
-            reset(&mut self.env, at, rival.life, place, life);
+            reset(&mut self.env, at, rival.pid, place, pid);
         }
         self.links.open[place].insert(to, link);
         self.env.note(place, "link up", &to.to_le_bytes());
@@ -252,12 +252,12 @@ impl World {
     pub(super) fn on_greeting(
         &mut self,
         place: Place,
-        life: Option<u64>,
+        pid: Option<u64>,
         from: Place,
-        from_life: u64,
+        from_pid: u64,
         step: Step,
     ) {
-        let own = (place, self.hosts[place].life);
+        let own = (place, self.hosts[place].pid);
         if self.hosts[place].process.is_none() {
             if let Step::Hello(addr, _) = step {
                 let reason = String::from("connection refused");
@@ -265,7 +265,7 @@ impl World {
             }
             return;
         }
-        if life.is_some_and(|life| life != own.1) {
+        if pid.is_some_and(|pid| pid != own.1) {
             return;
         }
         match step {
@@ -277,7 +277,7 @@ impl World {
                 }
                 let answer = self.admit(place, &hello, None);
                 let answer = answer.and_then(|()| mine.ok_or_else(starting));
-                greet(&mut self.env, own, Some(from_life), from, Step::Back(addr, answer));
+                greet(&mut self.env, own, Some(from_pid), from, Step::Back(addr, answer));
             }
             Step::Back(addr, Err(refusal)) => {
                 self.control(place, cluster::Input::Refused { dialed: Some(addr), refusal });
@@ -287,17 +287,17 @@ impl World {
                 if self.admit(place, &hello, Some(addr.clone())).is_ok() {
                     let mine = self.hosts[place].process.as_ref().and_then(Process::greeting);
                     let Some(mine) = mine else { return };
-                    let whole_us =
-                        greet(&mut self.env, own, Some(from_life), from, Step::Done(mine));
-                    let (life, generation) = (from_life, hello.generation);
-                    let link = Link { life, generation, since_us: self.env.now_us, whole_us };
+                    let complete_us =
+                        greet(&mut self.env, own, Some(from_pid), from, Step::Done(mine));
+                    let (pid, generation) = (from_pid, hello.generation);
+                    let link = Link { pid, generation, since_us: self.env.now_us, complete_us };
                     self.link(place, from, link, hello, Some(addr));
                 }
             }
             Step::Done(bytes) => {
                 let Some(hello) = hello_of(&bytes) else { return };
-                let (life, generation, now_us) = (from_life, hello.generation, self.env.now_us);
-                let link = Link { life, generation, since_us: now_us, whole_us: now_us };
+                let (pid, generation, now_us) = (from_pid, hello.generation, self.env.now_us);
+                let link = Link { pid, generation, since_us: now_us, complete_us: now_us };
                 self.link(place, from, link, hello, None);
             }
         }
@@ -320,15 +320,15 @@ impl World {
 /// Decides the delay, loss and duplication of a message of this size.
 fn pass(env: &mut Env, from: Place, to: Place, bytes: usize) -> Copies {
     let what = ((to as u64) << 32) | bytes as u64;
-    let mut chance = env.rng_now(Family::Network, from, what);
-    env.network.send(from, to, bytes, env.now_us, &mut chance)
+    let mut rng = env.rng_now(Family::Network, from, what);
+    env.network.send(from, to, bytes, env.now_us, &mut rng)
 }
 
 /// Sends `place` a reset for its link to `from`; the network may lose it.
-fn reset(env: &mut Env, place: Place, life: u64, from: Place, from_life: u64) {
+fn reset(env: &mut Env, place: Place, pid: u64, from: Place, from_pid: u64) {
     if let Some(copy) = pass(env, from, place, 0).first() {
         let sent_us = env.now_us;
-        let reset = Happening::Reset { place, life, from, from_life, sent_us };
+        let reset = SimEvent::Reset { place, pid, from, from_pid, sent_us };
         env.schedule(copy.delay_us, reset);
     }
 }
@@ -336,8 +336,8 @@ fn reset(env: &mut Env, place: Place, life: u64, from: Place, from_life: u64) {
 /// Sends a handshake message. Returns its arrival time, or the current time if it is lost.
 fn greet(
     env: &mut Env,
-    (from, from_life): (Place, u64),
-    life: Option<u64>,
+    (from, from_pid): (Place, u64),
+    pid: Option<u64>,
     place: Place,
     step: Step,
 ) -> u64 {
@@ -350,7 +350,7 @@ fn greet(
 
     if let Some(delay_us) = delay_us {
         let step = Box::new(step);
-        env.schedule(delay_us, Happening::Greeting { place, life, from, from_life, step });
+        env.schedule(delay_us, SimEvent::Greeting { place, pid, from, from_pid, step });
     }
     env.now_us + delay_us.unwrap_or(0)
 }
@@ -359,8 +359,8 @@ fn greet(
 fn prove(env: &Env, place: Place, from: Place, dialler: &Hello, answerer: &Hello) {
     let secret = Secret::new(env.rng.at(Family::Process, 0, 0, SECRET).random());
     let what = NONCE ^ from as u64;
-    let mut chance = env.rng_now(Family::Process, place, what);
-    peer_auth::pass(&secret, dialler, answerer, &mut chance);
+    let mut rng = env.rng_now(Family::Process, place, what);
+    peer_auth::pass(&secret, dialler, answerer, &mut rng);
 }
 
 fn hello_of(bytes: &Bytes) -> Option<Hello> {
@@ -386,7 +386,7 @@ mod tests {
     /// resets the unknown link, the reset closes the next link, and links keep flapping (random
     /// seed 581 with buckets).
     #[test]
-    fn links_stand_though_messages_overtake_each_other() {
+    fn links_stay_up_when_messages_are_reordered() {
         for seed in 0..8 {
             let mut options = Options::calm(seed);
             (options.network.delay_min_us, options.network.delay_max_us) = (100, 100_000);

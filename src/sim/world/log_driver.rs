@@ -9,7 +9,7 @@ use crate::time::{Mono, Now};
 
 /// A log, and whether it has pending work.
 #[derive(Debug)]
-pub(in crate::sim) struct LogSeat {
+pub(in crate::sim) struct LogDriver {
     log: Log,
     /// Whether input has arrived since the last `pump`.
     has_news: bool,
@@ -25,7 +25,7 @@ impl Disk for Port<'_> {
     }
 }
 
-impl LogSeat {
+impl LogDriver {
     /// A log that starts by recovering from its disk.
     pub(in crate::sim) fn new(config: LogConfig) -> Self {
         Self { log: Log::new(config), has_news: true, due: None }

@@ -28,7 +28,7 @@ use super::faults::{Fault, Operator, Planner, Stopping};
 use super::oracle::write_observer::WriteObserver;
 use super::oracle::{Fate, GroundTruth, Layouts, Promises, recovery, ring};
 use super::scenario::{Operation, Scenario};
-use super::trace::payload::{Facts, Said};
+use super::trace::payload::{Details, Facts};
 use super::trace::{Lane, payload};
 use crate::cluster;
 use crate::store::{DiskError, DiskOp, IoId, ReadId};
@@ -46,7 +46,7 @@ const TURN_US: u64 = 40;
 /// Time limit for bootstrap, and for a healed cluster to serve again.
 pub(super) const SETTLING_US: u64 = 20_000_000;
 /// Polling interval when waiting for a condition.
-pub(super) const LOOK_US: u64 = 100_000;
+pub(super) const POLL_US: u64 = 100_000;
 
 /// A simulated cluster with its clients.
 #[derive(Debug)]
@@ -150,35 +150,35 @@ impl Tally {
 
 /// A scheduled event. A run moves tens of thousands of them, so large payloads are boxed.
 #[derive(Debug)]
-pub(super) enum Happening {
+pub(super) enum SimEvent {
     /// A disk operation of the log completes.
-    Disk { place: Place, life: u64, id: IoId },
+    Disk { place: Place, pid: u64, id: IoId },
     /// A read of an uncached record completes.
-    Read { place: Place, life: u64, shard: u16, id: ReadId, op: DiskOp },
+    Read { place: Place, pid: u64, shard: u16, id: ReadId, op: DiskOp },
     /// A shard runs one event-loop iteration.
-    Turn { place: Place, life: u64, shard: u16 },
+    Turn { place: Place, pid: u64, shard: u16 },
     /// A timer fires.
-    Wake { place: Place, life: u64, due_us: u64 },
+    Wake { place: Place, pid: u64, due_us: u64 },
     /// A frame arrives.
-    Frame { place: Place, from: Place, lives: (u64, u64), bytes: Bytes },
+    Frame { place: Place, from: Place, pids: (u64, u64), bytes: Bytes },
     /// A node dials an address.
-    Dial { place: Place, life: u64, addr: String },
+    Dial { place: Place, pid: u64, addr: String },
     /// One of the three handshake messages arrives.
-    Greeting { place: Place, life: Option<u64>, from: Place, from_life: u64, step: Box<Step> },
+    Greeting { place: Place, pid: Option<u64>, from: Place, from_pid: u64, step: Box<Step> },
     /// A connection reset arrives.
-    Reset { place: Place, life: u64, from: Place, from_life: u64, sent_us: u64 },
+    Reset { place: Place, pid: u64, from: Place, from_pid: u64, sent_us: u64 },
     /// A client's bytes arrive at a node.
-    ToNode { place: Place, life: u64, client: usize, session: u64, bytes: Bytes },
+    ToNode { place: Place, pid: u64, client: usize, serial: u64, bytes: Bytes },
     /// A node's bytes arrive at a client.
-    ToClient { client: usize, session: u64, place: Place, life: u64, bytes: Bytes },
+    ToClient { client: usize, serial: u64, place: Place, pid: u64, bytes: Bytes },
     /// A client begins its next operation.
     Client { client: usize },
     /// The timer of racers, probers and subscribers fires.
     Tick,
     /// A graceful stop goes on.
-    Stopping { place: Place, life: u64, stage: Stopping },
+    Stopping { place: Place, pid: u64, stage: Stopping },
     /// A client's request times out.
-    GiveUp { client: usize, operation: u64 },
+    Timeout { client: usize, operation: u64 },
     /// A fault, or the recovery from one.
     Fault(Fault),
     /// A scripted client request.
@@ -191,7 +191,7 @@ impl World {
         scenario.options.fit_to_mode();
         let mut env = Env::new(&scenario.options, keep_trace);
         for (delay_us, fault) in Planner::new(&scenario, &env.rng).first_starts() {
-            env.schedule(delay_us, Happening::Fault(fault));
+            env.schedule(delay_us, SimEvent::Fault(fault));
         }
         let clients = Clients::new(&env, scenario.clients.len());
         Self {
@@ -222,7 +222,7 @@ impl World {
                 continue;
             }
             self.truth.history.now_us = self.env.now_us;
-            self.happen(event);
+            self.dispatch(event);
             self.note_violations();
         }
         self.env.trace.resume(None);
@@ -240,7 +240,7 @@ impl World {
             if holds(self) {
                 return true;
             }
-            self.run_until(self.env.now_us + LOOK_US);
+            self.run_until(self.env.now_us + POLL_US);
             self.layouts.sample(&self.hosts, &mut self.truth);
         }
         holds(self)
@@ -253,7 +253,7 @@ impl World {
             let keys = vec![violation.key.clone()];
             self.violations_noted += 1;
             let cause = self.env.trace.cause();
-            self.env.keep(Lane::World, "violation", || Said { text, keys, facts });
+            self.env.keep(Lane::World, "violation", || Details { text, keys, facts });
             self.env.trace.resume(cause);
         }
     }
@@ -265,74 +265,75 @@ impl World {
     }
 
     /// The time to defer an event to, if its node is paused or its disk is stuck.
-    fn postponed(&self, event: &Happening) -> Option<u64> {
+    fn postponed(&self, event: &SimEvent) -> Option<u64> {
         let place = match event {
-            Happening::Disk { place, .. }
-            | Happening::Read { place, .. }
-            | Happening::Turn { place, .. }
-            | Happening::Wake { place, .. }
-            | Happening::Frame { place, .. }
-            | Happening::Dial { place, .. }
-            | Happening::Greeting { place, .. }
-            | Happening::Reset { place, .. }
-            | Happening::Stopping { place, .. }
-            | Happening::ToNode { place, .. } => *place,
-            Happening::ToClient { .. }
-            | Happening::Tick
-            | Happening::Client { .. }
-            | Happening::GiveUp { .. }
-            | Happening::Fault(_)
-            | Happening::Ask(_) => return None,
+            SimEvent::Disk { place, .. }
+            | SimEvent::Read { place, .. }
+            | SimEvent::Turn { place, .. }
+            | SimEvent::Wake { place, .. }
+            | SimEvent::Frame { place, .. }
+            | SimEvent::Dial { place, .. }
+            | SimEvent::Greeting { place, .. }
+            | SimEvent::Reset { place, .. }
+            | SimEvent::Stopping { place, .. }
+            | SimEvent::ToNode { place, .. } => *place,
+            SimEvent::ToClient { .. }
+            | SimEvent::Tick
+            | SimEvent::Client { .. }
+            | SimEvent::Timeout { .. }
+            | SimEvent::Fault(_)
+            | SimEvent::Ask(_) => return None,
         };
-        let needs_disk = matches!(event, Happening::Disk { .. } | Happening::Read { .. });
-        let stuck_until_us = if needs_disk { self.hosts[place].trouble.stuck_until_us } else { 0 };
+        let needs_disk = matches!(event, SimEvent::Disk { .. } | SimEvent::Read { .. });
+        let stuck_until_us =
+            if needs_disk { self.hosts[place].disk_faults.stuck_until_us } else { 0 };
         let until_us = self.hosts[place].paused_until_us.max(stuck_until_us);
         (until_us > self.env.now_us).then_some(until_us)
     }
 
-    fn happen(&mut self, event: Happening) {
+    fn dispatch(&mut self, event: SimEvent) {
         match event {
-            Happening::Disk { place, life, id } => self.on_disk(place, life, id),
-            Happening::Read { place, life, shard, id, op } => {
-                self.on_read(place, life, shard, id, op);
+            SimEvent::Disk { place, pid, id } => self.on_disk(place, pid, id),
+            SimEvent::Read { place, pid, shard, id, op } => {
+                self.on_read(place, pid, shard, id, op);
             }
-            Happening::Turn { place, life, shard } => {
-                if self.hosts.is_alive(place, life) {
+            SimEvent::Turn { place, pid, shard } => {
+                if self.hosts.is_alive(place, pid) {
                     self.hosts[place].turns.remove(shard);
                     self.env.note(place, "turn", &shard.to_le_bytes());
                     self.with(place, |process, now, out| process.on_turn(now, shard, out));
                 }
             }
-            Happening::Wake { place, life, due_us } => {
+            SimEvent::Wake { place, pid, due_us } => {
                 // Ignore a timer that an earlier one has replaced.
-                if self.hosts.is_alive(place, life) && self.hosts[place].wakes_at == Some(due_us) {
+                if self.hosts.is_alive(place, pid) && self.hosts[place].wakes_at == Some(due_us) {
                     self.hosts[place].wakes_at = None;
                     self.with(place, Process::on_wake);
                 }
             }
             // What a host sent as another node belongs to no link of the present one.
-            Happening::Frame { from, lives: (from_life, _), .. }
-            | Happening::Greeting { from, from_life, .. }
-                if from_life < self.hosts[from].first_life => {}
-            Happening::Frame { place, from, lives, bytes } => {
-                self.on_frame(place, from, lives, bytes);
+            SimEvent::Frame { from, pids: (from_pid, _), .. }
+            | SimEvent::Greeting { from, from_pid, .. }
+                if from_pid < self.hosts[from].first_pid => {}
+            SimEvent::Frame { place, from, pids, bytes } => {
+                self.on_frame(place, from, pids, bytes);
             }
-            Happening::Dial { place, life, addr } => {
-                self.links.on_dial(&mut self.env, &self.hosts, (place, life), addr);
+            SimEvent::Dial { place, pid, addr } => {
+                self.links.on_dial(&mut self.env, &self.hosts, (place, pid), addr);
             }
-            Happening::Greeting { place, life, from, from_life, step } => {
-                self.on_greeting(place, life, from, from_life, *step);
+            SimEvent::Greeting { place, pid, from, from_pid, step } => {
+                self.on_greeting(place, pid, from, from_pid, *step);
             }
-            Happening::Reset { place, life, from, from_life, sent_us } => {
+            SimEvent::Reset { place, pid, from, from_pid, sent_us } => {
                 let link = self.links.get(place, from);
-                if link.is_some_and(|link| link.is_meant(from_life, sent_us))
-                    && self.hosts.is_alive(place, life)
+                if link.is_some_and(|link| link.matches_reset(from_pid, sent_us))
+                    && self.hosts.is_alive(place, pid)
                 {
                     self.unlink(place, from);
                 }
             }
-            Happening::ToNode { place, life, client, session, bytes } => {
-                if self.hosts.is_alive(place, life) && self.connections[client].session == session {
+            SimEvent::ToNode { place, pid, client, serial, bytes } => {
+                if self.hosts.is_alive(place, pid) && self.connections[client].serial == serial {
                     self.env.note(place, "request", &bytes);
                     self.env.trace.explain(|| payload::heard(&bytes, client));
                     self.with(place, |process, now, out| {
@@ -340,25 +341,25 @@ impl World {
                     });
                 }
             }
-            Happening::ToClient { client, session, place, life, bytes } => {
-                if self.connections[client].session != session {
+            SimEvent::ToClient { client, serial, place, pid, bytes } => {
+                if self.connections[client].serial != serial {
                     return;
                 }
                 let lane = Lane::Client(client);
                 self.env.trace.note(self.env.now_us, lane, "answer", &bytes, String::new);
                 self.env.trace.explain(|| payload::answered(&bytes, client));
-                if self.connections[client].peer == Some((place, life)) {
+                if self.connections[client].peer == Some((place, pid)) {
                     self.with_clients(|clients, io| clients.json[client].on_answer(io, &bytes));
                 }
             }
-            Happening::Client { client } => self.with_clients(|all, io| all.on_wake(io, client)),
-            Happening::Tick => self.with_clients(Clients::on_tick),
-            Happening::Stopping { place, life, stage } => self.on_stopping(place, life, stage),
-            Happening::GiveUp { client, operation } => {
-                self.with_clients(|clients, io| clients.json[client].on_give_up(io, operation));
+            SimEvent::Client { client } => self.with_clients(|all, io| all.on_wake(io, client)),
+            SimEvent::Tick => self.with_clients(Clients::on_tick),
+            SimEvent::Stopping { place, pid, stage } => self.on_stopping(place, pid, stage),
+            SimEvent::Timeout { client, operation } => {
+                self.with_clients(|clients, io| clients.json[client].on_timeout(io, operation));
             }
-            Happening::Fault(fault) => self.on_fault(fault),
-            Happening::Ask(operation) => self.with_clients(|all, io| all.submit(io, *operation)),
+            SimEvent::Fault(fault) => self.on_fault(fault),
+            SimEvent::Ask(operation) => self.with_clients(|all, io| all.submit(io, *operation)),
         }
     }
 
@@ -394,10 +395,10 @@ impl World {
         for effect in effects.drain(..) {
             // Drop the effects of a process that has stopped. Also hide a clone's state from the
             // oracles: its disk will be discarded, and the host's own restored.
-            let machine = &self.hosts[place];
-            let is_heard = machine.own.is_none() || !effect.is_testimony();
-            if machine.process.is_some() && is_heard {
-                self.carry_out(place, effect);
+            let host = &self.hosts[place];
+            let is_heard = host.original.is_none() || !effect.is_report();
+            if host.process.is_some() && is_heard {
+                self.execute(place, effect);
             }
         }
         self.effects = effects;
@@ -405,21 +406,21 @@ impl World {
         self.hosts.plan_wake(&mut self.env, place);
     }
 
-    fn carry_out(&mut self, place: Place, effect: Effect) {
-        let life = self.hosts[place].life;
+    fn execute(&mut self, place: Place, effect: Effect) {
+        let pid = self.hosts[place].pid;
         match effect {
             Effect::Disk(id, op) => {
                 // The number of operations in flight distinguishes draws made at the same instant.
                 let under_way = self.hosts[place].in_flight.len() as u64;
                 let delay = self.disks().delay_us(place, under_way);
                 self.hosts[place].in_flight.push((id, op));
-                self.env.schedule(delay, Happening::Disk { place, life, id });
+                self.env.schedule(delay, SimEvent::Disk { place, pid, id });
             }
             Effect::Read(shard, read) => {
                 let (offset, length) = (read.offset, read.length);
                 let delay = self.disks().delay_us(place, offset);
                 let op = DiskOp::Read { file: read.file, offset, length };
-                self.env.schedule(delay, Happening::Read { place, life, shard, id: read.id, op });
+                self.env.schedule(delay, SimEvent::Read { place, pid, shard, id: read.id, op });
             }
             Effect::Send(to, bytes) => {
                 self.links.send(&mut self.env, &self.hosts, place, to, bytes)
@@ -428,35 +429,36 @@ impl World {
             Effect::Close(node) => self.close_link(place, node),
             Effect::Turn(shard) => {
                 if self.hosts[place].turns.insert(shard) {
-                    let mut chance = self.env.rng_now(Family::Process, place, shard.into());
+                    let mut rng = self.env.rng_now(Family::Process, place, shard.into());
                     let (until_us, factor) = self.hosts[place].slow;
                     let factor = if until_us > self.env.now_us { factor } else { 1 };
-                    let delay = chance.random_range(1..=TURN_US) * factor;
-                    self.env.schedule(delay, Happening::Turn { place, life, shard });
+                    let delay = rng.random_range(1..=TURN_US) * factor;
+                    self.env.schedule(delay, SimEvent::Turn { place, pid, shard });
                 }
             }
             Effect::Answer(client, bytes)
                 if self.with_clients(|clients, io| clients.receive_resp(io, client, &bytes)) => {}
             Effect::Answer(client, bytes) => {
                 let delay = self.env.wire_us(client);
-                let session = self.connections[client].session;
-                self.connections[client].told_ms = self.hosts[place].clock.unix_ms(self.env.now_us);
+                let serial = self.connections[client].serial;
+                self.connections[client].reply_ms =
+                    self.hosts[place].clock.unix_ms(self.env.now_us);
                 self.env.keep(Lane::Node(place), "reply", || payload::answered(&bytes, client));
-                let answer = Happening::ToClient { client, session, place, life, bytes };
+                let answer = SimEvent::ToClient { client, serial, place, pid, bytes };
                 self.env.schedule(delay, answer);
             }
-            Effect::Dial(addrs) => self.links.set_dials(&mut self.env, (place, life), addrs),
+            Effect::Dial(addrs) => self.links.set_dials(&mut self.env, (place, pid), addrs),
             Effect::Put(shard, seq, batch) => {
                 batch.records.iter().for_each(|record| self.clients.races.observe(record));
-                let put = (place, life, shard, seq);
+                let put = (place, pid, shard, seq);
                 self.puts.on_put(&mut self.env, &self.hosts, &mut self.truth, put, &batch);
             }
             Effect::Durable(shard, seq) => {
-                self.puts.on_durable(&mut self.env, &mut self.truth, (place, life, shard, seq));
+                self.puts.on_durable(&mut self.env, &mut self.truth, (place, pid, shard, seq));
             }
             Effect::Recovered(damage, clocks) => {
                 self.hosts[place].is_rebuilding = damage.unnamed || !damage.partitions.is_empty();
-                self.puts.on_recovered(&mut self.truth, (place, life), &damage, &clocks);
+                self.puts.on_recovered(&mut self.truth, (place, pid), &damage, &clocks);
                 recovery::check_replay(&mut self.truth, &self.hosts, place, &damage, &clocks);
                 if !damage.is_none() {
                     self.env.trace.note(self.env.now_us, Some(place), "damage", b"", || {
@@ -464,11 +466,11 @@ impl World {
                     });
                 }
             }
-            Effect::BeganAnew => self.truth.forget(place),
+            Effect::RolledBack => self.truth.forget(place),
             Effect::Promised(decision, ballot) => self.promises.told(place, decision, ballot),
             Effect::Recalled(decision, ballot) => {
                 if let Some(text) = self.promises.broken(place, decision, ballot) {
-                    self.truth.complain("P1 promises outlast a restart", text);
+                    self.truth.violate("P1 Paxos promises survive a restart", text);
                 }
             }
             Effect::Ended(why) => self.on_exit(place, why),
@@ -486,58 +488,58 @@ impl World {
         self.env.tally.ended += 1;
         self.stop(place);
         let delay = self.hosts[place].restart_us(self.env.now_us);
-        self.env.schedule(delay, Happening::Fault(Fault::Start(place)));
+        self.env.schedule(delay, SimEvent::Fault(Fault::Start(place)));
     }
 
-    fn on_disk(&mut self, place: Place, life: u64, id: IoId) {
-        if !self.hosts.is_alive(place, life) {
+    fn on_disk(&mut self, place: Place, pid: u64, id: IoId) {
+        if !self.hosts.is_alive(place, pid) {
             return;
         }
-        let mut chance = self.env.rng_now(Family::Disk, place, 2);
+        let mut rng = self.env.rng_now(Family::Disk, place, 2);
         let in_flight = &mut self.hosts[place].in_flight;
         let index = in_flight.iter().position(|(other, _)| *other == id);
         let Some((_, op)) = index.map(|index| in_flight.remove(index)) else { return };
         let stores = stores(&op);
-        let result = self.disks().perform(place, op, &mut chance);
+        let result = self.disks().perform(place, op, &mut rng);
         self.env.note(place, "disk", &id.0.to_le_bytes());
         if let Err(error) = &result {
-            self.env.keep(Lane::Node(place), "disk error", || Said::text(format!("{error:?}")));
+            self.env.keep(Lane::Node(place), "disk error", || Details::text(format!("{error:?}")));
         }
         let failed = stores.filter(|_| matches!(result, Err(DiskError::Failed(_))));
         self.with(place, |process, now, out| process.on_disk(now, id, result, out));
-        if let Some(what) = failed.filter(|_| self.hosts.is_alive(place, life)) {
+        if let Some(what) = failed.filter(|_| self.hosts.is_alive(place, pid)) {
             recovery::report_survivor(&mut self.truth, place, what);
         }
     }
 
-    fn on_read(&mut self, place: Place, life: u64, shard: u16, id: ReadId, op: DiskOp) {
-        if self.hosts.is_alive(place, life) {
-            let mut chance = self.env.rng_now(Family::Disk, place, 3);
-            let result = self.disks().perform(place, op, &mut chance);
+    fn on_read(&mut self, place: Place, pid: u64, shard: u16, id: ReadId, op: DiskOp) {
+        if self.hosts.is_alive(place, pid) {
+            let mut rng = self.env.rng_now(Family::Disk, place, 3);
+            let result = self.disks().perform(place, op, &mut rng);
             self.with(place, |process, _, out| process.on_read(shard, id, result, out));
         }
     }
 
     /// Starts a process on a host that has none.
     pub(super) fn start(&mut self, place: Place) {
-        let machine = &self.hosts[place];
-        if machine.process.is_some() || machine.is_kept_down || self.operator.is_removed(place) {
+        let host = &self.hosts[place];
+        if host.process.is_some() || host.is_kept_down || self.operator.is_removed(place) {
             return;
         }
-        let life = self.hosts[place].life + 1;
-        let seed = self.env.rng_now(Family::Process, place, life).random();
+        let pid = self.hosts[place].pid + 1;
+        let seed = self.env.rng_now(Family::Process, place, pid).random();
         let now = self.hosts[place].now(self.env.now_us);
-        let birth = self.hosts[place].birth(&self.env.options, seed);
-        let machine = &mut self.hosts[place];
-        machine.life += 1;
-        machine.started.0 = self.env.now_us;
-        machine.disk.misreads = 0;
+        let setup = self.hosts[place].setup(&self.env.options, seed);
+        let host = &mut self.hosts[place];
+        host.pid += 1;
+        host.started.0 = self.env.now_us;
+        host.disk.misreads = 0;
         let mut effects = Vec::new();
-        machine.process = Some(Process::start(birth, now, &mut effects));
+        host.process = Some(Process::start(setup, now, &mut effects));
         let cause = self.env.trace.cause();
         self.env.note(place, "start", &[]);
         for effect in effects {
-            self.carry_out(place, effect);
+            self.execute(place, effect);
         }
         self.hosts.plan_wake(&mut self.env, place);
         self.env.trace.resume(cause);
@@ -545,28 +547,28 @@ impl World {
 
     /// Kills a host's process. Each disk operation in flight completes or not, at random.
     pub(super) fn stop(&mut self, place: Place) {
-        let machine = &mut self.hosts[place];
-        if machine.process.take().is_none() {
+        let host = &mut self.hosts[place];
+        if host.process.take().is_none() {
             return;
         }
-        let life = machine.life;
+        let pid = host.pid;
         let cause = self.env.trace.cause();
-        machine.turns = Shards::default();
-        machine.wakes_at = None;
+        host.turns = Shards::default();
+        host.wakes_at = None;
 
-        let in_flight = std::mem::take(&mut machine.in_flight);
+        let in_flight = std::mem::take(&mut host.in_flight);
 
-        let mut chance = self.env.rng_now(Family::Disk, place, 4);
+        let mut rng = self.env.rng_now(Family::Disk, place, 4);
         for (_, op) in in_flight {
-            if chance.random() {
+            if rng.random() {
                 // No process is left to receive the result.
-                let _ = self.disks().perform(place, op, &mut chance);
+                let _ = self.disks().perform(place, op, &mut rng);
             }
         }
         self.truth.ledger.forget_memory(place);
-        self.links.close_all(&mut self.env, (place, life));
+        self.links.close_all(&mut self.env, (place, pid));
         self.env.note(place, "stop", &[]);
-        self.with_clients(|clients, io| clients.on_process_end(io, (place, life)));
+        self.with_clients(|clients, io| clients.on_process_end(io, (place, pid)));
         self.env.trace.resume(cause);
     }
 }

@@ -124,7 +124,7 @@ impl Network {
             sent.copies[0].cut_short = true;
         }
         if self.faults.queue > 0 {
-            self.drop_what_is_too_much((from, to), now_us, &mut sent);
+            self.drop_excess_steps((from, to), now_us, &mut sent);
         }
         if strikes(rng, self.faults.stale) {
             let delay_us = rng.random_range(1_000_000..STALE_US_MAX);
@@ -133,7 +133,7 @@ impl Network {
         sent
     }
 
-    fn drop_what_is_too_much(&mut self, way: (Place, Place), now_us: u64, sent: &mut Copies) {
+    fn drop_excess_steps(&mut self, way: (Place, Place), now_us: u64, sent: &mut Copies) {
         let under_way = self.under_way.entry(way).or_default();
         under_way.retain(|arrives_us| *arrives_us > now_us);
         let room = self.faults.queue.saturating_sub(under_way.len() as u64);
@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_cuts_its_borders_and_a_bridge_spans_them() {
+    fn a_partition_separates_groups_and_a_bridge_reaches_both() {
         let mut network = Network::default();
         network.partition(&[vec![0, 1], vec![1, 2]], 4);
         let passing: Vec<(Place, Place)> = (0..4)
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_one_way_cut_lets_the_other_way_pass() {
+    fn a_one_way_partition_blocks_one_direction() {
         let mut network = Network::default();
         network.cut_one_way(0, 1);
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn chances_are_what_they_say() {
+    fn faults_occur_at_their_configured_rates() {
         let mut network = Network::default();
         network.faults.loss = 100_000;
         network.faults.dup = 500_000;
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clogged_way_delivers_late_and_in_order() {
+    fn a_clogged_link_delivers_late_and_in_order() {
         let mut network = Network::default();
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(3);
         network.clog(0, 1, 5_000_000);
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn one_message_is_cut_short_and_no_other() {
+    fn truncation_hits_exactly_one_message() {
         let mut network = Network::default();
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(3);
         network.cut_short(0, 1);
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bounded_queue_loses_what_is_too_much_and_a_stale_copy_comes_late() {
+    fn a_bounded_queue_drops_the_excess_and_a_stale_copy_arrives_late() {
         let mut network = Network::default();
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(3);
         network.faults.queue = 2;

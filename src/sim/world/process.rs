@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicU64;
 
 use bytes::{Bytes, BytesMut};
 
-use super::log_driver::LogSeat;
+use super::log_driver::LogDriver;
 use super::network::Place;
 use crate::causality::{NodeId, PartitionClock};
 use crate::cluster::message::{Ballot, CODE_STARTING, Extent};
@@ -24,7 +24,7 @@ use crate::shard::{
     Batch, HintBytes, Input, Message, Seq, Shard, ShardConfig, ShardId, SyncConfig, Ticket,
 };
 use crate::sim::oracle::Statement;
-use crate::sim::oracle::pending_calls::Questions;
+use crate::sim::oracle::pending_calls::PendingCalls;
 use crate::sim::search::IndexHost;
 use crate::store::{
     Damage, DiskDone, DiskError, DiskOp, Event, IoId, LogConfig, ReadId, ReadRequest,
@@ -39,7 +39,7 @@ const GREETING_BYTES: usize = 512;
 
 /// The startup configuration of a process.
 #[derive(Clone, Debug)]
-pub(in crate::sim) struct Birth {
+pub(in crate::sim) struct Setup {
     pub(in crate::sim) settings: Settings,
     pub(in crate::sim) log: LogConfig,
     pub(in crate::sim) shards: u16,
@@ -75,7 +75,7 @@ pub(in crate::sim) enum Effect {
     /// Recovery found this corruption and these clocks.
     Recovered(Box<Damage>, BTreeMap<PartitionId, PartitionClock>),
     /// Peers told the node that its disk was rolled back, so its clocks are void.
-    BeganAnew,
+    RolledBack,
     /// The control plane sent a Paxos promise: the instance and the ballot.
     Promised(u64, Ballot),
     /// The promise that the control plane recovered from an intact log.
@@ -91,8 +91,8 @@ pub(in crate::sim) struct Shards(u64);
 /// One process incarnation of a node.
 #[derive(Debug)]
 pub(in crate::sim) struct Process {
-    log: LogSeat,
-    birth: Birth,
+    log: LogDriver,
+    setup: Setup,
     running: Option<Running>,
     /// Reusable buffer for a turn's output.
     turn: Turn,
@@ -115,13 +115,13 @@ struct Running {
     index: IndexHost,
     view: Option<Arc<View>>,
     me: NodeId,
-    guests: BTreeMap<usize, Guest>,
+    connections: BTreeMap<usize, ClientConnection>,
     /// Reusable buffer for encoding a frame or replies.
     frame: BytesMut,
     /// Number of the next call. It is shared by all connections, so that a late reply for a closed
     /// connection cannot match a call of the next one.
     next_call: u64,
-    questions: Questions,
+    questions: PendingCalls,
     write_seq: AtomicU64,
     gauges: Gauges,
     started_unix_ms: u64,
@@ -141,7 +141,7 @@ struct Lane {
 
 /// The connection of one client.
 #[derive(Debug)]
-struct Guest {
+struct ClientConnection {
     connection: Connection,
     buffer: BytesMut,
     pipeline: Pipeline,
@@ -178,11 +178,11 @@ impl Process {
     }
 
     /// Starts a process, which begins by recovering its log.
-    pub(in crate::sim) fn start(birth: Birth, now: Now, out: &mut Vec<Effect>) -> Self {
-        let log = LogSeat::new(birth.log.clone());
+    pub(in crate::sim) fn start(setup: Setup, now: Now, out: &mut Vec<Effect>) -> Self {
+        let log = LogDriver::new(setup.log.clone());
         let mut process = Self {
             log,
-            birth,
+            setup,
             running: None,
             turn: Turn::default(),
             is_stopping: false,
@@ -274,7 +274,7 @@ impl Process {
         }
         running.deliver_published(shard, out);
         for (ticket, reply) in turn.replies.drain(..) {
-            running.on_reply(now, ticket, reply, &self.birth, out);
+            running.on_reply(now, ticket, reply, &self.setup, out);
         }
         if !turn.digests.is_empty() {
             let input = cluster::Input::Digests(std::mem::take(&mut turn.digests));
@@ -410,27 +410,27 @@ impl Process {
         bytes: &[u8],
         out: &mut Vec<Effect>,
     ) {
-        let value_bytes_max = self.birth.config.value_bytes_max;
+        let value_bytes_max = self.setup.config.value_bytes_max;
         let Some(running) = &mut self.running else { return };
         let Some(view) = &running.view else { return };
-        let guest = running.guests.entry(client).or_insert_with(|| Guest {
+        let conn = running.connections.entry(client).or_insert_with(|| ClientConnection {
             connection: Connection::new(value_bytes_max),
             buffer: BytesMut::new(),
             pipeline: Pipeline::new(running.next_call),
         });
-        guest.buffer.extend_from_slice(bytes);
-        while let Some(call) = guest.connection.decode(now.mono, &mut guest.buffer) {
-            guest.pipeline.push(call, 0, view);
+        conn.buffer.extend_from_slice(bytes);
+        while let Some(call) = conn.connection.decode(now.mono, &mut conn.buffer) {
+            conn.pipeline.push(call, 0, view);
             running.next_call += 1;
         }
         running.ask(client, out);
-        running.flush(now, client, &self.birth, out);
+        running.flush(now, client, &self.setup, out);
     }
 
     /// Handles a client disconnect.
     pub(in crate::sim) fn on_hangup(&mut self, client: usize) {
         if let Some(running) = &mut self.running {
-            running.guests.remove(&client);
+            running.connections.remove(&client);
             running.change_subscription(client, Change::Leave);
         }
     }
@@ -483,7 +483,7 @@ impl Process {
 
     #[cfg(test)]
     pub(in crate::sim) fn shards(&self) -> usize {
-        usize::from(self.birth.shards)
+        usize::from(self.setup.shards)
     }
 
     /// The cluster as this node sees it.
@@ -531,16 +531,16 @@ impl Process {
     }
 
     fn run(&mut self, now: Now, found: crate::store::Recovered, out: &mut Vec<Effect>) {
-        let birth = &self.birth;
+        let setup = &self.setup;
         if !found.damage.slots.is_empty() {
             let text = String::from("what this node promised its cluster is damaged");
             return out.push(Effect::Ended(text));
         }
         let rebuilding = found.damage.unnamed || !found.damage.partitions.is_empty();
         let is_whole = found.damage.is_none();
-        let settings = Settings { shards: birth.shards, ..birth.settings.clone() };
+        let settings = Settings { shards: setup.shards, ..setup.settings.clone() };
         let cluster = match Cluster::new(settings, &found.control, found.lsn, now) {
-            Ok(cluster) => cluster.with_options(birth.options.clone()),
+            Ok(cluster) => cluster.with_options(setup.options.clone()),
             Err(refusal) => return out.push(Effect::Ended(refusal.to_string())),
         };
         if is_whole {
@@ -551,9 +551,9 @@ impl Process {
         let lanes = (0..).zip(found.shards).map(|(shard, recovered)| {
             let config = ShardConfig {
                 shard: ShardId(shard),
-                shards: birth.shards,
-                seed: birth.seed ^ u64::from(shard),
-                sync: birth.sync,
+                shards: setup.shards,
+                seed: setup.seed ^ u64::from(shard),
+                sync: setup.sync,
                 recovered: crate::shard::Recovered {
                     clocks: recovered.clocks,
                     rebuilding,
@@ -563,7 +563,7 @@ impl Process {
                     refused: recovered.refused,
                     is_complete: recovered.is_complete,
                 },
-                hint_bytes: HintBytes(birth.config.hint_bytes_max),
+                hint_bytes: HintBytes(setup.config.hint_bytes_max),
             };
             let worker = Worker::new(Shard::new(config), recovered.store).observed();
             Lane::new(worker)
@@ -576,13 +576,13 @@ impl Process {
             ready: Vec::new(),
             control_durable: Seq(0),
             lanes: lanes.collect(),
-            index: IndexHost::new(birth.seed),
+            index: IndexHost::new(setup.seed),
             view: None,
-            me: birth.settings.node(),
-            guests: BTreeMap::new(),
+            me: setup.settings.node(),
+            connections: BTreeMap::new(),
             frame: BytesMut::new(),
             next_call: 0,
-            questions: Questions::default(),
+            questions: PendingCalls::default(),
             write_seq: Facts::first_write_seq(now.unix_ms),
             gauges: Gauges::default(),
             started_unix_ms: now.unix_ms,
@@ -617,7 +617,7 @@ impl Running {
         &mut self,
         now: Now,
         input: cluster::Input,
-        log: &mut LogSeat,
+        log: &mut LogDriver,
         out: &mut Vec<Effect>,
     ) {
         self.cluster.step(now, input, &mut self.output);
@@ -646,7 +646,7 @@ impl Running {
             }
             let has_lost = |view: &Arc<View>| matches!(view.recall, Recall::Lost { .. });
             if has_lost(&view) && !self.view.as_ref().is_some_and(has_lost) {
-                out.push(Effect::BeganAnew);
+                out.push(Effect::RolledBack);
             }
             for (shard, lane) in (0..).zip(&mut self.lanes) {
                 lane.inbox.push_back(Input::View(Arc::clone(&view)));
@@ -666,7 +666,7 @@ impl Running {
         &mut self,
         now: Now,
         upto: Seq,
-        log: &mut LogSeat,
+        log: &mut LogDriver,
         out: &mut Vec<Effect>,
     ) {
         self.control_durable = upto;
@@ -694,7 +694,7 @@ impl Running {
             let bytes = encode(&frame, &mut self.frame);
             if let Frame::Shard(message) = frame {
                 let statements = self.questions.statements(to, message);
-                out.extend(statements.into_iter().map(|said| Effect::States(Box::new(said))));
+                out.extend(statements.into_iter().map(|details| Effect::States(Box::new(details))));
             }
             out.push(Effect::Send(to, bytes));
         }
@@ -716,9 +716,9 @@ impl Running {
 
     /// Hands the requests of a client to its shard.
     fn ask(&mut self, client: usize, out: &mut Vec<Effect>) {
-        let Some(guest) = self.guests.get_mut(&client) else { return };
+        let Some(conn) = self.connections.get_mut(&client) else { return };
         let shard = client % self.lanes.len();
-        while let Some((RequestSlot { call, slot }, request)) = guest.pipeline.next_request() {
+        while let Some((RequestSlot { call, slot }, request)) = conn.pipeline.next_request() {
             let ticket = ticket(client, call, slot);
             self.lanes[shard].inbox.push_back(Input::Client { ticket, request });
             out.push(Effect::Turn(u16::try_from(shard).expect("at most 64 shards")));
@@ -730,44 +730,44 @@ impl Running {
         now: Now,
         ticket: Ticket,
         reply: Box<crate::api::Reply>,
-        birth: &Birth,
+        setup: &Setup,
         out: &mut Vec<Effect>,
     ) {
         let (client, call, slot) = unticket(ticket);
-        let Some(guest) = self.guests.get_mut(&client) else { return };
-        guest.pipeline.on_reply(RequestSlot { call, slot }, reply);
+        let Some(conn) = self.connections.get_mut(&client) else { return };
+        conn.pipeline.on_reply(RequestSlot { call, slot }, reply);
         self.ask(client, out);
-        self.flush(now, client, birth, out);
+        self.flush(now, client, setup, out);
     }
 
     /// Answers the calls of a client that are ready, in order.
-    fn flush(&mut self, now: Now, client: usize, birth: &Birth, out: &mut Vec<Effect>) {
+    fn flush(&mut self, now: Now, client: usize, setup: &Setup, out: &mut Vec<Effect>) {
         let Some(view) = &self.view else { return };
-        let Some(guest) = self.guests.get_mut(&client) else { return };
+        let Some(conn) = self.connections.get_mut(&client) else { return };
         self.frame.clear();
-        while let Some(call) = guest.pipeline.pop_ready() {
+        while let Some(call) = conn.pipeline.pop_ready() {
             let facts = Facts {
                 now,
                 view,
-                config: &birth.config,
+                config: &setup.config,
                 host: "127.0.0.1",
                 port: 6379,
                 cluster_port: 7379,
                 started_unix_ms: self.started_unix_ms,
                 connection: client as u64 + 1,
                 connections: 1,
-                shards: birth.shards,
+                shards: setup.shards,
                 detours: 0,
                 debug_writes: &AtomicU64::new(0),
                 write_seq: &self.write_seq,
                 gauges: &self.gauges,
             };
-            guest.connection.encode(call, &facts, &mut self.frame);
+            conn.connection.encode(call, &facts, &mut self.frame);
         }
         if !self.frame.is_empty() {
             out.push(Effect::Answer(client, Bytes::copy_from_slice(&self.frame)));
         }
-        for change in guest.connection.take_subscription_changes() {
+        for change in conn.connection.take_subscription_changes() {
             self.change_subscription(client, change);
         }
     }
@@ -782,9 +782,9 @@ impl Running {
     fn deliver_published(&mut self, shard: u16, out: &mut Vec<Effect>) {
         for delivery in self.lanes[usize::from(shard)].worker.take_deliveries() {
             for client in delivery.subscribers.iter().map(|it| it.0 as usize) {
-                let Some(guest) = self.guests.get(&client) else { continue };
+                let Some(conn) = self.connections.get(&client) else { continue };
                 self.frame.clear();
-                guest.connection.put_message(&delivery, &mut self.frame);
+                conn.connection.put_message(&delivery, &mut self.frame);
                 out.push(Effect::Answer(client, Bytes::copy_from_slice(&self.frame)));
             }
         }

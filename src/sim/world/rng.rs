@@ -18,7 +18,7 @@ pub(in crate::sim) struct SimRng {
     pub(in crate::sim) client: Xoshiro256PlusPlus,
 
     /// The stream from which the final checks pick nodes.
-    pub(in crate::sim) judge: Xoshiro256PlusPlus,
+    pub(in crate::sim) checker: Xoshiro256PlusPlus,
 }
 
 /// A domain of keyed randomness.
@@ -49,7 +49,7 @@ impl SimRng {
             keys: [key("network"), key("disk"), key("process"), key("wire"), key("damage")],
             client: stream("client"),
 
-            judge: stream("judge"),
+            checker: stream("judge"),
         }
     }
 
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chance_depends_on_the_seed_and_on_what_when_and_where() {
+    fn keyed_randomness_depends_on_every_argument() {
         let drawn = |seed, family, place, now_us, what| -> u64 {
             SimRng::new(seed).at(family, place, now_us, what).random()
         };
@@ -104,10 +104,10 @@ mod tests {
     }
 
     #[test]
-    fn neighbouring_instants_have_nothing_in_common() {
-        let chance = SimRng::new(7);
+    fn consecutive_times_give_independent_numbers() {
+        let rng = SimRng::new(7);
         let hits = (0..10_000)
-            .filter(|&now_us| chance.at(Family::Disk, 0, now_us, 0).random_range(0..10_u8) == 0)
+            .filter(|&now_us| rng.at(Family::Disk, 0, now_us, 0).random_range(0..10_u8) == 0)
             .count();
         assert!((850..1_150).contains(&hits), "{hits}");
     }

@@ -15,7 +15,7 @@ use crate::causality::{Dot, Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::RETRY_NOTES_MAX;
 
-const GONE: &str = "T2 what is deleted is gone";
+const GONE: &str = "T2 deleted values stay deleted";
 
 impl History {
     /// Checks a quorum read for deleted values. Skipped after any data loss, which may have
@@ -33,7 +33,7 @@ impl History {
         };
         let deletions = facts.deletes.iter().filter_map(|id| self.writes.get(id));
         let mut over =
-            deletions.filter(|it| it.claim == Claim::Known && is_firm(it, reader.began_us));
+            deletions.filter(|it| it.claim == Claim::Known && is_at_quorum(it, reader.began_us));
         let back = over.find_map(|deletion| {
             let is_back =
                 |value: &&Bytes| self.is_older(partition, facts, value, deletion.began_us);
@@ -57,7 +57,7 @@ impl History {
         let new: Vec<&Entry> = object.entries.iter().filter(is_new).collect();
         facts.entries.extend(new.iter().map(|&entry| (entry.dot, entry.clone())));
         for entry in new {
-            self.end_overwritten(key, entry);
+            self.expire_overwritten(key, entry);
         }
     }
 
@@ -81,7 +81,7 @@ impl History {
         let is_older = |dot: &Dot| {
             let event = self.events.get(&(partition, *dot)).filter(|it| it.at_us < than_us);
             let write = event.and_then(|event| self.writes.get(&event.write?));
-            write.is_some_and(|write| is_firm(write, than_us))
+            write.is_some_and(|write| is_at_quorum(write, than_us))
         };
         facts.by_value.get(value).is_some_and(|dots| dots.iter().all(is_older))
     }
@@ -89,6 +89,6 @@ impl History {
 
 /// Whether a write was acknowledged before `before_us` by enough replicas for every quorum read to
 /// see it.
-fn is_firm(write: &Write, before_us: u64) -> bool {
+fn is_at_quorum(write: &Write, before_us: u64) -> bool {
     write.firm_since_us.is_some_and(|at| at < before_us)
 }

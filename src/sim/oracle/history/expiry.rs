@@ -12,7 +12,7 @@ use crate::api::RequestId;
 use crate::causality::{Dot, Entry};
 use crate::hash::{Key, PartitionId};
 
-const E1: &str = "E1 nothing is shown after its time";
+const E1: &str = "E1 no expired value is returned";
 
 impl History {
     /// Sets the time to the most advanced wall clock of any node, and expires values accordingly.
@@ -26,7 +26,7 @@ impl History {
     }
 
     /// Whether any value was written with a TTL.
-    pub(in crate::sim) fn has_ends(&self) -> bool {
+    pub(in crate::sim) fn has_ttls(&self) -> bool {
         !self.ends.is_empty() || self.keys.values().any(|facts| !facts.over.is_empty())
     }
 
@@ -46,7 +46,7 @@ impl History {
 
     /// Treats a value from the log as expired once it loses against a concurrent overwrite, which
     /// is ordered after it (docs/conditional-writes.md). `new` may be either of the two.
-    pub(super) fn end_overwritten(&mut self, key: &Key, new: &Entry) {
+    pub(super) fn expire_overwritten(&mut self, key: &Key, new: &Entry) {
         let Some((facts, home)) = self.keys.get(key).and_then(|it| Some((it, it.home?))) else {
             return;
         };
@@ -76,25 +76,25 @@ impl History {
     /// Schedules a new event's expiry. It is expired at once if a copy of its value that its
     /// coordinator did not know has expired, or if an earlier attempt expired on arrival and became
     /// a delete.
-    pub(super) fn end_again(&mut self, event: Event, request: Option<RequestId>) {
+    pub(super) fn expire_retry(&mut self, event: Event, request: Option<RequestId>) {
         let Some(minted) = self.events.get(&event) else { return };
         if minted.expiry_ms != 0 {
             self.ends.entry(minted.expiry_ms).or_default().push(event);
         }
         let facts = self.keys.get(&minted.key);
         let copies = facts.zip(minted.value.as_ref()).and_then(|(f, value)| f.by_value.get(value));
-        let is_over = |dot: &Dot| facts.is_some_and(|facts| facts.over.contains(dot));
+        let is_expired = |dot: &Dot| facts.is_some_and(|facts| facts.over.contains(dot));
         let mut unknown = copies.into_iter().flatten().filter(|dot| !minted.past.contains(dot));
         let tried_ms = facts.zip(request).and_then(|(facts, id)| facts.valueless.get(&id));
         let was_over = tried_ms.is_some_and(|&ms| (1..=ms).contains(&minted.expiry_ms));
-        if was_over || unknown.any(is_over) {
+        if was_over || unknown.any(is_expired) {
             self.end(event);
         }
     }
 
     /// Records an attempt whose value had expired on arrival at its coordinator, and so became a
     /// delete.
-    pub(super) fn end_at_once(&mut self, key: &Key, dot: Dot, request: RequestId) {
+    pub(super) fn expire_at_once(&mut self, key: &Key, dot: Dot, request: RequestId) {
         let Some(facts) = self.keys.get_mut(key) else { return };
         facts.valueless.insert(request, self.unix_ms);
         for id in &facts.writes {
@@ -111,14 +111,14 @@ impl History {
     }
 
     /// Whether an event has expired by any node's clock.
-    pub(in crate::sim) fn is_over(&self, key: &Key, dot: Dot) -> bool {
+    pub(in crate::sim) fn is_expired(&self, key: &Key, dot: Dot) -> bool {
         self.keys.get(key).is_some_and(|facts| facts.over.contains(&dot))
     }
 
     /// Checks the values returned by a node whose clock read `unix_ms`. Each must come from an
     /// event that had not expired by that clock, and that was not superseded by an expiry change
     /// which the reader must have seen.
-    pub fn check_living(
+    pub fn check_unexpired(
         &mut self,
         partition: PartitionId,
         key: &Key,
@@ -127,14 +127,14 @@ impl History {
         reader: Option<Reader>,
     ) {
         let Some(facts) = self.keys.get(key) else { return };
-        let is_over = |dot: &Dot| {
+        let is_expired = |dot: &Dot| {
             let event = self.events.get(&(partition, *dot));
             event.is_some_and(|event| event.expiry_ms != 0 && event.expiry_ms <= unix_ms)
         };
         let over = values.iter().find_map(|value| {
             let dots = facts.by_value.get(value)?;
             let is_past =
-                |dot: &Dot| is_over(dot) || self.has_other_end(partition, *dot, dots, reader);
+                |dot: &Dot| is_expired(dot) || self.has_other_expiry(partition, *dot, dots, reader);
             (!dots.is_empty() && dots.iter().all(is_past)).then(|| (value.clone(), dots.clone()))
         });
         if let Some((value, dots)) = over
@@ -150,7 +150,7 @@ impl History {
 
     /// Whether one of these copies of a value superseded `dot` only to change its expiry, and the
     /// reader must have seen that.
-    fn has_other_end(
+    fn has_other_expiry(
         &self,
         partition: PartitionId,
         dot: Dot,
@@ -206,22 +206,22 @@ mod tests {
     }
 
     #[test]
-    fn what_is_over_by_a_clock_may_be_gone_with_what_it_had_replaced() {
+    fn an_expired_value_may_vanish_with_the_values_that_it_replaced() {
         let (mut history, key, _) = history();
         history.note_time(99);
         history.settled(HOME, &key, &[]);
-        assert_eq!(found(&history), ["D1 nothing acknowledged is lost"; 2]);
+        assert_eq!(found(&history), ["D1 no acknowledged write is lost"; 2]);
         let (mut history, key, values) = self::history();
         history.note_time(100);
         history.settled(HOME, &key, &[]);
         history.shown(HOME, &key, &[], Some(Reader { began_us: 11, majority: true }));
         assert_eq!(found(&history), [""; 0]);
         history.settled(HOME, &key, &values[..1]);
-        assert_eq!(found(&history), ["T1 nothing replaced returns"]);
+        assert_eq!(found(&history), ["T1 no replaced value reappears"]);
     }
 
     #[test]
-    fn a_write_that_was_made_twice_may_be_over_at_either_of_its_ends() {
+    fn a_write_applied_twice_may_expire_at_either_time() {
         let (mut history, key, values) = history();
         history.note_time(100);
         let dot = Dot { actor: Actor(2), seq: 1 };
@@ -238,10 +238,10 @@ mod tests {
             write: Some(WriteId(2)),
         });
         history.stored(0, HOME, dot);
-        assert!(history.is_over(&key, dot));
-        history.check_living(HOME, &key, &values[1..], 100, None);
+        assert!(history.is_expired(&key, dot));
+        history.check_unexpired(HOME, &key, &values[1..], 100, None);
         assert_eq!(found(&history), [""; 0], "one of its tries lives on");
-        history.check_living(HOME, &key, &values[1..], 900, None);
+        history.check_unexpired(HOME, &key, &values[1..], 900, None);
         assert_eq!(found(&history), [E1]);
     }
 
@@ -249,8 +249,8 @@ mod tests {
     /// wrote the value. The first attempt's delete removed it (`expiry_under_clock_skew.toml`, seed
     /// 665).
     #[test]
-    fn a_try_is_over_where_an_earlier_one_was_before_it_was_written() {
-        for (expiry_ms, request, is_over) in
+    fn a_retry_counts_as_expired_if_an_earlier_attempt_had_expired() {
+        for (expiry_ms, request, is_expired) in
             [(500, 9, true), (501, 9, false), (0, 9, false), (500, 8, false)]
         {
             let (mut history, key, values) = history();
@@ -272,7 +272,7 @@ mod tests {
             history.minted(delete);
             history.note_time(200);
             history.minted(again);
-            assert_eq!(history.is_over(&key, dot), is_over, "{expiry_ms} {request:?}");
+            assert_eq!(history.is_expired(&key, dot), is_expired, "{expiry_ms} {request:?}");
         }
     }
 
@@ -282,18 +282,18 @@ mod tests {
         for (write, dots) in [(WriteId(1), 1), (WriteId(2), 2)] {
             let (mut history, key, _) = history();
             history.named(&[write], RequestId(9));
-            history.end_at_once(&key, Dot { actor: Actor(2), seq: 1 }, RequestId(9));
+            history.expire_at_once(&key, Dot { actor: Actor(2), seq: 1 }, RequestId(9));
             assert_eq!(history.dots_of(write).count(), dots, "{write:?}");
         }
     }
 
     #[test]
-    fn what_is_shown_after_its_time_is_found() {
+    fn returning_an_expired_value_is_a_violation() {
         let (mut history, key, values) = history();
-        history.check_living(HOME, &key, &values, 99, None);
-        history.check_living(HOME, &key, &values[..1], 100, None);
+        history.check_unexpired(HOME, &key, &values, 99, None);
+        history.check_unexpired(HOME, &key, &values[..1], 100, None);
         assert_eq!(found(&history), [""; 0]);
-        history.check_living(HOME, &key, &values, 100, None);
+        history.check_unexpired(HOME, &key, &values, 100, None);
         assert_eq!(found(&history), [E1]);
     }
 }

@@ -7,7 +7,7 @@ use crate::sim::world::network::Place;
 
 impl History {
     /// Records that a node's disk acknowledged these events without storing them.
-    pub(in crate::sim) fn were_not_stored(&mut self, place: Place, events: Vec<Event>) {
+    pub(in crate::sim) fn note_lost(&mut self, place: Place, events: Vec<Event>) {
         for event in &events {
             if let Some(event) = self.events.get_mut(event) {
                 event.copied.remove(&place);
@@ -17,7 +17,7 @@ impl History {
     }
 
     /// Whether a disk acknowledged this event without storing it.
-    pub(in crate::sim) fn was_not_stored(&self, event: Event) -> bool {
+    pub(in crate::sim) fn is_lost(&self, event: Event) -> bool {
         self.unstored.contains(&event)
     }
 

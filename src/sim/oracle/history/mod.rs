@@ -11,10 +11,10 @@ mod causal_past;
 mod deletions;
 mod dots;
 mod expiry;
-mod firm;
 mod forged;
 mod lying_disk;
 mod previous;
+mod quorum_writes;
 mod races;
 mod retries;
 mod scans;
@@ -23,7 +23,7 @@ mod sessions;
 mod tests;
 
 use dots::Dots;
-pub use scans::Walk;
+pub use scans::Scan;
 pub use sessions::Witnessed;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -122,7 +122,7 @@ pub struct History {
     unix_ms: u64,
     /// Whether every replica set has one member, so that batches are isolated from the first read
     /// on.
-    pub(in crate::sim) rows_are_single: bool,
+    pub(in crate::sim) has_single_replicas: bool,
     /// Writes with a request id, under which they may be retried.
     named: BTreeMap<WriteId, RequestId>,
     /// Writes that only change an expiry, by request id, since their value does not identify them.
@@ -350,9 +350,9 @@ impl History {
         };
         self.events.insert((partition, dot), minted);
         if let Some(request) = mint.request.filter(|_| mint.value.is_none()) {
-            self.end_at_once(mint.key, dot, request);
+            self.expire_at_once(mint.key, dot, request);
         }
-        self.end_again((partition, dot), mint.request);
+        self.expire_retry((partition, dot), mint.request);
     }
 
     /// Records that a disk has stored this event.
@@ -400,13 +400,13 @@ impl History {
         event.is_some_and(|event| event.value.as_ref() != Some(value))
     }
 
-    /// Records the outcome reported to the client. `firm` means that every later quorum read must
+    /// Records the outcome reported to the client. `at_quorum` means that every later quorum read must
     /// see the write.
-    pub fn told(&mut self, id: WriteId, fate: Fate, at_us: u64, firm: bool) {
+    pub fn told(&mut self, id: WriteId, fate: Fate, at_us: u64, at_quorum: bool) {
         if let Some(write) = self.writes.get_mut(&id) {
             write.fate = fate;
             let since_us = write.firm_since_us.unwrap_or(at_us);
-            write.firm_since_us = (firm && fate == Fate::Acknowledged).then_some(since_us);
+            write.firm_since_us = (at_quorum && fate == Fate::Acknowledged).then_some(since_us);
         }
     }
 
@@ -468,7 +468,7 @@ impl History {
         {
             let is_alone = self.writes.get(&id).is_none_or(|write| write.batch.is_empty());
             let (promise, when) = if is_alone {
-                ("Q1 reads see what was acknowledged", "acknowledged")
+                ("Q1 reads see acknowledged writes", "acknowledged")
             } else {
                 (
                     "B1 batches are isolated",
@@ -481,7 +481,7 @@ impl History {
         if let Some(reader) = reader {
             self.check_deletions(partition, key, values, reader);
         }
-        if self.rows_are_single {
+        if self.has_single_replicas {
             self.is_due(partition, key, values);
         }
     }
@@ -570,13 +570,13 @@ impl History {
                 if copies.clone().all(|copy| replacer(copy).is_some()) {
                     let by = replacer(dot).map(|it| format!(" by {it}")).unwrap_or_default();
                     let text = format!("{dot} was replaced{by} but has reappeared");
-                    found.push(("T1 nothing replaced returns", text, Dots::default()));
+                    found.push(("T1 no replaced value reappears", text, Dots::default()));
                 } else if copies.all(|copy| replacers(copy).next().is_some()) {
                     is_excused = true;
                 }
                 if fate == Fate::Refused {
                     let text = format!("{dot} was refused but is present");
-                    found.push(("V1 refused is never applied", text, Dots::default()));
+                    found.push(("V1 a refused write is never applied", text, Dots::default()));
                 }
             } else if fate == Fate::Acknowledged
                 && event.value.is_some()
@@ -589,7 +589,7 @@ impl History {
                 let dots = write.map_or_else(|| [dot].into(), |write| write.dots.clone());
                 let text =
                     format!("{dot} was acknowledged, but no surviving version descends from it");
-                found.push(("D1 nothing acknowledged is lost", text, dots));
+                found.push(("D1 no acknowledged write is lost", text, dots));
             }
         }
         if is_excused {
@@ -604,7 +604,7 @@ impl History {
 
     /// Checks batch atomicity, and describes the violation if only some of the writes are stored.
     /// If a disk acknowledged a part without storing it, the keys are excused instead.
-    pub fn half_done(&mut self, batch: &[WriteId]) -> Option<(Key, String)> {
+    pub fn partial_batch(&mut self, batch: &[WriteId]) -> Option<(Key, String)> {
         for id in batch {
             let Some((key, dots)) = self.writes.get(id).map(|w| (w.key.clone(), w.dots.clone()))
             else {

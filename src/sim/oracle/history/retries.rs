@@ -10,7 +10,7 @@ use crate::api::RequestId;
 use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
 
-const ONCE: &str = "A1 a leader carries a request out once";
+const ONCE: &str = "A1 a leader applies a request once";
 
 impl History {
     /// Records that these writes form one request with this id.
@@ -72,7 +72,12 @@ impl History {
     }
 
     /// An event and all events that have it in their causal past.
-    pub(in crate::sim) fn heirs(&self, partition: PartitionId, key: &Key, dot: Dot) -> Vec<Dot> {
+    pub(in crate::sim) fn descendants(
+        &self,
+        partition: PartitionId,
+        key: &Key,
+        dot: Dot,
+    ) -> Vec<Dot> {
         let knows = |other: &Dot| {
             let event = self.events.get(&(partition, *other));
             *other == dot || event.is_some_and(|event| event.knew_a_copy(dot))
@@ -107,7 +112,7 @@ impl History {
     }
 
     /// Whether a disk acknowledged an event of this write without storing it.
-    pub(in crate::sim) fn was_not_stored_of(&self, id: WriteId) -> bool {
+    pub(in crate::sim) fn is_write_lost(&self, id: WriteId) -> bool {
         self.dots_of(id).any(|dot| self.unstored.iter().any(|(_, other)| *other == dot))
     }
 }
@@ -153,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_leader_has_on_its_disk_it_must_remember_after_a_restart() {
+    fn a_leader_must_remember_durable_requests_after_a_restart() {
         let found = again_after_restart(true, false);
         assert_eq!(found.iter().map(|one| one.invariant).collect::<Vec<_>>(), [ONCE]);
         assert!(again_after_restart(false, false).is_empty());

@@ -12,7 +12,7 @@ use crate::hash::{Key, PartitionId};
 
 /// A full scan, as its client sees it.
 #[derive(Clone, Debug)]
-pub struct Walk {
+pub struct Scan {
     began_us: u64,
     /// Whether the scan reads a quorum of each replica set, and so must see all acknowledged
     /// writes.
@@ -21,14 +21,14 @@ pub struct Walk {
     listed: BTreeMap<Key, u32>,
 }
 
-impl Walk {
+impl Scan {
     /// A scan that begins at `began_us`.
     pub fn new(began_us: u64, majority: bool) -> Self {
         Self { began_us, majority, listed: BTreeMap::new() }
     }
 
     /// Records a key that a page lists.
-    pub fn comes_by(&mut self, key: Key) {
+    pub fn push(&mut self, key: Key) {
         *self.listed.entry(key).or_default() += 1;
     }
 
@@ -40,9 +40,9 @@ impl Walk {
 
 impl History {
     /// Checks a completed scan.
-    pub fn walked(&mut self, walk: &Walk, home: impl Fn(&Key) -> PartitionId) {
+    pub fn check_scan(&mut self, scan: &Scan, home: impl Fn(&Key) -> PartitionId) {
         let mut found = Vec::new();
-        for (key, times) in &walk.listed {
+        for (key, times) in &scan.listed {
             if *times > 1 {
                 found.push((key.clone(), format!("a scan returned the key {times} times")));
             }
@@ -54,8 +54,8 @@ impl History {
             }
         }
         let is_missed = |(key, facts): (&Key, &Facts)| {
-            let missing = walk.majority && !walk.listed.contains_key(key);
-            let (id, dots) = self.stays(home(key), facts, walk.began_us).filter(|_| missing)?;
+            let missing = scan.majority && !scan.listed.contains_key(key);
+            let (id, dots) = self.stays(home(key), facts, scan.began_us).filter(|_| missing)?;
             Some((key.clone(), id, dots.clone()))
         };
         let missed: Vec<(Key, WriteId, Dots)> = self.keys.iter().filter_map(is_missed).collect();
@@ -69,7 +69,7 @@ impl History {
             }
         }
         for (key, text) in found {
-            self.violate("Q1 a walk lists each key once", &key, text);
+            self.violate("Q1 a scan lists each key once", &key, text);
         }
     }
 

@@ -6,7 +6,7 @@ use super::{Dots, History, WriteId};
 use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
 
-const S1: &str = "S1 a session never goes back";
+const S1: &str = "S1 session reads are monotonic";
 
 /// The events of one key that a client's session has seen.
 #[derive(Clone, Debug, Default)]
@@ -137,7 +137,7 @@ mod tests {
     /// token covers only the second, so the first stays as a sibling of the third until replicas
     /// sync. A session that reads the third and then both has not gone back in time.
     #[test]
-    fn what_only_a_writer_knew_to_be_gone_may_be_shown_beside_his_value() {
+    fn a_value_that_only_a_writer_saw_deleted_may_be_its_sibling() {
         let (mut history, key, [old, _]) = history();
         let dots = [1, 2, 3].map(|seq| Dot { actor: Actor(seq), seq });
         let seen = Seen { surely: [dots[1]].into(), at_most: dots.into() };
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_may_go_on_and_not_back() {
+    fn session_reads_must_be_monotonic() {
         let (mut history, key, [old, new]) = history();
         let mut witnessed = Witnessed::default();
         for value in [&old, &new] {
@@ -182,7 +182,7 @@ mod tests {
     /// nodes that knew that it superseded the older one were unreachable (random seed 6 with
     /// hints).
     #[test]
-    fn what_a_damaged_replica_has_forgotten_may_come_back_and_is_counted() {
+    fn a_value_revived_by_a_corrupt_replica_is_excused_and_counted() {
         let (mut history, key, [old, new]) = history();
         let mut witnessed = Witnessed::default();
         history.stored(1, HOME, Dot { actor: Actor(2), seq: 2 });
@@ -194,7 +194,7 @@ mod tests {
 
     /// The excuse covers only the value that came back, not other violations in the same read.
     #[test]
-    fn what_is_missed_beside_an_excused_value_is_found() {
+    fn an_excused_value_does_not_excuse_other_missed_writes() {
         let (mut history, key, [old, new]) = history();
         let mut witnessed = Witnessed::default();
         history.stored(1, HOME, Dot { actor: Actor(2), seq: 2 });

@@ -50,18 +50,18 @@ fn check(replaced: &[Dot], claim: Claim, live: &[u64], expected: &[&str]) {
 }
 
 #[test]
-fn concurrent_writes_must_both_be_there_and_replaced_ones_must_not() {
+fn concurrent_writes_must_survive_and_replaced_ones_must_not() {
     let one = dot(1, 1);
     check(&[], Claim::Known, &[1, 2], &[]);
     check(&[one], Claim::Known, &[2], &[]);
-    check(&[], Claim::Known, &[2], &["D1 nothing acknowledged is lost"]);
-    check(&[one], Claim::Known, &[1, 2], &["T1 nothing replaced returns"]);
+    check(&[], Claim::Known, &[2], &["D1 no acknowledged write is lost"]);
+    check(&[one], Claim::Known, &[1, 2], &["T1 no replaced value reappears"]);
     let blind = Claim::Seen(Seen::default());
     check(&[one], blind, &[2], &["D2 no concurrent write is dropped"]);
 }
 
 #[test]
-fn a_dot_that_is_minted_twice_is_found() {
+fn a_dot_issued_twice_is_a_violation() {
     let (mut history, key) = two_writes(&[], Claim::Known);
     let again = Mint {
         place: 0,
@@ -80,18 +80,18 @@ fn a_dot_that_is_minted_twice_is_found() {
 }
 
 #[test]
-fn a_refused_write_must_never_be_there() {
+fn a_refused_write_must_never_appear() {
     let (mut history, key) = two_writes(&[], Claim::Known);
     history.told(WriteId(2), Fate::Refused, 11, false);
     history.settled(HOME, &key, &[value(1), value(2)]);
-    assert_eq!(history.violations()[0].invariant, "V1 refused is never applied");
+    assert_eq!(history.violations()[0].invariant, "V1 a refused write is never applied");
 }
 
 /// Bit rot erases the only record of what the second write superseded. A later write on top of it
 /// does not know that either, even if its client read the value before the loss, because tokens do
 /// not carry a value's past (random seed 1266).
 #[test]
-fn what_a_rotten_log_forgot_is_not_known_to_those_who_write_on_top_of_it() {
+fn later_writes_do_not_inherit_a_past_lost_to_corruption() {
     for [before, after] in [[false, false], [true, false], [false, true]] {
         let (mut history, key) = two_writes(&[dot(1, 1)], Claim::Known);
         if before {
@@ -119,7 +119,8 @@ fn what_a_rotten_log_forgot_is_not_known_to_those_who_write_on_top_of_it() {
         history.settled(HOME, &key, &[value(3)]);
         assert_eq!(found(&history), Vec::<&str>::new(), "what is gone may be gone");
         history.settled(HOME, &key, &[value(1), value(3)]);
-        let expected = if before || after { vec![] } else { vec!["T1 nothing replaced returns"] };
+        let expected =
+            if before || after { vec![] } else { vec!["T1 no replaced value reappears"] };
         assert_eq!(found(&history), expected);
     }
 }
@@ -127,7 +128,7 @@ fn what_a_rotten_log_forgot_is_not_known_to_those_who_write_on_top_of_it() {
 /// A value is on two nodes, one of which received it during a rebuild. Both restart and forget what
 /// it superseded, which the other nodes still hold (random seed 566).
 #[test]
-fn who_is_being_rebuilt_remembers_nothing_for_others() {
+fn a_rebuilding_replica_passes_on_no_causal_past() {
     for rebuilt in [false, true] {
         let (mut history, key) = two_writes(&[dot(1, 1)], Claim::Known);
         if rebuilt {
@@ -137,7 +138,7 @@ fn who_is_being_rebuilt_remembers_nothing_for_others() {
         history.forgot(0);
         history.stored(2, HOME, dot(2, 1));
         history.settled(HOME, &key, &[value(1), value(2)]);
-        let expected = if rebuilt { vec![] } else { vec!["T1 nothing replaced returns"] };
+        let expected = if rebuilt { vec![] } else { vec!["T1 no replaced value reappears"] };
         assert_eq!(found(&history), expected);
     }
 }
@@ -146,10 +147,10 @@ fn who_is_being_rebuilt_remembers_nothing_for_others() {
 /// other replicas' data, and told them of the dot, which is all that remains (random seed 9108). Or
 /// a later record also holds the value, without what it superseded (seed 1253).
 #[test]
-fn what_a_write_had_replaced_that_a_disk_lost_may_be_back() {
+fn values_replaced_by_a_lost_write_may_reappear() {
     for live in [&[1][..], &[1, 2]] {
         let (mut history, key) = two_writes(&[dot(1, 1)], Claim::Known);
-        history.were_not_stored(0, vec![(HOME, dot(2, 1))]);
+        history.note_lost(0, vec![(HOME, dot(2, 1))]);
         history.settled(HOME, &key, &live.iter().copied().map(value).collect::<Vec<_>>());
         assert_eq!((found(&history), history.excused()), (vec![], 1));
     }
@@ -158,35 +159,35 @@ fn what_a_write_had_replaced_that_a_disk_lost_may_be_back() {
 /// One disk silently dropped a value. Its node still claimed to know the event, and so removed the
 /// value from the other replicas (random seed 430).
 #[test]
-fn a_disk_that_lies_excuses_no_loss_of_what_another_one_has_stored() {
+fn a_lost_write_is_not_excused_if_another_disk_stored_it() {
     for has_copy in [false, true] {
         let (mut history, key) = two_writes(&[], Claim::Known);
         if has_copy {
             history.copied(1, HOME, dot(2, 1));
         }
-        history.were_not_stored(0, vec![(HOME, dot(2, 1))]);
+        history.note_lost(0, vec![(HOME, dot(2, 1))]);
         history.settled(HOME, &key, &[value(1)]);
-        let expected = if has_copy { vec!["D1 nothing acknowledged is lost"] } else { vec![] };
+        let expected = if has_copy { vec!["D1 no acknowledged write is lost"] } else { vec![] };
         assert_eq!(found(&history), expected);
     }
 }
 
 #[test]
-fn a_value_that_nobody_wrote_is_found() {
+fn a_value_that_was_never_written_is_a_violation() {
     let (mut history, key) = two_writes(&[], Claim::Known);
     history.shown(HOME, &key, &[value(3)], None);
     assert_eq!(history.violations()[0].invariant, "W3 no wrong value is returned");
 }
 
 #[test]
-fn a_read_of_a_majority_must_see_what_was_acknowledged_before_it_began() {
+fn a_quorum_read_must_see_earlier_acknowledged_writes() {
     let (mut history, key) = two_writes(&[], Claim::Known);
     let since = |began_us| Some(Reader { began_us, majority: true });
     history.shown(HOME, &key, &[value(1), value(2)], since(11));
     history.shown(HOME, &key, &[value(1)], since(9));
     assert!(history.violations().is_empty());
     history.shown(HOME, &key, &[value(1)], since(11));
-    assert_eq!(history.violations()[0].invariant, "Q1 reads see what was acknowledged");
+    assert_eq!(history.violations()[0].invariant, "Q1 reads see acknowledged writes");
 }
 
 fn found(history: &History) -> Vec<&'static str> {
@@ -195,13 +196,13 @@ fn found(history: &History) -> Vec<&'static str> {
 
 /// Only the events that a forged token covers, in its own key, are unprotected.
 #[test]
-fn a_forged_token_excuses_the_loss_of_what_it_covers_and_of_nothing_else() {
+fn a_forged_token_excuses_only_the_versions_that_it_covers() {
     let [one, two] = [dot(1, 1), dot(2, 1)];
     let covers = |dot: Dot| Claim::Forged([(dot.actor, dot.seq)].into_iter().collect());
     check(&[one], covers(one), &[2], &[]);
     check(&[one], covers(two), &[2], &["D2 no concurrent write is dropped"]);
     check(&[], covers(one), &[2], &[]);
-    check(&[], covers(dot(3, 9)), &[2], &["D1 nothing acknowledged is lost"]);
+    check(&[], covers(dot(3, 9)), &[2], &["D1 no acknowledged write is lost"]);
 }
 
 /// Two writes of two keys, from one batch that has no reply yet.
@@ -230,12 +231,12 @@ fn batch() -> (History, [Key; 2]) {
 }
 
 #[test]
-fn who_saw_a_part_of_a_batch_in_a_row_of_one_must_see_all_of_it() {
-    for (rows_are_single, began_us, expected) in
+fn with_one_replica_a_partly_seen_batch_must_be_seen_whole() {
+    for (has_single_replicas, began_us, expected) in
         [(true, 6, &["B1 batches are isolated"][..]), (true, 5, &[]), (false, 6, &[])]
     {
         let (mut history, [a, b]) = batch();
-        history.rows_are_single = rows_are_single;
+        history.has_single_replicas = has_single_replicas;
         let reader = |began_us| Some(Reader { began_us, majority: false });
         history.now_us = 4;
         history.shown(HOME, &b, &[], reader(3));
@@ -243,7 +244,7 @@ fn who_saw_a_part_of_a_batch_in_a_row_of_one_must_see_all_of_it() {
         history.shown(HOME, &a, &[value(1)], None);
         history.now_us = 7;
         history.shown(HOME, &b, &[], reader(began_us));
-        assert_eq!(found(&history), expected, "{rows_are_single} {began_us}");
+        assert_eq!(found(&history), expected, "{has_single_replicas} {began_us}");
     }
 }
 
@@ -261,28 +262,28 @@ fn a_majority_sees_all_of_a_batch_that_was_acknowledged() {
 }
 
 #[test]
-fn a_walk_that_misses_doubles_or_invents_a_key_is_found() {
-    let walked = |began_us, majority, listed: &[&'static str]| {
+fn a_scan_that_misses_repeats_or_invents_a_key_is_a_violation() {
+    let check_scan = |began_us, majority, listed: &[&'static str]| {
         let (mut history, _) = two_writes(&[], Claim::Known);
-        let mut walk = Walk::new(began_us, majority);
+        let mut walk = Scan::new(began_us, majority);
         for key in listed {
-            walk.comes_by(Key::plain(*key));
+            walk.push(Key::plain(*key));
         }
-        history.walked(&walk, |_| HOME);
+        history.check_scan(&walk, |_| HOME);
         found(&history)
     };
-    let wrong = ["Q1 a walk lists each key once"];
-    assert!(walked(11, true, &["k"]).is_empty());
-    assert!(walked(9, true, &[]).is_empty(), "it was acknowledged later");
-    assert!(walked(11, false, &[]).is_empty(), "one member may not know yet");
-    assert_eq!(walked(11, true, &[]), wrong);
-    assert_eq!(walked(11, true, &["k", "k"]), wrong);
-    assert_eq!(walked(11, true, &["k", "x"]), wrong);
+    let wrong = ["Q1 a scan lists each key once"];
+    assert!(check_scan(11, true, &["k"]).is_empty());
+    assert!(check_scan(9, true, &[]).is_empty(), "it was acknowledged later");
+    assert!(check_scan(11, false, &[]).is_empty(), "one member may not know yet");
+    assert_eq!(check_scan(11, true, &[]), wrong);
+    assert_eq!(check_scan(11, true, &["k", "k"]), wrong);
+    assert_eq!(check_scan(11, true, &["k", "x"]), wrong);
 }
 
 /// A value is written at time 1 and deleted at time 20; both are acknowledged by a majority.
 #[test]
-fn a_value_that_outlives_its_deletion_is_found() {
+fn a_value_that_survives_its_delete_is_a_violation() {
     let shown = |began_us, majority, deleted_us, forgot: bool| {
         let (mut history, key) = two_writes(&[], Claim::Known);
         history.now_us = deleted_us;
@@ -294,7 +295,7 @@ fn a_value_that_outlives_its_deletion_is_found() {
         history.check_deletions(HOME, &key, &[value(1)], Reader { began_us, majority });
         found(&history)
     };
-    assert_eq!(shown(31, true, 20, false), ["T2 what is deleted is gone"]);
+    assert_eq!(shown(31, true, 20, false), ["T2 deleted values stay deleted"]);
     assert!(shown(29, true, 20, false).is_empty(), "the deletion was under way");
     assert!(shown(31, false, 20, false).is_empty(), "one member may not know yet");
     assert!(shown(31, true, 9, false).is_empty(), "the write was under way");
@@ -303,7 +304,7 @@ fn a_value_that_outlives_its_deletion_is_found() {
 
 /// Write 3 is attempted twice. One attempt supersedes write 2, and a delete sees only the other.
 #[test]
-fn a_deletion_excuses_what_another_try_had_replaced_only_by_its_note() {
+fn a_delete_covers_another_attempt_only_through_its_retry_marker() {
     for is_noted in [true, false] {
         let (mut history, key) = two_writes(&[], Claim::Known);
         let tried = value(3);

@@ -20,7 +20,7 @@ pub(super) type Kept = BTreeMap<Key, BTreeMap<Key, BTreeSet<Dot>>>;
 
 /// The records of one file.
 #[derive(Debug)]
-pub(super) struct Shelf {
+pub(super) struct SegmentFile {
     pub(super) segment: InspectedSegment,
     /// In file order.
     pub(super) records: Vec<Inspected>,
@@ -32,7 +32,7 @@ pub(super) struct Shelf {
     pub(super) ends_in_a_hole: bool,
 }
 
-impl Shelf {
+impl SegmentFile {
     /// A file from which no records have been read yet.
     pub(super) fn new(segment: InspectedSegment, stable: &[u8]) -> Self {
         let (records, end) = (Vec::new(), InspectedSegment::header_bytes());

@@ -22,7 +22,7 @@ use crate::sim::world::disk::SimDisk;
 use crate::sim::world::network::Place;
 use crate::store::FileName;
 use crate::store::inspect::{Inspected, InspectedKind, InspectedSegment};
-use file_records::{Clocks, Kept, Shelf};
+use file_records::{Clocks, Kept, SegmentFile};
 
 /// An event: dots are minted per partition.
 pub(in crate::sim) type Event = (PartitionId, Dot);
@@ -30,7 +30,7 @@ pub(in crate::sim) type Event = (PartitionId, Dot);
 /// The contents of all disks.
 #[derive(Debug, Default)]
 pub(in crate::sim) struct Ledger {
-    shelves: BTreeMap<(Place, FileName), Shelf>,
+    segment_files: BTreeMap<(Place, FileName), SegmentFile>,
     /// Events that a disk has held at any time.
     held: BTreeMap<Place, BTreeSet<Event>>,
     /// Events held by a node's earlier disks, which have since been replaced.
@@ -60,8 +60,8 @@ impl Ledger {
     }
 
     /// Records that a process put a dot of its own actor. Returns whether it skipped one.
-    pub(in crate::sim) fn skips_a_dot(&mut self, life: u64, (partition, dot): Event) -> bool {
-        let highest = self.minted.entry((life, partition, dot.actor)).or_insert(dot.seq);
+    pub(in crate::sim) fn skips_a_dot(&mut self, pid: u64, (partition, dot): Event) -> bool {
+        let highest = self.minted.entry((pid, partition, dot.actor)).or_insert(dot.seq);
         let before = std::mem::replace(highest, dot.seq.max(*highest));
         dot.seq > before + 1
     }
@@ -147,9 +147,9 @@ impl Ledger {
 
     /// Records a write to a file, which invalidates the records from that offset on.
     pub(in crate::sim) fn on_write(&mut self, place: Place, file: FileName, bytes: &Range<u64>) {
-        if let Some(shelf) = self.shelves.get_mut(&(place, file)) {
-            shelf.cut(bytes.start);
-            shelf.written = shelf.written.max(bytes.end);
+        if let Some(segment_file) = self.segment_files.get_mut(&(place, file)) {
+            segment_file.cut(bytes.start);
+            segment_file.written = segment_file.written.max(bytes.end);
         }
     }
 
@@ -187,32 +187,32 @@ impl Ledger {
             return Vec::new();
         };
         let Some(stable) = disk.stable(file) else { return Vec::new() };
-        let shelf = match self.shelves.entry((place, file)) {
+        let segment_file = match self.segment_files.entry((place, file)) {
             std::collections::btree_map::Entry::Occupied(entry) => entry.into_mut(),
             std::collections::btree_map::Entry::Vacant(entry) => {
                 let Some(segment) = InspectedSegment::of(stable, number, node) else {
                     return Vec::new();
                 };
-                entry.insert(Shelf::new(segment, stable))
+                entry.insert(SegmentFile::new(segment, stable))
             }
         };
         // Compaction output is renamed only when complete, and is not in LSN order.
-        let is_in_place = shelf.segment.is_cold() && matches!(file, FileName::Segment(_));
+        let is_in_place = segment_file.segment.is_cold() && matches!(file, FileName::Segment(_));
         let next = if is_in_place { Some(u64::MAX) } else { next };
         let clocks = self.clocks.entry(place).or_default();
-        shelf.read_on(stable, (clocks, self.kept.entry(place).or_default()), next)
+        segment_file.read_on(stable, (clocks, self.kept.entry(place).or_default()), next)
     }
 
     /// Records a file rename.
     pub(in crate::sim) fn on_rename(&mut self, place: Place, from: FileName, to: FileName) {
-        if let Some(shelf) = self.shelves.remove(&(place, from)) {
-            self.shelves.insert((place, to), shelf);
+        if let Some(segment_file) = self.segment_files.remove(&(place, from)) {
+            self.segment_files.insert((place, to), segment_file);
         }
     }
 
     /// Records a file removal.
     pub(in crate::sim) fn on_remove(&mut self, place: Place, file: FileName) {
-        self.shelves.remove(&(place, file));
+        self.segment_files.remove(&(place, file));
     }
 
     /// The events that a write to a file would store. `None` if its contents are unknown, or if
@@ -225,8 +225,8 @@ impl Ledger {
         (file, offset): (FileName, u64),
         bytes: &[u8],
     ) -> Option<Vec<Event>> {
-        let shelf = self.shelves.get(&(place, file))?;
-        let found = shelf.segment.records(bytes, offset);
+        let segment_file = self.segment_files.get(&(place, file))?;
+        let found = segment_file.segment.records(bytes, offset);
         let spares = |found: &Inspected| match &found.contents {
             InspectedKind::Key(record) => {
                 let old = record.object.dots().filter(|dot| !record.dots.contains(dot));
@@ -253,10 +253,13 @@ impl Ledger {
         file: FileName,
         bytes: &Range<u64>,
     ) -> Option<Vec<Event>> {
-        let Some((_, shelf)) = self.newest_of(place).filter(|(newest, _)| *newest == file) else {
+        let Some((_, segment_file)) = self.newest_of(place).filter(|(newest, _)| *newest == file)
+        else {
             return Some(Vec::new());
         };
-        if shelf.ends_in_a_hole && shelf.records.last().is_some_and(|last| last.touches(bytes)) {
+        if segment_file.ends_in_a_hole
+            && segment_file.records.last().is_some_and(|last| last.touches(bytes))
+        {
             // The two holes would merge, and the torn group would then count as corruption.
             return None;
         }
@@ -266,16 +269,16 @@ impl Ledger {
         }
         // A record that is itself corrupted proves nothing.
         let is_left = |record: &&Inspected| !record.touches(bytes);
-        let proofs = shelf.records.iter().filter(|record| record.after_sync).filter(is_left);
+        let proofs = segment_file.records.iter().filter(|record| record.after_sync).filter(is_left);
         let proved = proofs.map(|record| record.group).max().unwrap_or(0);
         let touched = self.touched(place, file, bytes.clone())?;
         let torn = touched.iter().map(|record| record.group).filter(|&group| group >= proved).min();
         let Some(torn) = torn else { return Some(Vec::new()) };
-        events_in(shelf.records.iter().filter(|record| record.group >= torn))
+        events_in(segment_file.records.iter().filter(|record| record.group >= torn))
     }
 
     /// Records that a disk acknowledged these events without storing them, which is undetectable.
-    pub(in crate::sim) fn was_told_a_lie(&mut self, place: Place, events: &[Event]) {
+    pub(in crate::sim) fn note_false_ack(&mut self, place: Place, events: &[Event]) {
         if let Some(in_memory) = self.in_memory.get_mut(&place) {
             in_memory.retain(|event, _| !events.contains(event));
         }
@@ -283,23 +286,28 @@ impl Ledger {
 
     /// Records corruption of these bytes. The affected records no longer count as copies, and the
     /// node is responsible only for the hints that remain.
-    pub(in crate::sim) fn spoil(&mut self, place: Place, file: FileName, bytes: &Range<u64>) {
-        if let Some(shelf) = self.shelves.get_mut(&(place, file)) {
-            shelf.records.retain(|record| !record.touches(bytes));
+    pub(in crate::sim) fn note_corruption(
+        &mut self,
+        place: Place,
+        file: FileName,
+        bytes: &Range<u64>,
+    ) {
+        if let Some(segment_file) = self.segment_files.get_mut(&(place, file)) {
+            segment_file.records.retain(|record| !record.touches(bytes));
         }
         let mut kept = Kept::new();
-        for (_, shelf) in self.shelves_of(place) {
-            shelf.note_hints(&mut kept);
+        for (_, segment_file) in self.segment_files_of(place) {
+            segment_file.note_hints(&mut kept);
         }
         self.kept.insert(place, kept);
     }
 
     /// Rereads a disk after a power loss. Unsynced data that happened to survive counts once it is
     /// synced.
-    pub(in crate::sim) fn read_anew(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
-        let past: Vec<FileName> = self.shelves_of(place).map(|(file, _)| file).collect();
+    pub(in crate::sim) fn rescan(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
+        let past: Vec<FileName> = self.segment_files_of(place).map(|(file, _)| file).collect();
         for file in past {
-            self.shelves.remove(&(place, file));
+            self.segment_files.remove(&(place, file));
         }
         // If a segment has a successor, all its records before the successor's first LSN count,
         // even if its last commit record has rotted.
@@ -307,15 +315,20 @@ impl Ledger {
         let files: BTreeSet<FileName> = disk.list().into_iter().map(|(file, _)| file).collect();
         for file in files.into_iter().rev() {
             self.read(place, node, disk, file, next);
-            let shelf = self.shelves.get(&(place, file)).filter(|shelf| !shelf.segment.is_cold());
-            next = shelf.and_then(|shelf| Some(shelf.records.first()?.lsn)).or(next);
+            let segment_file = self
+                .segment_files
+                .get(&(place, file))
+                .filter(|segment_file| !segment_file.segment.is_cold());
+            next = segment_file
+                .and_then(|segment_file| Some(segment_file.records.first()?.lsn))
+                .or(next);
         }
     }
 
     /// Rereads a disk that has lost files; the node is responsible only for the hints that remain.
     pub(in crate::sim) fn after_loss(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
         self.kept.remove(&place);
-        self.read_anew(place, node, disk);
+        self.rescan(place, node, disk);
     }
 
     /// Records that a node's disk was replaced, so the old disk's contents no longer count.
@@ -323,7 +336,8 @@ impl Ledger {
         self.clocks.remove(&place);
         self.dropped.remove(&place);
         self.after_loss(place, node, disk);
-        let records = self.shelves_of(place).flat_map(|(_, shelf)| &shelf.records);
+        let records =
+            self.segment_files_of(place).flat_map(|(_, segment_file)| &segment_file.records);
         let mut held = BTreeSet::new();
         for record in records {
             if let InspectedKind::Key(record) = &record.contents {
@@ -355,7 +369,7 @@ impl Ledger {
     /// Whether a byte lies within a file's complete commit groups. Later bytes are still being
     /// written, so the effect of losing them is not known yet.
     pub(in crate::sim) fn is_settled(&self, place: Place, file: FileName, byte: u64) -> bool {
-        self.shelves.get(&(place, file)).is_none_or(|shelf| byte < shelf.end)
+        self.segment_files.get(&(place, file)).is_none_or(|segment_file| byte < segment_file.end)
     }
 
     /// The records that overlap `bytes` of a file; `None` if the file's contents are unknown.
@@ -365,33 +379,33 @@ impl Ledger {
         file: FileName,
         bytes: Range<u64>,
     ) -> Option<Vec<&Inspected>> {
-        let shelf = self.shelves.get(&(place, file))?;
-        let records = shelf.records.iter().take_while(|record| record.offset < bytes.end);
+        let segment_file = self.segment_files.get(&(place, file))?;
+        let records = segment_file.records.iter().take_while(|record| record.offset < bytes.end);
         Some(records.filter(|record| record.touches(&bytes)).collect())
     }
 
     /// Every record on the disk of a node: file, offset, length.
     pub(in crate::sim) fn all(&self, place: Place) -> Vec<(FileName, u64, u64)> {
-        self.shelves_of(place)
-            .flat_map(|(file, shelf)| {
-                shelf.records.iter().map(move |found| (file, found.offset, found.length))
+        self.segment_files_of(place)
+            .flat_map(|(file, segment_file)| {
+                segment_file.records.iter().map(move |found| (file, found.offset, found.length))
             })
             .collect()
     }
 
     /// The records of the last commit group that a node appended: file, offset, length.
     pub(in crate::sim) fn all_last(&self, place: Place) -> Vec<(FileName, u64, u64)> {
-        let Some((file, shelf)) = self.newest_of(place) else { return Vec::new() };
-        let last = shelf.records.iter().map(|record| record.group).max();
-        let records = shelf.records.iter().filter(|record| Some(record.group) == last);
+        let Some((file, segment_file)) = self.newest_of(place) else { return Vec::new() };
+        let last = segment_file.records.iter().map(|record| record.group).max();
+        let records = segment_file.records.iter().filter(|record| Some(record.group) == last);
         records.map(|record| (file, record.offset, record.length)).collect()
     }
 
     /// The newest record of every key on the disk of a node: file, offset, length.
     pub(in crate::sim) fn all_newest(&self, place: Place) -> Vec<(FileName, u64, u64)> {
         let mut newest: BTreeMap<&Key, (u64, (FileName, u64, u64))> = BTreeMap::new();
-        for (file, shelf) in self.shelves_of(place) {
-            for found in &shelf.records {
+        for (file, segment_file) in self.segment_files_of(place) {
+            for found in &segment_file.records {
                 if let InspectedKind::Key(record) = &found.contents {
                     let here = (found.lsn, (file, found.offset, found.length));
                     let known = newest.entry(&record.key).or_insert(here);
@@ -404,15 +418,18 @@ impl Ledger {
 
     /// Whether the same disk holds a record of `key` that is newer than `lsn`.
     pub(in crate::sim) fn is_replaced(&self, place: Place, lsn: u64, key: &Key) -> bool {
-        self.shelves_of(place).flat_map(|(_, shelf)| &shelf.records).any(|found| {
-            found.lsn > lsn
-                && matches!(&found.contents, InspectedKind::Key(other) if other.key == *key)
-        })
+        self.segment_files_of(place).flat_map(|(_, segment_file)| &segment_file.records).any(
+            |found| {
+                found.lsn > lsn
+                    && matches!(&found.contents, InspectedKind::Key(other) if other.key == *key)
+            },
+        )
     }
 
     /// The newest record of a key on the disk of a node.
     fn newest_of_key(&self, place: Place, key: &Key) -> Option<&Record> {
-        let found = self.shelves_of(place).flat_map(|(_, shelf)| &shelf.records);
+        let found =
+            self.segment_files_of(place).flat_map(|(_, segment_file)| &segment_file.records);
         let records = found.filter_map(|found| {
             let InspectedKind::Key(record) = &found.contents else { return None };
             (record.key == *key).then_some((found.lsn, &**record))
@@ -423,8 +440,8 @@ impl Ledger {
     /// The newest record of each key on the disk of a node.
     pub(in crate::sim) fn newest(&self, place: Place) -> BTreeMap<&Key, &Record> {
         let mut newest: BTreeMap<&Key, (u64, &Record)> = BTreeMap::new();
-        for (_, shelf) in self.shelves_of(place) {
-            for found in &shelf.records {
+        for (_, segment_file) in self.segment_files_of(place) {
+            for found in &segment_file.records {
                 if let InspectedKind::Key(record) = &found.contents {
                     let known = newest.entry(&record.key).or_insert((found.lsn, record));
                     if known.0 <= found.lsn {
@@ -486,15 +503,18 @@ impl Ledger {
     }
 
     /// A node's active segment. One that was created but is still empty is ignored.
-    fn newest_of(&self, place: Place) -> Option<(FileName, &Shelf)> {
-        let is_in_use = |shelf: &Shelf| !shelf.segment.is_cold() && !shelf.records.is_empty();
-        self.shelves_of(place).filter(|(_, shelf)| is_in_use(shelf)).last()
+    fn newest_of(&self, place: Place) -> Option<(FileName, &SegmentFile)> {
+        let is_in_use = |segment_file: &SegmentFile| {
+            !segment_file.segment.is_cold() && !segment_file.records.is_empty()
+        };
+        self.segment_files_of(place).filter(|(_, segment_file)| is_in_use(segment_file)).last()
     }
 
-    fn shelves_of(&self, place: Place) -> impl Iterator<Item = (FileName, &Shelf)> {
+    fn segment_files_of(&self, place: Place) -> impl Iterator<Item = (FileName, &SegmentFile)> {
         let first = (place, FileName::Segment(0));
-        let all = self.shelves.range(first..).take_while(move |((other, _), _)| *other == place);
-        all.map(|((_, file), shelf)| (*file, shelf))
+        let all =
+            self.segment_files.range(first..).take_while(move |((other, _), _)| *other == place);
+        all.map(|((_, file), segment_file)| (*file, segment_file))
     }
 }
 
@@ -539,7 +559,7 @@ mod tests {
     /// A disk may silently lose a value or a batch's completion, but not a batch log. Random seed
     /// 296 found a partial batch whose batch log had rotted in the tail of its node's log.
     #[test]
-    fn the_log_of_a_batch_is_never_lost_without_a_trace() {
+    fn a_batch_log_is_never_lost_silently() {
         let dot = Dot { actor: Actor(1), seq: 1 };
         let record = |key: Key, is_there: bool| {
             let entry = Entry::register(dot, Hlc(1), Bytes::from_static(b"value"));
@@ -562,25 +582,38 @@ mod tests {
     /// group, because the next segment proves that it was synced, and so must the ledger (random
     /// seed 84).
     #[test]
-    fn a_group_that_a_later_segment_proves_needs_no_end() {
+    fn a_group_proved_by_a_later_segment_needs_no_commit_record() {
         let options = Options { segment_bytes: 16 * 1024, ..Options::calm(3) };
         let mut world = World::new(Scenario::of("ends", options), false);
         world.run_until(4_000_000);
         world.with_clients(Clients::start);
-        let is_in_use = |shelf: &Shelf| !shelf.segment.is_cold() && !shelf.records.is_empty();
-        while world.truth.ledger.shelves_of(0).filter(|(_, shelf)| is_in_use(shelf)).count() < 2 {
+        let is_in_use = |segment_file: &SegmentFile| {
+            !segment_file.segment.is_cold() && !segment_file.records.is_empty()
+        };
+        while world
+            .truth
+            .ledger
+            .segment_files_of(0)
+            .filter(|(_, segment_file)| is_in_use(segment_file))
+            .count()
+            < 2
+        {
             assert!(world.env.now_us < 60_000_000, "clients write enough for two segments");
             world.run_until(world.env.now_us + 100_000);
         }
-        let (file, first) =
-            world.truth.ledger.shelves_of(0).find(|(_, shelf)| is_in_use(shelf)).unwrap();
+        let (file, first) = world
+            .truth
+            .ledger
+            .segment_files_of(0)
+            .find(|(_, segment_file)| is_in_use(segment_file))
+            .unwrap();
         let end = first.records.iter().next_back().unwrap();
         assert!(matches!(end.contents, InspectedKind::Commit));
         let (offset, held) = (end.offset, first.records.len() - 1);
-        let machine = &mut world.hosts[0];
-        machine.disk.rot(file, offset, 3);
-        world.truth.ledger.read_anew(0, machine.node, &machine.disk);
-        assert_eq!(world.truth.ledger.shelves[&(0, file)].records.len(), held);
+        let host = &mut world.hosts[0];
+        host.disk.rot(file, offset, 3);
+        world.truth.ledger.rescan(0, host.node, &host.disk);
+        assert_eq!(world.truth.ledger.segment_files[&(0, file)].records.len(), held);
     }
 
     /// Three fault-free nodes after five seconds of load.
@@ -595,13 +628,14 @@ mod tests {
     /// One sector holds the log's last commit groups and every record that proves them synced. If
     /// it rots, recovery treats all of them as a torn tail (random seed 1397).
     #[test]
-    fn a_proof_that_rots_with_its_groups_proves_nothing() {
+    fn groups_corrupted_with_their_proof_count_as_a_torn_tail() {
         let ledger = worked().truth.ledger;
-        let (file, shelf) = ledger.newest_of(0).unwrap();
-        let groups: BTreeSet<u64> = shelf.records.iter().map(|record| record.group).collect();
+        let (file, segment_file) = ledger.newest_of(0).unwrap();
+        let groups: BTreeSet<u64> =
+            segment_file.records.iter().map(|record| record.group).collect();
         let first = *groups.iter().rev().nth(8).unwrap();
-        let last = || shelf.records.iter().filter(|record| record.group >= first);
-        let bytes = last().next().unwrap().offset..shelf.end;
+        let last = || segment_file.records.iter().filter(|record| record.group >= first);
+        let bytes = last().next().unwrap().offset..segment_file.end;
         let events = events_in(last());
         assert!(events.as_ref().is_some_and(|events| events.len() > 2));
         assert_eq!(ledger.torn_by(0, file, &bytes), events);
@@ -615,9 +649,9 @@ mod tests {
         let (file, offset, length) = world.truth.ledger.all_last(0)[0];
         let before = offset - 1..offset;
         assert!(world.truth.ledger.torn_by(0, file, &before).is_some());
-        let machine = &mut world.hosts[0];
-        machine.disk.blank(file, &(offset..offset + length));
-        world.truth.ledger.read_anew(0, machine.node, &machine.disk);
+        let host = &mut world.hosts[0];
+        host.disk.blank(file, &(offset..offset + length));
+        world.truth.ledger.rescan(0, host.node, &host.disk);
         assert_eq!(world.truth.ledger.torn_by(0, file, &before), None);
     }
 
@@ -649,7 +683,7 @@ mod tests {
         };
         let bytes = &bytes[..];
         let mut ledger = world.truth.ledger;
-        ledger.shelves.retain(|(place, _), _| *place == 0);
+        ledger.segment_files.retain(|(place, _), _| *place == 0);
         assert_eq!(ledger.events_of(0, 3, (file, offset), bytes), None);
     }
 
@@ -663,8 +697,8 @@ mod tests {
             newer.key == older.key && gone.any(|dot| newer.object.dots().all(|it| it != dot))
         };
         let replacement = |ledger: &Ledger| {
-            let (file, shelf) = ledger.newest_of(0)?;
-            let keys = shelf.records.iter().filter_map(|found| {
+            let (file, segment_file) = ledger.newest_of(0)?;
+            let keys = segment_file.records.iter().filter_map(|found| {
                 let InspectedKind::Key(record) = &found.contents else { return None };
                 Some((found, record))
             });
@@ -687,7 +721,7 @@ mod tests {
         let bytes = &stable[range(offset)..range(offset + length)];
         ledger.on_write(0, file, &(offset..offset + length));
         assert!(ledger.events_of(0, 3, (file, offset), bytes).is_some());
-        ledger.shelves.retain(|(place, _), _| *place == 0);
+        ledger.segment_files.retain(|(place, _), _| *place == 0);
         ledger.held.retain(|place, _| *place == 0);
         ledger.clocks.clear();
         assert_eq!(ledger.events_of(0, 3, (file, offset), bytes), None);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::fields::Desk;
+use super::fields::Parser;
 use crate::api::Mode;
 use crate::hash::Key;
 use crate::sim::ordered::bucket_of;
@@ -18,7 +18,7 @@ struct Write {
 
 /// Checks that the expected reply is possible for the request.
 pub(super) fn answer_fits(
-    desk: &Desk<'_>,
+    parser: &Parser<'_>,
     at: usize,
     word: &str,
     request: Option<&Request>,
@@ -27,7 +27,7 @@ pub(super) fn answer_fits(
     let Answered::Values(values) = answer else { return };
     match request {
         Some(Request::Get { siblings: false, .. }) if values.len() > 1 => {
-            desk.say(at, "a plain read returns one value; use `siblings = true`");
+            parser.error(at, "a plain read returns one value; use `siblings = true`");
         }
         Some(Request::Get { .. } | Request::Conditional(_)) | None => {}
         Some(
@@ -39,7 +39,7 @@ pub(super) fn answer_fits(
             | Request::Count
             | Request::Explain { .. },
         ) => {
-            desk.say(at, format!("`{word}` returns no values; expect ok, refused or unknown"));
+            parser.error(at, format!("`{word}` returns no values; expect ok, refused or unknown"));
         }
     }
 }
@@ -47,7 +47,7 @@ pub(super) fn answer_fits(
 /// Checks the steps on keys that a log orders. Returns whether there are any, and the other steps:
 /// only those need values of their own.
 pub(super) fn split_ordered(
-    desk: &Desk<'_>,
+    parser: &Parser<'_>,
     mode: Mode,
     steps: &[(usize, Step)],
 ) -> (bool, Vec<(usize, Step)>) {
@@ -59,11 +59,12 @@ pub(super) fn split_ordered(
         let is_mixed = mode != Mode::PrimarySecondary
             && keys.iter().any(|key| bucket_of(key) != bucket_of(keys[0]));
         if is_mixed || !has_ordered && matches!(request, Request::Conditional(_)) {
-            desk.say(*at, "the keys of this step must all begin with `log:`, or all with `lin:`");
+            parser
+                .error(*at, "the keys of this step must all begin with `log:`, or all with `lin:`");
         }
         if has_ordered && matches!(request, Request::Expire { only_if, .. } if !only_if.is_empty())
         {
-            desk.say(*at, "`only_if` is not supported on a key that a log orders");
+            parser.error(*at, "`only_if` is not supported on a key that a log orders");
         }
         !has_ordered
     };
@@ -74,12 +75,12 @@ pub(super) fn split_ordered(
 /// Reports contradictory steps and expectations. `is_told` means that there are no random clients,
 /// so a value that no step writes cannot be read.
 pub(super) fn contradictions(
-    desk: &Desk<'_>,
+    parser: &Parser<'_>,
     is_told: bool,
     steps: &[(usize, Step)],
     expects: &[(usize, Expectation)],
 ) {
-    let writes = writes(desk, steps);
+    let writes = writes(parser, steps);
     if is_told {
         for (at, step) in steps {
             let Action::Ask(operation) = &step.action else { continue };
@@ -91,17 +92,18 @@ pub(super) fn contradictions(
             for value in values {
                 let write = writes.get(&(key, value));
                 if write.is_none_or(|write| write.at_us > step.at_us) {
-                    desk.say(*at, format!("{} has not been written by then", named(key, value)));
+                    parser
+                        .error(*at, format!("{} has not been written by then", named(key, value)));
                 }
             }
         }
     }
-    ends(desk, is_told, &writes, expects);
+    ends(parser, is_told, &writes, expects);
 }
 
 /// Collects the writes, and checks that no value is written twice to one key.
 fn writes<'s>(
-    desk: &Desk<'_>,
+    parser: &Parser<'_>,
     steps: &'s [(usize, Step)],
 ) -> BTreeMap<(&'s Key, &'s Bytes), Write> {
     let mut writes = BTreeMap::new();
@@ -125,7 +127,7 @@ fn writes<'s>(
                     "{} is written twice; each write needs a unique value",
                     named(item.0, item.1)
                 );
-                desk.say(*at, text);
+                parser.error(*at, text);
             }
         }
     }
@@ -134,7 +136,7 @@ fn writes<'s>(
 
 /// Checks the final expectations against each other and against the writes.
 fn ends(
-    desk: &Desk<'_>,
+    parser: &Parser<'_>,
     is_told: bool,
     writes: &BTreeMap<(&Key, &Bytes), Write>,
     expects: &[(usize, Expectation)],
@@ -144,17 +146,17 @@ fn ends(
     for (at, expectation) in expects {
         match expectation {
             Expectation::Converged(_) if converged => {
-                desk.say(*at, "`converged` is already expected");
+                parser.error(*at, "`converged` is already expected");
             }
             Expectation::Converged(_) => converged = true,
             Expectation::Values(key, values) => {
                 let mut sorted: Vec<&Bytes> = values.iter().collect();
                 sorted.sort();
                 match expected.insert(key, sorted.clone()) {
-                    Some(before) if before == sorted => desk.say(*at, "duplicate expectation"),
+                    Some(before) if before == sorted => parser.error(*at, "duplicate expectation"),
                     Some(_) => {
                         let name = key.bytes.escape_ascii();
-                        desk.say(
+                        parser.error(
                             *at,
                             format!("different values of \"{name}\" are already expected"),
                         );
@@ -169,10 +171,10 @@ fn ends(
                                  read",
                                 named(key, value)
                             );
-                            desk.say(*at, text);
+                            parser.error(*at, text);
                         }
                         None if is_told => {
-                            desk.say(*at, format!("no step writes {}", named(key, value)));
+                            parser.error(*at, format!("no step writes {}", named(key, value)));
                         }
                         Some(_) | None => {}
                     }

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::Complaint;
+use super::ParseError;
 use super::literals;
 
 /// A value with its position in the text.
@@ -13,9 +13,9 @@ pub(super) type Value<'t> = Spanned<DeValue<'t>>;
 
 /// Collects parse errors.
 #[derive(Debug)]
-pub(super) struct Desk<'t> {
+pub(super) struct Parser<'t> {
     text: &'t str,
-    complaints: RefCell<Vec<(usize, String)>>,
+    errors: RefCell<Vec<(usize, String)>>,
 }
 
 /// A table that tracks which of its fields were read.
@@ -29,29 +29,29 @@ pub(super) struct Fields<'t> {
     known: Vec<&'static str>,
 }
 
-impl<'t> Desk<'t> {
+impl<'t> Parser<'t> {
     pub(super) fn new(text: &'t str) -> Self {
-        Self { text, complaints: RefCell::default() }
+        Self { text, errors: RefCell::default() }
     }
 
     /// Reports an error at this byte offset.
-    pub(super) fn say(&self, at: usize, text: impl Into<String>) {
-        self.complaints.borrow_mut().push((at, text.into()));
+    pub(super) fn error(&self, at: usize, text: impl Into<String>) {
+        self.errors.borrow_mut().push((at, text.into()));
     }
 
     /// All reported errors, in text order.
-    pub(super) fn into_complaints(self) -> Vec<Complaint> {
-        let mut complaints = self.complaints.into_inner();
-        complaints.sort();
-        complaints.dedup();
+    pub(super) fn into_errors(self) -> Vec<ParseError> {
+        let mut errors = self.errors.into_inner();
+        errors.sort();
+        errors.dedup();
         let line = |at: usize| 1 + self.text.get(..at).unwrap_or_default().matches('\n').count();
-        let placed = |(at, text)| Complaint { line: line(at), text };
-        complaints.into_iter().map(placed).collect()
+        let placed = |(at, text)| ParseError { line: line(at), text };
+        errors.into_iter().map(placed).collect()
     }
 
     /// Returns the value of `reading`, or reports its error at this offset.
     pub(super) fn read<T>(&self, at: usize, reading: Result<T, String>) -> Option<T> {
-        reading.map_err(|text| self.say(at, text)).ok()
+        reading.map_err(|text| self.error(at, text)).ok()
     }
 
     /// Reads a string.
@@ -66,7 +66,7 @@ impl<'t> Desk<'t> {
     pub(super) fn name(&self, value: &'t Value<'t>) -> Option<&'t str> {
         let text = self.text(value)?;
         if text.is_empty() {
-            self.say(value.span().start, "the string is empty");
+            self.error(value.span().start, "the string is empty");
         }
         (!text.is_empty()).then_some(text)
     }
@@ -84,13 +84,13 @@ impl<'t> Desk<'t> {
             } else {
                 format!("{min} to {max}")
             };
-            self.say(value.span().start, format!("{digits} must be {bounds}"));
+            self.error(value.span().start, format!("{digits} must be {bounds}"));
         }
         number
     }
 
     /// Reads a probability from 0 to 1, in parts per million.
-    pub(super) fn chance(&self, value: &'t Value<'t>) -> Option<u32> {
+    pub(super) fn probability(&self, value: &'t Value<'t>) -> Option<u32> {
         let digits = match value.get_ref() {
             DeValue::Float(digits) => Some(digits.as_str()),
             DeValue::Integer(digits) => Some(digits.as_str()),
@@ -100,7 +100,7 @@ impl<'t> Desk<'t> {
             | DeValue::Array(_)
             | DeValue::Table(_) => self.wrong(value, "a number from 0 to 1"),
         };
-        self.read(value.span().start, literals::chance(digits?))
+        self.read(value.span().start, literals::probability(digits?))
     }
 
     /// Reads a boolean.
@@ -138,7 +138,7 @@ impl<'t> Desk<'t> {
         let word = known.iter().find(|word| **word == text).copied();
         if word.is_none() {
             let hint = literals::hint(text, known);
-            self.say(value.span().start, format!("{text:?} is not a known {what}{hint}"));
+            self.error(value.span().start, format!("{text:?} is not a known {what}{hint}"));
         }
         word
     }
@@ -153,7 +153,7 @@ impl<'t> Desk<'t> {
             DeValue::Array(_) => String::from("a list"),
             DeValue::Table(_) => String::from("a table"),
         };
-        self.say(value.span().start, format!("expected {wanted}, found {found}"));
+        self.error(value.span().start, format!("expected {wanted}, found {found}"));
         None
     }
 }
@@ -165,12 +165,12 @@ impl<'t> Fields<'t> {
 
     /// Reads a value as a table.
     pub(super) fn of(
-        desk: &Desk<'t>,
+        parser: &Parser<'t>,
         what: impl Into<String>,
         value: &'t Value<'t>,
     ) -> Option<Self> {
         let DeValue::Table(table) = value.get_ref() else {
-            return desk.wrong(value, "a table");
+            return parser.wrong(value, "a table");
         };
         Some(Self::new(what, value.span().start, table))
     }
@@ -182,21 +182,28 @@ impl<'t> Fields<'t> {
     }
 
     /// A required field.
-    pub(super) fn need(&mut self, desk: &Desk<'t>, name: &'static str) -> Option<&'t Value<'t>> {
+    pub(super) fn need(
+        &mut self,
+        parser: &Parser<'t>,
+        name: &'static str,
+    ) -> Option<&'t Value<'t>> {
         let value = self.take(name);
         if value.is_none() {
-            desk.say(self.at, format!("{} is missing `{name}`", self.what));
+            parser.error(self.at, format!("{} is missing `{name}`", self.what));
         }
         value
     }
 
     /// Reports every field that was not read as unknown.
-    pub(super) fn end(self, desk: &Desk<'t>) {
+    pub(super) fn end(self, parser: &Parser<'t>) {
         for key in self.table.keys() {
             let name: &str = key.get_ref();
             if !self.known.contains(&name) {
                 let hint = literals::hint(name, &self.known);
-                desk.say(key.span().start, format!("{} does not accept `{name}`{hint}", self.what));
+                parser.error(
+                    key.span().start,
+                    format!("{} does not accept `{name}`{hint}", self.what),
+                );
             }
         }
     }

@@ -76,7 +76,7 @@ pub(super) fn jump_text(ms: i64) -> String {
 }
 
 /// Parses a probability such as `0.01` into parts per million.
-pub(super) fn chance(text: &str) -> Result<u32, String> {
+pub(super) fn probability(text: &str) -> Result<u32, String> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     let fraction = fraction.trim_end_matches('0');
     let wrong = || {
@@ -94,7 +94,7 @@ pub(super) fn chance(text: &str) -> Result<u32, String> {
 }
 
 /// Formats a probability as a number from 0 to 1.
-pub(super) fn chance_text(per_million: u32) -> String {
+pub(super) fn probability_text(per_million: u32) -> String {
     let text = format!("{}.{:06}", per_million / CERTAIN, per_million % CERTAIN);
     let short = text.trim_end_matches('0');
     if short.ends_with('.') { format!("{short}0") } else { String::from(short) }
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn times_and_chances_are_read_as_they_were_written() {
+    fn times_and_probabilities_round_trip() {
         for us in [0, 1, 999, 1_000, 20_000, 999_999, 1_000_000, 1_500_000, 5_234_567, TIME_US_MAX]
         {
             assert_eq!(time_us(&time_text(us), TIME_US_MAX), Ok(us), "{}", time_text(us));
@@ -174,20 +174,20 @@ mod tests {
             assert_eq!(jump_ms(&jump_text(ms)), Ok(ms), "{}", jump_text(ms));
         }
         for per_million in [0, 1, 10, 10_000, 300_000, 999_999, CERTAIN] {
-            let text = chance_text(per_million);
-            assert_eq!(chance(&text), Ok(per_million), "{text}");
+            let text = probability_text(per_million);
+            assert_eq!(probability(&text), Ok(per_million), "{text}");
         }
     }
 
     #[test]
-    fn a_chance_is_0_to_1() {
+    fn a_probability_is_between_0_and_1() {
         for text in ["1.1", "2", "-0.1", "0.0000001", "1e-3", "nan", "", ".5"] {
-            assert!(chance(text).is_err(), "{text}");
+            assert!(probability(text).is_err(), "{text}");
         }
     }
 
     #[test]
-    fn the_nearest_word_is_guessed_where_one_is_near() {
+    fn a_typo_gets_the_nearest_word_as_a_suggestion() {
         let known = ["partition", "pause", "power_loss"];
         assert_eq!(hint("partion", &known), "; did you mean `partition`?");
         assert_eq!(hint("powerloss", &known), "; did you mean `power_loss`?");

@@ -18,11 +18,11 @@ use std::fmt;
 use toml::de::DeTable;
 
 use super::Scenario;
-use fields::Desk;
+use fields::Parser;
 
 /// An error in a scenario file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Complaint {
+pub struct ParseError {
     /// The line number, starting at 1.
     pub line: usize,
     /// The message, with a suggested correction where possible.
@@ -31,19 +31,19 @@ pub struct Complaint {
 
 impl Scenario {
     /// Parses a scenario, or returns all errors in line order.
-    pub fn from_toml(text: &str) -> Result<Self, Vec<Complaint>> {
+    pub fn from_toml(text: &str) -> Result<Self, Vec<ParseError>> {
         let (table, errors) = DeTable::parse_recoverable(text);
-        let desk = Desk::new(text);
+        let parser = Parser::new(text);
         for error in &errors {
             let at = error.span().map_or(0, |span| span.start);
-            desk.say(at, error.message().replace('\n', ", "));
+            parser.error(at, error.message().replace('\n', ", "));
         }
         // Do not interpret text with syntax errors; the result would be guesswork.
-        let scenario = errors.is_empty().then(|| steps::scenario(table.get_ref(), &desk));
-        let complaints = desk.into_complaints();
+        let scenario = errors.is_empty().then(|| steps::scenario(table.get_ref(), &parser));
+        let found = parser.into_errors();
         match scenario {
-            Some(scenario) if complaints.is_empty() => Ok(scenario),
-            Some(_) | None => Err(complaints),
+            Some(scenario) if found.is_empty() => Ok(scenario),
+            Some(_) | None => Err(found),
         }
     }
 
@@ -53,7 +53,7 @@ impl Scenario {
     }
 }
 
-impl fmt::Display for Complaint {
+impl fmt::Display for ParseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.line, self.text)
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::fields::{Desk, Fields, Value};
+use super::fields::{Fields, Parser, Value};
 use super::literals;
 use super::literals::TIME_US_MAX;
 use crate::api::Mode;
@@ -47,7 +47,7 @@ const EVERY: (u64, u64) = (10_000, TIME_US_MAX);
 /// Default mean interval of a fault that is listed in `faults`.
 const USUAL_EVERY_US: u64 = 5_000_000;
 /// Default probability of a message fault that is listed in `faults`, in parts per million.
-const USUAL_CHANCE: u32 = 10_000;
+const USUAL_PROBABILITY: u32 = 10_000;
 
 /// Every setting that a file can contain. A round-trip test of random scenarios ensures that no
 /// randomised option is missing.
@@ -154,28 +154,30 @@ pub(super) fn silent() -> Options {
 
 /// Reads the settings of one section.
 pub(super) fn read<'t>(
-    desk: &Desk<'t>,
+    parser: &Parser<'t>,
     section: &str,
     fields: &mut Fields<'t>,
     options: &mut Options,
 ) {
     for setting in SETTINGS.iter().filter(|setting| setting.section == section) {
         if let Some(value) = fields.take(setting.name) {
-            setting.read(desk, value, options);
+            setting.read(parser, value, options);
         }
     }
 }
 
-/// Enables the faults listed in `faults` at [`USUAL_EVERY_US`] or [`USUAL_CHANCE`], unless their
+/// Enables the faults listed in `faults` at [`USUAL_EVERY_US`] or [`USUAL_PROBABILITY`], unless their
 /// own setting gives a rate.
-pub(super) fn named_faults<'t>(desk: &Desk<'t>, value: &'t Value<'t>, options: &mut Options) {
+pub(super) fn named_faults<'t>(parser: &Parser<'t>, value: &'t Value<'t>, options: &mut Options) {
     let names: Vec<&str> = SETTINGS.iter().filter_map(|setting| setting.fault(options)).collect();
-    for word in desk.list(value).unwrap_or_default() {
-        let Some(word) = desk.word(word, "random fault", &names) else { continue };
+    for word in parser.list(value).unwrap_or_default() {
+        let Some(word) = parser.word(word, "random fault", &names) else { continue };
         let setting = SETTINGS.iter().find(|setting| setting.fault(options) == Some(word));
         match setting.map(|setting| (setting.slot)(options)) {
             Some(Slot::Time(every_us)) if *every_us == 0 => *every_us = USUAL_EVERY_US,
-            Some(Slot::Probability(chance)) if *chance == 0 => *chance = USUAL_CHANCE,
+            Some(Slot::Probability(probability)) if *probability == 0 => {
+                *probability = USUAL_PROBABILITY
+            }
             Some(_) | None => {}
         }
     }
@@ -208,51 +210,53 @@ impl Setting {
         if is_of_links { Some(self.name) } else { self.name.strip_suffix("_every") }
     }
 
-    fn read<'t>(&self, desk: &Desk<'t>, value: &'t Value<'t>, options: &mut Options) {
+    fn read<'t>(&self, parser: &Parser<'t>, value: &'t Value<'t>, options: &mut Options) {
         let (min, max) = self.bounds;
         let at = value.span().start;
         match (self.slot)(options) {
-            Slot::Byte(slot) => store(slot, desk.number(value, min, max)),
-            Slot::Short(slot) => store(slot, desk.number(value, min, max)),
-            Slot::Size(slot) => store(slot, desk.number(value, min, max)),
-            Slot::Long(slot) => store(slot, desk.number(value, min, max)),
+            Slot::Byte(slot) => store(slot, parser.number(value, min, max)),
+            Slot::Short(slot) => store(slot, parser.number(value, min, max)),
+            Slot::Size(slot) => store(slot, parser.number(value, min, max)),
+            Slot::Long(slot) => store(slot, parser.number(value, min, max)),
             Slot::Time(slot) => {
-                let time = desk.time(value, max).filter(|us| {
+                let time = parser.time(value, max).filter(|us| {
                     if *us < min {
-                        desk.say(at, format!("the minimum is {}", literals::time_text(min)));
+                        parser.error(at, format!("the minimum is {}", literals::time_text(min)));
                     }
                     *us >= min
                 });
                 store(slot, time);
             }
             Slot::Times(shortest, longest) => {
-                let text = desk.text(value).unwrap_or("0s");
+                let text = parser.text(value).unwrap_or("0s");
                 let (from, to) = text.split_once("..").unwrap_or((text, text));
-                let from = desk.read(at, literals::time_us(from, max));
-                let to = desk.read(at, literals::time_us(to, max));
+                let from = parser.read(at, literals::time_us(from, max));
+                let to = parser.read(at, literals::time_us(to, max));
                 if from > to && to.is_some() {
-                    desk.say(at, format!("{text} must start with the shorter duration"));
+                    parser.error(at, format!("{text} must start with the shorter duration"));
                 }
                 store(shortest, from);
                 store(longest, to);
             }
             Slot::Jump(slot) => {
-                let text = desk.text(value).unwrap_or("0s");
-                match desk.read(at, literals::jump_ms(text)) {
+                let text = parser.text(value).unwrap_or("0s");
+                match parser.read(at, literals::jump_ms(text)) {
                     Some(ms) if ms < 0 => {
-                        desk.say(at, "the jump is drawn from -T to T, so omit the sign");
+                        parser.error(at, "the jump is drawn from -T to T, so omit the sign");
                     }
                     Some(ms) => *slot = ms,
                     None => {}
                 }
             }
-            Slot::Probability(slot) => *slot = desk.chance(value).unwrap_or_default(),
+            Slot::Probability(slot) => *slot = parser.probability(value).unwrap_or_default(),
             Slot::Mode(slot) => {
                 let names = [Mode::Masterless, Mode::PrimarySecondary].map(Mode::name);
-                *slot =
-                    desk.word(value, "mode", &names).and_then(Mode::from_name).unwrap_or_default();
+                *slot = parser
+                    .word(value, "mode", &names)
+                    .and_then(Mode::from_name)
+                    .unwrap_or_default();
             }
-            Slot::Flag(slot) => *slot = desk.flag(value).unwrap_or_default(),
+            Slot::Flag(slot) => *slot = parser.flag(value).unwrap_or_default(),
         }
     }
 }
@@ -277,7 +281,7 @@ impl Slot<'_> {
                 literals::quoted(&format!("{from}..{to}"))
             }
             Self::Jump(ms) => literals::quoted(&literals::jump_text(**ms)),
-            Self::Probability(per_million) => literals::chance_text(**per_million),
+            Self::Probability(per_million) => literals::probability_text(**per_million),
             Self::Mode(mode) => literals::quoted(mode.name()),
             Self::Flag(flag) => flag.to_string(),
         }

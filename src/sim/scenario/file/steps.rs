@@ -6,7 +6,7 @@ use bytes::Bytes;
 use toml::de::{DeTable, DeValue};
 
 use super::check;
-use super::fields::{Desk, Fields, Value};
+use super::fields::{Fields, Parser, Value};
 use super::literals;
 use super::literals::TIME_US_MAX;
 use super::settings;
@@ -49,27 +49,27 @@ struct Reader {
     listed: bool,
 }
 
-/// Parses a scenario, reporting errors to `desk`.
-pub(super) fn scenario<'t>(table: &'t DeTable<'t>, desk: &Desk<'t>) -> Scenario {
+/// Parses a scenario, reporting errors to `parser`.
+pub(super) fn scenario<'t>(table: &'t DeTable<'t>, parser: &Parser<'t>) -> Scenario {
     let mut top = Fields::new("the file", 0, table);
-    let name = top.need(desk, "name").and_then(|value| desk.name(value)).unwrap_or_default();
+    let name = top.need(parser, "name").and_then(|value| parser.name(value)).unwrap_or_default();
     let mut options = settings::silent();
-    settings::read(desk, "", &mut top, &mut options);
-    let bug = top.take("planted").and_then(|value| desk.word(value, "mistake", &AnyBug::names()));
+    settings::read(parser, "", &mut top, &mut options);
+    let bug = top.take("planted").and_then(|value| parser.word(value, "mistake", &AnyBug::names()));
     if let Some(bug) = bug.and_then(AnyBug::from_name) {
         options.plant(bug);
     }
-    let level = sections(desk, &mut top, &mut options);
+    let level = sections(parser, &mut top, &mut options);
     let (nodes, duration_us) = (options.nodes, options.duration_us);
     let mut reader = Reader { nodes, duration_us, level, clients: Vec::new(), listed: false };
-    reader.list_clients(desk, top.take("clients"));
+    reader.list_clients(parser, top.take("clients"));
     let steps: Vec<(usize, Step)> =
-        tables(desk, top.take("step")).filter_map(|value| reader.step(desk, value)).collect();
+        tables(parser, top.take("step")).filter_map(|value| reader.step(parser, value)).collect();
     let expects: Vec<(usize, Expectation)> =
-        tables(desk, top.take("expect")).filter_map(|value| expectation(desk, value)).collect();
-    top.end(desk);
-    let (ordered, plain) = check::split_ordered(desk, options.log.mode, &steps);
-    check::contradictions(desk, options.clients == 0 && !ordered, &plain, &expects);
+        tables(parser, top.take("expect")).filter_map(|value| expectation(parser, value)).collect();
+    top.end(parser);
+    let (ordered, plain) = check::split_ordered(parser, options.log.mode, &steps);
+    check::contradictions(parser, options.clients == 0 && !ordered, &plain, &expects);
     let mut steps: Vec<Step> = steps.into_iter().map(|(_, step)| step).collect();
     steps.sort_by_key(|step| step.at_us);
     let expects = expects.into_iter().map(|(_, expectation)| expectation).collect();
@@ -77,61 +77,61 @@ pub(super) fn scenario<'t>(table: &'t DeTable<'t>, desk: &Desk<'t>) -> Scenario 
 }
 
 /// Parses the settings tables and returns the default consistency level.
-fn sections<'t>(desk: &Desk<'t>, top: &mut Fields<'t>, options: &mut Options) -> Level {
+fn sections<'t>(parser: &Parser<'t>, top: &mut Fields<'t>, options: &mut Options) -> Level {
     let mut usual = Level::default();
     for section in settings::SECTIONS {
         let value = top.take(section);
-        let fields = value.and_then(|value| Fields::of(desk, format!("[{section}]"), value));
+        let fields = value.and_then(|value| Fields::of(parser, format!("[{section}]"), value));
         let Some(mut fields) = fields else { continue };
-        settings::read(desk, section, &mut fields, options);
+        settings::read(parser, section, &mut fields, options);
         if section == "cluster" {
-            usual = level(desk, fields.take("level")).unwrap_or_default();
+            usual = level(parser, fields.take("level")).unwrap_or_default();
             if !options.partitions.is_power_of_two() {
                 let text = "`partitions` must be a power of two, such as 16";
-                desk.say(fields.at, text);
+                parser.error(fields.at, text);
             }
         }
         if section == "random"
             && let Some(names) = fields.take("faults")
         {
-            settings::named_faults(desk, names, options);
+            settings::named_faults(parser, names, options);
         }
-        fields.end(desk);
+        fields.end(parser);
     }
     usual
 }
 
 /// The tables of an optional array.
 fn tables<'t>(
-    desk: &Desk<'t>,
+    parser: &Parser<'t>,
     list: Option<&'t Value<'t>>,
 ) -> impl Iterator<Item = &'t Value<'t>> + use<'t> {
-    list.and_then(|list| desk.list(list)).unwrap_or_default().iter()
+    list.and_then(|list| parser.list(list)).unwrap_or_default().iter()
 }
 
-fn level<'t>(desk: &Desk<'t>, value: Option<&'t Value<'t>>) -> Option<Level> {
+fn level<'t>(parser: &Parser<'t>, value: Option<&'t Value<'t>>) -> Option<Level> {
     let names = Level::ALL.map(Level::name);
-    value.and_then(|value| desk.word(value, "level", &names)).and_then(Level::from_name)
+    value.and_then(|value| parser.word(value, "level", &names)).and_then(Level::from_name)
 }
 
-fn key<'t>(desk: &Desk<'t>, value: Option<&'t Value<'t>>) -> Option<Key> {
+fn key<'t>(parser: &Parser<'t>, value: Option<&'t Value<'t>>) -> Option<Key> {
     value
-        .and_then(|value| desk.name(value))
+        .and_then(|value| parser.name(value))
         .map(|name| Key::plain(Bytes::copy_from_slice(name.as_bytes())))
 }
 
-fn bytes<'t>(desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Bytes> {
-    desk.text(value).map(|text| Bytes::copy_from_slice(text.as_bytes()))
+fn bytes<'t>(parser: &Parser<'t>, value: &'t Value<'t>) -> Option<Bytes> {
+    parser.text(value).map(|text| Bytes::copy_from_slice(text.as_bytes()))
 }
 
 /// A list of distinct values.
-fn values<'t>(desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Vec<Bytes>> {
+fn values<'t>(parser: &Parser<'t>, value: &'t Value<'t>) -> Option<Vec<Bytes>> {
     let mut seen = BTreeSet::new();
     let mut values = Vec::new();
-    for item in desk.list(value)? {
-        let text = bytes(desk, item)?;
+    for item in parser.list(value)? {
+        let text = bytes(parser, item)?;
         if !seen.insert(text.clone()) {
-            desk.say(item.span().start, format!("\"{}\" is listed twice", text.escape_ascii()));
+            parser.error(item.span().start, format!("\"{}\" is listed twice", text.escape_ascii()));
         }
         values.push(text);
     }
@@ -139,34 +139,34 @@ fn values<'t>(desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Vec<Bytes>> {
 }
 
 /// One `[[expect]]`, with its byte offset.
-fn expectation<'t>(desk: &Desk<'t>, value: &'t Value<'t>) -> Option<(usize, Expectation)> {
-    let mut fields = Fields::of(desk, "the expectation", value)?;
+fn expectation<'t>(parser: &Parser<'t>, value: &'t Value<'t>) -> Option<(usize, Expectation)> {
+    let mut fields = Fields::of(parser, "the expectation", value)?;
     if let Some(at) = fields.take("at") {
-        desk.word(at, "time of an expectation", &["end"]);
+        parser.word(at, "time of an expectation", &["end"]);
     }
-    let check = fields.need(desk, "check").and_then(|v| desk.word(v, "check", &CHECKS))?;
+    let check = fields.need(parser, "check").and_then(|v| parser.word(v, "check", &CHECKS))?;
     fields.what = format!("`{check}`");
     let expectation = if check == "converged" {
-        let within = fields.need(desk, "within");
-        within.and_then(|v| desk.time(v, TIME_US_MAX)).map(Expectation::Converged)
+        let within = fields.need(parser, "within");
+        within.and_then(|v| parser.time(v, TIME_US_MAX)).map(Expectation::Converged)
     } else {
-        let key = key(desk, fields.need(desk, "key"));
-        let values = fields.need(desk, "values").and_then(|v| values(desk, v));
+        let key = key(parser, fields.need(parser, "key"));
+        let values = fields.need(parser, "values").and_then(|v| values(parser, v));
         key.zip(values).map(|(key, values)| Expectation::Values(key, values))
     };
     let at = fields.at;
-    fields.end(desk);
+    fields.end(parser);
     expectation.map(|expectation| (at, expectation))
 }
 
 impl Reader {
-    fn list_clients<'t>(&mut self, desk: &Desk<'t>, value: Option<&'t Value<'t>>) {
-        let Some(list) = value.and_then(|value| desk.list(value)) else { return };
+    fn list_clients<'t>(&mut self, parser: &Parser<'t>, value: Option<&'t Value<'t>>) {
+        let Some(list) = value.and_then(|value| parser.list(value)) else { return };
         self.listed = true;
         for value in list {
-            let Some(name) = desk.name(value) else { continue };
+            let Some(name) = parser.name(value) else { continue };
             if self.clients.iter().any(|known| known == name) {
-                desk.say(value.span().start, format!("client {name:?} is listed twice"));
+                parser.error(value.span().start, format!("client {name:?} is listed twice"));
             } else {
                 self.clients.push(String::from(name));
             }
@@ -174,43 +174,49 @@ impl Reader {
     }
 
     /// One `[[step]]`, with its byte offset.
-    fn step<'t>(&mut self, desk: &Desk<'t>, value: &'t Value<'t>) -> Option<(usize, Step)> {
-        let mut fields = Fields::of(desk, "the step", value)?;
-        let at_us = fields.need(desk, "at").and_then(|value| self.moment(desk, value));
-        let word = fields.need(desk, "do").and_then(|value| desk.word(value, "step", &words()))?;
+    fn step<'t>(&mut self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<(usize, Step)> {
+        let mut fields = Fields::of(parser, "the step", value)?;
+        let at_us = fields.need(parser, "at").and_then(|value| self.moment(parser, value));
+        let word =
+            fields.need(parser, "do").and_then(|value| parser.word(value, "step", &words()))?;
         fields.what = format!("`{word}`");
         let action = match word {
             word if QUESTIONS.contains(&word) || verb(word).is_some() => {
-                self.operation(desk, word, &mut fields).map(Action::Ask)
+                self.operation(parser, word, &mut fields).map(Action::Ask)
             }
-            _ => self.fault(desk, word, &mut fields).map(Action::Fault),
+            _ => self.fault(parser, word, &mut fields).map(Action::Fault),
         };
         let at = fields.at;
-        fields.end(desk);
+        fields.end(parser);
         let (at_us, action) = at_us.zip(action)?;
         Some((at, Step { at_us, action }))
     }
 
     /// A time within the run.
-    fn moment<'t>(&self, desk: &Desk<'t>, value: &'t Value<'t>) -> Option<u64> {
-        let at_us = desk.time(value, TIME_US_MAX)?;
+    fn moment<'t>(&self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<u64> {
+        let at_us = parser.time(value, TIME_US_MAX)?;
         if at_us > self.duration_us {
             let (at, end) = (literals::time_text(at_us), literals::time_text(self.duration_us));
             let text = format!("{at} is after the end: the run lasts {end} (`duration`)");
-            desk.say(value.span().start, text);
+            parser.error(value.span().start, text);
         }
         Some(at_us)
     }
 
-    fn fault<'t>(&mut self, desk: &Desk<'t>, word: &str, fields: &mut Fields<'t>) -> Option<Fault> {
+    fn fault<'t>(
+        &mut self,
+        parser: &Parser<'t>,
+        word: &str,
+        fields: &mut Fields<'t>,
+    ) -> Option<Fault> {
         let kind = Kind::of(word)?;
         // Read all fields before returning early, so that all errors are reported at once.
         let mut parts = Vec::new();
         for (name, shape) in kind.fields {
             let part = match (fields.take(name), shape) {
-                (Some(value), _) => self.part(desk, *shape, value),
+                (Some(value), _) => self.part(parser, *shape, value),
                 (None, Shape::Word(words)) => Some(Part::Word(words[0])),
-                (None, _) => fields.need(desk, name).and(None),
+                (None, _) => fields.need(parser, name).and(None),
             };
             parts.push(part);
         }
@@ -220,25 +226,30 @@ impl Reader {
         {
             let (name, _) = kind.fields[1];
             let at = fields.take(name).map_or(fields.at, |value| value.span().start);
-            desk.say(at, "the two nodes must be different");
+            parser.error(at, "the two nodes must be different");
         }
         Fault::of_parts(word, &parts)
     }
 
-    fn part<'t>(&mut self, desk: &Desk<'t>, shape: Shape, value: &'t Value<'t>) -> Option<Part> {
+    fn part<'t>(
+        &mut self,
+        parser: &Parser<'t>,
+        shape: Shape,
+        value: &'t Value<'t>,
+    ) -> Option<Part> {
         match shape {
-            Shape::Node => self.node(desk, Some(value)).map(Part::Node),
-            Shape::Nodes => self.nodes(desk, value).map(Part::Nodes),
-            Shape::Groups => self.groups(desk, value).map(Part::Groups),
-            Shape::Time => desk.time(value, TIME_US_MAX).map(Part::Time),
+            Shape::Node => self.node(parser, Some(value)).map(Part::Node),
+            Shape::Nodes => self.nodes(parser, value).map(Part::Nodes),
+            Shape::Groups => self.groups(parser, value).map(Part::Groups),
+            Shape::Time => parser.time(value, TIME_US_MAX).map(Part::Time),
             Shape::Jump => {
-                let text = desk.text(value)?;
-                desk.read(value.span().start, literals::jump_ms(text)).map(Part::Jump)
+                let text = parser.text(value)?;
+                parser.read(value.span().start, literals::jump_ms(text)).map(Part::Jump)
             }
-            Shape::Client => self.client(desk, value).map(Part::Client),
-            Shape::Number => desk.number(value, 0, u64::MAX).map(Part::Number),
+            Shape::Client => self.client(parser, value).map(Part::Client),
+            Shape::Number => parser.number(value, 0, u64::MAX).map(Part::Number),
             Shape::Word(words) => {
-                let word = desk.word(value, "word", words)?;
+                let word = parser.word(value, "word", words)?;
                 words.iter().find(|known| **known == word).copied().map(Part::Word)
             }
         }
@@ -246,72 +257,77 @@ impl Reader {
 
     fn operation<'t>(
         &mut self,
-        desk: &Desk<'t>,
+        parser: &Parser<'t>,
         word: &str,
         fields: &mut Fields<'t>,
     ) -> Option<Operation> {
-        let client = fields.need(desk, "client").and_then(|value| self.client(desk, value));
+        let client = fields.need(parser, "client").and_then(|value| self.client(parser, value));
         let via = fields.take("via");
-        let place = self.node(desk, via);
-        let level = level(desk, fields.take("level")).unwrap_or(self.level);
+        let place = self.node(parser, via);
+        let level = level(parser, fields.take("level")).unwrap_or(self.level);
         let request = match word {
             "get" => {
-                let key = key(desk, fields.need(desk, "key"));
-                let siblings = fields.take("siblings").and_then(|value| desk.flag(value));
+                let key = key(parser, fields.need(parser, "key"));
+                let siblings = fields.take("siblings").and_then(|value| parser.flag(value));
                 key.map(|key| Request::Get { key, siblings: siblings.unwrap_or(false) })
             }
             "set" => {
-                let key = key(desk, fields.need(desk, "key"));
-                let value = fields.need(desk, "value").and_then(|value| bytes(desk, value));
-                let value = sized(desk, value, fields.take("size"));
-                let context = context(desk, fields.take("context"));
-                let ttl_us = ttl(desk, fields.take("ttl"));
+                let key = key(parser, fields.need(parser, "key"));
+                let value = fields.need(parser, "value").and_then(|value| bytes(parser, value));
+                let value = sized(parser, value, fields.take("size"));
+                let context = context(parser, fields.take("context"));
+                let ttl_us = ttl(parser, fields.take("ttl"));
                 key.zip(value).map(|(key, value)| Request::Set { key, value, context, ttl_us })
             }
             "delete" => {
-                let key = key(desk, fields.need(desk, "key"));
-                let context = context(desk, fields.take("context"));
+                let key = key(parser, fields.need(parser, "key"));
+                let context = context(parser, fields.take("context"));
                 key.map(|key| Request::Delete { key, context })
             }
             "expire" => {
-                let key = key(desk, fields.need(desk, "key"));
-                let ttl_us = ttl(desk, fields.take("ttl"));
-                let word = fields.take("only_if").and_then(|v| desk.word(v, "condition", &ONLY_IF));
+                let key = key(parser, fields.need(parser, "key"));
+                let ttl_us = ttl(parser, fields.take("ttl"));
+                let word =
+                    fields.take("only_if").and_then(|v| parser.word(v, "condition", &ONLY_IF));
                 let only_if = ONLY_IF.into_iter().find(|known| Some(*known) == word);
                 key.map(|key| Request::Expire { key, ttl_us, only_if: only_if.unwrap_or("") })
             }
             "scan" => {
-                let limit = fields.take("limit").and_then(|value| desk.number(value, 1, 1_000));
+                let limit = fields.take("limit").and_then(|value| parser.number(value, 1, 1_000));
                 let limit = limit.and_then(|limit| u32::try_from(limit).ok());
                 Some(Request::Scan { limit: limit.unwrap_or(PAGE_KEYS) })
             }
             "count" => Some(Request::Count),
-            _ if verb(word).is_some() => conditional(desk, word, fields).map(Request::Conditional),
-            "explain" => key(desk, fields.need(desk, "key")).map(|key| Request::Explain { key }),
+            _ if verb(word).is_some() => {
+                conditional(parser, word, fields).map(Request::Conditional)
+            }
+            "explain" => {
+                key(parser, fields.need(parser, "key")).map(|key| Request::Explain { key })
+            }
             _ => {
-                let isolated = fields.take("isolated").and_then(|value| desk.flag(value));
+                let isolated = fields.take("isolated").and_then(|value| parser.flag(value));
                 let isolated = isolated.unwrap_or(false);
-                let ttl_us = ttl(desk, fields.take("ttl"));
-                let items = fields.need(desk, "items").and_then(|value| bulk(desk, value));
+                let ttl_us = ttl(parser, fields.take("ttl"));
+                let items = fields.need(parser, "items").and_then(|value| bulk(parser, value));
                 items.map(|items| Request::Bulk { items, isolated, ttl_us })
             }
         };
         let expect = fields.take("expect").and_then(|value| {
-            let answer = answer(desk, value)?;
-            check::answer_fits(desk, value.span().start, word, request.as_ref(), &answer);
+            let answer = answer(parser, value)?;
+            check::answer_fits(parser, value.span().start, word, request.as_ref(), &answer);
             Some(answer)
         });
         let (client, request) = client.zip(request)?;
         Some(Operation { client, via: place, request, level, expect })
     }
 
-    fn client<'t>(&mut self, desk: &Desk<'t>, value: &'t Value<'t>) -> Option<usize> {
-        let name = desk.name(value)?;
+    fn client<'t>(&mut self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<usize> {
+        let name = parser.name(value)?;
         let known = self.clients.iter().position(|known| known == name);
         if known.is_none() && self.listed {
             let names: Vec<&str> = self.clients.iter().map(String::as_str).collect();
             let hint = literals::hint(name, &names);
-            desk.say(value.span().start, format!("`clients` does not list {name:?}{hint}"));
+            parser.error(value.span().start, format!("`clients` does not list {name:?}{hint}"));
         }
         known.or_else(|| {
             self.clients.push(String::from(name));
@@ -320,9 +336,9 @@ impl Reader {
     }
 
     /// The index of a node such as `n1`.
-    fn node<'t>(&self, desk: &Desk<'t>, value: Option<&'t Value<'t>>) -> Option<Place> {
+    fn node<'t>(&self, parser: &Parser<'t>, value: Option<&'t Value<'t>>) -> Option<Place> {
         let value = value?;
-        let name = desk.text(value)?;
+        let name = parser.text(value)?;
         let place = (0..self.nodes).find(|place| name == format!("n{}", place + 1));
         if place.is_none() {
             let all = if self.nodes == 1 {
@@ -330,22 +346,22 @@ impl Reader {
             } else {
                 format!("the nodes are n1 to n{}", self.nodes)
             };
-            desk.say(value.span().start, format!("there is no node {name:?}; {all}"));
+            parser.error(value.span().start, format!("there is no node {name:?}; {all}"));
         }
         place
     }
 
     /// A list of distinct nodes.
-    fn nodes<'t>(&self, desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Vec<Place>> {
-        let list = desk.list(value)?;
+    fn nodes<'t>(&self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<Vec<Place>> {
+        let list = parser.list(value)?;
         if list.is_empty() {
-            desk.say(value.span().start, "expected at least one node");
+            parser.error(value.span().start, "expected at least one node");
         }
         let mut places = Vec::new();
         for item in list {
-            let Some(place) = self.node(desk, Some(item)) else { continue };
+            let Some(place) = self.node(parser, Some(item)) else { continue };
             if places.contains(&place) {
-                desk.say(item.span().start, format!("n{} is listed twice", place + 1));
+                parser.error(item.span().start, format!("n{} is listed twice", place + 1));
             }
             places.push(place);
         }
@@ -353,12 +369,12 @@ impl Reader {
     }
 
     /// The groups of a network partition; a node in several groups is a bridge.
-    fn groups<'t>(&self, desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Vec<Vec<Place>>> {
-        let list = desk.list(value)?;
+    fn groups<'t>(&self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<Vec<Vec<Place>>> {
+        let list = parser.list(value)?;
         if list.is_empty() {
-            desk.say(value.span().start, "expected at least one group");
+            parser.error(value.span().start, "expected at least one group");
         }
-        Some(list.iter().filter_map(|group| self.nodes(desk, group)).collect())
+        Some(list.iter().filter_map(|group| self.nodes(parser, group)).collect())
     }
 }
 
@@ -366,51 +382,59 @@ fn verb(word: &str) -> Option<Verb> {
     Verb::ALL.into_iter().find(|(known, _)| *known == word).map(|(_, verb)| verb)
 }
 
-fn conditional<'t>(desk: &Desk<'t>, word: &str, fields: &mut Fields<'t>) -> Option<Conditional> {
+fn conditional<'t>(
+    parser: &Parser<'t>,
+    word: &str,
+    fields: &mut Fields<'t>,
+) -> Option<Conditional> {
     let verb = verb(word)?;
     let keys: Option<Vec<Key>> = if verb == Verb::GetMany {
-        let list = fields.need(desk, "keys").and_then(|value| desk.list(value));
-        list.and_then(|list| list.iter().map(|value| key(desk, Some(value))).collect())
+        let list = fields.need(parser, "keys").and_then(|value| parser.list(value));
+        list.and_then(|list| list.iter().map(|value| key(parser, Some(value))).collect())
     } else {
-        key(desk, fields.need(desk, "key")).map(|key| vec![key])
+        key(parser, fields.need(parser, "key")).map(|key| vec![key])
     };
     let (mut value, mut ttl_us) = (Some(Bytes::new()), 0);
     if verb.has_value() {
-        value = fields.need(desk, "value").and_then(|value| bytes(desk, value));
-        value = sized(desk, value, fields.take("size"));
-        ttl_us = ttl(desk, fields.take("ttl"));
+        value = fields.need(parser, "value").and_then(|value| bytes(parser, value));
+        value = sized(parser, value, fields.take("size"));
+        ttl_us = ttl(parser, fields.take("ttl"));
     }
     if keys.as_ref().is_some_and(Vec::is_empty) {
-        desk.say(fields.at, "`keys` must name at least one key");
+        parser.error(fields.at, "`keys` must name at least one key");
     }
     Some(Conditional { verb, keys: keys.filter(|keys| !keys.is_empty())?, value: value?, ttl_us })
 }
 
-fn context<'t>(desk: &Desk<'t>, value: Option<&'t Value<'t>>) -> Context {
+fn context<'t>(parser: &Parser<'t>, value: Option<&'t Value<'t>>) -> Context {
     let words = Context::ALL.map(|(word, _, _)| word);
-    let word = value.and_then(|value| desk.word(value, "context", &words));
+    let word = value.and_then(|value| parser.word(value, "context", &words));
     let known = Context::ALL.into_iter().find(|(known, _, _)| Some(*known) == word);
     known.map_or(Context::Absent, |(_, context, _)| context)
 }
 
 /// Pads a value with periods to `size` bytes.
-fn sized<'t>(desk: &Desk<'t>, value: Option<Bytes>, size: Option<&'t Value<'t>>) -> Option<Bytes> {
+fn sized<'t>(
+    parser: &Parser<'t>,
+    value: Option<Bytes>,
+    size: Option<&'t Value<'t>>,
+) -> Option<Bytes> {
     let Some(size) = size else { return value };
-    let (at, size) = (size.span().start, desk.number(size, 1, SIZE_MAX)?);
+    let (at, size) = (size.span().start, parser.number(size, 1, SIZE_MAX)?);
     let (mut value, size) = (value?.to_vec(), usize::try_from(size).ok()?);
     if size < value.len() {
-        desk.say(at, "the value is longer than this size");
+        parser.error(at, "the value is longer than this size");
     }
     value.resize(size.max(value.len()), b'.');
     Some(Bytes::from(value))
 }
 
 /// Parses a TTL; 0 means no expiry.
-fn ttl<'t>(desk: &Desk<'t>, value: Option<&'t Value<'t>>) -> u64 {
+fn ttl<'t>(parser: &Parser<'t>, value: Option<&'t Value<'t>>) -> u64 {
     let Some(value) = value else { return 0 };
-    let us = desk.time(value, TIME_US_MAX).unwrap_or_default();
+    let us = parser.time(value, TIME_US_MAX).unwrap_or_default();
     if us == 0 || !us.is_multiple_of(1_000) {
-        desk.say(
+        parser.error(
             value.span().start,
             "`ttl` must be a whole number of milliseconds, such as \"1.5s\"",
         );
@@ -419,38 +443,38 @@ fn ttl<'t>(desk: &Desk<'t>, value: Option<&'t Value<'t>>) -> u64 {
 }
 
 /// The items of a batch: key-value pairs with distinct keys.
-fn bulk<'t>(desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Vec<(Key, Bytes)>> {
-    let list = desk.list(value)?;
+fn bulk<'t>(parser: &Parser<'t>, value: &'t Value<'t>) -> Option<Vec<(Key, Bytes)>> {
+    let list = parser.list(value)?;
     let mut items: Vec<(Key, Bytes)> = Vec::new();
     for pair in list {
-        let (name, value, size) = match desk.list(pair)? {
+        let (name, value, size) = match parser.list(pair)? {
             [name, value] => (name, value, None),
             [name, value, size] => (name, value, Some(size)),
             _ => {
-                desk.say(pair.span().start, "an item must be [\"KEY\", \"VALUE\"]");
+                parser.error(pair.span().start, "an item must be [\"KEY\", \"VALUE\"]");
                 continue;
             }
         };
-        let value = sized(desk, bytes(desk, value), size);
-        let Some((key, bytes)) = key(desk, Some(name)).zip(value) else { continue };
+        let value = sized(parser, bytes(parser, value), size);
+        let Some((key, bytes)) = key(parser, Some(name)).zip(value) else { continue };
         if items.iter().any(|(known, _)| *known == key) {
             let text = format!("key \"{}\" is listed twice", key.bytes.escape_ascii());
-            desk.say(name.span().start, text);
+            parser.error(name.span().start, text);
         }
         items.push((key, bytes));
     }
     if list.is_empty() {
-        desk.say(value.span().start, "a bulk needs at least one item, [\"KEY\", \"VALUE\"]");
+        parser.error(value.span().start, "a bulk needs at least one item, [\"KEY\", \"VALUE\"]");
     }
     Some(items)
 }
 
 /// The expected reply: an outcome, or the values that a read returns.
-fn answer<'t>(desk: &Desk<'t>, value: &'t Value<'t>) -> Option<Answered> {
+fn answer<'t>(parser: &Parser<'t>, value: &'t Value<'t>) -> Option<Answered> {
     if matches!(value.get_ref(), DeValue::Array(_)) {
-        return values(desk, value).map(Answered::Values);
+        return values(parser, value).map(Answered::Values);
     }
-    Some(match desk.word(value, "answer", &ANSWERS)? {
+    Some(match parser.word(value, "answer", &ANSWERS)? {
         "ok" => Answered::Ok,
         "refused" => Answered::Refused,
         _ => Answered::Unknown,

@@ -144,7 +144,7 @@ fn check_round_trip(scenario: &Scenario) {
     let text = scenario.to_toml();
     match Scenario::from_toml(&text) {
         Ok(read) => assert_eq!(read, *scenario, "{text}"),
-        Err(complaints) => panic!("{complaints:?}\n{text}"),
+        Err(errors) => panic!("{errors:?}\n{text}"),
     }
 }
 
@@ -152,23 +152,23 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn what_was_written_reads_as_what_it_was(scenario in scenario()) {
+    fn scenarios_round_trip_through_toml(scenario in scenario()) {
         check_round_trip(&scenario);
     }
 
     #[test]
-    fn the_world_of_every_seed_can_be_written(seed in any::<u64>()) {
+    fn the_options_of_every_seed_round_trip(seed in any::<u64>()) {
         check_round_trip(&Scenario::random(seed));
     }
 
     #[test]
-    fn no_text_makes_the_reader_panic(text in "([a-z0-9\"=.\\[\\]{},# -]{0,12}\n){0,8}") {
+    fn no_text_makes_the_parser_panic(text in "([a-z0-9\"=.\\[\\]{},# -]{0,12}\n){0,8}") {
         let _ = Scenario::from_toml(&text);
     }
 }
 
 #[test]
-fn a_run_that_was_written_to_a_file_is_the_same_run() {
+fn a_recorded_run_replays_from_its_file() {
     for seed in [3, 14, 2_026] {
         let mut drawn = Scenario::random(seed);
         drawn.options.duration_us = 2_000_000;
@@ -183,8 +183,8 @@ fn a_run_that_was_written_to_a_file_is_the_same_run() {
 /// Checks that a file yields exactly these errors, each given by its line and a substring.
 #[track_caller]
 fn check_refused(text: &str, expected: &[(usize, &str)]) {
-    let complaints = Scenario::from_toml(text).expect_err("something is wrong with it");
-    let told: Vec<String> = complaints.iter().map(ToString::to_string).collect();
+    let errors = Scenario::from_toml(text).expect_err("something is wrong with it");
+    let told: Vec<String> = errors.iter().map(ToString::to_string).collect();
     assert_eq!(told.len(), expected.len(), "{told:#?}");
     for (told, (line, words)) in told.iter().zip(expected) {
         let place = format!("{line}: ");
@@ -252,7 +252,7 @@ fn unknown_words_are_refused_with_the_nearest_one() {
 }
 
 #[test]
-fn a_fault_that_is_only_named_has_its_usual_pace() {
+fn a_fault_without_a_rate_gets_the_default() {
     let text = "name = \"x\"\n[network]\nloss = 0.5\n[random]\ncrash_every = \"1s\"\n\
                 faults = [\"crash\", \"power_loss\", \"dup\", \"loss\"]\n";
     let options = Scenario::from_toml(text).expect("all of them are known").options;
@@ -280,7 +280,7 @@ fn impossible_times_are_refused() {
 }
 
 #[test]
-fn nodes_clients_and_keys_that_are_not_there_are_refused() {
+fn unknown_nodes_clients_and_keys_are_refused() {
     check_step(
         "at = \"1s\"\ndo = \"partition\"\ngroups = [[\"n1\", \"n1\"], [\"n4\"]]",
         &[(5, "n1 is listed twice"), (5, "there is no node \"n4\"; the nodes are n1 to n3")],
@@ -302,7 +302,7 @@ fn nodes_clients_and_keys_that_are_not_there_are_refused() {
 }
 
 #[test]
-fn what_cannot_be_true_together_is_refused() {
+fn contradictory_expectations_are_refused() {
     let set = |value: &str, more: &str| {
         let head = "[[step]]\nat = \"1s\"\ndo = \"set\"\nclient = \"a\"\nkey = \"k\"\n";
         format!("{head}value = \"{value}\"\n{more}\n")
@@ -325,33 +325,33 @@ fn what_cannot_be_true_together_is_refused() {
 }
 
 #[test]
-fn answers_that_no_question_has_are_refused() {
+fn impossible_expected_replies_are_refused() {
     let get = "at = \"1s\"\ndo = \"get\"\nclient = \"a\"\nkey = \"k\"\n";
     check_step(
         &format!("{get}expect = [\"v\"]"),
         &[(2, "\"v\" to \"k\" has not been written by then")],
     );
     let plain = format!("{get}expect = [\"v\", \"w\"]\n");
-    let complaints = Scenario::from_toml(&format!("name = \"x\"\n[[step]]\n{plain}"));
-    let complaints = complaints.expect_err("a plain read shows one value");
-    assert!(complaints.iter().any(|told| told.line == 7 && told.text.contains("siblings = true")));
+    let errors = Scenario::from_toml(&format!("name = \"x\"\n[[step]]\n{plain}"));
+    let errors = errors.expect_err("a plain read shows one value");
+    assert!(errors.iter().any(|told| told.line == 7 && told.text.contains("siblings = true")));
     let set = "at = \"1s\"\ndo = \"set\"\nclient = \"a\"\nkey = \"k\"\nvalue = \"v\"\n";
     check_step(&format!("{set}expect = [\"v\"]"), &[(8, "`set` returns no values")]);
 }
 
 #[test]
-fn a_random_client_may_have_written_what_no_step_writes() {
+fn with_random_clients_any_value_may_be_expected() {
     let text = "name = \"x\"\n[random]\nclients = 2\n[[step]]\nat = \"9s\"\ndo = \"get\"\n\
                 client = \"a\"\nkey = \"k1\"\nexpect = [\"w5\"]\n";
     assert!(Scenario::from_toml(text).is_ok());
 }
 
 #[test]
-fn all_that_is_wrong_is_told_at_once_also_of_text_that_is_no_toml() {
+fn all_errors_are_reported_at_once_including_syntax_errors() {
     let broken = "name = \nnodes = = 3\n";
-    let complaints = Scenario::from_toml(broken).expect_err("it is no TOML");
-    let lines: BTreeSet<usize> = complaints.iter().map(|told| told.line).collect();
-    assert_eq!(lines, BTreeSet::from([1, 2]), "{complaints:?}");
+    let errors = Scenario::from_toml(broken).expect_err("it is no TOML");
+    let lines: BTreeSet<usize> = errors.iter().map(|told| told.line).collect();
+    assert_eq!(lines, BTreeSet::from([1, 2]), "{errors:?}");
     check_refused("", &[(1, "is missing `name`")]);
     check_refused("step = 5", &[(1, "is missing `name`"), (1, "expected a list in []")]);
 }

@@ -22,23 +22,25 @@ pub(super) fn scenario(scenario: &Scenario) -> String {
     let mut text = format!("name = {}\n", quoted(&scenario.name));
     let settings = settings::written(&scenario.options);
     for line in settings.get("").into_iter().flatten() {
-        writeln!(text, "{line}").expect("a string takes any text");
+        writeln!(text, "{line}").expect("writing to a String cannot fail");
     }
     if let Some(bug) = scenario.options.bug() {
-        writeln!(text, "planted = {}", quoted(bug.name())).expect("a string takes any text");
+        writeln!(text, "planted = {}", quoted(bug.name()))
+            .expect("writing to a String cannot fail");
     }
     if !scenario.clients.is_empty() {
         let clients = list(scenario.clients.iter().map(|name| quoted(name)));
-        writeln!(text, "clients = {clients}").expect("a string takes any text");
+        writeln!(text, "clients = {clients}").expect("writing to a String cannot fail");
     }
     for section in settings::SECTIONS {
         if let Some(lines) = settings.get(section) {
-            write!(text, "\n[{section}]\n{}\n", lines.join("\n")).expect("a string takes any text");
+            write!(text, "\n[{section}]\n{}\n", lines.join("\n"))
+                .expect("writing to a String cannot fail");
         }
     }
     for step in &scenario.steps {
         write!(text, "\n[[step]]\n{}", step_lines(step, &scenario.clients))
-            .expect("a string takes any text");
+            .expect("writing to a String cannot fail");
     }
     for expectation in &scenario.expects {
         let lines = match expectation {
@@ -50,7 +52,8 @@ pub(super) fn scenario(scenario: &Scenario) -> String {
                 format!("check = \"siblings\"\nkey = {}\nvalues = {values}\n", bytes(&key.bytes))
             }
         };
-        write!(text, "\n[[expect]]\nat = \"end\"\n{lines}").expect("a string takes any text");
+        write!(text, "\n[[expect]]\nat = \"end\"\n{lines}")
+            .expect("writing to a String cannot fail");
     }
     text
 }
@@ -61,9 +64,9 @@ fn step_lines(step: &Step, clients: &[String]) -> String {
         Action::Fault(fault) => fault_fields(fault, clients),
         Action::Ask(operation) => operation_fields(operation, clients),
     };
-    writeln!(lines, "do = {}", quoted(word)).expect("a string takes any text");
+    writeln!(lines, "do = {}", quoted(word)).expect("writing to a String cannot fail");
     for (name, value) in fields {
-        writeln!(lines, "{name} = {value}").expect("a string takes any text");
+        writeln!(lines, "{name} = {value}").expect("writing to a String cannot fail");
     }
     lines
 }

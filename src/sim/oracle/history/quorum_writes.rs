@@ -5,12 +5,12 @@ use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
 
 impl History {
-    pub(in crate::sim) fn firm_writes(&self) -> impl Iterator<Item = WriteId> + '_ {
+    pub(in crate::sim) fn quorum_writes(&self) -> impl Iterator<Item = WriteId> + '_ {
         self.writes.iter().filter(|(_, write)| write.firm_since_us.is_some()).map(|(&id, _)| id)
     }
 
     /// The key of a write, if every quorum read must see it.
-    pub(in crate::sim) fn key_if_firm(&self, id: WriteId) -> Option<&Key> {
+    pub(in crate::sim) fn key_if_at_quorum(&self, id: WriteId) -> Option<&Key> {
         self.writes.get(&id).filter(|write| write.firm_since_us.is_some()).map(|write| &write.key)
     }
 
@@ -29,8 +29,8 @@ impl History {
     }
 
     /// Whether an event belongs to such a write.
-    pub(in crate::sim) fn is_firm(&self, partition: PartitionId, dot: Dot) -> bool {
+    pub(in crate::sim) fn is_at_quorum(&self, partition: PartitionId, dot: Dot) -> bool {
         let write = self.events.get(&(partition, dot)).and_then(|event| event.write);
-        write.is_some_and(|id| self.key_if_firm(id).is_some())
+        write.is_some_and(|id| self.key_if_at_quorum(id).is_some())
     }
 }
