@@ -16,24 +16,23 @@ macro_rules! scenarios {
 
 /// The name and the text of each scenario, in order of name.
 const SCENARIOS: &[(&str, &str)] = scenarios![
-    "another_end_through_a_stale_leader",
     "back_after_a_year",
+    "batch_across_replica_sets",
+    "batch_through_a_crash",
     "bit_rot_in_a_sealed_segment",
     "bridge_partition",
-    "bulk_over_several_groups",
-    "bulk_through_a_crash",
-    "clients_that_cannot_be_trusted",
     "clock_ten_minutes_ahead",
     "clock_two_hours_ahead",
+    "cloned_node",
     "concurrent_writes",
     "contended_lock",
     "counter_with_expiry",
-    "directory_copied",
-    "disk_emptied",
     "disk_full",
+    "expire_through_a_stale_leader",
     "expiry_under_clock_skew",
     "flapping_node",
     "minority_write_then_heal",
+    "misbehaving_clients",
     "older_backup",
     "one_way_link",
     "overwritten_value_stays_gone",
@@ -61,13 +60,27 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "slow_disk",
     "stale_context_after_delete",
     "transactions_through_crashes",
-    "value_that_ends",
-    "write_while_the_old_value_goes",
+    "ttl_with_a_slow_clock",
+    "wiped_disk",
+    "write_during_a_purge",
     "zombies",
 ];
 
-/// The text of the built-in scenario with this name.
+/// The released name of each scenario that was renamed, and its present name.
+const RENAMED: &[(&str, &str)] = &[
+    ("another_end_through_a_stale_leader", "expire_through_a_stale_leader"),
+    ("bulk_over_several_groups", "batch_across_replica_sets"),
+    ("bulk_through_a_crash", "batch_through_a_crash"),
+    ("clients_that_cannot_be_trusted", "misbehaving_clients"),
+    ("directory_copied", "cloned_node"),
+    ("disk_emptied", "wiped_disk"),
+    ("value_that_ends", "ttl_with_a_slow_clock"),
+    ("write_while_the_old_value_goes", "write_during_a_purge"),
+];
+
+/// The text of the built-in scenario with this name, or that once had it.
 pub(super) fn text(name: &str) -> Option<&'static str> {
+    let name = RENAMED.iter().find(|(old, _)| *old == name).map_or(name, |(_, new)| new);
     SCENARIOS.iter().find(|(known, _)| *known == name).map(|(_, text)| *text)
 }
 
@@ -100,6 +113,15 @@ impl List {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_released_name_still_loads() {
+        let names = include_str!("../../../tests/fixtures/ba1197c/scenario_names.txt");
+        assert_eq!(names.lines().count(), 44);
+        for name in names.lines() {
+            assert!(crate::cli::sim::source::load(name.as_ref()).is_ok(), "{name}");
+        }
+    }
 
     #[test]
     fn every_scenario_file_is_built_in_and_valid() {

@@ -65,7 +65,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("cluster", "gossip", (10_000, 2_000_000), |o| Slot::Time(&mut o.gossip_us)),
     setting("cluster", "segment_bytes", (16 * 1024, 1 << 30), |o| Slot::Long(&mut o.segment_bytes)),
     setting("cluster", "cache_bytes", ANY, |o| Slot::Size(&mut o.cache_bytes)),
-    setting("cluster", "dots_named", ANY, |o| Slot::Size(&mut o.dots_named)),
+    setting("cluster", "dot_log_entries", ANY, |o| Slot::Size(&mut o.dots_named)),
     setting("cluster", "range_keys", (1, limits::PAGE_KEYS_MAX as u64), |o| {
         Slot::Short(&mut o.range_keys)
     }),
@@ -88,30 +88,30 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("disk", "sync_error", ANY, |o| Slot::Probability(&mut o.disk.sync_error)),
     setting("disk", "read_flip", ANY, |o| Slot::Probability(&mut o.disk.read_flip)),
     setting("disk", "open_error", ANY, |o| Slot::Probability(&mut o.disk.open_error)),
-    setting("disk", "names_reorder", ANY, |o| Slot::Flag(&mut o.disk.names_reorder)),
+    setting("disk", "reorder_directory_ops", ANY, |o| Slot::Flag(&mut o.disk.names_reorder)),
     setting("disk", "capacity", ANY, |o| Slot::Long(&mut o.disk.capacity)),
     setting("random", "clients", (0, 1_000), |o| Slot::Size(&mut o.clients)),
     setting("random", "pipelines", (0, 100), |o| Slot::Byte(&mut o.pipelines)),
     setting("random", "ops_per_s", (1, 1_000_000), |o| Slot::Long(&mut o.ops_per_s)),
-    setting("random", "roams", (0, 10), |o| Slot::Byte(&mut o.roams)),
+    setting("random", "switch_node", (0, 10), |o| Slot::Byte(&mut o.roams)),
     setting("random", "keys", (1, 1_000_000), |o| Slot::Size(&mut o.keys)),
-    setting("random", "regrets", (0, 10), |o| Slot::Byte(&mut o.regrets)),
+    setting("random", "delete_after_read", (0, 10), |o| Slot::Byte(&mut o.regrets)),
     setting("random", "skewed", ANY, |o| Slot::Flag(&mut o.skewed)),
-    setting("random", "moves_on", ANY, |o| Slot::Flag(&mut o.moves_on)),
-    setting("random", "bulks", (0, 100), |o| Slot::Byte(&mut o.bulks)),
+    setting("random", "sliding_keys", ANY, |o| Slot::Flag(&mut o.moves_on)),
+    setting("random", "batch_percent", (0, 100), |o| Slot::Byte(&mut o.bulks)),
     setting("random", "conditional", (0, 100), |o| Slot::Byte(&mut o.log.conditional)),
     setting("random", "transactions", (0, 100), |o| Slot::Byte(&mut o.log.transactions)),
     setting("random", "racers", (0, 8), |o| Slot::Byte(&mut o.log.extras.racers)),
     setting("random", "probers", (0, 100), |o| Slot::Byte(&mut o.log.extras.probers)),
     setting("random", "subscribers", (0, 100), |o| Slot::Byte(&mut o.log.extras.subscribers)),
-    setting("random", "hasty", (0, 10), |o| Slot::Byte(&mut o.hasty)),
-    setting("random", "ends", (0, 100), |o| Slot::Byte(&mut o.ends)),
+    setting("random", "batches_at_one", (0, 10), |o| Slot::Byte(&mut o.hasty)),
+    setting("random", "ttl_percent", (0, 100), |o| Slot::Byte(&mut o.ends)),
     setting("random", "ttl", (1_000, TIME_US_MAX), |o| Slot::Time(&mut o.ttl_us)),
-    setting("random", "tries", (1, 10), |o| Slot::Byte(&mut o.tries)),
+    setting("random", "attempts", (1, 10), |o| Slot::Byte(&mut o.tries)),
     setting("random", "sessions", ANY, |o| Slot::Flag(&mut o.sessions)),
     setting("random", "search", ANY, |o| Slot::Flag(&mut o.search)),
-    setting("random", "birth_crashes", (0, 1_000), |o| Slot::Size(&mut o.birth_crashes)),
-    setting("random", "core_first", ANY, |o| Slot::Flag(&mut o.core_first)),
+    setting("random", "bootstrap_crashes", (0, 1_000), |o| Slot::Size(&mut o.birth_crashes)),
+    setting("random", "majority_first", ANY, |o| Slot::Flag(&mut o.core_first)),
     setting("random", "crash_every", EVERY, |o| Slot::Time(&mut o.crash_every_us)),
     setting("random", "power_loss_every", EVERY, |o| Slot::Time(&mut o.power_every_us)),
     setting("random", "partition_every", EVERY, |o| Slot::Time(&mut o.partition_every_us)),
@@ -125,17 +125,36 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "operator_every", EVERY, |o| Slot::Time(&mut o.operator_every_us)),
     setting("random", "layout_every", EVERY, |o| Slot::Time(&mut o.layout_every_us)),
     setting("random", "ring_every", EVERY, |o| Slot::Time(&mut o.ring_every_us)),
-    setting("random", "birth_trouble", EVERY, |o| Slot::Time(&mut o.birth_trouble_us)),
+    setting("random", "bootstrap_faults", EVERY, |o| Slot::Time(&mut o.birth_trouble_us)),
     setting("random", "rot_every", EVERY, |o| Slot::Time(&mut o.rot_every_us)),
     setting("random", "disk_error_every", EVERY, |o| Slot::Time(&mut o.disk_error_every_us)),
-    setting("random", "astray_every", EVERY, |o| Slot::Time(&mut o.astray_every_us)),
+    setting("random", "bad_write_every", EVERY, |o| Slot::Time(&mut o.astray_every_us)),
     setting("random", "disk_full_every", EVERY, |o| Slot::Time(&mut o.disk_full_every_us)),
     setting("random", "slow_disk_every", EVERY, |o| Slot::Time(&mut o.slow_disk_every_us)),
     setting("random", "client_every", EVERY, |o| Slot::Time(&mut o.client_every_us)),
-    setting("random", "forgeries", (0, 1_000), |o| Slot::Short(&mut o.forgeries)),
-    setting("random", "looks", (0, 1_000), |o| Slot::Short(&mut o.looks)),
+    setting("random", "forged_contexts", (0, 1_000), |o| Slot::Short(&mut o.forgeries)),
+    setting("random", "scans", (0, 1_000), |o| Slot::Short(&mut o.looks)),
     setting("random", "large", (0, 1_000), |o| Slot::Short(&mut o.large)),
     setting("random", "clock_jump", ANY, |o| Slot::Jump(&mut o.clock_jump_ms)),
+];
+
+/// The released name of each setting that was renamed, and its present name. Both are accepted.
+const RENAMED: &[(&str, &str)] = &[
+    ("dots_named", "dot_log_entries"),
+    ("names_reorder", "reorder_directory_ops"),
+    ("roams", "switch_node"),
+    ("regrets", "delete_after_read"),
+    ("moves_on", "sliding_keys"),
+    ("bulks", "batch_percent"),
+    ("hasty", "batches_at_one"),
+    ("ends", "ttl_percent"),
+    ("tries", "attempts"),
+    ("birth_crashes", "bootstrap_crashes"),
+    ("core_first", "majority_first"),
+    ("birth_trouble", "bootstrap_faults"),
+    ("astray_every", "bad_write_every"),
+    ("forgeries", "forged_contexts"),
+    ("looks", "scans"),
 ];
 
 const fn setting(
@@ -160,7 +179,9 @@ pub(super) fn read<'t>(
     options: &mut Options,
 ) {
     for setting in SETTINGS.iter().filter(|setting| setting.section == section) {
-        if let Some(value) = fields.take(setting.name) {
+        let renamed = RENAMED.iter().find(|(_, name)| *name == setting.name);
+        let old = renamed.and_then(|(old, _)| fields.take_alias(parser, old, setting.name));
+        if let Some(value) = fields.take(setting.name).or(old) {
             setting.read(parser, value, options);
         }
     }
@@ -171,7 +192,11 @@ pub(super) fn read<'t>(
 pub(super) fn named_faults<'t>(parser: &Parser<'t>, value: &'t Value<'t>, options: &mut Options) {
     let names: Vec<&str> = SETTINGS.iter().filter_map(|setting| setting.fault(options)).collect();
     for word in parser.list(value).unwrap_or_default() {
-        let Some(word) = parser.word(word, "random fault", &names) else { continue };
+        // The released name of `bad_write`.
+        let old = (word.get_ref().as_str() == Some("astray")).then_some("bad_write");
+        let Some(word) = old.or_else(|| parser.word(word, "random fault", &names)) else {
+            continue;
+        };
         let setting = SETTINGS.iter().find(|setting| setting.fault(options) == Some(word));
         match setting.map(|setting| (setting.slot)(options)) {
             Some(Slot::Time(every_us)) if *every_us == 0 => *every_us = USUAL_EVERY_US,
@@ -199,7 +224,8 @@ pub(super) fn written(options: &Options) -> BTreeMap<&'static str, Vec<String>> 
 /// The section and name of every setting.
 #[cfg(test)]
 pub(super) fn names() -> impl Iterator<Item = (&'static str, &'static str)> {
-    SETTINGS.iter().map(|setting| (setting.section, setting.name))
+    let old = RENAMED.iter().map(|(old, _)| ("renamed", *old));
+    SETTINGS.iter().map(|setting| (setting.section, setting.name)).chain(old)
 }
 
 impl Setting {

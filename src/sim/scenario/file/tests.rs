@@ -357,6 +357,29 @@ fn all_errors_are_reported_at_once_including_syntax_errors() {
 }
 
 #[test]
+fn every_released_key_still_loads() {
+    let text = include_str!("../../../../tests/fixtures/ba1197c/scenario.toml");
+    let scenario = Scenario::from_toml(text).unwrap();
+    let Options { regrets, hasty, ends, tries, moves_on, .. } = scenario.options;
+    assert_eq!((regrets, hasty, ends, tries, moves_on), (3, 4, 25, 2, true));
+    assert!(scenario.to_toml().contains("\nttl_percent = 25\n"));
+    check_round_trip(&scenario);
+}
+
+#[test]
+fn a_released_fault_name_equals_its_present_name() {
+    let read = |name| Scenario::from_toml(&format!("name = 'x'\n[random]\nfaults = ['{name}']"));
+    assert!(read("astray").unwrap().options.astray_every_us > 0);
+    assert_eq!(read("astray"), read("bad_write"));
+}
+
+#[test]
+fn a_setting_under_both_its_names_is_refused() {
+    let text = "name = 'x'\n[random]\nends = 1\nttl_percent = 2";
+    check_refused(text, &[(3, "`ends` is an older name of `ttl_percent`")]);
+}
+
+#[test]
 fn the_reference_names_every_setting_and_every_step() {
     let reference = include_str!("../../../../docs/simulations.md");
     for (section, name) in settings::names() {
