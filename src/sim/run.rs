@@ -82,7 +82,7 @@ pub(super) fn run_with(
     (into_outcome(world), driver, values)
 }
 
-/// Runs a scenario until it violates the invariant `invariant`, and returns that violation, if any.
+/// Runs a scenario until it violates `invariant`, and returns that violation, if any.
 pub(super) fn find_violation(scenario: Scenario, invariant: &'static str) -> Option<Violation> {
     let violations = planted::with(scenario.options.bug(), || {
         let mut world = World::new(scenario, false);

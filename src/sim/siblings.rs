@@ -89,7 +89,7 @@ fn a_contended_key_has_few_siblings_and_a_short_context() {
     let request = Request::Get { key: key.clone(), siblings: true };
     let via = Some(0);
     world.with_clients(|clients, io| {
-        clients.submit(io, Operation { client, via, request, level: Level::Quorum, expect: None })
+        clients.submit(io, Operation { client, via, request, level: Level::Quorum, expect: None });
     });
     world.run_until(world.env.now_us + 1_000_000);
     let token = URL_SAFE_NO_PAD.decode(&world.clients.json[client].contexts[&key].token).unwrap();

@@ -182,7 +182,7 @@ impl Client {
         env.schedule(delay, SimEvent::Client { client: self.index });
     }
 
-    /// Begins an operation on an idle client. An unexpected reply violates the invariant `invariant`.
+    /// Begins an operation on an idle client. An unexpected reply violates `invariant`.
     pub(in crate::sim) fn begin(
         &mut self,
         io: &mut Io<'_>,
@@ -369,23 +369,8 @@ impl Client {
                 return io.truth.violate("V1 replies are well-formed", text);
             }
         };
-        if pending.is_truncated {
-            let text = format!("client {client} got a reply to an incomplete request");
-            io.truth.violate("V1 a truncated request is not executed", text);
-        }
         let fate = answer.fate();
-        io.env.tally.count(fate);
-        if let Some((expected, invariant)) = &pending.expect
-            && !answer.is(expected)
-            && !liveness::retry_if_slow_disk(io.env, io.truth, invariant, &pending.kind, &answer)
-        {
-            let text = format!("expected the reply {expected}, got {}", bytes.escape_ascii());
-            io.truth.history.violate(invariant, &pending.kind.key(), text);
-        }
-        if pending.kind.is_asked_for() {
-            let is_read = matches!(pending.kind, Kind::Read { .. });
-            io.tell_driver(self.index, || answer.told(is_read));
-        }
+        pending.check_reply(io, client, &answer, bytes);
         self.session.on_answer(io, &pending.kind, &answer);
         match pending.kind {
             Kind::Read { key, siblings, majority } => {
@@ -565,6 +550,26 @@ fn on_final_read(io: &mut Io<'_>, key: &Key, answer: &Answer) {
 }
 
 impl Pending {
+    /// Counts a reply, compares it with the expected one, and passes it to the application.
+    fn check_reply(&self, io: &mut Io<'_>, client: usize, answer: &Answer, bytes: &[u8]) {
+        if self.is_truncated {
+            let text = format!("client {client} got a reply to an incomplete request");
+            io.truth.violate("V1 a truncated request is not executed", text);
+        }
+        io.env.tally.count(answer.fate());
+        if let Some((expected, invariant)) = &self.expect
+            && !answer.is(expected)
+            && !liveness::retry_if_slow_disk(io.env, io.truth, invariant, &self.kind, answer)
+        {
+            let text = format!("expected the reply {expected}, got {}", bytes.escape_ascii());
+            io.truth.history.violate(invariant, &self.kind.key(), text);
+        }
+        if self.kind.is_asked_for() {
+            let is_read = matches!(self.kind, Kind::Read { .. });
+            io.tell_driver(client, || answer.told(is_read));
+        }
+    }
+
     /// The outcome if no reply comes: unknown, except that a partial request or an invalid token
     /// must never be applied.
     fn fate_without_reply(&self) -> Fate {

@@ -95,7 +95,7 @@ impl Clients {
 
     /// Starts all clients that generate random operations.
     pub(super) fn start(&mut self, io: &mut Io<'_>) {
-        self.pipelines.iter().for_each(|client| client.sleep(io.env));
+        self.pipelines.iter().for_each(|client| client.schedule_poll(io.env));
         self.transactions.start(io.env);
         if !self.timed.is_empty() {
             io.env.schedule(0, SimEvent::Tick);

@@ -132,7 +132,7 @@ impl SentWrite {
         fate: Fate,
         known: &str,
     ) -> Option<Prepared> {
-        let SentWrite { key, ids, .. } = &self;
+        let Self { key, ids, .. } = &self;
         let is_excused = ids.iter().any(|&id| io.truth.history.is_write_lost(id));
         if known == "not_applied" && !is_excused {
             io.env.tally.not_applied += 1;

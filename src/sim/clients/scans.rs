@@ -128,7 +128,7 @@ impl Query {
             }
             Self::Search(_) => unreachable!("the oracle of searches reads their replies"),
             Self::Explain { key, at_rest } => {
-                check_explained(io.truth, io.hosts, &key, at_rest, &answer.replicas)
+                check_explained(io.truth, io.hosts, &key, at_rest, &answer.replicas);
             }
         }
         None

@@ -10,7 +10,7 @@ use super::planner::Plan;
 use super::{Fault, NodeFault, Part, Planner, operator};
 use crate::cluster::message::CODE_REMOVED;
 use crate::cluster::ring::{CODE_UNKNOWN_MEMBER, Command};
-use crate::sim::oracle::ring;
+use crate::sim::oracle::ring_watch;
 use crate::sim::world::network::Place;
 use crate::sim::world::process::Process;
 use crate::sim::world::{SimEvent, World};
@@ -145,7 +145,7 @@ impl World {
 
     /// Handles the end of a process. Returns whether its node was removed, and so stays down.
     pub(in crate::sim) fn on_removal(&mut self, place: Place, why: &str) -> bool {
-        ring::watch(&mut self.truth, &self.hosts, place);
+        ring_watch::observe(&mut self.truth, &self.hosts, place);
         // The member that it was to replace is gone, so the operator drops the flag, as advised.
         self.hosts[place].replaces &= !why.starts_with(CODE_UNKNOWN_MEMBER);
         if !why.starts_with(CODE_REMOVED) || self.hosts[place].original.is_some() {

@@ -106,7 +106,7 @@ mod tests {
     }
 
     /// Power loss drops a hint's latest events. Nothing depends on them, even if another hint of
-    /// the key holds them (random seed 477) or the surviving context covers them (seed 1041).
+    /// the key holds them or the surviving context covers them.
     #[test]
     fn a_hint_must_deliver_only_the_events_in_its_own_records() {
         assert!(complains(b"one", &dots()));

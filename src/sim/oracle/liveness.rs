@@ -98,7 +98,7 @@ fn query_core(world: &mut World, core: &[Place]) {
                 let (level, expect) = (Level::Quorum, Some(Answered::Ok));
                 let operation = Operation { client, via, request, level, expect };
                 world.with_clients(|clients, io| {
-                    clients.json[client].begin(io, operation, MAJORITY_IS_LIVE)
+                    clients.json[client].begin(io, operation, MAJORITY_IS_LIVE);
                 });
             }
         }

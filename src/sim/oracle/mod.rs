@@ -16,7 +16,7 @@ mod paxos;
 pub(super) mod pending_calls;
 pub(super) mod quorums;
 pub(super) mod recovery;
-pub(super) mod ring;
+pub(super) mod ring_watch;
 mod truth;
 pub(super) mod write_observer;
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::ledger::{Event, Ledger};
 use super::liveness::CheckerRetries;
-use super::ring::RingWatch;
+use super::ring_watch::RingWatch;
 use super::{Claim, History, WriteId};
 use crate::hash::{Key, PartitionId};
 use crate::sim::faults::budget::Budget;

@@ -1,6 +1,6 @@
 //! How a simulated client sends an operation on ordered keys, and what it makes of the answers.
 //!
-//! With `tries` above 1 a write through the log has an id and is sent through one node after the
+//! With retries enabled, a write through the log has an id and is sent through one node after the
 //! other, whatever was answered. Afterwards the client may ask for its outcome.
 
 use std::collections::BTreeMap;

@@ -85,7 +85,7 @@ impl PipelineClient {
     }
 
     /// Schedules the next poll.
-    pub(in crate::sim) fn sleep(&self, env: &mut Env) {
+    pub(in crate::sim) fn schedule_poll(&self, env: &mut Env) {
         env.schedule(POLL_US, SimEvent::Client { client: self.first });
     }
 
@@ -105,7 +105,7 @@ impl PipelineClient {
             Some(sent) if io.keeps_waiting(sent.connection, sent.at_us) => self.sent = Some(sent),
             Some(_) => self.hang_up(io),
         }
-        self.sleep(io.env);
+        self.schedule_poll(io.env);
     }
 
     fn send(&mut self, io: &mut Io<'_>) {

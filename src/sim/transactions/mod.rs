@@ -191,7 +191,7 @@ fn check_commit(world: &mut World, kind: usize) {
             }
             let write = Operation::last_write(kind, &mut world.clients.transactions.facts);
             world.with_clients(|all, io| {
-                all.transactions.send(io, 0, last.insert(write).clone(), false)
+                all.transactions.send(io, 0, last.insert(write).clone(), false);
             });
         }
         world.run_until(world.env.now_us + POLL_US);

@@ -383,8 +383,7 @@ mod tests {
     use crate::sim::world::World;
 
     /// Frames must not overtake the handshake that completes their link. Otherwise the receiver
-    /// resets the unknown link, the reset closes the next link, and links keep flapping (random
-    /// seed 581 with buckets).
+    /// resets the unknown link, the reset closes the next link, and links keep flapping.
     #[test]
     fn links_stay_up_when_messages_are_reordered() {
         for seed in 0..8 {

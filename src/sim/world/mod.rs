@@ -26,7 +26,7 @@ use super::clients::Clients;
 use super::clients::io::{Connection, Io};
 use super::faults::{Fault, Operator, Planner, Stopping};
 use super::oracle::write_observer::WriteObserver;
-use super::oracle::{Fate, GroundTruth, Layouts, Promises, recovery, ring};
+use super::oracle::{Fate, GroundTruth, Layouts, Promises, recovery, ring_watch};
 use super::scenario::{Operation, Scenario};
 use super::trace::payload::{Details, Facts};
 use super::trace::{Lane, payload};
@@ -402,7 +402,7 @@ impl World {
             }
         }
         self.effects = effects;
-        ring::watch(&mut self.truth, &self.hosts, place);
+        ring_watch::observe(&mut self.truth, &self.hosts, place);
         self.hosts.plan_wake(&mut self.env, place);
     }
 
@@ -423,7 +423,7 @@ impl World {
                 self.env.schedule(delay, SimEvent::Read { place, pid, shard, id: read.id, op });
             }
             Effect::Send(to, bytes) => {
-                self.links.send(&mut self.env, &self.hosts, place, to, bytes)
+                self.links.send(&mut self.env, &self.hosts, place, to, bytes);
             }
             Effect::States(statement) => statement.check(&mut self.truth, &self.hosts, place),
             Effect::Close(node) => self.close_link(place, node),

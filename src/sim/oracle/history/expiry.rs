@@ -246,8 +246,7 @@ mod tests {
     }
 
     /// The first attempt's coordinator had a fast clock, which was correct again when another node
-    /// wrote the value. The first attempt's delete removed it (`expiry_under_clock_skew.toml`, seed
-    /// 665).
+    /// wrote the value. The first attempt's delete removed it.
     #[test]
     fn a_retry_counts_as_expired_if_an_earlier_attempt_had_expired() {
         for (expiry_ms, request, is_expired) in
@@ -276,7 +275,7 @@ mod tests {
         }
     }
 
-    /// An expired batch was replayed under an id that its client had reused (seed 208130976).
+    /// An expired batch was replayed under an id that its client had reused.
     #[test]
     fn an_expired_attempt_is_credited_only_to_a_write_that_expires() {
         for (write, dots) in [(WriteId(1), 1), (WriteId(2), 2)] {

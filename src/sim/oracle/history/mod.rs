@@ -400,8 +400,8 @@ impl History {
         event.is_some_and(|event| event.value.as_ref() != Some(value))
     }
 
-    /// Records the outcome reported to the client. `at_quorum` means that every later quorum read must
-    /// see the write.
+    /// Records the outcome reported to the client. `at_quorum` means that every later quorum read
+    /// must see the write.
     pub fn told(&mut self, id: WriteId, fate: Fate, at_us: u64, at_quorum: bool) {
         if let Some(write) = self.writes.get_mut(&id) {
             write.fate = fate;

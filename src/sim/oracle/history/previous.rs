@@ -24,7 +24,7 @@ impl History {
                 "write {} returned {value} as the previous value, but did not replace it",
                 id.0
             );
-            self.violate("W4 a write returns the value that it replaced", key, text);
+            self.violate("D5 a write returns the value that it replaced", key, text);
         }
     }
 }

@@ -89,7 +89,7 @@ fn a_refused_write_must_never_appear() {
 
 /// Bit rot erases the only record of what the second write superseded. A later write on top of it
 /// does not know that either, even if its client read the value before the loss, because tokens do
-/// not carry a value's past (random seed 1266).
+/// not carry a value's past.
 #[test]
 fn later_writes_do_not_inherit_a_past_lost_to_corruption() {
     for [before, after] in [[false, false], [true, false], [false, true]] {
@@ -126,7 +126,7 @@ fn later_writes_do_not_inherit_a_past_lost_to_corruption() {
 }
 
 /// A value is on two nodes, one of which received it during a rebuild. Both restart and forget what
-/// it superseded, which the other nodes still hold (random seed 566).
+/// it superseded, which the other nodes still hold.
 #[test]
 fn a_rebuilding_replica_passes_on_no_causal_past() {
     for rebuilt in [false, true] {
@@ -144,8 +144,8 @@ fn a_rebuilding_replica_passes_on_no_causal_past() {
 }
 
 /// A disk misdirected the write of the second value. Its node detected that on reading, copied the
-/// other replicas' data, and told them of the dot, which is all that remains (random seed 9108). Or
-/// a later record also holds the value, without what it superseded (seed 1253).
+/// other replicas' data, and told them of the dot, which is all that remains. Or a later record
+/// also holds the value, without what it superseded.
 #[test]
 fn values_replaced_by_a_lost_write_may_reappear() {
     for live in [&[1][..], &[1, 2]] {
@@ -157,7 +157,7 @@ fn values_replaced_by_a_lost_write_may_reappear() {
 }
 
 /// One disk silently dropped a value. Its node still claimed to know the event, and so removed the
-/// value from the other replicas (random seed 430).
+/// value from the other replicas.
 #[test]
 fn a_lost_write_is_not_excused_if_another_disk_stored_it() {
     for has_copy in [false, true] {

@@ -556,8 +556,7 @@ mod tests {
     use crate::sim::world::World;
     use crate::time::Hlc;
 
-    /// A disk may silently lose a value or a batch's completion, but not a batch log. Random seed
-    /// 296 found a partial batch whose batch log had rotted in the tail of its node's log.
+    /// A disk may silently lose a value or a batch's completion, but not a batch log.
     #[test]
     fn a_batch_log_is_never_lost_silently() {
         let dot = Dot { actor: Actor(1), seq: 1 };
@@ -579,8 +578,7 @@ mod tests {
     }
 
     /// The last commit record of a sealed segment rots, and power is lost. Recovery keeps the
-    /// group, because the next segment proves that it was synced, and so must the ledger (random
-    /// seed 84).
+    /// group, because the next segment proves that it was synced, and so must the ledger.
     #[test]
     fn a_group_proved_by_a_later_segment_needs_no_commit_record() {
         let options = Options { segment_bytes: 16 * 1024, ..Options::calm(3) };
@@ -626,7 +624,7 @@ mod tests {
     }
 
     /// One sector holds the log's last commit groups and every record that proves them synced. If
-    /// it rots, recovery treats all of them as a torn tail (random seed 1397).
+    /// it rots, recovery treats all of them as a torn tail.
     #[test]
     fn groups_corrupted_with_their_proof_count_as_a_torn_tail() {
         let ledger = worked().truth.ledger;
@@ -642,7 +640,7 @@ mod tests {
     }
 
     /// A power loss took the start of a control-plane commit group, and then the preceding record
-    /// rotted. Recovery cannot tell that from a Paxos promise in a dead sector (random seed 990).
+    /// rotted. Recovery cannot tell that from a Paxos promise in a dead sector.
     #[test]
     fn rot_spares_the_record_before_the_hole_of_a_torn_group() {
         let mut world = worked();
@@ -656,7 +654,7 @@ mod tests {
     }
 
     /// Only the newest record of a key counts. If it carries the only copy of an older value,
-    /// losing the write loses that value too (random seed 51246).
+    /// losing the write loses that value too.
     #[test]
     fn the_only_copy_of_an_older_value_is_not_lost_with_a_newer_one() {
         let mut world = worked();
@@ -688,7 +686,7 @@ mod tests {
     }
 
     /// A write superseded the only copy of a value, and the disk lost the write. Its record does
-    /// not say what it supersedes, so both were lost at once (random seeds 1172 and 1664).
+    /// not say what it supersedes, so both were lost at once.
     #[test]
     fn the_only_copy_of_a_value_is_not_lost_with_what_replaces_it() {
         let mut world = worked();

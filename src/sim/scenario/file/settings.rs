@@ -187,8 +187,8 @@ pub(super) fn read<'t>(
     }
 }
 
-/// Enables the faults listed in `faults` at [`USUAL_EVERY_US`] or [`USUAL_PROBABILITY`], unless their
-/// own setting gives a rate.
+/// Enables the faults listed in `faults` at [`USUAL_EVERY_US`] or [`USUAL_PROBABILITY`], unless
+/// their own setting gives a rate.
 pub(super) fn named_faults<'t>(parser: &Parser<'t>, value: &'t Value<'t>, options: &mut Options) {
     let names: Vec<&str> = SETTINGS.iter().filter_map(|setting| setting.fault(options)).collect();
     for word in parser.list(value).unwrap_or_default() {
@@ -201,7 +201,7 @@ pub(super) fn named_faults<'t>(parser: &Parser<'t>, value: &'t Value<'t>, option
         match setting.map(|setting| (setting.slot)(options)) {
             Some(Slot::Time(every_us)) if *every_us == 0 => *every_us = USUAL_EVERY_US,
             Some(Slot::Probability(probability)) if *probability == 0 => {
-                *probability = USUAL_PROBABILITY
+                *probability = USUAL_PROBABILITY;
             }
             Some(_) | None => {}
         }

@@ -58,7 +58,7 @@ impl RingWatch {
 }
 
 /// Notes a node's layout, and audits all reads when one of its shards has a new ring epoch.
-pub(in crate::sim) fn watch(truth: &mut GroundTruth, hosts: &Hosts, place: Place) {
+pub(in crate::sim) fn observe(truth: &mut GroundTruth, hosts: &Hosts, place: Place) {
     let Some(process) = &hosts[place].process else { return };
     let Some(layout) = hosts[place].layout() else { return };
     if truth.ring.newest.as_ref().is_none_or(|newest| newest.epoch < layout.epoch) {
