@@ -20,8 +20,9 @@ use super::oracle::Violation;
 use super::run::{find_violation, run};
 use super::scenario::options::Options;
 use super::scenario::{Action, Context, Operation, Request, Scenario, Step};
+use super::world::Place;
 use super::world::disk::DiskFaults;
-use super::world::network::{NetworkFaults, Place};
+use super::world::network::NetworkFaults;
 use crate::api::Level;
 use crate::hash::Key;
 

@@ -14,7 +14,7 @@ use rand::RngExt as _;
 use super::clients::io::Io;
 use super::resp::replies::Reply;
 use super::resp::{Poll, words};
-use super::world::rng::Family;
+use super::world::Family;
 
 const ONLY_PUBLISHED: &str = "U1 subscribers get only published messages, once";
 const DELIVERED: &str = "U2 a message reaches its subscribers";

@@ -9,11 +9,8 @@ use crate::hash::Key;
 use crate::sim::application::{Answer, Driver};
 use crate::sim::oracle::GroundTruth;
 use crate::sim::resp::Inbox;
-use crate::sim::world::SimEvent;
 use crate::sim::world::clock::UNIX_MS_START;
-use crate::sim::world::env::Env;
-use crate::sim::world::host::Hosts;
-use crate::sim::world::network::Place;
+use crate::sim::world::{Env, Hosts, Place, SimEvent};
 
 pub(in crate::sim) struct Io<'a> {
     pub(in crate::sim) env: &'a mut Env,

@@ -27,8 +27,7 @@ use crate::sim::ordered::OrderedClient;
 use crate::sim::scenario::{Answered, Operation, Request};
 use crate::sim::search::{Found, Searcher};
 use crate::sim::trace::{Lane, payload};
-use crate::sim::world::SimEvent;
-use crate::sim::world::env::Env;
+use crate::sim::world::{Env, SimEvent};
 
 /// Client timeout, after which the outcome counts as unknown.
 pub(in crate::sim) const CLIENT_TIMEOUT_US: u64 = 6_000_000;

@@ -22,9 +22,7 @@ use super::scenario::{Action, Operation, Step};
 use super::search::Searcher;
 use super::subscribers::PubSub;
 use super::transactions::Transactions;
-use super::world::SimEvent;
-use super::world::env::Env;
-use super::world::network::Place;
+use super::world::{Env, Place, SimEvent};
 use crate::hash::Key;
 use io::Io;
 pub(super) use json::{

@@ -13,8 +13,7 @@ use crate::sim::oracle::{GroundTruth, Scan};
 use crate::sim::ordered::bucket_of;
 use crate::sim::scenario::Answered;
 use crate::sim::search::Probe;
-use crate::sim::world::World;
-use crate::sim::world::host::Hosts;
+use crate::sim::world::{Hosts, World};
 
 /// Number of keys to explain in the quiescent cluster.
 const EXPLAINED: usize = 3;

@@ -13,8 +13,7 @@ use crate::api::Level;
 use crate::hash::Key;
 use crate::sim::Options;
 use crate::sim::scenario::{Context, Forgery, ONLY_IF, Request};
-use crate::sim::world::env::Env;
-use crate::sim::world::network::Place;
+use crate::sim::world::{Env, Place};
 
 /// With `moves_on`, the active window covers one key in this many.
 const MOVES: usize = 6;

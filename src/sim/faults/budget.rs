@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use crate::sim::oracle::ledger::Ledger;
-use crate::sim::world::network::Place;
+use crate::sim::world::Place;
 use crate::store::FileName;
 use crate::store::inspect::{Inspected, InspectedKind, InspectedSegment};
 

@@ -8,11 +8,9 @@ use rand::seq::SliceRandom as _;
 
 use super::planner::Plan;
 use super::{Fault, Planner};
-use crate::sim::world::SimEvent;
 use crate::sim::world::disk::SECTOR_BYTES;
 use crate::sim::world::disk_events::Disks;
-use crate::sim::world::network::Place;
-use crate::sim::world::rng::Family;
+use crate::sim::world::{Family, Place, SimEvent};
 use crate::store::FileName;
 use crate::store::inspect::{Inspected, InspectedSegment};
 

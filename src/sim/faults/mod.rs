@@ -27,11 +27,9 @@ pub use process::NodeFault;
 pub(super) use sickness::Stopping;
 
 use super::trace::payload;
-use super::world::World;
 use super::world::clock::WallClock;
 use super::world::disk::Unsynced;
-use super::world::network::Place;
-use super::world::rng::Family;
+use super::world::{Family, Place, World};
 use crate::store::FileName;
 
 /// A fault, or the recovery from one.

@@ -13,12 +13,7 @@ use crate::cluster::Layout;
 use crate::cluster::ring::Command;
 use crate::limits::REPLICAS_MAX;
 use crate::sim::oracle::GroundTruth;
-use crate::sim::world::disk::SimDisk;
-use crate::sim::world::env::Env;
-use crate::sim::world::host::Hosts;
-use crate::sim::world::network::Place;
-use crate::sim::world::process::Process;
-use crate::sim::world::rng::Family;
+use crate::sim::world::{Env, Family, Hosts, Place, Process, SimDisk};
 
 #[derive(Debug, Default)]
 pub(in crate::sim) struct Operator {

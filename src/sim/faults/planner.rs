@@ -11,8 +11,7 @@ use super::{Fault, NodeFault, RingStep};
 use crate::sim::Options;
 use crate::sim::scenario::{Action, Scenario, Step};
 use crate::sim::world::disk::Unsynced;
-use crate::sim::world::network::Place;
-use crate::sim::world::rng::{Family, SimRng};
+use crate::sim::world::{Family, Place, SimRng};
 
 /// Time that bootstrap takes once all nodes are running.
 const BOOTSTRAP_US: u64 = 1_300_000;

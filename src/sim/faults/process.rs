@@ -9,12 +9,7 @@ use crate::cluster;
 use crate::cluster::message::Extent;
 use crate::limits::CHANGE_TIMEOUT_MS;
 use crate::sim::oracle::GroundTruth;
-use crate::sim::world::World;
-use crate::sim::world::disk::SimDisk;
-use crate::sim::world::env::Env;
-use crate::sim::world::host::{Host, Hosts};
-use crate::sim::world::network::Place;
-use crate::sim::world::process::Process;
+use crate::sim::world::{Env, Host, Hosts, Place, Process, SimDisk, World};
 
 /// A fault of one node, or an operator action on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,9 +11,7 @@ use super::{Fault, NodeFault, Part, Planner, operator};
 use crate::cluster::message::CODE_REMOVED;
 use crate::cluster::ring::{CODE_UNKNOWN_MEMBER, Command};
 use crate::sim::oracle::ring_watch;
-use crate::sim::world::network::Place;
-use crate::sim::world::process::Process;
-use crate::sim::world::{SimEvent, World};
+use crate::sim::world::{Place, Process, SimEvent, World};
 
 /// Time limit for the ring changes that are under way when all faults are healed.
 const FINISHING_US: u64 = 90_000_000;

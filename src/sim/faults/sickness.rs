@@ -6,9 +6,7 @@ use rand::RngExt as _;
 use super::planner::Plan;
 use super::{DiskFault, Fault, NodeFault, Planner, RingStep};
 use crate::api::Mode;
-use crate::sim::world::network::Place;
-use crate::sim::world::process::Process;
-use crate::sim::world::{SimEvent, World};
+use crate::sim::world::{Place, Process, SimEvent, World};
 
 /// The longest time that a stopping node takes to hand over.
 const HANDOVER_US: u64 = 1_000_000;

@@ -9,9 +9,7 @@ use crate::hash::Key;
 use crate::sim::clients::Clients;
 use crate::sim::scenario::options::Options;
 use crate::sim::scenario::{Context, Forgery, Operation, Request, Scenario};
-use crate::sim::world::network::Place;
-use crate::sim::world::rng::Family;
-use crate::sim::world::{SimEvent, World};
+use crate::sim::world::{Family, Place, SimEvent, World};
 use crate::store::{DiskOp, FileName};
 
 /// A three-node cluster that has been under load for a while.

@@ -14,8 +14,7 @@ use crate::sim::clients::io::Io;
 use crate::sim::resp::replies::Reply;
 use crate::sim::resp::{Poll, words};
 use crate::sim::world::health::Condition;
-use crate::sim::world::network::Place;
-use crate::sim::world::rng::Family;
+use crate::sim::world::{Family, Place};
 
 const AVAILABLE: &str = "V2 a healthy majority serves the log";
 /// Time for a failure to be detected, for a request that it caught to time out, and for two more.

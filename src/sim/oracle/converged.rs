@@ -12,9 +12,7 @@ use crate::causality::Dot;
 use crate::hash::Key;
 use crate::sim::clients::SCENARIO;
 use crate::sim::scenario::Expectation;
-use crate::sim::world::World;
-use crate::sim::world::host::Hosts;
-use crate::sim::world::network::Place;
+use crate::sim::world::{Hosts, Place, World};
 
 /// Time limit for convergence after the last fault.
 const HEALING_US: u64 = 30_000_000;

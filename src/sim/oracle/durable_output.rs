@@ -9,8 +9,7 @@ use serde::Deserialize;
 use super::{GroundTruth, WriteId};
 use crate::causality::{Dot, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
-use crate::sim::world::host::Hosts;
-use crate::sim::world::network::Place;
+use crate::sim::world::{Hosts, Place};
 
 /// A claim that an outgoing message makes about its sender's state.
 #[derive(Clone, Debug)]

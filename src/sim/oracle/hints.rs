@@ -7,8 +7,7 @@ use crate::causality::Dot;
 use crate::hash::Key;
 use crate::shard::message::ReplicaItem;
 use crate::shard::{HINT_BUCKET, Record, hinted};
-use crate::sim::world::host::Hosts;
-use crate::sim::world::network::Place;
+use crate::sim::world::{Hosts, Place};
 
 /// The latest contents of each hint, by node and hint key.
 #[derive(Debug, Default)]

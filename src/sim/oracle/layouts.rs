@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use super::GroundTruth;
 use crate::cluster::Layout;
-use crate::sim::world::host::Hosts;
-use crate::sim::world::network::Place;
+use crate::sim::world::{Hosts, Place};
 
 /// The layouts observed so far.
 #[derive(Debug, Default)]

@@ -10,10 +10,7 @@ use crate::api::Level;
 use crate::hash::Key;
 use crate::sim::clients::{Answer, CLIENT_TIMEOUT_US, Client, Kind};
 use crate::sim::scenario::{Answered, Context, Operation, Request};
-use crate::sim::world::env::Env;
-use crate::sim::world::host::Hosts;
-use crate::sim::world::network::Place;
-use crate::sim::world::{POLL_US, World};
+use crate::sim::world::{Env, Hosts, POLL_US, Place, World};
 use crate::sim::{Conditional, Verb};
 
 /// Time allowed for failure detection and reconnection.

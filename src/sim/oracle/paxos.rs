@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::message::Ballot;
-use crate::sim::world::network::Place;
+use crate::sim::world::Place;
 
 /// The highest promise that each node has sent: the Paxos instance and the ballot.
 #[derive(Debug, Default)]

@@ -12,9 +12,7 @@ use super::{GroundTruth, WriteId};
 use crate::causality::Dot;
 use crate::cluster::Layout;
 use crate::hash::{Key, PartitionId};
-use crate::sim::world::World;
-use crate::sim::world::host::Hosts;
-use crate::sim::world::network::Place;
+use crate::sim::world::{Hosts, Place, World};
 
 const MEET: &str = "Q2 read and write quorums intersect";
 /// The most recent ring epochs that are tried as a coordinator's.

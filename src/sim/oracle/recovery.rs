@@ -9,8 +9,7 @@ use std::collections::BTreeMap;
 use super::GroundTruth;
 use crate::causality::PartitionClock;
 use crate::hash::PartitionId;
-use crate::sim::world::host::Hosts;
-use crate::sim::world::network::Place;
+use crate::sim::world::{Hosts, Place};
 use crate::store::{Damage, DiskError};
 
 /// Checks the result of a process's log replay.

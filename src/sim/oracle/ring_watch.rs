@@ -6,8 +6,7 @@ use std::sync::Arc;
 use super::{GroundTruth, quorums};
 use crate::causality::NodeId;
 use crate::cluster::Layout;
-use crate::sim::world::host::Hosts;
-use crate::sim::world::network::Place;
+use crate::sim::world::{Hosts, Place};
 
 #[derive(Debug, Default)]
 pub(in crate::sim) struct RingWatch {

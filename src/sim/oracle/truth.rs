@@ -11,10 +11,8 @@ use super::{Claim, History, WriteId};
 use crate::hash::{Key, PartitionId};
 use crate::sim::faults::budget::Budget;
 use crate::sim::ordered::Ordered;
-use crate::sim::world::env::Env;
 use crate::sim::world::health::Health;
-use crate::sim::world::host::Hosts;
-use crate::sim::world::network::Place;
+use crate::sim::world::{Env, Hosts, Place};
 
 #[derive(Debug, Default)]
 pub(in crate::sim) struct GroundTruth {

@@ -13,10 +13,8 @@ use crate::sim::clients::workload::VALUE_BYTES_MAX;
 use crate::sim::ordered;
 use crate::sim::trace::payload::{Details, Facts};
 use crate::sim::trace::{EventId, Lane, payload};
-use crate::sim::world::env::Env;
-use crate::sim::world::host::{Host, Hosts};
-use crate::sim::world::network::Place;
-use crate::sim::world::process::{Effect, Process};
+use crate::sim::world::process::Effect;
+use crate::sim::world::{Env, Host, Hosts, Place, Process};
 use crate::store::Damage;
 
 /// Identifies a put: node, process incarnation, shard and sequence number.

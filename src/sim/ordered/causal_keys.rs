@@ -11,7 +11,7 @@ use crate::hash::{Key, PartitionId};
 use crate::shard::{AcceptedEntry, Record};
 use crate::sim::oracle::{History, Mint};
 use crate::sim::pipelines::is_pipeline_key;
-use crate::sim::world::network::Place;
+use crate::sim::world::Place;
 
 impl Ordered {
     /// Remembers a slot that a replica has accepted.

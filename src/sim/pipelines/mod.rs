@@ -11,7 +11,6 @@
 //! wrong clock may decide whether a value has expired, and once a disk has lost data.
 
 mod model;
-mod replies;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -21,12 +20,10 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::clients::io::Io;
 use super::oracle::GroundTruth;
-use super::world::SimEvent;
-use super::world::env::Env;
-use super::world::rng::{Family, SimRng};
+use super::resp::replies::{self, Reply};
+use super::world::{Env, Family, SimEvent, SimRng};
 use crate::hash::Key;
 use model::{BRIEF_TTL_MS, Command, Model};
-use replies::Reply;
 
 const IN_ORDER: &str = "N1 a pipeline is answered like a sequence of commands";
 const REFUSED_BEHIND_UNKNOWN: &str = "N2 nothing overtakes a write of unknown outcome";
@@ -135,7 +132,7 @@ impl PipelineClient {
     fn check(&mut self, io: &mut Io<'_>, sent: &Sent) {
         let mut unknown: BTreeSet<&String> = BTreeSet::new();
         for (command, reply) in sent.commands.iter().zip(&sent.replies[1..]) {
-            let (found, keys) = (reply.text(command), command.keys());
+            let (found, keys) = (command.describe(reply), command.keys());
             let turn = sent.connection - self.first + 1;
             write!(self.transcript, " ({turn}) {} -> {found:.40};", command.line())
                 .expect("writing to a String cannot fail");

@@ -7,12 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
+use crate::sim::resp::replies::Reply;
+
 /// A TTL that outlasts every run, in seconds.
 const LONG_TTL_S: u64 = 1_000_000;
 /// The longest TTL of [`Command::SetBriefly`], in milliseconds.
 pub(super) const BRIEF_TTL_MS: u64 = 40;
 /// What stands for any positive reply to `TTL`.
-pub(super) const SOME_TTL: &str = "some time";
+const SOME_TTL: &str = "some time";
 
 /// A command with its keys and values.
 #[derive(Clone, Debug)]
@@ -49,6 +51,24 @@ pub(super) struct Model {
 }
 
 impl Command {
+    /// A reply to this command, as the model would write it.
+    pub(super) fn describe(&self, reply: &Reply) -> String {
+        match reply {
+            Reply::Null => nil(),
+            Reply::Text(ttl) if matches!(self, Self::Ttl(_)) && !ttl.starts_with('-') => {
+                String::from(SOME_TTL)
+            }
+            Reply::Text(text) | Reply::Error(text) => text.clone(),
+            Reply::Array(items) => {
+                let mut items: Vec<String> = items.iter().map(|item| self.describe(item)).collect();
+                if matches!(self, Self::Keys(..)) {
+                    items.sort();
+                }
+                list(items)
+            }
+        }
+    }
+
     /// A random command on `keys`, which begin with `prefix`. `written` numbers the values.
     pub(super) fn draw(
         random: &mut Xoshiro256PlusPlus,
@@ -182,11 +202,11 @@ impl Model {
 }
 
 /// How a null reply is written.
-pub(super) fn nil() -> String {
+fn nil() -> String {
     String::from("nil")
 }
 
 /// How an array is written.
-pub(super) fn list(items: impl IntoIterator<Item = String>) -> String {
+fn list(items: impl IntoIterator<Item = String>) -> String {
     format!("[{}]", items.into_iter().collect::<Vec<_>>().join(" "))
 }

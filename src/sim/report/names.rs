@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::causality::{Actor, Dot};
 use crate::sim::trace::payload::Facts;
 use crate::sim::trace::{Lane, TraceEvent};
-use crate::sim::world::network::Place;
+use crate::sim::world::Place;
 
 /// Short names of actors.
 #[derive(Clone, Debug, Default)]

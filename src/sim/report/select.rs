@@ -13,7 +13,7 @@ use crate::shard::message::CallId;
 use crate::sim::run::Outcome;
 use crate::sim::trace::payload::Facts;
 use crate::sim::trace::{EventId, Lane, TraceEvent};
-use crate::sim::world::network::Place;
+use crate::sim::world::Place;
 
 /// The subject of a report.
 #[derive(Clone, Debug)]

@@ -8,8 +8,7 @@ pub(super) mod replies;
 use std::fmt::Write as _;
 
 use super::clients::io::Io;
-use super::world::SimEvent;
-use super::world::network::Place;
+use super::world::{Place, SimEvent};
 use replies::Reply;
 
 /// After this long without all its replies, a client hangs up.

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::Conditional;
 use super::faults::Fault;
-use super::world::network::Place;
+use super::world::Place;
 use crate::api::Level;
 use crate::hash::{Fingerprint, Key};
 use options::Options;

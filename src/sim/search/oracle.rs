@@ -20,8 +20,7 @@ use crate::search::protocol::{Findings, Scope, Task};
 use crate::search::{Document, TextIndex};
 use crate::sim::clients::io::Io;
 use crate::sim::oracle::{Reader, Witnessed};
-use crate::sim::world::World;
-use crate::sim::world::network::Place;
+use crate::sim::world::{Place, World};
 
 const F1: &str = "F1 a search covers each partition once";
 const F2: &str = "F2 a search matches a scan when idle";

@@ -9,10 +9,7 @@ use crate::hash::{BucketId, Key};
 use crate::sim::clients::io::Io;
 use crate::sim::clients::scans::Query;
 use crate::sim::clients::{Client, Kind, quoted};
-use crate::sim::world::env::Env;
-use crate::sim::world::host::Host;
-use crate::sim::world::network::Place;
-use crate::sim::world::rng::Family;
+use crate::sim::world::{Env, Family, Host, Place};
 
 /// The longest pause between two searches.
 const PAUSE_US: u64 = 400_000;

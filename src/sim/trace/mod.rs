@@ -16,7 +16,7 @@ pub(super) mod payload;
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::world::network::Place;
+use super::world::Place;
 use crate::hash::Key;
 use payload::{Details, Facts};
 

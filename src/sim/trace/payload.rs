@@ -15,7 +15,7 @@ use crate::hash::Key;
 use crate::shard::Record;
 use crate::shard::message::{CallId, HoldWork, Message, ReadAnswer};
 use crate::sim::faults::Fault;
-use crate::sim::world::network::Place;
+use crate::sim::world::Place;
 use crate::wire::peer::{self, Frame};
 
 /// Reports truncate values longer than this.

@@ -7,10 +7,7 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::disk::{SECTOR_BYTES, WriteTarget};
-use super::env::Env;
-use super::host::Hosts;
-use super::network::Place;
-use super::rng::Family;
+use super::{Env, Family, Hosts, Place};
 use crate::sim::faults::BadWrite;
 use crate::sim::oracle::GroundTruth;
 use crate::store::{DiskDone, DiskError, DiskOp, FileName};

@@ -5,9 +5,8 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::event_queue::EventQueue;
-use super::network::{Network, Place};
-use super::rng::{Family, SimRng};
-use super::{SimEvent, Tally};
+use super::network::Network;
+use super::{Family, Place, SimEvent, SimRng, Tally};
 use crate::api::Mode;
 use crate::sim::Options;
 use crate::sim::scenario::Step;

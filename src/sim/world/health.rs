@@ -1,10 +1,7 @@
 //! The true health of the cluster, for the oracles whose promises depend on it.
 
 use super::clock::UNIX_MS_START;
-use super::env::Env;
-use super::host::Hosts;
-use super::network::Place;
-use super::process::Process;
+use super::{Env, Hosts, Place, Process};
 use crate::sim::oracle::GroundTruth;
 use crate::sim::oracle::liveness::SLOW_DISK_US;
 

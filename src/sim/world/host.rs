@@ -6,12 +6,9 @@ use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
 
-use super::SimEvent;
 use super::clock::WallClock;
-use super::disk::SimDisk;
-use super::env::Env;
-use super::network::Place;
-use super::process::{Process, Setup, Shards};
+use super::process::{Setup, Shards};
+use super::{Env, Place, Process, SimDisk, SimEvent};
 use crate::api::Mode;
 use crate::causality::{Actor, NodeId};
 use crate::cluster::message::Extent;

@@ -9,12 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Bytes, BytesMut};
 use rand::RngExt as _;
 
-use super::env::Env;
-use super::host::Hosts;
-use super::network::{Copies, Place};
-use super::process::{Process, place_of};
-use super::rng::Family;
-use super::{SimEvent, World, peer_auth};
+use super::network::Copies;
+use super::process::place_of;
+use super::{Env, Family, Hosts, Place, Process, SimEvent, World, peer_auth};
 use crate::causality::NodeId;
 use crate::cluster::message::CODE_STARTING;
 use crate::cluster::{self, Hello, Secret};

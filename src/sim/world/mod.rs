@@ -7,16 +7,16 @@
 pub(super) mod clock;
 pub(super) mod disk;
 pub(super) mod disk_events;
-pub(super) mod env;
+mod env;
 mod event_queue;
 pub(super) mod health;
-pub(super) mod host;
+mod host;
 pub(super) mod links;
 pub(super) mod log_driver;
 pub(super) mod network;
 pub(super) mod peer_auth;
 pub(super) mod process;
-pub(super) mod rng;
+mod rng;
 
 use bytes::Bytes;
 use rand::RngExt as _;
@@ -34,12 +34,15 @@ use crate::cluster;
 use crate::store::{DiskError, DiskOp, IoId, ReadId};
 use crate::time::Now;
 use disk_events::Disks;
-use env::Env;
-use host::Hosts;
 use links::{Links, Step};
-use network::Place;
-use process::{Effect, Process, Shards};
-use rng::Family;
+use process::{Effect, Shards};
+
+pub(super) use disk::SimDisk;
+pub(super) use env::Env;
+pub(super) use host::{Host, Hosts};
+pub(super) use network::Place;
+pub(super) use process::Process;
+pub(super) use rng::{Family, SimRng};
 
 /// Maximum delay before a shard's turn; inputs that arrive meanwhile share that turn.
 const TURN_US: u64 = 40;

@@ -9,8 +9,8 @@ use std::sync::atomic::AtomicU64;
 
 use bytes::{Bytes, BytesMut};
 
+use super::Place;
 use super::log_driver::LogDriver;
-use super::network::Place;
 use crate::causality::{NodeId, PartitionClock};
 use crate::cluster::message::{Ballot, CODE_STARTING, Extent};
 use crate::cluster::ring::Command;

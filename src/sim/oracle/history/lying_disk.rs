@@ -3,7 +3,7 @@
 
 use super::{Dots, Event, History};
 use crate::hash::{Key, PartitionId};
-use crate::sim::world::network::Place;
+use crate::sim::world::Place;
 
 impl History {
     /// Records that a node's disk acknowledged these events without storing them.

@@ -35,7 +35,7 @@ use crate::api::RequestId;
 use crate::causality::{Dot, Entry, VersionVector};
 use crate::hash::{Key, PartitionId};
 use crate::shard::BATCH_LOG_BUCKET;
-use crate::sim::world::network::Place;
+use crate::sim::world::Place;
 use causal_past::join_shown;
 
 /// Identifies a client write; all attempts of a write share one id.

@@ -18,8 +18,7 @@ use crate::hash::{Key, PartitionId};
 #[cfg(test)]
 use crate::shard::message::ReplicaItem;
 use crate::shard::{ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, Record, hinted};
-use crate::sim::world::disk::SimDisk;
-use crate::sim::world::network::Place;
+use crate::sim::world::{Place, SimDisk};
 use crate::store::FileName;
 use crate::store::inspect::{Inspected, InspectedKind, InspectedSegment};
 use file_records::{Clocks, Kept, SegmentFile};
