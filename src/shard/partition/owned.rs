@@ -23,7 +23,7 @@ use crate::shard::table::{Batch, Group, Record, Records, Table};
 #[derive(Debug)]
 pub(in crate::shard) struct Partitions {
     /// Partition p is at index p / shards.
-    partitions: Vec<Option<Partition>>,
+    by_index: Vec<Option<Partition>>,
     shard: u16,
     shards: u16,
     /// Batch logs put since the list was last taken, and whether each one now exists.
@@ -50,7 +50,7 @@ impl Partitions {
     pub(in crate::shard) fn new(shard: u16, shards: u16) -> Self {
         assert!(shard < shards, "a shard is one of the shards of its node");
         Self {
-            partitions: Vec::new(),
+            by_index: Vec::new(),
             shard,
             shards,
             batch_logs: Vec::new(),
@@ -76,7 +76,7 @@ impl Partitions {
 
     /// A partition that is owned here.
     pub(in crate::shard) fn owned(&self, id: PartitionId) -> Option<&Partition> {
-        if self.belongs_here(id) { self.partitions.get(self.index(id))?.as_ref() } else { None }
+        if self.belongs_here(id) { self.by_index.get(self.index(id))?.as_ref() } else { None }
     }
 
     /// A partition that is owned here and may be served.
@@ -86,44 +86,44 @@ impl Partitions {
 
     /// Prefetches a partition into the CPU cache.
     pub(in crate::shard) fn prefetch(&self, id: PartitionId) {
-        self.partitions.get(self.index(id)).into_iter().for_each(prefetch::fetch);
+        self.by_index.get(self.index(id)).into_iter().for_each(prefetch::fetch);
     }
 
     /// All partitions that are owned here.
     pub(in crate::shard) fn iter(&self) -> impl Iterator<Item = &Partition> {
-        self.partitions.iter().flatten()
+        self.by_index.iter().flatten()
     }
 
     /// A partition that is owned here.
     pub(in crate::shard) fn owned_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
         let index = self.index(id);
-        if self.belongs_here(id) { self.partitions.get_mut(index)?.as_mut() } else { None }
+        if self.belongs_here(id) { self.by_index.get_mut(index)?.as_mut() } else { None }
     }
 
     /// Takes over a partition.
     pub(in crate::shard) fn own(&mut self, partition: Partition) {
         let index = self.index(partition.id());
-        if self.partitions.len() <= index {
-            self.partitions.resize_with(index + 1, || None);
+        if self.by_index.len() <= index {
+            self.by_index.resize_with(index + 1, || None);
         }
-        let before = self.partitions[index].replace(partition);
+        let before = self.by_index[index].replace(partition);
         assert!(before.is_none(), "a partition is taken over once");
     }
 
     /// Gives up a partition.
     pub(in crate::shard) fn disown(&mut self, id: PartitionId) -> Option<Partition> {
         let index = self.index(id);
-        self.partitions.get_mut(index)?.take()
+        self.by_index.get_mut(index)?.take()
     }
 
     /// Mints under `actor` from now on, in every partition.
     pub(in crate::shard) fn open(&mut self, actor: Option<Actor>) {
-        self.partitions.iter_mut().flatten().for_each(|partition| partition.open(actor));
+        self.by_index.iter_mut().flatten().for_each(|partition| partition.open(actor));
     }
 
     /// Iterates mutably over the owned partitions.
     pub(in crate::shard) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
-        self.partitions.iter_mut().flatten()
+        self.by_index.iter_mut().flatten()
     }
 
     /// Puts records that were just minted or absorbed.
@@ -191,7 +191,7 @@ impl Partitions {
 
     /// Schedules a purge for the records whose contexts may have become redundant.
     pub(in crate::shard) fn schedule_garbage(&mut self) {
-        for partition in self.partitions.iter_mut().flatten() {
+        for partition in self.by_index.iter_mut().flatten() {
             for token in partition.take_collectable() {
                 self.expiring.schedule(token, 0);
             }

@@ -104,7 +104,7 @@ impl Ring {
             RingMessage::Fenced { .. } => {}
             RingMessage::AskClock { partition } => handover::on_ask_clock(cx, from, partition),
             RingMessage::Clock { partition, clock } => {
-                self.on_clock(cx, anti_entropy, from, partition, &clock)
+                self.on_clock(cx, anti_entropy, from, partition, &clock);
             }
             RingMessage::AskRequests(page) => self.on_ask_requests(cx, from, page),
             RingMessage::Requests(reply) => self.on_requests(cx, from, *reply),
