@@ -46,7 +46,7 @@ pub const SESSION_ENTRIES_MAX: usize = 32 * 1024;
 /// Retry markers on a key beyond which its coordinator adds no more.
 pub const RETRY_MARKERS_MAX: usize = 256;
 /// Retry markers per partition that a replica checks for garbage collection at a time.
-pub const RETRY_NOTES_WATCHED_MAX: usize = 512;
+pub const RETRY_MARKERS_WATCHED_MAX: usize = 512;
 /// Losing siblings that a key keeps in a bucket whose reads return only the winner.
 pub const LOSERS_MAX: usize = 8;
 /// Bytes of losers that a key keeps in such a bucket. The newest is kept whatever its size.
@@ -60,7 +60,7 @@ pub const SIBLINGS_MAX: usize = 64;
 pub const SIBLING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// How long a write that can be acknowledged without a majority of its replicas waits for one to
 /// answer its pre-read, in milliseconds.
-pub(crate) const PRE_READ_PATIENCE_MS: u32 = 500;
+pub(crate) const PRE_READ_TIMEOUT_MS: u32 = 500;
 /// Most buckets besides `default`; every layout lists them all.
 pub const BUCKETS_MAX: usize = 1_000;
 /// Most merge rules for the concurrent values of a bucket.
@@ -170,23 +170,23 @@ pub const REQUESTS_REMEMBERED: usize = 384 * 1024;
 
 /// The deduplication window for parts of logged batches, in milliseconds. Their number has the same
 /// limit as request ids.
-pub const OWED_MEMORY_MS: u64 = 86_400_000;
+pub const LOGGED_BATCH_DEDUP_MS: u64 = 86_400_000;
 /// The deduplication window for forwarded writes without a request id, in milliseconds: the longest
 /// client timeout.
-pub const PASSED_ON_MEMORY_MS: u64 = TIMEOUT_MS_MAX as u64;
+pub const FORWARDED_DEDUP_MS: u64 = TIMEOUT_MS_MAX as u64;
 /// Most such forwarded writes that a node remembers across its shards: about 128 bytes each, 16
 /// MiB.
-pub const PASSED_ON_REMEMBERED: usize = 128 * 1024;
+pub const FORWARDED_DEDUP_MAX: usize = 128 * 1024;
 
 /// Most refusal records per shard: requests that it must no longer coordinate, because a client
 /// asked for their outcome. At the limit, an outcome is `unknown` instead of `not_applied`.
-pub const DENIALS_MAX: usize = 65_536;
+pub const REFUSAL_RECORDS_MAX: usize = 65_536;
 
 /// Most entries in a node's dot log, about 100 bytes each. Anti-entropy uses it to send a replica
 /// only the keys that it missed; older writes need a key-by-key comparison.
 pub const DOT_LOG_ENTRIES_MAX: usize = 256 * 1024;
 /// Minimum size of one partition's dot log, however many partitions there are.
-pub const DOTS_NAMED_MIN: usize = 64;
+pub const DOT_LOG_ENTRIES_MIN: usize = 64;
 /// Default anti-entropy rate limit, in bytes per second.
 pub const SYNC_BYTES_PER_S_DEFAULT: u64 = 16 * 1024 * 1024;
 /// Lowest configurable anti-entropy rate, in bytes per second. Below it, a cluster under write load
@@ -197,7 +197,7 @@ pub const SYNC_BYTES_PER_S_MIN: u64 = 64 * 1024;
 /// a write that needs them is not acknowledged.
 pub const HINT_BYTES_DEFAULT: u64 = 256 * 1024 * 1024;
 /// Minimum bytes charged per hint: about the memory that its key takes.
-pub const HINT_BYTES_LEAST: u64 = 256;
+pub const HINT_BYTES_MIN: u64 = 256;
 
 /// Default read timeout, in milliseconds.
 pub const READ_TIMEOUT_MS: u32 = 1_000;
@@ -210,7 +210,7 @@ pub const WRITE_TIMEOUT_MS: u32 = 2_000;
 /// Longest timeout that a client may request, in milliseconds.
 pub const TIMEOUT_MS_MAX: u32 = 60_000;
 /// Longest wait for a replica before the next one is tried, in milliseconds.
-pub const MEMBER_PATIENCE_MS: u64 = 200;
+pub const REPLICA_TIMEOUT_MS: u64 = 200;
 /// Longest wait before a hedged read is sent to another replica, in milliseconds.
 pub const HEDGE_MS_MAX: u64 = 50;
 /// Keys of one page of a scan.
@@ -275,7 +275,7 @@ pub(crate) const CLOCK_SKEW_MS_MAX: u64 = EXPIRED_KEPT_MS;
 pub(crate) const CLOCK_WARNING_MS: u64 = 5_000;
 /// Longest interval between checks for expired values, in milliseconds. With the grace period
 /// above, every expired value is purged within a minute.
-pub const EXPIRED_LOOK_MS: u64 = 5_000;
+pub const EXPIRY_CHECK_MS: u64 = 5_000;
 /// Most keys examined for expiry in one turn.
 pub const EXPIRED_RECORDS_MAX: usize = 256;
 
@@ -329,7 +329,7 @@ pub(crate) const SCRIPT_NESTING_MAX: usize = 200;
 /// Bytes of scripts that a shard caches for `EVALSHA`. The oldest are dropped.
 pub const SCRIPT_CACHE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// How long `PUBLISH` waits for other nodes to count its receivers, in milliseconds.
-pub const BROADCAST_PATIENCE_MS: u32 = 500;
+pub const BROADCAST_TIMEOUT_MS: u32 = 500;
 /// Unread bytes at which a subscriber is disconnected.
 pub const SUBSCRIBER_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Memory for the subscriptions of one connection, in bytes: about 25,000 channels or 450 patterns.
@@ -380,22 +380,28 @@ pub const HTTP_BUFFER_BYTES_MAX: usize = 128 * 1024 * 1024;
 // The released names.
 #[doc(hidden)]
 pub use self::{
+    BROADCAST_TIMEOUT_MS as BROADCAST_PATIENCE_MS,
     CLIENT_TIMEOUT_MS_CEILING as PATIENCE_MS_CEILING, COMPACTION_IDLE_MS as CALM_MS,
-    DOT_LOG_ENTRIES_MAX as DOTS_NAMED_MAX, PENDING_HANDSHAKES_MAX as STRANGERS_MAX,
+    DOT_LOG_ENTRIES_MAX as DOTS_NAMED_MAX, DOT_LOG_ENTRIES_MIN as DOTS_NAMED_MIN,
+    EXPIRY_CHECK_MS as EXPIRED_LOOK_MS, FORWARDED_DEDUP_MAX as PASSED_ON_REMEMBERED,
+    FORWARDED_DEDUP_MS as PASSED_ON_MEMORY_MS, HINT_BYTES_MIN as HINT_BYTES_LEAST,
+    LOGGED_BATCH_DEDUP_MS as OWED_MEMORY_MS, PENDING_HANDSHAKES_MAX as STRANGERS_MAX,
     PRESSURE_READ_BYTES as PRESSED_READ_BYTES, PRESSURE_STALL_MS as PRESSED_MS,
-    RETRY_MARKERS_MAX as RETRY_NOTES_MAX, UNAUTHENTICATED_ARGUMENTS_MAX as STRANGER_ARGUMENTS_MAX,
+    REFUSAL_RECORDS_MAX as DENIALS_MAX, REPLICA_TIMEOUT_MS as MEMBER_PATIENCE_MS,
+    RETRY_MARKERS_MAX as RETRY_NOTES_MAX, RETRY_MARKERS_WATCHED_MAX as RETRY_NOTES_WATCHED_MAX,
+    UNAUTHENTICATED_ARGUMENTS_MAX as STRANGER_ARGUMENTS_MAX,
     UNAUTHENTICATED_BYTES_MAX as STRANGER_BYTES_MAX,
     UNAUTHENTICATED_REPLY_BYTES_MAX as STRANGER_REPLY_BYTES_MAX,
 };
 
 const _: () = {
-    assert!(EXPIRED_KEPT_MS + EXPIRED_LOOK_MS < 60_000);
+    assert!(EXPIRED_KEPT_MS + EXPIRY_CHECK_MS < 60_000);
     assert!(VALUE_BYTES_MAX_DEFAULT <= VALUE_BYTES_CEILING);
     assert!(BATCH_BYTES_MAX < FRAME_BYTES_MAX);
     // Each replica may accept this much before it hears from the others.
     assert!(VALUE_BYTES_CEILING <= SIBLING_BYTES_MAX);
     assert!(SIBLING_BYTES_MAX + LOSER_BYTES_MAX < FRAME_BYTES_MAX / (REPLICAS_MAX as usize));
     assert!(BATCH_KEYS_MAX * 2 < RESP_ARRAY_MAX);
-    assert!(HEDGE_MS_MAX < MEMBER_PATIENCE_MS);
+    assert!(HEDGE_MS_MAX < REPLICA_TIMEOUT_MS);
     assert!(PARTITIONS_DEFAULT.is_power_of_two() && PARTITIONS_MAX.is_power_of_two());
 };

@@ -65,7 +65,7 @@ use crate::causality::{NodeId, PartitionClock};
 use crate::cluster::View;
 use crate::cluster::ring::ShardReport;
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::{PASSED_ON_REMEMBERED, REQUESTS_REMEMBERED, SHARDS_MAX};
+use crate::limits::{FORWARDED_DEDUP_MAX, REQUESTS_REMEMBERED, SHARDS_MAX};
 use crate::prefetch;
 use crate::redis::pubsub::{Change, Delivery, Subscriber};
 use crate::search::Job;
@@ -281,7 +281,7 @@ impl Shard {
         assert!(shards >= 1, "a node has at least one shard");
         assert!(shards <= SHARDS_MAX, "a node has at most {SHARDS_MAX} shards");
         let [lasting, forwarded] =
-            [REQUESTS_REMEMBERED, PASSED_ON_REMEMBERED].map(|all| all / usize::from(shards));
+            [REQUESTS_REMEMBERED, FORWARDED_DEDUP_MAX].map(|all| all / usize::from(shards));
         let ring = Ring::new(&mut recovered);
         let requests = RequestTable::new(lasting, forwarded, &mut recovered);
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);

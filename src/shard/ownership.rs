@@ -13,7 +13,7 @@ use crate::causality::{Actor, PartitionClock};
 use crate::cluster::ring::Stage;
 use crate::cluster::{Layout, RollbackStatus, View};
 use crate::hash::PartitionId;
-use crate::limits::DOTS_NAMED_MIN;
+use crate::limits::DOT_LOG_ENTRIES_MIN;
 use crate::planted::{Bug, planted};
 
 /// What a shard needs to know when it takes a partition over.
@@ -210,7 +210,7 @@ fn new_dot_log(
 ) -> DotLog {
     let dots_named = anti_entropy.config.dots_named;
     let share = dots_named / usize::from(layout.partitions);
-    DotLog::new(&layout.holders(id), view.me, share.max(DOTS_NAMED_MIN.min(dots_named)))
+    DotLog::new(&layout.holders(id), view.me, share.max(DOT_LOG_ENTRIES_MIN.min(dots_named)))
 }
 
 /// Replicas are numbered by their position among the holders of a partition, so what was known

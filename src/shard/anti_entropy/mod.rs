@@ -32,7 +32,9 @@ use super::{Context, Responder, Seq, ShardView, Table};
 use crate::api::Cause;
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{PartitionId, Token};
-use crate::limits::{DOTS_NAMED_MAX, PAGE_KEYS_MAX, SYNC_BYTES_PER_S_DEFAULT, WRITE_TIMEOUT_MS};
+use crate::limits::{
+    DOT_LOG_ENTRIES_MAX, PAGE_KEYS_MAX, SYNC_BYTES_PER_S_DEFAULT, WRITE_TIMEOUT_MS,
+};
 use crate::marks::sometimes;
 use crate::shard::dispatch::Operation;
 use crate::time::Mono;
@@ -81,7 +83,7 @@ pub struct SyncConfig {
 impl Default for SyncConfig {
     fn default() -> Self {
         Self {
-            dots_named: DOTS_NAMED_MAX,
+            dots_named: DOT_LOG_ENTRIES_MAX,
             range_keys: u16::try_from(PAGE_KEYS_MAX).expect("a page holds a thousand keys"),
             bytes_per_s: SYNC_BYTES_PER_S_DEFAULT,
         }

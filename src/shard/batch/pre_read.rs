@@ -8,7 +8,7 @@
 
 use crate::api::{BatchKind, Expiry, Item, Level, Op, Request, RequestId};
 use crate::hash::Key;
-use crate::limits::PRE_READ_PATIENCE_MS;
+use crate::limits::PRE_READ_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
 use crate::shard::coordinator::rest_ms;
 use crate::shard::message::CallId;
@@ -50,7 +50,7 @@ impl PreReads {
         let reply_timeout_ms = if Quorum::of_write(request, &replica_set).ok()?.is_majority() {
             request.left_ms
         } else {
-            request.left_ms.div_ceil(2).min(PRE_READ_PATIENCE_MS)
+            request.left_ms.div_ceil(2).min(PRE_READ_TIMEOUT_MS)
         };
         let until = cx.now.mono.plus_ms(u64::from(reply_timeout_ms));
         let reads = Self { left, in_flight: 0, until, request_id: request.request_id };

@@ -9,7 +9,7 @@
 use super::requests::WriteIdentity;
 use crate::api::{Fault, Request};
 use crate::causality::Object;
-use crate::limits::MEMBER_PATIENCE_MS;
+use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::shard::batch::log::BATCH_LOG_BUCKET;
 use crate::shard::coordinator::{KeyPlacement, Routing, rest_ms, unavailable};
@@ -128,7 +128,7 @@ impl LateWrite {
 
     /// The query to send to the other replicas.
     pub(in crate::shard) fn inquiry(&self) -> Inquiry {
-        let reply_timeout_ms = u32::try_from(MEMBER_PATIENCE_MS).expect("it is short");
+        let reply_timeout_ms = u32::try_from(REPLICA_TIMEOUT_MS).expect("it is short");
         Inquiry {
             call: CallId(0),
             partition: self.place.partition,

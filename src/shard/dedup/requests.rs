@@ -21,7 +21,9 @@ use bytes::BytesMut;
 use crate::api::{self, BatchKind, Fault, RequestId, SEVERAL_KEYS};
 use crate::causality::{Actor, Dot, Object};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::limits::{DENIALS_MAX, OWED_MEMORY_MS, PASSED_ON_MEMORY_MS, REQUEST_MEMORY_MS};
+use crate::limits::{
+    FORWARDED_DEDUP_MS, LOGGED_BATCH_DEDUP_MS, REFUSAL_RECORDS_MAX, REQUEST_MEMORY_MS,
+};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::Recovered;
@@ -166,8 +168,8 @@ impl RequestTable {
         let (is_complete, hlc) = (recovered.is_complete, recovered.hlc);
         let recovered = Recovered { hlc, stamps, refused, is_complete, ..Recovered::default() };
         let [given, in_logged_batch] =
-            [REQUEST_MEMORY_MS, OWED_MEMORY_MS].map(|ms| EvictionQueue::new(max, ms));
-        let forwarded = EvictionQueue::new(forwarded, PASSED_ON_MEMORY_MS);
+            [REQUEST_MEMORY_MS, LOGGED_BATCH_DEDUP_MS].map(|ms| EvictionQueue::new(max, ms));
+        let forwarded = EvictionQueue::new(forwarded, FORWARDED_DEDUP_MS);
         Self {
             given,
             in_logged_batch,
@@ -299,7 +301,7 @@ impl RequestTable {
     pub(in crate::shard) fn can_deny(&self, id: RequestId, now: Mono) -> bool {
         let is_new = id.unix_ms().is_some_and(|unix_ms| unix_ms > self.forgotten_ms);
         let has_expired = self.refused_order.front().is_some_and(|(until, _)| *until <= now);
-        is_new && (has_expired || self.refused.len() < DENIALS_MAX)
+        is_new && (has_expired || self.refused.len() < REFUSAL_RECORDS_MAX)
     }
 
     /// Fences a request. Returns the expired fences, whose records can be deleted.
@@ -562,12 +564,12 @@ mod tests {
         let mut recent = RequestTable::new(2, 1, &mut recovered);
         recent.recover(Now::default());
         let (key, id) = (Key::plain("k"), RequestId::of_time(1_000, 1));
-        for id in (0..DENIALS_MAX).zip(1..).map(|(_, id)| RequestId(id)) {
+        for id in (0..REFUSAL_RECORDS_MAX).zip(1..).map(|(_, id)| RequestId(id)) {
             assert!(recent.refuse(FencedRequest::new(&key, id), Mono(0)).is_empty());
         }
         assert!(!recent.can_deny(id, Mono(0)));
         let later = Mono(0).plus_ms(REQUEST_MEMORY_MS);
         assert!(recent.can_deny(id, later));
-        assert_eq!(recent.refuse(FencedRequest::new(&key, id), later).len(), DENIALS_MAX);
+        assert_eq!(recent.refuse(FencedRequest::new(&key, id), later).len(), REFUSAL_RECORDS_MAX);
     }
 }

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use crate::causality::{Actor, Dot, PartitionClock, VersionVector};
 use crate::hash::Token;
-use crate::limits::RETRY_NOTES_WATCHED_MAX;
+use crate::limits::RETRY_MARKERS_WATCHED_MAX;
 use crate::shard::partition::dot_log::{ReplicaMask, bit};
 
 /// Anti-entropy rounds (half a second each) for which a settled marker is remembered. Other
@@ -61,7 +61,7 @@ impl RetryMarkers {
     /// Tracks the markers in the context of a stored record.
     pub(in crate::shard) fn watch(&mut self, token: Token, ctx: &VersionVector) {
         for marker in ctx.retry_markers() {
-            if self.markers.len() < RETRY_NOTES_WATCHED_MAX {
+            if self.markers.len() < RETRY_MARKERS_WATCHED_MAX {
                 self.markers.entry((token, marker)).or_insert(Stage::New);
             }
         }
@@ -196,6 +196,6 @@ mod tests {
     fn the_number_of_tracked_retry_markers_is_bounded() {
         let mut retries = RetryMarkers::default();
         (0..10_000).for_each(|token| retries.watch(Token(token), &marker()));
-        assert_eq!(retries.markers.len(), RETRY_NOTES_WATCHED_MAX);
+        assert_eq!(retries.markers.len(), RETRY_MARKERS_WATCHED_MAX);
     }
 }

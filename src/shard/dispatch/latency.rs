@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use crate::causality::NodeId;
-use crate::limits::{HEDGE_MS_MAX, MEMBER_PATIENCE_MS};
+use crate::limits::{HEDGE_MS_MAX, REPLICA_TIMEOUT_MS};
 use crate::time::Mono;
 
 /// The initial read estimate in microseconds: slow for a single data center.
@@ -126,7 +126,7 @@ impl Latency {
 
 /// max(2 x p99, 20 ms), at most 200 ms.
 fn timeout(p99: u64, now: Mono) -> Mono {
-    Mono(now.0 + (p99 * 2).clamp(TIMEOUT_MS_MIN * 1_000, MEMBER_PATIENCE_MS * 1_000))
+    Mono(now.0 + (p99 * 2).clamp(TIMEOUT_MS_MIN * 1_000, REPLICA_TIMEOUT_MS * 1_000))
 }
 
 fn update(estimate: &mut u64, sample: u64) {
@@ -167,7 +167,7 @@ mod tests {
         for _ in 0..10_000 {
             latency.record_read(node, start, start.plus_ms(5_000));
         }
-        assert_eq!(latency.read_timeout(node, start), start.plus_ms(MEMBER_PATIENCE_MS));
+        assert_eq!(latency.read_timeout(node, start), start.plus_ms(REPLICA_TIMEOUT_MS));
         assert_eq!(latency.hedge_at(node, start), start.plus_ms(HEDGE_MS_MAX));
     }
 

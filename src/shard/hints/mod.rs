@@ -34,7 +34,7 @@ use super::table::{Record, Stamp};
 use super::{Context, Lookup, Seq, Table};
 use crate::causality::{Actor, Dot, Entry, NodeId, Object, merge};
 use crate::hash::{BucketId, Key, PartitionId};
-use crate::limits::{HINT_BYTES_DEFAULT, HINT_BYTES_LEAST};
+use crate::limits::{HINT_BYTES_DEFAULT, HINT_BYTES_MIN};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::time::{Hlc, Mono};
@@ -243,7 +243,7 @@ pub fn hinted(record: &Record) -> Option<ReplicaItem> {
 /// A hint's accounted size: at least the memory that its key uses.
 fn cost(name: &Key, object: &Object) -> u64 {
     let payloads: usize = object.entries.iter().map(|entry| entry.payload.len()).sum();
-    u64::try_from(name.bytes.len() + payloads).unwrap_or(u64::MAX).max(HINT_BYTES_LEAST)
+    u64::try_from(name.bytes.len() + payloads).unwrap_or(u64::MAX).max(HINT_BYTES_MIN)
 }
 
 impl Hints {
@@ -277,7 +277,7 @@ impl Hints {
     /// The memory of the list of hints, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
         let count: u64 = self.held().map(|(_, held)| held.hints).sum();
-        usize::try_from(count * HINT_BYTES_LEAST).unwrap_or(usize::MAX)
+        usize::try_from(count * HINT_BYTES_MIN).unwrap_or(usize::MAX)
     }
 
     /// The sum, if anything has changed since the last call.

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use super::schedule::Schedule;
 use crate::causality::Object;
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::{EXPIRED_KEPT_MS, EXPIRED_LOOK_MS, EXPIRED_RECORDS_MAX, UNDURABLE_BYTES_MAX};
+use crate::limits::{EXPIRED_KEPT_MS, EXPIRED_RECORDS_MAX, EXPIRY_CHECK_MS, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::shard::Context;
 use crate::shard::table::{Lookup, Record, Records, Table};
@@ -94,7 +94,7 @@ impl ExpirySchedule {
     fn plan_next_check(&mut self, now: Now) {
         self.next_check = self.due.earliest().map(|at_ms| {
             let left_ms = at_ms.saturating_sub(now.unix_ms);
-            now.mono.plus_ms(left_ms.clamp(SLICE_PAUSE_MS, EXPIRED_LOOK_MS))
+            now.mono.plus_ms(left_ms.clamp(SLICE_PAUSE_MS, EXPIRY_CHECK_MS))
         });
     }
 }
@@ -186,7 +186,7 @@ fn reschedule<T: Table>(
 }
 
 fn purge_later<T: Table>(cx: &mut Context<'_, T>, token: Token) {
-    let at_ms = cx.now.unix_ms.saturating_add(EXPIRED_LOOK_MS);
+    let at_ms = cx.now.unix_ms.saturating_add(EXPIRY_CHECK_MS);
     cx.partitions.expiring.schedule(token, at_ms);
 }
 
@@ -222,6 +222,6 @@ mod tests {
         assert_eq!(expiring.deadline(), Some(Mono(0)), "nothing is planned yet");
         let now = Now { mono: Mono(1_000_000), unix_ms: 0 };
         expiring.plan_next_check(now);
-        assert_eq!(expiring.deadline(), Some(now.mono.plus_ms(EXPIRED_LOOK_MS)));
+        assert_eq!(expiring.deadline(), Some(now.mono.plus_ms(EXPIRY_CHECK_MS)));
     }
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use crate::api::{Fault, Op, Reply, Request};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
-use crate::limits::MEMBER_PATIENCE_MS;
+use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::Message;
@@ -94,7 +94,7 @@ impl CountOp {
             consistency: Consistency::of_read(request),
             is_upper_bound: request.previous,
             deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
-            next_ask: cx.now.mono.plus_ms(MEMBER_PATIENCE_MS),
+            next_ask: cx.now.mono.plus_ms(REPLICA_TIMEOUT_MS),
             silent: Vec::new(),
             open: BTreeMap::new(),
             next: 0,
@@ -145,7 +145,7 @@ impl CountOp {
             cx.fail(self.origin, Fault::TimedOut);
             return None;
         }
-        self.next_ask = cx.now.mono.plus_ms(MEMBER_PATIENCE_MS);
+        self.next_ask = cx.now.mono.plus_ms(REPLICA_TIMEOUT_MS);
         for node in self.open.values().flat_map(|tally| &tally.waiting) {
             if !self.silent.contains(node) {
                 self.silent.push(*node);

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use crate::api::{Conflicts, Fault, Op, Page, Read, Reply, Request, Scan};
 use crate::causality::{Entry, NodeId, Object, VersionVector, merge};
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::{MEMBER_PATIENCE_MS, PAGE_BYTES_MAX, PAGE_KEYS_MAX, PARTITIONS_MAX};
+use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX, PARTITIONS_MAX, REPLICA_TIMEOUT_MS};
 use crate::shard::coordinator::{describe_refusal, left_ms, unavailable};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
@@ -282,7 +282,7 @@ impl ScanOp {
                 round: 0,
                 left: quorum.candidate_stack(cx.view, &self.silent),
                 asked: Vec::with_capacity(quorum.size()),
-                next_ask: cx.now.mono.plus_ms(MEMBER_PATIENCE_MS),
+                next_ask: cx.now.mono.plus_ms(REPLICA_TIMEOUT_MS),
             });
             self.next += 1;
         }
@@ -306,7 +306,7 @@ impl ScanOp {
             left_ms: left_ms(cx.now.mono, self.deadline),
         };
         range.asked.push(Asked { node, answer: Answer::Waiting });
-        range.next_ask = cx.now.mono.plus_ms(MEMBER_PATIENCE_MS);
+        range.next_ask = cx.now.mono.plus_ms(REPLICA_TIMEOUT_MS);
         cx.send(Seq(0), node, message);
     }
 

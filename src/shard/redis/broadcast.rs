@@ -13,7 +13,7 @@ use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
-use crate::limits::BROADCAST_PATIENCE_MS;
+use crate::limits::BROADCAST_TIMEOUT_MS;
 use crate::redis::{Evaluated, Value};
 use crate::shard::dispatch::Operation;
 use crate::shard::message::Message;
@@ -72,7 +72,7 @@ impl BroadcastOp {
             let others = (0..redis.shards).filter(|&shard| shard != cx.id.0);
             targets.extend(others.map(|shard| (view.me, PartitionId(shard), Scope::Shard)));
         }
-        let (id, left_ms) = (cx.operations.open(), left_ms.min(BROADCAST_PATIENCE_MS));
+        let (id, left_ms) = (cx.operations.open(), left_ms.min(BROADCAST_TIMEOUT_MS));
         let mut waiting = BTreeMap::new();
         for (index, (node, partition, scope)) in targets.into_iter().enumerate() {
             let command = Command::Broadcast(Broadcast { scope, notices: notices.clone() });

@@ -20,7 +20,7 @@ use crate::api::{Fault, Op, Reply, Request};
 use crate::causality::{Entry, NodeId, SessionPart};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
-use crate::limits::{EMBEDDED_BYTES_MAX, MEMBER_PATIENCE_MS};
+use crate::limits::{EMBEDDED_BYTES_MAX, REPLICA_TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::search::analyzer::{indexed_text, truncated, words};
@@ -97,7 +97,7 @@ impl SearchOp {
         let (now, timeout_ms) = (cx.now.mono, u64::from(request.left_ms));
         let timing = Timing {
             deadline: now.plus_ms(timeout_ms),
-            reply_timeout_ms: (timeout_ms / 4).max(MEMBER_PATIENCE_MS),
+            reply_timeout_ms: (timeout_ms / 4).max(REPLICA_TIMEOUT_MS),
             partial_from: search.allow_partial.then(|| now.plus_ms(timeout_ms / 2)),
         };
         let mut cover = Cover::new(partitions, timing);

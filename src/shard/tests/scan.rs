@@ -10,7 +10,7 @@ use crate::api::{
     Fault, Holding, Level, Op, Page, Read, Replica, Reply, Request, Scan, WriteContext,
 };
 use crate::hash::{BucketId, CURSOR_MARKS, Key, Token};
-use crate::limits::{MEMBER_PATIENCE_MS, PAGE_BYTES_MAX};
+use crate::limits::{PAGE_BYTES_MAX, REPLICA_TIMEOUT_MS};
 use crate::time::Mono;
 
 fn scan(cursor: Token, limit: u32) -> Scan {
@@ -261,12 +261,12 @@ fn a_silent_replica_costs_a_scan_only_one_timeout() {
     let found = page(&mut world, 0, Level::Quorum, scan(Token(0), 1_000));
     assert_eq!((found.items.len(), found.next), (held.len(), Token(0)));
     let took = world.now.mono.ms_since(before);
-    assert!(took < 2 * MEMBER_PATIENCE_MS, "the scan took {took} ms");
+    assert!(took < 2 * REPLICA_TIMEOUT_MS, "the scan took {took} ms");
     let before = world.now.mono;
     let count = world.call(0, Request::new(Op::Count { bucket: BucketId(0) }));
     assert_eq!(count, Reply::Count(20));
     let took = world.now.mono.ms_since(before);
-    assert!(took < 2 * MEMBER_PATIENCE_MS, "the count took {took} ms");
+    assert!(took < 2 * REPLICA_TIMEOUT_MS, "the count took {took} ms");
 }
 
 #[test]

@@ -18,7 +18,7 @@ use super::{Admission, Versions, lead, parts};
 use crate::api::{Cause, Expiry, Fault, Level, Op, Request, RequestId, WriteContext};
 use crate::causality::{Object, merge};
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::PRE_READ_PATIENCE_MS;
+use crate::limits::PRE_READ_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::coordinator::{KeyPlacement, Routing, rest_ms};
@@ -142,7 +142,7 @@ fn pre_read_ms(view: &ShardView, request: &Request, place: &KeyPlacement) -> Res
     if !is_sloppy && Quorum::of_write(request, replica_set)?.is_majority() {
         return Ok(request.left_ms);
     }
-    Ok(request.left_ms.div_ceil(2).min(PRE_READ_PATIENCE_MS))
+    Ok(request.left_ms.div_ceil(2).min(PRE_READ_TIMEOUT_MS))
 }
 
 /// Resumes a write after the other replicas have answered, or after a later wait for its

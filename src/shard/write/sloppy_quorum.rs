@@ -8,7 +8,7 @@
 
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
-use crate::limits::MEMBER_PATIENCE_MS;
+use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::shard::acks::{Ack, Acks};
 use crate::shard::coordinator::left_ms;
@@ -45,7 +45,7 @@ impl Fallbacks {
         now: Mono,
     ) -> Box<Self> {
         let (acks, targets, next_check) =
-            (Acks::default(), Vec::new(), now.plus_ms(MEMBER_PATIENCE_MS));
+            (Acks::default(), Vec::new(), now.plus_ms(REPLICA_TIMEOUT_MS));
         Box::new(Self { id, partition, item, replicas, acks, targets, late: 0, next_check })
     }
 
@@ -106,7 +106,7 @@ impl Fallbacks {
             cx.send(depends_on, node, message);
             self.acks.0.push((node, Ack::Waiting));
             self.targets.push(target);
-            self.next_check = cx.now.mono.plus_ms(MEMBER_PATIENCE_MS);
+            self.next_check = cx.now.mono.plus_ms(REPLICA_TIMEOUT_MS);
         }
     }
 

@@ -7,7 +7,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 use crate::cluster::GOSSIP_MS_DEFAULT;
-use crate::limits::{DOTS_NAMED_MAX, HINT_BYTES_DEFAULT};
+use crate::limits::{DOT_LOG_ENTRIES_MAX, HINT_BYTES_DEFAULT};
 use crate::planted::Bug;
 use crate::shard::SyncConfig;
 use crate::sim::LogOptions;
@@ -147,7 +147,7 @@ impl Options {
             gossip_us: GOSSIP_MS_DEFAULT * 1_000,
             segment_bytes: 64 * 1024,
             cache_bytes: 16 * 1024,
-            dots_named: DOTS_NAMED_MAX,
+            dots_named: DOT_LOG_ENTRIES_MAX,
             range_keys: SyncConfig::default().range_keys,
             hint_bytes: HINT_BYTES_DEFAULT,
             duration_us: 30_000_000,
@@ -285,7 +285,7 @@ impl Options {
         options.newcomers = usize::from(may_come_later);
         options.looks = [0, 10, 30, 100][rng.random_range(0..4)];
         options.tries = [1, 1, 2, 3][rng.random_range(0..4)];
-        options.dots_named = [16, DOTS_NAMED_MAX, DOTS_NAMED_MAX][rng.random_range(0..3)];
+        options.dots_named = [16, DOT_LOG_ENTRIES_MAX, DOT_LOG_ENTRIES_MAX][rng.random_range(0..3)];
         options.sessions = rng.random();
         // For a rarely used key, replicas must converge on the last write without client traffic.
         options.skewed = rng.random();

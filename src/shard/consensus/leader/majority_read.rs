@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::Leader;
 use crate::causality::{Dot, Entry, NodeId, Object, merge};
 use crate::hash::Key;
-use crate::limits::MEMBER_PATIENCE_MS;
+use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::Table;
@@ -87,7 +87,7 @@ impl Leader {
         let is_awaited = |node| !has_answered(node) && env.cx.view.reaches(node);
         let lacks_some = env.quorums.count(has_answered) < wants
             && env.quorums.count(is_awaited) > 0
-            && env.now().ms_since(read.began) < MEMBER_PATIENCE_MS;
+            && env.now().ms_since(read.began) < REPLICA_TIMEOUT_MS;
         // This replica's own answer says that what it read here is durable.
         if self.member(env.me).confirmed < read.serial
             || !env.quorums.is_quorum(self.ballot, has_answered)

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::{Claim, Dots, Facts, History, Reader, Write};
 use crate::causality::{Dot, Entry, Object};
 use crate::hash::{Key, PartitionId};
-use crate::limits::RETRY_NOTES_MAX;
+use crate::limits::RETRY_MARKERS_MAX;
 
 const GONE: &str = "T2 deleted values stay deleted";
 
@@ -51,7 +51,7 @@ impl History {
     /// Records an object that a replica has put, with any retry markers.
     pub(in crate::sim) fn put(&mut self, key: &Key, object: &Object) {
         let Some(facts) = self.keys.get_mut(key) else { return };
-        facts.was_crowded |= object.ctx.notes().count() >= RETRY_NOTES_MAX;
+        facts.was_crowded |= object.ctx.notes().count() >= RETRY_MARKERS_MAX;
         object.ctx.notes().for_each(|note| facts.notes.raise_to(note));
         let is_new = |entry: &&Entry| !facts.entries.contains_key(&entry.dot);
         let new: Vec<&Entry> = object.entries.iter().filter(is_new).collect();
