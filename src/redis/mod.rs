@@ -10,12 +10,14 @@
 //! | `transaction` | collecting commands into a transaction |
 //! | `eval/` | running commands on keys in memory |
 //! | `script/` | running Lua |
+//! | `merge` | the merge rules, by which siblings are shown as one value |
 //! | `value`, `pubsub` | results; subscriptions and messages |
 
 mod arguments;
-pub mod commands;
+pub(crate) mod commands;
 pub(crate) mod eval;
 mod glob;
+pub(crate) mod merge;
 pub(crate) mod numbers;
 pub(crate) mod options;
 pub(crate) mod pubsub;
@@ -37,6 +39,27 @@ pub(crate) enum Refusal {
     /// The whole error line, its first word being the kind of error. In a transaction it is the
     /// result of one command, and the others still run.
     Text(String),
+    /// The same, for an error that has a code in the other protocols.
+    Rejected(Rejection),
+}
+
+impl Refusal {
+    /// The error line; the fault if it ends a transaction.
+    pub(crate) fn into_line(self) -> Result<String, Fault> {
+        match self {
+            Self::Fault(fault) => Err(fault),
+            Self::Text(line) => Ok(line),
+            Self::Rejected(rejection) => Ok(rejection_line(&rejection)),
+        }
+    }
+
+    fn into_fault(self) -> Fault {
+        match self {
+            Self::Fault(fault) => fault,
+            Self::Text(text) => Fault::BadRequest { text },
+            Self::Rejected(rejection) => rejection.into(),
+        }
+    }
 }
 
 impl From<Fault> for Refusal {
@@ -47,7 +70,7 @@ impl From<Fault> for Refusal {
 
 impl From<Rejection> for Refusal {
     fn from(rejection: Rejection) -> Self {
-        Self::Text(rejection_line(&rejection))
+        Self::Rejected(rejection)
     }
 }
 
@@ -89,7 +112,15 @@ pub(crate) fn not_an_integer() -> Refusal {
     Rejection::NotAnInteger.into()
 }
 
+/// The refusal of a command that an older member may not know.
+fn needs_upgrade(command: &commands::Command) -> Fault {
+    let (what, level) = (command.name.to_ascii_uppercase(), command.feature_level);
+    let instead =
+        format!("it needs feature level {level}; upgrade every node, then run `peerage cluster upgrade`");
+    Fault::NotSupported { what, instead }
+}
+
 /// The fault that ends a transaction for this reason.
-fn aborted(reason: String) -> Fault {
+pub(crate) fn aborted(reason: String) -> Fault {
     Rejection::Aborted { reason }.into()
 }

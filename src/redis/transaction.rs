@@ -3,14 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::commands::{self, Command, Group};
+use bytes::Bytes;
+
+use super::commands::{self, Command, Control, Group, Route, Shortcut};
 use super::options::SetOptions;
-use super::{Arguments, aborted, script};
+use super::{Arguments, aborted, needs_upgrade};
 use crate::api::Fault;
 use crate::api::transaction::{Impact, Statement, Transaction};
 use crate::causality::Dot;
 use crate::hash::{BucketId, Key};
-use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, TRANSACTION_COMMANDS_MAX};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, COMMAND_KEYS_MAX, TRANSACTION_COMMANDS_MAX};
+
+/// Longest part of a key that an error quotes, in bytes.
+const SHOWN_BYTES_MAX: usize = 128;
 
 /// The commands of a transaction so far.
 #[derive(Debug)]
@@ -31,7 +36,7 @@ impl Builder {
         Self { bucket, statements, keys, impact, has_publish, has_script, bytes: 0 }
     }
 
-    /// Adds a command that [can be evaluated](super::eval::supports). After an error the builder
+    /// Adds a command that [has a handler](Command::has_handler). After an error the builder
     /// must be dropped.
     pub(crate) fn push(
         &mut self,
@@ -41,20 +46,24 @@ impl Builder {
         let statement = Statement::new((0..arguments.len()).map(|index| arguments.at(index)));
         let own = Arguments::of(&statement, self.bucket);
         for index in command.key_indexes(own) {
+            if index > COMMAND_KEYS_MAX && !command.is_script {
+                return Err(Fault::too_many_keys());
+            }
             self.keys.insert(own.key(index)?);
         }
         self.bytes += statement.frame.len() + statement.marks.len() * size_of::<Range<usize>>();
         self.statements.push(statement);
-        self.has_publish |= command.name == "publish";
-        self.has_script |= script::is_call(command.name);
+        self.has_publish |= command.is(Control::Publish);
+        self.has_script |= command.is_script;
         self.impact = self.impact.max(match command.group {
-            Group::Write if command.name != "publish" => Impact::Adds,
+            Group::Write if !command.is(Control::Publish) => Impact::Adds,
             Group::Write | Group::Removal => Impact::Removes,
             Group::Read | Group::Connection | Group::Node | Group::Refused => Impact::Reads,
         });
         // One command is bounded by the decoder, and may carry a value of the largest size.
         let is_too_long = self.bytes > BATCH_BYTES_MAX && self.statements.len() > 1;
-        if self.keys.len() > BATCH_KEYS_MAX || is_too_long {
+        let is_one_read = self.impact == Impact::Reads && !self.has_script && self.statements.len() == 1;
+        if self.keys.len() > BATCH_KEYS_MAX && !is_one_read || is_too_long {
             let (keys, bytes) = (self.keys.len() as u64, self.bytes as u64);
             return Err(Fault::BatchTooLarge { keys, bytes });
         }
@@ -108,17 +117,53 @@ pub(crate) fn is_unconditional(transaction: &Transaction) -> bool {
         let arguments = Arguments::of(statement, transaction.bucket);
         let Some(command) = commands::find(arguments.at(0)) else { return false };
         let mut keys = command.key_indexes(arguments).map(|index| arguments.bytes(index));
-        match command.name {
-            "set" if SetOptions::parse(arguments).is_ok_and(|it| it.reads()) => false,
-            "set" | "setex" | "psetex" | "mset" | "del" | "unlink" => {
+        match command.route {
+            Route::Shortcut(Shortcut::Set) if SetOptions::parse(arguments).is_ok_and(|it| it.reads()) => false,
+            Route::Shortcut(Shortcut::Set | Shortcut::Setex | Shortcut::Mset | Shortcut::Del) => {
                 replaced.extend(keys);
                 true
             }
-            "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => {
-                keys.all(|key| replaced.contains(&key))
+            Route::Shortcut(Shortcut::Expire) => keys.all(|key| replaced.contains(&key)),
+            Route::Shortcut(_) | Route::Transaction | Route::Control(_) | Route::Refused(_) => {
+                keys.next().is_none() && !command.is_script
             }
-            name => keys.next().is_none() && !script::is_call(name),
         }
     };
     transaction.watched.is_empty() && transaction.statements.iter().all(fits)
+}
+
+/// Fails if the leader of a partition may not know one of the commands.
+pub(crate) fn check_feature_level(transaction: &Transaction, level: u32) -> Result<(), Fault> {
+    let command = |statement| commands::find(Arguments::of(statement, transaction.bucket).at(0));
+    let mut commands = transaction.statements.iter().filter_map(command);
+    commands.find(|it| it.feature_level > level).map_or(Ok(()), |it| Err(needs_upgrade(it)))
+}
+
+/// Adds the keys that a script has missed, if they lie in the partition of its other keys.
+pub(crate) fn add_missing_keys(
+    transaction: &mut Transaction,
+    mut missing: Vec<Key>,
+    partitions: u16,
+) -> Result<(), Fault> {
+    let partition = |key: &Key| key.token.partition(partitions);
+    let own = partition(transaction.keys.first().unwrap_or(&missing[0]));
+    if partition(&missing[0]) != own {
+        let key = &missing[0].bytes;
+        let key = key.get(..SHOWN_BYTES_MAX).unwrap_or(key).escape_ascii();
+        return Err(aborted(format!(
+            "the script used the key '{key}', which lies in another partition than its other \
+             keys; give them one {{tag}}"
+        )));
+    }
+    if transaction.keys.len() >= BATCH_KEYS_MAX {
+        return Err(aborted(format!("a script may use at most {BATCH_KEYS_MAX} keys")));
+    }
+    // The keys after the first are guesses, so they are no reason to fail.
+    missing.retain(|key| partition(key) == own);
+    missing.truncate(BATCH_KEYS_MAX - transaction.keys.len());
+    // A key is a slice of its command, which may be long.
+    let copy = |key: Key| Key { bytes: Bytes::copy_from_slice(&key.bytes), ..key };
+    transaction.keys.extend(missing.into_iter().map(copy));
+    transaction.keys.sort_unstable();
+    Ok(())
 }

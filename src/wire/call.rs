@@ -7,6 +7,7 @@
 use std::vec;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::flush::Flush;
 use super::stats::CommandId;
@@ -15,7 +16,7 @@ use super::{ControlCall, json, resp};
 use crate::api::collection::{self, Kind};
 use crate::api::{
     Attempt, Command, Explained, Fate, Fault, Level, Mode, Op, Page, Read, Reply, Request,
-    RequestId, Scan,
+    RequestId, Scan, Transaction,
 };
 use crate::causality::Entry;
 use crate::cluster::Layout;
@@ -23,7 +24,8 @@ use crate::hash::{Key, Token};
 use crate::limits::{ANSWER_BYTES_MAX, BATCH_KEYS_MAX, PAGE_KEYS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::time::Mono;
+use crate::redis::{Value, eval};
+use crate::time::{Mono, Now};
 
 /// One client command, from decoding until its answer is encoded.
 #[derive(Debug)]
@@ -61,6 +63,8 @@ pub(super) enum Replies {
     One(Box<Reply>),
     /// In the order of the requests.
     Many(Vec<Reply>),
+    /// The result of a transaction that only reads.
+    Evaluated(Box<Value>),
     Walked(Box<Walked>),
 }
 
@@ -104,8 +108,8 @@ struct Many {
     bytes: usize,
     /// Whether one request stands for all the reads.
     is_snapshot: bool,
-    /// Whether its reads must see one instant if their keys share a partition.
-    is_isolated: bool,
+    /// The transaction that is to run on its reads.
+    transaction: Option<Transaction>,
 }
 
 /// A multi-page scan, which runs until the ring ends or enough keys are found.
@@ -157,8 +161,8 @@ impl Call {
         let missing = requests.len();
         let (asked, replies) = (witness::asked(&requests), requests.iter().map(|_| None).collect());
         let requests = requests.into_iter();
-        let (is_snapshot, is_isolated) = (false, false);
-        let many = Many { requests, sent: 0, replies, missing, bytes: 0, is_snapshot, is_isolated };
+        let (is_snapshot, transaction) = (false, None);
+        let many = Many { requests, sent: 0, replies, missing, bytes: 0, is_snapshot, transaction };
         Self::new(Work::Many(Box::new(many)), answer, asked)
     }
 
@@ -172,13 +176,19 @@ impl Call {
         Self::new(Work::Flush(Box::new(flush)), answer, None)
     }
 
-    /// Makes its reads see one instant, if their keys share a partition.
-    #[must_use]
-    pub(super) fn isolated(mut self) -> Self {
-        if let Work::Many(many) = &mut self.work {
-            many.is_isolated = true;
+    /// A call that reads each key of a transaction, and then runs it on the replies. The reads are
+    /// separate requests, so that each has the connection's level and session guarantees.
+    pub(super) fn reading(transaction: Transaction, reads: Vec<Request>, answer: Answer) -> Self {
+        let mut call = Self::many(reads, answer);
+        if let Work::Many(many) = &mut call.work {
+            many.transaction = Some(transaction);
         }
-        self
+        call
+    }
+
+    /// Takes the transaction that is to run on its replies.
+    pub(super) fn take_transaction(&mut self) -> Option<Transaction> {
+        if let Work::Many(many) = &mut self.work { many.transaction.take() } else { None }
     }
 
     /// Whether it may write any key, although its next request is a scan.
@@ -193,7 +203,7 @@ impl Call {
         let keys = many.requests.as_slice().iter().filter_map(|request| request.op.key());
         let mut partitions = keys.map(|key| key.token.partition(layout.partitions));
         let first = partitions.next();
-        if has_primary || many.is_isolated && partitions.all(|other| Some(other) == first) {
+        if has_primary || many.is_isolated() && partitions.all(|other| Some(other) == first) {
             self.read_as_snapshot();
             self.delete_as_batch();
         }
@@ -219,7 +229,7 @@ impl Call {
         let Work::Many(many) = &mut self.work else { return };
         let requests = many.requests.as_slice();
         let key = |request: &Request| {
-            let is_local = request.level == Level::One && !many.is_isolated;
+            let is_local = request.level == Level::One && !many.is_isolated();
             request.op.key().filter(|_| matches!(request.op, Op::Get { .. }) && !is_local).cloned()
         };
         let keys: Option<Vec<Key>> = requests.iter().map(key).collect();
@@ -405,7 +415,21 @@ impl Replies {
                 }
             }
             // A multi-page scan returns only keys.
-            Self::None | Self::Walked(_) => {}
+            Self::None | Self::Evaluated(_) | Self::Walked(_) => {}
+        }
+    }
+
+    /// Runs a transaction on the reads of its keys, unless one of them has failed.
+    pub(super) fn evaluate(self, transaction: &Transaction, now: Now) -> Self {
+        let Self::Many(replies) = self else { return self };
+        let mut reads = SmallVec::<[&Read; 1]>::new();
+        for reply in &replies {
+            let Reply::Read(read) = reply else { return Self::One(Box::new(reply.clone())) };
+            reads.push(read);
+        }
+        match eval::run_on_reads(transaction, &reads, now) {
+            Ok(value) => Self::Evaluated(Box::new(value)),
+            Err(fault) => Self::One(Box::new(Reply::Fault(fault))),
         }
     }
 }
@@ -439,6 +463,11 @@ fn hide_expired(reply: &mut Reply, unix_ms: u64) {
 }
 
 impl Many {
+    /// Whether its reads must see one instant if their keys share a partition.
+    fn is_isolated(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|transaction| transaction.is_block)
+    }
+
     /// Follows an EXPLAIN with a read if the log wrote the key, which may then be a hash or a set.
     /// Any other reply is handed back.
     fn after_explain(reply: Box<Reply>) -> Result<Box<Self>, Box<Reply>> {
@@ -448,7 +477,7 @@ impl Many {
         }
         let get = Request::new(Op::Get { key: explained.key.clone() });
         let requests = vec![Request { level: Level::One, ..get }].into_iter();
-        let (replies, is_snapshot, is_isolated) = (vec![Some(*reply), None], false, false);
+        let (replies, is_snapshot, transaction) = (vec![Some(*reply), None], false, None);
         Ok(Box::new(Self {
             requests,
             sent: 1,
@@ -456,7 +485,7 @@ impl Many {
             missing: 1,
             bytes: 0,
             is_snapshot,
-            is_isolated,
+            transaction,
         }))
     }
 

@@ -25,12 +25,13 @@ mod flush;
 mod gauges;
 mod health;
 mod json;
-mod merge;
+
 pub mod peer;
 mod pipeline;
 mod replication;
 mod resp;
 mod search;
+mod shown;
 mod sniff;
 pub(crate) mod stats;
 #[cfg(test)]
@@ -52,7 +53,7 @@ pub(crate) use pipeline::{Pipeline, RequestSlot};
 
 pub(crate) use search::IndexStatus;
 
-pub use crate::redis::commands;
+pub use crate::redis::commands::released as commands;
 
 use crate::api::{Access, Fault, Session, Tokens};
 use crate::limits::{INLINE_BYTES_MAX, UNAUTHENTICATED_BYTES_MAX};
@@ -249,7 +250,7 @@ impl Connection {
     /// When replies are missing.
     pub fn encode(&mut self, mut call: Call, facts: &Facts<'_>, out: &mut BytesMut) {
         let (command, decoded_at, start) = (call.command, call.decoded_at, out.len());
-        let (asked, slot) = (call.take_asked(), call.slot);
+        let (asked, transaction, slot) = (call.take_asked(), call.take_transaction(), call.slot);
         let (mut replies, mut answer) = call.into_parts();
         if let (Some(asked), Some(layout)) = (asked, &facts.view.layout) {
             let session = match &mut answer {
@@ -269,6 +270,9 @@ impl Connection {
             }
         }
         replies.hide_expired(facts.now.unix_ms);
+        if let Some(transaction) = transaction {
+            replies = replies.evaluate(&transaction, facts.now);
+        }
         match answer {
             Answer::Silence => {}
             Answer::Json(answer) => json::encode(*answer, replies, &mut self.session, facts, out),

@@ -45,7 +45,7 @@ pub(super) fn note(session: &mut SessionToken, asked: &[Asked], replies: &Replie
                 note_one(session, asked, reply, ring);
             }
         }
-        Replies::None | Replies::Walked(_) => {}
+        Replies::None | Replies::Evaluated(_) | Replies::Walked(_) => {}
     }
 }
 

@@ -1,37 +1,84 @@
-//! The command table: every Redis command and whether it is served, planned or never supported,
-//! with the reason and an alternative.
+//! The command table: every Redis command, with its handler or the reason why it is refused.
 //!
-//! COMMAND, HELP, error messages and protocol detection are generated from this one table, and
-//! tests check the documentation against it. Arities and key positions are those of Redis 7.4 (its
-//! COMMAND reply), so that cluster-aware clients find the keys of a command.
+//! A command on the values of keys is one row and one handler, side by side in the file of its type
+//! under `eval/`. Direct calls, MULTI and Lua all run that handler. COMMAND, HELP, access control,
+//! metrics and protocol detection read the same rows. Arities and key positions are those of Redis
+//! 7.4, so that cluster-aware clients find the keys of a command.
 
+mod control;
+mod refused;
+pub mod released;
 mod subcommands;
 mod table;
 
-pub use table::TABLE;
+pub(crate) use control::Control;
+use table::COUNT;
+pub(crate) use table::{TABLE, find};
 
-use super::{Arguments, script};
+use super::Arguments;
+use super::eval::Handler;
+use crate::api::Role;
+use released::Verb;
 
-/// One command.
-#[derive(Debug)]
-pub struct Command {
-    /// The command name in lower case.
-    pub name: &'static str,
-    /// Whether the command is supported.
-    pub verdict: Verdict,
+/// One row of the table.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Command {
+    /// In lower case.
+    pub(crate) name: &'static str,
     /// The number of words including the name; negative = at least that many; 0 = not served.
-    pub arity: i8,
+    pub(crate) arity: i8,
     /// The index of the first key, the index of the last (from the end if negative), and the step
-    /// between keys; zeros if there are no keys.
-    pub keys: (i8, i8, i8),
-    /// The command's category.
-    pub group: Group,
+    /// between keys; zeros if the keys have no fixed positions.
+    pub(crate) keys: (i8, i8, i8),
+    /// The index of an argument that says how many keys follow it.
+    key_count_at: Option<usize>,
+    pub(crate) group: Group,
+    /// The role that it needs; `None` = it needs no authentication.
+    pub(crate) role: Option<Role>,
+    /// The feature level from which every leader knows its handler.
+    pub(crate) feature_level: u32,
+    /// Whether it runs a script, which may use any key of its partition.
+    pub(crate) is_script: bool,
+    /// What it does in a transaction; `None` = it may not be in one.
+    pub(in crate::redis) handler: Option<Handler>,
+    pub(crate) route: Route,
+    /// The documentation group, as Redis names it.
+    pub(crate) topic: &'static str,
     /// The argument syntax, with optional parts in brackets.
-    pub usage: &'static str,
-    /// A one-line description.
-    pub summary: &'static str,
-    /// The command's subcommands.
-    pub subcommands: &'static [Subcommand],
+    pub(crate) usage: &'static str,
+    pub(crate) summary: &'static str,
+    pub(crate) subcommands: &'static [Subcommand],
+}
+
+/// How a command is served outside a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Route {
+    /// As a transaction of one command.
+    Transaction,
+    Shortcut(Shortcut),
+    Control(Control),
+    Refused(Verdict),
+}
+
+/// A request of [`crate::api`] that does what a command does. These commands need one, because they
+/// work without a majority, or because a retry may come through newline-JSON or an older node and
+/// must be the same request. A new command needs none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Shortcut {
+    Get,
+    Mget,
+    Set,
+    Setex,
+    Getset,
+    Mset,
+    Del,
+    Getdel,
+    Expire,
+    Getex,
+    Setnx,
+    Increment,
+    IncrementFloat,
+    Append,
 }
 
 /// A subcommand, selected by a command's second word.
@@ -75,71 +122,61 @@ pub enum Group {
     Refused,
 }
 
-/// Commands that are served; several names may share one.
-#[expect(missing_docs, reason = "each is the command of its name")]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verb {
-    Get,
-    Getdel,
-    Set,
-    Del,
-    Exists,
-    Mget,
-    Mset,
-    Strlen,
-    Type,
-    Dbsize,
-    Scan,
-    Keys,
-    Expire,
-    Pexpire,
-    Expireat,
-    Pexpireat,
-    Persist,
-    Ttl,
-    Pttl,
-    Expiretime,
-    Pexpiretime,
-    Getex,
-    Setex,
-    Psetex,
-    Ping,
-    Echo,
-    Quit,
-    Select,
-    Reset,
-    Hello,
-    Auth,
-    Client,
-    Command,
-    Info,
-    Config,
-    Time,
-    Cluster,
-    NoRedirect,
-    KvBucket,
-    KvGet,
-    KvPut,
-    KvDel,
-    KvConsistency,
-    KvExplain,
-    KvVerify,
-    KvConflicts,
-    KvId,
-    KvOutcome,
-    KvSession,
-    /// A command that came after the first release, and is told from the others by its name.
-    ByName,
-    KvSearch,
+/// The row of a command that reads the key in its first argument.
+pub(super) const fn read(name: &'static str, arity: i8, handler: Handler) -> Command {
+    Command::new(name, arity, Route::Transaction).keys(1, 1, 1).in_transactions(handler)
+}
+
+/// The row of a command that writes the key in its first argument.
+pub(super) const fn write(name: &'static str, arity: i8, handler: Handler) -> Command {
+    read(name, arity, handler).group(Group::Write)
+}
+
+/// Like [`write()`], for a command that only frees space.
+pub(super) const fn removal(name: &'static str, arity: i8, handler: Handler) -> Command {
+    read(name, arity, handler).group(Group::Removal)
+}
+
+const fn control(name: &'static str, arity: i8, group: Group, control: Control) -> Command {
+    Command::new(name, arity, Route::Control(control)).group(group)
 }
 
 impl Command {
-    /// Whether it is served.
-    pub fn is_served(&self) -> bool {
-        match self.verdict {
-            Verdict::Served(_) => true,
-            Verdict::Later(_) | Verdict::Never(_) => false,
+    const fn new(name: &'static str, arity: i8, route: Route) -> Self {
+        Self {
+            name,
+            arity,
+            keys: (0, 0, 0),
+            key_count_at: None,
+            group: Group::Read,
+            role: Some(Role::Read),
+            feature_level: 2,
+            is_script: false,
+            handler: None,
+            route,
+            topic: "",
+            usage: "",
+            summary: "",
+            subcommands: &[],
         }
+    }
+
+    pub(crate) fn is_served(&self) -> bool {
+        !matches!(self.route, Route::Refused(_))
+    }
+
+    /// Whether MULTI and scripts accept it.
+    pub(crate) fn has_handler(&self) -> bool {
+        self.handler.is_some()
+    }
+
+    pub(crate) fn is(&self, control: Control) -> bool {
+        self.route == Route::Control(control)
+    }
+
+    /// Its position in [`TABLE`].
+    pub(crate) fn index(&self) -> usize {
+        TABLE.element_offset(self).expect("every command is a row of the table")
     }
 
     /// Whether it may have this number of words, its name included.
@@ -153,23 +190,17 @@ impl Command {
         &self,
         arguments: Arguments<'_>,
     ) -> impl Iterator<Item = usize> + use<> {
-        let counted = |index: usize| {
-            let count = arguments.number::<usize>(index).filter(|&it| it < arguments.len() - index);
-            (index + 1..index + 1 + count.unwrap_or(0)).step_by(1)
-        };
         let [first, last, step] =
             [self.keys.0, self.keys.1, self.keys.2].map(|it| usize::from(it.unsigned_abs()));
-        match step {
-            0 if script::is_call(self.name) => counted(2),
-            0 if self.name == "sintercard" => counted(1),
-            0 => (0..0).step_by(1),
-            _ => (first..if self.keys.1 < 0 { arguments.len() } else { last + 1 }).step_by(step),
-        }
-    }
-
-    /// Whether it needs the admin role.
-    pub(crate) fn is_for_admins(&self) -> bool {
-        matches!(self.name, "flushall" | "flushdb")
+        let indexes = if let Some(index) = self.key_count_at {
+            let count = arguments.number::<usize>(index).filter(|&it| it < arguments.len() - index);
+            index + 1..index + 1 + count.unwrap_or(0)
+        } else if step == 0 {
+            0..0
+        } else {
+            first..if self.keys.1 < 0 { arguments.len() } else { last + 1 }
+        };
+        indexes.step_by(step.max(1))
     }
 
     /// The subcommand of this name, in any case.
@@ -177,16 +208,41 @@ impl Command {
         self.subcommands.iter().find(|sub| name.eq_ignore_ascii_case(sub.name.as_bytes()))
     }
 
-    const fn keys(self, first: i8, last: i8, step: i8) -> Self {
+    pub(super) const fn keys(self, first: i8, last: i8, step: i8) -> Self {
         Self { keys: (first, last, step), ..self }
+    }
+
+    pub(super) const fn counted_keys(self, index: usize) -> Self {
+        Self { key_count_at: Some(index), ..self.keys(0, 0, 0) }
+    }
+
+    pub(super) const fn script(self) -> Self {
+        Self { is_script: true, ..self.counted_keys(2) }
+    }
+
+    pub(super) const fn shortcut(self, shortcut: Shortcut) -> Self {
+        Self { route: Route::Shortcut(shortcut), ..self }
+    }
+
+    pub(super) const fn says(self, usage: &'static str, summary: &'static str) -> Self {
+        Self { usage, summary, ..self }
+    }
+
+    const fn group(self, group: Group) -> Self {
+        let role = if group.is_write() { Role::Write } else { Role::Read };
+        Self { group, role: Some(role), ..self }
+    }
+
+    const fn role(self, role: Option<Role>) -> Self {
+        Self { role, ..self }
+    }
+
+    const fn in_transactions(self, handler: Handler) -> Self {
+        Self { handler: Some(handler), ..self }
     }
 
     const fn with(self, subcommands: &'static [Subcommand]) -> Self {
         Self { subcommands, ..self }
-    }
-
-    const fn says(self, usage: &'static str, summary: &'static str) -> Self {
-        Self { usage, summary, ..self }
     }
 }
 
@@ -198,6 +254,10 @@ impl Subcommand {
 }
 
 impl Group {
+    pub(crate) const fn is_write(self) -> bool {
+        matches!(self, Self::Write | Self::Removal)
+    }
+
     /// The flags by which clients choose where to send a command, as Redis names them.
     pub(crate) fn flags(self) -> &'static [&'static str] {
         match self {
@@ -217,16 +277,6 @@ impl Group {
             Self::Node | Self::Refused => &["@admin"],
         }
     }
-
-    /// The documentation group, as Redis names it.
-    pub(crate) fn title(self) -> &'static str {
-        match self {
-            Self::Read | Self::Write => "string",
-            Self::Removal => "generic",
-            Self::Connection => "connection",
-            Self::Node | Self::Refused => "server",
-        }
-    }
 }
 
 fn fits(arity: i8, words: usize) -> bool {
@@ -234,113 +284,3 @@ fn fits(arity: i8, words: usize) -> bool {
     if arity < 0 { words >= bound } else { words == bound }
 }
 
-/// The command of this name, in any case.
-pub fn find(name: &[u8]) -> Option<&'static Command> {
-    let mut lower = [0; NAME_BYTES_MAX];
-    let lower = lower.get_mut(..name.len())?;
-    lower.copy_from_slice(name);
-    lower.make_ascii_lowercase();
-    let lower: &[u8] = lower;
-    let index = TABLE.binary_search_by(|command| command.name.as_bytes().cmp(lower)).ok()?;
-    TABLE.get(index)
-}
-
-/// Length of the longest name.
-const NAME_BYTES_MAX: usize = 20;
-
-const fn served(name: &'static str, verb: Verb, arity: i8, group: Group) -> Command {
-    let verdict = Verdict::Served(verb);
-    let (keys, usage, summary) = ((0, 0, 0), "", "");
-    Command { name, verdict, arity, keys, group, usage, summary, subcommands: &[] }
-}
-
-const fn later(name: &'static str, why: &'static str) -> Command {
-    refused(name, Verdict::Later(why))
-}
-
-const fn never(name: &'static str, why: &'static str) -> Command {
-    refused(name, Verdict::Never(why))
-}
-
-const fn refused(name: &'static str, verdict: Verdict) -> Command {
-    let (keys, usage, summary) = ((0, 0, 0), "", "");
-    let (arity, group) = (0, Group::Refused);
-    Command { name, verdict, arity, keys, group, usage, summary, subcommands: &[] }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_table_is_sorted_and_every_name_is_found_in_any_case() {
-        assert!(TABLE.is_sorted_by(|left, right| left.name < right.name));
-        let longest = TABLE.iter().map(|command| command.name.len()).max();
-        assert_eq!(longest, Some(NAME_BYTES_MAX));
-        for command in TABLE {
-            let found = find(command.name.to_ascii_uppercase().as_bytes()).unwrap();
-            assert_eq!(found.name, command.name);
-        }
-        assert!(find(b"nonsense").is_none());
-        assert!(find(b"").is_none());
-        assert!(find(&[b'a'; 1_000]).is_none());
-    }
-
-    #[test]
-    fn the_documentation_names_every_command_and_every_reason() {
-        let document = include_str!("../../../docs/protocols.md");
-        for command in TABLE {
-            let name = format!("`{}`", command.name.to_ascii_uppercase());
-            assert!(document.contains(&name), "{name}");
-            if let Verdict::Later(why) | Verdict::Never(why) = command.verdict {
-                let row = document.lines().find(|line| {
-                    line.starts_with('|') && line.contains(&name) && line.contains(why)
-                });
-                assert!(row.is_some(), "{name}: {why}");
-            }
-        }
-    }
-
-    #[test]
-    fn every_refusal_says_why_and_every_served_command_what_it_does() {
-        for command in TABLE {
-            match command.verdict {
-                Verdict::Served(_) => {
-                    assert_ne!(command.arity, 0, "{}", command.name);
-                    assert_ne!(command.group, Group::Refused, "{}", command.name);
-                    assert!(!command.summary.is_empty(), "{}", command.name);
-                    let writes = matches!(command.group, Group::Write | Group::Removal);
-                    let is_keyless = command.is_for_admins() || command.name == "publish";
-                    let has_keys = command.keys.2 > 0 || script::is_call(command.name);
-                    assert!(has_keys || is_keyless || !writes, "{}", command.name);
-                }
-                Verdict::Later(why) | Verdict::Never(why) => {
-                    assert!(why.len() > 15, "{}", command.name);
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn usage_and_arity_say_the_same() {
-        let check = |name: &str, names: i8, arity: i8, usage: &str| {
-            let needed = usage.split(' ').filter(|word| !word.is_empty());
-            let mut depth = 0_usize;
-            let mut least = names;
-            for word in needed {
-                least += i8::from(depth == 0 && !word.starts_with('['));
-                depth += word.matches('[').count();
-                depth -= word.matches(']').count();
-            }
-            assert_eq!(depth, 0, "{name}: {usage}");
-            let open = usage.contains('[');
-            assert_eq!(arity, if open { -least } else { least }, "{name}: {usage}");
-        };
-        for command in TABLE.iter().filter(|command| command.is_served()) {
-            check(command.name, 1, command.arity, command.usage);
-            for sub in command.subcommands {
-                check(&format!("{} {}", command.name, sub.name), 2, sub.arity, sub.usage);
-            }
-        }
-    }
-}

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use super::{Effect, Keyspace, run, supports};
+use super::{Effect, Environment, Keyspace, Stored, run};
 use crate::api::collection::{self, Collection, Kind};
 use crate::api::transaction::Statement;
 use crate::causality::{Dot, Entry};
@@ -28,7 +28,7 @@ fn entry(kind: Kind, payload: Vec<u8>) -> Entry {
 #[test]
 fn every_command_survives_hostile_arguments_and_damaged_values() {
     let words: Vec<&str> = WORDS.split_whitespace().collect();
-    let served: Vec<_> = commands::TABLE.iter().filter(|command| supports(command.name)).collect();
+    let served: Vec<_> = commands::TABLE.iter().filter(|command| command.has_handler()).collect();
     let (mut random, rounds) = fuzz::start(3_000, 500_000);
     for _ in 0..rounds {
         let mut builder = Builder::new(BucketId::default());
@@ -50,9 +50,11 @@ fn every_command_survives_hostile_arguments_and_damaged_values() {
         let transaction = builder.into_block([].into(), 10_000);
         let kinds = [Kind::String, Kind::Hash, Kind::Set];
         let stored = kinds.map(|kind| entry(kind, mutate(&mut random, &PAYLOADS)));
-        let mut keyspace = Keyspace::new(&transaction, (1_000, 1), |key| {
-            stored.iter().find(|entry| key.bytes == Kind::of(entry).name())
+        let keys = transaction.keys.iter().map(|key| {
+            let entry = stored.iter().find(|entry| key.bytes == Kind::of(entry).name());
+            (key, Stored::of(entry.as_slice(), None))
         });
+        let mut keyspace = Keyspace::new(Environment::new(&transaction, 1_000, 1, 3), keys);
         keyspace.meter().spend(TRANSACTION_STEPS_MAX - 200_000).unwrap();
         if run(&mut keyspace, &transaction).is_ok() {
             for (_, effect) in keyspace.into_effects() {

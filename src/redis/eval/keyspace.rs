@@ -1,46 +1,58 @@
-//! The keys of one transaction in memory, and the meter that bounds its work.
+//! The keys of one transaction in memory.
 //!
 //! Commands change only this copy. The caller turns it into writes once all of them have run, so a
 //! transaction that is aborted leaves nothing behind.
+//!
+//! A key that was not loaded is *missing*, and dooms the run. The run goes on for a while as if the
+//! key were absent, only to find more missing keys, so that few runs are needed. Source: the
+//! reconnaissance queries of Thomson et al., "Calvin", SIGMOD 2012.
 
-use std::cell::Cell;
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
+use super::Meter;
 use crate::api::collection::{Collection, Kind};
 use crate::api::transaction::Transaction;
-use crate::api::{Fault, Rejection};
+use crate::api::{Expiry, Fault, Merge, Rejection};
 use crate::causality::Entry;
 use crate::hash::Key;
 use crate::limits::{BATCH_BYTES_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_STEPS_MAX};
-use crate::redis::{Refusal, aborted};
+use crate::redis::{Refusal, aborted, merge};
 
-/// Bytes that can be copied in the time of one step.
-const STEP_BYTES: usize = 64;
-/// The steps for visiting one member of a collection.
-const MEMBER_STEPS: u64 = 4;
+/// The steps for which a run goes on after its first missing key.
+const RECONNAISSANCE_STEPS: u64 = TRANSACTION_STEPS_MAX / 20;
 
 #[derive(Debug)]
 pub(crate) struct Keyspace {
-    unix_ms: u64,
-    value_bytes_max: u64,
-    slots: BTreeMap<Key, Slot>,
+    environment: Environment,
+    keys: BTreeMap<Key, KeyState>,
+    /// The missing keys, in the order of their first use.
+    missing: Vec<Key>,
+    /// The steps by which the meter was put forward at the first missing key.
+    skipped_steps: u64,
     published: Vec<(Bytes, Bytes)>,
     published_bytes: usize,
     meter: Meter,
     random: Xoshiro256PlusPlus,
-    /// Whether the result may hold types that only RESP3 has, as from feature level 3.
-    pub(crate) keeps_types: bool,
+    /// The source that the current command names, if it is an EVALSHA.
+    pub(in crate::redis) cached_script: Option<Bytes>,
 }
 
-/// Counts the work of a transaction in steps. A step takes about as long as one Lua instruction.
-/// Clones share the count.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Meter(Rc<Cell<u64>>);
+/// What a transaction sees besides its keys. With the same environment and keys it does the same.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Environment {
+    pub(crate) unix_ms: u64,
+    pub(crate) seed: u64,
+    pub(crate) feature_level: u32,
+    /// The longest value that it may store.
+    pub(crate) value_bytes_max: u64,
+    /// The steps of its earlier runs, which count towards its limit.
+    pub(crate) spent_steps: u64,
+}
 
 /// What a transaction does to one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +70,7 @@ pub(crate) enum Effect {
 
 /// The value of a key.
 #[derive(Clone, Debug)]
-pub(super) struct Stored {
+pub(crate) struct Stored {
     data: Data,
     pub(super) expiry_ms: u64,
 }
@@ -71,7 +83,7 @@ enum Data {
 }
 
 #[derive(Debug)]
-struct Slot {
+struct KeyState {
     stored: Option<Stored>,
     change: Change,
     /// Whether a command looked at what the key held before the transaction.
@@ -85,30 +97,55 @@ enum Change {
     Value,
 }
 
-impl Keyspace {
-    /// The keys of a transaction at the time `unix_ms`. `value` returns what a key holds.
-    pub(crate) fn new<'a>(
+impl Environment {
+    pub(crate) fn new(
         transaction: &Transaction,
-        (unix_ms, seed): (u64, u64),
-        mut value: impl FnMut(&Key) -> Option<&'a Entry>,
+        unix_ms: u64,
+        seed: u64,
+        feature_level: u32,
     ) -> Self {
-        let slot = |key: &Key| {
-            let stored = value(key).filter(|entry| !entry.is_over(unix_ms)).map(|entry| Stored {
-                data: Data::Payload(Kind::of(entry), entry.payload.clone()),
-                expiry_ms: entry.expiry_ms,
-            });
-            (key.clone(), Slot { stored, change: Change::None, was_read: false })
-        };
+        let value_bytes_max = transaction.value_bytes_max;
+        Self { unix_ms, seed, feature_level, value_bytes_max, spent_steps: 0 }
+    }
+}
+
+impl Keyspace {
+    /// Loads keys, each with what it holds.
+    pub(crate) fn new<'a>(
+        environment: Environment,
+        keys: impl Iterator<Item = (&'a Key, Option<Stored>)>,
+    ) -> Self {
+        let (mut states, meter) = (BTreeMap::new(), Meter::default());
+        for (key, stored) in keys {
+            let stored = stored.filter(|it| !(1..=environment.unix_ms).contains(&it.expiry_ms));
+            states.insert(key.clone(), KeyState::new(stored));
+        }
+        meter.set(environment.spent_steps);
         Self {
-            unix_ms,
-            value_bytes_max: transaction.value_bytes_max,
-            slots: transaction.keys.iter().map(slot).collect(),
+            environment,
+            keys: states,
+            missing: Vec::new(),
+            skipped_steps: 0,
             published: Vec::new(),
             published_bytes: 0,
-            meter: Meter::default(),
-            random: Xoshiro256PlusPlus::seed_from_u64(seed),
-            keeps_types: false,
+            meter,
+            random: Xoshiro256PlusPlus::seed_from_u64(environment.seed),
+            cached_script: None,
         }
+    }
+
+    /// The work of this run.
+    pub(crate) fn steps(&self) -> u64 {
+        let steps = self.meter.steps().min(TRANSACTION_STEPS_MAX) - self.skipped_steps;
+        steps.saturating_sub(self.environment.spent_steps)
+    }
+
+    pub(in crate::redis) fn feature_level(&self) -> u32 {
+        self.environment.feature_level
+    }
+
+    pub(super) fn take_missing(&mut self) -> Option<Vec<Key>> {
+        (!self.missing.is_empty()).then(|| std::mem::take(&mut self.missing))
     }
 
     pub(crate) fn meter(&self) -> Meter {
@@ -117,8 +154,8 @@ impl Keyspace {
 
     /// The keys whose old state matters: those that were looked at, and those that end up absent.
     pub(crate) fn dependencies(&self) -> impl Iterator<Item = &Key> {
-        let matters = |slot: &Slot| slot.was_read || slot.stored.is_none();
-        self.slots.iter().filter(move |(_, slot)| matters(slot)).map(|(key, _)| key)
+        let matters = |state: &KeyState| state.was_read || state.stored.is_none();
+        self.keys.iter().filter(move |(_, state)| matters(state)).map(|(key, _)| key)
     }
 
     /// The messages to publish after the commit, with their channels.
@@ -128,8 +165,8 @@ impl Keyspace {
 
     /// The keys that have changed.
     pub(crate) fn into_effects(self) -> impl Iterator<Item = (Key, Effect)> {
-        let changed = self.slots.into_iter().filter(|(_, slot)| slot.change != Change::None);
-        changed.map(|(key, Slot { stored, change, .. })| {
+        let changed = self.keys.into_iter().filter(|(_, state)| state.change != Change::None);
+        changed.map(|(key, KeyState { stored, change, .. })| {
             let Some(Stored { data, expiry_ms }) = stored else { return (key, Effect::Delete) };
             let (kind, payload) = match data {
                 Data::Payload(kind, payload) => (kind, payload),
@@ -141,8 +178,8 @@ impl Keyspace {
 
     /// Fails if the changed values are more than one batch may write.
     pub(super) fn check_size(&self) -> Result<(), Fault> {
-        let changed = self.slots.values().filter(|slot| slot.change != Change::None);
-        let bytes: usize = changed.clone().flat_map(|slot| &slot.stored).map(Stored::bytes).sum();
+        let changed = self.keys.values().filter(|state| state.change != Change::None);
+        let bytes: usize = changed.clone().flat_map(|state| &state.stored).map(Stored::bytes).sum();
         if bytes > BATCH_BYTES_MAX {
             return Err(Fault::BatchTooLarge { keys: changed.count() as u64, bytes: bytes as u64 });
         }
@@ -150,7 +187,7 @@ impl Keyspace {
     }
 
     pub(super) fn unix_ms(&self) -> u64 {
-        self.unix_ms
+        self.environment.unix_ms
     }
 
     /// A random number below `end`, which is at least 1.
@@ -185,6 +222,11 @@ impl Keyspace {
     /// The expiry time of a key; 0 if it has none or is absent.
     pub(super) fn expiry_ms(&mut self, key: &Key) -> u64 {
         self.get(key).map_or(0, |stored| stored.expiry_ms)
+    }
+
+    /// The expiry time that a new value of a key gets; 0 = none.
+    pub(super) fn new_expiry_ms(&mut self, key: &Key, expiry: Expiry) -> u64 {
+        if expiry == Expiry::Kept { self.expiry_ms(key) } else { expiry.at_leader(self.unix_ms(), None) }
     }
 
     /// The value of a key, which must be a string if it exists.
@@ -227,9 +269,9 @@ impl Keyspace {
         if bytes > before {
             self.check_length(bytes)?;
         }
-        let slot = self.slot(key);
-        slot.change = Change::Value;
-        slot.stored.take_if(|_| is_empty);
+        let state = self.state(key);
+        state.change = Change::Value;
+        state.stored.take_if(|_| is_empty);
         Ok(())
     }
 
@@ -256,37 +298,48 @@ impl Keyspace {
     ) -> Result<(), Fault> {
         self.check_length(value.len())?;
         self.meter.spend_on(value.len())?;
-        self.set(key, Stored { data: Data::Payload(Kind::String, value), expiry_ms });
+        self.set_payload(key, Kind::String, value, expiry_ms);
         Ok(())
     }
 
     /// Replaces a key. A value whose expiry is in the past deletes it.
     pub(super) fn set(&mut self, key: &Key, stored: Stored) {
-        let is_over = (1..=self.unix_ms).contains(&stored.expiry_ms);
-        let slot = self.slot(key);
-        (slot.stored, slot.change) = ((!is_over).then_some(stored), Change::Value);
+        let is_expired = (1..=self.environment.unix_ms).contains(&stored.expiry_ms);
+        let state = self.state(key);
+        (state.stored, state.change) = ((!is_expired).then_some(stored), Change::Value);
     }
 
     /// Changes the expiry of a key that exists. One in the past deletes it.
     pub(super) fn set_expiry(&mut self, key: &Key, expiry_ms: u64) {
-        if (1..=self.unix_ms).contains(&expiry_ms) {
+        if (1..=self.environment.unix_ms).contains(&expiry_ms) {
             self.take(key);
-        } else if let Slot { stored: Some(stored), change, .. } = self.read(key) {
+        } else if let KeyState { stored: Some(stored), change, .. } = self.read(key) {
             (stored.expiry_ms, *change) = (expiry_ms, Change::Expiry.max(*change));
         }
     }
 
+    /// Stores a value in its encoded form.
+    pub(super) fn set_payload(&mut self, key: &Key, kind: Kind, payload: Bytes, expiry_ms: u64) {
+        self.set(key, Stored { data: Data::Payload(kind, payload), expiry_ms });
+    }
+
+    /// Deletes a key, which counts as a change even if it is absent.
+    pub(super) fn delete(&mut self, key: &Key) {
+        let state = self.state(key);
+        (state.stored, state.change) = (None, Change::Value);
+    }
+
     /// Deletes a key, and returns what it held.
     pub(super) fn take(&mut self, key: &Key) -> Option<Stored> {
-        let slot = self.read(key);
-        let stored = slot.stored.take()?;
-        slot.change = Change::Value;
+        let state = self.read(key);
+        let stored = state.stored.take()?;
+        state.change = Change::Value;
         Some(stored)
     }
 
     /// Fails if a value of this length may not be stored.
     pub(super) fn check_length(&self, bytes: usize) -> Result<(), Fault> {
-        let (bytes, max) = (bytes as u64, self.value_bytes_max);
+        let (bytes, max) = (bytes as u64, self.environment.value_bytes_max);
         if bytes > max { Err(Fault::ValueTooLarge { bytes, max }) } else { Ok(()) }
     }
 
@@ -305,19 +358,40 @@ impl Keyspace {
         Ok(Some(collection))
     }
 
-    fn read(&mut self, key: &Key) -> &mut Slot {
-        let slot = self.slot(key);
-        slot.was_read |= slot.change != Change::Value;
-        slot
+    fn read(&mut self, key: &Key) -> &mut KeyState {
+        let state = self.state(key);
+        state.was_read |= state.change != Change::Value;
+        state
     }
 
-    /// A transaction lists the keys of all its commands, and a script is held to those it declares.
-    fn slot(&mut self, key: &Key) -> &mut Slot {
-        self.slots.get_mut(key).expect("a transaction lists its keys")
+    fn state(&mut self, key: &Key) -> &mut KeyState {
+        self.keys.entry(key.clone()).or_insert_with(|| {
+            if self.missing.is_empty() {
+                let steps = self.meter.steps();
+                let left = TRANSACTION_STEPS_MAX.saturating_sub(steps);
+                self.skipped_steps = left.saturating_sub(RECONNAISSANCE_STEPS);
+                self.meter.set(steps + self.skipped_steps);
+            }
+            self.missing.push(key.clone());
+            KeyState::new(None)
+        })
+    }
+}
+
+impl KeyState {
+    fn new(stored: Option<Stored>) -> Self {
+        Self { stored, change: Change::None, was_read: false }
     }
 }
 
 impl Stored {
+    /// What a plain read shows of a key with these siblings, of which the first is the winner.
+    pub(crate) fn of(siblings: &[impl Borrow<Entry>], rule: Option<Merge>) -> Option<Self> {
+        let winner = siblings.first()?.borrow();
+        let payload = merge::siblings(siblings, rule).unwrap_or_else(|| winner.payload.clone());
+        Some(Self { data: Data::Payload(Kind::of(winner), payload), expiry_ms: winner.expiry_ms })
+    }
+
     pub(super) fn kind(&self) -> Kind {
         match &self.data {
             Data::Payload(kind, _) => *kind,
@@ -330,36 +404,5 @@ impl Stored {
             Data::Payload(_, payload) => payload.len(),
             Data::Decoded(collection) => collection.bytes(),
         }
-    }
-}
-
-impl Meter {
-    pub(crate) fn steps(&self) -> u64 {
-        self.0.get()
-    }
-
-    /// Counts work, and fails once there has been too much.
-    #[inline]
-    pub(in crate::redis) fn spend(&self, steps: u64) -> Result<(), Fault> {
-        let total = self.0.get().saturating_add(steps);
-        self.0.set(total);
-        if total > TRANSACTION_STEPS_MAX { Err(Self::exhausted()) } else { Ok(()) }
-    }
-
-    #[cold]
-    fn exhausted() -> Fault {
-        aborted(format!(
-            "the script or transaction ran for more than {TRANSACTION_STEPS_MAX} instructions"
-        ))
-    }
-
-    /// Counts the copying of so many bytes.
-    pub(in crate::redis) fn spend_on(&self, bytes: usize) -> Result<(), Fault> {
-        self.spend((bytes / STEP_BYTES) as u64)
-    }
-
-    /// Counts a pass over so many members.
-    pub(in crate::redis) fn visit(&self, members: usize) -> Result<(), Fault> {
-        self.spend(MEMBER_STEPS.saturating_mul(members as u64))
     }
 }

@@ -1,48 +1,87 @@
-//! Runs Redis commands on a [`Keyspace`], the keys of one transaction in memory.
+//! The evaluator: runs commands on a [`Keyspace`], the keys of one transaction in memory.
 //!
 //! A command that fails as it would in Redis has an error as its result, and the others still run.
 //! A command that passes a limit ends the whole transaction, and the caller drops the keyspace.
-//! To add a command, give it a row in the command table and an arm in the `handler` of its family.
+//! So does a script that uses keys which were not loaded; the caller loads them and runs it again.
 
 mod collections;
 #[cfg(test)]
 mod fuzz;
-mod hashes;
-mod keys;
+pub(super) mod hashes;
+pub(super) mod keyless;
+pub(super) mod keys;
 mod keyspace;
-mod sets;
-mod strings;
+mod meter;
+pub(super) mod sets;
+pub(super) mod strings;
 #[cfg(test)]
 mod tests;
+pub(crate) mod typed;
 
 use bytes::Bytes;
 
-pub(crate) use keyspace::{Effect, Keyspace, Meter};
+pub(crate) use keyspace::{Effect, Environment, Keyspace, Stored};
+pub(crate) use meter::Meter;
 
-use super::{Arguments, Refusal, Value, aborted, commands, error, script, wrong_number};
-use crate::api::Fault;
-use crate::api::transaction::{Impact, Statement, Transaction};
+use super::commands::{self, Command};
+use super::{Arguments, Refusal, Value, aborted, needs_upgrade};
+use crate::api::transaction::{Impact, Transaction};
+use crate::api::{Fault, Read};
+use crate::hash::Key;
 use crate::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX};
+use crate::time::Now;
 
 /// The steps that a command costs, besides those for its bytes.
 const COMMAND_STEPS: u64 = 100;
 
-type Outcome = Result<Value, Refusal>;
-type Handler = fn(&mut Keyspace, Arguments<'_>) -> Outcome;
+pub(super) type Outcome = Result<Value, Refusal>;
+/// Runs a command whose number of arguments has been checked.
+pub(super) type Handler = fn(&mut Keyspace, Arguments<'_>) -> Outcome;
 
-/// Whether a transaction may contain the command of this name.
-pub(crate) fn supports(name: &str) -> bool {
-    handler(name).is_some() || script::is_call(name)
+/// Why a transaction has no result. Its changes must be dropped.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Stop {
+    Aborted(Fault),
+    /// It needs the first of these keys, and probably the others too.
+    Missing(Vec<Key>),
+}
+
+impl From<Fault> for Stop {
+    fn from(fault: Fault) -> Self {
+        Self::Aborted(fault)
+    }
 }
 
 /// Runs the commands of a transaction, and returns its result.
-pub(crate) fn run(keyspace: &mut Keyspace, transaction: &Transaction) -> Result<Value, Fault> {
+pub(crate) fn run(keyspace: &mut Keyspace, transaction: &Transaction) -> Result<Value, Stop> {
+    let result = run_statements(keyspace, transaction);
+    match keyspace.take_missing() {
+        Some(keys) => Err(Stop::Missing(keys)),
+        None => Ok(result?),
+    }
+}
+
+/// Runs a transaction without writes or scripts on one read for each of its keys, in their order.
+pub(crate) fn run_on_reads(
+    transaction: &Transaction,
+    reads: &[&Read],
+    now: Now,
+) -> Result<Value, Fault> {
+    let environment = Environment::new(transaction, now.unix_ms, now.mono.0, u32::MAX);
+    let values = reads.iter().map(|read| Stored::of(&read.siblings, read.merge));
+    let mut keyspace = Keyspace::new(environment, transaction.keys.iter().zip(values));
+    run_statements(&mut keyspace, transaction)
+}
+
+fn run_statements(keyspace: &mut Keyspace, transaction: &Transaction) -> Result<Value, Fault> {
     // The result of a write may be stored for retries.
     let most = if transaction.impact == Impact::Reads { ANSWER_BYTES_MAX } else { BATCH_BYTES_MAX };
     let (mut results, mut bytes) = (Vec::with_capacity(transaction.statements.len()), 0);
     for statement in &transaction.statements {
-        let result =
-            run_statement(keyspace, Arguments::of(statement, transaction.bucket), statement)?;
+        let arguments = Arguments::of(statement, transaction.bucket);
+        let command = commands::find(arguments.at(0)).ok_or_else(|| unknown(arguments))?;
+        keyspace.cached_script.clone_from(&statement.script);
+        let result = run_command(keyspace, command, arguments)?;
         bytes += result.bytes();
         if bytes > most {
             return Err(aborted(format!("the reply would be longer than {most} bytes")));
@@ -57,67 +96,29 @@ pub(crate) fn run(keyspace: &mut Keyspace, transaction: &Transaction) -> Result<
     })
 }
 
-fn run_statement(
-    keyspace: &mut Keyspace,
-    arguments: Arguments<'_>,
-    statement: &Statement,
-) -> Result<Value, Fault> {
-    let name = commands::find(arguments.at(0)).map_or("", |command| command.name);
-    if script::is_call(name) {
-        return as_result(script::call(keyspace, name, arguments, statement.script.as_ref()));
-    }
-    run_command(keyspace, name, arguments)
-}
-
-/// Runs one command that is no script. Its number of arguments has been checked.
+/// Runs one command. Its number of arguments has been checked.
 pub(super) fn run_command(
     keyspace: &mut Keyspace,
-    name: &str,
+    command: &Command,
     arguments: Arguments<'_>,
 ) -> Result<Value, Fault> {
+    let handler = command.handler.ok_or_else(|| unknown(arguments))?;
+    if command.feature_level > keyspace.feature_level() {
+        return Err(needs_upgrade(command));
+    }
     let meter = keyspace.meter();
     meter.spend(COMMAND_STEPS + 8 * arguments.len() as u64)?;
-    let outcome = match handler(name) {
-        Some(handler) => handler(keyspace, arguments),
-        None => Err(error("This Redis command is not allowed from script")),
+    let result = match handler(keyspace, arguments) {
+        Ok(value) => value,
+        Err(refusal) => Value::Error(refusal.into_line()?),
     };
-    let result = as_result(outcome)?;
     meter.spend_on(arguments.frame.len() + 4 * result.bytes())?;
     Ok(result)
 }
 
-fn as_result(outcome: Outcome) -> Result<Value, Fault> {
-    match outcome {
-        Ok(value) => Ok(value),
-        Err(Refusal::Text(line)) => Ok(Value::Error(line)),
-        Err(Refusal::Fault(fault)) => Err(fault),
-    }
-}
-
-fn handler(name: &str) -> Option<Handler> {
-    let families = [strings::handler, keys::handler, hashes::handler, sets::handler, keyless];
-    families.iter().find_map(|family| family(name))
-}
-
-fn keyless(name: &str) -> Option<Handler> {
-    Some(match name {
-        "ping" => |_, arguments| match arguments.len() {
-            1 => Ok(Value::Simple(String::from("PONG"))),
-            2 => Ok(Value::Bulk(arguments.bytes(1))),
-            _ => Err(wrong_number("ping")),
-        },
-        "echo" => |_, arguments| Ok(Value::Bulk(arguments.bytes(1))),
-        "time" => |keyspace, _| {
-            let parts = [keyspace.unix_ms() / 1_000, keyspace.unix_ms() % 1_000 * 1_000];
-            Ok(Value::Array(parts.map(|part| Value::Bulk(decimal(part))).into()))
-        },
-        "publish" => |keyspace, arguments| {
-            Ok(Value::Receivers(keyspace.publish(arguments.key(1)?.bytes, arguments.bytes(2))?))
-        },
-        // EXEC forgets the watched keys anyway.
-        "unwatch" => |_, _| Ok(Value::ok()),
-        _ => return None,
-    })
+/// The coordinator has accepted a command that this node has no handler for.
+fn unknown(arguments: Arguments<'_>) -> Fault {
+    aborted(format!("the leader of the partition does not know '{}'", arguments.shown(0, 32)))
 }
 
 fn decimal(number: impl Into<i128>) -> Bytes {

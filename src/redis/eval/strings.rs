@@ -2,45 +2,76 @@
 
 use bytes::Bytes;
 
-use super::{Handler, Keyspace, Outcome, decimal};
-use crate::api::{Condition, Expiry, Fault, Rejection};
+use super::{Keyspace, Outcome, decimal};
+use crate::api::{Condition, Fault, Rejection};
 use crate::hash::Key;
 use crate::redis::numbers::{add_floats, increment};
 use crate::redis::options::{self, ExpiryOption, SetOptions};
+use crate::redis::commands::{Command, Shortcut, read, removal, write};
 use crate::redis::{Arguments, Refusal, Value, error, wrong_number};
 
-pub(super) fn handler(name: &str) -> Option<Handler> {
-    Some(match name {
-        "get" => |keyspace, it| Ok(Value::optional(keyspace.string(&it.key(1)?)?.as_ref())),
-        "strlen" => |keyspace, it| {
-            Ok(Value::count(keyspace.string(&it.key(1)?)?.map_or(0, |value| value.len())))
-        },
-        "getrange" | "substr" => getrange,
-        "getdel" => getdel,
-        "getex" => getex,
-        "mget" => mget,
-        "set" => |keyspace, it| set(keyspace, (it.key(1)?, it.bytes(2)), SetOptions::parse(it)?),
-        "setex" | "psetex" => |keyspace, it| {
-            let options = SetOptions { expiry: options::of_setex(it)?, ..SetOptions::default() };
-            set(keyspace, (it.key(1)?, it.bytes(3)), options)
-        },
-        "setnx" => |keyspace, it| {
+pub(in crate::redis) const COMMANDS: &[Command] = &[
+    write("append", 3, append).shortcut(Shortcut::Append).says("key value", "appends to a value; returns its new length"),
+    write("decr", 2, add).shortcut(Shortcut::Increment).says("key", "subtracts 1 from a counter; returns its new value"),
+    write("decrby", 3, add).shortcut(Shortcut::Increment).says("key decrement", "subtracts from a counter; returns its new value"),
+    read("get", 2, get).shortcut(Shortcut::Get).says("key", "returns a key's value (the winner among siblings), or null"),
+    removal("getdel", 2, getdel).shortcut(Shortcut::Getdel).says("key", "returns a key's value and deletes what was read"),
+    write("getex", -2, getex).shortcut(Shortcut::Getex).says("key [option ...]", "returns a key's value and changes its expiry time"),
+    read("getrange", 4, getrange).says("key start end", "returns a part of a value"),
+    write("getset", 3, getset).shortcut(Shortcut::Getset).says("key value", "writes a key; returns the value that it replaced"),
+    write("incr", 2, add).shortcut(Shortcut::Increment).says("key", "adds 1 to a counter; returns its new value"),
+    write("incrby", 3, add).shortcut(Shortcut::Increment).says("key increment", "adds to a counter; returns its new value"),
+    write("incrbyfloat", 3, add_float).shortcut(Shortcut::IncrementFloat).says("key increment", "adds to a floating-point number; returns its new value"),
+    read("mget", -2, mget).keys(1, -1, 1).shortcut(Shortcut::Mget).says("key [key ...]", "returns the values of keys"),
+    write("mset", -3, mset).keys(1, -1, 2).shortcut(Shortcut::Mset).says("key value [key value ...]", "writes keys, all or nothing"),
+    write("msetnx", -3, msetnx).keys(1, -1, 2).says("key value [key value ...]", "writes keys of one partition if none of them exists"),
+    write("psetex", 4, setex).shortcut(Shortcut::Setex).says("key milliseconds value", "like SETEX, in milliseconds"),
+    write("set", -3, set_with_options).shortcut(Shortcut::Set).says("key value [NX] [XX] [GET] [EX seconds] [PX ms] [EXAT second] [PXAT ms] [KEEPTTL]", "writes a key, replacing the versions that this connection read, or else all"),
+    write("setex", 4, setex).shortcut(Shortcut::Setex).says("key seconds value", "writes a key with a TTL in seconds"),
+    write("setnx", 3, setnx).shortcut(Shortcut::Setnx).says("key value", "writes a key that does not exist; returns whether it did"),
+    write("setrange", 4, setrange).says("key offset value", "overwrites a part of a value; returns its new length"),
+    read("strlen", 2, length).says("key", "returns a value's length in bytes, or 0 for a missing key"),
+    read("substr", 4, getrange).says("key start end", "like GETRANGE"),
+];
+
+fn get(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+Ok(Value::optional(keyspace.string(&arguments.key(1)?)?.as_ref()))
+}
+
+fn length(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+
+            Ok(Value::count(keyspace.string(&arguments.key(1)?)?.map_or(0, |value| value.len())))
+        
+}
+
+fn set_with_options(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+set(keyspace, (arguments.key(1)?, arguments.bytes(2)), SetOptions::parse(arguments)?)
+}
+
+fn setex(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+
+            let options = SetOptions { expiry: options::of_setex(arguments)?, ..SetOptions::default() };
+            set(keyspace, (arguments.key(1)?, arguments.bytes(3)), options)
+        
+}
+
+fn setnx(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+
             let options =
                 SetOptions { condition: Some(Condition::Absent), ..SetOptions::default() };
-            Ok(Value::flag(set(keyspace, (it.key(1)?, it.bytes(2)), options)? != Value::Null))
-        },
-        "getset" => |keyspace, it| {
+            Ok(Value::flag(set(keyspace, (arguments.key(1)?, arguments.bytes(2)), options)? != Value::Null))
+        
+}
+
+fn getset(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+
             let options = SetOptions { previous: true, ..SetOptions::default() };
-            set(keyspace, (it.key(1)?, it.bytes(2)), options)
-        },
-        "mset" => |keyspace, it| set_all(keyspace, pairs(it, "mset")?).map(|()| Value::ok()),
-        "msetnx" => msetnx,
-        "append" => append,
-        "setrange" => setrange,
-        "incr" | "decr" | "incrby" | "decrby" => add,
-        "incrbyfloat" => add_float,
-        _ => return None,
-    })
+            set(keyspace, (arguments.key(1)?, arguments.bytes(2)), options)
+        
+}
+
+fn mset(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+set_all(keyspace, pairs(arguments, "mset")?).map(|()| Value::ok())
 }
 
 fn getrange(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
@@ -79,16 +110,22 @@ fn mget(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
 fn set(keyspace: &mut Keyspace, (key, value): (Key, Bytes), options: SetOptions) -> Outcome {
     let SetOptions { condition, expiry, previous } = options;
     let old = if previous { keyspace.string(&key)? } else { None };
-    let holds = condition.is_none_or(|it| keyspace.exists(&key) == (it == Condition::Present));
+    let holds = holds(keyspace, &key, &condition.unwrap_or(Condition::Always))?;
     if holds {
-        let expiry_ms = if expiry == Expiry::Kept {
-            keyspace.expiry_ms(&key)
-        } else {
-            expiry.at_leader(keyspace.unix_ms(), None)
-        };
+        let expiry_ms = keyspace.new_expiry_ms(&key, expiry);
         keyspace.set_string(&key, value, expiry_ms)?;
     }
     Ok(if holds && !previous { Value::ok() } else { Value::optional(old.as_ref()) })
+}
+
+/// Whether a condition on the value of a key holds. One on its version is the caller's to check.
+pub(super) fn holds(keyspace: &mut Keyspace, key: &Key, condition: &Condition) -> Result<bool, Rejection> {
+    Ok(match condition {
+        Condition::Always | Condition::Version(_) => true,
+        Condition::Absent => !keyspace.exists(key),
+        Condition::Present => keyspace.exists(key),
+        Condition::Value(value) => keyspace.string(key)?.as_ref() == Some(value),
+    })
 }
 
 fn msetnx(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
@@ -113,11 +150,15 @@ fn set_all(keyspace: &mut Keyspace, pairs: Vec<(Key, Bytes)>) -> Result<(), Refu
 }
 
 fn append(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-    let key = arguments.key(1)?;
-    let value = [&keyspace.string(&key)?.unwrap_or_default(), arguments.at(2)].concat();
+    append_to(keyspace, &arguments.key(1)?, arguments.at(2)).map(Value::count)
+}
+
+/// Returns the new length.
+pub(super) fn append_to(keyspace: &mut Keyspace, key: &Key, suffix: &[u8]) -> Result<usize, Refusal> {
+    let value = [&keyspace.string(key)?.unwrap_or_default(), suffix].concat();
     let length = value.len();
-    replace(keyspace, &key, value.into())?;
-    Ok(Value::count(length))
+    replace(keyspace, key, value.into())?;
+    Ok(length)
 }
 
 fn setrange(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
@@ -140,17 +181,26 @@ fn setrange(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
 
 fn add(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     let (key, by) = (arguments.key(1)?, options::of_increment(arguments)?);
-    let sum = increment(keyspace.string(&key)?.as_deref(), by)?;
-    replace(keyspace, &key, decimal(sum))?;
-    Ok(Value::Integer(sum))
+    add_to(keyspace, &key, by).map(Value::Integer)
+}
+
+/// Returns the sum.
+pub(super) fn add_to(keyspace: &mut Keyspace, key: &Key, by: i64) -> Result<i64, Refusal> {
+    let sum = increment(keyspace.string(key)?.as_deref(), by)?;
+    replace(keyspace, key, decimal(sum))?;
+    Ok(sum)
 }
 
 fn add_float(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-    let key = arguments.key(1)?;
-    let old = keyspace.string(&key)?;
-    let sum = sum_of_floats(keyspace, old.as_deref().unwrap_or(b"0"), arguments.at(2))??;
-    replace(keyspace, &key, sum.clone())?;
-    Ok(Value::Bulk(sum))
+    add_float_to(keyspace, &arguments.key(1)?, arguments.at(2)).map(Value::Bulk)
+}
+
+/// Returns the sum.
+pub(super) fn add_float_to(keyspace: &mut Keyspace, key: &Key, by: &[u8]) -> Result<Bytes, Refusal> {
+    let old = keyspace.string(key)?;
+    let sum = sum_of_floats(keyspace, old.as_deref().unwrap_or(b"0"), by)??;
+    replace(keyspace, key, sum.clone())?;
+    Ok(sum)
 }
 
 /// Adds two floats. The arithmetic is exact, so its cost grows with the square of their digits.

@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::api::Rejection;
+use crate::api::{Merge, Rejection};
 use crate::api::collection::Kind;
+use crate::api::transaction::Statement;
 use crate::causality::{Dot, Entry};
 use crate::hash::{BucketId, Key};
-use crate::limits::TRANSACTION_COMMANDS_MAX;
-use crate::redis::transaction::{Builder, is_unconditional, only_reads};
-use crate::time::Hlc;
+use crate::limits::{TRANSACTION_COMMANDS_MAX, TRANSACTION_STEPS_MAX};
+use crate::redis::transaction::{Builder, add_missing_keys, is_unconditional, only_reads};
+use crate::time::{Hlc, Mono};
 
 const VALUE_BYTES_MAX: usize = 100;
 
@@ -27,12 +28,19 @@ fn block(lines: &str) -> Transaction {
     builder.into_block(BTreeMap::new(), VALUE_BYTES_MAX)
 }
 
-/// Runs a block where the key `old` holds a string. Returns its results and its effects.
+/// The keys of a transaction, of which `old` holds a string.
+fn keyspace(transaction: &Transaction) -> Keyspace {
+    let old = [Entry::register(Dot::default(), Hlc(0), "v".into())];
+    let value = |key: &Key| Stored::of(&old, None).filter(|_| key.bytes == "old");
+    let keys = transaction.keys.iter().map(|key| (key, value(key)));
+    Keyspace::new(Environment::new(transaction, 1_000, 1, 3), keys)
+}
+
+/// Runs a block. Returns its results and its effects.
 fn outcome(lines: &str) -> Result<(Vec<Value>, Vec<Effect>), Fault> {
-    let (transaction, old) = (block(lines), Entry::register(Dot::default(), Hlc(0), "v".into()));
-    let mut keyspace =
-        Keyspace::new(&transaction, (1_000, 1), |key| (key.bytes == "old").then_some(&old));
-    let Value::Array(results) = run(&mut keyspace, &transaction)? else { panic!("it is a block") };
+    let transaction = block(lines);
+    let mut keyspace = keyspace(&transaction);
+    let Value::Array(results) = run_statements(&mut keyspace, &transaction)? else { panic!("it is a block") };
     Ok((results, keyspace.into_effects().map(|(_, effect)| effect).collect()))
 }
 
@@ -113,9 +121,56 @@ fn only_unconditional_writes_and_reads_alone_may_cross_partitions() {
 #[test]
 fn a_batch_depends_on_the_keys_that_it_deletes_or_whose_ttl_it_keeps() {
     let transaction = block("MSET a 1 b 1 | EXPIRE a 5 | EXPIRE b 0 | DEL c | SET d 1 KEEPTTL");
-    let mut keyspace = Keyspace::new(&transaction, (1_000, 0), |_| None);
+    let mut keyspace = keyspace(&transaction);
     run(&mut keyspace, &transaction).unwrap();
     let mut expected = ["b", "c", "d"].map(Key::plain);
     expected.sort();
     assert!(keyspace.dependencies().eq(&expected));
+}
+
+/// A script that declares the key `{t}a`.
+fn script(source: &str) -> Transaction {
+    let (statement, bucket) = (Statement::new(["EVAL", source, "1", "{t}a"].iter()), BucketId::default());
+    let mut builder = Builder::new(bucket);
+    builder.push(commands::find(b"eval").unwrap(), Arguments::of(&statement, bucket)).unwrap();
+    builder.into_single(VALUE_BYTES_MAX)
+}
+
+#[test]
+fn one_run_finds_many_missing_keys_whatever_its_result() {
+    for last in ["return 1", "error('no')", "while true do end"] {
+        let transaction = script(&format!("for i = 1, 3 do pcall(redis.call, 'incr', 'k' .. i) end {last}"));
+        let mut keyspace = keyspace(&transaction);
+        let missing = ["k1", "k2", "k3"].map(Key::plain).into();
+        assert_eq!(run(&mut keyspace, &transaction), Err(Stop::Missing(missing)), "{last}");
+        assert!((1..TRANSACTION_STEPS_MAX / 10).contains(&keyspace.steps()), "{last}");
+    }
+}
+
+#[test]
+fn only_the_first_missing_key_must_lie_in_the_partition() {
+    let add = |keys: [&'static str; 2]| {
+        let mut transaction = script("");
+        add_missing_keys(&mut transaction, keys.map(Key::plain).into(), 1_024).map(|()| transaction.keys.len())
+    };
+    assert_eq!(add(["{t}b", "{t}c"]), Ok(3));
+    assert_eq!(add(["{t}b", "{u}c"]), Ok(2));
+    let refusal = add(["{u}c", "{t}b"]).unwrap_err().to_string();
+    assert!(refusal.contains("'{u}c', which lies in another partition"), "{refusal}");
+}
+
+#[test]
+fn commands_see_siblings_as_the_merge_rule_shows_them() {
+    let entry = |value: &'static str| Entry::register(Dot::default(), Hlc(0), value.into());
+    let read = Read::of(vec![entry("7"), entry("100")], Some(Merge::Max));
+    let result = run_on_reads(&block("GET k | STRLEN k"), &[&read], Now { mono: Mono(0), unix_ms: 1 });
+    assert_eq!(result, Ok(Value::Array(vec![Value::Bulk("100".into()), Value::Integer(3)])));
+}
+
+#[test]
+fn a_command_waits_for_its_feature_level() {
+    let transaction = block("GET old");
+    let environment = Environment::new(&transaction, 1_000, 1, 1);
+    let result = run(&mut Keyspace::new(environment, std::iter::empty()), &transaction);
+    assert!(matches!(result, Err(Stop::Aborted(Fault::NotSupported { .. }))), "{result:?}");
 }

@@ -1,10 +1,9 @@
-//! EVAL and its variants: Lua 5.1 scripts on declared keys.
+//! EVAL and its variants: Lua 5.1 scripts on the keys of one partition.
 //!
 //! Each call gets a fresh Lua state, so nothing passes from one script to the next. A script has no
 //! files, network, clock or randomness of the host. Its work is counted in instructions, not in
-//! time, and its memory is limited. Passing a limit or naming an undeclared key aborts the
-//! transaction, and the script cannot catch that. An ordinary error keeps the writes before it, as
-//! in Redis.
+//! time, and its memory is limited. Passing a limit aborts the transaction, and the script cannot
+//! catch that. An ordinary error keeps the writes before it, as in Redis.
 //!
 //! | where | what |
 //! | --- | --- |
@@ -37,18 +36,24 @@ mod vm;
 use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
+use super::commands::{Command, read, write};
 use super::eval::Keyspace;
 use super::{Arguments, Refusal, Value, error};
 use crate::encoding::Hex;
 use sandbox::Script;
 
+/// The feature level from which a result may hold types that only RESP3 has.
+const TYPES_FEATURE_LEVEL: u32 = 3;
+
 /// The error for an EVALSHA of a script that is not cached. Clients then send the source.
 pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
-/// Whether the command of this name runs a script.
-pub(crate) fn is_call(name: &str) -> bool {
-    matches!(name, "eval" | "eval_ro" | "evalsha" | "evalsha_ro")
-}
+pub(super) const COMMANDS: &[Command] = &[
+    write("eval", -3, call).script().says("script numkeys [key ...] [argument ...]", "runs a Lua script on keys of one partition"),
+    read("eval_ro", -3, call).script().says("script numkeys [key ...] [argument ...]", "like EVAL, for a script that only reads"),
+    write("evalsha", -3, call).script().says("sha1 numkeys [key ...] [argument ...]", "runs a cached script"),
+    read("evalsha_ro", -3, call).script().says("sha1 numkeys [key ...] [argument ...]", "like EVALSHA, for a script that only reads"),
+];
 
 /// Whether a command carries the source of a script.
 pub(crate) fn has_source(arguments: Arguments<'_>) -> bool {
@@ -71,13 +76,8 @@ pub(crate) fn check(source: &[u8]) -> Result<(), Refusal> {
     sandbox::check(source)
 }
 
-/// Runs the script of a command. `cached` is the source that an EVALSHA names.
-pub(super) fn call(
-    keyspace: &mut Keyspace,
-    name: &str,
-    arguments: Arguments<'_>,
-    cached: Option<&Bytes>,
-) -> Result<Value, Refusal> {
+fn call(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Result<Value, Refusal> {
+    let cached = keyspace.cached_script.take();
     let keys = usize::try_from(arguments.integer(2)?).ok();
     let keys = keys.ok_or_else(|| error("Number of keys can't be negative"))?;
     if keys > arguments.len() - 3 {
@@ -86,17 +86,18 @@ pub(super) fn call(
     let source = if has_source(arguments) {
         arguments.at(1)
     } else {
-        cached.ok_or_else(|| Refusal::Text(NO_SCRIPT.to_owned()))?
+        cached.as_ref().ok_or_else(|| Refusal::Text(NO_SCRIPT.to_owned()))?
     };
     let words: Vec<Bytes> = arguments.bytes_from(3).collect();
     let (keys, values) = words.split_at(keys);
-    let (declared, is_read_only) = (shebang::may_write(source)?, name.ends_with("_ro"));
+    let declared = shebang::may_write(source)?;
+    let is_read_only = arguments.is(0, "eval_ro") || arguments.is(0, "evalsha_ro");
     if is_read_only && declared == Some(true) {
         return Err(error("Can not execute a script with write flag using *_ro command."));
     }
     let (bucket, may_write) = (arguments.bucket, declared.unwrap_or(!is_read_only));
     let mut result = Script { source, keys, arguments: values, bucket, may_write }.run(keyspace)?;
-    if !keyspace.keeps_types {
+    if keyspace.feature_level() < TYPES_FEATURE_LEVEL {
         result.remove_types();
     }
     Ok(result)

@@ -13,7 +13,6 @@
 //! | CVE-2014-5461: stack overflow with many parameters | the bundled Lua has the fix |
 //! | CVE-2024-31449, CVE-2022-24834, CVE-2021-32626, CVE-2020-14147 | `library/` is safe Rust |
 
-use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
@@ -70,8 +69,7 @@ impl Script<'_> {
             globals.raw_set(name, guard.array(words.iter().map(|word| guard.string(word)))?)?;
         }
         let pcall: Function = globals.raw_get("pcall")?;
-        let declared: BTreeSet<&[u8]> = self.keys.iter().map(AsRef::as_ref).collect();
-        let mut host = Host::new(keyspace, self, declared);
+        let mut host = Host::new(keyspace, self);
         let outcome = lua.scope(|scope| {
             let dispatch = |_: &Lua, index| {
                 Ok(machine.unlimited(|| library::dispatch(&guard, &mut host, index)))

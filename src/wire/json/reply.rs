@@ -28,7 +28,7 @@ use crate::hash::{Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::time::Mono;
 use crate::wire::call::{self, Replies, Walked};
-use crate::wire::merge::plain;
+use crate::wire::shown::plain;
 use crate::wire::write::{put_decimal, put_length};
 use crate::wire::{Facts, replication};
 
@@ -139,6 +139,7 @@ pub(in crate::wire) fn encode(
         Replies::One(reply) => writer.one(answer.body, *reply, session, facts),
         Replies::Many(replies) => writer.values(answer.body, &replies, session, facts.now.mono),
         Replies::Walked(walked) => writer.walked(&answer.body, *walked),
+        Replies::Evaluated(_) => unreachable!("newline-JSON has no transactions"),
     }
     out.extend_from_slice(b"\n");
 }

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | a read of named keys | writes of those keys |
 //! | a write of named keys | reads and writes of those keys; reads without keys |
+//! | a script | calls on any key of its partition, and later ones wait for it |
 //! | a read without keys (scan, count, search, PUBLISH) | writes |
 //! | a write without keys (bucket change, FLUSHDB) | all calls, and all later calls wait for it |
 //!
@@ -16,7 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use smallvec::SmallVec;
 
 use crate::api::{Command, Expiry, Op, Request};
-use crate::hash::Token;
+use crate::hash::{PartitionId, Token};
 
 /// Transactions with a PUBLISH all lock this token, so that their messages keep their order.
 const MESSAGES: Token = Token(0);
@@ -38,6 +39,10 @@ pub(super) struct Footprint {
     mode: Mode,
     /// Its keys, each once; none = it may touch any key.
     tokens: SmallVec<[Token; 1]>,
+    /// Whether it may use any key in the partition of its keys.
+    has_script: bool,
+    /// The size of the ring, if it locks its partitions.
+    partitions: Option<u16>,
 }
 
 /// What can be locked.
@@ -47,6 +52,8 @@ enum Resource {
     AllKeys,
     /// The right to read named keys, which only a write without keys takes away.
     NamedReads,
+    /// Scripts hold it alone, and all other calls share it.
+    Partition(PartitionId),
     Key(Token),
 }
 
@@ -75,7 +82,10 @@ impl Mode {
 impl Footprint {
     /// The footprint of a call with these requests, in a cluster of one node if `is_alone`.
     pub(super) fn of(requests: &[Request], is_alone: bool) -> Self {
+        let has_script = matches!(requests, [Request { op: Op::Conditional(command), .. }]
+            if matches!(&**command, Command::Transaction(it) if it.has_script));
         let mode = match requests {
+            _ if has_script => Mode::Write,
             [request] if is_alone && is_blind_put(request) => Mode::SharedWrite,
             _ if requests.iter().any(|request| request.op.is_write()) => Mode::Write,
             _ => Mode::Read,
@@ -94,19 +104,28 @@ impl Footprint {
                     tokens.push(MESSAGES);
                 }
             } else {
-                return Self { mode, tokens: SmallVec::new() };
+                return Self { mode, ..Self::everything() };
             }
         }
         if tokens.len() > 1 {
             tokens.sort_unstable();
             tokens.dedup();
         }
-        Self { mode, tokens }
+        Self { mode, tokens, has_script, partitions: None }
     }
 
     /// The footprint of a call that may write any key.
     pub(super) fn everything() -> Self {
-        Self { mode: Mode::Write, tokens: SmallVec::new() }
+        Self { mode: Mode::Write, tokens: SmallVec::new(), has_script: false, partitions: None }
+    }
+
+    pub(super) fn has_script(&self) -> bool {
+        self.has_script
+    }
+
+    /// Makes it lock its partitions too, in a ring of so many.
+    pub(super) fn with_partitions(self, partitions: u16) -> Self {
+        Self { partitions: Some(partitions), ..self }
     }
 
     pub(super) fn mode(&self) -> Mode {
@@ -124,7 +143,12 @@ impl Footprint {
             }
         };
         let keys = self.tokens.iter().map(|&token| (Resource::Key(token), self.mode));
-        wide.iter().copied().chain(keys)
+        let mode = if self.has_script { Mode::Write } else { Mode::Read };
+        let partitions = self.partitions.into_iter().flat_map(move |count| {
+            let groups = self.tokens.chunk_by(move |a, b| a.partition(count) == b.partition(count));
+            groups.map(move |group| (Resource::Partition(group[0].partition(count)), mode))
+        });
+        wide.iter().copied().chain(partitions).chain(keys)
     }
 }
 

@@ -39,6 +39,8 @@ pub(crate) struct Pipeline {
     /// Set while all open calls have this mode and cannot conflict: they take their locks only when
     /// a call of another mode arrives. So lone commands and uniform pipelines pay for no locking.
     unlocked: Option<Mode>,
+    /// The size of the ring, from the first script on. Until then no call locks a partition.
+    partitions: Option<u16>,
     /// The sum of [`Entry::held_bytes`] and [`Entry::queued_bytes`].
     held_bytes: usize,
 }
@@ -79,6 +81,7 @@ impl Pipeline {
             open: 0,
             locks: LockTable::default(),
             unlocked: None,
+            partitions: None,
             held_bytes: 0,
         }
     }
@@ -104,6 +107,15 @@ impl Pipeline {
                 Footprint::everything()
             } else {
                 Footprint::of(entry.call.requests(), is_alone)
+            };
+            let footprint = match self.partitions {
+                Some(partitions) => footprint.with_partitions(partitions),
+                // The calls before the first script have locked no partition, so it waits for all.
+                None if footprint.has_script() => {
+                    self.partitions = layout.map(|layout| layout.partitions);
+                    Footprint::everything()
+                }
+                None => footprint,
             };
             // So many requests take far more memory than the command that they came from.
             if entry.call.requests().len() > BATCH_KEYS_MAX {

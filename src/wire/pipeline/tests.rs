@@ -10,6 +10,7 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 use crate::api::RequestId;
 use crate::cluster::{ClusterId, Layout, Phase, Recall, Role};
+use crate::hash::Key;
 use crate::time::Mono;
 use crate::wire::Connection;
 use crate::wire::testing::{ME, VALUE_BYTES_MAX};
@@ -98,8 +99,8 @@ fn only_commands_with_overlapping_keys_wait_for_one_another() {
     }
 }
 
-#[test]
-fn blind_writes_of_one_key_run_together_on_a_single_node() {
+/// A driver at the only node of a cluster with four partitions.
+fn on_single_node() -> Driver {
     let mut driver = Driver::new();
     let role = Role {
         name: String::from("n1"),
@@ -111,7 +112,21 @@ fn blind_writes_of_one_key_run_together_on_a_single_node() {
     };
     driver.view.layout =
         Some(Arc::new(Layout::born(ClusterId([7; 16]), 4, 3, [(ME, role)].into())));
-    let waves = driver.waves("SET a 1|SET a 2 EX 9|SET a 3 GET|SET a 4|SET a 5|GET a");
+    driver
+}
+
+#[test]
+fn a_script_is_ordered_with_every_command_on_its_partition() {
+    assert_ne!(Key::plain("{a}").token.partition(4), Key::plain("{b}").token.partition(4));
+    let first = "SET {b}1 v|EVAL s 1 {a}1|GET {b}2";
+    let later = "SET {a}2 v|GET {a}3|EVAL_RO s 1 {a}4|EVAL s 1 {c}1|GET {a}5";
+    let waves = on_single_node().waves(&format!("{first}|{later}").replace("EVAL", "EVALSHA"));
+    assert_eq!(waves, [vec![0], vec![1], vec![2, 3, 4, 6], vec![5], vec![7]]);
+}
+
+#[test]
+fn blind_writes_of_one_key_run_together_on_a_single_node() {
+    let waves = on_single_node().waves("SET a 1|SET a 2 EX 9|SET a 3 GET|SET a 4|SET a 5|GET a");
     assert_eq!(waves, [vec![0, 1], vec![2], vec![3, 4], vec![5]]);
 }
 

@@ -10,17 +10,15 @@ use super::pubsub::Confirmation;
 use super::writer::Writer;
 use super::{Version, cluster, describe, node, own, search, transaction};
 use crate::api::collection::Kind;
-use crate::api::transaction::Transaction;
 use crate::api::{Denial, Fault, Read, Rejection, Reply, Session, Written};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::redis::commands::Command;
-use crate::redis::options::Moment;
 use crate::redis::{Value, rejection_line};
 use crate::time::{Mono, Now};
 use crate::wire::Facts;
 use crate::wire::call::{self, Replies, Walked};
-use crate::wire::merge::plain;
+use crate::wire::shown::plain;
 
 /// How one command is answered.
 #[derive(Debug)]
@@ -34,8 +32,6 @@ pub(in crate::wire) struct Answer {
 pub(super) enum Body {
     /// The whole error line.
     Error(String),
-    /// This error line if the key exists, else null.
-    ErrorIfPresent(String),
     Refusal(Box<Fault>),
     /// `+OK`, unless a shard returns an error.
     Done,
@@ -45,7 +41,6 @@ pub(super) enum Body {
     Bulks(Vec<Bytes>),
     Number(i64),
     EmptyPage,
-    Pong(Option<Bytes>),
     Hello,
     ClientId,
     ClientLine(Box<Client>),
@@ -56,8 +51,6 @@ pub(super) enum Body {
     Help(&'static Command),
     /// The number of keys that a DEL removed.
     Deleted,
-    /// The number of the given keys that exist.
-    Existing,
     Value {
         /// The key's token.
         token: Token,
@@ -65,8 +58,6 @@ pub(super) enum Body {
     Values {
         keys: Vec<Key>,
     },
-    Length,
-    Kind,
     Size,
     Page,
     Keys,
@@ -90,10 +81,7 @@ pub(super) enum Body {
     InBucket(BucketId),
     /// The connection's session token at the time the answer is encoded.
     Session,
-    Time,
     Map(cluster::Map),
-    /// A key's TTL or expiry time.
-    Moment(Moment),
     /// 1 if the write took effect, else 0.
     Changed,
     /// `+OK`, or null if the condition of the write did not hold.
@@ -105,15 +93,12 @@ pub(super) enum Body {
     /// The first key that a scan found, or null.
     AnyKey,
     Flushed,
-    Reset,
     Known(Box<Value>),
-    /// The result of a transaction that a shard ran.
+    /// The result of a transaction.
     Evaluated {
         /// Whether the decoder waits for it.
         resumes: bool,
     },
-    /// The result of this transaction on the keys that were read.
-    Computed(Box<Transaction>),
     /// `+OK` once the versions of these keys are known.
     Watched(Vec<Key>),
     Sums(Box<Sums>),
@@ -137,6 +122,7 @@ pub(in crate::wire) fn encode(
         Replies::None => immediate(&mut writer, answer.body, facts),
         Replies::One(reply) => one(&mut writer, answer.body, &reply, session, facts),
         Replies::Many(replies) => many(&mut writer, answer.body, &replies, session, facts.now),
+        Replies::Evaluated(value) => writer.value(&value),
         Replies::Walked(walked) => keys(&mut writer, &answer.body, *walked),
     }
 }
@@ -148,7 +134,7 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         Body::Refusal(fault) => put_fault(writer, &fault),
         Body::Done => writer.simple("OK"),
         Body::Simple(text) => writer.simple(text),
-        Body::Bulk(bytes) | Body::Pong(Some(bytes)) => writer.bulk(&bytes),
+        Body::Bulk(bytes) => writer.bulk(&bytes),
         Body::Null => writer.null(),
         Body::Bulks(bulks) => {
             writer.array(bulks.len());
@@ -158,24 +144,16 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         }
         Body::Number(number) => writer.signed(number),
         Body::EmptyPage => put_page(writer, Token(0), iter::empty()),
-        Body::Pong(None) => writer.simple("PONG"),
         Body::Hello => node::put_hello(writer, facts),
         Body::ClientId => writer.number(facts.connection),
         Body::ClientLine(client) => node::put_client(writer, &client, facts),
         Body::Info(sections) => node::put_info(writer, &sections, &[], facts),
-        Body::Reset => writer.simple("RESET"),
         Body::Known(value) => writer.value(&value),
         Body::Confirmations(all) => all.iter().for_each(|confirmation| confirmation.put(writer)),
         Body::Settings(patterns) => node::put_settings(writer, &patterns, facts),
         Body::Commands(commands) => describe::put_commands(writer, &commands),
         Body::Manual(commands) => describe::put_manual(writer, &commands),
         Body::Help(command) => describe::put_help(writer, command),
-        Body::Time => {
-            let ms = facts.now.unix_ms;
-            writer.array(2);
-            writer.bulk((ms / 1_000).to_string().as_bytes());
-            writer.bulk((ms % 1_000 * 1_000).to_string().as_bytes());
-        }
         Body::Map(map) => cluster::put(writer, map, facts),
         Body::InBucket(bucket) => {
             let layout = facts.view.layout.as_ref();
@@ -205,7 +183,7 @@ fn one(
         (Body::Evaluated { .. }, _) => transaction::put_evaluated(writer, reply),
         (Body::Sums(sums), _) => sums.put(writer, reply),
         (_, Reply::Fault(fault)) => put_fault(writer, fault),
-        (Body::Value { .. } | Body::Length | Body::ErrorIfPresent(_), Reply::Read(read))
+        (Body::Value { .. }, Reply::Read(read))
             if is_collection(read) =>
         {
             put_fault(writer, &Rejection::WrongType.into());
@@ -214,19 +192,8 @@ fn one(
         (Body::Value { token }, Reply::Read(read)) => {
             put_value(writer, token, read, session, now.mono);
         }
-        (Body::Moment(moment), Reply::Read(read)) => {
-            let expiry_ms = read.siblings.first().map(|winner| winner.expiry_ms);
-            writer.signed(moment.number(expiry_ms, now.unix_ms));
-        }
         (Body::Done, Reply::Written(_) | Reply::BatchWritten { .. })
         | (Body::DoneOrNull, Reply::Written(_)) => writer.simple("OK"),
-        (Body::Length, Reply::Read(read)) => {
-            let length = plain(read).map_or(0, |(value, _)| value.len());
-            writer.number(crate::wire::check::length(length));
-        }
-        (Body::Kind, Reply::Read(read)) => writer.simple(kind(read).map_or("none", Kind::name)),
-        (Body::ErrorIfPresent(_), Reply::Read(read)) if read.siblings.is_empty() => writer.null(),
-        (Body::ErrorIfPresent(text), Reply::Read(_)) => writer.error(&text),
         (Body::Size, Reply::Count(count)) => writer.number(*count),
         (Body::Page, Reply::Page(page)) => {
             put_page(writer, page.next, page.items.iter().map(|(key, _)| key));
@@ -289,22 +256,8 @@ fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply], session: &mut Se
     if let Some((explained, members)) = call::explanation(replies) {
         return own::put_explained(writer, explained, members);
     }
-    let hits = replies.iter().filter(|reply| is_hit(reply)).count();
-    let fault = replies.iter().find_map(|reply| match reply {
-        Reply::Fault(fault) => Some(fault),
-        Reply::Read(_)
-        | Reply::Written(_)
-        | Reply::Unchanged { .. }
-        | Reply::BatchWritten { .. }
-        | Reply::Page(_)
-        | Reply::Count(_)
-        | Reply::Explained(_)
-        | Reply::Searched(_)
-        | Reply::Verified(_)
-        | Reply::Defined { .. }
-        | Reply::Outcome(_)
-        | Reply::Conflicts(_) => None,
-    });
+    let hits = replies.iter().filter(|it| matches!(it, Reply::Written(it) if it.existed)).count();
+    let fault = replies.iter().find_map(|it| if let Reply::Fault(it) = it { Some(it) } else { None });
     match (body, fault) {
         (Body::Deleted, Some(fault)) if replies.len() > 1 => {
             let line = error_line(fault);
@@ -312,7 +265,7 @@ fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply], session: &mut Se
             writer.error(&format!("{line}; {hits} of the {asked} keys were deleted"));
         }
         (_, Some(fault)) => put_fault(writer, fault),
-        (Body::Deleted | Body::Existing, None) => {
+        (Body::Deleted, None) => {
             writer.number(crate::wire::check::length(hits));
         }
         (Body::Values { keys }, None) => {
@@ -322,28 +275,8 @@ fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply], session: &mut Se
                 put_value(writer, key.token, read, session, now.mono);
             }
         }
-        (Body::Computed(it), None) => transaction::put_computed(writer, &it, replies, now),
         (Body::Watched(_), None) => writer.simple("OK"),
         (body, None) => unreachable!("{body:?} asks once"),
-    }
-}
-
-/// Whether the key existed.
-fn is_hit(reply: &Reply) -> bool {
-    match reply {
-        Reply::Read(read) => !read.siblings.is_empty(),
-        Reply::Written(written) => written.existed,
-        Reply::BatchWritten { .. }
-        | Reply::Unchanged { .. }
-        | Reply::Page(_)
-        | Reply::Count(_)
-        | Reply::Explained(_)
-        | Reply::Searched(_)
-        | Reply::Verified(_)
-        | Reply::Defined { .. }
-        | Reply::Outcome(_)
-        | Reply::Conflicts(_)
-        | Reply::Fault(_) => false,
     }
 }
 

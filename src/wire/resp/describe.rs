@@ -6,7 +6,7 @@ use super::answer::Body;
 use super::node::put_pair;
 use super::writer::Writer;
 use crate::redis::commands::{self, Command, Subcommand, TABLE};
-use crate::redis::{Arguments, Refusal, script, wrong_number};
+use crate::redis::{Arguments, Refusal, wrong_number};
 
 /// Longest part of an argument that an error quotes, in bytes.
 const NAME_BYTES_MAX: usize = 128;
@@ -82,7 +82,7 @@ fn keys_of(arguments: Arguments<'_>) -> Result<Body, Refusal> {
     }
     let inner = Arguments { marks: arguments.marks.get(2..).unwrap_or_default(), ..arguments };
     let keys: Vec<Bytes> = command.key_indexes(inner).map(|index| inner.bytes(index)).collect();
-    if keys.is_empty() && !script::is_call(command.name) {
+    if keys.is_empty() && !command.is_script {
         return refuse("The command has no key arguments");
     }
     Ok(Body::Bulks(keys))
@@ -153,7 +153,7 @@ fn put_page(writer: &mut Writer<'_>, command: &Command, summary: &str, usage: &s
     writer.map(3 + usize::from(!arguments.is_empty()) + more);
     put_pair(writer, "summary", summary);
     put_pair(writer, "since", env!("CARGO_PKG_VERSION"));
-    put_pair(writer, "group", command.group.title());
+    put_pair(writer, "group", command.topic);
     if arguments.is_empty() {
         return;
     }

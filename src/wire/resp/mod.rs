@@ -5,18 +5,18 @@
 mod answer;
 mod broadcast;
 mod cluster;
-
-mod conditional;
+mod control;
 mod decoder;
 mod describe;
-
 mod inline;
+mod keyspace;
 mod node;
 mod own;
 mod plan;
 mod pubsub;
 mod redirect;
 mod search;
+mod shortcut;
 mod transaction;
 mod writer;
 

@@ -12,7 +12,7 @@ use super::Version;
 use super::answer::Body;
 use super::writer::Writer;
 use crate::limits::SUBSCRIPTION_BYTES_MAX;
-use crate::redis::commands::Command;
+use crate::redis::commands::{Command, Control, Route};
 use crate::redis::pubsub::{Change, Delivery, Topic};
 use crate::redis::{Arguments, Refusal, error};
 
@@ -43,13 +43,13 @@ impl Subscriptions {
 
     /// Refuses the commands that a RESP2 subscriber may not send.
     pub(super) fn check(&self, command: &Command, version: Version) -> Result<(), Refusal> {
-        let name = command.name;
+        use Control::{Ping, Quit, Reset, Subscribe, Unsubscribe};
         if !self.restricts(version)
-            || name.ends_with("subscribe")
-            || matches!(name, "ping" | "quit" | "reset")
+            || matches!(command.route, Route::Control(Subscribe | Unsubscribe | Ping | Quit | Reset))
         {
             return Ok(());
         }
+        let name = command.name;
         Err(error(&format!(
             "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
              are allowed in this context"

@@ -9,7 +9,7 @@ use crate::hash::Key;
 use crate::limits::{
     ANSWER_BYTES_MAX, BATCH_BYTES_MAX, INLINE_BYTES_MAX, KEY_BYTES_MAX, RESP_ARRAY_MAX,
 };
-use crate::redis::commands::{TABLE, Verdict};
+use crate::wire::commands::{TABLE, Verdict};
 use crate::wire::testing::{VALUE_BYTES_MAX, World};
 
 /// A command as clients write it: an array of bulk strings.

@@ -1,25 +1,22 @@
-//! MULTI, EXEC and WATCH, and the single commands that run as transactions: those on hashes and
-//! sets, and scripts.
+//! MULTI, EXEC and WATCH, and the single commands that run as transactions.
 //!
-//! A transaction that only reads becomes plain reads, and is evaluated when its answer is encoded.
-//! Any other is one request. Two commands pause the decoding until they are answered: WATCH, whose
-//! versions the next EXEC carries, and the first EVAL of a script, which an EVALSHA may name.
+//! A transaction that only reads becomes plain reads. Any other is one request. Two commands
+//! pause the decoding until they are answered: WATCH, whose versions the next EXEC carries, and the
+//! first EVAL of a script, which an EVALSHA may name.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::answer::{Body, error_line, put_fault};
 use super::plan::{Planner, not_supported, plain, request};
 use super::writer::Writer;
-use crate::api::transaction::{Impact, Transaction, watched_versions};
+use crate::api::transaction::{Transaction, watched_versions};
 use crate::api::{self, Attempt, Fault, Op, Reply, RequestId, Session};
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
-use crate::redis::commands::Command;
-use crate::redis::eval::{self, Keyspace};
+use crate::redis::commands::{Command, Control, Route};
 use crate::redis::transaction::{Builder, only_reads};
 use crate::redis::{Arguments, Evaluated, Refusal, Value, error, script};
-use crate::time::Now;
 use crate::wire::call::{Call, Replies};
 use crate::wire::check;
 
@@ -58,8 +55,9 @@ struct Watched {
 impl Transactions {
     /// Whether a command is to be queued instead of run.
     pub(super) fn queues(&self, command: &Command) -> bool {
+        use Control::{Discard, Exec, Multi, Quit, Reset, Watch};
         self.block.is_some()
-            && !matches!(command.name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
+            && !matches!(command.route, Route::Control(Exec | Discard | Multi | Watch | Quit | Reset))
     }
 
     pub(super) fn queue(
@@ -67,7 +65,7 @@ impl Transactions {
         command: &Command,
         arguments: Arguments<'_>,
     ) -> Result<(), Refusal> {
-        if !eval::supports(command.name) {
+        if !command.has_handler() {
             let what = format!("{} in a transaction", command.name.to_ascii_uppercase());
             return Err(not_supported(&what, "send it before MULTI or after EXEC").into());
         }
@@ -189,18 +187,25 @@ impl Planner {
         arguments: Arguments<'_>,
         session: &mut Session,
     ) -> Result<Call, Refusal> {
+        Ok(self.run(self.transaction_of(command, arguments)?, session))
+    }
+
+    pub(super) fn transaction_of(&self, command: &Command, arguments: Arguments<'_>) -> Result<Transaction, Fault> {
         let mut builder = Builder::new(arguments.bucket);
         builder.push(command, arguments)?;
-        Ok(self.run(builder.into_single(self.value_bytes_max), session))
+        Ok(builder.into_single(self.value_bytes_max))
+    }
+
+    /// Answers a transaction from a plain read of each of its keys.
+    pub(super) fn read(&self, transaction: Transaction, session: &Session) -> Call {
+        let get = |key: &Key| plain(Op::Get { key: key.clone() }, session);
+        let reads = transaction.keys.iter().map(get).collect();
+        Call::reading(transaction, reads, self.answer(Body::Evaluated { resumes: false }))
     }
 
     fn run(&mut self, transaction: Transaction, session: &mut Session) -> Call {
         if only_reads(&transaction) {
-            let get = |key: &Key| plain(Op::Get { key: key.clone() }, session);
-            let (reads, is_block) =
-                (transaction.keys.iter().map(get).collect(), transaction.is_block);
-            let call = Call::many(reads, self.answer(Body::Computed(Box::new(transaction))));
-            return if is_block { call.isolated() } else { call };
+            return self.read(transaction, session);
         }
         let resumes = self.transactions.note_scripts(&transaction);
         self.transactions.is_paused = resumes;
@@ -234,23 +239,5 @@ pub(super) fn put_evaluated(writer: &mut Writer<'_>, reply: &Reply) {
         (Reply::Fault(fault), _) => put_fault(writer, fault),
         (_, Some(result)) => writer.value(&result.value),
         (_, None) => writer.error("ERR the result cannot be read; please report this bug"),
-    }
-}
-
-/// Runs a transaction that only reads, on one read for each of its keys.
-pub(super) fn put_computed(
-    writer: &mut Writer<'_>,
-    transaction: &Transaction,
-    reads: &[Reply],
-    now: Now,
-) {
-    debug_assert_eq!(transaction.impact, Impact::Reads, "its effects are dropped");
-    let mut keyspace = Keyspace::new(transaction, (now.unix_ms, now.mono.0), |key| {
-        let read = reads.get(transaction.keys.binary_search(key).ok()?)?;
-        if let Reply::Read(read) = read { read.siblings.first() } else { None }
-    });
-    match eval::run(&mut keyspace, transaction) {
-        Ok(value) => writer.value(&value),
-        Err(fault) => put_fault(writer, &fault),
     }
 }

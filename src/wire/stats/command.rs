@@ -1,7 +1,7 @@
 //! The names under which commands are counted. They come from fixed tables and never from a
 //! client, so their number is bounded and no key can become one.
 
-use crate::wire::commands::{self, Command, TABLE};
+use crate::redis::commands::{self, Command, TABLE};
 
 /// Newline-JSON commands that Redis does not have, after the two that are worth finding at once.
 const JSON_COMMANDS: [&str; 30] = [
@@ -46,8 +46,7 @@ pub(crate) struct CommandId(u16);
 impl CommandId {
     /// The id of an entry of the RESP command table.
     pub(in crate::wire) fn of_resp(command: Option<&'static Command>) -> Self {
-        let offset = command.and_then(|command| TABLE.element_offset(command));
-        offset.map_or_else(Self::default, |offset| Self::at(FIRST_RESP + offset))
+        command.map_or_else(Self::default, |command| Self::at(FIRST_RESP + command.index()))
     }
 
     /// The id of a newline-JSON command, in any case.

@@ -151,7 +151,7 @@ mod tests {
         let (one, other) = (RequestCounters::default(), RequestCounters::default());
         one.count(CommandId::of_json("GET"), Answered::Ok, 100);
         other.count(
-            CommandId::of_resp(crate::wire::commands::find(b"get")),
+            CommandId::of_resp(crate::redis::commands::find(b"get")),
             Answered::Refused,
             101,
         );

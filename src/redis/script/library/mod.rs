@@ -10,8 +10,6 @@ mod random;
 mod redis;
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
-
 use mlua::{Function, MultiValue, Table, Value};
 
 use super::convert::Protocol;
@@ -40,7 +38,6 @@ const LIBRARIES: [(&str, &[(&str, Native)]); 6] = [
 pub(super) struct Host<'a> {
     keyspace: &'a mut Keyspace,
     script: &'a Script<'a>,
-    declared: BTreeSet<&'a [u8]>,
     pub(super) protocol: Protocol,
     random: random::Generator,
 }
@@ -100,10 +97,9 @@ impl<'a> Host<'a> {
     pub(super) fn new(
         keyspace: &'a mut Keyspace,
         script: &'a Script<'a>,
-        declared: BTreeSet<&'a [u8]>,
     ) -> Self {
         let random = random::Generator::new(keyspace.random_below(u64::MAX));
-        Self { keyspace, script, declared, protocol: Protocol::Two, random }
+        Self { keyspace, script, protocol: Protocol::Two, random }
     }
 }
 

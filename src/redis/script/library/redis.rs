@@ -5,15 +5,12 @@ use mlua::MultiValue;
 use super::{Call, Host, Native, none, one};
 use crate::api::Fault;
 use crate::api::transaction::Statement;
-use crate::redis::commands::{self, Group};
+use crate::redis::commands;
 use crate::redis::script::convert::{self, Protocol};
 use crate::redis::script::guard::{Checked, Failure};
 use crate::redis::script::sha1_hex;
 use crate::redis::script::vm::Object;
 use crate::redis::{Arguments, Value, aborted, eval};
-
-/// Longest part of a key that an error quotes, in bytes.
-const SHOWN_BYTES_MAX: usize = 128;
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("call", command),
@@ -48,24 +45,20 @@ impl Host<'_> {
             return refuse("Unknown Redis command called from script");
         };
         // It would work in Redis, so what the script did so far is not what its author meant.
-        if !eval::supports(command.name) {
+        if !command.has_handler() {
             let name = command.name.to_ascii_uppercase();
             return Err(aborted(format!("{name} is not supported in a script")));
         }
         if !command.takes(arguments.len()) {
             return refuse("Wrong number of args calling Redis command from script");
         }
-        if !self.script.may_write && matches!(command.group, Group::Write | Group::Removal) {
+        if command.is_script {
+            return refuse("This Redis command is not allowed from script");
+        }
+        if !self.script.may_write && command.group.is_write() {
             return refuse("Write commands are not allowed from read-only scripts.");
         }
-        let is_undeclared = |&index: &usize| !self.declared.contains(arguments.at(index));
-        if let Some(index) = command.key_indexes(arguments).find(is_undeclared) {
-            let key = arguments.shown(index, SHOWN_BYTES_MAX);
-            return Err(aborted(format!(
-                "the script used the key '{key}', which it did not declare; pass every key in KEYS"
-            )));
-        }
-        eval::run_command(self.keyspace, command.name, arguments)
+        eval::run_command(self.keyspace, command, arguments)
     }
 }
 

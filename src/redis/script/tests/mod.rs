@@ -12,9 +12,9 @@ use crate::api::Fault;
 use crate::api::transaction::Statement;
 use crate::hash::BucketId;
 use crate::limits::TRANSACTION_STEPS_MAX;
-use crate::redis::eval::{self, Keyspace};
+use crate::redis::eval::{self, Environment, Keyspace, Stop};
 use crate::redis::transaction::Builder;
-use crate::redis::{Arguments, Value, commands};
+use crate::redis::{Arguments, Value, aborted, commands};
 
 /// How a script ended, and the steps that it took.
 struct Run {
@@ -29,10 +29,14 @@ fn run_within(steps: u64, source: impl AsRef<[u8]>, arguments: &[Bytes]) -> Run 
     let (mut builder, bucket) = (Builder::new(BucketId::default()), BucketId::default());
     builder.push(commands::find(b"eval").unwrap(), Arguments::of(&statement, bucket)).unwrap();
     let transaction = builder.into_single(1 << 20);
-    let mut keyspace = Keyspace::new(&transaction, (1_000, 1), |_| None);
-    keyspace.meter().spend(TRANSACTION_STEPS_MAX - steps).unwrap();
-    let result = eval::run(&mut keyspace, &transaction);
-    Run { result, steps: keyspace.meter().steps() - (TRANSACTION_STEPS_MAX - steps) }
+    let spent_steps = TRANSACTION_STEPS_MAX - steps;
+    let environment = Environment { spent_steps, ..Environment::new(&transaction, 1_000, 1, 3) };
+    let mut keyspace = Keyspace::new(environment, transaction.keys.iter().map(|key| (key, None)));
+    let result = eval::run(&mut keyspace, &transaction).map_err(|stop| match stop {
+        Stop::Aborted(fault) => fault,
+        Stop::Missing(_) => aborted(String::from("the script used a key that it did not declare")),
+    });
+    Run { result, steps: keyspace.meter().steps() - spent_steps }
 }
 
 fn run(source: impl AsRef<[u8]>) -> Run {

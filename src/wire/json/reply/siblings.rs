@@ -3,7 +3,7 @@
 use super::{Writer, is_text};
 use crate::api::{Page, Read, collection};
 use crate::causality::Entry;
-use crate::wire::merge::plain;
+use crate::wire::shown::plain;
 
 impl Writer<'_> {
     /// Writes each key as a plain read shows it, with its expiry, and its siblings if it has any.

@@ -4,36 +4,29 @@
 //! Stored data is never merged. All siblings remain until a write supersedes them, so a rule can be
 //! changed or removed at any time, and nodes that do not know it yet lose nothing.
 
-use std::borrow::Cow;
+use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
+use bytes::Bytes;
 use serde_json::value::RawValue;
 
-use crate::api::collection::{self, Kind};
-use crate::api::{Merge, Read, WriteContext};
+use crate::api::Merge;
+use crate::api::collection::Kind;
+use crate::causality::Entry;
 
 /// The maximum depth to which JSON objects are merged; deeper down, the newest value wins.
 const DEPTH_MAX: u8 = 32;
 
-/// The value that a plain read returns, and the context for the reader's next write. `None` if
-/// there is no value.
-pub(super) fn plain(read: &Read) -> Option<(Cow<'_, [u8]>, WriteContext)> {
-    let winner = read.siblings.first()?;
-    if Kind::of(winner) != Kind::String {
-        return Some((collection::shown(winner).to_vec().into(), WriteContext::Shown(winner.dot)));
-    }
-    let texts = || read.siblings.iter().rev().map(|entry| std::str::from_utf8(&entry.payload).ok());
-    // A single value is returned unchanged, including one left by deduplication or expiry.
-    let merge = read.merge.filter(|_| {
-        read.siblings.len() > 1 && read.siblings.iter().all(|it| Kind::of(it) == Kind::String)
+/// Merges the siblings of a key, of which the first is the winner. `None` if there is nothing to
+/// merge or the rule does not apply to them; then the winner is shown unchanged.
+pub(crate) fn siblings(siblings: &[impl Borrow<Entry>], rule: Option<Merge>) -> Option<Bytes> {
+    let rule = rule.filter(|_| siblings.len() > 1)?;
+    let texts = siblings.iter().rev().map(Borrow::borrow).map(|entry: &Entry| {
+        std::str::from_utf8(&entry.payload).ok().filter(|_| Kind::of(entry) == Kind::String)
     });
-    let merged = merge.and_then(|merge| merged(merge, &texts().collect::<Option<Vec<_>>>()?));
-    Some(match merged {
-        Some(value) => (value.into_bytes().into(), WriteContext::Token(read.context.clone())),
-        None => ((&*winner.payload).into(), WriteContext::Shown(winner.dot)),
-    })
+    merged(rule, &texts.collect::<Option<Vec<_>>>()?).map(Bytes::from)
 }
 
 /// Merges values given oldest first. `None` if one of them has the wrong type for the rule.
@@ -103,7 +96,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::causality::{Actor, Dot, Entry};
+    use crate::causality::{Actor, Dot};
     use crate::time::Hlc;
 
     #[test]
@@ -132,14 +125,9 @@ mod tests {
             let dot = Dot { actor: Actor(1), seq };
             Entry::register(dot, Hlc(seq), value.into())
         };
-        let shown = |siblings| {
-            let read = Read::of(siblings, Some(Merge::Union));
-            let (value, _) = plain(&read).unwrap();
-            String::from_utf8(value.into_owned()).unwrap()
-        };
-        let value = r#"[ "milk", "milk" ]"#;
-        assert_eq!(shown(vec![entry(1, value)]), value);
-        assert_eq!(shown(vec![entry(2, "[1]"), entry(1, value)]), r#"["milk",1]"#);
+        let (value, rule) = (r#"[ "milk", "milk" ]"#, Some(Merge::Union));
+        assert_eq!(siblings(&[entry(1, value)], rule), None);
+        assert_eq!(siblings(&[entry(2, "[1]"), entry(1, value)], rule).unwrap(), r#"["milk",1]"#);
     }
 
     #[test]

@@ -1,0 +1,33 @@
+//! The commands without keys that a transaction may contain. Their rows are in
+//! `commands/control.rs`.
+
+#![expect(clippy::unnecessary_wraps, reason = "every handler has the same type")]
+
+use super::{Keyspace, Outcome, decimal};
+use crate::redis::{Arguments, Value, wrong_number};
+
+pub(in crate::redis) fn ping(_: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+    match arguments.len() {
+        1 => Ok(Value::Simple(String::from("PONG"))),
+        2 => Ok(Value::Bulk(arguments.bytes(1))),
+        _ => Err(wrong_number("ping")),
+    }
+}
+
+pub(in crate::redis) fn echo(_: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+    Ok(Value::Bulk(arguments.bytes(1)))
+}
+
+pub(in crate::redis) fn time(keyspace: &mut Keyspace, _: Arguments<'_>) -> Outcome {
+    let parts = [keyspace.unix_ms() / 1_000, keyspace.unix_ms() % 1_000 * 1_000];
+    Ok(Value::Array(parts.map(|part| Value::Bulk(decimal(part))).into()))
+}
+
+pub(in crate::redis) fn publish(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+    Ok(Value::Receivers(keyspace.publish(arguments.key(1)?.bytes, arguments.bytes(2))?))
+}
+
+/// EXEC forgets the watched keys anyway.
+pub(in crate::redis) fn unwatch(_: &mut Keyspace, _: Arguments<'_>) -> Outcome {
+    Ok(Value::ok())
+}

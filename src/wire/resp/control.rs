@@ -1,0 +1,131 @@
+//! Carries out the commands that have a [`Control`].
+
+use bytes::Bytes;
+
+use super::answer::Body;
+use super::broadcast::check_flush_mode;
+use super::plan::{Client, Planner, request, request_id};
+use super::transaction::Transactions;
+use super::{describe, node, own, search};
+use crate::api::{Attempt, Op, Session, databases};
+use crate::redis::commands::{Command, Control};
+use crate::redis::{Arguments, Refusal, error, syntax_error, wrong_number};
+use crate::time::Mono;
+use crate::wire::call::Call;
+
+impl Planner {
+    pub(super) fn control(
+        &mut self,
+        command: &'static Command,
+        control: Control,
+        arguments: Arguments<'_>,
+        session: &mut Session,
+        now: Mono,
+    ) -> Result<Call, Refusal> {
+        let ask = |planner: &Self, (request, body)| planner.one(request, body);
+        let bucket = arguments.bucket;
+        Ok(match control {
+            Control::Multi => unreachable!("MULTI is planned with its request id"),
+            Control::Exec => self.exec(session)?,
+            Control::Discard => self.discard()?,
+            Control::Watch => self.watch(arguments, session)?,
+            Control::Unwatch => self.unwatch(),
+            Control::Publish => self.publish(arguments, session)?,
+            Control::Pubsub => self.pubsub(command, arguments, session)?,
+            Control::Script => self.script(command, arguments, session)?,
+            Control::Info => self.info(arguments, session),
+            Control::Dbsize => self.one(request(Op::Count { bucket }, session), Body::Size),
+            Control::Scan => self.scan(arguments, session)?,
+            Control::Keys => self.keys(arguments, session)?,
+            Control::Randomkey => self.random_key(bucket, session, now),
+            Control::Cluster => self.cluster(command, arguments, session)?,
+            Control::Flushdb => self.flush(arguments, vec![bucket], session)?,
+            Control::Flushall => self.flush(arguments, databases().to_vec(), session)?,
+            Control::KvGet => ask(self, own::get(arguments, session)?),
+            Control::KvPut => ask(self, own::put(arguments, self.value_bytes_max, session, now)?),
+            Control::KvDel => ask(self, own::delete(arguments, session)?),
+            Control::KvExplain => ask(self, own::explain(arguments, session)?),
+            Control::KvSearch => ask(self, search::plan(arguments, session)?),
+            Control::KvVerify => ask(self, own::verify(arguments, session)?),
+            Control::KvConflicts => ask(self, own::conflicts(arguments, session)?),
+            Control::KvOutcome => ask(self, own::outcome(arguments, session)?),
+            Control::Quit => self.immediate(Body::Done).closing(),
+            Control::NoRedirect => self.immediate(Body::Done),
+            Control::KvConsistency => self.immediate(own::consistency(arguments, session)?),
+            Control::KvSession => self.immediate(own::session(arguments, session)?),
+            Control::KvBucket => self.immediate(own::bucket(arguments, session)?),
+            Control::Auth => self.immediate(node::auth(&mut session.access, arguments)?),
+            Control::Command => self.immediate(describe::command(command, arguments)?),
+            Control::Config => self.immediate(node::config(command, arguments)?),
+            Control::Function => self.immediate(function(command, arguments)?),
+            Control::Ping => self.immediate(self.ping(arguments)?),
+            Control::Select => self.change(|it| it.select(arguments, session))?,
+            Control::Reset => self.change(|it| Ok(it.reset(session)))?,
+            Control::KvId => self.change(|it| it.set_request_id(arguments))?,
+            Control::Hello => self.change(|it| node::hello(&mut it.client, &mut session.access, arguments))?,
+            Control::Client => self.change(|it| node::client(&mut it.client, command, arguments))?,
+            Control::Subscribe => self.change(|it| it.subscriptions.subscribe(command.name, arguments))?,
+            Control::Unsubscribe => self.change(|it| it.subscriptions.unsubscribe(command.name, arguments))?,
+        })
+    }
+
+    /// Changes the connection, and answers in the protocol version that it has afterwards.
+    fn change(&mut self, change: impl FnOnce(&mut Self) -> Result<Body, Refusal>) -> Result<Call, Refusal> {
+        let body = change(self)?;
+        Ok(self.immediate(body))
+    }
+
+    fn ping(&self, arguments: Arguments<'_>) -> Result<Body, Refusal> {
+        if arguments.len() > 2 {
+            Err(wrong_number("ping"))
+        } else if self.subscriptions.restricts(self.client.version) {
+            Ok(Body::Bulks(vec![Bytes::from_static(b"pong"), arguments.bytes(1)]))
+        } else if arguments.len() == 2 {
+            Ok(Body::Bulk(arguments.bytes(1)))
+        } else {
+            Ok(Body::Simple("PONG"))
+        }
+    }
+
+    /// `SELECT 0` keeps a bucket that `KV.BUCKET` chose, because clients send it unasked.
+    fn select(&mut self, arguments: Arguments<'_>, session: &mut Session) -> Result<Body, Refusal> {
+        let database = usize::try_from(arguments.integer(1)?).unwrap_or(usize::MAX);
+        let bucket = databases().get(database).ok_or_else(|| error("DB index is out of range"))?;
+        if database != 0 || databases().contains(&session.bucket) {
+            session.bucket = *bucket;
+        }
+        self.client.database = database;
+        Ok(Body::Done)
+    }
+
+    fn reset(&mut self, session: &mut Session) -> Body {
+        self.client = Client::default();
+        self.transactions = Transactions::default();
+        self.subscriptions.reset();
+        session.reset();
+        Body::Simple("RESET")
+    }
+
+    fn set_request_id(&mut self, arguments: Arguments<'_>) -> Result<Body, Refusal> {
+        self.client.next_id = Some((request_id(arguments, 1)?, attempt(arguments)?));
+        Ok(Body::Done)
+    }
+}
+
+fn function(command: &'static Command, arguments: Arguments<'_>) -> Result<Body, Refusal> {
+    Ok(match describe::subcommand(command, arguments)? {
+        "flush" => check_flush_mode(arguments, 2).map(|()| Body::Done)?,
+        "list" => Body::Bulks(Vec::new()),
+        _ => Body::Help(command),
+    })
+}
+
+/// Parses whether `KV.ID` declares a first attempt or a possible retry.
+fn attempt(arguments: Arguments<'_>) -> Result<Attempt, Refusal> {
+    match arguments.len() {
+        2 => Ok(Attempt::Again),
+        3 if arguments.is(2, "first") => Ok(Attempt::First),
+        _ => Err(syntax_error()),
+    }
+}
+

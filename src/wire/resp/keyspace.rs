@@ -1,0 +1,113 @@
+//! Parses the commands on all keys of a bucket or of a hash slot.
+
+use bytes::Bytes;
+
+use super::answer::Body;
+use super::broadcast::check_flush_mode;
+use super::cluster;
+use super::plan::{Planner, SHOWN_BYTES_MAX, plain, request};
+use crate::api::collection::Kind;
+use crate::api::{Op, Request, Scan, Session, WriteContext};
+use crate::hash::{BucketId, Key, Token, fold};
+use crate::limits::{KEYS_LIMIT_DEFAULT, PAGE_KEYS_MAX};
+use crate::redis::commands::Command;
+use crate::redis::{Arguments, Refusal, bad_cursor, not_an_integer, syntax_error};
+use crate::time::Mono;
+use crate::wire::call::{Call, Walk};
+use crate::wire::check;
+use crate::wire::flush::Flush;
+
+/// The default COUNT of SCAN.
+const SCAN_COUNT_DEFAULT: u32 = 10;
+
+impl Planner {
+    pub(super) fn scan(&self, arguments: Arguments<'_>, session: &Session) -> Result<Call, Refusal> {
+        let cursor = check::place(arguments.cursor(1).ok_or_else(bad_cursor)?)?;
+        let mut scan = Scan { limit: SCAN_COUNT_DEFAULT, ..whole_bucket(arguments.bucket, cursor) };
+        let (mut kind, mut pattern) = (None, None);
+        for index in (2..arguments.len()).step_by(2) {
+            if index + 1 == arguments.len() {
+                return Err(syntax_error());
+            }
+            if arguments.is(index, "match") {
+                scan.pattern = check::filter(arguments.bytes(index + 1))?;
+                pattern = Some(arguments.at(index + 1));
+            } else if arguments.is(index, "count") {
+                let count: i64 = arguments.number(index + 1).ok_or_else(not_an_integer)?;
+                if count < 1 {
+                    return Err(syntax_error());
+                }
+                let most = u32::try_from(PAGE_KEYS_MAX).expect("a page is bounded");
+                scan.limit = u32::try_from(count).unwrap_or(most).min(most);
+            } else if arguments.is(index, "type") {
+                kind = Some(Kind::from_name(&arguments.shown(index + 1, SHOWN_BYTES_MAX)));
+            } else {
+                return Err(syntax_error());
+            }
+        }
+        let body = match kind {
+            None => Body::Page,
+            Some(Some(kind)) => Body::PageOfKind(kind),
+            // No key has such a type.
+            Some(None) => return Ok(self.immediate(Body::EmptyPage)),
+        };
+        // The type comes with the value.
+        scan.values = kind.is_some();
+        Ok(self.one(request(Op::Scan(scan), session), body).matching(pattern))
+    }
+
+    pub(super) fn keys(&self, arguments: Arguments<'_>, session: &Session) -> Result<Call, Refusal> {
+        let pattern = check::filter(arguments.bytes(1))?;
+        let scan = Scan { pattern, ..whole_bucket(arguments.bucket, Token(0)) };
+        let walk = walk(scan, Some(usize::MAX), session);
+        Ok(Call::walk(walk, self.answer(Body::Keys)).matching(Some(arguments.at(1))))
+    }
+
+    pub(super) fn cluster(
+        &self,
+        command: &'static Command,
+        arguments: Arguments<'_>,
+        session: &Session,
+    ) -> Result<Call, Refusal> {
+        let (slot, wanted) = match cluster::ask(command, arguments)? {
+            cluster::Asked::Known(body) => return Ok(self.immediate(body)),
+            cluster::Asked::CountKeys(slot) => (slot, None),
+            cluster::Asked::Keys(_, 0) => return Ok(self.immediate(Body::Bulks(Vec::new()))),
+            cluster::Asked::Keys(slot, count) => (slot, Some(count.min(KEYS_LIMIT_DEFAULT))),
+        };
+        let (first, last) = Token::of_slot(slot);
+        let walk = walk(whole_bucket(arguments.bucket, first), wanted, session).up_to(last);
+        let body = wanted.map_or(Body::Counted, |count| Body::Some { count });
+        Ok(Call::walk(walk, self.answer(body)))
+    }
+
+    pub(super) fn flush(
+        &self,
+        arguments: Arguments<'_>,
+        buckets: Vec<BucketId>,
+        session: &mut Session,
+    ) -> Result<Call, Refusal> {
+        check_flush_mode(arguments, 1)?;
+        session.forget_reads();
+        let template =
+            plain(Op::Delete { key: Key::plain(""), context: WriteContext::Known }, session);
+        let flush = Flush::new(Request { session: None, ..template }, buckets);
+        Ok(Call::flush(flush, self.answer(Body::Flushed)))
+    }
+
+    pub(super) fn random_key(&self, bucket: BucketId, session: &Session, now: Mono) -> Call {
+        let start = Token(fold(now.0, 0)).block();
+        let walk = walk(whole_bucket(bucket, start), Some(1), session);
+        Call::walk(walk.wrapping(), self.answer(Body::AnyKey))
+    }
+}
+
+/// A scan of all keys of a bucket from `cursor` on.
+fn whole_bucket(bucket: BucketId, cursor: Token) -> Scan {
+    Scan { bucket, cursor, limit: 1, prefix: Bytes::new(), pattern: Bytes::new(), values: false }
+}
+
+fn walk(scan: Scan, wanted: Option<usize>, session: &Session) -> Walk {
+    Walk::new(request(Op::Count { bucket: scan.bucket }, session), scan, wanted)
+}
+
