@@ -15,6 +15,7 @@
 //! | `$field` | one of a few names of fields and members |
 //! | `$index` | a small number, often negative |
 //! | `$script`, `$sha` | one of [`SCRIPTS`]; the digest of the last one that was drawn |
+//! | `$undeclared` | one of [`UNDECLARED`] |
 //! | `$local` | the commands of a template that a transaction may contain |
 //! | `$blind`, `$read` | an unconditional write; a read |
 //!
@@ -79,6 +80,7 @@ const LOCAL: &[(u32, &str)] = &[
     (3, "= (SINTERSTORE|SUNIONSTORE|SDIFFSTORE) $key $key ($key|)"),
     (3, "= SMOVE $key $key $field"),
     (10, "= (EVAL|EVAL|EVAL|EVAL_RO) $script 2 $key $key ($value|$int) $field"),
+    (6, "= (EVAL|EVAL|EVAL_RO) $undeclared 1 $key $key $key ($value|$int)"),
     (1, "EVAL $script (-1|x|9) $key"),
     (1, "(PUBLISH $field $value|PING|ECHO $value)"),
 ];
@@ -91,6 +93,7 @@ const TEMPLATES: &[(u32, &str)] = &[
         "= WATCH $key ($key|) ; (SET $key $value ; |GET $key ; |)(UNWATCH ; |||)\
          MULTI ; $local ; EXEC",
     ),
+    (4, "= (EVAL|EVAL|EVAL_RO) $undeclared 0 $key $key ($value|$int)"),
     (8, "MULTI ; $blind ; $blind ; ($blind ; |)EXEC"),
     (4, "MULTI ; $read ; $read ; ($read ; |)EXEC"),
     (2, "(EXEC|DISCARD|MULTI ; EXEC|MULTI ; MULTI ; WATCH $key ; SET $key $value ; EXEC)"),
@@ -144,6 +147,18 @@ const SCRIPTS: [&str; 14] = [
     "redis.call('append',KEYS[1],'x')~error('stop')",
     "undefined=redis.call('exists',KEYS[1])",
     "return~redis.call('get',KEYS[1],{})",
+];
+
+/// Scripts that take two keys and a value as arguments, and use keys that they did not declare.
+const UNDECLARED: [&str; 6] = [
+    "return~redis.call('mget',ARGV[1],ARGV[2])",
+    "redis.call('set',ARGV[1],ARGV[3])~return~redis.pcall('incr',ARGV[2])",
+    "return~#redis.call('get',ARGV[1])+redis.call('del',ARGV[2])",
+    "local~id=redis.call('incr','{t}id')~return~{id,redis.call('hset','{t}job'..id,'a',ARGV[3])}",
+    "local~key=ARGV[1]~for~i=1,3~do~key='{t}'..redis.call('strlen',key)~end~\
+     return~redis.call('append',key,ARGV[3])",
+    "if~redis.call('exists',ARGV[1])==0~then~return~0~end~\
+     return~redis.call('rename',ARGV[1],ARGV[2])",
 ];
 
 /// Supported commands whose replies describe the server or the connection, so that they differ.
@@ -274,6 +289,7 @@ impl Generator {
                 self.script = self.pick(&SCRIPTS).to_owned();
                 self.script.clone()
             }
+            "$undeclared" => self.pick(&UNDECLARED).to_owned(),
             "$sha" => {
                 let sha1 =
                     digest(&SHA1_FOR_LEGACY_USE_ONLY, self.script.replace('~', " ").as_bytes());

@@ -2,7 +2,7 @@
 
 use crate::cases::{replies, text};
 use crate::cluster;
-use crate::common::{Resp, Value};
+use crate::common::{Node, Resp, Value};
 
 /// Runs a script that declares the key `k`.
 fn eval(client: &mut Resp, source: &str) -> Value {
@@ -28,8 +28,9 @@ fn a_script_that_passes_a_limit_applies_nothing_and_the_node_keeps_serving() {
         ("local t = {} while true do t[#t + 1] = {t, t, t, t, t, t, t, t} end", "memory"),
         ("local s = 'x' while true do s = s .. s end", "the script"),
         ("pcall(function() local t while true do t = {t, t, t, t} end end)", "memory"),
-        ("return redis.call('get', 'other')", "'other', which it did not declare"),
-        ("pcall(redis.call, 'del', KEYS[1], 'other')", "did not declare"),
+        ("return redis.call('get', 'other')", "'other', which lies in another partition"),
+        ("pcall(redis.call, 'del', KEYS[1], 'other')", "another partition"),
+        ("for i = 1, 20000 do redis.call('get', '{k}' .. i) end", "at most 10000 keys"),
         ("redis.pcall('lpush', KEYS[1], 1)", "LPUSH is not supported in a script"),
         ("redis.call('flushall')", "FLUSHALL is not supported in a script"),
         ("redis.call('setrange', KEYS[1], 2e6, 'x')", "the limit is 1048576"),
@@ -109,4 +110,36 @@ fn a_script_that_one_connection_sent_is_known_to_all() {
     assert_eq!(replies(&mut first, "SCRIPT FLUSH"), "OK");
     let gone = format!("EVALSHA {loaded} 1 k | SCRIPT EXISTS {loaded} {sent}");
     assert_eq!(replies(&mut others[1], &gone), "NOSCRIPT | [0 0]");
+}
+
+/// Job queues name a key after a counter, so every run needs a key that no earlier one has used.
+#[test]
+fn concurrent_scripts_use_keys_that_they_derive_from_values() {
+    const ADD: &[u8] = b"local id = redis.call('incr', ARGV[1] .. 'id') \
+        assert(redis.call('hset', ARGV[1] .. id, 'at', redis.call('time')[2]) == 1) return id";
+    const SUM: &str = "local sum = 0 for id = 1, redis.call('get', '{k}id') do \
+        sum = sum + redis.call('hlen', '{k}' .. id) end return sum";
+    let primary = || Node::cluster(3, &["--mode", "primary-secondary"]);
+    for nodes in [cluster(1, 2), cluster(3, 1), primary()] {
+        let add = |node: &Node| {
+            let mut client = node.resp();
+            move || (0..25).map(|_| text(&client.call(&[b"EVAL", ADD, b"0", b"{k}"]))).collect()
+        };
+        let clients: Vec<_> = nodes.iter().cycle().take(4).map(add).map(std::thread::spawn).collect();
+        let ids: Vec<Vec<String>> = clients.into_iter().map(|it| it.join().unwrap()).collect();
+        let mut ids: Vec<u64> = ids.concat().iter().map(|id| id.parse().expect(id)).collect();
+        ids.sort_unstable();
+        assert!(ids.into_iter().eq(1..=100));
+        assert_eq!(eval(&mut nodes[0].resp(), SUM), Value::Int(100));
+    }
+}
+
+#[test]
+fn a_script_finds_the_keys_that_it_derives_from_the_time_and_from_random_numbers() {
+    let nodes = cluster(3, 1);
+    let mut client = nodes[0].resp();
+    let source = "local key = '{k}' .. redis.call('time')[2] .. math.random(1e9) \
+                  redis.call('incr', key) return key";
+    let key = text(&eval(&mut client, source));
+    assert_eq!(replies(&mut client, &format!("GET {key}")), "1");
 }

@@ -165,3 +165,27 @@ fn the_other_interfaces_understand_hashes_and_sets() {
     assert_eq!(found["hits"][0]["key"], "h", "{found}");
     assert_eq!(search("title")["total"], 0);
 }
+
+#[test]
+fn every_command_sees_the_value_that_a_merge_rule_shows() {
+    let nodes = cluster(3, 1);
+    let rule = serde_json::json!({"cmd": "BUCKET_SET", "bucket": "default", "prefix": "max/", "merge": "max"});
+    assert_eq!(nodes[0].json().call(&rule)["ok"], true);
+    for (number, (commands, expected)) in [
+        ("STRLEN # | GETRANGE # 0 -1", "3 | 100"),
+        ("MULTI | GET # | EXEC", "OK | QUEUED | [100]"),
+        ("MULTI | APPEND # 1 | GET # | EXEC", "OK | QUEUED | QUEUED | [4 1001]"),
+        ("EVAL return(redis.call('get',KEYS[1])) 1 #", "100"),
+        ("INCR # | GET #", "101 | 101"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let (mut client, key) = (nodes[0].resp(), format!("max/{number}"));
+        for value in ["100", "7"] {
+            let words: [&[u8]; 7] = [b"KV.PUT", key.as_bytes(), value.as_bytes(), b"CONTEXT", b"", b"LEVEL", b"all"];
+            assert!(!matches!(client.call(&words), Value::Error(_)));
+        }
+        assert_eq!(replies(&mut client, &commands.replace('#', &key)), expected);
+    }
+}
