@@ -117,6 +117,8 @@ pub const NAMES: &[&str] = &[
     // The log of a partition.
     "several requests shared a log entry",
     "a watched key had changed",
+    "a script waited for the next round to read its keys",
+    "a script ran again at once with the keys that it had missed",
     "a transaction deleted across partitions",
     "the leader of a log was outbid",
     "a new leader of a log had to catch up",

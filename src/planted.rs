@@ -250,6 +250,8 @@ bugs! {
     LogWriteTakesOwnTimestamp = "log-write-takes-own-timestamp",
     /// The leader of a log trusts answers that were given at different moments. K1.
     LogReadsOnce = "log-reads-once",
+    /// A key that a script did not declare is taken to be absent. M1.
+    ScriptKeyNotRead = "script-key-not-read",
     /// A value from the log reappears when the plain write that hid it expires. K1.
     LogLoserOutlivesExpiry = "log-loser-outlives-expiry",
     /// A slot whose leader failed waits for the next write of its partition. K1.

@@ -199,7 +199,7 @@ impl Buckets {
     /// Applies the bucket's policy to a request: fills in unset options and checks value sizes.
     pub fn apply(&self, request: &mut Request) -> Result<(), Fault> {
         let by_policy = std::mem::take(&mut request.by_policy);
-        let Some(bucket) = request.op.bucket().filter(|bucket| !bucket.is_own()) else {
+        let Some(bucket) = request.op.bucket().filter(|bucket| !bucket.is_internal()) else {
             return Ok(());
         };
         let Some(policy) = self.policy(bucket) else {

@@ -115,8 +115,9 @@ pub(crate) fn not_an_integer() -> Refusal {
 /// The refusal of a command that an older member may not know.
 fn needs_upgrade(command: &commands::Command) -> Fault {
     let (what, level) = (command.name.to_ascii_uppercase(), command.feature_level);
-    let instead =
-        format!("it needs feature level {level}; upgrade every node, then run `peerage cluster upgrade`");
+    let instead = format!(
+        "it needs feature level {level}; upgrade every node, then run `peerage cluster upgrade`"
+    );
     Fault::NotSupported { what, instead }
 }
 

@@ -62,7 +62,8 @@ impl Builder {
         });
         // One command is bounded by the decoder, and may carry a value of the largest size.
         let is_too_long = self.bytes > BATCH_BYTES_MAX && self.statements.len() > 1;
-        let is_one_read = self.impact == Impact::Reads && !self.has_script && self.statements.len() == 1;
+        let is_one_read =
+            self.impact == Impact::Reads && !self.has_script && self.statements.len() == 1;
         if self.keys.len() > BATCH_KEYS_MAX && !is_one_read || is_too_long {
             let (keys, bytes) = (self.keys.len() as u64, self.bytes as u64);
             return Err(Fault::BatchTooLarge { keys, bytes });
@@ -118,7 +119,11 @@ pub(crate) fn is_unconditional(transaction: &Transaction) -> bool {
         let Some(command) = commands::find(arguments.at(0)) else { return false };
         let mut keys = command.key_indexes(arguments).map(|index| arguments.bytes(index));
         match command.route {
-            Route::Shortcut(Shortcut::Set) if SetOptions::parse(arguments).is_ok_and(|it| it.reads()) => false,
+            Route::Shortcut(Shortcut::Set)
+                if SetOptions::parse(arguments).is_ok_and(|it| it.reads()) =>
+            {
+                false
+            }
             Route::Shortcut(Shortcut::Set | Shortcut::Setex | Shortcut::Mset | Shortcut::Del) => {
                 replaced.extend(keys);
                 true
@@ -139,12 +144,13 @@ pub(crate) fn check_feature_level(transaction: &Transaction, level: u32) -> Resu
     commands.find(|it| it.feature_level > level).map_or(Ok(()), |it| Err(needs_upgrade(it)))
 }
 
-/// Adds the keys that a script has missed, if they lie in the partition of its other keys.
+/// Adds the keys that a script has missed, if they lie in the partition of its other keys. Returns
+/// those that it added.
 pub(crate) fn add_missing_keys(
     transaction: &mut Transaction,
     mut missing: Vec<Key>,
     partitions: u16,
-) -> Result<(), Fault> {
+) -> Result<Vec<Key>, Fault> {
     let partition = |key: &Key| key.token.partition(partitions);
     let own = partition(transaction.keys.first().unwrap_or(&missing[0]));
     if partition(&missing[0]) != own {
@@ -162,8 +168,10 @@ pub(crate) fn add_missing_keys(
     missing.retain(|key| partition(key) == own);
     missing.truncate(BATCH_KEYS_MAX - transaction.keys.len());
     // A key is a slice of its command, which may be long.
-    let copy = |key: Key| Key { bytes: Bytes::copy_from_slice(&key.bytes), ..key };
-    transaction.keys.extend(missing.into_iter().map(copy));
+    for key in &mut missing {
+        key.bytes = Bytes::copy_from_slice(&key.bytes);
+    }
+    transaction.keys.extend_from_slice(&missing);
     transaction.keys.sort_unstable();
-    Ok(())
+    Ok(missing)
 }

@@ -435,7 +435,7 @@ impl Replies {
 }
 
 fn hide_expired(reply: &mut Reply, unix_ms: u64) {
-    let is_live = |entry: &Entry| !entry.is_over(unix_ms);
+    let is_live = |entry: &Entry| !entry.is_expired(unix_ms);
     match reply {
         Reply::Searched(searched) => searched.hide_expired(unix_ms),
         Reply::Read(read) => {

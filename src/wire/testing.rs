@@ -280,7 +280,7 @@ impl Node {
     }
 
     fn expire(&mut self, key: &Key, expiry: Expiry, only_if: OnlyIf, shows: bool) -> Reply {
-        let siblings = self.entries.get(key).filter(|siblings| !siblings[0].is_over(UNIX_MS));
+        let siblings = self.entries.get(key).filter(|siblings| !siblings[0].is_expired(UNIX_MS));
         let Some(old) = siblings.cloned() else {
             return Reply::Unchanged { existed: false, shown: None };
         };

@@ -125,7 +125,8 @@ fn concurrent_scripts_use_keys_that_they_derive_from_values() {
             let mut client = node.resp();
             move || (0..25).map(|_| text(&client.call(&[b"EVAL", ADD, b"0", b"{k}"]))).collect()
         };
-        let clients: Vec<_> = nodes.iter().cycle().take(4).map(add).map(std::thread::spawn).collect();
+        let clients: Vec<_> =
+            nodes.iter().cycle().take(4).map(add).map(std::thread::spawn).collect();
         let ids: Vec<Vec<String>> = clients.into_iter().map(|it| it.join().unwrap()).collect();
         let mut ids: Vec<u64> = ids.concat().iter().map(|id| id.parse().expect(id)).collect();
         ids.sort_unstable();

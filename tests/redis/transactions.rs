@@ -183,7 +183,8 @@ fn every_command_sees_the_value_that_a_merge_rule_shows() {
     {
         let (mut client, key) = (nodes[0].resp(), format!("max/{number}"));
         for value in ["100", "7"] {
-            let words: [&[u8]; 7] = [b"KV.PUT", key.as_bytes(), value.as_bytes(), b"CONTEXT", b"", b"LEVEL", b"all"];
+            let words: [&[u8]; 7] =
+                [b"KV.PUT", key.as_bytes(), value.as_bytes(), b"CONTEXT", b"", b"LEVEL", b"all"];
             assert!(!matches!(client.call(&words), Value::Error(_)));
         }
         assert_eq!(replies(&mut client, &commands.replace('#', &key)), expected);

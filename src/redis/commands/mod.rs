@@ -283,4 +283,3 @@ fn fits(arity: i8, words: usize) -> bool {
     let bound = usize::from(arity.unsigned_abs());
     if arity < 0 { words >= bound } else { words == bound }
 }
-

@@ -7,78 +7,73 @@ use super::strings::sum_of_floats;
 use super::{Keyspace, Outcome, decimal};
 use crate::api::Rejection;
 use crate::api::collection::Kind::Hash;
-use crate::redis::numbers::increment;
 use crate::redis::commands::{Command, read, removal, write};
+use crate::redis::numbers::increment;
 use crate::redis::{Arguments, Refusal, Value, error, syntax_error, wrong_number};
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
-    removal("hdel", -3, |keyspace, it| remove(keyspace, it, Hash)).says("key field [field ...]", "deletes fields; returns how many existed"),
+    removal("hdel", -3, |keyspace, it| remove(keyspace, it, Hash))
+        .says("key field [field ...]", "deletes fields; returns how many existed"),
     read("hexists", 3, contains).says("key field", "returns whether a field exists"),
     read("hget", 3, get).says("key field", "returns the value of a field, or null"),
     read("hgetall", 2, get_all).says("key", "returns all fields with their values"),
     write("hincrby", 4, add).says("key field increment", "adds to a field; returns its new value"),
-    write("hincrbyfloat", 4, add_float).says("key field increment", "adds a floating-point number to a field"),
+    write("hincrbyfloat", 4, add_float)
+        .says("key field increment", "adds a floating-point number to a field"),
     read("hkeys", 2, names).says("key", "returns all fields"),
     read("hlen", 2, count).says("key", "returns the number of fields"),
     read("hmget", -3, get_many).says("key field [field ...]", "returns the values of fields"),
-    write("hmset", -4, |keyspace, it| set(keyspace, it, "hmset").map(|_| Value::ok())).says("key field value [field value ...]", "like HSET, but returns OK"),
+    write("hmset", -4, |keyspace, it| set(keyspace, it, "hmset").map(|_| Value::ok()))
+        .says("key field value [field value ...]", "like HSET, but returns OK"),
     read("hrandfield", -2, random_fields).says("key [count [WITHVALUES]]", "returns random fields"),
-    read("hscan", -3, |keyspace, it| scan(keyspace, it, Hash)).says("key cursor [MATCH pattern] [COUNT count] [NOVALUES]", "returns all matching fields in one page"),
-    write("hset", -4, |keyspace, it| set(keyspace, it, "hset").map(Value::count)).says("key field value [field value ...]", "writes fields; returns how many are new"),
+    read("hscan", -3, |keyspace, it| scan(keyspace, it, Hash)).says(
+        "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
+        "returns all matching fields in one page",
+    ),
+    write("hset", -4, |keyspace, it| set(keyspace, it, "hset").map(Value::count))
+        .says("key field value [field value ...]", "writes fields; returns how many are new"),
     write("hsetnx", 4, set_if_absent).says("key field value", "writes a field that does not exist"),
     read("hstrlen", 3, length).says("key field", "returns the length of a field's value"),
     read("hvals", 2, values).says("key", "returns the values of all fields"),
 ];
 
 fn get(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-look(keyspace, (arguments, Hash), |hash| Value::optional(hash.get(arguments.at(2))))
+    look(keyspace, (arguments, Hash), |hash| Value::optional(hash.get(arguments.at(2))))
 }
 
 fn get_many(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            look(keyspace, (arguments, Hash), |hash| {
-                Value::Array(
-                    arguments.bytes_from(2).map(|name| Value::optional(hash.get(&name))).collect(),
-                )
-            })
-        
+    look(keyspace, (arguments, Hash), |hash| {
+        Value::Array(arguments.bytes_from(2).map(|name| Value::optional(hash.get(&name))).collect())
+    })
 }
 
 fn get_all(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            let pair = |(name, value): (&Bytes, &Bytes)| (Value::bulk(name), Value::bulk(value));
-            look(keyspace, (arguments, Hash), |hash| Value::Map(hash.iter().map(pair).collect()))
-        
+    let pair = |(name, value): (&Bytes, &Bytes)| (Value::bulk(name), Value::bulk(value));
+    look(keyspace, (arguments, Hash), |hash| Value::Map(hash.iter().map(pair).collect()))
 }
 
 fn names(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            look(keyspace, (arguments, Hash), |hash| Value::Array(hash.names().map(Value::bulk).collect()))
-        
+    look(keyspace, (arguments, Hash), |hash| Value::Array(hash.names().map(Value::bulk).collect()))
 }
 
 fn values(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            look(keyspace, (arguments, Hash), |hash| {
-                Value::Array(hash.iter().map(|(_, value)| Value::bulk(value)).collect())
-            })
-        
+    look(keyspace, (arguments, Hash), |hash| {
+        Value::Array(hash.iter().map(|(_, value)| Value::bulk(value)).collect())
+    })
 }
 
 fn count(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-look(keyspace, (arguments, Hash), |hash| Value::count(hash.len()))
+    look(keyspace, (arguments, Hash), |hash| Value::count(hash.len()))
 }
 
 fn contains(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-look(keyspace, (arguments, Hash), |hash| Value::flag(hash.contains(arguments.at(2))))
+    look(keyspace, (arguments, Hash), |hash| Value::flag(hash.contains(arguments.at(2))))
 }
 
 fn length(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            look(keyspace, (arguments, Hash), |hash| {
-                Value::count(hash.get(arguments.at(2)).map_or(0, Bytes::len))
-            })
-        
+    look(keyspace, (arguments, Hash), |hash| {
+        Value::count(hash.get(arguments.at(2)).map_or(0, Bytes::len))
+    })
 }
 
 fn random_fields(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {

@@ -3,60 +3,76 @@
 use super::{Keyspace, Outcome};
 use crate::api::{Expiry, OnlyIf};
 use crate::hash::Key;
-use crate::redis::options::{self, Moment};
 use crate::redis::commands::{Command, Shortcut, read, removal, write};
+use crate::redis::options::{self, Moment};
 use crate::redis::{Arguments, Value, error};
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
-    removal("del", -2, delete).keys(1, -1, 1).shortcut(Shortcut::Del).says("key [key ...]", "deletes keys with all their siblings; returns how many existed"),
-    read("exists", -2, exists).keys(1, -1, 1).says("key [key ...]", "returns how many of the keys exist"),
-    write("expire", -3, expire).shortcut(Shortcut::Expire).says("key seconds [option]", "sets a key's TTL in seconds; a time in the past deletes the key"),
-    write("expireat", -3, expire).shortcut(Shortcut::Expire).says("key unix-time-seconds [option]", "sets a key's expiry time as a Unix timestamp"),
+    removal("del", -2, delete)
+        .keys(1, -1, 1)
+        .shortcut(Shortcut::Del)
+        .says("key [key ...]", "deletes keys with all their siblings; returns how many existed"),
+    read("exists", -2, exists)
+        .keys(1, -1, 1)
+        .says("key [key ...]", "returns how many of the keys exist"),
+    write("expire", -3, expire).shortcut(Shortcut::Expire).says(
+        "key seconds [option]",
+        "sets a key's TTL in seconds; a time in the past deletes the key",
+    ),
+    write("expireat", -3, expire)
+        .shortcut(Shortcut::Expire)
+        .says("key unix-time-seconds [option]", "sets a key's expiry time as a Unix timestamp"),
     read("expiretime", 2, expiry).says("key", "returns a key's expiry time as a Unix timestamp"),
-    write("persist", 2, expire).shortcut(Shortcut::Expire).says("key", "removes a key's expiry time"),
-    write("pexpire", -3, expire).shortcut(Shortcut::Expire).says("key milliseconds [option]", "like EXPIRE, in milliseconds"),
-    write("pexpireat", -3, expire).shortcut(Shortcut::Expire).says("key unix-time-milliseconds [option]", "like EXPIREAT, in milliseconds"),
+    write("persist", 2, expire)
+        .shortcut(Shortcut::Expire)
+        .says("key", "removes a key's expiry time"),
+    write("pexpire", -3, expire)
+        .shortcut(Shortcut::Expire)
+        .says("key milliseconds [option]", "like EXPIRE, in milliseconds"),
+    write("pexpireat", -3, expire)
+        .shortcut(Shortcut::Expire)
+        .says("key unix-time-milliseconds [option]", "like EXPIREAT, in milliseconds"),
     read("pexpiretime", 2, expiry).says("key", "like EXPIRETIME, in milliseconds"),
     read("pttl", 2, expiry).says("key", "like TTL, in milliseconds"),
-    write("rename", 3, rename).keys(1, 2, 1).says("key newkey", "renames a key within its partition"),
-    write("renamenx", 3, rename).keys(1, 2, 1).says("key newkey", "like RENAME, unless the new key exists"),
-    read("touch", -2, exists).keys(1, -1, 1).says("key [key ...]", "like EXISTS; keys are never evicted"),
-    read("ttl", 2, expiry).says("key", "returns a key's TTL in seconds; -1 if it has none, -2 if the key is missing"),
+    write("rename", 3, rename)
+        .keys(1, 2, 1)
+        .says("key newkey", "renames a key within its partition"),
+    write("renamenx", 3, rename)
+        .keys(1, 2, 1)
+        .says("key newkey", "like RENAME, unless the new key exists"),
+    read("touch", -2, exists)
+        .keys(1, -1, 1)
+        .says("key [key ...]", "like EXISTS; keys are never evicted"),
+    read("ttl", 2, expiry)
+        .says("key", "returns a key's TTL in seconds; -1 if it has none, -2 if the key is missing"),
     read("type", 2, kind).says("key", "returns string, hash or set, or none for a missing key"),
-    removal("unlink", -2, delete).keys(1, -1, 1).shortcut(Shortcut::Del).says("key [key ...]", "like DEL"),
+    removal("unlink", -2, delete)
+        .keys(1, -1, 1)
+        .shortcut(Shortcut::Del)
+        .says("key [key ...]", "like DEL"),
 ];
 
 fn delete(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            Ok(Value::count(arguments.keys_from(1)?.iter().filter_map(|key| keyspace.take(key)).count()))
-        
+    Ok(Value::count(arguments.keys_from(1)?.iter().filter_map(|key| keyspace.take(key)).count()))
 }
 
 fn exists(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            Ok(Value::count(arguments.keys_from(1)?.iter().filter(|key| keyspace.exists(key)).count()))
-        
+    Ok(Value::count(arguments.keys_from(1)?.iter().filter(|key| keyspace.exists(key)).count()))
 }
 
 fn kind(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            let name = keyspace.get(&arguments.key(1)?).map_or("none", |stored| stored.kind().name());
-            Ok(Value::Simple(name.to_owned()))
-        
+    let name = keyspace.get(&arguments.key(1)?).map_or("none", |stored| stored.kind().name());
+    Ok(Value::Simple(name.to_owned()))
 }
 
 fn expire(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            Ok(Value::flag(change_expiry(keyspace, &arguments.key(1)?, options::of_expire(arguments)?)))
-        
+    Ok(Value::flag(change_expiry(keyspace, &arguments.key(1)?, options::of_expire(arguments)?)))
 }
 
 fn expiry(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            let moment = Moment::of(arguments).expect("these commands ask for a moment");
-            let expiry_ms = keyspace.get(&arguments.key(1)?).map(|stored| stored.expiry_ms);
-            Ok(Value::Integer(moment.number(expiry_ms, keyspace.unix_ms())))
-        
+    let moment = Moment::of(arguments).expect("these commands ask for a moment");
+    let expiry_ms = keyspace.get(&arguments.key(1)?).map(|stored| stored.expiry_ms);
+    Ok(Value::Integer(moment.number(expiry_ms, keyspace.unix_ms())))
 }
 
 /// Changes the expiry of a key if it exists and the condition holds, and returns whether it did.

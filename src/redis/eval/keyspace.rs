@@ -140,6 +140,11 @@ impl Keyspace {
         steps.saturating_sub(self.environment.spent_steps)
     }
 
+    /// The number of its keys that have a value.
+    pub(crate) fn existing(&self) -> usize {
+        self.keys.values().filter(|state| state.stored.is_some()).count()
+    }
+
     pub(in crate::redis) fn feature_level(&self) -> u32 {
         self.environment.feature_level
     }
@@ -226,7 +231,11 @@ impl Keyspace {
 
     /// The expiry time that a new value of a key gets; 0 = none.
     pub(super) fn new_expiry_ms(&mut self, key: &Key, expiry: Expiry) -> u64 {
-        if expiry == Expiry::Kept { self.expiry_ms(key) } else { expiry.at_leader(self.unix_ms(), None) }
+        if expiry == Expiry::Kept {
+            self.expiry_ms(key)
+        } else {
+            expiry.at_leader(self.unix_ms(), None)
+        }
     }
 
     /// The value of a key, which must be a string if it exists.

@@ -24,47 +24,63 @@ enum Operator {
 }
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
-    write("sadd", -3, add).says("key member [member ...]", "adds members; returns how many are new"),
+    write("sadd", -3, add)
+        .says("key member [member ...]", "adds members; returns how many are new"),
     read("scard", 2, count).says("key", "returns the number of members"),
-    read("sdiff", -2, |keyspace, it| list(keyspace, it, Operator::Difference)).keys(1, -1, 1).says("key [key ...]", "returns the members of the first set that the others lack"),
-    write("sdiffstore", -3, |keyspace, it| store(keyspace, it, Operator::Difference)).keys(1, -1, 1).says("destination key [key ...]", "stores the result of SDIFF, within a partition"),
-    read("sinter", -2, |keyspace, it| list(keyspace, it, Operator::Intersection)).keys(1, -1, 1).says("key [key ...]", "returns the members that all sets have"),
-    read("sintercard", -3, count_intersection).counted_keys(1).says("numkeys key [key ...] [LIMIT limit]", "counts the members that all sets have"),
-    write("sinterstore", -3, |keyspace, it| store(keyspace, it, Operator::Intersection)).keys(1, -1, 1).says("destination key [key ...]", "stores the result of SINTER, within a partition"),
+    read("sdiff", -2, |keyspace, it| list(keyspace, it, Operator::Difference))
+        .keys(1, -1, 1)
+        .says("key [key ...]", "returns the members of the first set that the others lack"),
+    write("sdiffstore", -3, |keyspace, it| store(keyspace, it, Operator::Difference))
+        .keys(1, -1, 1)
+        .says("destination key [key ...]", "stores the result of SDIFF, within a partition"),
+    read("sinter", -2, |keyspace, it| list(keyspace, it, Operator::Intersection))
+        .keys(1, -1, 1)
+        .says("key [key ...]", "returns the members that all sets have"),
+    read("sintercard", -3, count_intersection)
+        .counted_keys(1)
+        .says("numkeys key [key ...] [LIMIT limit]", "counts the members that all sets have"),
+    write("sinterstore", -3, |keyspace, it| store(keyspace, it, Operator::Intersection))
+        .keys(1, -1, 1)
+        .says("destination key [key ...]", "stores the result of SINTER, within a partition"),
     read("sismember", 3, contains).says("key member", "returns whether a set has a member"),
     read("smembers", 2, members).says("key", "returns all members"),
-    read("smismember", -3, contains_many).says("key member [member ...]", "like SISMEMBER, for several members"),
-    write("smove", 4, move_member).keys(1, 2, 1).says("source destination member", "moves a member to a set of the same partition"),
+    read("smismember", -3, contains_many)
+        .says("key member [member ...]", "like SISMEMBER, for several members"),
+    write("smove", 4, move_member)
+        .keys(1, 2, 1)
+        .says("source destination member", "moves a member to a set of the same partition"),
     removal("spop", -2, pop).says("key [count]", "removes random members and returns them"),
     read("srandmember", -2, random_members).says("key [count]", "returns random members"),
-    removal("srem", -3, |keyspace, it| remove(keyspace, it, Set)).says("key member [member ...]", "removes members; returns how many existed"),
-    read("sscan", -3, |keyspace, it| scan(keyspace, it, Set)).says("key cursor [MATCH pattern] [COUNT count]", "returns all matching members in one page"),
-    read("sunion", -2, |keyspace, it| list(keyspace, it, Operator::Union)).keys(1, -1, 1).says("key [key ...]", "returns the members of any of the sets"),
-    write("sunionstore", -3, |keyspace, it| store(keyspace, it, Operator::Union)).keys(1, -1, 1).says("destination key [key ...]", "stores the result of SUNION, within a partition"),
+    removal("srem", -3, |keyspace, it| remove(keyspace, it, Set))
+        .says("key member [member ...]", "removes members; returns how many existed"),
+    read("sscan", -3, |keyspace, it| scan(keyspace, it, Set)).says(
+        "key cursor [MATCH pattern] [COUNT count]",
+        "returns all matching members in one page",
+    ),
+    read("sunion", -2, |keyspace, it| list(keyspace, it, Operator::Union))
+        .keys(1, -1, 1)
+        .says("key [key ...]", "returns the members of any of the sets"),
+    write("sunionstore", -3, |keyspace, it| store(keyspace, it, Operator::Union))
+        .keys(1, -1, 1)
+        .says("destination key [key ...]", "stores the result of SUNION, within a partition"),
 ];
 
 fn members(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            look(keyspace, (arguments, Set), |set| Value::Set(set.names().map(Value::bulk).collect()))
-        
+    look(keyspace, (arguments, Set), |set| Value::Set(set.names().map(Value::bulk).collect()))
 }
 
 fn count(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-look(keyspace, (arguments, Set), |set| Value::count(set.len()))
+    look(keyspace, (arguments, Set), |set| Value::count(set.len()))
 }
 
 fn contains(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-look(keyspace, (arguments, Set), |set| Value::flag(set.contains(arguments.at(2))))
+    look(keyspace, (arguments, Set), |set| Value::flag(set.contains(arguments.at(2))))
 }
 
 fn contains_many(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            look(keyspace, (arguments, Set), |set| {
-                Value::Array(
-                    arguments.bytes_from(2).map(|name| Value::flag(set.contains(&name))).collect(),
-                )
-            })
-        
+    look(keyspace, (arguments, Set), |set| {
+        Value::Array(arguments.bytes_from(2).map(|name| Value::flag(set.contains(&name))).collect())
+    })
 }
 
 fn random_members(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {

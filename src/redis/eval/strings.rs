@@ -5,73 +5,103 @@ use bytes::Bytes;
 use super::{Keyspace, Outcome, decimal};
 use crate::api::{Condition, Fault, Rejection};
 use crate::hash::Key;
+use crate::redis::commands::{Command, Shortcut, read, removal, write};
 use crate::redis::numbers::{add_floats, increment};
 use crate::redis::options::{self, ExpiryOption, SetOptions};
-use crate::redis::commands::{Command, Shortcut, read, removal, write};
 use crate::redis::{Arguments, Refusal, Value, error, wrong_number};
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
-    write("append", 3, append).shortcut(Shortcut::Append).says("key value", "appends to a value; returns its new length"),
-    write("decr", 2, add).shortcut(Shortcut::Increment).says("key", "subtracts 1 from a counter; returns its new value"),
-    write("decrby", 3, add).shortcut(Shortcut::Increment).says("key decrement", "subtracts from a counter; returns its new value"),
-    read("get", 2, get).shortcut(Shortcut::Get).says("key", "returns a key's value (the winner among siblings), or null"),
-    removal("getdel", 2, getdel).shortcut(Shortcut::Getdel).says("key", "returns a key's value and deletes what was read"),
-    write("getex", -2, getex).shortcut(Shortcut::Getex).says("key [option ...]", "returns a key's value and changes its expiry time"),
+    write("append", 3, append)
+        .shortcut(Shortcut::Append)
+        .says("key value", "appends to a value; returns its new length"),
+    write("decr", 2, add)
+        .shortcut(Shortcut::Increment)
+        .says("key", "subtracts 1 from a counter; returns its new value"),
+    write("decrby", 3, add)
+        .shortcut(Shortcut::Increment)
+        .says("key decrement", "subtracts from a counter; returns its new value"),
+    read("get", 2, get)
+        .shortcut(Shortcut::Get)
+        .says("key", "returns a key's value (the winner among siblings), or null"),
+    removal("getdel", 2, getdel)
+        .shortcut(Shortcut::Getdel)
+        .says("key", "returns a key's value and deletes what was read"),
+    write("getex", -2, getex)
+        .shortcut(Shortcut::Getex)
+        .says("key [option ...]", "returns a key's value and changes its expiry time"),
     read("getrange", 4, getrange).says("key start end", "returns a part of a value"),
-    write("getset", 3, getset).shortcut(Shortcut::Getset).says("key value", "writes a key; returns the value that it replaced"),
-    write("incr", 2, add).shortcut(Shortcut::Increment).says("key", "adds 1 to a counter; returns its new value"),
-    write("incrby", 3, add).shortcut(Shortcut::Increment).says("key increment", "adds to a counter; returns its new value"),
-    write("incrbyfloat", 3, add_float).shortcut(Shortcut::IncrementFloat).says("key increment", "adds to a floating-point number; returns its new value"),
-    read("mget", -2, mget).keys(1, -1, 1).shortcut(Shortcut::Mget).says("key [key ...]", "returns the values of keys"),
-    write("mset", -3, mset).keys(1, -1, 2).shortcut(Shortcut::Mset).says("key value [key value ...]", "writes keys, all or nothing"),
-    write("msetnx", -3, msetnx).keys(1, -1, 2).says("key value [key value ...]", "writes keys of one partition if none of them exists"),
-    write("psetex", 4, setex).shortcut(Shortcut::Setex).says("key milliseconds value", "like SETEX, in milliseconds"),
-    write("set", -3, set_with_options).shortcut(Shortcut::Set).says("key value [NX] [XX] [GET] [EX seconds] [PX ms] [EXAT second] [PXAT ms] [KEEPTTL]", "writes a key, replacing the versions that this connection read, or else all"),
-    write("setex", 4, setex).shortcut(Shortcut::Setex).says("key seconds value", "writes a key with a TTL in seconds"),
-    write("setnx", 3, setnx).shortcut(Shortcut::Setnx).says("key value", "writes a key that does not exist; returns whether it did"),
-    write("setrange", 4, setrange).says("key offset value", "overwrites a part of a value; returns its new length"),
-    read("strlen", 2, length).says("key", "returns a value's length in bytes, or 0 for a missing key"),
+    write("getset", 3, getset)
+        .shortcut(Shortcut::Getset)
+        .says("key value", "writes a key; returns the value that it replaced"),
+    write("incr", 2, add)
+        .shortcut(Shortcut::Increment)
+        .says("key", "adds 1 to a counter; returns its new value"),
+    write("incrby", 3, add)
+        .shortcut(Shortcut::Increment)
+        .says("key increment", "adds to a counter; returns its new value"),
+    write("incrbyfloat", 3, add_float)
+        .shortcut(Shortcut::IncrementFloat)
+        .says("key increment", "adds to a floating-point number; returns its new value"),
+    read("mget", -2, mget)
+        .keys(1, -1, 1)
+        .shortcut(Shortcut::Mget)
+        .says("key [key ...]", "returns the values of keys"),
+    write("mset", -3, mset)
+        .keys(1, -1, 2)
+        .shortcut(Shortcut::Mset)
+        .says("key value [key value ...]", "writes keys, all or nothing"),
+    write("msetnx", -3, msetnx)
+        .keys(1, -1, 2)
+        .says("key value [key value ...]", "writes keys of one partition if none of them exists"),
+    write("psetex", 4, setex)
+        .shortcut(Shortcut::Setex)
+        .says("key milliseconds value", "like SETEX, in milliseconds"),
+    write("set", -3, set_with_options).shortcut(Shortcut::Set).says(
+        "key value [NX] [XX] [GET] [EX seconds] [PX ms] [EXAT second] [PXAT ms] [KEEPTTL]",
+        "writes a key, replacing the versions that this connection read, or else all",
+    ),
+    write("setex", 4, setex)
+        .shortcut(Shortcut::Setex)
+        .says("key seconds value", "writes a key with a TTL in seconds"),
+    write("setnx", 3, setnx)
+        .shortcut(Shortcut::Setnx)
+        .says("key value", "writes a key that does not exist; returns whether it did"),
+    write("setrange", 4, setrange)
+        .says("key offset value", "overwrites a part of a value; returns its new length"),
+    read("strlen", 2, length)
+        .says("key", "returns a value's length in bytes, or 0 for a missing key"),
     read("substr", 4, getrange).says("key start end", "like GETRANGE"),
 ];
 
 fn get(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-Ok(Value::optional(keyspace.string(&arguments.key(1)?)?.as_ref()))
+    Ok(Value::optional(keyspace.string(&arguments.key(1)?)?.as_ref()))
 }
 
 fn length(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            Ok(Value::count(keyspace.string(&arguments.key(1)?)?.map_or(0, |value| value.len())))
-        
+    Ok(Value::count(keyspace.string(&arguments.key(1)?)?.map_or(0, |value| value.len())))
 }
 
 fn set_with_options(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-set(keyspace, (arguments.key(1)?, arguments.bytes(2)), SetOptions::parse(arguments)?)
+    set(keyspace, (arguments.key(1)?, arguments.bytes(2)), SetOptions::parse(arguments)?)
 }
 
 fn setex(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            let options = SetOptions { expiry: options::of_setex(arguments)?, ..SetOptions::default() };
-            set(keyspace, (arguments.key(1)?, arguments.bytes(3)), options)
-        
+    let options = SetOptions { expiry: options::of_setex(arguments)?, ..SetOptions::default() };
+    set(keyspace, (arguments.key(1)?, arguments.bytes(3)), options)
 }
 
 fn setnx(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            let options =
-                SetOptions { condition: Some(Condition::Absent), ..SetOptions::default() };
-            Ok(Value::flag(set(keyspace, (arguments.key(1)?, arguments.bytes(2)), options)? != Value::Null))
-        
+    let options = SetOptions { condition: Some(Condition::Absent), ..SetOptions::default() };
+    Ok(Value::flag(set(keyspace, (arguments.key(1)?, arguments.bytes(2)), options)? != Value::Null))
 }
 
 fn getset(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-
-            let options = SetOptions { previous: true, ..SetOptions::default() };
-            set(keyspace, (arguments.key(1)?, arguments.bytes(2)), options)
-        
+    let options = SetOptions { previous: true, ..SetOptions::default() };
+    set(keyspace, (arguments.key(1)?, arguments.bytes(2)), options)
 }
 
 fn mset(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-set_all(keyspace, pairs(arguments, "mset")?).map(|()| Value::ok())
+    set_all(keyspace, pairs(arguments, "mset")?).map(|()| Value::ok())
 }
 
 fn getrange(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
@@ -119,7 +149,11 @@ fn set(keyspace: &mut Keyspace, (key, value): (Key, Bytes), options: SetOptions)
 }
 
 /// Whether a condition on the value of a key holds. One on its version is the caller's to check.
-pub(super) fn holds(keyspace: &mut Keyspace, key: &Key, condition: &Condition) -> Result<bool, Rejection> {
+pub(super) fn holds(
+    keyspace: &mut Keyspace,
+    key: &Key,
+    condition: &Condition,
+) -> Result<bool, Rejection> {
     Ok(match condition {
         Condition::Always | Condition::Version(_) => true,
         Condition::Absent => !keyspace.exists(key),
@@ -154,7 +188,11 @@ fn append(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
 }
 
 /// Returns the new length.
-pub(super) fn append_to(keyspace: &mut Keyspace, key: &Key, suffix: &[u8]) -> Result<usize, Refusal> {
+pub(super) fn append_to(
+    keyspace: &mut Keyspace,
+    key: &Key,
+    suffix: &[u8],
+) -> Result<usize, Refusal> {
     let value = [&keyspace.string(key)?.unwrap_or_default(), suffix].concat();
     let length = value.len();
     replace(keyspace, key, value.into())?;
@@ -196,7 +234,11 @@ fn add_float(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
 }
 
 /// Returns the sum.
-pub(super) fn add_float_to(keyspace: &mut Keyspace, key: &Key, by: &[u8]) -> Result<Bytes, Refusal> {
+pub(super) fn add_float_to(
+    keyspace: &mut Keyspace,
+    key: &Key,
+    by: &[u8],
+) -> Result<Bytes, Refusal> {
     let old = keyspace.string(key)?;
     let sum = sum_of_floats(keyspace, old.as_deref().unwrap_or(b"0"), by)??;
     replace(keyspace, key, sum.clone())?;

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::api::{Merge, Rejection};
 use crate::api::collection::Kind;
 use crate::api::transaction::Statement;
+use crate::api::{Merge, Rejection};
 use crate::causality::{Dot, Entry};
 use crate::hash::{BucketId, Key};
 use crate::limits::{TRANSACTION_COMMANDS_MAX, TRANSACTION_STEPS_MAX};
@@ -40,7 +40,9 @@ fn keyspace(transaction: &Transaction) -> Keyspace {
 fn outcome(lines: &str) -> Result<(Vec<Value>, Vec<Effect>), Fault> {
     let transaction = block(lines);
     let mut keyspace = keyspace(&transaction);
-    let Value::Array(results) = run_statements(&mut keyspace, &transaction)? else { panic!("it is a block") };
+    let Value::Array(results) = run_statements(&mut keyspace, &transaction)? else {
+        panic!("it is a block")
+    };
     Ok((results, keyspace.into_effects().map(|(_, effect)| effect).collect()))
 }
 
@@ -130,7 +132,8 @@ fn a_batch_depends_on_the_keys_that_it_deletes_or_whose_ttl_it_keeps() {
 
 /// A script that declares the key `{t}a`.
 fn script(source: &str) -> Transaction {
-    let (statement, bucket) = (Statement::new(["EVAL", source, "1", "{t}a"].iter()), BucketId::default());
+    let (statement, bucket) =
+        (Statement::new(["EVAL", source, "1", "{t}a"].iter()), BucketId::default());
     let mut builder = Builder::new(bucket);
     builder.push(commands::find(b"eval").unwrap(), Arguments::of(&statement, bucket)).unwrap();
     builder.into_single(VALUE_BYTES_MAX)
@@ -139,7 +142,8 @@ fn script(source: &str) -> Transaction {
 #[test]
 fn one_run_finds_many_missing_keys_whatever_its_result() {
     for last in ["return 1", "error('no')", "while true do end"] {
-        let transaction = script(&format!("for i = 1, 3 do pcall(redis.call, 'incr', 'k' .. i) end {last}"));
+        let transaction =
+            script(&format!("for i = 1, 3 do pcall(redis.call, 'incr', 'k' .. i) end {last}"));
         let mut keyspace = keyspace(&transaction);
         let missing = ["k1", "k2", "k3"].map(Key::plain).into();
         assert_eq!(run(&mut keyspace, &transaction), Err(Stop::Missing(missing)), "{last}");
@@ -151,7 +155,8 @@ fn one_run_finds_many_missing_keys_whatever_its_result() {
 fn only_the_first_missing_key_must_lie_in_the_partition() {
     let add = |keys: [&'static str; 2]| {
         let mut transaction = script("");
-        add_missing_keys(&mut transaction, keys.map(Key::plain).into(), 1_024).map(|()| transaction.keys.len())
+        add_missing_keys(&mut transaction, keys.map(Key::plain).into(), 1_024)
+            .map(|_| transaction.keys.len())
     };
     assert_eq!(add(["{t}b", "{t}c"]), Ok(3));
     assert_eq!(add(["{t}b", "{u}c"]), Ok(2));
@@ -163,7 +168,8 @@ fn only_the_first_missing_key_must_lie_in_the_partition() {
 fn commands_see_siblings_as_the_merge_rule_shows_them() {
     let entry = |value: &'static str| Entry::register(Dot::default(), Hlc(0), value.into());
     let read = Read::of(vec![entry("7"), entry("100")], Some(Merge::Max));
-    let result = run_on_reads(&block("GET k | STRLEN k"), &[&read], Now { mono: Mono(0), unix_ms: 1 });
+    let result =
+        run_on_reads(&block("GET k | STRLEN k"), &[&read], Now { mono: Mono(0), unix_ms: 1 });
     assert_eq!(result, Ok(Value::Array(vec![Value::Bulk("100".into()), Value::Integer(3)])));
 }
 

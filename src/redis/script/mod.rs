@@ -49,10 +49,20 @@ const TYPES_FEATURE_LEVEL: u32 = 3;
 pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
 pub(super) const COMMANDS: &[Command] = &[
-    write("eval", -3, call).script().says("script numkeys [key ...] [argument ...]", "runs a Lua script on keys of one partition"),
-    read("eval_ro", -3, call).script().says("script numkeys [key ...] [argument ...]", "like EVAL, for a script that only reads"),
-    write("evalsha", -3, call).script().says("sha1 numkeys [key ...] [argument ...]", "runs a cached script"),
-    read("evalsha_ro", -3, call).script().says("sha1 numkeys [key ...] [argument ...]", "like EVALSHA, for a script that only reads"),
+    write("eval", -3, call).script().says(
+        "script numkeys [key ...] [argument ...]",
+        "runs a Lua script on keys of one partition",
+    ),
+    read("eval_ro", -3, call)
+        .script()
+        .says("script numkeys [key ...] [argument ...]", "like EVAL, for a script that only reads"),
+    write("evalsha", -3, call)
+        .script()
+        .says("sha1 numkeys [key ...] [argument ...]", "runs a cached script"),
+    read("evalsha_ro", -3, call).script().says(
+        "sha1 numkeys [key ...] [argument ...]",
+        "like EVALSHA, for a script that only reads",
+    ),
 ];
 
 /// Whether a command carries the source of a script.

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | in one partition | at the leader of that partition's log, atomically and in isolation |
 //! | in several partitions | here, if its writes are unconditional; they become one batch |
-//! | none | here |
+//! | none | here, until a script uses a key; then it starts again at the leader of that key |
 //!
 //! A batch deletes by context: the coordinator first reads those keys from a majority, and the
 //! batch log stores their contexts. So a replay deletes the same versions, and no later ones.
@@ -18,11 +18,10 @@ use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, abs
 use crate::api::{
     BatchKind, Command, Expiry, Fault, Item, Level, Op, Read, Rejection, Reply, Request,
 };
-use crate::cluster::Layout;
 use crate::hash::Key;
 use crate::marks::sometimes;
-use crate::redis::eval::{self, Effect, Keyspace};
-use crate::redis::transaction::is_unconditional;
+use crate::redis::eval::{self, Effect, Environment, Keyspace, Stop, Stored};
+use crate::redis::transaction::{add_missing_keys, check_feature_level, is_unconditional};
 use crate::redis::{Arguments, Evaluated, Value, script};
 use crate::shard::batch::log::Deletion;
 use crate::shard::consensus::routing;
@@ -97,8 +96,11 @@ impl Redis {
 
 /// The keys that a batch must read first, found by running it on absent keys.
 fn keys_to_read(transaction: &Transaction, unix_ms: u64) -> Result<Vec<Key>, Fault> {
-    let mut keyspace = Keyspace::new(transaction, (unix_ms, 0), |_| None);
-    eval::run(&mut keyspace, transaction)?;
+    let environment = Environment::new(transaction, unix_ms, 0, u32::MAX);
+    let mut keyspace = Keyspace::new(environment, transaction.keys.iter().map(|key| (key, None)));
+    if let Err(Stop::Aborted(fault)) = eval::run(&mut keyspace, transaction) {
+        return Err(fault);
+    }
     Ok(keyspace.dependencies().cloned().collect())
 }
 
@@ -111,6 +113,7 @@ impl TransactionOp {
         mut transaction: Transaction,
     ) -> Result<(), Fault> {
         let layout = cx.view.upgraded_layout("a transaction, script, hash or set")?;
+        check_feature_level(&transaction, layout.feature_level)?;
         let spans = transaction.spans(layout.partitions);
         if spans && (layout.is_linearizable(transaction.bucket) || !is_unconditional(&transaction))
         {
@@ -140,8 +143,7 @@ impl TransactionOp {
         let stage = Stage::Committing(None);
         let mut operation = Box::new(Self { id, origin, request, deadline, notices, stage });
         let operation = if uses_log {
-            let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
-            routing::submit_keyed(cx, operation.origin_for(cx, COMMIT), operation.request(cx, op))?;
+            operation.submit(cx, transaction)?;
             Some(operation)
         } else {
             let keys = if spans { keys_to_read(&transaction, cx.now.unix_ms)? } else { Vec::new() };
@@ -248,7 +250,7 @@ impl TransactionOp {
             self.stage = Stage::Preparing(it);
             return Some(self);
         }
-        match self.run_here(cx, &it) {
+        match self.run_here(cx, it) {
             Ok(None) => Some(self),
             Ok(Some(result)) => self.publish(cx, redis, result),
             Err(fault) => self.fail(cx, fault),
@@ -259,14 +261,29 @@ impl TransactionOp {
     fn run_here<T: Table>(
         &mut self,
         cx: &mut Context<'_, T>,
-        Preparation { transaction, reads, .. }: &Preparation,
+        Preparation { mut transaction, reads, .. }: Preparation,
     ) -> Result<Option<Evaluated>, Fault> {
-        let time = (cx.now.unix_ms, cx.random.random());
-        let mut keyspace = Keyspace::new(transaction, time, |key| reads.get(key)?.siblings.first());
-        keyspace.keeps_types = cx.view.layout().is_some_and(Layout::has_level_3);
-        let value = eval::run(&mut keyspace, transaction);
-        cx.turn_budget.spend(cx.now.mono, keyspace.meter().steps());
-        let result = Evaluated { published: keyspace.take_published(), ..Evaluated::of(value?) };
+        let layout = cx.view.layout().expect("the transaction began with a layout");
+        let environment = Environment::new(
+            &transaction,
+            cx.now.unix_ms,
+            cx.random.random(),
+            layout.feature_level,
+        );
+        let stored = |key| reads.get(key).and_then(|read| Stored::of(&read.siblings, read.merge));
+        let mut keyspace =
+            Keyspace::new(environment, transaction.keys.iter().map(|key| (key, stored(key))));
+        let value = eval::run(&mut keyspace, &transaction);
+        cx.turn_budget.spend(cx.now.mono, keyspace.steps());
+        let value = match value {
+            Ok(value) => value,
+            Err(Stop::Aborted(fault)) => return Err(fault),
+            Err(Stop::Missing(keys)) => {
+                add_missing_keys(&mut transaction, keys, layout.partitions)?;
+                return self.submit(cx, transaction).map(|()| None);
+            }
+        };
+        let result = Evaluated { published: keyspace.take_published(), ..Evaluated::of(value) };
         let (mut items, mut deletions) = (Vec::new(), Vec::new());
         for (key, effect) in keyspace.into_effects() {
             match (effect, reads.get(&key)) {
@@ -293,6 +310,16 @@ impl TransactionOp {
         batch::begin_with_deletions(cx, self.origin_for(cx, COMMIT), request, deletions)?;
         self.stage = Stage::Committing(Some(result));
         Ok(None)
+    }
+
+    /// Sends the transaction to the log of its partition.
+    fn submit<T: Table>(
+        &self,
+        cx: &mut Context<'_, T>,
+        transaction: Transaction,
+    ) -> Result<(), Fault> {
+        let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
+        routing::submit_keyed(cx, self.origin_for(cx, COMMIT), self.request(cx, op))
     }
 
     /// Sends the messages and the new scripts of a committed transaction, and then replies.

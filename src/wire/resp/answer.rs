@@ -93,6 +93,7 @@ pub(super) enum Body {
     /// The first key that a scan found, or null.
     AnyKey,
     Flushed,
+    Reset,
     Known(Box<Value>),
     /// The result of a transaction.
     Evaluated {
@@ -148,6 +149,7 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         Body::ClientId => writer.number(facts.connection),
         Body::ClientLine(client) => node::put_client(writer, &client, facts),
         Body::Info(sections) => node::put_info(writer, &sections, &[], facts),
+        Body::Reset => writer.simple("RESET"),
         Body::Known(value) => writer.value(&value),
         Body::Confirmations(all) => all.iter().for_each(|confirmation| confirmation.put(writer)),
         Body::Settings(patterns) => node::put_settings(writer, &patterns, facts),
@@ -183,9 +185,7 @@ fn one(
         (Body::Evaluated { .. }, _) => transaction::put_evaluated(writer, reply),
         (Body::Sums(sums), _) => sums.put(writer, reply),
         (_, Reply::Fault(fault)) => put_fault(writer, fault),
-        (Body::Value { .. }, Reply::Read(read))
-            if is_collection(read) =>
-        {
+        (Body::Value { .. }, Reply::Read(read)) if is_collection(read) => {
             put_fault(writer, &Rejection::WrongType.into());
         }
         (Body::Deleted, Reply::BatchWritten { count, .. }) => writer.number((*count).into()),
@@ -257,7 +257,8 @@ fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply], session: &mut Se
         return own::put_explained(writer, explained, members);
     }
     let hits = replies.iter().filter(|it| matches!(it, Reply::Written(it) if it.existed)).count();
-    let fault = replies.iter().find_map(|it| if let Reply::Fault(it) = it { Some(it) } else { None });
+    let fault =
+        replies.iter().find_map(|it| if let Reply::Fault(it) = it { Some(it) } else { None });
     match (body, fault) {
         (Body::Deleted, Some(fault)) if replies.len() > 1 => {
             let line = error_line(fault);

@@ -62,15 +62,26 @@ impl Planner {
             Control::Select => self.change(|it| it.select(arguments, session))?,
             Control::Reset => self.change(|it| Ok(it.reset(session)))?,
             Control::KvId => self.change(|it| it.set_request_id(arguments))?,
-            Control::Hello => self.change(|it| node::hello(&mut it.client, &mut session.access, arguments))?,
-            Control::Client => self.change(|it| node::client(&mut it.client, command, arguments))?,
-            Control::Subscribe => self.change(|it| it.subscriptions.subscribe(command.name, arguments))?,
-            Control::Unsubscribe => self.change(|it| it.subscriptions.unsubscribe(command.name, arguments))?,
+            Control::Hello => {
+                self.change(|it| node::hello(&mut it.client, &mut session.access, arguments))?
+            }
+            Control::Client => {
+                self.change(|it| node::client(&mut it.client, command, arguments))?
+            }
+            Control::Subscribe => {
+                self.change(|it| it.subscriptions.subscribe(command.name, arguments))?
+            }
+            Control::Unsubscribe => {
+                self.change(|it| it.subscriptions.unsubscribe(command.name, arguments))?
+            }
         })
     }
 
     /// Changes the connection, and answers in the protocol version that it has afterwards.
-    fn change(&mut self, change: impl FnOnce(&mut Self) -> Result<Body, Refusal>) -> Result<Call, Refusal> {
+    fn change(
+        &mut self,
+        change: impl FnOnce(&mut Self) -> Result<Body, Refusal>,
+    ) -> Result<Call, Refusal> {
         let body = change(self)?;
         Ok(self.immediate(body))
     }
@@ -103,7 +114,7 @@ impl Planner {
         self.transactions = Transactions::default();
         self.subscriptions.reset();
         session.reset();
-        Body::Simple("RESET")
+        Body::Reset
     }
 
     fn set_request_id(&mut self, arguments: Arguments<'_>) -> Result<Body, Refusal> {
@@ -128,4 +139,3 @@ fn attempt(arguments: Arguments<'_>) -> Result<Attempt, Refusal> {
         _ => Err(syntax_error()),
     }
 }
-

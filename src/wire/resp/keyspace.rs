@@ -21,7 +21,11 @@ use crate::wire::flush::Flush;
 const SCAN_COUNT_DEFAULT: u32 = 10;
 
 impl Planner {
-    pub(super) fn scan(&self, arguments: Arguments<'_>, session: &Session) -> Result<Call, Refusal> {
+    pub(super) fn scan(
+        &self,
+        arguments: Arguments<'_>,
+        session: &Session,
+    ) -> Result<Call, Refusal> {
         let cursor = check::place(arguments.cursor(1).ok_or_else(bad_cursor)?)?;
         let mut scan = Scan { limit: SCAN_COUNT_DEFAULT, ..whole_bucket(arguments.bucket, cursor) };
         let (mut kind, mut pattern) = (None, None);
@@ -56,7 +60,11 @@ impl Planner {
         Ok(self.one(request(Op::Scan(scan), session), body).matching(pattern))
     }
 
-    pub(super) fn keys(&self, arguments: Arguments<'_>, session: &Session) -> Result<Call, Refusal> {
+    pub(super) fn keys(
+        &self,
+        arguments: Arguments<'_>,
+        session: &Session,
+    ) -> Result<Call, Refusal> {
         let pattern = check::filter(arguments.bytes(1))?;
         let scan = Scan { pattern, ..whole_bucket(arguments.bucket, Token(0)) };
         let walk = walk(scan, Some(usize::MAX), session);
@@ -110,4 +118,3 @@ fn whole_bucket(bucket: BucketId, cursor: Token) -> Scan {
 fn walk(scan: Scan, wanted: Option<usize>, session: &Session) -> Walk {
     Walk::new(request(Op::Count { bucket: scan.bucket }, session), scan, wanted)
 }
-

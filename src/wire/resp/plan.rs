@@ -110,13 +110,16 @@ impl Planner {
         if let Route::Refused(Verdict::Later(why) | Verdict::Never(why)) = command.route {
             return Err(not_supported(&command.name.to_ascii_uppercase(), why).into());
         }
-        if let Some(witnessed) = session.witnessed.as_ref().filter(|_| command.group != Group::Connection) {
+        if let Some(witnessed) =
+            session.witnessed.as_ref().filter(|_| command.group != Group::Connection)
+        {
             check::in_bounds(witnessed)?;
         }
         if !command.takes(arguments.len()) {
             return Err(wrong_number(command.name));
         }
-        self.redirects.knows_slots |= command.is(Control::Cluster) || command.is(Control::NoRedirect);
+        self.redirects.knows_slots |=
+            command.is(Control::Cluster) || command.is(Control::NoRedirect);
         self.subscriptions.check(command, self.client.version)?;
         if self.transactions.queues(command) {
             self.transactions.queue(command, arguments)?;

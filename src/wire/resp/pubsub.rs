@@ -45,7 +45,10 @@ impl Subscriptions {
     pub(super) fn check(&self, command: &Command, version: Version) -> Result<(), Refusal> {
         use Control::{Ping, Quit, Reset, Subscribe, Unsubscribe};
         if !self.restricts(version)
-            || matches!(command.route, Route::Control(Subscribe | Unsubscribe | Ping | Quit | Reset))
+            || matches!(
+                command.route,
+                Route::Control(Subscribe | Unsubscribe | Ping | Quit | Reset)
+            )
         {
             return Ok(());
         }

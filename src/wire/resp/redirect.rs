@@ -37,7 +37,9 @@ impl Redirects {
             Replies::Many(all) if all.iter().all(|it| not_primary(it).is_some()) => {
                 not_primary(all.first()?)?
             }
-            Replies::None | Replies::Many(_) | Replies::Evaluated(_) | Replies::Walked(_) => return None,
+            Replies::None | Replies::Many(_) | Replies::Evaluated(_) | Replies::Walked(_) => {
+                return None;
+            }
         };
         let (slot, roles) = (slot?, Roles::of(facts)?);
         let has_changed = self.first_primary.is_some_and(|it| roles.name_of(it) != Some(primary));

@@ -38,7 +38,9 @@ impl Planner {
                 let op = Op::Put { key: key()?, value: value()?, context, expiry: Expiry::Never };
                 return Ok(self.showing(op, session));
             }
-            Shortcut::Getdel => return Ok(self.showing(Op::Delete { key: key()?, context }, session)),
+            Shortcut::Getdel => {
+                return Ok(self.showing(Op::Delete { key: key()?, context }, session));
+            }
             Shortcut::Expire => {
                 let (expiry, only_if) = options::of_expire(arguments)?;
                 let op = Op::Expire { key: key()?, expiry, only_if };
@@ -47,7 +49,10 @@ impl Planner {
             }
             Shortcut::Setnx => {
                 let (expiry, condition) = (Expiry::Never, Condition::Absent);
-                (api::Command::Set { key: key()?, value: value()?, expiry, condition }, Body::Changed)
+                (
+                    api::Command::Set { key: key()?, value: value()?, expiry, condition },
+                    Body::Changed,
+                )
             }
             Shortcut::Increment => {
                 let (key, by) = (key()?, options::of_increment(arguments)?);
@@ -70,7 +75,12 @@ impl Planner {
         Ok(self.one(plain(Op::Get { key }, session), Body::Value { token }))
     }
 
-    fn getex(&self, command: &Command, arguments: Arguments<'_>, session: &mut Session) -> Result<Call, Refusal> {
+    fn getex(
+        &self,
+        command: &Command,
+        arguments: Arguments<'_>,
+        session: &mut Session,
+    ) -> Result<Call, Refusal> {
         match ExpiryOption::in_getex(arguments)?.of_getex(arguments) {
             Ok(None) => self.get(arguments, session),
             Ok(Some((expiry, only_if))) => {
@@ -82,7 +92,12 @@ impl Planner {
         }
     }
 
-    fn set(&self, arguments: Arguments<'_>, session: &mut Session, now: Mono) -> Result<Call, Refusal> {
+    fn set(
+        &self,
+        arguments: Arguments<'_>,
+        session: &mut Session,
+        now: Mono,
+    ) -> Result<Call, Refusal> {
         let options = SetOptions::parse(arguments)?;
         if !options.reads() {
             return self.put(arguments, 2, options.expiry, session, now);
@@ -97,7 +112,11 @@ impl Planner {
             // The client is shown the replaced value, so the write may replace all siblings.
             None => Op::Put { key, value, context: WriteContext::Known, expiry },
         };
-        Ok(if previous { self.showing(op, session) } else { self.write(op, Body::DoneOrNull, session) })
+        Ok(if previous {
+            self.showing(op, session)
+        } else {
+            self.write(op, Body::DoneOrNull, session)
+        })
     }
 
     /// Writes the value in argument `index`.

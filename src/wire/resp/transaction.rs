@@ -57,7 +57,10 @@ impl Transactions {
     pub(super) fn queues(&self, command: &Command) -> bool {
         use Control::{Discard, Exec, Multi, Quit, Reset, Watch};
         self.block.is_some()
-            && !matches!(command.route, Route::Control(Exec | Discard | Multi | Watch | Quit | Reset))
+            && !matches!(
+                command.route,
+                Route::Control(Exec | Discard | Multi | Watch | Quit | Reset)
+            )
     }
 
     pub(super) fn queue(
@@ -190,7 +193,11 @@ impl Planner {
         Ok(self.run(self.transaction_of(command, arguments)?, session))
     }
 
-    pub(super) fn transaction_of(&self, command: &Command, arguments: Arguments<'_>) -> Result<Transaction, Fault> {
+    pub(super) fn transaction_of(
+        &self,
+        command: &Command,
+        arguments: Arguments<'_>,
+    ) -> Result<Transaction, Fault> {
         let mut builder = Builder::new(arguments.bucket);
         builder.push(command, arguments)?;
         Ok(builder.into_single(self.value_bytes_max))

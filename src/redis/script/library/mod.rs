@@ -9,8 +9,8 @@ mod packing;
 mod random;
 mod redis;
 
-use std::borrow::Cow;
 use mlua::{Function, MultiValue, Table, Value};
+use std::borrow::Cow;
 
 use super::convert::Protocol;
 use super::guard::{Checked, Failure, Guard};
@@ -94,10 +94,7 @@ pub(super) fn dispatch(guard: &Guard<'_>, host: &mut Host<'_>, index: usize) -> 
 }
 
 impl<'a> Host<'a> {
-    pub(super) fn new(
-        keyspace: &'a mut Keyspace,
-        script: &'a Script<'a>,
-    ) -> Self {
+    pub(super) fn new(keyspace: &'a mut Keyspace, script: &'a Script<'a>) -> Self {
         let random = random::Generator::new(keyspace.random_below(u64::MAX));
         Self { keyspace, script, protocol: Protocol::Two, random }
     }

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::api::Rejection;
 use crate::api::transaction::{Impact, Statement, Transaction};
-use crate::causality::{Actor, Entry, Object};
+use crate::api::{Expiry, Rejection};
+use crate::causality::{Actor, Dot, Entry, Object};
 use crate::hash::PartitionId;
+use crate::redis::eval::Stop;
+use crate::redis::numbers;
 use crate::time::Hlc;
 
 const NOW_MS: u64 = 1_000_000;
@@ -166,8 +169,8 @@ fn on_a_full_disk_a_script_is_refused_only_if_it_stores_something() {
             has_script: true,
             value_bytes_max: 1_000,
         };
-        let reply = run(&mut workspace, &Command::Transaction(transaction), false);
-        (reply == Reply::Fault(Fault::DiskFull), workspace.value(&key()).is_some())
+        let reply = run_transaction(&mut workspace, &transaction, &mut None);
+        (reply == Err(Stop::Aborted(Fault::DiskFull)), workspace.value(&key()).is_some())
     };
     assert_eq!(script("return redis.call('GET', KEYS[1])"), (false, true));
     assert_eq!(script("return redis.call('DEL', KEYS[1])"), (false, false));

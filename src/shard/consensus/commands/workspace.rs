@@ -10,21 +10,25 @@
 //! carstamps of Burke et al., "Gryff: Unifying Consensus and Shared Registers", NSDI 2020.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::Deletions;
+use crate::api::Fault;
 use crate::api::collection::Kind;
-use crate::api::{Fault, Rejection};
 use crate::causality::{Dot, Entry, Object, VersionVector, backdated};
-use crate::hash::{Key, PartitionId};
+use crate::cluster::Layout;
+use crate::hash::{Key, PartitionId, fold};
 use crate::planted::{ExtraBug, planted};
+use crate::redis::eval::{Effect, Environment, Keyspace, Stored};
 use crate::shard::message::ReplicaItem;
 use crate::time::Hlc;
 
 /// What a write needs more of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Growth {
+enum Growth {
     None,
     /// It stores a value again, under a key that is in memory already.
     Disk,
@@ -34,11 +38,11 @@ pub(super) enum Growth {
 #[derive(Debug)]
 pub(in crate::shard::consensus) struct Workspace {
     pub(super) partition: PartitionId,
-    /// Whether the cluster is at feature level 3.
-    pub(in crate::shard::consensus) has_level_3: bool,
+    /// For the feature level and the merge rules.
+    pub(in crate::shard::consensus) layout: Option<Arc<Layout>>,
     /// The leader's wall clock, by which values expire.
     pub(super) unix_ms: u64,
-    pub(super) hlc: Hlc,
+    hlc: Hlc,
     /// The time from which values are backdated.
     pub(in crate::shard::consensus) common_time: Hlc,
     /// The last dot that was given out.
@@ -69,7 +73,7 @@ impl Workspace {
     ) -> Self {
         Self {
             partition,
-            has_level_3: false,
+            layout: None,
             unix_ms,
             hlc,
             common_time: hlc,
@@ -83,13 +87,6 @@ impl Workspace {
             meets_plain_writes: false,
             deletions: Deletions::default(),
         }
-    }
-
-    /// The refusal of a write that needs room which is not there.
-    pub(super) fn refusal(&self, growth: Growth) -> Option<Fault> {
-        let fault = self.no_room.as_ref()?;
-        let lacking = if *fault == Fault::DiskFull { Growth::Disk } else { Growth::DiskAndMemory };
-        (growth >= lacking).then(|| fault.clone())
     }
 
     pub(in crate::shard::consensus) fn last(&self) -> Dot {
@@ -118,16 +115,86 @@ impl Workspace {
         self.object(key).live_winner(self.unix_ms)
     }
 
-    /// The same, for a command that needs a string.
-    pub(super) fn string(&self, key: &Key) -> Result<Option<&Entry>, Rejection> {
-        match self.value(key) {
-            Some(entry) if Kind::of(entry) != Kind::String => Err(Rejection::WrongType),
-            value => Ok(value),
+    pub(in crate::shard::consensus) fn is_written(&self, key: &Key) -> bool {
+        self.written.contains_key(key)
+    }
+
+    /// The environment of the next command.
+    pub(super) fn environment(&self) -> Environment {
+        Environment {
+            unix_ms: self.unix_ms,
+            seed: fold(self.hlc.0, self.steps),
+            feature_level: self.layout.as_ref().map_or(u32::MAX, |layout| layout.feature_level),
+            value_bytes_max: u64::MAX,
+            spent_steps: 0,
+        }
+    }
+
+    /// Copies keys for one command. With `merges`, it sees siblings as their merge rule shows them.
+    pub(super) fn load<'a>(
+        &self,
+        environment: Environment,
+        keys: impl Iterator<Item = &'a Key>,
+        merges: bool,
+    ) -> Keyspace {
+        let stored = |key: &Key| {
+            let object = self.object(key);
+            let layout = self.layout.as_ref().filter(|_| merges && object.entries.len() > 1);
+            let Some(rule) = layout.and_then(|layout| layout.buckets.rule(key)) else {
+                return Stored::of(self.value(key).as_slice(), None);
+            };
+            let mut object = object.clone();
+            object.hide_expired(self.unix_ms);
+            Stored::of(&object.shown(), Some(rule))
+        };
+        Keyspace::new(environment, keys.map(|key| (key, stored(key))))
+    }
+
+    /// Writes what a command has changed, unless there is no room. Returns the dots of the writes.
+    pub(super) fn commit(&mut self, keyspace: Keyspace) -> Result<Vec<(PartitionId, Dot)>, Fault> {
+        let effects: SmallVec<[(Key, Effect); 1]> = keyspace.into_effects().collect();
+        if let Some(fault) = &self.no_room {
+            let lacking =
+                if *fault == Fault::DiskFull { Growth::Disk } else { Growth::DiskAndMemory };
+            if effects.iter().any(|(key, effect)| self.growth(key, effect) >= lacking) {
+                return Err(fault.clone());
+            }
+        }
+        Ok(effects
+            .into_iter()
+            .map(|(key, effect)| (self.partition, self.apply(&key, effect)))
+            .collect())
+    }
+
+    /// The room that an effect needs. Removing members from a collection counts as a delete.
+    fn growth(&self, key: &Key, effect: &Effect) -> Growth {
+        let Effect::Store { kind, payload, keeps_value, .. } = effect else { return Growth::None };
+        let is_shrunk = |old: &Entry| Kind::of(old) == *kind && payload.len() < old.payload.len();
+        if *keeps_value {
+            Growth::Disk
+        } else if *kind != Kind::String && self.value(key).is_some_and(is_shrunk) {
+            Growth::None
+        } else {
+            Growth::DiskAndMemory
+        }
+    }
+
+    fn apply(&mut self, key: &Key, effect: Effect) -> Dot {
+        match (effect, self.value(key)) {
+            (Effect::Delete, _) => self.replace(key, None),
+            // The value keeps its timestamp, so that a concurrent plain write wins over it.
+            (Effect::Store { keeps_value: true, payload, expiry_ms, .. }, Some(old)) => {
+                let (rid, path) = (old.mark(), Bytes::new());
+                self.set_entry(key, Entry { payload, expiry_ms, rid, path, ..old.clone() })
+            }
+            (Effect::Store { kind, payload, expiry_ms, .. }, _) => {
+                self.set(key, kind, payload, expiry_ms)
+            }
         }
     }
 
     /// Stores a value. An `expiry_ms` of 0 means none; one in the past deletes the key.
-    pub(super) fn set(&mut self, key: &Key, (kind, payload): (Kind, Bytes), expiry_ms: u64) -> Dot {
+    fn set(&mut self, key: &Key, kind: Kind, payload: Bytes, expiry_ms: u64) -> Dot {
         let mut hlc = self.hlc;
         if self.meets_plain_writes && !planted(ExtraBug::LogWriteTakesOwnTimestamp) {
             let oldest = backdated(self.common_time);
@@ -140,22 +207,12 @@ impl Workspace {
         self.set_entry(key, Entry { expiry_ms, tag: kind.tag(), ..entry })
     }
 
-    /// Stores a value again with another expiry. It keeps its timestamp, so that a concurrent plain
-    /// write wins over it.
-    pub(super) fn renew(&mut self, key: &Key, old: Entry, expiry_ms: u64) -> Dot {
-        self.set_entry(key, Entry { expiry_ms, rid: old.mark(), path: Bytes::new(), ..old })
-    }
-
     /// Stores an entry under the next dot.
     fn set_entry(&mut self, key: &Key, entry: Entry) -> Dot {
         let entry = Some(entry).filter(|entry| !entry.is_over(self.unix_ms));
         self.adds |= entry.is_some();
         self.bytes += key.bytes.len() + entry.as_ref().map_or(0, |entry| entry.payload.len());
         self.replace(key, entry)
-    }
-
-    pub(super) fn delete(&mut self, key: &Key) -> Dot {
-        self.replace(key, None)
     }
 
     /// Writes or deletes a key of the log's own, which a full disk takes too.

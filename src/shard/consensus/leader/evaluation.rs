@@ -2,19 +2,26 @@
 
 use std::collections::BTreeSet;
 
+use super::Waiter;
 use super::majority_read::Snapshot;
-use crate::api::{Fault, Reply};
-use crate::causality::merge;
+use crate::api::{Command, Fault, Reply, Transaction};
+use crate::causality::{Object, merge};
 use crate::hash::Key;
 use crate::limits::{LOG_SLOT_BYTES, TURN_STEPS};
-use crate::planted::{Bug, planted};
+use crate::marks::sometimes;
+use crate::planted::{Bug, ExtraBug, planted};
+use crate::redis::eval::{Environment, Stop};
+use crate::redis::transaction::add_missing_keys;
 use crate::shard::Table;
 use crate::shard::consensus::commands::{self, Deletions, Workspace};
-use crate::shard::consensus::env::Env;
+use crate::shard::consensus::env::{Env, Fetch};
 use crate::shard::consensus::log::Replica;
-use crate::shard::consensus::message::{EntryId, Head, Job, LogEntry, Task};
+use crate::shard::consensus::message::{EntryId, Head, LogEntry, Task, payload_bytes};
 use crate::shard::consensus::results::RoundResults;
 use crate::time::Hlc;
+
+/// The steps that a script is charged for each further round, which bounds their number.
+const ROUND_STEPS: u64 = 50_000;
 
 pub(super) struct Evaluation<'a> {
     workspace: Workspace,
@@ -25,6 +32,8 @@ pub(super) struct Evaluation<'a> {
     results: RoundResults<'a>,
     /// The keys that commands have looked at.
     seen: BTreeSet<Key>,
+    /// The bytes of the keys that were read after the round began; `None` if there are none.
+    late_bytes: Option<usize>,
 }
 
 impl<'a> Evaluation<'a> {
@@ -39,11 +48,11 @@ impl<'a> Evaluation<'a> {
         let (time, objects) = ((env.cx.now.unix_ms, hlc), std::mem::take(&mut snapshot.objects));
         let mut workspace = Workspace::new(env.partition, time, head.last, objects);
         (workspace.no_room, workspace.deletions) = (no_room, deletions);
-        workspace.has_level_3 = env.has_level_3();
+        workspace.layout = env.cx.view.get().and_then(|view| view.layout.clone());
         workspace.common_time = env.cx.clocks.write.common_time(hlc, env.now());
         let results =
             RoundResults::new(&replica.results, &replica.follower.recent, head, env.has_level_3());
-        Self { workspace, head, snapshot, results, seen: BTreeSet::new() }
+        Self { workspace, head, snapshot, results, seen: BTreeSet::new(), late_bytes: None }
     }
 
     /// Whether the entry and the turn have room for another request.
@@ -61,32 +70,45 @@ impl<'a> Evaluation<'a> {
         std::mem::take(&mut self.workspace.deletions)
     }
 
-    /// Evaluates one request. An error refuses this attempt only, and is not remembered.
+    /// Whether it has read keys that the answers of the replicas do not cover.
+    pub(super) fn has_read_late(&self) -> bool {
+        self.late_bytes.is_some()
+    }
+
+    /// Evaluates one request. An error refuses this attempt only, and is not remembered. `None` =
+    /// it has gained keys that the next round must read.
     pub(super) fn run<T: Table>(
         &mut self,
-        env: &Env<'_, '_, T>,
-        job: &Job,
+        env: &mut Env<'_, '_, T>,
+        Waiter { job, environment, .. }: &mut Waiter,
         corrupt: &BTreeSet<Key>,
-    ) -> Result<Reply, Fault> {
-        let command = match &job.task {
-            Task::Run(command) => command,
-            Task::Outcome { key, id } => {
-                return Ok(Reply::Outcome(self.results.outcome((*id, key.token))));
-            }
-            Task::Barrier => return Ok(Reply::Count(0)),
-        };
+    ) -> Result<Option<Reply>, Fault> {
         if let Some(reply) = self.results.replay(job)
             && !planted(Bug::LogResultForgotten)
         {
-            return Ok(reply);
+            return Ok(Some(reply));
         }
+        let command = match &mut job.task {
+            Task::Run(command) => command,
+            Task::Outcome { key, id } => {
+                return Ok(Some(Reply::Outcome(self.results.outcome((*id, key.token)))));
+            }
+            Task::Barrier => return Ok(Some(Reply::Count(0))),
+        };
         let is_blind = commands::is_blind(command, job.previous);
         if !is_blind && command.keys().any(|key| corrupt.contains(key)) {
             return Err(Fault::Damaged { damaged: 1 });
         }
-        self.workspace.meets_plain_writes =
-            command.keys().all(|key| env.cx.view.orders_writes(key));
-        let mut reply = commands::run(&mut self.workspace, command, job.previous);
+        let mut reply = if let Command::Transaction(transaction) = command {
+            let Some(reply) = self.run_transaction(env, transaction, environment) else {
+                return Ok(None);
+            };
+            reply
+        } else {
+            self.workspace.meets_plain_writes =
+                command.keys().all(|key| env.cx.view.orders_writes(key));
+            commands::run(&mut self.workspace, command, job.previous)
+        };
         if let Reply::Fault(fault @ (Fault::DiskFull | Fault::OutOfMemory)) = reply {
             return Err(fault);
         }
@@ -99,7 +121,62 @@ impl<'a> Evaluation<'a> {
             *events = Vec::new();
         }
         self.results.remember(job, &reply);
-        Ok(reply)
+        Ok(Some(reply))
+    }
+
+    /// Runs a transaction, and again with the keys that it has missed while they can be read here.
+    fn run_transaction<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        transaction: &mut Transaction,
+        environment: &mut Option<Environment>,
+    ) -> Option<Reply> {
+        loop {
+            self.workspace.meets_plain_writes =
+                transaction.keys.iter().all(|key| env.cx.view.orders_writes(key));
+            let added =
+                match commands::run_transaction(&mut self.workspace, transaction, environment) {
+                    Ok(reply) => return Some(reply),
+                    Err(Stop::Aborted(fault)) => Err(fault),
+                    Err(Stop::Missing(keys)) => {
+                        add_missing_keys(transaction, keys, env.quorums.partitions)
+                    }
+                };
+            let added = match added {
+                Ok(added) => added,
+                Err(fault) => return Some(Reply::Fault(fault)),
+            };
+            if planted(ExtraBug::ScriptKeyNotRead) {
+                for key in added {
+                    self.workspace.insert(key, Object::default());
+                }
+            } else if !self.takes_more() || !self.read_late(env, added) {
+                sometimes!("a script waited for the next round to read its keys");
+                environment.as_mut()?.spent_steps += ROUND_STEPS;
+                return None;
+            }
+        }
+    }
+
+    /// Adds keys to the round, if this replica alone knows their values and has them in memory.
+    fn read_late<T: Table>(&mut self, env: &mut Env<'_, '_, T>, keys: Vec<Key>) -> bool {
+        if !env.quorums.has_primary && !env.quorums.is_single() {
+            return false;
+        }
+        let bytes = self.late_bytes.get_or_insert(0);
+        for key in keys {
+            if self.workspace.is_written(&key) {
+                continue;
+            }
+            let Fetch::Found(object) = env.fetch(&key, true) else { return false };
+            *bytes += payload_bytes(&object);
+            if *bytes > LOG_SLOT_BYTES {
+                return false;
+            }
+            self.workspace.insert(key, object);
+        }
+        sometimes!("a script ran again at once with the keys that it had missed");
+        true
     }
 
     /// The entry of the round. `None` = nothing was written.
@@ -108,7 +185,7 @@ impl<'a> Evaluation<'a> {
         env: &Env<'_, '_, T>,
         id: EntryId,
     ) -> Option<LogEntry> {
-        let Self { mut workspace, head, snapshot, results, seen } = self;
+        let Self { mut workspace, head, snapshot, results, seen, .. } = self;
         for key in &seen {
             workspace.settle(key, !snapshot.unsettled.contains(key));
         }

@@ -9,6 +9,7 @@ use super::Leader;
 use crate::api::{Command, Fault, Reply};
 use crate::causality::{Dot, NodeId};
 use crate::planted::{Bug, planted};
+use crate::redis::eval::Environment;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::message::{Body, Done, EntryId, Job, reads};
 use crate::shard::coordinator::byte;
@@ -29,6 +30,8 @@ pub(in crate::shard::consensus) struct Caller {
 pub(in crate::shard::consensus) struct Waiter {
     pub(in crate::shard::consensus) caller: Caller,
     pub(in crate::shard::consensus) job: Job,
+    /// Set once a transaction has run and missed keys.
+    pub(in crate::shard::consensus) environment: Option<Environment>,
 }
 
 /// The reply to a request that was evaluated.

@@ -157,18 +157,25 @@ impl Leader {
         let state = (self.no_room(env), std::mem::take(&mut self.deletions));
         let mut evaluation = Evaluation::new(env, replica, (head, hlc), round.snapshot, state);
         let (mut pending, mut waiters) = (Vec::new(), round.waiters.into_iter());
+        let mut unfinished = None;
         while evaluation.takes_more()
-            && let Some(Waiter { caller, job }) = waiters.next()
+            && let Some(mut waiter) = waiters.next()
         {
+            let caller = waiter.caller;
             let is_late = caller.deadline <= env.now();
             let result = if is_late {
                 Err(too_slow(env))
             } else {
-                evaluation.run(env, &job, &round.corrupt)
+                evaluation.run(env, &mut waiter, &round.corrupt)
             };
             match result {
-                Ok(reply) => {
-                    let Job { copies, has_session, .. } = job;
+                // No later request may pass it, or they could change the keys that it needs forever.
+                Ok(None) => {
+                    unfinished = Some(waiter);
+                    break;
+                }
+                Ok(Some(reply)) => {
+                    let Job { copies, has_session, .. } = waiter.job;
                     pending.push(PendingReply {
                         caller,
                         reply: Box::new(reply),
@@ -179,21 +186,23 @@ impl Leader {
                 Err(fault) => caller.answer(env, Done::Refused(fault)),
             }
         }
-        self.requeue(waiters.collect());
+        self.requeue(unfinished.into_iter().chain(waiters).collect());
         self.deletions = evaluation.take_deletions();
         env.cx.turn_budget.spend(env.cx.now.mono, evaluation.steps());
         let id = EntryId { ballot: self.ballot, index: head.id.index + 1 };
+        // Without a read that covers all keys, the next broadcast must confirm the replies.
+        let read = round.read.filter(|_| !evaluation.has_read_late());
         let entry = evaluation.into_entry(env, id);
         self.replies.push(RoundReplies {
             pending,
             entry: entry.as_ref().map(|_| id),
-            serial: round.read.map_or(self.serial + 1, |read| read.serial),
+            serial: read.as_ref().map_or(self.serial + 1, |read| read.serial),
             is_safe: false,
             upto: entry.as_ref().map_or(head.last, |entry| entry.head.last),
         });
         match entry {
             Some(entry) => self.propose(env, replica, (Arc::new(entry), Phase::Proposed)),
-            None if env.quorums.has_primary => self.broadcast_by(env.now()),
+            None if read.is_none() => self.broadcast_by(env.now()),
             None => {}
         }
     }
