@@ -265,6 +265,9 @@ impl Cluster {
         }
         self.check_links();
         self.on_input(input);
+        if self.rollback.is_on_trial() {
+            self.check_seeds();
+        }
         self.consensus.on_tick(&mut self.cx);
         self.bootstrap.on_tick(&mut self.cx, &mut self.consensus);
         self.propose_changes();
@@ -326,7 +329,15 @@ impl Cluster {
             self.adopt(&Arc::new(first));
         }
         self.cx.stop_if_removed();
+        self.check_seeds();
         self.with_rollback(RollbackDetector::check);
+    }
+
+    /// Tells the startup check whether an only member still waits for a seed.
+    fn check_seeds(&mut self) {
+        let cx = &self.cx;
+        let is_silent = cx.member_count() == 1 && !self.bootstrap.seeds.silent(cx).is_empty();
+        self.with_rollback(|rollback, cx| rollback.await_seed(cx, is_silent));
     }
 
     /// Sends the heartbeats that are due, and closes dead links.

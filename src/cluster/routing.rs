@@ -75,7 +75,11 @@ impl Cluster {
         let (now, cx) = (self.cx.now, &mut self.cx);
         match message {
             Message::Ping { seq } => cx.out.send_now(from, Message::Ack { seq }),
-            Message::Ack { seq } => cx.changed |= cx.links.on_ack(from, seq, now.mono),
+            Message::Ack { seq } => {
+                cx.changed |= cx.links.on_ack(from, seq, now.mono);
+                cx.changed |=
+                    !self.gossip.facts.has_left(from) && cx.links.forget_leaving(from, now.mono);
+            }
             Message::PingReq { seq, node } => {
                 let is_heard = cx.links.hears(node, now.mono);
                 cx.out.send_now(from, Message::PingReqAck { seq, is_heard });
@@ -83,7 +87,7 @@ impl Cluster {
             Message::PingReqAck { seq, is_heard } => {
                 self.detector.on_probe_ack(from, seq, is_heard);
             }
-            Message::Leaving => cx.changed |= cx.links.on_leaving(from),
+            Message::Leaving => cx.changed |= cx.links.on_leaving(from, now.mono),
             Message::GossipSyn { epoch, hash, sum } => {
                 self.gossip.on_syn(cx, from, (epoch, hash), sum);
             }

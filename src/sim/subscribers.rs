@@ -20,9 +20,9 @@ const ONLY_PUBLISHED: &str = "U1 subscribers get only published messages, once";
 const DELIVERED: &str = "U2 a message reaches its subscribers";
 /// Time for all links to come up after a fault.
 const LINKING_US: u64 = 5_000_000;
-/// Publishes, and is then aborted for an undeclared key if `ARGV[2]` is 1.
+/// Publishes, and is then aborted for a command that scripts may not use, if `ARGV[2]` is 1.
 const SCRIPT: &str = "redis.call('incr', KEYS[1]) redis.call('publish', 'news', ARGV[1]) \
-                      if ARGV[2] == '1' then redis.call('get', 'other') end";
+                      if ARGV[2] == '1' then redis.call('flushall') end";
 
 #[derive(Debug, Default)]
 pub(super) struct PubSub {

@@ -28,6 +28,8 @@ pub(crate) const PING_INTERVAL_MS: u64 = 250;
 pub(crate) const SILENCE_MS_MAX: u64 = 1_000;
 /// Silence after which a link is closed and redialled, in milliseconds.
 const RESET_MS: u64 = 5_000;
+/// The time in which gossip confirms that a node is stopping, in milliseconds.
+const LEAVING_MS: u64 = 3_000;
 /// Maximum pings per interval.
 const PINGS_MAX: usize = 100;
 /// Silence after which this node no longer vouches for a peer in an indirect probe, in
@@ -48,12 +50,13 @@ pub(crate) struct Peer {
     unanswered_since: Option<Mono>,
     last_ping: u64,
     silent: bool,
-    pub(crate) leaving: bool,
+    /// When it said that it is about to stop.
+    leaving: Option<Mono>,
 }
 
 impl Peer {
     pub(crate) fn is_reachable(&self) -> bool {
-        !self.silent && !self.leaving
+        !self.silent && self.leaving.is_none()
     }
 }
 
@@ -143,7 +146,7 @@ impl Links {
             unanswered_since: None,
             last_ping: 0,
             silent: false,
-            leaving: false,
+            leaving: None,
             hello,
         };
         self.peers.insert(peer.hello.node, peer);
@@ -158,8 +161,16 @@ impl Links {
     }
 
     /// Records that a node is about to stop. Returns whether it is linked.
-    pub(crate) fn on_leaving(&mut self, node: NodeId) -> bool {
-        self.peers.get_mut(&node).map(|peer| peer.leaving = true).is_some()
+    pub(crate) fn on_leaving(&mut self, node: NodeId, now: Mono) -> bool {
+        self.peers.get_mut(&node).map(|peer| peer.leaving = Some(now)).is_some()
+    }
+
+    /// Forgets an old announcement of a stop, for a node that answers and whose gossip does not
+    /// confirm it: the message names no generation, and may come late from the process before.
+    /// Returns whether there was one.
+    pub(crate) fn forget_leaving(&mut self, node: NodeId, now: Mono) -> bool {
+        let leaving = self.peers.get_mut(&node).map(|peer| &mut peer.leaving);
+        leaving.and_then(|it| it.take_if(|since| now.ms_since(*since) >= LEAVING_MS)).is_some()
     }
 
     /// Records that a member of `cluster` does not list this node. Returns whether it is linked.

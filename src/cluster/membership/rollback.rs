@@ -68,6 +68,8 @@ pub(crate) struct RollbackDetector {
     is_disputed: bool,
     /// A member has a newer layout: nothing is concluded before it is here, or before `until`.
     is_catching_up: bool,
+    /// This node is the only member, and one of its seeds has not answered.
+    awaits_seed: bool,
     answered: BTreeSet<NodeId>,
     /// The furthest position that any peer remembered for this node.
     remembered: NodePosition,
@@ -106,6 +108,7 @@ impl RollbackDetector {
             until: Some(now.plus_ms(CHECK_MS)),
             is_disputed: false,
             is_catching_up: false,
+            awaits_seed: false,
             answered: BTreeSet::new(),
             remembered: NodePosition::default(),
             stored: peers.clone(),
@@ -253,6 +256,14 @@ impl RollbackDetector {
         }
     }
 
+    /// Keeps the check of an only member open while a seed is silent. No member can tell it that
+    /// its directory is a copy, but the original may be at that address.
+    pub(crate) fn await_seed(&mut self, cx: &mut Context, is_silent: bool) {
+        if std::mem::replace(&mut self.awaits_seed, is_silent) && !is_silent {
+            self.check(cx);
+        }
+    }
+
     /// Gives the verdict that waited for a layout to become durable.
     pub(crate) fn on_durable(&mut self, cx: &mut Context) {
         if self.is_catching_up {
@@ -294,7 +305,7 @@ impl RollbackDetector {
             .links
             .iter()
             .any(|(node, _)| link.layout.roles.contains_key(&node) && !answered.contains(&node));
-        if answered.len() >= peers.min(enough) && !waits {
+        if answered.len() >= peers.min(enough) && !waits && !self.awaits_seed {
             self.end_check(cx);
         }
     }

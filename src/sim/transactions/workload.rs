@@ -12,11 +12,14 @@ const COLLECTIONS: [Collection; 4] =
     [Collection::Group(0), Collection::Group(1), Collection::Hash, Collection::Set];
 /// The counter that is raised with WATCH.
 const COUNTER: &str = "log:watched";
-/// Adds a member to a group, and reports as the MULTI block does.
-const ADD: &str = "return {redis.call('hset', KEYS[1], ARGV[1], 'v'), \
-                   redis.call('sadd', KEYS[2], ARGV[1]), redis.call('incr', KEYS[3])}";
-/// Writes, and is then aborted for an undeclared key.
-const ABORT: &str = "redis.call('hset', KEYS[1], ARGV[1], 'v') redis.pcall('get', 'other')";
+/// Adds a member to a group, and reports as the MULTI block does. Its three keys come first among
+/// its arguments, whether they are declared or not.
+const ADD: &str = "local w = KEYS for _, word in ipairs(ARGV) do w[#w + 1] = word end \
+                   return {redis.call('hset', w[1], w[4], 'v'), redis.call('sadd', w[2], w[4]), \
+                   redis.call('incr', w[3])}";
+/// Writes, and is then aborted for a command that scripts may not use.
+const ABORT: &str =
+    "redis.call('hset', KEYS[1] or ARGV[1], ARGV[#ARGV], 'v') redis.pcall('flushall')";
 /// Attempts of a write that has a request id.
 const ATTEMPTS: u8 = 3;
 /// The kinds of write at the end: with WATCH, across partitions, by a script and by MULTI.
@@ -210,7 +213,9 @@ impl Operation {
 impl Change {
     fn lines(&self) -> Vec<String> {
         let ([hash, set, count], number) = (keys(self.collection), self.number);
-        let script = |source| vec![format!("EVAL \"{source}\" 3 {hash} {set} {count} {number}")];
+        let declared = number % 4;
+        let script =
+            |source| vec![format!("EVAL \"{source}\" {declared} {hash} {set} {count} {number}")];
         let commands = match self.method {
             Method::AddByScript => script(ADD),
             Method::AbortedScript => script(ABORT),
