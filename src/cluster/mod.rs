@@ -265,7 +265,7 @@ impl Cluster {
         }
         self.check_links();
         self.on_input(input);
-        if self.rollback.is_on_trial() {
+        if self.rollback.is_checking() {
             self.check_seeds();
         }
         self.consensus.on_tick(&mut self.cx);

@@ -169,7 +169,7 @@ fn the_other_interfaces_understand_hashes_and_sets() {
 #[test]
 fn every_command_sees_the_value_that_a_merge_rule_shows() {
     let nodes = cluster(3, 1);
-    let rule = serde_json::json!({"cmd": "BUCKET_SET", "bucket": "default", "prefix": "max/", "merge": "max"});
+    let rule = json!({"cmd": "BUCKET_SET", "bucket": "default", "prefix": "max/", "merge": "max"});
     assert_eq!(nodes[0].json().call(&rule)["ok"], true);
     for (number, (commands, expected)) in [
         ("STRLEN # | GETRANGE # 0 -1", "3 | 100"),

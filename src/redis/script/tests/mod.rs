@@ -30,7 +30,7 @@ fn run_within(steps: u64, source: impl AsRef<[u8]>, arguments: &[Bytes]) -> Run 
     builder.push(commands::find(b"eval").unwrap(), Arguments::of(&statement, bucket)).unwrap();
     let transaction = builder.into_single(1 << 20);
     let spent_steps = TRANSACTION_STEPS_MAX - steps;
-    let environment = Environment { spent_steps, ..Environment::new(&transaction, 1_000, 1, 3) };
+    let environment = Environment { spent_steps, ..Environment::new(&transaction, 1_000, 1, 2) };
     let mut keyspace = Keyspace::new(environment, transaction.keys.iter().map(|key| (key, None)));
     let result = eval::run(&mut keyspace, &transaction).map_err(|stop| match stop {
         Stop::Aborted(fault) => fault,

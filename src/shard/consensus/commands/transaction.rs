@@ -1,4 +1,4 @@
-//! Runs a Redis transaction on the keys of a log entry, and writes its effects only if all of it ran.
+//! Runs a Redis transaction on the keys of a log entry. It writes only if all of it ran.
 
 use super::Workspace;
 use crate::api::Reply;

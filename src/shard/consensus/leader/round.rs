@@ -169,7 +169,7 @@ impl Leader {
                 evaluation.run(env, &mut waiter, &round.corrupt)
             };
             match result {
-                // No later request may pass it, or they could change the keys that it needs forever.
+                // No later request may pass it: they could keep changing which keys it needs.
                 Ok(None) => {
                     unfinished = Some(waiter);
                     break;
