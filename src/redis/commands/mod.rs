@@ -224,6 +224,11 @@ impl Command {
         Self { route: Route::Shortcut(shortcut), ..self }
     }
 
+    /// For a command that came with this feature level.
+    pub(super) const fn since(self, feature_level: u32) -> Self {
+        Self { feature_level, ..self }
+    }
+
     pub(super) const fn says(self, usage: &'static str, summary: &'static str) -> Self {
         Self { usage, summary, ..self }
     }

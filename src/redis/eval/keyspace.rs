@@ -14,8 +14,8 @@ use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::Meter;
-use crate::api::collection::{Collection, Kind};
+use super::{Cursor, Meter};
+use crate::api::collection::{Collection, Kind, Trees};
 use crate::api::transaction::Transaction;
 use crate::api::{Expiry, Fault, Merge, Rejection};
 use crate::causality::Entry;
@@ -80,6 +80,7 @@ enum Data {
     /// A string, or a collection that no command has looked into.
     Payload(Kind, Bytes),
     Decoded(Collection),
+    Trees(Kind, Box<Trees>),
 }
 
 #[derive(Debug)]
@@ -176,6 +177,7 @@ impl Keyspace {
             let (kind, payload) = match data {
                 Data::Payload(kind, payload) => (kind, payload),
                 Data::Decoded(collection) => (collection.kind(), collection.encode()),
+                Data::Trees(kind, trees) => (kind, trees.encode()),
             };
             (key, Effect::Store { kind, payload, expiry_ms, keeps_value: change == Change::Expiry })
         })
@@ -243,7 +245,9 @@ impl Keyspace {
         match self.get(key).map(|stored| &stored.data) {
             None => Ok(None),
             Some(Data::Payload(Kind::String, payload)) => Ok(Some(payload.clone())),
-            Some(Data::Payload(..) | Data::Decoded(_)) => Err(Rejection::WrongType),
+            Some(Data::Payload(..) | Data::Decoded(_) | Data::Trees(..)) => {
+                Err(Rejection::WrongType)
+            }
         }
     }
 
@@ -282,6 +286,42 @@ impl Keyspace {
         state.change = Change::Value;
         state.stored.take_if(|_| is_empty);
         Ok(())
+    }
+
+    /// Reads or changes a list, a sorted set or a stream. The key is created if necessary, and
+    /// deleted if all its trees end up empty. Changes stay even if `work` fails.
+    pub(super) fn open<R>(
+        &mut self,
+        key: &Key,
+        kind: Kind,
+        work: impl FnOnce(&mut Cursor<'_>) -> Result<R, Refusal>,
+    ) -> Result<R, Refusal> {
+        let meter = self.meter();
+        let state = self.read(key);
+        let absent = || Stored { data: Data::Trees(kind, Box::default()), expiry_ms: 0 };
+        let stored = state.stored.get_or_insert_with(absent);
+        if stored.kind() != kind {
+            return Err(Rejection::WrongType.into());
+        }
+        if let Data::Payload(_, payload) = &stored.data {
+            let trees = Trees::decode(payload);
+            meter.visit(trees.pairs())?;
+            stored.data = Data::Trees(kind, Box::new(trees));
+        }
+        let Data::Trees(_, trees) = &mut stored.data else { unreachable!("it was decoded") };
+        let before = trees.bytes();
+        let mut cursor = Cursor::new(trees, meter);
+        let result = work(&mut cursor);
+        if cursor.is_changed() {
+            state.change = Change::Value;
+        }
+        let (exists, bytes) = (cursor.exists(), trees.bytes());
+        state.stored.take_if(|_| !exists);
+        // A collection above a limit that was lowered may still shrink.
+        if bytes > before {
+            self.check_length(bytes)?;
+        }
+        result
     }
 
     /// Replaces a key by a collection without an expiry, or deletes it if that is empty.
@@ -403,7 +443,7 @@ impl Stored {
 
     pub(super) fn kind(&self) -> Kind {
         match &self.data {
-            Data::Payload(kind, _) => *kind,
+            Data::Payload(kind, _) | Data::Trees(kind, _) => *kind,
             Data::Decoded(collection) => collection.kind(),
         }
     }
@@ -412,6 +452,7 @@ impl Stored {
         match &self.data {
             Data::Payload(_, payload) => payload.len(),
             Data::Decoded(collection) => collection.bytes(),
+            Data::Trees(_, trees) => trees.bytes(),
         }
     }
 }

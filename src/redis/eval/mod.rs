@@ -5,6 +5,7 @@
 //! So does a script that uses keys which were not loaded; the caller loads them and runs it again.
 
 mod collections;
+mod cursor;
 #[cfg(test)]
 mod fuzz;
 pub(super) mod hashes;
@@ -20,6 +21,7 @@ pub(crate) mod typed;
 
 use bytes::Bytes;
 
+use cursor::Cursor;
 pub(crate) use keyspace::{Effect, Environment, Keyspace, Stored};
 pub(crate) use meter::Meter;
 

@@ -1,13 +1,18 @@
-//! Hashes and sets: how they are stored, and how they are shown outside the Redis protocol.
+//! Collections: how they are stored, and how they are shown outside the Redis protocol.
 //!
 //! A collection is one value, whose entry has the tag of its [`Kind`]. Only the log of a partition
-//! writes one, so it needs no merge rule. The payload lists the members in ascending order, each as
-//! a varint length and its bytes; in a hash the field's value follows in the same form.
+//! writes one, so it needs no merge rule. The payload of a hash or set lists the members in
+//! ascending order, each as a varint length and its bytes; in a hash the field's value follows in
+//! the same form. The other kinds are made of [`Trees`].
+
+mod trees;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+
+pub(crate) use trees::{Pair, Tree, Trees};
 
 use crate::causality::Entry;
 use crate::encoding::{put_varint, varint};
@@ -22,6 +27,12 @@ pub enum Kind {
     Hash,
     /// Distinct members.
     Set,
+    /// A sequence of elements.
+    List,
+    /// Distinct members, ordered by their scores.
+    SortedSet,
+    /// Entries with ascending ids, and the state of their consumer groups.
+    Stream,
 }
 
 /// A hash or a set in memory. The members of a set have empty values.
@@ -34,7 +45,8 @@ pub(crate) struct Collection {
 }
 
 impl Kind {
-    const ALL: [Self; 3] = [Self::String, Self::Hash, Self::Set];
+    const ALL: [Self; 6] =
+        [Self::String, Self::Hash, Self::Set, Self::List, Self::SortedSet, Self::Stream];
 
     /// The type of a stored value.
     pub fn of(entry: &Entry) -> Self {
@@ -47,6 +59,9 @@ impl Kind {
             Self::String => "string",
             Self::Hash => "hash",
             Self::Set => "set",
+            Self::List => "list",
+            Self::SortedSet => "zset",
+            Self::Stream => "stream",
         }
     }
 
@@ -61,6 +76,9 @@ impl Kind {
             Self::String => 0,
             Self::Hash => 1,
             Self::Set => 2,
+            Self::List => 3,
+            Self::SortedSet => 4,
+            Self::Stream => 5,
         }
     }
 }
@@ -148,7 +166,7 @@ pub fn shown(entry: &Entry) -> Bytes {
     let (open, close) = match kind {
         Kind::String => return entry.payload.clone(),
         Kind::Hash => (b'{', b'}'),
-        Kind::Set => (b'[', b']'),
+        Kind::Set | Kind::List | Kind::SortedSet | Kind::Stream => (b'[', b']'),
     };
     let mut text = vec![open];
     for (name, value) in members(kind, &entry.payload) {
