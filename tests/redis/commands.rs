@@ -6,6 +6,8 @@
 //! | word | becomes |
 //! | --- | --- |
 //! | `$key` | one of the keys of the sequence |
+//! | `$list` | mostly one of two keys that are meant for that type, and otherwise `$key` |
+//! | `$timeout` | the timeout of a blocking command, or not quite one |
 //! | `$value` | a value that no other command writes |
 //! | `$s`, `$ms` | a TTL of some hours, in seconds or milliseconds |
 //! | `$at_s`, `$at_ms` | an instant in the year 2100 |
@@ -26,6 +28,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::common::Value;
+use crate::templates::lists;
 use crate::{Command, command};
 
 /// Each template with its weight. ` ; ` separates commands that follow one another. These are the
@@ -121,6 +124,10 @@ const TEMPLATES: &[(u32, &str)] = &[
     (1, "(PING|PING $value|ECHO $value|SELECT 0|SELECT 00|SELECT x)"),
     (1, "(GET|SET $key|MSET $key|MSET $key $value $key|DEL|TTL $key $key|PING a b|ECHO)"),
 ];
+
+/// All templates that a transaction may contain, and all others.
+const ALL_LOCAL: &[&[(u32, &str)]] = &[LOCAL, lists::LOCAL];
+const ALL_OTHERS: &[&[(u32, &str)]] = &[TEMPLATES, lists::BLOCKING];
 
 /// What a transaction across partitions may contain.
 const BLIND: &str = "(SET $key $value|SET $key $value EX $s|\
@@ -243,7 +250,7 @@ impl Generator {
     /// The commands of one random template.
     pub(crate) fn draw(&mut self) -> Vec<Command> {
         self.is_local = false;
-        let template = self.weighted(&[LOCAL, TEMPLATES].concat());
+        let template = self.weighted(&[ALL_LOCAL, ALL_OTHERS].concat().concat());
         let with_spaces = |words: Command| words.iter().map(|it| it.replace('~', " ")).collect();
         self.expand(template).split(" ; ").map(command).map(with_spaces).collect()
     }
@@ -283,6 +290,8 @@ impl Generator {
         const YEAR_2100_S: i64 = 4_102_444_800;
         match word {
             "$key" => self.key(),
+            "$list" => self.expand("({t}list|{t}list|{t}list|{t}queue|$key)"),
+            "$timeout" => self.pick(&["0", "1", "0.01", "1e3", "0x1", "-1", "x"]).to_owned(),
             "$field" => self.pick(&["a", "b", "c", "ab", "\"\""]).to_owned(),
             "$index" => self.random.random_range(-5..6).to_string(),
             "$script" => {
@@ -296,7 +305,7 @@ impl Generator {
                 sha1.as_ref().iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
             }
             "$local" => {
-                let template = self.weighted(LOCAL);
+                let template = self.weighted(&ALL_LOCAL.concat());
                 self.expand(template)
             }
             "$blind" => self.expand(BLIND),
@@ -374,8 +383,8 @@ pub(crate) fn agrees(command: &Command, queued: &[Command], ours: &Value, redis:
 #[test]
 fn every_supported_command_of_redis_is_drawn() {
     let is_drawn = |name: &str| {
-        let mut words =
-            LOCAL.iter().chain(TEMPLATES).flat_map(|(_, line)| line.split([' ', '(', '|', ')']));
+        let templates = ALL_LOCAL.iter().chain(ALL_OTHERS).copied().flatten();
+        let mut words = templates.flat_map(|(_, line)| line.split([' ', '(', '|', ')']));
         words.any(|word| word == name.to_ascii_uppercase())
     };
     // Debian's Redis has neither the commands of Peerage nor those of the search module.

@@ -15,6 +15,7 @@ mod generated;
 mod pubsub;
 mod reference;
 mod scripts;
+mod templates;
 mod transactions;
 
 use common::resp::encode;

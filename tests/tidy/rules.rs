@@ -370,9 +370,10 @@ pub(crate) fn one_build(file: &File) -> Vec<String> {
 }
 
 pub(crate) fn no_floats(file: &File) -> Vec<String> {
-    // The numbers of Lua are floats. Only the leader runs a script, so no two nodes must agree.
-    let is_script = file.path.starts_with("src/redis/script/");
-    let decides = file.is_pure() && file.module() != "wire" && !is_script;
+    // Redis defines these numbers as floats. One node runs a command, so no two nodes must agree.
+    let exempt = ["src/redis/script/", "src/redis/numbers/double.rs"];
+    let is_exempt = exempt.iter().any(|path| file.path.starts_with(path));
+    let decides = file.is_pure() && file.module() != "wire" && !is_exempt;
     let floats = ["f32", "f64"].iter().filter(|word| decides && has_word(&file.shipped, word));
     floats.map(|word| format!("uses {word}")).collect()
 }

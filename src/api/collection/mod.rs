@@ -5,6 +5,7 @@
 //! ascending order, each as a varint length and its bytes; in a hash the field's value follows in
 //! the same form. The other kinds are made of [`Trees`].
 
+pub(crate) mod list;
 mod trees;
 
 use std::collections::BTreeMap;
@@ -160,13 +161,14 @@ impl Collection {
 }
 
 /// A value as protocols other than RESP show it: a string as it is, a hash as a JSON object, and a
-/// set as a JSON array. Bytes that are not UTF-8 stay as they are, so nothing is lost.
+/// set or list as a JSON array. Bytes that are not UTF-8 stay as they are, so nothing is lost.
 pub fn shown(entry: &Entry) -> Bytes {
     let kind = Kind::of(entry);
     let (open, close) = match kind {
         Kind::String => return entry.payload.clone(),
         Kind::Hash => (b'{', b'}'),
-        Kind::Set | Kind::List | Kind::SortedSet | Kind::Stream => (b'[', b']'),
+        Kind::List => return list::shown(&Trees::decode(&entry.payload)),
+        Kind::Set | Kind::SortedSet | Kind::Stream => (b'[', b']'),
     };
     let mut text = vec![open];
     for (name, value) in members(kind, &entry.payload) {
@@ -183,22 +185,34 @@ pub fn shown(entry: &Entry) -> Bytes {
     text.into()
 }
 
-/// The text that search indexes: a string itself, the values of a hash, or the members of a set,
-/// one on each line. Those that are not UTF-8 are left out.
+/// The text that search indexes: a string itself, the values of a hash, or the members of another
+/// collection, one on each line. Those that are not UTF-8 are left out.
 pub(crate) fn searchable(entry: &Entry) -> Bytes {
-    let kind = Kind::of(entry);
-    if kind == Kind::String {
-        return entry.payload.clone();
+    let (kind, payload) = (Kind::of(entry), &entry.payload);
+    match kind {
+        Kind::String => payload.clone(),
+        Kind::Hash => lines(members(kind, payload).map(|(_, value)| value)),
+        Kind::List => lines(list::elements(&Trees::decode(payload))),
+        Kind::Set | Kind::SortedSet | Kind::Stream => {
+            lines(members(kind, payload).map(|(name, _)| name))
+        }
     }
-    let part = |(name, value)| if kind == Kind::Hash { value } else { name };
-    let lines = members(kind, &entry.payload).map(part).filter_map(|it| str::from_utf8(it).ok());
-    lines.collect::<Vec<_>>().join("\n").into()
 }
 
-/// The number of fields or members; `None` for a string.
+/// The number of fields, members or elements; `None` for a string.
 pub(crate) fn length(entry: &Entry) -> Option<usize> {
-    let kind = Kind::of(entry);
-    (kind != Kind::String).then(|| members(kind, &entry.payload).count())
+    let (kind, payload) = (Kind::of(entry), &entry.payload);
+    match kind {
+        Kind::String => None,
+        Kind::List => Some(Trees::decode(payload).len(list::ELEMENTS)),
+        Kind::Hash | Kind::Set | Kind::SortedSet | Kind::Stream => {
+            Some(members(kind, payload).count())
+        }
+    }
+}
+
+fn lines<'a>(parts: impl Iterator<Item = &'a [u8]>) -> Bytes {
+    parts.filter_map(|part| str::from_utf8(part).ok()).collect::<Vec<_>>().join("\n").into()
 }
 
 /// Appends a JSON string.

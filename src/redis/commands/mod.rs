@@ -185,22 +185,23 @@ impl Command {
     }
 
     /// The positions of the keys among its words. Where their number is an argument, and that is
-    /// wrong, there are none.
+    /// wrong, only those with fixed positions remain.
     pub(crate) fn key_indexes(
         &self,
         arguments: Arguments<'_>,
     ) -> impl Iterator<Item = usize> + use<> {
         let [first, last, step] =
             [self.keys.0, self.keys.1, self.keys.2].map(|it| usize::from(it.unsigned_abs()));
-        let indexes = if let Some(index) = self.key_count_at {
-            let count = arguments.number::<usize>(index).filter(|&it| it < arguments.len() - index);
-            index + 1..index + 1 + count.unwrap_or(0)
-        } else if step == 0 {
+        let fixed = if step == 0 {
             0..0
         } else {
-            first..if self.keys.1 < 0 { arguments.len() } else { last + 1 }
+            first..if self.keys.1 < 0 { arguments.len() + 1 - last } else { last + 1 }
         };
-        indexes.step_by(step.max(1))
+        let counted = self.key_count_at.map_or(0..0, |index| {
+            let count = arguments.number::<usize>(index).filter(|&it| it < arguments.len() - index);
+            index + 1..index + 1 + count.unwrap_or(0)
+        });
+        fixed.step_by(step.max(1)).chain(counted)
     }
 
     /// The subcommand of this name, in any case.
@@ -212,6 +213,7 @@ impl Command {
         Self { keys: (first, last, step), ..self }
     }
 
+    /// Replaces the fixed positions. Call [`Self::keys`] afterwards if it has some as well.
     pub(super) const fn counted_keys(self, index: usize) -> Self {
         Self { key_count_at: Some(index), ..self.keys(0, 0, 0) }
     }

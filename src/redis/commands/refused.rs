@@ -12,8 +12,6 @@ const ACL: &str =
 const ADMIN: &str = "it comes in a later version; use INFO";
 const SEARCH: &str = "use KV.SEARCH, which finds values by their words or meaning";
 const OWN: &str = "it comes in a later version; use RING over newline-JSON on this port";
-const LISTS: &str = "there are no lists; use one key per element, \
-                     or store the list as one value";
 const SORTED: &str = "it is not planned; keep scores in a hash, and sort in the client";
 const STREAMS: &str = "it is not planned; use one key per entry";
 const GEO: &str = "it is not planned; store positions in values";
@@ -38,11 +36,6 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
     (Never(PERSISTENCE), &["bgrewriteaof", "bgsave", "lastsave", "save"]),
     (Later(SUBSTRING), &[
         "bitcount", "bitfield", "bitfield_ro", "bitop", "bitpos", "getbit", "lcs", "setbit",
-    ]),
-    (Never(LISTS), &[
-        "blmove", "blmpop", "blpop", "brpop", "brpoplpush", "lindex", "linsert", "llen", "lmove",
-        "lmpop", "lpop", "lpos", "lpush", "lpushx", "lrange", "lrem", "lset", "ltrim", "rpop",
-        "rpoplpush", "rpush", "rpushx",
     ]),
     (Never(SORTED), &[
         "bzmpop", "bzpopmax", "bzpopmin", "zadd", "zcard", "zcount", "zdiff", "zdiffstore",

@@ -2,13 +2,15 @@
 
 use super::refused::REFUSED;
 use super::{Command, Group, Route, control};
-use crate::redis::eval::{hashes, keys, sets, strings};
+use crate::redis::eval::{hashes, keys, lists, sets, strings};
 use crate::redis::script;
 
 /// The served commands, by the documentation groups of Redis.
 const FAMILIES: &[(&str, &[Command])] = &[
     ("string", strings::COMMANDS),
     ("hash", hashes::COMMANDS),
+    ("list", lists::COMMANDS),
+    ("list", lists::BLOCKING),
     ("set", sets::COMMANDS),
     ("generic", keys::COMMANDS),
     ("generic", control::KEYSPACE),

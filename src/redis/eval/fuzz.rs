@@ -15,11 +15,14 @@ use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, Glob, commands};
 use crate::time::Hlc;
 
-const WORDS: &str = "string hash set none 0 1 2 -1 -2 7 2147483648 9223372036854775807 \
+const WORDS: &str = "string hash set list none \
+    0 1 2 -1 -2 7 2147483648 9223372036854775807 \
     -9223372036854775807 -9223372036854775808 9223372036854775 18446744073709551615 0.5 1e4932 \
     -1e-4951 inf nan NX XX GT LT GET EX PX EXAT PXAT KEEPTTL PERSIST MATCH COUNT LIMIT NOVALUES \
-    WITHVALUES a b *[a-";
-const PAYLOADS: [&[u8]; 3] = [b"\x01a\x0212\x01b\x00", b"\x00\x01a\x02bc", b"10"];
+    WITHVALUES LEFT RIGHT BEFORE AFTER RANK MAXLEN \
+    a b *[a-";
+const PAYLOADS: &[&[u8]] =
+    &[b"\x03\x00\x01a\x00\x01b\x00\x01a", b"\x01a\x0212\x01b\x00", b"\x00\x01a\x02bc", b"10"];
 
 fn entry(kind: Kind, payload: Vec<u8>) -> Entry {
     Entry { tag: kind.tag(), ..Entry::register(Dot::default(), Hlc(0), payload.into()) }
@@ -28,12 +31,17 @@ fn entry(kind: Kind, payload: Vec<u8>) -> Entry {
 #[test]
 fn every_command_survives_hostile_arguments_and_damaged_values() {
     let words: Vec<&str> = WORDS.split_whitespace().collect();
+    let key_names = &words[..=words.iter().position(|&word| word == "none").unwrap()];
     let served: Vec<_> = commands::TABLE.iter().filter(|command| command.has_handler()).collect();
     let (mut random, rounds) = fuzz::start(3_000, 500_000);
     for _ in 0..rounds {
         let mut builder = Builder::new(BucketId::default());
         for command in served.sample(&mut random, 6) {
-            let mut line = vec![command.name.into(), words[random.random_range(0..4)].into()];
+            let mut line: Vec<Vec<u8>> = vec![command.name.into()];
+            if command.keys.2 == 0 && random.random() {
+                line.push("1".into());
+            }
+            line.push(key_names.choose(&mut random).unwrap().as_bytes().into());
             for _ in 0..random.random_range(0..5) {
                 let word = words.choose(&mut random).unwrap().as_bytes().to_vec();
                 line.push(if random.random_ratio(1, 8) {
@@ -48,8 +56,8 @@ fn every_command_survives_hostile_arguments_and_damaged_values() {
             }
         }
         let transaction = builder.into_block([].into(), 10_000);
-        let kinds = [Kind::String, Kind::Hash, Kind::Set];
-        let stored = kinds.map(|kind| entry(kind, mutate(&mut random, &PAYLOADS)));
+        let kinds = [Kind::String, Kind::Hash, Kind::Set, Kind::List];
+        let stored = kinds.map(|kind| entry(kind, mutate(&mut random, PAYLOADS)));
         let keys = transaction.keys.iter().map(|key| {
             let entry = stored.iter().find(|entry| key.bytes == Kind::of(entry).name());
             (key, Stored::of(entry.as_slice(), None))
@@ -70,7 +78,7 @@ fn a_damaged_collection_is_read_as_some_collection() {
     let (mut random, rounds) = fuzz::start(2_000, 300_000);
     for _ in 0..rounds {
         for kind in [Kind::Hash, Kind::Set] {
-            let entry = entry(kind, mutate(&mut random, &PAYLOADS));
+            let entry = entry(kind, mutate(&mut random, PAYLOADS));
             let decoded = Collection::decode(kind, &entry.payload);
             let encoded = decoded.encode();
             assert_eq!(Collection::decode(kind, &encoded).encode(), encoded);

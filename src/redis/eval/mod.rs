@@ -12,7 +12,9 @@ pub(super) mod hashes;
 pub(super) mod keyless;
 pub(super) mod keys;
 mod keyspace;
+pub(super) mod lists;
 mod meter;
+mod ranks;
 pub(super) mod sets;
 pub(super) mod strings;
 #[cfg(test)]

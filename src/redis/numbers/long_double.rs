@@ -78,7 +78,7 @@ fn parse_magnitude(text: &str) -> Option<Float> {
 }
 
 /// An exponent far out of range is cut to a million.
-fn parse_exponent(text: &str) -> Option<i64> {
+pub(super) fn parse_exponent(text: &str) -> Option<i64> {
     let (is_negative, digits) = split_sign(text);
     let next = |number: i64, digit: char| {
         Some((number * 10 + i64::from(digit.to_digit(10)?)).min(1_000_000))
@@ -87,7 +87,7 @@ fn parse_exponent(text: &str) -> Option<i64> {
     Some(if is_negative { -number } else { number })
 }
 
-fn split_sign(text: &str) -> (bool, &str) {
+pub(super) fn split_sign(text: &str) -> (bool, &str) {
     (text.starts_with('-'), text.strip_prefix(['-', '+']).unwrap_or(text))
 }
 

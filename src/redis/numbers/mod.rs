@@ -1,8 +1,10 @@
-//! Counters, which Redis keeps as decimal text.
+//! Numbers as Redis parses and prints them: counters, scores and timeouts.
 
+mod double;
 mod long_double;
 mod natural;
 
+pub(crate) use double::timeout_ms;
 pub(crate) use long_double::add as add_floats;
 
 use crate::api::Rejection;
