@@ -28,7 +28,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::common::Value;
-use crate::templates::lists;
+use crate::templates::{bits, lists};
 use crate::{Command, command};
 
 /// Each template with its weight. ` ; ` separates commands that follow one another. These are the
@@ -126,8 +126,8 @@ const TEMPLATES: &[(u32, &str)] = &[
 ];
 
 /// All templates that a transaction may contain, and all others.
-const ALL_LOCAL: &[&[(u32, &str)]] = &[LOCAL, lists::LOCAL];
-const ALL_OTHERS: &[&[(u32, &str)]] = &[TEMPLATES, lists::BLOCKING];
+const ALL_LOCAL: &[&[(u32, &str)]] = &[LOCAL, bits::LOCAL, lists::LOCAL];
+const ALL_OTHERS: &[&[(u32, &str)]] = &[TEMPLATES, bits::OTHERS, lists::BLOCKING];
 
 /// What a transaction across partitions may contain.
 const BLIND: &str = "(SET $key $value|SET $key $value EX $s|\

@@ -371,7 +371,11 @@ pub(crate) fn one_build(file: &File) -> Vec<String> {
 
 pub(crate) fn no_floats(file: &File) -> Vec<String> {
     // Redis defines these numbers as floats. One node runs a command, so no two nodes must agree.
-    let exempt = ["src/redis/script/", "src/redis/numbers/double.rs"];
+    let exempt = [
+        "src/redis/script/",
+        "src/redis/numbers/double.rs",
+        "src/redis/eval/hyperloglog/estimate.rs",
+    ];
     let is_exempt = exempt.iter().any(|path| file.path.starts_with(path));
     let decides = file.is_pure() && file.module() != "wire" && !is_exempt;
     let floats = ["f32", "f64"].iter().filter(|word| decides && has_word(&file.shipped, word));

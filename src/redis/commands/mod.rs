@@ -8,15 +8,15 @@
 mod control;
 mod refused;
 pub mod released;
-mod subcommands;
+pub(super) mod subcommands;
 mod table;
 
 pub(crate) use control::Control;
 use table::COUNT;
 pub(crate) use table::{TABLE, find};
 
-use super::Arguments;
 use super::eval::Handler;
+use super::{Arguments, Refusal, Value, error, wrong_number};
 use crate::api::Role;
 use released::Verb;
 
@@ -195,7 +195,8 @@ impl Command {
         let fixed = if step == 0 {
             0..0
         } else {
-            first..if self.keys.1 < 0 { arguments.len() + 1 - last } else { last + 1 }
+            let end = if self.keys.1 < 0 { arguments.len() + 1 - last } else { last + 1 };
+            first..end.min(arguments.len())
         };
         let counted = self.key_count_at.map_or(0..0, |index| {
             let count = arguments.number::<usize>(index).filter(|&it| it < arguments.len() - index);
@@ -207,6 +208,31 @@ impl Command {
     /// The subcommand of this name, in any case.
     pub(crate) fn subcommand(&self, name: &[u8]) -> Option<&'static Subcommand> {
         self.subcommands.iter().find(|sub| name.eq_ignore_ascii_case(sub.name.as_bytes()))
+    }
+
+    /// The name of the subcommand in the second word, if that exists and has its arguments.
+    pub(crate) fn checked_subcommand(
+        &self,
+        arguments: Arguments<'_>,
+    ) -> Result<&'static str, Refusal> {
+        match self.subcommand(arguments.at(1)) {
+            Some(sub) if sub.takes(arguments.len()) => Ok(sub.name),
+            Some(sub) => Err(wrong_number(&format!("{}|{}", self.name, sub.name))),
+            None => {
+                let (sub, name) = (arguments.shown(1, 128), self.name.to_ascii_uppercase());
+                Err(error(&format!("unknown subcommand '{sub}'. Try {name} HELP.")))
+            }
+        }
+    }
+
+    /// The reply to its HELP subcommand.
+    pub(crate) fn help(&self) -> Value {
+        let line = |sub: &Subcommand| {
+            let name = format!("{} {}", self.name, sub.name).to_ascii_uppercase();
+            let blank = if sub.usage.is_empty() { "" } else { " " };
+            Value::Simple(format!("{name}{blank}{}: {}", sub.usage, sub.summary))
+        };
+        Value::Array(self.subcommands.iter().map(line).collect())
     }
 
     pub(super) const fn keys(self, first: i8, last: i8, step: i8) -> Self {
@@ -248,7 +274,7 @@ impl Command {
         Self { handler: Some(handler), ..self }
     }
 
-    const fn with(self, subcommands: &'static [Subcommand]) -> Self {
+    pub(super) const fn with(self, subcommands: &'static [Subcommand]) -> Self {
         Self { subcommands, ..self }
     }
 }

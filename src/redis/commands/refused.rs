@@ -3,9 +3,8 @@
 use super::Verdict::{self, Later, Never};
 
 const SUBSTRING: &str = "it comes in a later version; GETRANGE and SETRANGE work on bytes";
-const COPY: &str = "it comes in a later version; a script can copy a key within its partition";
 const FIELD_TTL: &str = "fields have no TTL of their own; EXPIRE sets one for the whole hash";
-const HYPERLOGLOG: &str = "it comes in a later version";
+const HYPERLOGLOG: &str = "it tests the internals of Redis; GET returns the registers";
 const SHARDED: &str = "use PUBLISH and SUBSCRIBE, which reach all nodes";
 const ACL: &str =
     "access control lists come in a later version; tokens have roles (`peerage token --help`)";
@@ -34,9 +33,7 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
         "ts.add", "ts.range",
     ]),
     (Never(PERSISTENCE), &["bgrewriteaof", "bgsave", "lastsave", "save"]),
-    (Later(SUBSTRING), &[
-        "bitcount", "bitfield", "bitfield_ro", "bitop", "bitpos", "getbit", "lcs", "setbit",
-    ]),
+    (Later(SUBSTRING), &["lcs"]),
     (Never(SORTED), &[
         "bzmpop", "bzpopmax", "bzpopmin", "zadd", "zcard", "zcount", "zdiff", "zdiffstore",
         "zincrby", "zinter", "zintercard", "zinterstore", "zlexcount", "zmpop", "zmscore",
@@ -45,7 +42,6 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
         "zrevrange", "zrevrangebylex", "zrevrangebyscore", "zrevrank", "zscan", "zscore", "zunion",
         "zunionstore",
     ]),
-    (Later(COPY), &["copy"]),
     (Never(PROCESS), &["debug", "module", "shutdown"]),
     (Never(DUMPS), &["dump", "migrate", "restore"]),
     (Never(REPLICATION), &[
@@ -70,10 +66,10 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
     ]),
     (Later(OWN), &["kv.ring"]),
     (Later(ADMIN), &[
-        "latency", "lolwut", "memory", "monitor", "object", "role", "slowlog", "wait", "waitaof",
+        "latency", "lolwut", "monitor", "role", "slowlog", "wait", "waitaof",
     ]),
     (Never(DATABASES), &["move", "swapdb"]),
-    (Later(HYPERLOGLOG), &["pfadd", "pfcount", "pfdebug", "pfmerge", "pfselftest"]),
+    (Never(HYPERLOGLOG), &["pfdebug", "pfselftest"]),
     (Never(SORT), &["sort", "sort_ro"]),
     (Later(SHARDED), &["spublish", "ssubscribe", "sunsubscribe"]),
     (Never(STREAMS), &[

@@ -70,6 +70,19 @@ pub(super) const FUNCTION: &[Subcommand] = &[
     sub("list", -2, "[option ...]", "returns an empty list"),
 ];
 
+pub(in crate::redis) const MEMORY: &[Subcommand] = &[
+    HELP,
+    sub("usage", -3, "key [SAMPLES count]", "returns the stored bytes of a key and its value"),
+];
+
+pub(in crate::redis) const OBJECT: &[Subcommand] = &[
+    sub("encoding", 3, "key", "returns the encoding of Redis that is most like that of a value"),
+    sub("freq", 3, "key", "fails: accesses are not counted"),
+    HELP,
+    sub("idletime", 3, "key", "fails: accesses are not recorded"),
+    sub("refcount", 3, "key", "returns 1: values are not shared"),
+];
+
 pub(super) const PUBSUB: &[Subcommand] = &[
     HELP,
     sub("numsub", -2, "[channel ...]", "returns the subscribers of channels, across the cluster"),

@@ -2,17 +2,20 @@
 
 use super::refused::REFUSED;
 use super::{Command, Group, Route, control};
-use crate::redis::eval::{hashes, keys, lists, sets, strings};
+use crate::redis::eval::{bits, hashes, hyperloglog, inspection, keys, lists, sets, strings};
 use crate::redis::script;
 
 /// The served commands, by the documentation groups of Redis.
 const FAMILIES: &[(&str, &[Command])] = &[
     ("string", strings::COMMANDS),
+    ("bitmap", bits::COMMANDS),
+    ("hyperloglog", hyperloglog::COMMANDS),
     ("hash", hashes::COMMANDS),
     ("list", lists::COMMANDS),
     ("list", lists::BLOCKING),
     ("set", sets::COMMANDS),
     ("generic", keys::COMMANDS),
+    ("generic", inspection::COMMANDS),
     ("generic", control::KEYSPACE),
     ("scripting", script::COMMANDS),
     ("transactions", control::TRANSACTIONS),

@@ -1,13 +1,18 @@
 //! The commands on keys of any type.
 
 use super::{Keyspace, Outcome};
-use crate::api::{Expiry, OnlyIf};
+use crate::api::collection::Kind;
+use crate::api::{Expiry, Fault, OnlyIf, databases};
 use crate::hash::Key;
 use crate::redis::commands::{Command, Shortcut, read, removal, write};
 use crate::redis::options::{self, Moment};
-use crate::redis::{Arguments, Value, error};
+use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
+    write("copy", -3, copy).keys(1, 2, 1).since(3).says(
+        "source destination [DB number] [REPLACE]",
+        "copies a key with its TTL within its partition; returns whether it did",
+    ),
     removal("del", -2, delete)
         .keys(1, -1, 1)
         .shortcut(Shortcut::Del)
@@ -45,7 +50,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .says("key [key ...]", "like EXISTS; keys are never evicted"),
     read("ttl", 2, expiry)
         .says("key", "returns a key's TTL in seconds; -1 if it has none, -2 if the key is missing"),
-    read("type", 2, kind).says("key", "returns string, hash or set, or none for a missing key"),
+    read("type", 2, kind).says("key", "returns the type of a value, or none for a missing key"),
     removal("unlink", -2, delete)
         .keys(1, -1, 1)
         .shortcut(Shortcut::Del)
@@ -100,4 +105,48 @@ fn rename(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
         keyspace.set(&to, stored);
     }
     Ok(if replaces { Value::ok() } else { Value::flag(moves) })
+}
+
+fn copy(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+    let (mut replaces, mut stays, mut indexes) = (false, true, 3..arguments.len());
+    while let Some(index) = indexes.next() {
+        if arguments.is(index, "replace") {
+            replaces = true;
+        } else {
+            let number = indexes.next().filter(|_| arguments.is(index, "db"));
+            stays = is_selected(arguments, number.ok_or_else(syntax_error)?)?;
+        }
+    }
+    if !stays {
+        let what = String::from("COPY to another database");
+        let instead = String::from("databases are separate buckets; read the key and write it");
+        return Err(Fault::NotSupported { what, instead }.into());
+    }
+    let (from, to) = (arguments.key(1)?, arguments.key(2)?);
+    if from == to {
+        return Err(error("source and destination objects are the same"));
+    }
+    let (meter, is_free) = (keyspace.meter(), replaces || !keyspace.exists(&to));
+    let Some(stored) = keyspace.get(&from).filter(|_| is_free) else {
+        return Ok(Value::flag(false));
+    };
+    // A collection may have about as many members as bytes.
+    let member_steps = if stored.kind() == Kind::String { 0 } else { stored.bytes() as u64 / 2 };
+    meter.spend(member_steps)?;
+    meter.spend_on(stored.bytes())?;
+    let stored = stored.clone();
+    keyspace.check_length(stored.bytes())?;
+    keyspace.set(&to, stored);
+    Ok(Value::flag(true))
+}
+
+/// Whether an argument is the number of the selected database. A named bucket is database 0.
+fn is_selected(arguments: Arguments<'_>, index: usize) -> Result<bool, Refusal> {
+    let (least, most) = (i32::MIN, i32::MAX);
+    let number = i32::try_from(arguments.integer(index)?).ok().ok_or_else(|| {
+        error(&format!("value is out of range, value must between {least} and {most}"))
+    })?;
+    let number = usize::try_from(number).ok().filter(|&number| number < databases().len());
+    let selected = databases().iter().position(|&bucket| bucket == arguments.bucket).unwrap_or(0);
+    Ok(number.ok_or_else(|| error("DB index is out of range"))? == selected)
 }

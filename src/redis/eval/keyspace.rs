@@ -448,7 +448,7 @@ impl Stored {
         }
     }
 
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         match &self.data {
             Data::Payload(_, payload) => payload.len(),
             Data::Decoded(collection) => collection.bytes(),

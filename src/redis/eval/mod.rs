@@ -4,11 +4,14 @@
 //! A command that passes a limit ends the whole transaction, and the caller drops the keyspace.
 //! So does a script that uses keys which were not loaded; the caller loads them and runs it again.
 
+pub(super) mod bits;
 mod collections;
 mod cursor;
 #[cfg(test)]
 mod fuzz;
 pub(super) mod hashes;
+pub(super) mod hyperloglog;
+pub(super) mod inspection;
 pub(super) mod keyless;
 pub(super) mod keys;
 mod keyspace;

@@ -258,7 +258,7 @@ pub(super) fn sum_of_floats(
 }
 
 /// Replaces a value, and keeps its expiry.
-fn replace(keyspace: &mut Keyspace, key: &Key, value: Bytes) -> Result<(), Refusal> {
+pub(super) fn replace(keyspace: &mut Keyspace, key: &Key, value: Bytes) -> Result<(), Refusal> {
     let expiry_ms = keyspace.expiry_ms(key);
     Ok(keyspace.set_string(key, value, expiry_ms)?)
 }

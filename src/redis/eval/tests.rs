@@ -53,6 +53,29 @@ fn commands_that_change_nothing_write_nothing() {
 }
 
 #[test]
+fn bits_that_are_already_set_and_counting_write_nothing() {
+    let idle = "SETBIT old 1 1 | BITFIELD old SET u8 0 118 | BITOP OR none absent | PFCOUNT none";
+    assert_eq!(outcome(idle).unwrap().1, []);
+    assert!(only_reads(&block("PFCOUNT a b | BITFIELD_RO a | OBJECT HELP | MEMORY USAGE a")));
+    assert!(matches!(outcome("SETBIT k 4294967295 1"), Err(Fault::ValueTooLarge { .. })));
+}
+
+#[test]
+fn a_copy_to_another_database_ends_the_whole_transaction() {
+    assert_eq!(outcome("COPY old new DB 0").unwrap().0, [Value::Integer(1)]);
+    assert!(matches!(outcome("SET a 1 | COPY old new DB 1"), Err(Fault::NotSupported { .. })));
+}
+
+#[test]
+fn a_key_is_described_as_it_is_stored() {
+    assert_eq!(block("OBJECT HELP | MEMORY USAGE old SAMPLES 5").keys, [Key::plain("old")]);
+    let lines = "SADD s ab | MEMORY USAGE s | MEMORY USAGE old | OBJECT ENCODING old";
+    let expected = [Value::Integer(4), Value::Integer(4), Value::Bulk("raw".into())];
+    assert_eq!(outcome(lines).unwrap().0[1..], expected);
+    assert!(matches!(outcome("OBJECT IDLETIME old").unwrap().0[..], [Value::Error(_)]));
+}
+
+#[test]
 fn a_key_is_written_once_in_its_last_state() {
     let store = |kind, payload: &'static str, expiry_ms, keeps_value| {
         vec![Effect::Store { kind, payload: payload.into(), expiry_ms, keeps_value }]

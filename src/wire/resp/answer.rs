@@ -155,7 +155,7 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         Body::Settings(patterns) => node::put_settings(writer, &patterns, facts),
         Body::Commands(commands) => describe::put_commands(writer, &commands),
         Body::Manual(commands) => describe::put_manual(writer, &commands),
-        Body::Help(command) => describe::put_help(writer, command),
+        Body::Help(command) => writer.value(&command.help()),
         Body::Map(map) => cluster::put(writer, map, facts),
         Body::InBucket(bucket) => {
             let layout = facts.view.layout.as_ref();

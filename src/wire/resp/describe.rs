@@ -193,16 +193,6 @@ fn top_level(usage: &str) -> Vec<&str> {
     parts
 }
 
-/// The reply to a command's HELP subcommand.
-pub(super) fn put_help(writer: &mut Writer<'_>, command: &Command) {
-    writer.array(command.subcommands.len());
-    for sub in command.subcommands {
-        let name = format!("{} {}", command.name, sub.name).to_ascii_uppercase();
-        let blank = if sub.usage.is_empty() { "" } else { " " };
-        writer.simple(&format!("{name}{blank}{}: {}", sub.usage, sub.summary));
-    }
-}
-
 fn full_name(command: &Command, sub: &Subcommand) -> String {
     format!("{}|{}", command.name, sub.name)
 }

@@ -118,6 +118,10 @@ impl Planner {
         if !command.takes(arguments.len()) {
             return Err(wrong_number(command.name));
         }
+        if command.has_handler() && !command.subcommands.is_empty() {
+            // Inside MULTI this discards the transaction, as in Redis.
+            command.checked_subcommand(arguments)?;
+        }
         self.redirects.knows_slots |=
             command.is(Control::Cluster) || command.is(Control::NoRedirect);
         self.subscriptions.check(command, self.client.version)?;

@@ -1,3 +1,4 @@
 //! The templates of the differential test, by type. `commands` explains their notation.
 
+pub(crate) mod bits;
 pub(crate) mod lists;

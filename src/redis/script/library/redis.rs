@@ -12,6 +12,8 @@ use crate::redis::script::sha1_hex;
 use crate::redis::script::vm::Object;
 use crate::redis::{Arguments, Value, aborted, eval};
 
+const UNKNOWN_COMMAND: &str = "Unknown Redis command called from script";
+
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("call", command),
     ("pcall", |call| as_result(command(call), call)),
@@ -42,14 +44,18 @@ impl Host<'_> {
         let arguments = Arguments::of(statement, self.script.bucket);
         let refuse = |text: &str| Ok(Value::Error(format!("ERR {text}")));
         let Some(command) = commands::find(arguments.at(0)) else {
-            return refuse("Unknown Redis command called from script");
+            return refuse(UNKNOWN_COMMAND);
         };
         // It would work in Redis, so what the script did so far is not what its author meant.
         if !command.has_handler() {
             let name = command.name.to_ascii_uppercase();
             return Err(aborted(format!("{name} is not supported in a script")));
         }
-        if !command.takes(arguments.len()) {
+        let (words, subcommand) = (arguments.len(), command.subcommand(arguments.at(1)));
+        if subcommand.is_none() && words > 1 && !command.subcommands.is_empty() {
+            return refuse(UNKNOWN_COMMAND);
+        }
+        if !command.takes(words) || subcommand.is_some_and(|it| !it.takes(words)) {
             return refuse("Wrong number of args calling Redis command from script");
         }
         if command.is_script {
