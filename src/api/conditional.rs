@@ -106,7 +106,7 @@ pub enum Command {
         /// The keys, all in one partition.
         keys: Vec<Key>,
     },
-    /// Like `Set`, for a whole hash or set.
+    /// Like `Set`, for a whole collection.
     SetCollection {
         /// The key.
         key: Key,

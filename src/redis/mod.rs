@@ -114,7 +114,11 @@ pub(crate) fn not_an_integer() -> Refusal {
 
 /// The refusal of a command that an older member may not know.
 fn needs_upgrade(command: &commands::Command) -> Fault {
-    let (what, level) = (command.name.to_ascii_uppercase(), command.feature_level);
+    needs_level(command.name.to_ascii_uppercase(), command.feature_level)
+}
+
+/// The refusal of something that needs a higher feature level than the cluster has.
+pub(crate) fn needs_level(what: String, level: u32) -> Fault {
     let instead = format!(
         "it needs feature level {level}; upgrade every node, then run `peerage cluster upgrade`"
     );

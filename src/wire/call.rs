@@ -468,7 +468,7 @@ impl Many {
         self.transaction.as_ref().is_some_and(|transaction| transaction.is_block)
     }
 
-    /// Follows an EXPLAIN with a read if the log wrote the key, which may then be a hash or a set.
+    /// Follows an EXPLAIN with a read if the log wrote the key, which may then be a collection.
     /// Any other reply is handed back.
     fn after_explain(reply: Box<Reply>) -> Result<Box<Self>, Box<Reply>> {
         let Reply::Explained(explained) = &*reply else { return Err(reply) };

@@ -145,6 +145,49 @@ fn a_backup_of_three_nodes_under_load_restores_into_one_into_five_and_into_anoth
 }
 
 #[test]
+fn lists_sorted_sets_and_streams_with_their_groups_survive_a_backup_and_an_export() {
+    let folder = folder();
+    let paths = ["backup", "export.jsonl"].map(|name| folder.path().join(name));
+    let [backup, export] = paths.each_ref().map(|path| path.to_str().unwrap());
+    let source = cluster(1, &[]).remove(0);
+    let mut client = source.resp();
+    assert_eq!(client.call(&[b"RPUSH", b"list", b"b", b"\xff\"", b"", b"b"]).int(), 4);
+    assert_eq!(client.say("ZADD ranking 0.1 ada -inf bob 1e300 eve").int(), 3);
+    for id in ["1-1", "2-0", "3-0", "4-0"] {
+        assert_eq!(client.say(&format!("XADD jobs {id} b 1 a 2 b {id}")).bytes(), id.as_bytes());
+    }
+    client.say("XGROUP CREATE jobs workers 0");
+    client.say("XREADGROUP GROUP workers ada COUNT 2 STREAMS jobs >");
+    for change in ["XACK jobs workers 1-1", "XDEL jobs 4-0", "XGROUP CREATECONSUMER jobs workers bob"]
+    {
+        assert_eq!(client.say(change).int(), 1, "{change}");
+    }
+    let reads = [
+        "LRANGE list 0 -1",
+        "ZRANGE ranking 0 -1 WITHSCORES",
+        "XRANGE jobs - +",
+        "XINFO STREAM jobs",
+        "XINFO GROUPS jobs",
+        "XPENDING jobs workers",
+    ];
+    let expected = reads.map(|read| client.say(read));
+    assert!(expected.iter().all(|reply| !reply.array().is_empty()));
+    ends(0, &run(&source, &["backup", "create", backup]));
+    ends(0, &run(&source, &["export", export]));
+    has(&ends(0, &run(&source, &["explain", "jobs", "-o", "table"])), "a stream of 3 entries");
+    drop(source);
+
+    for load in [&["backup", "restore", backup][..], &["import", export]] {
+        let target = cluster(1, &[]).remove(0);
+        ends(0, &run(&target, load));
+        let mut client = target.resp();
+        assert_eq!(reads.map(|read| client.say(read)), expected, "{load:?}");
+        let unread = client.say("XREADGROUP GROUP workers bob STREAMS jobs >");
+        assert_eq!(unread.array()[0].array()[1].array(), &expected[2].array()[2..]);
+    }
+}
+
+#[test]
 fn a_corrupt_or_unfitting_backup_is_refused_before_anything_is_written() {
     let folder = folder();
     let file = folder.path().join("backup");

@@ -71,6 +71,20 @@ impl Kind {
         Self::ALL.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(name))
     }
 
+    /// Every type but the string.
+    pub(crate) fn collections() -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().filter(|&kind| kind != Self::String)
+    }
+
+    /// The feature level from which every node can store such a value.
+    pub(crate) fn feature_level(self) -> u32 {
+        match self {
+            Self::String => 1,
+            Self::Hash | Self::Set => 2,
+            Self::List | Self::SortedSet | Self::Stream => 3,
+        }
+    }
+
     /// The [`Entry::tag`] of such a value.
     pub(crate) fn tag(self) -> u8 {
         match self {

@@ -311,9 +311,15 @@ fn show_explained(
     let number = |name: &str| answer.number(name).unwrap_or_default();
     if format == Format::Table {
         let contents = answer.text("type").map_or_else(String::new, |kind| {
-            let unit = if kind == "hash" { "field" } else { "member" };
-            let plural = if number("length") == 1 { "" } else { "s" };
-            format!("; a {kind} of {} {unit}{plural}", number("length"))
+            let (name, one, many) = match kind.as_str() {
+                "hash" => ("hash", "field", "fields"),
+                "list" => ("list", "element", "elements"),
+                "zset" => ("sorted set", "member", "members"),
+                "stream" => ("stream", "entry", "entries"),
+                other => (other, "member", "members"),
+            };
+            let length = number("length");
+            format!("; a {name} of {length} {}", if length == 1 { one } else { many })
         });
         writeln!(
             out,

@@ -112,7 +112,7 @@ impl<W: Write> Run<'_, W> {
             }
             if !page.records.is_empty() {
                 self.frames
-                    .write(Kind::Keys, &keys::encode(&page.records))
+                    .write(keys::frame_kind(&page.records), &keys::encode(&page.records))
                     .map_err(cannot_write)?;
                 self.contents.add(&page.records);
             }

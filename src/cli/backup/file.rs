@@ -34,6 +34,9 @@ pub(super) enum Kind {
     Keys = 3,
     /// Nothing. The last frame.
     End = 4,
+    /// Like `Keys`, if a type among them needs feature level 3. An older version would restore such
+    /// a value as a string, but refuses the whole file for a frame that it does not know.
+    Level3Keys = 5,
 }
 
 /// Why a file is not a complete, intact backup.
@@ -121,7 +124,7 @@ impl<R: Read> FrameReader<R> {
         if self.bytes(CHECKSUM_BYTES as u64)? != self.checksum.as_ref() {
             return Err(Damage::Checksum(self.start));
         }
-        let kinds = [Kind::Header, Kind::Bucket, Kind::Keys, Kind::End];
+        let kinds = [Kind::Header, Kind::Bucket, Kind::Keys, Kind::End, Kind::Level3Keys];
         let kind = kinds.into_iter().find(|kind| *kind as u8 == head[0]).ok_or(Damage::Newer)?;
         if kind == Kind::End && self.input.read(&mut [0])? > 0 {
             return Err(Damage::Malformed(self.position));

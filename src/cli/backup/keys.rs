@@ -4,8 +4,22 @@
 //! the version that a plain read shows, the number of siblings, and those siblings. A version is
 //! its type (empty for a string), its expiry time (0 for none) and its value.
 
+use super::file::Kind;
+use crate::api::collection;
 use crate::cli::data::pages::{Stored, Version};
 use crate::encoding::{put_varint, varint};
+
+/// The kind of frame for these records.
+pub(super) fn frame_kind(records: &[Stored]) -> Kind {
+    if records.iter().any(|record| feature_level(record) > 2) { Kind::Level3Keys } else { Kind::Keys }
+}
+
+/// The feature level that the types of a record need; [`u32::MAX`] if one is unknown.
+pub(super) fn feature_level(record: &Stored) -> u32 {
+    let names = std::iter::once(&record.shown).chain(&record.siblings).flat_map(|it| &it.kind);
+    let kinds = names.map(|name| collection::Kind::from_name(name));
+    kinds.map(|kind| kind.map_or(u32::MAX, collection::Kind::feature_level)).max().unwrap_or(1)
+}
 
 /// Encodes the records of one frame.
 pub(super) fn encode(records: &[Stored]) -> Vec<u8> {
@@ -76,5 +90,15 @@ mod tests {
         assert_eq!(encode(&records), bytes);
         assert_eq!(decode(bytes).unwrap(), records);
         assert!((1..bytes.len()).all(|length| decode(&bytes[..length]).is_none()));
+    }
+
+    #[test]
+    fn only_a_type_of_level_3_needs_the_newer_frame_even_as_a_sibling() {
+        let version = |kind| Version { kind, expires_ms: None, value: b"[]".into() };
+        for (name, expected) in [("set", Kind::Keys), ("zset", Kind::Level3Keys)] {
+            let siblings = vec![version(None), version(Some(name.into()))];
+            let record = Stored { key: b"k".into(), shown: version(None), siblings };
+            assert_eq!(frame_kind(&[record]), expected);
+        }
     }
 }

@@ -118,15 +118,17 @@ impl Plan {
 
     /// Fails if the cluster cannot hold the bucket.
     fn check(&self, bucket: &Bucket, counts: &Counts) -> Result<(), Failure> {
-        let is_newer = counts.typed > 0
-            || bucket.settings.as_ref().is_none_or(|it| it.linearizable || it.has_index());
+        let is_newer = bucket.settings.as_ref().is_none_or(|it| it.linearizable || it.has_index());
+        let level = counts.feature_level.max(if is_newer { 2 } else { 1 });
         let why = if counts.longest_bytes > self.value_bytes_max {
             format!(
                 "has a value of {0} bytes; start the nodes with --value-bytes-max {0} or more",
                 counts.longest_bytes
             )
-        } else if is_newer && self.status.feature_level < 2 {
-            String::from("needs feature level 2; run `peerage cluster upgrade`")
+        } else if level == u32::MAX {
+            String::from("has a type that this version does not know; use a newer one")
+        } else if self.status.feature_level < level {
+            format!("needs feature level {level}; run `peerage cluster upgrade`")
         } else {
             return Ok(());
         };
@@ -153,7 +155,7 @@ impl Plan {
         }
         let keeps_siblings = self.status.mode == Mode::Masterless && !is_linearizable;
         let (reduced, why) = if keeps_siblings {
-            (counts.with_typed_siblings, "a hash or a set cannot be written as a sibling")
+            (counts.with_typed_siblings, "a collection cannot be written as a sibling")
         } else {
             (counts.with_siblings, "its writes are ordered, which leaves no siblings")
         };

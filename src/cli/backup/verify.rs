@@ -60,6 +60,8 @@ pub(super) struct Counts {
     pub(super) with_ttl: u64,
     /// Keys that are not strings.
     pub(super) typed: u64,
+    /// The highest feature level that the type of a value needs.
+    pub(super) feature_level: u32,
     /// The length of the longest string, in bytes.
     pub(super) longest_bytes: usize,
 }
@@ -128,7 +130,7 @@ impl<R: Read> Reader<BufReader<R>> {
                     let bucket = bucket.filter(|it| is_bucket_name(&it.name));
                     self.contents.begin(bucket.ok_or_else(malformed)?);
                 }
-                Kind::Keys => {
+                Kind::Keys | Kind::Level3Keys => {
                     let index = self.contents.buckets.len().checked_sub(1).ok_or_else(malformed)?;
                     let records = keys::decode(&payload).ok_or_else(malformed)?;
                     self.contents.add(&records);
@@ -160,6 +162,7 @@ impl Contents {
             counts.with_typed_siblings += u64::from(record.has_typed_sibling());
             counts.with_ttl += u64::from(versions().any(|it| it.expires_ms.is_some()));
             counts.typed += u64::from(record.shown.kind.is_some());
+            counts.feature_level = counts.feature_level.max(keys::feature_level(record));
             // A merged value is written only where siblings cannot be.
             let stored = versions().skip(usize::from(!record.siblings.is_empty()));
             let lengths = stored.filter(|it| it.kind.is_none()).map(|it| it.value.len());

@@ -3,7 +3,7 @@
 //! | key | requests |
 //! | --- | --- |
 //! | a string | part of a batch of one partition; a backup is in ring order, so batches are large |
-//! | a hash or a set | one SET with its type |
+//! | a collection | one SET with its type |
 //! | siblings | one read, then a SET for each sibling, the oldest first |
 //!
 //! The first sibling is written with the context of the read, which replaces whatever the key held.

@@ -203,7 +203,7 @@ fn other_buckets(client: &mut Client) -> Vec<String> {
     names.into_iter().filter(holds_keys).collect()
 }
 
-/// Adds the type of a hash or a set to its line.
+/// Adds the type of a collection to its line.
 fn with_type(mut line: String, kind: Option<String>) -> String {
     if let Some(kind) = kind {
         line.insert_str(line.len() - 1, &format!(",\"type\":{}", text::json_string(&kind)));

@@ -9,7 +9,7 @@
 //!   they are compact, have `key` before `value`, and escape characters as `export` does.
 //!
 //! Bytes that are not UTF-8 use base64 in both directions, in a line with `"encoding":"base64"`. A
-//! hash or a set has its `type`. An input line may also have a `ttl` and a `bucket`. TTLs are not
+//! collection has its `type`. An input line may also have a `ttl` and a `bucket`. TTLs are not
 //! exported, because they would restart on import.
 
 use std::borrow::Cow;
@@ -21,6 +21,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use crate::api::collection::Kind;
 use crate::api::{Expiry, TTL_WORDS, is_bucket_name};
 use crate::cli::output::text;
 use crate::client::Item;
@@ -29,8 +30,6 @@ use crate::limits;
 
 /// Maximum line length: the largest value that any node accepts, with each byte escaped as six.
 pub(crate) const LINE_BYTES_MAX: usize = 6 * limits::VALUE_BYTES_CEILING + 64 * 1024;
-/// The types besides strings. Any other `type` is a field of the user's own, and is ignored.
-const TYPES: [&str; 2] = ["hash", "set"];
 
 /// The mapping between JSON values and stored bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,8 +137,9 @@ impl Line {
             Values::Json | Values::Text => field(value, base64)?,
         };
         let record = Record { key: field(key, base64)?, value };
+        // Any other `type` is a field of the user's own, and is ignored.
         let kind = extra("type").ok().flatten();
-        let kind = TYPES.into_iter().find(|name| kind.as_deref() == Some(name));
+        let kind = Kind::collections().map(Kind::name).find(|name| kind.as_deref() == Some(name));
         let (ttl, bucket) = (extra("ttl")?, extra("bucket")?);
         Ok(Self { kind, ..Self::checked(record, ttl.as_deref(), bucket.as_deref())? })
     }

@@ -73,8 +73,9 @@ pub(crate) struct Set {
     /// Time to live in seconds, with up to three decimals [default: no expiry]
     #[arg(long, value_name = "SECONDS", value_parser = argument::seconds)]
     ttl: Option<String>,
-    /// Store VALUE as a hash or a set, given in JSON as `get` prints one [default: string]
-    #[arg(long = "type", value_name = "TYPE", value_parser = ["string", "hash", "set"])]
+    /// Store VALUE as a collection, given in JSON as `get` prints one [default: string]
+    #[arg(long = "type", value_name = "TYPE")]
+    #[arg(value_parser = ["string", "hash", "set", "list", "zset", "stream"])]
     kind: Option<String>,
     #[command(flatten)]
     condition: SetCondition,

@@ -96,7 +96,7 @@ pub(super) struct Page {
 struct Record {
     key: String,
     value: String,
-    /// `hash` or `set` if the value is the JSON text of one.
+    /// `hash`, `set`, `list`, `zset` or `stream` if the value is the JSON text of one.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     kind: Option<String>,
 }

@@ -89,7 +89,7 @@ struct Octets(Vec<u8>);
 struct Siblings {
     /// The winner first.
     values: Vec<String>,
-    /// `hash` or `set` if the winner is the JSON text of one.
+    /// `hash`, `set`, `list`, `zset` or `stream` if the winner is the JSON text of one.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     kind: Option<String>,
     /// A write with this context replaces all of these values.
@@ -176,7 +176,8 @@ struct Written {
             headers(("ETag" = String, description = "The causal context"),
                 ("Peerage-Siblings" = u64, description = "The number of values, if above 1"),
                 ("Peerage-Expires-Ms" = u64, description = "The expiry in Unix milliseconds"),
-                ("Peerage-Type" = String, description = "`hash` or `set`: the value is JSON"))),
+                ("Peerage-Type" = String,
+                    description = "`hash`, `set`, `list`, `zset` or `stream`: the value is JSON"))),
         (status = 304, description = "The key has not changed")))]
 pub(super) async fn get(
     caller: Caller,

@@ -21,6 +21,7 @@ use crate::causality::{PartitionClock, decode_context};
 use crate::cluster::Layout;
 use crate::hash::{Key, PartitionId};
 use crate::planted::{Bug, ExtraBug, planted};
+use crate::redis::needs_level;
 use crate::shard::consensus::Consensus;
 use crate::shard::consensus::log::NUDGE_MS;
 use crate::shard::consensus::message::{Job, Task, reads};
@@ -249,6 +250,13 @@ fn build_job<T: Table>(
     request: Request,
 ) -> Result<(KeyPlacement, Job), Fault> {
     let layout = cx.view.upgraded_layout("a conditional write")?;
+    if let Op::Conditional(command) = &request.op
+        && let Command::SetCollection { kind, .. } = **command
+        && kind.feature_level() > layout.feature_level
+    {
+        // An older leader could not decode the job.
+        return Err(needs_level(format!("a value of type {}", kind.name()), kind.feature_level()));
+    }
     let assigns_ids = layout.has_level_3();
     let policy = request.op.bucket().and_then(|bucket| layout.buckets.policy(bucket));
     let bucket_bytes_max = policy.and_then(|policy| policy.value_bytes_max);
