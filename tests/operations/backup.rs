@@ -158,7 +158,8 @@ fn lists_sorted_sets_and_streams_with_their_groups_survive_a_backup_and_an_expor
     }
     client.say("XGROUP CREATE jobs workers 0");
     client.say("XREADGROUP GROUP workers ada COUNT 2 STREAMS jobs >");
-    for change in ["XACK jobs workers 1-1", "XDEL jobs 4-0", "XGROUP CREATECONSUMER jobs workers bob"]
+    for change in
+        ["XACK jobs workers 1-1", "XDEL jobs 4-0", "XGROUP CREATECONSUMER jobs workers bob"]
     {
         assert_eq!(client.say(change).int(), 1, "{change}");
     }

@@ -11,7 +11,11 @@ use crate::encoding::{put_varint, varint};
 
 /// The kind of frame for these records.
 pub(super) fn frame_kind(records: &[Stored]) -> Kind {
-    if records.iter().any(|record| feature_level(record) > 2) { Kind::Level3Keys } else { Kind::Keys }
+    if records.iter().any(|record| feature_level(record) > 2) {
+        Kind::Level3Keys
+    } else {
+        Kind::Keys
+    }
 }
 
 /// The feature level that the types of a record need; [`u32::MAX`] if one is unknown.

@@ -338,6 +338,14 @@ impl Writer<'_> {
             self.raw("]");
         }
         self.kind(read.siblings.first());
+        if read.siblings.iter().skip(1).any(|entry| Kind::of(entry) != Kind::String) {
+            self.raw(r#","types":["#);
+            for (index, entry) in read.siblings.iter().enumerate() {
+                self.comma(index);
+                put_string(self.out, Kind::of(entry).name());
+            }
+            self.raw("]");
+        }
         self.context(&read.context);
         self.vector_clock("vclock", &read.vector_clock);
         self.close();

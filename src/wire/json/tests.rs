@@ -1,5 +1,6 @@
 //! Tests of every command and error message of the newline-JSON protocol (docs/protocols.md).
 
+use crate::api::collection::Kind;
 use crate::api::{BucketChange, Concurrent, Fault, Level, Merge, Op, RequestId, WriteContext};
 use crate::hash::{BucketId, Key};
 use crate::limits::{
@@ -340,6 +341,16 @@ fn a_change_of_a_bucket_says_what_is_to_be_different() {
     assert_eq!(rule(line), Some((String::from("a/"), Some(Merge::Json))));
     let line = r#"{"cmd":"BUCKET_SET","bucket":"b","prefix":"a/","merge":"none"}"#;
     assert_eq!(rule(line), Some((String::from("a/"), None)));
+}
+
+#[test]
+fn a_collection_that_lost_to_a_string_is_listed_with_its_type() {
+    let mut world = World::new();
+    world.node().add_sibling("k", "\x01a");
+    world.node().entries.get_mut(&Key::plain("k")).unwrap()[0].tag = Kind::Set.tag();
+    world.node().add_sibling("k", "new");
+    let answer = world.say("{\"cmd\":\"GET\",\"key\":\"k\",\"siblings\":true}\n");
+    assert!(answer.contains(r#""values":["new","[\"a\"]"],"types":["string","set"],"#), "{answer}");
 }
 
 #[test]

@@ -42,9 +42,11 @@ export async function keyPage(root, visit, message = null) {
     replicasCard(explained));
 }
 
-function valuesCard({ values, expires_ms: expiries, type }, resolve) {
+function valuesCard({ values, expires_ms: expiries, type, types }, resolve) {
   if (values.length === 0) return card("Value", null, empty("This key has no value."));
-  const facts = (index) => [index === 0 && type, size(bytesOf(values[index]).length),
+  const isString = (index) => !types || types[index] === "string";
+  const facts = (index) => [types?.[index] ?? (index === 0 && type),
+    size(bytesOf(values[index]).length),
     expiries?.[index] && `expires ${time(expiries[index])}`].filter(Boolean).join(" \u00b7 ");
   const shown = (value) => h("pre", {}, printable(value, 65536));
   if (values.length === 1) return card("Value", facts(0), shown(values[0]));
@@ -52,7 +54,8 @@ function valuesCard({ values, expires_ms: expiries, type }, resolve) {
     h("div", { class: "actions" },
       index === 0 ? badge("good", "winner") : badge("warn", "sibling"),
       h("small", {}, facts(index)),
-      resolve && h("button",
+      // Keeping a collection would store its JSON text as a string.
+      resolve && isString(index) && h("button",
         { onclick: () => resolve(bytesOf(value), expiries?.[index]) }, "Keep this value")),
     shown(value)));
   const editor = h("textarea", { id: "merged", rows: 3, "aria-label": "Merged value" },

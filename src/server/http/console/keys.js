@@ -26,7 +26,9 @@ export async function keysPage(root, { bucket, parameters, isIndexed }) {
     paged(keys, ["Key", "Value"], "No keys.", async (cursor, limit) => {
       const page =
         await get("v1/scan", { bucket, prefix, cursor, limit, values: true, encoding: "base64" });
-      return [page.items.map(({ key, value }) => [link(bucket, key), preview(value)]), page.cursor];
+      const row = ({ key, value, type }) =>
+        [link(bucket, key), [type && h("small", {}, `${type} `), preview(value)]];
+      return [page.items.map(row), page.cursor];
     }),
   ]);
 }

@@ -92,6 +92,9 @@ struct Siblings {
     /// `hash`, `set`, `list`, `zset` or `stream` if the winner is the JSON text of one.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     kind: Option<String>,
+    /// The type of each value, if any besides the winner is not a `string`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    types: Option<Vec<String>>,
     /// A write with this context replaces all of these values.
     context: String,
     /// When each value expires, in Unix milliseconds, if any does.

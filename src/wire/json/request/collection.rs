@@ -37,7 +37,7 @@ pub(super) fn kind(fields: &Fields<'_>) -> Option<Kind> {
 
 /// Refuses a collection in a batch, which would otherwise be stored as a string.
 pub(super) fn refuse_on_item(item: &Fields<'_>) -> Result<(), Fault> {
-    let refusal = || not_supported("a hash or set in BULK_SET", "send a SET for each");
+    let refusal = || not_supported("a collection in BULK_SET", "send a SET for each");
     kind(item).map_or(Ok(()), |_| Err(refusal()))
 }
 
