@@ -30,6 +30,9 @@ pub(crate) enum Value {
     /// A type that only RESP3 has, with the value that RESP2 shows instead. Scripts return it. It
     /// needs feature level 3 to be stored or sent to a peer.
     Typed(Type, Box<Self>),
+    /// A map in RESP3, and an array of pairs in RESP2. It needs feature level 3, as do the commands
+    /// that return it.
+    NestedMap(Vec<(Self, Self)>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,7 +84,7 @@ impl Value {
         match self {
             Self::Typed(_, plain) => *self = std::mem::replace(plain, Self::Null),
             Self::Array(items) | Self::Set(items) => items.iter_mut().for_each(Self::remove_types),
-            Self::Map(pairs) | Self::Pairs(pairs) => {
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::NestedMap(pairs) => {
                 pairs
                     .iter_mut()
                     .flat_map(|(name, value)| [name, value])
@@ -105,7 +108,7 @@ impl Value {
             Self::Typed(_, plain) => plain.bytes(),
             Self::Simple(text) | Self::Error(text) => text.len(),
             Self::Array(items) | Self::Set(items) => items.iter().map(Self::bytes).sum(),
-            Self::Map(pairs) | Self::Pairs(pairs) => {
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::NestedMap(pairs) => {
                 pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum()
             }
         };

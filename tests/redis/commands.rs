@@ -8,6 +8,9 @@
 //! | `$key` | one of the keys of the sequence |
 //! | `$list` | mostly one of two keys that are meant for that type, and otherwise `$key` |
 //! | `$timeout` | the timeout of a blocking command, or not quite one |
+//! | `$stream` | like `$list` |
+//! | `$id`, `$bound` | the id of a stream entry, or not quite one; the same, or an end of a range |
+//! | `$last` | a dollar sign |
 //! | `$value` | a value that no other command writes |
 //! | `$s`, `$ms` | a TTL of some hours, in seconds or milliseconds |
 //! | `$at_s`, `$at_ms` | an instant in the year 2100 |
@@ -28,7 +31,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::common::Value;
-use crate::templates::{bits, lists};
+use crate::templates::{bits, lists, streams};
 use crate::{Command, command};
 
 /// Each template with its weight. ` ; ` separates commands that follow one another. These are the
@@ -126,8 +129,8 @@ const TEMPLATES: &[(u32, &str)] = &[
 ];
 
 /// All templates that a transaction may contain, and all others.
-const ALL_LOCAL: &[&[(u32, &str)]] = &[LOCAL, bits::LOCAL, lists::LOCAL];
-const ALL_OTHERS: &[&[(u32, &str)]] = &[TEMPLATES, bits::OTHERS, lists::BLOCKING];
+const ALL_LOCAL: &[&[(u32, &str)]] = &[LOCAL, bits::LOCAL, lists::LOCAL, streams::LOCAL];
+const ALL_OTHERS: &[&[(u32, &str)]] = &[TEMPLATES, bits::OTHERS, lists::BLOCKING, streams::OTHERS];
 
 /// What a transaction across partitions may contain.
 const BLIND: &str = "(SET $key $value|SET $key $value EX $s|\
@@ -251,7 +254,9 @@ impl Generator {
     pub(crate) fn draw(&mut self) -> Vec<Command> {
         self.is_local = false;
         let template = self.weighted(&[ALL_LOCAL, ALL_OTHERS].concat().concat());
-        let with_spaces = |words: Command| words.iter().map(|it| it.replace('~', " ")).collect();
+        // A tilde alone is an option of XTRIM.
+        let spaced = |word: String| if word == "~" { word } else { word.replace('~', " ") };
+        let with_spaces = |words: Command| words.into_iter().map(spaced).collect();
         self.expand(template).split(" ; ").map(command).map(with_spaces).collect()
     }
 
@@ -292,6 +297,10 @@ impl Generator {
             "$key" => self.key(),
             "$list" => self.expand("({t}list|{t}list|{t}list|{t}queue|$key)"),
             "$timeout" => self.pick(&["0", "1", "0.01", "1e3", "0x1", "-1", "x"]).to_owned(),
+            "$stream" => self.expand("({t}stream|{t}stream|{t}stream|{t}stream|{t}events|$key)"),
+            "$id" => self.pick(&streams::IDS).to_owned(),
+            "$last" => String::from("$"),
+            "$bound" => self.pick(&[&streams::IDS[..], &streams::BOUNDS].concat()).to_owned(),
             "$field" => self.pick(&["a", "b", "c", "ab", "\"\""]).to_owned(),
             "$index" => self.random.random_range(-5..6).to_string(),
             "$script" => {
@@ -376,6 +385,7 @@ pub(crate) fn agrees(command: &Command, queued: &[Command], ours: &Value, redis:
         ("SCAN" | "HSCAN" | "SSCAN", Value::Array(ours), Value::Array(redis)) => {
             ours[0] == redis[0] && sorted(ours[1].array()) == sorted(redis[1].array())
         }
+        ("XINFO" | "XPENDING", ..) => streams::agrees(name, ours, redis),
         _ => ours == redis,
     }
 }

@@ -6,6 +6,7 @@
 //! the same form. The other kinds are made of [`Trees`].
 
 pub(crate) mod list;
+pub(crate) mod stream;
 mod trees;
 
 use std::collections::BTreeMap;
@@ -174,15 +175,17 @@ impl Collection {
     }
 }
 
-/// A value as protocols other than RESP show it: a string as it is, a hash as a JSON object, and a
-/// set or list as a JSON array. Bytes that are not UTF-8 stay as they are, so nothing is lost.
+/// A value as protocols other than RESP show it: a string as it is, a hash or stream as a JSON
+/// object, and a set or list as a JSON array. Bytes that are not UTF-8 stay as they are, so nothing
+/// is lost.
 pub fn shown(entry: &Entry) -> Bytes {
     let kind = Kind::of(entry);
     let (open, close) = match kind {
         Kind::String => return entry.payload.clone(),
         Kind::Hash => (b'{', b'}'),
         Kind::List => return list::shown(&Trees::decode(&entry.payload)),
-        Kind::Set | Kind::SortedSet | Kind::Stream => (b'[', b']'),
+        Kind::Stream => return stream::shown(&Trees::decode(&entry.payload)),
+        Kind::Set | Kind::SortedSet => (b'[', b']'),
     };
     let mut text = vec![open];
     for (name, value) in members(kind, &entry.payload) {
@@ -199,17 +202,16 @@ pub fn shown(entry: &Entry) -> Bytes {
     text.into()
 }
 
-/// The text that search indexes: a string itself, the values of a hash, or the members of another
-/// collection, one on each line. Those that are not UTF-8 are left out.
+/// The text that search indexes: a string itself, the values of a hash or stream, or the members of
+/// another collection, one on each line. Those that are not UTF-8 are left out.
 pub(crate) fn searchable(entry: &Entry) -> Bytes {
     let (kind, payload) = (Kind::of(entry), &entry.payload);
     match kind {
         Kind::String => payload.clone(),
         Kind::Hash => lines(members(kind, payload).map(|(_, value)| value)),
         Kind::List => lines(list::elements(&Trees::decode(payload))),
-        Kind::Set | Kind::SortedSet | Kind::Stream => {
-            lines(members(kind, payload).map(|(name, _)| name))
-        }
+        Kind::Stream => lines(stream::values(&Trees::decode(payload))),
+        Kind::Set | Kind::SortedSet => lines(members(kind, payload).map(|(name, _)| name)),
     }
 }
 
@@ -219,9 +221,8 @@ pub(crate) fn length(entry: &Entry) -> Option<usize> {
     match kind {
         Kind::String => None,
         Kind::List => Some(Trees::decode(payload).len(list::ELEMENTS)),
-        Kind::Hash | Kind::Set | Kind::SortedSet | Kind::Stream => {
-            Some(members(kind, payload).count())
-        }
+        Kind::Stream => Some(Trees::decode(payload).len(stream::ENTRIES)),
+        Kind::Hash | Kind::Set | Kind::SortedSet => Some(members(kind, payload).count()),
     }
 }
 

@@ -11,6 +11,8 @@ pub mod released;
 pub(super) mod subcommands;
 mod table;
 
+use std::ops::Range;
+
 pub(crate) use control::Control;
 use table::COUNT;
 pub(crate) use table::{TABLE, find};
@@ -19,6 +21,8 @@ use super::eval::Handler;
 use super::{Arguments, Refusal, Value, error, wrong_number};
 use crate::api::Role;
 use released::Verb;
+
+type KeyFinder = fn(Arguments<'_>) -> Range<usize>;
 
 /// One row of the table.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +36,8 @@ pub(crate) struct Command {
     pub(crate) keys: (i8, i8, i8),
     /// The index of an argument that says how many keys follow it.
     key_count_at: Option<usize>,
+    /// Finds the keys of a command that has them after a keyword.
+    key_finder: Option<KeyFinder>,
     pub(crate) group: Group,
     /// The role that it needs; `None` = it needs no authentication.
     pub(crate) role: Option<Role>,
@@ -148,6 +154,7 @@ impl Command {
             arity,
             keys: (0, 0, 0),
             key_count_at: None,
+            key_finder: None,
             group: Group::Read,
             role: Some(Role::Read),
             feature_level: 2,
@@ -192,7 +199,9 @@ impl Command {
     ) -> impl Iterator<Item = usize> + use<> {
         let [first, last, step] =
             [self.keys.0, self.keys.1, self.keys.2].map(|it| usize::from(it.unsigned_abs()));
-        let fixed = if step == 0 {
+        let fixed = if let Some(find) = self.key_finder {
+            find(arguments)
+        } else if step == 0 {
             0..0
         } else {
             let end = if self.keys.1 < 0 { arguments.len() + 1 - last } else { last + 1 };
@@ -242,6 +251,10 @@ impl Command {
     /// Replaces the fixed positions. Call [`Self::keys`] afterwards if it has some as well.
     pub(super) const fn counted_keys(self, index: usize) -> Self {
         Self { key_count_at: Some(index), ..self.keys(0, 0, 0) }
+    }
+
+    pub(super) const fn found_keys(self, find: KeyFinder) -> Self {
+        Self { key_finder: Some(find), ..self.keys(0, 0, 0) }
     }
 
     pub(super) const fn script(self) -> Self {

@@ -12,7 +12,6 @@ const ADMIN: &str = "it comes in a later version; use INFO";
 const SEARCH: &str = "use KV.SEARCH, which finds values by their words or meaning";
 const OWN: &str = "it comes in a later version; use RING over newline-JSON on this port";
 const SORTED: &str = "it is not planned; keep scores in a hash, and sort in the client";
-const STREAMS: &str = "it is not planned; use one key per entry";
 const GEO: &str = "it is not planned; store positions in values";
 const FUNCTIONS: &str = "there are no functions; use EVAL";
 const SORT: &str = "it is not planned; sort in the client";
@@ -72,8 +71,4 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
     (Never(HYPERLOGLOG), &["pfdebug", "pfselftest"]),
     (Never(SORT), &["sort", "sort_ro"]),
     (Later(SHARDED), &["spublish", "ssubscribe", "sunsubscribe"]),
-    (Never(STREAMS), &[
-        "xack", "xadd", "xautoclaim", "xclaim", "xdel", "xgroup", "xinfo", "xlen", "xpending",
-        "xrange", "xread", "xreadgroup", "xrevrange", "xsetid", "xtrim",
-    ]),
 ];

@@ -95,3 +95,19 @@ pub(super) const SCRIPT: &[Subcommand] = &[
     sub("kill", 2, "", "returns NOTBUSY: a script ends at its instruction limit"),
     sub("load", 3, "script", "caches a script on every node; returns its digest"),
 ];
+
+pub(in crate::redis) const XGROUP: &[Subcommand] = &[
+    sub("create", -5, "key group id|$ [MKSTREAM] [ENTRIESREAD count]", "creates a consumer group"),
+    sub("createconsumer", 5, "key group consumer", "creates a consumer"),
+    sub("delconsumer", 5, "key group consumer", "deletes a consumer and its pending entries"),
+    sub("destroy", 4, "key group", "deletes a group"),
+    HELP,
+    sub("setid", -5, "key group id|$ [ENTRIESREAD count]", "sets the id after which a group reads"),
+];
+
+pub(in crate::redis) const XINFO: &[Subcommand] = &[
+    sub("consumers", 4, "key group", "lists the consumers of a group"),
+    sub("groups", 3, "key", "lists the groups of a stream"),
+    HELP,
+    sub("stream", -3, "key [FULL [COUNT count]]", "describes a stream"),
+];

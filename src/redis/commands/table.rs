@@ -2,7 +2,9 @@
 
 use super::refused::REFUSED;
 use super::{Command, Group, Route, control};
-use crate::redis::eval::{bits, hashes, hyperloglog, inspection, keys, lists, sets, strings};
+use crate::redis::eval::{
+    bits, hashes, hyperloglog, inspection, keys, lists, sets, streams, strings,
+};
 use crate::redis::script;
 
 /// The served commands, by the documentation groups of Redis.
@@ -14,6 +16,7 @@ const FAMILIES: &[(&str, &[Command])] = &[
     ("list", lists::COMMANDS),
     ("list", lists::BLOCKING),
     ("set", sets::COMMANDS),
+    ("stream", streams::COMMANDS),
     ("generic", keys::COMMANDS),
     ("generic", inspection::COMMANDS),
     ("generic", control::KEYSPACE),
@@ -129,7 +132,9 @@ mod tests {
             assert!(!command.summary.is_empty(), "{}", command.name);
             let keyless = [Control::Flushall, Control::Flushdb, Control::Publish];
             let is_keyless = keyless.into_iter().any(|control| command.is(control));
-            let has_keys = command.keys.2 > 0 || command.key_count_at.is_some();
+            let has_keys = command.keys.2 > 0
+                || command.key_count_at.is_some()
+                || command.key_finder.is_some();
             assert!(has_keys || is_keyless || !command.group.is_write(), "{}", command.name);
         }
     }

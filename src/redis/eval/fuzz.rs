@@ -15,12 +15,13 @@ use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, Glob, commands};
 use crate::time::Hlc;
 
-const WORDS: &str = "string hash set list none \
+const WORDS: &str = "string hash set list stream none \
     0 1 2 -1 -2 7 2147483648 9223372036854775807 \
     -9223372036854775807 -9223372036854775808 9223372036854775 18446744073709551615 0.5 1e4932 \
     -1e-4951 inf nan NX XX GT LT GET EX PX EXAT PXAT KEEPTTL PERSIST MATCH COUNT LIMIT NOVALUES \
     WITHVALUES LEFT RIGHT BEFORE AFTER RANK MAXLEN \
     BIT BYTE AND NOT SET INCRBY OVERFLOW SAT i64 u63 #1 REPLACE DB USAGE ENCODING \
+    STREAMS MINID ~ - + $ > * 1-* (1 FORCE FULL \
     a b *[a-";
 const PAYLOADS: &[&[u8]] =
     &[b"\x03\x00\x01a\x00\x01b\x00\x01a", b"\x01a\x0212\x01b\x00", b"\x00\x01a\x02bc", b"10"];
@@ -57,7 +58,7 @@ fn every_command_survives_hostile_arguments_and_damaged_values() {
             }
         }
         let transaction = builder.into_block([].into(), 10_000);
-        let kinds = [Kind::String, Kind::Hash, Kind::Set, Kind::List];
+        let kinds = [Kind::String, Kind::Hash, Kind::Set, Kind::List, Kind::Stream];
         let stored = kinds.map(|kind| entry(kind, mutate(&mut random, PAYLOADS)));
         let keys = transaction.keys.iter().map(|key| {
             let entry = stored.iter().find(|entry| key.bytes == Kind::of(entry).name());

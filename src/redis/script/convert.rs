@@ -51,6 +51,12 @@ pub(super) fn statement(guard: &Guard<'_>, arguments: &[Object<'_>]) -> Checked<
 /// The reply of a command, as a script sees it.
 pub(super) fn to_lua(guard: &Guard<'_>, protocol: Protocol, value: &Value) -> Checked<mlua::Value> {
     let (is_three, convert) = (protocol == Protocol::Three, |it| to_lua(guard, protocol, it));
+    let nested = |pairs: &[(Value, Value)]| {
+        let pair = |(name, value): &(Value, Value)| {
+            guard.array([name, value].into_iter().map(|it| to_lua(guard, protocol, it)))
+        };
+        guard.array(pairs.iter().map(pair))
+    };
     match value {
         Value::Null | Value::NullArray if is_three => Ok(mlua::Value::Nil),
         Value::Null | Value::NullArray => Ok(mlua::Value::Boolean(false)),
@@ -67,16 +73,15 @@ pub(super) fn to_lua(guard: &Guard<'_>, protocol: Protocol, value: &Value) -> Ch
             }
             guard.record("set", mlua::Value::Table(set))
         }
-        Value::Map(pairs) if is_three => {
+        Value::Map(pairs) | Value::NestedMap(pairs) if is_three => {
             let map = guard.table(0)?;
             for (name, value) in pairs {
                 guard.set(&map, convert(name)?, convert(value)?)?;
             }
             guard.record("map", mlua::Value::Table(map))
         }
-        Value::Pairs(pairs) if is_three => guard.array(
-            pairs.iter().map(|(name, value)| guard.array([name, value].into_iter().map(convert))),
-        ),
+        Value::Pairs(pairs) if is_three => nested(pairs),
+        Value::NestedMap(pairs) => nested(pairs),
         Value::Array(items) | Value::Set(items) => guard.array(items.iter().map(convert)),
         Value::Map(pairs) | Value::Pairs(pairs) => {
             let item =

@@ -108,8 +108,11 @@ impl Writer<'_> {
                     self.value(item);
                 }
             }
-            Value::Map(pairs) | Value::Pairs(pairs) => {
-                let is_nested = matches!(value, Value::Pairs(_)) && !is_two;
+            Value::Map(pairs) | Value::Pairs(pairs) | Value::NestedMap(pairs) => {
+                let is_nested = matches!(
+                    (value, is_two),
+                    (Value::Pairs(_), false) | (Value::NestedMap(_), true)
+                );
                 let head = if is_nested { Self::array } else { Self::map };
                 head(self, pairs.len());
                 for (name, item) in pairs {

@@ -2,3 +2,4 @@
 
 pub(crate) mod bits;
 pub(crate) mod lists;
+pub(crate) mod streams;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{Parser, not_supported};
-use crate::api::collection::{Collection, Kind, list};
+use crate::api::collection::{Collection, Kind, list, stream};
 use crate::api::{Command, Condition, Fault};
 use crate::wire::check;
 use crate::wire::json::fields::{Field, Fields, bad};
@@ -19,10 +19,14 @@ impl Parser<'_> {
         let missing = || bad("Missing key or value".to_string());
         let key = self.key()?.ok_or_else(missing)?;
         let text = self.bytes_of(self.fields.raw(Field::Value).ok_or_else(missing)?)?;
-        let payload = parse(kind, &text).filter(|it| !it.is_empty()).ok_or_else(|| {
-            let form = if kind == Kind::Hash { "object" } else { "array" };
-            bad(format!("a {} must be a JSON {form} of strings, and not empty", kind.name()))
-        })?;
+        let payload = if kind == Kind::Stream {
+            parse_stream(&text, self.value_bytes_max)?
+        } else {
+            parse(kind, &text).filter(|it| !it.is_empty()).ok_or_else(|| {
+                let form = if kind == Kind::Hash { "object" } else { "array" };
+                bad(format!("a {} must be a JSON {form} of strings, and not empty", kind.name()))
+            })?
+        };
         let payload = check::value(payload, self.value_bytes_max)?;
         Ok(Command::SetCollection { key, kind, payload, expiry: self.fields.expiry()?, condition })
     }
@@ -51,6 +55,14 @@ fn parse(kind: Kind, text: &[u8]) -> Option<Bytes> {
         Kind::List => Some(list::encode(array()?)),
         Kind::String | Kind::SortedSet | Kind::Stream => None,
     }
+}
+
+fn parse_stream(text: &[u8], bytes_max: usize) -> Result<Bytes, Fault> {
+    let invalid =
+        |reason: &str| bad(format!("the value is not a stream as GET shows it: {reason}"));
+    let document: stream::Document =
+        serde_json::from_slice(text).map_err(|error| invalid(&error.to_string()))?;
+    Ok(document.into_trees(bytes_max).map_err(invalid)?.encode())
 }
 
 fn encode(kind: Kind, members: impl IntoIterator<Item = (Bytes, Bytes)>) -> Bytes {

@@ -1,0 +1,227 @@
+//! The commands that add, read and delete entries, without regard to groups.
+
+use super::ids::{self, NewId};
+use super::stream::{Order, Stream, open};
+use super::{count_at, unsigned_at};
+use crate::api::Fault;
+use crate::api::collection::stream::{Id, encode_fields};
+use crate::redis::eval::{Keyspace, Outcome};
+use crate::redis::{Arguments, Refusal, Value, error, syntax_error, wrong_number};
+
+/// The entries that approximate trimming removes at a time: a node of Redis's radix tree.
+pub(super) const TRIM_STEP: usize = 100;
+/// The most that it removes without a LIMIT, as in Redis.
+const TRIM_LIMIT: u64 = 10_000;
+
+/// The options of XADD and XTRIM.
+#[derive(Default)]
+struct Options {
+    threshold: Option<Threshold>,
+    is_approximate: bool,
+    /// 0 = none.
+    limit: Option<u64>,
+    needs_stream: bool,
+    /// The id of XADD, and the index of its first field.
+    entry: Option<(NewId, usize)>,
+}
+
+#[derive(Clone, Copy)]
+enum Threshold {
+    Length(u64),
+    Id(Id),
+}
+
+pub(super) fn add(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+    let options = Options::parse(arguments)?;
+    let has_fields = |&(_, at): &(NewId, usize)| {
+        at < arguments.len() && (arguments.len() - at).is_multiple_of(2)
+    };
+    let (new_id, fields_at) =
+        options.entry.filter(has_fields).ok_or_else(|| wrong_number("xadd"))?;
+    if new_id == NewId::Exact(Id::MIN) {
+        return Err(error("The ID specified in XADD must be greater than 0-0"));
+    }
+    open(keyspace, &arguments.key(1)?, |stream| {
+        if options.needs_stream && !stream.exists() {
+            return Ok(Value::Null);
+        }
+        let mut metadata = stream.metadata()?;
+        if metadata.last_id == Id::MAX {
+            let text = "The stream has exhausted the last possible ID, unable to add more items";
+            return Err(error(text));
+        }
+        metadata.last_id = new_id.after(metadata.last_id, stream.now_ms).ok_or_else(|| {
+            error("The ID specified in XADD is equal or smaller than the target stream top item")
+        })?;
+        metadata.entries_added = metadata.entries_added.saturating_add(1);
+        stream.append(metadata.last_id, encode_fields(arguments.bytes_from(fields_at)))?;
+        stream.set_metadata(metadata)?;
+        options.trim(stream)?;
+        Ok(ids::reply(metadata.last_id))
+    })
+}
+
+pub(super) fn trim(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+    let options = Options::parse(arguments)?;
+    open(keyspace, &arguments.key(1)?, |stream| Ok(Value::count(options.trim(stream)?)))
+}
+
+pub(super) fn length(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+    open(keyspace, &arguments.key(1)?, |stream| Ok(Value::count(stream.len())))
+}
+
+pub(super) fn range(keyspace: &mut Keyspace, arguments: Arguments<'_>, order: Order) -> Outcome {
+    let bounds = if order == Order::Ascending { [2, 3] } else { [3, 2] };
+    let interval = ids::interval(bounds.map(|index| arguments.at(index)))?;
+    let mut count = usize::MAX;
+    for index in (4..arguments.len()).step_by(2) {
+        if !arguments.is(index, "count") || index + 1 == arguments.len() {
+            return Err(syntax_error());
+        }
+        count = count_at(arguments, index + 1)?;
+    }
+    open(keyspace, &arguments.key(1)?, |stream| {
+        if count == 0 && stream.exists() {
+            return Ok(Value::NullArray);
+        }
+        let entries = stream.entries(interval, count, order)?;
+        Ok(Value::Array(stream.replies(&entries)?))
+    })
+}
+
+pub(super) fn delete(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+    open(keyspace, &arguments.key(1)?, |stream| {
+        if !stream.exists() {
+            return Ok(Value::count(0));
+        }
+        let (mut metadata, mut deleted) = (stream.metadata()?, 0);
+        for id in ids::all_from(arguments, 2)? {
+            if stream.remove(id)? {
+                metadata.max_deleted_id = metadata.max_deleted_id.max(id);
+                deleted += 1;
+            }
+        }
+        if deleted > 0 {
+            stream.set_metadata(metadata)?;
+        }
+        Ok(Value::count(deleted))
+    })
+}
+
+pub(super) fn set_id(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+    let too_small = |than| error(&format!("The ID specified in XSETID is smaller than {than}"));
+    let last_id = ids::exact(arguments.at(2))?;
+    let (mut entries_added, mut max_deleted_id) = (None, Id::MIN);
+    for index in (3..arguments.len()).step_by(2) {
+        let has_value = index + 1 < arguments.len();
+        if has_value && arguments.is(index, "entriesadded") {
+            entries_added =
+                Some(unsigned_at(arguments, index + 1, "entries_added must be positive")?);
+        } else if has_value && arguments.is(index, "maxdeletedid") {
+            max_deleted_id = ids::exact(arguments.at(index + 1))?;
+            if last_id < max_deleted_id {
+                return Err(too_small("the provided max_deleted_entry_id"));
+            }
+        } else {
+            return Err(syntax_error());
+        }
+    }
+    open(keyspace, &arguments.key(1)?, |stream| {
+        if !stream.exists() {
+            return Err(error("no such key"));
+        }
+        let mut metadata = stream.metadata()?;
+        if Some(last_id) < stream.id_at(stream.len().saturating_sub(1))? {
+            return Err(too_small("the target stream top item"));
+        }
+        if entries_added.is_some_and(|added| added < stream.len() as u64) {
+            return Err(error(
+                "The entries_added specified in XSETID is smaller than the target stream length",
+            ));
+        }
+        metadata.last_id = last_id;
+        metadata.entries_added = entries_added.unwrap_or(metadata.entries_added);
+        if max_deleted_id != Id::MIN {
+            metadata.max_deleted_id = max_deleted_id;
+        }
+        stream.set_metadata(metadata)?;
+        Ok(Value::ok())
+    })
+}
+
+impl Options {
+    fn parse(arguments: Arguments<'_>) -> Result<Self, Refusal> {
+        let is_add = arguments.is(0, "xadd");
+        let (mut options, mut index) = (Self::default(), 2);
+        while index < arguments.len() && options.entry.is_none() {
+            let has_value = index + 1 < arguments.len();
+            if has_value && (arguments.is(index, "maxlen") || arguments.is(index, "minid")) {
+                index = options.parse_threshold(arguments, index)?;
+            } else if has_value && arguments.is(index, "limit") {
+                index += 1;
+                let text = "The LIMIT argument must be >= 0.";
+                options.limit = Some(unsigned_at(arguments, index, text)?);
+            } else if !is_add {
+                return Err(syntax_error());
+            } else if arguments.is(index, "nomkstream") {
+                options.needs_stream = true;
+            } else {
+                options.entry = Some((NewId::parse(arguments.at(index))?, index + 1));
+            }
+            index += 1;
+        }
+        let conflict = if options.threshold.is_none() && options.limit > Some(0) {
+            "LIMIT cannot be used without specifying a trimming strategy"
+        } else if options.threshold.is_none() && !is_add {
+            "XTRIM must be called with a trimming strategy"
+        } else if options.limit.is_some() && !options.is_approximate {
+            "LIMIT cannot be used without the special ~ option"
+        } else {
+            return Ok(options);
+        };
+        Err(error(&format!("syntax error, {conflict}")))
+    }
+
+    /// Reads the MAXLEN or MINID at `index`, and returns the index of its last word.
+    fn parse_threshold(
+        &mut self,
+        arguments: Arguments<'_>,
+        index: usize,
+    ) -> Result<usize, Refusal> {
+        if self.threshold.is_some() {
+            let text = "syntax error, MAXLEN and MINID options at the same time are not compatible";
+            return Err(error(text));
+        }
+        let sign = Some(arguments.at(index + 1)).filter(|_| index + 2 < arguments.len());
+        self.is_approximate = matches!(sign, Some(b"~"));
+        let last = index + 1 + usize::from(matches!(sign, Some(b"~" | b"=")));
+        self.threshold = Some(if arguments.is(index, "maxlen") {
+            Threshold::Length(unsigned_at(arguments, last, "The MAXLEN argument must be >= 0.")?)
+        } else {
+            Threshold::Id(ids::exact(arguments.at(last))?)
+        });
+        Ok(last)
+    }
+
+    /// Deletes the entries beyond the threshold, and returns their number.
+    fn trim(&self, stream: &mut Stream<'_, '_>) -> Result<usize, Fault> {
+        let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
+        let mut count = match self.threshold {
+            None => return Ok(0),
+            Some(Threshold::Length(length)) => stream.len().saturating_sub(size(length)),
+            Some(Threshold::Id(id)) => stream.rank(id)?,
+        };
+        if self.is_approximate {
+            let limit = self.limit.unwrap_or(TRIM_LIMIT);
+            if limit > 0 {
+                count = count.min(size(limit));
+            }
+            // The last step of a stream may be short.
+            if count < stream.len() {
+                count -= count % TRIM_STEP;
+            }
+        }
+        stream.remove_oldest(count)?;
+        Ok(count)
+    }
+}

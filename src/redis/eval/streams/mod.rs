@@ -1,0 +1,127 @@
+//! The commands on streams and their consumer groups.
+//!
+//! No handler waits: with `BLOCK`, a read that finds nothing replies null, as it does in MULTI.
+
+mod claims;
+mod entries;
+mod groups;
+mod ids;
+mod info;
+mod pending;
+mod progress;
+pub(crate) mod reads;
+mod stream;
+#[cfg(test)]
+mod tests;
+
+use crate::redis::commands::{Command, read, removal, subcommands, write};
+use crate::redis::{Arguments, Refusal, Value, error};
+
+/// Longest part of an argument that an error quotes, in bytes.
+const SHOWN_BYTES_MAX: usize = 128;
+
+pub(in crate::redis) const COMMANDS: &[Command] = &[
+    removal("xack", -4, pending::acknowledge)
+        .since(3)
+        .says("key group id [id ...]", "acknowledges entries; returns how many were pending"),
+    write("xadd", -5, entries::add).since(3).says(
+        "key [NOMKSTREAM] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value \
+         [field value ...]",
+        "appends an entry; returns its id",
+    ),
+    write("xautoclaim", -6, claims::claim_idle).since(3).says(
+        "key group consumer min-idle-time start [COUNT count] [JUSTID]",
+        "finds idle pending entries and gives them to a consumer",
+    ),
+    write("xclaim", -6, claims::claim).since(3).says(
+        "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-ms] [RETRYCOUNT count] \
+         [FORCE] [JUSTID] [LASTID id]",
+        "gives pending entries to a consumer",
+    ),
+    removal("xdel", -3, entries::delete)
+        .since(3)
+        .says("key id [id ...]", "deletes entries; returns how many existed"),
+    XGROUP,
+    XINFO,
+    read("xlen", 2, entries::length).since(3).says("key", "returns the number of entries"),
+    read("xpending", -3, pending::list).since(3).says(
+        "key group [[IDLE min-idle-time] start end count [consumer]]",
+        "returns the entries that a group has not acknowledged",
+    ),
+    read("xrange", -4, |keyspace, it| entries::range(keyspace, it, stream::Order::Ascending))
+        .since(3)
+        .says("key start end [COUNT count]", "returns the entries between two ids"),
+    read("xread", -4, reads::read).found_keys(reads::key_indexes).since(3).says(
+        "[COUNT count] [BLOCK ms] STREAMS key [key ...] id [id ...]",
+        "returns the entries after an id, from each stream",
+    ),
+    write("xreadgroup", -7, reads::read).found_keys(reads::key_indexes).since(3).says(
+        "GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key [key ...] id [id ...]",
+        "delivers new entries to a consumer, or its pending entries again",
+    ),
+    read("xrevrange", -4, |keyspace, it| entries::range(keyspace, it, stream::Order::Descending))
+        .since(3)
+        .says("key end start [COUNT count]", "like XRANGE, from the highest id down"),
+    write("xsetid", -3, entries::set_id).since(3).says(
+        "key last-id [ENTRIESADDED count] [MAXDELETEDID id]",
+        "sets the last id and the counters of a stream",
+    ),
+    removal("xtrim", -4, entries::trim).since(3).says(
+        "key MAXLEN|MINID [=|~] threshold [LIMIT count]",
+        "deletes the oldest entries; returns how many",
+    ),
+];
+
+const XGROUP: Command = write("xgroup", -2, groups::manage)
+    .keys(2, 2, 1)
+    .with(subcommands::XGROUP)
+    .since(3)
+    .says("subcommand [argument ...]", "manages consumer groups and their consumers");
+
+const XINFO: Command = read("xinfo", -2, info::describe)
+    .keys(2, 2, 1)
+    .with(subcommands::XINFO)
+    .since(3)
+    .says("subcommand [argument ...]", "describes a stream, its groups or their consumers");
+
+/// A stored count or time as a reply.
+fn number(number: u64) -> Value {
+    Value::Integer(i64::try_from(number).unwrap_or(i64::MAX))
+}
+
+/// A count in which a negative number means 0.
+fn count_at(arguments: Arguments<'_>, index: usize) -> Result<usize, Refusal> {
+    Ok(usize::try_from(arguments.integer(index)?).unwrap_or(0))
+}
+
+/// A number that must not be negative, with the error if it is.
+fn unsigned_at(arguments: Arguments<'_>, index: usize, text: &str) -> Result<u64, Refusal> {
+    u64::try_from(arguments.integer(index)?).ok().ok_or_else(|| error(text))
+}
+
+/// An argument as an error quotes it.
+fn quoted(arguments: Arguments<'_>, index: usize) -> String {
+    let bytes = arguments.at(index);
+    format!("'{}'", String::from_utf8_lossy(bytes.get(..SHOWN_BYTES_MAX).unwrap_or(bytes)))
+}
+
+/// The error of XGROUP and XINFO for a bad option.
+fn bad_option(arguments: Arguments<'_>) -> Refusal {
+    let (name, subcommand) = (arguments.shown(0, SHOWN_BYTES_MAX), quoted(arguments, 1));
+    error(&format!(
+        "unknown subcommand or wrong number of arguments for {subcommand}. Try {} HELP.",
+        name.to_ascii_uppercase()
+    ))
+}
+
+/// The error of XGROUP and XINFO for a group that does not exist.
+fn no_group(arguments: Arguments<'_>) -> Refusal {
+    let (key, group) = (quoted(arguments, 2), quoted(arguments, 3));
+    Refusal::Text(format!("NOGROUP No such consumer group {group} for key name {key}"))
+}
+
+/// The same for the commands that start with a key and a group.
+fn no_key_or_group(arguments: Arguments<'_>) -> Refusal {
+    let (key, group) = (quoted(arguments, 1), quoted(arguments, 2));
+    Refusal::Text(format!("NOGROUP No such key {key} or consumer group {group}"))
+}
