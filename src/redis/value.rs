@@ -27,8 +27,8 @@ pub(crate) enum Value {
     Pairs(Vec<(Self, Self)>),
     /// The receivers of the published message with this index, which are counted after the commit.
     Receivers(usize),
-    /// A type that only RESP3 has, with the value that RESP2 shows instead. Scripts return it. It
-    /// needs feature level 3 to be stored or sent to a peer.
+    /// A type that only RESP3 has, with the value that RESP2 shows instead. It needs feature
+    /// level 3 to be stored or sent to a peer.
     Typed(Type, Box<Self>),
     /// A map in RESP3, and an array of pairs in RESP2. It needs feature level 3, as do the commands
     /// that return it.

@@ -6,7 +6,8 @@
 //! | word | becomes |
 //! | --- | --- |
 //! | `$key` | one of the keys of the sequence |
-//! | `$list` | mostly one of two keys that are meant for that type, and otherwise `$key` |
+//! | `$list`, `$zset` | mostly one of two keys that are meant for that type; otherwise `$key` |
+//! | `$score`, `$edge`, `$lex` | a score; a bound of a range of scores; one of names |
 //! | `$timeout` | the timeout of a blocking command, or not quite one |
 //! | `$stream` | like `$list` |
 //! | `$id`, `$bound` | the id of a stream entry, or not quite one; the same, or an end of a range |
@@ -31,7 +32,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::common::Value;
-use crate::templates::{bits, lists, streams};
+use crate::templates::{bits, lists, sorted_sets, streams};
 use crate::{Command, command};
 
 /// Each template with its weight. ` ; ` separates commands that follow one another. These are the
@@ -129,8 +130,10 @@ const TEMPLATES: &[(u32, &str)] = &[
 ];
 
 /// All templates that a transaction may contain, and all others.
-const ALL_LOCAL: &[&[(u32, &str)]] = &[LOCAL, bits::LOCAL, lists::LOCAL, streams::LOCAL];
-const ALL_OTHERS: &[&[(u32, &str)]] = &[TEMPLATES, bits::OTHERS, lists::BLOCKING, streams::OTHERS];
+const ALL_LOCAL: &[&[(u32, &str)]] =
+    &[LOCAL, bits::LOCAL, lists::LOCAL, sorted_sets::LOCAL, streams::LOCAL];
+const ALL_OTHERS: &[&[(u32, &str)]] =
+    &[TEMPLATES, bits::OTHERS, lists::BLOCKING, sorted_sets::BLOCKING, streams::OTHERS];
 
 /// What a transaction across partitions may contain.
 const BLIND: &str = "(SET $key $value|SET $key $value EX $s|\
@@ -141,7 +144,7 @@ const BLIND: &str = "(SET $key $value|SET $key $value EX $s|\
 const READ: &str = "(GET $key|MGET $key $key|HGETALL $key|SUNION $key $key|TTL $key|TYPE $key)";
 
 /// Scripts for two keys and two arguments. A tilde stands for a space.
-const SCRIPTS: [&str; 14] = [
+const SCRIPTS: [&str; 15] = [
     // Redis converts 2^63 to an integer with a C cast, whose result depends on the processor.
     "return~math.min(redis.call('incrby',KEYS[1],ARGV[1]),2^62)",
     "return~redis.pcall('hset',KEYS[1],ARGV[2],ARGV[1])",
@@ -157,6 +160,7 @@ const SCRIPTS: [&str; 14] = [
     "redis.call('append',KEYS[1],'x')~error('stop')",
     "undefined=redis.call('exists',KEYS[1])",
     "return~redis.call('get',KEYS[1],{})",
+    "redis.setresp(3)~return~redis.call('zincrby',KEYS[1],0.25,ARGV[2]).double*4>1",
 ];
 
 /// Scripts that take two keys and a value as arguments, and use keys that they did not declare.
@@ -296,6 +300,10 @@ impl Generator {
         match word {
             "$key" => self.key(),
             "$list" => self.expand("({t}list|{t}list|{t}list|{t}queue|$key)"),
+            "$zset" => self.expand("({t}zset|{t}zset|{t}zset|{t}board|$key)"),
+            "$score" => self.pick(sorted_sets::SCORES).to_owned(),
+            "$edge" => self.pick(sorted_sets::SCORE_BOUNDS).to_owned(),
+            "$lex" => self.pick(sorted_sets::NAME_BOUNDS).to_owned(),
             "$timeout" => self.pick(&["0", "1", "0.01", "1e3", "0x1", "-1", "x"]).to_owned(),
             "$stream" => self.expand("({t}stream|{t}stream|{t}stream|{t}stream|{t}events|$key)"),
             "$id" => self.pick(&streams::IDS).to_owned(),
@@ -352,7 +360,8 @@ impl Generator {
 /// commands since MULTI.
 pub(crate) fn agrees(command: &Command, queued: &[Command], ours: &Value, redis: &Value) -> bool {
     let name = command[0].as_str();
-    let has_pairs = matches!(name, "HGETALL" | "HSCAN") || command.contains(&"WITHVALUES".into());
+    let has_pairs = matches!(name, "HGETALL" | "HSCAN")
+        || command.iter().any(|word| word == "WITHVALUES" || word == "WITHSCORES");
     let sorted = |items: &[Value]| {
         let chunks = items.chunks(if has_pairs { 2 } else { 1 });
         let mut items: Vec<String> = chunks.map(|chunk| format!("{chunk:?}")).collect();
@@ -378,7 +387,7 @@ pub(crate) fn agrees(command: &Command, queued: &[Command], ours: &Value, redis:
         }
         (
             "KEYS" | "HGETALL" | "HKEYS" | "HVALS" | "HRANDFIELD" | "SMEMBERS" | "SPOP"
-            | "SRANDMEMBER" | "SINTER" | "SUNION" | "SDIFF",
+            | "SRANDMEMBER" | "SINTER" | "SUNION" | "SDIFF" | "ZRANDMEMBER",
             Value::Array(ours),
             Value::Array(redis),
         ) => sorted(ours) == sorted(redis),

@@ -102,6 +102,7 @@ fn run(kind: Kind, generator: &mut Generator, nodes: &[Node], reference: &Refere
         let names = ["GET", "HGETALL", "SMEMBERS", "PEXPIRETIME"];
         last.extend(names.map(|name| vec![name.to_owned(), key.to_string()]));
         last.push(["LRANGE", &key, "0", "-1"].map(String::from).into());
+        last.push(["ZRANGE", &key, "0", "-1", "WITHSCORES"].map(String::from).into());
         last.push(["XINFO", "STREAM", &key, "FULL", "COUNT", "0"].map(String::from).into());
     }
     last.extend(["KEYS *", "FLUSHALL"].map(command));

@@ -375,6 +375,7 @@ pub(crate) fn no_floats(file: &File) -> Vec<String> {
         "src/redis/script/",
         "src/redis/numbers/double.rs",
         "src/redis/eval/hyperloglog/estimate.rs",
+        "src/api/collection/score.rs",
     ];
     let is_exempt = exempt.iter().any(|path| file.path.starts_with(path));
     let decides = file.is_pure() && file.module() != "wire" && !is_exempt;

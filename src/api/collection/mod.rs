@@ -6,6 +6,8 @@
 //! the same form. The other kinds are made of [`Trees`].
 
 pub(crate) mod list;
+mod score;
+pub(crate) mod sorted_set;
 pub(crate) mod stream;
 mod trees;
 
@@ -14,6 +16,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use score::Score;
 pub(crate) use trees::{Pair, Tree, Trees};
 
 use crate::causality::Entry;
@@ -175,17 +178,18 @@ impl Collection {
     }
 }
 
-/// A value as protocols other than RESP show it: a string as it is, a hash or stream as a JSON
-/// object, and a set or list as a JSON array. Bytes that are not UTF-8 stay as they are, so nothing
-/// is lost.
+/// A value as protocols other than RESP show it: a string as it is, a hash, sorted set or stream as
+/// a JSON object, and a set or list as a JSON array. Bytes that are not UTF-8 stay as they are, so
+/// nothing is lost.
 pub fn shown(entry: &Entry) -> Bytes {
     let kind = Kind::of(entry);
     let (open, close) = match kind {
         Kind::String => return entry.payload.clone(),
         Kind::Hash => (b'{', b'}'),
         Kind::List => return list::shown(&Trees::decode(&entry.payload)),
+        Kind::SortedSet => return sorted_set::shown(&Trees::decode(&entry.payload)),
         Kind::Stream => return stream::shown(&Trees::decode(&entry.payload)),
-        Kind::Set | Kind::SortedSet => (b'[', b']'),
+        Kind::Set => (b'[', b']'),
     };
     let mut text = vec![open];
     for (name, value) in members(kind, &entry.payload) {
@@ -210,8 +214,9 @@ pub(crate) fn searchable(entry: &Entry) -> Bytes {
         Kind::String => payload.clone(),
         Kind::Hash => lines(members(kind, payload).map(|(_, value)| value)),
         Kind::List => lines(list::elements(&Trees::decode(payload))),
+        Kind::SortedSet => lines(sorted_set::names(&Trees::decode(payload))),
         Kind::Stream => lines(stream::values(&Trees::decode(payload))),
-        Kind::Set | Kind::SortedSet => lines(members(kind, payload).map(|(name, _)| name)),
+        Kind::Set => lines(members(kind, payload).map(|(name, _)| name)),
     }
 }
 
@@ -221,8 +226,9 @@ pub(crate) fn length(entry: &Entry) -> Option<usize> {
     match kind {
         Kind::String => None,
         Kind::List => Some(Trees::decode(payload).len(list::ELEMENTS)),
+        Kind::SortedSet => Some(Trees::decode(payload).len(sorted_set::BY_NAME)),
         Kind::Stream => Some(Trees::decode(payload).len(stream::ENTRIES)),
-        Kind::Hash | Kind::Set | Kind::SortedSet => Some(members(kind, payload).count()),
+        Kind::Hash | Kind::Set => Some(members(kind, payload).count()),
     }
 }
 

@@ -11,7 +11,6 @@ const ACL: &str =
 const ADMIN: &str = "it comes in a later version; use INFO";
 const SEARCH: &str = "use KV.SEARCH, which finds values by their words or meaning";
 const OWN: &str = "it comes in a later version; use RING over newline-JSON on this port";
-const SORTED: &str = "it is not planned; keep scores in a hash, and sort in the client";
 const GEO: &str = "it is not planned; store positions in values";
 const FUNCTIONS: &str = "there are no functions; use EVAL";
 const SORT: &str = "it is not planned; sort in the client";
@@ -33,14 +32,6 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
     ]),
     (Never(PERSISTENCE), &["bgrewriteaof", "bgsave", "lastsave", "save"]),
     (Later(SUBSTRING), &["lcs"]),
-    (Never(SORTED), &[
-        "bzmpop", "bzpopmax", "bzpopmin", "zadd", "zcard", "zcount", "zdiff", "zdiffstore",
-        "zincrby", "zinter", "zintercard", "zinterstore", "zlexcount", "zmpop", "zmscore",
-        "zpopmax", "zpopmin", "zrandmember", "zrange", "zrangebylex", "zrangebyscore",
-        "zrangestore", "zrank", "zrem", "zremrangebylex", "zremrangebyrank", "zremrangebyscore",
-        "zrevrange", "zrevrangebylex", "zrevrangebyscore", "zrevrank", "zscan", "zscore", "zunion",
-        "zunionstore",
-    ]),
     (Never(PROCESS), &["debug", "module", "shutdown"]),
     (Never(DUMPS), &["dump", "migrate", "restore"]),
     (Never(REPLICATION), &[

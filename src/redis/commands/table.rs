@@ -3,7 +3,7 @@
 use super::refused::REFUSED;
 use super::{Command, Group, Route, control};
 use crate::redis::eval::{
-    bits, hashes, hyperloglog, inspection, keys, lists, sets, streams, strings,
+    bits, hashes, hyperloglog, inspection, keys, lists, sets, sorted_sets, streams, strings,
 };
 use crate::redis::script;
 
@@ -16,6 +16,8 @@ const FAMILIES: &[(&str, &[Command])] = &[
     ("list", lists::COMMANDS),
     ("list", lists::BLOCKING),
     ("set", sets::COMMANDS),
+    ("sorted-set", sorted_sets::COMMANDS),
+    ("sorted-set", sorted_sets::BLOCKING),
     ("stream", streams::COMMANDS),
     ("generic", keys::COMMANDS),
     ("generic", inspection::COMMANDS),

@@ -1,8 +1,9 @@
-//! What the commands on hashes and on sets have in common.
+//! What the commands on hashes, sets and sorted sets have in common.
 
 use bytes::Bytes;
 
-use super::{Keyspace, Outcome};
+use super::{Keyspace, Meter, Outcome};
+use crate::api::Fault;
 use crate::api::collection::{Collection, Kind};
 use crate::hash::Key;
 use crate::redis::{Arguments, Glob, Refusal, Value, bad_cursor, error, syntax_error};
@@ -11,7 +12,7 @@ use crate::redis::{Arguments, Glob, Refusal, Value, bad_cursor, error, syntax_er
 const PATTERN_STEPS: u64 = 2_000;
 const PATTERN_BYTE_STEPS: u64 = 100;
 /// The steps for one random pick, which stand for its memory too.
-const PICK_STEPS: u64 = 16;
+pub(super) const PICK_STEPS: u64 = 16;
 
 /// Answers from the collection that the first argument names. An absent one is empty.
 pub(super) fn look(
@@ -35,42 +36,62 @@ pub(super) fn remove(keyspace: &mut Keyspace, arguments: Arguments<'_>, kind: Ki
 
 /// HSCAN and SSCAN. The first page has all members, as for a small collection in Redis.
 pub(super) fn scan(keyspace: &mut Keyspace, arguments: Arguments<'_>, kind: Kind) -> Outcome {
-    let page = |items| Value::Array(vec![Value::Bulk(Bytes::from("0")), Value::Array(items)]);
     arguments.cursor(2).ok_or_else(bad_cursor)?;
     let meter = keyspace.meter();
     let Some(collection) = keyspace.collection(&arguments.key(1)?, kind)? else {
-        return Ok(page(Vec::new()));
+        return Ok(last_page(Vec::new()));
     };
-    let (mut pattern, mut has_values) = (None, kind == Kind::Hash);
-    let mut indexes = 3..arguments.len();
-    while let Some(index) = indexes.next() {
-        if kind == Kind::Hash && arguments.is(index, "novalues") {
-            has_values = false;
-            continue;
-        }
-        let value = indexes.next().ok_or_else(syntax_error)?;
-        if arguments.is(index, "match") {
-            pattern = Some(arguments.key(value)?.bytes);
-        } else if !arguments.is(index, "count") || arguments.integer(value)? < 1 {
-            return Err(syntax_error());
-        }
-    }
-    if let Some(pattern) = &pattern {
-        let matching = collection.bytes() * (pattern.len() / 64 + 1);
-        meter.spend(PATTERN_STEPS + PATTERN_BYTE_STEPS * pattern.len() as u64 + matching as u64)?;
-    }
-    let glob = pattern.map(|pattern| Glob::new(&pattern));
+    let options = ScanOptions::parse(arguments, kind)?;
+    let glob = options.glob(&meter, collection.bytes())?;
     let mut items = Vec::new();
     for (name, value) in collection.iter() {
         if glob.as_ref().is_none_or(|glob| glob.matches(name)) {
             items.push(Value::bulk(name));
-            items.extend(has_values.then(|| Value::bulk(value)));
+            items.extend(options.has_values.then(|| Value::bulk(value)));
         }
     }
-    Ok(page(items))
+    Ok(last_page(items))
 }
 
-/// The count of SRANDMEMBER or HRANDFIELD, which must have an absolute value.
+pub(super) fn last_page(items: Vec<Value>) -> Value {
+    Value::Array(vec![Value::Bulk(Bytes::from("0")), Value::Array(items)])
+}
+
+/// The options of HSCAN, SSCAN and ZSCAN.
+pub(super) struct ScanOptions {
+    pattern: Option<Bytes>,
+    has_values: bool,
+}
+
+impl ScanOptions {
+    pub(super) fn parse(arguments: Arguments<'_>, kind: Kind) -> Result<Self, Refusal> {
+        let (mut pattern, mut has_values) = (None, kind == Kind::Hash);
+        let mut indexes = 3..arguments.len();
+        while let Some(index) = indexes.next() {
+            if kind == Kind::Hash && arguments.is(index, "novalues") {
+                has_values = false;
+                continue;
+            }
+            let value = indexes.next().ok_or_else(syntax_error)?;
+            if arguments.is(index, "match") {
+                pattern = Some(arguments.key(value)?.bytes);
+            } else if !arguments.is(index, "count") || arguments.integer(value)? < 1 {
+                return Err(syntax_error());
+            }
+        }
+        Ok(Self { pattern, has_values })
+    }
+
+    /// Compiles the pattern, if there is one, and pays for matching it against so many bytes.
+    pub(super) fn glob(&self, meter: &Meter, bytes: usize) -> Result<Option<Glob>, Fault> {
+        let Some(pattern) = &self.pattern else { return Ok(None) };
+        let matching = bytes * (pattern.len() / 64 + 1);
+        meter.spend(PATTERN_STEPS + PATTERN_BYTE_STEPS * pattern.len() as u64 + matching as u64)?;
+        Ok(Some(Glob::new(pattern)))
+    }
+}
+
+/// The count of SRANDMEMBER, HRANDFIELD or ZRANDMEMBER, which must have an absolute value.
 pub(super) fn pick_count(arguments: Arguments<'_>) -> Result<i64, Refusal> {
     let (count, most) = (arguments.integer(2)?, i64::MAX);
     if count < -most {

@@ -15,16 +15,22 @@ use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, Glob, commands};
 use crate::time::Hlc;
 
-const WORDS: &str = "string hash set list stream none \
+const WORDS: &str = "string hash set list zset stream none \
     0 1 2 -1 -2 7 2147483648 9223372036854775807 \
     -9223372036854775807 -9223372036854775808 9223372036854775 18446744073709551615 0.5 1e4932 \
     -1e-4951 inf nan NX XX GT LT GET EX PX EXAT PXAT KEEPTTL PERSIST MATCH COUNT LIMIT NOVALUES \
     WITHVALUES LEFT RIGHT BEFORE AFTER RANK MAXLEN \
     BIT BYTE AND NOT SET INCRBY OVERFLOW SAT i64 u63 #1 REPLACE DB USAGE ENCODING \
     STREAMS MINID ~ - + $ > * 1-* (1 FORCE FULL \
+    WITHSCORES BYSCORE BYLEX REV WEIGHTS AGGREGATE MIN MAX INCR CH [a -inf 0x1p-1074 \
     a b *[a-";
-const PAYLOADS: &[&[u8]] =
-    &[b"\x03\x00\x01a\x00\x01b\x00\x01a", b"\x01a\x0212\x01b\x00", b"\x00\x01a\x02bc", b"10"];
+const PAYLOADS: &[&[u8]] = &[
+    b"\x03\x00\x01a\x00\x01b\x00\x01a",
+    b"\x01a\x0212\x01b\x00",
+    b"\x00\x01a\x02bc",
+    b"10",
+    b"\x01\x01a\x08\xbf\xf0\0\0\0\0\0\0\x01\x09\xbf\xf0\0\0\0\0\0\0a\0",
+];
 
 fn entry(kind: Kind, payload: Vec<u8>) -> Entry {
     Entry { tag: kind.tag(), ..Entry::register(Dot::default(), Hlc(0), payload.into()) }
@@ -58,7 +64,8 @@ fn every_command_survives_hostile_arguments_and_damaged_values() {
             }
         }
         let transaction = builder.into_block([].into(), 10_000);
-        let kinds = [Kind::String, Kind::Hash, Kind::Set, Kind::List, Kind::Stream];
+        let kinds =
+            [Kind::String, Kind::Hash, Kind::Set, Kind::List, Kind::SortedSet, Kind::Stream];
         let stored = kinds.map(|kind| entry(kind, mutate(&mut random, PAYLOADS)));
         let keys = transaction.keys.iter().map(|key| {
             let entry = stored.iter().find(|entry| key.bytes == Kind::of(entry).name());
@@ -90,6 +97,20 @@ fn a_damaged_collection_is_read_as_some_collection() {
             if let Ok(text) = str::from_utf8(&shown) {
                 assert!(serde_json::from_str::<serde_json::Value>(text).is_ok(), "{text}");
             }
+        }
+    }
+}
+
+#[test]
+fn a_damaged_list_or_sorted_set_is_still_shown_as_json() {
+    let (mut random, rounds) = fuzz::start(2_000, 300_000);
+    for _ in 0..rounds {
+        for kind in [Kind::List, Kind::SortedSet] {
+            let entry = entry(kind, mutate(&mut random, PAYLOADS));
+            assert!(collection::length(&entry) <= Some(entry.payload.len()));
+            assert!(collection::searchable(&entry).len() <= entry.payload.len());
+            let text = String::from_utf8_lossy(&collection::shown(&entry)).into_owned();
+            assert!(serde_json::from_str::<serde_json::Value>(&text).is_ok(), "{text}");
         }
     }
 }

@@ -19,6 +19,7 @@ pub(super) mod lists;
 mod meter;
 mod ranks;
 pub(super) mod sets;
+pub(super) mod sorted_sets;
 pub(crate) mod streams;
 pub(super) mod strings;
 #[cfg(test)]

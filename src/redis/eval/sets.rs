@@ -13,11 +13,11 @@ use crate::redis::commands::{Command, read, removal, write};
 use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
 
 /// The steps for looking a member up in another set.
-const LOOKUP_STEPS: u64 = 16;
+pub(super) const LOOKUP_STEPS: u64 = 16;
 
 /// How sets are combined.
 #[derive(Clone, Copy)]
-enum Operator {
+pub(super) enum Operator {
     Intersection,
     Union,
     Difference,

@@ -1,7 +1,7 @@
 //! What the differential test against Redis cannot show: effects, limits, and which transactions
 //! may cross partitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use crate::api::collection::Kind;
@@ -49,6 +49,8 @@ fn outcome(lines: &str) -> Result<(Vec<Value>, Vec<Effect>), Fault> {
 #[test]
 fn commands_that_change_nothing_write_nothing() {
     let idle = "SREM s a | HDEL h a | SPOP s | DEL none | SETNX old x | PERSIST old | SADD old a";
+    assert_eq!(outcome(idle).unwrap().1, []);
+    let idle = "LPOP l | LTRIM l 1 0 | LPUSHX l a | ZADD z XX 1 a | ZREM z a | ZUNIONSTORE z 1 y";
     assert_eq!(outcome(idle).unwrap().1, []);
 }
 
@@ -125,6 +127,52 @@ fn random_picks_are_members_and_distinct_unless_the_count_is_negative() {
     assert!(repeated.len() == 9 && repeated.iter().all(|it| members.contains(it)));
     assert_eq!((popped.len(), left.len()), (2, 1));
     assert!(members.iter().all(|it| popped.contains(it) != left.contains(it)));
+}
+
+#[test]
+fn random_members_of_a_sorted_set_are_distinct_and_reach_every_rank() {
+    let lines = format!("ZADD z 1 a 2 b 3 c 4 d{}", " | ZRANDMEMBER z 3".repeat(100));
+    let mut seen = BTreeSet::new();
+    for result in &outcome(&lines).unwrap().0[1..] {
+        let Value::Array(names) = result else { panic!("{result:?}") };
+        let names: BTreeSet<String> = names.iter().map(|name| format!("{name:?}")).collect();
+        assert_eq!(names.len(), 3);
+        seen.insert(names);
+    }
+    assert_eq!(seen.len(), 4);
+    assert!(outcome("ZADD z 1 a | ZRANDMEMBER z -9223372036854775807").is_err());
+}
+
+#[test]
+fn the_work_of_a_point_or_range_operation_does_not_grow_with_the_collection() {
+    let steps = |length: usize, line: &str| {
+        let words = (0..length).map(|it| format!(" {it} {it}")).collect::<Vec<_>>().concat();
+        let mut keyspace = None;
+        for lines in [&format!("RPUSH l{words} | ZADD z{words} | ZADD y 1 1"), line] {
+            let transaction = Transaction { value_bytes_max: 1 << 20, ..block(lines) };
+            let keyspace = keyspace.get_or_insert_with(|| self::keyspace(&transaction));
+            keyspace.meter().set(0);
+            run(keyspace, &transaction).unwrap();
+        }
+        keyspace.unwrap().steps()
+    };
+    let lines = "LINDEX l 50 | LPOS l 9 | LREM l 1 3 | LINSERT l AFTER 2 x | RPOPLPUSH l l | \
+                 ZRANK z 50 | ZCOUNT z 0 inf | ZRANGEBYSCORE z 0 inf LIMIT 60 2 | ZPOPMIN z | \
+                 ZINTER 2 z y | ZDIFF 2 y z | ZINTERCARD 2 z z LIMIT 1";
+    assert_eq!(steps(100, lines), steps(2_000, lines));
+}
+
+#[test]
+fn a_search_of_a_list_goes_on_across_chunks() {
+    let lines = format!(
+        "RPUSH l{} | LPOS l b RANK -70 COUNT 2 | LREM l -90 a | LPOS l a RANK -1 | LLEN l",
+        " a a b".repeat(100)
+    );
+    let transaction = Transaction { value_bytes_max: 1 << 20, ..block(&lines) };
+    let result = run(&mut keyspace(&transaction), &transaction);
+    let [pushed, removed, last, left] = [300, 90, 163, 210].map(Value::Integer);
+    let found = Value::Array([92, 89].map(Value::Integer).into());
+    assert_eq!(result, Ok(Value::Array(vec![pushed, found, removed, last, left])));
 }
 
 #[test]

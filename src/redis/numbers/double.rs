@@ -2,18 +2,91 @@
 
 #![allow(
     clippy::cast_possible_truncation,
+    clippy::cast_possible_wrap,
     clippy::cast_precision_loss,
     clippy::cast_sign_loss,
     reason = "Redis converts between doubles and integers as C does"
 )]
 
 use super::long_double::{parse_exponent, split_sign};
+use crate::api::collection::Score;
 use crate::redis::{Refusal, error};
 
 /// The exponent of the smallest subnormal number.
 const EXPONENT_MIN: i64 = -1_074;
 /// Bits of the significand.
 const PRECISION: i64 = 53;
+/// The significant digits with which Redis 7.0 prints a score.
+const SCORE_DIGITS: usize = 17;
+
+/// Parses a score or a weight.
+pub(crate) fn parse_score(text: &[u8]) -> Option<Score> {
+    Score::new(parse(text).filter(|parsed| parsed.is_in_range)?.number)
+}
+
+/// Parses a bound of a range of scores. Here Redis ignores leading blanks and whatever follows a
+/// zero byte, takes nothing as 0, and accepts a number that is out of range.
+pub(crate) fn parse_bound(text: &[u8]) -> Option<Score> {
+    let text = text.split(|&byte| byte == 0).next()?;
+    let blanks = text.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
+    if text.is_empty() { Some(Score::ZERO) } else { Score::new(parse(&text[blanks..])?.number) }
+}
+
+/// The steps for parsing a number.
+pub(crate) fn parsing_steps(text: &[u8]) -> u64 {
+    8 + text.len() as u64
+}
+
+pub(crate) fn print_score(score: Score) -> String {
+    print(score.number(), SCORE_DIGITS)
+}
+
+/// A score in the reply of ZSCAN, where Redis prints integers up to 2^62 without an exponent.
+pub(crate) fn print_scanned_score(score: Score) -> String {
+    let number = score.number();
+    let is_integer = number.fract() == 0.0 && number.abs() <= (1_u64 << 62) as f64;
+    if is_integer { (number as i64).to_string() } else { print_score(score) }
+}
+
+/// C's `%g` with this many significant digits, which are at least 14.
+pub(crate) fn print(number: f64, precision: usize) -> String {
+    if is_small_integer(number) {
+        return (number as i64).to_string();
+    }
+    if !number.is_finite() {
+        let sign = if number.is_sign_negative() { "-" } else { "" };
+        return format!("{sign}{}", if number.is_nan() { "nan" } else { "inf" });
+    }
+    let rounded = format!("{number:.*e}", precision - 1);
+    let (digits, exponent) = split_exponent(&rounded);
+    let trimmed = |text: &str| {
+        if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
+            .to_owned()
+    };
+    if (-4..precision as i32).contains(&exponent) {
+        trimmed(&format!("{number:.*}", (precision as i32 - 1 - exponent) as usize))
+    } else {
+        format!("{}e{exponent:+03}", trimmed(digits))
+    }
+}
+
+/// The steps for printing a number.
+pub(crate) fn printing_steps(number: f64) -> usize {
+    match number.abs() {
+        _ if is_small_integer(number) => 16,
+        1e-30..1e30 => 32,
+        _ => 96,
+    }
+}
+
+fn is_small_integer(number: f64) -> bool {
+    number.abs() < 1e14 && (number as i64 as f64).to_bits() == number.to_bits()
+}
+
+pub(crate) fn split_exponent(text: &str) -> (&str, i32) {
+    let (digits, exponent) = text.split_once('e').expect("it was printed with an exponent");
+    (digits, exponent.parse().expect("an exponent is an integer"))
+}
 
 /// Parses the timeout of a blocking command, which is in seconds. 0 = no timeout. The result may be
 /// as large as 2^63.
@@ -78,4 +151,36 @@ fn parse_hexadecimal(digits: &str, mut exponent: i64) -> Option<f64> {
     // The leading bit of a normal number carries into the exponent field.
     let bits = (((unit - EXPONENT_MIN) as u128) << (PRECISION - 1)) + rounded;
     Some(f64::from_bits(bits.min(f64::INFINITY.to_bits().into()) as u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hexadecimal_scores_are_rounded_to_the_nearest_even_number() {
+        for (text, bits) in [
+            ("0x1.00000000000008", Some(0x3ff0_0000_0000_0000)),
+            ("0x1.00000000000008000000001", Some(0x3ff0_0000_0000_0001)),
+            ("0x1.00000000000018", Some(0x3ff0_0000_0000_0002)),
+            ("-0X.8P2", Some(0xc000_0000_0000_0000)),
+            ("0x1.1p-1075", Some(1)),
+            ("0x1p-1075", None),
+            ("0x1.fffffffffffff8p1023", None),
+            ("0x1p99999999999", None),
+        ] {
+            assert_eq!(
+                parse_score(text.as_bytes()).map(|it| it.number().to_bits()),
+                bits,
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_timeout_of_zero_is_without_end() {
+        let texts = ["0", "0.0001", "1.5", "-1", "inf", ""];
+        let expected = [Some(0), Some(1), Some(1_500), None, None, None];
+        assert_eq!(texts.map(|text| timeout_ms(text.as_bytes()).ok()), expected);
+    }
 }

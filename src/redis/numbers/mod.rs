@@ -1,6 +1,6 @@
 //! Numbers as Redis parses and prints them: counters, scores and timeouts.
 
-mod double;
+pub(crate) mod double;
 mod long_double;
 mod natural;
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::guard::{Checked, Failure, Guard};
 use super::numbers;
 use super::vm::{Object, Table};
+use crate::api::collection::Score;
 use crate::api::transaction::Statement;
 use crate::limits::{ANSWER_BYTES_MAX, SCRIPT_RESULT_DEPTH_MAX};
 use crate::redis::{Type, Value, aborted};
@@ -87,6 +88,10 @@ pub(super) fn to_lua(guard: &Guard<'_>, protocol: Protocol, value: &Value) -> Ch
             let item =
                 |at: usize| if at.is_multiple_of(2) { &pairs[at / 2].0 } else { &pairs[at / 2].1 };
             guard.array((0..2 * pairs.len()).map(item).map(convert))
+        }
+        Value::Typed(Type::Double, plain) if is_three => {
+            let score = if let Value::Bulk(text) = &**plain { Score::parse(text) } else { None };
+            guard.record("double", mlua::Value::Number(score.map_or(f64::NAN, Score::number)))
         }
         Value::Typed(_, plain) => convert(plain),
     }

@@ -2,4 +2,5 @@
 
 pub(crate) mod bits;
 pub(crate) mod lists;
+pub(crate) mod sorted_sets;
 pub(crate) mod streams;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{Parser, not_supported};
-use crate::api::collection::{Collection, Kind, list, stream};
+use crate::api::collection::sorted_set::{self, Member};
+use crate::api::collection::{Collection, Kind, Score, list, stream};
 use crate::api::{Command, Condition, Fault};
 use crate::wire::check;
 use crate::wire::json::fields::{Field, Fields, bad};
@@ -23,8 +24,7 @@ impl Parser<'_> {
             parse_stream(&text, self.value_bytes_max)?
         } else {
             parse(kind, &text).filter(|it| !it.is_empty()).ok_or_else(|| {
-                let form = if kind == Kind::Hash { "object" } else { "array" };
-                bad(format!("a {} must be a JSON {form} of strings, and not empty", kind.name()))
+                bad(format!("a {} must be a JSON {}, and not empty", kind.name(), form(kind)))
             })?
         };
         let payload = check::value(payload, self.value_bytes_max)?;
@@ -45,6 +45,14 @@ pub(super) fn refuse_on_item(item: &Fields<'_>) -> Result<(), Fault> {
     kind(item).map_or(Ok(()), |_| Err(refusal()))
 }
 
+fn form(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Hash => "object of strings",
+        Kind::SortedSet => "object of scores, each written as a string",
+        Kind::String | Kind::Set | Kind::List | Kind::Stream => "array of strings",
+    }
+}
+
 /// The payload for a shown form. Strings are read as bytes, so they need not be UTF-8.
 fn parse(kind: Kind, text: &[u8]) -> Option<Bytes> {
     let array = || serde_json::from_slice::<Vec<Bytes>>(text).ok();
@@ -53,7 +61,13 @@ fn parse(kind: Kind, text: &[u8]) -> Option<Bytes> {
         Kind::Hash => Some(encode(kind, object()?)),
         Kind::Set => Some(encode(kind, array()?.into_iter().map(|name| (name, Bytes::new())))),
         Kind::List => Some(list::encode(array()?)),
-        Kind::String | Kind::SortedSet | Kind::Stream => None,
+        Kind::SortedSet => {
+            let member =
+                |(name, text): (_, Bytes)| Some(Member { name, score: Score::parse(&text)? });
+            let members: Option<Vec<_>> = object()?.into_iter().map(member).collect();
+            Some(sorted_set::encode(&members?))
+        }
+        Kind::String | Kind::Stream => None,
     }
 }
 
@@ -94,5 +108,17 @@ mod tests {
     #[test]
     fn a_list_is_restored_from_its_shown_form() {
         assert_restored(Kind::List, list::encode([awkward_strings(), awkward_strings()].concat()));
+    }
+
+    #[test]
+    fn a_sorted_set_is_restored_from_its_shown_form() {
+        let numbers = [f64::INFINITY, f64::MAX, 5e-324, 0.1 + 0.2, 1e21, 7.0, 0.0];
+        let scores = numbers.into_iter().flat_map(|it| [it, -it]).filter_map(Score::new).cycle();
+        let members = awkward_strings().into_iter().zip(scores);
+        let members: Vec<_> = members.map(|(name, score)| Member { name, score }).collect();
+        assert_restored(Kind::SortedSet, sorted_set::encode(&members));
+        for text in [r#"{"a":"nan"}"#, r#"{"a":""}"#, r#"{"a":1}"#, r#"["a"]"#] {
+            assert_eq!(parse(Kind::SortedSet, text.as_bytes()), None, "{text}");
+        }
     }
 }
