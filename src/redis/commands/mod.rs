@@ -191,6 +191,11 @@ impl Command {
         fits(self.arity, words)
     }
 
+    /// Whether [`Self::keys`] does not describe all its keys, so that clients must ask for them.
+    pub(crate) fn has_movable_keys(&self) -> bool {
+        self.key_count_at.is_some() || self.key_finder.is_some()
+    }
+
     /// The positions of the keys among its words. Where their number is an argument, and that is
     /// wrong, only those with fixed positions remain.
     pub(crate) fn key_indexes(

@@ -92,6 +92,9 @@ const fn precedes(left: &[u8], right: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::transaction::Statement;
+    use crate::hash::BucketId;
+    use crate::redis::Arguments;
     use crate::redis::commands::{Control, Verdict};
 
     #[test]
@@ -138,6 +141,22 @@ mod tests {
                 || command.key_count_at.is_some()
                 || command.key_finder.is_some();
             assert!(has_keys || is_keyless || !command.group.is_write(), "{}", command.name);
+        }
+    }
+
+    #[test]
+    fn keys_are_found_before_a_timeout_and_on_both_sides_of_their_count() {
+        for (line, keys, is_movable) in [
+            ("BLPOP a b 0", &[1, 2][..], false),
+            ("BLMPOP 0 2 a b LEFT", &[3, 4], true),
+            ("ZUNIONSTORE d 2 a b WEIGHTS 1 2", &[1, 3, 4], true),
+            ("ZUNIONSTORE d 3 a b", &[1], true),
+        ] {
+            let statement = Statement::new(line.split(' '));
+            let arguments = Arguments::of(&statement, BucketId::default());
+            let command = find(arguments.at(0)).unwrap();
+            assert_eq!(command.key_indexes(arguments).collect::<Vec<_>>(), keys, "{line}");
+            assert_eq!(command.has_movable_keys(), is_movable, "{line}");
         }
     }
 
