@@ -166,7 +166,8 @@ const SCRIPTS: [&str; 15] = [
 /// Scripts that take two keys and a value as arguments, and use keys that they did not declare.
 const UNDECLARED: [&str; 6] = [
     "return~redis.call('mget',ARGV[1],ARGV[2])",
-    "redis.call('set',ARGV[1],ARGV[3])~return~redis.pcall('incr',ARGV[2])",
+    "redis.call('set',ARGV[1],ARGV[3])~local~sum=redis.pcall('incr',ARGV[2])~\
+     return~type(sum)=='number'~and~math.min(sum,2^62)~or~sum",
     "return~#redis.call('get',ARGV[1])+redis.call('del',ARGV[2])",
     "local~id=redis.call('incr','{t}id')~return~{id,redis.call('hset','{t}job'..id,'a',ARGV[3])}",
     "local~key=ARGV[1]~for~i=1,3~do~key='{t}'..redis.call('strlen',key)~end~\
