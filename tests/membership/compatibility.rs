@@ -148,7 +148,8 @@ fn directories_of_the_second_release_open_whole_before_and_after_the_upgrade() {
                 wait_for("the format", || (log_format(node) == format).then_some(()));
             }
             assert_verified(&nodes[0]);
-            let list = json!({"cmd": "SET", "key": "new list", "type": "list", "value": ["a"]});
+            let list =
+                json!({"cmd": "SET", "key": "new list", "collection": "list", "value": ["a"]});
             wait_for("a list to be stored at level 3 only", || {
                 let reply = nodes[0].json().call(&list);
                 let is_refused = reply.to_string().contains("needs feature level 3");

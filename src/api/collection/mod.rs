@@ -80,6 +80,16 @@ impl Kind {
         Self::ALL.into_iter().filter(|&kind| kind != Self::String)
     }
 
+    /// The field of a request or an exported line that names such a type. Clients may use `type`
+    /// with other words than `hash` and `set` for purposes of their own.
+    pub(crate) fn field_for(name: &str) -> &'static str {
+        if Self::from_name(name).is_some_and(|kind| kind.feature_level() > 2) {
+            "collection"
+        } else {
+            "type"
+        }
+    }
+
     /// The feature level from which every node can store such a value.
     pub(crate) fn feature_level(self) -> u32 {
         match self {

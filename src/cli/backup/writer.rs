@@ -17,6 +17,7 @@ use bytes::Bytes;
 use super::plan::{Plan, Target};
 use super::retry;
 use crate::api::Level;
+use crate::api::collection;
 use crate::cli::client::{Client, WriteLevel};
 use crate::cli::data::pages::{Stored, Version};
 use crate::cli::failure::Failure;
@@ -112,7 +113,7 @@ impl KeyWriter<'_> {
     fn set(&self, key: &[u8], version: &Version) -> Call {
         let mut call = self.addressed(Call::set(key, &version.value));
         if let Some(kind) = &version.kind {
-            call = call.text("type", kind);
+            call = call.text(collection::Kind::field_for(kind), kind);
         }
         if let Some(ms) = version.expires_ms {
             call = call.number("expires_at_ms", ms);

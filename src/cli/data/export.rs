@@ -10,6 +10,7 @@ use clap::Args;
 use super::json_lines::{Record, Values};
 use super::pages::{self, Filter, FullPage, Stored};
 use crate::api::Level;
+use crate::api::collection;
 use crate::cli::client::{Client, ClientFlags, ReadLevel};
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
@@ -206,7 +207,8 @@ fn other_buckets(client: &mut Client) -> Vec<String> {
 /// Adds the type of a collection to its line.
 fn with_type(mut line: String, kind: Option<String>) -> String {
     if let Some(kind) = kind {
-        line.insert_str(line.len() - 1, &format!(",\"type\":{}", text::json_string(&kind)));
+        let field = collection::Kind::field_for(&kind);
+        line.insert_str(line.len() - 1, &format!(",\"{field}\":{}", text::json_string(&kind)));
     }
     line
 }

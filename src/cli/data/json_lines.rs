@@ -138,8 +138,9 @@ impl Line {
         };
         let record = Record { key: field(key, base64)?, value };
         // Any other `type` is a field of the user's own, and is ignored.
-        let kind = extra("type").ok().flatten();
-        let kind = Kind::collections().map(Kind::name).find(|name| kind.as_deref() == Some(name));
+        let is_named =
+            |name: &&str| extra(Kind::field_for(name)).ok().flatten().as_deref() == Some(name);
+        let kind = Kind::collections().map(Kind::name).find(is_named);
         let (ttl, bucket) = (extra("ttl")?, extra("bucket")?);
         Ok(Self { kind, ..Self::checked(record, ttl.as_deref(), bucket.as_deref())? })
     }

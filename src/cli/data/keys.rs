@@ -9,6 +9,7 @@ use clap::Args;
 use super::argument;
 use super::conditional::{DelCondition, SetCondition, show_previous};
 use super::request_id::IdFlag;
+use crate::api::collection;
 use crate::cli::client::{Client, ClientFlags, ReadLevel, WriteLevel};
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
@@ -207,7 +208,10 @@ impl Set {
         let value = argument::value(self.value.as_ref(), self.value_file.as_ref(), self.base64)?;
         let call = with_context(Call::set(&key, &value), self.context.as_deref());
         let call = self.ttl.iter().fold(call, |call, seconds| call.json("ttl", seconds));
-        let call = self.kind.iter().fold(call, |call, kind| call.text("type", kind));
+        let call = self
+            .kind
+            .iter()
+            .fold(call, |call, kind| call.text(collection::Kind::field_for(kind), kind));
         let call = self.condition.apply(if self.get { call.previous() } else { call });
         let call = self.id.apply(call)?;
         let answer = self.client.client()?.call(&self.level.apply(call))?;

@@ -10,6 +10,7 @@ use std::sync::{Condvar, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
+use crate::api::collection;
 use crate::cli::client::{Client, WriteLevel};
 use crate::cli::data::json_lines::Line;
 use crate::cli::failure::Failure;
@@ -323,7 +324,10 @@ impl Lane<'_> {
 fn set(line: &Line, now: Duration) -> Call {
     let waited = line.ttl_since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
     let ttl = line.ttl.map(|ttl| ttl.saturating_sub(waited));
-    let fields = [("bucket", line.bucket.as_deref()), ("type", line.kind)];
+    let fields = [
+        ("bucket", line.bucket.as_deref()),
+        (collection::Kind::field_for(line.kind.unwrap_or_default()), line.kind),
+    ];
     let given = fields.into_iter().filter_map(|(name, text)| Some((name, text?)));
     let call = Call::set(&line.record.key, &line.record.value).ttl(ttl);
     given.fold(call, |call, (name, text)| call.text(name, text))

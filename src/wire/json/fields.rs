@@ -46,6 +46,7 @@ pub(super) enum Field {
     Values,
     Bucket,
     Type,
+    Collection,
     Ttl,
     ExpiresAtMs,
     UpperBound,
@@ -79,7 +80,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 53] = [
+const FIELDS: [(Field, &str); 54] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -103,6 +104,7 @@ const FIELDS: [(Field, &str); 53] = [
     (Field::Values, "values"),
     (Field::Bucket, "bucket"),
     (Field::Type, "type"),
+    (Field::Collection, "collection"),
     (Field::Ttl, "ttl"),
     (Field::ExpiresAtMs, "expires_at_ms"),
     (Field::UpperBound, "upper_bound"),

@@ -32,11 +32,16 @@ impl Parser<'_> {
     }
 }
 
-/// The `type` of a request, unless that is a string.
+/// The type that a request names, unless that is a string.
 pub(super) fn kind(fields: &Fields<'_>) -> Option<Kind> {
-    // Clients of the first release may send a field of this name for purposes of their own.
-    let name = fields.text(Field::Type).unwrap_or_default();
-    name.and_then(|name| Kind::from_name(&name)).filter(|&kind| kind != Kind::String)
+    // Older clients may send fields of these names for purposes of their own.
+    [(Field::Type, "type"), (Field::Collection, "collection")].into_iter().find_map(
+        |(field, label)| {
+            let name =
+                fields.text(field).unwrap_or_default().filter(|it| Kind::field_for(it) == label)?;
+            Kind::from_name(&name).filter(|&kind| kind != Kind::String)
+        },
+    )
 }
 
 /// Refuses a collection in a batch, which would otherwise be stored as a string.
