@@ -313,6 +313,12 @@ pub const PRIMARY_SILENCE_MS: u64 = 2_000;
 pub const DATABASES: usize = 16;
 /// Most commands of one transaction, and most messages that it may publish.
 pub const TRANSACTION_COMMANDS_MAX: usize = 100_000;
+/// The time after which a blocked client looks at its keys again although nothing woke it, in
+/// milliseconds. That renews its registration at the leader.
+pub(crate) const BLOCKED_RENEWAL_MS: u32 = 3_000;
+/// Most registrations of blocked clients in one partition, counting each key. Further clients are
+/// not woken, and notice a write at their next renewal.
+pub(crate) const BLOCKED_KEYS_MAX: usize = 65_536;
 /// Work after which a script or transaction is aborted, in Lua instructions: at most about 1 s.
 /// Commands, library functions and slow instructions count as several.
 pub const TRANSACTION_STEPS_MAX: u64 = 20_000_000;

@@ -118,6 +118,7 @@ pub const NAMES: &[&str] = &[
     "several requests shared a log entry",
     "a watched key had changed",
     "a script waited for the next round to read its keys",
+    "a blocked client was served",
     "a script ran again at once with the keys that it had missed",
     "a transaction deleted across partitions",
     "the leader of a log was outbid",

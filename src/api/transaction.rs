@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::Read;
 use crate::causality::Dot;
 use crate::hash::{BucketId, Key};
+use crate::time::Hlc;
 
 /// Redis commands that run as one unit: a MULTI block, a script, or one command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +29,19 @@ pub struct Transaction {
     pub(crate) has_script: bool,
     /// The longest value that it may store.
     pub(crate) value_bytes_max: u64,
+    /// Set for a single command that waits if it finds nothing. It is not sent to other nodes.
+    #[serde(skip)]
+    pub(crate) wait: Option<Wait>,
+}
+
+/// How long a blocking command waits, and since when.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Wait {
+    /// 0 = without end.
+    pub(crate) timeout_ms: u64,
+    /// Set by the first attempt: the node's monotonic time in microseconds, and a timestamp that
+    /// orders the clients of all nodes.
+    pub(crate) began: Option<(u64, Hlc)>,
 }
 
 /// One command of a transaction.

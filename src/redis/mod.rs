@@ -9,11 +9,13 @@
 //! | `arguments`, `options`, `glob`, `numbers/` | parsing |
 //! | `transaction` | collecting commands into a transaction |
 //! | `eval/` | running commands on keys in memory |
+//! | `blocking` | what the blocking commands wait for |
 //! | `script/` | running Lua |
 //! | `merge` | the merge rules, by which siblings are shown as one value |
 //! | `value`, `pubsub` | results; subscriptions and messages |
 
 mod arguments;
+pub(crate) mod blocking;
 pub(crate) mod commands;
 pub(crate) mod eval;
 mod glob;

@@ -102,13 +102,17 @@ impl Builder {
             has_publish: self.has_publish,
             has_script: self.has_script,
             value_bytes_max: value_bytes_max as u64,
+            wait: None,
         }
     }
 }
 
 /// Whether a transaction can be answered from a plain read of each of its keys.
 pub(crate) fn only_reads(transaction: &Transaction) -> bool {
-    transaction.impact == Impact::Reads && !transaction.has_script && transaction.watched.is_empty()
+    transaction.impact == Impact::Reads
+        && !transaction.has_script
+        && transaction.watched.is_empty()
+        && transaction.wait.is_none()
 }
 
 /// Whether a transaction writes the same whatever its keys hold, so that it can be a batch.

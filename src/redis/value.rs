@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::api::transaction::{Statement, Wait};
 use crate::api::{Reply, Written};
 use crate::causality::Dot;
 use crate::hash::PartitionId;
@@ -33,6 +34,9 @@ pub(crate) enum Value {
     /// A map in RESP3, and an array of pairs in RESP2. It needs feature level 3, as do the commands
     /// that return it.
     NestedMap(Vec<(Self, Self)>),
+    /// A blocking command has found nothing yet, and is to run again in this form. It is shown as
+    /// a null array if its client does not wait any longer.
+    Blocked(Box<Statement>, Wait),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,6 +96,7 @@ impl Value {
             }
             Self::Null
             | Self::NullArray
+            | Self::Blocked(..)
             | Self::Integer(_)
             | Self::Receivers(_)
             | Self::Bulk(_)
@@ -105,6 +110,7 @@ impl Value {
         let own = match self {
             Self::Null | Self::NullArray | Self::Integer(_) | Self::Receivers(_) => 0,
             Self::Bulk(bytes) => bytes.len(),
+            Self::Blocked(statement, _) => statement.frame.len(),
             Self::Typed(_, plain) => plain.bytes(),
             Self::Simple(text) | Self::Error(text) => text.len(),
             Self::Array(items) | Self::Set(items) => items.iter().map(Self::bytes).sum(),

@@ -21,10 +21,12 @@ use crate::api::{
 use crate::causality::Entry;
 use crate::cluster::Layout;
 use crate::hash::{Key, Token};
-use crate::limits::{ANSWER_BYTES_MAX, BATCH_KEYS_MAX, PAGE_KEYS_MAX};
+use crate::limits::{
+    ANSWER_BYTES_MAX, BATCH_KEYS_MAX, BLOCKED_RENEWAL_MS, PAGE_KEYS_MAX, WRITE_TIMEOUT_MS,
+};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::redis::{Value, eval};
+use crate::redis::{Evaluated, Value, eval};
 use crate::time::{Mono, Now};
 
 /// One client command, from decoding until its answer is encoded.
@@ -32,6 +34,8 @@ use crate::time::{Mono, Now};
 pub struct Call {
     work: Work,
     answer: Answer,
+    /// The request of a blocking command, which is repeated while its client waits.
+    repeated: Option<Box<Request>>,
     closes: bool,
     /// Whether its client gave an empty pattern, which matches only the empty key. To a shard that
     /// means all keys, so its pages are filtered here.
@@ -135,6 +139,7 @@ impl Call {
         Self {
             work,
             answer,
+            repeated: None,
             closes: false,
             has_empty_pattern: false,
             asked,
@@ -191,9 +196,25 @@ impl Call {
         if let Work::Many(many) = &mut self.work { many.transaction.take() } else { None }
     }
 
-    /// Whether it may write any key, although its next request is a scan.
-    pub(super) fn is_flush(&self) -> bool {
-        matches!(self.work, Work::Flush(_))
+    /// Makes it repeat its request for as long as the reply says that the command is blocked.
+    #[must_use]
+    pub(super) fn blocking(mut self) -> Self {
+        if let Work::One(One::Asks(request)) = &mut self.work {
+            request.left_ms = WRITE_TIMEOUT_MS + BLOCKED_RENEWAL_MS;
+            self.repeated = Some(request.clone());
+        }
+        self
+    }
+
+    /// Makes a blocking command end with its current attempt, because its client has gone.
+    pub(super) fn stop_waiting(&mut self) {
+        self.repeated = None;
+    }
+
+    /// Whether it must run alone: it blocks, or it may write any key although its next request is a
+    /// scan.
+    pub(super) fn is_exclusive(&self) -> bool {
+        self.repeated.is_some() || matches!(self.work, Work::Flush(_))
     }
 
     /// Makes its requests one atomic request, where the layout allows that and asks for it.
@@ -335,6 +356,11 @@ impl Call {
             Work::None => panic!("a call without requests gets no reply"),
             Work::One(one) => {
                 assert!(matches!(one, One::Waits), "a request has one reply, which comes after it");
+                if let Some(next) = self.repeated.as_deref().and_then(|it| next_attempt(it, &given))
+                {
+                    *one = One::Asks(next);
+                    return reply_bytes(&given);
+                }
                 match Many::after_explain(given) {
                     Ok(many) => self.work = Work::Many(many),
                     Err(given) => *one = One::Has(given),
@@ -398,6 +424,16 @@ impl Call {
         };
         (replies, self.answer)
     }
+}
+
+/// The request that follows this reply to a blocking command, if it is still blocked.
+fn next_attempt(first: &Request, reply: &Reply) -> Option<Box<Request>> {
+    let Value::Blocked(statement, wait) = Evaluated::in_reply(reply)?.value else { return None };
+    let mut request = Box::new(first.clone());
+    let Op::Conditional(command) = &mut request.op else { return None };
+    let Command::Transaction(transaction) = &mut **command else { return None };
+    (transaction.statements, transaction.wait) = (vec![*statement], Some(wait));
+    Some(request)
 }
 
 impl Replies {

@@ -6,6 +6,7 @@
 
 #![allow(clippy::wildcard_enum_match_arm, reason = "other replies are printed as they are")]
 
+mod blocking;
 mod cases;
 mod commands;
 #[path = "../common/mod.rs"]

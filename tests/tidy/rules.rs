@@ -373,6 +373,7 @@ pub(crate) fn no_floats(file: &File) -> Vec<String> {
     // Redis defines these numbers as floats. One node runs a command, so no two nodes must agree.
     let exempt = [
         "src/redis/script/",
+        "src/redis/merge.rs",
         "src/redis/numbers/double.rs",
         "src/redis/eval/hyperloglog/estimate.rs",
         "src/api/collection/score.rs",

@@ -17,6 +17,7 @@ pub(crate) use control::Control;
 use table::COUNT;
 pub(crate) use table::{TABLE, find};
 
+use super::blocking::Blocks;
 use super::eval::Handler;
 use super::{Arguments, Refusal, Value, error, wrong_number};
 use crate::api::Role;
@@ -45,6 +46,8 @@ pub(crate) struct Command {
     pub(crate) feature_level: u32,
     /// Whether it runs a script, which may use any key of its partition.
     pub(crate) is_script: bool,
+    /// How it waits, if it may.
+    pub(crate) blocks: Option<Blocks>,
     /// What it does in a transaction; `None` = it may not be in one.
     pub(in crate::redis) handler: Option<Handler>,
     pub(crate) route: Route,
@@ -159,6 +162,7 @@ impl Command {
             role: Some(Role::Read),
             feature_level: 2,
             is_script: false,
+            blocks: None,
             handler: None,
             route,
             topic: "",
@@ -260,6 +264,10 @@ impl Command {
 
     pub(super) const fn found_keys(self, find: KeyFinder) -> Self {
         Self { key_finder: Some(find), ..self.keys(0, 0, 0) }
+    }
+
+    pub(super) const fn blocks(self, blocks: Blocks) -> Self {
+        Self { blocks: Some(blocks), ..self }
     }
 
     pub(super) const fn script(self) -> Self {

@@ -33,7 +33,7 @@ pub(crate) use keyspace::{Effect, Environment, Keyspace, Stored};
 pub(crate) use meter::Meter;
 
 use super::commands::{self, Command};
-use super::{Arguments, Refusal, Value, aborted, needs_upgrade};
+use super::{Arguments, Refusal, Value, aborted, blocking, needs_upgrade};
 use crate::api::transaction::{Impact, Transaction};
 use crate::api::{Fault, Read};
 use crate::hash::Key;
@@ -90,7 +90,10 @@ fn run_statements(keyspace: &mut Keyspace, transaction: &Transaction) -> Result<
         let arguments = Arguments::of(statement, transaction.bucket);
         let command = commands::find(arguments.at(0)).ok_or_else(|| unknown(arguments))?;
         keyspace.cached_script.clone_from(&statement.script);
-        let result = run_command(keyspace, command, arguments)?;
+        let mut result = run_command(keyspace, command, arguments)?;
+        if transaction.wait.is_some() && matches!(result, Value::Null | Value::NullArray) {
+            result = blocking::blocked(keyspace, arguments);
+        }
         bytes += result.bytes();
         if bytes > most {
             return Err(aborted(format!("the reply would be longer than {most} bytes")));

@@ -60,7 +60,7 @@ pub(super) fn to_lua(guard: &Guard<'_>, protocol: Protocol, value: &Value) -> Ch
     };
     match value {
         Value::Null | Value::NullArray if is_three => Ok(mlua::Value::Nil),
-        Value::Null | Value::NullArray => Ok(mlua::Value::Boolean(false)),
+        Value::Null | Value::NullArray | Value::Blocked(..) => Ok(mlua::Value::Boolean(false)),
         Value::Integer(number) => Ok(mlua::Value::Integer(*number)),
         // The message is sent only after the commit.
         Value::Receivers(_) => Ok(mlua::Value::Integer(0)),

@@ -376,6 +376,9 @@ impl Client {
             wire::detach(&mut reply);
         }
         let bytes = wire::reply_bytes(&reply);
+        if self.ended || self.closing {
+            self.pipeline.stop_waiting(request);
+        }
         self.pipeline.on_reply(request, reply);
         self.reply_bytes = bytes.max(self.reply_bytes - self.reply_bytes / 8);
         self.known_reply_bytes = bytes.max(self.known_reply_bytes - self.known_reply_bytes / 8);

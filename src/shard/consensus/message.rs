@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
 use crate::causality::{Dot, NodeId, Object, PartitionClock};
-use crate::hash::{Key, PartitionId};
+use crate::hash::{Key, PartitionId, Token};
 use crate::shard::message::{CallId, ReplicaItem, Route};
+use crate::time::Hlc;
 
 /// A Paxos ballot. Ballots are ordered field by field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -133,6 +134,23 @@ pub(super) enum Task {
     },
     /// Does nothing, but waits as any other request does.
     Barrier,
+    /// Runs a blocking command, and registers its client if it finds nothing. Sent from feature
+    /// level 3 on.
+    RunOrRegister(Command, Box<Registration>),
+}
+
+/// What a leader needs to wake a blocked client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::shard) struct Registration {
+    /// Where the coordinator expects the wake-up.
+    pub(in crate::shard) call: CallId,
+    /// When the client began to wait.
+    pub(in crate::shard) since: Hlc,
+    /// How long the registration is of use, in milliseconds.
+    pub(in crate::shard) lease_ms: u32,
+    pub(in crate::shard) tokens: Vec<Token>,
+    /// Whether it reads a stream, and so is woken by every write.
+    pub(in crate::shard) is_reader: bool,
 }
 
 /// What became of one attempt at a request.
@@ -271,7 +289,11 @@ impl Task {
     }
 
     pub(super) fn command(&self) -> Option<&Command> {
-        if let Self::Run(command) = self { Some(command) } else { None }
+        if let Self::Run(command) | Self::RunOrRegister(command, _) = self {
+            Some(command)
+        } else {
+            None
+        }
     }
 
     /// The keys that are read before it is evaluated.

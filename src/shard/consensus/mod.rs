@@ -44,6 +44,7 @@ use std::mem;
 pub(crate) use acceptor::ACCEPTOR_BUCKET;
 pub(crate) use inspect::AcceptedEntry;
 pub use message::Envelope;
+pub(super) use message::Registration;
 pub(crate) use results::RESULT_BUCKET;
 
 use super::anti_entropy::AntiEntropy;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::commands::{self, Workspace};
 use super::env::{COLD_READS_MAX, Env, Fetch};
-use super::message::{Head, Job, Task, Window};
+use super::message::{Head, Job, Window};
 use super::recent::{self, RecentResults};
 use crate::api::{Command, Fault, Known, Reply, RequestId, Settled};
 use crate::causality::{Actor, Dot, Object};
@@ -275,7 +275,7 @@ impl<'a> RoundResults<'a> {
 
     /// Records the result of a write that was just evaluated, if it has an id.
     pub(super) fn remember(&mut self, job: &Job, reply: &Reply) {
-        let (Some(id), Task::Run(command)) = (job.id, &job.task) else { return };
+        let (Some(id), Some(command)) = (job.id, job.task.command()) else { return };
         if self.uses_recent && job.has_node_id() && !job.is_retry {
             self.carried.extend(has_written(reply).then(|| (id, encode(reply))));
             return;

@@ -3,9 +3,11 @@
 //! | where | what |
 //! | --- | --- |
 //! | `transaction` | sends a transaction to the log of its partition, or writes it as a batch |
+//! | `blocking` | makes one attempt of a blocking command, and waits |
 //! | `broadcast` | takes published messages and scripts to every shard of every node |
 //! | `subscriptions`, `scripts` | what a shard keeps for its own connections, in memory only |
 
+mod blocking;
 mod broadcast;
 mod scripts;
 mod subscriptions;
@@ -19,7 +21,8 @@ use crate::causality::NodeId;
 use crate::hash::BucketId;
 use crate::limits::TURN_STEPS;
 use crate::time::Mono;
-pub(super) use broadcast::BroadcastOp;
+pub(super) use blocking::{BlockingOp, WAKE_UP};
+use broadcast::BroadcastOp;
 use scripts::Scripts;
 use subscriptions::Subscriptions;
 use transaction::TransactionOp;
@@ -45,6 +48,7 @@ pub(super) struct TurnBudget {
 #[derive(Debug)]
 pub(super) enum RedisOperation {
     Transaction(Box<TransactionOp>),
+    Blocking(Box<BlockingOp>),
     Broadcast(BroadcastOp),
 }
 
@@ -106,6 +110,7 @@ impl RedisOperation {
     pub(super) fn wake(&self) -> Mono {
         match self {
             Self::Transaction(operation) => operation.wake(),
+            Self::Blocking(operation) => operation.wake(),
             Self::Broadcast(operation) => operation.wake(),
         }
     }
@@ -124,7 +129,13 @@ impl RedisOperation {
             Self::Transaction(operation) if Some(from) == cx.view.me() => {
                 operation.on_reply(cx, redis, index, *reply).map(Self::Transaction)
             }
-            Self::Transaction(_) => Some(self),
+            Self::Blocking(operation) if index == WAKE_UP => {
+                operation.on_wake_up(cx).map(Self::Blocking)
+            }
+            Self::Blocking(operation) if Some(from) == cx.view.me() => {
+                operation.on_reply(cx, *reply).map(Self::Blocking)
+            }
+            Self::Transaction(_) | Self::Blocking(_) => Some(self),
             Self::Broadcast(operation) => {
                 operation.on_reply(cx, (index, from), &reply).map(Self::Broadcast)
             }
@@ -141,6 +152,9 @@ impl RedisOperation {
             Self::Transaction(operation) => {
                 operation.on_timer(cx, redis).map(Self::Transaction).map(Operation::Redis)
             }
+            Self::Blocking(operation) => {
+                operation.on_wake_up(cx).map(Self::Blocking).map(Operation::Redis)
+            }
             Self::Broadcast(operation) => {
                 operation.finish(cx);
                 None
@@ -150,7 +164,11 @@ impl RedisOperation {
 
     /// The set of reachable nodes may have changed.
     pub(super) fn on_reach<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Operation> {
-        let Self::Broadcast(operation) = self else { return Some(Operation::Redis(self)) };
-        operation.advance(cx).map(Self::Broadcast).map(Operation::Redis)
+        let operation = match self {
+            Self::Transaction(_) => Some(self),
+            Self::Blocking(operation) => operation.on_wake_up(cx).map(Self::Blocking),
+            Self::Broadcast(operation) => operation.advance(cx).map(Self::Broadcast),
+        };
+        operation.map(Operation::Redis)
     }
 }

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use rand::RngExt;
 
+use super::blocking::BlockingOp;
 use super::{Redis, RedisOperation};
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, absent_at};
 use crate::api::{
@@ -114,15 +115,18 @@ impl TransactionOp {
     ) -> Result<(), Fault> {
         let layout = cx.view.upgraded_layout("a transaction, script, hash or set")?;
         check_feature_level(&transaction, layout.feature_level)?;
-        let spans = transaction.spans(layout.partitions);
-        if spans && (layout.is_linearizable(transaction.bucket) || !is_unconditional(&transaction))
-        {
-            return Err(Rejection::SeveralPartitions.into());
-        }
         if let Some(max) =
             layout.buckets.policy(transaction.bucket).and_then(|it| it.value_bytes_max)
         {
             transaction.value_bytes_max = transaction.value_bytes_max.min(max.into());
+        }
+        if let Some(wait) = transaction.wait {
+            return BlockingOp::begin(cx, origin, request, (transaction, wait));
+        }
+        let spans = transaction.spans(layout.partitions);
+        if spans && (layout.is_linearizable(transaction.bucket) || !is_unconditional(&transaction))
+        {
+            return Err(Rejection::SeveralPartitions.into());
         }
         if !layout.has_level_3() {
             // An older leader knows only that an absent key has no versions.

@@ -5,6 +5,7 @@
 //! Their keys are named like those of the log's oracles, so the causal oracle leaves them alone.
 
 mod oracle;
+mod queue;
 mod workload;
 
 use std::ops::Range;

@@ -8,6 +8,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::queue::Queue;
+
 pub(super) const ATOMIC: &str = "M1 transactions are atomic";
 pub(super) const NOTHING_LOST: &str = "M2 no field is lost";
 pub(super) const WATCHED: &str = "M3 WATCH prevents lost updates";
@@ -52,6 +54,7 @@ pub(super) struct Snapshot {
 #[derive(Debug, Default)]
 pub(super) struct Facts {
     last_number: u64,
+    pub(super) queue: Queue,
     pub(super) members: BTreeMap<u64, Member>,
     pub(super) snapshots: Vec<Snapshot>,
     /// The transactions across partitions, by their numbers.

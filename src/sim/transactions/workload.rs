@@ -6,6 +6,7 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::oracle::{ATOMIC, Collection, Facts, Fate, Member, NOTHING_LOST, Snapshot};
+use super::queue::{self, NO_JOB_LOST};
 use crate::sim::resp::replies::Reply;
 
 const COLLECTIONS: [Collection; 4] =
@@ -38,6 +39,9 @@ pub(super) enum Operation {
     /// The two steps of a transaction across partitions: it deletes the key that the first writes.
     Prepare(u64),
     Batch(u64),
+    Produce(u64),
+    Consume,
+    LastQueue,
     LastCount,
     LastBatches(Vec<u64>),
 }
@@ -84,10 +88,18 @@ impl Operation {
                 && member.removed.is_none()
         };
         let old = facts.members.iter_mut().filter(|(_, member)| is_removable(member)).nth(2);
-        let (method, number) = match (random.random_range(0..20), old) {
+        let (method, number) = match (random.random_range(0..25), old) {
             (0..4, _) => return Self::Read(collection),
             (4..7, _) => return Self::Watch,
             (7..10, _) => return Self::Prepare(fresh),
+            (20..22, _) => {
+                facts.queue.jobs.insert(fresh, Fate::Unknown);
+                return Self::Produce(fresh);
+            }
+            (22.., _) => {
+                facts.queue.unanswered += 1;
+                return Self::Consume;
+            }
             (10..13, Some((number, member))) => {
                 member.removed = Some((now_us, Fate::Unknown));
                 (Method::Remove, *number)
@@ -119,7 +131,10 @@ impl Operation {
     pub(super) fn last_reads(facts: &Facts) -> Vec<Self> {
         let batches: Vec<u64> = facts.batches.keys().copied().collect();
         let batches = batches.chunks(BATCHES_PER_READ).map(|it| Self::LastBatches(it.to_vec()));
-        batches.chain(COLLECTIONS.map(Self::Read)).chain([Self::LastCount]).collect()
+        batches
+            .chain(COLLECTIONS.map(Self::Read))
+            .chain([Self::LastCount, Self::LastQueue])
+            .collect()
     }
 
     /// Its commands, as inline RESP.
@@ -132,6 +147,9 @@ impl Operation {
                     [format!("HKEYS {hash}"), format!("SMEMBERS {set}"), format!("GET {count}")];
                 within(*collection, reads)
             }
+            Self::Produce(job) => block(queue::produce(*job)),
+            Self::Consume => vec![queue::consume()],
+            Self::LastQueue => block(queue::read_all()),
             Self::Watch => vec![format!("WATCH {COUNTER}")],
             Self::ReadCounter | Self::LastCount => vec![format!("GET {COUNTER}")],
             Self::Commit(value) => {
@@ -183,7 +201,19 @@ impl Operation {
                     result.is_none_or(|it| it.items().get(1).and_then(Reply::number) == Some(1));
                 facts.expect(passed, ATOMIC, || format!("batch {number} got {result:?}"));
             }
+            (Self::Produce(job), _) => drop(facts.queue.jobs.insert(job, fate)),
+            (Self::Consume, _) => {
+                facts.queue.unanswered -= usize::from(fate != Fate::Unknown);
+                facts
+                    .queue
+                    .received
+                    .extend(result.filter(|it| **it != Reply::Null).and_then(Reply::number));
+            }
             (_, None) => return Next::Failed,
+            (Self::LastQueue, Some(result)) => {
+                let text = facts.queue.contradiction(result.items());
+                facts.expect(text.is_none(), NO_JOB_LOST, || text.unwrap_or_default());
+            }
             (Self::Read(collection), Some(result)) => on_read(collection, result, time_us, facts),
             (Self::Watch, _) => return Next::Continue(Self::ReadCounter),
             (Self::ReadCounter, Some(value)) => {

@@ -6,7 +6,7 @@
 //! | a write of named keys | reads and writes of those keys; reads without keys |
 //! | a script | calls on any key of its partition, and later ones wait for it |
 //! | a read without keys (scan, count, search, PUBLISH) | writes |
-//! | a write without keys (bucket change, FLUSHDB) | all calls, and all later calls wait for it |
+//! | a write without keys (bucket change, FLUSHDB), BLPOP | all calls, and later ones wait |
 //!
 //! A call requests all its locks at once and in the order of the calls, so it only ever waits for
 //! older ones. Keys are told apart by their tokens; a collision only orders two calls needlessly.

@@ -103,7 +103,7 @@ impl Pipeline {
                     && !has_primary
                     && !bucket().is_some_and(|bucket| layout.is_linearizable(bucket))
             });
-            let footprint = if entry.call.is_flush() {
+            let footprint = if entry.call.is_exclusive() {
                 Footprint::everything()
             } else {
                 Footprint::of(entry.call.requests(), is_alone)
@@ -166,8 +166,16 @@ impl Pipeline {
         if has_ended {
             self.end(number);
         } else if has_request && !had_request {
-            // A walk asks for its next page.
+            // A walk asks for its next page, or a blocking command tries again.
             self.make_runnable(number);
+        }
+    }
+
+    /// Makes a request the last attempt of its blocking command, so that nothing more is popped for
+    /// a client that has gone.
+    pub(crate) fn stop_waiting(&mut self, request: RequestSlot) {
+        if request.call >= self.first {
+            self.entry(request.call).call.stop_waiting();
         }
     }
 

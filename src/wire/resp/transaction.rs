@@ -16,7 +16,7 @@ use crate::hash::Key;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 use crate::redis::commands::{Command, Control, Route};
 use crate::redis::transaction::{Builder, only_reads};
-use crate::redis::{Arguments, Evaluated, Refusal, Value, error, script};
+use crate::redis::{Arguments, Evaluated, Refusal, Value, blocking, error, script};
 use crate::wire::call::{Call, Replies};
 use crate::wire::check;
 
@@ -190,7 +190,10 @@ impl Planner {
         arguments: Arguments<'_>,
         session: &mut Session,
     ) -> Result<Call, Refusal> {
-        Ok(self.run(self.transaction_of(command, arguments)?, session))
+        let transaction = self.transaction_of(command, arguments)?;
+        let wait = blocking::wait_of(command, arguments).filter(|_| !transaction.keys.is_empty());
+        let call = self.run(Transaction { wait, ..transaction }, session);
+        Ok(if wait.is_some() { call.blocking() } else { call })
     }
 
     pub(super) fn transaction_of(

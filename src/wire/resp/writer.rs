@@ -93,8 +93,8 @@ impl Writer<'_> {
     pub(super) fn value(&mut self, value: &Value) {
         let is_two = self.version == Version::Two;
         match value {
-            Value::NullArray if is_two => self.out.put_slice(b"*-1\r\n"),
-            Value::Null | Value::NullArray => self.null(),
+            Value::NullArray | Value::Blocked(..) if is_two => self.out.put_slice(b"*-1\r\n"),
+            Value::Null | Value::NullArray | Value::Blocked(..) => self.null(),
             Value::Integer(number) => self.signed(*number),
             Value::Receivers(_) => self.number(0),
             Value::Bulk(bytes) => self.bulk(bytes),

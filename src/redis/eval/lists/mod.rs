@@ -10,6 +10,7 @@ use super::{Cursor, Keyspace, Outcome};
 use crate::api::Fault;
 use crate::api::collection::Kind::List;
 use crate::api::collection::list::{ELEMENTS, pair};
+use crate::redis::blocking::Blocks;
 use crate::redis::commands::{Command, read, removal, write};
 use crate::redis::numbers::timeout_ms;
 use crate::redis::{Arguments, Refusal, Value, error, wrong_number};
@@ -69,22 +70,26 @@ pub(in crate::redis) const BLOCKING: &[Command] = &[
     write("blmove", 6, |keyspace, it| blocking_move(keyspace, it, ends_of_move(it)?))
         .keys(1, 2, 1)
         .since(3)
+        .blocks(Blocks::Move)
         .says("source destination LEFT|RIGHT LEFT|RIGHT timeout", "the blocking form of LMOVE"),
-    removal("blmpop", -5, blocking_pop_many).counted_keys(2).since(3).says(
+    removal("blmpop", -5, blocking_pop_many).counted_keys(2).since(3).blocks(Blocks::PopMany).says(
         "timeout numkeys key [key ...] LEFT|RIGHT [COUNT count]",
         "the blocking form of LMPOP",
     ),
     removal("blpop", -3, |keyspace, it| blocking_pop(keyspace, it, Front))
         .keys(1, -2, 1)
         .since(3)
+        .blocks(Blocks::Pop)
         .says("key [key ...] timeout", "the blocking form of LPOP"),
     removal("brpop", -3, |keyspace, it| blocking_pop(keyspace, it, Back))
         .keys(1, -2, 1)
         .since(3)
+        .blocks(Blocks::Pop)
         .says("key [key ...] timeout", "the blocking form of RPOP"),
     write("brpoplpush", 4, |keyspace, it| blocking_move(keyspace, it, [Back, Front]))
         .keys(1, 2, 1)
         .since(3)
+        .blocks(Blocks::Move)
         .says("source destination timeout", "the blocking form of RPOPLPUSH"),
 ];
 

@@ -16,6 +16,7 @@ mod reply;
 
 use super::ranks::End::{Back, Front};
 use super::sets::Operator::{Difference, Intersection, Union};
+use crate::redis::blocking::Blocks;
 use crate::redis::commands::{Command, read, removal, write};
 use ranges::By::{Name, Rank, Score};
 
@@ -139,13 +140,16 @@ pub(in crate::redis) const BLOCKING: &[Command] = &[
     removal("bzmpop", -5, pops::blocking_pop_many)
         .counted_keys(2)
         .since(3)
+        .blocks(Blocks::PopMany)
         .says("timeout numkeys key [key ...] MIN|MAX [COUNT count]", "the blocking form of ZMPOP"),
     removal("bzpopmax", -3, |keyspace, it| pops::blocking_pop(keyspace, it, Back))
         .keys(1, -2, 1)
         .since(3)
+        .blocks(Blocks::Pop)
         .says("key [key ...] timeout", "the blocking form of ZPOPMAX"),
     removal("bzpopmin", -3, |keyspace, it| pops::blocking_pop(keyspace, it, Front))
         .keys(1, -2, 1)
         .since(3)
+        .blocks(Blocks::Pop)
         .says("key [key ...] timeout", "the blocking form of ZPOPMIN"),
 ];

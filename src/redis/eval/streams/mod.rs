@@ -14,6 +14,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
+use crate::redis::blocking::Blocks;
 use crate::redis::commands::{Command, read, removal, subcommands, write};
 use crate::redis::{Arguments, Refusal, Value, error};
 
@@ -51,11 +52,11 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     read("xrange", -4, |keyspace, it| entries::range(keyspace, it, stream::Order::Ascending))
         .since(3)
         .says("key start end [COUNT count]", "returns the entries between two ids"),
-    read("xread", -4, reads::read).found_keys(reads::key_indexes).since(3).says(
+    read("xread", -4, reads::read).found_keys(reads::key_indexes).since(3).blocks(Blocks::Stream).says(
         "[COUNT count] [BLOCK ms] STREAMS key [key ...] id [id ...]",
         "returns the entries after an id, from each stream",
     ),
-    write("xreadgroup", -7, reads::read).found_keys(reads::key_indexes).since(3).says(
+    write("xreadgroup", -7, reads::read).found_keys(reads::key_indexes).since(3).blocks(Blocks::Stream).says(
         "GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key [key ...] id [id ...]",
         "delivers new entries to a consumer, or its pending entries again",
     ),

@@ -24,7 +24,7 @@ use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::needs_level;
 use crate::shard::consensus::Consensus;
 use crate::shard::consensus::log::NUDGE_MS;
-use crate::shard::consensus::message::{Job, Task, reads};
+use crate::shard::consensus::message::{Job, Registration, Task, reads};
 use crate::shard::coordinator::{KeyPlacement, byte, rest_ms};
 use crate::shard::dedup::late_writes::identity;
 use crate::shard::read::count::CountOp;
@@ -149,6 +149,22 @@ pub(in crate::shard) fn submit_keyed<T: Table>(
     let (left_ms, seen) = (request.left_ms, request.session.as_ref().map(|it| it.seen.clone()));
     let (place, job) = build_job(cx, origin, request)?;
     super::submit(cx, (place.partition, left_ms), job, Continuation::Answer { origin, seen });
+    Ok(())
+}
+
+/// Sends a blocking command to the log of its partition.
+pub(in crate::shard) fn submit_blocking<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    request: Request,
+    registration: Registration,
+) -> Result<(), Fault> {
+    let left_ms = request.left_ms;
+    let (place, mut job) = build_job(cx, origin, request)?;
+    if let Task::Run(command) = job.task {
+        job.task = Task::RunOrRegister(command, Box::new(registration));
+    }
+    super::submit(cx, (place.partition, left_ms), job, Continuation::Answer { origin, seen: None });
     Ok(())
 }
 

@@ -168,6 +168,7 @@ fn on_a_full_disk_a_script_is_refused_only_if_it_stores_something() {
             has_publish: false,
             has_script: true,
             value_bytes_max: 1_000,
+            wait: None,
         };
         let reply = run_transaction(&mut workspace, &transaction, &mut None);
         (reply == Err(Stop::Aborted(Fault::DiskFull)), workspace.value(&key()).is_some())

@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 
 use super::Deletions;
 use crate::api::Fault;
-use crate::api::collection::Kind;
+use crate::api::collection::{self, Kind};
 use crate::causality::{Dot, Entry, Object, VersionVector, backdated};
 use crate::cluster::Layout;
 use crate::hash::{Key, PartitionId, fold};
@@ -117,6 +117,13 @@ impl Workspace {
 
     pub(in crate::shard::consensus) fn is_written(&self, key: &Key) -> bool {
         self.written.contains_key(key)
+    }
+
+    /// The number of elements that blocked clients can take from a key.
+    pub(in crate::shard::consensus) fn poppable(&self, key: &Key) -> usize {
+        let value =
+            self.value(key).filter(|it| matches!(Kind::of(it), Kind::List | Kind::SortedSet));
+        value.and_then(collection::length).unwrap_or(0)
     }
 
     /// The environment of the next command.

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::Waiter;
+use super::blocked::BlockedClients;
 use super::majority_read::Snapshot;
+use crate::api::transaction::Wait;
 use crate::api::{Command, Fault, Reply, Transaction};
 use crate::causality::{Object, merge};
 use crate::hash::Key;
@@ -12,12 +14,15 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::eval::{Environment, Stop};
 use crate::redis::transaction::add_missing_keys;
+use crate::redis::{Evaluated, Value};
 use crate::shard::Table;
 use crate::shard::consensus::commands::{self, Deletions, Workspace};
 use crate::shard::consensus::env::{Env, Fetch};
 use crate::shard::consensus::log::Replica;
-use crate::shard::consensus::message::{EntryId, Head, LogEntry, Task, payload_bytes};
-use crate::shard::consensus::results::RoundResults;
+use crate::shard::consensus::message::{
+    EntryId, Head, LogEntry, Registration, Task, payload_bytes,
+};
+use crate::shard::consensus::results::{RoundResults, has_written};
 use crate::time::Hlc;
 
 /// The steps that a script is charged for each further round, which bounds their number.
@@ -80,16 +85,18 @@ impl<'a> Evaluation<'a> {
     pub(super) fn run<T: Table>(
         &mut self,
         env: &mut Env<'_, '_, T>,
-        Waiter { job, environment, .. }: &mut Waiter,
+        Waiter { job, environment, caller }: &mut Waiter,
         corrupt: &BTreeSet<Key>,
+        blocked: &mut BlockedClients,
     ) -> Result<Option<Reply>, Fault> {
         if let Some(reply) = self.results.replay(job)
             && !planted(Bug::LogResultForgotten)
         {
             return Ok(Some(reply));
         }
-        let command = match &mut job.task {
-            Task::Run(command) => command,
+        let (command, registration) = match &mut job.task {
+            Task::Run(command) => (command, None),
+            Task::RunOrRegister(command, registration) => (command, Some(&**registration)),
             Task::Outcome { key, id } => {
                 return Ok(Some(Reply::Outcome(self.results.outcome((*id, key.token)))));
             }
@@ -100,6 +107,7 @@ impl<'a> Evaluation<'a> {
             return Err(Fault::Damaged { damaged: 1 });
         }
         let mut reply = if let Command::Transaction(transaction) = command {
+            transaction.wait = registration.map(|_| Wait::default());
             let Some(reply) = self.run_transaction(env, transaction, environment) else {
                 return Ok(None);
             };
@@ -111,6 +119,16 @@ impl<'a> Evaluation<'a> {
         };
         if let Reply::Fault(fault @ (Fault::DiskFull | Fault::OutOfMemory)) = reply {
             return Err(fault);
+        }
+        let is_blocked = |_: &&Registration| {
+            matches!(Evaluated::in_reply(&reply).map(|it| it.value), Some(Value::Blocked(..)))
+        };
+        if let Some(registration) = registration.filter(is_blocked) {
+            blocked.register(caller.node, registration, env.now());
+        } else if !blocked.is_empty() && has_written(&reply) {
+            for key in command.keys().filter(|key| self.workspace.is_written(key)) {
+                blocked.on_write(key.token, self.workspace.poppable(key), env.now());
+            }
         }
         if !is_blind {
             self.seen.extend(command.keys().cloned());

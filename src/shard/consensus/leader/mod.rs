@@ -8,6 +8,7 @@
 //! In masterless mode an idle leader has no timer and sends nothing. A primary sends heartbeats,
 //! and steps down when a majority stops answering them.
 
+mod blocked;
 mod campaign;
 mod evaluation;
 mod handoff;
@@ -34,6 +35,7 @@ use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::Table;
 use crate::shard::coordinator::overloaded;
 use crate::time::Mono;
+use blocked::BlockedClients;
 use campaign::Campaign;
 use replies::Replies;
 use round::Round;
@@ -65,6 +67,7 @@ pub(super) struct Leader {
     round: Option<Round>,
     replies: Replies,
     deletions: Deletions,
+    blocked: BlockedClients,
     /// Whether it has run a single read, as WATCH makes.
     has_watchers: bool,
     /// The number of the last broadcast.
@@ -123,6 +126,7 @@ impl Leader {
             round: None,
             replies: Replies::default(),
             deletions: Deletions::default(),
+            blocked: BlockedClients::default(),
             has_watchers: false,
             serial: 0,
             next_broadcast: None,
@@ -198,6 +202,7 @@ impl Leader {
         self.decide(env, replica);
         while self.advance_round(env, replica)? {}
         self.release_replies(env);
+        self.wake_clients(env);
         self.check_handover(env);
         self.broadcast(env);
         Ok(())
@@ -208,7 +213,7 @@ impl Leader {
         let sweep = (has_primary || !self.is_idle()).then_some(self.next_sweep);
         let is_leading = matches!(self.stage, Stage::Leading(..));
         let heartbeat = (has_primary && is_leading).then_some(self.next_heartbeat);
-        [sweep, heartbeat, self.next_broadcast].into_iter().flatten().min()
+        [sweep, heartbeat, self.next_broadcast, self.blocked.deadline()].into_iter().flatten().min()
     }
 
     /// Whether a quorum has accepted an entry of its ballot.
@@ -220,9 +225,9 @@ impl Leader {
         !self.queue.is_empty() || self.round.is_some() || !self.replies.is_empty()
     }
 
-    /// Whether it is idle, and no WATCH relies on it to see every delete.
+    /// Whether it is idle, and no client relies on it to see every delete.
     pub(super) fn is_quiet(&self) -> bool {
-        self.is_idle() && !self.has_watchers
+        self.is_idle() && !self.has_watchers && self.blocked.is_empty()
     }
 
     fn is_idle(&self) -> bool {

@@ -13,7 +13,7 @@ use crate::redis::eval::Environment;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::message::{Body, Done, EntryId, Job, reads};
 use crate::shard::coordinator::byte;
-use crate::shard::message::CallId;
+use crate::shard::message::{CallId, Message};
 use crate::shard::{Seq, Table};
 use crate::time::Mono;
 
@@ -128,11 +128,25 @@ impl Replies {
 impl Leader {
     /// Steps down, and tells every caller what is known.
     pub(in crate::shard::consensus) fn resign<T: Table>(
-        self,
+        mut self,
         env: &mut Env<'_, '_, T>,
         next: Option<NodeId>,
     ) {
+        self.blocked.wake_all();
+        self.wake_clients(env);
         answer_all(env, self.into_answers(next));
+    }
+
+    /// Tells the coordinators of woken clients. Their commands queue behind the write that woke
+    /// them, so that need not be decided yet.
+    pub(super) fn wake_clients<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+        for (node, call) in self.blocked.advance(env.now()) {
+            env.cx.send(
+                Seq(0),
+                node,
+                Message::ForwardReply { call, reply: Box::new(Reply::Count(0)) },
+            );
+        }
     }
 
     /// What its callers are told when it steps down.

@@ -166,7 +166,7 @@ impl Leader {
             let result = if is_late {
                 Err(too_slow(env))
             } else {
-                evaluation.run(env, &mut waiter, &round.corrupt)
+                evaluation.run(env, &mut waiter, &round.corrupt, &mut self.blocked)
             };
             match result {
                 // No later request may pass it: they could keep changing which keys it needs.

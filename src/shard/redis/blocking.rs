@@ -1,0 +1,186 @@
+//! Coordinates one attempt of a blocking command, and the wait that follows it.
+//!
+//! The command runs through the log. If it finds nothing, the leader registers the client in that
+//! same step, and this operation holds the reply back until the leader wakes it. It then replies
+//! [`Value::Blocked`], and the connection sends the command again if its client is still there. So
+//! nothing is ever popped on a client's behalf while it sleeps.
+//!
+//! A registration is soft state. The wait also ends when the reachable nodes change and after
+//! [`BLOCKED_RENEWAL_MS`], so a wake-up that is lost with a leader only delays the client.
+
+use super::RedisOperation;
+use crate::api::transaction::{Statement, Transaction, Wait};
+use crate::api::{Command, Fault, Op, Reply, Request};
+use crate::limits::{BLOCKED_RENEWAL_MS, WRITE_TIMEOUT_MS};
+use crate::marks::sometimes;
+use crate::redis::blocking::{self, Part};
+use crate::redis::{Evaluated, Value};
+use crate::shard::consensus::{Registration, routing};
+use crate::shard::coordinator::rest_ms;
+use crate::shard::dispatch::Operation;
+use crate::shard::dispatch::operations::OperationId;
+use crate::shard::{Context, Origin, Seq, Table};
+use crate::time::{Hlc, Mono};
+
+/// The request index of the attempts, which are made one at a time.
+const ATTEMPT: usize = 0;
+/// The request index under which leaders wake the client.
+pub(super) const WAKE_UP: usize = 1;
+/// The pause after the log has refused a client that is already waiting, in milliseconds.
+const RETRY_MS: u64 = 100;
+
+#[derive(Debug)]
+pub(in crate::shard) struct BlockingOp {
+    id: OperationId,
+    origin: Origin,
+    /// The options of the client's request.
+    request: Request,
+    /// The command as its next attempt is to be.
+    statement: Statement,
+    /// The parts that have not been tried, the next one last.
+    parts: Vec<Part>,
+    is_split: bool,
+    timeout_ms: u64,
+    began: (Mono, Hlc),
+    /// Whether an earlier attempt has found nothing.
+    has_waited: bool,
+    is_woken: bool,
+    deadline: Mono,
+    /// Set once all parts have been tried: when the wait ends by itself.
+    sleeps_until: Option<Mono>,
+}
+
+impl BlockingOp {
+    pub(super) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
+        origin: Origin,
+        request: Request,
+        (mut transaction, wait): (Transaction, Wait),
+    ) -> Result<(), Fault> {
+        if request.request_id.is_some() {
+            let what = String::from("a request id on a blocking command");
+            let instead =
+                String::from("use the form that does not block, or send it without an id");
+            return Err(Fault::NotSupported { what, instead });
+        }
+        let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
+        let mut parts = blocking::parts(&transaction, partitions)?;
+        parts.reverse();
+        let began =
+            wait.began.map_or_else(|| (cx.now.mono, cx.timestamp()), |(us, hlc)| (Mono(us), hlc));
+        let id = cx.operations.open();
+        let operation = Box::new(Self {
+            id,
+            origin,
+            deadline: cx.now.mono.plus_ms(request.left_ms.into()),
+            request,
+            statement: transaction.statements.remove(0),
+            is_split: parts.len() > 1,
+            parts,
+            timeout_ms: wait.timeout_ms,
+            began,
+            has_waited: wait.began.is_some(),
+            is_woken: false,
+            sleeps_until: None,
+        });
+        let operation = operation.try_next_part(cx);
+        cx.wait(id, operation.map(RedisOperation::Blocking).map(Operation::Redis));
+        Ok(())
+    }
+
+    /// An attempt is always answered in time, so only the wait needs a timer.
+    pub(super) fn wake(&self) -> Mono {
+        self.sleeps_until.unwrap_or(Mono(u64::MAX))
+    }
+
+    pub(super) fn on_reply<T: Table>(
+        mut self: Box<Self>,
+        cx: &mut Context<'_, T>,
+        reply: Reply,
+    ) -> Option<Box<Self>> {
+        if let Reply::Fault(fault) = reply {
+            return self.on_fault(cx, fault);
+        }
+        let Some(Value::Blocked(statement, _)) = Evaluated::in_reply(&reply).map(|it| it.value)
+        else {
+            sometimes!("a blocked client was served", self.has_waited);
+            cx.answer(self.origin, Seq(0), reply);
+            return None;
+        };
+        if !self.is_split {
+            self.statement = *statement;
+        }
+        self.try_next_part(cx)
+    }
+
+    /// A key may have changed, or the wait has lasted long enough.
+    pub(super) fn on_wake_up<T: Table>(
+        mut self: Box<Self>,
+        cx: &mut Context<'_, T>,
+    ) -> Option<Box<Self>> {
+        if self.sleeps_until.is_none() {
+            self.is_woken = true;
+            return Some(self);
+        }
+        let value = if cx.now.mono >= self.timeout() {
+            Value::NullArray
+        } else {
+            let began = Some((self.began.0.0, self.began.1));
+            Value::Blocked(Box::new(self.statement), Wait { timeout_ms: self.timeout_ms, began })
+        };
+        cx.answer(self.origin, Seq(0), Evaluated::of(value).into_reply());
+        None
+    }
+
+    fn try_next_part<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
+        let now = cx.now.mono;
+        let Some(Part { transaction, tokens, is_reader }) = self.parts.pop() else {
+            let pause_ms = if self.is_woken { 0 } else { BLOCKED_RENEWAL_MS.into() };
+            return self.sleep(cx, pause_ms);
+        };
+        let node = cx.view.me().expect("a shard that runs a transaction knows its node");
+        let origin = Origin::Peer { node, call: cx.operations.call(self.id, ATTEMPT) };
+        let left_ms = rest_ms(now, self.deadline);
+        let registration = Registration {
+            call: cx.operations.call(self.id, WAKE_UP),
+            since: self.began.1,
+            lease_ms: left_ms.min(rest_ms(now, self.timeout())),
+            tokens,
+            is_reader,
+        };
+        let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
+        let request =
+            Request { op, left_ms: left_ms.min(WRITE_TIMEOUT_MS), ..self.request.clone() };
+        match routing::submit_blocking(cx, origin, request, registration) {
+            Ok(()) => Some(self),
+            Err(fault) => self.on_fault(cx, fault),
+        }
+    }
+
+    /// A client that is waiting already sits out an election or a moment of overload.
+    fn on_fault<T: Table>(
+        self: Box<Self>,
+        cx: &mut Context<'_, T>,
+        fault: Fault,
+    ) -> Option<Box<Self>> {
+        let is_passing = matches!(fault, Fault::Unavailable { .. } | Fault::Overloaded { .. });
+        if self.has_waited && is_passing && cx.now.mono < self.timeout() {
+            return self.sleep(cx, RETRY_MS);
+        }
+        cx.fail(self.origin, fault);
+        None
+    }
+
+    fn sleep<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>, ms: u64) -> Option<Box<Self>> {
+        let until = cx.now.mono.plus_ms(ms).min(self.deadline).min(self.timeout());
+        self.sleeps_until = Some(until);
+        if until <= cx.now.mono { self.on_wake_up(cx) } else { Some(self) }
+    }
+
+    /// When the client stops waiting.
+    fn timeout(&self) -> Mono {
+        let timeout_us =
+            if self.timeout_ms == 0 { u64::MAX } else { self.timeout_ms.saturating_mul(1_000) };
+        Mono(self.began.0.0.saturating_add(timeout_us))
+    }
+}

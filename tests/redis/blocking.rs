@@ -1,0 +1,125 @@
+//! Blocking commands: who is woken, by what, and what is never popped.
+
+use std::thread;
+use std::time::Duration;
+
+use crate::cases::{replies, text};
+use crate::cluster;
+use crate::common::{Node, Resp, Value, let_pass, wait_for};
+
+/// Sends a command that blocks, and returns once its first attempt has had time to find nothing.
+fn block(node: &Node, line: &str) -> Resp {
+    let mut client = node.resp();
+    client.send(format!("PING\r\n{line}\r\n").as_bytes());
+    assert_eq!(text(&client.reply()), "PONG");
+    let_pass(Duration::from_millis(300));
+    client
+}
+
+#[test]
+fn a_write_through_any_node_ends_the_wait() {
+    for nodes in [cluster(3, 2), Node::cluster(3, &["--mode", "primary-secondary"])] {
+        let mut writer = nodes[0].resp();
+        assert_eq!(replies(&mut writer, "XADD s 1-1 f old | XGROUP CREATE s g $"), "1-1 | OK");
+        // A client that no write wakes would look again only after its timeout.
+        for (index, (wait, write, expected)) in [
+            ("BLPOP a b c 2.5", "RPUSH c x", "[c x]"),
+            ("BLMPOP 2.5 2 a b RIGHT COUNT 2", "RPUSH b x y", "[b [y x]]"),
+            ("BLMOVE {t}a {t}b LEFT LEFT 2.5", "EVAL return(redis.call('lpush','{t}a',7)) 0", "7"),
+            ("BZPOPMIN {t}z 2.5", "ZADD {t}y 1 m | RENAME {t}y {t}z", "[{t}z m 1]"),
+            (
+                "XREADGROUP GROUP g c BLOCK 2500 STREAMS s >",
+                "XADD s 2-1 f v",
+                "[[s [[2-1 [f v]]]]]",
+            ),
+            (
+                "XREAD BLOCK 2500 STREAMS s $",
+                "MULTI | XADD s 3-1 f w | EXEC",
+                "[[s [[3-1 [f w]]]]]",
+            ),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            let mut waiter = block(&nodes[index % 3], wait);
+            replies(&mut writer, write);
+            assert_eq!(text(&waiter.reply()), expected, "{wait}");
+        }
+    }
+}
+
+#[test]
+fn nothing_is_popped_for_a_client_that_has_gone() {
+    let nodes = cluster(3, 1);
+    let mut writer = nodes[0].resp();
+    assert_eq!(replies(&mut writer, "LPOP q"), "nil");
+    let gone = block(&nodes[1], "BLPOP q 0");
+    let waiters: Vec<Resp> = nodes.iter().rev().map(|node| block(node, "BLPOP q 0")).collect();
+    drop(gone);
+    let_pass(Duration::from_millis(300));
+    let mut served = Vec::new();
+    for job in 0..3 {
+        assert_eq!(replies(&mut writer, &format!("RPUSH q {job}")), "1");
+        wait_for("a waiter to take the job", || {
+            (writer.say("LLEN q") == Value::Int(0)).then_some(())
+        });
+    }
+    for mut waiter in waiters {
+        served.push(text(&waiter.reply()));
+    }
+    served.sort();
+    assert_eq!(served, ["[q 0]", "[q 1]", "[q 2]"]);
+}
+
+#[test]
+fn a_timeout_gives_null_and_later_commands_wait_for_it() {
+    let nodes = cluster(1, 2);
+    let mut client = nodes[0].resp();
+    let commands = "BLPOP q 0.1 | RPUSH q x | BLPOP q 0 | BLMOVE q q LEFT LEFT 0.01 | \
+                    XREAD BLOCK 10 STREAMS s $ | SET q v | BLPOP q 0 | BLPOP q -1 | \
+                    BLMOVE a b LEFT LEFT 0";
+    assert_eq!(
+        replies(&mut client, commands),
+        "nil | 1 | [q x] | nil | nil | OK | WRONGTYPE | ERR | CROSSSLOT"
+    );
+}
+
+#[test]
+fn a_wait_outlasts_the_death_of_any_other_node() {
+    let mut nodes = cluster(3, 1);
+    let keys = ["a", "b", "c", "d", "e", "f"];
+    let waiters: Vec<Resp> =
+        keys.iter().map(|key| block(&nodes[0], &format!("BRPOP {key} 0"))).collect();
+    for victim in [1, 2] {
+        nodes[victim].kill();
+        let_pass(Duration::from_millis(500));
+        nodes[victim].start();
+        nodes[victim].wait_ready();
+    }
+    let mut writer = nodes[2].resp();
+    for (key, mut waiter) in keys.into_iter().zip(waiters) {
+        wait_for("a push", || {
+            matches!(writer.say(&format!("LPUSH {key} x")), Value::Int(_)).then_some(())
+        });
+        assert_eq!(text(&waiter.reply()), format!("[{key} x]"));
+    }
+}
+
+#[test]
+fn consumers_on_all_nodes_get_each_job_once() {
+    let nodes = cluster(3, 1);
+    let consume = |node: &Node| {
+        let mut client = node.resp();
+        let job = move || client.say("BLPOP q 0").array().get(1).map(text);
+        thread::spawn(move || std::iter::from_fn(job).take_while(|job| job != "end").collect())
+    };
+    let consumers: Vec<_> = nodes.iter().cycle().take(6).map(consume).collect();
+    let mut producer = nodes[0].resp();
+    for job in (0..100).map(|job| job.to_string()).chain(["end"; 6].map(String::from)) {
+        assert!(matches!(producer.say(&format!("RPUSH q {job}")), Value::Int(_)));
+    }
+    let jobs: Vec<Vec<String>> = consumers.into_iter().map(|it| it.join().unwrap()).collect();
+    let mut jobs: Vec<u32> = jobs.concat().iter().map(|job| job.parse().unwrap()).collect();
+    jobs.sort_unstable();
+    assert!(jobs.into_iter().eq(0..100));
+}
