@@ -203,7 +203,7 @@ impl Operation {
                 &[serde_json::to_string(&commands).expect("strings serialise to JSON")],
             ),
             Form::AbortedScript => {
-                script(&format!("local _ = {{{}}} redis.pcall('get', 'other')", calls()), &[])
+                script(&format!("local _ = {{{}}} redis.pcall('flushall')", calls()), &[])
             }
         };
         let preamble = [format!("SELECT {database}"), format!("KV.CONSISTENCY LEVEL {level}")];
