@@ -215,8 +215,13 @@ impl Access {
     }
 
     /// Whether the client is authenticated, or need not be. Until then, tighter limits apply.
-    pub fn is_let_in(&self) -> bool {
+    pub fn is_authenticated(&self) -> bool {
         self.tokens.is_none() || self.granted.is_some()
+    }
+
+    #[doc(hidden)]
+    pub fn is_let_in(&self) -> bool {
+        self.is_authenticated()
     }
 
     /// Fails unless the client has at least the role `needed`.
@@ -316,7 +321,7 @@ mod tests {
     #[test]
     fn without_tokens_everybody_may_do_everything() {
         let mut access = Access::default();
-        assert!(access.is_let_in());
+        assert!(access.is_authenticated());
         assert_eq!(access.require(Role::Admin), Ok(()));
         assert_eq!(access.authenticate(None, b"x"), Err(Denial::NoTokens));
         assert_eq!(access.take_failures(), 0);
@@ -325,7 +330,7 @@ mod tests {
     #[test]
     fn a_token_lets_in_as_far_as_its_role_and_a_wrong_one_out_again() {
         let mut access = access();
-        assert!(!access.is_let_in());
+        assert!(!access.is_authenticated());
         assert_eq!(access.require(Role::Read), Err(Denial::NotAuthenticated));
         assert_eq!(access.authenticate(None, b"another"), Ok(Role::Read));
         assert_eq!(access.require(Role::Read), Ok(()));
@@ -334,7 +339,7 @@ mod tests {
         assert_eq!(access.authenticate(None, TOKEN.as_bytes()), Ok(Role::Write));
         assert_eq!(access.require(Role::Write), Ok(()));
         assert_eq!(access.authenticate(None, b"wrong"), Err(Denial::WrongToken));
-        assert!(!access.is_let_in());
+        assert!(!access.is_authenticated());
         assert_eq!((access.take_failures(), access.take_failures()), (1, 0));
         assert_eq!(access.authenticate(None, TOKEN.as_bytes()), Ok(Role::Write));
         access.forget();

@@ -10,7 +10,7 @@ const SHOWN_BYTES_MAX: usize = 128;
 
 /// The longest TTL in milliseconds. It leaves enough margin that the expiry time cannot exceed its
 /// maximum for centuries.
-const LIFE_MS_MAX: u64 = EXPIRY_MS_MAX - (1 << 45);
+const TTL_MS_MAX: u64 = EXPIRY_MS_MAX - (1 << 45);
 
 /// An expiry time in the past, which deletes the value at once.
 const LONG_PAST: Expiry = Expiry::At(0);
@@ -79,12 +79,12 @@ impl Unit {
 
     /// Converts a number in this unit to an expiry; `None` if it is too large. Zero and negative
     /// numbers are in the past.
-    fn end(self, number: i64) -> Option<Expiry> {
+    fn expiry_of(self, number: i64) -> Option<Expiry> {
         let ms = u64::try_from(number.checked_mul(self.ms)?).unwrap_or_default();
         match (self.absolute, ms) {
             (_, 0) => Some(LONG_PAST),
             (true, at_ms) => Some(Expiry::At(at_ms)),
-            (false, ms) => (ms <= LIFE_MS_MAX).then_some(Expiry::After(ms)),
+            (false, ms) => (ms <= TTL_MS_MAX).then_some(Expiry::After(ms)),
         }
     }
 
@@ -96,8 +96,8 @@ impl Unit {
         command: &str,
     ) -> Result<Expiry, Refusal> {
         let number = arguments.number(index).ok_or_else(not_an_integer)?;
-        let end = self.end(number).filter(|end| *end != LONG_PAST);
-        end.ok_or_else(|| invalid(command))
+        let expiry = self.expiry_of(number).filter(|it| *it != LONG_PAST);
+        expiry.ok_or_else(|| invalid(command))
     }
 }
 
@@ -123,8 +123,8 @@ pub(crate) fn of_expire(arguments: Arguments<'_>) -> Result<(Expiry, OnlyIf), Re
     let words = (3..arguments.len()).map(|index| arguments.at(index));
     let only_if = only_if(words).map_err(|text| error(&text))?;
     let number = arguments.number(2).ok_or_else(not_an_integer)?;
-    let end = unit.end(number).ok_or_else(|| invalid(name))?;
-    Ok((end, only_if))
+    let expiry = unit.expiry_of(number).ok_or_else(|| invalid(name))?;
+    Ok((expiry, only_if))
 }
 
 /// Parses the EXPIRE options NX, XX, GT and LT.

@@ -56,7 +56,7 @@ fn difference(world: &mut World) -> usize {
     let layout = view.and_then(|view| view.layout.clone()).expect("it is a member");
     let mut missing = 0;
     for key in world.truth.history.keys() {
-        let replica_set = layout.row(world.truth.partition(key));
+        let replica_set = layout.replica_set(world.truth.partition(key));
         let held: Vec<_> =
             replica_set.iter().map(|node| disks[world.hosts.places[node]].get(key)).collect();
         let known: BTreeMap<&Dot, &Bytes> = held.iter().flatten().copied().flatten().collect();

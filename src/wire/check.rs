@@ -50,7 +50,7 @@ pub(super) fn first_partition(cursor: u64) -> Result<PartitionId, Fault> {
 }
 
 /// Parses a scan cursor into the ring position where the page starts.
-pub(super) fn place(cursor: u64) -> Result<Token, Fault> {
+pub(super) fn scan_position(cursor: u64) -> Result<Token, Fault> {
     Token::at_cursor(cursor).ok_or_else(bad_cursor)
 }
 
@@ -69,15 +69,19 @@ pub(super) fn value(bytes: Bytes, bytes_max: usize) -> Result<Bytes, Fault> {
 
 /// How to handle a batch with duplicate keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Doubles {
+pub(super) enum Duplicates {
     /// The last value wins, as if the values had been set in order.
-    LastCounts,
+    LastWins,
     /// The batch is refused.
     Refused,
 }
 
 /// The batch of these items, if they are not too many.
-pub(super) fn batch(mut items: Vec<Item>, kind: BatchKind, doubles: Doubles) -> Result<Op, Fault> {
+pub(super) fn batch(
+    mut items: Vec<Item>,
+    kind: BatchKind,
+    duplicates: Duplicates,
+) -> Result<Op, Fault> {
     let bytes = items.iter().map(Item::bytes).sum();
     if items.len() > BATCH_KEYS_MAX || bytes > BATCH_BYTES_MAX {
         return Err(batch_too_large(items.len(), bytes));
@@ -87,7 +91,7 @@ pub(super) fn batch(mut items: Vec<Item>, kind: BatchKind, doubles: Doubles) -> 
     let distinct = seen.len();
     drop(seen);
     if distinct < items.len() {
-        if doubles == Doubles::Refused {
+        if duplicates == Duplicates::Refused {
             let double = last.iter().rev().position(|is_last| !is_last);
             let item = double.and_then(|index| items.get(index));
             let key = item.map_or_else(String::new, |i| i.key.bytes.escape_ascii().to_string());
@@ -162,7 +166,7 @@ pub(super) fn from_base64(text: &[u8]) -> Option<Bytes> {
 }
 
 /// Records in the session which keys an operation writes.
-pub(super) fn note_written(session: &mut Session, op: &Op) {
+pub(super) fn record_writes(session: &mut Session, op: &Op) {
     match op {
         Op::Put { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. } => {
             session.note_written(key);
@@ -212,9 +216,9 @@ mod tests {
         let items = vec![item("a", "1"), item("b", "2"), item("a", "3"), item("c", "4")];
         let expected = vec![item("b", "2"), item("a", "3"), item("c", "4")];
         let kind = BatchKind::Isolated;
-        let refused = batch(items.clone(), kind, Doubles::Refused);
+        let refused = batch(items.clone(), kind, Duplicates::Refused);
         assert_eq!(refused, Err(Fault::DuplicateKey { key: String::from("a") }));
-        let batch = |items| batch(items, kind, Doubles::LastCounts);
+        let batch = |items| batch(items, kind, Duplicates::LastWins);
         assert_eq!(batch(items), Ok(Op::Batch { items: expected, kind }));
     }
 
@@ -228,7 +232,7 @@ mod tests {
         let many = |count: usize| {
             (0..count).map(|index| Item::new(Key::plain(index.to_string()), "")).collect()
         };
-        let batch = |items| batch(items, BatchKind::Any, Doubles::LastCounts);
+        let batch = |items| batch(items, BatchKind::Any, Duplicates::LastWins);
         assert!(batch(many(BATCH_KEYS_MAX)).is_ok());
         assert!(matches!(batch(many(BATCH_KEYS_MAX + 1)), Err(Fault::BatchTooLarge { .. })));
         let long = vec![Item::new(Key::plain("k"), vec![0; BATCH_BYTES_MAX])];

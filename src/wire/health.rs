@@ -99,7 +99,8 @@ fn obstacle(
     let short = layout
         .partition_ids()
         .filter(|&id| {
-            lacks_quorum(layout.row(id)) || layout.joint_row(id).is_some_and(lacks_quorum)
+            lacks_quorum(layout.replica_set(id))
+                || layout.joint_replica_set(id).is_some_and(lacks_quorum)
         })
         .count();
     let replicas = smallest_replica_set(layout);
@@ -138,7 +139,7 @@ pub(super) fn ailments(view: &View, gauges: &Gauges) -> impl Iterator<Item = (Co
 }
 
 fn smallest_replica_set(layout: &Layout) -> usize {
-    layout.partition_ids().map(|id| layout.row(id).len()).min().unwrap_or(0)
+    layout.partition_ids().map(|id| layout.replica_set(id).len()).min().unwrap_or(0)
 }
 
 /// The members that this node cannot reach, as the start of a sentence.

@@ -95,7 +95,7 @@ impl Connection {
     }
 
     /// Counts its answers in `counters`, which belong to the thread that serves it.
-    pub(crate) fn count_in(&mut self, counters: Arc<RequestCounters>) {
+    pub(crate) fn set_counters(&mut self, counters: Arc<RequestCounters>) {
         self.counters = Some(counters);
     }
 
@@ -117,8 +117,13 @@ impl Connection {
     }
 
     /// Whether the client is authenticated, or need not be. Until then, tight size limits apply.
+    pub fn is_authenticated(&self) -> bool {
+        self.session.access.is_authenticated()
+    }
+
+    #[doc(hidden)]
     pub fn is_let_in(&self) -> bool {
-        self.session.access.is_let_in()
+        self.is_authenticated()
     }
 
     /// The number of failed authentication attempts since the last call.
@@ -148,7 +153,7 @@ impl Connection {
 
     fn next_call(&mut self, now: Mono, buffer: &mut BytesMut) -> Option<Call> {
         if let Codec::Undecided { searched } = &mut self.codec {
-            let line_bytes_max = if self.session.access.is_let_in() {
+            let line_bytes_max = if self.session.access.is_authenticated() {
                 INLINE_BYTES_MAX
             } else {
                 UNAUTHENTICATED_BYTES_MAX
@@ -259,7 +264,7 @@ impl Connection {
                 Answer::Silence => None,
             };
             if let Some(session) = session {
-                witness::note(session, &asked, &replies, layout.ring());
+                witness::record(session, &asked, &replies, layout.ring());
             }
         }
         // Before expired values are hidden: WATCH must keep the versions as the leader saw them.

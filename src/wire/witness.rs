@@ -20,7 +20,7 @@ pub(super) fn asked(requests: &[Request]) -> Option<Vec<Asked>> {
 }
 
 /// Adds the events in the replies to the session, using this node's ring.
-pub(super) fn note(session: &mut SessionToken, asked: &[Asked], replies: &Replies, ring: Ring) {
+pub(super) fn record(session: &mut SessionToken, asked: &[Asked], replies: &Replies, ring: Ring) {
     match replies {
         Replies::One(reply) => {
             // Of the requests that name no single key, only a transaction has such a result.
@@ -37,19 +37,19 @@ pub(super) fn note(session: &mut SessionToken, asked: &[Asked], replies: &Replie
                 }
             }
             for asked in asked {
-                note_one(session, asked, reply, ring);
+                record_one(session, asked, reply, ring);
             }
         }
         Replies::Many(replies) => {
             for (asked, reply) in asked.iter().zip(replies) {
-                note_one(session, asked, reply, ring);
+                record_one(session, asked, reply, ring);
             }
         }
         Replies::None | Replies::Evaluated(_) | Replies::Walked(_) => {}
     }
 }
 
-fn note_one(session: &mut SessionToken, (place, sent): &Asked, reply: &Reply, ring: Ring) {
+fn record_one(session: &mut SessionToken, (place, sent): &Asked, reply: &Reply, ring: Ring) {
     let partition = place.partition(ring.partitions);
     match reply {
         Reply::Read(read) => session.settle(ring, partition, sent, &read.unsettled),

@@ -168,7 +168,7 @@ impl Client {
 
     /// Counts its answers in `counters`.
     pub(crate) fn set_counters(&mut self, counters: Arc<RequestCounters>) {
-        self.codec.count_in(counters);
+        self.codec.set_counters(counters);
     }
 
     /// The number that the next request would have.
@@ -213,7 +213,7 @@ impl Client {
     /// Records a sweep. Returns whether the client has just been found stuck.
     pub(crate) fn on_sweep(&mut self) -> bool {
         let before = self.reader;
-        if !self.outgoing.is_empty() && self.codec.is_let_in() {
+        if !self.outgoing.is_empty() && self.codec.is_authenticated() {
             self.reader = match before {
                 Reader::Reading => Reader::Paused,
                 Reader::Paused => Reader::Stuck,
@@ -323,7 +323,7 @@ impl Client {
         // A large transaction must not hold its memory forever.
         let has_large_transaction = self.codec.queued_bytes() > PRESSURE_READ_BYTES;
         Activity {
-            is_authenticated: self.codec.is_let_in(),
+            is_authenticated: self.codec.is_authenticated(),
             calls: self.pipeline.next_number(),
             is_partial: self.stall.is_none()
                 && !self.closing
@@ -387,7 +387,7 @@ impl Client {
     /// Queues a published message. Returns `false` if the client is too far behind for that.
     pub(crate) fn on_message(&mut self, delivery: &Delivery) -> bool {
         let has_room = self.outgoing.len() + delivery.message.len() <= SUBSCRIBER_BYTES_MAX;
-        if has_room && !self.closing && self.codec.is_let_in() {
+        if has_room && !self.closing && self.codec.is_authenticated() {
             self.codec.put_message(delivery, self.outgoing.edit());
         }
         has_room
@@ -516,7 +516,7 @@ impl Client {
 
     /// The unread reply bytes at which the node stops reading from the client.
     fn unread_bytes_max(&self) -> usize {
-        if self.codec.is_let_in() {
+        if self.codec.is_authenticated() {
             CONNECTION_REPLY_BYTES_MAX
         } else {
             UNAUTHENTICATED_REPLY_BYTES_MAX

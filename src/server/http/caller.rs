@@ -58,7 +58,9 @@ impl FromRequestParts<Arc<App>> for Caller {
         let shared = Arc::clone(&app.backend()?.shared);
         let (security, now) = (&shared.security, shared.clock.mono());
         let mut access = Access::new(security.tokens());
-        if let Some(header) = parts.headers.get(AUTHORIZATION).filter(|_| !access.is_let_in()) {
+        if let Some(header) =
+            parts.headers.get(AUTHORIZATION).filter(|_| !access.is_authenticated())
+        {
             let (scheme, token) = header.to_str().unwrap_or_default().split_once(' ').unzip();
             let token =
                 token.filter(|_| scheme.is_some_and(|it| it.eq_ignore_ascii_case("bearer")));
@@ -118,7 +120,7 @@ impl Caller {
         let (backend, shared) = (self.app.backend()?, &self.shared);
         let mut codec = wire::Connection::new(shared.config.value_bytes_max);
         codec.set_access(self.access.clone());
-        codec.count_in(Arc::clone(&backend.counters));
+        codec.set_counters(Arc::clone(&backend.counters));
         let mut call = codec.decode(shared.clock.mono(), &mut line).expect("the line is complete");
         let mut context = Bytes::new();
         while let Some((slot, request)) = call.next_request() {

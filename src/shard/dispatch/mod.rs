@@ -233,7 +233,7 @@ impl Features {
             Operation::VerifyKeys(op) => op.on_view_change(cx).map(Operation::VerifyKeys),
             Operation::Outcome(op) => op.on_view_change(cx).map(inquiring),
             Operation::Search(op) => op.resume(cx),
-            Operation::Redis(op) => op.on_reach(cx),
+            Operation::Redis(op) => op.on_view_change(cx),
             Operation::Push(op) => {
                 op.on_view_change(cx, &mut self.anti_entropy).map(Operation::Push)
             }

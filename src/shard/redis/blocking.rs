@@ -47,7 +47,7 @@ pub(in crate::shard) struct BlockingOp {
     is_woken: bool,
     deadline: Mono,
     /// Set once all parts have been tried: when the wait ends by itself.
-    sleeps_until: Option<Mono>,
+    waits_until: Option<Mono>,
 }
 
 impl BlockingOp {
@@ -81,7 +81,7 @@ impl BlockingOp {
             began,
             has_waited: wait.began.is_some(),
             is_woken: false,
-            sleeps_until: None,
+            waits_until: None,
         });
         let operation = operation.try_next_part(cx);
         cx.wait(id, operation.map(RedisOperation::Blocking).map(Operation::Redis));
@@ -90,7 +90,7 @@ impl BlockingOp {
 
     /// An attempt is always answered in time, so only the wait needs a timer.
     pub(super) fn wake(&self) -> Mono {
-        self.sleeps_until.unwrap_or(Mono(u64::MAX))
+        self.waits_until.unwrap_or(Mono(u64::MAX))
     }
 
     pub(super) fn on_reply<T: Table>(
@@ -118,7 +118,7 @@ impl BlockingOp {
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
-        if self.sleeps_until.is_none() {
+        if self.waits_until.is_none() {
             self.is_woken = true;
             return Some(self);
         }
@@ -136,7 +136,7 @@ impl BlockingOp {
         let now = cx.now.mono;
         let Some(Part { transaction, tokens, is_reader }) = self.parts.pop() else {
             let pause_ms = if self.is_woken { 0 } else { BLOCKED_RENEWAL_MS.into() };
-            return self.sleep(cx, pause_ms);
+            return self.pause(cx, pause_ms);
         };
         let node = cx.view.me().expect("a shard that runs a transaction knows its node");
         let origin = Origin::Peer { node, call: cx.operations.call(self.id, ATTEMPT) };
@@ -165,15 +165,15 @@ impl BlockingOp {
     ) -> Option<Box<Self>> {
         let is_passing = matches!(fault, Fault::Unavailable { .. } | Fault::Overloaded { .. });
         if self.has_waited && is_passing && cx.now.mono < self.timeout() {
-            return self.sleep(cx, RETRY_MS);
+            return self.pause(cx, RETRY_MS);
         }
         cx.fail(self.origin, fault);
         None
     }
 
-    fn sleep<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>, ms: u64) -> Option<Box<Self>> {
+    fn pause<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>, ms: u64) -> Option<Box<Self>> {
         let until = cx.now.mono.plus_ms(ms).min(self.deadline).min(self.timeout());
-        self.sleeps_until = Some(until);
+        self.waits_until = Some(until);
         if until <= cx.now.mono { self.on_wake_up(cx) } else { Some(self) }
     }
 

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 
-use super::scripts::Scripts;
 use super::{Redis, RedisOperation};
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Command, Fault, Op, Reply, Request};
@@ -41,7 +40,7 @@ impl Redis {
             Notice::LoadScript(source) => self.scripts.insert(source).into(),
             Notice::HasScript(digest) => self.scripts.get(digest).is_some().into(),
             Notice::FlushScripts => {
-                self.scripts = Scripts::default();
+                self.scripts.clear();
                 0
             }
             Notice::CountKeys(bucket) => {

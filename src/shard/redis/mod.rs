@@ -163,7 +163,7 @@ impl RedisOperation {
     }
 
     /// The set of reachable nodes may have changed.
-    pub(super) fn on_reach<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Operation> {
+    pub(super) fn on_view_change<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Operation> {
         let operation = match self {
             Self::Transaction(_) => Some(self),
             Self::Blocking(operation) => operation.on_wake_up(cx).map(Self::Blocking),

@@ -33,6 +33,10 @@ impl Scripts {
         self.sources.get(&digest.to_ascii_lowercase())
     }
 
+    pub(super) fn clear(&mut self) {
+        *self = Self { bytes_max: self.bytes_max, ..Self::default() };
+    }
+
     /// Caches a script, and returns whether it is new. The oldest ones make room for it.
     pub(super) fn insert(&mut self, source: &[u8]) -> bool {
         let digest = sha1_hex(source).into_bytes();

@@ -252,7 +252,7 @@ mod tests {
         let explain = |dot: Option<&'static str>| {
             broken(|world| {
                 let siblings = world.truth.ledger.siblings(1);
-                let mut written = siblings.into_iter().filter(|(key, _)| !key.bucket.is_own());
+                let mut written = siblings.into_iter().filter(|(key, _)| !key.bucket.is_internal());
                 let (key, held) = written.find(|(_, held)| !held.is_empty()).unwrap();
                 let versions: Vec<String> = match dot {
                     Some(dot) => vec![format!("{{\"dot\":\"{dot}\"}}")],

@@ -122,7 +122,8 @@ impl Operator {
     pub(super) fn excuse_loss_of(&self, truth: &mut GroundTruth, hosts: &Hosts, place: Place) {
         let Some(layout) = truth.ring.newest.clone() else { return };
         let is_safe = |&(partition, dot): &_| {
-            let owners = layout.row(partition).iter().filter_map(|node| hosts.places.get(node));
+            let owners =
+                layout.replica_set(partition).iter().filter_map(|node| hosts.places.get(node));
             let mut intact =
                 owners.filter(|it| **it != place && !truth.budget.damaged.contains(it));
             !self.is_forced && truth.history.is_at_quorum(partition, dot)

@@ -113,7 +113,7 @@ impl Probe {
     fn is_promised(&self, io: &Io<'_>) -> bool {
         let Some(layout) = &io.truth.ring.newest else { return false };
         let is_healthy = |place: &Place| io.truth.health.of(*place) == Condition::Healthy;
-        let replicas = layout.row(io.truth.partition(&self.key));
+        let replicas = layout.replica_set(io.truth.partition(&self.key));
         let healthy =
             replicas.iter().filter(|node| io.hosts.places.get(node).is_some_and(is_healthy));
         !io.truth.health.is_degraded()

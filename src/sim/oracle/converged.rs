@@ -90,7 +90,7 @@ fn differences(world: &mut World, were_read: bool) -> Vec<(Key, String)> {
     for key in truth.history.keys().chain(&truth.ordered.stored_keys) {
         // The last read of an ordered key asks no more than a majority, or only the primary.
         let were_read = were_read && !truth.ordered.is_ordered(key);
-        let replica_set = layout.row(truth.partition(key)).iter();
+        let replica_set = layout.replica_set(truth.partition(key)).iter();
         // Skip replicas that are being rebuilt: they accept writes but serve no reads.
         let places: Vec<Place> = replica_set
             .filter_map(|node| hosts.places.get(node).copied())

@@ -138,7 +138,8 @@ pub(in crate::sim) fn check_acknowledged(
     // The write may have been counted in any ring epoch that a member had during the request.
     let partition = truth.partition(key);
     let layouts = truth.ring.by_epoch.range(first_epoch..).map(|(_, layout)| layout);
-    let sets = layouts.flat_map(|it| [Some(it.row(partition)), it.joint_row(partition)]);
+    let sets =
+        layouts.flat_map(|it| [Some(it.replica_set(partition)), it.joint_replica_set(partition)]);
     let replica_set = sets.flatten().map(<[_]>::len).min().unwrap_or(1);
     let needed = if majority { replica_set / 2 + 1 } else { 1 };
     let acks = acks.unwrap_or(Acks { home: needed, fallback: 0 });

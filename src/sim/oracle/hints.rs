@@ -38,7 +38,7 @@ impl Hints {
         let layout = hosts[place].layout();
         let (Some(item), Some(layout)) = (self.0.remove(&name), layout) else { return };
         let replica_set =
-            layout.row(record.partition).iter().filter(|&&node| !layout.is_given_up(node));
+            layout.replica_set(record.partition).iter().filter(|&&node| !layout.is_given_up(node));
         let members: Vec<Place> =
             replica_set.filter_map(|node| hosts.places.get(node).copied()).collect();
         // Events that never reached the disk were lost in a crash, and nothing depends on them.

@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn conflicting_layouts_and_a_lost_bucket_are_violations() {
-        let first = Layout::born(ClusterId([1; 16]), 4, 1, BTreeMap::new());
+        let first = Layout::bootstrap(ClusterId([1; 16]), 4, 1, BTreeMap::new());
         let with = |epoch, name: &str| {
             let mut layout = Layout { epoch, ..first.clone() };
             let (name, creates) = (name.to_owned(), true);

@@ -171,7 +171,7 @@ pub(in crate::sim) fn retry_if_slow_disk(
 /// lost data.
 fn holds_majority(truth: &GroundTruth, hosts: &Hosts, core: &[Place], key: &Key) -> bool {
     let Some(layout) = hosts[core[0]].layout() else { return false };
-    let replica_set = layout.row(truth.partition(key));
+    let replica_set = layout.replica_set(truth.partition(key));
     let counts = |place: &&Place| {
         let host = &hosts[**place];
         let is_whole = !host.is_rebuilding && !truth.budget.damaged.contains(*place);

@@ -52,7 +52,7 @@ fn stale_read(truth: &GroundTruth, hosts: &Hosts, id: WriteId) -> Option<(Key, S
         return None;
     }
     truth.ring.by_epoch.values().rev().take(EPOCHS).find_map(|layout| {
-        let majority = layout.row(partition).len() / 2 + 1;
+        let majority = layout.replica_set(partition).len() / 2 + 1;
         if readable_without(truth, hosts, layout, partition, &dots).count() < majority {
             return None;
         }
@@ -83,7 +83,8 @@ fn readable_without<'a>(
     partition: PartitionId,
     dots: &'a [Dot],
 ) -> impl Iterator<Item = Place> + 'a {
-    let places = layout.row(partition).iter().filter_map(|node| hosts.places.get(node).copied());
+    let places =
+        layout.replica_set(partition).iter().filter_map(|node| hosts.places.get(node).copied());
     places.filter(move |place| {
         let host = &hosts[*place];
         let is_intact = host.original.is_none() && !truth.budget.damaged.contains(place);

@@ -45,8 +45,9 @@ impl RingWatch {
         let stays = |place: &Place| !self.departing.contains(place) && without != Some(*place);
         let staying = (0..hosts.len()).filter(stays);
         let owners = staying.filter(|&place| layout.owned_by(hosts[place].node) > 0);
-        let sets =
-            layout.partition_ids().flat_map(|id| [Some(layout.row(id)), layout.joint_row(id)]);
+        let sets = layout
+            .partition_ids()
+            .flat_map(|id| [Some(layout.replica_set(id)), layout.joint_replica_set(id)]);
         let factors = self.factors.iter().map(|&factor| usize::from(factor));
         let replaced = usize::from(hosts.lost_members(layout).next().is_some());
         sets.flatten()

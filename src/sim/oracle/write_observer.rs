@@ -112,7 +112,7 @@ impl WriteObserver {
             truth.history.were_removed(record.partition, &record.removed);
             check_dropped(truth, hosts, place, record);
             self.hints.on_put(truth, hosts, place, record);
-            if record.object.ctx.has_notes() {
+            if record.object.ctx.has_retry_markers() {
                 self.last_marker_us = Some(env.now_us);
             }
             if !is_ordered {

@@ -106,7 +106,7 @@ impl Ordered {
                 history.violate("L2 a dot of a log names one write", key, text);
             }
         }
-        let is_ordered = !key.bucket.is_own() && self.is_ordered(key);
+        let is_ordered = !key.bucket.is_internal() && self.is_ordered(key);
         if is_ordered {
             self.stored_keys.insert(key.clone());
             let expiring = record.object.entries.iter().filter(|entry| entry.expiry_ms != 0);

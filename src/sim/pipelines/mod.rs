@@ -199,7 +199,7 @@ impl PipelineClient {
 
 /// Whether a key has the form of those in [`PipelineClient::draw`].
 pub(in crate::sim) fn is_pipeline_key(key: &Key) -> bool {
-    !key.bucket.is_own() && matches!(key.bytes[..], [b'p', b'1'..=b'9', ..])
+    !key.bucket.is_internal() && matches!(key.bytes[..], [b'p', b'1'..=b'9', ..])
 }
 
 /// Whether the documentation allows a reply about these keys to differ from the model.

@@ -83,7 +83,7 @@ impl Races {
 
     /// Notes the leaders of the plain writes in a record.
     pub(super) fn observe(&mut self, record: &Record) {
-        if record.key.bytes.starts_with(PREFIX.as_bytes()) && !record.key.bucket.is_own() {
+        if record.key.bytes.starts_with(PREFIX.as_bytes()) && !record.key.bucket.is_internal() {
             for entry in record.object.entries.iter().filter(|entry| !entry.dot.actor.is_log()) {
                 self.leaders.entry(entry.payload.clone()).or_default().insert(entry.dot.actor);
             }

@@ -62,9 +62,7 @@ impl Queue {
         listed.sort_unstable();
         let events = results.get(3).and_then(Reply::number);
         if listed != ranked || events != Some(listed.len() as u64) {
-            return Some(format!(
-                "the lists hold {listed:?}, the sorted set {ranked:?}, and the stream {events:?} entries"
-            ));
+            return Some(format!("lists: {listed:?}; sorted set: {ranked:?}; stream: {events:?}"));
         }
         let is_wrong = |(job, fate): &(&u64, &Fate)| match fate {
             Fate::Applied(_) => !listed.contains(job),

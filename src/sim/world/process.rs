@@ -302,7 +302,7 @@ impl Process {
     /// The node's handshake frame.
     pub(in crate::sim) fn greeting(&self) -> Option<Bytes> {
         let cluster = &self.running.as_ref()?.cluster;
-        let hello = cluster.may_greet().then(|| cluster.hello())?;
+        let hello = cluster.may_send_hello().then(|| cluster.hello())?;
         let room = &mut BytesMut::with_capacity(GREETING_BYTES);
         Some(encode(&Frame::Hello(Greeting::new(Link::Control, hello)), room))
     }

@@ -64,7 +64,7 @@ impl Decoder {
         buffer: &mut BytesMut,
         session: &mut Session,
     ) -> Option<Call> {
-        let line_bytes_max = if session.access.is_let_in() {
+        let line_bytes_max = if session.access.is_authenticated() {
             self.line_bytes_max
         } else {
             UNAUTHENTICATED_BYTES_MAX

@@ -24,7 +24,7 @@ use crate::limits::{
 };
 use crate::time::Mono;
 use crate::wire::call::{self, Call, Walk};
-use crate::wire::check::{self, Doubles};
+use crate::wire::check::{self, Duplicates};
 use crate::wire::stats::CommandId;
 
 /// Commands planned for a later version, each with a workaround.
@@ -148,7 +148,7 @@ impl<'a> Parser<'a> {
             "GET" => self.get(),
             "DELETE" => self.delete(),
             "EXPIRE" => self.expire(),
-            "PERSIST" => self.change_end(Expiry::Never, ENDS),
+            "PERSIST" => self.change_expiry(Expiry::Never, ENDS),
             "TTL" => self.ttl(),
             "BULK_SET" => self.bulk_set(),
             "MGET" => self.mget(),
@@ -232,17 +232,17 @@ impl<'a> Parser<'a> {
         match self.fields.expiry()? {
             Expiry::Never => Err(bad("Missing ttl".to_string())),
             expiry @ (Expiry::Kept | Expiry::After(_) | Expiry::At(_)) => {
-                self.change_end(expiry, self.fields.only_if()?)
+                self.change_expiry(expiry, self.fields.only_if()?)
             }
         }
     }
 
-    fn change_end(&mut self, expiry: Expiry, only_if: OnlyIf) -> Result<Call, Fault> {
+    fn change_expiry(&mut self, expiry: Expiry, only_if: OnlyIf) -> Result<Call, Fault> {
         let key = self.required_key()?;
         let mut request = self.request(Op::Expire { key, expiry, only_if })?;
         request.previous = self.fields.flag(Field::Previous)?;
         let answer = self.answer(Body::End { previous: request.previous })?;
-        check::note_written(self.session, &request.op);
+        check::record_writes(self.session, &request.op);
         Ok(Call::one(request, answer))
     }
 
@@ -260,7 +260,7 @@ impl<'a> Parser<'a> {
         let mut request = self.request(Op::Delete { key, context })?;
         request.previous = self.fields.flag(Field::Previous)?;
         let answer = self.answer(Body::Delete { previous: request.previous })?;
-        check::note_written(self.session, &request.op);
+        check::record_writes(self.session, &request.op);
         Ok(Call::one(request, answer))
     }
 
@@ -283,11 +283,14 @@ impl<'a> Parser<'a> {
             items.push(self.item(raw.get(), expiry)?);
         }
         let count = check::length(items.len());
-        let doubles =
-            if self.fields.flag(Field::Distinct)? { Doubles::Refused } else { Doubles::LastCounts };
+        let doubles = if self.fields.flag(Field::Distinct)? {
+            Duplicates::Refused
+        } else {
+            Duplicates::LastWins
+        };
         let request = self.request(check::batch(items, kind, doubles)?)?;
         let answer = self.answer(Body::Bulk { count })?;
-        check::note_written(self.session, &request.op);
+        check::record_writes(self.session, &request.op);
         Ok(Call::one(request, answer))
     }
 
@@ -386,7 +389,7 @@ impl<'a> Parser<'a> {
         };
         let prefix = check::filter(filter(Field::Prefix)?)?;
         let pattern = check::filter(filter(Field::Pattern)?)?;
-        let cursor = check::place(self.fields.cursor()?)?;
+        let cursor = check::scan_position(self.fields.cursor()?)?;
         Ok(Scan { bucket: self.bucket, cursor, limit, prefix, pattern, values })
     }
 
@@ -468,7 +471,7 @@ impl<'a> Parser<'a> {
     }
 
     fn conflicts(&self) -> Result<Call, Fault> {
-        let (bucket, cursor) = (self.bucket, check::place(self.fields.cursor()?)?);
+        let (bucket, cursor) = (self.bucket, check::scan_position(self.fields.cursor()?)?);
         let limit = self.page_limit()?;
         let request = self.request(Op::Conflicts { bucket, cursor, limit })?;
         Ok(Call::one(request, self.answer(Body::Conflicts)?))

@@ -404,7 +404,7 @@ impl Draw {
             let role = Role { name: format!("n{index}"), capacity: 100, ..self.role() };
             roles.insert(node_id(&role.public_key), role);
         }
-        Arc::new(Layout::born(ClusterId(self.0.random()), 4, 3, roles))
+        Arc::new(Layout::bootstrap(ClusterId(self.0.random()), 4, 3, roles))
     }
 
     fn cluster_message(&mut self) -> cluster::Message {

@@ -53,7 +53,7 @@ const OP_DELETE: u8 = 1;
 const OP_BATCH: u8 = 2;
 const OP_OTHER: u8 = 3;
 const OP_EXPIRE: u8 = 4;
-const OP_ENDS: u8 = 5;
+const OP_EXPIRES: u8 = 5;
 const CONTEXT_KNOWN: u8 = 0;
 const CONTEXT_SHOWN: u8 = 1;
 const CONTEXT_TOKEN: u8 = 2;
@@ -242,13 +242,13 @@ fn put_request(out: &mut BytesMut, request: &Request) {
         Op::Batch { items, kind } => {
             let common = request.op.expiry();
             let is_common = items.iter().all(|item| item.expiry == common);
-            out.put_u8(if is_common { OP_BATCH } else { OP_ENDS });
+            out.put_u8(if is_common { OP_BATCH } else { OP_EXPIRES });
             put_batch_kind(out, *kind);
             put_list(out, items, |out, item| {
                 put_key(out, &item.key);
                 put_bytes(out, &item.value);
                 if !is_common {
-                    put_end(out, item.expiry);
+                    put_tagged_expiry(out, item.expiry);
                 }
             });
         }
@@ -299,11 +299,11 @@ fn take_request(reader: &mut Reader, left_ms: u32) -> Option<Request> {
             };
             Op::Batch { items: reader.list(item)?, kind }
         }
-        OP_ENDS => {
+        OP_EXPIRES => {
             let kind = take_batch_kind(reader)?;
             let item = |reader: &mut Reader| {
                 let (key, value) = (take_key(reader)?, reader.bytes()?);
-                Some(Item { key, value, expiry: take_end(reader)? })
+                Some(Item { key, value, expiry: take_tagged_expiry(reader)? })
             };
             Op::Batch { items: reader.list(item)?, kind }
         }
@@ -349,7 +349,7 @@ fn put_expiry(out: &mut BytesMut, expiry: Expiry) {
 }
 
 /// Appends an expiry, with an explicit tag for `Never`.
-fn put_end(out: &mut BytesMut, expiry: Expiry) {
+fn put_tagged_expiry(out: &mut BytesMut, expiry: Expiry) {
     if expiry == Expiry::Never {
         out.put_u8(EXPIRY_NEVER);
     }
@@ -357,10 +357,10 @@ fn put_end(out: &mut BytesMut, expiry: Expiry) {
 }
 
 fn take_expiry(reader: &mut Reader) -> Option<Expiry> {
-    take_end(reader).filter(|expiry| *expiry != Expiry::Never)
+    take_tagged_expiry(reader).filter(|expiry| *expiry != Expiry::Never)
 }
 
-fn take_end(reader: &mut Reader) -> Option<Expiry> {
+fn take_tagged_expiry(reader: &mut Reader) -> Option<Expiry> {
     match reader.u8()? {
         EXPIRY_NEVER => Some(Expiry::Never),
         EXPIRY_KEPT => Some(Expiry::Kept),

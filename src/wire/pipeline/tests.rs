@@ -111,7 +111,7 @@ fn on_single_node() -> Driver {
         client_addr: String::new(),
     };
     driver.view.layout =
-        Some(Arc::new(Layout::born(ClusterId([7; 16]), 4, 3, [(ME, role)].into())));
+        Some(Arc::new(Layout::bootstrap(ClusterId([7; 16]), 4, 3, [(ME, role)].into())));
     driver
 }
 

@@ -297,7 +297,7 @@ mod tests {
             client_addr: client_addr(number),
         };
         let roles = (1..=MEMBERS).map(|number| (id(number), role(number))).collect();
-        let layout = Layout::born(ClusterId([7; 16]), partitions, 3, roles);
+        let layout = Layout::bootstrap(ClusterId([7; 16]), partitions, 3, roles);
         let member = |number: u8| Member {
             name: format!("n{number}"),
             cluster_addr: cluster_addr(number),
@@ -348,7 +348,7 @@ mod tests {
                 assert_eq!(*first, next, "arcs follow one another");
                 for slot in *first..=*last {
                     let (token, _) = crate::hash::Token::of_slot(slot);
-                    let row = layout.row(token.partition(partitions));
+                    let row = layout.replica_set(token.partition(partitions));
                     assert_eq!(*ports, row.iter().map(port).collect::<Vec<_>>(), "slot {slot}");
                 }
                 next = last + 1;

@@ -127,7 +127,7 @@ impl Decoder {
         if self.is_paused() {
             return None;
         }
-        self.is_stranger = !session.access.is_let_in();
+        self.is_stranger = !session.access.is_authenticated();
         if let Some(length) = self.whole(buffer) {
             let frame = buffer.split_to(length).freeze();
             return Some(self.finish(&frame, session, now));

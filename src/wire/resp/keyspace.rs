@@ -26,7 +26,7 @@ impl Planner {
         arguments: Arguments<'_>,
         session: &Session,
     ) -> Result<Call, Refusal> {
-        let cursor = check::place(arguments.cursor(1).ok_or_else(bad_cursor)?)?;
+        let cursor = check::scan_position(arguments.cursor(1).ok_or_else(bad_cursor)?)?;
         let mut scan = Scan { limit: SCAN_COUNT_DEFAULT, ..whole_bucket(arguments.bucket, cursor) };
         let (mut kind, mut pattern) = (None, None);
         for index in (2..arguments.len()).step_by(2) {

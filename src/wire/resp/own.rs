@@ -157,7 +157,7 @@ pub(super) fn conflicts(
     let cursor = if arguments.len() == 1 {
         Token(0)
     } else {
-        check::place(arguments.cursor(1).ok_or_else(bad_cursor)?)?
+        check::scan_position(arguments.cursor(1).ok_or_else(bad_cursor)?)?
     };
     let limit = match arguments.len() {
         1 | 2 => most,

@@ -11,7 +11,7 @@ use crate::redis::options::{self, ExpiryOption, SetOptions};
 use crate::redis::{Arguments, Refusal, wrong_number};
 use crate::time::Mono;
 use crate::wire::call::Call;
-use crate::wire::check::{self, Doubles};
+use crate::wire::check::{self, Duplicates};
 
 impl Planner {
     pub(super) fn shortcut(
@@ -44,7 +44,7 @@ impl Planner {
             Shortcut::Expire => {
                 let (expiry, only_if) = options::of_expire(arguments)?;
                 let op = Op::Expire { key: key()?, expiry, only_if };
-                check::note_written(session, &op);
+                check::record_writes(session, &op);
                 return Ok(self.one(request(op, session), Body::Changed));
             }
             Shortcut::Setnx => {
@@ -135,13 +135,13 @@ impl Planner {
     }
 
     fn write(&self, op: Op, body: Body, session: &mut Session) -> Call {
-        check::note_written(session, &op);
+        check::record_writes(session, &op);
         self.one(plain(op, session), body)
     }
 
     /// A write that returns the value it replaced, or the value whose expiry it changes.
     fn showing(&self, op: Op, session: &mut Session) -> Call {
-        check::note_written(session, &op);
+        check::record_writes(session, &op);
         self.one(Request { previous: true, ..plain(op, session) }, Body::Previous)
     }
 
@@ -155,7 +155,7 @@ impl Planner {
         let delete = |key| plain(Op::Delete { key, context: WriteContext::Known }, session);
         let requests: Vec<Request> = keys.into_iter().map(delete).collect();
         for request in &requests {
-            check::note_written(session, &request.op);
+            check::record_writes(session, &request.op);
         }
         Ok(Call::many(requests, self.answer(Body::Deleted)))
     }
@@ -182,8 +182,8 @@ impl Planner {
             let value = check::value(value, self.value_bytes_max)?;
             items.push(Item::new(check::key(arguments.bucket, key)?, value));
         }
-        let op = check::batch(items, BatchKind::Any, Doubles::LastCounts)?;
-        check::note_written(session, &op);
+        let op = check::batch(items, BatchKind::Any, Duplicates::LastWins)?;
+        check::record_writes(session, &op);
         Ok(self.one(request(op, session), Body::Done))
     }
 }

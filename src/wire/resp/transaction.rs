@@ -112,7 +112,7 @@ impl Transactions {
     }
 
     /// Notes the scripts of a transaction, and returns whether any is new to this connection.
-    fn note_scripts(&mut self, transaction: &Transaction) -> bool {
+    fn remember_scripts(&mut self, transaction: &Transaction) -> bool {
         let mut has_new = false;
         for statement in transaction.statements.iter().filter(|_| transaction.has_script) {
             let arguments = Arguments::of(statement, transaction.bucket);
@@ -217,10 +217,10 @@ impl Planner {
         if only_reads(&transaction) {
             return self.read(transaction, session);
         }
-        let resumes = self.transactions.note_scripts(&transaction);
+        let resumes = self.transactions.remember_scripts(&transaction);
         self.transactions.is_paused = resumes;
         let op = Op::Conditional(Box::new(api::Command::Transaction(transaction)));
-        check::note_written(session, &op);
+        check::record_writes(session, &op);
         self.one(request(op, session), Body::Evaluated { resumes })
     }
 }

@@ -52,11 +52,11 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     read("xrange", -4, |keyspace, it| entries::range(keyspace, it, stream::Order::Ascending))
         .since(3)
         .says("key start end [COUNT count]", "returns the entries between two ids"),
-    read("xread", -4, reads::read).found_keys(reads::key_indexes).since(3).blocks(Blocks::Stream).says(
+    blocking(read("xread", -4, reads::read)).says(
         "[COUNT count] [BLOCK ms] STREAMS key [key ...] id [id ...]",
         "returns the entries after an id, from each stream",
     ),
-    write("xreadgroup", -7, reads::read).found_keys(reads::key_indexes).since(3).blocks(Blocks::Stream).says(
+    blocking(write("xreadgroup", -7, reads::read)).says(
         "GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key [key ...] id [id ...]",
         "delivers new entries to a consumer, or its pending entries again",
     ),
@@ -125,4 +125,9 @@ fn no_group(arguments: Arguments<'_>) -> Refusal {
 fn no_key_or_group(arguments: Arguments<'_>) -> Refusal {
     let (key, group) = (quoted(arguments, 1), quoted(arguments, 2));
     Refusal::Text(format!("NOGROUP No such key {key} or consumer group {group}"))
+}
+
+/// The row of a command that names its keys after STREAMS, and may wait for them.
+const fn blocking(command: Command) -> Command {
+    command.found_keys(reads::key_indexes).since(3).blocks(Blocks::Stream)
 }

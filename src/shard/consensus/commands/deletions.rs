@@ -28,7 +28,7 @@ impl Deletions {
         Self { since, keys: VecDeque::new(), capacity }
     }
 
-    pub(super) fn note(&mut self, dot: Dot, token: Token) {
+    pub(super) fn record(&mut self, dot: Dot, token: Token) {
         if self.keys.len() >= self.capacity
             && let Some((seq, _)) = self.keys.pop_front()
         {

@@ -208,7 +208,7 @@ impl Workspace {
             let object = self.objects.get_mut(key).expect("a key is read before it is written");
             hlc = object.winner().map_or(oldest, |read| read.hlc.max(oldest));
             // Another attempt of what was read must not come back on top of this write.
-            object.delete_tries(|_| true, &VersionVector::new());
+            object.delete_attempts(|_| true, &VersionVector::new());
         }
         let entry = Entry::register(Dot::default(), hlc, payload);
         self.set_entry(key, Entry { expiry_ms, tag: kind.tag(), ..entry })
@@ -216,7 +216,7 @@ impl Workspace {
 
     /// Stores an entry under the next dot.
     fn set_entry(&mut self, key: &Key, entry: Entry) -> Dot {
-        let entry = Some(entry).filter(|entry| !entry.is_over(self.unix_ms));
+        let entry = Some(entry).filter(|entry| !entry.is_expired(self.unix_ms));
         self.adds |= entry.is_some();
         self.bytes += key.bytes.len() + entry.as_ref().map_or(0, |entry| entry.payload.len());
         self.replace(key, entry)
@@ -233,7 +233,7 @@ impl Workspace {
     /// with another majority or a slower clock cannot see an older state.
     pub(in crate::shard::consensus) fn settle(&mut self, key: &Key, is_on_majority: bool) {
         let unix_ms = self.unix_ms;
-        let has_expired = self.object(key).entries.iter().any(|entry| entry.is_over(unix_ms));
+        let has_expired = self.object(key).entries.iter().any(|entry| entry.is_expired(unix_ms));
         if (has_expired || !is_on_majority) && !self.written.contains_key(key) {
             self.next_dot(key).1.hide_expired(unix_ms);
         }
@@ -249,12 +249,12 @@ impl Workspace {
     }
 
     fn replace(&mut self, key: &Key, entry: Option<Entry>) -> Dot {
-        if entry.is_none() && !key.bucket.is_own() && self.value(key).is_some() {
-            self.deletions.note(Dot { seq: self.last.seq + 1, ..self.last }, key.token);
+        if entry.is_none() && !key.bucket.is_internal() && self.value(key).is_some() {
+            self.deletions.record(Dot { seq: self.last.seq + 1, ..self.last }, key.token);
         }
         let (dot, object) = self.next_dot(key);
         if entry.is_none() {
-            object.delete_tries(|_| true, &VersionVector::new());
+            object.delete_attempts(|_| true, &VersionVector::new());
         }
         object.entries = entry.map(|entry| Entry { dot, ..entry }).into_iter().collect();
         dot

@@ -328,10 +328,10 @@ fn a_delete_covers_another_attempt_only_through_its_retry_marker() {
             let entry = Entry { rid: 5, ..Entry::register(dot, Hlc(1), tried.clone()) };
             let mut object = Object { entries: vec![entry], ..Object::default() };
             if is_noted {
-                object.ctx.note_retry(Actor::of_tries(5, &tried));
+                object.ctx.add_retry_marker(Actor::of_attempts(5, &tried));
             }
             if value.is_none() {
-                object.delete_tries(|_| true, &VersionVector::new());
+                object.delete_attempts(|_| true, &VersionVector::new());
             }
             history.put(&key, &object);
         }
