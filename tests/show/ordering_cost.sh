@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Compares the CPU that two binaries spend on a SET with a TTL on three nodes, which reads from a
-# majority first, and on a SET without one. Both clusters run side by side and take turns; the CPU
-# time of all three nodes counts. It measures and does not judge.
+# Compares the CPU that two binaries spend on SET, GET, INCR and DEL on three nodes. A SET with a
+# TTL reads from a majority first. Both clusters run side by side and take turns; the CPU time of
+# all three nodes counts. It measures and does not judge.
 #
 #   PEERAGE=new PEERAGE_OLD=old tests/show/ordering_cost.sh [PIPELINE]      default pipeline 16
 set -euo pipefail
@@ -33,13 +33,13 @@ spent_ns() { # SIDE
         awk '{ sum += $1 } END { printf "%.0f", sum }'
 }
 
-load() { # SIDE WRITES [OPTION ...]
+load() { # SIDE REQUESTS COMMAND...
     redis-benchmark -p "${port[$1]}" -r "$keys" -P "$pipeline" -n "$2" --csv \
-        SET key:__rand_int__ "$value" "${@:3}" >"$work/load.log" 2>&1 ||
+        "${@:3}" >"$work/load.log" 2>&1 ||
         fail "$(cat "$work/load.log")"
 }
 
-compare() { # TITLE [OPTION ...]
+compare() { # TITLE COMMAND...
     local -A total=([old]=0 [new]=0)
     local side before
     for side in old new; do load "$side" $((3 * writes)) "${@:2}"; done
@@ -54,6 +54,9 @@ compare() { # TITLE [OPTION ...]
         $((total[new] / turns / writes)) $((100 * total[new] / total[old]))
 }
 
-compare "SET without a TTL"
-compare "SET with a TTL" EX 3600
-verdict PASS "CPU per write on three nodes at pipeline $pipeline"
+compare "SET without a TTL" SET key:__rand_int__ "$value"
+compare GET GET key:__rand_int__
+compare "SET with a TTL" SET key:__rand_int__ "$value" EX 3600
+compare INCR INCR counter:__rand_int__
+compare DEL DEL key:__rand_int__
+verdict PASS "CPU per request on three nodes at pipeline $pipeline"
