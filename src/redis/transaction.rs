@@ -161,8 +161,8 @@ pub(crate) fn add_missing_keys(
         let key = &missing[0].bytes;
         let key = key.get(..SHOWN_BYTES_MAX).unwrap_or(key).escape_ascii();
         return Err(aborted(format!(
-            "the script used the key '{key}', which lies in another partition than its other \
-             keys; give them one {{tag}}"
+            "the script used the key '{key}', which lies in another partition than the one that it \
+             runs in; give all its keys one {{tag}}"
         )));
     }
     if transaction.keys.len() >= BATCH_KEYS_MAX {

@@ -211,10 +211,14 @@ impl Call {
         self.repeated = None;
     }
 
+    pub(super) fn is_blocking(&self) -> bool {
+        self.repeated.is_some()
+    }
+
     /// Whether it must run alone: it blocks, or it may write any key although its next request is a
     /// scan.
     pub(super) fn is_exclusive(&self) -> bool {
-        self.repeated.is_some() || matches!(self.work, Work::Flush(_))
+        self.is_blocking() || matches!(self.work, Work::Flush(_))
     }
 
     /// Makes its requests one atomic request, where the layout allows that and asks for it.

@@ -53,7 +53,9 @@ fn nothing_is_popped_for_a_client_that_has_gone() {
     let nodes = cluster(3, 1);
     let mut writer = nodes[0].resp();
     assert_eq!(replies(&mut writer, "LPOP q"), "nil");
-    let gone = block(&nodes[1], "BLPOP q 0");
+    // More commands than a pipeline holds, so that the node would otherwise stop reading.
+    let backlog = format!("BLPOP q 0{}", "\r\nPING".repeat(3_000));
+    let gone = [block(&nodes[1], "BLPOP q 0"), block(&nodes[1], &backlog)];
     let waiters: Vec<Resp> = nodes.iter().rev().map(|node| block(node, "BLPOP q 0")).collect();
     drop(gone);
     let_pass(Duration::from_millis(300));
@@ -122,4 +124,14 @@ fn consumers_on_all_nodes_get_each_job_once() {
     let mut jobs: Vec<u32> = jobs.concat().iter().map(|job| job.parse().unwrap()).collect();
     jobs.sort_unstable();
     assert!(jobs.into_iter().eq(0..100));
+}
+
+#[test]
+fn a_wait_ends_when_too_much_is_sent_behind_it() {
+    let nodes = cluster(1, 1);
+    let mut client = nodes[0].resp();
+    let echo = format!("ECHO {}\r\n", "x".repeat(1_000));
+    let behind = ["PING\r\n".repeat(2_000), echo.repeat(1_100)].concat();
+    client.send(format!("BLPOP q 0\r\n{behind}").as_bytes());
+    assert_eq!([client.reply(), client.reply()].each_ref().map(text), ["nil", "PONG"]);
 }

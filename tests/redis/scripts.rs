@@ -144,3 +144,14 @@ fn a_script_finds_the_keys_that_it_derives_from_the_time_and_from_random_numbers
     let key = text(&eval(&mut client, source));
     assert_eq!(replies(&mut client, &format!("GET {key}")), "1");
 }
+
+#[test]
+fn a_script_with_a_request_id_must_declare_a_key_and_then_runs_once() {
+    let nodes = cluster(1, 1);
+    let mut client = nodes[0].resp();
+    let call = |keys| format!("KV.ID {:032x} | EVAL return(redis.call('incr','{{k}}n')) {keys}", 7);
+    assert_eq!(replies(&mut client, &call("0")), "OK | ERR");
+    for _ in 0..2 {
+        assert_eq!(replies(&mut client, &call("1 k")), "OK | 1");
+    }
+}

@@ -29,8 +29,8 @@ use bytes::Buf as _;
 use crate::api::{Fault, Reply, Request, Tokens};
 use crate::cluster::View;
 use crate::limits::{
-    CONNECTION_REPLY_BYTES_MAX, CONNECTION_REQUESTS_MAX, PRESSURE_READ_BYTES, SUBSCRIBER_BYTES_MAX,
-    UNAUTHENTICATED_REPLY_BYTES_MAX,
+    BLOCKED_INPUT_BYTES_MAX, CONNECTION_REPLY_BYTES_MAX, CONNECTION_REQUESTS_MAX,
+    PRESSURE_READ_BYTES, SUBSCRIBER_BYTES_MAX, UNAUTHENTICATED_REPLY_BYTES_MAX,
 };
 use crate::redis::pubsub::{Change, Delivery};
 use crate::time::Mono;
@@ -376,7 +376,7 @@ impl Client {
             wire::detach(&mut reply);
         }
         let bytes = wire::reply_bytes(&reply);
-        if self.ended || self.closing {
+        if !self.may_block() {
             self.pipeline.stop_waiting(request);
         }
         self.pipeline.on_reply(request, reply);
@@ -457,8 +457,9 @@ impl Client {
             Reader::Stuck => open && !self.has_output_room(),
             Reader::Overflowed => !self.ended,
         };
+        let watches_for_end = self.pipeline.is_blocked() && self.may_block();
         Interest {
-            read: open && self.stall.is_none() || reads_ahead,
+            read: open && self.stall.is_none() || reads_ahead || watches_for_end,
             write: !self.outgoing.is_empty(),
             done: !open && idle && (self.closing || self.stall.is_none()),
         }
@@ -486,6 +487,14 @@ impl Client {
         }
         self.outgoing.trim();
         Ok(())
+    }
+
+    /// Whether a blocking command may go on waiting: its client is still there and authenticated.
+    /// The end of a connection is seen only by reading, so its later commands are read ahead, up to
+    /// a bound.
+    fn may_block(&self) -> bool {
+        let is_backed_up = self.stall.is_some() && self.incoming.len() >= BLOCKED_INPUT_BYTES_MAX;
+        !self.ended && !self.closing && !is_backed_up && self.codec.is_authenticated()
     }
 
     /// The limit that prevents decoding another call, if any.

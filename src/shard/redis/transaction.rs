@@ -282,6 +282,13 @@ impl TransactionOp {
         let value = match value {
             Ok(value) => value,
             Err(Stop::Aborted(fault)) => return Err(fault),
+            // Its retry could begin with another key, and so miss the first result.
+            Err(Stop::Missing(_)) if self.request.request_id.is_some() && layout.partitions > 1 => {
+                return Err(Fault::NotSupported {
+                    what: String::from("a request id on a script that declares none of its keys"),
+                    instead: String::from("declare one in KEYS, or send it without an id"),
+                });
+            }
             Err(Stop::Missing(keys)) => {
                 add_missing_keys(&mut transaction, keys, layout.partitions)?;
                 return self.submit(cx, transaction).map(|()| None);

@@ -243,7 +243,7 @@ impl Operation {
 impl Change {
     fn lines(&self) -> Vec<String> {
         let ([hash, set, count], number) = (keys(self.collection), self.number);
-        let declared = number % 4;
+        let declared = (number % 4).max(self.id.is_some().into());
         let script =
             |source| vec![format!("EVAL \"{source}\" {declared} {hash} {set} {count} {number}")];
         let commands = match self.method {

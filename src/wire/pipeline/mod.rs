@@ -179,6 +179,11 @@ impl Pipeline {
         }
     }
 
+    /// Whether the oldest call is a blocking command that may still wait.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.calls.front().is_some_and(|entry| entry.call.is_blocking())
+    }
+
     /// Takes out the oldest call, if its answer can be written.
     pub(crate) fn pop_ready(&mut self) -> Option<Call> {
         let entry = self.calls.pop_front_if(|entry| entry.call.is_ready())?;

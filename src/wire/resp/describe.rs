@@ -112,7 +112,8 @@ fn put_entry(writer: &mut Writer<'_>, command: &Command, name: &str, arity: i8) 
     writer.bulk(name.as_bytes());
     writer.signed(i64::from(arity));
     let movable = command.has_movable_keys().then_some("movablekeys");
-    put_words(writer, &[command.group.flags(), movable.as_slice()].concat());
+    let blocking = command.blocks.map(|_| "blocking");
+    put_words(writer, &[command.group.flags(), blocking.as_slice(), movable.as_slice()].concat());
     writer.signed(i64::from(first));
     writer.signed(i64::from(last));
     writer.signed(i64::from(step));

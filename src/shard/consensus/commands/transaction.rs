@@ -5,9 +5,10 @@ use crate::api::Reply;
 use crate::api::transaction::{Transaction, absent_at};
 use crate::causality::Dot;
 use crate::hash::Key;
+use crate::limits::TRANSACTION_STEPS_MAX;
 use crate::marks::sometimes;
 use crate::redis::eval::{self, Environment, Stop};
-use crate::redis::{Evaluated, Value};
+use crate::redis::{Evaluated, Value, aborted};
 
 /// `environment` is set by the first run, and carries the time, the random seed and the work so far
 /// into the runs that follow missing keys.
@@ -34,7 +35,14 @@ pub(in crate::shard::consensus) fn run(
     let mut keyspace = workspace.load(*environment, transaction.keys.iter(), true);
     let value = eval::run(&mut keyspace, transaction);
     workspace.steps += keyspace.steps();
+    let is_rerun = environment.spent_steps > 0;
     environment.spent_steps += keyspace.steps();
+    if is_rerun && value.is_err() && environment.spent_steps >= TRANSACTION_STEPS_MAX {
+        return Err(Stop::Aborted(aborted(format!(
+            "the script ran for more than {TRANSACTION_STEPS_MAX} instructions, counting the runs \
+             that found keys which it had not declared; pass those in KEYS"
+        ))));
+    }
     let (value, published) = (value?, keyspace.take_published());
     workspace.bytes += value.bytes() + published.iter().map(|it| it.1.len()).sum::<usize>();
     let events = workspace.commit(keyspace)?;

@@ -26,7 +26,7 @@ use crate::shard::consensus::results::{RoundResults, has_written};
 use crate::time::Hlc;
 
 /// The steps that a script is charged for each further round, which bounds their number.
-const ROUND_STEPS: u64 = 50_000;
+const ROUND_STEPS: u64 = 10_000;
 
 pub(super) struct Evaluation<'a> {
     workspace: Workspace,
