@@ -173,14 +173,17 @@ fn lists_sorted_sets_and_streams_with_their_groups_survive_a_backup_and_an_expor
     ];
     let expected = reads.map(|read| client.say(read));
     assert!(expected.iter().all(|reply| !reply.array().is_empty()));
-    ends(0, &run(&source, &["backup", "create", backup]));
-    ends(0, &run(&source, &["export", export]));
-    has(&ends(0, &run(&source, &["explain", "jobs", "-o", "table"])), "a stream of 3 entries");
+    expect_exit(0, &run(&source, &["backup", "create", backup]));
+    expect_exit(0, &run(&source, &["export", export]));
+    has(
+        &expect_exit(0, &run(&source, &["explain", "jobs", "-o", "table"])),
+        "a stream of 3 entries",
+    );
     drop(source);
 
     for load in [&["backup", "restore", backup][..], &["import", export]] {
         let target = cluster(1, &[]).remove(0);
-        ends(0, &run(&target, load));
+        expect_exit(0, &run(&target, load));
         let mut client = target.resp();
         assert_eq!(reads.map(|read| client.say(read)), expected, "{load:?}");
         let unread = client.say("XREADGROUP GROUP workers bob STREAMS jobs >");

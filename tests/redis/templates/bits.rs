@@ -1,4 +1,4 @@
-//! Templates for bitmaps, HyperLogLogs, COPY, OBJECT and MEMORY.
+//! Templates for bitmaps, cardinality estimates, COPY, OBJECT and MEMORY.
 
 /// PFCOUNT changes the header of a value in Redis, so each HyperLogLog is deleted before another
 /// template could read its bytes. OBJECT and MEMORY describe the server, except for absent keys.
