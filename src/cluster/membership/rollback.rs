@@ -57,6 +57,7 @@ pub(crate) struct RebuildState {
 /// The state of rollback detection, for this node and on behalf of its peers. A method that takes
 /// `&mut Context` may switch the node to a new epoch.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a separate reason to wait")]
 pub(crate) struct RollbackDetector {
     rebuild: RebuildState,
     /// The WAL position at startup, and now.

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use super::GroundTruth;
 use crate::cluster::Layout;
+use crate::cluster::ring::Stage;
+use crate::hash::PartitionId;
 use crate::sim::world::{Hosts, Place};
 
 /// The layouts observed so far.
@@ -21,10 +23,15 @@ pub(in crate::sim) struct Layouts {
 impl Layouts {
     /// Compares the nodes' current layouts with each other and with earlier ones.
     pub(in crate::sim) fn sample(&mut self, hosts: &Hosts, truth: &mut GroundTruth) {
+        let known = self.by_epoch.len();
         for (place, host) in hosts.iter().enumerate() {
             if let Some(text) = host.layout().and_then(|layout| self.broken(place, layout)) {
                 truth.violate("P2 each epoch has one layout", text);
             }
+        }
+        if let Some(newest) = self.by_epoch.values().last().filter(|_| self.by_epoch.len() > known)
+        {
+            truth.history.incomplete = incomplete_replicas(newest, hosts).collect();
         }
     }
 
@@ -51,6 +58,19 @@ impl Layouts {
         let lost = layout.buckets.by_name().into_keys().find(|name| !names.contains_key(name));
         lost.map(|name| format!("layout {} has lost the bucket {name}", newest.epoch))
     }
+}
+
+/// The replicas that are gaining a partition and do not serve it yet.
+fn incomplete_replicas(
+    layout: &Layout,
+    hosts: &Hosts,
+) -> impl Iterator<Item = (Place, PartitionId)> {
+    let partitions = layout.partition_ids().filter(|_| layout.stage() == Some(Stage::Joint));
+    partitions.flat_map(move |id| {
+        let target = layout.joint_replica_set(id).unwrap_or_default().iter();
+        let gaining = target.filter(move |node| !layout.replica_set(id).contains(node));
+        gaining.filter_map(move |node| Some((*hosts.places.get(node)?, id)))
+    })
 }
 
 #[cfg(test)]

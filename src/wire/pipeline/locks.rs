@@ -146,7 +146,9 @@ impl Footprint {
         let mode = if self.has_script { Mode::Write } else { Mode::Read };
         let partitions = self.partitions.into_iter().flat_map(move |count| {
             let groups = self.tokens.chunk_by(move |a, b| a.partition(count) == b.partition(count));
-            groups.map(move |group| (Resource::Partition(group[0].partition(count)), mode))
+            groups.filter_map(move |it| {
+                Some((Resource::Partition(it.first()?.partition(count)), mode))
+            })
         });
         wide.iter().copied().chain(partitions).chain(keys)
     }

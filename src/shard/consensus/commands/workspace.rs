@@ -192,7 +192,7 @@ impl Workspace {
             // The value keeps its timestamp, so that a concurrent plain write wins over it.
             (Effect::Store { keeps_value: true, payload, expiry_ms, .. }, Some(old)) => {
                 let (rid, path) = (old.mark(), Bytes::new());
-                self.set_entry(key, Entry { payload, expiry_ms, rid, path, ..old.clone() })
+                self.set_entry(key, Entry { expiry_ms, rid, path, payload, ..old.clone() })
             }
             (Effect::Store { kind, payload, expiry_ms, .. }, _) => {
                 self.set(key, kind, payload, expiry_ms)

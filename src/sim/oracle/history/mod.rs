@@ -114,6 +114,8 @@ pub struct History {
     unstored: BTreeSet<Event>,
     /// Nodes that have lost records, and possibly request ids with them.
     forgetful: BTreeSet<Place>,
+    /// The replicas that a ring change is still filling, by the newest layout.
+    pub(super) incomplete: BTreeSet<(Place, PartitionId)>,
     /// Keys whose violations are due only to such undetectable loss.
     excused: BTreeSet<Key>,
     /// Events that have yet to expire, by expiry time.
@@ -371,15 +373,18 @@ impl History {
     }
 
     /// Records that a node found corruption, so its knowledge of superseded events is unreliable.
-    /// So is that of nodes with earlier corruption: what they learn during a rebuild is lost on
-    /// restart.
+    /// So is that of nodes with earlier corruption, and of replicas that a ring change is still
+    /// filling: what they learn during a rebuild is lost on restart.
     pub fn forgot(&mut self, place: Place) {
         self.forgetful.insert(place);
-        for event in self.events.values_mut() {
+        for (&(partition, _), event) in &mut self.events {
             event.copied.remove(&place);
             if event.holders.remove(&place) {
                 event.past_is_disputed = true;
-                event.past_is_forgotten |= event.holders.is_subset(&self.forgetful);
+                event.past_is_forgotten |= event.holders.iter().all(|&holder| {
+                    self.forgetful.contains(&holder)
+                        || self.incomplete.contains(&(holder, partition))
+                });
             }
         }
     }
