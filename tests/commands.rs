@@ -139,6 +139,8 @@ fn the_rust_client_fails_over_to_a_live_node() {
         assert_eq!(client.bulk_set(&[("{t}a", "1"), ("{t}b", "2")]).await, Ok(2));
         let values = client.mget(&["{t}a", "nobody"]).await;
         assert_eq!(values, Ok(vec![Some(b"1".to_vec()), None]));
+        // A count asks every partition, which takes an unoptimised build long on a busy machine.
+        let mut client = client.with_timeout(std::time::Duration::from_secs(20));
         assert_eq!(client.count().await, Ok(503));
         assert!(client.delete("k").await.expect("a majority lives").existed);
     });
@@ -239,10 +241,10 @@ fn a_batch_is_written_whole_or_refused_with_nothing_applied() {
     let output = cli_with_input(&[&bulk[..], &["--isolated"]].concat(), wide.as_bytes());
     assert_eq!(output.status.code(), Some(1), "{}", printed(&output));
     assert!(printed(&output).contains("tag"), "it says what to do: {}", printed(&output));
-    assert_eq!(nodes[1].json().call(&json!({"cmd": "COUNT"}))["count"], 2);
+    assert_eq!(nodes[1].json().call(&json!({"cmd": "COUNT", "timeout_ms": 20_000}))["count"], 2);
     let output = cli_with_input(&bulk, wide.as_bytes());
     assert!(printed(&output).contains("old and new values"), "{}", printed(&output));
-    assert_eq!(nodes[1].json().call(&json!({"cmd": "COUNT"}))["count"], 52);
+    assert_eq!(nodes[1].json().call(&json!({"cmd": "COUNT", "timeout_ms": 20_000}))["count"], 52);
 }
 
 #[test]

@@ -167,10 +167,14 @@ fn batches_are_taken_up_to_their_limits_and_refused_beyond() {
     assert_eq!(reply["code"], "batch_too_large", "{reply}");
     let reply = client.call(&json!({"cmd": "BULK_SET", "items": items(17, 1 << 20)}));
     assert!(reply["code"] == "batch_too_large" || reply["code"] == "bad_request", "{reply}");
-    assert_eq!(client.call(&json!({"cmd": "COUNT"}))["count"], 0, "nothing was applied");
+    assert_eq!(
+        client.call(&json!({"cmd": "COUNT", "timeout_ms": 20_000}))["count"],
+        0,
+        "nothing was applied"
+    );
     let reply = client.call(&json!({"cmd": "BULK_SET", "items": items(10_000, 1)}));
     assert_eq!(reply["count"], 10_000, "{reply}");
-    assert_eq!(client.call(&json!({"cmd": "COUNT"}))["count"], 10_000);
+    assert_eq!(client.call(&json!({"cmd": "COUNT", "timeout_ms": 20_000}))["count"], 10_000);
     let keys = client.call(&json!({"cmd": "KEYS", "limit": 100}));
     assert_eq!(keys["keys"].as_array().map(Vec::len), Some(100), "KEYS is bounded");
     assert_ne!(keys["cursor"], JsonValue::Null, "{keys}");
@@ -321,7 +325,11 @@ fn a_batch_over_several_groups_is_whole_but_not_isolated_and_one_tag_makes_it_on
     let reply = client.call(&strict);
     assert_eq!(reply["code"], "not_one_group", "{reply}");
     assert_eq!(reply["outcome"], "refused", "{reply}");
-    assert_eq!(client.call(&json!({"cmd": "COUNT"}))["count"], 0, "nothing was applied");
+    assert_eq!(
+        client.call(&json!({"cmd": "COUNT", "timeout_ms": 20_000}))["count"],
+        0,
+        "nothing was applied"
+    );
     let reply = client.call(&json!({"cmd": "BULK_SET", "items": wide}));
     assert_eq!(reply["count"], 50, "{reply}");
     assert_eq!(reply["isolated"], false, "{reply}");
@@ -331,7 +339,11 @@ fn a_batch_over_several_groups_is_whole_but_not_isolated_and_one_tag_makes_it_on
         assert_eq!(reply["count"], 50, "{reply}");
         assert_eq!(reply.get("isolated"), None, "{reply}");
     }
-    assert_eq!(client.call(&json!({"cmd": "COUNT"}))["count"], 300, "logs do not count");
+    assert_eq!(
+        client.call(&json!({"cmd": "COUNT", "timeout_ms": 20_000}))["count"],
+        300,
+        "logs do not count"
+    );
 }
 
 #[test]
@@ -400,7 +412,7 @@ fn an_id_is_for_one_operation_through_every_node() {
         let error = resp.say("SET k 4");
         assert!(matches!(&error, Value::Error(text) if text.contains("id")), "{error:?}");
         assert_eq!(resp.say("GET k"), Value::Bulk(b"2".to_vec()), "nothing of it was applied");
-        assert_eq!(client.call(&json!({"cmd": "COUNT"}))["count"], 1);
+        assert_eq!(client.call(&json!({"cmd": "COUNT", "timeout_ms": 20_000}))["count"], 1);
     }
 }
 
@@ -440,5 +452,5 @@ fn the_last_value_of_a_duplicate_key_in_a_batch_wins() {
         let reply = client.call(&json!({"cmd": "GET", "key": key, "siblings": true}));
         assert_eq!(reply["values"], json!([value]), "{reply}");
     }
-    assert_eq!(client.call(&json!({"cmd": "COUNT"}))["count"], 2);
+    assert_eq!(client.call(&json!({"cmd": "COUNT", "timeout_ms": 20_000}))["count"], 2);
 }

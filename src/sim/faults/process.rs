@@ -179,6 +179,8 @@ fn may_clone(env: &Env, hosts: &Hosts, place: Place, of: Place) -> bool {
     place != of
         && env.network.cuts().next().is_none()
         && hosts[of].process.is_some()
+        // An empty directory without seeds is no clone: it rightly starts a cluster of its own.
+        && (hosts[of].layout().is_some() || !hosts[place].settings.seeds.is_empty())
         && others.all(|(_, host)| knows(host))
 }
 
