@@ -226,7 +226,12 @@ impl Client {
     /// Frees the requests that were read ahead, and queues a last error in their place. Returns
     /// whether there were any.
     pub(crate) fn drop_backlog(&mut self, view: &View) -> bool {
-        if self.reader != Reader::Stuck || self.closing || self.incoming.is_empty() {
+        // A socket buffer that grows takes a few more replies from a client that reads none, so the
+        // client can hold a backlog without counting as stuck just now.
+        let is_behind = self.stall.is_some() && !self.outgoing.is_empty();
+        let has_backlog =
+            self.reader == Reader::Stuck || is_behind && self.codec.is_authenticated();
+        if !has_backlog || self.closing || self.incoming.is_empty() {
             return false;
         }
         (self.reader, self.closing, self.incoming) = (Reader::Overflowed, true, Buffer::default());

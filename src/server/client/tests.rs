@@ -487,6 +487,19 @@ fn a_backlog_that_outgrows_memory_is_answered_with_one_error() {
 }
 
 #[test]
+fn a_backlog_is_dropped_even_if_the_socket_has_just_taken_a_few_bytes() {
+    let mut harness = Harness::new(0);
+    harness.say("GET a\r\n");
+    harness.client.on_reply(0, value(2 * CONNECTION_REPLY_BYTES_MAX));
+    harness.advance();
+    sweep_twice(&mut harness);
+    harness.say("DEL a\r\n");
+    harness.receive(100);
+    harness.advance();
+    assert!(harness.client.drop_backlog(&harness.view));
+}
+
+#[test]
 fn writes_that_wait_for_their_key_count_against_the_bound_of_a_connection() {
     let mut harness = Harness::new(0);
     let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$200000\r\n{}\r\n", "v".repeat(200_000));
