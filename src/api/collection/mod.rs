@@ -3,7 +3,7 @@
 //! A collection is one value, whose entry has the tag of its [`Kind`]. Only the log of a partition
 //! writes one, so it needs no merge rule. The payload of a hash or set lists the members in
 //! ascending order, each as a varint length and its bytes; in a hash the field's value follows in
-//! the same form. The other kinds are made of [`Trees`].
+//! the same form. The other kinds are made of `Trees`.
 
 pub(crate) mod list;
 mod score;
