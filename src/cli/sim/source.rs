@@ -30,7 +30,7 @@ pub(super) struct SourceFlags {
     /// Turn search on in every run [default: as drawn from the seed, or as the file says]
     #[arg(long)]
     search: bool,
-    /// Add Redis clients that run transactions on hashes and sets to every run
+    /// Add Redis clients that run transactions and a job queue to every run
     #[arg(long)]
     transactions: bool,
     /// Add Redis clients that race plain and log writes on the same keys to every run

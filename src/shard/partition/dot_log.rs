@@ -143,8 +143,8 @@ impl DotLog {
         }
         while self.events.len() > self.max {
             sometimes!("the dot log evicted events that a replica lacked");
-            let forgotten = self.events.pop_front().expect("the log is over its limit");
-            self.incomplete_for |= self.others & !forgotten.known_by;
+            let evicted = self.events.pop_front().expect("the log exceeds its limit");
+            self.incomplete_for |= self.others & !evicted.known_by;
         }
     }
 

@@ -153,7 +153,7 @@ fn a_purged_value_does_not_return_from_a_replica_that_holds_it() {
     let item = replicated(&leader, &minted);
     let key = Key::plain("k");
     assert!(leader.purged(key.clone(), &stored(&minted), 149).is_none());
-    let purge = leader.purged(key.clone(), &stored(&minted), 150).expect("it is over");
+    let purge = leader.purged(key.clone(), &stored(&minted), 150).expect("it has expired");
     assert!(purge.object.is_void(), "its event is covered by the clock");
     assert_eq!((purge.dots.len(), purge.removed), (0, [minted.dot].into()));
     let at_late = late.absorb(Some(Object::default()), item.clone(), false);
@@ -173,7 +173,7 @@ fn a_write_concurrent_with_a_purge_survives() {
     let at_other = other.absorb(Some(Object::default()), replicated(&one, &old), false);
     let at_other = at_other.expect("it is news to it").object;
     let key = Key::plain("k");
-    let purge = one.purged(key.clone(), &stored(&old), 150).expect("it is over");
+    let purge = one.purged(key.clone(), &stored(&old), 150).expect("it has expired");
     // The other replica's clock is slow, so it sees the old value as live and replaces it.
     let new = other.mint(at_other, write("new", Expiry::Never), 120);
     assert!(new.existed);

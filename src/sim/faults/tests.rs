@@ -229,7 +229,7 @@ fn healing_restarts_a_corrupt_node_which_must_converge_too() {
     let pids = [0, 1].map(|place| world.hosts[place].pid);
     world.heal();
     let pids_then = [0, 1].map(|place| world.hosts[place].pid);
-    assert_eq!(pids_then, [pids[0] + 1, pids[1]], "only the damaged one starts anew");
+    assert_eq!(pids_then, [pids[0] + 1, pids[1]], "only the damaged node restarts");
     world.run_until(25_000_000);
     for (file, offset, length) in world.truth.ledger.all(0) {
         world.truth.ledger.note_corruption(0, file, &(offset..offset + length));

@@ -15,7 +15,7 @@ pub struct LogOptions {
     pub mode: Mode,
     /// In masterless mode, the percentage of random operations that are on keys of the log.
     pub conditional: u8,
-    /// Number of Redis clients that run transactions on hashes and sets.
+    /// Number of Redis clients that run transactions and a job queue.
     pub transactions: u8,
     pub(crate) extras: Extras,
 }

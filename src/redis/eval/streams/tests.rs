@@ -228,7 +228,7 @@ fn the_stored_and_the_shown_form_are_fixed() {
     assert_eq!(store.shown(), empty);
 }
 
-/// Restoring builds the second tree of pending entries anew, so this checks that one too.
+/// Restoring rebuilds the second tree of pending entries, so this checks that tree too.
 #[test]
 fn every_stream_is_restored_from_its_shown_form() {
     let (mut random, rounds) = fuzz::start(40, 5_000);
