@@ -36,7 +36,7 @@ pub enum NodeFault {
     /// Restores the data directory from the backup, if there is one.
     Restore,
     /// Runs the faulted node, at its own address, from a copy of this node's data directory. It
-    /// lasts until the next fault or recovery.
+    /// lasts until the next fault or recovery, or until a node no longer reaches the original.
     Clone(Place),
     /// A ring change.
     Ring(RingStep),
@@ -119,7 +119,7 @@ impl World {
         let own_key = std::mem::replace(&mut host.settings.public_key, key);
         let own_disk = std::mem::replace(&mut host.disk, copy);
         host.original = Some((own_key, own_disk));
-        host.node = host.settings.node();
+        (host.node, host.first_pid) = (host.settings.node(), host.pid + 1);
         self.start(place);
     }
 
@@ -131,18 +131,27 @@ impl World {
         }
     }
 
+    /// Ends a clone that some node could take for its original. Must be called after every event,
+    /// because processes also stop and links also break without a new fault.
+    pub(in crate::sim) fn end_undetectable_clone(&mut self) {
+        let Some(place) = self.hosts.clone_place() else { return };
+        let of = self.hosts.places.get(&self.hosts[place].node);
+        if !of.is_some_and(|&of| is_original_reached(&self.hosts, place, of)) {
+            self.end_clone();
+            self.truth.sample_health(&self.env, &self.hosts);
+        }
+    }
+
     /// Gives a node that runs as a clone its own directory and identity back.
     pub(super) fn end_clone(&mut self) {
-        let Some(place) = self.hosts.iter().position(|host| host.original.is_some()) else {
-            return;
-        };
+        let Some(place) = self.hosts.clone_place() else { return };
         self.stop(place);
         self.close_links_to(place);
         let host = &mut self.hosts[place];
         if let Some((key, disk)) = host.original.take() {
             host.settings.public_key = key;
             host.disk = disk;
-            host.node = host.settings.node();
+            (host.node, host.first_pid) = (host.settings.node(), host.pid + 1);
         }
         self.start(place);
     }
@@ -166,22 +175,26 @@ impl World {
     }
 }
 
-/// Whether a node may run as a clone of another. All other nodes must be running and reach the
-/// original, so that they can tell the two apart. Otherwise two disks count as one, and it is
-/// impossible to know which of them holds an acknowledged write.
+/// Whether a node may start as a clone of another.
 fn may_clone(env: &Env, hosts: &Hosts, place: Place, of: Place) -> bool {
+    place != of
+        && env.network.cuts().next().is_none()
+        && is_original_reached(hosts, place, of)
+        // An empty directory without seeds is no clone: it rightly starts a cluster of its own.
+        && (hosts[of].layout().is_some() || !hosts[place].settings.seeds.is_empty())
+}
+
+/// Whether the original `of` runs, and all nodes other than its clone at `place` run and reach it.
+/// A node that does not reach it rightly takes the clone for the original at a new address. Two
+/// disks then count as one, and it is impossible to know which holds an acknowledged write.
+fn is_original_reached(hosts: &Hosts, place: Place, of: Place) -> bool {
     let node = hosts[of].node;
-    let knows = |host: &Host| {
+    let reaches = |host: &Host| {
         let member = host.view().and_then(|view| view.members.get(&node));
         member.is_some_and(|member| member.reachable)
     };
     let mut others = (0..).zip(hosts.iter()).filter(|(other, _)| ![place, of].contains(other));
-    place != of
-        && env.network.cuts().next().is_none()
-        && hosts[of].process.is_some()
-        // An empty directory without seeds is no clone: it rightly starts a cluster of its own.
-        && (hosts[of].layout().is_some() || !hosts[place].settings.seeds.is_empty())
-        && others.all(|(_, host)| knows(host))
+    hosts[of].process.is_some() && others.all(|(_, host)| reaches(host))
 }
 
 /// Whether a node's disk may be replaced by one with the extent `holds`. Every other member

@@ -7,6 +7,7 @@ use super::{
 use crate::api::Level;
 use crate::hash::Key;
 use crate::sim::clients::Clients;
+use crate::sim::oracle::recovery;
 use crate::sim::scenario::options::Options;
 use crate::sim::scenario::{Context, Forgery, Operation, Request, Scenario};
 use crate::sim::world::{Family, Place, SimEvent, World};
@@ -312,6 +313,30 @@ fn a_clone_stops_and_healing_restores_the_original() {
     world.heal();
     assert_eq!(world.hosts[2].settings.node(), identity);
     assert!(world.wait(|world| world.hosts.is_one_cluster(&[0, 1, 2])));
+}
+
+#[test]
+fn a_clone_ends_when_its_original_or_another_node_stops_without_a_fault() {
+    for stopped in [0, 1] {
+        let mut world = world();
+        world.on_fault(Fault::Node(2, NodeFault::Clone(0)));
+        assert_eq!(world.hosts.clone_place(), Some(2));
+        world.stop(stopped);
+        world.run_until(10_000_000);
+        assert_eq!(world.hosts.clone_place(), None);
+        assert_eq!(broken(&world), [""; 0]);
+    }
+}
+
+#[test]
+fn only_a_clone_may_stop_as_a_clone() {
+    let mut world = world();
+    world.on_fault(Fault::Node(2, NodeFault::Clone(0)));
+    world.run_until(20_000_000);
+    assert_eq!(broken(&world), [""; 0]);
+    let why = world.hosts[2].ended.clone().unwrap();
+    recovery::check_exit(&mut world.truth, &world.hosts, 0, &why);
+    assert_eq!(broken(&world), ["I1 a clone never stops its original"]);
 }
 
 #[test]

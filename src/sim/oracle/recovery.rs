@@ -2,12 +2,14 @@
 //!
 //! Recovery finds everything that was durable (W1). A crash or power loss never looks like
 //! corruption (W2, W6): only a disk that lost stored data or misread it may be reported as corrupt.
-//! A failed write or fsync stops the process (W4), but a full disk does not (W5).
+//! A failed write or fsync stops the process (W4), but a full disk does not (W5), and neither does
+//! a clone of the node (I1).
 
 use std::collections::BTreeMap;
 
 use super::GroundTruth;
 use crate::causality::PartitionClock;
+use crate::cluster::message::CODE_IDENTITY_CLONED;
 use crate::hash::PartitionId;
 use crate::sim::world::{Hosts, Place};
 use crate::store::{Damage, DiskError};
@@ -45,7 +47,11 @@ pub(in crate::sim) fn report_survivor(truth: &mut GroundTruth, place: Place, wha
 }
 
 /// Checks the reason for which a process stopped itself.
-pub(in crate::sim) fn check_exit(truth: &mut GroundTruth, place: Place, why: &str) {
+pub(in crate::sim) fn check_exit(truth: &mut GroundTruth, hosts: &Hosts, place: Place, why: &str) {
+    if why.starts_with(CODE_IDENTITY_CLONED) && hosts[place].original.is_none() {
+        let text = format!("n{} is no clone, but ended: {why}", place + 1);
+        truth.violate("I1 a clone never stops its original", text);
+    }
     if why.contains(&DiskError::Full.to_string()) {
         let text = format!("n{} ended: {why}", place + 1);
         truth.violate("W5 a full disk stops no process", text);

@@ -103,6 +103,11 @@ impl Hosts {
         self[place].process.is_some() && self[place].pid == pid
     }
 
+    /// The host that runs as a clone, if there is one.
+    pub(in crate::sim) fn clone_place(&self) -> Option<Place> {
+        self.iter().position(|host| host.original.is_some())
+    }
+
     /// The running processes.
     pub(in crate::sim) fn processes(&self) -> impl Iterator<Item = &Process> {
         self.iter().filter_map(|host| host.process.as_ref())

@@ -226,6 +226,7 @@ impl World {
             }
             self.truth.history.now_us = self.env.now_us;
             self.dispatch(event);
+            self.end_undetectable_clone();
             self.note_violations();
         }
         self.env.trace.resume(None);
@@ -483,7 +484,7 @@ impl World {
     /// A process stopped itself. Unless its node was removed, the supervisor restarts it.
     fn on_exit(&mut self, place: Place, why: String) {
         self.env.trace.note(self.env.now_us, Some(place), "ended", why.as_bytes(), || why.clone());
-        recovery::check_exit(&mut self.truth, place, &why);
+        recovery::check_exit(&mut self.truth, &self.hosts, place, &why);
         if self.on_removal(place, &why) {
             return;
         }
