@@ -1,0 +1,80 @@
+#!/usr/bin/env bash
+# Job queue libraries, unmodified, on three nodes. Producers use the first node, and workers the
+# other two. The versions are pinned in queues/, except Sidekiq, which is Debian's ruby-sidekiq.
+#
+#   [BACKLOG=5000] tests/show/queues.sh [--redis | --primary-secondary] [CASE ...]
+#
+#   bullmq celery rq dramatiq sidekiq   masterless, each in a single-partition database
+#   bullmq-tag                          masterless, with a {tag} prefix in an ordinary database
+#   bullmq-primary                      primary-secondary mode
+#
+# The default is every case. --redis runs them against one redis-server instead, which checks the
+# cases themselves, and --primary-secondary runs them all in that mode. BACKLOG is the number of
+# tasks that wait before Celery's workers start.
+set -euo pipefail
+source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+source "$here/queues/lib.sh"
+need redis-cli redis-tools
+need python3 python3
+
+forced=
+case ${1:-} in --redis | --primary-secondary) forced=${1#--} && shift ;; esac
+[ $# -gt 0 ] || set -- bullmq bullmq-tag celery rq dramatiq sidekiq bullmq-primary
+declare -A databases=([bullmq]=1 [celery]=2 [rq]=3 [dramatiq]=4 [sidekiq]=5 [bullmq-tag]=0
+    [bullmq-primary]=6)
+for case in "$@"; do
+    [ -n "${databases[$case]:-}" ] || fail "no case $case; there are: ${!databases[*]}"
+done
+
+running=
+serve() { # serve masterless|primary-secondary|redis: replaces the servers of another kind
+    local node
+    [ "$running" != "$1" ] || return 0
+    for node in "${!pids[@]}"; do kill_node "$node"; done
+    running=$1
+    data=$(mktemp -d "$work/$1.XXXXXX")
+    if [ "$1" = redis ]; then
+        start_redis
+        ports=("$redis_port" "$redis_port" "$redis_port")
+    else
+        start_cluster --mode "$1"
+    fi
+}
+
+run_case() { # run_case CASE
+    # On expiry `timeout` signals its whole process group, which includes the workers.
+    local limit=(timeout --kill-after 10 400)
+    case $1 in
+    bullmq | bullmq-primary) node_queues && "${limit[@]}" node "$here/queues/bullmq_jobs.cjs" ;;
+    bullmq-tag) node_queues && "${limit[@]}" node "$here/queues/bullmq_jobs.cjs" '{jobs}' ;;
+    sidekiq)
+        need sidekiq ruby-sidekiq
+        "${limit[@]}" ruby "$here/queues/sidekiq_jobs.rb"
+        ;;
+    *)
+        python_queues
+        (cd "$here/queues" && "${limit[@]}" "$installed/venv/bin/python" -m unittest "$1_jobs")
+        ;;
+    esac
+}
+
+export PYTHONDONTWRITEBYTECODE=1 QUEUE_URLS QUEUE_FOLDER
+failed=()
+for case in "$@"; do
+    echo "== $case ($SECONDS s)"
+    database=${databases[$case]}
+    mode=masterless
+    [ "$case" != bullmq-primary ] || mode=primary-secondary
+    serve "${forced:-$mode}"
+    [ "$running" != masterless ] || [ "$database" = 0 ] || single_partition "$database"
+    QUEUE_URLS=$(printf "redis://127.0.0.1:%s/$database " "${ports[@]}")
+    QUEUE_FOLDER=$work/$case
+    mkdir "$QUEUE_FOLDER"
+    if ! run_case "$case"; then
+        failed+=("$case")
+        find "$work" -maxdepth 2 \( -path "$work/n?.log" -o -path "$QUEUE_FOLDER/*.log" \) \
+            -exec tail -v -n 30 {} +
+    fi
+done
+[ ${#failed[@]} = 0 ] || fail "${failed[*]}"
+verdict PASS "$* ran their jobs in $SECONDS s"
