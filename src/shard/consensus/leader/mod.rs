@@ -367,7 +367,18 @@ impl Leader {
         }
         if !self.is_idle() {
             self.broadcast_by(now.plus_ms(POLL_MS));
+        } else if !env.quorums.has_primary && self.is_applied_by_all(env, &entry) {
+            // Only a poll can be left, and it would cost a quiet log one more round per write.
+            self.next_broadcast = None;
         }
+    }
+
+    /// Whether every replica has applied the newest entry and answered the last broadcast.
+    fn is_applied_by_all<T: Table>(&self, env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
+        env.quorums
+            .members()
+            .map(|node| self.member(node))
+            .all(|member| member.confirmed == self.serial && member.applied >= entry.head.last.seq)
     }
 
     /// Adds the entry or the read that a replica has not answered, unless it was just sent.

@@ -6,6 +6,7 @@ mod one_order;
 use std::sync::Arc;
 
 use super::Envelope;
+use super::leader::POLL_MS;
 use super::message::{Ballot, Body};
 use crate::api::{Command, Expiry, OnlyIf, Op, Reply, Request, RequestId, WriteContext};
 use crate::cluster::{LEVEL_2, LEVEL_3};
@@ -80,6 +81,15 @@ fn replicas_that_each_take_another_for_the_leader_elect_one() {
     world.run_until(world.now.mono.plus_ms(10_000));
     let reply = world.call(0, increment());
     assert!(matches!(reply, Reply::Written(_)), "{reply:?}");
+}
+
+#[test]
+fn a_leader_stops_polling_once_every_replica_has_applied_its_entry() {
+    let mut world = upgraded_world(1);
+    assert_eq!(count(&world.call(0, increment())), 2);
+    pass(&mut world, 10);
+    let wake = world.nodes[0].units[0].shard.features.consensus.deadline();
+    assert!(wake.is_none_or(|at| at > world.now.mono.plus_ms(POLL_MS)), "{wake:?}");
 }
 
 /// A campaign outlasts the patience of coordinators, which then ask other replicas to lead.
