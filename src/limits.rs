@@ -322,6 +322,8 @@ pub(crate) const BLOCKED_KEYS_MAX: usize = 65_536;
 /// Bytes of later commands that are read ahead behind a blocking command. Beyond them it stops
 /// waiting, because the node could not tell whether its client has gone.
 pub(crate) const BLOCKED_INPUT_BYTES_MAX: usize = 1024 * 1024;
+/// Most bytes of the names that PUBSUB CHANNELS or NUMPAT collects, with 16 more for each name.
+pub(crate) const TOPIC_LIST_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Work after which a script or transaction is aborted, in Lua instructions: at most about 1 s.
 /// Commands, library functions and slow instructions count as several.
 pub const TRANSACTION_STEPS_MAX: u64 = 20_000_000;

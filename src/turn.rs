@@ -6,7 +6,7 @@
 //! WAL confirms their puts. Invariant: nothing that depends on a put is sent before that put is
 //! durable.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use smallvec::SmallVec;
 
@@ -184,6 +184,11 @@ impl Worker {
     /// The losing values that writes led by this shard have dropped since it started.
     pub(crate) fn conflicts_dropped(&self) -> u64 {
         self.shard.counters().conflicts_dropped
+    }
+
+    /// Makes the blocked requests with these tickets reply in the next turn.
+    pub(crate) fn end_waits(&mut self, tickets: &BTreeSet<Ticket>) {
+        self.shard.end_waits(tickets);
     }
 
     /// Changes the subscriptions of a connection.

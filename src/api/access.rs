@@ -268,6 +268,11 @@ impl Access {
         self.tokens = Some(tokens);
     }
 
+    /// The token that the client has shown; `None` also if authentication is disabled.
+    pub(crate) fn grant(&self) -> Option<&Grant> {
+        self.granted.as_deref()
+    }
+
     /// Drops the authentication, as RESET does.
     pub fn forget(&mut self) {
         self.granted = None;

@@ -64,8 +64,8 @@ pub(crate) enum Impact {
     Adds,
 }
 
-/// Notices for many shards. Each shard answers each notice with a number, and the result is an
-/// array of the sums. Nothing is stored, and nothing is sent twice.
+/// Notices for many shards. Each shard answers each notice with a number or a set of names, and
+/// the result is an array of the sums and unions. Nothing is stored, and nothing is sent twice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Broadcast {
     pub(crate) scope: Scope,
@@ -96,6 +96,10 @@ pub(crate) enum Notice {
     FlushScripts,
     /// Answer: the keys of this bucket that the shard stores.
     CountKeys(BucketId),
+    /// Answer: the subscribed channels that match a pattern, if there is one. Needs level 3.
+    ListChannels(Option<Bytes>),
+    /// Answer: the subscribed patterns. Needs feature level 3.
+    ListPatterns,
 }
 
 impl Transaction {
@@ -153,7 +157,8 @@ impl Broadcast {
             Notice::CountSubscribers(bytes)
             | Notice::LoadScript(bytes)
             | Notice::HasScript(bytes) => bytes.len(),
-            Notice::FlushScripts | Notice::CountKeys(_) => 0,
+            Notice::ListChannels(pattern) => pattern.as_ref().map_or(0, Bytes::len),
+            Notice::FlushScripts | Notice::CountKeys(_) | Notice::ListPatterns => 0,
         };
         self.notices.iter().map(bytes).sum()
     }

@@ -156,6 +156,11 @@ impl Evaluated {
         }
     }
 
+    /// What a broadcast returned for each notice.
+    pub(crate) fn answers(self) -> Vec<Value> {
+        if let Value::Array(answers) = self.value { answers } else { Vec::new() }
+    }
+
     /// The sums that a broadcast returned, one for each notice.
     pub(crate) fn sums(&self) -> Vec<i64> {
         let Value::Array(items) = &self.value else { return Vec::new() };

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::time::{Duration, sleep};
 
+use super::os::process;
 use super::shared::Shared;
 use crate::limits::{DISK_STALLED_MS, MEMORY_WARNING_PERCENT, SHARD_STUCK_MS, SWEEP_MS};
 use crate::shard::ShardId;
@@ -102,6 +103,7 @@ pub(super) async fn watch(shared: Arc<Shared>) {
     loop {
         review(&shared);
         exchange(&shared);
+        shared.stats.gauges.set_process(process::sample());
         // A compaction may have freed memory, which an idle shard would not notice.
         for (shard, mailbox) in shared.health.shards.iter().zip(&shared.shards) {
             if shard.is_out_of_memory.load(Relaxed) {

@@ -38,7 +38,7 @@ mod view;
 mod write;
 mod wrong_clock;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 
@@ -467,6 +467,14 @@ impl Shard {
     #[doc(hidden)]
     pub fn take_replication_news(&mut self) -> bool {
         self.take_replication_changed()
+    }
+
+    /// Makes the blocked requests with these tickets reply at the next timer event, or as soon as
+    /// their attempt has ended.
+    pub(crate) fn end_waits(&mut self, tickets: &BTreeSet<Ticket>) {
+        if !tickets.is_empty() {
+            redis::end_waits(&mut self.shared.operations, tickets);
+        }
     }
 
     /// Changes the subscriptions of a connection.

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use super::flush::Flush;
 use super::stats::CommandId;
 use super::witness::{self, Asked};
-use super::{ControlCall, json, resp};
+use super::{ClientsCall, ControlCall, json, resp};
 use crate::api::collection::{self, Kind};
 use crate::api::{
     Attempt, Command, Explained, Fate, Fault, Level, Mode, Op, Page, Read, Reply, Request,
@@ -20,7 +20,7 @@ use crate::api::{
 };
 use crate::causality::Entry;
 use crate::cluster::Layout;
-use crate::hash::{Key, Token};
+use crate::hash::{BucketId, Key, Token};
 use crate::limits::{
     ANSWER_BYTES_MAX, BATCH_KEYS_MAX, BLOCKED_RENEWAL_MS, PAGE_KEYS_MAX, WRITE_TIMEOUT_MS,
 };
@@ -36,6 +36,8 @@ pub struct Call {
     answer: Answer,
     /// The request of a blocking command, which is repeated while its client waits.
     repeated: Option<Box<Request>>,
+    /// Whether CLIENT UNBLOCK has asked for an error in place of a null.
+    is_interrupted: bool,
     closes: bool,
     /// Whether its client gave an empty pattern, which matches only the empty key. To a shard that
     /// means all keys, so its pages are filtered here.
@@ -48,6 +50,8 @@ pub struct Call {
     pub(super) decoded_at: Mono,
     /// The slot of the first key of a Redis command, for a redirection.
     pub(super) slot: Option<u16>,
+    /// The level and the bucket that the connection had for a Redis command.
+    pub(super) consistency: (Option<Level>, BucketId),
 }
 
 /// How the answer is encoded.
@@ -140,12 +144,14 @@ impl Call {
             work,
             answer,
             repeated: None,
+            is_interrupted: false,
             closes: false,
             has_empty_pattern: false,
             asked,
             command,
             decoded_at,
             slot: None,
+            consistency: (None, BucketId::default()),
         }
     }
 
@@ -206,9 +212,12 @@ impl Call {
         self
     }
 
-    /// Makes a blocking command end with its current attempt, because its client has gone.
-    pub(super) fn stop_waiting(&mut self) {
+    /// Makes a blocking command end with its current attempt. Returns whether it was waiting.
+    pub(super) fn stop_waiting(&mut self, with_error: bool) -> bool {
+        let was_waiting = self.is_blocking() && !self.is_ready();
         self.repeated = None;
+        self.is_interrupted |= was_waiting && with_error;
+        was_waiting
     }
 
     pub(super) fn is_blocking(&self) -> bool {
@@ -365,6 +374,7 @@ impl Call {
                     *one = One::Asks(next);
                     return reply_bytes(&given);
                 }
+                let given = if self.is_interrupted { interrupted(given) } else { given };
                 match Many::after_explain(given) {
                     Ok(many) => self.work = Work::Many(many),
                     Err(given) => *one = One::Has(given),
@@ -393,10 +403,19 @@ impl Call {
         }
     }
 
-    /// Whether it has a request for the control plane that is not answered yet.
+    /// Whether it has a request for the control plane, or a query on the connections of the node,
+    /// that is not answered yet.
     pub(crate) fn awaits_control(&self) -> bool {
-        let Answer::Json(answer) = &self.answer else { return false };
-        answer.control().is_some_and(|call| !call.is_answered())
+        match &self.answer {
+            Answer::Silence => false,
+            Answer::Json(answer) => answer.control().is_some_and(|call| !call.is_answered()),
+            Answer::Resp(answer) => answer.clients().is_some_and(|call| !call.is_answered()),
+        }
+    }
+
+    /// Its query on the connections of the node, if it has one.
+    pub(crate) fn clients_mut(&mut self) -> Option<&mut ClientsCall> {
+        if let Answer::Resp(answer) = &mut self.answer { answer.clients_mut() } else { None }
     }
 
     /// Its request for the control plane, if it has one.
@@ -440,7 +459,33 @@ fn next_attempt(first: &Request, reply: &Reply) -> Option<Box<Request>> {
     Some(request)
 }
 
+/// Turns a reply that has found nothing into the error of `CLIENT UNBLOCK id ERROR`.
+fn interrupted(mut reply: Box<Reply>) -> Box<Reply> {
+    if Evaluated::in_reply(&reply).is_some_and(|it| matches!(it.value, Value::Blocked(..))) {
+        let text = String::from("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+        *reply = Evaluated::of(Value::Error(text)).into_reply();
+    }
+    reply
+}
+
 impl Replies {
+    /// The replies that are still as the shards gave them.
+    pub(super) fn as_slice(&self) -> &[Reply] {
+        match self {
+            Self::One(reply) => std::slice::from_ref(&**reply),
+            Self::Many(replies) => replies,
+            Self::None | Self::Evaluated(_) | Self::Walked(_) => &[],
+        }
+    }
+
+    /// How many of the keys that were read exist, and how many do not.
+    pub(super) fn hits_and_misses(&self) -> (u64, u64) {
+        self.as_slice().iter().fold((0, 0), |(hits, misses), reply| {
+            let Reply::Read(read) = reply else { return (hits, misses) };
+            if read.siblings.is_empty() { (hits, misses + 1) } else { (hits + 1, misses) }
+        })
+    }
+
     /// Removes the values that have expired by `unix_ms`. This is the last step before encoding,
     /// because a value can expire while its reply waits for the disk or for other replies.
     pub(super) fn hide_expired(&mut self, unix_ms: u64) {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::search::IndexGauges;
-use super::stats::{CommandStats, RequestCounters};
+use super::stats::{CommandStats, RequestCounters, Traffic};
 use super::{Condition, Conditions};
 use crate::api::Replication;
 use crate::causality::NodeId;
@@ -66,6 +66,11 @@ pub struct Gauges {
     conflicts_dropped: AtomicU64,
     /// Client connections served since startup.
     connections: AtomicU64,
+    /// Client connections that a limit has refused.
+    connections_refused: AtomicU64,
+    /// The most memory that clients and stores were seen to use together, in bytes.
+    memory_peak_bytes: AtomicU64,
+    process: Mutex<Process>,
     /// How the members' clocks compare.
     clocks: Mutex<ClockReport>,
     /// Log lines that the process has dropped, as of the last STATUS.
@@ -80,6 +85,15 @@ pub struct Gauges {
     pub(crate) index: IndexGauges,
     /// The request counters of each thread that answers clients.
     requests: Mutex<Vec<Arc<RequestCounters>>>,
+}
+
+/// What the operating system reports about the process; `None` where it reports nothing.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Process {
+    pub(crate) id: Option<u32>,
+    pub(crate) resident_bytes: Option<u64>,
+    /// The CPU time in user mode and in the kernel, in milliseconds.
+    pub(crate) cpu_ms: Option<(u64, u64)>,
 }
 
 impl Gauges {
@@ -99,6 +113,32 @@ impl Gauges {
         totals
     }
 
+    /// The traffic of the clients of all threads.
+    pub(super) fn traffic(&self) -> Traffic<u64> {
+        let mut total = Traffic::<u64>::default();
+        for counters in &*self.requests.lock().unwrap_or_else(PoisonError::into_inner) {
+            let Traffic { received_bytes, sent_bytes, hits, misses, blocked } = &counters.traffic;
+            total.received_bytes += received_bytes.get();
+            total.sent_bytes += sent_bytes.get();
+            total.hits += hits.get();
+            total.misses += misses.get();
+            total.blocked += blocked.get();
+        }
+        total
+    }
+
+    pub(crate) fn set_process(&self, process: Process) {
+        *self.process.lock().unwrap_or_else(PoisonError::into_inner) = process;
+    }
+
+    pub(super) fn process(&self) -> Process {
+        *self.process.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn memory_peak_bytes(&self) -> u64 {
+        self.memory_peak_bytes.load(Ordering::Relaxed)
+    }
+
     /// Sets the storage and memory gauges, in display order.
     pub fn set(&self, figures: [u64; NAMES.len() - OF_REPLICAS]) {
         for (gauge, figure) in self.figures.iter().zip(figures) {
@@ -112,6 +152,7 @@ impl Gauges {
         for (gauge, figure) in used.zip([store_bytes, client_bytes]) {
             gauge.store(figure, Ordering::Relaxed);
         }
+        self.memory_peak_bytes.fetch_max(client_bytes + store_bytes, Ordering::Relaxed);
         self.memory_fill_percent.store(fill_percent, Ordering::Relaxed);
     }
 
@@ -200,6 +241,14 @@ impl Gauges {
     /// Client connections served since startup.
     pub(super) fn connections(&self) -> u64 {
         self.connections.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn add_connection_refused(&self) {
+        self.connections_refused.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn connections_refused(&self) -> u64 {
+        self.connections_refused.load(Ordering::Relaxed)
     }
 
     /// Counts losing values that a shard has dropped.

@@ -47,9 +47,11 @@ pub use call::{Call, detach, reply_bytes};
 pub(crate) use conditions::{Condition, Conditions};
 pub use facts::Facts;
 pub use gauges::Gauges;
+pub(crate) use gauges::Process;
 pub(crate) use health::Readiness;
 pub(crate) use json::{ControlAnswer, ControlCall, ControlRequest};
 pub(crate) use pipeline::{Pipeline, RequestSlot};
+pub(crate) use resp::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound};
 
 pub(crate) use search::IndexStatus;
 
@@ -61,7 +63,7 @@ use crate::redis::pubsub::{Change, Delivery};
 use crate::time::Mono;
 use call::Answer;
 use sniff::Sniffed;
-use stats::{Answered, RequestCounters};
+use stats::{Answered, CommandId, RequestCounters};
 
 /// The protocol side of one client connection.
 #[derive(Debug)]
@@ -71,6 +73,8 @@ pub struct Connection {
     value_bytes_max: usize,
     /// Where its answers are counted, if anywhere.
     counters: Option<Arc<RequestCounters>>,
+    /// The last command, and when it was decoded.
+    last: Option<(CommandId, Mono)>,
 }
 
 #[derive(Debug)]
@@ -91,6 +95,7 @@ impl Connection {
             session: Session::default(),
             value_bytes_max,
             counters: None,
+            last: None,
         }
     }
 
@@ -140,12 +145,13 @@ impl Connection {
     ///
     /// Between two calls of this function the shell may only append to `buffer`. Calls are
     /// answered in the order in which they were taken. After one that [closes](Call::closes)
-    /// nothing more is read. After a WATCH, or the first EVAL of a script, nothing is read until
-    /// that call is answered.
+    /// nothing more is read. After a WATCH, the first EVAL of a script, or a CLIENT command on
+    /// connections, nothing is read until that call is answered.
     pub fn decode(&mut self, now: Mono, buffer: &mut BytesMut) -> Option<Call> {
         let mut call = self.next_call(now, buffer);
         if let Some(call) = &mut call {
             call.decoded_at = now;
+            self.last = Some((call.command, now));
             self.session.note_call();
         }
         call
@@ -179,6 +185,20 @@ impl Connection {
     /// Whether [`Connection::decode`] waits for the answer to an earlier call.
     pub(crate) fn is_paused(&self) -> bool {
         matches!(&self.codec, Codec::Resp(decoder) if decoder.is_paused())
+    }
+
+    /// What the codec knows for CLIENT LIST about the connection `id`, which began at `opened`.
+    pub(crate) fn describe(&self, id: u64, opened: Mono, now: Mono) -> ClientInfo {
+        let seconds = |since: Mono| now.0.saturating_sub(since.0) / 1_000_000;
+        let mut info = ClientInfo::default();
+        (info.id, info.age_s) = (id, seconds(opened));
+        info.idle_s = seconds(self.last.map_or(opened, |(_, at)| at));
+        info.command = self.last.map(|(command, _)| (command.name(), None));
+        info.token = self.session.access.grant().map(|grant| (grant.name.clone(), grant.digest));
+        if let Codec::Resp(decoder) = &self.codec {
+            decoder.describe(&mut info);
+        }
+        info
     }
 
     /// The memory that the commands of an open transaction take, in bytes.
@@ -255,6 +275,10 @@ impl Connection {
     /// When replies are missing.
     pub fn encode(&mut self, mut call: Call, facts: &Facts<'_>, out: &mut BytesMut) {
         let (command, decoded_at, start) = (call.command, call.decoded_at, out.len());
+        if let Some(clients) = call.clients_mut().filter(|it| !it.is_answered()) {
+            clients.run_alone(&self.describe(facts.connection, facts.now.mono, facts.now.mono));
+        }
+        let consistency = call.consistency;
         let (asked, transaction, slot) = (call.take_asked(), call.take_transaction(), call.slot);
         let (mut replies, mut answer) = call.into_parts();
         if let (Some(asked), Some(layout)) = (asked, &facts.view.layout) {
@@ -268,13 +292,16 @@ impl Connection {
             }
         }
         // Before expired values are hidden: WATCH must keep the versions as the leader saw them.
-        if let (Codec::Resp(decoder), Answer::Resp(resp)) = (&mut self.codec, &answer) {
-            decoder.on_answer(resp, &replies);
+        if let (Codec::Resp(decoder), Answer::Resp(resp)) = (&mut self.codec, &mut answer) {
+            decoder.on_answer((resp, consistency), &replies, facts.view.layout.as_deref());
             if decoder.redirect((resp, slot), &replies, facts, out) {
                 answer = Answer::Silence;
             }
         }
         replies.hide_expired(facts.now.unix_ms);
+        if let Some(counters) = &self.counters {
+            counters.count_reads(replies.hits_and_misses());
+        }
         if let Some(transaction) = transaction {
             replies = replies.evaluate(&transaction, facts.now);
         }

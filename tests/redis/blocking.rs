@@ -4,8 +4,9 @@ use std::thread;
 use std::time::Duration;
 
 use crate::cases::{replies, text};
+use crate::clients::wait_for_blocked;
 use crate::cluster;
-use crate::common::{Node, Resp, Value, let_pass, wait_for};
+use crate::common::{Node, Resp, Value, let_pass, now, wait_for};
 
 /// Sends a command that blocks, and returns once its first attempt has had time to find nothing.
 fn block(node: &Node, line: &str) -> Resp {
@@ -124,6 +125,24 @@ fn consumers_on_all_nodes_get_each_job_once() {
     let mut jobs: Vec<u32> = jobs.concat().iter().map(|job| job.parse().unwrap()).collect();
     jobs.sort_unstable();
     assert!(jobs.into_iter().eq(0..100));
+}
+
+#[test]
+fn a_graceful_stop_does_not_wait_for_blocked_clients() {
+    let mut nodes = cluster(1, 3);
+    let began = now();
+    let waiters = ["a", "b", "c", "d"].map(|key| {
+        let mut client = nodes[0].resp();
+        client.send(format!("BLPOP {key} 0\r\nBLPOP {key} 0\r\n").as_bytes());
+        client
+    });
+    wait_for_blocked(&mut nodes[0].resp(), 4);
+    nodes[0].signal("-TERM");
+    for mut waiter in waiters {
+        assert_eq!([waiter.reply(), waiter.reply()], [Value::Null, Value::Null]);
+    }
+    assert!(now() - began < Duration::from_secs(3), "they ended only at their renewal");
+    assert!(nodes[0].wait_end().success());
 }
 
 #[test]

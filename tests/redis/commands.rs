@@ -191,6 +191,7 @@ const NOT_COMPARED: &[&str] = &[
     "readwrite",
     "reset",
     "time",
+    "wait",
 ];
 
 const BAD_NUMBERS: [&str; 11] = [

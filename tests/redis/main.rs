@@ -8,6 +8,7 @@
 
 mod blocking;
 mod cases;
+mod clients;
 mod commands;
 #[path = "../common/mod.rs"]
 mod common;

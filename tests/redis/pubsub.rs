@@ -3,7 +3,7 @@
 use peerage::limits::{SUBSCRIBER_BYTES_MAX, SUBSCRIPTION_BYTES_MAX};
 
 use crate::cases::{replies, text};
-use crate::common::{Value, wait_for};
+use crate::common::{Node, Value, wait_for};
 use crate::{cluster, command, pipeline};
 
 #[test]
@@ -29,6 +29,35 @@ fn every_subscriber_of_the_cluster_gets_each_message_once_and_in_order() {
     subscribers.truncate(3);
     let only_one = || (publisher.say("PUBLISH news x") == Value::Int(1)).then_some(());
     wait_for("the closed connections to leave", only_one);
+}
+
+#[test]
+fn channels_and_patterns_of_all_nodes_count_once() {
+    let nodes = cluster(3, 2);
+    let subscribe = |(index, node): (usize, &Node)| {
+        let mut client = node.resp();
+        replies(&mut client, &format!("SUBSCRIBE all | SUBSCRIBE c{index} | PSUBSCRIBE p*"));
+        replies(&mut client, &format!("PSUBSCRIBE {}*", index % 2));
+        client
+    };
+    let _subscribers: Vec<_> = nodes.iter().chain(&nodes).enumerate().map(subscribe).collect();
+    let mut client = nodes[0].resp();
+    assert_eq!(
+        replies(&mut client, "PUBSUB CHANNELS | PUBSUB CHANNELS c[14] | PUBSUB NUMPAT"),
+        "[all c0 c1 c2 c3 c4 c5] | [c1 c4] | 3"
+    );
+    // Each connection stays within its own limit, and each node within that of the list.
+    let _large = [1, 2].map(|index| {
+        let mut subscriber = nodes[index].resp();
+        let names = (0..3_000).map(|number| format!(" {index}{number:0999}"));
+        subscriber.say(&format!("SUBSCRIBE{}", names.collect::<String>()));
+        (1..3_000).for_each(|_| drop(subscriber.reply()));
+        subscriber
+    });
+    assert_eq!(replies(&mut client, "PUBSUB CHANNELS a*"), "[all]");
+    wait_for("a list that is too long", || {
+        (replies(&mut client, "PUBSUB CHANNELS") == "ERR").then_some(())
+    });
 }
 
 #[test]

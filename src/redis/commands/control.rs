@@ -49,6 +49,7 @@ pub(crate) enum Control {
     Subscribe,
     Unsubscribe,
     Unwatch,
+    Wait,
     Watch,
 }
 
@@ -60,7 +61,7 @@ pub(super) const CONNECTION: &[Command] = &[
         .says("[username] token", "authenticates the connection with a token"),
     control("client", -2, Group::Connection, Control::Client)
         .with(subcommands::CLIENT)
-        .says("SUBCOMMAND [argument ...]", "reads and sets properties of this connection"),
+        .says("SUBCOMMAND [argument ...]", "manages this connection and the others of the node"),
     read("echo", 2, keyless::echo)
         .keys(0, 0, 0)
         .group(Group::Connection)
@@ -167,6 +168,10 @@ pub(super) const KEYSPACE: &[Command] = &[
         "cursor [MATCH pattern] [COUNT count] [TYPE type]",
         "returns a page of keys from the whole cluster",
     ),
+    control("wait", 3, Group::Connection, Control::Wait).says(
+        "numreplicas timeout",
+        "returns how many further nodes are known to hold this connection's writes",
+    ),
 ];
 
 pub(super) const TRANSACTIONS: &[Command] = &[
@@ -192,7 +197,7 @@ pub(super) const PUBSUB: &[Command] = &[
         .says("channel message", "sends a message to the subscribers on all nodes"),
     control("pubsub", -2, Group::Node, Control::Pubsub)
         .with(subcommands::PUBSUB)
-        .says("SUBCOMMAND [argument ...]", "counts subscribers"),
+        .says("SUBCOMMAND [argument ...]", "reports on the subscriptions of all nodes"),
     control("punsubscribe", -1, Group::Connection, Control::Unsubscribe)
         .says("[pattern ...]", "ends subscriptions to patterns"),
     control("subscribe", -2, Group::Connection, Control::Subscribe)

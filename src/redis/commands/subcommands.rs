@@ -19,13 +19,20 @@ pub(super) const CLIENT: &[Subcommand] = &[
     HELP,
     sub("id", 2, "", "returns the connection's id"),
     sub("info", 2, "", "returns information about this connection"),
-    sub("list", -2, "[filter ...]", "lists only this connection"),
+    sub(
+        "kill",
+        -3,
+        "addr|filter [value ...]",
+        "closes connections of this node, by ID, ADDR, LADDR, TYPE, USER and SKIPME",
+    ),
+    sub("list", -2, "[TYPE type|ID id ...]", "lists the connections of this node"),
     sub("no-evict", 3, "ON|OFF", "accepted for compatibility; clients are never evicted"),
     sub("no-touch", 3, "ON|OFF", "accepted for compatibility; reads never affect eviction"),
     sub("reply", 3, "ON", "every command gets a reply"),
     sub("setinfo", 4, "LIB-NAME|LIB-VER value", "records the client library's name or version"),
     sub("setname", 3, "name", "sets the connection's name"),
     sub("tracking", 3, "OFF", "tracking is not supported"),
+    sub("unblock", -3, "id [TIMEOUT|ERROR]", "ends the wait of a blocked connection of this node"),
 ];
 
 pub(super) const CLUSTER: &[Subcommand] = &[
@@ -84,7 +91,9 @@ pub(in crate::redis) const OBJECT: &[Subcommand] = &[
 ];
 
 pub(super) const PUBSUB: &[Subcommand] = &[
+    sub("channels", -2, "[pattern]", "lists the subscribed channels, across the cluster"),
     HELP,
+    sub("numpat", 2, "", "returns the number of subscribed patterns, across the cluster"),
     sub("numsub", -2, "[channel ...]", "returns the subscribers of channels, across the cluster"),
 ];
 

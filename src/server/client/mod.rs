@@ -15,6 +15,7 @@ pub(super) mod reject;
 pub(super) mod slab;
 pub(super) mod socket;
 mod subscribers;
+pub(super) mod survey;
 #[cfg(test)]
 mod tests;
 pub(super) mod timeouts;
@@ -35,7 +36,7 @@ use crate::limits::{
 use crate::redis::pubsub::{Change, Delivery};
 use crate::time::Mono;
 use crate::wire::stats::RequestCounters;
-use crate::wire::{self, ControlCall, Facts, Pipeline, RequestSlot};
+use crate::wire::{self, ClientInfo, ClientsCall, ControlCall, Facts, Pipeline, RequestSlot};
 use buffer::Buffer;
 use large_writes::InFlight;
 use timeouts::Activity;
@@ -382,7 +383,7 @@ impl Client {
         }
         let bytes = wire::reply_bytes(&reply);
         if !self.may_block() {
-            self.pipeline.stop_waiting(request);
+            self.pipeline.stop_waiting(request, false);
         }
         self.pipeline.on_reply(request, reply);
         self.reply_bytes = bytes.max(self.reply_bytes - self.reply_bytes / 8);
@@ -406,6 +407,39 @@ impl Client {
     /// The request for the control plane that the next reply waits for, if any.
     pub(crate) fn control_call(&mut self) -> Option<&mut ControlCall> {
         self.pipeline.oldest_control()
+    }
+
+    /// The query on the node's connections that the next reply waits for, if any.
+    pub(crate) fn clients_call(&mut self) -> Option<&mut ClientsCall> {
+        self.pipeline.oldest_clients_call()
+    }
+
+    /// Its line of CLIENT LIST, without what only its socket knows.
+    pub(crate) fn describe(&self, id: u64, opened: Mono, now: Mono) -> ClientInfo {
+        let mut info = self.codec.describe(id, opened, now);
+        info.is_blocked = self.is_blocked();
+        if info.is_blocked {
+            // Later commands may be decoded already, but have not run.
+            info.command = self.pipeline.oldest_command().map(|name| (name, None));
+        }
+        info.input_bytes = self.incoming.len();
+        info.input_free_bytes = self.incoming.kept_bytes().saturating_sub(self.incoming.len());
+        (info.output_bytes, info.total_bytes) = (self.outgoing.len(), self.kept_bytes());
+        info.reads = self.interest().read;
+        info
+    }
+
+    /// Whether it waits in a blocking command.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.pipeline.is_blocked() && self.may_block()
+    }
+
+    /// Makes a blocking command end with its current attempt. Returns the number of that request,
+    /// which its shard should not hold back any longer.
+    pub(crate) fn stop_waiting(&mut self, with_error: bool) -> Option<u32> {
+        // A blocking command runs alone, so its request is the first.
+        let request = (*self.requests.front()?)?;
+        self.pipeline.stop_waiting(request, with_error).then_some(self.first_request)
     }
 
     /// Makes as much progress as possible: encodes finished calls, decodes new ones, and passes
@@ -462,7 +496,7 @@ impl Client {
             Reader::Stuck => open && !self.has_output_room(),
             Reader::Overflowed => !self.ended,
         };
-        let watches_for_end = self.pipeline.is_blocked() && self.may_block();
+        let watches_for_end = self.is_blocked();
         Interest {
             read: open && self.stall.is_none() || reads_ahead || watches_for_end,
             write: !self.outgoing.is_empty(),
@@ -497,7 +531,7 @@ impl Client {
     /// Whether a blocking command may go on waiting: its client is still there and authenticated.
     /// The end of a connection is seen only by reading, so its later commands are read ahead, up to
     /// a bound.
-    fn may_block(&self) -> bool {
+    pub(crate) fn may_block(&self) -> bool {
         let is_backed_up = self.stall.is_some() && self.incoming.len() >= BLOCKED_INPUT_BYTES_MAX;
         !self.ended && !self.closing && !is_backed_up && self.codec.is_authenticated()
     }

@@ -6,6 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ use crate::server::threads::local::LOCAL_SLOT;
 use crate::server::threads::shard::Shell;
 use crate::time::{Mono, Now};
 use crate::turn::Worker;
-use crate::wire::{self, ControlAnswer, ControlCall};
+use crate::wire::{self, ClientsCall, ClientsFound, ControlAnswer, ControlCall};
 
 /// Bytes that one read of a socket takes at most.
 pub(in crate::server) const READ_BYTES: usize = 64 * 1024;
@@ -48,9 +49,12 @@ const EARLY_TURN_INPUTS: usize = 64;
 
 /// A client's socket and connection state.
 pub(in crate::server) struct ClientSocket {
-    connection: u64,
+    pub(super) connection: u64,
+    pub(super) opened: Mono,
+    /// The client's address and the node's; `None` if the client had gone before they were read.
+    pub(super) addrs: Option<(SocketAddr, SocketAddr)>,
     permit: Permit,
-    writer: OwnedWriteHalf,
+    pub(super) writer: OwnedWriteHalf,
     /// `None` if the node has no certificate.
     transport: Option<RefCell<Transport>>,
     pub(in crate::server) client: RefCell<Client>,
@@ -73,6 +77,10 @@ pub(in crate::server) struct ClientSocket {
     pub(in crate::server) gathers_until: Cell<Option<Mono>>,
     /// The answer that the control plane owes, until the connection's task takes it to wait for it.
     control_answer: Cell<Option<oneshot::Receiver<ControlAnswer>>>,
+    /// The same for the result of a [survey](super::survey).
+    survey_result: Cell<Option<oneshot::Receiver<ClientsFound>>>,
+    /// It is counted among the blocked clients.
+    is_blocked: Cell<bool>,
     pub(in crate::server) wakeup: Notify,
 }
 
@@ -92,6 +100,8 @@ impl Shell {
                 return;
             }
         };
+        let plain = |addr: SocketAddr| SocketAddr::new(addr.ip().to_canonical(), addr.port());
+        let addrs = stream.peer_addr().map(plain).ok().zip(stream.local_addr().map(plain).ok());
         let (reader, writer) = stream.into_split();
         let (slot, first_request) = self.slots.borrow_mut().take();
         let tokens = self.shared.security.tokens();
@@ -99,6 +109,8 @@ impl Shell {
         client.set_counters(Arc::clone(&self.requests));
         let socket = Rc::new(ClientSocket {
             connection,
+            opened: self.shared.clock.mono(),
+            addrs,
             permit,
             writer,
             transport: self.shared.security.tls.clone().map(Transport::new).map(RefCell::new),
@@ -114,6 +126,8 @@ impl Shell {
             handed_off: Cell::new(0),
             gathers_until: Cell::new(None),
             control_answer: Cell::new(None),
+            survey_result: Cell::new(None),
+            is_blocked: Cell::new(false),
             wakeup: Notify::new(),
         });
         self.shared.stats.gauges.add_connection();
@@ -248,8 +262,27 @@ impl Shell {
             socket.control_answer.set(Some(receiver));
             socket.wakeup.notify_one();
         }
+        let mut client = socket.client.borrow_mut();
+        if let Some(query) = client.clients_call().and_then(ClientsCall::take_query) {
+            socket.survey_result.set(Some(self.begin_survey(query, socket.connection)));
+            socket.wakeup.notify_one();
+        }
+        if !client.may_block() {
+            self.end_wait(slot, client.stop_waiting(false));
+        }
+        self.count_blocked(socket, client.is_blocked());
+        drop(client);
         self.update_client_memory(socket);
         self.review_priority(slot, socket, now.mono);
+    }
+
+    /// Keeps the number of blocked clients up to date.
+    pub(super) fn count_blocked(&self, socket: &ClientSocket, is_blocked: bool) {
+        match (socket.is_blocked.replace(is_blocked), is_blocked) {
+            (false, true) => self.requests.traffic.blocked.add(1),
+            (true, false) => self.requests.traffic.blocked.subtract(1),
+            (false, false) | (true, true) => {}
+        }
     }
 
     fn settle_rounds(&self, now: Now, slot: u32, socket: &ClientSocket) {
@@ -275,7 +308,10 @@ impl Shell {
             if failures > 0 {
                 shared.security.failures.add(socket.permit.origin, failures, now.mono);
             }
-            if socket.flush(&mut client).is_err() {
+            let sent_bytes = client.sent_bytes;
+            let flushed = socket.flush(&mut client);
+            self.requests.traffic.sent_bytes.add(client.sent_bytes - sent_bytes);
+            if flushed.is_err() {
                 socket.broken.set(true);
                 return;
             }
@@ -320,7 +356,10 @@ impl Shell {
                         self.grant_priority(slot, buffer.filled().len());
                     }
                     let mut client = socket.client.borrow_mut();
-                    Poll::Ready(socket.receive(buffer.filled(), &mut client).ok())
+                    let before = client.received_bytes;
+                    let received = socket.receive(buffer.filled(), &mut client);
+                    self.requests.traffic.received_bytes.add(client.received_bytes - before);
+                    Poll::Ready(received.ok())
                 }
             }
         })
@@ -330,8 +369,9 @@ impl Shell {
 
 /// Serves one client until it is gone.
 async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader: OwnedReadHalf) {
-    let mut control_answer = None;
+    let (mut control_answer, mut survey_result) = (None, None);
     loop {
+        survey_result = socket.survey_result.take().or(survey_result);
         control_answer = socket.control_answer.take().or(control_answer);
         let interest = socket.interest.get();
         if interest.done || socket.broken.get() {
@@ -349,6 +389,11 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
                 let Ok(answer) = answer else { break };
                 let mut client = socket.client.borrow_mut();
                 client.control_call().expect("the call waits for this answer").on_answer(answer);
+            }
+            Some(found) = async { survey_result.as_mut()?.await.ok() } => {
+                survey_result = None;
+                let mut client = socket.client.borrow_mut();
+                client.clients_call().expect("the call waits for this result").on_found(found);
             }
             read = shell.read(&mut reader, slot, &socket), if interest.read => {
                 if read.is_none() {
@@ -370,6 +415,8 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
     if let Some(transport) = &socket.transport {
         transport.borrow_mut().close(socket.writer.as_ref());
     }
+    shell.end_wait(slot, socket.client.borrow_mut().stop_waiting(false));
+    shell.count_blocked(&socket, false);
     let next_request = socket.client.borrow().next_request();
     shell.record_subscriptions(slot, vec![Change::Leave]);
     shell.release_client_memory(&socket);
@@ -378,11 +425,13 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
     shell.release_permit(socket.permit);
 }
 
-/// Stops reading from clients once the node starts draining.
+/// Stops reading from clients once the node starts draining, and ends their blocking commands.
 pub(in crate::server) async fn drain(shell: Rc<Shell>) {
     shell.shared.stage_reached(Stage::Draining).await;
-    for socket in (0..shell.slots()).filter_map(|slot| shell.socket(slot)) {
+    for slot in 0..shell.slots() {
+        let Some(socket) = shell.socket(slot) else { continue };
         socket.client.borrow_mut().close();
+        shell.end_wait(slot, socket.client.borrow_mut().stop_waiting(false));
         socket.interest.set(socket.client.borrow().interest());
         socket.wakeup.notify_one();
     }

@@ -13,6 +13,7 @@ use super::exposition::{Exposition, Labels, Sample};
 use crate::cluster::View;
 use crate::cluster::ring::Status;
 use crate::server::logging;
+use crate::server::os::process::resident_bytes;
 use crate::server::shared::{Shared, Stage};
 use crate::shard::Divergence;
 use crate::wire::stats::{Answered, Distribution};
@@ -265,11 +266,4 @@ fn by<'a, T: Into<Sample>>(
     samples: impl IntoIterator<Item = (&'a str, T)>,
 ) -> impl Iterator<Item = (Labels, Sample)> {
     samples.into_iter().map(move |(value, sample)| (label(name, value), sample.into()))
-}
-
-/// The resident set size, where the system has `/proc`.
-fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? * 1_024)
 }

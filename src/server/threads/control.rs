@@ -304,6 +304,7 @@ async fn accept_clients(shared: Arc<Shared>, listener: TcpListener) {
                 Ok(permit) => permit,
                 Err(reason) => {
                     shared.stats.metrics.connections_refused.increment();
+                    shared.stats.gauges.add_connection_refused();
                     if let Some(refusal) = rejections.refusal(stream, reason) {
                         panic::spawn(&shared, "a refusal", refusal);
                     }

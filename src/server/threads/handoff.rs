@@ -31,6 +31,8 @@ pub(in crate::server) struct Handoffs {
     replies: RefCell<Vec<Replies>>,
     /// The slots of connections whose replies are being gathered, each with its deadline.
     gathering: RefCell<VecDeque<(Mono, u32)>>,
+    /// See [`Mail::EndWaits`].
+    ended_waits: RefCell<Vec<Ticket>>,
 }
 
 pub(crate) type Replies = Vec<(Ticket, Box<Reply>)>;
@@ -69,6 +71,7 @@ impl Handoffs {
             requests: RefCell::new((0..shards).map(|_| Vec::new()).collect()),
             replies: RefCell::new((0..shards).map(|_| Vec::new()).collect()),
             gathering: RefCell::default(),
+            ended_waits: RefCell::default(),
         }
     }
 
@@ -104,8 +107,18 @@ impl Shell {
             .then_some(owner)
     }
 
-    /// Sends the queued requests and replies.
+    /// Has the shard that holds a connection's blocked request, if there is one, answer it now.
+    pub(in crate::server) fn end_wait(&self, slot: u32, number: Option<u32>) {
+        if let Some(number) = number {
+            let ticket = Source { shard: self.id, slot, number }.ticket();
+            self.handoffs.ended_waits.borrow_mut().push(ticket);
+            self.shared.shards[usize::from(self.id.0)].ring();
+        }
+    }
+
+    /// Sends the queued requests and replies. The end of a wait never overtakes its request.
     pub(in crate::server) fn hand_off(&self) {
+        let ended_waits = self.handoffs.ended_waits.take();
         let Handoffs { requests, replies, .. } = &self.handoffs;
         let (mut requests, mut replies) = (requests.borrow_mut(), replies.borrow_mut());
         for (shard, mailbox) in self.shared.shards.iter().enumerate() {
@@ -115,6 +128,9 @@ impl Shell {
             if let Some(requests) = take_batch(&mut requests[shard]) {
                 let weight = requests.len();
                 mailbox.post(Mail::Requests(Arc::clone(&self.view.borrow()), requests), weight);
+            }
+            if !ended_waits.is_empty() {
+                mailbox.post(Mail::EndWaits(ended_waits.clone()), 0);
             }
         }
     }

@@ -7,7 +7,7 @@
 //! call per connection.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::mem;
 use std::pin::pin;
@@ -34,13 +34,14 @@ use crate::server::client::large_writes::WaitQueue;
 use crate::server::client::reaper::sweep;
 use crate::server::client::slab::Slab;
 use crate::server::client::socket::{ClientSocket, READ_BYTES, drain};
+use crate::server::client::survey::Survey;
 use crate::server::data_dir::files::DiskResult;
 use crate::server::os::sched;
 use crate::server::peer::links;
 use crate::server::peer::links::LinkSocket as LinkSeat;
 use crate::server::shared::{Shared, Stage};
 use crate::server::{health, panic};
-use crate::shard::{Divergence, HintsHeld, Input, Message, ShardId};
+use crate::shard::{Divergence, HintsHeld, Input, Message, ShardId, Ticket};
 use crate::store::{DiskDone, ReadId, ReadRequest, WalNotification};
 use crate::time::{ClockCheck, ClockRange, Mono, Now};
 use crate::turn::{Turn, Worker};
@@ -71,6 +72,10 @@ pub(crate) enum Mail {
     Digests(NodeId, Arc<[(PartitionId, u64)]>),
     /// A client connected.
     Client { stream: std::net::TcpStream, connection: u64, permit: Permit },
+    /// A client asks about the connections of the node.
+    Survey(Arc<Survey>),
+    /// The clients of these blocked requests do not wait any longer. Any shard may hold them.
+    EndWaits(Vec<Ticket>),
     /// A request of an HTTP client.
     Local(Box<Request>, ReplySender),
     /// A data link to another node is to be served here.
@@ -90,6 +95,8 @@ pub(in crate::server) struct Shell {
     pub(in crate::server) stalled: RefCell<Vec<u32>>,
     /// Connections with replies from this turn; kept to reuse the allocation.
     touched: RefCell<Vec<u32>>,
+    /// See [`Mail::EndWaits`]. They are passed on after the turn's step, which starts the requests.
+    ended_waits: RefCell<BTreeSet<Ticket>>,
     /// Changes of subscriptions that the shard does not know yet.
     pub(in crate::server) subscriptions: RefCell<Vec<(Subscriber, Change)>>,
     pub(in crate::server) scratch: RefCell<Box<[u8]>>,
@@ -138,6 +145,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         slots: RefCell::default(),
         stalled: RefCell::default(),
         touched: RefCell::default(),
+        ended_waits: RefCell::default(),
         subscriptions: RefCell::default(),
         scratch: RefCell::new(vec![0; READ_BYTES].into()),
         kept: Cell::new(0),
@@ -221,6 +229,7 @@ impl Shell {
         let dropped = worker.conflicts_dropped();
         self.pass_subscriptions(worker);
         step(worker, now, taken, turn);
+        worker.end_waits(&self.ended_waits.take());
         if worker.conflicts_dropped() > dropped {
             shared.stats.gauges.add_conflicts_dropped(worker.conflicts_dropped() - dropped);
         }
@@ -319,6 +328,8 @@ impl Shell {
             Mail::Client { stream, connection, permit } => {
                 self.accept(stream, connection, permit);
             }
+            Mail::Survey(survey) => self.on_survey(&survey),
+            Mail::EndWaits(tickets) => self.ended_waits.borrow_mut().extend(tickets),
             Mail::Local(request, sender) => {
                 let number = self.local.borrow_mut().add(sender);
                 if !request.op.is_write() {

@@ -8,6 +8,8 @@
 //! A registration is soft state. The wait also ends when the reachable nodes change and after
 //! [`BLOCKED_RENEWAL_MS`], so a wake-up that is lost with a leader only delays the client.
 
+use std::collections::BTreeSet;
+
 use super::RedisOperation;
 use crate::api::transaction::{Statement, Transaction, Wait};
 use crate::api::{Command, Fault, Op, Reply, Request};
@@ -18,8 +20,8 @@ use crate::redis::{Evaluated, Value};
 use crate::shard::consensus::{Registration, routing};
 use crate::shard::coordinator::rest_ms;
 use crate::shard::dispatch::Operation;
-use crate::shard::dispatch::operations::OperationId;
-use crate::shard::{Context, Origin, Seq, Table};
+use crate::shard::dispatch::operations::{OperationId, Operations};
+use crate::shard::{Context, Origin, Seq, Table, Ticket};
 use crate::time::{Hlc, Mono};
 
 /// The request index of the attempts, which are made one at a time.
@@ -182,5 +184,21 @@ impl BlockingOp {
         let timeout_us =
             if self.timeout_ms == 0 { u64::MAX } else { self.timeout_ms.saturating_mul(1_000) };
         Mono(self.began.0.0.saturating_add(timeout_us))
+    }
+}
+
+/// Ends the waits of the requests with these tickets, as a wake-up would.
+pub(in crate::shard) fn end_waits(operations: &mut Operations, tickets: &BTreeSet<Ticket>) {
+    let listed = |operation: &Operation| {
+        let Operation::Redis(RedisOperation::Blocking(it)) = operation else { return None };
+        matches!(it.origin, Origin::Client(ticket) if tickets.contains(&ticket)).then_some(it.id)
+    };
+    for id in operations.iter().filter_map(listed).collect::<Vec<_>>() {
+        let Some(Operation::Redis(RedisOperation::Blocking(mut it))) = operations.take(id) else {
+            unreachable!("it was just found");
+        };
+        it.is_woken = true;
+        it.waits_until = it.waits_until.map(|_| it.began.0);
+        operations.wait(id, it.wake(), Operation::Redis(RedisOperation::Blocking(it)));
     }
 }

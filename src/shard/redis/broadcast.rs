@@ -5,15 +5,17 @@
 //! arrives at most once, and the messages of one coordinator arrive in order. A node that does not
 //! answer in time is left out of the sums.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
 
 use super::{Redis, RedisOperation};
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
-use crate::limits::BROADCAST_TIMEOUT_MS;
-use crate::redis::{Evaluated, Value};
+use crate::limits::{BROADCAST_TIMEOUT_MS, TOPIC_LIST_BYTES_MAX};
+use crate::redis::{Evaluated, Value, needs_level};
 use crate::shard::dispatch::Operation;
 use crate::shard::message::Message;
 use crate::shard::{Context, Origin, Seq, Table};
@@ -24,14 +26,24 @@ use crate::time::Mono;
 pub(in crate::shard) struct BroadcastOp {
     origin: Origin,
     /// One for each notice.
-    sums: Vec<i64>,
+    totals: Vec<Total>,
     /// The node of each request that has no answer yet, by request index.
     waiting: BTreeMap<usize, NodeId>,
     deadline: Mono,
 }
 
+/// The answers to one notice, combined.
+#[derive(Debug)]
+enum Total {
+    Sum(i64),
+    /// With their bytes in a reply.
+    Names(BTreeSet<Bytes>, usize),
+    /// The names have passed [`TOPIC_LIST_BYTES_MAX`]. It travels as a null.
+    TooManyNames,
+}
+
 impl Redis {
-    fn on_notice<T: Table>(&mut self, cx: &Context<'_, T>, notice: &Notice) -> i64 {
+    fn on_notice<T: Table>(&mut self, cx: &Context<'_, T>, notice: &Notice) -> Total {
         let answer = match notice {
             Notice::Publish { channel, message } => {
                 self.subscriptions.publish(channel, message) as u64
@@ -46,8 +58,45 @@ impl Redis {
             Notice::CountKeys(bucket) => {
                 cx.partitions.iter().map(|it| cx.table.count(it.id(), *bucket)).sum()
             }
+            Notice::ListChannels(pattern) => {
+                return Total::of_names(self.subscriptions.channels(pattern.as_deref()));
+            }
+            Notice::ListPatterns => return Total::of_names(self.subscriptions.patterns()),
         };
-        i64::try_from(answer).unwrap_or(i64::MAX)
+        Total::Sum(i64::try_from(answer).unwrap_or(i64::MAX))
+    }
+}
+
+impl Total {
+    fn of_names<'a>(names: impl Iterator<Item = &'a Bytes>) -> Self {
+        let mut total = Self::Names(BTreeSet::new(), 0);
+        names.for_each(|name| total.add(Value::bulk(name)));
+        total
+    }
+
+    /// Adds the answer of another shard, or one name.
+    fn add(&mut self, answer: Value) {
+        let size = answer.bytes();
+        match (&mut *self, answer) {
+            (Self::Sum(sum), Value::Integer(more)) => *sum = sum.saturating_add(more),
+            (Self::Names(..), Value::Set(names)) => names.into_iter().for_each(|it| self.add(it)),
+            (Self::Names(names, bytes), Value::Bulk(name)) => {
+                *bytes += if names.insert(name) { size } else { 0 };
+                if *bytes > TOPIC_LIST_BYTES_MAX {
+                    *self = Self::TooManyNames;
+                }
+            }
+            (Self::Names(..), Value::Null) => *self = Self::TooManyNames,
+            _ => {}
+        }
+    }
+
+    fn into_value(self) -> Value {
+        match self {
+            Self::Sum(sum) => Value::Integer(sum),
+            Self::Names(names, _) => Value::Set(names.into_iter().map(Value::Bulk).collect()),
+            Self::TooManyNames => Value::Null,
+        }
     }
 }
 
@@ -63,7 +112,11 @@ impl BroadcastOp {
         // Partition p belongs to shard p mod S, so the partition s stands for the shard s.
         let mut targets = Vec::new();
         if *scope == Scope::Cluster {
-            cx.view.upgraded_layout("publishing a message or loading a script")?;
+            let layout = cx.view.upgraded_layout("publishing a message or loading a script")?;
+            let lists = |it: &Notice| matches!(it, Notice::ListChannels(_) | Notice::ListPatterns);
+            if !layout.has_level_3() && notices.iter().any(lists) {
+                return Err(needs_level(String::from("listing channels or patterns"), 3));
+            }
             let others = view.members.keys().filter(|&&node| node != view.me && view.reaches(node));
             targets.extend(others.map(|&node| (node, PartitionId(0), Scope::Node)));
         }
@@ -82,9 +135,9 @@ impl BroadcastOp {
             cx.send(Seq(0), node, Message::Forward { call, partition, request });
             waiting.insert(index, node);
         }
-        let sums = notices.iter().map(|notice| redis.on_notice(cx, notice)).collect();
+        let totals = notices.iter().map(|notice| redis.on_notice(cx, notice)).collect();
         let deadline = cx.now.mono.plus_ms(left_ms.into());
-        let operation = Self { origin, sums, waiting, deadline }.advance(cx);
+        let operation = Self { origin, totals, waiting, deadline }.advance(cx);
         cx.wait(id, operation.map(RedisOperation::Broadcast).map(Operation::Redis));
         Ok(())
     }
@@ -101,9 +154,9 @@ impl BroadcastOp {
     ) -> Option<Self> {
         if self.waiting.get(&index) == Some(&from) {
             self.waiting.remove(&index);
-            let theirs = Evaluated::in_reply(reply).map(|it| it.sums()).unwrap_or_default();
-            for (sum, more) in self.sums.iter_mut().zip(theirs) {
-                *sum = sum.saturating_add(more);
+            let theirs = Evaluated::in_reply(reply).map(Evaluated::answers).unwrap_or_default();
+            for (total, answer) in self.totals.iter_mut().zip(theirs) {
+                total.add(answer);
             }
         }
         self.advance(cx)
@@ -119,7 +172,7 @@ impl BroadcastOp {
     }
 
     pub(super) fn finish<T: Table>(self, cx: &mut Context<'_, T>) {
-        let sums = Value::Array(self.sums.into_iter().map(Value::Integer).collect());
-        cx.answer(self.origin, Seq(0), Evaluated::of(sums).into_reply());
+        let totals = Value::Array(self.totals.into_iter().map(Total::into_value).collect());
+        cx.answer(self.origin, Seq(0), Evaluated::of(totals).into_reply());
     }
 }

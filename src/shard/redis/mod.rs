@@ -21,6 +21,7 @@ use crate::causality::NodeId;
 use crate::hash::BucketId;
 use crate::limits::TURN_STEPS;
 use crate::time::Mono;
+pub(super) use blocking::end_waits;
 use blocking::{BlockingOp, WAKE_UP};
 pub(super) use broadcast::BroadcastOp;
 use scripts::Scripts;

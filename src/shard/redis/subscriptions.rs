@@ -65,6 +65,17 @@ impl Subscriptions {
         self.channels.get(channel).map_or(0, BTreeSet::len)
     }
 
+    /// The channels that have a subscriber and match the pattern, if there is one.
+    pub(super) fn channels(&self, pattern: Option<&[u8]>) -> impl Iterator<Item = &Bytes> {
+        let glob = pattern.map(Glob::new);
+        self.channels.keys().filter(move |name| glob.as_ref().is_none_or(|it| it.matches(name)))
+    }
+
+    /// The patterns that have a subscriber.
+    pub(super) fn patterns(&self) -> impl Iterator<Item = &Bytes> {
+        self.patterns.keys()
+    }
+
     pub(in crate::shard) fn take_deliveries(&mut self) -> Vec<Delivery> {
         std::mem::take(&mut self.deliveries)
     }

@@ -15,8 +15,8 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use super::ControlCall;
 use super::call::{Call, reply_bytes};
+use super::{ClientsCall, ControlCall};
 use crate::api::{self, Fault, Outcome, Reply, Request};
 use crate::cluster::View;
 use crate::limits::BATCH_KEYS_MAX;
@@ -172,11 +172,19 @@ impl Pipeline {
     }
 
     /// Makes a request the last attempt of its blocking command, so that nothing more is popped for
-    /// a client that has gone.
-    pub(crate) fn stop_waiting(&mut self, request: RequestSlot) {
-        if request.call >= self.first {
-            self.entry(request.call).call.stop_waiting();
-        }
+    /// its client. Returns whether it belongs to a command that was waiting.
+    pub(crate) fn stop_waiting(&mut self, request: RequestSlot, with_error: bool) -> bool {
+        request.call >= self.first && self.entry(request.call).call.stop_waiting(with_error)
+    }
+
+    /// The name of the oldest call's command.
+    pub(crate) fn oldest_command(&self) -> Option<&'static str> {
+        self.calls.front().map(|entry| entry.call.command.name())
+    }
+
+    /// The oldest call's query on the connections of the node, if it has one.
+    pub(crate) fn oldest_clients_call(&mut self) -> Option<&mut ClientsCall> {
+        self.calls.front_mut()?.call.clients_mut()
     }
 
     /// Whether the oldest call is a blocking command that may still wait.
@@ -197,7 +205,7 @@ impl Pipeline {
         self.calls.front().is_some_and(|entry| entry.call.is_ready())
     }
 
-    /// Whether the oldest call still needs an answer of the control plane.
+    /// Whether the oldest call still needs an answer of the control plane or of other threads.
     pub(crate) fn awaits_control(&self) -> bool {
         self.calls.front().is_some_and(|entry| entry.call.awaits_control())
     }

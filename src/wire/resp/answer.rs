@@ -5,10 +5,10 @@ use std::iter;
 use bytes::{Bytes, BytesMut};
 
 use super::broadcast::{self, Sums};
-use super::plan::Client;
+use super::clients::ClientsCall;
 use super::pubsub::Confirmation;
 use super::writer::Writer;
-use super::{Version, cluster, describe, node, own, search, transaction};
+use super::{Version, cluster, describe, info, node, own, search, transaction};
 use crate::api::collection::Kind;
 use crate::api::{Denial, Fault, Read, Rejection, Reply, Session, Written};
 use crate::hash::{BucketId, Key, Token};
@@ -43,7 +43,11 @@ pub(super) enum Body {
     EmptyPage,
     Hello,
     ClientId,
-    ClientLine(Box<Client>),
+    Clients(Box<ClientsCall>),
+    /// WAIT, which fails with fewer further copies than `required`. The decoder replaces it.
+    Wait {
+        required: i64,
+    },
     Info(Vec<Bytes>),
     Settings(Vec<Bytes>),
     Commands(Vec<Option<&'static Command>>),
@@ -106,6 +110,17 @@ pub(super) enum Body {
     Confirmations(Vec<Confirmation>),
 }
 
+impl Answer {
+    /// Its query on the connections of the node, if it has one.
+    pub(in crate::wire) fn clients(&self) -> Option<&ClientsCall> {
+        if let Body::Clients(call) = &self.body { Some(call) } else { None }
+    }
+
+    pub(in crate::wire) fn clients_mut(&mut self) -> Option<&mut ClientsCall> {
+        if let Body::Clients(call) = &mut self.body { Some(call) } else { None }
+    }
+}
+
 /// Appends the answer.
 pub(in crate::wire) fn encode(
     answer: Answer,
@@ -147,8 +162,8 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         Body::EmptyPage => put_page(writer, Token(0), iter::empty()),
         Body::Hello => node::put_hello(writer, facts),
         Body::ClientId => writer.number(facts.connection),
-        Body::ClientLine(client) => node::put_client(writer, &client, facts),
-        Body::Info(sections) => node::put_info(writer, &sections, &[], facts),
+        Body::Clients(call) => call.put(writer),
+        Body::Info(sections) => info::put_info(writer, &sections, &[], facts),
         Body::Reset => writer.simple("RESET"),
         Body::Known(value) => writer.value(&value),
         Body::Confirmations(all) => all.iter().for_each(|confirmation| confirmation.put(writer)),
@@ -180,7 +195,7 @@ fn one(
     match (body, reply) {
         // Clients send INFO when they connect, so it does without the counts rather than fail.
         (Body::Info(sections), _) => {
-            node::put_info(writer, &sections, &broadcast::of(reply), facts);
+            info::put_info(writer, &sections, &broadcast::of(reply), facts);
         }
         (Body::Evaluated { .. }, _) => transaction::put_evaluated(writer, reply),
         (Body::Sums(sums), _) => sums.put(writer, reply),

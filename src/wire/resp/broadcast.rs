@@ -8,6 +8,7 @@ use super::plan::{Planner, request};
 use super::writer::Writer;
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{self, Fault, Op, Reply, Role, Session, databases};
+use crate::limits::TOPIC_LIST_BYTES_MAX;
 use crate::redis::commands::Command;
 use crate::redis::{Arguments, Evaluated, Refusal, Value, script, syntax_error};
 use crate::wire::call::Call;
@@ -21,6 +22,10 @@ pub(super) enum Sums {
     All,
     /// Each sum after its name.
     Named(Vec<Bytes>),
+    /// The names that the only notice has collected.
+    Names,
+    /// Their number.
+    NameCount,
     /// With this instead.
     Ignored(Value),
 }
@@ -43,12 +48,19 @@ impl Planner {
         arguments: Arguments<'_>,
         session: &Session,
     ) -> Result<Call, Refusal> {
-        if describe::subcommand(command, arguments)? == "help" {
-            return Ok(self.immediate(Body::Help(command)));
-        }
-        let channels: Vec<Bytes> = arguments.keys_from(2)?.into_iter().map(|it| it.bytes).collect();
-        let notices = channels.iter().cloned().map(Notice::CountSubscribers).collect();
-        Ok(self.broadcast((Scope::Cluster, notices), Sums::Named(channels).into(), session))
+        let subcommand = describe::subcommand(command, arguments)?;
+        let mut names: Vec<Bytes> =
+            arguments.keys_from(2)?.into_iter().map(|it| it.bytes).collect();
+        let (notices, sums) = match subcommand {
+            "channels" if names.len() > 1 => return Err(syntax_error()),
+            "channels" => (vec![Notice::ListChannels(names.pop())], Sums::Names),
+            "numpat" => (vec![Notice::ListPatterns], Sums::NameCount),
+            "numsub" => {
+                (names.iter().cloned().map(Notice::CountSubscribers).collect(), Sums::Named(names))
+            }
+            _ => return Ok(self.immediate(Body::Help(command))),
+        };
+        Ok(self.broadcast((Scope::Cluster, notices), sums.into(), session))
     }
 
     pub(super) fn script(
@@ -89,7 +101,7 @@ impl Planner {
     /// Only the keyspace section needs the shards.
     pub(super) fn info(&self, arguments: Arguments<'_>, session: &Session) -> Call {
         let sections: Vec<Bytes> = arguments.bytes_from(1).collect();
-        if !super::node::wants_section(&sections, "keyspace") {
+        if !super::info::wants_section(&sections, "keyspace") {
             return self.immediate(Body::Info(sections));
         }
         let notices = databases().iter().copied().map(Notice::CountKeys).collect();
@@ -120,6 +132,8 @@ impl Sums {
                 let pairs = names.into_iter().map(Value::Bulk).zip(sums);
                 Value::Array(pairs.flat_map(<[Value; 2]>::from).collect())
             }
+            Self::Names => names(reply).map_or_else(|error| error, Value::Array),
+            Self::NameCount => names(reply).map_or_else(|error| error, |it| Value::count(it.len())),
             Self::Ignored(value) => value,
         });
     }
@@ -134,6 +148,17 @@ impl From<Sums> for Body {
 /// The sums in a reply; none if it is a fault.
 pub(super) fn of(reply: &Reply) -> Vec<i64> {
     Evaluated::in_reply(reply).map(|result| result.sums()).unwrap_or_default()
+}
+
+/// The names that the only notice of a broadcast has collected, or the error to reply.
+fn names(reply: &Reply) -> Result<Vec<Value>, Value> {
+    if let Some(Value::Set(names)) = Evaluated::in_reply(reply).and_then(|it| it.answers().pop()) {
+        return Ok(names);
+    }
+    Err(Value::Error(format!(
+        "ERR the subscribed names take more than {TOPIC_LIST_BYTES_MAX} bytes; use PUBSUB CHANNELS \
+         with a narrower pattern, or PUBSUB NUMSUB"
+    )))
 }
 
 /// Accepts the `ASYNC` or `SYNC` that may end a command at `index`. Both mean `SYNC`.

@@ -6,7 +6,7 @@ use super::answer::Body;
 use super::broadcast::check_flush_mode;
 use super::plan::{Client, Planner, request, request_id};
 use super::transaction::Transactions;
-use super::{describe, node, own, search};
+use super::{describe, node, own, search, wait};
 use crate::api::{Attempt, Op, Session, databases};
 use crate::redis::commands::{Command, Control};
 use crate::redis::{Arguments, Refusal, error, syntax_error, wrong_number};
@@ -65,8 +65,11 @@ impl Planner {
             Control::Hello => {
                 self.change(|it| node::hello(&mut it.client, &mut session.access, arguments))?
             }
+            Control::Wait => self.immediate(wait::plan(arguments)?),
             Control::Client => {
-                self.change(|it| node::client(&mut it.client, command, arguments))?
+                let body = node::client(&mut self.client, &session.access, command, arguments)?;
+                self.transactions.pause_for(&body);
+                self.immediate(body)
             }
             Control::Subscribe => {
                 self.change(|it| it.subscriptions.subscribe(command.name, arguments))?

@@ -8,10 +8,13 @@ use std::ops::Range;
 
 use bytes::{Buf, Bytes, BytesMut};
 
+use super::answer::Body;
 use super::plan::Planner;
 use super::writer::Writer;
-use super::{Answer, Version, protocol_error, pubsub};
-use crate::api::{Fault, Session};
+use super::{Answer, ClientInfo, Version, protocol_error, pubsub};
+use crate::api::{Fault, Level, Session};
+use crate::cluster::Layout;
+use crate::hash::BucketId;
 use crate::limits::{
     BATCH_BYTES_MAX, INLINE_BYTES_MAX, RESP_ARRAY_MAX, RESP_BULK_BYTES_MAX, RESP_NAMES_BYTES_MAX,
     UNAUTHENTICATED_ARGUMENTS_MAX, UNAUTHENTICATED_BYTES_MAX,
@@ -201,9 +204,27 @@ impl Decoder {
     }
 
     /// Updates the state of the connection from an answer that is about to be encoded.
-    pub(in crate::wire) fn on_answer(&mut self, answer: &Answer, replies: &Replies) {
+    pub(in crate::wire) fn on_answer(
+        &mut self,
+        (answer, consistency): (&mut Answer, (Option<Level>, BucketId)),
+        replies: &Replies,
+        layout: Option<&Layout>,
+    ) {
+        if let Body::Wait { required } = answer.body {
+            answer.body = self.planner.copies.report(required, consistency, layout);
+        } else if let Some(layout) = layout {
+            self.planner.copies.on_replies(replies, consistency, layout);
+        }
         self.planner.transactions.on_answer(&answer.body, replies);
         self.planner.subscriptions.on_answer(&answer.body);
+    }
+
+    /// Adds what only a RESP connection has to its line of CLIENT LIST.
+    pub(in crate::wire) fn describe(&self, info: &mut ClientInfo) {
+        info.settings = self.planner.client.clone();
+        (info.channels, info.patterns) = self.planner.subscriptions.counts();
+        info.queued = self.planner.transactions.queued();
+        info.command = info.command.map(|(name, _)| (name, self.planner.subcommand));
     }
 
     /// Appends `MOVED` if that is to replace the answer, and returns whether it did.

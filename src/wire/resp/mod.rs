@@ -4,10 +4,12 @@
 
 mod answer;
 mod broadcast;
+mod clients;
 mod cluster;
 mod control;
 mod decoder;
 mod describe;
+mod info;
 mod inline;
 mod keyspace;
 mod node;
@@ -18,9 +20,11 @@ mod redirect;
 mod search;
 mod shortcut;
 mod transaction;
+mod wait;
 mod writer;
 
 pub(super) use answer::{Answer, encode};
+pub(crate) use clients::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound};
 pub(super) use decoder::Decoder;
 
 use super::call::{self, Call};

@@ -7,6 +7,7 @@ use super::answer::{Answer, Body};
 use super::pubsub::Subscriptions;
 use super::redirect::{self, Redirects};
 use super::transaction::Transactions;
+use super::wait::Copies;
 use crate::api::{Attempt, Fault, Op, Request, RequestId, Role, Session};
 use crate::redis::commands::{self, Command, Control, Group, Route, Verdict};
 use crate::redis::{Arguments, Refusal, wrong_number};
@@ -25,6 +26,9 @@ pub(super) struct Planner {
     pub(super) client: Client,
     /// The last command looked up; a cache, since clients repeat commands and the table is long.
     last: Option<&'static Command>,
+    /// The subcommand of `last`.
+    pub(super) subcommand: Option<&'static str>,
+    pub(super) copies: Copies,
     pub(super) transactions: Transactions,
     pub(super) subscriptions: Subscriptions,
     pub(super) redirects: Redirects,
@@ -49,6 +53,8 @@ impl Planner {
             value_bytes_max,
             client: Client::default(),
             last: None,
+            subcommand: None,
+            copies: Copies::default(),
             transactions,
             subscriptions,
             redirects: Redirects::default(),
@@ -87,6 +93,7 @@ impl Planner {
             },
         };
         call.command = CommandId::of_resp(self.last);
+        call.consistency = (session.level, session.bucket);
         call.slot = redirect::first_slot(call.requests());
         call
     }
@@ -98,6 +105,7 @@ impl Planner {
         (now, id): (Mono, Option<(RequestId, Attempt)>),
     ) -> Result<Call, Refusal> {
         let found = self.find(arguments.at(0));
+        self.subcommand = found.and_then(|it| Some(it.subcommand(arguments.at(1))?.name));
         if let Some(role) = found.map_or(Some(Role::Read), |command| command.role) {
             session.access.require(role).map_err(Fault::from)?;
         }

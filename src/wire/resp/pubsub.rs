@@ -102,6 +102,12 @@ impl Subscriptions {
         Ok(Body::Confirmations(topics.into_iter().map(confirm).collect()))
     }
 
+    /// The number of its channels, and of its patterns.
+    pub(super) fn counts(&self) -> (usize, usize) {
+        let patterns = self.topics.range(Topic::Pattern(Bytes::new())..).count();
+        (self.topics.len() - patterns, patterns)
+    }
+
     /// Ends all subscriptions, for RESET.
     pub(super) fn reset(&mut self) {
         (self.topics, self.bytes) = (BTreeSet::new(), 0);

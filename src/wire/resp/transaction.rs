@@ -40,6 +40,7 @@ pub(super) struct Transactions {
 struct Block {
     /// `None` once a command was refused, so that EXEC applies nothing.
     builder: Option<Builder>,
+    commands: usize,
     /// The request id that was given before MULTI.
     id: Option<(RequestId, Attempt)>,
 }
@@ -72,8 +73,10 @@ impl Transactions {
             let what = format!("{} in a transaction", command.name.to_ascii_uppercase());
             return Err(not_supported(&what, "send it before MULTI or after EXEC").into());
         }
-        let builder = self.block.as_mut().and_then(|block| block.builder.as_mut());
-        Ok(builder.map_or(Ok(()), |builder| builder.push(command, arguments))?)
+        let Some(block) = &mut self.block else { return Ok(()) };
+        block.builder.as_mut().map_or(Ok(()), |builder| builder.push(command, arguments))?;
+        block.commands += 1;
+        Ok(())
     }
 
     /// A command was refused. If that was inside MULTI, the transaction will be too.
@@ -94,7 +97,20 @@ impl Transactions {
                 }
             }
         }
-        self.is_paused &= !matches!(body, Body::Watched(_) | Body::Evaluated { resumes: true });
+        self.is_paused &= !matches!(
+            body,
+            Body::Watched(_) | Body::Evaluated { resumes: true } | Body::Clients(_)
+        );
+    }
+
+    /// Pauses the decoding behind a command that must see the connection as it is now.
+    pub(super) fn pause_for(&mut self, body: &Body) {
+        self.is_paused |= matches!(body, Body::Clients(_));
+    }
+
+    /// The commands since MULTI, and their memory.
+    pub(super) fn queued(&self) -> Option<(usize, usize)> {
+        self.block.as_ref().map(|block| (block.commands, self.queued_bytes()))
     }
 
     /// Whether the next command must not be decoded yet.
@@ -133,7 +149,8 @@ impl Planner {
         if self.transactions.block.is_some() {
             return self.immediate(Body::Error(String::from("ERR MULTI calls can not be nested")));
         }
-        self.transactions.block = Some(Block { builder: Some(Builder::new(session.bucket)), id });
+        let builder = Some(Builder::new(session.bucket));
+        self.transactions.block = Some(Block { builder, commands: 0, id });
         self.immediate(Body::Done)
     }
 

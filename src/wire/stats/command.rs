@@ -67,7 +67,7 @@ impl CommandId {
     }
 
     /// The name in lower case.
-    pub(super) fn name(self) -> &'static str {
+    pub(in crate::wire) fn name(self) -> &'static str {
         let resp = || Some(TABLE.get(self.index().checked_sub(FIRST_RESP)?)?.name);
         let json = || JSON_COMMANDS.get(self.index().checked_sub(FIRST_JSON)?).copied();
         resp().or_else(json).unwrap_or("other")

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(crate) use command::CommandId;
 pub(crate) use histogram::{Distribution, Histogram};
 
-/// A counter that one thread at a time increases, and any thread reads.
+/// A counter that one thread at a time changes, and any thread reads.
 #[derive(Debug, Default)]
 pub(crate) struct Tally(AtomicU64);
 
@@ -27,9 +27,24 @@ pub(crate) enum Answered {
     Unknown,
 }
 
-/// The commands that one thread has answered.
+/// The commands that one thread has answered, and the traffic of its clients.
 #[derive(Debug)]
-pub(crate) struct RequestCounters(Box<[CommandCounters]>);
+pub(crate) struct RequestCounters {
+    commands: Box<[CommandCounters]>,
+    pub(crate) traffic: Traffic<Tally>,
+}
+
+/// What the clients of a thread, or of the node, have done.
+#[derive(Debug, Default)]
+pub(crate) struct Traffic<T> {
+    pub(crate) received_bytes: T,
+    pub(crate) sent_bytes: T,
+    /// Keys that were read and found, and those that were not found.
+    pub(crate) hits: T,
+    pub(crate) misses: T,
+    /// The connections that wait in a blocking command now.
+    pub(crate) blocked: T,
+}
 
 #[derive(Debug, Default)]
 struct CommandCounters {
@@ -49,6 +64,10 @@ pub(crate) struct CommandStats {
 impl Tally {
     pub(crate) fn add(&self, count: u64) {
         self.0.store(self.get().wrapping_add(count), Ordering::Relaxed);
+    }
+
+    pub(crate) fn subtract(&self, count: u64) {
+        self.add(count.wrapping_neg());
     }
 
     pub(crate) fn get(&self) -> u64 {
@@ -91,14 +110,15 @@ impl Answered {
 
 impl Default for RequestCounters {
     fn default() -> Self {
-        Self(CommandId::all().map(|_| CommandCounters::default()).collect())
+        let commands = CommandId::all().map(|_| CommandCounters::default()).collect();
+        Self { commands, traffic: Traffic::default() }
     }
 }
 
 impl RequestCounters {
     /// Counts one answer.
     pub(super) fn count(&self, command: CommandId, answered: Answered, latency_us: u64) {
-        let Some(counters) = self.0.get(command.index()) else { return };
+        let Some(counters) = self.commands.get(command.index()) else { return };
         let [ok, refused, unknown] = &counters.outcomes;
         match answered {
             Answered::Ok => ok.add(1),
@@ -108,9 +128,14 @@ impl RequestCounters {
         counters.latency.observe(latency_us);
     }
 
+    pub(super) fn count_reads(&self, (hits, misses): (u64, u64)) {
+        self.traffic.hits.add(hits);
+        self.traffic.misses.add(misses);
+    }
+
     /// Adds these counters to `totals`, by command name. Unused commands are left out.
     pub(super) fn add_to(&self, totals: &mut BTreeMap<&'static str, CommandStats>) {
-        for (command, counters) in CommandId::all().zip(&self.0) {
+        for (command, counters) in CommandId::all().zip(&self.commands) {
             if counters.outcomes.iter().all(|tally| tally.get() == 0) {
                 continue;
             }

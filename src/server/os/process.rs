@@ -1,0 +1,25 @@
+//! The memory and the CPU time of this process, where the system has `/proc`. Source: proc(5).
+
+use crate::wire::Process;
+
+/// The unit of CPU times in `/proc`, which is the same on all common architectures.
+const TICK_MS: u64 = 10;
+
+pub(in crate::server) fn sample() -> Process {
+    Process { id: Some(std::process::id()), resident_bytes: resident_bytes(), cpu_ms: cpu_ms() }
+}
+
+/// The resident set size.
+pub(in crate::server) fn resident_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? * 1_024)
+}
+
+/// The times are the fields 14 and 15. Field 2 is a name in parentheses, which may contain spaces.
+fn cpu_ms() -> Option<(u64, u64)> {
+    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
+    let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(11);
+    let mut next = || Some(fields.next()?.parse::<u64>().ok()? * TICK_MS);
+    Some((next()?, next()?))
+}

@@ -1,0 +1,85 @@
+//! WAIT: how many other nodes are known to hold the writes of a connection.
+//!
+//! A write is acknowledged only when its consistency level is met, and no later acknowledgement
+//! reaches its client. So WAIT has nothing to wait for. It reports the fewest copies that any write
+//! had when it was answered, which is a lower bound.
+
+use super::answer::Body;
+use crate::api::{Level, Reply};
+use crate::cluster::Layout;
+use crate::hash::{BucketId, PartitionId};
+use crate::redis::{Arguments, Refusal, error};
+use crate::wire::call::Replies;
+
+/// The copies of a connection's writes. WAIT covers those since the previous WAIT, and repeats its
+/// answer if there are none.
+#[derive(Debug, Default)]
+pub(super) struct Copies {
+    fewest: Option<usize>,
+    is_reported: bool,
+}
+
+/// `WAIT numreplicas timeout`.
+pub(super) fn plan(arguments: Arguments<'_>) -> Result<Body, Refusal> {
+    let wanted = arguments.integer(1)?;
+    match arguments.number::<i64>(2) {
+        None => Err(error("timeout is not an integer or out of range")),
+        Some(..0) => Err(error("timeout is negative")),
+        Some(timeout_ms) => Ok(Body::Wait { required: if timeout_ms == 0 { wanted } else { 0 } }),
+    }
+}
+
+impl Copies {
+    /// Notes the writes among the replies to a command that had this level and bucket.
+    pub(super) fn on_replies(
+        &mut self,
+        replies: &Replies,
+        (level, bucket): (Option<Level>, BucketId),
+        layout: &Layout,
+    ) {
+        for reply in replies.as_slice() {
+            let copies = if let Reply::Written(written) = reply
+                && written.acks_home > 0
+            {
+                usize::from(written.acks_home) + usize::from(written.acks_fallback)
+            } else if matches!(reply, Reply::Written(_) | Reply::BatchWritten { .. }) {
+                promised((level, bucket), layout)
+            } else {
+                continue;
+            };
+            let before = self.fewest.filter(|_| !self.is_reported).unwrap_or(usize::MAX);
+            *self = Self { fewest: Some(copies.min(before)), is_reported: false };
+        }
+    }
+
+    /// The answer to a WAIT. One without a timeout may not return fewer than it `required`.
+    pub(super) fn report(
+        &mut self,
+        required: i64,
+        consistency: (Option<Level>, BucketId),
+        layout: Option<&Layout>,
+    ) -> Body {
+        self.is_reported = true;
+        let copies = self.fewest.or_else(|| Some(promised(consistency, layout?))).unwrap_or(0);
+        let others = i64::try_from(copies.saturating_sub(1)).unwrap_or(i64::MAX);
+        if others >= required {
+            return Body::Number(others);
+        }
+        Body::Error(format!(
+            "ERR the writes were acknowledged with {others} of the {required} further copies, and \
+             WAIT learns of no later ones; give it a timeout, or write after KV.CONSISTENCY LEVEL \
+             all"
+        ))
+    }
+}
+
+/// The copies that every acknowledged write has at a level, or by the policy of its bucket.
+fn promised((level, bucket): (Option<Level>, BucketId), layout: &Layout) -> usize {
+    let replicas = layout.replica_set(PartitionId(0)).len();
+    match (level, layout.buckets.policy(bucket)) {
+        (None, Some(policy)) => {
+            policy.w.map_or(policy.level.required(replicas), |w| usize::from(w).min(replicas))
+        }
+        (level, _) => level.unwrap_or_default().required(replicas),
+    }
+}
