@@ -329,6 +329,9 @@ pub(crate) const TOPIC_LIST_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const TRANSACTION_STEPS_MAX: u64 = 20_000_000;
 /// Such work in one turn of a shard after which further transactions wait for the next turn.
 pub const TURN_STEPS: u64 = 2_000_000;
+/// Memory for the keys of a bucket that a transaction or script lists, in bytes. A key takes 100
+/// bytes besides its name.
+pub(crate) const LISTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Memory that one run of a script may allocate, in bytes.
 pub const SCRIPT_MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Most values that a library function of a script returns. Source: Lua's `LUAI_MAXCSTACK`.

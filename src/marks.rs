@@ -120,6 +120,8 @@ pub const NAMES: &[&str] = &[
     "a script waited for the next round to read its keys",
     "a blocked client was served",
     "a script ran again at once with the keys that it had missed",
+    "the leader of a log listed the keys of a bucket",
+    "a bucket changed its partitioning",
     "a transaction deleted across partitions",
     "the leader of a log was outbid",
     "a new leader of a log had to catch up",

@@ -160,7 +160,8 @@ pub enum Rejection {
     /// The keys of one command lie in several partitions.
     #[error(
         "the keys lie in different partitions, so they cannot be handled atomically; give them \
-         one {{tag}}; nothing was applied"
+         one {{tag}}; nothing was applied. To use any keys together, keep them in one partition \
+         with `peerage bucket set NAME --single-partition` (database 1 is the bucket db1)"
     )]
     SeveralPartitions,
     /// A secondary that redirects was sent a write.
@@ -244,7 +245,7 @@ impl Command {
     /// The bucket of its keys.
     pub(crate) fn bucket(&self) -> Option<BucketId> {
         if let Self::Transaction(transaction) = self {
-            return Some(transaction.bucket);
+            return Some(transaction.bucket.id());
         }
         self.keys().next().map(|key| key.bucket)
     }

@@ -221,6 +221,23 @@ pub(crate) struct IndexChange {
 pub(crate) struct Definition {
     pub(crate) bucket: BucketChange,
     pub(crate) index: IndexChange,
+    /// Whether all its keys are to lie in one partition. A change is never sent to another node.
+    #[serde(skip)]
+    pub(crate) single_partition: Option<bool>,
+    #[serde(skip)]
+    pub(crate) step: Option<Step>,
+}
+
+/// A step in changing `single_partition` of a bucket that exists. One with an epoch applies only to
+/// the layout of that epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Makes the bucket refuse requests.
+    Close { epoch: u64 },
+    /// Applies the definition to the closed bucket, and opens it.
+    Switch { epoch: u64 },
+    /// Opens it unchanged.
+    Reopen,
 }
 
 /// The search settings of all buckets, as the layout holds them.
@@ -299,7 +316,7 @@ impl Indexes {
 
 impl From<BucketChange> for Definition {
     fn from(bucket: BucketChange) -> Self {
-        Self { bucket, index: IndexChange::default() }
+        Self { bucket, index: IndexChange::default(), single_partition: None, step: None }
     }
 }
 

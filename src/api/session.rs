@@ -1,9 +1,9 @@
 //! Per-connection state: the chosen options, and the contexts of recent plain reads, so that a
 //! write after a read supersedes exactly the value that was read.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
-use super::{Access, Level, WriteContext};
+use super::{Access, Level, PlacedBucket, WriteContext};
 use crate::causality::{SessionPart, SessionToken};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::{SESSION_SHOWN_KEYS_MAX, SESSION_SHOWN_MS};
@@ -27,6 +27,8 @@ pub struct Session {
     pub witnessed: Option<Box<SessionToken>>,
     shown: Shown,
     waiting: Waiting,
+    /// The single-partition buckets of the newest layout that the connection has seen.
+    pub(crate) single_partition: BTreeSet<BucketId>,
 }
 
 /// The contexts of recent plain reads, oldest first.
@@ -130,7 +132,14 @@ impl Session {
         access.forget();
         let mut waiting = std::mem::take(&mut self.waiting);
         waiting.forgotten = waiting.taken;
-        *self = Self { waiting, ..Self::new(access) };
+        let single_partition = std::mem::take(&mut self.single_partition);
+        *self = Self { waiting, single_partition, ..Self::new(access) };
+    }
+
+    /// How the keys of a bucket are placed.
+    #[inline]
+    pub(crate) fn placed(&self, bucket: BucketId) -> PlacedBucket {
+        PlacedBucket::new(bucket, self.single_partition.contains(&bucket))
     }
 }
 

@@ -3,12 +3,15 @@
 //! Both are answered with an encoded `redis::Evaluated`: in `Written::previous` if keys were
 //! written, and otherwise in `Unchanged::shown`.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Read;
+use super::collection::Kind;
+use super::{PlacedBucket, Read};
 use crate::causality::Dot;
 use crate::hash::{BucketId, Key};
 use crate::time::Hlc;
@@ -16,7 +19,7 @@ use crate::time::Hlc;
 /// Redis commands that run as one unit: a MULTI block, a script, or one command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    pub(crate) bucket: BucketId,
+    pub(crate) bucket: PlacedBucket,
     pub(crate) statements: Vec<Statement>,
     /// The keys that it names or watches, each once and in ascending order.
     pub(crate) keys: Vec<Key>,
@@ -26,12 +29,26 @@ pub struct Transaction {
     pub(crate) is_block: bool,
     pub(crate) impact: Impact,
     pub(crate) has_publish: bool,
+    /// Whether it may use keys that it does not name: it has a script, or it lists keys.
     pub(crate) has_script: bool,
     /// The longest value that it may store.
     pub(crate) value_bytes_max: u64,
     /// Set for a single command that waits if it finds nothing. It is not sent to other nodes.
     #[serde(skip)]
     pub(crate) wait: Option<Wait>,
+    /// Set by the leader of the log: whether a run has asked for the keys of its bucket, and those
+    /// keys for the current run.
+    #[serde(skip)]
+    pub(crate) needs_listing: bool,
+    #[serde(skip)]
+    pub(crate) listing: Option<Arc<Listing>>,
+}
+
+/// Every key of a single-partition bucket, with its type and its expiry time.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Listing {
+    pub(crate) bucket: PlacedBucket,
+    pub(crate) keys: BTreeMap<Key, (Kind, u64)>,
 }
 
 /// How long a blocking command waits, and since when.
@@ -100,6 +117,12 @@ pub(crate) enum Notice {
     ListChannels(Option<Bytes>),
     /// Answer: the subscribed patterns. Needs feature level 3.
     ListPatterns,
+    /// Asks whether a bucket is empty in the layout of this epoch. It is the only notice of its
+    /// broadcast, and has several answers (`shard/admin/census.rs`). From feature level 3 on.
+    Census {
+        bucket: BucketId,
+        epoch: u64,
+    },
 }
 
 impl Transaction {
@@ -158,7 +181,10 @@ impl Broadcast {
             | Notice::LoadScript(bytes)
             | Notice::HasScript(bytes) => bytes.len(),
             Notice::ListChannels(pattern) => pattern.as_ref().map_or(0, Bytes::len),
-            Notice::FlushScripts | Notice::CountKeys(_) | Notice::ListPatterns => 0,
+            Notice::FlushScripts
+            | Notice::CountKeys(_)
+            | Notice::ListPatterns
+            | Notice::Census { .. } => 0,
         };
         self.notices.iter().map(bytes).sum()
     }

@@ -5,9 +5,9 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::{Refusal, not_an_integer, numbers};
-use crate::api::Fault;
 use crate::api::transaction::Statement;
-use crate::hash::{BucketId, Key};
+use crate::api::{Fault, PlacedBucket};
+use crate::hash::Key;
 use crate::limits::{COMMAND_KEYS_MAX, KEY_BYTES_MAX};
 
 /// A command name and its arguments. Argument 0 is the name.
@@ -18,12 +18,12 @@ pub(crate) struct Arguments<'a> {
     /// The byte range of each argument in `frame`.
     pub(crate) marks: &'a [Range<usize>],
     /// The bucket that key arguments belong to.
-    pub(crate) bucket: BucketId,
+    pub(crate) bucket: PlacedBucket,
 }
 
 impl<'a> Arguments<'a> {
-    pub(crate) fn of(statement: &'a Statement, bucket: BucketId) -> Self {
-        Self { frame: &statement.frame, marks: &statement.marks, bucket }
+    pub(crate) fn of(statement: &'a Statement, bucket: impl Into<PlacedBucket>) -> Self {
+        Self { frame: &statement.frame, marks: &statement.marks, bucket: bucket.into() }
     }
 
     pub(crate) fn len(self) -> usize {
@@ -47,7 +47,7 @@ impl<'a> Arguments<'a> {
         if bytes.len() > KEY_BYTES_MAX {
             return Err(Fault::KeyTooLarge { bytes: bytes.len() as u64 });
         }
-        Ok(Key::new(self.bucket, bytes))
+        Ok(self.bucket.key(bytes))
     }
 
     /// The arguments from `index` on as keys.

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use super::commands::{self, Command, Control, Group, Route, Shortcut};
 use super::options::SetOptions;
 use super::{Arguments, aborted, needs_upgrade};
-use crate::api::Fault;
 use crate::api::transaction::{Impact, Statement, Transaction};
+use crate::api::{Fault, PlacedBucket};
 use crate::causality::Dot;
-use crate::hash::{BucketId, Key};
+use crate::hash::Key;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, COMMAND_KEYS_MAX, TRANSACTION_COMMANDS_MAX};
 
 /// Longest part of a key that an error quotes, in bytes.
@@ -20,7 +20,7 @@ const SHOWN_BYTES_MAX: usize = 128;
 /// The commands of a transaction so far.
 #[derive(Debug)]
 pub(crate) struct Builder {
-    bucket: BucketId,
+    bucket: PlacedBucket,
     statements: Vec<Statement>,
     keys: BTreeSet<Key>,
     impact: Impact,
@@ -30,13 +30,13 @@ pub(crate) struct Builder {
 }
 
 impl Builder {
-    pub(crate) fn new(bucket: BucketId) -> Self {
-        let (statements, keys) = (Vec::new(), BTreeSet::new());
+    pub(crate) fn new(bucket: impl Into<PlacedBucket>) -> Self {
+        let (bucket, statements, keys) = (bucket.into(), Vec::new(), BTreeSet::new());
         let (impact, has_publish, has_script) = (Impact::Reads, false, false);
         Self { bucket, statements, keys, impact, has_publish, has_script, bytes: 0 }
     }
 
-    /// Adds a command that [has a handler](Command::has_handler). After an error the builder
+    /// Adds a command that [runs in its bucket](Command::runs_in). After an error the builder
     /// must be dropped.
     pub(crate) fn push(
         &mut self,
@@ -54,7 +54,7 @@ impl Builder {
         self.bytes += statement.frame.len() + statement.marks.len() * size_of::<Range<usize>>();
         self.statements.push(statement);
         self.has_publish |= command.is(Control::Publish);
-        self.has_script |= command.is_script;
+        self.has_script |= command.is_script || !command.has_handler();
         self.impact = self.impact.max(match command.group {
             Group::Write if !command.is(Control::Publish) => Impact::Adds,
             Group::Write | Group::Removal => Impact::Removes,
@@ -92,6 +92,10 @@ impl Builder {
         value_bytes_max: usize,
     ) -> Transaction {
         self.keys.extend(watched.keys().cloned());
+        if self.keys.is_empty() && self.has_script && self.bucket.is_single_partition() {
+            // Any key of the bucket takes it straight to the leader of the log.
+            self.keys.insert(self.bucket.key(Bytes::new()));
+        }
         Transaction {
             bucket: self.bucket,
             statements: self.statements,
@@ -103,6 +107,8 @@ impl Builder {
             has_script: self.has_script,
             value_bytes_max: value_bytes_max as u64,
             wait: None,
+            needs_listing: false,
+            listing: None,
         }
     }
 }
@@ -162,7 +168,8 @@ pub(crate) fn add_missing_keys(
         let key = key.get(..SHOWN_BYTES_MAX).unwrap_or(key).escape_ascii();
         return Err(aborted(format!(
             "the script used the key '{key}', which lies in another partition than the one that it \
-             runs in; give all its keys one {{tag}}"
+             runs in; give all its keys one {{tag}}, or keep them in one partition with \
+             `peerage bucket set NAME --single-partition`"
         )));
     }
     if transaction.keys.len() >= BATCH_KEYS_MAX {

@@ -2,6 +2,7 @@
 //! coordinator shares: deadlines and the wording of refusals.
 
 use super::admin::buckets::DefineOp;
+use super::admin::census;
 use super::admin::explain::ExplainOp;
 use super::admin::verify_clocks::VerifyClocksOp;
 use super::consensus::routing;
@@ -16,6 +17,7 @@ use super::search::SearchOp;
 use super::write::pre_read::Asked;
 use super::write::{Admission, lead};
 use super::{Context, Origin, ReplicaSet, ShardView, Table, Ticket, batch, read, write};
+use crate::api::transaction::Notice;
 use crate::api::{Command, Fault, Op, Request};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
@@ -61,7 +63,7 @@ impl Features {
             }
             None => Ok(()),
         });
-        if let Err(fault) = settled {
+        if let Err(fault) = settled.and_then(|()| cx.view.check_placement(&request.op)) {
             return cx.fail(Origin::Client(ticket), fault);
         }
         let done = if is_for_redis(&request) {
@@ -121,8 +123,15 @@ impl Features {
                 }
             }
             Op::Conditional(command) if let Command::Broadcast(broadcast) = &**command => {
-                BroadcastOp::begin(cx, &mut self.redis, origin, broadcast, request.left_ms)
-                    .map(|()| Admission::Done)
+                let (redis, left_ms) = (&mut self.redis, request.left_ms);
+                if let [Notice::Census { bucket, epoch }] = broadcast.notices[..] {
+                    let shard = (&self.consensus, redis.shards);
+                    let sums = census::answer(cx, shard, (bucket, epoch));
+                    BroadcastOp::begin_with_sums(cx, (redis, origin), broadcast, left_ms, sums)
+                } else {
+                    BroadcastOp::begin(cx, redis, origin, broadcast, left_ms)
+                }
+                .map(|()| Admission::Done)
             }
             Op::Batch { .. } => {
                 batch::on_forward(cx, origin, (*request).clone()).map(|()| Admission::Done)

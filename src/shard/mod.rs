@@ -24,6 +24,7 @@ mod memory;
 pub mod message;
 mod ownership;
 mod partition;
+mod placement;
 mod quorum;
 mod read;
 mod redis;

@@ -20,7 +20,7 @@ use crate::api::{
 };
 use crate::causality::Entry;
 use crate::cluster::Layout;
-use crate::hash::{BucketId, Key, Token};
+use crate::hash::{self, BucketId, Key, Token};
 use crate::limits::{
     ANSWER_BYTES_MAX, BATCH_KEYS_MAX, BLOCKED_RENEWAL_MS, PAGE_KEYS_MAX, WRITE_TIMEOUT_MS,
 };
@@ -129,6 +129,8 @@ pub(super) struct Walk {
     wanted: Option<usize>,
     /// The last token in the scanned range.
     last: Token,
+    /// The hash slot that the names of its keys must have, if any.
+    slot: Option<u16>,
     /// Whether it starts again at the beginning of the ring if it has found nothing.
     wraps: bool,
     in_flight: bool,
@@ -235,9 +237,11 @@ impl Call {
         let Work::Many(many) = &self.work else { return };
         let has_primary = layout.mode() == Mode::PrimarySecondary;
         let keys = many.requests.as_slice().iter().filter_map(|request| request.op.key());
+        let has_one_log =
+            has_primary || keys.clone().all(|it| layout.is_single_partition(it.bucket));
         let mut partitions = keys.map(|key| key.token.partition(layout.partitions));
         let first = partitions.next();
-        if has_primary || many.is_isolated() && partitions.all(|other| Some(other) == first) {
+        if has_one_log || many.is_isolated() && partitions.all(|other| Some(other) == first) {
             self.read_as_snapshot();
             self.delete_as_batch();
         }
@@ -629,6 +633,7 @@ impl Walk {
             scan,
             wanted,
             last,
+            slot: None,
             wraps,
             in_flight: false,
             done: false,
@@ -647,6 +652,12 @@ impl Walk {
     #[must_use]
     pub(super) fn up_to(self, last: Token) -> Self {
         Self { last, ..self }
+    }
+
+    /// Leaves out the keys whose names hash to another slot.
+    #[must_use]
+    pub(super) fn in_slot(self, slot: u16) -> Self {
+        Self { slot: Some(slot), ..self }
     }
 
     fn next_request(&mut self) -> Option<Request> {
@@ -693,7 +704,8 @@ impl Walk {
             self.done = true;
             return;
         }
-        page.items.retain(|(key, _)| key.token <= self.last);
+        let is_in_slot = |key: &Key| self.slot.is_none_or(|slot| hash::slot(&key.bytes) == slot);
+        page.items.retain(|(key, _)| key.token <= self.last && is_in_slot(key));
         if page.next > self.last {
             page.next = Token(0);
         }

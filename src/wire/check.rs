@@ -10,8 +10,8 @@ use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 
 use crate::api::{
-    BUCKET_NAME_BYTES_MAX, BatchKind, Fault, Item, Level, OnlyIf, Op, Session, Written,
-    is_bucket_name,
+    BUCKET_NAME_BYTES_MAX, BatchKind, Fault, Item, Level, OnlyIf, Op, PlacedBucket, Session,
+    Written, is_bucket_name,
 };
 use crate::causality::SessionToken;
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -20,16 +20,16 @@ use crate::limits::{
 };
 
 /// The key of these bytes in a bucket, if it is not too long.
-pub(super) fn key(bucket: BucketId, bytes: Bytes) -> Result<Key, Fault> {
+pub(super) fn key(bucket: PlacedBucket, bytes: Bytes) -> Result<Key, Fault> {
     if bytes.len() > KEY_BYTES_MAX {
         return Err(Fault::KeyTooLarge { bytes: length(bytes.len()) });
     }
-    Ok(Key::new(bucket, bytes))
+    Ok(bucket.key(bytes))
 }
 
 /// A pattern or prefix of keys, if it is not too long.
 pub(super) fn filter(bytes: Bytes) -> Result<Bytes, Fault> {
-    key(BucketId::default(), bytes).map(|key| key.bytes)
+    key(PlacedBucket::default(), bytes).map(|key| key.bytes)
 }
 
 /// Validates a bucket name and returns its id. The bucket need not exist.
@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn keys_values_and_batches_are_taken_up_to_their_limits() {
-        let key = |length| key(BucketId::default(), vec![0; length].into());
+        let key = |length| key(PlacedBucket::default(), vec![0; length].into());
         assert!(key(KEY_BYTES_MAX).is_ok());
         assert!(matches!(key(KEY_BYTES_MAX + 1), Err(Fault::KeyTooLarge { .. })));
         assert!(value(vec![0; 10].into(), 10).is_ok());

@@ -58,6 +58,7 @@ pub(crate) use search::IndexStatus;
 pub use crate::redis::commands::released as commands;
 
 use crate::api::{Access, Fault, Session, Tokens};
+use crate::cluster::View;
 use crate::limits::{INLINE_BYTES_MAX, UNAUTHENTICATED_BYTES_MAX};
 use crate::redis::pubsub::{Change, Delivery};
 use crate::time::Mono;
@@ -75,6 +76,8 @@ pub struct Connection {
     counters: Option<Arc<RequestCounters>>,
     /// The last command, and when it was decoded.
     last: Option<(CommandId, Mono)>,
+    /// The layout by which it places keys; 0 = none.
+    epoch: u64,
 }
 
 #[derive(Debug)]
@@ -96,6 +99,7 @@ impl Connection {
             value_bytes_max,
             counters: None,
             last: None,
+            epoch: 0,
         }
     }
 
@@ -114,6 +118,15 @@ impl Connection {
     /// Checks the connection against the tokens that are valid now.
     pub(crate) fn use_tokens(&mut self, tokens: Arc<Tokens>) {
         self.session.access.use_tokens(tokens);
+    }
+
+    /// Places the keys of the next calls by the layout of this view.
+    #[inline]
+    pub(crate) fn use_view(&mut self, view: &View) {
+        if let Some(layout) = view.layout.as_ref().filter(|layout| layout.epoch != self.epoch) {
+            self.epoch = layout.epoch;
+            self.session.single_partition.clone_from(&layout.extension.partitioning.single);
+        }
     }
 
     /// Takes over an authentication that another protocol has done.

@@ -24,6 +24,7 @@ OPERATIONS = {
     "search": ("GET", "/v1/search?query=here", None, "read"),
     "conflicts": ("GET", "/v1/conflicts", None, "read"),
     "buckets": ("GET", "/v1/buckets", None, "read"),
+    "changeBucket": ("PATCH", "/v1/buckets/db9", '{"single_partition": true}', "admin"),
     "cluster": ("GET", "/v1/cluster", None, "read"),
     "ring": ("GET", "/v1/ring", None, "read"),
     "metrics": ("GET", "/metrics", None, "read"),

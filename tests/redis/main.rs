@@ -17,6 +17,7 @@ mod generated;
 mod pubsub;
 mod reference;
 mod scripts;
+mod single_partition;
 mod templates;
 mod transactions;
 

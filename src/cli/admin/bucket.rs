@@ -27,6 +27,7 @@ Examples:
   peerage bucket set carts --value-bytes-max 0   use the nodes' value size limit again
   peerage bucket set notes --search text --language english
   peerage bucket create accounts --linearizable  no siblings and no stale reads
+  peerage bucket set db1 --single-partition      database 1 acts as one Redis server
   peerage bucket list
 
 Both create and set are idempotent.")]
@@ -79,6 +80,11 @@ struct PolicyFlags {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
     linearizable: Option<bool>,
+    /// Keep all keys in one partition, so that transactions and scripts may use any of them; can be
+    /// changed only while the bucket is empty and every node is up [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    single_partition: Option<bool>,
     /// The search index: by words, or by words and meaning [default: off]
     #[arg(long, value_name = "KIND", value_parser = IndexKind::ALL.map(IndexKind::name))]
     search: Option<String>,
@@ -144,8 +150,10 @@ impl PolicyFlags {
             [("search", &self.search), ("language", &self.language), ("embedder", &self.embedder)];
         let words = words.into_iter().filter_map(|(name, word)| Some((name, word.as_ref()?)));
         let call = words.fold(call, |call, (name, word)| call.text(name, word));
-        let linearizable = self.linearizable.map(|is_on| is_on.to_string());
-        let call = linearizable.iter().fold(call, |call, is_on| call.json("linearizable", is_on));
+        let switches =
+            [("linearizable", self.linearizable), ("single_partition", self.single_partition)];
+        let switches = switches.into_iter().filter_map(|(name, is_on)| Some((name, is_on?)));
+        let call = switches.fold(call, |call, (name, is_on)| call.json(name, &is_on.to_string()));
         numbers.iter().fold(call, |call, (name, number)| match number {
             Some(number) => call.number(name, *number),
             None => call,
@@ -167,6 +175,7 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
         "language",
         "embedder",
         "linearizable",
+        "single_partition",
     ];
     let mut printer = Printer::new(format, columns, io::stdout().lock());
     let buckets = answer.objects("buckets");
@@ -188,6 +197,7 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
             text("language"),
             text("embedder"),
             Cell::Bool(bucket.claim("linearizable")),
+            Cell::Bool(bucket.claim("single_partition")),
         ];
         printer.row(&row).map_err(Failure::output)?;
     }

@@ -30,6 +30,9 @@ pub(super) struct Settings {
     pub(super) search: String,
     pub(super) language: String,
     pub(super) embedder: String,
+    /// Older backups and nodes do not have it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) single_partition: bool,
 }
 
 /// A merge rule.
@@ -84,7 +87,7 @@ impl Settings {
     }
 
     /// Every setting but the rules, with its name. The pattern makes a new one fail to compile.
-    fn named(&self) -> [(&'static str, String); 9] {
+    fn named(&self) -> [(&'static str, String); 10] {
         let Self {
             level,
             r,
@@ -96,6 +99,7 @@ impl Settings {
             search,
             language,
             embedder,
+            single_partition,
         } = self;
         let number = |it: &Option<u64>| it.map_or(String::from("unset"), |it| it.to_string());
         [
@@ -108,6 +112,7 @@ impl Settings {
             ("search", search.clone()),
             ("language", language.clone()),
             ("embedder", embedder.clone()),
+            ("single_partition", single_partition.to_string()),
         ]
     }
 
@@ -130,6 +135,9 @@ impl Settings {
         if self.has_index() || now.is_some_and(Self::has_index) {
             policy = policy.text("search", &self.search).text("language", &self.language);
             policy = policy.text("embedder", &self.embedder);
+        }
+        if self.single_partition != now.is_some_and(|now| now.single_partition) {
+            policy = policy.json("single_partition", &self.single_partition.to_string());
         }
         let old = now.map_or(&[][..], |now| &now.rules);
         let rule = |prefix: &str, merge: &str| set().text("prefix", prefix).text("merge", merge);

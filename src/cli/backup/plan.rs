@@ -51,6 +51,7 @@ pub(super) struct Target {
     pub(super) name: String,
     /// Whether its keys can have siblings while they are written.
     pub(super) keeps_siblings: bool,
+    pub(super) is_single_partition: bool,
     /// The changes of the bucket before its keys are written, and after.
     pub(super) before: Vec<Call>,
     pub(super) after: Vec<Call>,
@@ -103,7 +104,8 @@ impl Plan {
             plan.check(bucket, counts)?;
             let count = Call::read("COUNT").level(Level::Quorum).text("bucket", &bucket.name);
             let keys = retry::read_bucket(client, &count)?.and_then(|it| it.number("count"));
-            if let Some(keys) = keys.filter(|&keys| keys > 0) {
+            let keys = keys.filter(|&keys| keys > 0);
+            if let Some(keys) = keys {
                 let keys = counted(keys, "key");
                 plan.warn(
                     bucket,
@@ -111,7 +113,7 @@ impl Plan {
                 );
             }
             let now = existing.iter().find(|it| it.name == bucket.name);
-            plan.add(bucket, counts, now.and_then(|it| it.settings.as_ref()));
+            plan.add(bucket, counts, now.and_then(|it| it.settings.as_ref()), keys.is_none());
         }
         Ok(plan)
     }
@@ -119,7 +121,8 @@ impl Plan {
     /// Fails if the cluster cannot hold the bucket.
     fn check(&self, bucket: &Bucket, counts: &Counts) -> Result<(), Failure> {
         let is_newer = bucket.settings.as_ref().is_none_or(|it| it.linearizable || it.has_index());
-        let level = counts.feature_level.max(if is_newer { 2 } else { 1 });
+        let is_single = bucket.settings.as_ref().is_some_and(|it| it.single_partition);
+        let level = counts.feature_level.max(if is_single { 3 } else { 1 + u32::from(is_newer) });
         let why = if counts.longest_bytes > self.value_bytes_max {
             format!(
                 "has a value of {0} bytes; start the nodes with --value-bytes-max {0} or more",
@@ -136,11 +139,19 @@ impl Plan {
     }
 
     /// Adds a bucket, which has the settings `now` if the cluster lists it.
-    fn add(&mut self, bucket: &Bucket, counts: &Counts, now: Option<&Settings>) {
+    fn add(&mut self, bucket: &Bucket, counts: &Counts, now: Option<&Settings>, is_empty: bool) {
         let name = bucket.name.clone();
         let (mut before, mut after) = (Vec::new(), Vec::new());
         let mut is_linearizable = now.is_some_and(|it| it.linearizable);
-        if let Some(wanted) = bucket.settings.as_ref().map(|it| self.fitted(bucket, it)) {
+        let mut is_single_partition = now.is_some_and(|it| it.single_partition);
+        if let Some(mut wanted) = bucket.settings.as_ref().map(|it| self.fitted(bucket, it)) {
+            if is_empty {
+                is_single_partition = wanted.single_partition;
+            } else if wanted.single_partition != is_single_partition {
+                wanted.single_partition = is_single_partition;
+                let text = format!("single_partition stays {is_single_partition}, as it has keys");
+                self.warn(bucket, &text);
+            }
             for change in now.map(|now| wanted.differences(now)).unwrap_or_default() {
                 self.warn(bucket, &change);
             }
@@ -153,7 +164,8 @@ impl Plan {
             before.extend(open.changes(&name, now));
             after = wanted.changes(&name, Some(&open));
         }
-        let keeps_siblings = self.status.mode == Mode::Masterless && !is_linearizable;
+        let keeps_siblings =
+            self.status.mode == Mode::Masterless && !is_linearizable && !is_single_partition;
         let (reduced, why) = if keeps_siblings {
             (counts.with_typed_siblings, "a collection cannot be written as a sibling")
         } else {
@@ -166,7 +178,7 @@ impl Plan {
                 &format!("{why}; only the value that a read shows is kept for {keys}"),
             );
         }
-        self.buckets.push(Target { name, keeps_siblings, before, after });
+        self.buckets.push(Target { name, keeps_siblings, is_single_partition, before, after });
     }
 
     /// The settings with `r` and `w` lowered to the replicas that this cluster has.

@@ -17,13 +17,14 @@ use bytes::Bytes;
 use super::plan::{Plan, Target};
 use super::retry;
 use crate::api::Level;
+use crate::api::PlacedBucket;
 use crate::api::collection;
 use crate::cli::client::{Client, WriteLevel};
 use crate::cli::data::pages::{Stored, Version};
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
 use crate::client::{Answer, Call, Error};
-use crate::hash::{BucketId, Key, PartitionId};
+use crate::hash::{BucketId, PartitionId};
 
 /// Most bytes of one batch, unless the nodes' limit on values is lower.
 const BATCH_BYTES_MAX: usize = 256 * 1024;
@@ -74,10 +75,11 @@ impl KeyWriter<'_> {
     /// Groups neighbours of one partition into batches that the nodes accept.
     fn batches(&self, items: &[(&[u8], &Version)]) -> Vec<Call> {
         let bytes_max = BATCH_BYTES_MAX.min(self.plan.value_bytes_max);
-        let bucket = BucketId::named(&self.bucket.name);
+        let bucket =
+            PlacedBucket::new(BucketId::named(&self.bucket.name), self.bucket.is_single_partition);
         let (mut calls, mut first, mut bytes, mut last) = (Vec::new(), 0, 0, PartitionId(0));
         for (index, (key, version)) in items.iter().enumerate() {
-            let token = Key::new(bucket, Bytes::copy_from_slice(key)).token;
+            let token = bucket.key(Bytes::copy_from_slice(key)).token;
             let partition = token.partition(self.plan.status.partitions);
             let size = key.len() + version.value.len() + ITEM_BYTES;
             if index > first && (partition != last || bytes + size > bytes_max) {

@@ -47,13 +47,13 @@ impl Layout {
 
     /// Whether every read and write of a bucket goes through the log of its partition.
     pub fn is_linearizable(&self, bucket: BucketId) -> bool {
-        self.extension.linearizable.contains(&bucket)
+        self.extension.linearizable.contains(&bucket) || self.is_single_partition(bucket)
     }
 
     /// Applies a bucket change, and returns whether anything changed. After an error nothing has.
     pub(crate) fn change_bucket(&mut self, change: &BucketChange) -> Result<bool, Fault> {
         let id = BucketId::named(&change.name);
-        let was = self.is_linearizable(id);
+        let was = self.extension.linearizable.contains(&id);
         let wanted = change.linearizable.unwrap_or(was && !change.creates);
         if wanted && !self.has_level_2() {
             let text = String::from("a linearizable bucket needs `peerage cluster upgrade` first");
@@ -75,11 +75,11 @@ impl Layout {
         Ok(has_changed || wanted != was)
     }
 
-    /// Applies a bucket change to this layout, and returns whether it changed anything. A refused
-    /// one changes nothing.
-    pub(crate) fn define(
+    /// Applies all of a bucket change but `single_partition`, and returns whether it changed
+    /// anything. A refused one changes nothing.
+    pub(super) fn change_settings(
         &mut self,
-        Definition { bucket, index }: &Definition,
+        Definition { bucket, index, .. }: &Definition,
     ) -> Result<bool, Fault> {
         if *index != IndexChange::default() && !self.has_level_2() {
             let text =

@@ -1,12 +1,14 @@
 //! Feature levels, and the part of a layout that exists from level 2 on.
 //!
 //! A level-1 layout is encoded exactly as the first release encoded it, so its hash never changes.
-//! A layout of level 2 or 3 is the same bytes followed by the [`Extension`].
+//! A layout of level 2 or 3 is the same bytes followed by the [`Extension`]. At level 3 its
+//! `partitioning` follows that.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::partitioning::Partitioning;
 use crate::api::Mode;
 use crate::api::search::Indexes;
 use crate::causality::NodeId;
@@ -17,7 +19,7 @@ use crate::hash::BucketId;
 pub const LEVEL_1: u32 = 1;
 /// The feature level that adds the [`Extension`], and with it ring changes.
 pub const LEVEL_2: u32 = 2;
-/// The feature level that adds shard messages and records. Its layout is encoded like level 2.
+/// The feature level that adds shard messages, records and single-partition buckets.
 pub(crate) const LEVEL_3: u32 = 3;
 /// The newest level that this version reads. New clusters start at it.
 pub const LEVEL_MAX: u32 = LEVEL_3;
@@ -38,4 +40,7 @@ pub struct Extension {
     pub(crate) linearizable: BTreeSet<BucketId>,
     /// The search settings of the buckets.
     pub(crate) indexes: Indexes,
+    /// Empty below level 3. The layout encodes it, after the other fields.
+    #[serde(skip)]
+    pub(crate) partitioning: Partitioning,
 }

@@ -9,6 +9,7 @@ pub(super) mod buckets;
 pub(super) mod chain;
 pub(super) mod consensus;
 pub(super) mod extension;
+mod partitioning;
 pub(super) mod paxos;
 pub(super) mod placement;
 
@@ -290,10 +291,14 @@ fn voters(cluster: ClusterId, roles: &BTreeMap<NodeId, Role>) -> Vec<NodeId> {
 
 impl Serialize for Layout {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut parts = serializer.serialize_tuple(1 + usize::from(self.has_level_2()))?;
+        let count = 1 + usize::from(self.has_level_2()) + usize::from(self.has_level_3());
+        let mut parts = serializer.serialize_tuple(count)?;
         parts.serialize_element(&LayoutForm::from(self))?;
         if self.has_level_2() {
             parts.serialize_element(&self.extension)?;
+        }
+        if self.has_level_3() {
+            parts.serialize_element(&self.extension.partitioning)?;
         }
         parts.end()
     }
@@ -301,7 +306,7 @@ impl Serialize for Layout {
 
 impl<'de> Deserialize<'de> for Layout {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(2, LayoutVisitor)
+        deserializer.deserialize_tuple(3, LayoutVisitor)
     }
 }
 
@@ -325,6 +330,9 @@ impl<'de> Visitor<'de> for LayoutVisitor {
         if layout.has_level_2() {
             layout.extension = parts.next_element()?.ok_or_else(truncated)?;
             layout.extension.ring.check(&layout).map_err(A::Error::custom)?;
+        }
+        if layout.has_level_3() {
+            layout.extension.partitioning = parts.next_element()?.ok_or_else(truncated)?;
         }
         Ok(layout)
     }

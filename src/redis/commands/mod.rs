@@ -19,7 +19,9 @@ pub(crate) use table::{TABLE, find};
 
 use super::blocking::Blocks;
 use super::eval::Handler;
+use super::eval::listing;
 use super::{Arguments, Refusal, Value, error, wrong_number};
+use crate::api::PlacedBucket;
 use crate::api::Role;
 use released::Verb;
 
@@ -179,6 +181,15 @@ impl Command {
     /// Whether MULTI and scripts accept it.
     pub(crate) fn has_handler(&self) -> bool {
         self.handler.is_some()
+    }
+
+    /// The same in this bucket. A single-partition bucket also has the commands that list keys.
+    pub(crate) fn runs_in(&self, bucket: PlacedBucket) -> bool {
+        self.handler_in(bucket).is_some()
+    }
+
+    pub(in crate::redis) fn handler_in(&self, bucket: PlacedBucket) -> Option<Handler> {
+        self.handler.or_else(|| listing::handler(self).filter(|_| bucket.is_single_partition()))
     }
 
     pub(crate) fn is(&self, control: Control) -> bool {

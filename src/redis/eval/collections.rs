@@ -84,11 +84,15 @@ impl ScanOptions {
 
     /// Compiles the pattern, if there is one, and pays for matching it against so many bytes.
     pub(super) fn glob(&self, meter: &Meter, bytes: usize) -> Result<Option<Glob>, Fault> {
-        let Some(pattern) = &self.pattern else { return Ok(None) };
-        let matching = bytes * (pattern.len() / 64 + 1);
-        meter.spend(PATTERN_STEPS + PATTERN_BYTE_STEPS * pattern.len() as u64 + matching as u64)?;
-        Ok(Some(Glob::new(pattern)))
+        self.pattern.as_ref().map(|pattern| compile(meter, pattern, bytes)).transpose()
     }
+}
+
+/// Compiles a pattern, and pays for matching it against so many bytes.
+pub(super) fn compile(meter: &Meter, pattern: &[u8], bytes: usize) -> Result<Glob, Fault> {
+    let matching = bytes * (pattern.len() / 64 + 1);
+    meter.spend(PATTERN_STEPS + PATTERN_BYTE_STEPS * pattern.len() as u64 + matching as u64)?;
+    Ok(Glob::new(pattern))
 }
 
 /// The count of SRANDMEMBER, HRANDFIELD or ZRANDMEMBER, which must have an absolute value.

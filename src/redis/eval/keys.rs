@@ -147,6 +147,7 @@ fn is_selected(arguments: Arguments<'_>, index: usize) -> Result<bool, Refusal> 
         error(&format!("value is out of range, value must between {least} and {most}"))
     })?;
     let number = usize::try_from(number).ok().filter(|&number| number < databases().len());
-    let selected = databases().iter().position(|&bucket| bucket == arguments.bucket).unwrap_or(0);
+    let selected =
+        databases().iter().position(|&bucket| bucket == arguments.bucket.id()).unwrap_or(0);
     Ok(number.ok_or_else(|| error("DB index is out of range"))? == selected)
 }

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
+use super::listing::Listed;
 use super::{Cursor, Meter};
 use crate::api::collection::{Collection, Kind, Trees};
 use crate::api::transaction::Transaction;
@@ -34,6 +35,7 @@ pub(crate) struct Keyspace {
     missing: Vec<Key>,
     /// The steps by which the meter was put forward at the first missing key.
     skipped_steps: u64,
+    pub(super) listed: Listed,
     published: Vec<(Bytes, Bytes)>,
     published_bytes: usize,
     meter: Meter,
@@ -127,6 +129,7 @@ impl Keyspace {
             keys: states,
             missing: Vec::new(),
             skipped_steps: 0,
+            listed: Listed::default(),
             published: Vec::new(),
             published_bytes: 0,
             meter,
@@ -144,6 +147,11 @@ impl Keyspace {
     /// The number of its keys that have a value.
     pub(crate) fn existing(&self) -> usize {
         self.keys.values().filter(|state| state.stored.is_some()).count()
+    }
+
+    /// Its keys from this one on, each with its type if it has a value.
+    pub(super) fn loaded_from(&self, first: &Key) -> impl Iterator<Item = (&Key, Option<Kind>)> {
+        self.keys.range(first..).map(|(key, state)| (key, state.stored.as_ref().map(Stored::kind)))
     }
 
     pub(in crate::redis) fn feature_level(&self) -> u32 {

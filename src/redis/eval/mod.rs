@@ -15,6 +15,7 @@ pub(super) mod inspection;
 pub(super) mod keyless;
 pub(super) mod keys;
 mod keyspace;
+pub(super) mod listing;
 pub(super) mod lists;
 mod meter;
 mod ranks;
@@ -53,6 +54,8 @@ pub(crate) enum Stop {
     Aborted(Fault),
     /// It needs the first of these keys, and probably the others too.
     Missing(Vec<Key>),
+    /// It needs the listing of its bucket.
+    Unlisted,
 }
 
 impl From<Fault> for Stop {
@@ -63,9 +66,14 @@ impl From<Fault> for Stop {
 
 /// Runs the commands of a transaction, and returns its result.
 pub(crate) fn run(keyspace: &mut Keyspace, transaction: &Transaction) -> Result<Value, Stop> {
+    keyspace.listed.listing.clone_from(&transaction.listing);
     let result = run_statements(keyspace, transaction);
     match keyspace.take_missing() {
-        Some(keys) => Err(Stop::Missing(keys)),
+        Some(mut keys) => {
+            listing::guess_more(keyspace, &mut keys);
+            Err(Stop::Missing(keys))
+        }
+        None if keyspace.listed.is_missed => Err(Stop::Unlisted),
         None => Ok(result?),
     }
 }
@@ -114,7 +122,7 @@ pub(super) fn run_command(
     command: &Command,
     arguments: Arguments<'_>,
 ) -> Result<Value, Fault> {
-    let handler = command.handler.ok_or_else(|| unknown(arguments))?;
+    let handler = command.handler_in(arguments.bucket).ok_or_else(|| unknown(arguments))?;
     if command.feature_level > keyspace.feature_level() {
         return Err(needs_upgrade(command));
     }

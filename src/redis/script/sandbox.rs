@@ -23,7 +23,7 @@ use super::guard::{Checked, Failure, Guard};
 use super::library::{self, Host};
 use super::vm::Machine;
 use super::{convert, cost, sha1_hex};
-use crate::hash::BucketId;
+use crate::api::PlacedBucket;
 use crate::redis::eval::{Keyspace, Meter};
 use crate::redis::{Refusal, Value, error};
 
@@ -42,7 +42,7 @@ pub(super) struct Script<'a> {
     pub(super) source: &'a [u8],
     pub(super) keys: &'a [Bytes],
     pub(super) arguments: &'a [Bytes],
-    pub(super) bucket: BucketId,
+    pub(super) bucket: PlacedBucket,
     pub(super) may_write: bool,
 }
 

@@ -450,6 +450,7 @@ impl Client {
         facts: &Facts<'_>,
         mut submit: impl FnMut(u32, Box<Request>) -> bool,
     ) {
+        self.codec.use_view(facts.view);
         loop {
             self.encode(facts);
             self.stall = self.submit_requests(&mut submit).or_else(|| self.bound());

@@ -121,6 +121,7 @@ impl Caller {
         let mut codec = wire::Connection::new(shared.config.value_bytes_max);
         codec.set_access(self.access.clone());
         codec.set_counters(Arc::clone(&backend.counters));
+        codec.use_view(&shared.view.borrow());
         let mut call = codec.decode(shared.clock.mono(), &mut line).expect("the line is complete");
         let mut context = Bytes::new();
         while let Some((slot, request)) = call.next_request() {

@@ -1,6 +1,7 @@
 //! Bucket creation and policy changes. The shard passes the change to the control plane and replies
 //! once it appears in the layout.
 
+use super::partitioning::PartitioningOp;
 use crate::api::search::{Definition, IndexChange};
 use crate::api::{Fault, Op, Reply, Request};
 use crate::shard::dispatch::Operation;
@@ -42,6 +43,9 @@ impl DefineOp {
         left_ms: u32,
     ) -> Result<(), Fault> {
         let origin = Origin::Client(ticket);
+        if change.single_partition.is_some() {
+            return PartitioningOp::begin(cx, origin, change, left_ms);
+        }
         if let Some(epoch) = defined_epoch(cx.view, &change)? {
             cx.answer(origin, Seq(0), Reply::Defined { epoch });
             return Ok(());

@@ -3,7 +3,9 @@
 
 pub(super) mod bootstrap;
 pub(super) mod buckets;
+pub(super) mod census;
 pub(super) mod contents;
 pub(super) mod explain;
+pub(super) mod partitioning;
 pub(super) mod verify_clocks;
 pub(super) mod verify_keys;

@@ -26,7 +26,7 @@ use super::write::may_succeed_elsewhere;
 use super::{Consistency, Context, Origin, Quorum, ReplicaSet, Responder, Seq, ShardView, Table};
 use crate::api::{BatchKind, Fault, Item, Op, Reply, Request, RequestId};
 use crate::causality::{Dot, NodeId};
-use crate::hash::{Key, PartitionId};
+use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::BATCHES_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::shard::dispatch::Operation;
@@ -73,6 +73,7 @@ struct Writing {
     /// `None` once the client has been answered; replication still continues.
     origin: Option<Origin>,
     request_id: RequestId,
+    bucket: Option<BucketId>,
     count: u32,
     /// The distinct replica sets of the keys. The batch needs a quorum of each.
     replica_sets: Vec<ReplicaSet>,
@@ -238,6 +239,17 @@ fn lead_batch<T: Table>(
     request: Request,
     elsewhere: Option<(KeyPlacement, Request, Vec<NodeId>)>,
 ) -> Result<(), Fault> {
+    if let Op::Batch { items, kind: BatchKind::Finish(_) } = &request.op
+        && items.iter().any(|item| cx.view.is_misplaced(&item.key))
+    {
+        // The bucket was empty when its policy changed, so no part of this batch is stored. It was
+        // never acknowledged, and its replay drops every part.
+        let reply = Reply::BatchWritten { count: 0, isolated: false, events: Vec::new() };
+        cx.answer(origin, Seq(0), reply);
+        return Ok(());
+    }
+    cx.view.check_placement(&request.op)?;
+    let bucket = request.op.bucket();
     if let Err(fault) = cx.check_clock(&request.op) {
         let (place, request, others) = elsewhere.ok_or(fault)?;
         ForwardOp::begin(cx, origin, place, Box::new(request), 1, others);
@@ -269,8 +281,17 @@ fn lead_batch<T: Table>(
     });
     let (origin, events) = (Some(origin), request.session.map(|_| Vec::new()));
     let (replica_sets, items) = (Vec::new(), Vec::new());
-    let writing =
-        Writing { origin, request_id, count, replica_sets, consistency, items, events, elsewhere };
+    let writing = Writing {
+        origin,
+        request_id,
+        bucket,
+        count,
+        replica_sets,
+        consistency,
+        items,
+        events,
+        elsewhere,
+    };
     begin_locking(cx, Goal::Write(Box::new(writing)), reads, bytes, request.left_ms, parts);
     Ok(())
 }
@@ -331,6 +352,12 @@ fn begin_locking<T: Table>(
 }
 
 impl BatchOp {
+    /// Whether it is a client's batch in this bucket that this node has not stored yet.
+    pub(super) fn will_write_to(&self, bucket: BucketId) -> bool {
+        matches!(&self.goal, Goal::Write(writing) if writing.bucket == Some(bucket))
+            && !matches!(self.stage, Stage::Replicating { .. })
+    }
+
     /// The time of the next timer event.
     pub(super) fn wake(&self) -> Mono {
         let is_answered = match &self.goal {

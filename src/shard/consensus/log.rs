@@ -17,6 +17,7 @@ use super::quorums::Quorums;
 use super::results::ResultCache;
 use crate::api::{Lag, Replication};
 use crate::causality::{Dot, NodeId, PartitionClock};
+use crate::hash::BucketId;
 use crate::limits::LOG_QUEUE_REQUESTS_MAX;
 use crate::marks::sometimes;
 use crate::shard::Table;
@@ -155,6 +156,14 @@ impl ConsensusLog {
         self.inbox.is_empty()
             && self.replica.as_ref().is_some_and(is_applied)
             && self.leader.as_ref().is_none_or(Leader::is_quiet)
+    }
+
+    /// Whether an entry that was proposed or accepted here has unapplied writes to a bucket.
+    pub(super) fn writes_to(&self, bucket: BucketId, clock: &PartitionClock) -> bool {
+        let vote = self.replica.as_ref().and_then(|it| it.acceptor.vote()).map(|(_, it)| &**it);
+        let entries = vote.into_iter().chain(self.leader.as_ref().and_then(Leader::newest_entry));
+        let mut items = entries.flat_map(|entry| &entry.items);
+        items.any(|it| it.key.bucket == bucket && !it.dots.iter().all(|&dot| clock.contains(dot)))
     }
 
     /// Whether this replica has its vote, and knows that the log was handed over in this epoch.

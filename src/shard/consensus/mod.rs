@@ -53,7 +53,7 @@ use super::{Context, Message, Seq, Table};
 use crate::api::Replication;
 use crate::causality::NodeId;
 use crate::cluster::Layout;
-use crate::hash::{PartitionId, Token};
+use crate::hash::{BucketId, PartitionId, Token};
 use crate::time::Mono;
 pub(super) use client::{LogClient, routing};
 use env::Env;
@@ -113,6 +113,23 @@ impl Consensus {
 
     pub(super) fn is_ready_to_stop(&self) -> bool {
         self.due.is_empty() && !self.logs.values().any(|log| log.is_handing_off())
+    }
+
+    /// Whether some log has an entry with writes to a bucket that are not applied here. It is
+    /// nudged, because an entry whose leader has gone stays undecided until another one leads.
+    pub(super) fn finish_writes_to<T: Table>(
+        &self,
+        cx: &mut Context<'_, T>,
+        bucket: BucketId,
+    ) -> bool {
+        let mut has_writes = false;
+        for (&id, log) in &self.logs {
+            if cx.partitions.owned(id).is_some_and(|owned| log.writes_to(bucket, owned.clock())) {
+                cx.log_client.nudges.request_after_silence(id);
+                has_writes = true;
+            }
+        }
+        has_writes
     }
 
     /// A record has come from the disk.

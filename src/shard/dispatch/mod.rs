@@ -13,6 +13,7 @@ pub(super) mod parked;
 
 use super::admin::buckets::DefineOp;
 use super::admin::explain::ExplainOp;
+use super::admin::partitioning::PartitioningOp;
 use super::admin::verify_clocks;
 use super::admin::verify_clocks::VerifyClocksOp;
 use super::admin::verify_keys::VerifyKeysOp;
@@ -58,6 +59,8 @@ pub(super) enum Operation {
     Count(Box<CountOp>),
     /// A bucket change that is not in the layout yet.
     Define(Box<DefineOp>),
+    /// The same, if it says whether the bucket is a single partition.
+    Partitioning(Box<PartitioningOp>),
     /// An EXPLAIN request.
     Explain(Box<ExplainOp>),
     /// A VERIFY request that compares clocks.
@@ -91,6 +94,7 @@ impl Operation {
             Self::Scan(op) => op.wake(),
             Self::Count(op) => op.wake(),
             Self::Define(op) => op.wake(),
+            Self::Partitioning(op) => op.wake(),
             Self::Explain(op) => op.wake(),
             Self::VerifyClocks(op) => op.wake(),
             Self::VerifyKeys(op) => op.wake(),
@@ -126,6 +130,9 @@ impl Features {
             }
             (Operation::LoggedBatch(op), Message::ForwardReply { reply, .. }) if is_local => {
                 op.on_reply(cx, &mut self.batch_logs, index, *reply).map(Operation::LoggedBatch)
+            }
+            (Operation::Partitioning(op), Message::ForwardReply { reply, .. }) if is_local => {
+                op.on_census(cx, index, &reply).map(Operation::Partitioning)
             }
             (Operation::LogRecovery(op), Message::PageReply { items, next, refusal, .. })
                 if is_local =>
@@ -200,6 +207,7 @@ impl Features {
             Operation::Scan(op) => op.on_timer(cx).map(Operation::Scan),
             Operation::Count(op) => op.on_timer(cx).map(Operation::Count),
             Operation::Define(op) => return op.on_timer(cx),
+            Operation::Partitioning(op) => op.on_timer(cx).map(Operation::Partitioning),
             Operation::Explain(op) => op.on_timer(cx).map(explaining),
             Operation::VerifyClocks(op) => op.on_timer(cx).map(Operation::VerifyClocks),
             Operation::VerifyKeys(op) => op.on_timer(cx).map(Operation::VerifyKeys),
@@ -228,6 +236,7 @@ impl Features {
             Operation::Scan(op) => op.on_view_change(cx).map(Operation::Scan),
             Operation::Count(op) => op.on_view_change(cx).map(Operation::Count),
             Operation::Define(op) => op.on_view_change(cx).map(Operation::Define),
+            Operation::Partitioning(op) => op.advance(cx).map(Operation::Partitioning),
             Operation::Explain(op) => op.on_view_change(cx).map(explaining),
             Operation::VerifyClocks(op) => op.on_view_change(cx).map(Operation::VerifyClocks),
             Operation::VerifyKeys(op) => op.on_view_change(cx).map(Operation::VerifyKeys),

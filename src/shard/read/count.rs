@@ -9,6 +9,7 @@
 //! same replicas would find nothing.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use crate::api::{Fault, Op, Reply, Request};
 use crate::causality::NodeId;
@@ -42,7 +43,8 @@ pub(in crate::shard) struct CountOp {
     open: BTreeMap<PartitionId, Tally>,
     /// The next partition to query; past the last one when all have been started.
     next: u32,
-    partitions: u16,
+    /// The numbers of the partitions that may have keys.
+    partitions: Range<u32>,
     sum: u64,
 }
 
@@ -86,7 +88,8 @@ impl CountOp {
         request: &Request,
     ) -> Result<(), Fault> {
         let Op::Count { bucket } = request.op else { unreachable!("the caller matched a count") };
-        let partitions = cx.view.require_layout()?.partitions;
+        cx.view.require_layout()?;
+        let partitions = cx.view.partitions_of(bucket);
         let operation = Self {
             id: cx.operations.open(),
             origin: Origin::Client(ticket),
@@ -97,7 +100,7 @@ impl CountOp {
             next_ask: cx.now.mono.plus_ms(REPLICA_TIMEOUT_MS),
             silent: Vec::new(),
             open: BTreeMap::new(),
-            next: 0,
+            next: partitions.start,
             partitions,
             sum: 0,
         };
@@ -161,7 +164,7 @@ impl CountOp {
     /// Counts again from the start, because the replica sets may have changed.
     pub(in crate::shard) fn on_ring_change<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) {
         let id = cx.operations.open();
-        (self.id, self.next, self.sum) = (id, 0, 0);
+        (self.id, self.next, self.sum) = (id, self.partitions.start, 0);
         self.open.clear();
         let operation = self.advance(cx);
         cx.wait(id, operation.map(Operation::Count));
@@ -187,7 +190,7 @@ impl CountOp {
             }
             is_open
         });
-        while self.open.len() < WINDOW && self.next < u32::from(self.partitions) {
+        while self.open.len() < WINDOW && self.next < self.partitions.end {
             if let Err(fault) = self.open_next(cx.view) {
                 cx.fail(self.origin, fault);
                 return None;

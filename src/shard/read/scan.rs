@@ -53,6 +53,8 @@ pub(in crate::shard) struct ScanOp {
     ranges: VecDeque<Range>,
     /// The next partition to query; past the last one when all have been started.
     next: u32,
+    /// The partition after the last one that may have keys.
+    end: u32,
     partitions: u16,
     window: usize,
     /// Number of partitions read completely.
@@ -120,6 +122,7 @@ impl ScanOp {
         // List conflicts as one replica sees them; a read shows the result across replicas.
         let consistency = if conflicts { Consistency::ONE } else { consistency };
         let limit = usize::try_from(scan.limit).unwrap_or(usize::MAX).clamp(1, PAGE_KEYS_MAX);
+        let used = cx.view.partitions_of(scan.bucket);
         let operation = Self {
             id: cx.operations.open(),
             origin: Origin::Client(ticket),
@@ -130,7 +133,8 @@ impl ScanOp {
             deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
             silent: Vec::new(),
             ranges: VecDeque::new(),
-            next: u32::from(scan.cursor.partition(partitions).0),
+            next: used.start.max(scan.cursor.partition(partitions).0.into()),
+            end: used.end,
             partitions,
             window: WINDOW_MIN,
             finished: 0,
@@ -247,6 +251,8 @@ impl ScanOp {
                 }
             }
             let Some(range) = self.ranges.front() else {
+                // The cursor may have been beyond the partition of a single-partition bucket.
+                self.reached = DONE;
                 self.finish(cx, None);
                 return None;
             };
@@ -267,7 +273,7 @@ impl ScanOp {
 
     /// Opens partitions until the window is full.
     fn open_ranges<T: Table>(&mut self, cx: &Context<'_, T>) -> Result<(), Fault> {
-        while self.ranges.len() < self.window && self.next < u32::from(self.partitions) {
+        while self.ranges.len() < self.window && self.next < self.end {
             let number = u16::try_from(self.next).expect("the ring has at most 16,384 partitions");
             let partition = PartitionId(number);
             let (first, last) = partition.tokens(self.partitions);
@@ -333,7 +339,8 @@ impl ScanOp {
             range.next_round(next, range.quorum().candidate_stack(view, &self.silent));
             return is_full && !is_inside(&self.items, next);
         }
-        self.reached = range.last.0.checked_add(1).map_or(DONE, Token);
+        let is_last = u32::from(range.partition.0) + 1 == self.end;
+        self.reached = if is_last { DONE } else { Token(range.last.0 + 1) };
         self.ranges.pop_front();
         self.finished += 1;
         self.grow();

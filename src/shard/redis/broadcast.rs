@@ -55,6 +55,8 @@ impl Redis {
                 self.scripts.clear();
                 0
             }
+            // `census::answer` answers it.
+            Notice::Census { .. } => 0,
             Notice::CountKeys(bucket) => {
                 cx.partitions.iter().map(|it| cx.table.count(it.id(), *bucket)).sum()
             }
@@ -105,8 +107,32 @@ impl BroadcastOp {
         cx: &mut Context<'_, T>,
         redis: &mut Redis,
         origin: Origin,
+        broadcast: &Broadcast,
+        left_ms: u32,
+    ) -> Result<(), Fault> {
+        Self::relay(cx, (redis, origin), broadcast, left_ms, |cx, redis| {
+            broadcast.notices.iter().map(|notice| redis.on_notice(cx, notice)).collect()
+        })
+    }
+
+    /// The same for a broadcast to which this shard's answers are known.
+    pub(in crate::shard) fn begin_with_sums<T: Table>(
+        cx: &mut Context<'_, T>,
+        (redis, origin): (&mut Redis, Origin),
+        broadcast: &Broadcast,
+        left_ms: u32,
+        sums: [i64; 3],
+    ) -> Result<(), Fault> {
+        Self::relay(cx, (redis, origin), broadcast, left_ms, |_, _| sums.map(Total::Sum).into())
+    }
+
+    /// Passes a broadcast on. `answer` gives this shard's own answers.
+    fn relay<T: Table>(
+        cx: &mut Context<'_, T>,
+        (redis, origin): (&mut Redis, Origin),
         Broadcast { scope, notices }: &Broadcast,
         left_ms: u32,
+        answer: impl FnOnce(&mut Context<'_, T>, &mut Redis) -> Vec<Total>,
     ) -> Result<(), Fault> {
         let view = cx.view.get().ok_or_else(|| cx.view.no_cluster())?;
         // Partition p belongs to shard p mod S, so the partition s stands for the shard s.
@@ -135,7 +161,7 @@ impl BroadcastOp {
             cx.send(Seq(0), node, Message::Forward { call, partition, request });
             waiting.insert(index, node);
         }
-        let totals = notices.iter().map(|notice| redis.on_notice(cx, notice)).collect();
+        let totals = answer(cx, redis);
         let deadline = cx.now.mono.plus_ms(left_ms.into());
         let operation = Self { origin, totals, waiting, deadline }.advance(cx);
         cx.wait(id, operation.map(RedisOperation::Broadcast).map(Operation::Redis));

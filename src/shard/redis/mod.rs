@@ -32,7 +32,7 @@ use transaction::TransactionOp;
 #[derive(Debug)]
 pub(super) struct Redis {
     /// The number of shards of this node.
-    shards: u16,
+    pub(super) shards: u16,
     pub(super) subscriptions: Subscriptions,
     scripts: Scripts,
 }

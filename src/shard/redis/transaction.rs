@@ -116,7 +116,7 @@ impl TransactionOp {
         let layout = cx.view.upgraded_layout("a transaction, script, hash or set")?;
         check_feature_level(&transaction, layout.feature_level)?;
         if let Some(max) =
-            layout.buckets.policy(transaction.bucket).and_then(|it| it.value_bytes_max)
+            layout.buckets.policy(transaction.bucket.id()).and_then(|it| it.value_bytes_max)
         {
             transaction.value_bytes_max = transaction.value_bytes_max.min(max.into());
         }
@@ -124,7 +124,8 @@ impl TransactionOp {
             return BlockingOp::begin(cx, origin, request, (transaction, wait));
         }
         let spans = transaction.spans(layout.partitions);
-        if spans && (layout.is_linearizable(transaction.bucket) || !is_unconditional(&transaction))
+        if spans
+            && (layout.is_linearizable(transaction.bucket.id()) || !is_unconditional(&transaction))
         {
             return Err(Rejection::SeveralPartitions.into());
         }
@@ -289,6 +290,7 @@ impl TransactionOp {
                     instead: String::from("declare one in KEYS, or send it without an id"),
                 });
             }
+            Err(Stop::Unlisted) => unreachable!("a transaction that may list keys uses the log"),
             Err(Stop::Missing(keys)) => {
                 add_missing_keys(&mut transaction, keys, layout.partitions)?;
                 return self.submit(cx, transaction).map(|()| None);

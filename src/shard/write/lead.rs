@@ -127,6 +127,10 @@ fn admit<T: Table>(
         return Err(cx.view.unavailable_here(why));
     }
     cx.check_clock(&request.op)?;
+    // The other writes create no key, and the replay of a batch repeats a delete until it succeeds.
+    if matches!(request.op, Op::Put { .. }) {
+        cx.view.check_placement(&request.op)?;
+    }
     let (key, _, context) = parts(&request.op);
     let seen = seen(place.partition, owned, context)?;
     let identity = identity(request);

@@ -1,7 +1,8 @@
 //! All simulated clients. [`Clients`] routes each event to the workload that owns the connection.
 //!
 //! Connections are numbered in this order: scripted clients, random clients, the searcher, racers,
-//! probers, the publisher and its subscribers, transactions, pipelines, and the checker clients.
+//! their partitioner, probers, the publisher and its subscribers, transactions, pipelines, and the
+//! checker clients.
 
 mod contexts;
 mod expiry;
@@ -57,7 +58,8 @@ impl Clients {
         let after = |before: &Range<usize>, count: usize| before.end..before.end + count;
         let random = scripted..scripted + options.clients + usize::from(options.search);
         let racers = after(&random, extras.racers.into());
-        let probers = after(&racers, extras.probers.into());
+        let partitioner = after(&racers, (extras.racers > 0 && extras.single_partition).into());
+        let probers = after(&partitioner, extras.probers.into());
         let pubsub = after(&probers, (extras.subscribers + extras.subscribers.min(1)).into());
         let transactions = after(&pubsub, options.log.transactions.into());
         let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
@@ -74,7 +76,7 @@ impl Clients {
             keys: (0..options.keys).map(workload::key).collect(),
 
             timed: racers.start..pubsub.end,
-            races: Races::new(racers, &env.rng),
+            races: Races::new(racers, partitioner.last(), &env.rng),
             probers: Probers::new(probers),
             pubsub: PubSub::new(pubsub),
             transactions: Transactions::new(transactions, &env.rng),
@@ -173,6 +175,7 @@ impl Clients {
     pub(super) fn receive_resp(&mut self, io: &mut Io<'_>, client: usize, bytes: &[u8]) -> bool {
         self.pipelines.iter_mut().any(|pipeline| pipeline.receive(client, bytes))
             || self.transactions.receive(client, bytes)
+            || self.races.receive_policy_reply(client)
             || io.receive_resp(client, bytes)
     }
 

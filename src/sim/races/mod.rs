@@ -10,6 +10,7 @@
 
 mod checker;
 mod model;
+mod partitioner;
 mod workload;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,6 +30,7 @@ use crate::hash::Key;
 use crate::shard::Record;
 use checker::{Call, Outcome, Role};
 use model::{Command, WRONG_TYPE};
+use partitioner::Partitioner;
 use workload::{BRIEF_TTL_MS, Form, Operation, RaceKey, Workload};
 
 const ONE_ORDER: &str = "K1 the writes of a key have one order";
@@ -47,6 +49,7 @@ pub(super) struct Races {
     pub(super) connections: Range<usize>,
     racers: Vec<Racer>,
     workload: Option<Workload>,
+    partitioner: Option<Partitioner>,
     round: u64,
     bursts_left: u32,
     /// The calls on each key, but for FLUSHDB, which has those of each database.
@@ -75,10 +78,17 @@ struct Racer {
 }
 
 impl Races {
-    pub(super) fn new(connections: Range<usize>, rng: &SimRng) -> Self {
+    pub(super) fn new(connections: Range<usize>, partitioner: Option<usize>, rng: &SimRng) -> Self {
         let racers = connections.clone().map(|_| Racer::default()).collect();
-        let workload = Some(Workload::new(rng.at(Family::Wire, 0, 0, 3)));
-        Self { connections, racers, workload, ..Self::default() }
+        let workload = Some(Workload::new(rng.at(Family::Wire, 0, 0, 3), partitioner.is_some()));
+        let partitioner = partitioner.map(|client| Partitioner { client, sent_us: None });
+        Self { connections, racers, workload, partitioner, ..Self::default() }
+    }
+
+    /// Takes the reply to the partitioner's command, if this is its connection.
+    pub(super) fn receive_policy_reply(&mut self, client: usize) -> bool {
+        let partitioner = self.partitioner.as_mut().filter(|it| it.client == client);
+        partitioner.map(|it| it.sent_us = None).is_some()
     }
 
     /// Notes the leaders of the plain writes in a record.
@@ -92,6 +102,19 @@ impl Races {
 
     /// Adds an operation to the history.
     fn record(&mut self, racer: usize, operation: &Operation, mut call: Call, now_us: u64) {
+        if operation.form == Form::Undeclared {
+            // Its last command is on the other key.
+            let mut second = call.clone();
+            second.commands = call.commands.split_off(call.commands.len() - 1);
+            if let Outcome::Done(replies) = &mut call.outcome {
+                second.outcome = Outcome::Done(replies.pop().into_iter().collect());
+            }
+            for (key, call) in [(operation.key, call), (operation.key.other(), second)] {
+                let part = Operation { key, form: Form::Script, commands: Vec::new() };
+                self.record(racer, &part, call, now_us);
+            }
+            return;
+        }
         let is_write = call.commands.iter().any(|command| !command.is_read());
         let is_unknown = call.outcome == Outcome::Unknown;
         if is_unknown && !is_write || operation.form == Form::AbortedScript {
@@ -206,6 +229,9 @@ impl Races {
 
     fn advance_all(&mut self, io: &mut Io<'_>) {
         (0..self.racers.len()).for_each(|racer| self.advance(io, racer));
+        if let Some(partitioner) = &mut self.partitioner {
+            partitioner.tick(io, (!self.is_finished).then_some(self.round));
+        }
     }
 
     /// Takes the replies of a racer, and sends its next operation.
@@ -355,5 +381,16 @@ mod tests {
         run_phases(&mut world);
         assert_eq!(world.truth.history.violations(), []);
         assert!(world.clients.races.acknowledged > 150, "{}", world.clients.races.acknowledged);
+    }
+
+    #[test]
+    fn racers_run_undeclared_scripts_in_single_partition_databases() {
+        let text = "name = \"races\"\nduration = \"10s\"\n\
+                    [random]\nracers = 4\nsingle_partition = true\n";
+        let mut world = World::new(Scenario::from_toml(text).unwrap(), false);
+        run_phases(&mut world);
+        assert_eq!(world.truth.history.violations(), []);
+        let calls = world.clients.races.calls.values().flatten();
+        assert!(calls.filter(|call| call.label.ends_with("Undeclared")).count() > 10);
     }
 }

@@ -48,6 +48,9 @@ pub(super) enum Form {
     Script,
     LoopScript,
     AbortedScript,
+    /// A script that declares no key, answers its first command, an `EXISTS`, with `KEYS`, and runs
+    /// its last on the other key of the round. Only a single-partition database accepts it.
+    Undeclared,
 }
 
 /// The source of operations.
@@ -55,6 +58,7 @@ pub(super) enum Form {
 pub(super) struct Workload {
     pub(super) random: Xoshiro256PlusPlus,
     last_value: u64,
+    has_single_partitions: bool,
 }
 
 impl RaceKey {
@@ -85,8 +89,8 @@ impl RaceKey {
 }
 
 impl Workload {
-    pub(super) fn new(random: Xoshiro256PlusPlus) -> Self {
-        Self { random, last_value: 0 }
+    pub(super) fn new(random: Xoshiro256PlusPlus, has_single_partitions: bool) -> Self {
+        Self { random, last_value: 0, has_single_partitions }
     }
 
     pub(super) fn draw(&mut self, key: RaceKey) -> Operation {
@@ -99,12 +103,14 @@ impl Workload {
             22..25 => Form::Script,
             25..28 => Form::LoopScript,
             28 => Form::AbortedScript,
+            29..45 if self.has_single_partitions => Form::Undeclared,
             _ => Form::Single,
         };
         let commands = match form {
             Form::Single => vec![self.command(key)],
             Form::Strict => vec![key.read()],
             Form::Flush => vec![Command::Delete],
+            Form::Undeclared => vec![Command::Exists, self.command(key), self.command(key.other())],
             Form::Mset => vec![Command::Set(self.value(), None), Command::Set(self.value(), None)],
             Form::Multi
             | Form::Watch(_)
@@ -181,10 +187,8 @@ impl Operation {
             let start = ["EVAL", source, "1", &key].map(String::from);
             vec![[&start, arguments].concat()]
         };
-        let calls = || {
-            let call = |words: &Words| format!("redis.pcall('{}')", words.join("', '"));
-            commands.iter().map(call).collect::<Vec<_>>().join(", ")
-        };
+        let call = |words: &Words| format!("redis.pcall('{}')", words.join("', '"));
+        let calls = || commands.iter().map(call).collect::<Vec<_>>().join(", ");
         let rest = match self.form {
             Form::Single | Form::Strict => commands,
             Form::Mset => {
@@ -202,6 +206,12 @@ impl Operation {
                  replies[i] = redis.pcall(unpack(command)) end return replies",
                 &[serde_json::to_string(&commands).expect("strings serialise to JSON")],
             ),
+            Form::Undeclared => {
+                let (own, other) = (&commands[1], self.commands[2].line(&self.key.other().name()));
+                let (own, other) = (call(own), call(&words(&other)));
+                let source = format!("return {{#redis.call('keys', '{key}'), {own}, {other}}}");
+                vec![vec![String::from("EVAL"), source, String::from("0")]]
+            }
             Form::AbortedScript => {
                 script(&format!("local _ = {{{}}} redis.pcall('flushall')", calls()), &[])
             }

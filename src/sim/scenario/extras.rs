@@ -12,6 +12,8 @@ pub(crate) struct Extras {
     planted: Option<ExtraBug>,
     /// Redis clients that race plain and log writes on the same keys.
     pub(crate) racers: u8,
+    /// Whether an operator makes the racers' databases single partitions.
+    pub(crate) single_partition: bool,
     /// Redis clients that check that a healthy majority serves writes through the log.
     pub(crate) probers: u8,
     /// Redis clients that subscribe to the messages of one more.

@@ -419,6 +419,7 @@ impl Process {
             pipeline: Pipeline::new(running.next_call),
         });
         conn.buffer.extend_from_slice(bytes);
+        conn.connection.use_view(view);
         while let Some(call) = conn.connection.decode(now.mono, &mut conn.buffer) {
             conn.pipeline.push(call, 0, view);
             running.next_call += 1;

@@ -184,7 +184,8 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>) {
         let rules = rules
             .into_iter()
             .map(|(prefix, merge)| json!({ "prefix": prefix, "merge": merge.name() }));
-        let is_linearizable = layout.is_some_and(|it| it.is_linearizable(BucketId::named(&name)));
+        let id = BucketId::named(&name);
+        let is_linearizable = layout.is_some_and(|it| it.extension.linearizable.contains(&id));
         json!({
             "name": name,
             "linearizable": is_linearizable,
@@ -197,6 +198,7 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>) {
             "search": index.kind.name(),
             "language": index.language.name(),
             "embedder": index.embedder.name(),
+            "single_partition": layout.is_some_and(|it| it.is_single_partition(id)),
         })
     });
     let buckets: Vec<Value> = buckets.collect();

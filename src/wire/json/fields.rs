@@ -55,6 +55,7 @@ pub(super) enum Field {
     IfValue,
     By,
     Linearizable,
+    SinglePartition,
     Session,
     Token,
     User,
@@ -80,7 +81,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 54] = [
+const FIELDS: [(Field, &str); 55] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -113,6 +114,7 @@ const FIELDS: [(Field, &str); 54] = [
     (Field::IfValue, "if_value"),
     (Field::By, "by"),
     (Field::Linearizable, "linearizable"),
+    (Field::SinglePartition, "single_partition"),
     (Field::Session, "session"),
     (Field::Token, "token"),
     (Field::User, "user"),

@@ -311,7 +311,11 @@ impl<'a> Parser<'a> {
         let value = check::value(self.bytes_of(value)?, self.value_bytes_max)?;
         let own = item.expiry()?;
         let expiry = if own == Expiry::Never { expiry } else { own };
-        Ok(Item { key: check::key(self.bucket, self.bytes_of(key)?)?, value, expiry })
+        Ok(Item {
+            key: check::key(self.session.placed(self.bucket), self.bytes_of(key)?)?,
+            value,
+            expiry,
+        })
     }
 
     fn mget(&self) -> Result<Call, Fault> {
@@ -329,7 +333,7 @@ impl<'a> Parser<'a> {
             if raw.get() == "null" {
                 return Err(bad("Missing key".to_string()));
             }
-            let key = check::key(self.bucket, self.bytes_of(raw.get())?)?;
+            let key = check::key(self.session.placed(self.bucket), self.bytes_of(raw.get())?)?;
             let session = self.part(Some(&key));
             let op = Op::Get { key: key.clone() };
             requests.push(Request { op, session, ..template.clone() });
@@ -441,10 +445,13 @@ impl<'a> Parser<'a> {
             linearizable: self.fields.switch(Field::Linearizable)?,
         };
         let index = search::index_change(self.fields)?;
-        let mut request = Request::new(if index == IndexChange::default() {
+        let single_partition = self.fields.switch(Field::SinglePartition)?;
+        let is_plain = index == IndexChange::default() && single_partition.is_none();
+        let mut request = Request::new(if is_plain {
             Op::Define(Box::new(bucket))
         } else {
-            Op::Search(Box::new(Search::defining(Definition { bucket, index })))
+            let definition = Definition { bucket, index, single_partition, step: None };
+            Op::Search(Box::new(Search::defining(definition)))
         });
         request.left_ms = self.fields.timeout_ms()?.unwrap_or(CHANGE_TIMEOUT_MS);
         Ok(Call::one(request, self.answer(Body::Defined)?))
@@ -499,7 +506,7 @@ impl<'a> Parser<'a> {
 
     fn key(&self) -> Result<Option<Key>, Fault> {
         let Some(raw) = self.fields.raw(Field::Key) else { return Ok(None) };
-        check::key(self.bucket, self.bytes_of(raw)?).map(Some)
+        check::key(self.session.placed(self.bucket), self.bytes_of(raw)?).map(Some)
     }
 
     fn bytes_of(&self, raw: &str) -> Result<Bytes, Fault> {

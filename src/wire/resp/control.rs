@@ -23,7 +23,7 @@ impl Planner {
         now: Mono,
     ) -> Result<Call, Refusal> {
         let ask = |planner: &Self, (request, body)| planner.one(request, body);
-        let bucket = arguments.bucket;
+        let bucket = arguments.bucket.id();
         Ok(match control {
             Control::Multi => unreachable!("MULTI is planned with its request id"),
             Control::Exec => self.exec(session)?,
@@ -37,7 +37,7 @@ impl Planner {
             Control::Dbsize => self.one(request(Op::Count { bucket }, session), Body::Size),
             Control::Scan => self.scan(arguments, session)?,
             Control::Keys => self.keys(arguments, session)?,
-            Control::Randomkey => self.random_key(bucket, session, now),
+            Control::Randomkey => self.random_key(arguments.bucket, session, now),
             Control::Cluster => self.cluster(command, arguments, session)?,
             Control::Flushdb => self.flush(arguments, vec![bucket], session)?,
             Control::Flushall => self.flush(arguments, databases().to_vec(), session)?,

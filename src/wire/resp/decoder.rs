@@ -177,7 +177,8 @@ impl Decoder {
     }
 
     fn finish(&mut self, frame: &Bytes, session: &mut Session, now: Mono) -> Call {
-        let arguments = Arguments { frame, marks: &self.marks, bucket: session.bucket };
+        let bucket = session.placed(session.bucket);
+        let arguments = Arguments { frame, marks: &self.marks, bucket };
         let call = match self.refused.take() {
             Some(fault) => {
                 self.planner.transactions.on_refusal();

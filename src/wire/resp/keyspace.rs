@@ -7,7 +7,7 @@ use super::broadcast::check_flush_mode;
 use super::cluster;
 use super::plan::{Planner, SHOWN_BYTES_MAX, plain, request};
 use crate::api::collection::Kind;
-use crate::api::{Op, Request, Scan, Session, WriteContext};
+use crate::api::{Op, PlacedBucket, Request, Scan, Session, WriteContext};
 use crate::hash::{BucketId, Key, Token, fold};
 use crate::limits::{KEYS_LIMIT_DEFAULT, PAGE_KEYS_MAX};
 use crate::redis::commands::Command;
@@ -27,7 +27,8 @@ impl Planner {
         session: &Session,
     ) -> Result<Call, Refusal> {
         let cursor = check::scan_position(arguments.cursor(1).ok_or_else(bad_cursor)?)?;
-        let mut scan = Scan { limit: SCAN_COUNT_DEFAULT, ..whole_bucket(arguments.bucket, cursor) };
+        let mut scan =
+            Scan { limit: SCAN_COUNT_DEFAULT, ..whole_bucket(arguments.bucket.id(), cursor) };
         let (mut kind, mut pattern) = (None, None);
         for index in (2..arguments.len()).step_by(2) {
             if index + 1 == arguments.len() {
@@ -66,7 +67,7 @@ impl Planner {
         session: &Session,
     ) -> Result<Call, Refusal> {
         let pattern = check::filter(arguments.bytes(1))?;
-        let scan = Scan { pattern, ..whole_bucket(arguments.bucket, Token(0)) };
+        let scan = Scan { pattern, ..whole_bucket(arguments.bucket.id(), Token(0)) };
         let walk = walk(scan, Some(usize::MAX), session);
         Ok(Call::walk(walk, self.answer(Body::Keys)).matching(Some(arguments.at(1))))
     }
@@ -83,8 +84,10 @@ impl Planner {
             cluster::Asked::Keys(_, 0) => return Ok(self.immediate(Body::Bulks(Vec::new()))),
             cluster::Asked::Keys(slot, count) => (slot, Some(count.min(KEYS_LIMIT_DEFAULT))),
         };
-        let (first, last) = Token::of_slot(slot);
-        let walk = walk(whole_bucket(arguments.bucket, first), wanted, session).up_to(last);
+        let (first, last) = Token::of_slot(arguments.bucket.slot().unwrap_or(slot));
+        let walk = walk(whole_bucket(arguments.bucket.id(), first), wanted, session).up_to(last);
+        // Clients know a key by the slot of its name, also in a single-partition bucket.
+        let walk = walk.in_slot(slot);
         let body = wanted.map_or(Body::Counted, |count| Body::Some { count });
         Ok(Call::walk(walk, self.answer(body)))
     }
@@ -103,9 +106,9 @@ impl Planner {
         Ok(Call::flush(flush, self.answer(Body::Flushed)))
     }
 
-    pub(super) fn random_key(&self, bucket: BucketId, session: &Session, now: Mono) -> Call {
-        let start = Token(fold(now.0, 0)).block();
-        let walk = walk(whole_bucket(bucket, start), Some(1), session);
+    pub(super) fn random_key(&self, bucket: PlacedBucket, session: &Session, now: Mono) -> Call {
+        let start = bucket.confine(Token(fold(now.0, 0))).block();
+        let walk = walk(whole_bucket(bucket.id(), start), Some(1), session);
         Call::walk(walk.wrapping(), self.answer(Body::AnyKey))
     }
 }

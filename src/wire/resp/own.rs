@@ -167,7 +167,7 @@ pub(super) fn conflicts(
     if limit == 0 {
         return Err(syntax_error());
     }
-    let (bucket, limit) = (arguments.bucket, limit.min(most));
+    let (bucket, limit) = (arguments.bucket.id(), limit.min(most));
     Ok((request(Op::Conflicts { bucket, cursor, limit }, session), Body::Conflicts))
 }
 

@@ -94,7 +94,7 @@ impl Planner {
         };
         call.command = CommandId::of_resp(self.last);
         call.consistency = (session.level, session.bucket);
-        call.slot = redirect::first_slot(call.requests());
+        call.slot = redirect::first_slot(call.requests(), arguments.bucket);
         call
     }
 

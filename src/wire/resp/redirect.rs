@@ -4,8 +4,9 @@
 //! `READONLY`. Nothing on a connection says for certain which kind it is, because libraries fetch
 //! the map on another one. So `MOVED` is for the connections that may act on an outdated map.
 
-use crate::api::{Fault, Op, Rejection, Reply, Request};
+use crate::api::{Fault, Op, PlacedBucket, Rejection, Reply, Request};
 use crate::causality::NodeId;
+use crate::hash::slot;
 use crate::wire::Facts;
 use crate::wire::call::Replies;
 use crate::wire::replication::Roles;
@@ -51,8 +52,8 @@ impl Redirects {
     }
 }
 
-/// The slot of the first key that these requests may write.
-pub(super) fn first_slot(requests: &[Request]) -> Option<u16> {
+/// The slot of the first key that these requests may write, as clients compute it.
+pub(super) fn first_slot(requests: &[Request], bucket: PlacedBucket) -> Option<u16> {
     let op = &requests.first()?.op;
     let key = if let Op::Conditional(command) = op {
         command.keys().next()
@@ -61,7 +62,7 @@ pub(super) fn first_slot(requests: &[Request]) -> Option<u16> {
     } else {
         op.key()
     };
-    key.map(|key| key.token.slot())
+    key.map(|key| if bucket.is_single_partition() { slot(&key.bytes) } else { key.token.slot() })
 }
 
 /// The name and address of the primary, if the reply refers the client to it.

@@ -42,7 +42,8 @@ pub(super) fn plan(
             text.map_err(|_bytes| Fault::BadRequest { text: "the query is not UTF-8".into() })?;
         search::goal(&mode, text, threshold)?
     };
-    let defaults = search::search(arguments.bucket, goal, limit, session.witnessed.as_deref())?;
+    let defaults =
+        search::search(arguments.bucket.id(), goal, limit, session.witnessed.as_deref())?;
     let mut request =
         request(Op::Search(Box::new(Search { fresh, allow_partial, ..defaults })), session);
     if let Some(level) = level {

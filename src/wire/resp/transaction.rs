@@ -69,7 +69,7 @@ impl Transactions {
         command: &Command,
         arguments: Arguments<'_>,
     ) -> Result<(), Refusal> {
-        if !command.has_handler() {
+        if !command.runs_in(arguments.bucket) {
             let what = format!("{} in a transaction", command.name.to_ascii_uppercase());
             return Err(not_supported(&what, "send it before MULTI or after EXEC").into());
         }
@@ -149,7 +149,7 @@ impl Planner {
         if self.transactions.block.is_some() {
             return self.immediate(Body::Error(String::from("ERR MULTI calls can not be nested")));
         }
-        let builder = Some(Builder::new(session.bucket));
+        let builder = Some(Builder::new(session.placed(session.bucket)));
         self.transactions.block = Some(Block { builder, commands: 0, id });
         self.immediate(Body::Done)
     }

@@ -47,7 +47,7 @@ impl Host<'_> {
             return refuse(UNKNOWN_COMMAND);
         };
         // It would work in Redis, so what the script did so far is not what its author meant.
-        if !command.has_handler() {
+        if !command.runs_in(arguments.bucket) {
             let name = command.name.to_ascii_uppercase();
             return Err(aborted(format!("{name} is not supported in a script")));
         }

@@ -1,7 +1,11 @@
-//! The routes over many keys of a bucket: batches, scans, searches and conflicts.
+//! The routes over many keys of a bucket: batches, scans, searches and conflicts; its policy.
 
 use axum::Json;
 use axum::body::Body;
+use axum::extract::Path;
+use axum::extract::rejection::PathRejection;
+use axum::http::StatusCode;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use serde_json::value::RawValue;
@@ -13,6 +17,9 @@ use crate::limits::HTTP_BUFFER_BYTES_MAX;
 use crate::server::http::buffers::BATCH_VALUES;
 use crate::server::http::caller::Caller;
 use crate::server::http::problem::Problem;
+
+/// The longest body of a policy change, in bytes.
+const POLICY_BYTES_MAX: usize = 4_096;
 
 /// Keys to write together.
 #[derive(Serialize, Deserialize, ToSchema)]
@@ -203,8 +210,24 @@ struct Bucket {
     /// `winner` or `siblings`.
     view: String,
     linearizable: bool,
+    /// Whether all its keys lie in one partition.
+    single_partition: bool,
     /// `off`, `text` or `semantic`.
     search: String,
+}
+
+/// The settings to change. The others keep their values.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct PolicyChange {
+    level: Option<Level>,
+    /// `winner` or `siblings`.
+    view: Option<String>,
+    linearizable: Option<bool>,
+    /// Whether all keys lie in one partition. It changes only while the bucket is empty.
+    single_partition: Option<bool>,
+    /// `off`, `text` or `semantic`.
+    search: Option<String>,
 }
 
 /// Write several keys: all of them, or none
@@ -266,6 +289,29 @@ pub(super) async fn conflicts(
     responses((status = 200, description = "Every bucket", body = Buckets)))]
 pub(super) async fn list(caller: Caller) -> Result<Json<Buckets>, Problem> {
     caller.run("BUCKETS", NoFields {}).await.map(Json)
+}
+
+/// Change the policy of a bucket
+#[utoipa::path(patch, path = "/v1/buckets/{bucket}", operation_id = "changeBucket", tag = "buckets",
+    security(("token" = ["admin"])), request_body = PolicyChange,
+    params(("bucket" = String, Path, description = "The bucket's name")),
+    responses((status = 204, description = "The layout has the change")))]
+pub(super) async fn change(
+    caller: Caller,
+    bucket: Result<Path<String>, PathRejection>,
+    Parameters(NoFields {}): Parameters<NoFields>,
+    body: Body,
+) -> Result<StatusCode, Problem> {
+    caller.require(Role::Admin)?;
+    let Path(bucket) = bucket.map_err(|rejection| Problem::bad_request(rejection.body_text()))?;
+    let too_large = |_| Problem::bad_request("the body is too long for a policy");
+    let body = caller.app.read_body(body, POLICY_BYTES_MAX, too_large).await?;
+    let change: PolicyChange = serde_json::from_slice(&body)
+        .map_err(|error| Problem::bad_request(format!("the body is not a policy: {error}")))?;
+    let mut fields = serde_json::json!(change);
+    fields["bucket"] = bucket.into();
+    caller.run::<IgnoredAny>("BUCKET_SET", fields).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 fn yes() -> bool {

@@ -13,7 +13,7 @@ use std::sync::{Arc, LazyLock};
 
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
-use axum::routing::{get, post};
+use axum::routing::{get, patch, post};
 use axum::{Router, middleware};
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
 use utoipa::openapi::{self, Content, Ref, ResponseBuilder};
@@ -35,6 +35,7 @@ use super::{App, guard};
         buckets::search,
         buckets::conflicts,
         buckets::list,
+        buckets::change,
         cluster::cluster,
         cluster::ring,
         cluster::access,
@@ -66,6 +67,7 @@ pub(super) fn router(app: Arc<App>) -> Router {
         .route("/v1/search", get(buckets::search))
         .route("/v1/conflicts", get(buckets::conflicts))
         .route("/v1/buckets", get(buckets::list))
+        .route("/v1/buckets/{bucket}", patch(buckets::change))
         .route("/v1/cluster", get(cluster::cluster))
         .route("/v1/ring", get(cluster::ring))
         .route("/v1/access", get(cluster::access))

@@ -159,7 +159,7 @@ fn on_a_full_disk_a_script_is_refused_only_if_it_stores_something() {
         let mut workspace = holding(Some("mine"), 0);
         workspace.no_room = Some(Fault::DiskFull);
         let transaction = Transaction {
-            bucket: key().bucket,
+            bucket: key().bucket.into(),
             statements: vec![Statement::new(["EVAL", source, "1", "k"].into_iter())],
             keys: vec![key()],
             watched: Vec::new(),
@@ -169,6 +169,8 @@ fn on_a_full_disk_a_script_is_refused_only_if_it_stores_something() {
             has_script: true,
             value_bytes_max: 1_000,
             wait: None,
+            needs_listing: false,
+            listing: None,
         };
         let reply = run_transaction(&mut workspace, &transaction, &mut None);
         (reply == Err(Stop::Aborted(Fault::DiskFull)), workspace.value(&key()).is_some())

@@ -89,6 +89,7 @@ impl<'a> Evaluation<'a> {
         corrupt: &BTreeSet<Key>,
         blocked: &mut BlockedClients,
     ) -> Result<Option<Reply>, Fault> {
+        let listing = self.snapshot.listing.take();
         if let Some(reply) = self.results.replay(job)
             && !planted(Bug::LogResultForgotten)
         {
@@ -102,11 +103,13 @@ impl<'a> Evaluation<'a> {
             }
             Task::Barrier => return Ok(Some(Reply::Count(0))),
         };
+        env.cx.view.check_command_placement(command)?;
         let is_blind = commands::is_blind(command, job.previous);
         if !is_blind && command.keys().any(|key| corrupt.contains(key)) {
             return Err(Fault::Damaged { damaged: 1 });
         }
         let mut reply = if let Command::Transaction(transaction) = command {
+            transaction.listing = listing.filter(|it| it.bucket == transaction.bucket);
             transaction.wait = registration.map(|_| Wait::default());
             let Some(reply) = self.run_transaction(env, transaction, environment) else {
                 return Ok(None);
@@ -156,6 +159,10 @@ impl<'a> Evaluation<'a> {
                 match commands::run_transaction(&mut self.workspace, transaction, environment) {
                     Ok(reply) => return Some(reply),
                     Err(Stop::Aborted(fault)) => Err(fault),
+                    Err(Stop::Unlisted) => {
+                        transaction.needs_listing = true;
+                        return None;
+                    }
                     Err(Stop::Missing(keys)) => {
                         add_missing_keys(transaction, keys, env.quorums.partitions)
                     }
@@ -178,7 +185,8 @@ impl<'a> Evaluation<'a> {
 
     /// Adds keys to the round, if this replica alone knows their values and has them in memory.
     fn read_late<T: Table>(&mut self, env: &mut Env<'_, '_, T>, keys: Vec<Key>) -> bool {
-        if !env.quorums.has_primary && !env.quorums.is_single() {
+        let is_current = env.quorums.has_primary || env.cx.view.are_single_partition(keys.iter());
+        if !is_current && !env.quorums.is_single() {
             return false;
         }
         let bytes = self.late_bytes.get_or_insert(0);

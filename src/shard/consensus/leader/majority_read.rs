@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Leader;
+use crate::api::transaction::Listing;
 use crate::causality::{Dot, Entry, NodeId, Object, merge};
 use crate::hash::Key;
 use crate::limits::REPLICA_TIMEOUT_MS;
@@ -29,6 +30,8 @@ pub(super) struct Snapshot {
     pub(super) unsettled: BTreeSet<Key>,
     /// The result of the second read, for the keys that had one.
     pub(super) later: BTreeMap<Key, Object>,
+    /// The keys of a bucket before the round, if its first request needs them.
+    pub(super) listing: Option<Arc<Listing>>,
 }
 
 /// A read in progress.

@@ -12,6 +12,7 @@ mod blocked;
 mod campaign;
 mod evaluation;
 mod handoff;
+mod listing;
 mod majority_read;
 mod replies;
 mod round;
@@ -291,6 +292,10 @@ impl Leader {
         self.lag_base = entry.head.before.seq;
         self.stage = Stage::Leading(entry, phase);
         self.send_to_all(env.now());
+    }
+
+    pub(super) fn newest_entry(&self) -> Option<&LogEntry> {
+        if let Stage::Leading(entry, _) = &self.stage { Some(entry) } else { None }
     }
 
     /// Makes the next broadcast, which is due at once, carry the entry or read to every replica.

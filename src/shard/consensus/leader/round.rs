@@ -1,13 +1,14 @@
 //! One round of the leader: read the keys of the waiting requests, evaluate them, propose an entry.
 //!
-//! A primary reads its own store, because every write goes through its log. In masterless mode
-//! plain writes bypass the log, so the leader also reads a majority. The same answers confirm its
-//! ballot.
+//! A primary reads its own store, because every write goes through its log, and so does the leader
+//! of a single-partition bucket. Elsewhere plain writes bypass the log, so the leader also reads a
+//! majority. The same answers confirm its ballot.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::evaluation::Evaluation;
+use super::listing::{Lister, Progress};
 use super::majority_read::{MajorityRead, Snapshot};
 use super::replies::{PendingReply, RoundReplies, too_slow};
 use super::{Leader, Resign, Stage, Waiter};
@@ -37,6 +38,7 @@ pub(super) struct Round {
     /// The time of the round, set when the local reads are done.
     hlc: Option<Hlc>,
     read: Option<MajorityRead>,
+    lister: Option<Lister>,
 }
 
 /// The state of the local reads.
@@ -45,7 +47,7 @@ enum Gathered {
     Requests(usize),
     Waiting,
     /// The request at this position reads too much.
-    TooLarge(usize),
+    TooLarge(usize, Fault),
     /// Another replica must lead.
     Corrupt,
 }
@@ -82,12 +84,15 @@ impl Leader {
                 Gathered::Requests(count) => {
                     self.requeue(round.waiters.split_off(count));
                     round.hlc = Some(env.cx.timestamp());
-                    round.read =
-                        (!env.quorums.has_primary).then(|| self.begin_read(env, &round.snapshot));
+                    let is_current = env.quorums.has_primary
+                        || env.cx.view.are_single_partition(round.snapshot.objects.keys());
+                    round.read = (!is_current).then(|| self.begin_read(env, &round.snapshot));
+                }
+                Gathered::Waiting if env.cx.turn_budget.is_spent(env.now()) => {
+                    self.next_sweep = self.next_sweep.min(env.now().plus_ms(1));
                 }
                 Gathered::Waiting => {}
-                Gathered::TooLarge(index) => {
-                    let fault = commands::answer_too_long();
+                Gathered::TooLarge(index, fault) => {
                     round.waiters.remove(index).caller.answer(env, Done::Refused(fault));
                     self.requeue(round.waiters);
                     return Ok(true);
@@ -142,6 +147,7 @@ impl Leader {
             round.waiters.push(waiter);
         }
         self.queued_bytes -= bytes;
+        round.lister = round.waiters.first().and_then(|first| Lister::for_task(&first.job.task));
         sometimes!("several requests shared a log entry", round.waiters.len() > 1);
         round
     }
@@ -236,6 +242,13 @@ impl Round {
 
     /// Reads the keys here. What was read stays while other records come from the disk.
     fn gather<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Gathered {
+        match self.lister.as_mut().map(|lister| lister.advance(env)) {
+            None => {}
+            Some(Progress::Done) => self.snapshot.listing = self.lister.take().map(Lister::finish),
+            Some(Progress::Waiting) => return Gathered::Waiting,
+            Some(Progress::Corrupt) => return Gathered::Corrupt,
+            Some(Progress::Refused(fault)) => return Gathered::TooLarge(0, fault),
+        }
         let (mut waiting, mut count) = (0, 0);
         for waiter in &self.waiters {
             if count > 0 && self.bytes > 4 * LOG_SLOT_BYTES {
@@ -246,7 +259,7 @@ impl Round {
                     continue;
                 }
                 if self.bytes > 2 * ANSWER_BYTES_MAX {
-                    return Gathered::TooLarge(count);
+                    return Gathered::TooLarge(count, commands::answer_too_long());
                 }
                 let object = match fetch(env, key, self.wanted.contains(key)) {
                     Fetch::Found(object) => object,

@@ -102,6 +102,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "conditional", (0, 100), |o| Slot::Byte(&mut o.log.conditional)),
     setting("random", "transactions", (0, 100), |o| Slot::Byte(&mut o.log.transactions)),
     setting("random", "racers", (0, 8), |o| Slot::Byte(&mut o.log.extras.racers)),
+    setting("random", "single_partition", ANY, |o| Slot::Flag(&mut o.log.extras.single_partition)),
     setting("random", "probers", (0, 100), |o| Slot::Byte(&mut o.log.extras.probers)),
     setting("random", "subscribers", (0, 100), |o| Slot::Byte(&mut o.log.extras.subscribers)),
     setting("random", "batches_at_one", (0, 10), |o| Slot::Byte(&mut o.hasty)),

@@ -1,0 +1,65 @@
+//! Asks every shard of every member whether it has keys of a bucket, or is about to store some.
+//!
+//! A census is a broadcast, which adds up answers and leaves out those that come late. So each
+//! shard also answers with its share of [`NODE_WEIGHT`], and the sum shows whether all have.
+
+use crate::api::transaction::{Broadcast, Notice, Scope};
+use crate::api::{Command, Op, Reply, Request};
+use crate::cluster::Layout;
+use crate::hash::{BucketId, PartitionId};
+use crate::redis::Evaluated;
+use crate::shard::consensus::Consensus;
+use crate::shard::dispatch::Operation;
+use crate::shard::message::{CallId, Message};
+use crate::shard::{Context, Seq, Table};
+
+/// What the shares of one node's shards add up to. It is more than a node can have shards.
+const NODE_WEIGHT: i64 = 1 << 16;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Census {
+    /// Whether every shard has answered, and had the layout that was asked about.
+    pub(super) is_complete: bool,
+    /// Whether a write has begun that is not stored yet.
+    pub(super) has_writes: bool,
+    pub(super) has_keys: bool,
+}
+
+impl Census {
+    pub(super) fn in_reply(reply: &Reply, layout: &Layout) -> Self {
+        let sums = Evaluated::in_reply(reply).map(|it| it.sums()).unwrap_or_default();
+        let [shares, writes, keys] = sums[..] else { return Self::default() };
+        let members = i64::try_from(layout.roles.len()).expect("the members are bounded");
+        let is_complete = shares == members * NODE_WEIGHT;
+        Self { is_complete, has_writes: writes > 0, has_keys: keys > 0 }
+    }
+}
+
+/// Starts a census of a bucket in the layout of an epoch. A `ForwardReply` brings its result.
+pub(super) fn ask<T: Table>(
+    cx: &mut Context<'_, T>,
+    call: CallId,
+    (bucket, epoch): (BucketId, u64),
+    left_ms: u32,
+) {
+    let me = cx.view.me().expect("a shard with a layout knows its node");
+    let notices = vec![Notice::Census { bucket, epoch }];
+    let command = Command::Broadcast(Broadcast { scope: Scope::Cluster, notices });
+    let request = Box::new(Request { left_ms, ..Request::new(Op::Conditional(Box::new(command))) });
+    cx.send(Seq(0), me, Message::Forward { call, partition: PartitionId(0), request });
+}
+
+/// The answer of one of a node's `shards`.
+pub(in crate::shard) fn answer<T: Table>(
+    cx: &mut Context<'_, T>,
+    (consensus, shards): (&Consensus, u16),
+    (bucket, epoch): (BucketId, u64),
+) -> [i64; 3] {
+    let share = if cx.id.0 == 0 { NODE_WEIGHT - i64::from(shards - 1) } else { 1 };
+    let has_layout = cx.view.layout().is_some_and(|layout| layout.epoch == epoch);
+    let has_entries = consensus.finish_writes_to(cx, bucket);
+    let is_batch = |it: &Operation| matches!(it, Operation::Batch(it) if it.will_write_to(bucket));
+    let has_writes = has_entries || cx.operations.iter().any(is_batch);
+    let has_keys = cx.partitions.iter().any(|it| cx.table.count(it.id(), bucket) > 0);
+    [if has_layout { share } else { 0 }, has_writes.into(), has_keys.into()]
+}

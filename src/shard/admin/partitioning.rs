@@ -1,0 +1,241 @@
+//! Sets or removes the single-partition policy of a bucket, without stranding a key.
+//!
+//! 1. A census of every shard of every member finds the bucket empty. So a bucket that is in use is
+//!    never closed.
+//! 2. The next layout closes the bucket. A shard that has it lets no new write of the bucket begin
+//!    (`ShardView::check_placement`), wherever that write was admitted.
+//! 3. A census finds that every shard has that layout, and that the writes which had begun are
+//!    stored. A second one still finds no key.
+//! 4. The next layout switches the policy and opens the bucket. A request that was decoded under
+//!    the old policy is refused from then on.
+//!
+//! Any other layout in between restarts the count of censuses. If a key appears or a member stays
+//! silent, the bucket is opened unchanged. If this node stops, repeating the command goes on.
+
+use super::census::{self, Census};
+use crate::api::search::{Definition, Step};
+use crate::api::{Fault, Reply};
+use crate::cluster::Layout;
+use crate::hash::BucketId;
+use crate::marks::sometimes;
+use crate::shard::coordinator::left_ms;
+use crate::shard::dispatch::Operation;
+use crate::shard::dispatch::operations::OperationId;
+use crate::shard::{Context, Origin, Seq, ShardView, Table};
+use crate::time::Mono;
+
+/// Time between two censuses, after one that did not succeed, in milliseconds.
+const RETRY_MS: u64 = 25;
+/// How long replicas may take to catch up with the deletes that emptied the bucket.
+const KEYS_PATIENCE_MS: u64 = 500;
+/// How long a member may take to adopt a layout and to finish its writes.
+const MEMBER_PATIENCE_MS: u64 = 3_000;
+
+#[derive(Debug)]
+pub(in crate::shard) struct PartitioningOp {
+    id: OperationId,
+    origin: Origin,
+    definition: Definition,
+    deadline: Mono,
+    /// The layout that `wait` and `confirmed` refer to.
+    epoch: u64,
+    wait: Wait,
+    /// The censuses that have succeeded in a row.
+    confirmed: u8,
+    /// The request index of the last census.
+    round: u16,
+    /// Since when censuses have failed.
+    failing_since: Option<Mono>,
+    /// The reply, once the bucket is open again.
+    refusal: Option<Fault>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Wait {
+    Nothing,
+    /// The time for the next census.
+    Until(Mono),
+    Census,
+    Layout,
+}
+
+/// What to do next.
+enum Next {
+    Census,
+    Propose(Option<Step>),
+    Answer(Reply),
+}
+
+impl PartitioningOp {
+    pub(super) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
+        origin: Origin,
+        definition: Definition,
+        left_ms: u32,
+    ) -> Result<(), Fault> {
+        let (epoch, id) = (cx.view.require_layout()?.epoch, cx.operations.open());
+        let operation = Box::new(Self {
+            id,
+            origin,
+            definition,
+            deadline: cx.now.mono.plus_ms(left_ms.into()),
+            epoch,
+            wait: Wait::Nothing,
+            confirmed: 0,
+            round: 0,
+            failing_since: None,
+            refusal: None,
+        });
+        let operation = operation.advance(cx);
+        cx.wait(id, operation.map(Operation::Partitioning));
+        Ok(())
+    }
+
+    pub(in crate::shard) fn wake(&self) -> Mono {
+        if let Wait::Until(at) = self.wait { at.min(self.deadline) } else { self.deadline }
+    }
+
+    /// Takes the next step, unless it waits for something in the current layout.
+    pub(in crate::shard) fn advance<T: Table>(
+        mut self: Box<Self>,
+        cx: &mut Context<'_, T>,
+    ) -> Option<Box<Self>> {
+        let Some(layout) = cx.view.layout() else { return Some(self) };
+        if layout.epoch != self.epoch {
+            (self.epoch, self.wait) = (layout.epoch, Wait::Nothing);
+            (self.confirmed, self.failing_since) = (0, None);
+        }
+        if self.wait != Wait::Nothing {
+            return Some(self);
+        }
+        let left_ms = left_ms(cx.now.mono, self.deadline);
+        match self.next(layout) {
+            Next::Census => {
+                (self.round, self.wait) = (self.round.wrapping_add(1), Wait::Census);
+                let call = cx.operations.call(self.id, self.round.into());
+                census::ask(cx, call, (self.bucket(), self.epoch), left_ms);
+            }
+            Next::Propose(step) => self.propose(cx, step, left_ms),
+            Next::Answer(reply) => {
+                cx.answer(self.origin, Seq(0), reply);
+                return None;
+            }
+        }
+        Some(self)
+    }
+
+    fn next(&mut self, layout: &Layout) -> Next {
+        let (epoch, moves_keys) = (layout.epoch, layout.moves_keys(&self.definition));
+        let is_closed = layout.extension.partitioning.closed.contains(&self.bucket());
+        // The other settings are checked first, and change together with this one.
+        let mut trial = layout.clone();
+        trial.extension.partitioning.closed.insert(self.bucket());
+        let step = Some(Step::Switch { epoch });
+        let changes = trial.define(&Definition { step, ..self.definition.clone() });
+        self.refusal = self.refusal.take().or(changes.clone().err());
+        if is_closed && (self.refusal.is_some() || !moves_keys) {
+            return Next::Propose(Some(Step::Reopen));
+        }
+        if let Some(fault) = self.refusal.take() {
+            return Next::Answer(Reply::Fault(fault));
+        }
+        match (moves_keys, is_closed, self.confirmed) {
+            (false, ..) if changes == Ok(true) => Next::Propose(None),
+            // The reply to a change waits until all nodes decode requests by the new policy.
+            (false, _, 0) if self.round > 0 => Next::Census,
+            (false, ..) => Next::Answer(Reply::Defined { epoch }),
+            (true, false, 0) | (true, true, 0..=1) => Next::Census,
+            (true, false, _) => Next::Propose(Some(Step::Close { epoch })),
+            (true, true, _) => Next::Propose(step),
+        }
+    }
+
+    pub(in crate::shard) fn on_census<T: Table>(
+        mut self: Box<Self>,
+        cx: &mut Context<'_, T>,
+        index: usize,
+        reply: &Reply,
+    ) -> Option<Box<Self>> {
+        let is_awaited = self.wait == Wait::Census && index == usize::from(self.round);
+        let Some(layout) = cx.view.layout().filter(|_| is_awaited) else { return Some(self) };
+        let (census, now) = (Census::in_reply(reply, layout), cx.now.mono);
+        let moves_keys = layout.moves_keys(&self.definition);
+        let is_closed = layout.extension.partitioning.closed.contains(&self.bucket());
+        let has_keys = moves_keys && census.has_keys;
+        let is_unsettled = !census.is_complete || is_closed && census.has_writes;
+        self.wait = Wait::Nothing;
+        if !has_keys && !is_unsettled {
+            (self.confirmed, self.failing_since) = (self.confirmed + 1, None);
+            return self.advance(cx);
+        }
+        self.confirmed = 0;
+        let patience_ms = if has_keys { KEYS_PATIENCE_MS } else { MEMBER_PATIENCE_MS };
+        if now.ms_since(*self.failing_since.get_or_insert(now)) < patience_ms {
+            self.wait = Wait::Until(now.plus_ms(RETRY_MS));
+        } else if has_keys {
+            self.refusal = Some(self.not_empty());
+        } else if moves_keys {
+            self.refusal = Some(unconfirmed(cx.view, layout));
+        } else {
+            // The change is made. A node that lags refuses requests until it has the layout.
+            self.confirmed = 1;
+        }
+        self.advance(cx)
+    }
+
+    pub(in crate::shard) fn on_timer<T: Table>(
+        mut self: Box<Self>,
+        cx: &mut Context<'_, T>,
+    ) -> Option<Box<Self>> {
+        if cx.now.mono < self.deadline {
+            self.wait = Wait::Nothing;
+            return self.advance(cx);
+        }
+        self.propose(cx, Some(Step::Reopen), crate::limits::CHANGE_TIMEOUT_MS);
+        let detail = String::from(
+            "the nodes did not agree in time; repeat the command, because the bucket may refuse \
+             requests until it has ended",
+        );
+        let request_id = cx.new_request_id();
+        cx.fail(self.origin, Fault::OutcomeUnknown { request_id, detail });
+        None
+    }
+
+    fn propose<T: Table>(&mut self, cx: &mut Context<'_, T>, step: Option<Step>, left_ms: u32) {
+        sometimes!("a bucket changed its partitioning", matches!(step, Some(Step::Switch { .. })));
+        let definition = Definition { step, ..self.definition.clone() };
+        cx.partitions.feed.definitions.push((definition, left_ms));
+        self.wait = Wait::Layout;
+    }
+
+    fn bucket(&self) -> BucketId {
+        BucketId::named(&self.definition.bucket.name)
+    }
+
+    fn not_empty(&self) -> Fault {
+        let text = format!(
+            "bucket {} is not empty, and single-partition can be set or removed only while it is; \
+             export its keys and delete them (FLUSHDB), or use another bucket",
+            self.definition.bucket.name
+        );
+        Fault::BadBucket { text }
+    }
+}
+
+/// The refusal when some member has not confirmed a census.
+fn unconfirmed(view: &ShardView, layout: &Layout) -> Fault {
+    let silent = layout.roles.keys().filter(|&&node| !view.is_me(node) && !view.reaches(node));
+    let names: Vec<String> = silent.map(|&node| view.name(node)).collect();
+    let problem = if names.is_empty() {
+        String::from("one was too slow")
+    } else {
+        format!("{} cannot be reached", names.join(", "))
+    };
+    let detail = format!(
+        "every node must confirm that the bucket is empty, and {problem}; nothing was changed; \
+         retry when all nodes are up"
+    );
+    let needed = u8::try_from(layout.roles.len()).unwrap_or(u8::MAX);
+    let missing = u8::try_from(names.len().max(1)).unwrap_or(u8::MAX);
+    Fault::Unavailable { needed, answered: needed.saturating_sub(missing), detail }
+}

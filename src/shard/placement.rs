@@ -1,0 +1,78 @@
+//! Refuses requests whose keys were placed by another single-partition policy than the current one,
+//! and those for a bucket whose policy is changing (`admin/partitioning.rs`).
+//!
+//! The coordinator checks every request. Whoever gives a write its dot checks it again, because the
+//! coordinator may not have had the newest layout.
+
+use super::ShardView;
+use crate::api::{Command, Fault, Op, PlacedBucket};
+use crate::cluster::Layout;
+use crate::hash::{BucketId, Key};
+
+impl ShardView {
+    #[inline]
+    pub(super) fn check_placement(&self, op: &Op) -> Result<(), Fault> {
+        let Some(layout) = self.layout_with_changes() else { return Ok(()) };
+        if let Op::Conditional(command) = op {
+            return self.check_command_placement(command);
+        }
+        let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
+        let mut keys = op.key().into_iter().chain(items.iter().map(|item| &item.key));
+        keys.try_for_each(|key| check(layout, key.bucket, |it| it.has_placed(key)))
+    }
+
+    pub(super) fn check_command_placement(&self, command: &Command) -> Result<(), Fault> {
+        let Some(layout) = self.layout_with_changes() else { return Ok(()) };
+        if let Command::Transaction(transaction) = command {
+            check(layout, transaction.bucket.id(), |it| it == transaction.bucket)?;
+        }
+        command.keys().try_for_each(|key| check(layout, key.bucket, |it| it.has_placed(key)))
+    }
+
+    /// Whether a key lies where the current policy of its bucket does not look for it.
+    pub(super) fn is_misplaced(&self, key: &Key) -> bool {
+        self.layout().is_some_and(|layout| {
+            layout.extension.partitioning.changed.contains(&key.bucket)
+                && !layout.placed(key.bucket).has_placed(key)
+        })
+    }
+
+    /// Whether only the log has ever written these keys, so that its leader's copies are current.
+    pub(super) fn are_single_partition<'a>(&self, mut keys: impl Iterator<Item = &'a Key>) -> bool {
+        let is_single =
+            |key: &Key| self.layout().is_some_and(|it| it.is_single_partition(key.bucket));
+        keys.next().is_some_and(is_single) && keys.all(is_single)
+    }
+
+    /// The numbers of the partitions that may have keys of a bucket.
+    pub(super) fn partitions_of(&self, bucket: BucketId) -> std::ops::Range<u32> {
+        let Some(layout) = self.layout() else { return 0..0 };
+        if !layout.is_single_partition(bucket) {
+            return 0..layout.partitions.into();
+        }
+        let token = layout.placed(bucket).confine(crate::hash::Token(0));
+        let number = u32::from(token.partition(layout.partitions).0);
+        number..number + 1
+    }
+
+    fn layout_with_changes(&self) -> Option<&Layout> {
+        self.layout().filter(|layout| !layout.extension.partitioning.changed.is_empty())
+    }
+}
+
+fn check(
+    layout: &Layout,
+    bucket: BucketId,
+    agrees: impl FnOnce(PlacedBucket) -> bool,
+) -> Result<(), Fault> {
+    let partitioning = &layout.extension.partitioning;
+    let detail = if partitioning.closed.contains(&bucket) {
+        "the bucket's single-partition policy is changing; nothing was applied; retry shortly, and \
+         if this lasts, repeat the `peerage bucket set` command"
+    } else if partitioning.changed.contains(&bucket) && !agrees(layout.placed(bucket)) {
+        "the bucket's single-partition policy has just changed; nothing was applied; retry"
+    } else {
+        return Ok(());
+    };
+    Err(Fault::Unavailable { needed: 1, answered: 0, detail: detail.to_owned() })
+}
