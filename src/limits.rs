@@ -283,6 +283,12 @@ pub const EXPIRED_RECORDS_MAX: usize = 256;
 pub const LOG_SLOT_REQUESTS_MAX: usize = 1_024;
 /// Bytes of keys and values after which an entry takes no further request.
 pub const LOG_SLOT_BYTES: usize = 1024 * 1024;
+/// Bytes at which a page of a collection is split. A collection of up to two pages is one value.
+pub(crate) const COLLECTION_PAGE_BYTES: usize = 2 * 1024;
+/// Bytes of a collection that a read shows whole, where no command can ask for a range of it.
+pub(crate) const WHOLE_COLLECTION_BYTES_MAX: usize = ANSWER_BYTES_MAX / 2;
+/// Time in which the leader of a partition must answer a read of pages, in milliseconds.
+pub(crate) const PAGE_READ_TIMEOUT_MS: u32 = 5_000;
 /// Requests that wait at the leader of one consensus log. More are refused with `overloaded`.
 pub const LOG_QUEUE_REQUESTS_MAX: usize = 65_536;
 /// Bytes of those requests.

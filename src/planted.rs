@@ -250,6 +250,10 @@ bugs! {
     LogWriteTakesOwnTimestamp = "log-write-takes-own-timestamp",
     /// The leader of a log trusts answers that were given at different moments. K1.
     LogReadsOnce = "log-reads-once",
+    /// RENAME does not tell the directory of pages, so the collector takes them for garbage. G1.
+    RenameKeepsPageOwner = "rename-keeps-page-owner",
+    /// The collector of pages deletes no leaves. G2.
+    CollectorSkipsLeaves = "collector-skips-leaves",
     /// A key that a script did not declare is taken to be absent. M1.
     ScriptKeyNotRead = "script-key-not-read",
     /// A value from the log reappears when the plain write that hid it expires. K1.

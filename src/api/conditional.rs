@@ -123,6 +123,12 @@ pub enum Command {
     Transaction(Transaction),
     /// Notices for many shards, such as published messages. They use no log.
     Broadcast(Broadcast),
+    /// Like `Get`, but with the members of a large collection in place of its head. It needs
+    /// feature level 3, as such a collection does.
+    GetContents {
+        /// The key.
+        key: Key,
+    },
 }
 
 /// What must be true of a key for a write to take effect. An expired value counts as absent.
@@ -233,7 +239,8 @@ impl Command {
             | Self::IncrementFloat { key, .. }
             | Self::Append { key, .. }
             | Self::Expire { key, .. }
-            | Self::Get { key } => Some(key),
+            | Self::Get { key }
+            | Self::GetContents { key } => Some(key),
             Self::GetMany { .. }
             | Self::SetMany { .. }
             | Self::DeleteMany { .. }
@@ -274,6 +281,7 @@ impl Command {
             | Self::IncrementFloat { .. }
             | Self::Expire { .. }
             | Self::Get { .. }
+            | Self::GetContents { .. }
             | Self::GetMany { .. }
             | Self::SetMany { .. }
             | Self::DeleteMany { .. }
@@ -302,7 +310,7 @@ impl Command {
         if let Self::Broadcast(broadcast) = self {
             return broadcast.changes_scripts();
         }
-        !matches!(self, Self::Get { .. } | Self::GetMany { .. })
+        !matches!(self, Self::Get { .. } | Self::GetMany { .. } | Self::GetContents { .. })
     }
 
     fn items(&self) -> &[Item] {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::collection::Kind;
 use super::{Denial, Rejection, RequestId};
 use crate::limits;
 
@@ -231,6 +232,16 @@ fn advice(id: RequestId) -> &'static str {
 }
 
 impl Fault {
+    /// The refusal to show collections of so many bytes in one answer.
+    pub(crate) fn collection_too_large(kind: Kind, bytes: usize) -> Self {
+        let (name, command) = (kind.name(), kind.ranged_command());
+        let text = format!(
+            "a {name} is too large to be shown whole: the answer would have {bytes} bytes; read it \
+             in parts with {command}, or with `peerage export`"
+        );
+        Self::BadRequest { text }
+    }
+
     /// The stable code of this fault; part of every protocol.
     pub fn code(&self) -> &'static str {
         match self {

@@ -91,7 +91,7 @@ pub(crate) fn parts(transaction: &Transaction, partitions: u16) -> Result<Vec<Pa
 
 /// The result of a blocking command that has found nothing. In its next attempt each `$` is the
 /// last id that the stream has now.
-pub(super) fn blocked(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Value {
+pub(super) fn blocked(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Value {
     let mut words: Vec<_> = arguments.bytes_from(0).collect();
     let request = arguments.is(0, "xread").then(|| ReadRequest::parse(arguments).ok()).flatten();
     for (key, id) in request.into_iter().flat_map(|request| request.keys.zip(request.ids)) {

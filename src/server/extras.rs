@@ -27,6 +27,8 @@ pub(crate) struct Extras {
     /// The host names that HTTP requests may use besides the advertised one.
     pub(crate) http_hosts: Vec<String>,
     pub(crate) tls: TlsOptions,
+    /// The size of the pages of collections, if it is not the usual one.
+    pub(crate) page_bytes: Option<usize>,
 }
 
 impl Default for Extras {
@@ -43,6 +45,7 @@ impl Default for Extras {
             http_port: None,
             http_hosts: Vec::new(),
             tls: TlsOptions::default(),
+            page_bytes: None,
         }
     }
 }

@@ -353,6 +353,7 @@ impl Node {
             let config = ShardConfig { shard, shards, seed, sync, recovered, hint_bytes };
             let mut core = Shard::new(config);
             core.set_redirect(extras.redirect);
+            core.set_page_bytes(extras.page_bytes);
             core.set_awaits_bootstrap(!extras.cluster.peer_names.is_empty());
             let worker = Worker::new(core, store);
             self.spawn(&format!("shard-{index}"), move |shared| {

@@ -49,7 +49,7 @@ use serde::{Deserialize, Serialize};
 
 pub use batch::log::BATCH_LOG_BUCKET;
 pub use consensus::Envelope;
-pub(crate) use consensus::{ACCEPTOR_BUCKET, AcceptedEntry, RESULT_BUCKET};
+pub(crate) use consensus::{ACCEPTOR_BUCKET, AcceptedEntry, PAGE_BUCKET, RESULT_BUCKET};
 pub use dedup::requests::REFUSED_BUCKET;
 pub use hints::{HINT_BUCKET, HintBytes, HintsHeld, hinted};
 pub(crate) use memory::{MemoryBudget, MemoryUse};
@@ -436,6 +436,11 @@ impl Shard {
     /// Takes what the control plane has read of the other members' clocks (`write/clock.rs`).
     pub(crate) fn report_clocks(&mut self, range: ClockRange) {
         self.shared.clocks.write.report(range);
+    }
+
+    /// Sets the size of the pages of collections, so that small collections have deep trees.
+    pub(crate) fn set_page_bytes(&mut self, bytes: Option<usize>) {
+        self.features.consensus.page_bytes = bytes;
     }
 
     /// Makes a secondary refuse writes with the name of the primary, instead of forwarding them.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::application::Driver;
 use super::clients::{Clients, SCENARIO, scans};
 use super::faults::Planner;
-use super::oracle::{GroundTruth, Violation, converged, liveness, quorums};
+use super::oracle::{GroundTruth, Violation, converged, liveness, pages, quorums};
 use super::scenario::{Action, Answered, Expectation, Scenario, Step};
 use super::trace::Trace;
 use super::world::{POLL_US, Place, Process, SETTLING_US, SimEvent, Tally, World};
@@ -244,6 +244,7 @@ fn check_final_state(world: &mut World) {
     world.run_until(world.env.now_us + STRAGGLERS_US);
     converged::check_converged(world);
     check_expected_values(world);
+    pages::await_collection(world);
     scans::check_at_rest(world);
     search::search_at_rest(world);
 }

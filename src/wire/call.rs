@@ -10,6 +10,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::flush::Flush;
+use super::pages::{Evaluation, PageReads, Shown};
 use super::stats::CommandId;
 use super::witness::{self, Asked};
 use super::{ClientsCall, ControlCall, json, resp};
@@ -26,7 +27,8 @@ use crate::limits::{
 };
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::redis::{Evaluated, Value, eval};
+use crate::redis::eval::{self, Stop};
+use crate::redis::{Evaluated, Value, aborted};
 use crate::time::{Mono, Now};
 
 /// One client command, from decoding until its answer is encoded.
@@ -95,6 +97,8 @@ enum Work {
     Many(Box<Many>),
     Walk(Box<Walk>),
     Flush(Box<Flush>),
+    /// Its reads have found paged collections.
+    Pages(Box<PageReads>),
 }
 
 /// The state of a call with one request.
@@ -118,6 +122,8 @@ struct Many {
     is_snapshot: bool,
     /// The transaction that is to run on its reads.
     transaction: Option<Transaction>,
+    /// The size of the ring, once that is known.
+    partitions: u16,
 }
 
 /// A multi-page scan, which runs until the ring ends or enough keys are found.
@@ -173,9 +179,7 @@ impl Call {
     pub(super) fn many(requests: Vec<Request>, answer: Answer) -> Self {
         let missing = requests.len();
         let (asked, replies) = (witness::asked(&requests), requests.iter().map(|_| None).collect());
-        let requests = requests.into_iter();
-        let (is_snapshot, transaction) = (false, None);
-        let many = Many { requests, sent: 0, replies, missing, bytes: 0, is_snapshot, transaction };
+        let many = Many::new(requests, replies, missing);
         Self::new(Work::Many(Box::new(many)), answer, asked)
     }
 
@@ -199,9 +203,13 @@ impl Call {
         call
     }
 
-    /// Takes the transaction that is to run on its replies.
-    pub(super) fn take_transaction(&mut self) -> Option<Transaction> {
-        if let Work::Many(many) = &mut self.work { many.transaction.take() } else { None }
+    /// Takes what is left to do of its transaction, if it has one that only reads.
+    pub(super) fn take_evaluation(&mut self) -> Option<Evaluation> {
+        match &mut self.work {
+            Work::Many(many) => many.transaction.take().map(Evaluation::Here),
+            Work::Pages(reads) => reads.evaluation.take(),
+            Work::None | Work::One(_) | Work::Walk(_) | Work::Flush(_) => None,
+        }
     }
 
     /// Makes it repeat its request for as long as the reply says that the command is blocked.
@@ -234,7 +242,8 @@ impl Call {
 
     /// Makes its requests one atomic request, where the layout allows that and asks for it.
     pub(super) fn fit_to(&mut self, layout: &Layout) {
-        let Work::Many(many) = &self.work else { return };
+        let Work::Many(many) = &mut self.work else { return };
+        many.partitions = layout.partitions;
         let has_primary = layout.mode() == Mode::PrimarySecondary;
         let keys = many.requests.as_slice().iter().filter_map(|request| request.op.key());
         let has_one_log =
@@ -283,9 +292,11 @@ impl Call {
         let requests = match &mut self.work {
             Work::One(One::Asks(request)) => std::slice::from_mut(&mut **request),
             Work::Many(many) => many.requests.as_mut_slice(),
-            Work::None | Work::One(One::Waits | One::Has(_)) | Work::Walk(_) | Work::Flush(_) => {
-                &mut []
-            }
+            Work::None
+            | Work::One(One::Waits | One::Has(_))
+            | Work::Walk(_)
+            | Work::Flush(_)
+            | Work::Pages(_) => &mut [],
         };
         for request in requests.iter_mut().filter(|request| request.op.is_write()) {
             (request.request_id, request.attempt) = (Some(id), attempt);
@@ -320,6 +331,7 @@ impl Call {
             Work::Walk(walk) if walk.in_flight || walk.done => &[],
             Work::Walk(walk) => std::slice::from_ref(&walk.template),
             Work::Flush(flush) => flush.requests(),
+            Work::Pages(reads) => reads.requests.as_slice(),
         }
     }
 
@@ -345,6 +357,7 @@ impl Call {
             }
             Work::Walk(walk) => walk.next_request().map(|request| (0, Box::new(request))),
             Work::Flush(flush) => flush.next_request().map(|request| (0, Box::new(request))),
+            Work::Pages(reads) => reads.next_request(),
         }
     }
 
@@ -364,7 +377,43 @@ impl Call {
             }
             filtered_bytes = before - reply_bytes(&given);
         }
-        filtered_bytes + self.keep(slot, given)
+        let dropped_bytes = filtered_bytes + self.keep(slot, given);
+        self.read_pages();
+        dropped_bytes
+    }
+
+    /// Goes on to the leaders, if all replies are there and its answer needs more than heads.
+    fn read_pages(&mut self) {
+        let shown = self.answer.shown();
+        let has_head = match &self.work {
+            Work::One(One::Has(reply)) => shown.is_some_and(|shown| shown.finds_head(reply)),
+            Work::Many(many) if many.missing == 0 => {
+                let read =
+                    many.transaction.as_ref().map(|_| Shown { keys: &[], has_losers: false });
+                let mut replies = many.replies.iter().flatten();
+                read.or(shown).is_some_and(|shown| replies.any(|reply| shown.finds_head(reply)))
+            }
+            Work::None
+            | Work::One(_)
+            | Work::Many(_)
+            | Work::Walk(_)
+            | Work::Flush(_)
+            | Work::Pages(_) => false,
+        };
+        if !has_head {
+            return;
+        }
+        let mut work = std::mem::replace(&mut self.work, Work::None);
+        let (transaction, partitions) = if let Work::Many(many) = &mut work {
+            (many.transaction.take(), many.partitions)
+        } else {
+            (None, 1)
+        };
+        let replies = work.into_replies();
+        self.work = Work::Pages(Box::new(match (transaction, shown) {
+            (Some(transaction), _) => PageReads::of_transaction(replies, transaction, partitions),
+            (None, shown) => PageReads::of_values(replies, shown.expect("it shows a head")),
+        }));
     }
 
     /// Keeps a reply. Returns how many of its bytes are dropped.
@@ -393,6 +442,10 @@ impl Call {
                 flush.on_reply(*given);
                 bytes
             }
+            Work::Pages(reads) => {
+                reads.on_reply(slot, *given);
+                0
+            }
         }
     }
 
@@ -404,6 +457,7 @@ impl Call {
             Work::Many(many) => many.missing == 0,
             Work::Walk(walk) => walk.done,
             Work::Flush(flush) => flush.is_idle(),
+            Work::Pages(reads) => reads.missing == 0,
         }
     }
 
@@ -438,18 +492,35 @@ impl Call {
     }
 
     pub(super) fn into_parts(self) -> (Replies, Answer) {
-        let replies = match self.work {
-            Work::None => Replies::None,
-            Work::One(One::Has(reply)) => Replies::One(reply),
-            Work::One(One::Asks(_) | One::Waits) => panic!("a ready call has its reply"),
-            Work::Many(many) => Replies::Many(many.into_replies()),
-            Work::Walk(walk) => {
+        (self.work.into_replies(), self.answer)
+    }
+}
+
+impl Work {
+    fn into_replies(self) -> Replies {
+        match self {
+            Self::None => Replies::None,
+            Self::One(One::Has(reply)) => Replies::One(reply),
+            Self::One(One::Asks(_) | One::Waits) => panic!("a ready call has its reply"),
+            Self::Many(many) => Replies::Many(many.into_replies()),
+            Self::Walk(walk) => {
                 assert!(walk.done, "a ready walk is done");
                 Replies::Walked(Box::new(walk.walked))
             }
-            Work::Flush(flush) => Replies::Walked(Box::new(flush.into_walked())),
-        };
-        (replies, self.answer)
+            Self::Flush(flush) => Replies::Walked(Box::new(flush.into_walked())),
+            Self::Pages(reads) => reads.replies,
+        }
+    }
+}
+
+impl Answer {
+    /// The values that it shows whatever their type is.
+    fn shown(&self) -> Option<Shown<'_>> {
+        match self {
+            Self::Silence => None,
+            Self::Json(answer) => answer.shown(),
+            Self::Resp(answer) => answer.shown(),
+        }
     }
 }
 
@@ -509,16 +580,33 @@ impl Replies {
     }
 
     /// Runs a transaction on the reads of its keys, unless one of them has failed.
-    pub(super) fn evaluate(self, transaction: &Transaction, now: Now) -> Self {
-        let Self::Many(replies) = self else { return self };
-        let mut reads = SmallVec::<[&Read; 1]>::new();
-        for reply in &replies {
-            let Reply::Read(read) = reply else { return Self::One(Box::new(reply.clone())) };
-            reads.push(read);
-        }
-        match eval::run_on_reads(transaction, &reads, now) {
-            Ok(value) => Self::Evaluated(Box::new(value)),
-            Err(fault) => Self::One(Box::new(Reply::Fault(fault))),
+    pub(super) fn evaluate(self, evaluation: Evaluation, now: Now) -> Self {
+        let transaction = match evaluation {
+            Evaluation::Here(transaction) => transaction,
+            Evaluation::Done(reply) => return Self::One(Box::new(reply)),
+        };
+        let fault = match self.reads().map(|reads| eval::run_on_reads(&transaction, &reads, now)) {
+            Ok(Ok(value)) => return Self::Evaluated(Box::new(value)),
+            Ok(Err(Stop::Aborted(fault))) => fault,
+            Ok(Err(Stop::Cold | Stop::Missing(_) | Stop::Unlisted)) => {
+                aborted(String::from("a key expired while the others were read; retry"))
+            }
+            Err(reply) => return Self::One(Box::new(reply.clone())),
+        };
+        Self::One(Box::new(Reply::Fault(fault)))
+    }
+
+    /// The reads in its replies, or else the first other reply.
+    pub(super) fn reads(&self) -> Result<SmallVec<[&Read; 1]>, &Reply> {
+        let replies = self.as_slice().iter();
+        replies.map(|it| if let Reply::Read(read) = it { Ok(read) } else { Err(it) }).collect()
+    }
+
+    pub(super) fn as_mut_slice(&mut self) -> &mut [Reply] {
+        match self {
+            Self::One(reply) => std::slice::from_mut(reply),
+            Self::Many(replies) => replies,
+            Self::None | Self::Evaluated(_) | Self::Walked(_) => &mut [],
         }
     }
 }
@@ -552,6 +640,20 @@ fn hide_expired(reply: &mut Reply, unix_ms: u64) {
 }
 
 impl Many {
+    fn new(requests: Vec<Request>, replies: Vec<Option<Reply>>, missing: usize) -> Self {
+        let (requests, is_snapshot, transaction) = (requests.into_iter(), false, None);
+        Self {
+            requests,
+            sent: 0,
+            replies,
+            missing,
+            bytes: 0,
+            is_snapshot,
+            transaction,
+            partitions: 1,
+        }
+    }
+
     /// Whether its reads must see one instant if their keys share a partition.
     fn is_isolated(&self) -> bool {
         self.transaction.as_ref().is_some_and(|transaction| transaction.is_block)
@@ -565,17 +667,8 @@ impl Many {
             return Err(reply);
         }
         let get = Request::new(Op::Get { key: explained.key.clone() });
-        let requests = vec![Request { level: Level::One, ..get }].into_iter();
-        let (replies, is_snapshot, transaction) = (vec![Some(*reply), None], false, None);
-        Ok(Box::new(Self {
-            requests,
-            sent: 1,
-            replies,
-            missing: 1,
-            bytes: 0,
-            is_snapshot,
-            transaction,
-        }))
+        let requests = vec![Request { level: Level::One, ..get }];
+        Ok(Box::new(Self { sent: 1, ..Self::new(requests, vec![Some(*reply), None], 1) }))
     }
 
     fn on_reply(&mut self, slot: u32, reply: Reply) -> usize {

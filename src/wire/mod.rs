@@ -26,6 +26,7 @@ mod gauges;
 mod health;
 mod json;
 
+mod pages;
 pub mod peer;
 mod pipeline;
 mod replication;
@@ -292,7 +293,7 @@ impl Connection {
             clients.run_alone(&self.describe(facts.connection, facts.now.mono, facts.now.mono));
         }
         let consistency = call.consistency;
-        let (asked, transaction, slot) = (call.take_asked(), call.take_transaction(), call.slot);
+        let (asked, evaluation, slot) = (call.take_asked(), call.take_evaluation(), call.slot);
         let (mut replies, mut answer) = call.into_parts();
         if let (Some(asked), Some(layout)) = (asked, &facts.view.layout) {
             let session = match &mut answer {
@@ -315,8 +316,8 @@ impl Connection {
         if let Some(counters) = &self.counters {
             counters.count_reads(replies.hits_and_misses());
         }
-        if let Some(transaction) = transaction {
-            replies = replies.evaluate(&transaction, facts.now);
+        if let Some(evaluation) = evaluation {
+            replies = replies.evaluate(evaluation, facts.now);
         }
         match answer {
             Answer::Silence => {}

@@ -362,7 +362,7 @@ impl Generator {
 /// commands since MULTI.
 pub(crate) fn agrees(command: &Command, queued: &[Command], ours: &Value, redis: &Value) -> bool {
     let name = command[0].as_str();
-    let has_pairs = matches!(name, "HGETALL" | "HSCAN")
+    let has_pairs = matches!(name, "HGETALL" | "HSCAN" | "ZSCAN")
         || command.iter().any(|word| word == "WITHVALUES" || word == "WITHSCORES");
     let sorted = |items: &[Value]| {
         let chunks = items.chunks(if has_pairs { 2 } else { 1 });
@@ -393,7 +393,7 @@ pub(crate) fn agrees(command: &Command, queued: &[Command], ours: &Value, redis:
             Value::Array(ours),
             Value::Array(redis),
         ) => sorted(ours) == sorted(redis),
-        ("SCAN" | "HSCAN" | "SSCAN", Value::Array(ours), Value::Array(redis)) => {
+        ("SCAN" | "HSCAN" | "SSCAN" | "ZSCAN", Value::Array(ours), Value::Array(redis)) => {
             ours[0] == redis[0] && sorted(ours[1].array()) == sorted(redis[1].array())
         }
         ("XINFO" | "XPENDING", ..) => streams::agrees(name, ours, redis),

@@ -54,6 +54,11 @@ fn a_primary_and_two_secondaries_answer_as_redis_does() {
     compare(|| Node::cluster(3, &["--mode", "primary-secondary", "--shards", "2"]));
 }
 
+#[test]
+fn collections_with_a_page_for_each_element_answer_as_in_redis() {
+    compare(|| Node::cluster(3, &["--collection-page-bytes", "1", "--partitions", "4"]));
+}
+
 fn compare(start: impl FnOnce() -> Vec<Node>) {
     let Some(reference) = Reference::start() else { return };
     let nodes = start();

@@ -14,6 +14,7 @@ mod commands;
 mod common;
 mod differential;
 mod generated;
+mod paged;
 mod pubsub;
 mod reference;
 mod scripts;

@@ -205,7 +205,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("indicatif", &["cli"]),
     ("itoa", &["wire"]),
     ("libc", &["server"]),
-    ("postcard", &["redis", "cluster", "shard", "store", "wire"]),
+    ("postcard", &["api", "redis", "cluster", "shard", "store", "wire"]),
     ("proptest", &[]),
     ("rand", &["redis", "cluster", "shard", "store", "turn", SHELLS]),
     ("ring", &["redis", "cluster", "server", "cli"]),
@@ -230,7 +230,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ),
     ("serde_json", &["redis", "wire", SHELLS]),
     ("sha2", &["hash", "causality", "cluster", "shard", "store", "wire", SHELLS]),
-    ("smallvec", &["turn", "causality", "cluster", "shard", "store", "wire"]),
+    ("smallvec", &["turn", "causality", "api", "cluster", "shard", "store", "wire"]),
     ("socket2", &["server"]),
     ("tempfile", &[]),
     (

@@ -1,11 +1,13 @@
 //! Collections: how they are stored, and how they are shown outside the Redis protocol.
 //!
-//! A collection is one value, whose entry has the tag of its [`Kind`]. Only the log of a partition
-//! writes one, so it needs no merge rule. The payload of a hash or set lists the members in
-//! ascending order, each as a varint length and its bytes; in a hash the field's value follows in
-//! the same form. The other kinds are made of `Trees`.
+//! The entry of a collection has the tag of its [`Kind`]. Only the log of a partition writes one,
+//! so it needs no merge rule. A small collection is inline. The payload of a hash or set then lists
+//! the members in ascending order, each as a varint length and its bytes; in a hash the field's
+//! value follows in the same form. The other kinds are made of `Trees`. The payload of a large
+//! collection is the head of its pages, and a read that shows it puts the inline form in its place.
 
 pub(crate) mod list;
+pub(crate) mod paged;
 mod score;
 pub(crate) mod sorted_set;
 pub(crate) mod stream;
@@ -13,9 +15,10 @@ mod trees;
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 
+use paged::Head;
 pub(crate) use score::Score;
 pub(crate) use trees::{Pair, Tree, Trees};
 
@@ -38,15 +41,6 @@ pub enum Kind {
     SortedSet,
     /// Entries with ascending ids, and the state of their consumer groups.
     Stream,
-}
-
-/// A hash or a set in memory. The members of a set have empty values.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Collection {
-    kind: Kind,
-    members: BTreeMap<Bytes, Bytes>,
-    /// The length of its payload.
-    bytes: usize,
 }
 
 impl Kind {
@@ -90,6 +84,18 @@ impl Kind {
         }
     }
 
+    /// The Redis command that reads a part of such a value.
+    pub(crate) fn ranged_command(self) -> &'static str {
+        match self {
+            Self::String => "GETRANGE",
+            Self::Hash => "HSCAN",
+            Self::Set => "SSCAN",
+            Self::List => "LRANGE and a short range",
+            Self::SortedSet => "ZSCAN, or ZRANGE and a short range",
+            Self::Stream => "XRANGE and COUNT",
+        }
+    }
+
     /// The feature level from which every node can store such a value.
     pub(crate) fn feature_level(self) -> u32 {
         match self {
@@ -112,88 +118,25 @@ impl Kind {
     }
 }
 
-impl Collection {
-    pub(crate) fn new(kind: Kind) -> Self {
-        Self { kind, members: BTreeMap::new(), bytes: 0 }
-    }
-
-    /// Reads a payload. The members share its memory.
-    pub(crate) fn decode(kind: Kind, payload: &Bytes) -> Self {
-        let shared = |(name, value)| (payload.slice_ref(name), payload.slice_ref(value));
-        Self { kind, members: members(kind, payload).map(shared).collect(), bytes: payload.len() }
-    }
-
-    pub(crate) fn encode(&self) -> Bytes {
-        let mut payload = Vec::with_capacity(self.bytes);
-        for (name, value) in &self.members {
-            put_part(&mut payload, name);
-            if self.kind == Kind::Hash {
-                put_part(&mut payload, value);
-            }
+/// The inline form of a hash or set. The members of a set have empty values.
+pub(crate) fn encode_members(kind: Kind, members: &BTreeMap<Bytes, Bytes>) -> Bytes {
+    let mut payload = Vec::new();
+    for (name, value) in members {
+        put_part(&mut payload, name);
+        if kind == Kind::Hash {
+            put_part(&mut payload, value);
         }
-        payload.into()
     }
-
-    pub(crate) fn kind(&self) -> Kind {
-        self.kind
-    }
-
-    /// The length of its payload, to which `value_bytes_max` applies.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.members.len()
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.members.is_empty()
-    }
-
-    pub(crate) fn get(&self, name: &[u8]) -> Option<&Bytes> {
-        self.members.get(name)
-    }
-
-    pub(crate) fn contains(&self, name: &[u8]) -> bool {
-        self.members.contains_key(name)
-    }
-
-    /// The members with their values, in ascending order.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Bytes, &Bytes)> {
-        self.members.iter()
-    }
-
-    pub(crate) fn names(&self) -> impl Iterator<Item = &Bytes> {
-        self.members.keys()
-    }
-
-    /// Adds a member or replaces its value. Returns whether the member is new.
-    pub(crate) fn insert(&mut self, name: Bytes, value: Bytes) -> bool {
-        let is_new = !self.remove(&name);
-        self.bytes += self.member_bytes(&name, &value);
-        self.members.insert(name, value);
-        is_new
-    }
-
-    /// Removes a member, and returns whether it was there.
-    pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
-        let Some(value) = self.members.remove(name) else { return false };
-        self.bytes -= self.member_bytes(name, &value);
-        true
-    }
-
-    fn member_bytes(&self, name: &[u8], value: &[u8]) -> usize {
-        part_bytes(name) + if self.kind == Kind::Hash { part_bytes(value) } else { 0 }
-    }
+    payload.into()
 }
 
 /// A value as protocols other than RESP show it: a string as it is, a hash, sorted set or stream as
 /// a JSON object, and a set or list as a JSON array. Bytes that are not UTF-8 stay as they are, so
-/// nothing is lost.
+/// nothing is lost. The head of a paged collection, which has none of its members, is `null`.
 pub fn shown(entry: &Entry) -> Bytes {
     let kind = Kind::of(entry);
     let (open, close) = match kind {
+        _ if Head::of(entry).is_some() => return Bytes::from_static(b"null"),
         Kind::String => return entry.payload.clone(),
         Kind::Hash => (b'{', b'}'),
         Kind::List => return list::shown(&Trees::decode(&entry.payload)),
@@ -234,12 +177,18 @@ pub(crate) fn searchable(entry: &Entry) -> Bytes {
 pub(crate) fn length(entry: &Entry) -> Option<usize> {
     let (kind, payload) = (Kind::of(entry), &entry.payload);
     match kind {
+        _ if let Some(head) = Head::of(entry) => Some(head.lengths[0]),
         Kind::String => None,
         Kind::List => Some(Trees::decode(payload).len(list::ELEMENTS)),
         Kind::SortedSet => Some(Trees::decode(payload).len(sorted_set::BY_NAME)),
         Kind::Stream => Some(Trees::decode(payload).len(stream::ENTRIES)),
         Kind::Hash | Kind::Set => Some(members(kind, payload).count()),
     }
+}
+
+/// The size of a value, with all its pages.
+pub(crate) fn bytes(kind: Kind, payload: &[u8]) -> usize {
+    Head::decode(kind, payload).map_or(payload.len(), |head| head.inline_bytes(kind))
 }
 
 fn lines<'a>(parts: impl Iterator<Item = &'a [u8]>) -> Bytes {
@@ -274,9 +223,9 @@ fn take_part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(part)
 }
 
-fn put_part(payload: &mut Vec<u8>, part: &[u8]) {
+fn put_part(payload: &mut impl BufMut, part: &[u8]) {
     put_varint(payload, part.len() as u64);
-    payload.extend_from_slice(part);
+    payload.put_slice(part);
 }
 
 fn part_bytes(part: &[u8]) -> usize {
@@ -285,18 +234,14 @@ fn part_bytes(part: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
     use crate::causality::Dot;
     use crate::time::Hlc;
 
     fn entry(kind: Kind, members: &[(&'static [u8], &'static [u8])]) -> Entry {
-        let mut collection = Collection::new(kind);
-        for &(name, value) in members {
-            collection.insert(name.into(), value.into());
-        }
-        Entry { tag: kind.tag(), ..Entry::register(Dot::default(), Hlc(0), collection.encode()) }
+        let members = members.iter().map(|&(name, value)| (name.into(), value.into())).collect();
+        let payload = encode_members(kind, &members);
+        Entry { tag: kind.tag(), ..Entry::register(Dot::default(), Hlc(0), payload) }
     }
 
     #[test]
@@ -317,29 +262,5 @@ mod tests {
         assert_eq!(searchable(&hash), "one \"1\"\t\ntwo");
         let set = entry(Kind::Set, &[(b"y", b""), (b"x", b"")]);
         assert_eq!((shown(&set), searchable(&set)), (r#"["x","y"]"#.into(), "x\ny".into()));
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig {
-            rng_seed: prop::test_runner::RngSeed::Fixed(42),
-            failure_persistence: None,
-            ..ProptestConfig::default()
-        })]
-
-        #[test]
-        fn a_hash_knows_its_length_and_survives_encoding(
-            changes in prop::collection::vec((0..8_usize, prop::option::of(120..140_usize)), 0..20),
-        ) {
-            let mut hash = Collection::new(Kind::Hash);
-            for (name, value) in changes {
-                let name = Bytes::from(vec![b'n'; name]);
-                match value {
-                    Some(length) => hash.insert(name, vec![0; length].into()),
-                    None => hash.remove(&name),
-                };
-                prop_assert_eq!(hash.encode().len(), hash.bytes());
-                prop_assert_eq!(&Collection::decode(Kind::Hash, &hash.encode()), &hash);
-            }
-        }
     }
 }

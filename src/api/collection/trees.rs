@@ -1,4 +1,4 @@
-//! The storage of lists, sorted sets and streams: a few ordered sequences of pairs.
+//! The inline form of lists, sorted sets and streams: a few ordered sequences of pairs.
 //!
 //! A pair is found by its key or by its rank. A list leaves the keys empty and uses only ranks. The
 //! payload has, for each tree up to the last one in use, a varint count and then the pairs, each as
@@ -13,7 +13,7 @@ use super::{part_bytes, put_part, take_part};
 use crate::encoding::{put_varint, varint};
 
 /// The most trees that a collection has.
-const TREES_MAX: usize = 6;
+pub(super) const TREES_MAX: usize = 6;
 
 /// A key and its value.
 pub(crate) type Pair = (Bytes, Bytes);
@@ -57,16 +57,6 @@ impl Trees {
         payload.into()
     }
 
-    /// About the length of its payload, to which `value_bytes_max` applies.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// The number of pairs in all trees.
-    pub(crate) fn pairs(&self) -> usize {
-        self.trees.iter().map(VecDeque::len).sum()
-    }
-
     pub(crate) fn len(&self, tree: Tree) -> usize {
         self.trees[tree.0].len()
     }
@@ -89,14 +79,6 @@ impl Trees {
     pub(crate) fn insert_at(&mut self, tree: Tree, rank: usize, pair: Pair) {
         self.bytes += pair_bytes(&pair);
         self.trees[tree.0].insert(rank.min(self.trees[tree.0].len()), pair);
-    }
-
-    /// Removes the pairs with these ranks, as far as they exist, and returns them.
-    pub(crate) fn remove_range(&mut self, tree: Tree, ranks: Range<usize>) -> Vec<Pair> {
-        let ranks = self.clamp(tree, ranks);
-        let removed: Vec<Pair> = self.trees[tree.0].drain(ranks).collect();
-        self.bytes -= removed.iter().map(pair_bytes).sum::<usize>();
-        removed
     }
 
     fn clamp(&self, tree: Tree, ranks: Range<usize>) -> Range<usize> {

@@ -54,6 +54,9 @@ Exit codes: 1 the node could not start or continue, 2 invalid settings.")]
 pub(crate) struct Serve {
     #[command(flatten)]
     settings: Settings,
+    /// For tests: the size of the pages of collections, so that small ones have deep trees
+    #[arg(long, value_name = "BYTES", hide = true)]
+    collection_page_bytes: Option<u16>,
 }
 
 /// SIGTERM and SIGINT.
@@ -65,6 +68,7 @@ pub(crate) struct StopSignals {
 impl Serve {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let Loaded { config, extras, requested, log_format, .. } = self.settings.load()?;
+        let extras = Extras { page_bytes: self.collection_page_bytes.map(usize::from), ..extras };
         server::tune_allocator(&config);
         super::show_logs("info", log_format)?;
         super::warn_of_unknown_variables();

@@ -60,6 +60,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "sloppy_quorum_and_hints",
     "slow_disk",
     "stale_context_after_delete",
+    "pages_come_and_go",
     "transactions_through_crashes",
     "ttl_with_a_slow_clock",
     "wiped_disk",

@@ -1,7 +1,7 @@
-//! A command's access to a list, a sorted set or a stream.
+//! A command's access to a collection.
 //!
-//! Handlers reach the trees only through these methods. Each counts towards the work limit, and
-//! so may fail.
+//! Handlers reach the trees only through these methods. Each counts towards the work limit, and so
+//! may fail. One that lacks a page does not: it finds and changes nothing, and dooms the run.
 
 use std::ops::Range;
 
@@ -9,57 +9,101 @@ use bytes::Bytes;
 
 use super::Meter;
 use crate::api::Fault;
-use crate::api::collection::{Pair, Tree, Trees};
+use crate::api::collection::paged::{Changes, Miss, PageSource, Paged, Place};
+use crate::api::collection::{Pair, Tree};
 
-/// The steps for finding one key or rank.
+/// The steps for finding one key or rank, and for changing a pair there.
 const SEEK_STEPS: u64 = 16;
+const CHANGE_STEPS: u64 = 16;
+/// The bytes of a page that are loaded in one step, and the steps for looking it up.
+const PAGE_BYTES_PER_STEP: usize = 8;
+const PAGE_STEPS: u64 = 24;
+
+/// The pages that one run can read.
+#[derive(Default)]
+pub(super) struct Loader<'k> {
+    /// Without one, every page is cold.
+    pub(super) source: Option<&'k mut PageSource<'k>>,
+    /// Set once an operation has lacked a page.
+    pub(super) miss: Option<Miss>,
+}
 
 /// An open collection. One that does not exist has empty trees.
 pub(super) struct Cursor<'a> {
-    trees: &'a mut Trees,
-    meter: Meter,
-    is_changed: bool,
+    pub(super) trees: &'a mut Paged,
+    pub(super) source: &'a mut PageSource<'a>,
+    pub(super) miss: &'a mut Option<Miss>,
+    pub(super) meter: Meter,
+    /// The longest key or value that a pair may have.
+    pub(super) part_bytes_max: u64,
+    pub(super) is_changed: bool,
 }
 
-impl<'a> Cursor<'a> {
-    pub(super) fn new(trees: &'a mut Trees, meter: Meter) -> Self {
-        Self { trees, meter, is_changed: false }
+impl Loader<'_> {
+    /// Runs `work` on a cursor whose pages are paid for.
+    pub(super) fn with_cursor<R>(
+        &mut self,
+        trees: &mut Paged,
+        (meter, part_bytes_max): (Meter, u64),
+        work: impl FnOnce(&mut Cursor<'_>) -> R,
+    ) -> R {
+        let (Self { source, miss }, paying) = (self, meter.clone());
+        let source = &mut |id| {
+            let page = source.as_mut().map_or(Err(Miss::Cold), |source| source(id));
+            let bytes = page.iter().flatten().map(Bytes::len).sum::<usize>();
+            let paid = paying.spend(PAGE_STEPS + (bytes / PAGE_BYTES_PER_STEP) as u64);
+            if paid.is_ok() { page } else { Err(Miss::Limit) }
+        };
+        work(&mut Cursor { trees, source, miss, meter, part_bytes_max, is_changed: false })
     }
+}
 
-    pub(super) fn is_changed(&self) -> bool {
-        self.is_changed
-    }
-
+impl Cursor<'_> {
     /// Whether the key exists.
     pub(super) fn exists(&self) -> bool {
-        self.trees.pairs() > 0
+        !self.trees.is_empty()
     }
 
     pub(super) fn len(&self, tree: Tree) -> usize {
         self.trees.len(tree)
     }
 
+    /// How ranks have moved, if it is stored in pages.
+    pub(super) fn changes(&self) -> Option<Changes> {
+        self.trees.head().map(|head| head.changes)
+    }
+
     /// The number of keys that are less than this one.
     pub(super) fn rank(&mut self, tree: Tree, key: &[u8]) -> Result<usize, Fault> {
-        Ok(self.find(tree, key)?.unwrap_or_else(|rank| rank))
+        self.run((SEEK_STEPS, key.len()), |trees, source| trees.rank(source, tree, key))
     }
 
     pub(super) fn get(&mut self, tree: Tree, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let Ok(rank) = self.find(tree, key)? else { return Ok(None) };
-        Ok(self.at(tree, rank)?.map(|(_, value)| value))
+        let get = |trees: &mut Paged, source: &mut PageSource<'_>| {
+            trees.get(source, tree, Place::Key(key))
+        };
+        Ok(self.run((SEEK_STEPS, key.len()), get)?.map(|(_, value)| value))
     }
 
     pub(super) fn at(&mut self, tree: Tree, rank: usize) -> Result<Option<Pair>, Fault> {
-        self.meter.spend(SEEK_STEPS)?;
-        Ok(self.trees.range(tree, rank..rank.saturating_add(1)).next().cloned())
+        self.run((SEEK_STEPS, 0), |trees, source| trees.get(source, tree, Place::Rank(rank)))
     }
 
     /// The pairs with these ranks, as far as they exist.
     pub(super) fn range(&mut self, tree: Tree, ranks: Range<usize>) -> Result<Vec<Pair>, Fault> {
-        let pairs = self.trees.range(tree, ranks);
-        self.meter.spend(SEEK_STEPS)?;
+        self.meter.afford(ranks.end.min(self.len(tree)).saturating_sub(ranks.start))?;
+        let pairs = self.run((SEEK_STEPS, 0), |trees, source| trees.range(source, tree, ranks))?;
         self.meter.visit(pairs.len())?;
-        Ok(pairs.cloned().collect())
+        Ok(pairs)
+    }
+
+    pub(super) fn all(&mut self, tree: Tree) -> Result<Vec<Pair>, Fault> {
+        self.range(tree, 0..usize::MAX)
+    }
+
+    /// The inline form of the whole collection.
+    pub(super) fn inline(&mut self) -> Result<Bytes, Fault> {
+        self.run((SEEK_STEPS, self.trees.bytes()), Paged::inline)
     }
 
     /// Adds a key or replaces its value. Returns the old value.
@@ -69,48 +113,79 @@ impl<'a> Cursor<'a> {
         key: Bytes,
         value: Bytes,
     ) -> Result<Option<Bytes>, Fault> {
-        let old = self.remove(tree, &key)?;
-        let rank = self.rank(tree, &key)?;
-        self.insert_at(tree, rank, (key, value))?;
-        Ok(old)
+        let pair = (key, value);
+        let old =
+            self.write(&pair, |it, source| it.put(source, tree, (Place::Key(&pair.0), &pair)));
+        Ok(old?.map(|(_, value)| value))
+    }
+
+    /// Adds a key without a value unless it exists. Returns whether it did.
+    pub(super) fn insert_key(&mut self, tree: Tree, key: Bytes) -> Result<bool, Fault> {
+        Ok(self.get(tree, &key)?.is_none() && self.insert(tree, key, Bytes::new())?.is_none())
     }
 
     /// Removes a key, and returns its value.
     pub(super) fn remove(&mut self, tree: Tree, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let Ok(rank) = self.find(tree, key)? else { return Ok(None) };
-        Ok(self.remove_range(tree, rank..rank + 1)?.pop().map(|(_, value)| value))
+        let old = self.run((CHANGE_STEPS, key.len()), |it, source| it.remove(source, tree, key))?;
+        self.is_changed |= old.is_some();
+        Ok(old.map(|(_, value)| value))
     }
 
-    /// Adds a pair before the one at `rank`, or at the end.
-    pub(super) fn insert_at(&mut self, tree: Tree, rank: usize, pair: Pair) -> Result<(), Fault> {
-        self.spend_on_move(tree, rank)?;
-        self.trees.insert_at(tree, rank, pair);
-        self.is_changed = true;
+    /// Adds a pair to a tree without keys, before the one at `rank` or at the end.
+    pub(super) fn insert_at(&mut self, tree: Tree, rank: usize, pair: &Pair) -> Result<(), Fault> {
+        self.write(pair, |trees, source| trees.insert_at(source, tree, (rank, pair)))
+    }
+
+    /// Replaces a pair of a tree without keys.
+    pub(super) fn replace_at(&mut self, tree: Tree, rank: usize, pair: &Pair) -> Result<(), Fault> {
+        self.write(pair, |it, source| it.put(source, tree, (Place::Rank(rank), pair))).map(drop)
+    }
+
+    /// Removes the pairs with these ranks, as far as they exist, without reading them.
+    pub(super) fn remove_range(&mut self, tree: Tree, ranks: Range<usize>) -> Result<(), Fault> {
+        let before = self.len(tree);
+        self.run((CHANGE_STEPS, 0), |trees, source| trees.remove_range(source, tree, ranks))?;
+        self.is_changed |= self.len(tree) < before;
         Ok(())
     }
 
-    /// Removes the pairs with these ranks, as far as they exist, and returns them.
-    pub(super) fn remove_range(
+    /// The same, but returns them.
+    pub(super) fn take_range(
         &mut self,
         tree: Tree,
         ranks: Range<usize>,
     ) -> Result<Vec<Pair>, Fault> {
-        self.spend_on_move(tree, ranks.start)?;
-        let removed = self.trees.remove_range(tree, ranks);
-        self.is_changed |= !removed.is_empty();
-        self.meter.visit(removed.len())?;
-        Ok(removed)
+        let pairs = self.range(tree, ranks.clone())?;
+        self.remove_range(tree, ranks)?;
+        Ok(pairs)
     }
 
-    fn find(&mut self, tree: Tree, key: &[u8]) -> Result<Result<usize, usize>, Fault> {
-        self.meter.spend(SEEK_STEPS)?;
-        self.meter.spend_on(key.len())?;
-        Ok(self.trees.find(tree, key))
+    fn write<R: Default>(
+        &mut self,
+        (key, value): &Pair,
+        operation: impl FnOnce(&mut Paged, &mut PageSource<'_>) -> Result<R, Miss>,
+    ) -> Result<R, Fault> {
+        let (bytes, max) = (key.len().max(value.len()) as u64, self.part_bytes_max);
+        if bytes > max {
+            return Err(Fault::ValueTooLarge { bytes, max });
+        }
+        self.is_changed = true;
+        self.run((CHANGE_STEPS, 2 * (key.len() + value.len())), operation)
     }
 
-    /// A change moves the pairs between it and the nearer end.
-    fn spend_on_move(&self, tree: Tree, rank: usize) -> Result<(), Fault> {
-        let moved = rank.min(self.len(tree).saturating_sub(rank));
-        self.meter.spend(SEEK_STEPS + moved as u64 / 16)
+    /// Pays steps and bytes for an operation, and runs it.
+    fn run<R: Default>(
+        &mut self,
+        (steps, bytes): (u64, usize),
+        operation: impl FnOnce(&mut Paged, &mut PageSource<'_>) -> Result<R, Miss>,
+    ) -> Result<R, Fault> {
+        self.meter.spend(steps)?;
+        self.meter.spend_on(bytes)?;
+        operation(self.trees, self.source).or_else(|miss| {
+            if miss != Miss::Limit {
+                *self.miss = Some(miss).max(*self.miss);
+            }
+            self.meter.spend(0).map(|()| R::default())
+        })
     }
 }

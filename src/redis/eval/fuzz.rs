@@ -5,7 +5,9 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::{Effect, Environment, Keyspace, Stored, run};
-use crate::api::collection::{self, Collection, Kind};
+use crate::api::collection::paged::tests::Pages;
+use crate::api::collection::paged::{Miss, Paged};
+use crate::api::collection::{self, Kind};
 use crate::api::transaction::Statement;
 use crate::causality::{Dot, Entry};
 use crate::fuzz::{self, mutate};
@@ -37,7 +39,7 @@ fn entry(kind: Kind, payload: Vec<u8>) -> Entry {
 }
 
 #[test]
-fn every_command_survives_hostile_arguments_and_damaged_values() {
+fn every_command_survives_hostile_arguments_damaged_values_and_missing_pages() {
     let words: Vec<&str> = WORDS.split_whitespace().collect();
     let key_names = &words[..=words.iter().position(|&word| word == "none").unwrap()];
     let served: Vec<_> = commands::TABLE.iter().filter(|command| command.has_handler()).collect();
@@ -66,12 +68,25 @@ fn every_command_survives_hostile_arguments_and_damaged_values() {
         let transaction = builder.into_block([].into(), 10_000);
         let kinds =
             [Kind::String, Kind::Hash, Kind::Set, Kind::List, Kind::SortedSet, Kind::Stream];
-        let stored = kinds.map(|kind| entry(kind, mutate(&mut random, PAYLOADS)));
+        let (mut pages, has_pages) = (Pages::default(), random.random());
+        let stored = kinds.map(|kind| {
+            let payload = mutate(&mut random, PAYLOADS);
+            let paged = Paged::open(kind, payload.clone().into(), 1).into_new();
+            let is_paged = has_pages && kind != Kind::String && !paged.is_empty();
+            entry(kind, if is_paged { pages.store(paged).into() } else { payload })
+        });
+        let source = &mut |id| match random.random_range(0..20) {
+            0 => Err(Miss::Cold),
+            1 => Ok(None),
+            _ => pages.source()(id),
+        };
         let keys = transaction.keys.iter().map(|key| {
             let entry = stored.iter().find(|entry| key.bytes == Kind::of(entry).name());
             (key, Stored::of(entry.as_slice(), None))
         });
-        let mut keyspace = Keyspace::new(Environment::new(&transaction, 1_000, 1, 3), keys);
+        let page_bytes = has_pages.then_some(1);
+        let environment = Environment { page_bytes, ..Environment::new(&transaction, 1_000, 1, 3) };
+        let mut keyspace = Keyspace::new(environment, keys).with_pages(source);
         keyspace.meter().spend(TRANSACTION_STEPS_MAX - 200_000).unwrap();
         if run(&mut keyspace, &transaction).is_ok() {
             for (_, effect) in keyspace.into_effects() {
@@ -88,10 +103,10 @@ fn a_damaged_collection_is_read_as_some_collection() {
     for _ in 0..rounds {
         for kind in [Kind::Hash, Kind::Set] {
             let entry = entry(kind, mutate(&mut random, PAYLOADS));
-            let decoded = Collection::decode(kind, &entry.payload);
-            let encoded = decoded.encode();
-            assert_eq!(Collection::decode(kind, &encoded).encode(), encoded);
-            assert!(collection::length(&entry) >= Some(decoded.len()), "{:?}", entry.payload);
+            let encode = |it| Paged::open(kind, it, 8).inline(&mut |_| Err(Miss::Cold)).unwrap();
+            let encoded = encode(entry.payload.clone());
+            assert!(entry.payload.starts_with(&encoded));
+            assert_eq!(encode(encoded.clone()), encoded);
             assert!(collection::searchable(&entry).len() <= entry.payload.len());
             let shown = collection::shown(&entry);
             if let Ok(text) = str::from_utf8(&shown) {

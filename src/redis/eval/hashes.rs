@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 
-use super::collections::{look, pick, pick_count, remove, scan};
+use super::collections::{MEMBERS, count, look, pick, pick_count, remove};
+use super::ranks::bulks;
+use super::scans::scan;
 use super::strings::sum_of_floats;
 use super::{Keyspace, Outcome, decimal};
 use crate::api::Rejection;
@@ -21,14 +23,15 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     write("hincrbyfloat", 4, add_float)
         .says("key field increment", "adds a floating-point number to a field"),
     read("hkeys", 2, names).says("key", "returns all fields"),
-    read("hlen", 2, count).says("key", "returns the number of fields"),
+    read("hlen", 2, |keyspace, it| count(keyspace, it, Hash))
+        .says("key", "returns the number of fields"),
     read("hmget", -3, get_many).says("key field [field ...]", "returns the values of fields"),
     write("hmset", -4, |keyspace, it| set(keyspace, it, "hmset").map(|_| Value::ok()))
         .says("key field value [field value ...]", "like HSET, but returns OK"),
     read("hrandfield", -2, random_fields).says("key [count [WITHVALUES]]", "returns random fields"),
     read("hscan", -3, |keyspace, it| scan(keyspace, it, Hash)).says(
         "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
-        "returns all matching fields in one page",
+        "returns a page of matching fields",
     ),
     write("hset", -4, |keyspace, it| set(keyspace, it, "hset").map(Value::count))
         .says("key field value [field value ...]", "writes fields; returns how many are new"),
@@ -37,46 +40,47 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     read("hvals", 2, values).says("key", "returns the values of all fields"),
 ];
 
-fn get(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-    look(keyspace, (arguments, Hash), |hash| Value::optional(hash.get(arguments.at(2))))
+fn get(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
+    Ok(field(keyspace, arguments)?.map_or(Value::Null, Value::Bulk))
 }
 
-fn get_many(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn get_many(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     look(keyspace, (arguments, Hash), |hash| {
-        Value::Array(arguments.bytes_from(2).map(|name| Value::optional(hash.get(&name))).collect())
+        let get = |at| Ok(hash.get(MEMBERS, arguments.at(at))?.map_or(Value::Null, Value::Bulk));
+        (2..arguments.len()).map(get).collect::<Result<_, _>>().map(Value::Array)
     })
 }
 
-fn get_all(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-    let pair = |(name, value): (&Bytes, &Bytes)| (Value::bulk(name), Value::bulk(value));
-    look(keyspace, (arguments, Hash), |hash| Value::Map(hash.iter().map(pair).collect()))
-}
-
-fn names(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-    look(keyspace, (arguments, Hash), |hash| Value::Array(hash.names().map(Value::bulk).collect()))
-}
-
-fn values(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn get_all(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
+    let pair = |(name, value)| (Value::Bulk(name), Value::Bulk(value));
     look(keyspace, (arguments, Hash), |hash| {
-        Value::Array(hash.iter().map(|(_, value)| Value::bulk(value)).collect())
+        Ok(Value::Map(hash.all(MEMBERS)?.into_iter().map(pair).collect()))
     })
 }
 
-fn count(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-    look(keyspace, (arguments, Hash), |hash| Value::count(hash.len()))
-}
-
-fn contains(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-    look(keyspace, (arguments, Hash), |hash| Value::flag(hash.contains(arguments.at(2))))
-}
-
-fn length(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn names(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     look(keyspace, (arguments, Hash), |hash| {
-        Value::count(hash.get(arguments.at(2)).map_or(0, Bytes::len))
+        Ok(bulks(hash.all(MEMBERS)?.into_iter().map(|(name, _)| name)))
     })
 }
 
-fn random_fields(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn values(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
+    look(keyspace, (arguments, Hash), |hash| {
+        Ok(bulks(hash.all(MEMBERS)?.into_iter().map(|(_, value)| value)))
+    })
+}
+
+fn contains(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
+    Ok(Value::flag(field(keyspace, arguments)?.is_some()))
+}
+
+fn length(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
+    look(keyspace, (arguments, Hash), |hash| {
+        Ok(Value::count(hash.get(MEMBERS, arguments.at(2))?.map_or(0, |value| value.len())))
+    })
+}
+
+fn random_fields(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let key = arguments.key(1)?;
     if arguments.len() == 2 {
         return Ok(Value::optional(pick(keyspace, (&key, Hash), 1)?.first().map(|(name, _)| name)));
@@ -98,20 +102,25 @@ fn random_fields(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
 }
 
 /// Sets fields, and returns how many of them are new.
-fn set(keyspace: &mut Keyspace, arguments: Arguments<'_>, name: &str) -> Result<usize, Refusal> {
+fn set(
+    keyspace: &mut Keyspace<'_>,
+    arguments: Arguments<'_>,
+    name: &str,
+) -> Result<usize, Refusal> {
     if !arguments.len().is_multiple_of(2) {
         return Err(wrong_number(name));
     }
-    let mut added = 0;
-    keyspace.update(&arguments.key(1)?, Hash, |hash| {
-        let is_new = |&at: &usize| hash.insert(arguments.bytes(at), arguments.bytes(at + 1));
-        added = (2..arguments.len()).step_by(2).filter(is_new).count();
-        true
-    })?;
-    Ok(added)
+    keyspace.open(&arguments.key(1)?, Hash, |hash| {
+        let mut added = 0;
+        for at in (2..arguments.len()).step_by(2) {
+            let old = hash.insert(MEMBERS, arguments.bytes(at), arguments.bytes(at + 1))?;
+            added += usize::from(old.is_none());
+        }
+        Ok(added)
+    })
 }
 
-fn set_if_absent(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn set_if_absent(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let is_absent = field(keyspace, arguments)?.is_none();
     if is_absent {
         set_field(keyspace, arguments, arguments.bytes(3))?;
@@ -119,7 +128,7 @@ fn set_if_absent(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::flag(is_absent))
 }
 
-fn add(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn add(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let by = arguments.integer(3)?;
     let sum = match increment(field(keyspace, arguments)?.as_deref(), by) {
         Err(Rejection::NotAnInteger) => return Err(error("hash value is not an integer")),
@@ -129,7 +138,7 @@ fn add(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::Integer(sum))
 }
 
-fn add_float(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn add_float(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let by = arguments.at(3);
     // Redis checks the amount before it looks at the key.
     match sum_of_floats(keyspace, b"0", by)? {
@@ -146,18 +155,16 @@ fn add_float(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
 }
 
 /// The value of the field that the second argument names.
-fn field(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Result<Option<Bytes>, Refusal> {
-    let hash = keyspace.collection(&arguments.key(1)?, Hash)?;
-    Ok(hash.and_then(|hash| hash.get(arguments.at(2))).cloned())
+fn field(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Result<Option<Bytes>, Refusal> {
+    keyspace.open(&arguments.key(1)?, Hash, |hash| Ok(hash.get(MEMBERS, arguments.at(2))?))
 }
 
 fn set_field(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     arguments: Arguments<'_>,
     value: Bytes,
 ) -> Result<(), Refusal> {
-    keyspace.update(&arguments.key(1)?, Hash, |hash| {
-        hash.insert(arguments.bytes(2), value);
-        true
+    keyspace.open(&arguments.key(1)?, Hash, |hash| {
+        Ok(hash.insert(MEMBERS, arguments.bytes(2), value).map(drop)?)
     })
 }

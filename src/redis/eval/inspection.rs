@@ -1,6 +1,6 @@
 //! OBJECT and MEMORY, which describe how a key is stored.
 
-use super::{Keyspace, Outcome};
+use super::{Keyspace, Outcome, Stored};
 use crate::api::collection::Kind;
 use crate::redis::commands::{Command, read, subcommands};
 use crate::redis::{Arguments, Value, error, syntax_error};
@@ -18,14 +18,14 @@ const OBJECT: Command = read("object", -2, object)
     .since(3)
     .says("subcommand [argument ...]", "describes how a key is stored");
 
-fn object(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn object(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let subcommand = OBJECT.checked_subcommand(arguments)?;
     if subcommand == "help" {
         return Ok(OBJECT.help());
     }
     let Some(stored) = keyspace.get(&arguments.key(2)?) else { return Ok(Value::Null) };
     match subcommand {
-        "encoding" => Ok(Value::Bulk(encoding(stored.kind()).into())),
+        "encoding" => Ok(Value::Bulk(encoding(stored).into())),
         "refcount" => Ok(Value::Integer(1)),
         "idletime" => Err(error("idle time is not tracked, because keys are never evicted")),
         _ => Err(error(
@@ -36,15 +36,18 @@ fn object(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
 }
 
 /// The name that Redis has for the layout that is most like ours.
-fn encoding(kind: Kind) -> &'static str {
-    match kind {
+fn encoding(stored: &Stored) -> &'static str {
+    match stored.kind() {
         Kind::String => "raw",
+        Kind::Hash | Kind::Set if stored.has_pages() => "hashtable",
+        Kind::List if stored.has_pages() => "quicklist",
+        Kind::SortedSet if stored.has_pages() => "skiplist",
         Kind::Hash | Kind::Set | Kind::List | Kind::SortedSet => "listpack",
         Kind::Stream => "stream",
     }
 }
 
-fn memory(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn memory(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     if MEMORY.checked_subcommand(arguments)? == "help" {
         return Ok(MEMORY.help());
     }

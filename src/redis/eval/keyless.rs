@@ -6,7 +6,7 @@
 use super::{Keyspace, Outcome, decimal};
 use crate::redis::{Arguments, Value, wrong_number};
 
-pub(in crate::redis) fn ping(_: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(in crate::redis) fn ping(_: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     match arguments.len() {
         1 => Ok(Value::Simple(String::from("PONG"))),
         2 => Ok(Value::Bulk(arguments.bytes(1))),
@@ -14,20 +14,20 @@ pub(in crate::redis) fn ping(_: &mut Keyspace, arguments: Arguments<'_>) -> Outc
     }
 }
 
-pub(in crate::redis) fn echo(_: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(in crate::redis) fn echo(_: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::Bulk(arguments.bytes(1)))
 }
 
-pub(in crate::redis) fn time(keyspace: &mut Keyspace, _: Arguments<'_>) -> Outcome {
+pub(in crate::redis) fn time(keyspace: &mut Keyspace<'_>, _: Arguments<'_>) -> Outcome {
     let parts = [keyspace.unix_ms() / 1_000, keyspace.unix_ms() % 1_000 * 1_000];
     Ok(Value::Array(parts.map(|part| Value::Bulk(decimal(part))).into()))
 }
 
-pub(in crate::redis) fn publish(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(in crate::redis) fn publish(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::Receivers(keyspace.publish(arguments.key(1)?.bytes, arguments.bytes(2))?))
 }
 
 /// EXEC forgets the watched keys anyway.
-pub(in crate::redis) fn unwatch(_: &mut Keyspace, _: Arguments<'_>) -> Outcome {
+pub(in crate::redis) fn unwatch(_: &mut Keyspace<'_>, _: Arguments<'_>) -> Outcome {
     Ok(Value::ok())
 }

@@ -1,7 +1,6 @@
 //! The commands on keys of any type.
 
 use super::{Keyspace, Outcome};
-use crate::api::collection::Kind;
 use crate::api::{Expiry, Fault, OnlyIf, databases};
 use crate::hash::Key;
 use crate::redis::commands::{Command, Shortcut, read, removal, write};
@@ -57,24 +56,24 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .says("key [key ...]", "like DEL"),
 ];
 
-fn delete(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn delete(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::count(arguments.keys_from(1)?.iter().filter_map(|key| keyspace.take(key)).count()))
 }
 
-fn exists(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn exists(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::count(arguments.keys_from(1)?.iter().filter(|key| keyspace.exists(key)).count()))
 }
 
-fn kind(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn kind(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let name = keyspace.get(&arguments.key(1)?).map_or("none", |stored| stored.kind().name());
     Ok(Value::Simple(name.to_owned()))
 }
 
-fn expire(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn expire(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::flag(change_expiry(keyspace, &arguments.key(1)?, options::of_expire(arguments)?)))
 }
 
-fn expiry(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn expiry(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let moment = Moment::of(arguments).expect("these commands ask for a moment");
     let expiry_ms = keyspace.get(&arguments.key(1)?).map(|stored| stored.expiry_ms);
     Ok(Value::Integer(moment.number(expiry_ms, keyspace.unix_ms())))
@@ -82,7 +81,7 @@ fn expiry(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
 
 /// Changes the expiry of a key if it exists and the condition holds, and returns whether it did.
 pub(super) fn change_expiry(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     key: &Key,
     (expiry, only_if): (Expiry, OnlyIf),
 ) -> bool {
@@ -94,7 +93,7 @@ pub(super) fn change_expiry(
     holds
 }
 
-fn rename(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn rename(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let (from, to) = (arguments.key(1)?, arguments.key(2)?);
     let replaces = arguments.is(0, "rename");
     if !keyspace.exists(&from) {
@@ -107,7 +106,7 @@ fn rename(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     Ok(if replaces { Value::ok() } else { Value::flag(moves) })
 }
 
-fn copy(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn copy(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let (mut replaces, mut stays, mut indexes) = (false, true, 3..arguments.len());
     while let Some(index) = indexes.next() {
         if arguments.is(index, "replace") {
@@ -126,16 +125,10 @@ fn copy(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     if from == to {
         return Err(error("source and destination objects are the same"));
     }
-    let (meter, is_free) = (keyspace.meter(), replaces || !keyspace.exists(&to));
-    let Some(stored) = keyspace.get(&from).filter(|_| is_free) else {
+    let is_free = replaces || !keyspace.exists(&to);
+    let Some(stored) = (if is_free { keyspace.duplicate(&from)? } else { None }) else {
         return Ok(Value::flag(false));
     };
-    // A collection may have about as many members as bytes.
-    let member_steps = if stored.kind() == Kind::String { 0 } else { stored.bytes() as u64 / 2 };
-    meter.spend(member_steps)?;
-    meter.spend_on(stored.bytes())?;
-    let stored = stored.clone();
-    keyspace.check_length(stored.bytes())?;
     keyspace.set(&to, stored);
     Ok(Value::flag(true))
 }

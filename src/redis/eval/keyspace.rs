@@ -3,38 +3,41 @@
 //! Commands change only this copy. The caller turns it into writes once all of them have run, so a
 //! transaction that is aborted leaves nothing behind.
 //!
-//! A key that was not loaded is *missing*, and dooms the run. The run goes on for a while as if the
-//! key were absent, only to find more missing keys, so that few runs are needed. Source: the
-//! reconnaissance queries of Thomson et al., "Calvin", SIGMOD 2012.
+//! A key that was not loaded is *missing*, and dooms the run; so does a page that is not in memory.
+//! The run goes on for a while as if they were absent, only to find more of them, so that few runs
+//! are needed. Source: the reconnaissance queries of Thomson et al., "Calvin", SIGMOD 2012.
 
-use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
+use super::cursor::Loader;
 use super::listing::Listed;
-use super::{Cursor, Meter};
-use crate::api::collection::{Collection, Kind, Trees};
+use super::stored::Data;
+use super::{Cursor, Effect, Meter, Stop, Stored};
+use crate::api::collection::Kind;
+use crate::api::collection::paged::{PageSource, Paged};
 use crate::api::transaction::Transaction;
-use crate::api::{Expiry, Fault, Merge, Rejection};
-use crate::causality::Entry;
+use crate::api::{Expiry, Fault, Rejection};
 use crate::hash::Key;
-use crate::limits::{BATCH_BYTES_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_STEPS_MAX};
-use crate::redis::{Refusal, aborted, merge};
+use crate::limits::{
+    BATCH_BYTES_MAX, COLLECTION_PAGE_BYTES, TRANSACTION_COMMANDS_MAX, TRANSACTION_STEPS_MAX,
+};
+use crate::redis::{Refusal, aborted};
 
 /// The steps for which a run goes on after its first missing key.
 const RECONNAISSANCE_STEPS: u64 = TRANSACTION_STEPS_MAX / 20;
 
-#[derive(Debug)]
-pub(crate) struct Keyspace {
+pub(crate) struct Keyspace<'k> {
     environment: Environment,
     keys: BTreeMap<Key, KeyState>,
     /// The missing keys, in the order of their first use.
     missing: Vec<Key>,
-    /// The steps by which the meter was put forward at the first missing key.
-    skipped_steps: u64,
+    pages: Loader<'k>,
+    /// The steps by which the meter was put forward when the run was doomed.
+    skipped_steps: Option<u64>,
     pub(super) listed: Listed,
     published: Vec<(Bytes, Bytes)>,
     published_bytes: usize,
@@ -50,39 +53,12 @@ pub(crate) struct Environment {
     pub(crate) unix_ms: u64,
     pub(crate) seed: u64,
     pub(crate) feature_level: u32,
-    /// The longest value that it may store.
+    /// The longest value that it may store; with pages, the longest element of a collection.
     pub(crate) value_bytes_max: u64,
+    /// The size of pages; `None` if collections must stay inline.
+    pub(crate) page_bytes: Option<usize>,
     /// The steps of its earlier runs, which count towards its limit.
     pub(crate) spent_steps: u64,
-}
-
-/// What a transaction does to one key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
-    Delete,
-    /// An `expiry_ms` of 0 means none.
-    Store {
-        kind: Kind,
-        payload: Bytes,
-        expiry_ms: u64,
-        /// Whether only the expiry has changed.
-        keeps_value: bool,
-    },
-}
-
-/// The value of a key.
-#[derive(Clone, Debug)]
-pub(crate) struct Stored {
-    data: Data,
-    pub(super) expiry_ms: u64,
-}
-
-#[derive(Clone, Debug)]
-enum Data {
-    /// A string, or a collection that no command has looked into.
-    Payload(Kind, Bytes),
-    Decoded(Collection),
-    Trees(Kind, Box<Trees>),
 }
 
 #[derive(Debug)]
@@ -108,11 +84,11 @@ impl Environment {
         feature_level: u32,
     ) -> Self {
         let value_bytes_max = transaction.value_bytes_max;
-        Self { unix_ms, seed, feature_level, value_bytes_max, spent_steps: 0 }
+        Self { unix_ms, seed, feature_level, value_bytes_max, page_bytes: None, spent_steps: 0 }
     }
 }
 
-impl Keyspace {
+impl<'k> Keyspace<'k> {
     /// Loads keys, each with what it holds.
     pub(crate) fn new<'a>(
         environment: Environment,
@@ -128,7 +104,8 @@ impl Keyspace {
             environment,
             keys: states,
             missing: Vec::new(),
-            skipped_steps: 0,
+            pages: Loader::default(),
+            skipped_steps: None,
             listed: Listed::default(),
             published: Vec::new(),
             published_bytes: 0,
@@ -138,9 +115,15 @@ impl Keyspace {
         }
     }
 
+    /// Lets it read the pages of collections.
+    pub(crate) fn with_pages(mut self, source: &'k mut PageSource<'k>) -> Self {
+        self.pages.source = Some(source);
+        self
+    }
+
     /// The work of this run.
     pub(crate) fn steps(&self) -> u64 {
-        let steps = self.meter.steps().min(TRANSACTION_STEPS_MAX) - self.skipped_steps;
+        let steps = self.meter.steps().min(TRANSACTION_STEPS_MAX) - self.skipped_steps.unwrap_or(0);
         steps.saturating_sub(self.environment.spent_steps)
     }
 
@@ -158,8 +141,13 @@ impl Keyspace {
         self.environment.feature_level
     }
 
-    pub(super) fn take_missing(&mut self) -> Option<Vec<Key>> {
-        (!self.missing.is_empty()).then(|| std::mem::take(&mut self.missing))
+    /// Why the run is doomed, if it is.
+    pub(super) fn take_stop(&mut self) -> Option<Stop> {
+        if self.missing.is_empty() {
+            self.pages.miss.take().map(Stop::from)
+        } else {
+            Some(Stop::Missing(std::mem::take(&mut self.missing)))
+        }
     }
 
     pub(crate) fn meter(&self) -> Meter {
@@ -178,23 +166,20 @@ impl Keyspace {
     }
 
     /// The keys that have changed.
-    pub(crate) fn into_effects(self) -> impl Iterator<Item = (Key, Effect)> {
+    pub(crate) fn into_effects(self) -> impl Iterator<Item = (Key, Effect)> + use<> {
+        let environment = self.environment;
         let changed = self.keys.into_iter().filter(|(_, state)| state.change != Change::None);
-        changed.map(|(key, KeyState { stored, change, .. })| {
-            let Some(Stored { data, expiry_ms }) = stored else { return (key, Effect::Delete) };
-            let (kind, payload) = match data {
-                Data::Payload(kind, payload) => (kind, payload),
-                Data::Decoded(collection) => (collection.kind(), collection.encode()),
-                Data::Trees(kind, trees) => (kind, trees.encode()),
-            };
-            (key, Effect::Store { kind, payload, expiry_ms, keeps_value: change == Change::Expiry })
+        changed.map(move |(key, KeyState { stored, change, .. })| {
+            let effect = |it: Stored| it.into_effect(&environment, change == Change::Expiry);
+            (key, stored.map_or(Effect::Delete, effect))
         })
     }
 
     /// Fails if the changed values are more than one batch may write.
     pub(super) fn check_size(&self) -> Result<(), Fault> {
         let changed = self.keys.values().filter(|state| state.change != Change::None);
-        let bytes: usize = changed.clone().flat_map(|state| &state.stored).map(Stored::bytes).sum();
+        let bytes: usize =
+            changed.clone().flat_map(|state| &state.stored).map(Stored::written_bytes).sum();
         if bytes > BATCH_BYTES_MAX {
             return Err(Fault::BatchTooLarge { keys: changed.count() as u64, bytes: bytes as u64 });
         }
@@ -253,98 +238,70 @@ impl Keyspace {
         match self.get(key).map(|stored| &stored.data) {
             None => Ok(None),
             Some(Data::Payload(Kind::String, payload)) => Ok(Some(payload.clone())),
-            Some(Data::Payload(..) | Data::Decoded(_) | Data::Trees(..)) => {
-                Err(Rejection::WrongType)
-            }
+            Some(Data::Payload(..) | Data::Open(_)) => Err(Rejection::WrongType),
         }
     }
 
-    /// The value of a key, which must be of this kind if it exists.
-    pub(super) fn collection(
-        &mut self,
-        key: &Key,
-        kind: Kind,
-    ) -> Result<Option<&Collection>, Refusal> {
-        Ok(self.decoded(key, kind)?.map(|collection| &*collection))
-    }
-
-    /// Changes a collection, which is created if necessary and deleted if it ends up empty.
-    /// `change` returns whether it changed anything.
-    pub(super) fn update(
-        &mut self,
-        key: &Key,
-        kind: Kind,
-        change: impl FnOnce(&mut Collection) -> bool,
-    ) -> Result<(), Refusal> {
-        let Some(collection) = self.decoded(key, kind)? else {
-            let mut collection = Collection::new(kind);
-            change(&mut collection);
-            return Ok(self.set_collection(key, collection)?);
-        };
-        let before = collection.bytes();
-        if !change(collection) {
-            return Ok(());
-        }
-        let (bytes, is_empty) = (collection.bytes(), collection.is_empty());
-        // A collection above a limit that was lowered may still shrink.
-        if bytes > before {
-            self.check_length(bytes)?;
-        }
-        let state = self.state(key);
-        state.change = Change::Value;
-        state.stored.take_if(|_| is_empty);
-        Ok(())
-    }
-
-    /// Reads or changes a list, a sorted set or a stream. The key is created if necessary, and
-    /// deleted if all its trees end up empty. Changes stay even if `work` fails.
+    /// Reads or changes a collection. The key is created if necessary, and deleted if all its trees
+    /// end up empty. Changes stay even if `work` fails.
     pub(super) fn open<R>(
         &mut self,
         key: &Key,
         kind: Kind,
         work: impl FnOnce(&mut Cursor<'_>) -> Result<R, Refusal>,
     ) -> Result<R, Refusal> {
-        let meter = self.meter();
-        let state = self.read(key);
-        let absent = || Stored { data: Data::Trees(kind, Box::default()), expiry_ms: 0 };
-        let stored = state.stored.get_or_insert_with(absent);
-        if stored.kind() != kind {
+        let Environment { value_bytes_max, page_bytes, .. } = self.environment;
+        let absent = || Stored { data: Data::Payload(kind, Bytes::new()), expiry_ms: 0 };
+        if self.read(key).stored.get_or_insert_with(absent).kind() != kind {
             return Err(Rejection::WrongType.into());
         }
-        if let Data::Payload(_, payload) = &stored.data {
-            let trees = Trees::decode(payload);
-            meter.visit(trees.pairs())?;
-            stored.data = Data::Trees(kind, Box::new(trees));
+        let state = self.keys.get_mut(key).expect("it was just read");
+        let data = &mut state.stored.as_mut().expect("it was just filled").data;
+        if let Data::Payload(_, payload) = data {
+            // A pair may take only two bytes.
+            self.meter.spend(payload.len() as u64 / 8)?;
+            let page_bytes = page_bytes.unwrap_or(COLLECTION_PAGE_BYTES);
+            *data = Data::Open(Box::new(Paged::open(kind, payload.clone(), page_bytes)));
         }
-        let Data::Trees(_, trees) = &mut stored.data else { unreachable!("it was decoded") };
-        let before = trees.bytes();
-        let mut cursor = Cursor::new(trees, meter);
-        let result = work(&mut cursor);
-        if cursor.is_changed() {
+        let Data::Open(trees) = data else { unreachable!("it was opened") };
+        let (before, limits) = (trees.bytes(), (self.meter.clone(), value_bytes_max));
+        let (result, is_changed) =
+            self.pages.with_cursor(trees, limits, |cursor| (work(cursor), cursor.is_changed));
+        let (bytes, written, is_empty) = (trees.bytes(), trees.written_bytes(), trees.is_empty());
+        if is_changed {
             state.change = Change::Value;
         }
-        let (exists, bytes) = (cursor.exists(), trees.bytes());
-        state.stored.take_if(|_| !exists);
+        state.stored.take_if(|_| is_empty);
+        if self.pages.miss.is_some() {
+            self.begin_reconnaissance();
+        }
         // A collection above a limit that was lowered may still shrink.
-        if bytes > before {
+        if page_bytes.is_none() && bytes > before {
             self.check_length(bytes)?;
+        } else if is_changed && written > BATCH_BYTES_MAX {
+            self.check_size()?;
         }
         result
     }
 
-    /// Replaces a key by a collection without an expiry, or deletes it if that is empty.
-    pub(super) fn set_collection(
-        &mut self,
-        key: &Key,
-        collection: Collection,
-    ) -> Result<(), Fault> {
-        self.check_length(collection.bytes())?;
-        if collection.is_empty() {
-            self.take(key);
-        } else {
-            self.set(key, Stored { data: Data::Decoded(collection), expiry_ms: 0 });
+    /// A copy of a value that shares no pages with it.
+    pub(super) fn duplicate(&mut self, key: &Key) -> Result<Option<Stored>, Refusal> {
+        let Some(stored) = self.get(key) else { return Ok(None) };
+        let (kind, bytes, expiry_ms) = (stored.kind(), stored.bytes(), stored.expiry_ms);
+        let page_bytes = self.environment.page_bytes.filter(|_| kind != Kind::String);
+        if bytes > BATCH_BYTES_MAX {
+            return Err(Fault::BatchTooLarge { keys: 1, bytes: bytes as u64 }.into());
         }
-        Ok(())
+        // A collection may have about as many members as bytes.
+        self.meter.spend(if kind == Kind::String { 0 } else { bytes as u64 / 2 })?;
+        self.meter.spend_on(bytes)?;
+        let Some(page_bytes) = page_bytes else {
+            self.check_length(bytes)?;
+            return Ok(self.get(key).cloned());
+        };
+        let inline = self.open(key, kind, |collection| Ok(collection.inline()?))?;
+        let data = Data::Open(Box::new(Paged::open(kind, inline, page_bytes).into_new()));
+        Ok(Some(Stored { data, expiry_ms }))
     }
 
     pub(super) fn set_string(
@@ -400,21 +357,6 @@ impl Keyspace {
         if bytes > max { Err(Fault::ValueTooLarge { bytes, max }) } else { Ok(()) }
     }
 
-    fn decoded(&mut self, key: &Key, kind: Kind) -> Result<Option<&mut Collection>, Refusal> {
-        let meter = self.meter();
-        let Some(stored) = &mut self.read(key).stored else { return Ok(None) };
-        if stored.kind() != kind {
-            return Err(Rejection::WrongType.into());
-        }
-        if let Data::Payload(_, payload) = &stored.data {
-            let collection = Collection::decode(kind, payload);
-            meter.visit(collection.len())?;
-            stored.data = Data::Decoded(collection);
-        }
-        let Data::Decoded(collection) = &mut stored.data else { unreachable!("it was decoded") };
-        Ok(Some(collection))
-    }
-
     fn read(&mut self, key: &Key) -> &mut KeyState {
         let state = self.state(key);
         state.was_read |= state.change != Change::Value;
@@ -422,45 +364,28 @@ impl Keyspace {
     }
 
     fn state(&mut self, key: &Key) -> &mut KeyState {
-        self.keys.entry(key.clone()).or_insert_with(|| {
-            if self.missing.is_empty() {
-                let steps = self.meter.steps();
-                let left = TRANSACTION_STEPS_MAX.saturating_sub(steps);
-                self.skipped_steps = left.saturating_sub(RECONNAISSANCE_STEPS);
-                self.meter.set(steps + self.skipped_steps);
-            }
+        if !self.keys.contains_key(key) {
+            self.begin_reconnaissance();
             self.missing.push(key.clone());
-            KeyState::new(None)
-        })
+            self.keys.insert(key.clone(), KeyState::new(None));
+        }
+        self.keys.get_mut(key).expect("it was there or was added")
+    }
+
+    /// Leaves a doomed run only a few more steps.
+    fn begin_reconnaissance(&mut self) {
+        self.skipped_steps.get_or_insert_with(|| {
+            let steps = self.meter.steps();
+            let left = TRANSACTION_STEPS_MAX.saturating_sub(steps);
+            let skipped = left.saturating_sub(RECONNAISSANCE_STEPS);
+            self.meter.set(steps + skipped);
+            skipped
+        });
     }
 }
 
 impl KeyState {
     fn new(stored: Option<Stored>) -> Self {
         Self { stored, change: Change::None, was_read: false }
-    }
-}
-
-impl Stored {
-    /// What a plain read shows of a key with these siblings, of which the first is the winner.
-    pub(crate) fn of(siblings: &[impl Borrow<Entry>], rule: Option<Merge>) -> Option<Self> {
-        let winner = siblings.first()?.borrow();
-        let payload = merge::siblings(siblings, rule).unwrap_or_else(|| winner.payload.clone());
-        Some(Self { data: Data::Payload(Kind::of(winner), payload), expiry_ms: winner.expiry_ms })
-    }
-
-    pub(super) fn kind(&self) -> Kind {
-        match &self.data {
-            Data::Payload(kind, _) | Data::Trees(kind, _) => *kind,
-            Data::Decoded(collection) => collection.kind(),
-        }
-    }
-
-    pub(super) fn bytes(&self) -> usize {
-        match &self.data {
-            Data::Payload(_, payload) => payload.len(),
-            Data::Decoded(collection) => collection.bytes(),
-            Data::Trees(_, trees) => trees.bytes(),
-        }
     }
 }

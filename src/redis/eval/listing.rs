@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::collections::compile;
+use super::scans::compile;
 use super::{Handler, Keyspace, Outcome, decimal};
 use crate::api::collection::Kind;
 use crate::api::transaction::Listing;
@@ -35,7 +35,7 @@ pub(super) struct Listed {
 
 /// Adds to the keys that a run has missed. If the first came from KEYS or SCAN, the script probably
 /// goes on with the next ones, and would otherwise need a run for each.
-pub(super) fn guess_more(keyspace: &Keyspace, missing: &mut Vec<Key>) {
+pub(super) fn guess_more(keyspace: &Keyspace<'_>, missing: &mut Vec<Key>) {
     let returned = &keyspace.listed.returned;
     let Some(Ok(index)) = missing.first().map(|key| returned.binary_search(key)) else { return };
     let is_loaded = |key| keyspace.loaded_from(key).next().is_some_and(|(first, _)| first == key);
@@ -54,18 +54,18 @@ pub(in crate::redis) fn handler(command: &Command) -> Option<Handler> {
     handlers.into_iter().find(|(control, _)| command.is(*control)).map(|(_, handler)| handler)
 }
 
-fn keys(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn keys(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let pattern = arguments.key(1)?.bytes;
     let (mut keys, _) = page(keyspace, arguments, Token(0), usize::MAX)?;
     retain_matching(keyspace, &mut keys, &pattern)?;
     Ok(names(keyspace, keys))
 }
 
-fn size(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn size(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::count(page(keyspace, arguments, Token(0), usize::MAX)?.0.len()))
 }
 
-fn random_key(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn random_key(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let (mut keys, _) = page(keyspace, arguments, Token(0), usize::MAX)?;
     if keys.is_empty() {
         return Ok(Value::Null);
@@ -75,7 +75,7 @@ fn random_key(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
 }
 
 /// The cursors are those of a SCAN outside a transaction, so one can continue the other.
-fn scan(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn scan(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let from = arguments.cursor(1).and_then(Token::at_cursor).ok_or_else(bad_cursor)?;
     let (mut count, mut pattern, mut kind) = (SCAN_COUNT_DEFAULT, None, None);
     for index in (2..arguments.len()).step_by(2) {
@@ -103,7 +103,7 @@ fn scan(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
 /// About `count` keys from a token on, as the transaction sees them now, and the token at which to
 /// go on; 0 = there are no more.
 fn page(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     arguments: Arguments<'_>,
     from: Token,
     count: usize,
@@ -138,7 +138,7 @@ fn page(
 }
 
 fn retain_matching(
-    keyspace: &Keyspace,
+    keyspace: &Keyspace<'_>,
     keys: &mut Vec<(Key, Kind)>,
     pattern: &[u8],
 ) -> Result<(), Refusal> {
@@ -148,7 +148,7 @@ fn retain_matching(
     Ok(())
 }
 
-fn names(keyspace: &mut Keyspace, keys: Vec<(Key, Kind)>) -> Value {
+fn names(keyspace: &mut Keyspace<'_>, keys: Vec<(Key, Kind)>) -> Value {
     let returned = &mut keyspace.listed.returned;
     *returned = keys.into_iter().map(|(key, _)| key).collect();
     Value::Array(returned.iter().map(|key| Value::Bulk(key.bytes.clone())).collect())

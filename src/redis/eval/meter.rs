@@ -46,6 +46,12 @@ impl Meter {
         self.spend((bytes / STEP_BYTES) as u64)
     }
 
+    /// Fails if a pass over so many members would be too much work.
+    pub(super) fn afford(&self, members: usize) -> Result<(), Fault> {
+        let fits = MEMBER_STEPS.saturating_mul(members as u64) <= TRANSACTION_STEPS_MAX;
+        if fits { Ok(()) } else { self.visit(members) }
+    }
+
     /// Counts a pass over so many members.
     pub(in crate::redis) fn visit(&self, members: usize) -> Result<(), Fault> {
         self.spend(MEMBER_STEPS.saturating_mul(members as u64))

@@ -2,7 +2,8 @@
 //!
 //! A command that fails as it would in Redis has an error as its result, and the others still run.
 //! A command that passes a limit ends the whole transaction, and the caller drops the keyspace.
-//! So does a script that uses keys which were not loaded; the caller loads them and runs it again.
+//! So does a command that needs keys or pages which were not loaded; the caller loads them and runs
+//! the transaction again.
 
 pub(super) mod bits;
 mod collections;
@@ -19,8 +20,10 @@ pub(super) mod listing;
 pub(super) mod lists;
 mod meter;
 mod ranks;
+mod scans;
 pub(super) mod sets;
 pub(super) mod sorted_sets;
+mod stored;
 pub(crate) mod streams;
 pub(super) mod strings;
 #[cfg(test)]
@@ -30,13 +33,16 @@ pub(crate) mod typed;
 use bytes::Bytes;
 
 use cursor::Cursor;
-pub(crate) use keyspace::{Effect, Environment, Keyspace, Stored};
+pub(crate) use keyspace::{Environment, Keyspace};
 pub(crate) use meter::Meter;
+pub(crate) use stored::{Effect, Stored};
 
 use super::commands::{self, Command};
 use super::{Arguments, Refusal, Value, aborted, blocking, needs_upgrade};
+use crate::api::collection::Kind;
+use crate::api::collection::paged::Miss;
 use crate::api::transaction::{Impact, Transaction};
-use crate::api::{Fault, Read};
+use crate::api::{Fault, Read, Rejection};
 use crate::hash::Key;
 use crate::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX};
 use crate::time::Now;
@@ -46,7 +52,7 @@ const COMMAND_STEPS: u64 = 100;
 
 pub(super) type Outcome = Result<Value, Refusal>;
 /// Runs a command whose number of arguments has been checked.
-pub(super) type Handler = fn(&mut Keyspace, Arguments<'_>) -> Outcome;
+pub(super) type Handler = fn(&mut Keyspace<'_>, Arguments<'_>) -> Outcome;
 
 /// Why a transaction has no result. Its changes must be dropped.
 #[derive(Debug, PartialEq, Eq)]
@@ -56,6 +62,17 @@ pub(crate) enum Stop {
     Missing(Vec<Key>),
     /// It needs the listing of its bucket.
     Unlisted,
+    /// It needs pages that are not in memory.
+    Cold,
+}
+
+impl From<Miss> for Stop {
+    fn from(miss: Miss) -> Self {
+        match miss {
+            Miss::Damaged => Self::Aborted(Fault::Damaged { damaged: 1 }),
+            Miss::Cold | Miss::Limit => Self::Cold,
+        }
+    }
 }
 
 impl From<Fault> for Stop {
@@ -65,14 +82,15 @@ impl From<Fault> for Stop {
 }
 
 /// Runs the commands of a transaction, and returns its result.
-pub(crate) fn run(keyspace: &mut Keyspace, transaction: &Transaction) -> Result<Value, Stop> {
+pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Result<Value, Stop> {
     keyspace.listed.listing.clone_from(&transaction.listing);
     let result = run_statements(keyspace, transaction);
-    match keyspace.take_missing() {
-        Some(mut keys) => {
+    match keyspace.take_stop() {
+        Some(Stop::Missing(mut keys)) => {
             listing::guess_more(keyspace, &mut keys);
             Err(Stop::Missing(keys))
         }
+        Some(stop) => Err(stop),
         None if keyspace.listed.is_missed => Err(Stop::Unlisted),
         None => Ok(result?),
     }
@@ -83,14 +101,14 @@ pub(crate) fn run_on_reads(
     transaction: &Transaction,
     reads: &[&Read],
     now: Now,
-) -> Result<Value, Fault> {
+) -> Result<Value, Stop> {
     let environment = Environment::new(transaction, now.unix_ms, now.mono.0, u32::MAX);
     let values = reads.iter().map(|read| Stored::of(&read.siblings, read.merge));
     let mut keyspace = Keyspace::new(environment, transaction.keys.iter().zip(values));
-    run_statements(&mut keyspace, transaction)
+    run(&mut keyspace, transaction)
 }
 
-fn run_statements(keyspace: &mut Keyspace, transaction: &Transaction) -> Result<Value, Fault> {
+fn run_statements(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Result<Value, Fault> {
     // The result of a write may be stored for retries.
     let most = if transaction.impact == Impact::Reads { ANSWER_BYTES_MAX } else { BATCH_BYTES_MAX };
     let (mut results, mut bytes) = (Vec::with_capacity(transaction.statements.len()), 0);
@@ -98,13 +116,15 @@ fn run_statements(keyspace: &mut Keyspace, transaction: &Transaction) -> Result<
         let arguments = Arguments::of(statement, transaction.bucket);
         let command = commands::find(arguments.at(0)).ok_or_else(|| unknown(arguments))?;
         keyspace.cached_script.clone_from(&statement.script);
-        let mut result = run_command(keyspace, command, arguments)?;
+        let mut result =
+            run_command(keyspace, command, arguments).map_err(|it| with_advice(it, command))?;
         if transaction.wait.is_some() && matches!(result, Value::Null | Value::NullArray) {
             result = blocking::blocked(keyspace, arguments);
         }
         bytes += result.bytes();
         if bytes > most {
-            return Err(aborted(format!("the reply would be longer than {most} bytes")));
+            let fault = aborted(format!("the reply would be longer than {most} bytes"));
+            return Err(with_advice(fault, command));
         }
         results.push(result);
     }
@@ -118,7 +138,7 @@ fn run_statements(keyspace: &mut Keyspace, transaction: &Transaction) -> Result<
 
 /// Runs one command. Its number of arguments has been checked.
 pub(super) fn run_command(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     command: &Command,
     arguments: Arguments<'_>,
 ) -> Result<Value, Fault> {
@@ -134,6 +154,22 @@ pub(super) fn run_command(
     };
     meter.spend_on(arguments.frame.len() + 4 * result.bytes())?;
     Ok(result)
+}
+
+/// Adds to the fault of a command on a collection how to do less at a time.
+fn with_advice(fault: Fault, command: &Command) -> Fault {
+    let families = [
+        (hashes::COMMANDS, Kind::Hash),
+        (sets::COMMANDS, Kind::Set),
+        (lists::COMMANDS, Kind::List),
+        (sorted_sets::COMMANDS, Kind::SortedSet),
+        (streams::COMMANDS, Kind::Stream),
+    ];
+    let family = families.iter().find(|(rows, _)| rows.iter().any(|row| row.name == command.name));
+    if let (Some((_, kind)), Fault::Rejected(Rejection::Aborted { reason })) = (family, &fault) {
+        return aborted(format!("{reason}; work in parts, with {}", kind.ranged_command()));
+    }
+    fault
 }
 
 /// The coordinator has accepted a command that this node has no handler for.

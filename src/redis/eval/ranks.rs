@@ -119,7 +119,7 @@ pub(super) fn pop_count(arguments: Arguments<'_>) -> Result<Option<usize>, Refus
 
 /// Pops from the first of these keys that exists. The reply is that key and what `pop` returns.
 pub(super) fn pop_first(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     (arguments, keys): (Arguments<'_>, Range<usize>),
     kind: Kind,
     pop: impl Fn(&mut Cursor<'_>) -> Result<Vec<Value>, Refusal>,

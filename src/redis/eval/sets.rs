@@ -1,19 +1,19 @@
 //! The commands on sets.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::collections::{look, pick, pick_count, remove, scan};
+use super::collections::{MEMBERS, count, length, look, pick, pick_count, remove};
+use super::scans::scan;
 use super::{Keyspace, Outcome};
-use crate::api::collection::Collection;
 use crate::api::collection::Kind::Set;
+use crate::hash::Key;
 use crate::redis::commands::{Command, read, removal, write};
 use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
 
-/// The steps for looking a member up in another set.
-pub(super) const LOOKUP_STEPS: u64 = 16;
+/// The steps for bringing a member into order with those of another set.
+const MERGE_STEPS: u64 = 16;
 
 /// How sets are combined.
 #[derive(Clone, Copy)]
@@ -26,7 +26,8 @@ pub(super) enum Operator {
 pub(in crate::redis) const COMMANDS: &[Command] = &[
     write("sadd", -3, add)
         .says("key member [member ...]", "adds members; returns how many are new"),
-    read("scard", 2, count).says("key", "returns the number of members"),
+    read("scard", 2, |keyspace, it| count(keyspace, it, Set))
+        .says("key", "returns the number of members"),
     read("sdiff", -2, |keyspace, it| list(keyspace, it, Operator::Difference))
         .keys(1, -1, 1)
         .says("key [key ...]", "returns the members of the first set that the others lack"),
@@ -53,10 +54,8 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     read("srandmember", -2, random_members).says("key [count]", "returns random members"),
     removal("srem", -3, |keyspace, it| remove(keyspace, it, Set))
         .says("key member [member ...]", "removes members; returns how many existed"),
-    read("sscan", -3, |keyspace, it| scan(keyspace, it, Set)).says(
-        "key cursor [MATCH pattern] [COUNT count]",
-        "returns all matching members in one page",
-    ),
+    read("sscan", -3, |keyspace, it| scan(keyspace, it, Set))
+        .says("key cursor [MATCH pattern] [COUNT count]", "returns a page of matching members"),
     read("sunion", -2, |keyspace, it| list(keyspace, it, Operator::Union))
         .keys(1, -1, 1)
         .says("key [key ...]", "returns the members of any of the sets"),
@@ -65,25 +64,24 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .says("destination key [key ...]", "stores the result of SUNION, within a partition"),
 ];
 
-fn members(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-    look(keyspace, (arguments, Set), |set| Value::Set(set.names().map(Value::bulk).collect()))
+fn members(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
+    Ok(Value::Set(names(keyspace, &arguments.key(1)?)?.into_iter().map(Value::Bulk).collect()))
 }
 
-fn count(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-    look(keyspace, (arguments, Set), |set| Value::count(set.len()))
-}
-
-fn contains(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-    look(keyspace, (arguments, Set), |set| Value::flag(set.contains(arguments.at(2))))
-}
-
-fn contains_many(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn contains(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     look(keyspace, (arguments, Set), |set| {
-        Value::Array(arguments.bytes_from(2).map(|name| Value::flag(set.contains(&name))).collect())
+        Ok(Value::flag(set.get(MEMBERS, arguments.at(2))?.is_some()))
     })
 }
 
-fn random_members(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn contains_many(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
+    look(keyspace, (arguments, Set), |set| {
+        let contains = |at| Ok(Value::flag(set.get(MEMBERS, arguments.at(at))?.is_some()));
+        (2..arguments.len()).map(contains).collect::<Result<_, _>>().map(Value::Array)
+    })
+}
+
+fn random_members(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let count = match arguments.len() {
         2 => None,
         3 => Some(pick_count(arguments)?),
@@ -97,16 +95,11 @@ fn random_members(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome 
     })
 }
 
-fn add(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-    let mut added = 0;
-    keyspace.update(&arguments.key(1)?, Set, |set| {
-        added = arguments.bytes_from(2).filter(|it| set.insert(it.clone(), Bytes::new())).count();
-        added > 0
-    })?;
-    Ok(Value::count(added))
+fn add(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
+    add_all(keyspace, &arguments.key(1)?, arguments.bytes_from(2)).map(Value::count)
 }
 
-fn pop(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn pop(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let count = match (arguments.len(), arguments.number::<i64>(2)) {
         (2, _) => None,
         (3, Some(count @ 0..)) => Some(count),
@@ -115,7 +108,9 @@ fn pop(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     };
     let key = arguments.key(1)?;
     let picked = pick(keyspace, (&key, Set), count.unwrap_or(1))?;
-    keyspace.update(&key, Set, |set| picked.iter().filter(|it| set.remove(&it.0)).count() > 0)?;
+    keyspace.open(&key, Set, |set| {
+        Ok(picked.iter().try_for_each(|(name, _)| set.remove(MEMBERS, name).map(drop))?)
+    })?;
     let mut names = picked.iter().map(|(name, _)| name);
     Ok(match count {
         None => Value::optional(names.next()),
@@ -123,34 +118,36 @@ fn pop(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     })
 }
 
-fn move_member(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn move_member(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let (from, to, member) = (arguments.key(1)?, arguments.key(2)?, arguments.bytes(3));
-    let Some(source) = keyspace.collection(&from, Set)? else { return Ok(Value::flag(false)) };
-    let is_member = source.contains(&member);
-    keyspace.collection(&to, Set)?;
-    if is_member && from != to {
-        keyspace.update(&from, Set, |set| set.remove(&member))?;
-        keyspace.update(&to, Set, |set| set.insert(member, Bytes::new()))?;
+    if length(keyspace, (&from, Set))? == 0 {
+        return Ok(Value::flag(false));
+    }
+    length(keyspace, (&to, Set))?;
+    let is_member = keyspace.open(&from, Set, |set| {
+        let found =
+            if from == to { set.get(MEMBERS, &member) } else { set.remove(MEMBERS, &member) };
+        Ok(found?.is_some())
+    })?;
+    if is_member {
+        add_all(keyspace, &to, [member])?;
     }
     Ok(Value::flag(is_member))
 }
 
-fn list(keyspace: &mut Keyspace, arguments: Arguments<'_>, operator: Operator) -> Outcome {
+fn list(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, operator: Operator) -> Outcome {
     let members = combine(keyspace, (arguments, 1..arguments.len()), operator)?;
     Ok(Value::Set(members.into_iter().map(Value::Bulk).collect()))
 }
 
-fn store(keyspace: &mut Keyspace, arguments: Arguments<'_>, operator: Operator) -> Outcome {
-    let mut set = Collection::new(Set);
-    for member in combine(keyspace, (arguments, 2..arguments.len()), operator)? {
-        set.insert(member, Bytes::new());
-    }
-    let count = set.len();
-    keyspace.set_collection(&arguments.key(1)?, set)?;
-    Ok(Value::count(count))
+fn store(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, operator: Operator) -> Outcome {
+    let members = combine(keyspace, (arguments, 2..arguments.len()), operator)?;
+    let key = arguments.key(1)?;
+    keyspace.take(&key);
+    add_all(keyspace, &key, members).map(Value::count)
 }
 
-fn count_intersection(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn count_intersection(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let keys = arguments.number::<usize>(1).filter(|&keys| keys > 0);
     let keys = keys.ok_or_else(|| error("numkeys should be greater than 0"))?;
     if keys > arguments.len() - 2 {
@@ -167,29 +164,61 @@ fn count_intersection(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outc
     Ok(Value::count(if limit == 0 { count } else { count.min(limit) }))
 }
 
-/// Combines the sets that these arguments name. An absent one is empty.
+/// Combines the sets that these arguments name, in ascending order. An absent one is empty.
 fn combine(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     (arguments, indexes): (Arguments<'_>, Range<usize>),
     operator: Operator,
-) -> Result<BTreeSet<Bytes>, Refusal> {
-    let (meter, empty, first) = (keyspace.meter(), Collection::new(Set), indexes.start);
-    let mut members = BTreeSet::new();
+) -> Result<Vec<Bytes>, Refusal> {
+    let mut sets = Vec::new();
     for index in indexes {
-        let set = keyspace.collection(&arguments.key(index)?, Set)?.unwrap_or(&empty);
-        let operator = if index == first { Operator::Union } else { operator };
-        let (lookups, bytes) = if matches!(operator, Operator::Union) {
-            (set.len(), set.bytes())
-        } else {
-            (members.len(), members.iter().map(Bytes::len).sum())
-        };
-        meter.spend(LOOKUP_STEPS * lookups as u64)?;
-        meter.spend_on(bytes)?;
-        match operator {
-            Operator::Union => members.extend(set.names().cloned()),
-            Operator::Intersection => members.retain(|member: &Bytes| set.contains(member)),
-            Operator::Difference => members.retain(|member: &Bytes| !set.contains(member)),
-        }
+        let key = arguments.key(index)?;
+        sets.push((length(keyspace, (&key, Set))?, key));
     }
+    if matches!(operator, Operator::Intersection) {
+        sets.sort_by_key(|&(length, _)| length);
+    }
+    let (mut members, meter) = (names(keyspace, &sets[0].1)?, keyspace.meter());
+    for (length, key) in &sets[1..] {
+        if matches!(operator, Operator::Union) {
+            meter.spend(MERGE_STEPS * *length as u64)?;
+            members.append(&mut names(keyspace, key)?);
+            continue;
+        }
+        members = keyspace.open(key, Set, |set| {
+            let (mut kept, keeps_found) = (Vec::new(), matches!(operator, Operator::Intersection));
+            for member in members {
+                let is_kept = set.get(MEMBERS, &member)?.is_some() == keeps_found;
+                kept.extend(is_kept.then_some(member));
+            }
+            Ok(kept)
+        })?;
+    }
+    members.sort();
+    members.dedup();
     Ok(members)
+}
+
+fn names(keyspace: &mut Keyspace<'_>, key: &Key) -> Result<Vec<Bytes>, Refusal> {
+    let meter = keyspace.meter();
+    keyspace.open(key, Set, |set| {
+        let names: Vec<Bytes> = set.all(MEMBERS)?.into_iter().map(|(name, _)| name).collect();
+        meter.spend_on(names.iter().map(Bytes::len).sum())?;
+        Ok(names)
+    })
+}
+
+/// Adds members, and returns how many of them are new.
+fn add_all(
+    keyspace: &mut Keyspace<'_>,
+    key: &Key,
+    members: impl IntoIterator<Item = Bytes>,
+) -> Result<usize, Refusal> {
+    keyspace.open(key, Set, |set| {
+        let mut added = 0;
+        for member in members {
+            added += usize::from(set.insert_key(MEMBERS, member)?);
+        }
+        Ok(added)
+    })
 }

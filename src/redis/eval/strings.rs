@@ -73,38 +73,38 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     read("substr", 4, getrange).says("key start end", "like GETRANGE"),
 ];
 
-fn get(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn get(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::optional(keyspace.string(&arguments.key(1)?)?.as_ref()))
 }
 
-fn length(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn length(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::count(keyspace.string(&arguments.key(1)?)?.map_or(0, |value| value.len())))
 }
 
-fn set_with_options(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn set_with_options(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     set(keyspace, (arguments.key(1)?, arguments.bytes(2)), SetOptions::parse(arguments)?)
 }
 
-fn setex(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn setex(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let options = SetOptions { expiry: options::of_setex(arguments)?, ..SetOptions::default() };
     set(keyspace, (arguments.key(1)?, arguments.bytes(3)), options)
 }
 
-fn setnx(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn setnx(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let options = SetOptions { condition: Some(Condition::Absent), ..SetOptions::default() };
     Ok(Value::flag(set(keyspace, (arguments.key(1)?, arguments.bytes(2)), options)? != Value::Null))
 }
 
-fn getset(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn getset(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let options = SetOptions { previous: true, ..SetOptions::default() };
     set(keyspace, (arguments.key(1)?, arguments.bytes(2)), options)
 }
 
-fn mset(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn mset(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     set_all(keyspace, pairs(arguments, "mset")?).map(|()| Value::ok())
 }
 
-fn getrange(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn getrange(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let (start, end) = (arguments.integer(2)?, arguments.integer(3)?);
     let value = keyspace.string(&arguments.key(1)?)?.unwrap_or_default();
     let position = |index: i64| {
@@ -116,14 +116,14 @@ fn getrange(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::Bulk(if is_empty { Bytes::new() } else { value.slice(range) }))
 }
 
-fn getdel(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn getdel(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let key = arguments.key(1)?;
     let value = keyspace.string(&key)?;
     keyspace.take(&key);
     Ok(Value::optional(value.as_ref()))
 }
 
-fn getex(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn getex(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let (key, option) = (arguments.key(1)?, ExpiryOption::in_getex(arguments)?);
     let Some(value) = keyspace.string(&key)? else { return Ok(Value::Null) };
     if let Some(change) = option.of_getex(arguments)? {
@@ -132,12 +132,12 @@ fn getex(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::Bulk(value))
 }
 
-fn mget(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn mget(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let value = |key| Value::optional(keyspace.string(&key).unwrap_or_default().as_ref());
     Ok(Value::Array(arguments.keys_from(1)?.into_iter().map(value).collect()))
 }
 
-fn set(keyspace: &mut Keyspace, (key, value): (Key, Bytes), options: SetOptions) -> Outcome {
+fn set(keyspace: &mut Keyspace<'_>, (key, value): (Key, Bytes), options: SetOptions) -> Outcome {
     let SetOptions { condition, expiry, previous } = options;
     let old = if previous { keyspace.string(&key)? } else { None };
     let holds = holds(keyspace, &key, &condition.unwrap_or(Condition::Always))?;
@@ -150,7 +150,7 @@ fn set(keyspace: &mut Keyspace, (key, value): (Key, Bytes), options: SetOptions)
 
 /// Whether a condition on the value of a key holds. One on its version is the caller's to check.
 pub(super) fn holds(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     key: &Key,
     condition: &Condition,
 ) -> Result<bool, Rejection> {
@@ -162,7 +162,7 @@ pub(super) fn holds(
     })
 }
 
-fn msetnx(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn msetnx(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let pairs = pairs(arguments, "msetnx")?;
     let is_free = pairs.iter().all(|(key, _)| !keyspace.exists(key));
     if is_free {
@@ -179,17 +179,17 @@ fn pairs(arguments: Arguments<'_>, name: &str) -> Result<Vec<(Key, Bytes)>, Refu
     (1..arguments.len()).step_by(2).map(pair).collect()
 }
 
-fn set_all(keyspace: &mut Keyspace, pairs: Vec<(Key, Bytes)>) -> Result<(), Refusal> {
+fn set_all(keyspace: &mut Keyspace<'_>, pairs: Vec<(Key, Bytes)>) -> Result<(), Refusal> {
     pairs.into_iter().try_for_each(|(key, value)| Ok(keyspace.set_string(&key, value, 0)?))
 }
 
-fn append(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn append(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     append_to(keyspace, &arguments.key(1)?, arguments.at(2)).map(Value::count)
 }
 
 /// Returns the new length.
 pub(super) fn append_to(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     key: &Key,
     suffix: &[u8],
 ) -> Result<usize, Refusal> {
@@ -199,7 +199,7 @@ pub(super) fn append_to(
     Ok(length)
 }
 
-fn setrange(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn setrange(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let start = usize::try_from(arguments.integer(2)?).ok();
     let start = start.ok_or_else(|| error("offset is out of range"))?;
     let (key, part) = (arguments.key(1)?, arguments.at(3));
@@ -217,25 +217,25 @@ fn setrange(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::count(length))
 }
 
-fn add(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn add(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let (key, by) = (arguments.key(1)?, options::of_increment(arguments)?);
     add_to(keyspace, &key, by).map(Value::Integer)
 }
 
 /// Returns the sum.
-pub(super) fn add_to(keyspace: &mut Keyspace, key: &Key, by: i64) -> Result<i64, Refusal> {
+pub(super) fn add_to(keyspace: &mut Keyspace<'_>, key: &Key, by: i64) -> Result<i64, Refusal> {
     let sum = increment(keyspace.string(key)?.as_deref(), by)?;
     replace(keyspace, key, decimal(sum))?;
     Ok(sum)
 }
 
-fn add_float(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn add_float(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     add_float_to(keyspace, &arguments.key(1)?, arguments.at(2)).map(Value::Bulk)
 }
 
 /// Returns the sum.
 pub(super) fn add_float_to(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     key: &Key,
     by: &[u8],
 ) -> Result<Bytes, Refusal> {
@@ -247,7 +247,7 @@ pub(super) fn add_float_to(
 
 /// Adds two floats. The arithmetic is exact, so its cost grows with the square of their digits.
 pub(super) fn sum_of_floats(
-    keyspace: &Keyspace,
+    keyspace: &Keyspace<'_>,
     old: &[u8],
     by: &[u8],
 ) -> Result<Result<Bytes, Rejection>, Fault> {
@@ -258,7 +258,7 @@ pub(super) fn sum_of_floats(
 }
 
 /// Replaces a value, and keeps its expiry.
-pub(super) fn replace(keyspace: &mut Keyspace, key: &Key, value: Bytes) -> Result<(), Refusal> {
+pub(super) fn replace(keyspace: &mut Keyspace<'_>, key: &Key, value: Bytes) -> Result<(), Refusal> {
     let expiry_ms = keyspace.expiry_ms(key);
     Ok(keyspace.set_string(key, value, expiry_ms)?)
 }

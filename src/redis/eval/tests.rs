@@ -29,7 +29,7 @@ fn block(lines: &str) -> Transaction {
 }
 
 /// The keys of a transaction, of which `old` holds a string.
-fn keyspace(transaction: &Transaction) -> Keyspace {
+fn keyspace(transaction: &Transaction) -> Keyspace<'static> {
     let old = [Entry::register(Dot::default(), Hlc(0), "v".into())];
     let value = |key: &Key| Stored::of(&old, None).filter(|_| key.bytes == "old");
     let keys = transaction.keys.iter().map(|key| (key, value(key)));

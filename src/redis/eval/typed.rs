@@ -14,7 +14,7 @@ use crate::redis::Refusal;
 /// Runs a write. Returns the value that its reply shows: the new value of a counter, the new length
 /// after an append, or with `previous` the old value.
 pub(crate) fn run(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     command: &Command,
     previous: bool,
 ) -> Result<Option<Bytes>, Fault> {
@@ -22,7 +22,7 @@ pub(crate) fn run(
 }
 
 fn write(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     command: &Command,
     previous: bool,
 ) -> Result<Option<Bytes>, Refusal> {
@@ -62,13 +62,14 @@ fn write(
         Command::DeleteMany { keys } => keys.iter().for_each(|key| keyspace.delete(key)),
         Command::Get { .. }
         | Command::GetMany { .. }
+        | Command::GetContents { .. }
         | Command::Transaction(_)
         | Command::Broadcast(_) => {}
     }
     Ok(old)
 }
 
-fn set(keyspace: &mut Keyspace, key: &Key, kind: Kind, payload: &Bytes, expiry: Expiry) {
+fn set(keyspace: &mut Keyspace<'_>, key: &Key, kind: Kind, payload: &Bytes, expiry: Expiry) {
     let expiry_ms = keyspace.new_expiry_ms(key, expiry);
     keyspace.set_payload(key, kind, payload.clone(), expiry_ms);
 }

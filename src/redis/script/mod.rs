@@ -86,7 +86,7 @@ pub(crate) fn check(source: &[u8]) -> Result<(), Refusal> {
     sandbox::check(source)
 }
 
-fn call(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Result<Value, Refusal> {
+fn call(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Result<Value, Refusal> {
     let cached = keyspace.cached_script.take();
     let keys = usize::try_from(arguments.integer(2)?).ok();
     let keys = keys.ok_or_else(|| error("Number of keys can't be negative"))?;

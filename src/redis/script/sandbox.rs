@@ -53,11 +53,11 @@ pub(super) fn check(source: &[u8]) -> Result<(), Refusal> {
 }
 
 impl Script<'_> {
-    pub(super) fn run(&self, keyspace: &mut Keyspace) -> Result<Value, Refusal> {
+    pub(super) fn run(&self, keyspace: &mut Keyspace<'_>) -> Result<Value, Refusal> {
         self.run_checked(keyspace).map_err(refusal)
     }
 
-    fn run_checked(&self, keyspace: &mut Keyspace) -> Checked<Value> {
+    fn run_checked(&self, keyspace: &mut Keyspace<'_>) -> Checked<Value> {
         keyspace.meter().spend(START_STEPS)?;
         let machine = Machine::new(libraries())?;
         let lua = &machine.lua;
@@ -72,7 +72,8 @@ impl Script<'_> {
         let mut host = Host::new(keyspace, self);
         let outcome = lua.scope(|scope| {
             let dispatch = |_: &Lua, index| {
-                Ok(machine.unlimited(|| library::dispatch(&guard, &mut host, index)))
+                Ok(machine
+                    .unlimited(|| library::dispatch(&guard, (&mut host, &mut *keyspace), index)))
             };
             furnish(&machine, &scope.create_function_mut(dispatch)?)?;
             guard.watch::<(bool, mlua::Value)>(&pcall, script)

@@ -26,6 +26,7 @@ pub(super) struct Env<'a, 'b, T> {
     pub(super) other_result_bytes: usize,
     /// The same for the results that exist only in memory.
     pub(super) other_recent_bytes: usize,
+    pub(super) page_bytes: usize,
     pub(super) partition: PartitionId,
     pub(super) quorums: Quorums,
     pub(super) me: NodeId,

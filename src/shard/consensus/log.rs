@@ -287,7 +287,7 @@ impl Replica {
         match body {
             Body::Submit { call, left_ms, avoid, job } => {
                 let caller = Caller { node: from, call, deadline: at.plus_ms(left_ms.into()) };
-                self.on_submit(env, leader, Waiter { caller, job, environment: None }, &avoid);
+                self.on_submit(env, leader, Waiter::new(caller, job), &avoid);
             }
             Body::Poll { position } => {
                 let is_ahead =

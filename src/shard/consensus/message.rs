@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::commands::Sweep;
 use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
 use crate::causality::{Dot, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
@@ -137,6 +138,8 @@ pub(super) enum Task {
     /// Runs a blocking command, and registers its client if it finds nothing. Sent from feature
     /// level 3 on.
     RunOrRegister(Command, Box<Registration>),
+    /// Looks for pages that no key owns, or deletes some. Sent from feature level 3 on.
+    Sweep(Sweep),
 }
 
 /// What a leader needs to wake a blocked client.
@@ -298,7 +301,8 @@ impl Task {
 
     /// The keys that are read before it is evaluated.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
-        self.command().into_iter().flat_map(Command::keys)
+        let owners = if let Self::Sweep(sweep) = self { &sweep.keys[..] } else { &[] };
+        self.command().into_iter().flat_map(Command::keys).chain(owners)
     }
 
     pub(super) fn is_write(&self) -> bool {

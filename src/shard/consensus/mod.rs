@@ -12,6 +12,7 @@
 //! | `commands/` | what each command does, as a pure function of the keys that it reads |
 //! | `acceptor`, `follower`, `last_vote` | what every replica does |
 //! | `election`, `fitness` | failover; when a node should not lead |
+//! | `pages`, `collector` | the pages of collections; when their garbage is collected |
 //! | `quorums` | ring changes |
 //! | `results`, `recent` | retries by clients; retries by coordinators |
 //!
@@ -21,6 +22,7 @@
 
 mod acceptor;
 mod client;
+mod collector;
 mod commands;
 mod election;
 mod env;
@@ -32,6 +34,7 @@ mod leader;
 mod log;
 mod message;
 mod nudges;
+mod pages;
 mod quorums;
 mod recent;
 mod results;
@@ -45,6 +48,7 @@ pub(crate) use acceptor::ACCEPTOR_BUCKET;
 pub(crate) use inspect::AcceptedEntry;
 pub use message::Envelope;
 pub(super) use message::Registration;
+pub(crate) use pages::PAGE_BUCKET;
 pub(crate) use results::RESULT_BUCKET;
 
 use super::anti_entropy::AntiEntropy;
@@ -54,6 +58,7 @@ use crate::api::Replication;
 use crate::causality::NodeId;
 use crate::cluster::Layout;
 use crate::hash::{BucketId, PartitionId, Token};
+use crate::limits::COLLECTION_PAGE_BYTES;
 use crate::time::Mono;
 pub(super) use client::{LogClient, routing};
 use env::Env;
@@ -82,6 +87,8 @@ pub(super) struct Consensus {
     /// The same for the results that exist only in memory.
     recent_bytes: usize,
     fitness: Fitness,
+    /// The size of the pages of collections, if it is not the usual one.
+    pub(super) page_bytes: Option<usize>,
     pub(super) replication: Option<Replication>,
     pub(super) has_replication_news: bool,
 }
@@ -175,6 +182,7 @@ impl Consensus {
             self.due.insert(partition);
         }
         client::on_timer(cx);
+        collector::on_timer(cx);
     }
 
     /// There is a new view: partitions may have come or gone, and leaders may be unreachable.
@@ -198,6 +206,7 @@ impl Consensus {
         for token in mem::take(&mut self.damaged) {
             self.on_corruption(cx, token);
         }
+        cx.log_client.collector.on_news();
         client::on_view(cx);
     }
 
@@ -243,12 +252,14 @@ impl Consensus {
             }
             return self.publish_replication(None);
         };
+        cx.log_client.collector.on_news();
         let mut env = Env {
             cx,
             anti_entropy,
             fitness: &mut self.fitness,
             other_result_bytes: self.result_bytes,
             other_recent_bytes: self.recent_bytes,
+            page_bytes: self.page_bytes.unwrap_or(COLLECTION_PAGE_BYTES),
             partition,
             quorums,
             me,

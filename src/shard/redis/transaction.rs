@@ -283,6 +283,7 @@ impl TransactionOp {
         let value = match value {
             Ok(value) => value,
             Err(Stop::Aborted(fault)) => return Err(fault),
+            Err(Stop::Cold) => unreachable!("a batch looks into no collection"),
             // Its retry could begin with another key, and so miss the first result.
             Err(Stop::Missing(_)) if self.request.request_id.is_some() && layout.partitions > 1 => {
                 return Err(Fault::NotSupported {
@@ -304,6 +305,7 @@ impl TransactionOp {
                     let expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
                     items.push(Item { key, value: payload, expiry });
                 }
+                (Effect::StoreInPages { .. }, _) => unreachable!("only a leader has pages"),
                 (Effect::Delete, Some(read)) if read.siblings.is_empty() => {}
                 (Effect::Delete, Some(read)) => {
                     deletions.push(Deletion { key, context: read.context.clone() });

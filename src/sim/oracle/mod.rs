@@ -12,6 +12,7 @@ mod layouts;
 pub(super) mod ledger;
 pub(super) mod linearizability;
 pub(super) mod liveness;
+pub(super) mod pages;
 mod paxos;
 pub(super) mod pending_calls;
 pub(super) mod quorums;

@@ -26,7 +26,7 @@ use super::scenario::{self, Request};
 use super::world::{Host, Place, World};
 use crate::causality::Dot;
 use crate::hash::Key;
-use crate::shard::{ACCEPTOR_BUCKET, AcceptedEntry, RESULT_BUCKET, Record};
+use crate::shard::{ACCEPTOR_BUCKET, AcceptedEntry, PAGE_BUCKET, RESULT_BUCKET, Record};
 
 pub use request::{Conditional, LogOptions, Verb};
 
@@ -115,7 +115,7 @@ impl Ordered {
         if !is_ordered {
             self.observe_decided(history, values, put.0, record);
         }
-        is_ordered || key.bucket == RESULT_BUCKET
+        is_ordered || [RESULT_BUCKET, PAGE_BUCKET].contains(&key.bucket)
     }
 
     /// Judges the whole history of the ordered keys.

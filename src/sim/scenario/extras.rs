@@ -18,6 +18,8 @@ pub(crate) struct Extras {
     pub(crate) probers: u8,
     /// Redis clients that subscribe to the messages of one more.
     pub(crate) subscribers: u8,
+    /// The size of the pages of collections; 0 means the usual one.
+    pub(crate) page_bytes: usize,
     /// Mean time between graceful stops, in microseconds; 0 means never.
     pub(crate) stop_every_us: u64,
     /// The same for long spells in which one node is sick.

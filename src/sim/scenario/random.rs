@@ -57,6 +57,8 @@ impl Options {
             self.clock_jump_ms = 5_000;
         }
         extras.single_partition = rng.random();
+        // With the smallest size, every collection has pages.
+        extras.page_bytes = [0, 1, 1, 24, 96][rng.random_range(0..5)];
         let workloads = [self.pipelines, self.log.transactions, self.search.into(), extras.racers];
         let shares = 1 + workloads.iter().filter(|&&clients| clients > 0).count() as u64;
         self.ops_per_s = self.ops_per_s.div_ceil(shares);
@@ -69,12 +71,13 @@ mod tests {
 
     #[test]
     fn a_few_hundred_seeds_draw_every_feature_in_both_modes() {
-        let features: [fn(&Options) -> bool; 9] = [
+        let features: [fn(&Options) -> bool; 10] = [
             |it| it.pipelines > 0,
             |it| it.search,
             |it| it.log.transactions > 0,
             |it| it.log.extras.racers > 0,
             |it| it.log.extras.racers > 0 && it.log.extras.single_partition,
+            |it| it.log.transactions > 0 && it.log.extras.page_bytes > 0,
             |it| it.log.extras.subscribers > 0,
             |it| it.log.extras.probers > 0,
             |it| it.log.extras.stop_every_us > 0,

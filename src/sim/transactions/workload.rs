@@ -41,6 +41,8 @@ pub(super) enum Operation {
     Batch(u64),
     Produce(u64),
     Consume,
+    /// Makes or discards pages of a list that only the oracle of pages looks at.
+    Scratch(u64),
     LastQueue,
     LastCount,
     LastBatches(Vec<u64>),
@@ -88,7 +90,7 @@ impl Operation {
                 && member.removed.is_none()
         };
         let old = facts.members.iter_mut().filter(|(_, member)| is_removable(member)).nth(2);
-        let (method, number) = match (random.random_range(0..25), old) {
+        let (method, number) = match (random.random_range(0..28), old) {
             (0..4, _) => return Self::Read(collection),
             (4..7, _) => return Self::Watch,
             (7..10, _) => return Self::Prepare(fresh),
@@ -96,7 +98,8 @@ impl Operation {
                 facts.queue.jobs.insert(fresh, Fate::Unknown);
                 return Self::Produce(fresh);
             }
-            (22.., _) => {
+            (25.., _) => return Self::Scratch(random.random_range(0..1_000)),
+            (22..25, _) => {
                 facts.queue.unanswered += 1;
                 return Self::Consume;
             }
@@ -150,6 +153,7 @@ impl Operation {
             Self::Produce(job) => block(queue::produce(*job)),
             Self::Consume => vec![queue::consume()],
             Self::LastQueue => block(queue::read_all()),
+            Self::Scratch(choice) => vec![scratch(*choice)],
             Self::Watch => vec![format!("WATCH {COUNTER}")],
             Self::ReadCounter | Self::LastCount => vec![format!("GET {COUNTER}")],
             Self::Commit(value) => {
@@ -186,8 +190,9 @@ impl Operation {
             None => (Fate::Unknown, None),
             Some(Reply::Error(line)) if line.starts_with("UNKNOWN") => (Fate::Unknown, None),
             Some(Reply::Error(line)) => {
-                let is_defect =
-                    ["CROSSSLOT", "WRONGTYPE", "EXECABORT"].iter().any(|it| line.starts_with(it));
+                let defects = ["CROSSSLOT", "WRONGTYPE", "EXECABORT"];
+                let is_defect = defects.iter().any(|it| line.starts_with(it))
+                    && !matches!(self, Self::Scratch(_));
                 facts.expect(!is_defect, ATOMIC, || format!("{self:?} got {line}"));
                 (Fate::Refused, None)
             }
@@ -219,7 +224,7 @@ impl Operation {
             (Self::ReadCounter, Some(value)) => {
                 return Next::Continue(Self::Commit(value.number().unwrap_or(0) + 1));
             }
-            (Self::Commit(_), Some(Reply::Null)) => {}
+            (Self::Scratch(_), _) | (Self::Commit(_), Some(Reply::Null)) => {}
             (Self::Commit(value), _) => facts.on_increment(value),
             (Self::Prepare(number), _) => {
                 facts.batches.insert(number, Fate::Unknown);
@@ -344,6 +349,21 @@ fn within(collection: Collection, [hash, set, count]: [String; 3]) -> Vec<String
 
 fn block(commands: impl IntoIterator<Item = String>) -> Vec<String> {
     [String::from("MULTI")].into_iter().chain(commands).chain([String::from("EXEC")]).collect()
+}
+
+/// One of the ways in which pages come and go.
+fn scratch(choice: u64) -> String {
+    let [key, other] =
+        [0, 1].map(|offset| format!("log:{{scratch}}{}", (choice / 10 + offset) % 3));
+    match choice % 10 {
+        0 | 1 => format!("RENAME {key} {other}"),
+        2 => format!("LTRIM {key} 1 2"),
+        3 => format!("SET {key} plain PX 300"),
+        4 => format!("PEXPIRE {key} 300"),
+        5 => format!("DEL {key}"),
+        6 => format!("COPY {key} {other} REPLACE"),
+        _ => format!("RPUSH {key}{}", " element".repeat(12)),
+    }
 }
 
 /// The two keys that a batch writes, and the one that it deletes.

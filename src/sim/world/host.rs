@@ -265,6 +265,7 @@ impl Host {
             range_keys: options.range_keys,
             bytes_per_s: config.sync_bytes_per_s,
         };
+        let page_bytes = Some(options.log.extras.page_bytes).filter(|&bytes| bytes > 0);
         let has_primary = options.log.mode == Mode::PrimarySecondary;
         let options = cluster::Options {
             replace: self.replaces,
@@ -272,6 +273,6 @@ impl Host {
             prefers_primary: has_primary && settings.name == "n1",
             ..cluster::Options::default()
         };
-        Setup { settings, log, shards: self.shards, seed, sync, config, options }
+        Setup { settings, log, shards: self.shards, seed, sync, page_bytes, config, options }
     }
 }

@@ -45,6 +45,8 @@ pub(in crate::sim) struct Setup {
     pub(in crate::sim) shards: u16,
     pub(in crate::sim) seed: u64,
     pub(in crate::sim) sync: SyncConfig,
+    /// The size of the pages of collections, if it is not the usual one.
+    pub(in crate::sim) page_bytes: Option<usize>,
     pub(in crate::sim) config: Config,
     pub(in crate::sim) options: cluster::Options,
 }
@@ -566,8 +568,9 @@ impl Process {
                 },
                 hint_bytes: HintBytes(setup.config.hint_bytes_max),
             };
-            let worker = Worker::new(Shard::new(config), recovered.store).observed();
-            Lane::new(worker)
+            let mut shard = Shard::new(config);
+            shard.set_page_bytes(setup.page_bytes);
+            Lane::new(Worker::new(shard, recovered.store).observed())
         });
         let mut running = Running {
             cluster,

@@ -28,6 +28,7 @@ use crate::hash::{Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::time::Mono;
 use crate::wire::call::{self, Replies, Walked};
+use crate::wire::pages::Shown;
 use crate::wire::shown::plain;
 use crate::wire::write::{put_decimal, put_length};
 use crate::wire::{Facts, replication};
@@ -53,7 +54,9 @@ pub(super) enum Body {
     Get {
         key: Key,
     },
-    Siblings,
+    Siblings {
+        key: Key,
+    },
     Delete {
         previous: bool,
     },
@@ -105,6 +108,20 @@ impl Answer {
     #[must_use]
     pub(super) fn in_session(self, session: Option<Box<SessionToken>>) -> Self {
         Self { session, ..self }
+    }
+
+    /// The values that it shows.
+    pub(in crate::wire) fn shown(&self) -> Option<Shown<'_>> {
+        let (keys, has_losers) = if let Body::Get { key } | Body::Siblings { key } = &self.body {
+            (std::slice::from_ref(key), matches!(self.body, Body::Siblings { .. }))
+        } else if let Body::Values { keys } = &self.body {
+            (&keys[..], false)
+        } else if matches!(self.body, Body::PageWithSiblings | Body::Conflicts) {
+            (&[][..], true)
+        } else {
+            (matches!(self.body, Body::Page { values: true }).then_some(&[][..])?, false)
+        };
+        Some(Shown { keys, has_losers })
     }
 
     pub(in crate::wire) fn control(&self) -> Option<&ControlCall> {
@@ -183,7 +200,7 @@ impl Writer<'_> {
             Body::Buckets => cluster::put_buckets(self.out, facts),
             Body::Set { .. }
             | Body::Get { .. }
-            | Body::Siblings
+            | Body::Siblings { .. }
             | Body::Delete { .. }
             | Body::Bulk { .. }
             | Body::Values { .. }
@@ -210,7 +227,7 @@ impl Writer<'_> {
             (Body::Get { key }, Reply::Read(read)) => {
                 self.value(&key, &read, session, facts.now.mono);
             }
-            (Body::Siblings, Reply::Read(read)) => self.siblings(&read),
+            (Body::Siblings { .. }, Reply::Read(read)) => self.siblings(&read),
             (Body::Ttl, Reply::Read(read)) => self.ttl(&read, facts.now.unix_ms),
             (Body::Set { previous }, Reply::Written(written)) => {
                 self.raw(r#"{"ok":true,"seq":"#);

@@ -224,7 +224,7 @@ impl<'a> Parser<'a> {
         let key = self.required_key()?;
         let siblings = self.fields.flag(Field::Siblings)?;
         let request = self.request(Op::Get { key: key.clone() })?;
-        let body = if siblings { Body::Siblings } else { Body::Get { key } };
+        let body = if siblings { Body::Siblings { key } } else { Body::Get { key } };
         Ok(Call::one(request, self.answer(body)?))
     }
 

@@ -18,6 +18,7 @@ use crate::redis::{Value, rejection_line};
 use crate::time::{Mono, Now};
 use crate::wire::Facts;
 use crate::wire::call::{self, Replies, Walked};
+use crate::wire::pages::Shown;
 use crate::wire::shown::plain;
 
 /// How one command is answered.
@@ -71,7 +72,7 @@ pub(super) enum Body {
     },
     /// The number of keys that a multi-page scan found.
     Counted,
-    Siblings,
+    Siblings(Box<Key>),
     Written,
     /// The value that a write replaced, or whose expiry it changed.
     Previous,
@@ -118,6 +119,16 @@ impl Answer {
 
     pub(in crate::wire) fn clients_mut(&mut self) -> Option<&mut ClientsCall> {
         if let Body::Clients(call) = &mut self.body { Some(call) } else { None }
+    }
+
+    /// The values that it shows whatever their type is.
+    pub(in crate::wire) fn shown(&self) -> Option<Shown<'_>> {
+        let keys = if let Body::Siblings(key) = &self.body {
+            std::slice::from_ref(&**key)
+        } else {
+            matches!(self.body, Body::Conflicts).then_some(&[][..])?
+        };
+        Some(Shown { keys, has_losers: true })
     }
 }
 
@@ -219,7 +230,7 @@ fn one(
             let keys: Vec<&Key> = page.items.iter().filter(fits).map(|(key, _)| key).collect();
             put_page(writer, page.next, keys.into_iter());
         }
-        (Body::Siblings, Reply::Read(read)) => own::put_siblings(writer, read),
+        (Body::Siblings(_), Reply::Read(read)) => own::put_siblings(writer, read),
         (Body::Written, Reply::Written(written)) => own::put_written(writer, written),
         (
             Body::Previous,

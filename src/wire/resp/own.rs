@@ -73,7 +73,7 @@ impl Options {
 pub(super) fn get(arguments: Arguments<'_>, session: &Session) -> Result<(Request, Body), Refusal> {
     let key = arguments.key(1)?;
     let options = options(arguments, 2, &["level", "r"])?;
-    Ok((options.request(Op::Get { key }, session), Body::Siblings))
+    Ok((options.request(Op::Get { key: key.clone() }, session), Body::Siblings(Box::new(key))))
 }
 
 /// KV.PUT key value [CONTEXT context] [LEVEL level] [W replicas].

@@ -29,7 +29,7 @@ enum Overflow {
     Fail,
 }
 
-pub(super) fn run(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn run(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let (key, operations) = (arguments.key(1)?, parse(arguments)?);
     keyspace.meter().spend(FIELD_STEPS * operations.len() as u64)?;
     let writes = operations.iter().filter(|(_, operation)| !matches!(operation, Operation::Get));

@@ -42,13 +42,13 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .says("key offset bit", "changes one bit of a value; returns the old bit"),
 ];
 
-fn get(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn get(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let offset = checked_offset(arguments.number(2))?;
     let value = keyspace.string(&arguments.key(1)?)?.unwrap_or_default();
     Ok(Value::flag(bit(&value, offset)))
 }
 
-fn set(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn set(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let offset = checked_offset(arguments.number(2))?;
     let new = as_bit(arguments.number(3));
     let new = new.ok_or_else(|| error("bit is not an integer or out of range"))?;
@@ -59,7 +59,7 @@ fn set(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     })
 }
 
-fn count(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn count(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let Some(value) = keyspace.string(&arguments.key(1)?)? else { return Ok(Value::Integer(0)) };
     let (start, end) = match arguments.len() {
         2 => (0, -1),
@@ -79,7 +79,7 @@ fn count(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::Integer(in_words.chain(in_rest).chain(at_edges).map(i64::from).sum()))
 }
 
-fn position(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn position(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let wanted = as_bit(Some(arguments.integer(2)?));
     let wanted = wanted.ok_or_else(|| error("The bit argument must be 1 or 0."))?;
     let Some(value) = keyspace.string(&arguments.key(1)?)? else {
@@ -102,7 +102,7 @@ fn position(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     Ok(found.or(beyond).map_or(Value::Integer(-1), Value::count))
 }
 
-fn combine(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn combine(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let name = ["and", "or", "xor", "not"].into_iter().find(|name| arguments.is(1, name));
     let name = name.ok_or_else(syntax_error)?;
     if name == "not" && arguments.len() != 4 {
@@ -138,7 +138,7 @@ fn combine(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
 /// Changes a value, which is first padded with zeros to have at least `bits` bits. It is stored
 /// only if it then differs from the old one.
 fn edit(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     key: &Key,
     bits: usize,
     change: impl FnOnce(&mut [u8]) -> Value,

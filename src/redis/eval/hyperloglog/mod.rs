@@ -32,7 +32,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .says("destination [key ...]", "adds HyperLogLogs to another of the same partition"),
 ];
 
-fn add(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn add(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let key = arguments.key(1)?;
     let old = load(keyspace, &key)?;
     let mut is_changed = old.is_none();
@@ -46,7 +46,7 @@ fn add(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::flag(is_changed))
 }
 
-fn count(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn count(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let keys = arguments.keys_from(1)?;
     let count = if let [key] = &keys[..] {
         load(keyspace, key)?.map_or(Ok(0), |encoded| encoded.count())?
@@ -56,13 +56,13 @@ fn count(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     Ok(Value::Integer(count))
 }
 
-fn merge(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn merge(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let sketch = union(keyspace, &arguments.keys_from(1)?)?;
     replace(keyspace, &arguments.key(1)?, sketch.encode())?;
     Ok(Value::ok())
 }
 
-fn union(keyspace: &mut Keyspace, keys: &[Key]) -> Result<Sketch, Refusal> {
+fn union(keyspace: &mut Keyspace<'_>, keys: &[Key]) -> Result<Sketch, Refusal> {
     let mut union = Sketch::new();
     for key in keys {
         if let Some(encoded) = load(keyspace, key)? {
@@ -72,7 +72,7 @@ fn union(keyspace: &mut Keyspace, keys: &[Key]) -> Result<Sketch, Refusal> {
     Ok(union)
 }
 
-fn load(keyspace: &mut Keyspace, key: &Key) -> Result<Option<Encoded>, Refusal> {
+fn load(keyspace: &mut Keyspace<'_>, key: &Key) -> Result<Option<Encoded>, Refusal> {
     keyspace.meter().spend(SKETCH_STEPS)?;
     keyspace.string(key)?.map(Encoded::new).transpose()
 }

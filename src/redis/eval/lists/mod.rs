@@ -93,11 +93,11 @@ pub(in crate::redis) const BLOCKING: &[Command] = &[
         .says("source destination timeout", "the blocking form of RPOPLPUSH"),
 ];
 
-fn count(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn count(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     keyspace.open(&arguments.key(1)?, List, |list| Ok(Value::count(list.len(ELEMENTS))))
 }
 
-fn get(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn get(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     keyspace.open(&arguments.key(1)?, List, |list| {
         if !list.exists() {
             return Ok(Value::Null);
@@ -107,7 +107,7 @@ fn get(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     })
 }
 
-fn range(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn range(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let indexes = [arguments.integer(2)?, arguments.integer(3)?];
     keyspace.open(&arguments.key(1)?, List, |list| {
         let pairs = list.range(ELEMENTS, ranks::between(indexes, list.len(ELEMENTS)))?;
@@ -115,20 +115,19 @@ fn range(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     })
 }
 
-fn set(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn set(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     keyspace.open(&arguments.key(1)?, List, |list| {
         if !list.exists() {
             return Err(error("no such key"));
         }
         let rank = rank_of(list, arguments.integer(2)?);
         let rank = rank.ok_or_else(|| error("index out of range"))?;
-        list.remove_range(ELEMENTS, rank..rank + 1)?;
-        list.insert_at(ELEMENTS, rank, pair(arguments.bytes(3)))?;
+        list.replace_at(ELEMENTS, rank, &pair(arguments.bytes(3)))?;
         Ok(Value::ok())
     })
 }
 
-fn trim(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn trim(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let indexes = [arguments.integer(2)?, arguments.integer(3)?];
     keyspace.open(&arguments.key(1)?, List, |list| {
         let length = list.len(ELEMENTS);
@@ -139,19 +138,19 @@ fn trim(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
     })
 }
 
-fn push(keyspace: &mut Keyspace, arguments: Arguments<'_>, end: End) -> Outcome {
+fn push(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, end: End) -> Outcome {
     keyspace.open(&arguments.key(1)?, List, |list| {
         arguments.bytes_from(2).try_for_each(|element| put(list, end, element))?;
         Ok(Value::count(list.len(ELEMENTS)))
     })
 }
 
-fn push_if_present(keyspace: &mut Keyspace, arguments: Arguments<'_>, end: End) -> Outcome {
+fn push_if_present(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, end: End) -> Outcome {
     let exists = keyspace.exists(&arguments.key(1)?);
     if exists { push(keyspace, arguments, end) } else { Ok(Value::count(0)) }
 }
 
-fn pop(keyspace: &mut Keyspace, arguments: Arguments<'_>, (end, name): (End, &str)) -> Outcome {
+fn pop(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, (end, name): (End, &str)) -> Outcome {
     if arguments.len() > 3 {
         return Err(wrong_number(name));
     }
@@ -165,13 +164,13 @@ fn pop(keyspace: &mut Keyspace, arguments: Arguments<'_>, (end, name): (End, &st
     })
 }
 
-fn pop_many(keyspace: &mut Keyspace, arguments: Arguments<'_>, pop: MultiPop) -> Outcome {
+fn pop_many(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, pop: MultiPop) -> Outcome {
     let MultiPop { keys, end, count } = pop;
     pop_first(keyspace, (arguments, keys), List, |list| Ok(vec![bulks(take(list, end, count)?)]))
 }
 
 fn move_element(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     arguments: Arguments<'_>,
     [from, to]: [End; 2],
 ) -> Outcome {
@@ -196,7 +195,7 @@ fn move_element(
     Ok(Value::optional(element.as_ref()))
 }
 
-fn blocking_pop(keyspace: &mut Keyspace, arguments: Arguments<'_>, end: End) -> Outcome {
+fn blocking_pop(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, end: End) -> Outcome {
     let last = arguments.len() - 1;
     timeout_ms(arguments.at(last))?;
     pop_first(keyspace, (arguments, 1..last), List, |list| {
@@ -204,13 +203,13 @@ fn blocking_pop(keyspace: &mut Keyspace, arguments: Arguments<'_>, end: End) -> 
     })
 }
 
-fn blocking_pop_many(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+fn blocking_pop_many(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let pop = MultiPop::parse(arguments, 2, ENDS)?;
     timeout_ms(arguments.at(1))?;
     pop_many(keyspace, arguments, pop)
 }
 
-fn blocking_move(keyspace: &mut Keyspace, arguments: Arguments<'_>, ends: [End; 2]) -> Outcome {
+fn blocking_move(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, ends: [End; 2]) -> Outcome {
     timeout_ms(arguments.at(arguments.len() - 1))?;
     move_element(keyspace, arguments, ends)
 }
@@ -227,11 +226,11 @@ fn rank_of(list: &Cursor<'_>, index: i64) -> Option<usize> {
 
 fn put(list: &mut Cursor<'_>, end: End, element: Bytes) -> Result<(), Fault> {
     let rank = if end == Front { 0 } else { list.len(ELEMENTS) };
-    list.insert_at(ELEMENTS, rank, pair(element))
+    list.insert_at(ELEMENTS, rank, &pair(element))
 }
 
 /// Removes up to `count` elements from an end, and returns them in that order.
 fn take(list: &mut Cursor<'_>, end: End, count: usize) -> Result<Vec<Bytes>, Fault> {
-    let pairs = list.remove_range(ELEMENTS, end.part(0..list.len(ELEMENTS), 0..count))?;
+    let pairs = list.take_range(ELEMENTS, end.part(0..list.len(ELEMENTS), 0..count))?;
     Ok(end.first(pairs.into_iter().map(|(_, element)| element).collect()))
 }

@@ -44,7 +44,7 @@ impl<'a> Search<'a> {
     }
 }
 
-pub(super) fn positions(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn positions(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let (mut first_match, mut count, mut distance_max) = (1, None, 0);
     for index in (3..arguments.len()).step_by(2) {
         let not_negative = |name| {
@@ -84,19 +84,19 @@ pub(super) fn positions(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Ou
     })
 }
 
-pub(super) fn insert(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn insert(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let is_after = End::parse(arguments, 2, ["before", "after"])? == End::Back;
     let meter = keyspace.meter();
     keyspace.open(&arguments.key(1)?, List, |list| {
         let Some(pivot) = Search::new(arguments.at(3), 1).run(list, &meter)?.pop() else {
             return Ok(Value::Integer(if list.exists() { -1 } else { 0 }));
         };
-        list.insert_at(ELEMENTS, pivot + usize::from(is_after), pair(arguments.bytes(4)))?;
+        list.insert_at(ELEMENTS, pivot + usize::from(is_after), &pair(arguments.bytes(4)))?;
         Ok(Value::count(list.len(ELEMENTS)))
     })
 }
 
-pub(super) fn remove(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn remove(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let (search, meter) = (Search::new(arguments.at(3), arguments.integer(2)?), keyspace.meter());
     keyspace.open(&arguments.key(1)?, List, |list| {
         let ranks = search.from.first(search.run(list, &meter)?);

@@ -52,7 +52,7 @@ pub(super) fn remove_range(
     ranks: Range<usize>,
 ) -> Result<Vec<Member>, Fault> {
     let members: Vec<_> =
-        set.remove_range(tree, ranks)?.iter().map(|pair| Member::of(tree, pair)).collect();
+        set.take_range(tree, ranks)?.iter().map(|pair| Member::of(tree, pair)).collect();
     let other = if tree == BY_NAME { BY_SCORE } else { BY_NAME };
     if set.len(tree) == 0 {
         set.remove_range(other, 0..set.len(other))?;
@@ -63,14 +63,14 @@ pub(super) fn remove_range(
 }
 
 /// Replaces a key of any type by these distinct members, and returns their number.
-pub(super) fn replace(keyspace: &mut Keyspace, key: &Key, members: &[Member]) -> Outcome {
+pub(super) fn replace(keyspace: &mut Keyspace<'_>, key: &Key, members: &[Member]) -> Outcome {
     let meter = keyspace.meter();
     keyspace.take(key);
     keyspace.open(key, SortedSet, |set| {
         for tree in TREES {
             spend_on_sorting(&meter, members)?;
-            for (rank, pair) in sorted_set::pairs(tree, members).into_iter().enumerate() {
-                set.insert_at(tree, rank, pair)?;
+            for (key, value) in sorted_set::pairs(tree, members) {
+                set.insert(tree, key, value)?;
             }
         }
         Ok(Value::count(members.len()))

@@ -6,11 +6,12 @@ use bytes::Bytes;
 
 use super::{access, reply};
 use crate::api::collection::Kind::{self, Set, SortedSet};
-use crate::api::collection::sorted_set::{BY_NAME, Member};
-use crate::api::collection::{Collection, Score};
+use crate::api::collection::Score;
+use crate::api::collection::sorted_set::{self, Member};
 use crate::hash::Key;
+use crate::redis::eval::collections::{MEMBERS, length};
 use crate::redis::eval::ranks::CHUNK_PAIRS;
-use crate::redis::eval::sets::{LOOKUP_STEPS, Operator};
+use crate::redis::eval::sets::Operator;
 use crate::redis::eval::{Keyspace, Outcome, Stored};
 use crate::redis::numbers::double;
 use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
@@ -51,7 +52,7 @@ struct Combination {
 }
 
 pub(super) fn list(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     arguments: Arguments<'_>,
     operator: Operator,
 ) -> Outcome {
@@ -64,7 +65,7 @@ pub(super) fn list(
 }
 
 pub(super) fn store(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     arguments: Arguments<'_>,
     operator: Operator,
 ) -> Outcome {
@@ -73,7 +74,7 @@ pub(super) fn store(
     access::replace(keyspace, &arguments.key(1)?, &members)
 }
 
-pub(super) fn count_intersection(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn count_intersection(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let combination =
         Combination::parse(keyspace, arguments, Operator::Intersection, Output::Count)?;
     Ok(Value::count(combination.run(keyspace)?.len().min(combination.limit)))
@@ -82,7 +83,7 @@ pub(super) fn count_intersection(keyspace: &mut Keyspace, arguments: Arguments<'
 impl Combination {
     /// As in Redis, the types of the keys are checked before the options.
     fn parse(
-        keyspace: &mut Keyspace,
+        keyspace: &mut Keyspace<'_>,
         arguments: Arguments<'_>,
         operator: Operator,
         output: Output,
@@ -125,14 +126,14 @@ impl Combination {
     }
 
     /// The result, in the order of the names.
-    fn run(&self, keyspace: &mut Keyspace) -> Result<Vec<Member>, Refusal> {
+    fn run(&self, keyspace: &mut Keyspace<'_>) -> Result<Vec<Member>, Refusal> {
         match self.operator {
             Operator::Union => self.unite(keyspace),
             Operator::Intersection | Operator::Difference => self.filter_first(keyspace),
         }
     }
 
-    fn unite(&self, keyspace: &mut Keyspace) -> Result<Vec<Member>, Refusal> {
+    fn unite(&self, keyspace: &mut Keyspace<'_>) -> Result<Vec<Member>, Refusal> {
         let (mut scores, meter) = (BTreeMap::<Bytes, Score>::new(), keyspace.meter());
         for source in &self.sources {
             let members = source.read(keyspace, 0, source.length)?;
@@ -146,10 +147,10 @@ impl Combination {
     }
 
     /// Looks the members of the first set up in the others.
-    fn filter_first(&self, keyspace: &mut Keyspace) -> Result<Vec<Member>, Refusal> {
+    fn filter_first(&self, keyspace: &mut Keyspace<'_>) -> Result<Vec<Member>, Refusal> {
         let (first, mut result, mut start) = (&self.sources[0], Vec::new(), 0);
         while start < first.length && result.len() < self.limit {
-            // Doubling keeps the chunks few, since a plain set is walked from its start for each.
+            // Doubling keeps the chunks few, and reads little for a small limit.
             let count = start.max(CHUNK_PAIRS);
             let mut members = first.read(keyspace, start, count)?;
             for source in &self.sources[1..] {
@@ -191,7 +192,7 @@ impl Aggregate {
 impl Source {
     /// The keys from the argument `first` on. The argument before it is their number.
     fn parse_all(
-        keyspace: &mut Keyspace,
+        keyspace: &mut Keyspace<'_>,
         arguments: Arguments<'_>,
         first: usize,
     ) -> Result<Vec<Self>, Refusal> {
@@ -204,55 +205,43 @@ impl Source {
         (first..first + count).map(|index| Self::new(keyspace, arguments.key(index)?)).collect()
     }
 
-    fn new(keyspace: &mut Keyspace, key: Key) -> Result<Self, Refusal> {
-        let (kind, length) = if keyspace.get(&key).map(Stored::kind) == Some(Set) {
-            (Set, keyspace.collection(&key, Set)?.map_or(0, Collection::len))
-        } else {
-            (SortedSet, keyspace.open(&key, SortedSet, |set| Ok(set.len(BY_NAME)))?)
-        };
+    fn new(keyspace: &mut Keyspace<'_>, key: Key) -> Result<Self, Refusal> {
+        let kind = if keyspace.get(&key).map(Stored::kind) == Some(Set) { Set } else { SortedSet };
+        let length = length(keyspace, (&key, kind))?;
         Ok(Self { key, kind, length, weight: Score::ONE })
     }
 
     /// Up to `count` members from `start` on in the order of the names, with weighted scores.
     fn read(
         &self,
-        keyspace: &mut Keyspace,
+        keyspace: &mut Keyspace<'_>,
         start: usize,
         count: usize,
     ) -> Result<Vec<Member>, Refusal> {
-        let end = self.length.min(start + count);
-        let mut members = if self.kind == Set {
-            keyspace.meter().visit(end)?;
-            let names =
-                keyspace.collection(&self.key, Set)?.into_iter().flat_map(Collection::names);
-            let member = |name: &Bytes| Member { name: name.clone(), score: Score::ONE };
-            names.take(end).skip(start).map(member).collect()
-        } else {
-            keyspace
-                .open(&self.key, SortedSet, |set| Ok(access::range(set, BY_NAME, start..end)?))?
+        let ranks = start..start + count;
+        let pairs = keyspace.open(&self.key, self.kind, |set| Ok(set.range(MEMBERS, ranks)?))?;
+        let member = |(name, value): (Bytes, Bytes)| Member {
+            name,
+            score: self.score(&value).times(self.weight).unwrap_or(Score::ZERO),
         };
-        for member in &mut members {
-            member.score = member.score.times(self.weight).unwrap_or(Score::ZERO);
-        }
-        Ok(members)
+        Ok(pairs.into_iter().map(member).collect())
     }
 
     /// The scores that it has for these members, without its weight.
     fn scores(
         &self,
-        keyspace: &mut Keyspace,
+        keyspace: &mut Keyspace<'_>,
         members: &[Member],
     ) -> Result<Vec<Option<Score>>, Refusal> {
-        let (names, meter) = (members.iter().map(|member| &member.name), keyspace.meter());
-        meter.spend(LOOKUP_STEPS)?;
-        if self.kind == SortedSet {
-            return keyspace.open(&self.key, SortedSet, |set| {
-                names.map(|name| Ok(access::score(set, name)?)).collect()
-            });
-        }
-        meter.spend(LOOKUP_STEPS * members.len() as u64)?;
-        meter.spend_on(names.clone().map(Bytes::len).sum())?;
-        let set = keyspace.collection(&self.key, Set)?;
-        Ok(names.map(|name| set?.contains(name).then_some(Score::ONE)).collect())
+        keyspace.meter().visit(1)?;
+        keyspace.open(&self.key, self.kind, |set| {
+            let score = |it: &Member| Ok(set.get(MEMBERS, &it.name)?.map(|it| self.score(&it)));
+            members.iter().map(score).collect()
+        })
+    }
+
+    /// The score of a member with this stored value.
+    fn score(&self, value: &[u8]) -> Score {
+        if self.kind == Set { Score::ONE } else { sorted_set::score(value) }
     }
 }

@@ -1,18 +1,16 @@
-//! The commands that name members of a sorted set, pick them at random, or scan them.
-
-use std::collections::BTreeMap;
+//! The commands that name members of a sorted set or pick them at random.
 
 use super::{access, reply};
 use crate::api::Rejection;
 use crate::api::collection::Kind::SortedSet;
 use crate::api::collection::Score;
-use crate::api::collection::sorted_set::{BY_SCORE, Member};
+use crate::api::collection::sorted_set::{BY_NAME, BY_SCORE, Member};
 use crate::hash::Key;
-use crate::redis::eval::collections::{PICK_STEPS, ScanOptions, last_page, pick_count};
-use crate::redis::eval::ranks::{End, magnitude};
+use crate::redis::eval::collections::{self, pick_count};
+use crate::redis::eval::ranks::End;
 use crate::redis::eval::{Keyspace, Outcome};
 use crate::redis::numbers::double;
-use crate::redis::{Arguments, Refusal, Value, bad_cursor, error, syntax_error};
+use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
 
 /// The options of ZADD.
 #[derive(Default)]
@@ -75,7 +73,7 @@ impl AddOptions {
 
 /// ZADD, and with `is_increment` ZINCRBY.
 pub(super) fn add(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     arguments: Arguments<'_>,
     is_increment: bool,
 ) -> Outcome {
@@ -104,7 +102,7 @@ pub(super) fn add(
     })
 }
 
-pub(super) fn remove(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn remove(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     keyspace.open(&arguments.key(1)?, SortedSet, |set| {
         let mut removed = 0;
         for name in arguments.bytes_from(2) {
@@ -114,18 +112,14 @@ pub(super) fn remove(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outco
     })
 }
 
-pub(super) fn count(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-    length(keyspace, &arguments.key(1)?).map(Value::count)
-}
-
-pub(super) fn score(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn score(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let meter = keyspace.meter();
     keyspace.open(&arguments.key(1)?, SortedSet, |set| {
         Ok(reply::optional_score(&meter, access::score(set, arguments.at(2))?)?)
     })
 }
 
-pub(super) fn scores(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn scores(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let meter = keyspace.meter();
     keyspace.open(&arguments.key(1)?, SortedSet, |set| {
         let score = |index| reply::optional_score(&meter, access::score(set, arguments.at(index))?);
@@ -133,7 +127,7 @@ pub(super) fn scores(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outco
     })
 }
 
-pub(super) fn rank(keyspace: &mut Keyspace, arguments: Arguments<'_>, from: End) -> Outcome {
+pub(super) fn rank(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, from: End) -> Outcome {
     keyspace.open(&arguments.key(1)?, SortedSet, |set| {
         let name = arguments.bytes(2);
         let Some(score) = access::score(set, &name)? else { return Ok(Value::Null) };
@@ -142,7 +136,7 @@ pub(super) fn rank(keyspace: &mut Keyspace, arguments: Arguments<'_>, from: End)
     })
 }
 
-pub(super) fn random(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn random(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let key = arguments.key(1)?;
     if arguments.len() == 2 {
         return Ok(Value::optional(pick(keyspace, &key, 1)?.first().map(|member| &member.name)));
@@ -158,55 +152,7 @@ pub(super) fn random(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outco
     Ok(reply::members(&keyspace.meter(), pick(keyspace, &key, count)?, has_scores)?)
 }
 
-/// The first page has all members, as for a small sorted set in Redis.
-pub(super) fn scan(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
-    arguments.cursor(2).ok_or_else(bad_cursor)?;
-    let meter = keyspace.meter();
-    keyspace.open(&arguments.key(1)?, SortedSet, |set| {
-        if !set.exists() {
-            return Ok(last_page(Vec::new()));
-        }
-        let options = ScanOptions::parse(arguments, SortedSet)?;
-        let members = access::range(set, BY_SCORE, 0..set.len(BY_SCORE))?;
-        let glob = options.glob(&meter, members.iter().map(|it| it.name.len() + 1).sum())?;
-        let mut items = Vec::new();
-        for Member { name, score } in members {
-            if glob.as_ref().is_none_or(|glob| glob.matches(&name)) {
-                meter.spend(double::printing_steps(score.number()) as u64)?;
-                items.extend([name, double::print_scanned_score(score).into()].map(Value::Bulk));
-            }
-        }
-        Ok(last_page(items))
-    })
-}
-
-fn length(keyspace: &mut Keyspace, key: &Key) -> Result<usize, Refusal> {
-    keyspace.open(key, SortedSet, |set| Ok(set.len(BY_SCORE)))
-}
-
-/// Up to `count` distinct random members. A negative count picks exactly that many, and may repeat
-/// them.
-fn pick(keyspace: &mut Keyspace, key: &Key, count: i64) -> Result<Vec<Member>, Refusal> {
-    let length = length(keyspace, key)?;
-    let may_repeat = count < 0 && length > 0;
-    let wanted = if may_repeat { magnitude(count) } else { magnitude(count).min(length) };
-    keyspace.meter().spend(PICK_STEPS.saturating_mul(wanted as u64))?;
-    // This is a Fisher-Yates shuffle of the ranks that stores only those that have moved.
-    let (mut moved, mut ranks) = (BTreeMap::new(), Vec::new());
-    for picked in 0..wanted {
-        let left = if may_repeat { length } else { length - picked };
-        let index = usize::try_from(keyspace.random_below(left as u64)).expect("it is an index");
-        let rank_at = |index| moved.get(&index).copied().unwrap_or(index);
-        ranks.push(rank_at(index));
-        if !may_repeat {
-            moved.insert(index, rank_at(left - 1));
-        }
-    }
-    keyspace.open(key, SortedSet, |set| {
-        let mut members = Vec::new();
-        for rank in ranks {
-            members.extend(set.at(BY_SCORE, rank)?.map(|pair| Member::of(BY_SCORE, &pair)));
-        }
-        Ok(members)
-    })
+fn pick(keyspace: &mut Keyspace<'_>, key: &Key, count: i64) -> Result<Vec<Member>, Refusal> {
+    let pairs = collections::pick(keyspace, (key, SortedSet), count)?;
+    Ok(pairs.iter().map(|pair| Member::of(BY_NAME, pair)).collect())
 }

@@ -14,8 +14,11 @@ mod pops;
 mod ranges;
 mod reply;
 
+use super::collections::count;
 use super::ranks::End::{Back, Front};
+use super::scans::scan;
 use super::sets::Operator::{Difference, Intersection, Union};
+use crate::api::collection::Kind::SortedSet;
 use crate::redis::blocking::Blocks;
 use crate::redis::commands::{Command, read, removal, write};
 use ranges::By::{Name, Rank, Score};
@@ -30,7 +33,9 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         "key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...]",
         "adds members or changes their scores",
     ),
-    read("zcard", 2, members::count).since(3).says("key", "returns the number of members"),
+    read("zcard", 2, |keyspace, it| count(keyspace, it, SortedSet))
+        .since(3)
+        .says("key", "returns the number of members"),
     read("zcount", 4, |keyspace, it| ranges::count(keyspace, it, Score))
         .since(3)
         .says("key min max", "counts the members in a range of scores"),
@@ -119,10 +124,9 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     read("zrevrank", 3, |keyspace, it| members::rank(keyspace, it, Back))
         .since(3)
         .says("key member", "returns the rank of a member, from the highest score"),
-    read("zscan", -3, members::scan).since(3).says(
-        "key cursor [MATCH pattern] [COUNT count]",
-        "returns all matching members in one page",
-    ),
+    read("zscan", -3, |keyspace, it| scan(keyspace, it, SortedSet))
+        .since(3)
+        .says("key cursor [MATCH pattern] [COUNT count]", "returns a page of matching members"),
     read("zscore", 3, members::score).since(3).says("key member", "returns a score, or null"),
     read("zunion", -3, |keyspace, it| combine::list(keyspace, it, Union))
         .counted_keys(1)

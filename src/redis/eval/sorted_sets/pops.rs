@@ -11,7 +11,7 @@ use crate::redis::{Arguments, Value, syntax_error};
 
 const ENDS: [&str; 2] = ["min", "max"];
 
-pub(super) fn pop(keyspace: &mut Keyspace, arguments: Arguments<'_>, end: End) -> Outcome {
+pub(super) fn pop(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, end: End) -> Outcome {
     if arguments.len() > 3 {
         return Err(syntax_error());
     }
@@ -24,24 +24,28 @@ pub(super) fn pop(keyspace: &mut Keyspace, arguments: Arguments<'_>, end: End) -
     })
 }
 
-pub(super) fn pop_many(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn pop_many(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     run(keyspace, arguments, MultiPop::parse(arguments, 1, ENDS)?)
 }
 
-pub(super) fn blocking_pop(keyspace: &mut Keyspace, arguments: Arguments<'_>, end: End) -> Outcome {
+pub(super) fn blocking_pop(
+    keyspace: &mut Keyspace<'_>,
+    arguments: Arguments<'_>,
+    end: End,
+) -> Outcome {
     let (last, meter) = (arguments.len() - 1, keyspace.meter());
     timeout_ms(arguments.at(last))?;
     pop_first(keyspace, (arguments, 1..last), SortedSet, |set| Ok(take_one(set, end, &meter)?))
 }
 
-pub(super) fn blocking_pop_many(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn blocking_pop_many(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let pop = MultiPop::parse(arguments, 2, ENDS)?;
     timeout_ms(arguments.at(1))?;
     run(keyspace, arguments, pop)
 }
 
 /// Unlike the other replies with scores, this one nests its pairs in RESP2 too.
-fn run(keyspace: &mut Keyspace, arguments: Arguments<'_>, pop: MultiPop) -> Outcome {
+fn run(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, pop: MultiPop) -> Outcome {
     let (MultiPop { keys, end, count }, meter) = (pop, keyspace.meter());
     pop_first(keyspace, (arguments, keys), SortedSet, |set| {
         let pair = |member| reply::member(&meter, member).map(Value::Array);

@@ -138,7 +138,7 @@ impl Query {
 }
 
 pub(super) fn list(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     arguments: Arguments<'_>,
     form: Option<(By, End)>,
 ) -> Outcome {
@@ -148,20 +148,20 @@ pub(super) fn list(
     Ok(reply::members(&meter, members, query.has_scores)?)
 }
 
-pub(super) fn store(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn store(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let query = Query::parse(arguments, 2, None, &keyspace.meter())?;
     let members = keyspace.open(&arguments.key(2)?, SortedSet, |set| query.run(set))?;
     access::replace(keyspace, &arguments.key(1)?, &members)
 }
 
-pub(super) fn count(keyspace: &mut Keyspace, arguments: Arguments<'_>, by: By) -> Outcome {
+pub(super) fn count(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, by: By) -> Outcome {
     let bounds = Bounds::parse(arguments, [2, 3], by, &keyspace.meter())?;
     keyspace.open(&arguments.key(1)?, SortedSet, |set| {
         Ok(Value::count(bounds.find(set, End::Front)?.1.len()))
     })
 }
 
-pub(super) fn remove(keyspace: &mut Keyspace, arguments: Arguments<'_>, by: By) -> Outcome {
+pub(super) fn remove(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, by: By) -> Outcome {
     let bounds = Bounds::parse(arguments, [2, 3], by, &keyspace.meter())?;
     keyspace.open(&arguments.key(1)?, SortedSet, |set| {
         let (tree, ranks) = bounds.find(set, End::Front)?;

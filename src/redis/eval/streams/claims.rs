@@ -35,7 +35,7 @@ struct Claim {
     last_id: Id,
 }
 
-pub(super) fn claim(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn claim(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     open(keyspace, &arguments.key(1)?, |stream| {
         let group = stream.group(arguments.bytes(2))?;
         let mut group = group.ok_or_else(|| no_key_or_group(arguments))?;
@@ -64,7 +64,7 @@ pub(super) fn claim(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcom
     })
 }
 
-pub(super) fn claim_idle(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn claim_idle(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let mut claim = Claim::new(arguments, "XAUTOCLAIM")?;
     let mut from = Some(ids::start(arguments.at(5))?);
     let (mut count, mut indexes) = (COUNT, 6..arguments.len());

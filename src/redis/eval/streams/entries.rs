@@ -31,7 +31,7 @@ enum Threshold {
     Id(Id),
 }
 
-pub(super) fn add(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn add(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let options = Options::parse(arguments)?;
     let has_fields = |&(_, at): &(NewId, usize)| {
         at < arguments.len() && (arguments.len() - at).is_multiple_of(2)
@@ -61,16 +61,20 @@ pub(super) fn add(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome 
     })
 }
 
-pub(super) fn trim(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn trim(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let options = Options::parse(arguments)?;
     open(keyspace, &arguments.key(1)?, |stream| Ok(Value::count(options.trim(stream)?)))
 }
 
-pub(super) fn length(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn length(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     open(keyspace, &arguments.key(1)?, |stream| Ok(Value::count(stream.len())))
 }
 
-pub(super) fn range(keyspace: &mut Keyspace, arguments: Arguments<'_>, order: Order) -> Outcome {
+pub(super) fn range(
+    keyspace: &mut Keyspace<'_>,
+    arguments: Arguments<'_>,
+    order: Order,
+) -> Outcome {
     let bounds = if order == Order::Ascending { [2, 3] } else { [3, 2] };
     let interval = ids::interval(bounds.map(|index| arguments.at(index)))?;
     let mut count = usize::MAX;
@@ -89,7 +93,7 @@ pub(super) fn range(keyspace: &mut Keyspace, arguments: Arguments<'_>, order: Or
     })
 }
 
-pub(super) fn delete(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn delete(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     open(keyspace, &arguments.key(1)?, |stream| {
         if !stream.exists() {
             return Ok(Value::count(0));
@@ -108,7 +112,7 @@ pub(super) fn delete(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outco
     })
 }
 
-pub(super) fn set_id(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn set_id(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let too_small = |than| error(&format!("The ID specified in XSETID is smaller than {than}"));
     let last_id = ids::exact(arguments.at(2))?;
     let (mut entries_added, mut max_deleted_id) = (None, Id::MIN);

@@ -16,7 +16,7 @@ struct Options {
     entries_read: Option<u64>,
 }
 
-pub(super) fn manage(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn manage(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let subcommand = XGROUP.checked_subcommand(arguments)?;
     if subcommand == "help" {
         return Ok(XGROUP.help());

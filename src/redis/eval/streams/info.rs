@@ -16,7 +16,7 @@ const FULL_COUNT: usize = 10;
 
 type Fields = Vec<(&'static str, Value)>;
 
-pub(super) fn describe(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn describe(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let subcommand = XINFO.checked_subcommand(arguments)?;
     if subcommand == "help" {
         return Ok(XINFO.help());

@@ -16,7 +16,7 @@ struct Filter<'a> {
     consumer: Option<&'a [u8]>,
 }
 
-pub(super) fn acknowledge(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn acknowledge(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     open(keyspace, &arguments.key(1)?, |stream| {
         let Some(group) = stream.group(arguments.bytes(2))? else { return Ok(Value::count(0)) };
         let mut count = 0;
@@ -27,7 +27,7 @@ pub(super) fn acknowledge(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> 
     })
 }
 
-pub(super) fn list(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn list(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let filter = (arguments.len() > 3).then(|| Filter::parse(arguments)).transpose()?;
     open(keyspace, &arguments.key(1)?, |stream| {
         let group = stream.group(arguments.bytes(2))?.ok_or_else(|| no_key_or_group(arguments))?;

@@ -200,7 +200,7 @@ impl ReadRequest {
 }
 
 /// The id that `$` stands for: the last one of a stream, or 0-0 if the key is absent.
-pub(crate) fn last_id(keyspace: &mut Keyspace, key: &Key) -> Result<String, Refusal> {
+pub(crate) fn last_id(keyspace: &mut Keyspace<'_>, key: &Key) -> Result<String, Refusal> {
     open(keyspace, key, |stream| Ok(stream.metadata()?.last_id.to_string()))
 }
 
@@ -209,7 +209,7 @@ pub(super) fn key_indexes(arguments: Arguments<'_>) -> Range<usize> {
     ReadRequest::parse(arguments).map_or(0..0, |request| request.keys)
 }
 
-pub(super) fn read(keyspace: &mut Keyspace, arguments: Arguments<'_>) -> Outcome {
+pub(super) fn read(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let request = ReadRequest::parse(arguments)?;
     // Nothing is delivered unless all keys and ids are right.
     let mut positions = Vec::new();

@@ -36,7 +36,7 @@ pub(super) enum Order {
 /// Runs `work` on a stream. One that does not exist is empty, and is created by
 /// [`Stream::set_metadata`].
 pub(super) fn open<R>(
-    keyspace: &mut Keyspace,
+    keyspace: &mut Keyspace<'_>,
     key: &Key,
     work: impl FnOnce(&mut Stream<'_, '_>) -> Result<R, Refusal>,
 ) -> Result<R, Refusal> {
@@ -114,7 +114,7 @@ impl Stream<'_, '_> {
 
     /// Adds an entry whose id is above all others.
     pub(super) fn append(&mut self, id: Id, value: Bytes) -> Result<(), Fault> {
-        self.cursor.insert_at(ENTRIES, self.len(), (id.key(&[]), value))
+        self.put(ENTRIES, (id.key(&[]), value))
     }
 
     /// Deletes an entry, and returns whether it existed.
@@ -123,7 +123,7 @@ impl Stream<'_, '_> {
     }
 
     pub(super) fn remove_oldest(&mut self, count: usize) -> Result<(), Fault> {
-        self.cursor.remove_range(ENTRIES, 0..count).map(drop)
+        self.cursor.remove_range(ENTRIES, 0..count)
     }
 
     pub(super) fn group_count(&self) -> usize {
@@ -179,7 +179,7 @@ impl Stream<'_, '_> {
     pub(super) fn remove_consumer(&mut self, group: &Group, name: &[u8]) -> Result<usize, Fault> {
         let ranks = self.ranks(PENDING_BY_CONSUMER, group.prefix(Some(name)))?;
         let (removed, prefix) =
-            (self.cursor.remove_range(PENDING_BY_CONSUMER, ranks)?, group.prefix(None));
+            (self.cursor.take_range(PENDING_BY_CONSUMER, ranks)?, group.prefix(None));
         for (key, _) in &removed {
             self.cursor.remove(PENDING, &Id::of_key(key).key(&prefix))?;
         }

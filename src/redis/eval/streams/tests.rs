@@ -60,7 +60,7 @@ impl Store {
         store
     }
 
-    fn keyspace(&self, transaction: &Transaction) -> Keyspace {
+    fn keyspace(&self, transaction: &Transaction) -> Keyspace<'static> {
         let stored = || Stored::of(self.entry.as_slice(), None);
         let keys = transaction.keys.iter().map(|key| (key, stored()));
         Keyspace::new(Environment::new(transaction, self.now_ms, 1, 3), keys)
@@ -74,7 +74,7 @@ impl Store {
             self.writes += 1;
             self.entry = match effect {
                 Effect::Store { payload, .. } => Some(entry(payload)),
-                Effect::Delete => None,
+                Effect::Delete | Effect::StoreInPages { .. } => None,
             };
         }
         result

@@ -16,6 +16,7 @@ use super::convert::Protocol;
 use super::guard::{Checked, Failure, Guard};
 use super::sandbox::Script;
 use super::vm::{Machine, Object};
+use crate::api::PlacedBucket;
 use crate::limits::SCRIPT_VALUES_MAX;
 use crate::redis::eval::Keyspace;
 
@@ -35,17 +36,18 @@ const LIBRARIES: [(&str, &[(&str, Native)]); 6] = [
 ];
 
 /// What the functions of one run share.
-pub(super) struct Host<'a> {
-    keyspace: &'a mut Keyspace,
-    script: &'a Script<'a>,
+pub(super) struct Host {
+    bucket: PlacedBucket,
+    may_write: bool,
     pub(super) protocol: Protocol,
     random: random::Generator,
 }
 
 /// One call of a function.
-struct Call<'c, 'a, 'h> {
+struct Call<'c, 'a, 'k> {
     guard: &'c Guard<'a>,
-    host: &'c mut Host<'h>,
+    host: &'c mut Host,
+    keyspace: &'c mut Keyspace<'k>,
     arguments: Vec<Object<'a>>,
 }
 
@@ -75,12 +77,16 @@ pub(super) fn install(machine: &Machine, dispatcher: &Function) -> mlua::Result<
 }
 
 /// Runs the function with this index. A failure is left with the guard.
-pub(super) fn dispatch(guard: &Guard<'_>, host: &mut Host<'_>, index: usize) -> MultiValue {
+pub(super) fn dispatch(
+    guard: &Guard<'_>,
+    (host, keyspace): (&mut Host, &mut Keyspace<'_>),
+    index: usize,
+) -> MultiValue {
     if guard.is_aborted() {
         return MultiValue::new();
     }
     let (_, function) = LIBRARIES[index % LIBRARIES.len()].1[index / LIBRARIES.len()];
-    let mut call = Call { guard, host, arguments: guard.machine.frame().caller_values() };
+    let mut call = Call { guard, host, keyspace, arguments: guard.machine.frame().caller_values() };
     let outcome = guard.spend(CALL_STEPS + call.arguments.len()).and_then(|()| function(&mut call));
     outcome.unwrap_or_else(|failure| {
         let raised = if let Failure::Reply(line) = &failure {
@@ -93,10 +99,10 @@ pub(super) fn dispatch(guard: &Guard<'_>, host: &mut Host<'_>, index: usize) -> 
     })
 }
 
-impl<'a> Host<'a> {
-    pub(super) fn new(keyspace: &'a mut Keyspace, script: &'a Script<'a>) -> Self {
+impl Host {
+    pub(super) fn new(keyspace: &mut Keyspace<'_>, script: &Script<'_>) -> Self {
         let random = random::Generator::new(keyspace.random_below(u64::MAX));
-        Self { keyspace, script, protocol: Protocol::Two, random }
+        Self { bucket: script.bucket, may_write: script.may_write, protocol: Protocol::Two, random }
     }
 }
 

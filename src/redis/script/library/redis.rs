@@ -6,6 +6,7 @@ use super::{Call, Host, Native, none, one};
 use crate::api::Fault;
 use crate::api::transaction::Statement;
 use crate::redis::commands;
+use crate::redis::eval::Keyspace;
 use crate::redis::script::convert::{self, Protocol};
 use crate::redis::script::guard::{Checked, Failure};
 use crate::redis::script::sha1_hex;
@@ -32,16 +33,16 @@ fn as_result(outcome: Checked<MultiValue>, call: &Call<'_, '_, '_>) -> Checked<M
 }
 
 fn command(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
-    let reply = call.host.run(&convert::statement(call.guard, &call.arguments)?)?;
+    let reply = call.host.run(call.keyspace, &convert::statement(call.guard, &call.arguments)?)?;
     if let Value::Error(line) = reply {
         return Err(Failure::Reply(line));
     }
     one(convert::to_lua(call.guard, call.host.protocol, &reply)?)
 }
 
-impl Host<'_> {
-    fn run(&mut self, statement: &Statement) -> Result<Value, Fault> {
-        let arguments = Arguments::of(statement, self.script.bucket);
+impl Host {
+    fn run(&self, keyspace: &mut Keyspace<'_>, statement: &Statement) -> Result<Value, Fault> {
+        let arguments = Arguments::of(statement, self.bucket);
         let refuse = |text: &str| Ok(Value::Error(format!("ERR {text}")));
         let Some(command) = commands::find(arguments.at(0)) else {
             return refuse(UNKNOWN_COMMAND);
@@ -61,10 +62,10 @@ impl Host<'_> {
         if command.is_script {
             return refuse("This Redis command is not allowed from script");
         }
-        if !self.script.may_write && command.group.is_write() {
+        if !self.may_write && command.group.is_write() {
             return refuse("Write commands are not allowed from read-only scripts.");
         }
-        eval::run_command(self.keyspace, command, arguments)
+        eval::run_command(keyspace, command, arguments)
     }
 }
 

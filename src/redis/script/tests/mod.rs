@@ -34,7 +34,7 @@ fn run_within(steps: u64, source: impl AsRef<[u8]>, arguments: &[Bytes]) -> Run 
     let mut keyspace = Keyspace::new(environment, transaction.keys.iter().map(|key| (key, None)));
     let result = eval::run(&mut keyspace, &transaction).map_err(|stop| match stop {
         Stop::Aborted(fault) => fault,
-        Stop::Missing(_) | Stop::Unlisted => {
+        Stop::Missing(_) | Stop::Unlisted | Stop::Cold => {
             aborted(String::from("the script used a key that it did not declare"))
         }
     });

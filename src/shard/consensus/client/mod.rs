@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt;
 
+use super::collector::Collector;
 use super::message::{Body, Done, Envelope, Job, Task};
 use super::quorums::Quorums;
 use super::results::has_written;
@@ -44,6 +45,7 @@ const MARGIN_MS: u32 = 150;
 #[derive(Debug, Default)]
 pub(in crate::shard) struct LogClient {
     pub(in crate::shard) nudges: Nudges,
+    pub(super) collector: Collector,
     pending: BTreeMap<OperationId, Box<Submission>>,
     timers: BTreeSet<(Mono, OperationId)>,
     /// The node that led each partition last, as far as this shard knows.
@@ -78,7 +80,7 @@ struct Submission {
 
 impl LogClient {
     pub(in crate::shard) fn deadline(&self) -> Option<Mono> {
-        self.timers.first().map(|&(at, _)| at)
+        self.timers.first().map(|&(at, _)| at).into_iter().chain(self.collector.deadline()).min()
     }
 
     pub(super) fn set_leader(&mut self, partition: PartitionId, node: NodeId) {

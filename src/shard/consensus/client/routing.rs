@@ -20,9 +20,11 @@ use crate::api::{
 use crate::causality::{PartitionClock, decode_context};
 use crate::cluster::Layout;
 use crate::hash::{Key, PartitionId};
+use crate::limits::PAGE_READ_TIMEOUT_MS;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::needs_level;
 use crate::shard::consensus::Consensus;
+use crate::shard::consensus::commands::{Sweep, Swept};
 use crate::shard::consensus::log::NUDGE_MS;
 use crate::shard::consensus::message::{Job, Registration, Task, reads};
 use crate::shard::coordinator::{KeyPlacement, byte, rest_ms};
@@ -44,6 +46,8 @@ pub(super) enum Continuation {
     AnswerOrFallBack(Plain),
     /// Combines it with what the replicas said about a plain write of that id, if they were asked.
     Outcome { origin: Origin, plain: Option<Settled> },
+    /// Tells the collector of pages.
+    Swept,
     /// Nobody waits for a nudge.
     Nothing,
 }
@@ -204,6 +208,16 @@ pub(in crate::shard) fn nudge<T: Table>(cx: &mut Context<'_, T>, partition: Part
     );
 }
 
+/// Sends a request of the collector of pages.
+pub(in crate::shard::consensus) fn sweep<T: Table>(
+    cx: &mut Context<'_, T>,
+    partition: PartitionId,
+    sweep: Sweep,
+) {
+    let job = Job::internal(Task::Sweep(sweep), 0);
+    super::submit(cx, (partition, PAGE_READ_TIMEOUT_MS), job, Continuation::Swept);
+}
+
 /// Whether a request is a delete or EXPIRE that needs a majority anyway, and must be ordered
 /// with the conditional writes of its key.
 fn changes_through_log<T: Table>(cx: &Context<'_, T>, request: &Request) -> bool {
@@ -344,6 +358,7 @@ impl Continuation {
                 let unsure = plain.filter(|plain| plain.known == Known::Unknown && !is_applied);
                 cx.answer(origin, Seq(0), unsure.map_or(reply, Reply::Outcome));
             }
+            Self::Swept => cx.log_client.collector.on_answer(cx.now.mono, Swept::in_reply(&reply)),
             Self::Nothing => cx.log_client.nudges.on_end(),
         }
     }
@@ -367,6 +382,7 @@ impl Continuation {
                 });
                 cx.answer(origin, Seq(0), Reply::Outcome(settled));
             }
+            Self::Swept => cx.log_client.collector.on_answer(cx.now.mono, None),
             Self::Nothing => cx.log_client.nudges.on_end(),
         }
     }

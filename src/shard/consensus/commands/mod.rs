@@ -5,12 +5,17 @@
 //! other variants of [`Command`], and builds the replies that they were released with.
 
 mod deletions;
+mod directory;
+mod pages;
 #[cfg(test)]
 mod tests;
 mod transaction;
 mod workspace;
 
 pub(super) use deletions::Deletions;
+use directory::Directory;
+pub(super) use directory::{Sweep, Swept};
+pub(super) use pages::read_contents;
 pub(super) use transaction::run as run_transaction;
 pub(super) use workspace::Workspace;
 
@@ -52,6 +57,7 @@ pub(super) fn needs_values(command: &Command, previous: bool) -> bool {
         | Command::Append { .. }
         | Command::Expire { .. }
         | Command::Get { .. }
+        | Command::GetContents { .. }
         | Command::GetMany { .. } => true,
     }
 }
@@ -105,8 +111,11 @@ fn write(workspace: &mut Workspace, command: &Command, previous: bool) -> Result
     let existing = keyspace.existing();
     let shown = typed::run(&mut keyspace, command, previous)?;
     workspace.steps += keyspace.steps();
-    let events =
-        if has_version(workspace, command)? { workspace.commit(keyspace)? } else { Vec::new() };
+    let events = if has_version(workspace, command)? {
+        workspace.commit(keyspace.into_effects().collect())?
+    } else {
+        Vec::new()
+    };
     let Some(key) = command.key() else {
         let count = if matches!(command, Command::DeleteMany { .. }) {
             existing

@@ -172,7 +172,7 @@ fn on_a_full_disk_a_script_is_refused_only_if_it_stores_something() {
             needs_listing: false,
             listing: None,
         };
-        let reply = run_transaction(&mut workspace, &transaction, &mut None);
+        let reply = run_transaction(&mut workspace, &mut |_| Ok(None), &transaction, &mut None);
         (reply == Err(Stop::Aborted(Fault::DiskFull)), workspace.value(&key()).is_some())
     };
     assert_eq!(script("return redis.call('GET', KEYS[1])"), (false, true));

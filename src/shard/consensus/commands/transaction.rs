@@ -1,7 +1,9 @@
 //! Runs a Redis transaction on the keys of a log entry. It writes only if all of it ran.
 
 use super::Workspace;
+use super::workspace::Effects;
 use crate::api::Reply;
+use crate::api::collection::paged::PageSource;
 use crate::api::transaction::{Transaction, absent_at};
 use crate::causality::Dot;
 use crate::hash::Key;
@@ -14,6 +16,7 @@ use crate::redis::{Evaluated, Value, aborted};
 /// into the runs that follow missing keys.
 pub(in crate::shard::consensus) fn run(
     workspace: &mut Workspace,
+    store: &mut PageSource<'_>,
     transaction: &Transaction,
     environment: &mut Option<Environment>,
 ) -> Result<Reply, Stop> {
@@ -32,20 +35,24 @@ pub(in crate::shard::consensus) fn run(
     let value_bytes_max = transaction.value_bytes_max;
     let environment =
         environment.get_or_insert(Environment { value_bytes_max, ..workspace.environment() });
-    let mut keyspace = workspace.load(*environment, transaction.keys.iter(), true);
+    let source = &mut |id| workspace.page(store, id);
+    let mut keyspace =
+        workspace.load(*environment, transaction.keys.iter(), true).with_pages(source);
     let value = eval::run(&mut keyspace, transaction);
-    workspace.steps += keyspace.steps();
+    let (steps, published) = (keyspace.steps(), keyspace.take_published());
+    let effects = if value.is_ok() { keyspace.into_effects().collect() } else { Effects::new() };
+    workspace.steps += steps;
     let is_rerun = environment.spent_steps > 0;
-    environment.spent_steps += keyspace.steps();
+    environment.spent_steps += steps;
     if is_rerun && value.is_err() && environment.spent_steps >= TRANSACTION_STEPS_MAX {
         return Err(Stop::Aborted(aborted(format!(
             "the script ran for more than {TRANSACTION_STEPS_MAX} instructions, counting the runs \
              that found keys which it had not declared; pass those in KEYS"
         ))));
     }
-    let (value, published) = (value?, keyspace.take_published());
+    let value = value?;
     workspace.bytes += value.bytes() + published.iter().map(|it| it.1.len()).sum::<usize>();
-    let events = workspace.commit(keyspace)?;
+    let events = workspace.commit_with_pages(store, effects)?;
     Ok(Evaluated { value, published, events }.into_reply())
 }
 

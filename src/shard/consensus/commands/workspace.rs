@@ -21,10 +21,15 @@ use crate::api::collection::{self, Kind};
 use crate::causality::{Dot, Entry, Object, VersionVector, backdated};
 use crate::cluster::Layout;
 use crate::hash::{Key, PartitionId, fold};
+use crate::limits::COLLECTION_PAGE_BYTES;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::eval::{Effect, Environment, Keyspace, Stored};
+use crate::shard::consensus::pages::Pages;
 use crate::shard::message::ReplicaItem;
 use crate::time::Hlc;
+
+/// What one command does to its keys.
+pub(super) type Effects = SmallVec<[(Key, Effect); 1]>;
 
 /// What a write needs more of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,6 +56,9 @@ pub(in crate::shard::consensus) struct Workspace {
     objects: BTreeMap<Key, Object>,
     /// The dots of the writes of each key.
     written: BTreeMap<Key, Vec<Dot>>,
+    /// The pages of collections that commands wrote.
+    pub(in crate::shard::consensus) pages: Pages,
+    pub(in crate::shard::consensus) page_bytes: usize,
     /// Bytes of the values that commands wrote, and of the results of transactions.
     pub(super) bytes: usize,
     /// The work of transactions.
@@ -80,6 +88,8 @@ impl Workspace {
             last,
             objects,
             written: BTreeMap::new(),
+            pages: Pages::new(),
+            page_bytes: COLLECTION_PAGE_BYTES,
             bytes: 0,
             steps: 0,
             adds: false,
@@ -133,17 +143,22 @@ impl Workspace {
             seed: fold(self.hlc.0, self.steps),
             feature_level: self.layout.as_ref().map_or(u32::MAX, |layout| layout.feature_level),
             value_bytes_max: u64::MAX,
+            page_bytes: self
+                .layout
+                .as_deref()
+                .is_none_or(Layout::has_level_3)
+                .then_some(self.page_bytes),
             spent_steps: 0,
         }
     }
 
     /// Copies keys for one command. With `merges`, it sees siblings as their merge rule shows them.
-    pub(super) fn load<'a>(
+    pub(super) fn load<'a, 'k>(
         &self,
         environment: Environment,
         keys: impl Iterator<Item = &'a Key>,
         merges: bool,
-    ) -> Keyspace {
+    ) -> Keyspace<'k> {
         let stored = |key: &Key| {
             let object = self.object(key);
             let layout = self.layout.as_ref().filter(|_| merges && object.entries.len() > 1);
@@ -158,37 +173,47 @@ impl Workspace {
     }
 
     /// Writes what a command has changed, unless there is no room. Returns the dots of the writes.
-    pub(super) fn commit(&mut self, keyspace: Keyspace) -> Result<Vec<(PartitionId, Dot)>, Fault> {
-        let effects: SmallVec<[(Key, Effect); 1]> = keyspace.into_effects().collect();
-        if let Some(fault) = &self.no_room {
-            let lacking =
-                if *fault == Fault::DiskFull { Growth::Disk } else { Growth::DiskAndMemory };
-            if effects.iter().any(|(key, effect)| self.growth(key, effect) >= lacking) {
-                return Err(fault.clone());
-            }
-        }
-        Ok(effects
-            .into_iter()
-            .map(|(key, effect)| (self.partition, self.apply(&key, effect)))
-            .collect())
+    pub(super) fn commit(&mut self, effects: Effects) -> Result<Vec<(PartitionId, Dot)>, Fault> {
+        self.check_room(&effects)?;
+        Ok(self.apply_all(effects))
+    }
+
+    pub(super) fn check_room(&self, effects: &Effects) -> Result<(), Fault> {
+        let Some(fault) = &self.no_room else { return Ok(()) };
+        let lacking = if *fault == Fault::DiskFull { Growth::Disk } else { Growth::DiskAndMemory };
+        let fits = effects.iter().all(|(key, effect)| self.growth(key, effect) < lacking);
+        if fits { Ok(()) } else { Err(fault.clone()) }
     }
 
     /// The room that an effect needs. Removing members from a collection counts as a delete.
     fn growth(&self, key: &Key, effect: &Effect) -> Growth {
-        let Effect::Store { kind, payload, keeps_value, .. } = effect else { return Growth::None };
-        let is_shrunk = |old: &Entry| Kind::of(old) == *kind && payload.len() < old.payload.len();
-        if *keeps_value {
-            Growth::Disk
-        } else if *kind != Kind::String && self.value(key).is_some_and(is_shrunk) {
+        let (kind, bytes) = match effect {
+            Effect::Delete => return Growth::None,
+            Effect::Store { keeps_value: true, .. } => return Growth::Disk,
+            Effect::Store { kind, payload, .. } => (*kind, collection::bytes(*kind, payload)),
+            Effect::StoreInPages { collection, .. } => (collection.kind(), collection.bytes()),
+        };
+        let is_shrunk =
+            |old: &Entry| Kind::of(old) == kind && bytes < collection::bytes(kind, &old.payload);
+        if kind != Kind::String && self.value(key).is_some_and(is_shrunk) {
             Growth::None
         } else {
             Growth::DiskAndMemory
         }
     }
 
+    /// Gives each effect the next dot.
+    pub(super) fn apply_all(&mut self, effects: Effects) -> Vec<(PartitionId, Dot)> {
+        effects
+            .into_iter()
+            .map(|(key, effect)| (self.partition, self.apply(&key, effect)))
+            .collect()
+    }
+
     fn apply(&mut self, key: &Key, effect: Effect) -> Dot {
         match (effect, self.value(key)) {
             (Effect::Delete, _) => self.replace(key, None),
+            (Effect::StoreInPages { .. }, _) => unreachable!("its pages are written first"),
             // The value keeps its timestamp, so that a concurrent plain write wins over it.
             (Effect::Store { keeps_value: true, payload, expiry_ms, .. }, Some(old)) => {
                 let (rid, path) = (old.mark(), Bytes::new());

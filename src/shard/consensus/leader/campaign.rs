@@ -76,6 +76,7 @@ impl Leader {
         (self.since, self.is_handed_over) = (env.now(), false);
         self.next_broadcast = Some(env.now());
         self.abandon_round();
+        self.forget_pages();
         self.replies.return_unconfirmed(env);
     }
 

@@ -16,12 +16,13 @@ use crate::redis::eval::{Environment, Stop};
 use crate::redis::transaction::add_missing_keys;
 use crate::redis::{Evaluated, Value};
 use crate::shard::Table;
-use crate::shard::consensus::commands::{self, Deletions, Workspace};
+use crate::shard::consensus::commands::{self, Deletions, Sweep, Workspace};
 use crate::shard::consensus::env::{Env, Fetch};
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::message::{
     EntryId, Head, LogEntry, Registration, Task, payload_bytes,
 };
+use crate::shard::consensus::pages::{ColdPages, Pages};
 use crate::shard::consensus::results::{RoundResults, has_written};
 use crate::time::Hlc;
 
@@ -54,6 +55,7 @@ impl<'a> Evaluation<'a> {
         let mut workspace = Workspace::new(env.partition, time, head.last, objects);
         (workspace.no_room, workspace.deletions) = (no_room, deletions);
         workspace.layout = env.cx.view.get().and_then(|view| view.layout.clone());
+        workspace.page_bytes = env.page_bytes;
         workspace.common_time = env.cx.clocks.write.common_time(hlc, env.now());
         let results =
             RoundResults::new(&replica.results, &replica.follower.recent, head, env.has_level_3());
@@ -75,17 +77,22 @@ impl<'a> Evaluation<'a> {
         std::mem::take(&mut self.workspace.deletions)
     }
 
+    /// The pages that it has written.
+    pub(super) fn pages(&self) -> &Pages {
+        &self.workspace.pages
+    }
+
     /// Whether it has read keys that the answers of the replicas do not cover.
     pub(super) fn has_read_late(&self) -> bool {
         self.late_bytes.is_some()
     }
 
     /// Evaluates one request. An error refuses this attempt only, and is not remembered. `None` =
-    /// it has gained keys that the next round must read.
+    /// it has gained keys that the next round must read, or waits for pages.
     pub(super) fn run<T: Table>(
         &mut self,
         env: &mut Env<'_, '_, T>,
-        Waiter { job, environment, caller }: &mut Waiter,
+        Waiter { job, environment, caller, pages }: &mut Waiter,
         corrupt: &BTreeSet<Key>,
         blocked: &mut BlockedClients,
     ) -> Result<Option<Reply>, Fault> {
@@ -101,6 +108,7 @@ impl<'a> Evaluation<'a> {
             Task::Outcome { key, id } => {
                 return Ok(Some(Reply::Outcome(self.results.outcome((*id, key.token)))));
             }
+            Task::Sweep(sweep) => return Ok(self.sweep(env, (sweep, pages), corrupt)),
             Task::Barrier => return Ok(Some(Reply::Count(0))),
         };
         env.cx.view.check_command_placement(command)?;
@@ -111,10 +119,17 @@ impl<'a> Evaluation<'a> {
         let mut reply = if let Command::Transaction(transaction) = command {
             transaction.listing = listing.filter(|it| it.bucket == transaction.bucket);
             transaction.wait = registration.map(|_| Wait::default());
-            let Some(reply) = self.run_transaction(env, transaction, environment) else {
+            let Some(reply) = self.run_transaction(env, transaction, (environment, pages)) else {
                 return Ok(None);
             };
             reply
+        } else if let Command::GetContents { key } = command {
+            let store = &mut |id| pages.read(env, id);
+            match commands::read_contents(&mut self.workspace, store, key) {
+                Ok(reply) => reply,
+                Err(Stop::Aborted(fault)) => Reply::Fault(fault),
+                Err(Stop::Cold | Stop::Missing(_) | Stop::Unlisted) => return Ok(None),
+            }
         } else {
             self.workspace.meets_plain_writes =
                 command.keys().all(|key| env.cx.view.orders_writes(key));
@@ -122,6 +137,11 @@ impl<'a> Evaluation<'a> {
         };
         if let Reply::Fault(fault @ (Fault::DiskFull | Fault::OutOfMemory)) = reply {
             return Err(fault);
+        }
+        if matches!(reply, Reply::Fault(Fault::Damaged { .. })) {
+            // The page may be that of a later leader, so the ballot must be confirmed once more.
+            self.late_bytes.get_or_insert(0);
+            return Ok(Some(reply));
         }
         let is_blocked = |_: &&Registration| {
             matches!(Evaluated::in_reply(&reply).map(|it| it.value), Some(Value::Blocked(..)))
@@ -150,23 +170,33 @@ impl<'a> Evaluation<'a> {
         &mut self,
         env: &mut Env<'_, '_, T>,
         transaction: &mut Transaction,
-        environment: &mut Option<Environment>,
+        (environment, pages): (&mut Option<Environment>, &mut ColdPages),
     ) -> Option<Reply> {
         loop {
             self.workspace.meets_plain_writes =
                 transaction.keys.iter().all(|key| env.cx.view.orders_writes(key));
-            let added =
-                match commands::run_transaction(&mut self.workspace, transaction, environment) {
-                    Ok(reply) => return Some(reply),
-                    Err(Stop::Aborted(fault)) => Err(fault),
-                    Err(Stop::Unlisted) => {
-                        transaction.needs_listing = true;
-                        return None;
-                    }
-                    Err(Stop::Missing(keys)) => {
-                        add_missing_keys(transaction, keys, env.quorums.partitions)
-                    }
-                };
+            let store = &mut |id| pages.read(env, id);
+            let added = match commands::run_transaction(
+                &mut self.workspace,
+                store,
+                transaction,
+                environment,
+            ) {
+                Ok(reply) => return Some(reply),
+                Err(Stop::Cold) => {
+                    // Waiting for the disk is not the script's work, and takes time.
+                    *environment = None;
+                    return None;
+                }
+                Err(Stop::Aborted(fault)) => Err(fault),
+                Err(Stop::Unlisted) => {
+                    transaction.needs_listing = true;
+                    return None;
+                }
+                Err(Stop::Missing(keys)) => {
+                    add_missing_keys(transaction, keys, env.quorums.partitions)
+                }
+            };
             let added = match added {
                 Ok(added) => added,
                 Err(fault) => return Some(Reply::Fault(fault)),
@@ -181,6 +211,21 @@ impl<'a> Evaluation<'a> {
                 return None;
             }
         }
+    }
+
+    /// Runs a request of the collector. A key that it saw without a head must stay so.
+    fn sweep<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        (sweep, pages): (&mut Sweep, &mut ColdPages),
+        corrupt: &BTreeSet<Key>,
+    ) -> Option<Reply> {
+        let store = &mut |id| pages.read(env, id);
+        let swept = sweep.run(&mut self.workspace, store, |key| corrupt.contains(key)).ok()??;
+        if swept.found_garbage {
+            self.seen.extend(sweep.keys.iter().filter(|key| !corrupt.contains(key)).cloned());
+        }
+        Some(swept.into_reply())
     }
 
     /// Adds keys to the round, if this replica alone knows their values and has them in memory.
@@ -214,6 +259,16 @@ impl<'a> Evaluation<'a> {
         let Self { mut workspace, head, snapshot, results, seen, .. } = self;
         for key in &seen {
             workspace.settle(key, !snapshot.unsettled.contains(key));
+        }
+        if !workspace.pages.is_empty() {
+            // Only logs write pages, so their dots supersede the old record without reading it.
+            let mut ctx = env.owned().clock().bases();
+            ctx.retain(|actor, _| actor.is_log());
+            for (id, page) in std::mem::take(&mut workspace.pages) {
+                let key = env.page_key(id);
+                workspace.insert(key.clone(), Object { entries: Vec::new(), ctx: ctx.clone() });
+                workspace.write_internal(&key, page);
+            }
         }
         if workspace.last() == head.last && results.is_empty() {
             return None;

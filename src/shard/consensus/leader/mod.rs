@@ -10,6 +10,7 @@
 
 mod blocked;
 mod campaign;
+mod cold;
 mod evaluation;
 mod handoff;
 mod listing;
@@ -64,6 +65,8 @@ pub(super) struct Leader {
     members: BTreeMap<NodeId, Member>,
     queue: VecDeque<Waiter>,
     queued_bytes: usize,
+    /// The requests that wait for pages.
+    cold: Vec<Waiter>,
     last_request: Mono,
     round: Option<Round>,
     replies: Replies,
@@ -123,6 +126,7 @@ impl Leader {
             members: BTreeMap::new(),
             queue: VecDeque::new(),
             queued_bytes: 0,
+            cold: Vec::new(),
             last_request: now,
             round: None,
             replies: Replies::default(),
@@ -146,8 +150,8 @@ impl Leader {
     pub(super) fn submit<T: Table>(&mut self, env: &mut Env<'_, '_, T>, waiter: Waiter) {
         self.last_request = env.now();
         self.has_watchers |= matches!(waiter.job.task, Task::Run(Command::Get { .. }));
-        let is_full =
-            self.queue.len() >= LOG_QUEUE_REQUESTS_MAX || self.queued_bytes > LOG_QUEUE_BYTES_MAX;
+        let is_full = self.queue.len() + self.cold.len() >= LOG_QUEUE_REQUESTS_MAX
+            || self.queued_bytes > LOG_QUEUE_BYTES_MAX;
         if is_full {
             let fault = overloaded("too many requests wait for the log of a partition");
             waiter.caller.answer(env, Done::Refused(fault));
@@ -201,6 +205,7 @@ impl Leader {
         }
         self.advance_campaign(env, replica);
         self.decide(env, replica);
+        self.load_cold_pages(env);
         while self.advance_round(env, replica)? {}
         self.release_replies(env);
         self.wake_clients(env);
@@ -223,7 +228,10 @@ impl Leader {
     }
 
     fn has_requests(&self) -> bool {
-        !self.queue.is_empty() || self.round.is_some() || !self.replies.is_empty()
+        !self.queue.is_empty()
+            || !self.cold.is_empty()
+            || self.round.is_some()
+            || !self.replies.is_empty()
     }
 
     /// Whether it is idle, and no client relies on it to see every delete.

@@ -12,6 +12,7 @@ use crate::planted::{Bug, planted};
 use crate::redis::eval::Environment;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::message::{Body, Done, EntryId, Job, reads};
+use crate::shard::consensus::pages::ColdPages;
 use crate::shard::coordinator::byte;
 use crate::shard::message::{CallId, Message};
 use crate::shard::{Seq, Table};
@@ -32,6 +33,7 @@ pub(in crate::shard::consensus) struct Waiter {
     pub(in crate::shard::consensus) job: Job,
     /// Set once a transaction has run and missed keys.
     pub(in crate::shard::consensus) environment: Option<Environment>,
+    pub(super) pages: ColdPages,
 }
 
 /// The reply to a request that was evaluated.
@@ -73,6 +75,10 @@ impl Caller {
 }
 
 impl Waiter {
+    pub(in crate::shard::consensus) fn new(caller: Caller, job: Job) -> Self {
+        Self { caller, job, environment: None, pages: ColdPages::default() }
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.job.task.command().map_or(0, Command::bytes)
     }
@@ -152,6 +158,7 @@ impl Leader {
     /// What its callers are told when it steps down.
     pub(in crate::shard::consensus) fn into_answers(mut self, next: Option<NodeId>) -> Answers {
         self.abandon_round();
+        self.forget_pages();
         let mut answers = self.replies.abandon(next, |_| true);
         answers.extend(self.queue.iter().map(|waiter| (waiter.caller, Done::Elsewhere(next))));
         answers

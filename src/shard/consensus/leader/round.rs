@@ -22,7 +22,9 @@ use crate::shard::Table;
 use crate::shard::consensus::commands;
 use crate::shard::consensus::env::{COLD_READS_MAX, Env, Fetch};
 use crate::shard::consensus::log::Replica;
-use crate::shard::consensus::message::{Done, EntryId, Head, Job, Phase, ReadSet, payload_bytes};
+use crate::shard::consensus::message::{
+    Done, EntryId, Head, Job, Phase, ReadSet, Task, payload_bytes,
+};
 use crate::time::{Hlc, Mono};
 
 #[derive(Debug, Default)]
@@ -121,7 +123,7 @@ impl Leader {
         }
     }
 
-    fn requeue(&mut self, waiters: Vec<Waiter>) {
+    pub(super) fn requeue(&mut self, waiters: Vec<Waiter>) {
         for waiter in waiters.into_iter().rev() {
             self.queued_bytes += waiter.bytes();
             self.queue.push_front(waiter);
@@ -141,7 +143,7 @@ impl Leader {
                 commands::needs_values(command, *previous)
                     || !env.quorums.has_primary && !commands::is_blind(command, *previous)
             });
-            if wants_values {
+            if wants_values || matches!(task, Task::Sweep(_)) {
                 round.wanted.extend(task.keys().cloned());
             }
             round.waiters.push(waiter);
@@ -175,6 +177,11 @@ impl Leader {
                 evaluation.run(env, &mut waiter, &round.corrupt, &mut self.blocked)
             };
             match result {
+                Ok(None) if waiter.pages.is_waiting() => {
+                    sometimes!("a request waited for a page while others ran");
+                    env.is_stalled = true;
+                    self.cold.push(waiter);
+                }
                 // No later request may pass it: they could keep changing which keys it needs.
                 Ok(None) => {
                     unfinished = Some(waiter);
@@ -193,6 +200,7 @@ impl Leader {
             }
         }
         self.requeue(unfinished.into_iter().chain(waiters).collect());
+        self.on_pages_written(evaluation.pages());
         self.deletions = evaluation.take_deletions();
         env.cx.turn_budget.spend(env.cx.now.mono, evaluation.steps());
         let id = EntryId { ballot: self.ballot, index: head.id.index + 1 };

@@ -65,6 +65,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("cluster", "gossip", (10_000, 2_000_000), |o| Slot::Time(&mut o.gossip_us)),
     setting("cluster", "segment_bytes", (16 * 1024, 1 << 30), |o| Slot::Long(&mut o.segment_bytes)),
     setting("cluster", "cache_bytes", ANY, |o| Slot::Size(&mut o.cache_bytes)),
+    setting("cluster", "page_bytes", (0, 65_536), |o| Slot::Size(&mut o.log.extras.page_bytes)),
     setting("cluster", "dot_log_entries", ANY, |o| Slot::Size(&mut o.dots_named)),
     setting("cluster", "range_keys", (1, limits::PAGE_KEYS_MAX as u64), |o| {
         Slot::Short(&mut o.range_keys)

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{Parser, not_supported};
 use crate::api::collection::sorted_set::{self, Member};
-use crate::api::collection::{Collection, Kind, Score, list, stream};
+use crate::api::collection::{Kind, Score, encode_members, list, stream};
 use crate::api::{Command, Condition, Fault};
 use crate::wire::check;
 use crate::wire::json::fields::{Field, Fields, bad};
@@ -63,8 +63,11 @@ fn parse(kind: Kind, text: &[u8]) -> Option<Bytes> {
     let array = || serde_json::from_slice::<Vec<Bytes>>(text).ok();
     let object = || serde_json::from_slice::<BTreeMap<Bytes, Bytes>>(text).ok();
     match kind {
-        Kind::Hash => Some(encode(kind, object()?)),
-        Kind::Set => Some(encode(kind, array()?.into_iter().map(|name| (name, Bytes::new())))),
+        Kind::Hash => Some(encode_members(kind, &object()?)),
+        Kind::Set => {
+            let members = array()?.into_iter().map(|name| (name, Bytes::new()));
+            Some(encode_members(kind, &members.collect()))
+        }
         Kind::List => Some(list::encode(array()?)),
         Kind::SortedSet => {
             let member =
@@ -82,14 +85,6 @@ fn parse_stream(text: &[u8], bytes_max: usize) -> Result<Bytes, Fault> {
     let document: stream::Document =
         serde_json::from_slice(text).map_err(|error| invalid(&error.to_string()))?;
     Ok(document.into_trees(bytes_max).map_err(invalid)?.encode())
-}
-
-fn encode(kind: Kind, members: impl IntoIterator<Item = (Bytes, Bytes)>) -> Bytes {
-    let mut collection = Collection::new(kind);
-    for (name, value) in members {
-        collection.insert(name, value);
-    }
-    collection.encode()
 }
 
 #[cfg(test)]

@@ -1,0 +1,200 @@
+//! The directory of a partition's pages, and the log's side of their garbage collection.
+//!
+//! A plain write or an expiry can remove the head of a collection without the log. So the directory
+//! names the key that owns each generation, and the collector (`collector.rs`) has the leader check
+//! those keys. A generation that no version names becomes garbage, which later entries delete from
+//! the top down. The directory is a collection itself, whose value is a page.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::Workspace;
+use crate::api::Reply;
+use crate::api::collection::paged::{
+    Generation, Head, Miss, PageId, PageSource, Paged, Place, children,
+};
+use crate::api::collection::{Kind, Pair, Tree};
+use crate::causality::Dot;
+use crate::hash::Key;
+use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
+use crate::shard::consensus::results::encode;
+
+/// The anchor of a generation: its key.
+const OWNERS: Tree = Tree(0);
+/// A page that is to be deleted with everything below it: nothing.
+const GARBAGE: Tree = Tree(1);
+
+/// The keys that one request checks.
+const OWNERS_MAX: usize = 32;
+/// The pages that one request reads, and after how many deletions it stops.
+const GARBAGE_READS_MAX: usize = 16;
+const DELETIONS_MAX: usize = 128;
+
+/// The open directory.
+pub(super) struct Directory<'a> {
+    trees: Paged,
+    source: &'a mut PageSource<'a>,
+    /// The pages that the collector deletes.
+    deleted: Vec<PageId>,
+}
+
+/// One request of the collector.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::shard::consensus) struct Sweep {
+    /// Where in the directory it starts.
+    pub(in crate::shard::consensus) from: Bytes,
+    /// The owners from there on, once the leader has looked them up.
+    pub(in crate::shard::consensus) keys: Vec<Key>,
+}
+
+/// What became of a [`Sweep`].
+#[derive(Debug)]
+pub(in crate::shard::consensus) struct Swept {
+    /// Where the next one starts; `None` at the end of the directory.
+    pub(in crate::shard::consensus) next: Option<Bytes>,
+    pub(in crate::shard::consensus) found_garbage: bool,
+}
+
+impl Directory<'_> {
+    /// Lets `work` change the directory. After an error nothing has changed.
+    pub(super) fn update<R>(
+        workspace: &mut Workspace,
+        store: &mut PageSource<'_>,
+        mut work: impl FnMut(&mut Directory<'_>) -> Result<R, Miss>,
+    ) -> Result<R, Miss> {
+        let source = &mut |id| workspace.page(store, id);
+        let stored = source(PageId::DIRECTORY);
+        let mut attempt = |payload: Option<Bytes>| {
+            let trees = Paged::open(Kind::List, payload.unwrap_or_default(), workspace.page_bytes);
+            let mut directory = Directory { trees, source: &mut *source, deleted: Vec::new() };
+            work(&mut directory).map(|result| (result, directory.trees, directory.deleted))
+        };
+        let (result, mut trees, deleted) = match stored.and_then(&mut attempt) {
+            // Starting again may leak pages, but keeps the partition's collections writable.
+            Err(Miss::Damaged) => attempt(None)?,
+            other => other?,
+        };
+        if trees.unchanged().is_none() {
+            let is_empty = trees.is_empty();
+            let payload = if trees.needs_pages(u64::MAX) {
+                let next = Dot { seq: workspace.last().seq + 1, ..workspace.last() };
+                let sealed = trees.seal(Generation::of_directory(next));
+                workspace.put_pages(sealed.pages);
+                sealed.head
+            } else {
+                trees.inline(&mut |_| Err(Miss::Cold))?
+            };
+            workspace.put_pages([(PageId::DIRECTORY, (!is_empty).then_some(payload))]);
+        }
+        workspace.put_pages(deleted.into_iter().map(|id| (id, None)));
+        Ok(result)
+    }
+
+    pub(super) fn set_owner(&mut self, generation: Generation, key: &Key) -> Result<(), Miss> {
+        self.put(OWNERS, &(generation.anchor().encode(), encode(key)))
+    }
+
+    pub(super) fn add_garbage(&mut self, id: PageId) -> Result<(), Miss> {
+        self.put(GARBAGE, &(id.encode(), Bytes::new()))
+    }
+
+    fn put(&mut self, tree: Tree, pair: &Pair) -> Result<(), Miss> {
+        self.trees.put(self.source, tree, (Place::Key(&pair.0), pair)).map(drop)
+    }
+
+    /// Deletes some garbage. The inner pages below it become garbage in turn.
+    fn delete_garbage(&mut self) -> Result<(), Miss> {
+        for (name, _) in self.trees.range(self.source, GARBAGE, 0..GARBAGE_READS_MAX)? {
+            if self.deleted.len() >= DELETIONS_MAX {
+                break;
+            }
+            self.trees.remove(self.source, GARBAGE, &name)?;
+            let Some(id) = PageId::decode(&name) else { continue };
+            // What lies below a lost page cannot be found any more.
+            let page = match (self.source)(id) {
+                Err(Miss::Damaged) => None,
+                page => page?,
+            };
+            for (child, is_leaf) in page.into_iter().flat_map(|page| children(id, page)) {
+                if !is_leaf {
+                    self.add_garbage(child)?;
+                } else if !planted(ExtraBug::CollectorSkipsLeaves) {
+                    self.deleted.push(child);
+                }
+            }
+            self.deleted.push(id);
+        }
+        sometimes!("the collector deleted pages");
+        Ok(())
+    }
+
+    /// Some generations from a position on with their keys, and the position after them.
+    fn owners(&mut self, from: &[u8]) -> Result<(Vec<(PageId, Key)>, Option<Bytes>), Miss> {
+        let start = self.trees.rank(self.source, OWNERS, from)?;
+        let mut pairs = self.trees.range(self.source, OWNERS, start..start + OWNERS_MAX + 1)?;
+        let next = pairs.split_off(OWNERS_MAX.min(pairs.len())).pop().map(|(name, _)| name);
+        let owner = |(name, key): &Pair| PageId::decode(name).zip(postcard::from_bytes(key).ok());
+        Ok((pairs.iter().filter_map(owner).collect(), next))
+    }
+}
+
+impl Sweep {
+    /// Deletes garbage if there is some, and otherwise checks the next owners. `None` = it has
+    /// gained keys that the next round must read. What it saw of its keys must be made permanent.
+    pub(in crate::shard::consensus) fn run(
+        &mut self,
+        workspace: &mut Workspace,
+        store: &mut PageSource<'_>,
+        is_corrupt: impl Fn(&Key) -> bool,
+    ) -> Result<Option<Swept>, Miss> {
+        let found = Directory::update(workspace, store, |directory| {
+            if directory.trees.len(GARBAGE) > 0 {
+                directory.delete_garbage().map(|()| None)
+            } else {
+                directory.owners(&self.from).map(Some)
+            }
+        })?;
+        let Some((mut owners, next)) = found else {
+            return Ok(Some(Swept { next: Some(self.from.clone()), found_garbage: true }));
+        };
+        if self.keys.is_empty() && !owners.is_empty() {
+            self.keys = owners.into_iter().map(|(_, key)| key).collect();
+            return Ok(None);
+        }
+        // An owner that has changed since the keys were chosen waits for the next sweep.
+        owners.retain(|(anchor, key)| {
+            self.keys.contains(key) && !is_corrupt(key) && !workspace.names(key, anchor.generation)
+        });
+        Directory::update(workspace, store, |directory| {
+            owners.iter().try_for_each(|&(anchor, _)| {
+                let owner = directory.trees.remove(directory.source, OWNERS, &anchor.encode())?;
+                owner.map_or(Ok(()), |_| directory.add_garbage(anchor))
+            })
+        })?;
+        let found_garbage = !owners.is_empty();
+        Ok(Some(Swept {
+            next: if found_garbage { Some(self.from.clone()) } else { next },
+            found_garbage,
+        }))
+    }
+}
+
+impl Swept {
+    pub(in crate::shard::consensus) fn into_reply(self) -> Reply {
+        Reply::Unchanged { existed: self.found_garbage, shown: self.next }
+    }
+
+    pub(in crate::shard::consensus) fn in_reply(reply: &Reply) -> Option<Self> {
+        let Reply::Unchanged { existed, shown } = reply else { return None };
+        Some(Self { next: shown.clone(), found_garbage: *existed })
+    }
+}
+
+impl Workspace {
+    /// Whether a version of a key that has not expired is a head of this generation.
+    fn names(&self, key: &Key, generation: Generation) -> bool {
+        let versions = self.object(key).entries.iter().filter(|it| !it.is_expired(self.unix_ms));
+        versions.filter_map(Head::of).any(|head| head.generation == generation)
+    }
+}

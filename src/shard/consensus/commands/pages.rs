@@ -1,0 +1,102 @@
+//! The pages that the commands of one entry read and write. Each is stored once for all of them.
+
+use bytes::Bytes;
+
+use super::workspace::Effects;
+use super::{Directory, Workspace};
+use crate::api::collection::Kind;
+use crate::api::collection::paged::{Generation, Head, Miss, PageId, PageSource, Paged};
+use crate::api::{Fault, Reply};
+use crate::causality::Dot;
+use crate::hash::{Key, PartitionId};
+use crate::limits::WHOLE_COLLECTION_BYTES_MAX;
+use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
+use crate::redis::eval::{Effect, Stop};
+
+/// The bytes of a collection that are copied in one step.
+const STEP_BYTES: usize = 8;
+
+impl Workspace {
+    /// A page as the commands so far have left it. `store` has the state before the entry.
+    pub(super) fn page(
+        &self,
+        store: &mut PageSource<'_>,
+        id: PageId,
+    ) -> Result<Option<Bytes>, Miss> {
+        self.pages.get(&id).map_or_else(|| store(id), |page| Ok(page.clone()))
+    }
+
+    /// Writes pages, and with `None` deletes them.
+    pub(super) fn put_pages(&mut self, pages: impl IntoIterator<Item = (PageId, Option<Bytes>)>) {
+        let size = |page: Option<Bytes>| size_of::<Key>() + page.map_or(0, |page| page.len());
+        for (id, page) in pages {
+            self.bytes += size(page.clone());
+            self.bytes -= self.pages.insert(id, page).map_or(0, size);
+        }
+    }
+
+    /// Like [`Workspace::commit`], for effects that may concern paged collections.
+    pub(super) fn commit_with_pages(
+        &mut self,
+        store: &mut PageSource<'_>,
+        mut effects: Effects,
+    ) -> Result<Vec<(PartitionId, Dot)>, Stop> {
+        self.check_room(&effects)?;
+        let (mut pages, mut owners, mut garbage) = (Vec::new(), Vec::new(), Vec::new());
+        for (seq, (key, effect)) in (self.last().seq + 1..).zip(&mut effects) {
+            *effect = match std::mem::replace(effect, Effect::Delete) {
+                Effect::StoreInPages { collection, expiry_ms } => {
+                    let kind = collection.kind();
+                    let mut sealed =
+                        collection.seal(Generation::of_key(Dot { seq, ..self.last() }));
+                    sometimes!("a collection was written in pages");
+                    sometimes!(
+                        "a range of pages was left to the collector",
+                        !sealed.detached.is_empty()
+                    );
+                    pages.append(&mut sealed.pages);
+                    garbage.append(&mut sealed.detached);
+                    Effect::Store { kind, payload: sealed.head, expiry_ms, keeps_value: false }
+                }
+                other @ (Effect::Delete | Effect::Store { .. }) => other,
+            };
+            if let Effect::Store { kind, payload, .. } = effect
+                && let Some(Head { generation, .. }) = Head::decode(*kind, payload)
+                && self.value(key).and_then(Head::of).is_none_or(|it| it.generation != generation)
+                && !(pages.is_empty() && planted(ExtraBug::RenameKeepsPageOwner))
+            {
+                owners.push((generation, key.clone()));
+            }
+        }
+        if !owners.is_empty() || !garbage.is_empty() {
+            Directory::update(self, store, |directory| {
+                owners
+                    .iter()
+                    .try_for_each(|(generation, key)| directory.set_owner(*generation, key))?;
+                garbage.iter().try_for_each(|&id| directory.add_garbage(id))
+            })?;
+        }
+        self.put_pages(pages);
+        Ok(self.apply_all(effects))
+    }
+}
+
+/// Reads a key, with each paged collection in its inline form.
+pub(in crate::shard::consensus) fn read_contents(
+    workspace: &mut Workspace,
+    store: &mut PageSource<'_>,
+    key: &Key,
+) -> Result<Reply, Stop> {
+    let mut read = super::read(workspace, key);
+    for entry in read.siblings.iter_mut().filter(|entry| Head::of(entry).is_some()) {
+        let mut paged = Paged::open(Kind::of(entry), entry.payload.clone(), workspace.page_bytes);
+        let bytes = paged.bytes();
+        if bytes > WHOLE_COLLECTION_BYTES_MAX {
+            return Err(Fault::collection_too_large(paged.kind(), bytes).into());
+        }
+        workspace.steps += (bytes / STEP_BYTES) as u64;
+        entry.payload = paged.inline(&mut |id| workspace.page(store, id))?;
+    }
+    Ok(Reply::Read(read))
+}

@@ -1,0 +1,68 @@
+//! Requests that wait for pages from the disk, or for their repair. Other requests pass them.
+
+use super::replies::too_slow;
+use super::{Leader, Waiter};
+use crate::api::Fault;
+use crate::limits::{ANSWER_BYTES_MAX, LOG_QUEUE_BYTES_MAX};
+use crate::shard::Table;
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::message::Done;
+use crate::shard::consensus::pages::{ColdPages, Pages};
+
+/// The most that one request may load.
+const LOADED_BYTES_MAX: usize = ANSWER_BYTES_MAX + ANSWER_BYTES_MAX / 4;
+
+impl Leader {
+    /// Loads pages, oldest request first, and queues the requests that have all of theirs.
+    pub(super) fn load_cold_pages<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+        let (mut reads, mut bytes, mut ready) = (0, 0, Vec::new());
+        for mut waiter in std::mem::take(&mut self.cold) {
+            let bytes_max = if self.cold.is_empty() {
+                LOADED_BYTES_MAX
+            } else {
+                LOG_QUEUE_BYTES_MAX.saturating_sub(bytes)
+            };
+            waiter.pages.load(env, &mut reads, bytes_max);
+            bytes += waiter.pages.bytes;
+            if let Some(fault) = refusal(env, &waiter) {
+                waiter.caller.answer(env, Done::Refused(fault));
+            } else if waiter.pages.is_waiting() {
+                self.cold.push(waiter);
+            } else {
+                ready.push(waiter);
+            }
+        }
+        self.requeue(ready);
+    }
+
+    /// Keeps the pages that requests hold equal to those of the newest entry.
+    pub(super) fn on_pages_written(&mut self, written: &Pages) {
+        if !written.is_empty() {
+            let waiters = self.cold.iter_mut().chain(&mut self.queue);
+            waiters.for_each(|waiter| waiter.pages.on_written(written));
+        }
+    }
+
+    /// Drops those pages, because a new ballot may continue from another entry.
+    pub(super) fn forget_pages(&mut self) {
+        let cold = std::mem::take(&mut self.cold);
+        self.requeue(cold);
+        self.queue.iter_mut().for_each(|waiter| waiter.pages = ColdPages::default());
+    }
+}
+
+fn refusal<T: Table>(env: &Env<'_, '_, T>, waiter: &Waiter) -> Option<Fault> {
+    if waiter.pages.bytes > LOADED_BYTES_MAX {
+        let text = format!(
+            "the request would read more than {LOADED_BYTES_MAX} bytes of pages; nothing was \
+             applied; work in parts, with HSCAN, SSCAN, ZSCAN, or a short LRANGE or XRANGE"
+        );
+        Some(Fault::BadRequest { text })
+    } else if waiter.caller.deadline > env.now() {
+        None
+    } else if waiter.pages.awaits_repair {
+        Some(Fault::Damaged { damaged: 1 })
+    } else {
+        Some(too_slow(env))
+    }
+}

@@ -1,0 +1,93 @@
+//! The pages of collections on the disks of a healed cluster.
+//!
+//! - G1: a replica has every page below each head that it stores.
+//! - G2: it soon has no other page, apart from those of the directory.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use crate::api::collection::Kind;
+use crate::api::collection::paged::{Head, PageId, children};
+use crate::hash::{Key, PartitionId};
+use crate::shard::PAGE_BUCKET;
+use crate::sim::world::{Place, World};
+
+const NO_PAGE_LOST: &str = "G1 no page is lost";
+const NO_PAGE_LEAKED: &str = "G2 no page is leaked";
+
+/// Time limit for collecting the garbage, and the interval of the checks.
+const COLLECTING_US: u64 = 90_000_000;
+const POLL_US: u64 = 3_000_000;
+
+/// What one replica stores of one partition.
+#[derive(Default)]
+struct Stored {
+    pages: BTreeMap<PageId, Bytes>,
+    /// The anchors that heads name, each with its key unless the head may have expired.
+    anchors: Vec<(PageId, Option<Key>)>,
+}
+
+/// Waits until the pages are exactly those that are needed.
+pub(in crate::sim) fn await_collection(world: &mut World) {
+    let end_us = world.env.now_us + COLLECTING_US;
+    while let Some((invariant, text)) = (0..world.hosts.len()).find_map(|it| defect(world, it)) {
+        if world.env.now_us >= end_us {
+            return world.truth.violate(invariant, text);
+        }
+        world.run_until(world.env.now_us + POLL_US);
+    }
+}
+
+fn defect(world: &World, place: Place) -> Option<(&'static str, String)> {
+    let (host, name) = (&world.hosts[place], place + 1);
+    let layout = host.layout().filter(|_| !host.is_rebuilding)?;
+    let mut partitions = BTreeMap::<PartitionId, Stored>::new();
+    for (key, record) in world.truth.ledger.newest(place) {
+        let stored = partitions.entry(record.partition).or_default();
+        for entry in &record.object.entries {
+            let mut head = Head::of(entry);
+            if let Some(id) = PageId::decode(&key.bytes).filter(|_| key.bucket == PAGE_BUCKET) {
+                if id == PageId::DIRECTORY {
+                    head = Head::decode(Kind::List, &entry.payload);
+                } else {
+                    stored.pages.insert(id, entry.payload.clone());
+                }
+            }
+            let owner = (entry.expiry_ms == 0).then(|| key.clone());
+            stored.anchors.extend(head.map(|head| (head.generation.anchor(), owner)));
+        }
+    }
+    // The only copy of a record may have been destroyed.
+    let is_beyond_repair = |partition| {
+        let places = layout.replica_set(partition).iter().map(|node| world.hosts.places.get(node));
+        places.flatten().all(|place| world.truth.budget.damaged.contains(place))
+    };
+    partitions.retain(|&partition, _| {
+        layout.replica_set(partition).contains(&host.node) && !is_beyond_repair(partition)
+    });
+    partitions.into_iter().find_map(|(PartitionId(partition), stored)| {
+        let (invariant, text) = stored.defect()?;
+        Some((invariant, format!("in partition {partition} of n{name}, {text}")))
+    })
+}
+
+impl Stored {
+    fn defect(&self) -> Option<(&'static str, String)> {
+        let mut needed = BTreeSet::new();
+        for (anchor, owner) in &self.anchors {
+            let mut unvisited = vec![*anchor];
+            while let Some(id) = unvisited.pop() {
+                needed.insert(id);
+                if let Some(page) = self.pages.get(&id) {
+                    unvisited.extend(children(id, page.clone()).into_iter().map(|it| it.0));
+                } else if let Some(key) = owner {
+                    let key = key.bytes.escape_ascii();
+                    return Some((NO_PAGE_LOST, format!("'{key}' lacks {id:?}")));
+                }
+            }
+        }
+        let leaked = self.pages.keys().find(|id| !needed.contains(id))?;
+        Some((NO_PAGE_LEAKED, format!("nothing refers to {leaked:?}")))
+    }
+}

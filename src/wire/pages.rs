@@ -1,0 +1,185 @@
+//! The second step of a read that has found the head of a paged collection.
+//!
+//! Only the leader of its partition reads the pages. A transaction within one partition is sent
+//! there and runs again. Otherwise the leader returns each such collection in its inline form,
+//! which takes the place of the head in the first replies.
+
+use std::vec;
+
+use super::call::Replies;
+use crate::api::collection::paged::Head;
+use crate::api::collection::{self, Kind};
+use crate::api::{Command, Fault, Op, Read, Reply, Request, Transaction};
+use crate::causality::Entry;
+use crate::hash::{Key, Token};
+use crate::limits::{ANSWER_BYTES_MAX, PAGE_READ_TIMEOUT_MS, WHOLE_COLLECTION_BYTES_MAX};
+use crate::redis::eval::{self, Stop};
+use crate::time::{Mono, Now};
+
+/// The values that an answer shows.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Shown<'a> {
+    /// The key of each read. Pages and lists of conflicts name their own.
+    pub(super) keys: &'a [Key],
+    /// Whether it shows the siblings that lose too.
+    pub(super) has_losers: bool,
+}
+
+/// How the replies to a call become the result of its transaction.
+#[derive(Debug)]
+pub(super) enum Evaluation {
+    /// It runs on them.
+    Here(Transaction),
+    /// The leader has run it.
+    Done(Reply),
+}
+
+/// The requests for the leaders, and the replies that they complete.
+#[derive(Debug)]
+pub(super) struct PageReads {
+    pub(super) replies: Replies,
+    pub(super) evaluation: Option<Evaluation>,
+    pub(super) requests: vec::IntoIter<Request>,
+    /// For each request, the position of the read that it replaces; none if it is the transaction.
+    positions: Vec<usize>,
+    sent: u32,
+    pub(super) missing: usize,
+}
+
+impl Shown<'_> {
+    /// The size of a key's collection, if this shows one that is in pages.
+    fn paged(self, siblings: &[Entry]) -> Option<(Kind, usize)> {
+        let shown = siblings.iter().take(if self.has_losers { usize::MAX } else { 1 });
+        let entry = shown.into_iter().find(|entry| Head::of(entry).is_some())?;
+        Some((Kind::of(entry), collection::bytes(Kind::of(entry), &entry.payload)))
+    }
+
+    /// Whether a reply has a head that this shows.
+    pub(super) fn finds_head(self, reply: &Reply) -> bool {
+        items(reply).into_iter().any(|(_, siblings)| self.paged(siblings).is_some())
+    }
+}
+
+impl PageReads {
+    /// For a transaction that only reads, in a ring of so many partitions.
+    pub(super) fn of_transaction(
+        replies: Replies,
+        transaction: Transaction,
+        partitions: u16,
+    ) -> Self {
+        // The clock is not needed to see whether the heads are enough, as they are for LLEN.
+        let now = Now { mono: Mono(0), unix_ms: 0 };
+        let reads = replies.reads().ok();
+        let result = reads.map(|reads| eval::run_on_reads(&transaction, &reads, now));
+        if result != Some(Err(Stop::Cold)) {
+            let evaluation = Some(Evaluation::Here(transaction));
+            Self { evaluation, ..Self::new(replies, Vec::new(), Vec::new()) }
+        } else if transaction.spans(partitions) {
+            let reads =
+                Self::of_values(replies, Shown { keys: &transaction.keys, has_losers: false });
+            Self { evaluation: Some(Evaluation::Here(transaction)), ..reads }
+        } else {
+            Self::new(replies, vec![Command::Transaction(transaction)], Vec::new())
+        }
+    }
+
+    /// For replies whose values are shown.
+    pub(super) fn of_values(mut replies: Replies, shown: Shown<'_>) -> Self {
+        let (mut commands, mut positions, mut total) = (Vec::new(), Vec::new(), 0);
+        if let Replies::One(reply) = &mut replies {
+            shorten_page(reply, shown);
+        }
+        let mut refusal = None;
+        for (position, (key, siblings)) in replies.as_slice().iter().flat_map(items).enumerate() {
+            let Some((kind, bytes)) = shown.paged(siblings) else { continue };
+            let Some(key) = key.or(shown.keys.get(position)) else { continue };
+            total += bytes;
+            if total > ANSWER_BYTES_MAX {
+                refusal = Some(Fault::collection_too_large(kind, total));
+            }
+            commands.push(Command::GetContents { key: key.clone() });
+            positions.push(position);
+        }
+        let Some(fault) = refusal else { return Self::new(replies, commands, positions) };
+        replies.as_mut_slice().fill(Reply::Fault(fault));
+        Self::new(replies, Vec::new(), Vec::new())
+    }
+
+    fn new(replies: Replies, commands: Vec<Command>, positions: Vec<usize>) -> Self {
+        let request = |command| Request {
+            left_ms: PAGE_READ_TIMEOUT_MS,
+            ..Request::new(Op::Conditional(Box::new(command)))
+        };
+        let requests: Vec<Request> = commands.into_iter().map(request).collect();
+        let (missing, requests) = (requests.len(), requests.into_iter());
+        Self { replies, evaluation: None, requests, positions, sent: 0, missing }
+    }
+
+    pub(super) fn next_request(&mut self) -> Option<(u32, Box<Request>)> {
+        let request = self.requests.next()?;
+        self.sent += 1;
+        Some((self.sent - 1, Box::new(request)))
+    }
+
+    pub(super) fn on_reply(&mut self, slot: u32, reply: Reply) {
+        self.missing = self.missing.checked_sub(1).expect("each missing reply comes once");
+        let Some(&position) = usize::try_from(slot).ok().and_then(|it| self.positions.get(it))
+        else {
+            self.evaluation = Some(Evaluation::Done(reply));
+            return;
+        };
+        let first = match self.replies.as_mut_slice() {
+            [only] => only,
+            many => &mut many[position],
+        };
+        match (first, reply) {
+            (Reply::Read(old), Reply::Read(new)) => replace(old, new),
+            (Reply::Page(page), Reply::Read(new)) => {
+                replace(page.items[position].1.get_or_insert_with(|| new.clone()), new);
+            }
+            (Reply::Conflicts(list), Reply::Read(new)) => list.items[position].1 = new.siblings,
+            (Reply::Fault(_), _) => {}
+            (first, fault) => *first = fault,
+        }
+        if let (0, [Reply::Page(page)]) = (self.missing, self.replies.as_mut_slice()) {
+            page.items.retain(|(_, read)| read.as_ref().is_none_or(|it| !it.siblings.is_empty()));
+        }
+    }
+}
+
+/// The siblings of each key in a reply, with the key if the reply names it.
+fn items(reply: &Reply) -> smallvec::SmallVec<[(Option<&Key>, &[Entry]); 1]> {
+    fn siblings(read: Option<&Read>) -> &[Entry] {
+        read.map_or(&[], |read| &read.siblings)
+    }
+    if let Reply::Page(page) = reply {
+        page.items.iter().map(|(key, read)| (Some(key), siblings(read.as_ref()))).collect()
+    } else if let Reply::Conflicts(conflicts) = reply {
+        conflicts.items.iter().map(|(key, siblings)| (Some(key), &siblings[..])).collect()
+    } else {
+        [(None, siblings(if let Reply::Read(read) = reply { Some(read) } else { None }))].into()
+    }
+}
+
+/// Ends the page of a scan before its collections outgrow one answer.
+fn shorten_page(reply: &mut Reply, shown: Shown<'_>) {
+    let Reply::Page(page) = reply else { return };
+    let (mut total, mut before): (usize, Option<Token>) = (0, None);
+    let is_beyond = |(key, read): &(Key, Option<Read>)| {
+        total += read.as_ref().and_then(|it| shown.paged(&it.siblings)).map_or(0, |it| it.1);
+        let starts_block =
+            before.replace(key.token.block()).is_some_and(|it| it < key.token.block());
+        total > WHOLE_COLLECTION_BYTES_MAX && starts_block
+    };
+    if let Some(end) = page.items.iter().position(is_beyond) {
+        page.next = page.items[end].0.token.with_cluster_tag(page.next.cluster_tag());
+        page.items.truncate(end);
+    }
+}
+
+/// A session must remember the versions that the leader has shown.
+fn replace(old: &mut Read, mut new: Read) {
+    new.unsettled = std::mem::take(&mut old.unsettled);
+    new.siblings.iter().for_each(|entry| new.unsettled.add(entry.dot));
+    *old = new;
+}

@@ -1,0 +1,115 @@
+//! Collections that are larger than a value may be, in pages of the usual size.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+
+use crate::cases::text;
+use crate::commands::agrees;
+use crate::common::{Node, Resp, Value, wait_for};
+use crate::reference::Reference;
+use crate::{Command, cluster, command, pipeline};
+
+/// With their padding, so many elements make trees of three levels.
+const ELEMENTS: usize = 4_000;
+
+/// The two sets lie in different partitions.
+const READS: &str = "HLEN h|HGET h 3999|HMGET h 0 x 77|HGETALL h|SCARD s|SINTER s other|\
+    SDIFF other s|LLEN l|LRANGE l 0 -1|LINDEX l -2000|ZRANGE z 0 -1 WITHSCORES|ZCOUNT z 10 (3000|\
+    ZRANGE z 3500 100 BYSCORE REV LIMIT 700 5|XRANGE x 2000 + COUNT 30|XLEN x|XPENDING x g|TYPE l";
+const CHANGES: &str = "HDEL h 1 2000 x|LTRIM l 1500 -700|LPOP l 100|LSET l 900 new|\
+    ZREMRANGEBYSCORE z 100 2500|ZPOPMAX z 30|XTRIM x MAXLEN 2500|XGROUP CREATE x g 0|\
+    XREADGROUP GROUP g c COUNT 900 STREAMS x >|XACK x g 2000|RENAME s {s}2|COPY {s}2 s|DEL {s}2";
+
+fn element(number: usize) -> String {
+    format!("{number:0>300}")
+}
+
+/// The commands that make a collection of each type.
+fn filling() -> Vec<Command> {
+    let mut commands = vec![command(&format!("SADD other {} b", element(7)))];
+    for first in (0..ELEMENTS).step_by(500) {
+        let words = |word: fn(usize) -> String| (first..first + 500).map(word).collect::<String>();
+        let plain = words(|it| format!(" {}", element(it)));
+        let numbered = words(|it| format!(" {it} {}", element(it)));
+        let lines =
+            [("RPUSH l", &plain), ("SADD s", &plain), ("HSET h", &numbered), ("ZADD z", &numbered)];
+        commands.extend(lines.map(|(start, words)| command(&format!("{start}{words}"))));
+        let entry = |it| command(&format!("XADD x {} f {}", it + 1, element(it)));
+        commands.push(command("MULTI"));
+        commands.extend((first..first + 500).map(entry).chain([command("EXEC")]));
+    }
+    commands
+}
+
+fn compare(node: &Node, reference: &Reference, lines: &str) {
+    let (mut ours, mut redis) = (node.resp(), reference.resp());
+    for line in lines.split('|') {
+        let (ours, redis) = (ours.say(line), redis.say(line));
+        assert!(agrees(&command(line), &[], &ours, &redis), "{line}: {:.300}", format!("{ours:?}"));
+    }
+}
+
+#[test]
+fn large_collections_answer_as_in_redis_also_from_the_disk() {
+    let Some(reference) = Reference::start() else { return };
+    let mut nodes = cluster(3, 1);
+    for batch in filling().chunks(506) {
+        assert_eq!(pipeline(&mut nodes[0].resp(), batch), pipeline(&mut reference.resp(), batch));
+    }
+    compare(&nodes[1], &reference, READS);
+    let shown = nodes[2].json().call(&json!({"cmd": "GET", "key": "l"}));
+    let list: Vec<String> = serde_json::from_str(shown["value"].as_str().unwrap()).unwrap();
+    assert!(list.into_iter().eq((0..ELEMENTS).map(element)));
+
+    nodes.iter_mut().for_each(Node::kill);
+    nodes.iter_mut().for_each(Node::start);
+    for node in &nodes {
+        node.wait_ready();
+        wait_for("a majority", || (node.resp().say("HDEL h x") == Value::Int(0)).then_some(()));
+    }
+    compare(&nodes[2], &reference, CHANGES);
+    compare(&nodes[0], &reference, READS);
+}
+
+/// Scans a collection, and deletes some of what each page has. Returns the members and the pages.
+fn scan(client: &mut Resp, [scan, remove, key]: [&str; 3]) -> (BTreeSet<String>, usize) {
+    let (mut cursor, mut seen, mut pages) = (String::from("0"), BTreeSet::new(), 0);
+    while pages == 0 || cursor != "0" {
+        let reply = client.say(&format!("{scan} {key} {cursor} COUNT 20"));
+        let items = reply.array()[1].array().iter().step_by(if scan == "SSCAN" { 1 } else { 2 });
+        let names: Vec<String> = items.map(text).collect();
+        client.say(&format!("{remove} {key} none {}", names[..names.len().min(9)].join(" ")));
+        seen.extend(names);
+        (cursor, pages) = (text(&reply.array()[0]), pages + 1);
+    }
+    (seen, pages)
+}
+
+#[test]
+fn a_scan_has_pages_and_misses_nothing_beside_deletes() {
+    let nodes = cluster(1, 1);
+    let (mut client, names) = (nodes[0].resp(), (0..300).map(element));
+    let words = |form: fn(String) -> String| names.clone().map(form).collect::<Vec<_>>().join(" ");
+    client.say(&format!("HSET h {}", words(|name| format!("{name} v"))));
+    client.say(&format!("SADD s {}", words(|name| name)));
+    client.say(&format!("ZADD z {}", words(|name| format!("1 {name}"))));
+    for commands in [["HSCAN", "HDEL", "h"], ["SSCAN", "SREM", "s"], ["ZSCAN", "ZREM", "z"]] {
+        let (seen, pages) = scan(&mut client, commands);
+        assert!(seen.into_iter().eq(names.clone()) && (10..=15).contains(&pages), "{pages}");
+    }
+}
+
+#[test]
+fn a_collection_beyond_one_reply_is_refused_with_the_ranged_command() {
+    let nodes = cluster(1, 1);
+    let (mut client, value) = (nodes[0].resp(), vec![b'v'; 1_000_000]);
+    for field in 0..70 {
+        let words: [&[u8]; 4] = [b"HSET", b"h", &[field], &value];
+        assert_eq!(client.call(&words), Value::Int(1));
+    }
+    assert!(text(&client.say("HGETALL h")).contains("HSCAN"));
+    assert!(nodes[0].json().call(&json!({"cmd": "GET", "key": "h"})).to_string().contains("HSCAN"));
+    assert_eq!(client.say("HSTRLEN h A"), Value::Int(1_000_000));
+    assert!(matches!(client.call(&[b"HSET", b"h", b"f", &[0; 1_100_000]]), Value::Error(_)));
+}
