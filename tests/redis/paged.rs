@@ -10,36 +10,38 @@ use crate::common::{Node, Resp, Value, wait_for};
 use crate::reference::Reference;
 use crate::{Command, cluster, command, pipeline};
 
-/// With their padding, so many elements make trees of three levels.
-const ELEMENTS: usize = 4_000;
+/// With their padding, so many elements are above 1 MiB and make trees of three levels.
+const ELEMENTS: usize = 1_200;
+/// The elements of one command, which an unoptimised node must store well within its timeout.
+const BATCH: usize = 40;
 
 /// The two sets lie in different partitions.
-const READS: &str = "HLEN h|HGET h 3999|HMGET h 0 x 77|HGETALL h|SCARD s|SINTER s other|\
-    SDIFF other s|LLEN l|LRANGE l 0 -1|LINDEX l -2000|ZRANGE z 0 -1 WITHSCORES|ZCOUNT z 10 (3000|\
-    ZRANGE z 3500 100 BYSCORE REV LIMIT 700 5|XRANGE x 2000 + COUNT 30|XLEN x|XPENDING x g|TYPE l";
-const CHANGES: &str = "HDEL h 1 2000 x|LTRIM l 1500 -700|LPOP l 100|LSET l 900 new|\
-    ZREMRANGEBYSCORE z 100 2500|ZPOPMAX z 30|XTRIM x MAXLEN 2500|XGROUP CREATE x g 0|\
-    XREADGROUP GROUP g c COUNT 900 STREAMS x >|XACK x g 2000|RENAME s {s}2|COPY {s}2 s|DEL {s}2";
+const READS: &str = "HLEN h|HGET h 1199|HMGET h 0 x 77|HGETALL h|SCARD s|SINTER s other|\
+    SDIFF other s|LLEN l|LRANGE l 0 -1|LINDEX l -300|ZRANGE z 0 -1 WITHSCORES|ZCOUNT z 10 (900|\
+    ZRANGE z 1100 50 BYSCORE REV LIMIT 700 5|XRANGE x 600 + COUNT 30|XLEN x|XPENDING x g|TYPE l";
+const CHANGES: &str = "HDEL h 1 600 x|LTRIM l 500 -200|LPOP l 100|LSET l 90 new|\
+    ZREMRANGEBYSCORE z 100 180|ZPOPMAX z 30|XTRIM x MAXLEN 700|XGROUP CREATE x g 0|\
+    XREADGROUP GROUP g c COUNT 90 STREAMS x >|XACK x g 550|RENAME s {s}2|COPY {s}2 s|DEL {s}2";
 
 fn element(number: usize) -> String {
-    format!("{number:0>300}")
+    format!("{number:04}{}", "-".repeat(900))
 }
 
-/// The commands that make a collection of each type.
-fn filling() -> Vec<Command> {
-    let mut commands = vec![command(&format!("SADD other {} b", element(7)))];
-    for first in (0..ELEMENTS).step_by(500) {
-        let words = |word: fn(usize) -> String| (first..first + 500).map(word).collect::<String>();
-        let plain = words(|it| format!(" {}", element(it)));
-        let numbered = words(|it| format!(" {it} {}", element(it)));
+/// The pipelines that make a collection of each type.
+fn filling() -> Vec<Vec<Command>> {
+    let mut pipelines = vec![vec![command(&format!("SADD other {} b", element(7)))]];
+    for numbers in (0..ELEMENTS).step_by(BATCH).map(|first| first..first + BATCH) {
+        let words = |word: fn(usize) -> String| numbers.clone().map(word).collect::<Vec<_>>();
+        let (plain, numbered) = (words(element), words(|it| format!("{it} {}", element(it))));
         let lines =
             [("RPUSH l", &plain), ("SADD s", &plain), ("HSET h", &numbered), ("ZADD z", &numbered)];
-        commands.extend(lines.map(|(start, words)| command(&format!("{start}{words}"))));
-        let entry = |it| command(&format!("XADD x {} f {}", it + 1, element(it)));
-        commands.push(command("MULTI"));
-        commands.extend((first..first + 500).map(entry).chain([command("EXEC")]));
+        let line = |(start, words): (_, &Vec<_>)| format!("{start} {}", words.join(" "));
+        pipelines.extend(lines.map(|it| vec![command(&line(it))]));
+        let entries = words(|it| format!("XADD x {} f {}", it + 1, element(it)));
+        let block = ["MULTI"].into_iter().chain(entries.iter().map(String::as_str)).chain(["EXEC"]);
+        pipelines.push(block.map(command).collect());
     }
-    commands
+    pipelines
 }
 
 fn compare(node: &Node, reference: &Reference, lines: &str) {
@@ -54,7 +56,7 @@ fn compare(node: &Node, reference: &Reference, lines: &str) {
 fn large_collections_answer_as_in_redis_also_from_the_disk() {
     let Some(reference) = Reference::start() else { return };
     let mut nodes = cluster(3, 1);
-    for batch in filling().chunks(506) {
+    for batch in &filling() {
         assert_eq!(pipeline(&mut nodes[0].resp(), batch), pipeline(&mut reference.resp(), batch));
     }
     compare(&nodes[1], &reference, READS);
@@ -89,7 +91,7 @@ fn scan(client: &mut Resp, [scan, remove, key]: [&str; 3]) -> (BTreeSet<String>,
 #[test]
 fn a_scan_has_pages_and_misses_nothing_beside_deletes() {
     let nodes = cluster(1, 1);
-    let (mut client, names) = (nodes[0].resp(), (0..300).map(element));
+    let (mut client, names) = (nodes[0].resp(), (0..300).map(|it| format!("{it:030}")));
     let words = |form: fn(String) -> String| names.clone().map(form).collect::<Vec<_>>().join(" ");
     client.say(&format!("HSET h {}", words(|name| format!("{name} v"))));
     client.say(&format!("SADD s {}", words(|name| name)));
@@ -102,7 +104,7 @@ fn a_scan_has_pages_and_misses_nothing_beside_deletes() {
 
 #[test]
 fn a_collection_beyond_one_reply_is_refused_with_the_ranged_command() {
-    let nodes = cluster(1, 1);
+    let nodes = Node::cluster(1, &["--partitions", "1"]);
     let (mut client, value) = (nodes[0].resp(), vec![b'v'; 1_000_000]);
     for field in 0..70 {
         let words: [&[u8]; 4] = [b"HSET", b"h", &[field], &value];
