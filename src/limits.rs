@@ -369,6 +369,16 @@ pub const QUERY_BYTES_MAX: usize = 4 * 1024;
 pub const QUERY_DEPTH_MAX: usize = 32;
 /// Bytes at the start of a value that are indexed.
 pub const INDEXED_BYTES_MAX: usize = 1024 * 1024;
+/// Bytes at the beginning of a paged collection from which that text is taken.
+pub(crate) const INDEXED_PAGES_BYTES_MAX: usize = 4 * INDEXED_BYTES_MAX;
+/// Bytes of a paged collection that a hit shows. A sorted set stores each member twice.
+pub(crate) const HIT_COLLECTION_BYTES_MAX: usize = 2 * INDEXED_BYTES_MAX;
+/// Time from a write to a paged collection until the index reads it, in milliseconds.
+pub(crate) const INDEX_COLLECTION_DELAY_MS: u64 = 500;
+/// Failed attempts to read a paged collection after which searches skip it.
+pub(crate) const INDEX_COLLECTION_ATTEMPTS_MAX: u32 = 60;
+/// Changed paged collections that wait for a node's index.
+pub(crate) const INDEX_COLLECTIONS_MAX: usize = 32 * 1024;
 /// Bytes at the start of a value that are embedded: more than the model's 256 tokens.
 pub const EMBEDDED_BYTES_MAX: usize = 2 * 1024;
 /// Bytes at the start of a word that are indexed.

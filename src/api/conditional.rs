@@ -129,6 +129,12 @@ pub enum Command {
         /// The key.
         key: Key,
     },
+    /// Like `GetContents`, for search. A collection that is too large for a hit keeps its head,
+    /// which is followed by the indexed part of its text.
+    GetSearchable {
+        /// The key.
+        key: Key,
+    },
 }
 
 /// What must be true of a key for a write to take effect. An expired value counts as absent.
@@ -240,7 +246,8 @@ impl Command {
             | Self::Append { key, .. }
             | Self::Expire { key, .. }
             | Self::Get { key }
-            | Self::GetContents { key } => Some(key),
+            | Self::GetContents { key }
+            | Self::GetSearchable { key } => Some(key),
             Self::GetMany { .. }
             | Self::SetMany { .. }
             | Self::DeleteMany { .. }
@@ -282,6 +289,7 @@ impl Command {
             | Self::Expire { .. }
             | Self::Get { .. }
             | Self::GetContents { .. }
+            | Self::GetSearchable { .. }
             | Self::GetMany { .. }
             | Self::SetMany { .. }
             | Self::DeleteMany { .. }
@@ -310,7 +318,13 @@ impl Command {
         if let Self::Broadcast(broadcast) = self {
             return broadcast.changes_scripts();
         }
-        !matches!(self, Self::Get { .. } | Self::GetMany { .. } | Self::GetContents { .. })
+        !matches!(
+            self,
+            Self::Get { .. }
+                | Self::GetMany { .. }
+                | Self::GetContents { .. }
+                | Self::GetSearchable { .. }
+        )
     }
 
     fn items(&self) -> &[Item] {

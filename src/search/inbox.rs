@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use super::protocol::{Asker, IndexRequest, PageRequest};
+use crate::api::collection::paged::Head;
 use crate::api::collection::searchable;
 use crate::api::search::IndexSettings;
 use crate::causality::{Dots, Object, PartitionClock};
@@ -50,6 +51,8 @@ pub(crate) enum Feed {
     Lost(PartitionId, PartitionClock),
     /// A page of a walk, and where the next one begins; `None` = it could not be read.
     Page(PageRequest, Option<(Vec<Document>, Option<Token>)>),
+    /// A key with the text of its paged collection; `None` = it could not be read.
+    Text(PartitionId, Key, Option<Document>),
 }
 
 /// Everything that a key holds.
@@ -58,6 +61,8 @@ pub(crate) struct Document {
     pub(crate) key: Key,
     /// Its distinct values, each with its expiry in Unix milliseconds, or 0. None = deleted.
     pub(crate) values: Vec<(Bytes, u64)>,
+    /// Whether a value is a paged collection. Only [`Feed::Text`] brings the text of that.
+    pub(crate) has_head: bool,
 }
 
 /// A request of a coordinator.
@@ -102,7 +107,8 @@ impl Document {
                 None => values.push((text, entry.expiry_ms)),
             }
         }
-        Self { key, values }
+        let has_head = object.entries.iter().any(|entry| Head::of(entry).is_some());
+        Self { key, values, has_head }
     }
 
     fn bytes(&self) -> usize {
@@ -114,7 +120,7 @@ impl Document {
 impl Feed {
     fn bytes(&self) -> usize {
         let documents = match self {
-            Self::Change { document, .. } => document.as_slice(),
+            Self::Change { document, .. } | Self::Text(_, _, document) => document.as_slice(),
             Self::Page(_, Some((documents, _))) => documents,
             Self::Clock(..)
             | Self::Open { .. }
@@ -133,7 +139,7 @@ impl Inbox {
     }
 
     /// A queue that drops changes while it holds `bytes_max` bytes. Other items are never dropped:
-    /// the number of slots and of walks bounds them.
+    /// the number of slots, walks and texts bounds them.
     pub(crate) fn new(bytes_max: usize) -> Self {
         let (feed, markers) = (VecDeque::new(), BTreeMap::new());
         Self { feed, taken: 0, bytes: 0, bytes_max, markers, asks: Vec::new() }
@@ -198,7 +204,11 @@ impl Inbox {
             Feed::Clock(partition, _) | Feed::Open { slot: (partition, _), .. } => {
                 self.markers.remove(partition);
             }
-            Feed::Change { .. } | Feed::Close(_) | Feed::Lost(..) | Feed::Page(..) => {}
+            Feed::Change { .. }
+            | Feed::Close(_)
+            | Feed::Lost(..)
+            | Feed::Page(..)
+            | Feed::Text(..) => {}
         }
         self.append(feed);
     }

@@ -4,11 +4,16 @@
 //! an overflow, a new setting, a ring change or an error: clear the slot, and read its keys from
 //! the shard page by page. Changes of a slot that is behind are ignored, since the walk will read
 //! them. A key that changes while a page is being read is skipped in that page, which may be older.
+//!
+//! The text of a paged collection arrives later than its key (`collections`). A walk waits for the
+//! texts of each page, and a fresh search for those of the changes before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::collections::{Obstacle, Outdated};
 use super::inbox::{Ask, Document, Feed, Slot, Work};
 use super::protocol::{
     Asker, Clocks, Findings, IndexAnswer, IndexRead, IndexRequest, PageRequest, Refusal, Scope,
@@ -17,7 +22,10 @@ use super::protocol::{
 use super::{query, snippet};
 use crate::api::search::{Embedder, IndexKind, IndexSettings};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::limits::{INDEX_COMMIT_CHANGES, INDEX_COMMIT_MS, INDEX_WALKS_MAX};
+use crate::limits::{
+    INDEX_COLLECTION_DELAY_MS, INDEX_COLLECTIONS_MAX, INDEX_COMMIT_CHANGES, INDEX_COMMIT_MS,
+    INDEX_REQUESTS_MAX, INDEX_WALKS_MAX,
+};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::time::Mono;
@@ -57,6 +65,8 @@ pub(crate) enum Outgoing {
     Answer(Asker, IndexAnswer),
     /// Ask the shard that owns the partition for a page.
     Page(PageRequest),
+    /// Ask it for the text of a paged collection.
+    Text(PartitionId, Key),
     /// Embed a text, and answer with the vector.
     Embed(Asker, Embedder, String),
 }
@@ -75,6 +85,8 @@ pub(crate) struct Indexer<I> {
     behind: BTreeSet<(Mono, Slot)>,
     walks: BTreeMap<Slot, Walk>,
     next_serial: u64,
+    outdated: Outdated,
+    held: Vec<HeldRead>,
     /// Slots of the checkpoint that no shard has opened yet.
     saved: BTreeMap<Slot, (IndexSettings, u64)>,
     saved_until: Option<Mono>,
@@ -100,6 +112,20 @@ struct Walk {
     serial: u64,
     /// Keys that changed since the outstanding page was requested.
     changed: BTreeSet<Key>,
+    /// While it waits for texts: their mark in [`Outdated`], and its next page if there is one.
+    pause: Option<(u64, Option<PageRequest>)>,
+}
+
+/// A read that may have to wait for the texts of paged collections.
+#[derive(Debug)]
+struct HeldRead {
+    asker: Asker,
+    deadline: Mono,
+    read: IndexRead,
+    /// The partitions that were taken out of its scope.
+    refused: Vec<(PartitionId, Refusal)>,
+    /// The mark in [`Outdated`] up to which it waits.
+    serial: u64,
 }
 
 impl<I: TextIndex> Indexer<I> {
@@ -112,6 +138,8 @@ impl<I: TextIndex> Indexer<I> {
             behind: BTreeSet::new(),
             walks: BTreeMap::new(),
             next_serial: 0,
+            outdated: Outdated::default(),
+            held: Vec::new(),
             saved: checkpoint.0.into_iter().collect(),
             saved_until: None,
             uncommitted: 0,
@@ -124,8 +152,12 @@ impl<I: TextIndex> Indexer<I> {
     /// Does one slice of work, and whatever is due.
     pub(crate) fn step(&mut self, now: Mono, work: Work, out: &mut Vec<Outgoing>) {
         for feed in work.feed {
-            let result = self.on_feed(now, feed, out);
+            let result = self.on_feed(now, feed);
             self.check(now, result);
+        }
+        self.resume_walks(out);
+        for held in std::mem::take(&mut self.held).into_iter().filter(|it| it.deadline > now) {
+            self.read(now, held, out);
         }
         for ask in work.asks.into_iter().filter(|ask| ask.deadline > now) {
             self.on_ask(now, ask, out);
@@ -137,7 +169,10 @@ impl<I: TextIndex> Indexer<I> {
     /// When [`Indexer::step`] is due even without work.
     pub(crate) fn deadline(&self) -> Option<Mono> {
         let walk = self.behind.first().filter(|_| self.walks.len() < INDEX_WALKS_MAX);
-        [walk.map(|&(at, _)| at), self.commit_at, self.saved_until].into_iter().flatten().min()
+        [walk.map(|&(at, _)| at), self.commit_at, self.saved_until, self.outdated.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Discards the index after an error. Every slot is walked again after a pause.
@@ -152,7 +187,8 @@ impl<I: TextIndex> Indexer<I> {
         let mut stale: Vec<Slot> = self.saved.keys().copied().collect();
         let mut current = Vec::new();
         for (&slot, &(settings, state)) in &self.slots {
-            match self.clocks.get(&slot.0).filter(|_| state == State::Current) {
+            let is_current = state == State::Current && !self.outdated.has_slot(slot);
+            match self.clocks.get(&slot.0).filter(|_| is_current) {
                 Some(clock) => current.push((slot, (settings, clock.digest()))),
                 None => stale.push(slot),
             }
@@ -178,6 +214,11 @@ impl<I: TextIndex> Indexer<I> {
         self.commit_at.is_some()
     }
 
+    /// Whether a paged collection has changed since it was indexed.
+    pub(crate) fn awaits_texts(&self) -> bool {
+        self.outdated.is_pending()
+    }
+
     pub(crate) fn error(&self) -> Option<&str> {
         self.error.as_deref()
     }
@@ -192,7 +233,7 @@ impl<I: TextIndex> Indexer<I> {
         }
     }
 
-    fn on_feed(&mut self, now: Mono, feed: Feed, out: &mut Vec<Outgoing>) -> Result<(), String> {
+    fn on_feed(&mut self, now: Mono, feed: Feed) -> Result<(), String> {
         match feed {
             Feed::Clock(partition, clock) => drop(self.clocks.insert(partition, clock)),
             Feed::Open { slot, settings, is_empty, is_untouched } => {
@@ -218,7 +259,8 @@ impl<I: TextIndex> Indexer<I> {
                 if let Some(walk) = self.walks.get_mut(&(partition, document.key.bucket)) {
                     walk.changed.insert(document.key.clone());
                 }
-                return self.replace(now, partition, &document);
+                let due = now.plus_ms(INDEX_COLLECTION_DELAY_MS);
+                return self.on_document(now, partition, &document, due);
             }
             Feed::Lost(partition, dots) => {
                 self.clocks.entry(partition).and_modify(|clock| clock.join(&dots));
@@ -226,14 +268,62 @@ impl<I: TextIndex> Indexer<I> {
                     self.set_state(slot, State::Behind(now));
                 }
             }
-            Feed::Page(request, page) => return self.on_page(now, request, page, out),
+            Feed::Page(request, page) => return self.on_page(now, request, page),
+            Feed::Text(partition, key, text) => return self.on_text(now, partition, key, text),
         }
         Ok(())
+    }
+
+    /// Indexes a key, or has its text read at `due` if it is a paged collection.
+    fn on_document(
+        &mut self,
+        now: Mono,
+        partition: PartitionId,
+        document: &Document,
+        due: Mono,
+    ) -> Result<(), String> {
+        if !document.has_head {
+            self.outdated.remove(partition, &document.key);
+            return self.replace(now, partition, document);
+        }
+        let slot = (partition, document.key.bucket);
+        match self.slots.get(&slot) {
+            None | Some((_, State::Behind(_))) => {}
+            // A walk adds only one page of keys at a time.
+            Some(_) if due > now && self.outdated.waiting() >= INDEX_COLLECTIONS_MAX => {
+                self.outdated.forget(slot);
+                self.set_state(slot, State::Behind(now));
+            }
+            Some(_) => self.outdated.add(partition, &document.key, due),
+        }
+        Ok(())
+    }
+
+    fn on_text(
+        &mut self,
+        now: Mono,
+        partition: PartitionId,
+        key: Key,
+        text: Option<Document>,
+    ) -> Result<(), String> {
+        self.outdated.end_read();
+        match text {
+            Some(document) if self.outdated.remove(partition, &key) => {
+                self.replace(now, partition, &document)
+            }
+            None if self.outdated.on_failure(now, partition, key.clone()) => {
+                // A value that is not UTF-8 is counted as skipped.
+                let values = vec![(Bytes::from_static(&[0xff]), 0)];
+                self.replace(now, partition, &Document { key, values, has_head: true })
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     fn close(&mut self, now: Mono, slot: Slot) -> Result<(), String> {
         self.set_state(slot, State::Current);
         self.slots.remove(&slot);
+        self.outdated.forget(slot);
         if self.slots_of(slot.0).is_empty() {
             self.clocks.remove(&slot.0);
         }
@@ -249,7 +339,6 @@ impl<I: TextIndex> Indexer<I> {
         now: Mono,
         request: PageRequest,
         page: Option<(Vec<Document>, Option<Token>)>,
-        out: &mut Vec<Outgoing>,
     ) -> Result<(), String> {
         let slot = (request.partition, request.bucket);
         let walk = self.walks.get_mut(&slot).filter(|walk| walk.serial == request.serial);
@@ -260,24 +349,48 @@ impl<I: TextIndex> Indexer<I> {
             return Ok(());
         };
         for document in documents.iter().filter(|document| !changed.contains(&document.key)) {
-            self.replace(now, request.partition, document)?;
+            self.on_document(now, request.partition, document, now)?;
         }
-        if let Some(from) = next {
-            out.push(Outgoing::Page(PageRequest { from, ..request }));
-        } else {
-            sometimes!("a search index caught up by walking a partition");
-            self.set_state(slot, State::Current);
-            self.must_commit = true;
+        if let Some(walk) = self.walks.get_mut(&slot) {
+            let next = next.map(|from| PageRequest { from, ..request });
+            walk.pause = Some((self.outdated.serial(), next));
         }
         Ok(())
     }
 
+    /// Continues or ends the walks whose last page is indexed with all its texts.
+    fn resume_walks(&mut self, out: &mut Vec<Outgoing>) {
+        let mut ended = Vec::new();
+        for (&slot, walk) in &mut self.walks {
+            match walk.pause.take_if(|(serial, _)| self.outdated.obstacle(slot, *serial).is_none())
+            {
+                Some((_, Some(next))) => out.push(Outgoing::Page(next)),
+                Some((_, None)) => ended.push(slot),
+                None => {}
+            }
+        }
+        for slot in ended {
+            sometimes!("a search index caught up by walking a partition");
+            self.set_state(slot, State::Current);
+            self.must_commit = true;
+        }
+    }
+
     fn on_ask(&mut self, now: Mono, ask: Ask, out: &mut Vec<Outgoing>) {
-        let answer = match ask.request {
+        let Ask { asker, deadline, request } = ask;
+        let answer = match request {
             IndexRequest::Clocks => IndexAnswer::Clocks(self.clocks.clone()),
-            IndexRequest::Read(read) => self.read(now, *read),
+            IndexRequest::Read(read) => {
+                let serial = self.outdated.serial();
+                if read.fresh {
+                    let Scope { partitions, bucket, .. } = &read.scope;
+                    partitions.iter().for_each(|&id| self.outdated.hurry((id, *bucket)));
+                }
+                let held = HeldRead { asker, deadline, read: *read, refused: Vec::new(), serial };
+                return self.read(now, held, out);
+            }
             IndexRequest::Embed(embedder, text) => {
-                return out.push(Outgoing::Embed(ask.asker, embedder, text));
+                return out.push(Outgoing::Embed(asker, embedder, text));
             }
             IndexRequest::Describe { query, language, candidates } => {
                 let query = query.and_then(|query| query::parse(&query, language).ok());
@@ -290,23 +403,37 @@ impl<I: TextIndex> Indexer<I> {
                 IndexAnswer::Rebuilding
             }
         };
-        out.push(Outgoing::Answer(ask.asker, answer));
+        out.push(Outgoing::Answer(asker, answer));
     }
 
-    fn read(&mut self, now: Mono, mut read: IndexRead) -> IndexAnswer {
-        let mut refused = Vec::new();
-        for partition in std::mem::take(&mut read.scope.partitions) {
-            match self.refusal(&read, partition) {
-                Some(refusal) => refused.push((partition, refusal)),
-                None => read.scope.partitions.push(partition),
+    /// Answers a read, or holds it. A partition that is refused once stays refused, because the
+    /// events that arrive later may be those of texts for which the read does not wait.
+    fn read(&mut self, now: Mono, mut held: HeldRead, out: &mut Vec<Outgoing>) {
+        let (mut must_wait, has_room) = (false, self.held.len() < INDEX_REQUESTS_MAX);
+        for partition in std::mem::take(&mut held.read.scope.partitions) {
+            let slot = (partition, held.read.scope.bucket);
+            let obstacle = held.read.fresh.then(|| self.outdated.obstacle(slot, held.serial));
+            match (self.refusal(&held.read, partition), obstacle.flatten()) {
+                (Some(refusal), _) => held.refused.push((partition, refusal)),
+                (None, None) => held.read.scope.partitions.push(partition),
+                (None, Some(Obstacle::Unread)) if has_room => {
+                    must_wait = true;
+                    held.read.scope.partitions.push(partition);
+                }
+                (None, Some(_)) => held.refused.push((partition, Refusal::Stale)),
             }
         }
+        if must_wait {
+            return self.held.push(held);
+        }
+        let HeldRead { asker, read, mut refused, .. } = held;
         let findings = self.find(&read).unwrap_or_else(|error| {
             self.fail(now, error);
             refused.extend(read.scope.partitions.iter().map(|&id| (id, Refusal::Indexing)));
             Findings::default()
         });
-        IndexAnswer::Read { refused, findings: Box::new(findings) }
+        let answer = IndexAnswer::Read { refused, findings: Box::new(findings) };
+        out.push(Outgoing::Answer(asker, answer));
     }
 
     fn find(&mut self, read: &IndexRead) -> Result<Findings, String> {
@@ -346,8 +473,11 @@ impl<I: TextIndex> Indexer<I> {
             self.clear(now, slot)?;
             self.next_serial += 1;
             let (serial, (partition, bucket)) = (self.next_serial, slot);
-            self.walks.insert(slot, Walk { serial, changed: BTreeSet::new() });
+            self.walks.insert(slot, Walk { serial, changed: BTreeSet::new(), pause: None });
             out.push(Outgoing::Page(PageRequest { partition, bucket, from: Token(0), serial }));
+        }
+        while let Some((partition, key)) = self.outdated.begin_read(now) {
+            out.push(Outgoing::Text(partition, key));
         }
         if self.uncommitted >= INDEX_COMMIT_CHANGES || self.commit_at.is_some_and(|at| at <= now) {
             self.commit()?;
@@ -367,6 +497,7 @@ impl<I: TextIndex> Indexer<I> {
 
     fn clear(&mut self, now: Mono, slot: Slot) -> Result<(), String> {
         self.note_change(now);
+        self.outdated.forget(slot);
         self.index.clear(slot)
     }
 
@@ -388,6 +519,7 @@ impl<I: TextIndex> Indexer<I> {
     fn rebuild(&mut self, at: Mono) {
         self.index.reset();
         self.saved.clear();
+        self.outdated.clear();
         (self.saved_until, self.commit_at, self.uncommitted) = (None, None, 0);
         self.error = None;
         for slot in self.slots.keys().copied().collect::<Vec<_>>() {

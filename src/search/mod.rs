@@ -11,6 +11,7 @@
 //! data: it may lag or be discarded, because coordinators check every hit against the store.
 
 pub(crate) mod analyzer;
+mod collections;
 #[cfg(test)]
 mod fuzz;
 mod inbox;

@@ -179,8 +179,16 @@ impl Rig {
         request
     }
 
-    /// The indexed words, or why there are none.
-    fn terms(&mut self) -> Result<Vec<String>, Refusal> {
+    /// A write to the paged collection `k`.
+    fn change_head(&mut self) {
+        self.feed(Feed::Change { partition: SLOT.0, dots: Dots::new(), document: Some(head()) });
+    }
+
+    fn text(&mut self, text: Option<&'static str>) {
+        self.feed(Feed::Text(SLOT.0, Key::plain("k"), text.map(|text| document("k", text))));
+    }
+
+    fn ask_for_terms(&mut self) {
         let settings = IndexSettings::default();
         let scope = Scope { bucket: SLOT.1, settings, partitions: vec![SLOT.0], unix_ms: 0 };
         let task = Task::Terms { prefix: String::new(), after: String::new(), limit: 9 };
@@ -188,6 +196,15 @@ impl Rig {
         let asker = Asker { node: NodeId::default(), call: 0, via: 0 };
         let request = IndexRequest::Read(Box::new(read));
         self.inbox.push(Job::Ask(Ask { asker, deadline: Mono(1), request }));
+    }
+
+    /// The indexed words, or why there are none.
+    fn terms(&mut self) -> Result<Vec<String>, Refusal> {
+        self.ask_for_terms();
+        self.answer()
+    }
+
+    fn answer(&mut self) -> Result<Vec<String>, Refusal> {
         let Some(Outgoing::Answer(_, IndexAnswer::Read { refused, findings })) = self.step() else {
             panic!("it answers");
         };
@@ -196,7 +213,48 @@ impl Rig {
 }
 
 fn document(key: &'static str, value: &'static str) -> Document {
-    Document { key: Key::plain(key), values: vec![(value.into(), 0)] }
+    Document { key: Key::plain(key), values: vec![(value.into(), 0)], has_head: false }
+}
+
+fn head() -> Document {
+    Document { has_head: true, ..document("k", "") }
+}
+
+#[test]
+fn walks_and_fresh_searches_wait_for_one_read_of_a_paged_collection() {
+    let (mut rig, request) = Rig::walking(1 << 20);
+    rig.feed(Feed::Page(request, Some((vec![head()], None))));
+    assert!(matches!(rig.step(), Some(Outgoing::Text(..))));
+    assert_eq!(rig.terms(), Err(Refusal::Indexing));
+    rig.text(Some("old"));
+    assert_eq!(rig.terms().unwrap(), ["old"]);
+
+    (0..3).for_each(|_| rig.change_head());
+    assert!(rig.step().is_none() && rig.indexer.awaits_texts());
+    rig.ask_for_terms();
+    assert!(matches!(rig.step(), Some(Outgoing::Text(..))));
+    assert!(rig.step().is_none());
+    rig.text(Some("new"));
+    rig.change_head();
+    assert_eq!(rig.answer().unwrap(), ["new"], "a later write does not hold it up");
+}
+
+#[test]
+fn a_collection_that_cannot_be_read_is_tried_again_and_at_last_skipped() {
+    let (mut rig, request) = Rig::walking(1 << 20);
+    rig.feed(Feed::Page(request, Some((vec![document("k", "old")], None))));
+    rig.change_head();
+    for _ in 1..crate::limits::INDEX_COLLECTION_ATTEMPTS_MAX {
+        rig.text(None);
+        assert_eq!(rig.terms(), Err(Refusal::Stale));
+    }
+    rig.text(None);
+    assert!(rig.terms().unwrap().is_empty() && !rig.indexer.awaits_texts());
+    let mut out = Vec::new();
+    rig.indexer.step(Mono(60_000), Work::default(), &mut out);
+    assert!(matches!(out[..], [Outgoing::Text(..)]));
+    rig.text(Some("repaired"));
+    assert_eq!(rig.terms().unwrap(), ["repaired"]);
 }
 
 #[test]

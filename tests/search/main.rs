@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
 mod cluster;
+mod collections;
 mod commands;
 #[path = "../common/mod.rs"]
 mod common;

@@ -160,10 +160,15 @@ pub fn shown(entry: &Entry) -> Bytes {
 }
 
 /// The text that search indexes: a string itself, the values of a hash or stream, or the members of
-/// another collection, one on each line. Those that are not UTF-8 are left out.
+/// another collection, one on each line. Those that are not UTF-8 are left out. A paged collection
+/// has a text only as an excerpt.
 pub(crate) fn searchable(entry: &Entry) -> Bytes {
-    let (kind, payload) = (Kind::of(entry), &entry.payload);
+    searchable_of(Kind::of(entry), &entry.payload)
+}
+
+fn searchable_of(kind: Kind, payload: &Bytes) -> Bytes {
     match kind {
+        _ if let Some(head) = Head::decode(kind, payload) => head.text_in(payload),
         Kind::String => payload.clone(),
         Kind::Hash => lines(members(kind, payload).map(|(_, value)| value)),
         Kind::List => lines(list::elements(&Trees::decode(payload))),

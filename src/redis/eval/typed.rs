@@ -63,6 +63,7 @@ fn write(
         Command::Get { .. }
         | Command::GetMany { .. }
         | Command::GetContents { .. }
+        | Command::GetSearchable { .. }
         | Command::Transaction(_)
         | Command::Broadcast(_) => {}
     }

@@ -158,7 +158,7 @@ impl TextIndex for Engine {
         document: &Document,
     ) -> Result<(), String> {
         let Open { fields, writer, .. } = self.opened()?;
-        let Document { key, values } = document;
+        let Document { key, values, .. } = document;
         writer.delete_term(Term::from_field_bytes(fields.id, &id_of(key)));
         for (value, expiry_ms) in values {
             let mut document = fields.document(key, settings, indexed_text(value));

@@ -52,7 +52,7 @@ fn random_document(random: &mut Xoshiro256PlusPlus) -> (PartitionId, Document) {
         text.extend(random.random_bool(0.05).then_some(0xff));
         (text.into(), [0, 0, 10, 20][random.random_range(0..4)])
     });
-    (PartitionId(number % 4), Document { key, values: values.collect() })
+    (PartitionId(number % 4), Document { key, values: values.collect(), has_head: false })
 }
 
 fn random_query(random: &mut Xoshiro256PlusPlus) -> TextQuery {
@@ -114,7 +114,8 @@ fn a_score_is_bm25_over_the_live_documents() {
     for (key, text) in
         [("a", "cat cat cat"), ("a", "cats cat dog"), ("b", "dog"), ("c", "bird dog")]
     {
-        let document = Document { key: Key::plain(key), values: vec![(text.into(), 0)] };
+        let document =
+            Document { key: Key::plain(key), values: vec![(text.into(), 0)], has_head: false };
         engine.replace(PartitionId(0), settings(), &document).unwrap();
     }
     engine.commit().unwrap();

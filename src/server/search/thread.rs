@@ -191,6 +191,7 @@ impl IndexThread<'_> {
             let message = match next {
                 Outgoing::Answer(asker, answer) => SearchMessage::answer(asker, answer),
                 Outgoing::Page(request) => SearchMessage::page(request),
+                Outgoing::Text(partition, key) => SearchMessage::text(partition, key),
                 Outgoing::Embed(asker, embedder, text) => {
                     let Err(error) = self.request(EmbedRequest::Query(asker, embedder, text))
                     else {
@@ -302,7 +303,8 @@ impl IndexThread<'_> {
         self.logged_error = error;
         let (current, partitions) = self.indexer.progress();
         let queued_bytes = self.shared.index.lock().0.bytes();
-        let is_pending = queued_bytes > 0 || self.indexer.has_uncommitted();
+        let is_pending =
+            queued_bytes > 0 || self.indexer.has_uncommitted() || self.indexer.awaits_texts();
         let engine = self.indexer.index();
         let memory_bytes = engine.memory_bytes() + self.model_bytes + queued_bytes;
         self.shared.index.memory_bytes.store(memory_bytes, Ordering::Relaxed);

@@ -49,6 +49,7 @@ pub(crate) use inspect::AcceptedEntry;
 pub use message::Envelope;
 pub(super) use message::Registration;
 pub(crate) use pages::PAGE_BUCKET;
+pub(super) use pages::page_key;
 pub(crate) use results::RESULT_BUCKET;
 
 use super::anti_entropy::AntiEntropy;

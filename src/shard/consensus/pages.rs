@@ -1,5 +1,5 @@
 //! The records that hold the pages of collections. Only the log writes them, and only its leader
-//! reads them, from its own store.
+//! reads them for requests, from its own store. Every replica reads them for its search index.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -94,11 +94,15 @@ impl ColdPages {
     }
 }
 
+/// Pages are spread over the tokens of their partition, but for the first one.
+pub(in crate::shard) fn page_key((first, last): (Token, Token), id: PageId) -> Key {
+    let key = Key::new(PAGE_BUCKET, id.encode());
+    Key { token: Token(first.0 + 1 + key.token.0 % (last.0 - first.0)), ..key }
+}
+
 impl<T: Table> Env<'_, '_, T> {
-    /// Pages are spread over the tokens of their partition, but for the first one.
     pub(super) fn page_key(&self, id: PageId) -> Key {
-        let ((first, last), key) = (self.tokens(), Key::new(PAGE_BUCKET, id.encode()));
-        Key { token: Token(first.0 + 1 + key.token.0 % (last.0 - first.0)), ..key }
+        page_key(self.tokens(), id)
     }
 
     fn fetch_page(&mut self, id: PageId) -> Fetch<Option<Bytes>> {

@@ -199,6 +199,7 @@ impl Features {
         self.hints.resume_recovery(cx, token);
         self.hints.resume_handoffs(cx, token);
         self.ring.on_fetched(cx, token);
+        search::texts::on_fetched(cx, token);
         self.consensus.on_fetched();
     }
 

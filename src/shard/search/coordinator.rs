@@ -4,19 +4,23 @@
 //! 2. For a fresh search, learn which writes must be seen (`freshness`).
 //! 3. Count: sum the BM25 statistics over a cover of the ring (`cover`).
 //! 4. Rank with those sums, so that scores do not depend on where the data lies.
-//! 5. Check the best candidates with ordinary reads, at the level of the request (`hits`).
+//! 5. Check the best candidates with ordinary reads, at the level of the request (`hits`). The
+//!    members of a paged collection take a second read, from the leader of its partition.
 //! 6. Have this node's index match the values that were read, and cut snippets from them.
+
+use std::collections::BTreeSet;
 
 use super::cover::{Cover, Timing};
 use super::freshness::Freshness;
 use super::hits::{Checker, Order};
 use super::{Envelope, SearchOperation};
+use crate::api::collection::paged::Head;
 use crate::api::collection::searchable;
 use crate::api::search::{
     Goal, IndexKind, IndexSettings, Results, SCORE_ONE, Search, Searched, Subject, Syntax,
     TextQuery,
 };
-use crate::api::{Fault, Op, Reply, Request};
+use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::causality::{Entry, NodeId, SessionPart};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
@@ -25,7 +29,7 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::search::analyzer::{indexed_text, truncated, words};
 use crate::search::protocol::{
-    Embedding, Findings, IndexAnswer, IndexRead, IndexRequest, Scope, Statistics, Task,
+    Candidate, Embedding, Findings, IndexAnswer, IndexRead, IndexRequest, Scope, Statistics, Task,
 };
 use crate::search::query;
 use crate::shard::admin::buckets::DefineOp;
@@ -58,6 +62,8 @@ pub(in crate::shard) struct SearchOp {
     unix_ms: u64,
     /// The index of the last request that was sent. All requests for clocks share index 0.
     last_index: usize,
+    /// The indexes of the reads that ask a leader for paged collections.
+    second_reads: BTreeSet<usize>,
     phase: Phase,
     cover: Cover,
     embedding: Option<Embedding>,
@@ -122,6 +128,7 @@ impl SearchOp {
             timing,
             unix_ms: cx.now.unix_ms,
             last_index: 0,
+            second_reads: BTreeSet::new(),
             phase: Phase::Local,
             cover,
             embedding: None,
@@ -191,10 +198,19 @@ impl SearchOp {
         } else {
             unreachable!("a read is answered by values or a fault")
         };
+        let is_second = self.second_reads.remove(&request_index);
         let result = match (self.checker.end_read(request_index), values) {
-            (Some(candidate), Ok(values)) => self.checker.on_values(candidate, values),
+            (Some(candidate), Ok(values)) if is_second => {
+                self.checker.on_values(candidate, values);
+                Ok(())
+            }
+            (Some(candidate), Ok(values)) => self.on_candidate(cx, candidate, values),
             (Some(candidate), Err(fault)) => self.on_unreadable(cx.view, &candidate.key, fault),
             (None, Err(fault)) => Err(fault),
+            (None, Ok(values)) if !is_second && values.first().and_then(Head::of).is_some() => {
+                let key = subject_key(&self.search.goal).expect("it was read");
+                self.read_collection(cx, key.clone())
+            }
             (None, Ok(values)) => self.on_subject(cx, values.first()),
         };
         self.proceed(cx, result)
@@ -278,6 +294,23 @@ impl SearchOp {
             }
             Goal::Rebuild => self.ask_here(cx, IndexRequest::Rebuild),
             Goal::Define(_) => unreachable!("the control plane changes buckets"),
+        }
+        Ok(())
+    }
+
+    fn on_candidate<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        candidate: Candidate,
+        values: Vec<Entry>,
+    ) -> Result<(), Fault> {
+        self.checker.reserve(&values)?;
+        if values.iter().all(|entry| Head::of(entry).is_none()) {
+            self.checker.on_values(candidate, values);
+        } else if let Err(fault) = self.read_collection(cx, candidate.key.clone()) {
+            self.on_unreadable(cx.view, &candidate.key, fault)?;
+        } else {
+            self.checker.begin_read(self.last_index, candidate);
         }
         Ok(())
     }
@@ -461,9 +494,7 @@ impl SearchOp {
         let session = self.read.session.as_ref().map(|session| {
             Box::new(SessionPart { ring: session.ring, seen: seen.cloned().unwrap_or_default() })
         });
-        let left_ms = left_ms(cx.now.mono, self.timing.deadline);
-        // A partial answer needs time to go on after a read has failed.
-        let left_ms = if self.search.allow_partial { left_ms.div_ceil(2) } else { left_ms };
+        let left_ms = self.read_timeout_ms(cx.now.mono);
         let mut read = Request { op: Op::Get { key }, session, left_ms, ..self.read.clone() };
         if planted(Bug::HitCheckedOnOneReplica) {
             (read.r, read.session) = (Some(1), None);
@@ -475,6 +506,27 @@ impl SearchOp {
         } else {
             read::begin(cx, Origin::Peer { node, call }, &read)
         }
+    }
+
+    /// Reads a key again under the next request index, with the contents of its paged collection.
+    fn read_collection<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        key: Key,
+    ) -> Result<(), Fault> {
+        self.last_index += 1;
+        self.second_reads.insert(self.last_index);
+        let op = Op::Conditional(Box::new(Command::GetSearchable { key }));
+        let read = Request { left_ms: self.read_timeout_ms(cx.now.mono), ..Request::new(op) };
+        let node = cx.view.me().ok_or_else(|| cx.view.no_cluster())?;
+        let call = cx.operations.call(self.id, self.last_index);
+        routing::submit_keyed(cx, Origin::Peer { node, call }, read)
+    }
+
+    fn read_timeout_ms(&self, now: Mono) -> u32 {
+        let left_ms = left_ms(now, self.timing.deadline);
+        // A partial answer needs time to go on after a read has failed.
+        if self.search.allow_partial { left_ms.div_ceil(2) } else { left_ms }
     }
 
     /// Asks the index of this node, and waits for its answer.
@@ -496,6 +548,12 @@ impl SearchOp {
         let left_ms = left_ms(cx.now.mono, self.timing.deadline);
         cx.send(Seq(0), node, Envelope::Request { call, left_ms, request }.into());
     }
+}
+
+/// The key whose value is embedded, if the goal has one.
+fn subject_key(goal: &Goal) -> Option<&Key> {
+    let (Goal::Meaning { subject, .. } | Goal::Embedding(subject)) = goal else { return None };
+    if let Subject::Key(key) = subject { Some(key) } else { None }
 }
 
 /// The query by words, if the goal has one.

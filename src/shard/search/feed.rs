@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::SearchOperation;
+use super::texts::{self, TextRead};
 use crate::api::search::{Definition, IndexSettings};
 use crate::causality::{Object, PartitionClock};
 use crate::cluster::Layout;
@@ -38,7 +39,9 @@ pub(in crate::shard) struct IndexFeed {
     /// Changes of the put that is being made.
     staged: Vec<Feed>,
     /// Each item with the put that must be durable first. It also waits for those before it.
-    queue: VecDeque<(Seq, Feed)>,
+    pub(super) queue: VecDeque<(Seq, Feed)>,
+    /// The index bounds their number.
+    pub(super) texts: Vec<TextRead>,
     asks: Vec<Job>,
     recheck_at: Option<Mono>,
     /// Bucket changes with search settings, for the control plane, with their timeouts.
@@ -56,6 +59,7 @@ impl IndexFeed {
     /// Records a record that is about to be put. [`IndexFeed::on_put`] must follow.
     #[inline]
     pub(in crate::shard) fn stage(&mut self, record: &Record) {
+        self.texts.iter_mut().for_each(|read| read.on_put(&record.key));
         if self.partitions.contains(&record.partition) {
             let is_indexed = self.buckets.contains_key(&record.key.bucket);
             let document = is_indexed.then(|| Document::new(record.key.clone(), &record.object));
@@ -84,7 +88,7 @@ impl IndexFeed {
     }
 
     pub(in crate::shard) fn deadline(&self) -> Option<Mono> {
-        self.recheck_at
+        self.texts.iter().map(|read| read.deadline).chain(self.recheck_at).min()
     }
 
     pub(super) fn ask(&mut self, ask: Ask) {
@@ -147,8 +151,9 @@ pub(in crate::shard) fn update<T: Table>(cx: &mut Context<'_, T>) {
     feed.recheck_at = is_waiting.then(|| cx.now.mono.plus_ms(RECHECK_MS));
 }
 
-/// Looks for partitions that have become ready, if that is due.
+/// Ends reads that take too long, and looks for partitions that have become ready if that is due.
 pub(in crate::shard) fn on_timer<T: Table>(cx: &mut Context<'_, T>) {
+    texts::on_timer(cx);
     if cx.partitions.feed.recheck_at.is_some_and(|at| at <= cx.now.mono) {
         update(cx);
     }

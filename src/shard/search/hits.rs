@@ -5,11 +5,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::api::Fault;
-use crate::api::collection::{searchable, shown};
+use crate::api::collection::paged::Head;
+use crate::api::collection::{Kind, searchable, shown};
 use crate::api::search::{Embedder, Hit, Hits, SCORE_ONE, Score};
 use crate::causality::Entry;
 use crate::hash::Key;
-use crate::limits::ANSWER_BYTES_MAX;
+use crate::limits::{ANSWER_BYTES_MAX, HIT_COLLECTION_BYTES_MAX, INDEXED_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::search::protocol::{Candidate, Current, Description, Findings, Ranking};
 
@@ -99,22 +100,33 @@ impl Checker {
         self.reading.remove(&request_index)
     }
 
-    /// Records the live values of a candidate.
-    pub(super) fn on_values(
-        &mut self,
-        candidate: Candidate,
-        live: Vec<Entry>,
-    ) -> Result<(), Fault> {
-        sometimes!("a search dropped a candidate that was deleted", live.is_empty());
-        self.bytes += live.iter().map(|entry| entry.payload.len()).sum::<usize>();
+    /// Waits for a further read of a candidate.
+    pub(super) fn begin_read(&mut self, request_index: usize, candidate: Candidate) {
+        self.reading.insert(request_index, candidate);
+    }
+
+    /// Counts the bytes of values towards the limit of an answer. A head counts for its contents.
+    pub(super) fn reserve(&mut self, live: &[Entry]) -> Result<(), Fault> {
+        let size = |entry: &Entry| match Head::of(entry).map(|it| it.inline_bytes(Kind::of(entry)))
+        {
+            None => entry.payload.len(),
+            Some(bytes) if bytes > HIT_COLLECTION_BYTES_MAX => INDEXED_BYTES_MAX,
+            Some(bytes) => bytes,
+        };
+        self.bytes += live.iter().map(size).sum::<usize>();
         if self.bytes > ANSWER_BYTES_MAX {
             let text = format!("the hits have more than {ANSWER_BYTES_MAX} bytes; lower the limit");
             return Err(Fault::BadRequest { text });
         }
+        Ok(())
+    }
+
+    /// Records the live values of a candidate.
+    pub(super) fn on_values(&mut self, candidate: Candidate, live: Vec<Entry>) {
+        sometimes!("a search dropped a candidate that was deleted", live.is_empty());
         if !live.is_empty() {
             self.read.push((candidate, live));
         }
-        Ok(())
     }
 
     /// What the index must describe of the candidates that were read.

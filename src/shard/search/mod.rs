@@ -8,6 +8,7 @@ mod cover;
 pub(super) mod feed;
 mod freshness;
 mod hits;
+pub(super) mod texts;
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,7 @@ use super::dispatch::Operation;
 use super::message::{CallId, Message, Route};
 use super::{Context, Responder, Seq, ShardId, Table};
 use crate::causality::NodeId;
-use crate::hash::PartitionId;
+use crate::hash::{Key, PartitionId};
 use crate::search::Ask;
 use crate::search::protocol::{Asker, IndexAnswer, IndexRequest, PageRequest};
 use crate::time::Mono;
@@ -37,6 +38,8 @@ enum Envelope {
     Relay { asker: Asker, answer: IndexAnswer },
     /// From this node's index: it wants a page of keys.
     Page(PageRequest),
+    /// From this node's index: it wants the text of a paged collection.
+    Text(PartitionId, Key),
 }
 
 /// A search operation that waits for answers.
@@ -57,6 +60,11 @@ impl SearchMessage {
         Envelope::Page(request).into()
     }
 
+    /// The message by which an index asks for the text of a paged collection.
+    pub(crate) fn text(partition: PartitionId, key: Key) -> Message {
+        Envelope::Text(partition, key).into()
+    }
+
     /// The call that it answers, if it is an answer to a coordinator.
     pub(super) fn answered_call(&self) -> Option<CallId> {
         if let Envelope::Answer { call, .. } = self.0 { Some(call) } else { None }
@@ -69,6 +77,7 @@ impl SearchMessage {
             Envelope::Answer { call, .. } => Route::Shard(call.shard()),
             Envelope::Relay { asker, .. } => Route::Shard(ShardId(asker.via)),
             Envelope::Page(request) => Route::Partition(request.partition),
+            Envelope::Text(partition, _) => Route::Partition(*partition),
         }
     }
 }
@@ -87,12 +96,14 @@ pub(super) fn on_message<T: Table>(cx: &mut Context<'_, T>, from: NodeId, messag
             cx.partitions.feed.ask(Ask { asker, deadline, request });
         }
         Envelope::Answer { .. } => unreachable!("answers are routed to their operations"),
-        Envelope::Relay { .. } | Envelope::Page(_) if !cx.view.is_me(from) => {}
+        Envelope::Relay { .. } | Envelope::Page(_) | Envelope::Text(..) if !cx.view.is_me(from) => {
+        }
         Envelope::Relay { asker, answer } => {
             let answer = Envelope::Answer { call: CallId(asker.call), answer };
             cx.send(Seq(0), asker.node, answer.into());
         }
         Envelope::Page(request) => feed::read_page(cx, request),
+        Envelope::Text(partition, key) => texts::begin(cx, partition, key),
     }
 }
 

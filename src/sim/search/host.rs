@@ -55,6 +55,7 @@ impl IndexHost {
         let message = |next| match next {
             Outgoing::Answer(asker, answer) => SearchMessage::answer(asker, answer),
             Outgoing::Page(request) => SearchMessage::page(request),
+            Outgoing::Text(partition, key) => SearchMessage::text(partition, key),
             Outgoing::Embed(asker, _, text) => {
                 SearchMessage::answer(asker, IndexAnswer::Embedded(Ok(embed(&text))))
             }

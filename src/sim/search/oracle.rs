@@ -278,7 +278,11 @@ fn scan(values: &Values, task: &Task) -> Findings {
     let mut run = || {
         for (key, values) in values {
             let values: BTreeSet<_> = values.iter().map(|value| (value.clone(), 0)).collect();
-            let document = Document { key: key.clone(), values: values.into_iter().collect() };
+            let document = Document {
+                key: key.clone(),
+                values: values.into_iter().collect(),
+                has_head: false,
+            };
             index.replace(PartitionId(0), settings, &document)?;
         }
         index.commit().and_then(|()| index.read(&scope, task))

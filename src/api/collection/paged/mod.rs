@@ -13,9 +13,11 @@
 //! | here | loading pages, and finding and reading pairs |
 //! | `changes` | inserting and removing pairs |
 //! | `storage` | from a stored value to the trees and back |
+//! | `excerpt` | the part that search reads |
 //! | `head`, `page` | the stored forms |
 
 mod changes;
+mod excerpt;
 mod head;
 mod page;
 mod storage;

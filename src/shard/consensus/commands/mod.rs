@@ -58,6 +58,7 @@ pub(super) fn needs_values(command: &Command, previous: bool) -> bool {
         | Command::Expire { .. }
         | Command::Get { .. }
         | Command::GetContents { .. }
+        | Command::GetSearchable { .. }
         | Command::GetMany { .. } => true,
     }
 }

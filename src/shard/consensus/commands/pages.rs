@@ -9,7 +9,7 @@ use crate::api::collection::paged::{Generation, Head, Miss, PageId, PageSource, 
 use crate::api::{Fault, Reply};
 use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
-use crate::limits::WHOLE_COLLECTION_BYTES_MAX;
+use crate::limits::{HIT_COLLECTION_BYTES_MAX, WHOLE_COLLECTION_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::eval::{Effect, Stop};
@@ -82,16 +82,22 @@ impl Workspace {
     }
 }
 
-/// Reads a key, with each paged collection in its inline form.
+/// Reads a key, with each paged collection in its inline form, or for search as an excerpt.
 pub(in crate::shard::consensus) fn read_contents(
     workspace: &mut Workspace,
     store: &mut PageSource<'_>,
     key: &Key,
+    is_for_search: bool,
 ) -> Result<Reply, Stop> {
     let mut read = super::read(workspace, key);
     for entry in read.siblings.iter_mut().filter(|entry| Head::of(entry).is_some()) {
         let mut paged = Paged::open(Kind::of(entry), entry.payload.clone(), workspace.page_bytes);
         let bytes = paged.bytes();
+        if is_for_search && bytes > HIT_COLLECTION_BYTES_MAX {
+            workspace.steps += (HIT_COLLECTION_BYTES_MAX / STEP_BYTES) as u64;
+            entry.payload = paged.excerpt(&mut |id| workspace.page(store, id))?;
+            continue;
+        }
         if bytes > WHOLE_COLLECTION_BYTES_MAX {
             return Err(Fault::collection_too_large(paged.kind(), bytes).into());
         }

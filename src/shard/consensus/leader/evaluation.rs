@@ -123,9 +123,10 @@ impl<'a> Evaluation<'a> {
                 return Ok(None);
             };
             reply
-        } else if let Command::GetContents { key } = command {
+        } else if let Command::GetContents { key } | Command::GetSearchable { key } = &*command {
+            let is_for_search = matches!(command, Command::GetSearchable { .. });
             let store = &mut |id| pages.read(env, id);
-            match commands::read_contents(&mut self.workspace, store, key) {
+            match commands::read_contents(&mut self.workspace, store, key, is_for_search) {
                 Ok(reply) => reply,
                 Err(Stop::Aborted(fault)) => Reply::Fault(fault),
                 Err(Stop::Cold | Stop::Missing(_) | Stop::Unlisted) => return Ok(None),

@@ -1,0 +1,84 @@
+//! What search reads of a paged collection.
+//!
+//! An excerpt is the head followed by the beginning of the collection's text. It is never stored.
+//! It still decodes as a head, so nothing can take it for a shorter collection.
+
+use std::array;
+
+use bytes::Bytes;
+
+use super::{Head, Miss, PageSource, Paged, root};
+use crate::api::collection::{Tree, searchable_of};
+use crate::limits::{INDEXED_BYTES_MAX, INDEXED_PAGES_BYTES_MAX};
+
+/// The tree that has the text, in every kind of collection.
+const TEXT: Tree = Tree(0);
+
+impl Paged {
+    /// The excerpt of a stored collection that has pages.
+    pub(crate) fn excerpt(&mut self, source: &mut PageSource<'_>) -> Result<Bytes, Miss> {
+        let mut text = Bytes::new();
+        // Names, ids and binary values take room in the pages, and are not part of the text.
+        for bytes in [INDEXED_BYTES_MAX + INDEXED_BYTES_MAX / 4, INDEXED_PAGES_BYTES_MAX] {
+            let count = self.pairs_covering(source, bytes)?;
+            let ranks = array::from_fn(|tree| if tree == TEXT.0 { 0..count } else { 0..0 });
+            text = searchable_of(self.kind, &self.inline_part(source, ranks)?);
+            if text.len() >= INDEXED_BYTES_MAX || count == self.len(TEXT) {
+                break;
+            }
+        }
+        let text = str::from_utf8(&text).expect("the text of a collection is UTF-8");
+        let text = &text[..text.floor_char_boundary(INDEXED_BYTES_MAX)];
+        Ok([&self.head.encode(), text.as_bytes()].concat().into())
+    }
+
+    /// The number of pairs that begin within the first `bytes` bytes of the tree with the text.
+    fn pairs_covering(&mut self, source: &mut PageSource<'_>, bytes: usize) -> Result<usize, Miss> {
+        self.load_root(source, TEXT)?;
+        let (mut number, mut pairs, mut left) = (root(TEXT), 0, bytes);
+        loop {
+            let (page, mut index) = (self.page(number), 0);
+            while index < page.len()
+                && let (count, size) = page.weight(index..index + 1)
+                && size < left
+            {
+                (index, pairs, left) = (index + 1, pairs + count, left - size);
+            }
+            if index == page.len() {
+                return Ok(pairs);
+            }
+            let Some(level) = page.level.checked_sub(1) else { return Ok(pairs + 1) };
+            let child = page.child(index);
+            self.load(source, child, level)?;
+            number = child.number;
+        }
+    }
+}
+
+impl Head {
+    /// The text in an excerpt that begins with this head. A stored head has none.
+    pub(in crate::api::collection) fn text_in(&self, excerpt: &Bytes) -> Bytes {
+        excerpt.slice(self.encode().len().min(excerpt.len())..)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::collection::paged::tests::Pages;
+    use crate::api::collection::{Kind, encode_members};
+
+    #[test]
+    fn an_excerpt_has_the_beginning_of_the_text_however_long_the_names_are() {
+        for (fields, name_bytes) in [(3, 4), (1_500, 4), (1_500, 1_000)] {
+            let field = |it| (format!("{it:0name_bytes$}").into(), format!("{it:1000}").into());
+            let inline = encode_members(Kind::Hash, &(0..fields).map(field).collect());
+            let (mut pages, text) = (Pages::default(), searchable_of(Kind::Hash, &inline));
+            let head = pages.store(Paged::open(Kind::Hash, inline, 2_048).into_new());
+            assert!(searchable_of(Kind::Hash, &head).is_empty());
+            let excerpt = Paged::open(Kind::Hash, head, 2_048).excerpt(&mut pages.source());
+            let expected = &text[..text.len().min(INDEXED_BYTES_MAX)];
+            assert!(searchable_of(Kind::Hash, &excerpt.unwrap()) == expected, "{fields} fields");
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Reads the text of a paged collection for the index, from this replica's own records.
+//!
+//! An attempt reads the head and its pages in one step, so it sees one state of the store. Records
+//! that it finds cold are fetched and kept, and then it is repeated. A put drops the kept copy.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::api::collection::Kind;
+use crate::api::collection::paged::{Head, Miss, Paged};
+use crate::causality::Object;
+use crate::hash::{Key, PartitionId, Token};
+use crate::limits::COLLECTION_PAGE_BYTES;
+use crate::search::{Document, Feed};
+use crate::shard::consensus::page_key;
+use crate::shard::{Context, Lookup, Seq, Table};
+use crate::time::Mono;
+
+/// Maximum concurrent disk reads for one text.
+const COLD_READS_MAX: usize = 16;
+/// The time that a text may take, in milliseconds.
+const TIMEOUT_MS: u64 = 10_000;
+
+/// A text that waits for records from the disk.
+#[derive(Debug)]
+pub(super) struct TextRead {
+    partition: PartitionId,
+    key: Key,
+    pub(super) deadline: Mono,
+    /// The records that are on their way, and those that must be asked for after them.
+    fetching: BTreeSet<Key>,
+    wanted: BTreeSet<Key>,
+    kept: BTreeMap<Key, Lookup>,
+}
+
+/// Answers a request of the index, now or later, with one [`Feed::Text`].
+pub(super) fn begin<T: Table>(cx: &mut Context<'_, T>, partition: PartitionId, key: Key) {
+    let deadline = cx.now.mono.plus_ms(TIMEOUT_MS);
+    let (fetching, wanted, kept) = Default::default();
+    TextRead { partition, key, deadline, fetching, wanted, kept }.attempt(cx);
+}
+
+/// Takes the records of a token in the step in which they arrived from the disk.
+pub(in crate::shard) fn on_fetched<T: Table>(cx: &mut Context<'_, T>, token: Token) {
+    for mut read in std::mem::take(&mut cx.partitions.feed.texts) {
+        let arrived: Vec<Key> = read.fetching.extract_if(.., |key| key.token == token).collect();
+        for key in arrived {
+            read.fetch(cx, key);
+        }
+        while read.fetching.len() < COLD_READS_MAX
+            && let Some(key) = read.wanted.pop_first()
+        {
+            read.fetch(cx, key);
+        }
+        if read.fetching.is_empty() {
+            read.attempt(cx);
+        } else {
+            cx.partitions.feed.texts.push(read);
+        }
+    }
+}
+
+/// Fails the reads that have taken too long.
+pub(super) fn on_timer<T: Table>(cx: &mut Context<'_, T>) {
+    let (feed, now) = (&mut cx.partitions.feed, cx.now.mono);
+    for read in feed.texts.extract_if(.., |read| read.deadline <= now) {
+        feed.queue.push_back((Seq(0), Feed::Text(read.partition, read.key, None)));
+    }
+}
+
+impl TextRead {
+    pub(super) fn on_put(&mut self, key: &Key) {
+        self.kept.remove(key);
+    }
+
+    fn attempt<T: Table>(mut self, cx: &mut Context<'_, T>) {
+        let document = match self.document(cx) {
+            Err(Miss::Cold) => return cx.partitions.feed.texts.push(self),
+            result => result.ok(),
+        };
+        // It follows the changes that it reflects, and so waits until they are durable.
+        let text = Feed::Text(self.partition, self.key, document);
+        cx.partitions.feed.queue.push_back((Seq(0), text));
+    }
+
+    fn document<T: Table>(&mut self, cx: &mut Context<'_, T>) -> Result<Document, Miss> {
+        let layout = cx.view.layout().filter(|_| cx.partitions.ready(self.partition).is_some());
+        let tokens = self.partition.tokens(layout.ok_or(Miss::Damaged)?.partitions);
+        let mut object = self.record(cx, self.key.clone())?;
+        for entry in object.entries.iter_mut().filter(|entry| Head::of(entry).is_some()) {
+            let mut source = |id| {
+                let mut page = self.record(cx, page_key(tokens, id))?;
+                Ok(page.entries.pop().map(|newest| newest.payload))
+            };
+            let head = entry.payload.clone();
+            entry.payload =
+                Paged::open(Kind::of(entry), head, COLLECTION_PAGE_BYTES).excerpt(&mut source)?;
+        }
+        Ok(Document::new(self.key.clone(), &object))
+    }
+
+    fn record<T: Table>(&mut self, cx: &mut Context<'_, T>, key: Key) -> Result<Object, Miss> {
+        let lookup = match self.kept.get(&key) {
+            Some(kept) => kept.clone(),
+            None if self.fetching.len() < COLD_READS_MAX => cx.table.get(&key).0,
+            None => {
+                self.wanted.insert(key);
+                return Err(Miss::Cold);
+            }
+        };
+        match lookup {
+            Lookup::Found(object) => Ok(object),
+            Lookup::Absent => Ok(Object::default()),
+            Lookup::Unknown => {
+                cx.repairs.add_corrupt(cx.now.mono, key.token, Some(&key));
+                Err(Miss::Damaged)
+            }
+            Lookup::Cold => {
+                self.fetching.insert(key);
+                Err(Miss::Cold)
+            }
+        }
+    }
+
+    fn fetch<T: Table>(&mut self, cx: &mut Context<'_, T>, key: Key) {
+        match cx.table.get(&key).0 {
+            Lookup::Cold => drop(self.fetching.insert(key)),
+            lookup => drop(self.kept.insert(key, lookup)),
+        }
+    }
+}
