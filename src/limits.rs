@@ -187,6 +187,8 @@ pub const REFUSAL_RECORDS_MAX: usize = 65_536;
 pub const DOT_LOG_ENTRIES_MAX: usize = 256 * 1024;
 /// Minimum size of one partition's dot log, however many partitions there are.
 pub const DOT_LOG_ENTRIES_MIN: usize = 64;
+/// Most entries that one partition's dot log borrows from the other partitions of its shard.
+pub(crate) const DOT_LOG_BORROWED_MAX: usize = 32 * 1024;
 /// Default anti-entropy rate limit, in bytes per second.
 pub const SYNC_BYTES_PER_S_DEFAULT: u64 = 16 * 1024 * 1024;
 /// Lowest configurable anti-entropy rate, in bytes per second. Below it, a cluster under write load

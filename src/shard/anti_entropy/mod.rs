@@ -208,7 +208,7 @@ impl AntiEntropy {
         if cx.repairs.deadline().is_none_or(|deadline| deadline > cx.now.mono) {
             return;
         }
-        cx.partitions.round += 1;
+        cx.partitions.begin_round();
         cx.partitions.schedule_garbage();
         let has_unpublished = self.publish_digests(cx);
         let different = self.diverged_pairs(cx);

@@ -6,6 +6,9 @@
 //! The log then cannot name every missing event, and anti-entropy falls back to comparing keys. So
 //! dropping an event too early costs time but never data.
 //!
+//! Each log has an equal share of the node's budget, and a busy one borrows what the other logs of
+//! its shard leave unused. It gives that back in the anti-entropy round after they need it.
+//!
 //! Source: the "dot-key map" of Goncalves et al., "DottedDB", SRDS 2017.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -15,7 +18,7 @@ use smallvec::SmallVec;
 
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::{BucketId, Key, Token};
-use crate::limits::REPLICAS_MAX;
+use crate::limits::{DOT_LOG_BORROWED_MAX, REPLICAS_MAX};
 use crate::marks::sometimes;
 use crate::shard::dedup::requests::WriteIdentity;
 use crate::shard::table::{Record, Stamp};
@@ -33,7 +36,7 @@ pub(in crate::shard) struct DotLog {
     events: VecDeque<Event>,
     /// The other replicas. If there are none, nothing is logged.
     pub(in crate::shard) others: ReplicaMask,
-    /// Maximum number of events.
+    /// Its share: the number of events that it can hold without borrowing.
     max: usize,
     /// Replicas that may lack events missing from this log: those from before startup, and those
     /// evicted early.
@@ -116,13 +119,13 @@ impl DotLog {
     }
 
     /// Among a key's events and those that a session has seen, the ones that some replica may lack.
-    /// `None` if the log is incomplete.
+    /// `None` if the log is incomplete, or too long to search for every read.
     pub(in crate::shard) fn unsettled(
         &self,
         key: &Key,
         seen: &PartitionClock,
     ) -> Option<PartitionClock> {
-        if self.incomplete_for != 0 {
+        if self.incomplete_for != 0 || self.events.len() > self.max {
             return None;
         }
         let (key, mut unsettled) = (OwnedKey::of(key), PartitionClock::new());
@@ -131,8 +134,8 @@ impl DotLog {
         Some(unsettled)
     }
 
-    /// Logs the events of a record.
-    pub(in crate::shard) fn track(&mut self, record: &Record, round: u32) {
+    /// Logs the events of a record. They count against `spare`, the room that its shard has left.
+    pub(in crate::shard) fn track(&mut self, record: &Record, round: u32, spare: &mut usize) {
         if self.others == 0 || record.dots.is_empty() {
             return;
         }
@@ -141,7 +144,29 @@ impl DotLog {
             let stamp = record.stamp.filter(|stamp| stamp.dot == dot).map(Box::new);
             self.events.push_back(Event { dot, key, stamp, round, known_by: 0 });
         }
-        while self.events.len() > self.max {
+        let lacking = record.dots.len().saturating_sub(*spare);
+        *spare = spare.saturating_sub(record.dots.len());
+        self.evict_down_to(
+            (self.events.len() - lacking).min(self.max.saturating_add(DOT_LOG_BORROWED_MAX)),
+        );
+    }
+
+    /// The number of its events, and its share.
+    pub(in crate::shard) fn usage(&self) -> (usize, usize) {
+        (self.events.len(), self.max)
+    }
+
+    /// Evicts up to `excess` borrowed events and subtracts them, and frees unused memory.
+    pub(in crate::shard) fn give_back(&mut self, excess: &mut usize) {
+        let before = self.events.len();
+        self.evict_down_to(before.saturating_sub(*excess));
+        *excess -= before - self.events.len();
+        self.events.shrink_to(self.max.max(2 * self.events.len()));
+    }
+
+    /// Never evicts within the share.
+    fn evict_down_to(&mut self, length: usize) {
+        while self.events.len() > length.max(self.max) {
             sometimes!("the dot log evicted events that a replica lacked");
             let evicted = self.events.pop_front().expect("the log exceeds its limit");
             self.incomplete_for |= self.others & !evicted.known_by;
@@ -255,7 +280,7 @@ mod tests {
         let replica_set = [1, 2, 3].map(|byte| NodeId([byte; 16]));
         let mut log = DotLog::new(&replica_set, replica_set[1], max);
         for record in records {
-            log.track(record, 0);
+            log.track(record, 0, &mut 0);
         }
         log
     }
@@ -278,8 +303,8 @@ mod tests {
     #[test]
     fn events_in_flight_are_counted_but_not_sent() {
         let mut log = log(100, &[]);
-        log.track(&record("old", 1, 0), 3);
-        log.track(&record("young", 2, 0), 4);
+        log.track(&record("old", 1, 0), 3, &mut 0);
+        log.track(&record("young", 2, 0), 4, &mut 0);
         let missing = log.missing(&clock(&[]), 3);
         assert_eq!((dots(&missing), missing.logged), (vec![vec![1]], 2));
     }
@@ -289,6 +314,19 @@ mod tests {
         let events: Vec<Record> = (1..=5).map(|seq| record("k", seq, 0)).collect();
         let log = log(3, &events);
         assert_eq!(log.missing(&clock(&[4]), 0).logged, 2);
+    }
+
+    #[test]
+    fn a_busy_log_borrows_spare_room_and_gives_it_back() {
+        let (mut log, mut spare) = (log(3, &[]), 8);
+        for seq in 1..=10 {
+            log.track(&record("k", seq, 0), 0, &mut spare);
+            assert_eq!(log.incomplete_for == 0, seq <= 8);
+        }
+        assert_eq!((log.usage(), spare), ((8, 3), 0));
+        let mut excess = 7;
+        log.give_back(&mut excess);
+        assert_eq!((dots(&log.missing(&clock(&[]), 0)), excess), (vec![vec![8, 9, 10]], 2));
     }
 
     #[test]

@@ -37,6 +37,8 @@ pub(in crate::shard) struct Partitions {
     pub(in crate::shard) unclaimed: BTreeSet<Token>,
     /// The current anti-entropy round, which separates old events from those still in flight.
     pub(in crate::shard) round: u32,
+    /// The events that the dot logs may still take until the next round, all together.
+    dot_log_spare: usize,
     /// A partition is to be given up, and a batch still has keys of it locked.
     pub(in crate::shard) is_settling: bool,
     /// Whether anything was put since the flag was last taken.
@@ -58,6 +60,7 @@ impl Partitions {
             feed: IndexFeed::default(),
             unclaimed: BTreeSet::new(),
             round: 0,
+            dot_log_spare: 0,
             is_settling: false,
             has_changed: false,
             ids: Vec::new(),
@@ -143,15 +146,16 @@ impl Partitions {
             self.expiring.track(record.key.token, &record.object);
             self.feed.stage(record);
             self.unclaimed.remove(&record.key.token);
-            let round = self.round;
+            let (round, mut spare) = (self.round, self.dot_log_spare);
             let owned = self.owned_mut(record.partition);
             let owned = owned.expect("records are of partitions owned here");
-            owned.dot_log.track(record, round);
+            owned.dot_log.track(record, round, &mut spare);
             owned.track_garbage(&record.key, &record.object);
             owned.record_put(record.key.token);
             if let Some(comparison) = &mut owned.comparison {
                 comparison.touch(&record.key, record.cause);
             }
+            self.dot_log_spare = spare;
             record.stamp =
                 record.stamp.filter(|stamp| !WriteIdentity::of_stamp(stamp).is_forwarded());
         }
@@ -187,6 +191,17 @@ impl Partitions {
         if let Some(partition) = self.owned_mut(id) {
             partition.on_put(seq);
         }
+    }
+
+    /// Begins an anti-entropy round, and brings the dot logs back within the sum of their shares.
+    pub(in crate::shard) fn begin_round(&mut self) {
+        self.round += 1;
+        let usage = self.iter().map(|partition| partition.dot_log.usage());
+        let (used, budget) = usage
+            .fold((0, 0_usize), |sum, (used, share)| (sum.0 + used, sum.1.saturating_add(share)));
+        self.dot_log_spare = budget.saturating_sub(used);
+        let mut excess = used.saturating_sub(budget);
+        self.iter_mut().for_each(|partition| partition.dot_log.give_back(&mut excess));
     }
 
     /// Schedules a purge for the records whose contexts may have become redundant.
