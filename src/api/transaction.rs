@@ -18,6 +18,7 @@ use crate::time::Hlc;
 
 /// Redis commands that run as one unit: a MULTI block, a script, or one command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Transaction {
     pub(crate) bucket: PlacedBucket,
     pub(crate) statements: Vec<Statement>,

@@ -384,7 +384,9 @@ impl<I: TextIndex> Indexer<I> {
                 let serial = self.outdated.serial();
                 if read.fresh {
                     let Scope { partitions, bucket, .. } = &read.scope;
-                    partitions.iter().for_each(|&id| self.outdated.hurry((id, *bucket)));
+                    for &id in partitions {
+                        self.outdated.hurry((id, *bucket));
+                    }
                 }
                 let held = HeldRead { asker, deadline, read: *read, refused: Vec::new(), serial };
                 return self.read(now, held, out);

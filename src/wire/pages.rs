@@ -129,15 +129,18 @@ impl PageReads {
             return;
         };
         let first = match self.replies.as_mut_slice() {
-            [only] => only,
-            many => &mut many[position],
+            [only] => Some(only),
+            many => many.get_mut(position),
         };
-        match (first, reply) {
+        match (first.expect("a position is that of a reply"), reply) {
             (Reply::Read(old), Reply::Read(new)) => replace(old, new),
             (Reply::Page(page), Reply::Read(new)) => {
-                replace(page.items[position].1.get_or_insert_with(|| new.clone()), new);
+                let old = page.items.get_mut(position).and_then(|(_, read)| read.as_mut());
+                replace(old.expect("a position is that of a read"), new);
             }
-            (Reply::Conflicts(list), Reply::Read(new)) => list.items[position].1 = new.siblings,
+            (Reply::Conflicts(list), Reply::Read(new)) => {
+                list.items.get_mut(position).expect("a position is that of a key").1 = new.siblings;
+            }
             (Reply::Fault(_), _) => {}
             (first, fault) => *first = fault,
         }
@@ -171,9 +174,10 @@ fn shorten_page(reply: &mut Reply, shown: Shown<'_>) {
             before.replace(key.token.block()).is_some_and(|it| it < key.token.block());
         total > WHOLE_COLLECTION_BYTES_MAX && starts_block
     };
-    if let Some(end) = page.items.iter().position(is_beyond) {
-        page.next = page.items[end].0.token.with_cluster_tag(page.next.cluster_tag());
-        page.items.truncate(end);
+    if let Some(end) = page.items.iter().position(is_beyond)
+        && let Some((next, _)) = page.items.drain(end..).next()
+    {
+        page.next = next.token.with_cluster_tag(page.next.cluster_tag());
     }
 }
 

@@ -14,7 +14,8 @@ type Fields = BTreeMap<String, String>;
 /// The fields of each line of a CLIENT LIST or CLIENT INFO.
 fn list(client: &mut Resp, command: &str) -> Vec<Fields> {
     let field = |field: &str| field.split_once('=').map(|(name, it)| (name.into(), it.into()));
-    let line = |line: &str| line.split(' ').map(|it| field(it).unwrap()).collect();
+    let line =
+        |line: &str| line.split(' ').map(|it| field(it).expect("a field has a name")).collect();
     text(&client.say(command.trim_end())).lines().map(line).collect()
 }
 

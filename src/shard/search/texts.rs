@@ -124,7 +124,9 @@ impl TextRead {
     fn fetch<T: Table>(&mut self, cx: &mut Context<'_, T>, key: Key) {
         match cx.table.get(&key).0 {
             Lookup::Cold => drop(self.fetching.insert(key)),
-            lookup => drop(self.kept.insert(key, lookup)),
+            lookup @ (Lookup::Found(_) | Lookup::Absent | Lookup::Unknown) => {
+                self.kept.insert(key, lookup);
+            }
         }
     }
 }

@@ -43,7 +43,8 @@ fn defect(world: &World, place: Place) -> Option<(&'static str, String)> {
     let (host, name) = (&world.hosts[place], place + 1);
     let layout = host.layout().filter(|_| !host.is_rebuilding)?;
     let mut partitions = BTreeMap::<PartitionId, Stored>::new();
-    for (key, record) in world.truth.ledger.newest(place) {
+    for record in world.truth.ledger.current(place) {
+        let key = &record.key;
         let stored = partitions.entry(record.partition).or_default();
         for entry in &record.object.entries {
             let mut head = Head::of(entry);

@@ -114,7 +114,9 @@ impl Paged {
         if !std::mem::replace(&mut self.has_pages, true) {
             self.head.generation = fresh;
             let trees: Vec<Tree> = self.roots().map(|(tree, _)| tree).collect();
-            trees.into_iter().for_each(|tree| self.finish(tree, Growth::Back));
+            for tree in trees {
+                self.finish(tree, Growth::Back);
+            }
         }
         self.head.version = self.next_version();
         let Head { generation, version, .. } = self.head;

@@ -31,6 +31,9 @@ const OWNERS_MAX: usize = 32;
 const GARBAGE_READS_MAX: usize = 16;
 const DELETIONS_MAX: usize = 128;
 
+/// The anchor of a generation, and the key that owns it.
+type Owner = (PageId, Key);
+
 /// The open directory.
 pub(super) struct Directory<'a> {
     trees: Paged,
@@ -130,7 +133,7 @@ impl Directory<'_> {
     }
 
     /// Some generations from a position on with their keys, and the position after them.
-    fn owners(&mut self, from: &[u8]) -> Result<(Vec<(PageId, Key)>, Option<Bytes>), Miss> {
+    fn owners(&mut self, from: &[u8]) -> Result<(Vec<Owner>, Option<Bytes>), Miss> {
         let start = self.trees.rank(self.source, OWNERS, from)?;
         let mut pairs = self.trees.range(self.source, OWNERS, start..start + OWNERS_MAX + 1)?;
         let next = pairs.split_off(OWNERS_MAX.min(pairs.len())).pop().map(|(name, _)| name);

@@ -42,6 +42,8 @@ pub(in crate::sim) struct Ledger {
     in_memory: BTreeMap<Place, BTreeMap<Event, Key>>,
     /// Expired events whose removal is durable on a node.
     dropped: BTreeMap<Place, BTreeSet<Event>>,
+    /// The LSN of the newest record of a key that was corrupted on a disk.
+    corrupted: BTreeMap<Place, BTreeMap<Key, u64>>,
     /// The highest dot that each process has put of an actor of its own.
     minted: BTreeMap<(u64, PartitionId, Actor), u64>,
 }
@@ -292,7 +294,12 @@ impl Ledger {
         bytes: &Range<u64>,
     ) {
         if let Some(segment_file) = self.segment_files.get_mut(&(place, file)) {
-            segment_file.records.retain(|record| !record.touches(bytes));
+            for found in segment_file.records.extract_if(.., |record| record.touches(bytes)) {
+                if let InspectedKind::Key(record) = found.contents {
+                    let lsn = self.corrupted.entry(place).or_default().entry(record.key);
+                    lsn.and_modify(|lsn| *lsn = found.lsn.max(*lsn)).or_insert(found.lsn);
+                }
+            }
         }
         let mut kept = Kept::new();
         for (_, segment_file) in self.segment_files_of(place) {
@@ -333,6 +340,7 @@ impl Ledger {
     /// Records that a node's disk was replaced, so the old disk's contents no longer count.
     pub(in crate::sim) fn replace(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
         self.clocks.remove(&place);
+        self.corrupted.remove(&place);
         self.dropped.remove(&place);
         self.after_loss(place, node, disk);
         let records =
@@ -438,6 +446,18 @@ impl Ledger {
 
     /// The newest record of each key on the disk of a node.
     pub(in crate::sim) fn newest(&self, place: Place) -> BTreeMap<&Key, &Record> {
+        self.newest_with_lsns(place).into_iter().map(|(key, (_, record))| (key, record)).collect()
+    }
+
+    /// The same, without the records that a corrupt one has replaced. A node never serves those.
+    pub(in crate::sim) fn current(&self, place: Place) -> impl Iterator<Item = &Record> {
+        let corrupted = self.corrupted.get(&place);
+        self.newest_with_lsns(place).into_iter().filter_map(move |(key, (lsn, record))| {
+            (corrupted.and_then(|keys| keys.get(key)) <= Some(&lsn)).then_some(record)
+        })
+    }
+
+    fn newest_with_lsns(&self, place: Place) -> BTreeMap<&Key, (u64, &Record)> {
         let mut newest: BTreeMap<&Key, (u64, &Record)> = BTreeMap::new();
         for (_, segment_file) in self.segment_files_of(place) {
             for found in &segment_file.records {
@@ -449,7 +469,7 @@ impl Ledger {
                 }
             }
         }
-        newest.into_iter().map(|(key, (_, record))| (key, record)).collect()
+        newest
     }
 
     /// Whether disks other than that of `place` hold all of this record's siblings and events.
