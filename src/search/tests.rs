@@ -251,8 +251,8 @@ fn a_collection_that_cannot_be_read_is_tried_again_and_at_last_skipped() {
     rig.text(None);
     assert!(rig.terms().unwrap().is_empty() && !rig.indexer.awaits_texts());
     let mut out = Vec::new();
-    rig.indexer.step(Mono(60_000), Work::default(), &mut out);
-    assert!(matches!(out[..], [Outgoing::Text(..)]));
+    rig.indexer.step(Mono(0).plus_ms(60_000), Work::default(), &mut out);
+    assert!(matches!(out[..], [Outgoing::Text(..)]), "{out:?}");
     rig.text(Some("repaired"));
     assert_eq!(rig.terms().unwrap(), ["repaired"]);
 }

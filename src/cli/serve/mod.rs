@@ -55,7 +55,7 @@ pub(crate) struct Serve {
     #[command(flatten)]
     settings: Settings,
     /// For tests: the size of the pages of collections, so that small ones have deep trees
-    #[arg(long, value_name = "BYTES", hide = true)]
+    #[arg(long, value_name = "BYTES", env = "PEERAGE_COLLECTION_PAGE_BYTES", hide = true)]
     collection_page_bytes: Option<u16>,
 }
 

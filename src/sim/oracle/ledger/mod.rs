@@ -646,16 +646,22 @@ mod tests {
     /// it rots, recovery treats all of them as a torn tail.
     #[test]
     fn groups_corrupted_with_their_proof_count_as_a_torn_tail() {
-        let ledger = worked().truth.ledger;
-        let (file, segment_file) = ledger.newest_of(0).unwrap();
-        let groups: BTreeSet<u64> =
-            segment_file.records.iter().map(|record| record.group).collect();
-        let first = *groups.iter().rev().nth(8).unwrap();
-        let last = || segment_file.records.iter().filter(|record| record.group >= first);
-        let bytes = last().next().unwrap().offset..segment_file.end;
-        let events = events_in(last());
-        assert!(events.as_ref().is_some_and(|events| events.len() > 2));
-        assert_eq!(ledger.torn_by(0, file, &bytes), events);
+        let mut world = worked();
+        // The tail must hold some writes and no vote, which faults spare.
+        for _ in 0..100 {
+            let ledger = &world.truth.ledger;
+            let (file, segment_file) = ledger.newest_of(0).unwrap();
+            let groups: BTreeSet<u64> =
+                segment_file.records.iter().map(|record| record.group).collect();
+            let first = groups.iter().rev().nth(8).copied().unwrap_or(u64::MAX);
+            let last = || segment_file.records.iter().filter(|record| record.group >= first);
+            if let Some(events) = events_in(last()).filter(|events| events.len() > 2) {
+                let bytes = last().next().unwrap().offset..segment_file.end;
+                return assert_eq!(ledger.torn_by(0, file, &bytes), Some(events));
+            }
+            world.run_until(world.env.now_us + 20_000);
+        }
+        panic!("the log never ended in plain writes");
     }
 
     /// A power loss took the start of a control-plane commit group, and then the preceding record
