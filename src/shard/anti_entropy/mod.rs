@@ -239,8 +239,11 @@ impl AntiEntropy {
         let wanted =
             ids.filter(|&id| ring.needs_transfer(cx, id) && transfer::sources(cx, id).is_some());
         let wanted: VecDeque<PartitionId> = wanted.collect();
-        // A source that was rebuilding tells only its own replica set when it is done.
-        let is_worth_a_round = |id| !cx.repairs.refused.contains(id) || !cx.view.serves(*id);
+        // A source that was rebuilding tells only its own replica set when it is done, and one
+        // that did not know of a ring change yet tells nobody.
+        let is_changing = cx.view.layout().is_some_and(|layout| layout.stage().is_some());
+        let is_worth_a_round =
+            |id| is_changing || !cx.repairs.refused.contains(id) || !cx.view.serves(*id);
         cx.repairs.is_awake |= wanted.iter().any(is_worth_a_round);
         self.transfers = wanted;
         self.start_comparisons(cx, ring);
