@@ -13,6 +13,9 @@ use crate::shard::Table;
 /// The bucket of pages. It is replicated, and no client can name it.
 pub(crate) const PAGE_BUCKET: BucketId = BucketId(u32::MAX - 18);
 
+/// The most that a leader keeps of the pages that its requests have loaded.
+const KEPT_BYTES_MAX: usize = 32 * 1024;
+
 /// Pages by their ids; `None` is one that does not exist.
 pub(super) type Pages = BTreeMap<PageId, Option<Bytes>>;
 
@@ -78,6 +81,26 @@ impl ColdPages {
         }
         for id in &done {
             self.wanted.remove(id);
+        }
+    }
+
+    /// Keeps a few pages that a request has loaded. Once they are too many, it starts again.
+    pub(super) fn keep(&mut self, request: &Self) {
+        if (1..=KEPT_BYTES_MAX).contains(&request.bytes) {
+            self.share(request);
+            if self.bytes > KEPT_BYTES_MAX {
+                *self = Self::default();
+            }
+        }
+    }
+
+    /// Takes the pages that another has loaded.
+    pub(super) fn share(&mut self, other: &Self) {
+        for (id, page) in &other.loaded {
+            self.wanted.remove(id);
+            if self.loaded.insert(*id, page.clone()).is_none() {
+                self.bytes += size_of::<PageId>() + page.as_ref().map_or(0, Bytes::len);
+            }
         }
     }
 

@@ -1,4 +1,7 @@
 //! Requests that wait for pages from the disk, or for their repair. Other requests pass them.
+//!
+//! Each level of a tree costs a request one round. The leader keeps the last pages that were
+//! loaded, so that on a slow disk a retry gets further than the attempt that timed out.
 
 use super::replies::too_slow;
 use super::{Leader, Waiter};
@@ -13,6 +16,14 @@ use crate::shard::consensus::pages::{ColdPages, Pages};
 const LOADED_BYTES_MAX: usize = ANSWER_BYTES_MAX + ANSWER_BYTES_MAX / 4;
 
 impl Leader {
+    /// Sets a request aside that has found pages cold.
+    pub(super) fn await_pages(&mut self, mut waiter: Waiter) {
+        if waiter.pages.bytes == 0 {
+            waiter.pages.share(&self.kept_pages);
+        }
+        self.cold.push(waiter);
+    }
+
     /// Loads pages, oldest request first, and queues the requests that have all of theirs.
     pub(super) fn load_cold_pages<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
         let (mut reads, mut bytes, mut ready) = (0, 0, Vec::new());
@@ -23,6 +34,7 @@ impl Leader {
                 LOG_QUEUE_BYTES_MAX.saturating_sub(bytes)
             };
             waiter.pages.load(env, &mut reads, bytes_max);
+            self.kept_pages.keep(&waiter.pages);
             bytes += waiter.pages.bytes;
             if let Some(fault) = refusal(env, &waiter) {
                 waiter.caller.answer(env, Done::Refused(fault));
@@ -38,6 +50,7 @@ impl Leader {
     /// Keeps the pages that requests hold equal to those of the newest entry.
     pub(super) fn on_pages_written(&mut self, written: &Pages) {
         if !written.is_empty() {
+            self.kept_pages.on_written(written);
             let waiters = self.cold.iter_mut().chain(&mut self.queue);
             waiters.for_each(|waiter| waiter.pages.on_written(written));
         }
@@ -47,6 +60,7 @@ impl Leader {
     pub(super) fn forget_pages(&mut self) {
         let cold = std::mem::take(&mut self.cold);
         self.requeue(cold);
+        self.kept_pages = ColdPages::default();
         self.queue.iter_mut().for_each(|waiter| waiter.pages = ColdPages::default());
     }
 }

@@ -27,6 +27,7 @@ use super::commands::Deletions;
 use super::env::Env;
 use super::log::Replica;
 use super::message::{Append, Ballot, Body, Done, LogEntry, Phase, Progress, Task, VoterStatus};
+use super::pages::ColdPages;
 use crate::api::{Command, Lag};
 use crate::causality::NodeId;
 use crate::limits::{
@@ -67,6 +68,8 @@ pub(super) struct Leader {
     queued_bytes: usize,
     /// The requests that wait for pages.
     cold: Vec<Waiter>,
+    /// Some pages that such requests have loaded.
+    kept_pages: ColdPages,
     last_request: Mono,
     round: Option<Round>,
     replies: Replies,
@@ -127,6 +130,7 @@ impl Leader {
             queue: VecDeque::new(),
             queued_bytes: 0,
             cold: Vec::new(),
+            kept_pages: ColdPages::default(),
             last_request: now,
             round: None,
             replies: Replies::default(),

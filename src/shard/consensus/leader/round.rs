@@ -180,7 +180,7 @@ impl Leader {
                 Ok(None) if waiter.pages.is_waiting() => {
                     sometimes!("a request waited for a page while others ran");
                     env.is_stalled = true;
-                    self.cold.push(waiter);
+                    self.await_pages(waiter);
                 }
                 // No later request may pass it: they could keep changing which keys it needs.
                 Ok(None) => {
