@@ -110,7 +110,7 @@ fn a_collection_beyond_one_reply_is_refused_with_the_ranged_command() {
         let words: [&[u8]; 4] = [b"HSET", b"h", &[field], &value];
         assert_eq!(client.call(&words), Value::Int(1));
     }
-    assert!(text(&client.say("HGETALL h")).contains("HSCAN"));
+    assert!(matches!(client.say("HGETALL h"), Value::Error(error) if error.contains("HSCAN")));
     assert!(nodes[0].json().call(&json!({"cmd": "GET", "key": "h"})).to_string().contains("HSCAN"));
     assert_eq!(client.say("HSTRLEN h A"), Value::Int(1_000_000));
     assert!(matches!(client.call(&[b"HSET", b"h", b"f", &vec![0; 1_100_000]]), Value::Error(_)));

@@ -67,15 +67,15 @@ fn a_transaction_past_a_limit_applies_nothing() {
     let nodes = Node::cluster(1, &["--value-bytes-max", "100000"]);
     let mut client = nodes[0].resp();
     let half = "x".repeat(60_000);
-    assert_eq!(replies(&mut client, &format!("HSET {{t}}h a {half}")), "1");
-    let Value::Error(error) = client.say(&format!("HSET {{t}}h b {half}")) else {
+    assert_eq!(replies(&mut client, &format!("APPEND {{t}}s {half}")), "60000");
+    let Value::Error(error) = client.say(&format!("APPEND {{t}}s {half}")) else {
         panic!("stored")
     };
     assert!(
         error.contains("the limit is 100000") && error.ends_with("nothing was applied"),
         "{error}"
     );
-    assert_eq!(exec(&mut client, &format!("SET {{t}}k v | HSET {{t}}h b {half}")), "ERR");
+    assert_eq!(exec(&mut client, &format!("SET {{t}}k v | APPEND {{t}}s {half}")), "ERR");
     assert_eq!(exec(&mut client, &format!("SET {{t}}k v | SET {{t}}l {half}{half}")), "EXECABORT");
     assert_eq!(exec(&mut client, "SET {t}k v | GEOADD {t}g 0 0 v"), "EXECABORT");
     assert_eq!(exec(&mut client, "SET {t}k v | KEYS *"), "EXECABORT");
@@ -86,7 +86,7 @@ fn a_transaction_past_a_limit_applies_nothing() {
         "EXECABORT"
     );
     assert_eq!(replies(&mut client, "MULTI | SET {t}k v | RESET"), "OK | QUEUED | RESET");
-    assert_eq!(replies(&mut client, "KEYS * | HKEYS {t}h"), "[{t}h] | [a]");
+    assert_eq!(replies(&mut client, "KEYS * | STRLEN {t}s"), "[{t}s] | 60000");
 }
 
 #[test]
