@@ -39,18 +39,17 @@ fn words_in_paged_collections_are_found_until_they_are_removed() {
         wait_indexed(node, INDEXING);
     }
     let words: Vec<String> = (0..200).map(|number| format!("w{number}")).collect();
-    let plain = words.join(" ");
     let numbered: Vec<String> = (0..200).map(|number| format!("{number} w{number}")).collect();
-    let numbered = numbered.join(" ");
-    for line in [
-        format!("HSET hash {numbered}"),
-        format!("RPUSH list {plain} listed"),
-        format!("SADD set {plain}"),
-        format!("ZADD zset {numbered}"),
-        format!("XADD stream 1 {numbered}"),
-    ] {
-        say(&nodes[0], &line);
+    // In parts, which an unoptimised node stores well within its timeout.
+    for (plain, numbered) in words.chunks(25).zip(numbered.chunks(25)) {
+        let (plain, numbered) = (plain.join(" "), numbered.join(" "));
+        say(&nodes[0], &format!("HSET hash {numbered}"));
+        say(&nodes[0], &format!("RPUSH list {plain}"));
+        say(&nodes[0], &format!("SADD set {plain}"));
+        say(&nodes[0], &format!("ZADD zset {numbered}"));
     }
+    say(&nodes[0], "RPUSH list listed");
+    say(&nodes[0], &format!("XADD stream 1 {}", numbered.join(" ")));
     assert_eq!(found(&nodes[1], "w150", true), "hash list set stream zset");
     assert_eq!(value(&nodes[2], "listed"), json!([&words[..], &["listed".to_owned()]].concat()));
     say(&nodes[1], "HDEL hash 150");
