@@ -291,6 +291,12 @@ pub(crate) const COLLECTION_PAGE_BYTES: usize = 2 * 1024;
 pub(crate) const WHOLE_COLLECTION_BYTES_MAX: usize = ANSWER_BYTES_MAX / 2;
 /// Time in which the leader of a partition must answer a read of pages, in milliseconds.
 pub(crate) const PAGE_READ_TIMEOUT_MS: u32 = 5_000;
+/// The size of the parts in which a large collection is copied, unless values must be smaller.
+pub(crate) const COLLECTION_PART_BYTES: usize = 256 * 1024;
+/// The size above which `summarize` leaves out a collection, unless values must be smaller.
+pub(crate) const SUMMARY_THRESHOLD_BYTES: usize = 1024 * 1024;
+/// The time after its newest part at which an unfinished upload is dropped.
+pub(crate) const UPLOAD_IDLE_MS: u64 = 600_000;
 /// Requests that wait at the leader of one consensus log. More are refused with `overloaded`.
 pub const LOG_QUEUE_REQUESTS_MAX: usize = 65_536;
 /// Bytes of those requests.

@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use super::collection::Kind;
 use super::transaction::Impact;
-use super::{Broadcast, Expiry, Item, OnlyIf, Transaction};
+use super::{Broadcast, Download, Expiry, Item, OnlyIf, Transaction, Upload};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, Key};
 
@@ -135,6 +135,11 @@ pub enum Command {
         /// The key.
         key: Key,
     },
+    /// Like `Get`, but with one part of a large collection in place of the winner's head. The
+    /// `context` of the answer is the next cursor, or empty at the end. It needs feature level 3.
+    GetPart(Box<Download>),
+    /// Adds a part to a collection that replaces its key at the end. It needs feature level 3.
+    SetPart(Box<Upload>),
 }
 
 /// What must be true of a key for a write to take effect. An expired value counts as absent.
@@ -248,6 +253,8 @@ impl Command {
             | Self::Get { key }
             | Self::GetContents { key }
             | Self::GetSearchable { key } => Some(key),
+            Self::GetPart(download) => Some(&download.key),
+            Self::SetPart(upload) => Some(&upload.key),
             Self::GetMany { .. }
             | Self::SetMany { .. }
             | Self::DeleteMany { .. }
@@ -271,6 +278,8 @@ impl Command {
         | Self::Transaction(Transaction { keys, .. }) = self
         {
             keys.as_slice()
+        } else if let Self::SetPart(upload) = self {
+            upload.staging.as_slice()
         } else {
             &[]
         };
@@ -290,6 +299,8 @@ impl Command {
             | Self::Get { .. }
             | Self::GetContents { .. }
             | Self::GetSearchable { .. }
+            | Self::GetPart(_)
+            | Self::SetPart(_)
             | Self::GetMany { .. }
             | Self::SetMany { .. }
             | Self::DeleteMany { .. }
@@ -306,6 +317,9 @@ impl Command {
         }
         if let Self::Broadcast(broadcast) = self {
             return broadcast.bytes();
+        }
+        if let Self::SetPart(upload) = self {
+            return upload.key.bytes.len() + upload.payload.len();
         }
         self.keys().map(|key| key.bytes.len()).chain(self.values().map(Bytes::len)).sum()
     }
@@ -324,6 +338,7 @@ impl Command {
                 | Self::GetMany { .. }
                 | Self::GetContents { .. }
                 | Self::GetSearchable { .. }
+                | Self::GetPart(_)
         )
     }
 

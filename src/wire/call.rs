@@ -388,8 +388,7 @@ impl Call {
         let has_head = match &self.work {
             Work::One(One::Has(reply)) => shown.is_some_and(|shown| shown.finds_head(reply)),
             Work::Many(many) if many.missing == 0 => {
-                let read =
-                    many.transaction.as_ref().map(|_| Shown { keys: &[], has_losers: false });
+                let read = many.transaction.as_ref().map(|_| Shown::winners(&[]));
                 let mut replies = many.replies.iter().flatten();
                 read.or(shown).is_some_and(|shown| replies.any(|reply| shown.finds_head(reply)))
             }

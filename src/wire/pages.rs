@@ -23,6 +23,8 @@ pub(super) struct Shown<'a> {
     pub(super) keys: &'a [Key],
     /// Whether it shows the siblings that lose too.
     pub(super) has_losers: bool,
+    /// A key with a larger collection among its siblings keeps its heads.
+    pub(super) bytes_max: usize,
 }
 
 /// How the replies to a call become the result of its transaction.
@@ -46,12 +48,19 @@ pub(super) struct PageReads {
     pub(super) missing: usize,
 }
 
-impl Shown<'_> {
+impl<'a> Shown<'a> {
+    /// The whole value that wins under each of these keys.
+    pub(super) fn winners(keys: &'a [Key]) -> Self {
+        Self { keys, has_losers: false, bytes_max: usize::MAX }
+    }
+
     /// The size of a key's collection, if this shows one that is in pages.
     fn paged(self, siblings: &[Entry]) -> Option<(Kind, usize)> {
         let shown = siblings.iter().take(if self.has_losers { usize::MAX } else { 1 });
         let entry = shown.into_iter().find(|entry| Head::of(entry).is_some())?;
-        Some((Kind::of(entry), collection::bytes(Kind::of(entry), &entry.payload)))
+        let size = |entry: &Entry| collection::bytes(Kind::of(entry), &entry.payload);
+        let fits = siblings.iter().all(|it| Head::of(it).is_none() || size(it) <= self.bytes_max);
+        fits.then(|| (Kind::of(entry), size(entry)))
     }
 
     /// Whether a reply has a head that this shows.
@@ -75,8 +84,7 @@ impl PageReads {
             let evaluation = Some(Evaluation::Here(transaction));
             Self { evaluation, ..Self::new(replies, Vec::new(), Vec::new()) }
         } else if transaction.spans(partitions) {
-            let reads =
-                Self::of_values(replies, Shown { keys: &transaction.keys, has_losers: false });
+            let reads = Self::of_values(replies, Shown::winners(&transaction.keys));
             Self { evaluation: Some(Evaluation::Here(transaction)), ..reads }
         } else {
             Self::new(replies, vec![Command::Transaction(transaction)], Vec::new())

@@ -18,6 +18,7 @@ OPERATIONS = {
     "getKey": ("GET", "/v1/kv/default/present", None, "read"),
     "putKey": ("PUT", "/v1/kv/default/k", "v", "write"),
     "deleteKey": ("DELETE", "/v1/kv/default/k", None, "write"),
+    "getPart": ("GET", "/v1/part/default/present", None, "read"),
     "explainKey": ("GET", "/v1/explain/default/present", None, "read"),
     "batch": ("POST", "/v1/batch", BATCH, "write"),
     "scan": ("GET", "/v1/scan", None, "read"),

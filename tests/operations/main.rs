@@ -9,6 +9,7 @@ mod clocks;
 mod common;
 mod hosts;
 mod import;
+mod large_collections;
 mod memory;
 #[path = "../redis/reference.rs"]
 mod reference;

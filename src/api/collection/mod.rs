@@ -8,6 +8,7 @@
 
 pub(crate) mod list;
 pub(crate) mod paged;
+pub(crate) mod parts;
 mod score;
 pub(crate) mod sorted_set;
 pub(crate) mod stream;

@@ -395,6 +395,7 @@ impl Conflicts {
         let (mut cursor, mut left) = (self.cursor, self.limit);
         let (next, dropped) = loop {
             let call = Call::read("CONFLICTS").text("cursor", &cursor.to_string());
+            let call = call.json("summarize", "true");
             let answer = client.call(&call.number("limit", left.min(1_000)))?;
             let found = objects(answer.list("conflicts"))?;
             left = left.saturating_sub(found.len() as u64);

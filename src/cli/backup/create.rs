@@ -13,9 +13,11 @@ use super::plan::{self, TIMEOUT_MS};
 use super::verify::{Contents, Header};
 use super::{keys, retry};
 use crate::cli::client::{Client, ClientFlags, Level, ReadLevel};
-use crate::cli::data::pages::{self, FullPage};
+use crate::cli::data::pages::{self, FullPage, Large, Stored};
+use crate::cli::data::parts::{self, Part};
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
+use crate::cli::output::text;
 use crate::cli::settings::home;
 use crate::client::Call;
 use crate::limits::PAGE_KEYS_MAX;
@@ -110,17 +112,47 @@ impl<W: Write> Run<'_, W> {
                 self.frames.write(Kind::Bucket, &json(bucket)).map_err(cannot_write)?;
                 self.contents.begin(bucket.clone());
             }
-            if !page.records.is_empty() {
-                self.frames
-                    .write(keys::frame_kind(&page.records), &keys::encode(&page.records))
-                    .map_err(cannot_write)?;
-                self.contents.add(&page.records);
+            let (count, mut whole) = (page.records.len() as u64, Vec::new());
+            for (index, record) in page.records.into_iter().enumerate() {
+                let large = page.large.get(&index);
+                if large.is_some_and(|&it| it == Large::Sibling || !record.siblings.is_empty()) {
+                    let key = text::printable_cut(&record.key, 60);
+                    let why = "has a large collection among its siblings, so some are left out";
+                    self.progress.suspend(|| eprintln!("backup: warning: {key} {why}"));
+                }
+                if matches!(large, Some(Large::Shown(_))) {
+                    self.copy_large(bucket, &record.key)?;
+                } else {
+                    whole.push(record);
+                }
             }
-            let count = page.records.len() as u64;
+            self.write_keys(&whole)?;
             self.progress.advance(count, count);
             next = page.next;
         }
         Ok(())
+    }
+
+    fn write_keys(&mut self, records: &[Stored]) -> Result<(), Failure> {
+        if records.is_empty() {
+            return Ok(());
+        }
+        self.contents.add(records);
+        self.frames.write(keys::frame_kind(records), &keys::encode(records)).map_err(cannot_write)
+    }
+
+    /// Writes a key of which the scan has left out the value.
+    fn copy_large(&mut self, bucket: &Bucket, key: &[u8]) -> Result<(), Failure> {
+        let address = |call: Call| call.text("bucket", &bucket.name);
+        let Some(found) = parts::download(self.client, key, &address)? else { return Ok(()) };
+        found.each(|part, shown| {
+            let record = Stored { key: key.to_vec(), shown, siblings: Vec::new() };
+            if part == Part::ONLY {
+                return self.write_keys(&[record]);
+            }
+            self.contents.add_part(part, &record);
+            self.frames.write(Kind::Part, &keys::encode_part(part, &record)).map_err(cannot_write)
+        })
     }
 }
 

@@ -37,6 +37,8 @@ pub(super) enum Kind {
     /// Like `Keys`, if a type among them needs feature level 3. An older version would restore such
     /// a value as a string, but refuses the whole file for a frame that it does not know.
     Level3Keys = 5,
+    /// One part of a large collection.
+    Part = 6,
 }
 
 /// Why a file is not a complete, intact backup.
@@ -54,6 +56,8 @@ pub(super) enum Damage {
     Checksum(u64),
     #[error("it is altered: the frame at byte {0} is malformed or out of place")]
     Malformed(u64),
+    #[error("it is incomplete: a part of a collection is missing before the frame at byte {0}")]
+    MissingPart(u64),
     #[error("it cannot be read: {0}")]
     Io(#[from] io::Error),
 }
@@ -124,7 +128,8 @@ impl<R: Read> FrameReader<R> {
         if self.bytes(CHECKSUM_BYTES as u64)? != self.checksum.as_ref() {
             return Err(Damage::Checksum(self.start));
         }
-        let kinds = [Kind::Header, Kind::Bucket, Kind::Keys, Kind::End, Kind::Level3Keys];
+        let kinds =
+            [Kind::Header, Kind::Bucket, Kind::Keys, Kind::End, Kind::Level3Keys, Kind::Part];
         let kind = kinds.into_iter().find(|kind| *kind as u8 == head[0]).ok_or(Damage::Newer)?;
         if kind == Kind::End && self.input.read(&mut [0])? > 0 {
             return Err(Damage::Malformed(self.position));
@@ -140,6 +145,11 @@ impl<R: Read> FrameReader<R> {
     /// The error for a last frame whose content is wrong.
     pub(super) fn malformed(&self) -> Damage {
         Damage::Malformed(self.start)
+    }
+
+    /// The error for a last frame that is not the next part of a collection.
+    pub(super) fn missing_part(&self) -> Damage {
+        Damage::MissingPart(self.start)
     }
 
     /// Memory grows with the bytes that exist, not with a length that the file claims.

@@ -4,7 +4,7 @@ use rand::RngExt;
 
 use super::file::{FrameWriter, Kind};
 use super::keys;
-use super::verify::Reader;
+use super::verify::{Block, Reader};
 use crate::fuzz::{self, mutate};
 
 const FRAMES: [(Kind, &[u8]); 4] = [
@@ -36,7 +36,7 @@ fn a_backup_with_corrupt_frames_is_read_or_refused() {
             file = mutate(&mut random, &[file]);
         }
         let Ok(mut reader) = Reader::new(&file[..]) else { continue };
-        while let Ok(Some((_, records))) = reader.next() {
+        while let Ok(Some(Block { records, .. })) = reader.next() {
             assert_eq!(keys::decode(&keys::encode(&records)), Some(records));
             intact += 1;
         }

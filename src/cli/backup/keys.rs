@@ -3,10 +3,12 @@
 //! Numbers are LEB128 varints, and byte strings have their length in front. A record is the key,
 //! the version that a plain read shows, the number of siblings, and those siblings. A version is
 //! its type (empty for a string), its expiry time (0 for none) and its value.
+//! A `Part` frame has the number of its part, the number of all parts, and one record.
 
 use super::file::Kind;
 use crate::api::collection;
 use crate::cli::data::pages::{Stored, Version};
+use crate::cli::data::parts::Part;
 use crate::encoding::{put_varint, varint};
 
 /// The kind of frame for these records.
@@ -49,6 +51,22 @@ pub(super) fn decode(mut rest: &[u8]) -> Option<Vec<Stored>> {
         records.push(Stored { key, shown, siblings });
     }
     Some(records)
+}
+
+/// Encodes one part of a collection.
+pub(super) fn encode_part(part: Part, record: &Stored) -> Vec<u8> {
+    let mut out = Vec::new();
+    put_varint(&mut out, part.number);
+    put_varint(&mut out, part.count);
+    out.extend(encode(std::slice::from_ref(record)));
+    out
+}
+
+/// Decodes one part of a collection; `None` if it is malformed.
+pub(super) fn decode_part(mut rest: &[u8]) -> Option<(Part, Stored)> {
+    let part = Part::new(take_number(&mut rest)?, take_number(&mut rest)?)?;
+    let [record] = <[Stored; 1]>::try_from(decode(rest)?).ok()?;
+    record.shown.kind.is_some().then_some((part, record))
 }
 
 fn put_version(out: &mut Vec<u8>, version: &Version) {

@@ -11,7 +11,7 @@ mod fuzz;
 mod keys;
 mod plan;
 mod restore;
-mod retry;
+pub(super) mod retry;
 mod verify;
 mod writer;
 

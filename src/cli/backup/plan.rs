@@ -1,5 +1,7 @@
 //! What a restore will do to a cluster, worked out before anything is written.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 
 use super::bucket::{self, Bucket, Settings};
@@ -7,6 +9,7 @@ use super::retry;
 use super::verify::{Contents, Counts};
 use crate::api::{Level, Mode};
 use crate::cli::client::Client;
+use crate::cli::data::parts::Limits;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
 use crate::client::Call;
@@ -116,6 +119,15 @@ impl Plan {
             plan.add(bucket, counts, now.and_then(|it| it.settings.as_ref()), keys.is_none());
         }
         Ok(plan)
+    }
+
+    /// The limits while keys are written, when those of the buckets are lifted.
+    pub(super) fn limits(&self) -> Limits {
+        Limits {
+            value_bytes_max: self.value_bytes_max,
+            buckets: BTreeMap::new(),
+            feature_level: self.status.feature_level,
+        }
     }
 
     /// Fails if the cluster cannot hold the bucket.

@@ -13,11 +13,11 @@ use clap::Args;
 
 use super::plan::{Plan, TIMEOUT_MS};
 use super::retry;
-use super::verify::{self, Reader};
+use super::verify::{self, Block, Reader};
 use super::writer::KeyWriter;
 use crate::cli::admin::cluster::confirm;
 use crate::cli::client::{Client, ClientFlags, Level, WriteLevel};
-use crate::cli::data::pages::Stored;
+use crate::cli::data::parts::Part;
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text::counted;
@@ -44,9 +44,6 @@ pub(super) struct Restore {
     #[command(flatten)]
     client: ClientFlags,
 }
-
-/// The records of one frame, with the index of their bucket.
-type Block = (usize, Vec<Stored>);
 
 /// What the connections of a restore share.
 struct Work<'a> {
@@ -123,10 +120,13 @@ impl Restore {
                 queues.push(queue);
                 lanes.push(scope.spawn(move || work.run(client, &blocks)));
             }
-            for queue in queues.iter().cycle() {
-                let Some(block) = reader.next().map_err(|why| changed(&why))? else { break };
-                let name = &reader.contents.buckets[block.0].0.name;
-                if work.plan.buckets.get(block.0).is_none_or(|planned| planned.name != *name) {
+            let mut turn = 0;
+            while let Some(block) = reader.next().map_err(|why| changed(&why))? {
+                // The parts of a collection go over one connection.
+                turn += usize::from(block.part.is_none_or(Part::is_first));
+                let queue = &queues[turn % queues.len()];
+                let name = &reader.contents.buckets[block.bucket].0.name;
+                if work.plan.buckets.get(block.bucket).is_none_or(|planned| planned.name != *name) {
                     return Err(changed(&"it has other buckets"));
                 }
                 // A connection drops its queue only when it has failed.
@@ -142,7 +142,8 @@ impl Restore {
 
 impl Work<'_> {
     fn run(&self, mut client: Client, blocks: &Receiver<Block>) -> Result<(), Failure> {
-        for (bucket, records) in blocks {
+        let mut upload = None;
+        for Block { bucket, records, part } in blocks {
             let elapsed_ms = u64::try_from(self.progress.elapsed().as_millis()).unwrap_or(0);
             let writer = KeyWriter {
                 plan: self.plan,
@@ -150,7 +151,16 @@ impl Work<'_> {
                 level: &self.level,
                 now_ms: self.plan.status.clock.now_ms + elapsed_ms,
             };
-            let written = writer.write(&mut client, &records)? as u64;
+            let written = if let (Some(part), [record]) = (part, &records[..]) {
+                let version = (&record.key[..], &record.shown);
+                let is_stored = writer.write_part(&mut client, &mut upload, part, version)?;
+                if part.next().is_some() {
+                    continue;
+                }
+                u64::from(is_stored)
+            } else {
+                writer.write(&mut client, &records)? as u64
+            };
             self.expired.fetch_add(records.len() as u64 - written, Ordering::Relaxed);
             self.progress.advance(written, records.len() as u64);
         }

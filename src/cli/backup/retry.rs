@@ -46,16 +46,34 @@ pub(super) fn until_done<T>(
 }
 
 /// Sends one request that is safe to repeat.
-pub(super) fn call(client: &mut Client, call: &Call) -> Result<Answer, Failure> {
+pub(crate) fn call(client: &mut Client, call: &Call) -> Result<Answer, Failure> {
     until_done(client, |client| once(client, call))
 }
 
 /// Sends one read of a bucket; `None` if there is no such bucket.
 pub(super) fn read_bucket(client: &mut Client, call: &Call) -> Result<Option<Answer>, Failure> {
+    call_unless(client, call, "no_bucket")
+}
+
+/// Sends one request that is safe to repeat; `None` if it is refused with this code.
+pub(crate) fn call_unless(
+    client: &mut Client,
+    call: &Call,
+    code: &str,
+) -> Result<Option<Answer>, Failure> {
     until_done(client, |client| match once(client, call) {
-        Err(error) if error.code() == Some("no_bucket") => Ok(None),
+        Err(error) if error.code() == Some(code) => Ok(None),
         answer => answer.map(Some),
     })
+}
+
+/// Sends one write with a request id. A failure says whether an attempt may have been applied.
+pub(crate) fn write(client: &mut Client, call: &Call) -> Result<Answer, Failure> {
+    let mut is_unknown = false;
+    let result = until_done(client, |client| {
+        once(client, call).inspect_err(|error| is_unknown |= error.is_unknown())
+    });
+    result.map_err(|why| if is_unknown { Failure::Unknown(why.to_string()) } else { why })
 }
 
 /// Pipelines independent requests that are safe to repeat, until each has succeeded.

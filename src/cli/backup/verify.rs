@@ -12,6 +12,7 @@ use super::file::{Damage, FrameReader, Kind};
 use super::keys;
 use crate::api::is_bucket_name;
 use crate::cli::data::pages::Stored;
+use crate::cli::data::parts::Part;
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text::{counted, utc};
@@ -71,6 +72,17 @@ pub(super) struct Reader<R> {
     frames: FrameReader<R>,
     /// What has been read so far.
     pub(super) contents: Contents,
+    /// The part that must come next, with its key.
+    expected: Option<(Part, Vec<u8>)>,
+}
+
+/// The records of one frame.
+pub(super) struct Block {
+    /// The index of their bucket.
+    pub(super) bucket: usize,
+    pub(super) records: Vec<Stored>,
+    /// Set if there is one record, whose value is a part of a collection.
+    pub(super) part: Option<Part>,
 }
 
 impl Verify {
@@ -99,8 +111,9 @@ pub(super) fn check(input: impl Read, length: Option<u64>) -> Result<Contents, D
     let progress = Progress::start("verify", length);
     let read = || {
         let mut reader = Reader::new(input)?;
-        while let Some((_, records)) = reader.next()? {
-            progress.reach(records.len() as u64, reader.frames.position());
+        while let Some(Block { records, part, .. }) = reader.next()? {
+            let keys = if part.is_none_or(Part::is_first) { records.len() } else { 0 };
+            progress.reach(keys as u64, reader.frames.position());
         }
         Ok(reader.contents)
     };
@@ -115,15 +128,17 @@ impl<R: Read> Reader<BufReader<R>> {
         let (kind, payload) = frames.read()?;
         let header = serde_json::from_slice(&payload).ok().filter(|_| kind == Kind::Header);
         let header = header.ok_or_else(|| frames.malformed())?;
-        Ok(Self { frames, contents: Contents::new(header) })
+        Ok(Self { frames, contents: Contents::new(header), expected: None })
     }
 
-    /// The next records, with the index of their bucket; `None` at the end of the backup.
-    pub(super) fn next(&mut self) -> Result<Option<(usize, Vec<Stored>)>, Damage> {
+    /// The next records; `None` at the end of the backup.
+    pub(super) fn next(&mut self) -> Result<Option<Block>, Damage> {
         loop {
             let (kind, payload) = self.frames.read()?;
             let malformed = || self.frames.malformed();
             match kind {
+                Kind::Part => return self.read_part(&payload).map(Some),
+                _ if self.expected.is_some() => return Err(self.frames.missing_part()),
                 Kind::Header => return Err(malformed()),
                 Kind::Bucket => {
                     let bucket = serde_json::from_slice::<Bucket>(&payload).ok();
@@ -134,11 +149,23 @@ impl<R: Read> Reader<BufReader<R>> {
                     let index = self.contents.buckets.len().checked_sub(1).ok_or_else(malformed)?;
                     let records = keys::decode(&payload).ok_or_else(malformed)?;
                     self.contents.add(&records);
-                    return Ok(Some((index, records)));
+                    return Ok(Some(Block { bucket: index, records, part: None }));
                 }
                 Kind::End => return Ok(None),
             }
         }
+    }
+
+    fn read_part(&mut self, payload: &[u8]) -> Result<Block, Damage> {
+        let found = self.contents.buckets.len().checked_sub(1).zip(keys::decode_part(payload));
+        let (bucket, (part, record)) = found.ok_or_else(|| self.frames.malformed())?;
+        let expected = self.expected.take();
+        if !expected.map_or(part.is_first(), |(next, key)| next == part && key == record.key) {
+            return Err(self.frames.missing_part());
+        }
+        self.expected = part.next().map(|next| (next, record.key.clone()));
+        self.contents.add_part(part, &record);
+        Ok(Block { bucket, records: vec![record], part: Some(part) })
     }
 }
 
@@ -170,6 +197,15 @@ impl Contents {
         }
     }
 
+    /// Counts a collection of the last bucket at its first part.
+    pub(super) fn add_part(&mut self, part: Part, record: &Stored) {
+        if part.is_first() {
+            self.add(std::slice::from_ref(record));
+            let (_, counts) = self.buckets.last_mut().expect("keys follow their bucket");
+            counts.feature_level = counts.feature_level.max(3);
+        }
+    }
+
     /// The number of keys in all buckets.
     pub(super) fn keys(&self) -> u64 {
         self.buckets.iter().map(|(_, counts)| counts.keys).sum()
@@ -193,5 +229,35 @@ impl Contents {
             printer.row(&row).map_err(Failure::output)?;
         }
         printer.end().map(drop).map_err(Failure::output)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::backup::file::FrameWriter;
+    use crate::cli::data::pages::Version;
+
+    fn check_parts(numbers: &[u64]) -> Result<Contents, Damage> {
+        let mut file = Vec::new();
+        let mut frames = FrameWriter::new(&mut file).unwrap();
+        frames.write(Kind::Header, br#"{"version":"1","cluster":"c","started_ms":1}"#).unwrap();
+        frames.write(Kind::Bucket, br#"{"name":"db1","settings":null}"#).unwrap();
+        let shown = Version { kind: Some("set".into()), expires_ms: None, value: b"[]".into() };
+        let record = Stored { key: b"k".into(), shown, siblings: Vec::new() };
+        for &number in numbers {
+            let payload = keys::encode_part(Part { number, count: 3 }, &record);
+            frames.write(Kind::Part, &payload).unwrap();
+        }
+        frames.finish().unwrap();
+        check(&file[..], None)
+    }
+
+    #[test]
+    fn a_missing_part_is_noticed_although_the_checksums_pass() {
+        assert_eq!(check_parts(&[1, 2, 3]).unwrap().keys(), 1);
+        for numbers in [&[2, 3][..], &[1, 3], &[1, 2], &[1, 2, 2, 3], &[1, 1, 2, 3]] {
+            assert!(matches!(check_parts(numbers), Err(Damage::MissingPart(_))), "{numbers:?}");
+        }
     }
 }

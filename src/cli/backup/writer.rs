@@ -3,7 +3,7 @@
 //! | key | requests |
 //! | --- | --- |
 //! | a string | part of a batch of one partition; a backup is in ring order, so batches are large |
-//! | a collection | one SET with its type |
+//! | a collection | one SET with its type, or if it is large an upload in parts |
 //! | siblings | one read, then a SET for each sibling, the oldest first |
 //!
 //! The first sibling is written with the context of the read, which replaces whatever the key held.
@@ -21,6 +21,7 @@ use crate::api::PlacedBucket;
 use crate::api::collection;
 use crate::cli::client::{Client, WriteLevel};
 use crate::cli::data::pages::{Stored, Version};
+use crate::cli::data::parts::{Part, Upload};
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
 use crate::client::{Answer, Call, Error};
@@ -44,22 +45,51 @@ impl KeyWriter<'_> {
     /// Writes the records, and returns how many had not expired.
     pub(super) fn write(&self, client: &mut Client, records: &[Stored]) -> Result<usize, Failure> {
         let (mut calls, mut strings, mut contended) = (Vec::new(), Vec::new(), Vec::new());
+        let mut uploaded = 0;
         for record in records {
             let key = record.key.as_slice();
             match self.versions(record)[..] {
                 [] => {}
                 [version] if version.kind.is_none() => strings.push((key, version)),
+                [version] if self.plan.limits().needs_parts(None, &version.value) => {
+                    self.write_part(client, &mut None, Part::ONLY, (key, version))?;
+                    uploaded += 1;
+                }
                 [version] => calls.push(self.set(key, version)),
                 ref siblings => contended.push((key, siblings.to_vec())),
             }
         }
-        let count = calls.len() + strings.len() + contended.len();
+        let count = uploaded + calls.len() + strings.len() + contended.len();
         calls.extend(self.batches(&strings));
         retry::all(client, calls)?;
         if !contended.is_empty() {
             retry::until_done(client, |client| self.write_siblings(client, &contended))?;
         }
         Ok(count)
+    }
+
+    /// Adds a part to the upload of its collection. Returns whether that has replaced the key.
+    pub(super) fn write_part(
+        &self,
+        client: &mut Client,
+        upload: &mut Option<Upload>,
+        part: Part,
+        (key, Version { kind, expires_ms, value }): (&[u8], &Version),
+    ) -> Result<bool, Failure> {
+        if part.is_first() && expires_ms.is_none_or(|ms| ms > self.now_ms) {
+            let kind = kind.as_deref().unwrap_or_default();
+            *upload = Some(Upload::new(key, kind, &self.plan.limits())?);
+        }
+        let address = |call| {
+            expires_ms
+                .iter()
+                .fold(self.addressed(call), |call, &ms| call.number("expires_at_ms", ms))
+        };
+        if let Some(upload) = upload {
+            upload.write(client, value, &address)?;
+        }
+        let complete = upload.take_if(|_| part.next().is_none());
+        complete.map_or(Ok(false), |it| it.finish(client, &address).map(|_| true))
     }
 
     /// The versions of a key to write, the oldest first.

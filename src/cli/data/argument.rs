@@ -1,7 +1,7 @@
 //! Reads keys and values from arguments, files and stdin.
 
 use std::ffi::{OsStr, OsString};
-use std::io::Read;
+use std::io::{Cursor, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
@@ -34,14 +34,28 @@ pub(crate) fn value(
     file: Option<&PathBuf>,
     base64: bool,
 ) -> Result<Vec<u8>, Failure> {
+    let (source, name) = source(argument, file, base64)?;
+    read_bounded(source, &name)
+}
+
+/// Opens the value to write, and returns the name of its source too.
+pub(crate) fn source(
+    argument: Option<&OsString>,
+    file: Option<&PathBuf>,
+    base64: bool,
+) -> Result<(Box<dyn Read>, String), Failure> {
     match (argument, file) {
-        (Some(argument), None) if argument == "-" => read_bounded(std::io::stdin().lock(), "stdin"),
-        (Some(argument), None) => bytes(argument, base64),
+        (Some(argument), None) if argument == "-" => {
+            Ok((Box::new(std::io::stdin().lock()), String::from("stdin")))
+        }
+        (Some(argument), None) => {
+            Ok((Box::new(Cursor::new(bytes(argument, base64)?)), String::from("the value")))
+        }
         (None, Some(path)) => {
             let name = path.display().to_string();
             let file = std::fs::File::open(path)
                 .map_err(|error| Failure::Usage(format!("cannot open {name}: {error}")))?;
-            read_bounded(file, &name)
+            Ok((Box::new(file), name))
         }
         (None, None) | (Some(_), Some(_)) => Err(Failure::Usage(String::from(
             "missing value: give a value, - for stdin, or --value-file",

@@ -123,6 +123,10 @@ impl Append {
 }
 
 impl SetCondition {
+    pub(super) fn is_given(&self) -> bool {
+        self.absent || self.present || self.version.is_some()
+    }
+
     pub(super) fn apply(&self, call: Call) -> Call {
         match &self.version {
             Some(token) => call.if_match(token),

@@ -7,8 +7,9 @@ use std::path::Path;
 
 use clap::Args;
 
-use super::json_lines::{Record, Values};
-use super::pages::{self, Filter, FullPage, Stored};
+use super::json_lines::{PART_VALUE, Record, Values};
+use super::pages::{self, Filter, FullPage, Large, Stored, Version};
+use super::parts::{self, Part};
 use crate::api::Level;
 use crate::api::collection;
 use crate::cli::client::{Client, ClientFlags, ReadLevel};
@@ -131,23 +132,33 @@ impl Export {
             let page = client.call(&scan).and_then(|answer| FullPage::of(&answer));
             let page = page.map_err(|failure| interrupted(count, failure))?;
             let before = count;
-            for Stored { key, shown, siblings } in page.records {
+            for (index, Stored { key, shown, siblings }) in page.records.into_iter().enumerate() {
+                let large = page.large.get(&index);
                 omissions.ttls += u64::from(shown.expires_ms.is_some());
-                omissions.siblings += u64::from(!siblings.is_empty());
-                let record = Record { key, value: shown.value };
-                match record.line(values) {
-                    Ok(line) => {
-                        writeln!(out, "{}", with_type(line, shown.kind))
-                            .map_err(Failure::output)?;
-                        count += 1;
-                    }
-                    Err(why) => {
-                        left_out += 1;
-                        if left_out <= FAILURES_SHOWN {
-                            let key = text::printable_cut(&record.key, 60);
-                            eprintln!("export: {key}: {why}");
+                omissions.siblings +=
+                    u64::from(!siblings.is_empty() || large == Some(&Large::Sibling));
+                let mut write = |part: Part, Version { kind, value, .. }| {
+                    match (Record { key: key.clone(), value }).line(values) {
+                        Ok(line) => {
+                            let line = with_part(with_type(line, kind), part);
+                            writeln!(out, "{line}").map_err(Failure::output)?;
+                            count += u64::from(part.is_first());
+                        }
+                        Err(why) => {
+                            left_out += 1;
+                            if left_out <= FAILURES_SHOWN {
+                                eprintln!("export: {}: {why}", text::printable_cut(&key, 60));
+                            }
                         }
                     }
+                    Ok(())
+                };
+                if !matches!(large, Some(Large::Shown(_))) {
+                    write(Part::ONLY, shown)?;
+                } else if let Some(found) = parts::download(&mut client, &key, &|call| call)
+                    .map_err(|failure| interrupted(before, failure))?
+                {
+                    found.each(write)?;
                 }
             }
             next = page.next;
@@ -210,6 +221,16 @@ fn with_type(mut line: String, kind: Option<String>) -> String {
         let field = collection::Kind::field_for(&kind);
         line.insert_str(line.len() - 1, &format!(",\"{field}\":{}", text::json_string(&kind)));
     }
+    line
+}
+
+/// Marks the line of a part. It has no `value`, so an older version refuses to import it.
+fn with_part(line: String, part: Part) -> String {
+    if part == Part::ONLY {
+        return line;
+    }
+    let mut line = line.replacen(",\"value\":", &format!(",\"{PART_VALUE}\":"), 1);
+    line.insert_str(line.len() - 1, &format!(",\"part\":{},\"parts\":{}", part.number, part.count));
     line
 }
 

@@ -21,6 +21,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use super::parts::Part;
 use crate::api::collection::Kind;
 use crate::api::{Expiry, TTL_WORDS, is_bucket_name};
 use crate::cli::output::text;
@@ -30,6 +31,9 @@ use crate::limits;
 
 /// Maximum line length: the largest value that any node accepts, with each byte escaped as six.
 pub(crate) const LINE_BYTES_MAX: usize = 6 * limits::VALUE_BYTES_CEILING + 64 * 1024;
+
+/// Takes the place of `value` in a line that has one part of a collection.
+pub(crate) const PART_VALUE: &str = "part_value";
 
 /// The mapping between JSON values and stored bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +64,8 @@ pub(crate) struct Line {
     pub(crate) bucket: Option<String>,
     /// The type of the value; `None` means a string.
     pub(crate) kind: Option<&'static str>,
+    /// Set if the value is a collection that is written in parts.
+    pub(crate) part: Option<Part>,
 }
 
 /// The fields of an object, as they were written.
@@ -113,6 +119,9 @@ impl Line {
         let fields: Fields<'_> =
             serde_json::from_str(line).map_err(|error| wrong(format!(" ({error})")))?;
         let (key_name, value_name) = schema.names();
+        let is_part =
+            matches!((fields.get(value_name), fields.get(PART_VALUE)), (Ok(None), Ok(Some(_))));
+        let value_name = if is_part { PART_VALUE } else { value_name };
         let extra = |name: &str| -> Result<Option<String>, String> {
             let is_taken = [key_name, value_name].iter().any(|it| it.eq_ignore_ascii_case(name));
             let raw = present(fields.get(name)?).filter(|_| !is_taken);
@@ -142,7 +151,17 @@ impl Line {
             |name: &&str| extra(Kind::field_for(name)).ok().flatten().as_deref() == Some(name);
         let kind = Kind::collections().map(Kind::name).find(is_named);
         let (ttl, bucket) = (extra("ttl")?, extra("bucket")?);
-        Ok(Self { kind, ..Self::checked(record, ttl.as_deref(), bucket.as_deref())? })
+        let number = |name| extra(name).ok()??.parse().ok();
+        let part = is_part.then(|| {
+            let part = kind.and(number("part")).zip(number("parts"));
+            let part = part.and_then(|(number, count)| Part::new(number, count));
+            part.ok_or("a part needs the type of its collection, and a `part` from 1 to `parts`")
+        });
+        Ok(Self {
+            kind,
+            part: part.transpose()?,
+            ..Self::checked(record, ttl.as_deref(), bucket.as_deref())?
+        })
     }
 
     /// A string with the TTL and the bucket that its line gives, if all of them are valid.
@@ -169,7 +188,7 @@ impl Line {
         if let Some(name) = bucket.as_ref().filter(|name| !is_bucket_name(name)) {
             return Err(format!("{} is no bucket name", text::printable_cut(name.as_bytes(), 60)));
         }
-        Ok(Self { record, ttl: ttl.transpose()?, ttl_since: None, bucket, kind: None })
+        Ok(Self { record, ttl: ttl.transpose()?, ttl_since: None, bucket, kind: None, part: None })
     }
 }
 

@@ -1,13 +1,14 @@
 //! `get`, `set`, `del` and `mget`: single keys.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal, Read, Write};
 use std::path::PathBuf;
 
 use clap::Args;
 
 use super::argument;
 use super::conditional::{DelCondition, SetCondition, show_previous};
+use super::parts::{self, Limits, Part, Upload};
 use super::request_id::IdFlag;
 use crate::api::collection;
 use crate::cli::client::{Client, ClientFlags, ReadLevel, WriteLevel};
@@ -26,7 +27,8 @@ Examples:
   peerage get user:1 --siblings -o json     all concurrent values, and the context for `set`
   peerage get user:1 --level all            succeed only if every replica answers
 
-Without --output, prints only the value. Exit code 1 if the key does not exist.")]
+Without --output, prints only the value. Exit code 1 if the key does not exist.
+A collection above 32 MiB is printed in parts, one on each line or row; `set --type` reads those.")]
 pub(crate) struct Get {
     /// Key to read
     key: OsString,
@@ -153,8 +155,16 @@ pub(crate) struct Mget {
 impl Get {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let key = argument::bytes(&self.key, self.base64)?;
-        let call = if self.siblings { Call::siblings(&key) } else { Call::get(&key) };
-        let answer = self.client.client()?.call(&self.level.apply(call))?;
+        let call = if self.siblings {
+            Call::siblings(&key)
+        } else {
+            Call::get(&key).json("summarize", "true")
+        };
+        let mut client = self.client.client()?;
+        let answer = client.call(&self.level.apply(call))?;
+        if let Some(bytes) = answer.number("bytes") {
+            return self.show_large(&mut client, (&key, bytes), &answer);
+        }
         if self.siblings { self.show_siblings(&key, &answer) } else { self.show(key, &answer) }
     }
 
@@ -174,6 +184,34 @@ impl Get {
         let row = [Cell::Bytes(key), Cell::Bytes(value), Cell::Number(siblings)];
         printer.row(&row).and_then(|()| printer.end()).map_err(Failure::output)?;
         Ok(())
+    }
+
+    fn show_large(
+        &self,
+        client: &mut Client,
+        (key, bytes): (&[u8], u64),
+        answer: &Answer,
+    ) -> Result<(), Failure> {
+        let siblings = Cell::Number(answer.number("siblings").unwrap_or(1));
+        let columns = &["key", "value", "siblings"];
+        let mut printer =
+            self.client.output.map(|format| Printer::new(format, columns, io::stdout()));
+        let print = |part: Part, mut value: Vec<u8>| match &mut printer {
+            // A table stays in memory, and shows only the start of a value.
+            Some(_) if !part.is_first() && self.client.output == Some(Format::Table) => Ok(()),
+            Some(printer) => {
+                let row = [Cell::Bytes(key.to_vec()), Cell::Bytes(value), siblings.clone()];
+                printer.row(&row).map_err(Failure::output)
+            }
+            None => {
+                value.extend((part != Part::ONLY && !io::stdout().is_terminal()).then_some(b'\n'));
+                write_value(&value)
+            }
+        };
+        if !parts::show(client, (key, bytes), &|call| self.level.apply(call), print)? {
+            return Err(not_found(key));
+        }
+        printer.map_or(Ok(0), Printer::end).map(drop).map_err(Failure::output)
     }
 
     fn show_siblings(&self, key: &[u8], answer: &Answer) -> Result<(), Failure> {
@@ -205,9 +243,37 @@ impl Get {
 impl Set {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let key = argument::bytes(&self.key, self.base64)?;
-        let value = argument::value(self.value.as_ref(), self.value_file.as_ref(), self.base64)?;
+        let (argument, file) = (self.value.as_ref(), self.value_file.as_ref());
+        let is_plain = !self.get
+            && self.context.is_none()
+            && !self.condition.is_given()
+            && !self.id.is_given();
+        let value = if let Some(kind) = self.kind.as_ref().filter(|it| is_plain && *it != "string")
+        {
+            let (mut source, name) = argument::source(argument, file, self.base64)?;
+            let mut read = || {
+                let (mut text, most) = (Vec::new(), limits::VALUE_BYTES_CEILING as u64 + 1);
+                let result = source.by_ref().take(most).read_to_end(&mut text).map(|_| text);
+                result.map_err(|error| Failure::Failed(format!("cannot read {name}: {error}")))
+            };
+            let (mut text, mut client) = (read()?, self.client.client()?);
+            let limits = Limits::of(&mut client)?;
+            if limits.needs_parts(self.client.bucket.as_deref(), &text) {
+                let address = |call| self.with_ttl(self.level.apply(call));
+                let mut upload = Upload::new(&key, kind, &limits)?;
+                while !text.is_empty() {
+                    upload.write(&mut client, &text, &address)?;
+                    text = read()?;
+                }
+                let answer = upload.finish(&mut client, &address)?;
+                return show_written(&[(key, "stored", answer)], self.client.output);
+            }
+            text
+        } else {
+            argument::value(argument, file, self.base64)?
+        };
         let call = with_context(Call::set(&key, &value), self.context.as_deref());
-        let call = self.ttl.iter().fold(call, |call, seconds| call.json("ttl", seconds));
+        let call = self.with_ttl(call);
         let call = self
             .kind
             .iter()
@@ -219,6 +285,10 @@ impl Set {
             return show_previous(key, &answer, self.client.output);
         }
         show_written(&[(key, "stored", answer)], self.client.output)
+    }
+
+    fn with_ttl(&self, call: Call) -> Call {
+        self.ttl.iter().fold(call, |call, seconds| call.json("ttl", seconds))
     }
 }
 

@@ -8,5 +8,6 @@ pub(super) mod json_lines;
 pub(super) mod keys;
 pub(super) mod outcome;
 pub(super) mod pages;
+pub(super) mod parts;
 pub(super) mod request_id;
 pub(super) mod scan;

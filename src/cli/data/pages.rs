@@ -1,5 +1,6 @@
 //! Pagination in token order, shared by `scan`, `export` and `backup`.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use clap::Args;
@@ -9,7 +10,7 @@ use super::argument;
 use crate::cli::client::{Client, ReadLevel};
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
-use crate::client::{Answer, Call, Page};
+use crate::client::{Answer, Call};
 
 /// The number of Redis databases, of which the first is the bucket `default`.
 const DATABASES: u8 = 16;
@@ -62,9 +63,20 @@ pub(crate) struct Version {
 #[derive(Debug)]
 pub(crate) struct FullPage {
     pub(crate) records: Vec<Stored>,
+    /// The records that lack the value of a large collection, by their index.
+    pub(crate) large: BTreeMap<usize, Large>,
     pub(crate) next: Option<u64>,
     /// False if the node is too old to report siblings and expiry times.
     pub(crate) is_full: bool,
+}
+
+/// Which value of a key a scan has left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Large {
+    /// The one that a read shows, with its size.
+    Shown(u64),
+    /// A sibling that loses. It is missing among the siblings.
+    Sibling,
 }
 
 /// An item of such a reply, or one of its siblings.
@@ -75,14 +87,16 @@ struct Item {
     value: String,
     #[serde(rename = "type")]
     kind: Option<String>,
+    /// Only in place of a large collection.
+    bytes: Option<u64>,
     expires_ms: Option<u64>,
     #[serde(default)]
     siblings: Vec<Self>,
 }
 
-/// Makes a scan return everything that is stored under its keys.
+/// Makes a scan return everything that is stored under its keys, but for large collections.
 pub(crate) fn with_siblings(scan: Call) -> Call {
-    scan.json("values", "true").json("siblings", "true")
+    scan.json("values", "true").json("siblings", "true").json("summarize", "true")
 }
 
 /// The buckets of the Redis databases, which exist without being listed.
@@ -107,6 +121,10 @@ impl FullPage {
         };
         let stored = |mut item: Item| -> Result<Stored, String> {
             let key = bytes(std::mem::take(&mut item.key))?;
+            item.siblings.retain(|it| it.bytes.is_none());
+            if item.siblings.len() == 1 && item.bytes.is_none() {
+                item.siblings.clear();
+            }
             let siblings = item.siblings.drain(..).map(version).collect::<Result<_, _>>()?;
             Ok(Stored { key, siblings, shown: version(item)? })
         };
@@ -114,7 +132,12 @@ impl FullPage {
             let items = answer.raw("items").ok_or("missing `items`")?.get();
             let items: Vec<Item> =
                 serde_json::from_str(items).map_err(|error| error.to_string())?;
+            let large = |(index, item): (usize, &Item)| {
+                let is_loser = item.siblings.iter().any(|it| it.bytes.is_some());
+                Some((index, item.bytes.map(Large::Shown).or(is_loser.then_some(Large::Sibling))?))
+            };
             Ok(Self {
+                large: items.iter().enumerate().filter_map(large).collect(),
                 records: items.into_iter().map(stored).collect::<Result<_, _>>()?,
                 next: Some(answer.number("cursor").ok_or("missing `cursor`")?)
                     .filter(|&it| it != 0),
@@ -132,13 +155,21 @@ pub(crate) fn page(
     level: &ReadLevel,
     content: Content,
     (cursor, limit): (u64, u64),
-) -> Result<Page, Failure> {
+) -> Result<FullPage, Failure> {
     let mut call = level.apply(Call::scan(cursor, limit));
     if content == Content::KeysAndValues {
-        call = call.json("values", "true");
+        call = call.json("values", "true").json("summarize", "true");
     }
     call = filter.apply(call)?;
-    client.call(&call)?.page().map_err(Failure::unreadable)
+    let answer = client.call(&call)?;
+    if content == Content::KeysAndValues {
+        return FullPage::of(&answer);
+    }
+    let page = answer.page().map_err(Failure::unreadable)?;
+    let shown = Version { kind: None, expires_ms: None, value: Vec::new() };
+    let stored = |key| Stored { key, shown: shown.clone(), siblings: Vec::new() };
+    let records = page.records.into_iter().map(|record| stored(record.key)).collect();
+    Ok(FullPage { records, large: BTreeMap::new(), next: page.next, is_full: false })
 }
 
 impl Filter {

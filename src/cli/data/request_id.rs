@@ -22,6 +22,10 @@ pub(in crate::cli) fn parse(text: &str) -> Result<RequestId, String> {
 }
 
 impl IdFlag {
+    pub(crate) fn is_given(&self) -> bool {
+        self.request_id.is_some()
+    }
+
     /// The id that was given, or a new one.
     pub(crate) fn id(&self) -> Result<RequestId, Failure> {
         let id = self.request_id.map_or_else(new_request_id, Ok);

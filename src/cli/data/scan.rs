@@ -4,11 +4,12 @@ use std::io;
 
 use clap::Args;
 
-use super::pages::{self, Content, Filter};
+use super::pages::{self, Content, Filter, Large};
+use super::parts::{self, Part};
 use crate::cli::client::{ClientFlags, ReadLevel};
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
-use crate::cli::output::{Cell, Printer};
+use crate::cli::output::{Cell, Format, Printer};
 use crate::limits;
 
 /// Arguments of `scan`.
@@ -48,25 +49,35 @@ impl Scan {
             if self.values { &["key", "value"] } else { &["key"] };
         let content = if self.values { Content::KeysAndValues } else { Content::Keys };
         let mut printer = Printer::new(self.client.format(), columns, io::stdout().lock());
-        let (mut cursor, mut left) = (self.cursor, self.limit);
+        let (mut cursor, mut left, mut shown) = (self.cursor, self.limit, 0);
         let next = loop {
             let limit = left.min(limits::PAGE_KEYS_MAX as u64);
             let part = (cursor, limit);
             let page = pages::page(&mut client, &self.filter, &self.level, content, part)?;
             left = left.saturating_sub(page.records.len() as u64);
-            for record in page.records {
-                let mut row = vec![Cell::Bytes(record.key)];
-                if self.values {
-                    row.push(Cell::Bytes(record.value));
+            for (index, record) in page.records.into_iter().enumerate() {
+                let mut print = |part: Part, value| {
+                    // A table stays in memory, and shows only the start of a value.
+                    if !part.is_first() && self.client.format() == Format::Table {
+                        return Ok(());
+                    }
+                    let row = [Cell::Bytes(record.key.clone()), Cell::Bytes(value)];
+                    shown += usize::from(part.is_first());
+                    printer.row(&row[..columns.len()]).map_err(Failure::output)
+                };
+                if let Some(&Large::Shown(bytes)) = page.large.get(&index) {
+                    let address = |call| self.level.apply(call);
+                    parts::show(&mut client, (&record.key, bytes), &address, print)?;
+                } else {
+                    print(Part::ONLY, record.shown.value)?;
                 }
-                printer.row(&row).map_err(Failure::output)?;
             }
             match page.next {
                 Some(next) if left > 0 => cursor = next,
                 next => break next,
             }
         };
-        let shown = printer.end().map_err(Failure::output)?;
+        printer.end().map_err(Failure::output)?;
         if let Some(next) = next {
             eprintln!(
                 "peerage: {} shown; there may be more; continue with --cursor {next}",

@@ -4,6 +4,7 @@ mod array;
 #[cfg(test)]
 mod fuzz;
 pub(super) mod input;
+mod parts;
 mod pipeline;
 mod remote;
 mod source;
@@ -20,6 +21,7 @@ use encoding_rs::Encoding;
 
 use super::client::{ClientFlags, WriteLevel};
 use super::data::json_lines::{Schema, Values};
+use super::data::parts::{Limits, Part};
 use super::failure::Failure;
 use super::output::progress::Progress;
 use super::output::text::counted;
@@ -169,17 +171,29 @@ impl Import {
         feed: &mut Feed<'_>,
         progress: &Progress,
     ) -> Result<(), Failure> {
+        let mut limits = None;
         for count in 0_u64.. {
             let next =
                 opened.held.pop_front().map_or_else(|| opened.source.next(), |it| Ok(Some(it)));
             let Some(Entry { number, line }) = next.map_err(Failure::Failed)? else { break };
-            if let Some(meter) = opened.meter.as_ref().filter(|_| count % RECORDS_PER_UPDATE == 0) {
+            let is_due =
+                count % RECORDS_PER_UPDATE == 0 || line.as_ref().is_ok_and(|it| it.part.is_some());
+            if let Some(meter) = opened.meter.as_ref().filter(|_| is_due) {
                 progress.reach(0, meter.position());
             }
             match line {
                 _ if number < self.from_line => {}
                 Ok(mut line) => {
                     line.bucket = line.bucket.or_else(|| self.client.bucket.clone());
+                    if line.kind.is_some() && line.part.is_none() {
+                        // If no node answers, the write fails with the reason.
+                        let ask = || Limits::of(&mut self.client.outside_buckets().client()?);
+                        let limits = limits.get_or_insert_with(|| ask().ok());
+                        let (bucket, text) = (line.bucket.as_deref(), &line.record.value);
+                        let is_large =
+                            limits.as_ref().is_some_and(|it| it.needs_parts(bucket, text));
+                        line.part = is_large.then_some(Part::ONLY);
+                    }
                     if !feed.give(number, line) {
                         break;
                     }

@@ -10,6 +10,7 @@ use std::sync::{Condvar, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
+use super::parts::{self, Unfinished};
 use crate::api::collection;
 use crate::cli::client::{Client, WriteLevel};
 use crate::cli::data::json_lines::Line;
@@ -199,6 +200,11 @@ impl Feed<'_> {
     /// Queues the record of an input line. Returns `false` after an abort.
     pub(crate) fn give(&mut self, number: u64, write: Line) -> bool {
         let index = usize::from(hash::crc16(&write.record.key)) % self.lanes.len();
+        // A part is a chunk of its own.
+        let is_part = write.part.is_some();
+        if is_part && !self.chunks[index].is_empty() && !self.send(index) {
+            return false;
+        }
         let chunk = &mut self.chunks[index];
         if chunk.is_empty() {
             self.shared.lock().pending.insert((number, index));
@@ -208,7 +214,7 @@ impl Feed<'_> {
             .iter()
             .map(|item| item.write.record.key.len() + item.write.record.value.len())
             .sum();
-        if chunk.len() >= CHUNK_RECORDS_MAX || size >= CHUNK_BYTES_MAX {
+        if is_part || chunk.len() >= CHUNK_RECORDS_MAX || size >= CHUNK_BYTES_MAX {
             return self.send(index);
         }
         !self.shared.is_stopped()
@@ -245,14 +251,49 @@ struct Lane<'a> {
 
 impl Lane<'_> {
     fn run(mut self, chunks: &Receiver<Vec<Item>>) {
+        let mut unfinished: Option<Unfinished> = None;
         while let Ok(chunk) = chunks.recv() {
-            let first_line = chunk.first().map_or(0, |item| item.line);
-            if self.shared.is_stopped() || !self.finish(chunk) {
+            let Some(first) = chunk.first().filter(|_| !self.shared.is_stopped()) else { break };
+            let lines = [Some(first.line), unfinished.as_ref().map(|it| it.first_line)];
+            if let Some(broken) = unfinished.take_if(|it| !it.is_continued_by(&first.write)) {
+                self.shared.fail(broken.first_line, broken.why());
+            }
+            if first.write.part.is_some() {
+                unfinished = self.send_part(unfinished, first);
+            } else if !self.finish(chunk) {
                 break;
             }
-            self.shared.lock().pending.remove(&(first_line, self.index));
+            // An import resumes at the first part of an unfinished collection.
+            let kept = unfinished.as_ref().map(|it| it.first_line);
+            for line in lines.into_iter().filter(|&line| line != kept).flatten() {
+                self.shared.lock().pending.remove(&(line, self.index));
+            }
+        }
+        if let Some(broken) = unfinished.filter(|_| !self.shared.is_stopped()) {
+            self.shared.fail(broken.first_line, broken.why());
         }
         self.shared.lock().tally.seen.extend(self.client.session().map(String::from));
+    }
+
+    /// Sends a part, and returns its collection if more must follow.
+    fn send_part(&mut self, before: Option<Unfinished>, item: &Item) -> Option<Unfinished> {
+        let address = |call: Call| {
+            let call = self.level.apply(call).ttl(item.write.ttl);
+            item.write.bucket.iter().fold(call, |call, name| call.text("bucket", name))
+        };
+        match parts::send(&mut self.client, before, (item.line, &item.write), &address) {
+            Ok(Some(unfinished)) => return Some(unfinished),
+            Ok(None) => {
+                self.shared.lock().tally.stored += 1;
+                self.progress.advance(1, 0);
+            }
+            Err(Failure::Unknown(why)) => {
+                self.shared.stop(why);
+                self.shared.lock().tally.stop.iter_mut().for_each(|stop| stop.unknown = true);
+            }
+            Err(why) => self.shared.fail(item.line, why.to_string()),
+        }
+        None
     }
 
     /// Retries a chunk until every record has an outcome. Returns `false` after an abort.

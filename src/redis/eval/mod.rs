@@ -29,6 +29,7 @@ pub(super) mod strings;
 #[cfg(test)]
 mod tests;
 pub(crate) mod typed;
+pub(crate) mod upload;
 
 use bytes::Bytes;
 

@@ -64,6 +64,8 @@ fn write(
         | Command::GetMany { .. }
         | Command::GetContents { .. }
         | Command::GetSearchable { .. }
+        | Command::GetPart(_)
+        | Command::SetPart(_)
         | Command::Transaction(_)
         | Command::Broadcast(_) => {}
     }

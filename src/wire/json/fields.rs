@@ -78,10 +78,15 @@ pub(super) enum Field {
     Language,
     Embedder,
     Contents,
+    Summarize,
+    Upload,
+    Part,
+    Last,
+    MayRepeat,
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 55] = [
+const FIELDS: [(Field, &str); 60] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -137,6 +142,11 @@ const FIELDS: [(Field, &str); 55] = [
     (Field::Language, "language"),
     (Field::Embedder, "embedder"),
     (Field::Contents, "contents"),
+    (Field::Summarize, "summarize"),
+    (Field::Upload, "upload"),
+    (Field::Part, "part"),
+    (Field::Last, "last"),
+    (Field::MayRepeat, "may_repeat"),
 ];
 
 /// The fields of one object, as unparsed JSON.

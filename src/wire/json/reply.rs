@@ -4,6 +4,7 @@
 //! asked for it or because one of them is not UTF-8.
 
 mod conditional;
+mod parts;
 mod siblings;
 
 use base64::Engine;
@@ -39,6 +40,8 @@ pub(in crate::wire) struct Answer {
     body: Body,
     base64: bool,
     debug: bool,
+    /// The size above which it shows only the size of a paged collection.
+    pub(super) whole_bytes_max: usize,
     /// The session token, if the client uses a session.
     pub(in crate::wire) session: Option<Box<SessionToken>>,
 }
@@ -74,6 +77,7 @@ pub(super) enum Body {
         values: bool,
     },
     PageWithSiblings,
+    Part,
     Explain,
     Verified {
         contents: bool,
@@ -101,7 +105,7 @@ pub(super) enum Body {
 
 impl Answer {
     pub(super) fn new(body: Body, base64: bool, debug: bool) -> Self {
-        Self { body, base64, debug, session: None }
+        Self { body, base64, debug, whole_bytes_max: usize::MAX, session: None }
     }
 
     /// Attaches the client's session token to the answer.
@@ -121,7 +125,12 @@ impl Answer {
         } else {
             (matches!(self.body, Body::Page { values: true }).then_some(&[][..])?, false)
         };
-        Some(Shown { keys, has_losers })
+        Some(Shown { keys, has_losers, bytes_max: self.whole_bytes_max })
+    }
+
+    /// Whether it has a place for the size of a collection. MGET has none.
+    pub(super) fn may_summarize(&self) -> bool {
+        !matches!(self.body, Body::Values { .. })
     }
 
     pub(in crate::wire) fn control(&self) -> Option<&ControlCall> {
@@ -209,6 +218,7 @@ impl Writer<'_> {
             | Body::Count
             | Body::Page { .. }
             | Body::PageWithSiblings
+            | Body::Part
             | Body::Explain
             | Body::Verified { .. }
             | Body::Conflicts
@@ -228,6 +238,7 @@ impl Writer<'_> {
                 self.value(&key, &read, session, facts.now.mono);
             }
             (Body::Siblings { .. }, Reply::Read(read)) => self.siblings(&read),
+            (Body::Part, Reply::Read(read)) => self.part(&read),
             (Body::Ttl, Reply::Read(read)) => self.ttl(&read, facts.now.unix_ms),
             (Body::Set { previous }, Reply::Written(written)) => {
                 self.raw(r#"{"ok":true,"seq":"#);
@@ -620,6 +631,9 @@ impl Writer<'_> {
         if let Some(kind) = entry.map(Kind::of).filter(|&kind| kind != Kind::String) {
             self.raw(r#","type":"#);
             put_string(self.out, kind.name());
+        }
+        if let Some(entry) = entry {
+            self.summary(entry);
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod collection;
 mod conditional;
+mod parts;
 
 use std::borrow::Cow;
 
@@ -20,7 +21,7 @@ use crate::causality::{SessionPart, SessionToken};
 use crate::hash::{BucketId, Key};
 use crate::limits::{
     BATCH_KEYS_MAX, CHANGE_TIMEOUT_MS, COMMAND_KEYS_MAX, JSON_DEPTH_MAX, KEYS_LIMIT_DEFAULT,
-    PAGE_KEYS_MAX, VERIFY_TIMEOUT_MS,
+    PAGE_KEYS_MAX, SUMMARY_THRESHOLD_BYTES, VERIFY_TIMEOUT_MS,
 };
 use crate::time::Mono;
 use crate::wire::call::{self, Call, Walk};
@@ -32,8 +33,9 @@ const LATER: [(&str, &str); 1] =
     [("SUBSCRIBE", "subscribe with the Redis protocol, on the same port")];
 
 /// Commands that the read role may run; the others need at least the write role.
-const READS: [&str; 15] = [
+const READS: [&str; 16] = [
     "GET",
+    "GET_PART",
     "TTL",
     "MGET",
     "KEYS",
@@ -146,6 +148,8 @@ impl<'a> Parser<'a> {
         match command.as_str() {
             "SET" => self.set(),
             "GET" => self.get(),
+            "GET_PART" => self.get_part(),
+            "SET_PART" => self.set_part(),
             "DELETE" => self.delete(),
             "EXPIRE" => self.expire(),
             "PERSIST" => self.change_expiry(Expiry::Never, ENDS),
@@ -542,7 +546,11 @@ impl<'a> Parser<'a> {
 
     fn answer(&self, body: Body) -> Result<call::Answer, Fault> {
         let debug = self.fields.flag(Field::Debug)?;
-        let answer = Answer::new(body, self.base64, debug).in_session(self.witnessed.clone());
+        let mut answer = Answer::new(body, self.base64, debug).in_session(self.witnessed.clone());
+        // An older client may have a field of this name, with any value.
+        if self.fields.raw(Field::Summarize) == Some("true") && answer.may_summarize() {
+            answer.whole_bytes_max = self.value_bytes_max.min(SUMMARY_THRESHOLD_BYTES);
+        }
         Ok(call::Answer::Json(Box::new(answer)))
     }
 }

@@ -128,7 +128,7 @@ impl Answer {
         } else {
             matches!(self.body, Body::Conflicts).then_some(&[][..])?
         };
-        Some(Shown { keys, has_losers: true })
+        Some(Shown { keys, has_losers: true, bytes_max: usize::MAX })
     }
 }
 

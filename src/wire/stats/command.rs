@@ -4,11 +4,13 @@
 use crate::redis::commands::{self, Command, TABLE};
 
 /// Newline-JSON commands that Redis does not have, after the two that are worth finding at once.
-const JSON_COMMANDS: [&str; 30] = [
+const JSON_COMMANDS: [&str; 32] = [
     "get",
     "set",
     "delete",
     "bulk_set",
+    "get_part",
+    "set_part",
     "count",
     "explain",
     "verify",

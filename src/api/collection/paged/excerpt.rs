@@ -7,7 +7,7 @@ use std::array;
 
 use bytes::Bytes;
 
-use super::{Head, Miss, PageSource, Paged, root};
+use super::{Head, Miss, PageSource, Paged};
 use crate::api::collection::{Tree, searchable_of};
 use crate::limits::{INDEXED_BYTES_MAX, INDEXED_PAGES_BYTES_MAX};
 
@@ -20,7 +20,7 @@ impl Paged {
         let mut text = Bytes::new();
         // Names, ids and binary values take room in the pages, and are not part of the text.
         for bytes in [INDEXED_BYTES_MAX + INDEXED_BYTES_MAX / 4, INDEXED_PAGES_BYTES_MAX] {
-            let count = self.pairs_covering(source, bytes)?;
+            let count = self.rank_after_bytes(source, TEXT, (0, bytes))?;
             let ranks = array::from_fn(|tree| if tree == TEXT.0 { 0..count } else { 0..0 });
             text = searchable_of(self.kind, &self.inline_part(source, ranks)?);
             if text.len() >= INDEXED_BYTES_MAX || count == self.len(TEXT) {
@@ -30,28 +30,6 @@ impl Paged {
         let text = str::from_utf8(&text).expect("the text of a collection is UTF-8");
         let text = &text[..text.floor_char_boundary(INDEXED_BYTES_MAX)];
         Ok([&self.head.encode(), text.as_bytes()].concat().into())
-    }
-
-    /// The number of pairs that begin within the first `bytes` bytes of the tree with the text.
-    fn pairs_covering(&mut self, source: &mut PageSource<'_>, bytes: usize) -> Result<usize, Miss> {
-        self.load_root(source, TEXT)?;
-        let (mut number, mut pairs, mut left) = (root(TEXT), 0, bytes);
-        loop {
-            let (page, mut index) = (self.page(number), 0);
-            while index < page.len()
-                && let (count, size) = page.weight(index..index + 1)
-                && size < left
-            {
-                (index, pairs, left) = (index + 1, pairs + count, left - size);
-            }
-            if index == page.len() {
-                return Ok(pairs);
-            }
-            let Some(level) = page.level.checked_sub(1) else { return Ok(pairs + 1) };
-            let child = page.child(index);
-            self.load(source, child, level)?;
-            number = child.number;
-        }
     }
 }
 

@@ -40,7 +40,7 @@ pub(crate) struct Changes {
     pub(crate) removed: u64,
     /// The pairs removed at the front, less those added there.
     pub(crate) front: i64,
-    /// The additions and removals that were at neither end.
+    /// The pairs that were added or removed at neither end.
     pub(crate) in_middle: u64,
 }
 
@@ -109,6 +109,6 @@ impl Changes {
     pub(super) fn on_removal(&mut self, count: usize, is_first: bool, is_last: bool) {
         self.removed += count as u64;
         self.front = self.front.saturating_add_unsigned(if is_first { count as u64 } else { 0 });
-        self.in_middle += u64::from(!is_first && !is_last);
+        self.in_middle += if is_first || is_last { 0 } else { count as u64 };
     }
 }

@@ -153,6 +153,37 @@ impl Paged {
         Ok(pairs)
     }
 
+    /// The rank after the pairs that begin within `bytes` bytes from the rank `start` on.
+    pub(crate) fn rank_after_bytes(
+        &mut self,
+        source: &mut PageSource<'_>,
+        tree: Tree,
+        (start, bytes): (usize, usize),
+    ) -> Result<usize, Miss> {
+        if start >= self.len(tree) {
+            return Ok(self.len(tree));
+        }
+        let path = self.descend(source, tree, Place::Rank(start))?;
+        let before = path.iter().map(|&(number, index)| self.page(number).weight(0..index).1);
+        let (mut number, mut rank, mut left) = (root(tree), 0, before.sum::<usize>() + bytes);
+        loop {
+            let (page, mut index) = (self.page(number), 0);
+            while index < page.len()
+                && let (count, size) = page.weight(index..index + 1)
+                && size < left
+            {
+                (index, rank, left) = (index + 1, rank + count, left - size);
+            }
+            if index == page.len() {
+                return Ok(rank);
+            }
+            let Some(level) = page.level.checked_sub(1) else { return Ok(rank + 1) };
+            let child = page.child(index);
+            self.load(source, child, level)?;
+            number = child.number;
+        }
+    }
+
     fn visit_tree(
         &mut self,
         source: &mut PageSource<'_>,

@@ -16,7 +16,13 @@ export async function keyPage(root, visit, message = null) {
   const path = `${encodeURIComponent(bucket)}/${encodeURIComponent(key)}`;
   // The replicas come first, because the read repairs any that differ.
   const explained = await get(`v1/explain/${path}`, { encoding: "base64" });
-  const read = await get(`v1/kv/${path}`, { siblings: true, encoding: "base64" })
+  const read = await get(`v1/kv/${path}`,
+    { siblings: true, summarize: true, encoding: "base64" })
+    .then(async (found) => {
+      if (found.length === undefined) return found;
+      const { value } = await get(`v1/part/${path}`, { encoding: "base64" });
+      return { ...found, values: [value, ...found.values.slice(1)] };
+    })
     .catch((error) => ({ error }));
 
   // The context makes the write replace the values on this page, and no later ones.
@@ -42,11 +48,13 @@ export async function keyPage(root, visit, message = null) {
     replicasCard(explained));
 }
 
-function valuesCard({ values, expires_ms: expiries, type, types }, resolve) {
+function valuesCard({ values, expires_ms: expiries, type, types, length, bytes }, resolve) {
   if (values.length === 0) return card("Value", null, empty("This key has no value."));
   const isString = (index) => !types || types[index] === "string";
   const facts = (index) => [types?.[index] ?? (index === 0 && type),
-    size(bytesOf(values[index]).length),
+    index === 0 && length !== undefined
+      ? `${counted(length, "element")} \u00b7 ${size(bytes)} \u00b7 only the first part is shown`
+      : size(bytesOf(values[index]).length),
     expiries?.[index] && `expires ${time(expiries[index])}`].filter(Boolean).join(" \u00b7 ");
   const shown = (value) => h("pre", {}, printable(value, 65536));
   if (values.length === 1) return card("Value", facts(0), shown(values[0]));

@@ -10,7 +10,9 @@ const PREVIEW_CHARACTERS = 120;
 
 const link = (bucket, key) => h("a", { class: "key", href: keyLink(bucket, key) }, keyName(key));
 
-const preview = (value) => h("span", { class: "preview" }, printable(value, PREVIEW_CHARACTERS));
+/** A large collection comes with its length in place of its value. */
+const preview = ({ value, length }) => h("span", { class: "preview" },
+  length === undefined ? printable(value, PREVIEW_CHARACTERS) : counted(length, "element"));
 
 export async function keysPage(root, { bucket, parameters, isIndexed }) {
   const query = parameters.get("q") ?? "";
@@ -24,10 +26,10 @@ export async function keysPage(root, { bucket, parameters, isIndexed }) {
   await Promise.all([
     query && searchValues(values, bucket, query, isIndexed),
     paged(keys, ["Key", "Value"], "No keys.", async (cursor, limit) => {
-      const page =
-        await get("v1/scan", { bucket, prefix, cursor, limit, values: true, encoding: "base64" });
-      const row = ({ key, value, type }) =>
-        [link(bucket, key), [type && h("small", {}, `${type} `), preview(value)]];
+      const page = await get("v1/scan",
+        { bucket, prefix, cursor, limit, values: true, summarize: true, encoding: "base64" });
+      const row = ({ key, type, ...shown }) =>
+        [link(bucket, key), [type && h("small", {}, `${type} `), preview(shown)]];
       return [page.items.map(row), page.cursor];
     }),
   ]);
@@ -38,9 +40,10 @@ export async function conflictsPage(root, { bucket }) {
   show(root, h("h1", {}, `Conflicts in ${bucket}`),
     card("Keys with siblings", "written concurrently; open one to resolve it", keys));
   await paged(keys, ["Key", "Siblings", "Winner"], "No conflicts.", async (cursor, limit) => {
-    const page = await get("v1/conflicts", { bucket, cursor, limit, encoding: "base64" });
+    const page =
+      await get("v1/conflicts", { bucket, cursor, limit, summarize: true, encoding: "base64" });
     const row = ({ key, siblings }) =>
-      [link(bucket, key), String(siblings.length), preview(siblings[0].value)];
+      [link(bucket, key), String(siblings.length), preview(siblings[0])];
     return [page.conflicts.map(row), page.cursor];
   });
 }

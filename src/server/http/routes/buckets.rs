@@ -80,6 +80,8 @@ pub(super) struct ScanOptions {
     limit: Option<u32>,
     /// Return `items` with values instead of `keys`.
     values: Option<bool>,
+    /// Give only the `length` and `bytes` of a large collection; its value is `null`.
+    summarize: Option<bool>,
     level: Option<Level>,
     /// The request's timeout, 1 to 60000.
     timeout_ms: Option<u32>,
@@ -106,6 +108,12 @@ struct Record {
     /// `hash`, `set`, `list`, `zset` or `stream` if the value is the JSON text of one.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     kind: Option<String>,
+    /// The elements of a collection that `summarize` has left out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    length: Option<u64>,
+    /// Its size.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize, IntoParams)]
@@ -167,6 +175,8 @@ pub(super) struct ConflictOptions {
     bucket: Option<String>,
     /// The cursor of the previous page.
     cursor: Option<String>,
+    /// Give only the `length` and `bytes` of a large collection; its value is `null`.
+    summarize: Option<bool>,
     /// Keys per page, up to 1000.
     limit: Option<u32>,
     /// The request's timeout, 1 to 60000.
@@ -193,6 +203,15 @@ struct Conflict {
 #[derive(Serialize, Deserialize, ToSchema)]
 struct Sibling {
     value: String,
+    /// The type of a collection.
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    kind: Option<String>,
+    /// The elements of a collection that `summarize` has left out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    length: Option<u64>,
+    /// Its size.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<u64>,
     /// The id of the write.
     dot: String,
     written_ms: u64,

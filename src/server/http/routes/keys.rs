@@ -41,6 +41,8 @@ pub(super) struct KeyPath {
 pub(super) struct ReadOptions {
     /// Return every concurrent value and the context as JSON. An absent key has no values.
     siblings: Option<bool>,
+    /// With `siblings`: give a large collection as `null`, with its `length` and `bytes`.
+    summarize: Option<bool>,
     level: Option<Level>,
     /// The replicas that must answer, overriding the level.
     r: Option<u8>,
@@ -79,6 +81,29 @@ pub(super) struct ExplainOptions {
     encoding: Option<Encoding>,
 }
 
+#[derive(Debug, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct PartOptions {
+    /// The cursor of the previous part.
+    cursor: Option<String>,
+    /// With `base64`, the key in the path is base64.
+    encoding: Option<Encoding>,
+}
+
+/// Some elements of a collection.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(super) struct Part {
+    /// Their JSON text, always in base64.
+    value: String,
+    /// The type of the collection.
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    kind: Option<String>,
+    /// Where the next part begins, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cursor: Option<String>,
+}
+
 /// A value: any bytes.
 #[derive(ToSchema)]
 #[schema(value_type = String, format = Binary)]
@@ -95,6 +120,12 @@ struct Siblings {
     /// The type of each value, if any besides the winner is not a `string`.
     #[serde(skip_serializing_if = "Option::is_none")]
     types: Option<Vec<String>>,
+    /// The elements of a collection that `summarize` has left out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    length: Option<u64>,
+    /// Its size.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<u64>,
     /// A write with this context replaces all of these values.
     context: String,
     /// When each value expires, in Unix milliseconds, if any does.
@@ -188,6 +219,9 @@ pub(super) async fn get(
     Parameters(options): Parameters<ReadOptions>,
     request: HeaderMap,
 ) -> Result<Response, Problem> {
+    if options.summarize == Some(true) && options.siblings != Some(true) {
+        return Err(Problem::bad_request("summarize needs siblings=true"));
+    }
     let fields = path.fields(&options, options.encoding);
     let (context, mut response) = if options.siblings == Some(true) {
         let siblings = caller.run::<Siblings>("GET", fields).await?.encoded(options.encoding);
@@ -279,6 +313,18 @@ pub(super) async fn explain(
     Parameters(options): Parameters<ExplainOptions>,
 ) -> Result<Json<Explanation>, Problem> {
     caller.run("EXPLAIN", path.fields(&options, options.encoding)).await.map(Json)
+}
+
+/// Read one part of a large collection
+#[utoipa::path(get, path = "/v1/part/{bucket}/{key}", operation_id = "getPart", tag = "keys",
+    security(("token" = ["read"])), params(KeyPath, PartOptions),
+    responses((status = 200, description = "One part", body = Part)))]
+pub(super) async fn part(
+    caller: Caller,
+    path: KeyPath,
+    Parameters(options): Parameters<PartOptions>,
+) -> Result<Json<Part>, Problem> {
+    caller.run("GET_PART", path.fields(&options, options.encoding)).await.map(Json)
 }
 
 /// Runs a write under the conditions in the request's headers.

@@ -30,6 +30,7 @@ use super::{App, guard};
         keys::put,
         keys::delete,
         keys::explain,
+        keys::part,
         buckets::batch,
         buckets::scan,
         buckets::search,
@@ -62,6 +63,8 @@ pub(super) fn router(app: Arc<App>) -> Router {
         .route("/v1/kv/{bucket}/{*key}", key)
         .route("/v1/explain/{bucket}/", get(keys::explain))
         .route("/v1/explain/{bucket}/{*key}", get(keys::explain))
+        .route("/v1/part/{bucket}/", get(keys::part))
+        .route("/v1/part/{bucket}/{*key}", get(keys::part))
         .route("/v1/batch", post(buckets::batch))
         .route("/v1/scan", get(buckets::scan))
         .route("/v1/search", get(buckets::search))

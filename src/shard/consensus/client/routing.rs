@@ -287,6 +287,12 @@ fn build_job<T: Table>(
         // An older leader could not decode the job.
         return Err(needs_level(format!("a value of type {}", kind.name()), kind.feature_level()));
     }
+    if let Op::Conditional(command) = &request.op
+        && matches!(**command, Command::GetPart(_) | Command::SetPart(_))
+        && !layout.has_level_3()
+    {
+        return Err(needs_level(String::from("a collection in parts"), 3));
+    }
     let assigns_ids = layout.has_level_3();
     let policy = request.op.bucket().and_then(|bucket| layout.buckets.policy(bucket));
     let bucket_bytes_max = policy.and_then(|policy| policy.value_bytes_max);
@@ -301,6 +307,9 @@ fn build_job<T: Table>(
     let mut command = command(request.op, place.partition)?;
     if let (Command::Append { bytes_max, .. }, Some(max)) = (&mut command, bucket_bytes_max) {
         *bytes_max = (*bytes_max).min(max.into());
+    }
+    if let (Command::SetPart(upload), Some(max)) = (&mut command, bucket_bytes_max) {
+        upload.bytes_max = upload.bytes_max.min(max.into());
     }
     let is_write = command.is_write();
     let wants_more = is_write && copies.size() > Quorum::majority(&place.replica_set).size();

@@ -7,6 +7,7 @@
 mod deletions;
 mod directory;
 mod pages;
+mod parts;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -16,6 +17,7 @@ pub(super) use deletions::Deletions;
 use directory::Directory;
 pub(super) use directory::{Sweep, Swept};
 pub(super) use pages::read_contents;
+pub(super) use parts::{read_part, write_part};
 pub(super) use transaction::run as run_transaction;
 pub(super) use workspace::Workspace;
 
@@ -59,6 +61,8 @@ pub(super) fn needs_values(command: &Command, previous: bool) -> bool {
         | Command::Get { .. }
         | Command::GetContents { .. }
         | Command::GetSearchable { .. }
+        | Command::GetPart(_)
+        | Command::SetPart(_)
         | Command::GetMany { .. } => true,
     }
 }

@@ -123,10 +123,8 @@ impl<'a> Evaluation<'a> {
                 return Ok(None);
             };
             reply
-        } else if let Command::GetContents { key } | Command::GetSearchable { key } = &*command {
-            let is_for_search = matches!(command, Command::GetSearchable { .. });
-            let store = &mut |id| pages.read(env, id);
-            match commands::read_contents(&mut self.workspace, store, key, is_for_search) {
+        } else if let Some(result) = self.run_on_pages(env, command, pages) {
+            match result {
                 Ok(reply) => reply,
                 Err(Stop::Aborted(fault)) => Reply::Fault(fault),
                 Err(Stop::Cold | Stop::Missing(_) | Stop::Unlisted) => return Ok(None),
@@ -164,6 +162,28 @@ impl<'a> Evaluation<'a> {
         }
         self.results.remember(job, &reply);
         Ok(Some(reply))
+    }
+
+    /// Runs a command that is no transaction, if it may need pages.
+    fn run_on_pages<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        command: &Command,
+        pages: &mut ColdPages,
+    ) -> Option<Result<Reply, Stop>> {
+        let workspace = &mut self.workspace;
+        if let Command::GetContents { key } | Command::GetSearchable { key } = command {
+            let is_for_search = matches!(command, Command::GetSearchable { .. });
+            let store = &mut |id| pages.read(env, id);
+            Some(commands::read_contents(workspace, store, key, is_for_search))
+        } else if let Command::GetPart(download) = command {
+            Some(commands::read_part(workspace, &mut |id| pages.read(env, id), download))
+        } else if let Command::SetPart(upload) = command {
+            workspace.meets_plain_writes = env.cx.view.orders_writes(&upload.key);
+            Some(commands::write_part(workspace, &mut |id| pages.read(env, id), upload))
+        } else {
+            None
+        }
     }
 
     /// Runs a transaction, and again with the keys that it has missed while they can be read here.

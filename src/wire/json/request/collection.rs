@@ -20,16 +20,20 @@ impl Parser<'_> {
         let missing = || bad("Missing key or value".to_string());
         let key = self.key()?.ok_or_else(missing)?;
         let text = self.bytes_of(self.fields.raw(Field::Value).ok_or_else(missing)?)?;
-        let payload = if kind == Kind::Stream {
-            parse_stream(&text, self.value_bytes_max)?
-        } else {
-            parse(kind, &text).filter(|it| !it.is_empty()).ok_or_else(|| {
-                bad(format!("a {} must be a JSON {}, and not empty", kind.name(), form(kind)))
-            })?
-        };
+        let payload = payload(kind, &text, self.value_bytes_max)?;
         let payload = check::value(payload, self.value_bytes_max)?;
         Ok(Command::SetCollection { key, kind, payload, expiry: self.fields.expiry()?, condition })
     }
+}
+
+/// The inline form of a collection that is given as GET shows it.
+pub(super) fn payload(kind: Kind, text: &[u8], bytes_max: usize) -> Result<Bytes, Fault> {
+    if kind == Kind::Stream {
+        return parse_stream(text, bytes_max);
+    }
+    parse(kind, text).filter(|it| !it.is_empty()).ok_or_else(|| {
+        bad(format!("a {} must be a JSON {}, and not empty", kind.name(), form(kind)))
+    })
 }
 
 /// The type that a request names, unless that is a string.

@@ -1,0 +1,35 @@
+//! Moves collections that are larger than one request may be, in bounded memory.
+//!
+//! A part is the JSON text of a collection of the same type, with some of the elements.
+
+mod download;
+mod split;
+mod upload;
+
+pub(crate) use download::{download, show};
+pub(crate) use upload::{Limits, Upload};
+
+/// The place of a part in a backup or an export.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Part {
+    /// From 1 to `count`.
+    pub(crate) number: u64,
+    pub(crate) count: u64,
+}
+
+impl Part {
+    /// A whole collection.
+    pub(crate) const ONLY: Self = Self { number: 1, count: 1 };
+
+    pub(crate) fn new(number: u64, count: u64) -> Option<Self> {
+        (1..=count).contains(&number).then_some(Self { number, count })
+    }
+
+    pub(crate) fn is_first(self) -> bool {
+        self.number == 1
+    }
+
+    pub(crate) fn next(self) -> Option<Self> {
+        Self::new(self.number.checked_add(1)?, self.count)
+    }
+}

@@ -1,0 +1,116 @@
+//! Writes a large collection with `SET_PART`.
+
+use std::collections::BTreeMap;
+
+use super::split::Splitter;
+use crate::api::RequestId;
+use crate::api::collection::Kind;
+use crate::cli::backup::retry;
+use crate::cli::client::Client;
+use crate::cli::failure::Failure;
+use crate::client::{Answer, Call, new_request_id};
+use crate::hash::DEFAULT_BUCKET;
+use crate::limits::COLLECTION_PART_BYTES;
+
+/// The stored form of a collection can be so many times as long as its JSON text.
+const STORED_GROWTH: usize = 4;
+
+/// What a cluster accepts.
+#[derive(Debug)]
+pub(crate) struct Limits {
+    pub(crate) value_bytes_max: usize,
+    /// The same for the buckets that have a limit of their own.
+    pub(crate) buckets: BTreeMap<String, usize>,
+    pub(crate) feature_level: u32,
+}
+
+/// A collection that is being written. Its key does not change before [`Upload::finish`].
+#[derive(Debug)]
+pub(crate) struct Upload {
+    key: Vec<u8>,
+    kind: String,
+    id: RequestId,
+    splitter: Splitter,
+    sent: u64,
+    /// The newest part, which may be the last.
+    held: Option<Vec<u8>>,
+}
+
+impl Limits {
+    pub(crate) fn of(client: &mut Client) -> Result<Self, Failure> {
+        let bytes_max = |it: &Answer| usize::try_from(it.number("value_bytes_max")?).ok();
+        let value_bytes_max = bytes_max(&client.call(&Call::read("INFO"))?).unwrap_or(usize::MAX);
+        let level = client.call(&Call::read("STATUS"))?.number("feature_level");
+        let listed = client.call(&Call::read("BUCKETS")).ok().and_then(|it| it.objects("buckets"));
+        let limit = |bucket: Answer| bucket.text("name").zip(bytes_max(&bucket));
+        Ok(Self {
+            value_bytes_max,
+            buckets: listed.into_iter().flatten().filter_map(limit).collect(),
+            feature_level: level.and_then(|it| it.try_into().ok()).unwrap_or(1),
+        })
+    }
+
+    /// Whether a collection with this JSON text may be too large for SET, and can go in parts.
+    pub(crate) fn needs_parts(&self, bucket: Option<&str>, text: &[u8]) -> bool {
+        let of_bucket = self.buckets.get(bucket.unwrap_or(DEFAULT_BUCKET));
+        let bytes_max = self.value_bytes_max.min(of_bucket.copied().unwrap_or(usize::MAX));
+        self.feature_level >= 3 && text.len() > bytes_max / STORED_GROWTH
+    }
+}
+
+impl Upload {
+    pub(crate) fn new(key: &[u8], kind: &str, limits: &Limits) -> Result<Self, Failure> {
+        let part_bytes = limits.value_bytes_max.min(COLLECTION_PART_BYTES);
+        let splitter = Splitter::new(kind == Kind::Stream.name(), part_bytes);
+        Ok(Self {
+            key: key.into(),
+            kind: kind.into(),
+            id: new_id()?,
+            splitter,
+            sent: 0,
+            held: None,
+        })
+    }
+
+    /// Takes more of the JSON text. `address` adds the bucket and the level to a request.
+    pub(crate) fn write(
+        &mut self,
+        client: &mut Client,
+        text: &[u8],
+        address: &dyn Fn(Call) -> Call,
+    ) -> Result<(), Failure> {
+        for &byte in text {
+            let part = self.splitter.push(byte).map_err(|why| self.invalid(why))?;
+            if let Some(previous) = part.and_then(|part| self.held.replace(part)) {
+                retry::call(client, &address(self.next_call(&previous)?))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the key. `address` adds its expiry too.
+    pub(crate) fn finish(
+        mut self,
+        client: &mut Client,
+        address: &dyn Fn(Call) -> Call,
+    ) -> Result<Answer, Failure> {
+        let last = self.held.take().filter(|_| self.splitter.is_complete());
+        let last = last.ok_or_else(|| self.invalid("its JSON text is incomplete"))?;
+        retry::write(client, &address(self.next_call(&last)?.json("last", "true")))
+    }
+
+    fn next_call(&mut self, part: &[u8]) -> Result<Call, Failure> {
+        self.sent += 1;
+        let call = Call::write("SET_PART").bytes(&[("key", &self.key), ("value", part)]);
+        let call = call.text(Kind::field_for(&self.kind), &self.kind).request_id(new_id()?);
+        Ok(call.text("upload", &self.id.to_string()).number("part", self.sent))
+    }
+
+    fn invalid(&self, why: &str) -> Failure {
+        Failure::Failed(format!("the value is no {}: {why}; nothing was applied", self.kind))
+    }
+}
+
+fn new_id() -> Result<RequestId, Failure> {
+    new_request_id().map_err(|error| Failure::Failed(error.to_string()))
+}

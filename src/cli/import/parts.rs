@@ -1,0 +1,57 @@
+//! Imports the lines of a collection that comes in parts.
+
+use crate::cli::client::Client;
+use crate::cli::data::json_lines::Line;
+use crate::cli::data::parts::{Limits, Part, Upload};
+use crate::cli::failure::Failure;
+use crate::client::Call;
+
+/// A collection of which more parts must follow.
+#[derive(Debug)]
+pub(super) struct Unfinished {
+    upload: Upload,
+    /// The number of its first line.
+    pub(super) first_line: u64,
+    /// The bucket, key and type that the next line must have, and its part.
+    expected: (Option<String>, Vec<u8>, Option<&'static str>, Option<Part>),
+}
+
+impl Unfinished {
+    pub(super) fn is_continued_by(&self, line: &Line) -> bool {
+        let (bucket, key, kind, part) = &self.expected;
+        (bucket, key, kind, part) == (&line.bucket, &line.record.key, &line.kind, &line.part)
+    }
+
+    /// Why it was not stored, if its next part does not come.
+    pub(super) fn why(&self) -> String {
+        let Part { number, count } = self.expected.3.unwrap_or(Part::ONLY);
+        format!("part {number} of {count} is missing or out of order; the key was not changed")
+    }
+}
+
+/// Sends the line with this number, which begins a collection or continues `before`. Returns the
+/// collection unless it is stored now. `address` adds the bucket, the level and the TTL.
+pub(super) fn send(
+    client: &mut Client,
+    before: Option<Unfinished>,
+    (number, line): (u64, &Line),
+    address: &dyn Fn(Call) -> Call,
+) -> Result<Option<Unfinished>, Failure> {
+    let (part, key) = (line.part.unwrap_or(Part::ONLY), &line.record.key);
+    let (mut upload, first_line) = match before {
+        Some(before) => (before.upload, before.first_line),
+        None if part.is_first() => {
+            (Upload::new(key, line.kind.unwrap_or_default(), &Limits::of(client)?)?, number)
+        }
+        None => {
+            let text = format!("part {} does not follow a stored part of its key", part.number);
+            return Err(Failure::Failed(text));
+        }
+    };
+    upload.write(client, &line.record.value, address)?;
+    if part.next().is_none() {
+        return upload.finish(client, address).map(|_| None);
+    }
+    let expected = (line.bucket.clone(), key.clone(), line.kind, part.next());
+    Ok(Some(Unfinished { upload, first_line, expected }))
+}

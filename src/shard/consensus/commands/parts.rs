@@ -1,0 +1,78 @@
+//! Reads and writes one part of a collection.
+
+use super::Workspace;
+use super::workspace::Effects;
+use crate::api::collection::Kind;
+use crate::api::collection::paged::{Head, PageSource, Paged};
+use crate::api::collection::parts::{Part, Position, Reader};
+use crate::api::{Download, Fault, Reply, Upload, Written};
+use crate::causality::encode_context;
+use crate::limits::COLLECTION_PART_BYTES;
+use crate::redis::eval::{Environment, Stop, upload};
+
+/// The bytes of a part that are copied in one step.
+const STEP_BYTES: usize = 4;
+
+/// Runs a `Command::GetPart`.
+pub(in crate::shard::consensus) fn read_part(
+    workspace: &mut Workspace,
+    store: &mut PageSource<'_>,
+    Download { key, cursor, bytes, may_repeat }: &Download,
+) -> Result<Reply, Stop> {
+    let mut read = super::read(workspace, key);
+    read.context.clear();
+    read.siblings.truncate(1);
+    let Some(winner) = read.siblings.first_mut() else { return Ok(Reply::Read(read)) };
+    let lost = || {
+        let text = "the key was replaced, or the list has changed in its middle; start again";
+        Fault::BadCursor { text: String::from(text) }
+    };
+    let (head, from) = (Head::of(winner), Position::decode(cursor));
+    if !cursor.is_empty() && (head.is_none() || from.is_none()) {
+        return Err(lost().into());
+    }
+    if let Some(head) = head {
+        let reader = Reader {
+            paged: Paged::open(Kind::of(winner), winner.payload.clone(), workspace.page_bytes),
+            head,
+            source: &mut |id| workspace.page(store, id),
+            bytes: usize::try_from(*bytes).unwrap_or(usize::MAX).clamp(1, COLLECTION_PART_BYTES),
+            may_repeat: *may_repeat,
+        };
+        let Part { payload, next } = reader.read(from)?.ok_or_else(lost)?;
+        workspace.steps += (payload.len() / STEP_BYTES) as u64;
+        winner.payload = payload;
+        read.context = next.map(|it| it.encode()).unwrap_or_default();
+    }
+    Ok(Reply::Read(read))
+}
+
+/// Runs a `Command::SetPart`.
+pub(in crate::shard::consensus) fn write_part(
+    workspace: &mut Workspace,
+    store: &mut PageSource<'_>,
+    part: &Upload,
+) -> Result<Reply, Stop> {
+    let environment = Environment { value_bytes_max: part.bytes_max, ..workspace.environment() };
+    let existed = workspace.value(&part.key).is_some();
+    let source = &mut |id| workspace.page(store, id);
+    let keys = part.staging.iter().chain([&part.key]);
+    let mut keyspace = workspace.load(environment, keys, false).with_pages(source);
+    let result = upload::run(&mut keyspace, part);
+    let steps = keyspace.steps();
+    let effects = if result.is_ok() { keyspace.into_effects().collect() } else { Effects::new() };
+    workspace.steps += steps;
+    result?;
+    let place = effects.iter().position(|(key, _)| *key == part.key).unwrap_or(0);
+    let events = workspace.commit_with_pages(store, effects)?;
+    let &(partition, dot) = events.get(place).expect("every part writes a key");
+    Ok(Reply::Written(Written {
+        dot,
+        existed,
+        context: encode_context(partition, &[dot].into_iter().collect()).into(),
+        acks_home: 0,
+        acks_fallback: 0,
+        siblings: u32::from(workspace.value(&part.key).is_some()),
+        previous: None,
+    }))
+}

@@ -1,0 +1,41 @@
+//! The newline-JSON replies that show a part of a large collection, or only its size.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+use super::{Writer, is_text};
+use crate::api::Read;
+use crate::api::collection::Kind;
+use crate::api::collection::paged::Head;
+use crate::causality::Entry;
+use crate::wire::check;
+use crate::wire::json::text::put_string;
+use crate::wire::shown::plain;
+
+impl Writer<'_> {
+    pub(super) fn part(&mut self, read: &Read) {
+        let Some((winner, (value, _))) = read.siblings.first().zip(plain(read)) else {
+            return self.not_found();
+        };
+        self.base64 |= !is_text(&value);
+        self.raw(r#"{"ok":true,"value":"#);
+        self.bytes(&value);
+        self.kind(Some(winner));
+        if winner.expiry_ms != 0 {
+            self.number("expires_ms", winner.expiry_ms);
+        }
+        if !read.context.is_empty() {
+            self.raw(r#","cursor":"#);
+            put_string(self.out, &URL_SAFE_NO_PAD.encode(&read.context));
+        }
+        self.close();
+    }
+
+    /// Writes the size of a collection whose members are left out.
+    pub(super) fn summary(&mut self, entry: &Entry) {
+        if let Some(head) = Head::of(entry) {
+            self.number("length", check::length(head.lengths[0]));
+            self.number("bytes", check::length(head.inline_bytes(Kind::of(entry))));
+        }
+    }
+}

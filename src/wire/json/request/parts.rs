@@ -1,0 +1,59 @@
+//! `GET_PART` and `SET_PART`, which read and write a collection of any size.
+
+use bytes::Bytes;
+
+use super::{Parser, collection};
+use crate::api::{Command, Download, Fault, Op, Upload};
+use crate::limits::{BATCH_BYTES_MAX, PAGE_READ_TIMEOUT_MS};
+use crate::wire::call::Call;
+use crate::wire::check;
+use crate::wire::json::fields::{Field, bad};
+use crate::wire::json::reply::Body;
+
+/// The longest name of an upload.
+const UPLOAD_ID_BYTES_MAX: usize = 64;
+
+impl Parser<'_> {
+    pub(super) fn get_part(&self) -> Result<Call, Fault> {
+        let key = self.required_key()?;
+        let cursor = match self.fields.text(Field::Cursor)? {
+            Some(text) => check::from_base64(text.as_bytes()).ok_or_else(check::bad_cursor)?,
+            None => Bytes::new(),
+        };
+        let bytes = check::length(self.value_bytes_max);
+        let may_repeat = self.fields.flag(Field::MayRepeat)?;
+        let download = Download { key, cursor, bytes, may_repeat };
+        self.part_call(Command::GetPart(Box::new(download)), Body::Part)
+    }
+
+    pub(super) fn set_part(&mut self) -> Result<Call, Fault> {
+        let missing = |what: &str| bad(format!("Missing {what}"));
+        let key = self.required_key()?;
+        let kind = collection::kind(self.fields).ok_or_else(|| missing("type or collection"))?;
+        let id = self.fields.text(Field::Upload)?.ok_or_else(|| missing("upload"))?;
+        let number = self.fields.count(Field::Part)?.ok_or_else(|| missing("part"))?;
+        if number == 0 || id.len() > UPLOAD_ID_BYTES_MAX {
+            let most = UPLOAD_ID_BYTES_MAX;
+            return Err(bad(format!("part counts from 1, and upload has at most {most} bytes")));
+        }
+        let text = self.bytes_of(self.fields.raw(Field::Value).ok_or_else(|| missing("value"))?)?;
+        let payload = collection::payload(kind, &text, BATCH_BYTES_MAX)?;
+        let upload = Upload {
+            staging: [number - 1, number].map(|parts| Upload::staging_key(&key, &id, parts)),
+            key,
+            is_first: number == 1,
+            kind,
+            payload: check::value(payload, BATCH_BYTES_MAX)?,
+            finish: self.fields.flag(Field::Last)?.then_some(self.fields.expiry()?),
+            bytes_max: check::length(self.value_bytes_max),
+        };
+        self.session.note_written(&upload.key);
+        self.part_call(Command::SetPart(Box::new(upload)), Body::Set { previous: false })
+    }
+
+    fn part_call(&self, command: Command, body: Body) -> Result<Call, Fault> {
+        let mut request = self.request(Op::Conditional(Box::new(command)))?;
+        request.left_ms = self.fields.timeout_ms()?.unwrap_or(PAGE_READ_TIMEOUT_MS);
+        Ok(Call::one(request, self.answer(body)?))
+    }
+}
