@@ -252,6 +252,8 @@ pub const SYNC_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const SYNC_INTERVAL_MS: u64 = 50;
 /// Segments that are kept in reserve so that deletes and compaction work on a full disk.
 pub const RESERVE_SEGMENTS: u64 = 2;
+/// Disk space that is enough for the largest write, both as a vote and when it is applied.
+pub(crate) const HEADROOM_BYTES_AMPLE: usize = 3 * BATCH_BYTES_MAX;
 /// Interval between scrub rounds, which read every sealed segment, in milliseconds: a week.
 pub const SCRUB_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Write-idle time after which non-urgent compactions run, in milliseconds.

@@ -456,6 +456,10 @@ impl Table for Observed<'_> {
         self.store.is_full()
     }
 
+    fn headroom(&self) -> Option<usize> {
+        self.store.headroom()
+    }
+
     fn is_out_of_memory(&self) -> bool {
         self.store.is_out_of_memory()
     }

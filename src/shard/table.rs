@@ -50,6 +50,12 @@ pub trait Table {
     /// Whether only deletes are allowed because the disk is full except for its reserve.
     fn is_full(&self) -> bool;
 
+    /// The bytes that may still be put without using the space that deletes and compaction need.
+    /// `None` = more than any request writes.
+    fn headroom(&self) -> Option<usize> {
+        None
+    }
+
     /// Whether only deletes are allowed because the memory budget is used up.
     fn is_out_of_memory(&self) -> bool {
         false

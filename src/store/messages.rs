@@ -145,10 +145,12 @@ pub struct NewSegment {
 pub struct Placed {
     /// The newest put among them.
     pub(super) upto: Seq,
-    /// The location of each record, in put order. Empty if a compaction wrote the pieces.
+    /// The location of each record, in put order. Empty if no put became durable.
     pub(super) places: Vec<Location>,
     /// The bytes written, including other shards' records, for the tail cache.
     pub(super) pieces: Vec<Piece>,
+    /// The WAL's headroom after these records; `None` if it is ample.
+    pub(super) headroom: Option<usize>,
 }
 
 /// A compaction's liveness query about records of an old segment.

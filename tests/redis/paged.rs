@@ -6,7 +6,8 @@ use serde_json::json;
 
 use crate::cases::text;
 use crate::commands::agrees;
-use crate::common::{Node, Resp, Value, wait_for};
+use crate::common::disk::SmallDisk;
+use crate::common::{self, Node, Resp, Value, wait_for};
 use crate::reference::Reference;
 use crate::{Command, cluster, command, pipeline};
 
@@ -114,4 +115,32 @@ fn a_collection_beyond_one_reply_is_refused_with_the_ranged_command() {
     assert!(nodes[0].json().call(&json!({"cmd": "GET", "key": "h"})).to_string().contains("HSCAN"));
     assert_eq!(client.say("HSTRLEN h A"), Value::Int(1_000_000));
     assert!(matches!(client.call(&[b"HSET", b"h", b"f", &vec![0; 1_100_000]]), Value::Error(_)));
+}
+
+#[test]
+fn scattered_removals_on_a_full_disk_leave_room_to_delete() {
+    let Some(disk) = SmallDisk::mount(12) else {
+        return common::skip("mounting a small disk needs root");
+    };
+    let mut node = Node::new("n1");
+    node.data = disk.path().join("data");
+    node.options(&["--partitions", "1", "--segment-bytes", "1MiB"]);
+    node.start();
+    node.wait_ready();
+    let mut client = node.resp();
+    // Whether it was refused for lack of space.
+    let mut change = |name: &str, members: &mut dyn Iterator<Item = usize>| {
+        let members: Vec<String> = members.map(|number| format!("{number:0600}")).collect();
+        let reply = client.say(&format!("{name} s {}", members.join(" ")));
+        matches!(reply, Value::Error(error) if error.contains("disk is full"))
+    };
+    let refused = (0..1_000).find(|step| change("SADD", &mut (step * 200..(step + 1) * 200)));
+    let members = 200 * refused.expect("the disk fills up");
+    assert!(members > 4_000, "{members}");
+    // Each of these rewrites a quarter of the pages, and would need more than the whole reserve.
+    for first in 0..3 {
+        change("SREM", &mut (first..members).step_by(10));
+    }
+    wait_for("the deletion", || matches!(client.say("DEL s"), Value::Int(_)).then_some(()));
+    wait_for("space", || (client.say("SADD s member") == Value::Int(1)).then_some(()));
 }

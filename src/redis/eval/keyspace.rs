@@ -290,7 +290,12 @@ impl<'k> Keyspace<'k> {
         let (kind, bytes, expiry_ms) = (stored.kind(), stored.bytes(), stored.expiry_ms);
         let page_bytes = self.environment.page_bytes.filter(|_| kind != Kind::String);
         if bytes > BATCH_BYTES_MAX {
-            return Err(Fault::BatchTooLarge { keys: 1, bytes: bytes as u64 }.into());
+            let reason = format!(
+                "the value has {bytes} bytes, and at most {BATCH_BYTES_MAX} can be copied; work in \
+                 parts, with {}",
+                kind.ranged_command()
+            );
+            return Err(aborted(reason).into());
         }
         // A collection may have about as many members as bytes.
         self.meter.spend(if kind == Kind::String { 0 } else { bytes as u64 / 2 })?;

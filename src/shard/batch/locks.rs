@@ -128,7 +128,8 @@ fn check_part<T: Table>(cx: &Context<'_, T>, work: &HoldWork) -> Result<(), Faul
             if undurable > UNDURABLE_BYTES_MAX {
                 return too_much();
             }
-            if cx.table.is_full() {
+            let bytes = items.iter().map(|(_, item)| item.key.bytes.len() + item.value.len());
+            if cx.table.is_full() || cx.table.headroom().is_some_and(|left| left < bytes.sum()) {
                 return Err(Fault::DiskFull);
             }
             if cx.table.is_out_of_memory() {

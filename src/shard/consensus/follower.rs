@@ -223,7 +223,11 @@ impl Follower {
             clock: is_behind.then(|| env.owned().clock().clone()),
             objects,
         };
-        env.send_durably(*leader, Body::Progress(progress));
+        let body = match reported_headroom(env) {
+            Some(headroom) => Body::ProgressWithHeadroom(progress, headroom),
+            None => Body::Progress(progress),
+        };
+        env.send_durably(*leader, body);
     }
 }
 
@@ -242,5 +246,11 @@ fn fetch_missing<T: Table>(env: &mut Env<'_, '_, T>, key: &Key, known: &[Dot]) -
 }
 
 fn has_room<T: Table>(env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
-    env.cx.table.undurable_bytes() <= REPLICATED_BYTES_MAX && !(entry.adds && env.is_full())
+    let fits = || !env.is_full() && reported_headroom(env).is_none_or(|bytes| entry.fits(bytes));
+    env.cx.table.undurable_bytes() <= REPLICATED_BYTES_MAX && (!entry.adds || fits())
+}
+
+/// The headroom of this disk, if it is short and leaders can be told so.
+fn reported_headroom<T: Table>(env: &Env<'_, '_, T>) -> Option<usize> {
+    env.cx.table.headroom().filter(|_| env.has_level_3())
 }

@@ -307,7 +307,12 @@ impl Replica {
             Body::Append(append) => self.on_append(env, from, append),
             Body::Progress(progress) => {
                 if let Some(leader) = leader {
-                    leader.on_progress(env, from, progress);
+                    leader.on_progress(env, from, progress, None);
+                }
+            }
+            Body::ProgressWithHeadroom(progress, headroom) => {
+                if let Some(leader) = leader {
+                    leader.on_progress(env, from, progress, Some(headroom));
                 }
             }
             Body::Outbid { by } if by > self.highest => {

@@ -107,6 +107,9 @@ pub(super) enum Body {
     /// The leader of this ballot has stepped down in favour of `successor`. Sent from feature
     /// level 3 on.
     HandOff { ballot: Ballot, successor: NodeId },
+    /// A `Progress` of a replica whose disk has only so many bytes of headroom. Sent from feature
+    /// level 3 on.
+    ProgressWithHeadroom(Progress, usize),
 }
 
 /// A request as the leader sees it.
@@ -241,7 +244,7 @@ impl Envelope {
             Body::Prepare { .. } => "log prepare",
             Body::Promise { .. } => "log promise",
             Body::Append(_) => "log append",
-            Body::Progress(_) => "log progress",
+            Body::Progress(_) | Body::ProgressWithHeadroom(..) => "log progress",
             Body::Outbid { .. } => "outbid",
             Body::CatchUp { .. } => "log catch-up",
             Body::HandOff { .. } => "log handoff",
@@ -266,6 +269,14 @@ impl Append {
 }
 
 impl LogEntry {
+    /// A replica writes an entry twice: as its vote, and when it applies it.
+    pub(super) const WRITES: usize = 2;
+
+    /// Whether a replica can store it within so many bytes of headroom.
+    pub(super) fn fits(&self, headroom: usize) -> bool {
+        Self::WRITES * self.bytes() <= headroom
+    }
+
     /// The same decided entry without its writes. It counts them among those of the earlier
     /// entries, so a leader that recovers it, and every replica that accepts it, must have applied
     /// them.

@@ -80,6 +80,8 @@ pub struct Store {
     /// Events that became durable since the clocks were last brought up to date.
     gained: ClockBuffer,
     full: bool,
+    /// The WAL's headroom, without the pending puts; `None` if it is ample.
+    headroom: Option<usize>,
     pub(crate) budget: Budget,
     damaged_reads: u64,
     /// Tokens of corrupt records not yet reported to the shard.
@@ -301,6 +303,7 @@ impl Store {
     }
 
     fn on_placed(&mut self, placed: Placed) -> Option<Seq> {
+        self.headroom = placed.headroom;
         for piece in placed.pieces {
             self.tail.push(piece);
         }
@@ -690,7 +693,11 @@ impl Table for Store {
     }
 
     fn is_full(&self) -> bool {
-        self.full
+        self.full || self.headroom.is_some_and(|bytes| bytes < self.pending_bytes)
+    }
+
+    fn headroom(&self) -> Option<usize> {
+        self.headroom.map(|bytes| bytes.saturating_sub(self.pending_bytes))
     }
 
     fn is_out_of_memory(&self) -> bool {

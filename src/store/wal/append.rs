@@ -476,8 +476,8 @@ impl Wal {
                 continue;
             }
             let shard = ShardId(u16::try_from(writer).expect("shards are counted by 16 bits"));
-            let note =
-                WalNotification::Placed(Placed { upto, places, pieces: group.pieces.clone() });
+            let (pieces, headroom) = (group.pieces.clone(), self.headroom());
+            let note = WalNotification::Placed(Placed { upto, places, pieces, headroom });
             self.events.push(Event::Note { shard, note });
         }
         self.append.seal_due = Some(now.mono.plus_ms(SEAL_AFTER_MS));

@@ -68,6 +68,8 @@ pub(in crate::store) struct Maintenance {
     free: u64,
     /// The free bytes that a compaction may use.
     room: u64,
+    /// The total of appended bytes at which the headroom is used up, once it has been measured.
+    pub(in crate::store) appendable_until: Option<u64>,
     /// Bytes freed by compactions since retained tombstones were last re-examined.
     freed_bytes: u64,
     space_due: Mono,
@@ -280,7 +282,9 @@ impl Wal {
 
     /// Whether free space needs checking, because it may have changed.
     fn needs_space_check(&self) -> bool {
-        self.full || self.status.groups != self.maintenance.groups_at_check
+        self.full
+            || self.status.groups != self.maintenance.groups_at_check
+            || self.headroom().is_some()
     }
 
     /// Records that a compaction freed `bytes`. The values hidden by retained tombstones may be
@@ -515,6 +519,7 @@ impl Wal {
         let room_max = if free > self.maintenance.free { u64::MAX } else { self.maintenance.room };
         self.maintenance.room = free.saturating_sub(kept).min(room_max);
         self.maintenance.free = free;
+        self.measure_headroom(free);
         self.set_full(free < reserve.max(share));
     }
 

@@ -11,6 +11,7 @@ pub(super) mod append;
 pub(super) mod bloom;
 pub(super) mod compaction;
 mod format_gate;
+mod headroom;
 pub(super) mod live_bitmap;
 pub(super) mod maintenance;
 pub(super) mod queue;

@@ -19,7 +19,7 @@ pub(super) use directory::{Sweep, Swept};
 pub(super) use pages::read_contents;
 pub(super) use parts::{read_part, write_part};
 pub(super) use transaction::run as run_transaction;
-pub(super) use workspace::Workspace;
+pub(super) use workspace::{Room, Workspace};
 
 use super::message::payload_bytes;
 use crate::api::{Command, Condition, Fault, Page, Read, Reply, Written};

@@ -157,7 +157,7 @@ proptest! {
 fn on_a_full_disk_a_script_is_refused_only_if_it_stores_something() {
     let script = |source: &str| {
         let mut workspace = holding(Some("mine"), 0);
-        workspace.no_room = Some(Fault::DiskFull);
+        workspace.room.refusal = Some(Fault::DiskFull);
         let transaction = Transaction {
             bucket: key().bucket.into(),
             statements: vec![Statement::new(["EVAL", source, "1", "k"].into_iter())],

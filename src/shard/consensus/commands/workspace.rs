@@ -40,6 +40,15 @@ enum Growth {
     DiskAndMemory,
 }
 
+/// What an entry may store.
+#[derive(Debug, Default)]
+pub(in crate::shard::consensus) struct Room {
+    /// Why new values are refused now, if they are.
+    pub(in crate::shard::consensus) refusal: Option<Fault>,
+    /// The most bytes of values and pages, if a disk is nearly full.
+    pub(in crate::shard::consensus) bytes_max: Option<usize>,
+}
+
 #[derive(Debug)]
 pub(in crate::shard::consensus) struct Workspace {
     pub(super) partition: PartitionId,
@@ -64,8 +73,7 @@ pub(in crate::shard::consensus) struct Workspace {
     /// The work of transactions.
     pub(in crate::shard::consensus) steps: u64,
     adds: bool,
-    /// Why new values are refused now, if they are.
-    pub(in crate::shard::consensus) no_room: Option<Fault>,
+    pub(in crate::shard::consensus) room: Room,
     /// Whether the keys of the current command are ordered with plain writes.
     pub(in crate::shard::consensus) meets_plain_writes: bool,
     pub(in crate::shard::consensus) deletions: Deletions,
@@ -93,7 +101,7 @@ impl Workspace {
             bytes: 0,
             steps: 0,
             adds: false,
-            no_room: None,
+            room: Room::default(),
             meets_plain_writes: false,
             deletions: Deletions::default(),
         }
@@ -179,10 +187,28 @@ impl Workspace {
     }
 
     pub(super) fn check_room(&self, effects: &Effects) -> Result<(), Fault> {
-        let Some(fault) = &self.no_room else { return Ok(()) };
+        if let Some(bytes_max) = self.room.bytes_max {
+            let bytes: usize = effects.iter().map(|(key, it)| self.disk_bytes(key, it)).sum();
+            if bytes > bytes_max.saturating_sub(self.bytes) {
+                return Err(Fault::DiskFull);
+            }
+        }
+        let Some(fault) = &self.room.refusal else { return Ok(()) };
         let lacking = if *fault == Fault::DiskFull { Growth::Disk } else { Growth::DiskAndMemory };
         let fits = effects.iter().all(|(key, effect)| self.growth(key, effect) < lacking);
         if fits { Ok(()) } else { Err(fault.clone()) }
+    }
+
+    /// The bytes that an effect takes from the headroom. Deletes have their own part of the
+    /// reserve, and a removal from an inline collection counts as one.
+    fn disk_bytes(&self, key: &Key, effect: &Effect) -> usize {
+        match effect {
+            Effect::StoreInPages { collection, .. } => collection.written_bytes(),
+            Effect::Store { payload, .. } if self.growth(key, effect) > Growth::None => {
+                payload.len()
+            }
+            Effect::Store { .. } | Effect::Delete => 0,
+        }
     }
 
     /// The room that an effect needs. Removing members from a collection counts as a delete.

@@ -16,7 +16,7 @@ use crate::redis::eval::{Environment, Stop};
 use crate::redis::transaction::add_missing_keys;
 use crate::redis::{Evaluated, Value};
 use crate::shard::Table;
-use crate::shard::consensus::commands::{self, Deletions, Sweep, Workspace};
+use crate::shard::consensus::commands::{self, Deletions, Room, Sweep, Workspace};
 use crate::shard::consensus::env::{Env, Fetch};
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::message::{
@@ -43,17 +43,16 @@ pub(super) struct Evaluation<'a> {
 }
 
 impl<'a> Evaluation<'a> {
-    /// `no_room` says why new values are refused now, if they are.
     pub(super) fn new<T: Table>(
         env: &Env<'_, '_, T>,
         replica: &'a Replica,
         (head, hlc): (Head, Hlc),
         mut snapshot: Snapshot,
-        (no_room, deletions): (Option<Fault>, Deletions),
+        (room, deletions): (Room, Deletions),
     ) -> Self {
         let (time, objects) = ((env.cx.now.unix_ms, hlc), std::mem::take(&mut snapshot.objects));
         let mut workspace = Workspace::new(env.partition, time, head.last, objects);
-        (workspace.no_room, workspace.deletions) = (no_room, deletions);
+        (workspace.room, workspace.deletions) = (room, deletions);
         workspace.layout = env.cx.view.get().and_then(|view| view.layout.clone());
         workspace.page_bytes = env.page_bytes;
         workspace.common_time = env.cx.clocks.write.common_time(hlc, env.now());

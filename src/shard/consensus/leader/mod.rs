@@ -16,6 +16,7 @@ mod handoff;
 mod listing;
 mod majority_read;
 mod replies;
+mod room;
 mod round;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -109,6 +110,8 @@ struct Member {
     accepted: Option<u64>,
     applied: u64,
     is_full: bool,
+    /// The headroom of its disk; `None` if it is ample.
+    headroom: Option<usize>,
     heard: Option<Mono>,
     /// When the current entry or read may be sent to it again.
     resend: Mono,
@@ -172,6 +175,7 @@ impl Leader {
         env: &mut Env<'_, '_, T>,
         from: NodeId,
         progress: Progress,
+        headroom: Option<usize>,
     ) {
         if progress.ballot != self.ballot {
             return;
@@ -180,6 +184,7 @@ impl Leader {
         if progress.serial >= member.answered {
             member.answered = progress.serial;
             (member.status, member.is_full) = (progress.status, progress.is_full);
+            member.headroom = headroom;
         }
         member.accepted = member.accepted.max(progress.accepted);
         member.applied = member.applied.max(progress.applied);
@@ -368,7 +373,7 @@ impl Leader {
                 head: entry.head,
                 phase,
                 entry: None,
-                must_accept: !self.has_quorum(env, |member| !member.is_full),
+                must_accept: self.must_accept(env, &entry),
                 readmitted: self.tickets.values().copied().collect(),
                 is_handed_over: self.is_handed_over,
                 read: None,

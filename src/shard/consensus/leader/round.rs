@@ -162,7 +162,7 @@ impl Leader {
         round: Round,
         (head, hlc): (Head, Hlc),
     ) {
-        let state = (self.no_room(env), std::mem::take(&mut self.deletions));
+        let state = (self.room(env), std::mem::take(&mut self.deletions));
         let mut evaluation = Evaluation::new(env, replica, (head, hlc), round.snapshot, state);
         let (mut pending, mut waiters) = (Vec::new(), round.waiters.into_iter());
         let mut unfinished = None;
@@ -218,16 +218,6 @@ impl Leader {
             Some(entry) => self.propose(env, replica, (Arc::new(entry), Phase::Proposed)),
             None if read.is_none() => self.broadcast_by(env.now()),
             None => {}
-        }
-    }
-
-    fn no_room<T: Table>(&self, env: &Env<'_, '_, T>) -> Option<Fault> {
-        if env.cx.table.is_full() {
-            Some(Fault::DiskFull)
-        } else if env.cx.table.is_out_of_memory() {
-            Some(Fault::OutOfMemory)
-        } else {
-            (!self.has_quorum(env, |member| !member.is_full)).then_some(Fault::DiskFull)
         }
     }
 }

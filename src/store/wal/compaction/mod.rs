@@ -589,7 +589,9 @@ impl Wal {
         for (shard, moves) in output.moves {
             let (upto, shard) = (self.writers.durable[usize::from(shard)], ShardId(shard));
             if let Some(pieces) = output.pieces.clone() {
-                let note = WalNotification::Placed(Placed { upto, places: Vec::new(), pieces });
+                let headroom = self.headroom();
+                let note =
+                    WalNotification::Placed(Placed { upto, places: Vec::new(), pieces, headroom });
                 self.events.push(Event::Note { shard, note });
             }
             for slice in moves.chunks(GROUP_RECORDS) {

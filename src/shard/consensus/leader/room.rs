@@ -1,0 +1,57 @@
+//! What the disks and the memory of the replicas allow the next entry to store.
+//!
+//! A replica without room for an entry does not accept it, unless no quorum can do without it.
+
+use super::Leader;
+use crate::api::Fault;
+use crate::causality::NodeId;
+use crate::shard::Table;
+use crate::shard::consensus::commands::Room;
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::message::LogEntry;
+
+impl Leader {
+    pub(super) fn room<T: Table>(&self, env: &Env<'_, '_, T>) -> Room {
+        let reached = || env.quorums.members().filter(|&node| env.cx.view.reaches(node));
+        let is_quorum_full =
+            !self.has_quorum_with(env, |_| true) && reached().any(|node| self.member(node).is_full);
+        let refusal = if env.cx.table.is_full() {
+            Some(Fault::DiskFull)
+        } else if env.cx.table.is_out_of_memory() {
+            Some(Fault::OutOfMemory)
+        } else {
+            is_quorum_full.then_some(Fault::DiskFull)
+        };
+        let headrooms = reached().filter_map(|node| self.headroom(env, node));
+        let headroom = if is_quorum_full {
+            headrooms.min()
+        } else if self.has_quorum_with(env, |_| false) {
+            None
+        } else {
+            headrooms.filter(|&bytes| self.has_quorum_with(env, |left| left >= bytes)).max()
+        };
+        Room { refusal, bytes_max: headroom.map(|bytes| bytes / LogEntry::WRITES) }
+    }
+
+    /// Whether replicas without room must accept an entry too.
+    pub(super) fn must_accept<T: Table>(&self, env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
+        !self.has_quorum_with(env, |headroom| entry.fits(headroom))
+    }
+
+    /// Whether a quorum is reachable, is not full, and has headroom that is ample or `suffices`.
+    fn has_quorum_with<T: Table>(
+        &self,
+        env: &Env<'_, '_, T>,
+        suffices: impl Fn(usize) -> bool,
+    ) -> bool {
+        env.quorums.is_quorum(self.ballot, |node| {
+            env.cx.view.reaches(node)
+                && !self.member(node).is_full
+                && self.headroom(env, node).is_none_or(&suffices)
+        })
+    }
+
+    fn headroom<T: Table>(&self, env: &Env<'_, '_, T>, node: NodeId) -> Option<usize> {
+        if node == env.me { env.cx.table.headroom() } else { self.member(node).headroom }
+    }
+}
