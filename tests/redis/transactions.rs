@@ -68,9 +68,7 @@ fn a_transaction_past_a_limit_applies_nothing() {
     let mut client = nodes[0].resp();
     let half = "x".repeat(60_000);
     assert_eq!(replies(&mut client, &format!("APPEND {{t}}s {half}")), "60000");
-    let Value::Error(error) = client.say(&format!("APPEND {{t}}s {half}")) else {
-        panic!("stored")
-    };
+    let Value::Error(error) = client.say("SETBIT {t}s 960000 1") else { panic!("stored") };
     assert!(
         error.contains("the limit is 100000") && error.ends_with("nothing was applied"),
         "{error}"
