@@ -103,7 +103,8 @@ impl Modify for Common {
             ("5XX", "The node could not serve it now; `outcome` says whether it may have applied"),
         ];
         for path in document.paths.paths.values_mut() {
-            let operations = [&mut path.get, &mut path.put, &mut path.post, &mut path.delete];
+            let operations =
+                [&mut path.get, &mut path.put, &mut path.post, &mut path.patch, &mut path.delete];
             for operation in operations.into_iter().flatten() {
                 for (status, description) in errors {
                     let body = Content::new(Some(Ref::from_schema_name("Problem")));
