@@ -119,6 +119,7 @@ pub const NAMES: &[&str] = &[
     "a watched key had changed",
     "a script waited for the next round to read its keys",
     "a blocked client was served",
+    "a blocking command waited for its turn",
     "a collection was written in pages",
     "a request waited for a page while others ran",
     "a range of pages was left to the collector",

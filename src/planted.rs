@@ -262,6 +262,8 @@ bugs! {
     LogSlotLeftPending = "log-slot-left-pending",
     /// A plain write is timestamped by its leader's own wall clock, however slow. K1.
     SetTrustsOwnClock = "set-trusts-own-clock",
+    /// A write does not wake the clients that are blocked on its key. M6.
+    WriteWakesNobody = "write-wakes-nobody",
 }
 
 /// A bug of either list.

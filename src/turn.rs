@@ -121,6 +121,11 @@ impl Worker {
         self.shard.logged_batches()
     }
 
+    /// The blocked clients that wait for a wake-up.
+    pub(crate) fn sleeping_clients(&self) -> usize {
+        self.shard.sleeping_clients()
+    }
+
     /// The hints that this shard stores for each other node.
     pub fn hints(&self) -> impl Iterator<Item = (NodeId, HintsHeld)> + '_ {
         self.shard.hints()

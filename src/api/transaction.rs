@@ -57,9 +57,21 @@ pub(crate) struct Listing {
 pub(crate) struct Wait {
     /// 0 = without end.
     pub(crate) timeout_ms: u64,
-    /// Set by the first attempt: the node's monotonic time in microseconds, and a timestamp that
-    /// orders the clients of all nodes.
-    pub(crate) began: Option<(u64, Hlc)>,
+    /// Set by the first attempt: the node's monotonic time in microseconds, and the client's place.
+    pub(crate) began: Option<(u64, Arrival)>,
+}
+
+/// When a client began to wait. It orders the clients of all nodes, and is unique on its own node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Arrival {
+    pub(crate) time: Hlc,
+    /// Tells apart clients with the same timestamp, since each shard has its own clock.
+    pub(crate) serial: u64,
+}
+
+impl Arrival {
+    pub(crate) const FIRST: Self = Self { time: Hlc(0), serial: 0 };
+    pub(crate) const LAST: Self = Self { time: Hlc(u64::MAX), serial: u64::MAX };
 }
 
 /// One command of a transaction.

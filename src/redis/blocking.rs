@@ -35,6 +35,9 @@ pub(crate) struct Part {
     pub(crate) tokens: Vec<Token>,
     /// Whether it takes nothing from other waiting clients, so that every write wakes it.
     pub(crate) is_reader: bool,
+    /// Whether it keeps its turn among woken clients. XREAD competes with nobody. A client with
+    /// several parts may have been served by another partition, so nobody should wait for it.
+    pub(crate) is_ordered: bool,
 }
 
 /// The wait that a command asks for. One with a bad timeout has none; its handler reports that.
@@ -58,7 +61,8 @@ pub(crate) fn parts(transaction: &Transaction, partitions: u16) -> Result<Vec<Pa
     if !is_pop || !transaction.spans(partitions) {
         let awaited = if command.blocks == Some(Blocks::Move) { 1 } else { keys.len() };
         let tokens = keys.iter().take(awaited).map(|key| key.token).collect();
-        return Ok(vec![Part { transaction: transaction.clone(), tokens, is_reader }]);
+        let is_ordered = command.name != "xread";
+        return Ok(vec![Part { transaction: transaction.clone(), tokens, is_reader, is_ordered }]);
     }
     let before = [arguments.at(0), arguments.at(1), b"1"];
     let before = &before[..if command.blocks == Some(Blocks::Pop) { 1 } else { 3 }];
@@ -84,6 +88,7 @@ pub(crate) fn parts(transaction: &Transaction, partitions: u16) -> Result<Vec<Pa
             transaction: Transaction { statements, keys: vec![key], ..empty.clone() },
             tokens,
             is_reader,
+            is_ordered: false,
         }
     };
     Ok(keys.into_iter().map(part).collect())

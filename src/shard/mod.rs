@@ -392,6 +392,11 @@ impl Shard {
         self.features.batch_logs.len()
     }
 
+    /// The number of blocked clients that wait for a wake-up, with no command under way.
+    pub(crate) fn sleeping_clients(&self) -> usize {
+        redis::sleeping_clients(&self.shared.operations)
+    }
+
     /// The number of unfinished operations and jobs, and the number of parked inputs.
     pub fn waiting(&self) -> (usize, usize) {
         let jobs = self.features.pages.len() + self.features.locks.len();

@@ -50,6 +50,51 @@ fn a_write_through_any_node_ends_the_wait() {
 }
 
 #[test]
+fn clients_that_are_woken_together_are_served_longest_waiter_first() {
+    for nodes in [cluster(3, 2), Node::cluster(3, &["--mode", "primary-secondary"])] {
+        let mut writer = nodes[0].resp();
+        assert_eq!(replies(&mut writer, "LPOP q | XGROUP CREATE s g $ MKSTREAM"), "nil | OK");
+        let adds: Vec<String> = (1..=6).map(|job| format!("XADD s {job} f v")).collect();
+        let adds = format!("MULTI | {} | EXEC", adds.join(" | "));
+        for (wait, write, reply) in [
+            ("BLPOP q 0", "RPUSH q 1 2 3 4 5 6", "[q #]"),
+            ("XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS s >", &adds, "[[s [[#-0 [f v]]]]]"),
+        ] {
+            let expected = [1, 2, 3, 4, 5, 6].map(|job| reply.replace('#', &job.to_string()));
+            let waiters = [2, 1, 0, 1, 2, 0].map(|index| block(&nodes[index], wait));
+            let began = now();
+            replies(&mut writer, write);
+            let mut served = waiters.map(|mut waiter| text(&waiter.reply()));
+            // A client loses its turn after 100 ms, which a busy machine can take.
+            if now() - began >= Duration::from_millis(100) {
+                served.sort();
+            }
+            assert_eq!(served, expected);
+        }
+    }
+}
+
+#[test]
+fn clients_that_block_in_the_same_millisecond_are_all_woken() {
+    let nodes = Node::cluster(3, &["--mode", "primary-secondary", "--shards", "4"]);
+    let mut writer = nodes[0].resp();
+    assert_eq!(replies(&mut writer, "LPOP q"), "nil");
+    let mut waiters: Vec<Resp> = (0..32).map(|_| nodes[0].resp()).collect();
+    for waiter in &mut waiters {
+        assert_eq!(replies(waiter, "PING"), "PONG");
+    }
+    for waiter in &mut waiters {
+        // The timeout comes before the renewal, which would hide a lost wake-up.
+        waiter.send(b"BLPOP q 2.9\r\n");
+    }
+    let_pass(Duration::from_millis(300));
+    replies(&mut writer, &format!("RPUSH q{}", " x".repeat(waiters.len())));
+    for mut waiter in waiters {
+        assert_eq!(text(&waiter.reply()), "[q x]");
+    }
+}
+
+#[test]
 fn nothing_is_popped_for_a_client_that_has_gone() {
     let nodes = cluster(3, 1);
     let mut writer = nodes[0].resp();

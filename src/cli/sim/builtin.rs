@@ -20,6 +20,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "batch_across_replica_sets",
     "batch_through_a_crash",
     "bit_rot_in_a_sealed_segment",
+    "blocked_consumers",
     "bridge_partition",
     "clock_ten_minutes_ahead",
     "clock_two_hours_ahead",

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::commands::Sweep;
+use crate::api::transaction::Arrival;
 use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
 use crate::causality::{Dot, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::message::{CallId, ReplicaItem, Route};
-use crate::time::Hlc;
 
 /// A Paxos ballot. Ballots are ordered field by field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -151,12 +151,14 @@ pub(in crate::shard) struct Registration {
     /// Where the coordinator expects the wake-up.
     pub(in crate::shard) call: CallId,
     /// When the client began to wait.
-    pub(in crate::shard) since: Hlc,
+    pub(in crate::shard) since: Arrival,
     /// How long the registration is of use, in milliseconds.
     pub(in crate::shard) lease_ms: u32,
     pub(in crate::shard) tokens: Vec<Token>,
     /// Whether it reads a stream, and so is woken by every write.
     pub(in crate::shard) is_reader: bool,
+    /// Whether it is served in the order of `since` when several clients are woken.
+    pub(in crate::shard) is_ordered: bool,
 }
 
 /// What became of one attempt at a request.

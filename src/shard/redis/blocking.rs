@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use super::RedisOperation;
-use crate::api::transaction::{Statement, Transaction, Wait};
+use crate::api::transaction::{Arrival, Statement, Transaction, Wait};
 use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::limits::{BLOCKED_RENEWAL_MS, WRITE_TIMEOUT_MS};
 use crate::marks::sometimes;
@@ -22,7 +22,7 @@ use crate::shard::coordinator::rest_ms;
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::{OperationId, Operations};
 use crate::shard::{Context, Origin, Seq, Table, Ticket};
-use crate::time::{Hlc, Mono};
+use crate::time::Mono;
 
 /// The request index of the attempts, which are made one at a time.
 const ATTEMPT: usize = 0;
@@ -43,7 +43,7 @@ pub(in crate::shard) struct BlockingOp {
     parts: Vec<Part>,
     is_split: bool,
     timeout_ms: u64,
-    began: (Mono, Hlc),
+    began: (Mono, Arrival),
     /// Whether an earlier attempt has found nothing.
     has_waited: bool,
     is_woken: bool,
@@ -68,9 +68,12 @@ impl BlockingOp {
         let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
         let mut parts = blocking::parts(&transaction, partitions)?;
         parts.reverse();
-        let began =
-            wait.began.map_or_else(|| (cx.now.mono, cx.timestamp()), |(us, hlc)| (Mono(us), hlc));
         let id = cx.operations.open();
+        let serial = cx.operations.call(id, WAKE_UP).0;
+        let began = match wait.began {
+            Some((us, arrival)) => (Mono(us), arrival),
+            None => (cx.now.mono, Arrival { time: cx.timestamp(), serial }),
+        };
         let operation = Box::new(Self {
             id,
             origin,
@@ -136,7 +139,7 @@ impl BlockingOp {
 
     fn try_next_part<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         let now = cx.now.mono;
-        let Some(Part { transaction, tokens, is_reader }) = self.parts.pop() else {
+        let Some(Part { transaction, tokens, is_reader, is_ordered }) = self.parts.pop() else {
             let pause_ms = if self.is_woken { 0 } else { BLOCKED_RENEWAL_MS.into() };
             return self.pause(cx, pause_ms);
         };
@@ -149,6 +152,7 @@ impl BlockingOp {
             lease_ms: left_ms.min(rest_ms(now, self.timeout())),
             tokens,
             is_reader,
+            is_ordered,
         };
         let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
         let request =
@@ -185,6 +189,15 @@ impl BlockingOp {
             if self.timeout_ms == 0 { u64::MAX } else { self.timeout_ms.saturating_mul(1_000) };
         Mono(self.began.0.0.saturating_add(timeout_us))
     }
+}
+
+/// Counts the clients that have found nothing, and have not been woken since.
+pub(in crate::shard) fn sleeping_clients(operations: &Operations) -> usize {
+    let sleeps = |operation: &&Operation| {
+        let Operation::Redis(RedisOperation::Blocking(it)) = operation else { return false };
+        it.waits_until.is_some()
+    };
+    operations.iter().filter(sleeps).count()
 }
 
 /// Ends the waits of the requests with these tickets, as a wake-up would.

@@ -6,6 +6,7 @@
 
 mod oracle;
 mod queue;
+mod wake_ups;
 mod workload;
 
 use std::ops::Range;
@@ -173,6 +174,7 @@ pub(in crate::sim) fn check_final_state(world: &mut World) {
         let text = format!("{read:?} got no result: {}", world.hosts.states());
         world.truth.violate("V1 a healed cluster serves reads", text);
     }
+    wake_ups::check(world);
     for (invariant, text) in world.clients.transactions.facts.violations() {
         world.truth.history.violate(invariant, &Key::plain(""), text);
     }

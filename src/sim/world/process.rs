@@ -179,6 +179,12 @@ impl Process {
         lanes.map(|lane| lane.worker.logged_batches()).sum()
     }
 
+    /// The blocked clients that wait for a wake-up.
+    pub(in crate::sim) fn sleeping_clients(&self) -> usize {
+        let lanes = self.running.iter().flat_map(|running| &running.lanes);
+        lanes.map(|lane| lane.worker.sleeping_clients()).sum()
+    }
+
     /// Starts a process, which begins by recovering its log.
     pub(in crate::sim) fn start(setup: Setup, now: Now, out: &mut Vec<Effect>) -> Self {
         let log = LogDriver::new(setup.log.clone());

@@ -3,24 +3,35 @@
 //! A write wakes every reader of a stream, and as many of the others as there are elements, those
 //! that have waited longest first. A woken client sends its command again. It may have gone, so if
 //! no write follows soon, more are woken.
+//!
+//! The commands arrive in any order, so woken clients keep a place in line. A command is held back
+//! while a client that has waited longer for one of its keys is in line, and then runs behind it.
+//! A woken client loses its place unless its command arrives within [`TURN_MS`], so nobody waits
+//! long for one that has gone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::api::transaction::Arrival;
 use crate::causality::NodeId;
 use crate::hash::Token;
 use crate::limits::{BLOCKED_KEYS_MAX, BLOCKED_RENEWAL_MS};
+use crate::planted::{ExtraBug, planted};
 use crate::shard::consensus::message::Registration;
 use crate::shard::message::CallId;
-use crate::time::{Hlc, Mono};
+use crate::time::Mono;
 
 /// How long woken clients have to take what they were woken for, in milliseconds.
 const RESPONSE_MS: u64 = 25;
 /// Each time that they do not, so many times as many are woken.
 const ESCALATION: usize = 4;
+/// How long a woken client keeps its place in line, in milliseconds.
+const TURN_MS: u64 = 100;
 
 /// Registrations are ordered by key, with readers first, and then by age. The next attempt of a
 /// command replaces its registration.
-type Place = (Token, Role, Hlc, NodeId);
+type Place = (Token, Role, Arrival, NodeId);
+/// A place in the line of a key.
+type Turn = (Token, Arrival, NodeId);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
@@ -28,10 +39,26 @@ enum Role {
     Taker,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Sleeper {
+    /// Where to wake it.
+    call: CallId,
+    /// The end of its lease.
+    until: Mono,
+    is_ordered: bool,
+}
+
+/// The clients that were woken or are held back, each with the time when it loses its place.
+#[derive(Debug, Default)]
+struct Line {
+    ends: BTreeMap<Turn, Mono>,
+    by_end: BTreeSet<(Mono, Turn)>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct BlockedClients {
-    /// Where to wake each, and until when.
-    registrations: BTreeMap<Place, (CallId, Mono)>,
+    registrations: BTreeMap<Place, Sleeper>,
+    line: Line,
     /// Keys whose elements have not been taken: when to wake more clients, and how many.
     offers: BTreeMap<Token, (Mono, usize)>,
     next_sweep: Mono,
@@ -46,25 +73,86 @@ impl BlockedClients {
 
     /// Registers a client of `node` that has just found nothing.
     pub(super) fn register(&mut self, node: NodeId, registration: &Registration, now: Mono) {
-        let role = if registration.is_reader { Role::Reader } else { Role::Taker };
-        let until = now.plus_ms(registration.lease_ms.into());
+        let Registration { call, since, is_ordered, .. } = *registration;
+        let sleeper =
+            Sleeper { call, until: now.plus_ms(registration.lease_ms.into()), is_ordered };
         for &token in &registration.tokens {
             if self.registrations.len() < BLOCKED_KEYS_MAX {
-                self.registrations
-                    .insert((token, role, registration.since, node), (registration.call, until));
+                self.registrations.insert((token, Role::of(registration), since, node), sleeper);
             }
+        }
+    }
+
+    /// The command of a client of `node` has arrived. If the client is in line, it stays there
+    /// until the command runs or its `deadline` passes, however long the log takes.
+    pub(super) fn on_arrival(&mut self, node: NodeId, registration: &Registration, deadline: Mono) {
+        for &token in &registration.tokens {
+            let turn = (token, registration.since, node);
+            if self.line.ends.contains_key(&turn) {
+                self.line.set(turn, Some(deadline));
+            }
+        }
+    }
+
+    /// Returns whether that command may run now. If not, the client stays in line until a later
+    /// call says so. Either way its earlier registrations end.
+    pub(super) fn takes_turn(
+        &mut self,
+        node: NodeId,
+        registration: &Registration,
+        deadline: Mono,
+    ) -> bool {
+        let Registration { since, tokens, is_ordered, .. } = registration;
+        let is_behind = |&token: &Token| {
+            let ahead = (token, Arrival::FIRST, NodeId([0; 16]))..(token, *since, node);
+            self.line.ends.range(ahead).next().is_some()
+        };
+        let must_wait = *is_ordered && tokens.iter().any(is_behind);
+        for &token in tokens {
+            self.registrations.remove(&(token, Role::of(registration), *since, node));
+        }
+        self.set_turn(node, registration, must_wait.then_some(deadline));
+        !must_wait
+    }
+
+    /// Keeps a client in line until `end`, or takes it out.
+    pub(super) fn set_turn(
+        &mut self,
+        node: NodeId,
+        registration: &Registration,
+        end: Option<Mono>,
+    ) {
+        if registration.is_ordered {
+            for &token in &registration.tokens {
+                self.line.set((token, registration.since, node), end);
+            }
+        }
+    }
+
+    /// Wakes a client of `node` that is not registered.
+    pub(super) fn wake_now(&mut self, node: NodeId, registration: &Registration) {
+        self.woken.push((node, registration.call));
+    }
+
+    /// Takes the clients whose time is up out of the line.
+    pub(super) fn end_turns(&mut self, now: Mono) {
+        while let Some(&(_, turn)) = self.line.by_end.first().filter(|(end, _)| *end <= now) {
+            self.line.set(turn, None);
         }
     }
 
     /// A key was written, and now has so many elements that clients can take.
     pub(super) fn on_write(&mut self, token: Token, elements: usize, now: Mono) {
+        if planted(ExtraBug::WriteWakesNobody) {
+            return;
+        }
         self.wake(token, Role::Reader, usize::MAX, now);
         self.offer(token, elements, now);
     }
 
     pub(super) fn wake_all(&mut self) {
         let registrations = std::mem::take(&mut self.registrations).into_iter();
-        self.woken.extend(registrations.map(|((.., node), (call, _))| (node, call)));
+        self.woken.extend(registrations.map(|((.., node), sleeper)| (node, sleeper.call)));
     }
 
     /// Does what is due, and returns the clients to wake.
@@ -75,14 +163,15 @@ impl BlockedClients {
         }
         if now >= self.next_sweep {
             self.next_sweep = now.plus_ms(BLOCKED_RENEWAL_MS.into());
-            self.registrations.retain(|_, (_, until)| *until > now);
+            self.registrations.retain(|_, sleeper| sleeper.until > now);
         }
         std::mem::take(&mut self.woken)
     }
 
     pub(super) fn deadline(&self) -> Option<Mono> {
         let sweep = (!self.is_empty()).then_some(self.next_sweep);
-        self.offers.values().map(|(at, _)| *at).chain(sweep).min()
+        let turn_end = self.line.by_end.first().map(|(end, _)| *end);
+        self.offers.values().map(|(at, _)| *at).chain(sweep).chain(turn_end).min()
     }
 
     fn offer(&mut self, token: Token, count: usize, now: Mono) {
@@ -95,33 +184,65 @@ impl BlockedClients {
 
     /// Wakes up to `count` clients, and returns how many it found.
     fn wake(&mut self, token: Token, role: Role, count: usize, now: Mono) -> usize {
-        let places = (token, role, Hlc(0), NodeId([0; 16]))
-            ..=(token, role, Hlc(u64::MAX), NodeId([u8::MAX; 16]));
+        let places = (token, role, Arrival::FIRST, NodeId([0; 16]))
+            ..=(token, role, Arrival::LAST, NodeId([u8::MAX; 16]));
         let before = self.woken.len();
         let live = self
             .registrations
             .extract_if(places, |_, _| true)
-            .filter(|(_, (_, until))| *until > now);
-        self.woken.extend(live.take(count).map(|((.., node), (call, _))| (node, call)));
+            .filter(|(_, sleeper)| sleeper.until > now);
+        for ((.., since, node), sleeper) in live.take(count) {
+            self.woken.push((node, sleeper.call));
+            if sleeper.is_ordered {
+                self.line.set((token, since, node), Some(now.plus_ms(TURN_MS)));
+            }
+        }
         self.woken.len() - before
+    }
+}
+
+impl Line {
+    /// Keeps a place until `end`, or gives it up.
+    fn set(&mut self, turn: Turn, end: Option<Mono>) {
+        if let Some(before) = self.ends.remove(&turn) {
+            self.by_end.remove(&(before, turn));
+        }
+        if let Some(end) = end {
+            self.ends.insert(turn, end);
+            self.by_end.insert((end, turn));
+        }
+    }
+}
+
+impl Role {
+    fn of(registration: &Registration) -> Self {
+        if registration.is_reader { Self::Reader } else { Self::Taker }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::time::Hlc;
 
     const KEY: Token = Token(7);
+    const NODE: NodeId = NodeId([1; 16]);
+    const DEADLINE: Mono = Mono(5_000_000);
 
     /// Clients that began to wait at these times, each of which is its call id too.
     fn waiting(times: impl IntoIterator<Item = u64>, is_reader: bool) -> BlockedClients {
         let mut clients = BlockedClients::default();
         for time in times {
-            let (call, since, tokens) = (CallId(time), Hlc(time), vec![KEY]);
-            let registration = Registration { call, since, lease_ms: 1_000, tokens, is_reader };
-            clients.register(NodeId([1; 16]), &registration, Mono(0));
+            clients.register(NODE, &Registration { is_reader, ..client(time) }, Mono(0));
         }
         clients
+    }
+
+    fn client(time: u64) -> Registration {
+        // Neighbours share a timestamp, as clients of different shards can.
+        let since = Arrival { time: Hlc(time / 2), serial: time };
+        let (call, tokens) = (CallId(time), vec![KEY]);
+        Registration { call, since, lease_ms: 1_000, tokens, is_reader: false, is_ordered: true }
     }
 
     fn woken(clients: &mut BlockedClients, ms: u64) -> Vec<u64> {
@@ -144,7 +265,60 @@ mod tests {
         clients.on_write(KEY, 1, Mono(0));
         let counts = [0, 1, 2, 3, 4].map(|step| woken(&mut clients, step * RESPONSE_MS).len());
         assert_eq!(counts, [1, 4, 16, 9, 0]);
+        clients.end_turns(Mono(0).plus_ms(3 * RESPONSE_MS + TURN_MS));
         assert_eq!(clients.deadline(), None);
+    }
+
+    #[test]
+    fn a_command_waits_for_older_woken_clients_but_not_for_long() {
+        let mut clients = waiting([10, 20, 30], false);
+        clients.on_write(KEY, 3, Mono(0));
+        let may_run = |clients: &mut BlockedClients, times: [u64; 3]| {
+            times.map(|time| clients.takes_turn(NODE, &client(time), DEADLINE))
+        };
+        assert_eq!(may_run(&mut clients, [40, 30, 10]), [false, false, true]);
+        assert!(clients.takes_turn(
+            NODE,
+            &Registration { is_ordered: false, ..client(50) },
+            DEADLINE
+        ));
+        assert!(clients.takes_turn(
+            NODE,
+            &Registration { tokens: vec![Token(8)], ..client(60) },
+            DEADLINE
+        ));
+        clients.end_turns(Mono(0).plus_ms(TURN_MS));
+        assert_eq!(may_run(&mut clients, [40, 30, 40]), [false, true, true], "20 has gone");
+    }
+
+    #[test]
+    fn a_command_that_waits_for_a_slow_log_keeps_its_place() {
+        let mut clients = waiting([10, 20], false);
+        clients.on_write(KEY, 2, Mono(0));
+        clients.on_arrival(NODE, &client(10), DEADLINE);
+        clients.end_turns(Mono(0).plus_ms(10 * TURN_MS));
+        assert!(!clients.takes_turn(NODE, &client(20), DEADLINE));
+        clients.end_turns(DEADLINE);
+        assert!(clients.takes_turn(NODE, &client(20), DEADLINE));
+    }
+
+    #[test]
+    fn a_command_that_waits_for_pages_keeps_its_place() {
+        let mut clients = BlockedClients::default();
+        clients.set_turn(NODE, &client(10), Some(DEADLINE));
+        assert!(!clients.takes_turn(NODE, &client(20), DEADLINE));
+        assert!(clients.takes_turn(NODE, &client(10), DEADLINE));
+        assert!(clients.takes_turn(NODE, &client(20), DEADLINE));
+        assert_eq!(clients.deadline(), None);
+    }
+
+    #[test]
+    fn a_client_that_was_served_waits_for_none_of_its_other_keys() {
+        let mut clients = BlockedClients::default();
+        let both = Registration { tokens: vec![KEY, Token(8)], ..client(1) };
+        clients.register(NODE, &both, Mono(0));
+        clients.on_write(KEY, 1, Mono(0));
+        assert!(clients.takes_turn(NODE, &both, DEADLINE) && clients.is_empty());
     }
 
     #[test]

@@ -21,6 +21,7 @@ impl Leader {
         if waiter.pages.bytes == 0 {
             waiter.pages.share(&self.kept_pages);
         }
+        self.set_turn(&waiter, Some(waiter.caller.deadline));
         self.cold.push(waiter);
     }
 
@@ -37,6 +38,7 @@ impl Leader {
             self.kept_pages.keep(&waiter.pages);
             bytes += waiter.pages.bytes;
             if let Some(fault) = refusal(env, &waiter) {
+                self.set_turn(&waiter, None);
                 waiter.caller.answer(env, Done::Refused(fault));
             } else if waiter.pages.is_waiting() {
                 self.cold.push(waiter);
@@ -51,15 +53,16 @@ impl Leader {
     pub(super) fn on_pages_written(&mut self, written: &Pages) {
         if !written.is_empty() {
             self.kept_pages.on_written(written);
-            let waiters = self.cold.iter_mut().chain(&mut self.queue);
+            let waiters = self.cold.iter_mut().chain(&mut self.held).chain(&mut self.queue);
             waiters.for_each(|waiter| waiter.pages.on_written(written));
         }
     }
 
-    /// Drops those pages, because a new ballot may continue from another entry.
+    /// Drops those pages, because a new ballot may continue from another entry. Every request that
+    /// was set aside returns to the queue.
     pub(super) fn forget_pages(&mut self) {
-        let cold = std::mem::take(&mut self.cold);
-        self.requeue(cold);
+        let aside = self.cold.drain(..).chain(self.held.drain(..)).collect();
+        self.requeue(aside);
         self.kept_pages = ColdPages::default();
         self.queue.iter_mut().for_each(|waiter| waiter.pages = ColdPages::default());
     }

@@ -7,7 +7,7 @@ use super::blocked::BlockedClients;
 use super::majority_read::Snapshot;
 use crate::api::transaction::Wait;
 use crate::api::{Command, Fault, Reply, Transaction};
-use crate::causality::{Object, merge};
+use crate::causality::{NodeId, Object, merge};
 use crate::hash::Key;
 use crate::limits::{LOG_SLOT_BYTES, TURN_STEPS};
 use crate::marks::sometimes;
@@ -19,9 +19,7 @@ use crate::shard::Table;
 use crate::shard::consensus::commands::{self, Deletions, Room, Sweep, Workspace};
 use crate::shard::consensus::env::{Env, Fetch};
 use crate::shard::consensus::log::Replica;
-use crate::shard::consensus::message::{
-    EntryId, Head, LogEntry, Registration, Task, payload_bytes,
-};
+use crate::shard::consensus::message::{EntryId, Head, LogEntry, Task, payload_bytes};
 use crate::shard::consensus::pages::{ColdPages, Pages};
 use crate::shard::consensus::results::{RoundResults, has_written};
 use crate::time::Hlc;
@@ -99,6 +97,7 @@ impl<'a> Evaluation<'a> {
         if let Some(reply) = self.results.replay(job)
             && !planted(Bug::LogResultForgotten)
         {
+            wake_if_blocked(blocked, (caller.node, &job.task), &reply);
             return Ok(Some(reply));
         }
         let (command, registration) = match &mut job.task {
@@ -141,10 +140,7 @@ impl<'a> Evaluation<'a> {
             self.late_bytes.get_or_insert(0);
             return Ok(Some(reply));
         }
-        let is_blocked = |_: &&Registration| {
-            matches!(Evaluated::in_reply(&reply).map(|it| it.value), Some(Value::Blocked(..)))
-        };
-        if let Some(registration) = registration.filter(is_blocked) {
+        if let Some(registration) = registration.filter(|_| is_blocked(&reply)) {
             blocked.register(caller.node, registration, env.now());
         } else if !blocked.is_empty() && has_written(&reply) {
             for key in command.keys().filter(|key| self.workspace.is_written(key)) {
@@ -308,4 +304,18 @@ impl<'a> Evaluation<'a> {
             adds,
         })
     }
+}
+
+/// Wakes a client whose result is replayed, because its keys may have been written since.
+fn wake_if_blocked(blocked: &mut BlockedClients, (node, task): (NodeId, &Task), reply: &Reply) {
+    if let Task::RunOrRegister(_, registration) = task
+        && is_blocked(reply)
+    {
+        blocked.wake_now(node, registration);
+    }
+}
+
+/// Whether a blocking command has found nothing.
+fn is_blocked(reply: &Reply) -> bool {
+    matches!(Evaluated::in_reply(reply).map(|it| it.value), Some(Value::Blocked(..)))
 }

@@ -18,6 +18,7 @@ mod majority_read;
 mod replies;
 mod room;
 mod round;
+mod turns;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -76,6 +77,8 @@ pub(super) struct Leader {
     replies: Replies,
     deletions: Deletions,
     blocked: BlockedClients,
+    /// Blocking commands that wait for their turn.
+    held: Vec<Waiter>,
     /// Whether it has run a single read, as WATCH makes.
     has_watchers: bool,
     /// The number of the last broadcast.
@@ -139,6 +142,7 @@ impl Leader {
             replies: Replies::default(),
             deletions: Deletions::default(),
             blocked: BlockedClients::default(),
+            held: Vec::new(),
             has_watchers: false,
             serial: 0,
             next_broadcast: None,
@@ -157,12 +161,14 @@ impl Leader {
     pub(super) fn submit<T: Table>(&mut self, env: &mut Env<'_, '_, T>, waiter: Waiter) {
         self.last_request = env.now();
         self.has_watchers |= matches!(waiter.job.task, Task::Run(Command::Get { .. }));
-        let is_full = self.queue.len() + self.cold.len() >= LOG_QUEUE_REQUESTS_MAX
+        let is_full = self.queue.len() + self.cold.len() + self.held.len()
+            >= LOG_QUEUE_REQUESTS_MAX
             || self.queued_bytes > LOG_QUEUE_BYTES_MAX;
         if is_full {
             let fault = overloaded("too many requests wait for the log of a partition");
             waiter.caller.answer(env, Done::Refused(fault));
         } else if waiter.job.task == Task::Barrier || env.reaches_majority() {
+            self.keep_turn(&waiter);
             self.queued_bytes += waiter.bytes();
             self.queue.push_back(waiter);
         } else {
@@ -239,6 +245,7 @@ impl Leader {
     fn has_requests(&self) -> bool {
         !self.queue.is_empty()
             || !self.cold.is_empty()
+            || !self.held.is_empty()
             || self.round.is_some()
             || !self.replies.is_empty()
     }

@@ -61,6 +61,7 @@ impl Leader {
         env: &mut Env<'_, '_, T>,
         replica: &mut Replica,
     ) -> Result<bool, Resign> {
+        self.release_held(env.now());
         let Stage::Leading(entry, Phase::Decided) = &self.stage else { return Ok(false) };
         let head = entry.head;
         if self.round.is_none() && self.queue.is_empty() || replica.follower.is_applying() {
@@ -167,8 +168,9 @@ impl Leader {
         let (mut pending, mut waiters) = (Vec::new(), round.waiters.into_iter());
         let mut unfinished = None;
         while evaluation.takes_more()
-            && let Some(mut waiter) = waiters.next()
+            && let Some(waiter) = waiters.next()
         {
+            let Some(mut waiter) = self.unless_held(waiter, env.now()) else { continue };
             let caller = waiter.caller;
             let is_late = caller.deadline <= env.now();
             let result = if is_late {
