@@ -33,6 +33,7 @@ pub use conditional::{Command, Condition, Lag, Mode, Rejection, Replication};
 pub use expiry::{ENDS, EXPIRY_MS_MAX, Expiry, OnlyIf, TTL_WORDS};
 pub use fault::{Fault, Outcome};
 pub use merge::Merge;
+pub(crate) use parts::STAGING_BUCKET;
 pub use parts::{Download, Upload};
 pub(crate) use placed_bucket::PlacedBucket;
 pub use request_id::{Attempt, RequestId, SEVERAL_KEYS, may_have_more_keys, print_of_part};

@@ -8,7 +8,7 @@ use super::collection::Kind;
 use crate::hash::{BucketId, Key, Token};
 
 /// The bucket of unfinished uploads. It is replicated, and no client can name it.
-const STAGING_BUCKET: BucketId = BucketId(u32::MAX - 19);
+pub(crate) const STAGING_BUCKET: BucketId = BucketId(u32::MAX - 19);
 
 /// A read of a part of a collection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

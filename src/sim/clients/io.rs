@@ -34,6 +34,8 @@ pub(in crate::sim) struct Connection {
     pub(super) shown: BTreeMap<Key, Bytes>,
     /// The RESP replies that have arrived, for a client that uses [`Io::send_resp`].
     pub(in crate::sim) inbox: Option<Inbox>,
+    /// The limit that nodes apply to this connection in place of their own.
+    pub(in crate::sim) value_bytes_max: Option<usize>,
 }
 
 impl Io<'_> {

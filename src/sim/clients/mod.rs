@@ -1,8 +1,8 @@
 //! All simulated clients. [`Clients`] routes each event to the workload that owns the connection.
 //!
 //! Connections are numbered in this order: scripted clients, random clients, the searcher, racers,
-//! their partitioner, probers, the publisher and its subscribers, transactions, pipelines, and the
-//! checker clients.
+//! their partitioner, probers, the publisher and its subscribers, uploads, transactions, pipelines,
+//! and the checker clients.
 
 mod contexts;
 mod expiry;
@@ -23,6 +23,7 @@ use super::scenario::{Action, Operation, Step};
 use super::search::Searcher;
 use super::subscribers::PubSub;
 use super::transactions::Transactions;
+use super::transactions::uploads::{self, Uploads};
 use super::world::{Env, Place, SimEvent};
 use crate::hash::Key;
 use io::Io;
@@ -33,7 +34,7 @@ use workload::Workload;
 
 /// Number of checker clients, which send only the requests of the final checks.
 const CHECKERS: usize = 4;
-/// Period of the timer of racers, probers and subscribers.
+/// Period of the timer of racers, probers, subscribers and uploads.
 const TICK_US: u64 = 100_000;
 
 #[derive(Debug)]
@@ -43,11 +44,12 @@ pub(super) struct Clients {
     /// The random clients' keys by index, so that their tokens are computed only once.
     keys: Vec<Key>,
 
-    /// The connections of the clients that share a timer: racers, probers and subscribers.
+    /// The connections of the clients that share a timer: racers, probers, subscribers and uploads.
     timed: Range<usize>,
     pub(super) races: Races,
     pub(super) probers: Probers,
     pub(super) pubsub: PubSub,
+    pub(super) uploads: Uploads,
     pub(super) transactions: Transactions,
     pub(super) pipelines: Vec<PipelineClient>,
 }
@@ -61,7 +63,9 @@ impl Clients {
         let partitioner = after(&racers, (extras.racers > 0 && extras.single_partition).into());
         let probers = after(&partitioner, extras.probers.into());
         let pubsub = after(&probers, (extras.subscribers + extras.subscribers.min(1)).into());
-        let transactions = after(&pubsub, options.log.transactions.into());
+        let uploads =
+            after(&pubsub, usize::from(options.log.transactions > 0) * uploads::CONNECTIONS);
+        let transactions = after(&uploads, options.log.transactions.into());
         let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
         let client = |index| {
             let mut client =
@@ -75,10 +79,11 @@ impl Clients {
             json: (0..piped.end + CHECKERS).map(client).collect(),
             keys: (0..options.keys).map(workload::key).collect(),
 
-            timed: racers.start..pubsub.end,
+            timed: racers.start..uploads.end,
             races: Races::new(racers, partitioner.last(), &env.rng),
             probers: Probers::new(probers),
             pubsub: PubSub::new(pubsub),
+            uploads: Uploads::new(uploads),
             transactions: Transactions::new(transactions, &env.rng),
             pipelines: piped.step_by(pipelines::CONNECTIONS).enumerate().map(pipeline).collect(),
         }
@@ -156,7 +161,7 @@ impl Clients {
         self.submit(io, Operation { client, via: Some(via), request, level, expect: None });
     }
 
-    /// The timer of racers, probers and subscribers, which runs until the workload ends.
+    /// The timer of racers, probers, subscribers and uploads, which runs until the workload ends.
     pub(super) fn on_tick(&mut self, io: &mut Io<'_>) {
         io.truth.sample_health(io.env, io.hosts);
         if io.env.elapsed_us() >= io.env.options.duration_us {
@@ -168,13 +173,15 @@ impl Clients {
         self.races.tick(io);
         self.probers.tick(io);
         self.pubsub.tick(io);
+        self.uploads.tick(io);
         io.env.schedule(TICK_US, SimEvent::Tick);
     }
 
-    /// Takes the bytes that a node writes to a connection, if a RESP client awaits them.
+    /// Takes the bytes that a node writes to a connection, unless a `json` client awaits them.
     pub(super) fn receive_resp(&mut self, io: &mut Io<'_>, client: usize, bytes: &[u8]) -> bool {
         self.pipelines.iter_mut().any(|pipeline| pipeline.receive(client, bytes))
             || self.transactions.receive(client, bytes)
+            || self.uploads.receive(client, bytes)
             || self.races.receive_policy_reply(client)
             || io.receive_resp(client, bytes)
     }

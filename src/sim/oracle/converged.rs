@@ -100,7 +100,8 @@ fn differences(world: &mut World, were_read: bool) -> Vec<(Key, String)> {
         let held = |place: &Place| {
             let mut held = disks[*place].get(key).cloned().unwrap_or_default();
             held.retain(|dot, _| {
-                !truth.history.is_expired(key, *dot) && !truth.ordered.expires(key, *dot)
+                truth.ordered.is_live_upload(key, &truth.history)
+                    || !truth.history.is_expired(key, *dot) && !truth.ordered.expires(key, *dot)
             });
             if !were_read {
                 let partition = truth.partition(key);

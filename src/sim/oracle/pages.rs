@@ -55,7 +55,8 @@ fn defect(world: &World, place: Place) -> Option<(&'static str, String)> {
                     stored.pages.insert(id, entry.payload.clone());
                 }
             }
-            let owner = (entry.expiry_ms == 0).then(|| key.clone());
+            let is_upload = world.truth.ordered.is_live_upload(key, &world.truth.history);
+            let owner = (entry.expiry_ms == 0 || is_upload).then(|| key.clone());
             stored.anchors.extend(head.map(|head| (head.generation.anchor(), owner)));
         }
     }

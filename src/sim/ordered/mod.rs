@@ -2,7 +2,7 @@
 //!
 //! In primary-secondary mode that is every key. In masterless mode it is the keys whose names begin
 //! with `log:` (an ordinary bucket, where plain reads and deletes bypass the log) or with `lin:` (a
-//! linearizable bucket). The causal oracle does not see these keys.
+//! linearizable bucket), and the hidden keys of uploads. The causal oracle does not see these keys.
 //!
 //! - L1: their history is linearizable, and a retry returns the first result.
 //! - L2: a dot of a log names one write.
@@ -24,6 +24,7 @@ use super::oracle::write_observer::PutId;
 use super::oracle::{GroundTruth, History, WriteId};
 use super::scenario::{self, Request};
 use super::world::{Host, Place, World};
+use crate::api::STAGING_BUCKET;
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::shard::{ACCEPTOR_BUCKET, AcceptedEntry, PAGE_BUCKET, RESULT_BUCKET, Record};
@@ -56,6 +57,8 @@ pub(super) struct Ordered {
     decided: BTreeMap<Event, (Key, Option<Bytes>)>,
     /// Versions with an expiry. Each replica purges them in its own time.
     expiring: BTreeSet<(Key, Dot)>,
+    /// When the hidden keys of unfinished uploads expire.
+    upload_expiries_ms: BTreeSet<u64>,
     /// Accepted slots that are not durable yet, each with the last dot before it.
     votes: BTreeMap<PutId, Event>,
     /// For each dot of a log on a key of the causal oracle, until it is stored: its slot.
@@ -66,7 +69,7 @@ pub(super) struct Ordered {
 
 impl Ordered {
     pub(super) fn is_ordered(&self, key: &Key) -> bool {
-        self.has_primary || bucket_of(key).is_some()
+        self.has_primary || bucket_of(key).is_some() || key.bucket == STAGING_BUCKET
     }
 
     /// Whether the linearizability oracle judges a request.
@@ -106,7 +109,11 @@ impl Ordered {
                 history.violate("L2 a dot of a log names one write", key, text);
             }
         }
-        let is_ordered = !key.bucket.is_internal() && self.is_ordered(key);
+        let is_upload = key.bucket == STAGING_BUCKET;
+        if is_upload {
+            self.upload_expiries_ms.extend(record.object.entries.iter().map(|it| it.expiry_ms));
+        }
+        let is_ordered = is_upload || !key.bucket.is_internal() && self.is_ordered(key);
         if is_ordered {
             self.stored_keys.insert(key.clone());
             let expiring = record.object.entries.iter().filter(|entry| entry.expiry_ms != 0);
@@ -138,6 +145,13 @@ impl Ordered {
         for (key, text) in found {
             history.violate(L1, &key, text);
         }
+    }
+
+    /// Whether this is the hidden key of an upload, and no clock has reached the expiry of any.
+    /// Replicas must then keep it like a key without a TTL.
+    pub(super) fn is_live_upload(&self, key: &Key, history: &History) -> bool {
+        key.bucket == STAGING_BUCKET
+            && self.upload_expiries_ms.first().is_none_or(|&it| it > history.highest_unix_ms)
     }
 
     pub(super) fn expires(&self, key: &Key, dot: Dot) -> bool {

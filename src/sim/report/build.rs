@@ -97,6 +97,8 @@ impl Builder<'_> {
         let asking = scenario.clients.len()
             + options.clients
             + piping
+            + usize::from(options.log.transactions > 0)
+                * crate::sim::transactions::uploads::CONNECTIONS
             + usize::from(options.log.transactions);
         for client in clients {
             self.lanes.insert(trace::Lane::Client(client), lanes.len());

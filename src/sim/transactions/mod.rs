@@ -6,6 +6,7 @@
 
 mod oracle;
 mod queue;
+pub(super) mod uploads;
 mod wake_ups;
 mod workload;
 
@@ -155,6 +156,7 @@ pub(in crate::sim) fn check_final_state(world: &mut World) {
     if world.clients.transactions.clients.is_empty() {
         return;
     }
+    uploads::check(world);
     // The final reads of other keys use every connection, and one may still be under way here.
     let connection = world.clients.transactions.clients[0].connection;
     world.wait_long(TIMEOUT_US, |world| world.clients.json[connection].is_idle());

@@ -340,8 +340,9 @@ impl World {
                 if self.hosts.is_alive(place, pid) && self.connections[client].serial == serial {
                     self.env.note(place, "request", &bytes);
                     self.env.trace.explain(|| payload::heard(&bytes, client));
+                    let value_bytes_max = self.connections[client].value_bytes_max;
                     self.with(place, |process, now, out| {
-                        process.on_client(now, client, &bytes, out);
+                        process.on_client(now, client, value_bytes_max, &bytes, out);
                     });
                 }
             }

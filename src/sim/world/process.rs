@@ -415,10 +415,11 @@ impl Process {
         &mut self,
         now: Now,
         client: usize,
+        value_bytes_max: Option<usize>,
         bytes: &[u8],
         out: &mut Vec<Effect>,
     ) {
-        let value_bytes_max = self.setup.config.value_bytes_max;
+        let value_bytes_max = value_bytes_max.unwrap_or(self.setup.config.value_bytes_max);
         let Some(running) = &mut self.running else { return };
         let Some(view) = &running.view else { return };
         let conn = running.connections.entry(client).or_insert_with(|| ClientConnection {

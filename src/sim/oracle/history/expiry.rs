@@ -18,6 +18,7 @@ impl History {
     /// Sets the time to the most advanced wall clock of any node, and expires values accordingly.
     pub fn note_time(&mut self, unix_ms: u64) {
         self.unix_ms = unix_ms;
+        self.highest_unix_ms = self.highest_unix_ms.max(unix_ms);
         while let Some(entry) = self.ends.first_entry().filter(|entry| *entry.key() <= unix_ms) {
             for event in entry.remove() {
                 self.end(event);

@@ -122,6 +122,8 @@ pub struct History {
     ends: BTreeMap<u64, Vec<Event>>,
     /// The most advanced wall clock of any node.
     unix_ms: u64,
+    /// The highest time that any wall clock has shown.
+    pub(in crate::sim) highest_unix_ms: u64,
     /// Whether every replica set has one member, so that batches are isolated from the first read
     /// on.
     pub(in crate::sim) has_single_replicas: bool,
