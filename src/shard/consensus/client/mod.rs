@@ -190,9 +190,8 @@ impl Submission {
         }
         let node = self.choose(cx, &quorums);
         let left_ms = rest_ms(now, self.deadline);
-        if self.may_be_applied() {
-            self.first_retry.get_or_insert(self.attempts);
-        }
+        // Once all attempts have been turned away, the next one is a first attempt again.
+        self.first_retry = self.may_be_applied().then(|| self.first_retry.unwrap_or(self.attempts));
         let body = Body::Submit {
             call: cx.operations.call(self.id, self.attempts.into()),
             left_ms: left_ms - MARGIN_MS.min(left_ms / 4),
