@@ -29,6 +29,8 @@ pub struct Upload {
     /// The hidden keys that hold the collection before this part, and after it.
     pub(crate) staging: [Key; 2],
     pub(crate) is_first: bool,
+    /// Whether to drop the parts so far, and not to add this one.
+    pub(crate) is_cancelled: bool,
     pub(crate) kind: Kind,
     /// The part as an inline collection.
     pub(crate) payload: Bytes,

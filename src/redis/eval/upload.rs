@@ -24,6 +24,11 @@ pub(crate) fn run(keyspace: &mut Keyspace<'_>, upload: &Upload) -> Result<(), St
 
 fn add(keyspace: &mut Keyspace<'_>, upload: &Upload) -> Result<(), Refusal> {
     let Upload { key, staging: [before, after], kind, payload, .. } = upload;
+    if upload.is_cancelled {
+        keyspace.delete(before);
+        keyspace.delete(after);
+        return Ok(());
+    }
     if !keyspace.exists(after) {
         if let Some(stored) = keyspace.take(before) {
             keyspace.set(after, stored);

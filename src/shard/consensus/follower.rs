@@ -161,7 +161,7 @@ impl Follower {
             is_voter
                 && *ballot >= acceptor.promised()
                 && (env.has_applied(entry.head.before) || planted(Bug::LogAcceptWithGap))
-                && (has_room(env, entry) || must_accept)
+                && (has_room(env, entry) || must_accept && fits_reserve(env, entry))
         };
         if let Some(vote) = self.offered.take_if(may_accept) {
             acceptor.accept(env, vote);
@@ -224,7 +224,11 @@ impl Follower {
             objects,
         };
         let body = match reported_headroom(env) {
-            Some(headroom) => Body::ProgressWithHeadroom(progress, headroom),
+            Some(headroom) => {
+                let unapplied = acceptor.vote().filter(|(_, it)| !env.has_applied(it.head.last));
+                let promised = unapplied.map_or(0, |(_, entry)| entry.bytes());
+                Body::ProgressWithHeadroom(progress, headroom.saturating_sub(promised))
+            }
             None => Body::Progress(progress),
         };
         env.send_durably(*leader, body);
@@ -248,6 +252,14 @@ fn fetch_missing<T: Table>(env: &mut Env<'_, '_, T>, key: &Key, known: &[Dot]) -
 fn has_room<T: Table>(env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
     let fits = || !env.is_full() && reported_headroom(env).is_none_or(|bytes| entry.fits(bytes));
     env.cx.table.undurable_bytes() <= REPLICATED_BYTES_MAX && (!entry.adds || fits())
+}
+
+/// Whether an entry may be taken without room. If it finds no segment, it blocks the whole node, so
+/// a large one waits for a compaction instead.
+fn fits_reserve<T: Table>(env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
+    const SMALL_ENTRY_BYTES: usize = 256 * 1024;
+    !entry.adds
+        || reported_headroom(env).is_none_or(|bytes| entry.bytes() <= bytes + SMALL_ENTRY_BYTES)
 }
 
 /// The headroom of this disk, if it is short and leaders can be told so.

@@ -173,6 +173,11 @@ impl Maintenance {
         self.discarded.is_empty() && self.removable.is_empty() && !self.names_unsynced
     }
 
+    /// Whether the last check found fewer free bytes.
+    pub(in crate::store) fn has_less_free_than(&self, bytes: u64) -> bool {
+        self.appendable_until.is_some() && self.free < bytes
+    }
+
     /// Queues an unlisted file for removal.
     pub(in crate::store) fn remove(&mut self, file: FileName) {
         self.removable.push_back(file);

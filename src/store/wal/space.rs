@@ -7,7 +7,7 @@
 //! take little disk space, and its records then rarely need to be copied.
 
 use super::Wal;
-use crate::limits::SEGMENT_BYTES_FIRST;
+use crate::limits::{RESERVE_SEGMENTS, SEGMENT_BYTES_FIRST};
 
 /// A new segment is 1/`SEGMENT_SHARE` of the live bytes.
 const SEGMENT_SHARE: u64 = 24;
@@ -26,12 +26,16 @@ pub(in crate::store) struct Space {
     commits: u64,
     /// The maximum segment size, exceeded only for an oversized group.
     longest: u64,
+    /// Whether the disk is too small for two such segments besides its reserve.
+    is_cramped: bool,
 }
 
 impl Wal {
     /// The current disk usage.
     pub(in crate::store) fn space(&self) -> Space {
-        let mut space = Space { longest: self.config.segment_bytes, ..Space::default() };
+        let longest = self.config.segment_bytes;
+        let is_cramped = self.maintenance.has_less_free_than((RESERVE_SEGMENTS + 2) * longest);
+        let mut space = Space { longest, is_cramped, ..Space::default() };
         for held in self.segments.files.values() {
             space.segments += held.segment.bytes;
             space.sidecars += held.sidecar.unwrap_or(0);
@@ -48,7 +52,7 @@ impl Space {
         let share = (self.records() / SEGMENT_SHARE).max(SEGMENT_BYTES_FIRST).min(self.longest);
         // Only once it is over its target: it may be a large store that is still being loaded.
         let stays_small = self.records() < self.longest / 2 && self.segments > self.room(share);
-        if stays_small { self.longest } else { share }
+        if stays_small && !self.is_cramped { self.longest } else { share }
     }
 
     /// The bytes by which segments and sidecars exceed the compaction threshold.
@@ -113,5 +117,6 @@ mod tests {
         assert_eq!((excess.segment_bytes(), excess.excess_bytes()), (SEGMENT_BYTES, 0));
         assert!(space(20, 256).excess_bytes() > 0);
         assert_eq!(space(40, 256).segment_bytes(), SEGMENT_BYTES_FIRST);
+        assert_eq!(Space { is_cramped: true, ..excess }.segment_bytes(), SEGMENT_BYTES_FIRST);
     }
 }

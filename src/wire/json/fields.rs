@@ -83,10 +83,11 @@ pub(super) enum Field {
     Part,
     Last,
     MayRepeat,
+    Cancel,
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 60] = [
+const FIELDS: [(Field, &str); 61] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -147,6 +148,7 @@ const FIELDS: [(Field, &str); 60] = [
     (Field::Part, "part"),
     (Field::Last, "last"),
     (Field::MayRepeat, "may_repeat"),
+    (Field::Cancel, "cancel"),
 ];
 
 /// The fields of one object, as unparsed JSON.

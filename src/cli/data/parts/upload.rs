@@ -82,7 +82,8 @@ impl Upload {
         for &byte in text {
             let part = self.splitter.push(byte).map_err(|why| self.invalid(why))?;
             if let Some(previous) = part.and_then(|part| self.held.replace(part)) {
-                retry::call(client, &address(self.next_call(&previous)?))?;
+                let call = address(self.next_call(&previous)?);
+                retry::call(client, &call).inspect_err(|_| self.cancel(client, address))?;
             }
         }
         Ok(())
@@ -96,14 +97,26 @@ impl Upload {
     ) -> Result<Answer, Failure> {
         let last = self.held.take().filter(|_| self.splitter.is_complete());
         let last = last.ok_or_else(|| self.invalid("its JSON text is incomplete"))?;
-        retry::write(client, &address(self.next_call(&last)?.json("last", "true")))
+        let call = address(self.next_call(&last)?.json("last", "true"));
+        retry::write(client, &call).inspect_err(|_| self.cancel(client, address))
+    }
+
+    /// Frees the space of the parts after one has failed. If this fails too, they expire.
+    fn cancel(&self, client: &mut Client, address: &dyn Fn(Call) -> Call) {
+        let call = Call::write("SET_PART").bytes(&[("key", &self.key)]).json("cancel", "true");
+        drop(client.call(&address(self.numbered(call))));
+    }
+
+    /// Adds the type, the upload and the number of the newest part.
+    fn numbered(&self, call: Call) -> Call {
+        let call = call.text(Kind::field_for(&self.kind), &self.kind);
+        call.text("upload", &self.id.to_string()).number("part", self.sent)
     }
 
     fn next_call(&mut self, part: &[u8]) -> Result<Call, Failure> {
         self.sent += 1;
         let call = Call::write("SET_PART").bytes(&[("key", &self.key), ("value", part)]);
-        let call = call.text(Kind::field_for(&self.kind), &self.kind).request_id(new_id()?);
-        Ok(call.text("upload", &self.id.to_string()).number("part", self.sent))
+        Ok(self.numbered(call).request_id(new_id()?))
     }
 
     fn invalid(&self, why: &str) -> Failure {

@@ -30,25 +30,36 @@ impl Leader {
         } else {
             headrooms.filter(|&bytes| self.has_quorum_with(env, |left| left >= bytes)).max()
         };
-        Room { refusal, bytes_max: headroom.map(|bytes| bytes / LogEntry::WRITES) }
+        // The margin is for other partitions, and for the ends of segments that stay unused.
+        Room { refusal, bytes_max: headroom.map(|bytes| bytes / (LogEntry::WRITES + 1)) }
     }
 
     /// Whether replicas without room must accept an entry too.
     pub(super) fn must_accept<T: Table>(&self, env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
-        !self.has_quorum_with(env, |headroom| entry.fits(headroom))
+        !env.quorums.is_quorum(self.ballot, |node| {
+            let has_accepted = self.member(node).accepted >= Some(entry.head.id.index);
+            self.has_room(env, node, |headroom| has_accepted || entry.fits(headroom))
+        })
     }
 
-    /// Whether a quorum is reachable, is not full, and has headroom that is ample or `suffices`.
     fn has_quorum_with<T: Table>(
         &self,
         env: &Env<'_, '_, T>,
         suffices: impl Fn(usize) -> bool,
     ) -> bool {
-        env.quorums.is_quorum(self.ballot, |node| {
-            env.cx.view.reaches(node)
-                && !self.member(node).is_full
-                && self.headroom(env, node).is_none_or(&suffices)
-        })
+        env.quorums.is_quorum(self.ballot, |node| self.has_room(env, node, &suffices))
+    }
+
+    /// Whether a replica is reachable, is not full, and has headroom that is ample or `suffices`.
+    fn has_room<T: Table>(
+        &self,
+        env: &Env<'_, '_, T>,
+        node: NodeId,
+        suffices: impl Fn(usize) -> bool,
+    ) -> bool {
+        env.cx.view.reaches(node)
+            && !self.member(node).is_full
+            && self.headroom(env, node).is_none_or(suffices)
     }
 
     fn headroom<T: Table>(&self, env: &Env<'_, '_, T>, node: NodeId) -> Option<usize> {

@@ -30,20 +30,29 @@ impl Parser<'_> {
         let missing = |what: &str| bad(format!("Missing {what}"));
         let key = self.required_key()?;
         let kind = collection::kind(self.fields).ok_or_else(|| missing("type or collection"))?;
+        let is_cancelled = self.fields.flag(Field::Cancel)?;
         let id = self.fields.text(Field::Upload)?.ok_or_else(|| missing("upload"))?;
         let number = self.fields.count(Field::Part)?.ok_or_else(|| missing("part"))?;
         if number == 0 || id.len() > UPLOAD_ID_BYTES_MAX {
             let most = UPLOAD_ID_BYTES_MAX;
             return Err(bad(format!("part counts from 1, and upload has at most {most} bytes")));
         }
-        let text = self.bytes_of(self.fields.raw(Field::Value).ok_or_else(|| missing("value"))?)?;
-        let payload = collection::payload(kind, &text, BATCH_BYTES_MAX)?;
+        let payload = if is_cancelled {
+            Bytes::new()
+        } else {
+            let text = self.fields.raw(Field::Value).ok_or_else(|| missing("value"))?;
+            check::value(
+                collection::payload(kind, &self.bytes_of(text)?, BATCH_BYTES_MAX)?,
+                BATCH_BYTES_MAX,
+            )?
+        };
         let upload = Upload {
             staging: [number - 1, number].map(|parts| Upload::staging_key(&key, &id, parts)),
             key,
             is_first: number == 1,
+            is_cancelled,
             kind,
-            payload: check::value(payload, BATCH_BYTES_MAX)?,
+            payload,
             finish: self.fields.flag(Field::Last)?.then_some(self.fields.expiry()?),
             bytes_max: check::length(self.value_bytes_max),
         };
