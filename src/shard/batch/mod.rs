@@ -433,7 +433,10 @@ impl BatchOp {
         refusal: Option<Nack>,
     ) -> Option<Box<Self>> {
         if let Stage::Reading(reads) = &mut self.stage {
-            reads.on_ack();
+            if let Err(fault) = reads.on_ack(cx.view) {
+                (*self).refuse(cx, fault);
+                return None;
+            }
             // At the deadline the timer refuses the batch.
             if cx.now.mono < self.deadline {
                 self.start(cx);

@@ -6,14 +6,14 @@
 //! reads are best effort, and each ends with one `ReplicateAck` to the batch. A leader that is
 //! unsure of its timestamps (`write/clock.rs`) reads every key.
 
-use crate::api::{BatchKind, Expiry, Item, Level, Op, Request, RequestId};
+use crate::api::{BatchKind, Expiry, Fault, Item, Level, Op, Request, RequestId};
 use crate::hash::Key;
 use crate::limits::PRE_READ_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
 use crate::shard::coordinator::rest_ms;
 use crate::shard::message::CallId;
 use crate::shard::write::pre_read;
-use crate::shard::{Context, Origin, Quorum, Table};
+use crate::shard::{Consistency, Context, Origin, Quorum, ReplicaSet, ShardView, Table};
 use crate::time::Mono;
 
 /// Reads in flight at a time; far fewer than may wait for the disk at a shard.
@@ -29,6 +29,9 @@ pub(super) struct PreReads {
     until: Mono,
     /// The id of the batch, if it may be a retry.
     request_id: Option<RequestId>,
+    /// The quorums that the batch needs.
+    consistency: Consistency,
+    replica_sets: Vec<ReplicaSet>,
 }
 
 impl PreReads {
@@ -53,13 +56,18 @@ impl PreReads {
             request.left_ms.div_ceil(2).min(PRE_READ_TIMEOUT_MS)
         };
         let until = cx.now.mono.plus_ms(u64::from(reply_timeout_ms));
-        let reads = Self { left, in_flight: 0, until, request_id: request.request_id };
+        let (_, replica_sets) = super::common_replicas(cx.view, request).ok()?;
+        let (request_id, consistency) = (request.request_id, Consistency::of_write(request));
+        let reads = Self { left, in_flight: 0, until, request_id, consistency, replica_sets };
         (Quorum::majority(&replica_set).size() > 1).then_some(reads)
     }
 
-    /// One read has ended, whatever it found.
-    pub(super) fn on_ack(&mut self) {
+    /// One read has ended, whatever it found. Fails if the batch's quorum has become unreachable:
+    /// it might be back in time to acknowledge a batch that loses against what was not read.
+    pub(super) fn on_ack(&mut self, view: &ShardView) -> Result<(), Fault> {
         self.in_flight -= 1;
+        let mut quorums = self.replica_sets.iter().map(|set| Quorum::new(self.consistency, set));
+        quorums.try_for_each(|quorum| quorum.check_reachable(view))
     }
 
     /// Starts more reads, which report to `call`. Returns whether all are over.

@@ -6,6 +6,7 @@ use super::harness::world::{Faults, World, get, put};
 use crate::api::{BatchKind, Expiry, Item, Level, Op, Reply, Request, WriteContext, Written};
 use crate::causality::Entry;
 use crate::hash::Key;
+use crate::time::Mono;
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
 const HOUR: Expiry = Expiry::After(3_600_000);
@@ -115,4 +116,23 @@ fn a_write_with_a_ttl_goes_ahead_without_a_majority_where_its_level_allows() {
         let Reply::Fault(fault) = world.call(0, request) else { panic!("there is no majority") };
         assert_eq!(fault.code(), "unavailable");
     }
+}
+
+#[test]
+fn a_batch_whose_pre_read_loses_its_majority_is_refused() {
+    let key = Key::plain("k");
+    let mut world = with_a_stale_replica(&key);
+    world.cut.extend([(0, 1), (0, 2)]);
+    let items = vec![Item { expiry: HOUR, ..Item::new(key.clone(), "new") }];
+    let ticket = world.ask(0, 0, Request::new(Op::Batch { items, kind: BatchKind::Any }));
+    world.run_until(world.now.mono.plus_ms(10));
+    world.publish();
+    // The majority is back before a write could be durable, and would acknowledge it.
+    world.run_until(Mono(world.now.mono.0 + CALM.sync_us / 2));
+    world.cut.clear();
+    world.publish();
+    world.run_until(world.now.mono.plus_ms(100));
+    let reply = &world.replies[&ticket];
+    assert!(matches!(reply, Reply::Fault(fault) if fault.code() == "unavailable"), "{reply:?}");
+    assert_eq!(values(&mut world, &key), ["missed"]);
 }
