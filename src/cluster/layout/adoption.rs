@@ -1,4 +1,8 @@
 //! Adopts decided layouts, and tells every part of the control plane about them.
+//!
+//! Invariant: a node learns of its removal only after a remaining member has stored that layout
+//! durably. The node then stops for good, and without its vote the others might be unable to decide
+//! the layout again.
 
 use std::sync::Arc;
 
@@ -11,24 +15,27 @@ impl Cluster {
     /// Announces and adopts a layout that this node's ballot has just decided. Gossip spreads it to
     /// any node that misses the announcement.
     pub(in crate::cluster) fn on_chosen(&mut self, layout: &Arc<Layout>) {
-        let linked: Vec<NodeId> = self
-            .cx
-            .links
-            .iter()
-            .map(|(node, _)| node)
-            .filter(|node| layout.roles.contains_key(node) || self.cx.chain.lists(*node))
-            .collect();
-        for node in linked {
-            let chain = vec![Arc::clone(layout)];
-            self.cx.send(node, Message::LayoutPush { asked_from: None, chain });
-        }
-        // The node that completes a bootstrap need not be one of its members.
-        let concerns_me = layout.roles.contains_key(&self.cx.me) || layout.epoch > 1;
-        if concerns_me && layout.epoch == self.cx.chain.epoch() + 1 {
+        let is_member = |node: &NodeId| layout.roles.contains_key(node);
+        let linked = self.cx.links.iter().map(|(node, _)| node);
+        let (members, mut removed): (Vec<NodeId>, Vec<NodeId>) = linked.partition(is_member);
+        removed.retain(|&node| self.cx.chain.lists(node));
+        self.announce(layout, members);
+        // This node may have completed a bootstrap of other nodes, or its own removal. It learns
+        // of the latter by gossip, once a member has stored it.
+        if is_member(&self.cx.me) && layout.epoch == self.cx.chain.epoch() + 1 {
             self.adopt(layout);
+            // Sent after the adoption, these messages wait until it is durable.
+            self.announce(layout, removed);
         }
         if layout.epoch == 1 {
             self.rollback.skip_check();
+        }
+    }
+
+    fn announce(&mut self, layout: &Arc<Layout>, nodes: Vec<NodeId>) {
+        for node in nodes {
+            let chain = vec![Arc::clone(layout)];
+            self.cx.send(node, Message::LayoutPush { asked_from: None, chain });
         }
     }
 

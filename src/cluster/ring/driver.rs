@@ -110,7 +110,7 @@ impl Driver {
         let now = cx.now.mono;
         let since = self.due.filter(|(epoch, _)| *epoch == layout.epoch).map_or(now, |it| it.1);
         self.due = is_due.then_some((layout.epoch, since));
-        // A node exits when it learns of its removal, perhaps before it has told anybody.
+        // A node cannot adopt its removal from its own ballot, so it leaves that link to others.
         let is_proposer = |node: NodeId| cx.is_up(node) && !layout.expels_next(node);
         let before = layout.roles.keys().take_while(|&&node| node < cx.me);
         let turns = before.filter(|&&node| is_proposer(node)).take(TURNS_MAX).count() as u64;

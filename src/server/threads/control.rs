@@ -446,7 +446,7 @@ impl Control {
     }
 
     /// Ends a node that cannot go on. A member that has finished leaving ends with exit code 0, a
-    /// moment later: it may be the only one to know of that layout yet.
+    /// moment later, so that its last messages are still sent.
     fn end(&self, text: &str) {
         let before = Arc::clone(&self.shared.view.borrow());
         let was_leaving = before.layout.as_ref().is_some_and(|layout| layout.is_leaving(before.me));
