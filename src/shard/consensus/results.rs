@@ -5,6 +5,10 @@
 //! does. Records are numbered, and the head of each entry says which numbers exist. The leader
 //! deletes the oldest ones through the log, and records how new the ids in them were: a retry of an
 //! id that may have been dropped is answered as unknown.
+//!
+//! The id of a coordinator whose clock is far ahead does not count as the newest one, or every
+//! retry would be unknown until that time has come. Its result is a record, and its own retry is
+//! unknown if that record may be gone.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -88,6 +92,8 @@ pub(super) struct RoundResults<'a> {
     recent: &'a RecentResults,
     head: Head,
     uses_recent: bool,
+    /// The leader's clock.
+    unix_ms: u64,
     /// The results for the entry's record.
     fresh: Results,
     /// Those that only travel with the entry.
@@ -127,7 +133,7 @@ impl ResultCache {
                 }
             };
             if found.is_none() {
-                self.gap_ms = window.newest_ms;
+                self.gap_ms = window.newest_ms.max(env.cx.now.unix_ms);
             }
             self.push(found.unwrap_or_default(), env.now());
         }
@@ -162,7 +168,9 @@ impl ResultCache {
             bytes -= cached.bytes;
         }
         if !fresh.is_empty() {
-            let times = fresh.keys().filter_map(|(id, _)| created_ms(*id));
+            let ids = fresh.keys().map(|(id, _)| *id);
+            let ids = ids.filter(|&id| !is_ahead(id, env.cx.now.unix_ms, ID_LEAD_MS_MAX));
+            let times = ids.filter_map(created_ms);
             window.newest_ms = times.fold(window.newest_ms, u64::max);
             write_record(workspace, &self.key(env, window.next), Some(encode(fresh)));
             window.next += 1;
@@ -212,10 +220,11 @@ impl<'a> RoundResults<'a> {
     pub(super) fn new(
         cache: &'a ResultCache,
         recent: &'a RecentResults,
-        head: Head,
+        (head, unix_ms): (Head, u64),
         uses_recent: bool,
     ) -> Self {
-        Self { cache, recent, head, uses_recent, fresh: Results::new(), carried: Vec::new() }
+        let (fresh, carried) = (Results::new(), Vec::new());
+        Self { cache, recent, head, uses_recent, unix_ms, fresh, carried }
     }
 
     /// Whether it needs no entry of its own.
@@ -277,8 +286,12 @@ impl<'a> RoundResults<'a> {
     pub(super) fn remember(&mut self, job: &Job, reply: &Reply) {
         let (Some(id), Some(command)) = (job.id, job.task.command()) else { return };
         if self.uses_recent && job.has_node_id() && !job.is_retry {
-            self.carried.extend(has_written(reply).then(|| (id, encode(reply))));
-            return;
+            if !has_written(reply) {
+                return;
+            }
+            if !is_ahead(id, self.unix_ms, ID_LEAD_MS_MAX) {
+                return self.carried.push((id, encode(reply)));
+            }
         }
         // A coordinator acts on one reply only, so its retry gets the whole of it.
         let for_retries = commands::reply_for_retries(command, reply).filter(|_| id.is_given());
@@ -313,8 +326,16 @@ impl<'a> RoundResults<'a> {
     /// Whether the result of an id may have been dropped. `None` if the id carries no time.
     fn may_have_dropped(&self, id: RequestId) -> Option<bool> {
         let in_memory = if id.is_given() { 0 } else { self.recent.forgotten_ms(&self.head) };
-        Some(created_ms(id)? <= self.head.window.forgotten_ms.max(self.cache.gap_ms).max(in_memory))
+        let recorded = self.head.window.forgotten_ms.max(self.cache.gap_ms);
+        // Half the limit, because the id has aged since its first attempt.
+        let is_uncounted = is_ahead(id, self.unix_ms, ID_LEAD_MS_MAX / 2);
+        Some(created_ms(id)? <= recorded.max(in_memory) || is_uncounted && recorded > 0)
     }
+}
+
+/// Whether a coordinator made this id, by a clock that is more than `lead_ms` ahead of `unix_ms`.
+fn is_ahead(id: RequestId, unix_ms: u64, lead_ms: u64) -> bool {
+    id.unix_ms_of_node().is_some_and(|ms| ms > unix_ms.saturating_add(lead_ms))
 }
 
 /// The single writes that an item records, if it is a result record.

@@ -54,8 +54,8 @@ impl<'a> Evaluation<'a> {
         workspace.layout = env.cx.view.get().and_then(|view| view.layout.clone());
         workspace.page_bytes = env.page_bytes;
         workspace.common_time = env.cx.clocks.write.common_time(hlc, env.now());
-        let results =
-            RoundResults::new(&replica.results, &replica.follower.recent, head, env.has_level_3());
+        let (recent, position) = (&replica.follower.recent, (head, env.cx.now.unix_ms));
+        let results = RoundResults::new(&replica.results, recent, position, env.has_level_3());
         Self { workspace, head, snapshot, results, seen: BTreeSet::new(), late_bytes: None }
     }
 
