@@ -2,12 +2,14 @@
 //! rest stay down, and must serve every key for which it has a quorum. Safety alone could be met by
 //! never answering.
 
+use std::collections::BTreeMap;
+
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
 use super::GroundTruth;
 use crate::api::Level;
-use crate::hash::Key;
+use crate::hash::{Key, PartitionId};
 use crate::sim::clients::{Answer, CLIENT_TIMEOUT_US, Client, Kind};
 use crate::sim::scenario::{Answered, Context, Operation, Request};
 use crate::sim::world::{Env, Hosts, POLL_US, Place, World};
@@ -15,7 +17,7 @@ use crate::sim::{Conditional, Verb};
 
 /// Time allowed for failure detection and reconnection.
 const DETECTION_US: u64 = 3_000_000;
-/// Time limit for the healed core to answer all requests.
+/// Time limit for the healed core to answer all requests, without [`comparison_us`].
 const CORE_ANSWERS_US: u64 = 20_000_000;
 
 /// Number of fresh keys written to check that the core accepts writes.
@@ -81,7 +83,8 @@ pub(in crate::sim) fn check_liveness(world: &mut World) {
 
 fn query_core(world: &mut World, core: &[Place]) {
     let mut questions = questions(&world.truth, &world.hosts, core);
-    let end_us = world.env.now_us + CORE_ANSWERS_US;
+    let limit_us = CORE_ANSWERS_US + comparison_us(world, core);
+    let end_us = world.env.now_us + limit_us;
     // Stop retrying early enough for the last reply to arrive before the deadline.
     world.truth.retries.until_us = end_us - CLIENT_TIMEOUT_US;
     let checkers = world.clients.checkers();
@@ -107,8 +110,24 @@ fn query_core(world: &mut World, core: &[Place]) {
         }
         world.run_until(world.env.now_us + POLL_US);
     }
-    let text = format!("requests without a reply within 20 s: {}", questions.len());
+    let (seconds, count) = (limit_us / 1_000_000, questions.len());
+    let text = format!("requests without a reply within {seconds} s: {count}");
     world.truth.violate(MAJORITY_IS_LIVE, text);
+}
+
+/// The time that small ranges add to a key comparison of the largest partition. A replica that is
+/// behind cannot vote before that ends, and each range waits for two operations of the disks. With
+/// the range size of a real node this is zero.
+fn comparison_us(world: &World, core: &[Place]) -> u64 {
+    let mut records = BTreeMap::<(Place, PartitionId), u64>::new();
+    for &place in core {
+        for record in world.truth.ledger.current(place) {
+            *records.entry((place, record.partition)).or_default() += 1;
+        }
+    }
+    let options = &world.env.options;
+    let ranges = records.into_values().max().unwrap_or(0) / u64::from(options.range_keys.max(1));
+    ranges * 2 * options.disk_us
 }
 
 /// A read of every key and writes of some new keys, restricted to those for which the core has
