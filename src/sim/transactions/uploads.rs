@@ -302,7 +302,7 @@ mod tests {
     #[test]
     fn a_read_may_not_show_an_outdated_or_unfinished_upload() {
         let (acknowledged, unknown) = ([1, 3].into(), [2, 5].into());
-        let uploads = Uploads { acknowledged, unknown, ..Uploads::default() };
+        let uploads = Uploads { unknown, acknowledged, ..Uploads::default() };
         let shown: Vec<u64> = (0..7).filter(|&it| uploads.may_show(it, 3)).collect();
         assert_eq!(shown, [2, 3, 5]);
     }
