@@ -65,7 +65,9 @@ fn a_loop_over_fifty_thousand_members_finishes() {
     let nodes = cluster(1, 1);
     let mut client = nodes[0].resp();
     let members: Vec<String> = (0..50_000).map(|member| member.to_string()).collect();
-    assert_eq!(client.say(&format!("SADD k {}", members.join(" "))), Value::Int(50_000));
+    for part in members.chunks(2_000) {
+        assert_eq!(client.say(&format!("SADD k {}", part.join(" "))), Value::Int(2_000));
+    }
     let source = "local members, count = redis.call('SMEMBERS', KEYS[1]), 0 \
                   for i = 1, #members do if tonumber(members[i]) > 0 then count = count + 1 end \
                   end return count";
