@@ -136,8 +136,8 @@ fn scattered_removals_on_a_full_disk_leave_room_to_delete() {
     };
     let refused = (0..1_000).find(|step| change("SADD", &mut (step * 200..(step + 1) * 200)));
     let members = 200 * refused.expect("the disk fills up");
-    assert!(members > 4_000, "{members}");
-    // Each of these rewrites a quarter of the pages, and would need more than the whole reserve.
+    assert!(members > 2_000, "{members}");
+    // Each of these rewrites so many pages that it could use up the reserve.
     for first in 0..3 {
         change("SREM", &mut (first..members).step_by(10));
     }

@@ -62,8 +62,8 @@ impl PreReads {
         (Quorum::majority(&replica_set).size() > 1).then_some(reads)
     }
 
-    /// One read has ended, whatever it found. Fails if the batch's quorum has become unreachable:
-    /// it might be back in time to acknowledge a batch that loses against what was not read.
+    /// One read has ended. Fails if the batch's quorum has become unreachable. Otherwise the quorum
+    /// could return and acknowledge the batch, although an unread value has a later timestamp.
     pub(super) fn on_ack(&mut self, view: &ShardView) -> Result<(), Fault> {
         self.in_flight -= 1;
         let mut quorums = self.replica_sets.iter().map(|set| Quorum::new(self.consistency, set));

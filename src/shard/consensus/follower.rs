@@ -254,15 +254,15 @@ fn has_room<T: Table>(env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
     env.cx.table.undurable_bytes() <= REPLICATED_BYTES_MAX && (!entry.adds || fits())
 }
 
-/// Whether an entry may be taken without room. If it finds no segment, it blocks the whole node, so
-/// a large one waits for a compaction instead.
+/// Whether a replica that is short of space may still accept an entry. One that does not fit on the
+/// disk would block all writes of the node, so a large entry waits for a compaction instead.
 fn fits_reserve<T: Table>(env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
     const SMALL_ENTRY_BYTES: usize = 256 * 1024;
     !entry.adds
         || reported_headroom(env).is_none_or(|bytes| entry.bytes() <= bytes + SMALL_ENTRY_BYTES)
 }
 
-/// The headroom of this disk, if it is short and leaders can be told so.
+/// The headroom of this disk, if it is low and the feature level allows reporting it.
 fn reported_headroom<T: Table>(env: &Env<'_, '_, T>) -> Option<usize> {
     env.cx.table.headroom().filter(|_| env.has_level_3())
 }

@@ -80,7 +80,7 @@ pub struct Store {
     /// Events that became durable since the clocks were last brought up to date.
     gained: ClockBuffer,
     full: bool,
-    /// The WAL's headroom, without the pending puts; `None` if it is ample.
+    /// The WAL's headroom before the pending puts are written; `None` if it is ample.
     headroom: Option<usize>,
     pub(crate) budget: Budget,
     damaged_reads: u64,
