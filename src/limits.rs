@@ -230,6 +230,9 @@ pub const VOTERS_MAX: usize = 7;
 pub const REPLICAS_DEFAULT: u8 = 3;
 /// Largest replication factor.
 pub const REPLICAS_MAX: u8 = 7;
+
+/// The most replicas of a partition in all sites together: five sites of three, or three of five.
+pub(crate) const REPLICA_SET_MAX: u8 = 15;
 /// Default number of ring partitions, chosen at cluster bootstrap.
 pub const PARTITIONS_DEFAULT: u16 = 1_024;
 /// Most partitions: one for each Redis hash slot.

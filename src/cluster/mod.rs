@@ -30,6 +30,7 @@ pub(crate) use journal::{SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4};
 pub(crate) use layout::extension::LEVEL_3;
 pub use layout::extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_MAX};
 pub use layout::placement::next as place;
+pub(crate) use layout::sites::{SITE_DEFAULT, SiteId, qualified_zone, split_zone};
 pub use layout::{CAPACITY_DEFAULT, ClusterId, Layout, LayoutHash, Owners, Role};
 pub(crate) use membership::clocks::ClockReport;
 pub use membership::facts::GOSSIP_MS_DEFAULT;

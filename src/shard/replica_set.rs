@@ -4,7 +4,7 @@
 use std::ops::Deref;
 
 use crate::causality::NodeId;
-use crate::limits::REPLICAS_MAX;
+use crate::limits;
 
 /// The replicas of a partition in preference order.
 #[derive(Clone, Copy, Debug)]
@@ -14,7 +14,7 @@ pub(super) struct ReplicaSet {
 }
 
 /// The maximum size of a replica set.
-pub(super) const REPLICA_SET_MAX: usize = REPLICAS_MAX as usize;
+pub(super) const REPLICA_SET_MAX: usize = limits::REPLICA_SET_MAX as usize;
 
 impl ReplicaSet {
     pub(super) fn new(nodes: &[NodeId]) -> Self {

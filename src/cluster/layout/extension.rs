@@ -2,13 +2,14 @@
 //!
 //! A level-1 layout is encoded exactly as the first release encoded it, so its hash never changes.
 //! A layout of level 2 or 3 is the same bytes followed by the [`Extension`]. At level 3 its
-//! `partitioning` follows that.
+//! `partitioning` and its `sites` follow that.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 use super::partitioning::Partitioning;
+use super::sites::Site;
 use crate::api::Mode;
 use crate::api::search::Indexes;
 use crate::causality::NodeId;
@@ -43,4 +44,7 @@ pub struct Extension {
     /// Empty below level 3. The layout encodes it, after the other fields.
     #[serde(skip)]
     pub(crate) partitioning: Partitioning,
+    /// Empty below level 3 and without sites. The layout encodes it, after `partitioning`.
+    #[serde(skip)]
+    pub(crate) sites: Vec<Site>,
 }

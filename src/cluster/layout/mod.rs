@@ -12,6 +12,7 @@ pub(super) mod extension;
 mod partitioning;
 pub(super) mod paxos;
 pub(super) mod placement;
+pub(super) mod sites;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -114,6 +115,13 @@ impl Layout {
         replicas: u8,
         roles: BTreeMap<NodeId, Role>,
     ) -> Self {
+        let sites = sites::founding(&roles, replicas);
+        let (table, replicas) = if sites.is_empty() {
+            (placement::next(&[], &roles, partitions, replicas), replicas)
+        } else {
+            let total = sites.iter().fold(0, |sum: u8, site| sum.saturating_add(site.replicas));
+            (sites::place(&[], &roles, partitions, &sites), total)
+        };
         Self {
             epoch: 1,
             previous: LayoutHash::default(),
@@ -122,10 +130,10 @@ impl Layout {
             partitions,
             replicas,
             voters: voters(cluster, &roles),
-            table: placement::next(&[], &roles, partitions, replicas),
+            table,
             roles,
             buckets: Buckets::default(),
-            extension: Extension::default(),
+            extension: Extension { sites, ..Extension::default() },
         }
     }
 
@@ -291,7 +299,7 @@ fn voters(cluster: ClusterId, roles: &BTreeMap<NodeId, Role>) -> Vec<NodeId> {
 
 impl Serialize for Layout {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let count = 1 + usize::from(self.has_level_2()) + usize::from(self.has_level_3());
+        let count = 1 + usize::from(self.has_level_2()) + 2 * usize::from(self.has_level_3());
         let mut parts = serializer.serialize_tuple(count)?;
         parts.serialize_element(&LayoutForm::from(self))?;
         if self.has_level_2() {
@@ -299,6 +307,7 @@ impl Serialize for Layout {
         }
         if self.has_level_3() {
             parts.serialize_element(&self.extension.partitioning)?;
+            parts.serialize_element(&self.extension.sites)?;
         }
         parts.end()
     }
@@ -306,7 +315,7 @@ impl Serialize for Layout {
 
 impl<'de> Deserialize<'de> for Layout {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(3, LayoutVisitor)
+        deserializer.deserialize_tuple(4, LayoutVisitor)
     }
 }
 
@@ -333,6 +342,7 @@ impl<'de> Visitor<'de> for LayoutVisitor {
         }
         if layout.has_level_3() {
             layout.extension.partitioning = parts.next_element()?.ok_or_else(truncated)?;
+            layout.extension.sites = parts.next_element()?.ok_or_else(truncated)?;
         }
         Ok(layout)
     }
@@ -435,7 +445,10 @@ impl LayoutForm {
         if self.epoch == 0 {
             return Err("the layout has epoch 0");
         }
-        if !ring_is_valid(self.partitions, self.replicas) {
+        let has_sites = self.feature_level >= LEVEL_3 && self.replicas <= limits::REPLICA_SET_MAX;
+        let factor =
+            if has_sites { self.replicas.min(limits::REPLICAS_MAX) } else { self.replicas };
+        if !ring_is_valid(self.partitions, factor) {
             return Err("the layout has invalid ring settings");
         }
         if self.roles.is_empty() || self.roles.len() > limits::NODES_MAX {

@@ -18,13 +18,13 @@ use smallvec::SmallVec;
 
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::{BucketId, Key, Token};
-use crate::limits::{DOT_LOG_BORROWED_MAX, REPLICAS_MAX};
+use crate::limits::{DOT_LOG_BORROWED_MAX, REPLICA_SET_MAX};
 use crate::marks::sometimes;
 use crate::shard::dedup::requests::WriteIdentity;
 use crate::shard::table::{Record, Stamp};
 
 /// A bitmap over a replica set; bit 0 is the first replica.
-pub(in crate::shard) type ReplicaMask = u16;
+pub(in crate::shard) type ReplicaMask = u32;
 
 /// Anti-entropy rounds (half a second each) for which a coordinator-generated request id is still
 /// sent with its write.
@@ -203,7 +203,7 @@ impl DotLog {
 
 /// The bit for the replica at index `replica`.
 pub(in crate::shard) fn bit(replica: usize) -> ReplicaMask {
-    const { assert!(2 * REPLICAS_MAX as u32 <= ReplicaMask::BITS) };
+    const { assert!(2 * REPLICA_SET_MAX as u32 <= ReplicaMask::BITS) };
     1 << replica
 }
 
