@@ -9,6 +9,7 @@ mod bucket;
 mod cause;
 pub mod collection;
 mod conditional;
+mod consistency;
 mod expiry;
 mod fault;
 mod merge;
@@ -30,6 +31,7 @@ pub use bucket::{
 };
 pub use cause::{Cause, Fate, Version};
 pub use conditional::{Command, Condition, Lag, Mode, Rejection, Replication};
+pub use consistency::Consistency;
 pub use expiry::{ENDS, EXPIRY_MS_MAX, Expiry, OnlyIf, TTL_WORDS};
 pub use fault::{Fault, Outcome};
 pub use merge::Merge;

@@ -169,7 +169,8 @@ impl Buckets {
         let base = if change.creates { Bucket::named(&change.name) } else { old.clone() };
         let rules = change.rules_after(base.rules)?;
         let new = change.applied_to(base.policy);
-        for (which, number) in [("r", new.r), ("w", new.w)] {
+        let numbers = change.numbers().into_iter().chain(new.numbers());
+        for (which, number) in ["r", "w"].into_iter().cycle().zip(numbers) {
             if let Some(number) = number.filter(|number| *number > replicas) {
                 return Err(Fault::BadLevel { which: which.to_owned(), number, row: replicas });
             }
@@ -276,10 +277,12 @@ impl BucketChange {
         let number =
             |new: Option<u8>, old| new.map_or(old, |number| Some(number).filter(|&n| n > 0));
         let bytes = self.value_bytes_max.map(|bytes| Some(bytes).filter(|&bytes| bytes > 0));
+        let consistency = self.consistency().unwrap_or(policy.consistency());
+        let ([r, w], [old_r, old_w]) = (self.numbers(), policy.numbers());
         Policy {
-            level: self.level.unwrap_or(policy.level),
-            r: number(self.r, policy.r),
-            w: number(self.w, policy.w),
+            level: consistency.level(),
+            r: consistency.encode(number(r, old_r)),
+            w: consistency.encode(number(w, old_w)),
             view: self.view.unwrap_or(policy.view),
             value_bytes_max: bytes.unwrap_or(policy.value_bytes_max),
         }

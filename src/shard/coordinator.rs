@@ -18,7 +18,7 @@ use super::write::pre_read::Asked;
 use super::write::{Admission, lead};
 use super::{Context, Origin, ReplicaSet, ShardView, Table, Ticket, batch, read, write};
 use crate::api::transaction::Notice;
-use crate::api::{Command, Fault, Op, Request};
+use crate::api::{Command, Consistency, Fault, Op, Request};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
 use crate::limits::TIMEOUT_MS_MAX;
@@ -59,7 +59,11 @@ impl Features {
         }
         let settled = check_session(cx.view, &request).and_then(|()| match cx.view.layout() {
             Some(layout) => {
-                layout.buckets.apply(&mut request).and_then(|()| check_database(cx.view, &request))
+                layout.buckets.apply(&mut request)?;
+                if matches!(request.consistency(), Consistency::Local | Consistency::Each) {
+                    request.set_consistency(Consistency::Quorum);
+                }
+                check_database(cx.view, &request)
             }
             None => Ok(()),
         });

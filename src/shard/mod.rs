@@ -90,7 +90,7 @@ use message::CallId;
 use ownership::Ownership;
 use partition::Partition;
 use partition::owned::Partitions;
-use quorum::{Consistency, Quorum};
+use quorum::{Demand, Quorum};
 use redis::{Redis, TurnBudget};
 use replica::range_read::Pages;
 use replica_set::{REPLICA_SET_MAX, ReplicaSet};

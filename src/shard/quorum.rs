@@ -13,7 +13,7 @@ use crate::hash::PartitionId;
 
 /// How many replicas a request asks for, whatever the size of the replica set.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Consistency {
+pub(super) struct Demand {
     pub(super) level: Level,
     /// The request's `r` or `w`, which overrides the level.
     number: Option<u8>,
@@ -23,7 +23,7 @@ pub(super) struct Consistency {
 /// The answers that a request needs from the replicas of one partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Quorum<'a> {
-    consistency: Consistency,
+    consistency: Demand,
     replicas: &'a [NodeId],
     /// How many of `replicas` are needed.
     size: usize,
@@ -31,7 +31,7 @@ pub(super) struct Quorum<'a> {
     joint: Option<&'a [NodeId]>,
 }
 
-impl Consistency {
+impl Demand {
     pub(super) const ONE: Self = Self { level: Level::One, number: None, is_write: false };
     const MAJORITY: Self = Self { level: Level::Quorum, ..Self::ONE };
 
@@ -50,12 +50,12 @@ impl Consistency {
 
 impl<'a> Quorum<'a> {
     /// The quorum of a request that was admitted. The replica set may have shrunk since.
-    pub(super) fn new(consistency: Consistency, replicas: &'a [NodeId]) -> Self {
+    pub(super) fn new(consistency: Demand, replicas: &'a [NodeId]) -> Self {
         Self { consistency, replicas, size: consistency.size(replicas.len()), joint: None }
     }
 
     /// The quorum of a new request. Fails if its `r` or `w` does not fit the replica set.
-    pub(super) fn checked(consistency: Consistency, replicas: &'a [NodeId]) -> Result<Self, Fault> {
+    pub(super) fn checked(consistency: Demand, replicas: &'a [NodeId]) -> Result<Self, Fault> {
         let fits = |number: &u8| (1..=replicas.len()).contains(&usize::from(*number));
         let Some(number) = consistency.number.filter(|number| !fits(number)) else {
             return Ok(Self::new(consistency, replicas));
@@ -65,20 +65,20 @@ impl<'a> Quorum<'a> {
     }
 
     pub(super) fn of_read(request: &Request, replicas: &'a [NodeId]) -> Result<Self, Fault> {
-        Self::checked(Consistency::of_read(request), replicas)
+        Self::checked(Demand::of_read(request), replicas)
     }
 
     pub(super) fn of_write(request: &Request, replicas: &'a [NodeId]) -> Result<Self, Fault> {
-        Self::checked(Consistency::of_write(request), replicas)
+        Self::checked(Demand::of_write(request), replicas)
     }
 
     /// Any one replica.
     pub(super) fn one(replicas: &'a [NodeId]) -> Self {
-        Self::new(Consistency::ONE, replicas)
+        Self::new(Demand::ONE, replicas)
     }
 
     pub(super) fn majority(replicas: &'a [NodeId]) -> Self {
-        Self::new(Consistency::MAJORITY, replicas)
+        Self::new(Demand::MAJORITY, replicas)
     }
 
     pub(super) fn at_least(self, size: usize) -> Self {
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn an_explicit_number_is_checked_at_admission_and_capped_afterwards() {
         let replicas = nodes([0, 1]);
-        let three = Consistency { number: Some(3), is_write: true, ..Consistency::ONE };
+        let three = Demand { number: Some(3), is_write: true, ..Demand::ONE };
         let fault = Fault::BadLevel { which: String::from("w"), number: 3, row: 2 };
         assert_eq!(Quorum::checked(three, &replicas).unwrap_err(), fault);
         assert_eq!(Quorum::new(three, &replicas).size(), 2);

@@ -275,7 +275,9 @@ fn set_replicas(next: &mut Layout, replicas: u8) -> Result<Plan, Refusal> {
     }
     check_idle(next)?;
     for (name, bucket) in next.buckets.by_name() {
-        if let Some(needed) = bucket.policy.r.max(bucket.policy.w).filter(|&it| it > replicas) {
+        if let Some(needed) =
+            bucket.policy.numbers().into_iter().flatten().max().filter(|&it| it > replicas)
+        {
             let text = format!(
                 "bucket {name} asks for {needed} replicas; lower its r and w with `peerage \
                  bucket set` first"

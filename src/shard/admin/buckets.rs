@@ -39,9 +39,15 @@ impl DefineOp {
     pub(in crate::shard) fn start<T: Table>(
         cx: &mut Context<'_, T>,
         ticket: Ticket,
-        change: Definition,
+        mut change: Definition,
         left_ms: u32,
     ) -> Result<(), Fault> {
+        // Older nodes would take the reserved values of `local` and `each` for numbers.
+        if let Some(consistency) = change.bucket.consistency()
+            && !cx.view.require_layout()?.has_level_3()
+        {
+            change.bucket.set_consistency(consistency.level().into());
+        }
         let origin = Origin::Client(ticket);
         if change.single_partition.is_some() {
             return PartitioningOp::begin(cx, origin, change, left_ms);

@@ -30,7 +30,7 @@ use crate::shard::coordinator::{KeyPlacement, left_ms};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::write::forward::ForwardOp;
-use crate::shard::{Consistency, Context, Origin, Quorum, ReplicaSet, Seq, ShardView, Table, read};
+use crate::shard::{Context, Demand, Origin, Quorum, ReplicaSet, Seq, ShardView, Table, read};
 use crate::time::Mono;
 
 /// The coordinator's retry delay for a part, in milliseconds.
@@ -439,7 +439,7 @@ impl LoggedBatchOp {
             }
             return;
         }
-        let quorum = Quorum::new(Consistency::of_write(&request), &place.replica_set);
+        let quorum = Quorum::new(Demand::of_write(&request), &place.replica_set);
         let (needed, left) = (quorum.size(), quorum.candidate_stack(cx.view, &[]));
         ForwardOp::begin(cx, origin, place, Box::new(request), needed, left);
     }

@@ -23,7 +23,7 @@ use super::dispatch::operations::OperationId;
 use super::message::{CallId, HoldWork, Message, Nack, ReplicaItem};
 use super::write::forward::ForwardOp;
 use super::write::may_succeed_elsewhere;
-use super::{Consistency, Context, Origin, Quorum, ReplicaSet, Responder, Seq, ShardView, Table};
+use super::{Context, Demand, Origin, Quorum, ReplicaSet, Responder, Seq, ShardView, Table};
 use crate::api::{BatchKind, Fault, Item, Op, Reply, Request, RequestId};
 use crate::causality::{Dot, NodeId};
 use crate::hash::{BucketId, Key, PartitionId};
@@ -77,7 +77,7 @@ struct Writing {
     count: u32,
     /// The distinct replica sets of the keys. The batch needs a quorum of each.
     replica_sets: Vec<ReplicaSet>,
-    consistency: Consistency,
+    consistency: Demand,
     /// What the other replicas merge. It is kept for those that a ring change may add.
     items: Vec<(PartitionId, ReplicaItem)>,
     /// The resulting dots, if a session needs them.
@@ -229,7 +229,7 @@ fn write_sets(view: &ShardView, partitions: impl Iterator<Item = PartitionId>) -
 
 /// Fails if a batch cannot reach its quorum in one of its replica sets.
 fn check_reachable(view: &ShardView, request: &Request, sets: &[ReplicaSet]) -> Result<(), Fault> {
-    let consistency = Consistency::of_write(request);
+    let consistency = Demand::of_write(request);
     sets.iter().try_for_each(|set| Quorum::new(consistency, set).check_reachable(view))
 }
 
@@ -257,7 +257,7 @@ fn lead_batch<T: Table>(
     }
     // A request without an id cannot be retried.
     let Request { request_id: given, attempt, .. } = request;
-    let consistency = Consistency::of_write(&request);
+    let consistency = Demand::of_write(&request);
     let reads = PreReads::of(cx, &request);
     let request_id = given.unwrap_or_else(|| cx.new_request_id());
     let Op::Batch { items, kind } = request.op else { unreachable!("the caller matched a batch") };

@@ -13,7 +13,7 @@ use crate::planted::{Bug, planted};
 use crate::shard::coordinator::rest_ms;
 use crate::shard::message::CallId;
 use crate::shard::write::pre_read;
-use crate::shard::{Consistency, Context, Origin, Quorum, ReplicaSet, ShardView, Table};
+use crate::shard::{Context, Demand, Origin, Quorum, ReplicaSet, ShardView, Table};
 use crate::time::Mono;
 
 /// Reads in flight at a time; far fewer than may wait for the disk at a shard.
@@ -30,7 +30,7 @@ pub(super) struct PreReads {
     /// The id of the batch, if it may be a retry.
     request_id: Option<RequestId>,
     /// The quorums that the batch needs.
-    consistency: Consistency,
+    consistency: Demand,
     replica_sets: Vec<ReplicaSet>,
 }
 
@@ -57,7 +57,7 @@ impl PreReads {
         };
         let until = cx.now.mono.plus_ms(u64::from(reply_timeout_ms));
         let (_, replica_sets) = super::common_replicas(cx.view, request).ok()?;
-        let (request_id, consistency) = (request.request_id, Consistency::of_write(request));
+        let (request_id, consistency) = (request.request_id, Demand::of_write(request));
         let reads = Self { left, in_flight: 0, until, request_id, consistency, replica_sets };
         (Quorum::majority(&replica_set).size() > 1).then_some(reads)
     }

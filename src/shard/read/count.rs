@@ -19,7 +19,7 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::Message;
 use crate::shard::{
-    Consistency, Context, Origin, Quorum, ReplicaSet, Responder, Seq, ShardView, Table, Ticket,
+    Context, Demand, Origin, Quorum, ReplicaSet, Responder, Seq, ShardView, Table, Ticket,
 };
 use crate::time::Mono;
 
@@ -32,7 +32,7 @@ pub(in crate::shard) struct CountOp {
     id: OperationId,
     origin: Origin,
     bucket: BucketId,
-    consistency: Consistency,
+    consistency: Demand,
     is_upper_bound: bool,
     deadline: Mono,
     /// When to ask additional replicas in place of silent ones.
@@ -52,7 +52,7 @@ pub(in crate::shard) struct CountOp {
 #[derive(Debug)]
 struct Tally {
     replica_set: ReplicaSet,
-    consistency: Consistency,
+    consistency: Demand,
     /// Replicas not asked yet, the next one last.
     left: Vec<NodeId>,
     waiting: Vec<NodeId>,
@@ -94,7 +94,7 @@ impl CountOp {
             id: cx.operations.open(),
             origin: Origin::Client(ticket),
             bucket,
-            consistency: Consistency::of_read(request),
+            consistency: Demand::of_read(request),
             is_upper_bound: request.previous,
             deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
             next_ask: cx.now.mono.plus_ms(REPLICA_TIMEOUT_MS),

@@ -25,7 +25,7 @@ use super::dispatch::operations::OperationId;
 use super::message::{Message, Nack, ReadAnswer, Witness};
 use super::replica::{Local, digest};
 use super::write::pre_read::PendingWrite;
-use super::{Consistency, Context, Late, Origin, Quorum, Responder, Seq, Table, replica};
+use super::{Context, Demand, Late, Origin, Quorum, Responder, Seq, Table, replica};
 use crate::api::{Fault, Level, Read, Reply, Request};
 use crate::causality::{
     Entry, NodeId, Object, PartitionClock, VersionVector, encode_context, merge,
@@ -47,7 +47,7 @@ pub(super) struct ReadOp {
     origin: Origin,
     key: Key,
     place: KeyPlacement,
-    consistency: Consistency,
+    consistency: Demand,
     /// Whether the client wants the context token.
     context: bool,
     /// Replicas on which the result must be durable before the reply; 0 except at `strict`.
@@ -174,7 +174,7 @@ pub(super) fn begin_at<T: Table>(
         origin,
         key: key.clone(),
         place,
-        consistency: Consistency::of_read(request),
+        consistency: Demand::of_read(request),
         context: request.context,
         durable_on,
         deadline,

@@ -26,7 +26,7 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, PageOf};
 use crate::shard::{
-    Consistency, Context, Origin, Quorum, ReplicaSet, Responder, Seq, ShardView, Table, Ticket,
+    Context, Demand, Origin, Quorum, ReplicaSet, Responder, Seq, ShardView, Table, Ticket,
 };
 use crate::time::Mono;
 
@@ -44,7 +44,7 @@ pub(in crate::shard) struct ScanOp {
     /// The cluster tag that cursors carry.
     cluster_tag: u64,
     conflicts: bool,
-    consistency: Consistency,
+    consistency: Demand,
     limit: usize,
     deadline: Mono,
     /// Replicas that timed out. They are asked last from then on, so each costs only one timeout.
@@ -70,7 +70,7 @@ pub(in crate::shard) struct ScanOp {
 struct Range {
     partition: PartitionId,
     replica_set: ReplicaSet,
-    consistency: Consistency,
+    consistency: Demand,
     from: Token,
     last: Token,
     /// The number of the current request round in this partition; each round reads a later range.
@@ -105,7 +105,7 @@ impl ScanOp {
     ) -> Result<(), Fault> {
         let layout = cx.view.require_layout()?;
         let (partitions, cluster_tag) = (layout.partitions, layout.cluster.cursor_tag());
-        let consistency = Consistency::of_read(&request);
+        let consistency = Demand::of_read(&request);
         let (mut scan, conflicts) = if let Op::Conflicts { bucket, cursor, limit } = request.op {
             let (prefix, pattern) = (Bytes::new(), Bytes::new());
             (Scan { bucket, cursor, limit, prefix, pattern, values: true }, true)
@@ -120,7 +120,7 @@ impl ScanOp {
         }
         scan.cursor = scan.cursor.block();
         // List conflicts as one replica sees them; a read shows the result across replicas.
-        let consistency = if conflicts { Consistency::ONE } else { consistency };
+        let consistency = if conflicts { Demand::ONE } else { consistency };
         let limit = usize::try_from(scan.limit).unwrap_or(usize::MAX).clamp(1, PAGE_KEYS_MAX);
         let used = cx.view.partitions_of(scan.bucket);
         let operation = Self {

@@ -13,7 +13,7 @@ use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::search::protocol::Clocks;
 use crate::shard::coordinator::byte;
-use crate::shard::{Consistency, Quorum, ReplicaSet, ShardView};
+use crate::shard::{Demand, Quorum, ReplicaSet, ShardView};
 use crate::time::Mono;
 
 /// The clocks that have been collected.
@@ -21,7 +21,7 @@ use crate::time::Mono;
 pub(super) struct Freshness {
     /// The partitions that still lack a quorum, with their replicas.
     open: BTreeMap<PartitionId, ReplicaSet>,
-    consistency: Consistency,
+    consistency: Demand,
     /// The latest answer of each node, and the partitions for which it counts.
     answers: BTreeMap<NodeId, Clocks>,
     ask_at: Mono,
@@ -40,7 +40,7 @@ impl Freshness {
         }
         Ok(Self {
             open,
-            consistency: Consistency::of_read(read),
+            consistency: Demand::of_read(read),
             answers: BTreeMap::new(),
             ask_at: Mono(0),
         })

@@ -33,7 +33,7 @@ use crate::shard::dedup::late_writes::{dated, identity, may_be_done};
 use crate::shard::dedup::requests::WriteIdentity;
 use crate::shard::message::Nack;
 use crate::shard::partition::{Partition, Seen, Write};
-use crate::shard::{Consistency, Context, Lookup, Origin, Quorum, Seq, Stamp, Table};
+use crate::shard::{Context, Demand, Lookup, Origin, Quorum, Seq, Stamp, Table};
 
 /// A write that this replica may coordinate.
 struct Admitted {
@@ -264,7 +264,7 @@ fn prepare<T: Table>(
         is_ordered,
     };
     let Request { left_ms, previous, context, .. } = *request;
-    let consistency = Consistency::of_write(request);
+    let consistency = Demand::of_write(request);
     (Goal { origin, place, request_id, needed, consistency, left_ms, previous, context }, write)
 }
 

@@ -21,7 +21,7 @@ use super::dispatch::operations::OperationId;
 use super::dispatch::parked::Waiting;
 use super::message::{Message, Nack, ReplicaItem};
 use super::partition::{Minted, Write, WriteEffect};
-use super::{Consistency, Context, Late, Origin, Quorum, Responder, Seq, ShardView, Table, Ticket};
+use super::{Context, Demand, Late, Origin, Quorum, Responder, Seq, ShardView, Table, Ticket};
 use crate::api::{Cause, Fault, Level, Op, Reply, Request, RequestId, WriteContext, Written};
 use crate::causality::{NodeId, Object, decode_context, encode_context};
 use crate::hash::{Key, PartitionId};
@@ -40,7 +40,7 @@ pub(super) struct WriteOp {
     origin: Origin,
     request_id: RequestId,
     partition: PartitionId,
-    consistency: Consistency,
+    consistency: Demand,
     /// What the replicas merge. It is kept for those that a ring change may add.
     item: Box<ReplicaItem>,
     deadline: Mono,
@@ -59,7 +59,7 @@ pub(super) struct Goal {
     pub(super) place: KeyPlacement,
     request_id: RequestId,
     needed: usize,
-    consistency: Consistency,
+    consistency: Demand,
     pub(super) left_ms: u32,
     /// Whether the reply includes the replaced value.
     pub(super) previous: bool,
