@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::{Access, Level, PlacedBucket, WriteContext};
+use super::{Access, Consistency, Level, PlacedBucket, WriteContext};
 use crate::causality::{SessionPart, SessionToken};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::{SESSION_SHOWN_KEYS_MAX, SESSION_SHOWN_MS};
@@ -18,6 +18,8 @@ pub const IN_SESSION: [&str; 8] =
 pub struct Session {
     /// The default consistency level; `None` uses the bucket's.
     pub level: Option<Level>,
+    /// The level that `level` stands for, which it cannot name if it is `local` or `each`.
+    chosen: Consistency,
     /// The default bucket.
     pub bucket: BucketId,
     /// The authentication state.
@@ -57,6 +59,18 @@ struct Waiting {
 }
 
 impl Session {
+    /// The connection's consistency level; `None` uses the bucket's.
+    #[inline]
+    pub(crate) fn consistency(&self) -> Option<Consistency> {
+        self.level
+            .map(|level| if self.chosen.level() == level { self.chosen } else { level.into() })
+    }
+
+    /// Chooses the level of the requests that name none.
+    pub(crate) fn set_consistency(&mut self, consistency: Consistency) {
+        (self.level, self.chosen) = (Some(consistency.level()), consistency);
+    }
+
     /// Records that a call was accepted from the client.
     pub fn note_call(&mut self) {
         self.waiting.taken += 1;

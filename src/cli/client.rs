@@ -51,7 +51,7 @@ pub(crate) struct ClientFlags {
 /// Consistency flags of a read.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ReadLevel {
-    /// Read consistency level [default: the bucket's level, sloppy unless changed]
+    /// Read consistency level [default: the bucket's level]
     #[arg(long, value_name = "LEVEL", env = "PEERAGE_LEVEL", hide_env_values = true)]
     level: Option<Level>,
     /// Number of replicas that must answer (R), overriding the level
@@ -62,7 +62,7 @@ pub(crate) struct ReadLevel {
 /// Consistency flags of a write.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct WriteLevel {
-    /// Write consistency level [default: the bucket's level, sloppy unless changed]
+    /// Write consistency level [default: the bucket's level]
     #[arg(long, value_name = "LEVEL", env = "PEERAGE_LEVEL", hide_env_values = true)]
     level: Option<Level>,
     /// Number of replicas that must store the write durably (W), overriding the level
@@ -83,6 +83,10 @@ pub(crate) enum Level {
     Strict,
     /// Every replica
     All,
+    /// A majority of the replicas in the node's own site
+    Local,
+    /// A majority of the replicas in every site
+    Each,
 }
 
 /// A blocking client.
@@ -178,7 +182,7 @@ impl WriteLevel {
 
 fn with_level(call: Call, level: Option<Level>, replicas: Option<u8>) -> Call {
     let call = match level {
-        Some(level) => call.level(level.on_the_wire()),
+        Some(level) => call.consistency(level.on_the_wire()),
         None => call,
     };
     match replicas {
@@ -188,13 +192,15 @@ fn with_level(call: Call, level: Option<Level>, replicas: Option<u8>) -> Call {
 }
 
 impl Level {
-    pub(crate) fn on_the_wire(self) -> api::Level {
+    pub(crate) fn on_the_wire(self) -> api::Consistency {
         match self {
-            Self::One => api::Level::One,
-            Self::Sloppy => api::Level::Sloppy,
-            Self::Quorum => api::Level::Quorum,
-            Self::Strict => api::Level::Strict,
-            Self::All => api::Level::All,
+            Self::One => api::Consistency::One,
+            Self::Sloppy => api::Consistency::Sloppy,
+            Self::Quorum => api::Consistency::Quorum,
+            Self::Strict => api::Consistency::Strict,
+            Self::All => api::Consistency::All,
+            Self::Local => api::Consistency::Local,
+            Self::Each => api::Consistency::Each,
         }
     }
 }

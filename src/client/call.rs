@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::json;
 use crate::api::search::SEARCH_COMMANDS;
-use crate::api::{Level, RequestId, Session};
+use crate::api::{Consistency, Level, RequestId, Session};
 
 /// A request: a command name and its fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -211,6 +211,12 @@ impl Call {
     /// Sets the consistency level.
     #[must_use]
     pub fn level(self, level: Level) -> Self {
+        self.consistency(level.into())
+    }
+
+    /// Like [`Call::level`], and also takes the levels that count replicas by site.
+    #[must_use]
+    pub fn consistency(self, level: Consistency) -> Self {
         self.text("level", level.name())
     }
 
@@ -309,6 +315,8 @@ mod tests {
 
     #[test]
     fn the_replica_count_is_sent_as_r_or_w() {
+        let local = Call::get(b"k").consistency(Consistency::Local).line();
+        assert_eq!(local, "{\"cmd\":\"GET\",\"key\":\"k\",\"level\":\"local\"}\n");
         let read = Call::get(b"k").level(Level::All).replicas(2).line();
         assert_eq!(read, "{\"cmd\":\"GET\",\"key\":\"k\",\"level\":\"all\",\"r\":2}\n");
         assert!(Call::delete(b"k").replicas(1).line().ends_with(",\"w\":1}\n"));

@@ -55,7 +55,7 @@ mod tls;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-pub use crate::api::{Known, Level, RequestId};
+pub use crate::api::{Consistency, Known, Level, RequestId};
 pub use answer::Answer;
 pub use call::{Call, Item, Kind};
 pub use error::{Error, Reason, Refused, Unknown};

@@ -9,8 +9,8 @@ use std::time::Duration;
 use serde_json::value::RawValue;
 
 use super::{
-    Answer, Call, Client, Error, Item, Kind, Known, Level, Reason, Refused, RequestId, Scan,
-    Unknown,
+    Answer, Call, Client, Consistency, Error, Item, Kind, Known, Level, Reason, Refused, RequestId,
+    Scan, Unknown,
 };
 
 /// A request that is sent when it is awaited.
@@ -141,6 +141,11 @@ impl<'a, T> Request<'a, T> {
     pub fn level(mut self, level: Level) -> Self {
         self.call = self.call.level(level);
         self
+    }
+
+    /// Like [`Self::level`], and also takes [`Consistency::Local`] and [`Consistency::Each`].
+    pub fn consistency(self, level: Consistency) -> Self {
+        self.with(|call| call.consistency(level))
     }
 
     /// Sets the number of replicas required (R or W), overriding the level.

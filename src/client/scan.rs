@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::request::unreadable;
-use super::{Answer, Call, Client, Error, Kind, Level};
+use super::{Answer, Call, Client, Consistency, Error, Kind, Level};
 use crate::limits;
 
 /// A scan over the keys of the whole cluster. A key that exists from the first page to the last is
@@ -26,7 +26,7 @@ pub struct Scan<'a> {
     page_keys: u64,
     filters: Vec<(&'static str, Vec<u8>)>,
     values: bool,
-    level: Option<Level>,
+    level: Option<Consistency>,
     /// Cursor of the next page; `None` once the scan is complete.
     cursor: Option<u64>,
     /// Records fetched but not yet returned.
@@ -77,7 +77,12 @@ impl<'a> Scan<'a> {
     }
 
     /// Sets the consistency level.
-    pub fn level(mut self, level: Level) -> Self {
+    pub fn level(self, level: Level) -> Self {
+        self.consistency(level.into())
+    }
+
+    /// Like [`Scan::level`], and also takes [`Consistency::Local`] and [`Consistency::Each`].
+    pub fn consistency(mut self, level: Consistency) -> Self {
         self.level = Some(level);
         self
     }
@@ -120,7 +125,7 @@ impl<'a> Scan<'a> {
             call = call.json("values", "true");
         }
         if let Some(level) = self.level {
-            call = call.level(level);
+            call = call.consistency(level);
         }
         let answer = self.client.call(&call).await?;
         let page = answer

@@ -16,8 +16,8 @@ use super::witness::{self, Asked};
 use super::{ClientsCall, ControlCall, json, resp};
 use crate::api::collection::{self, Kind};
 use crate::api::{
-    Attempt, Command, Explained, Fate, Fault, Level, Mode, Op, Page, Read, Reply, Request,
-    RequestId, Scan, Transaction,
+    Attempt, Command, Consistency, Explained, Fate, Fault, Level, Mode, Op, Page, Read, Reply,
+    Request, RequestId, Scan, Transaction,
 };
 use crate::causality::Entry;
 use crate::cluster::Layout;
@@ -53,7 +53,7 @@ pub struct Call {
     /// The slot of the first key of a Redis command, for a redirection.
     pub(super) slot: Option<u16>,
     /// The level and the bucket that the connection had for a Redis command.
-    pub(super) consistency: (Option<Level>, BucketId),
+    pub(super) consistency: (Option<Consistency>, BucketId),
 }
 
 /// How the answer is encoded.

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 
 use crate::api::{
-    BUCKET_NAME_BYTES_MAX, BatchKind, Fault, Item, Level, OnlyIf, Op, PlacedBucket, Session,
+    BUCKET_NAME_BYTES_MAX, BatchKind, Consistency, Fault, Item, OnlyIf, Op, PlacedBucket, Session,
     Written, is_bucket_name,
 };
 use crate::causality::SessionToken;
@@ -111,11 +111,11 @@ pub(super) fn only_if<'a>(words: impl Iterator<Item = &'a [u8]>) -> Result<OnlyI
 const ENTRY_CHARS_MAX: usize = 64;
 
 /// Parses a consistency level name.
-pub(super) fn level(name: &str) -> Result<Level, Fault> {
-    Level::from_name(name).ok_or_else(|| Fault::BadRequest {
-        text: format!(
-            "unknown consistency level {name:?}; the levels are one, sloppy, quorum, strict, all"
-        ),
+pub(super) fn level(name: &str) -> Result<Consistency, Fault> {
+    Consistency::from_name(name).ok_or_else(|| {
+        let levels = Consistency::ALL.map(Consistency::name).join(", ");
+        let text = format!("unknown consistency level {name:?}; the levels are {levels}");
+        Fault::BadRequest { text }
     })
 }
 

@@ -120,7 +120,7 @@ for attempt, code in [
     else:
         raise AssertionError("not refused: " + code)
 assert other.get("refused") is None
-for level in ["one", "sloppy", "quorum", "strict", "all"]:
+for level in ["one", "sloppy", "quorum", "strict", "all", "local", "each"]:
     assert one.using(level=level).set("level", level)
     assert one.using(level=level).get("level") == level
 assert one.put("level", "x", debug=True).debug_ignored

@@ -91,7 +91,8 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T]):
     :param timeout: seconds after which a call is over, all tries included.
     :param addresses: (host, port) or "HOST:PORT" of several nodes, instead of host and port.
     :param bucket: of all keys; it must exist. The one called ``default`` else.
-    :param level: ``one``, ``sloppy``, ``quorum``, ``strict`` or ``all``; that of the bucket else.
+    :param level: ``one``, ``sloppy``, ``quorum``, ``strict``, ``all``, ``local`` or ``each``; that
+        of the bucket else.
     :param patience: seconds after which a node that does not answer is passed over.
     :param session: True = no read shows less than what this client has written or was shown before,
         whichever node answers and at whatever level; a token = the same, going on from what another

@@ -61,7 +61,7 @@ struct Change {
 
 #[derive(Args, Debug)]
 struct PolicyFlags {
-    /// Consistency level of requests that specify none [default: sloppy]
+    /// Consistency level of requests that specify none [default: sloppy, or local with sites]
     #[arg(long, value_name = "LEVEL")]
     level: Option<Level>,
     /// Read quorum R, overriding the level; 0 removes the override
@@ -144,7 +144,8 @@ impl PolicyFlags {
             ("w", self.w.map(u64::from)),
             ("value_bytes_max", self.value_bytes_max.map(u64::from)),
         ];
-        let call = self.level.iter().fold(call, |call, level| call.level(level.on_the_wire()));
+        let call =
+            self.level.iter().fold(call, |call, level| call.consistency(level.on_the_wire()));
         let call = view.iter().fold(call, |call, view| call.text("view", view.name()));
         let words =
             [("search", &self.search), ("language", &self.language), ("embedder", &self.embedder)];

@@ -189,9 +189,9 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>) {
         json!({
             "name": name,
             "linearizable": is_linearizable,
-            "level": policy.level.name(),
-            "r": policy.r,
-            "w": policy.w,
+            "level": policy.consistency().name(),
+            "r": policy.numbers()[0],
+            "w": policy.numbers()[1],
             "view": policy.view.name(),
             "value_bytes_max": policy.value_bytes_max,
             "rules": rules.collect::<Vec<_>>(),

@@ -15,7 +15,7 @@ use serde::de::{Error, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::text;
-use crate::api::{Expiry, Fault, Level, OnlyIf, RequestId, TTL_WORDS};
+use crate::api::{Consistency, Expiry, Fault, OnlyIf, RequestId, TTL_WORDS};
 use crate::causality::SessionToken;
 use crate::limits::TIMEOUT_MS_MAX;
 use crate::wire::check::{self, from_base64};
@@ -194,9 +194,14 @@ impl<'a> Fields<'a> {
     }
 
     /// The request's consistency level, if given.
-    pub(super) fn level(&self) -> Result<Option<Level>, Fault> {
+    pub(super) fn level(&self) -> Result<Option<Consistency>, Fault> {
         let Some(name) = self.text(Field::Level)? else { return Ok(None) };
         check::level(&name).map(Some)
+    }
+
+    /// The numbers `r` and `w`, if given.
+    pub(super) fn numbers(&self) -> Result<[Option<u8>; 2], Fault> {
+        Ok([self.small(Field::R)?, self.small(Field::W)?])
     }
 
     /// The request's timeout in milliseconds, if given.

@@ -21,7 +21,7 @@ use super::{cluster, search};
 use crate::api::collection::{self, Kind};
 use crate::api::search::{Results, Searched};
 use crate::api::{
-    Conflicts, Explained, Fault, Holding, Level, Outcome, Page, Read, Rejection, Reply, Role,
+    Conflicts, Consistency, Explained, Fault, Holding, Outcome, Page, Read, Rejection, Reply, Role,
     Session, Settled, Verified, Version, Written,
 };
 use crate::causality::{Entry, SessionToken, VersionVector, written_ms};
@@ -91,7 +91,7 @@ pub(super) enum Body {
     },
     /// A write that computes its value from the old one.
     Updated(Update),
-    Consistency(Level),
+    Consistency(Consistency),
     Granted(Role),
     Ping,
     Info,

@@ -437,17 +437,20 @@ impl<'a> Parser<'a> {
                 bad(format!("unknown view {word:?}; the views are winner and siblings"))
             })?),
         };
-        let bucket = BucketChange {
+        let (level, numbers) = (self.fields.level()?, self.fields.numbers()?);
+        let mut bucket = BucketChange {
             name,
             creates,
-            level: self.fields.level()?,
-            r: self.fields.small(Field::R)?,
-            w: self.fields.small(Field::W)?,
             view,
             value_bytes_max: self.fields.count(Field::ValueBytesMax)?,
             rule: self.rule()?,
             linearizable: self.fields.switch(Field::Linearizable)?,
+            ..BucketChange::default()
         };
+        if let Some(level) = level {
+            bucket.set_consistency(level);
+        }
+        bucket.set_numbers(numbers);
         let index = search::index_change(self.fields)?;
         let single_partition = self.fields.switch(Field::SinglePartition)?;
         let is_plain = index == IndexChange::default() && single_partition.is_none();
@@ -489,9 +492,10 @@ impl<'a> Parser<'a> {
     }
 
     fn consistency(&mut self) -> Result<Call, Fault> {
-        let level = self.fields.level()?.or(self.session.level);
-        self.session.level = level;
-        Ok(self.immediate(Body::Consistency(level.unwrap_or_default())))
+        if let Some(level) = self.fields.level()? {
+            self.session.set_consistency(level);
+        }
+        Ok(self.immediate(Body::Consistency(self.session.consistency().unwrap_or_default())))
     }
 
     /// The requested page size in keys, capped at the maximum.
@@ -520,11 +524,11 @@ impl<'a> Parser<'a> {
     /// Builds the request for `op`, with options from the line or else from the connection.
     fn request(&self, op: Op) -> Result<Request, Fault> {
         let mut request = Request::new(op);
-        let level = self.fields.level()?.or(self.session.level);
-        request.level = level.unwrap_or_default();
-        request.by_policy = level.is_none();
-        request.r = self.fields.small(Field::R)?;
-        request.w = self.fields.small(Field::W)?;
+        match self.fields.level()?.or(self.session.consistency()) {
+            Some(level) => request.set_consistency(level),
+            None => request.by_policy = true,
+        }
+        request.set_numbers(self.fields.numbers()?);
         request.left_ms = self.fields.timeout_ms()?.unwrap_or(request.left_ms);
         request.request_id = self.fields.request_id()?;
         if request.request_id.is_some() && !self.fields.flag(Field::FirstTry)? {

@@ -213,7 +213,8 @@ fn options_of_the_wrong_kind_are_refused_by_name() {
         (r#""w":"2""#, "w must be a number from 0 to 255"),
         (
             r#""level":"most""#,
-            "unknown consistency level \"most\"; the levels are one, sloppy, quorum, strict, all",
+            "unknown consistency level \"most\"; the levels are one, sloppy, quorum, strict, all, \
+             local, each",
         ),
         (r#""level":1"#, "level must be a string"),
         (r#""timeout_ms":0"#, "timeout_ms must be between 1 and 60000"),

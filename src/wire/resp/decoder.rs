@@ -12,7 +12,7 @@ use super::answer::Body;
 use super::plan::Planner;
 use super::writer::Writer;
 use super::{Answer, ClientInfo, Version, protocol_error, pubsub};
-use crate::api::{Fault, Level, Session};
+use crate::api::{Consistency, Fault, Session};
 use crate::cluster::Layout;
 use crate::hash::BucketId;
 use crate::limits::{
@@ -207,7 +207,7 @@ impl Decoder {
     /// Updates the state of the connection from an answer that is about to be encoded.
     pub(in crate::wire) fn on_answer(
         &mut self,
-        (answer, consistency): (&mut Answer, (Option<Level>, BucketId)),
+        (answer, consistency): (&mut Answer, (Option<Consistency>, BucketId)),
         replies: &Replies,
         layout: Option<&Layout>,
     ) {

@@ -10,8 +10,8 @@ use super::plan::{request, request_id};
 use super::writer::Writer;
 use crate::api::collection::{self, Kind};
 use crate::api::{
-    Cause, Conflicts, Expiry, Explained, Holding, Level, Op, Read, Request, Session, VERIFIED_MAX,
-    Verified, WriteContext, Written,
+    Cause, Conflicts, Consistency, Expiry, Explained, Holding, Op, Read, Request, Session,
+    VERIFIED_MAX, Verified, WriteContext, Written,
 };
 use crate::causality::{VersionVector, written_ms};
 use crate::hash::Token;
@@ -27,7 +27,7 @@ const SHOWN_BYTES_MAX: usize = 128;
 #[derive(Default)]
 struct Options {
     context: Option<WriteContext>,
-    level: Option<Level>,
+    level: Option<Consistency>,
     r: Option<u8>,
     w: Option<u8>,
 }
@@ -61,11 +61,12 @@ fn options(arguments: Arguments<'_>, mut index: usize, known: &[&str]) -> Result
 impl Options {
     /// Builds the request for `op`, with options from the command or else from the connection.
     fn request(&self, op: Op, session: &Session) -> Request {
-        let request = Request { r: self.r, w: self.w, ..request(op, session) };
-        match self.level {
-            Some(level) => Request { level, by_policy: false, ..request },
-            None => request,
+        let mut request = request(op, session);
+        if let Some(level) = self.level {
+            request.set_consistency(level);
         }
+        request.set_numbers([self.r, self.w]);
+        request
     }
 }
 
@@ -177,9 +178,9 @@ pub(super) fn consistency(
     session: &mut Session,
 ) -> Result<Body, Refusal> {
     if let Some(level) = options(arguments, 1, &["level"])?.level {
-        session.level = Some(level);
+        session.set_consistency(level);
     }
-    let level = session.level.unwrap_or_default();
+    let level = session.consistency().unwrap_or_default();
     Ok(Body::Bulk(Bytes::from_static(level.name().as_bytes())))
 }
 
@@ -344,7 +345,7 @@ fn put_number(writer: &mut Writer<'_>, name: &str, number: u64) {
 
 #[cfg(test)]
 mod tests {
-    use crate::api::{Level, Op, Request, WriteContext};
+    use crate::api::{Consistency, Level, Op, Request, WriteContext};
     use crate::hash::BucketId;
     use crate::wire::testing::World;
 
@@ -390,6 +391,23 @@ mod tests {
         say(&mut world, "KV.DEL k");
         let Op::Delete { context, .. } = last(&mut world).op else { panic!() };
         assert_eq!(context, WriteContext::Known);
+    }
+
+    #[test]
+    fn the_levels_of_sites_reach_the_request_and_do_not_stick() {
+        let mut world = World::new();
+        assert_eq!(say(&mut world, "KV.CONSISTENCY LEVEL local"), "$5\r\nlocal\r\n");
+        let lines = [
+            ("GET k", Consistency::Local),
+            ("KV.GET k LEVEL each", Consistency::Each),
+            ("KV.GET k LEVEL quorum", Consistency::Quorum),
+            ("KV.PUT k v", Consistency::Local),
+        ];
+        for (line, level) in lines {
+            say(&mut world, line);
+            let request = last(&mut world);
+            assert_eq!((request.consistency(), request.numbers()), (level, [None; 2]), "{line}");
+        }
     }
 
     #[test]

@@ -93,7 +93,7 @@ impl Planner {
             },
         };
         call.command = CommandId::of_resp(self.last);
-        call.consistency = (session.level, session.bucket);
+        call.consistency = (session.consistency(), session.bucket);
         call.slot = redirect::first_slot(call.requests(), arguments.bucket);
         call
     }
@@ -178,8 +178,10 @@ pub(super) fn request(op: Op, session: &Session) -> Request {
     // Modified in place, because a request is too large to copy at every step.
     let mut request = Request::new(op);
     request.session = witnessed;
-    request.by_policy = session.level.is_none();
-    request.level = session.level.unwrap_or_default();
+    match session.consistency() {
+        Some(level) => request.set_consistency(level),
+        None => request.by_policy = true,
+    }
     request
 }
 

@@ -47,7 +47,7 @@ pub(super) fn plan(
     let mut request =
         request(Op::Search(Box::new(Search { fresh, allow_partial, ..defaults })), session);
     if let Some(level) = level {
-        (request.level, request.by_policy) = (level, false);
+        request.set_consistency(level);
     }
     Ok((request, Body::Searched))
 }

@@ -5,7 +5,7 @@
 //! had when it was answered, which is a lower bound.
 
 use super::answer::Body;
-use crate::api::{Level, Reply};
+use crate::api::{Consistency, Reply};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, PartitionId};
 use crate::redis::{Arguments, Refusal, error};
@@ -34,7 +34,7 @@ impl Copies {
     pub(super) fn on_replies(
         &mut self,
         replies: &Replies,
-        (level, bucket): (Option<Level>, BucketId),
+        (level, bucket): (Option<Consistency>, BucketId),
         layout: &Layout,
     ) {
         for reply in replies.as_slice() {
@@ -56,7 +56,7 @@ impl Copies {
     pub(super) fn report(
         &mut self,
         required: i64,
-        consistency: (Option<Level>, BucketId),
+        consistency: (Option<Consistency>, BucketId),
         layout: Option<&Layout>,
     ) -> Body {
         self.is_reported = true;
@@ -74,12 +74,16 @@ impl Copies {
 }
 
 /// The copies that every acknowledged write has at a level, or by the policy of its bucket.
-fn promised((level, bucket): (Option<Level>, BucketId), layout: &Layout) -> usize {
-    let replicas = layout.replica_set(PartitionId(0)).len();
-    match (level, layout.buckets.policy(bucket)) {
-        (None, Some(policy)) => {
-            policy.w.map_or(policy.level.required(replicas), |w| usize::from(w).min(replicas))
-        }
-        (level, _) => level.unwrap_or_default().required(replicas),
+fn promised((level, bucket): (Option<Consistency>, BucketId), layout: &Layout) -> usize {
+    let replicas = layout.replica_set(PartitionId(0));
+    let policy = layout.buckets.policy(bucket).copied().unwrap_or_default();
+    let (level, w) = level.map_or((policy.consistency(), policy.numbers()[1]), |it| (it, None));
+    let in_sites = layout.sites().map(|site| layout.in_site(replicas, site).len());
+    let majorities = in_sites.filter(|&count| count > 0).map(|count| count / 2 + 1);
+    match w {
+        Some(w) => usize::from(w).min(replicas.len()),
+        None if level == Consistency::Each => majorities.sum(),
+        None if level == Consistency::Local => majorities.min().unwrap_or(0),
+        None => level.level().required(replicas.len()),
     }
 }

@@ -11,7 +11,8 @@ use crate::server::http::problem::Problem;
 /// The query string. Its types refuse unknown parameters, so that a misspelt one is not ignored.
 pub(super) struct Parameters<T>(pub(super) T);
 
-/// The consistency level. The default is that of the bucket.
+/// The consistency level. The default is that of the bucket. `local` is a majority of the replicas
+/// in the node's site, and `each` a majority in every site; without sites both mean `quorum`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Level {
@@ -20,6 +21,8 @@ pub(super) enum Level {
     Quorum,
     Strict,
     All,
+    Local,
+    Each,
 }
 
 /// How keys and values are written in JSON and in URLs. A response is in base64 if the request was,
