@@ -368,6 +368,26 @@ fn the_dev_prompt_kills_restarts_partitions_and_heals_from_a_pipe() {
 }
 
 #[test]
+fn the_sites_of_dev_write_while_they_are_apart() {
+    let script = "partition eu | us\n@eu set k tea\n@us set k coffee\n@eu get k\n@us get k\n\
+                  partition eu | ap\nheal\n";
+    let arguments = ["dev", "--sites", "eu:2,us:1", "--latency", "40ms", "--port", "0"];
+    let output = cli_with_input(&arguments, script.as_bytes());
+    let text = printed(&output);
+    assert!(output.status.success(), "{text}");
+    let expected = [
+        "n3  site us",
+        "dev> @eu get k\ntea\n",
+        "dev> @us get k\ncoffee\n",
+        "the sites are eu, us",
+        "the network is healed",
+    ];
+    for part in expected {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+}
+
+#[test]
 fn a_dev_cluster_serves_redis_clients_until_it_is_told_to_stop() {
     use std::io::Write;
     let mut child = std::process::Command::new(common::binary())

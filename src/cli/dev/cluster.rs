@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 
 use super::Dev;
+use super::sites::Sites;
 use crate::api::Mode;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
@@ -14,6 +15,7 @@ use crate::cli::scratch::{Directory, ports, spare_port};
 use crate::cli::serve::mode_settings::{ModeWord, too_many_members};
 use crate::cli::serve::{start_failure, status_line};
 use crate::client;
+use crate::cluster::qualified_zone;
 use crate::config::Config;
 use crate::hash::DEFAULT_BUCKET;
 use crate::limits::{REPLICAS_MAX, TIMEOUT_MS_MAX};
@@ -33,6 +35,9 @@ const PROBE_KEY: &str = "peerage:dev:probe";
 /// The nodes, and the network between them.
 pub(crate) struct Cluster {
     nodes: Vec<DevNode>,
+    sites: Sites,
+    /// The one-way delay between sites.
+    latency: Duration,
     links: LinkControl,
     /// Description of the current network partition, if any.
     cut: Option<String>,
@@ -68,12 +73,17 @@ impl Cluster {
     /// Configures a cluster from the arguments without starting it.
     pub(crate) fn new(dev: &Dev) -> Result<Self, Failure> {
         let mode = dev.mode.map(ModeWord::mode);
-        if mode == Some(Mode::PrimarySecondary) && dev.nodes > REPLICAS_MAX.into() {
+        let sites = dev.sites.clone().unwrap_or_default();
+        let count = if sites.0.is_empty() { usize::from(dev.nodes) } else { sites.0.len() };
+        if dev.latency.is_some() && sites.by_name().len() < 2 {
+            let text = "--latency applies between sites; name two, as in --sites eu:3,us:3";
+            return Err(Failure::Usage(String::from(text)));
+        }
+        if mode == Some(Mode::PrimarySecondary) && count > REPLICAS_MAX.into() {
             return Err(Failure::Usage(too_many_members()));
         }
-        let ports = ports(dev.port, usize::from(dev.nodes))?;
+        let ports = ports(dev.port, count)?;
         let directory = Directory::new(dev.data_dir.as_deref(), "dev")?;
-        let count = ports.len();
         let nodes = (0..count)
             .map(|index| {
                 let (port, cluster_port) = ports[index];
@@ -86,6 +96,7 @@ impl Cluster {
                     port,
                     cluster_port: Some(cluster_port),
                     seeds,
+                    zone: zone(sites.of(index + 1)),
                     shards: Some(dev.shards),
                     segment_bytes: SEGMENT_BYTES,
                     allow_fault_injection: true,
@@ -97,6 +108,8 @@ impl Cluster {
         Ok(Self {
             is_new: !directory.path().join(name(1)).exists(),
             nodes,
+            sites,
+            latency: dev.latency.unwrap_or_default(),
             links: LinkControl::default(),
             cut: None,
             directory,
@@ -125,6 +138,8 @@ impl Cluster {
 
     /// Starts the stopped node `number` (counted from 1).
     pub(crate) fn restart(&mut self, number: usize) -> Result<(), Failure> {
+        let sites: Vec<_> = self.sites.by_name().values().map(|it| names(it)).collect();
+        self.links.set_latency(&sites, self.latency);
         let (links, mode, http_port) = (self.links.clone(), self.mode, self.http_port(number)?);
         let dev_node = self.dev_node(number)?;
         if dev_node.node.as_ref().is_some_and(|node| node.failed().is_none()) {
@@ -145,7 +160,7 @@ impl Cluster {
     }
 
     /// Starts a new node whose seeds are the running ones, and returns its number.
-    pub(super) fn add_node(&mut self) -> Result<usize, Failure> {
+    pub(super) fn add_node(&mut self, site: Option<String>) -> Result<usize, Failure> {
         let number = self.nodes.len() + 1;
         let (port, cluster_port) = ports(self.first_port, number)?[number - 1];
         self.nodes.push(DevNode::new(Config {
@@ -154,10 +169,31 @@ impl Cluster {
             port,
             cluster_port: Some(cluster_port),
             seeds: self.seeds(),
+            zone: zone(site.as_deref()),
             ..self.nodes[0].config.clone()
         }));
-        let started = self.client(None).and_then(|_| self.restart(number));
-        started.inspect_err(|_| drop(self.nodes.pop())).map(|()| number)
+        self.sites.0.extend(site);
+        let started = self.client(&[]).and_then(|_| self.restart(number));
+        if started.is_err() {
+            self.nodes.pop();
+            self.sites.0.pop();
+        }
+        started.map(|()| number)
+    }
+
+    pub(super) fn sites(&self) -> &Sites {
+        &self.sites
+    }
+
+    /// Those of a site's nodes that are running, or that are killed. A single node is returned in
+    /// any state, so that the command can say what is wrong with it.
+    pub(super) fn those(&self, numbers: &[usize], running: bool) -> Vec<usize> {
+        let fits = |number: &usize| {
+            let dev_node = number.checked_sub(1).and_then(|index| self.nodes.get(index));
+            dev_node.is_some_and(|it| !it.is_removed && it.node.is_some() == running)
+        };
+        let found: Vec<usize> = numbers.iter().copied().filter(fits).collect();
+        if found.is_empty() { numbers.iter().copied().take(1).collect() } else { found }
     }
 
     /// Deletes the directory of a dead node and starts a replacement.
@@ -169,7 +205,7 @@ impl Cluster {
         }
         // The cluster cannot replace a member that it could not remove, and then the data stays.
         let removal = client::Call::read("CLUSTER_REMOVE").text("node", &name(number));
-        self.client(None)?.call(&removal.json("dry_run", "true"))?;
+        self.client(&[])?.call(&removal.json("dry_run", "true"))?;
         self.wipe(number)?.replaces = true;
         self.restart(number)
     }
@@ -241,8 +277,7 @@ impl Cluster {
         for number in groups.iter().flatten() {
             self.dev_node(*number)?;
         }
-        let names: Vec<Vec<String>> =
-            groups.iter().map(|group| group.iter().map(|number| name(*number)).collect()).collect();
+        let names: Vec<Vec<String>> = groups.iter().map(|group| names(group)).collect();
         self.links.partition(&names);
         let shown: Vec<String> = names.iter().map(|group| group.join(",")).collect();
         self.cut = Some(shown.join(" | "));
@@ -255,17 +290,18 @@ impl Cluster {
         self.cut = None;
     }
 
-    /// A client for node `number`, or one that fails over across all running nodes.
-    pub(crate) fn client(&mut self, number: Option<usize>) -> Result<Client, Failure> {
-        let addrs: Vec<String> = match number {
-            Some(number) => match &self.dev_node(number)?.node {
-                Some(node) => vec![node.client_addr().to_string()],
-                None => {
-                    return Err(Failure::Failed(format!("n{number} is not running; restart it")));
-                }
-            },
-            None => self.running().map(|node| node.client_addr().to_string()).collect(),
-        };
+    /// A client that fails over across these nodes, or across all if there are none.
+    pub(crate) fn client(&mut self, numbers: &[usize]) -> Result<Client, Failure> {
+        let mut addrs = Vec::new();
+        for number in self.those(numbers, true) {
+            let Some(node) = &self.dev_node(number)?.node else {
+                return Err(Failure::Failed(format!("n{number} is not running; restart it")));
+            };
+            addrs.push(node.client_addr().to_string());
+        }
+        if numbers.is_empty() {
+            addrs.extend(self.running().map(|node| node.client_addr().to_string()));
+        }
         if addrs.is_empty() {
             return Err(Failure::Failed(String::from(
                 "no node is running; start one with `restart 1`",
@@ -320,15 +356,19 @@ impl Cluster {
     /// The banner printed once the cluster is ready.
     pub(crate) fn banner(&self) -> String {
         let mut text = format!("a cluster of {} is ready:\n", self.nodes.len());
-        for node in self.running() {
+        for (node, number) in self.running().zip(1..) {
             let (clients, nodes) = (node.client_addr(), node.cluster_addr());
             let console = node.http_url().unwrap_or_default();
             writeln!(
                 text,
                 "  {}  clients {clients}  nodes {nodes}  console {console}",
-                node.name()
+                self.label(number)
             )
             .expect("a string takes any text");
+        }
+        if !self.latency.is_zero() {
+            writeln!(text, "messages between sites take {} ms", self.latency.as_millis())
+                .expect("a string takes any text");
         }
         let port = self.nodes[0].config.port;
         let path = self.directory.path().display();
@@ -341,8 +381,8 @@ impl Cluster {
     /// One line per node with its own view of its state, then any network partition.
     pub(crate) fn status(&self) -> String {
         let mut text = String::new();
-        for dev_node in &self.nodes {
-            let name = dev_node.config.node_id.as_deref().unwrap_or_default();
+        for (dev_node, number) in self.nodes.iter().zip(1..) {
+            let name = self.label(number);
             let stopped = if dev_node.is_removed { "removed" } else { "killed" };
             let state = dev_node.node.as_ref().map_or_else(|| String::from(stopped), node_status);
             writeln!(text, "{name}  {}:{}  {state}", dev_node.config.host, dev_node.config.port)
@@ -362,6 +402,11 @@ impl Cluster {
             }
         });
         self.directory.remove();
+    }
+
+    /// A node's name, and its site if it has one.
+    fn label(&self, number: usize) -> String {
+        self.sites.of(number).map_or_else(|| name(number), |site| format!("n{number}  site {site}"))
     }
 
     fn running(&self) -> impl Iterator<Item = &Node> {
@@ -386,6 +431,15 @@ impl Drop for Cluster {
 
 pub(super) fn name(number: usize) -> String {
     format!("n{number}")
+}
+
+fn names(numbers: &[usize]) -> Vec<String> {
+    numbers.iter().copied().map(name).collect()
+}
+
+fn zone(site: Option<&str>) -> String {
+    let zone = Config::default().zone;
+    site.map(|site| qualified_zone(site, &zone)).unwrap_or(zone)
 }
 
 fn with_number(number: usize, failure: &Failure) -> Failure {

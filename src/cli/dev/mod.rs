@@ -3,10 +3,12 @@
 mod cluster;
 mod prompt;
 mod ring;
+mod sites;
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use clap::Args;
 
@@ -14,6 +16,10 @@ use super::failure::Failure;
 use super::serve::mode_settings::ModeWord;
 use super::serve::{self, StopSignals};
 use cluster::Cluster;
+use sites::Sites;
+
+/// The most nodes that `dev` starts with.
+const NODES_MAX: u16 = 9;
 
 /// Arguments of `dev`.
 #[derive(Args, Debug)]
@@ -26,6 +32,7 @@ Examples:
   peerage dev
   peerage dev --nodes 3 --port 7001 --data-dir here      keep the data for the next run
   peerage dev --nodes 3 --mode primary-secondary         n1 starts as the primary; try `kill 1`
+  peerage dev --sites eu:3,us:3 --latency 40ms           two sites; try `partition eu | us`
   printf 'set k v\\nkill 2\\n@3 get k\\n' | peerage dev     run a script; exits with 0 at its end
   peerage dev --keep < /dev/null                         run without a prompt until SIGTERM
 
@@ -33,8 +40,15 @@ Any client can use the cluster while it runs: redis-cli -p 6379 set k v")]
 pub(crate) struct Dev {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 5)]
-    #[arg(value_parser = clap::value_parser!(u16).range(1..=9))]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     nodes: u16,
+    /// Sites and their numbers of nodes, such as eu:3,us:3, in place of --nodes
+    #[arg(long, value_name = "NAME:NODES,..", value_parser = Sites::parse)]
+    #[arg(conflicts_with = "nodes")]
+    sites: Option<Sites>,
+    /// One-way delay between sites, such as 40ms; a round trip takes twice as long
+    #[arg(long, value_name = "TIME", value_parser = sites::latency, requires = "sites")]
+    latency: Option<Duration>,
     /// Client port of the first node; the others count up from it, and cluster ports are 1000
     /// higher. 0 picks free ports
     #[arg(long, default_value_t = 6379)]

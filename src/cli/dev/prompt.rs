@@ -11,6 +11,7 @@ use rustyline::error::ReadlineError;
 
 use super::cluster::Cluster;
 use super::ring;
+use super::sites::{Sites, node_number};
 use crate::cli::admin::status;
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
@@ -38,6 +39,12 @@ const HELP: &str = "\
   quit                  stop the cluster
 ";
 
+/// What `help` adds in a cluster with sites.
+const SITES_HELP: &str = "\
+A site's name stands for its nodes: `partition eu | us`, `@us get k`, `kill eu`, `restart eu`.
+`join SITE` starts a node in that site, which may be a new one.
+";
+
 /// Why the prompt ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ended {
@@ -53,15 +60,15 @@ enum Command {
     Nothing,
     Help,
     Status,
-    Kill(usize),
-    Restart(usize),
-    Join,
+    Kill(Vec<usize>),
+    Restart(Vec<usize>),
+    Join(Option<String>),
     Remove(usize),
     Replace(usize),
     Partition(Vec<Vec<usize>>),
     Heal,
     Wait(Option<Duration>),
-    Data { node: Option<usize>, verb: Verb },
+    Data { nodes: Vec<usize>, verb: Verb },
     Quit,
 }
 
@@ -113,7 +120,8 @@ fn run_lines(cluster: &Mutex<Cluster>) -> Result<Ended, Failure> {
 
 /// Runs one line and prints its result. Returns `true` if the user quits.
 fn execute(cluster: &Mutex<Cluster>, line: &str) -> Result<bool, Failure> {
-    let command = match parse(line) {
+    let mut cluster = cluster.lock().expect("no command panics");
+    let command = match parse(line, cluster.sites()) {
         Ok(Command::Quit) => return Ok(true),
         Ok(command) => command,
         Err(why) => {
@@ -121,7 +129,6 @@ fn execute(cluster: &Mutex<Cluster>, line: &str) -> Result<bool, Failure> {
             return Ok(false);
         }
     };
-    let mut cluster = cluster.lock().expect("no command panics");
     let result = perform(&mut cluster, command);
     drop(cluster);
     match result {
@@ -134,18 +141,24 @@ fn execute(cluster: &Mutex<Cluster>, line: &str) -> Result<bool, Failure> {
 fn perform(cluster: &mut Cluster, command: Command) -> Result<String, Failure> {
     match command {
         Command::Nothing | Command::Quit => Ok(String::new()),
-        Command::Help => Ok(String::from(HELP)),
+        Command::Help if cluster.sites().0.is_empty() => Ok(String::from(HELP)),
+        Command::Help => Ok([HELP, SITES_HELP].concat()),
         Command::Status => Ok(cluster.status()),
-        Command::Kill(number) => {
-            cluster.kill(number)?;
-            Ok(format!("n{number} was killed\n"))
+        Command::Kill(numbers) => {
+            let numbers = cluster.those(&numbers, true);
+            let kill = |number| cluster.kill(number).map(|()| format!("n{number} was killed\n"));
+            numbers.into_iter().map(kill).collect()
         }
-        Command::Restart(number) => {
-            cluster.restart(number)?;
-            cluster.wait_until_ready(&serve::runtime()?, Some(number))?;
-            Ok(format!("n{number} is running again\n"))
+        Command::Restart(numbers) => {
+            let (numbers, runtime) = (cluster.those(&numbers, false), serve::runtime()?);
+            numbers.iter().try_for_each(|&number| cluster.restart(number))?;
+            let wait = |number| {
+                cluster.wait_until_ready(&runtime, Some(number))?;
+                Ok(format!("n{number} is running again\n"))
+            };
+            numbers.into_iter().map(wait).collect()
         }
-        Command::Join => ring::join(cluster),
+        Command::Join(site) => ring::join(cluster, site),
         Command::Remove(number) => ring::remove(cluster, number),
         Command::Replace(number) => ring::replace(cluster, number),
         Command::Partition(groups) => {
@@ -166,12 +179,12 @@ fn perform(cluster: &mut Cluster, command: Command) -> Result<String, Failure> {
             serve::pause(&serve::runtime()?, time);
             Ok(String::new())
         }
-        Command::Data { node, verb } => access(cluster, node, verb),
+        Command::Data { nodes, verb } => access(cluster, &nodes, verb),
     }
 }
 
-fn access(cluster: &mut Cluster, node: Option<usize>, verb: Verb) -> Result<String, Failure> {
-    let mut client = cluster.client(node)?;
+fn access(cluster: &mut Cluster, nodes: &[usize], verb: Verb) -> Result<String, Failure> {
+    let mut client = cluster.client(nodes)?;
     let mut lines = String::new();
     match verb {
         Verb::Set(key, value) => {
@@ -215,20 +228,22 @@ fn access(cluster: &mut Cluster, node: Option<usize>, verb: Verb) -> Result<Stri
     Ok(lines)
 }
 
-fn parse(line: &str) -> Result<Command, String> {
+fn parse(line: &str, sites: &Sites) -> Result<Command, String> {
     let line = line.trim();
     if let Some(rest) = line.strip_prefix('@') {
-        let (number, rest) = rest.split_once(' ').unwrap_or((rest, ""));
-        let node = Some(node_number(number)?);
-        return match parse(rest)? {
-            Command::Data { node: None, verb } => Ok(Command::Data { node, verb }),
-            Command::Data { node: Some(_), .. }
+        let (word, rest) = rest.split_once(' ').unwrap_or((rest, ""));
+        let nodes = sites.nodes(word)?;
+        return match parse(rest, sites)? {
+            Command::Data { nodes: inner, verb } if inner.is_empty() => {
+                Ok(Command::Data { nodes, verb })
+            }
+            Command::Data { .. }
             | Command::Nothing
             | Command::Help
             | Command::Status
             | Command::Kill(_)
             | Command::Restart(_)
-            | Command::Join
+            | Command::Join(_)
             | Command::Remove(_)
             | Command::Replace(_)
             | Command::Partition(_)
@@ -246,7 +261,7 @@ fn parse(line: &str) -> Result<Command, String> {
         words if words.is_empty() => Err(format!("{name} needs a key")),
         words => Ok(words),
     };
-    let data = |verb| Ok(Command::Data { node: None, verb });
+    let data = |verb| Ok(Command::Data { nodes: Vec::new(), verb });
     match (name.to_ascii_lowercase().as_str(), rest) {
         ("", _) => Ok(Command::Nothing),
         (comment, _) if comment.starts_with('#') => Ok(Command::Nothing),
@@ -256,12 +271,12 @@ fn parse(line: &str) -> Result<Command, String> {
         ("quit" | "exit", "") => Ok(Command::Quit),
         ("wait", "") => Ok(Command::Wait(None)),
         ("wait", seconds) => wait_time(seconds),
-        ("kill", number) => node_number(number).map(Command::Kill),
-        ("restart", number) => node_number(number).map(Command::Restart),
-        ("join", "") => Ok(Command::Join),
+        ("kill", word) => sites.nodes(word).map(Command::Kill),
+        ("restart", word) => sites.nodes(word).map(Command::Restart),
+        ("join", site) => sites.to_join(site).map(Command::Join),
         ("remove", number) => node_number(number).map(Command::Remove),
         ("replace", number) => node_number(number).map(Command::Replace),
-        ("partition", groups) => partition(groups),
+        ("partition", groups) => partition(groups, sites),
         ("get", _) => data(Verb::Get(some_words()?)),
         ("del", _) => data(Verb::Del(some_words()?)),
         ("search", query) => data(Verb::Search(query.into())),
@@ -281,25 +296,13 @@ fn wait_time(seconds: &str) -> Result<Command, String> {
     }
 }
 
-/// Parses a node number, written as 2 or n2.
-fn node_number(word: &str) -> Result<usize, String> {
-    let digits = word.trim().trim_start_matches('n');
-    digits.parse().map_err(|_not_a_number| {
-        if word.is_empty() {
-            String::from("missing node number")
-        } else {
-            format!("{word:?} is not a node number")
-        }
-    })
-}
-
-fn partition(groups: &str) -> Result<Command, String> {
+fn partition(groups: &str, sites: &Sites) -> Result<Command, String> {
     let mut seen = Vec::new();
     let mut parsed = Vec::new();
     for group in groups.split('|') {
         let separator = |character: char| character == ',' || character.is_whitespace();
         let words = group.split(separator).filter(|word| !word.is_empty());
-        let numbers = words.map(node_number).collect::<Result<Vec<usize>, _>>()?;
+        let numbers = words.map(|word| sites.nodes(word)).collect::<Result<Vec<_>, _>>()?.concat();
         if numbers.is_empty() {
             return Err(String::from("expected groups of nodes, such as: partition 1,2 | 3,4,5"));
         }
@@ -325,14 +328,32 @@ pub(crate) fn print(words: &str) -> Result<(), Failure> {
 mod tests {
     use super::*;
 
+    fn parse(line: &str) -> Result<Command, String> {
+        super::parse(line, &Sites::default())
+    }
+
     fn check_data(line: &str, node: Option<usize>, verb: Verb) {
-        assert_eq!(parse(line), Ok(Command::Data { node, verb }), "{line}");
+        let nodes = node.into_iter().collect();
+        assert_eq!(parse(line), Ok(Command::Data { nodes, verb }), "{line}");
+    }
+
+    #[test]
+    fn sites_can_be_named_in_place_of_nodes() {
+        let sites = Sites::parse("eu:2,us:2").unwrap();
+        let parse = |line| super::parse(line, &sites);
+        let cut = Command::Partition(vec![vec![1, 2], vec![3, 4]]);
+        assert_eq!(parse("partition eu | us"), Ok(cut));
+        assert_eq!(parse("partition eu, 3"), Ok(Command::Partition(vec![vec![1, 2, 3]])));
+        assert_eq!(parse("kill us"), Ok(Command::Kill(vec![3, 4])));
+        assert_eq!(parse("join ap"), Ok(Command::Join(Some(String::from("ap")))));
+        assert_eq!(parse("partition eu | 2").unwrap_err(), "node 2 is in two groups");
+        assert_eq!(parse("join").unwrap_err(), "join needs a site: a new one, or eu, us");
     }
 
     #[test]
     fn commands_are_read_as_people_write_them() {
-        assert_eq!(parse("  kill 2 "), Ok(Command::Kill(2)));
-        assert_eq!(parse("RESTART n3"), Ok(Command::Restart(3)));
+        assert_eq!(parse("  kill 2 "), Ok(Command::Kill(vec![2])));
+        assert_eq!(parse("RESTART n3"), Ok(Command::Restart(vec![3])));
         assert_eq!(parse("heal"), Ok(Command::Heal));
         assert_eq!(parse("exit"), Ok(Command::Quit));
         assert_eq!(parse(""), Ok(Command::Nothing));

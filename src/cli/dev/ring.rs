@@ -19,8 +19,8 @@ const BLOCKED_FOR: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts one more node, which takes its share.
-pub(super) fn join(cluster: &mut Cluster) -> Result<String, Failure> {
-    let number = cluster.add_node()?;
+pub(super) fn join(cluster: &mut Cluster, site: Option<String>) -> Result<String, Failure> {
+    let number = cluster.add_node(site)?;
     let ring = wait(cluster, |cluster, _| cluster.owns_data(number))?;
     Ok(format!("{} has joined, clients {}; {ring}\n", name(number), cluster.client_addr(number)))
 }
@@ -28,7 +28,7 @@ pub(super) fn join(cluster: &mut Cluster) -> Result<String, Failure> {
 /// Removes a living or dead node from the cluster, and deletes its directory.
 pub(super) fn remove(cluster: &mut Cluster, number: usize) -> Result<String, Failure> {
     let name = name(number);
-    cluster.client(None)?.call(&Call::write("CLUSTER_REMOVE").text("node", &name))?;
+    cluster.client(&[])?.call(&Call::write("CLUSTER_REMOVE").text("node", &name))?;
     let ring = wait(cluster, |_, ring| ring.members.iter().all(|member| member.name != name))?;
     cluster.forget_node(number)?;
     Ok(format!("{name} is removed; {ring}\n"))
@@ -49,7 +49,7 @@ fn wait(
     let (runtime, started) = (serve::runtime()?, Instant::now());
     let mut unblocked = started;
     loop {
-        let ring = RingState::of(&cluster.client(None)?.call(&Call::read("STATUS"))?)?;
+        let ring = RingState::of(&cluster.client(&[])?.call(&Call::read("STATUS"))?)?;
         let pending = ring.pending(0);
         if pending.is_empty() && is_done(cluster, &ring) {
             let owners = counted(ring.living_owners(), "node");

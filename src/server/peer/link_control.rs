@@ -1,6 +1,7 @@
-//! Simulated network partitions between the nodes of one process.
+//! Simulated network partitions and latency between the nodes of one process.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use tokio::sync::watch;
 
@@ -9,6 +10,8 @@ use tokio::sync::watch;
 #[derive(Clone, Debug)]
 pub struct LinkControl {
     groups: watch::Sender<Groups>,
+    /// The nodes of each site, and the one-way delay between sites.
+    latency: watch::Sender<(Groups, Duration)>,
 }
 
 /// The partition group of each named node; all unnamed nodes form one more group.
@@ -17,7 +20,7 @@ pub(crate) struct Groups(BTreeMap<String, usize>);
 
 impl Default for LinkControl {
     fn default() -> Self {
-        Self { groups: watch::Sender::new(Groups::default()) }
+        Self { groups: watch::Sender::default(), latency: watch::Sender::default() }
     }
 }
 
@@ -25,16 +28,23 @@ impl LinkControl {
     /// Partitions the network into groups of node names, replacing any previous partition. Nodes in
     /// none of the groups stay connected to each other.
     pub fn partition(&self, groups: &[Vec<String>]) {
-        let members = groups
-            .iter()
-            .enumerate()
-            .flat_map(|(index, names)| names.iter().map(move |name| (name.clone(), index)));
-        self.groups.send_replace(Groups(members.collect()));
+        self.groups.send_replace(Groups::new(groups));
     }
 
     /// Heals the partition, so that all nodes can reach each other again.
     pub fn heal(&self) {
         self.groups.send_replace(Groups::default());
+    }
+
+    /// Delays everything between nodes of different sites, on the links that come up from now on.
+    pub(crate) fn set_latency(&self, sites: &[Vec<String>], one_way: Duration) {
+        self.latency.send_replace((Groups::new(sites), one_way));
+    }
+
+    /// The one-way delay between two nodes.
+    pub(crate) fn delay(&self, one: &str, other: &str) -> Duration {
+        let (sites, one_way) = &*self.latency.borrow();
+        if sites.connects(one, other) { Duration::ZERO } else { *one_way }
     }
 
     /// Subscribes to changes of the partition.
@@ -44,6 +54,14 @@ impl LinkControl {
 }
 
 impl Groups {
+    fn new(groups: &[Vec<String>]) -> Self {
+        let members = groups
+            .iter()
+            .enumerate()
+            .flat_map(|(index, names)| names.iter().map(move |name| (name.clone(), index)));
+        Self(members.collect())
+    }
+
     /// Whether two nodes can talk.
     pub(crate) fn connects(&self, one: &str, other: &str) -> bool {
         self.0.get(one) == self.0.get(other)

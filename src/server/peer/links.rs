@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::time::{Duration, timeout};
 
+use super::delay::Delayed;
 use crate::causality::NodeId;
 use crate::cluster::Hello;
 use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX, LINK_QUEUE_BYTES_MAX};
@@ -266,6 +267,7 @@ async fn pump_frames(
     (reader, writer): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
     received: BytesMut,
 ) -> String {
+    let reader = Delayed::new(reader, shared.links.delay(&shared.name, &link.name));
     tokio::select! {
         biased;
         () = link.closing.notified() => String::from("replaced by another link"),

@@ -1,6 +1,7 @@
 //! Connections between nodes: handshake, authentication and links.
 
 pub(super) mod auth;
+mod delay;
 pub(super) mod handshake;
 pub(super) mod link_control;
 pub(super) mod links;
