@@ -18,7 +18,7 @@ const SEEDS: std::ops::Range<u64> = if cfg!(debug_assertions) { 1..7 } else { 1.
 #[test]
 fn every_scenario_passes_and_fails_with_a_wrong_expectation() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("simulations");
-    let told = files(&root);
+    let told = [files(&root), files(&root.join("sites"))].concat();
     assert!(told.len() >= 12, "{told:?}");
     for path in told {
         // Add false expectations too: a scenario that passed with those would prove nothing.

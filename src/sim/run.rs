@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::application::Driver;
 use super::clients::{Clients, SCENARIO, scans};
 use super::faults::Planner;
-use super::oracle::{GroundTruth, Violation, converged, liveness, pages, quorums};
+use super::oracle::{GroundTruth, Violation, converged, liveness, pages, quorums, sites};
 use super::scenario::{Action, Answered, Expectation, Scenario, Step};
 use super::trace::Trace;
 use super::world::{POLL_US, Place, Process, SETTLING_US, SimEvent, Tally, World};
@@ -202,6 +202,7 @@ fn check_final_state(world: &mut World) {
         let text = world.hosts.states();
         return world.truth.violate("V1 a healed cluster agrees on a layout", text);
     }
+    sites::check_cut_off_sites(world);
     // Requests whose clients have given up may still execute until their deadline.
     world.run_until(world.env.now_us + STRAGGLERS_US);
     let logs = |it: &World| it.hosts.processes().map(Process::logged_batches).sum::<usize>();

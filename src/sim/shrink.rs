@@ -368,6 +368,7 @@ impl Search<'_> {
         for nodes in 1..self.best.options.nodes {
             let mut candidate = self.best.clone();
             candidate.options.nodes = nodes;
+            candidate.options.log.extras.sites = self.best.options.sites().within(nodes);
             let replicas = usize::from(candidate.options.replicas);
             candidate.options.replicas =
                 u8::try_from(replicas.min(nodes)).expect("the count has not grown");
@@ -430,6 +431,12 @@ impl Search<'_> {
                 clients.len() - 1
             });
         }
+        let was_local = |name: &String| {
+            let before = self.best.clients.iter().position(|other| other == name);
+            before.is_some_and(|it| self.best.options.log.extras.local_clients.contains(it))
+        };
+        candidate.options.log.extras.local_clients =
+            (0..clients.len()).filter(|&client| was_local(&clients[client])).collect();
         candidate.clients = clients;
         self.attempt_other(candidate);
         let mut candidate = self.best.clone();

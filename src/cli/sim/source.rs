@@ -36,10 +36,14 @@ pub(super) struct SourceFlags {
     /// Add Redis clients that race plain and log writes on the same keys to every run
     #[arg(long)]
     races: bool,
+    /// Spread every random scenario over two or three sites
+    #[arg(long, conflicts_with_all = ["file", "mode"])]
+    sites: bool,
 }
 
 /// The loaded scenario selection.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(super) struct Source {
     /// The arguments that reproduce this selection, with a leading space.
     words: String,
@@ -50,6 +54,7 @@ pub(super) struct Source {
     forces_search: bool,
     adds_transactions: bool,
     adds_races: bool,
+    adds_sites: bool,
 }
 
 /// The outcome of a completed run, or its panic message.
@@ -82,7 +87,10 @@ impl SourceFlags {
         if self.races {
             words = format!("{words} --races");
         }
-        let mode = self.mode.or(self.conditional.then_some(Mode::Masterless));
+        if self.sites {
+            words = format!("{words} --sites");
+        }
+        let mode = self.mode.or((self.conditional || self.sites).then_some(Mode::Masterless));
         let forced = mode.map(|mode| (mode, self.conditional));
         let (forces_search, adds_transactions) = (self.search, self.transactions);
         Ok(Source {
@@ -93,6 +101,7 @@ impl SourceFlags {
             forces_search,
             adds_transactions,
             adds_races: self.races,
+            adds_sites: self.sites,
         })
     }
 
@@ -117,6 +126,9 @@ impl Source {
                 Scenario::random_in(seed.unwrap_or(1), mode, is_conditional == Some(true))
             }
         };
+        if self.adds_sites {
+            scenario.options.draw_sites();
+        }
         scenario.options.search |= self.forces_search;
         if self.adds_transactions {
             scenario.options.log.transactions = 3;

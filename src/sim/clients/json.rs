@@ -16,12 +16,13 @@ use super::io::Io;
 use super::retries::{Attempts, SentWrite, asks_for_previous, check_doubles};
 use super::scans::{Query, Replica};
 use super::sessions::Session;
-use crate::api::Level;
+use crate::api::Consistency;
 use crate::hash::{Key, PartitionId};
 use crate::sim::application;
 use crate::sim::faults::ClientFault;
+use crate::sim::oracle::sites::SITE_IS_LIVE;
 use crate::sim::oracle::{
-    Acks, Claim, Fate, Reader, Seen, WriteId, durable_output, liveness, quorums,
+    Acks, Claim, Fate, Reach, Read, Seen, WriteId, durable_output, liveness, quorums,
 };
 use crate::sim::ordered::OrderedClient;
 use crate::sim::scenario::{Answered, Operation, Request};
@@ -79,6 +80,9 @@ struct Pending {
     began_us: u64,
     /// The lowest ring epoch that any member had then.
     ring_epoch: u32,
+    reach: Reach,
+    /// Whether the request must succeed if its site is healthy.
+    needs_only_its_site: bool,
     kind: Kind,
     /// Whether only half of the request was sent, in which case it must not be executed.
     is_truncated: bool,
@@ -90,19 +94,19 @@ pub(in crate::sim) enum Kind {
     Read {
         key: Key,
         siblings: bool,
-        majority: bool,
+        level: Consistency,
     },
     Write {
         key: Key,
         id: WriteId,
-        at_quorum: bool,
+        level: Consistency,
         /// Whether the token is invalid for this key, so that the write must be refused.
         is_foreign: bool,
     },
     Bulk {
         first: Key,
         ids: Vec<WriteId>,
-        at_quorum: bool,
+        level: Consistency,
     },
     /// A SCAN, COUNT or EXPLAIN.
     Query(Query),
@@ -188,6 +192,18 @@ impl Client {
         operation: Operation,
         invariant: &'static str,
     ) {
+        let level = io.env.options.consistency(&operation);
+        self.begin_at(io, operation, level, invariant);
+    }
+
+    /// The same at this level, in place of that of the operation.
+    pub(in crate::sim) fn begin_at(
+        &mut self,
+        io: &mut Io<'_>,
+        operation: Operation,
+        level: Consistency,
+        invariant: &'static str,
+    ) {
         if !io.connect(self.index, operation.via) {
             if let Some(expected) = operation.expect.filter(|e| *e != Answered::Unknown) {
                 let via = operation.via.unwrap_or_default() + 1;
@@ -203,27 +219,35 @@ impl Client {
             io.truth.writes += operation.request.writes();
             return self.rest(io);
         }
-        let Operation { request, level, expect, .. } = operation;
+        let Operation { request, expect, .. } = operation;
         let expect = expect.map(|expect| (expect, invariant));
         if io.truth.ordered.is_ordered_request(&request) {
             let prepared = self.ordered.begin(io, self.index, request, level);
             return self.ask(io, prepared, expect);
         }
         let named = io.id_of_write(self.index).map(|id| (id, request.mark()));
+        // A session may have to wait for what it saw in another site.
+        let needs_only_its_site = level == Consistency::Local
+            && matches!(
+                request,
+                Request::Get { .. } | Request::Set { .. } | Request::Delete { .. }
+            )
+            && !self.session.is_enabled;
         let (kind, line) = self.prepare(io, request, level);
         let prepared = self.session.attach(kind, line);
         if let Some(named) = named.filter(|_| !prepared.0.writes().is_empty()) {
             self.attempts = Some(Attempts::new(io, self.index, named, prepared.clone()));
         }
         self.ask(io, prepared, expect);
+        self.pending.as_mut().expect("it was just sent").needs_only_its_site = needs_only_its_site;
     }
 
     /// Builds the bookkeeping and the JSON line of a request.
-    fn prepare(&mut self, io: &mut Io<'_>, request: Request, level: Level) -> Prepared {
+    fn prepare(&mut self, io: &mut Io<'_>, request: Request, level: Consistency) -> Prepared {
         let word = level.name();
         let id = io.id_of_write(self.index);
         let named = id.map_or_else(String::new, |id| format!(",\"request_id\":\"{id}\""));
-        let at_quorum = level != Level::One;
+        let at_quorum = level != Consistency::One;
         // Otherwise it would go through the log, which the linearizability oracle covers.
         let previous = |id, context: &str| {
             if at_quorum && context.is_empty() { "" } else { asks_for_previous(id) }
@@ -232,7 +256,7 @@ impl Client {
             Request::Get { key, siblings } => {
                 let fields = format!("\"siblings\":{siblings},\"level\":\"{word}\"");
                 let line = format!("{{\"cmd\":\"GET\",\"key\":{},{fields}}}\n", quoted(&key.bytes));
-                (Kind::Read { key, siblings, majority: at_quorum }, line)
+                (Kind::Read { key, siblings, level }, line)
             }
             Request::Set { key, value, context, ttl_us } => {
                 // A plain write with a TTL supersedes more than its connection was shown.
@@ -244,7 +268,7 @@ impl Client {
                 let fields =
                     format!("\"value\":{value},\"level\":\"{word}\"{field}{ttl}{shows}{named}");
                 let line = format!("{{\"cmd\":\"SET\",\"key\":{name},{fields}}}\n");
-                (Kind::Write { key, id, at_quorum, is_foreign }, line)
+                (Kind::Write { key, id, level, is_foreign }, line)
             }
             Request::Delete { key, context } => {
                 let Claimed { field, claim, is_foreign } = self.claim(io, &key, context, false);
@@ -253,18 +277,18 @@ impl Client {
                 let shows = previous(id, &field);
                 let fields = format!("\"level\":\"{word}\"{field}{shows}{named}");
                 let line = format!("{{\"cmd\":\"DELETE\",\"key\":{name},{fields}}}\n");
-                (Kind::Write { key, id, at_quorum, is_foreign }, line)
+                (Kind::Write { key, id, level, is_foreign }, line)
             }
             Request::Expire { key, ttl_us, only_if } => {
                 let (write, fields) = expire(io, self.index, &key, ttl_us, only_if);
                 let name = quoted(&key.bytes);
                 let line = format!("{{\"key\":{name},\"level\":\"{word}\"{fields}}}\n");
-                (Kind::Write { key, id: write, at_quorum, is_foreign: false }, line)
+                (Kind::Write { key, id: write, level, is_foreign: false }, line)
             }
             Request::Bulk { items, isolated, ttl_us } => {
                 let require = if isolated { ",\"require\":\"isolated\"" } else { "" };
                 let fields = format!("\"level\":\"{word}\"{require}{}{named}", ttl(ttl_us));
-                let (kind, line) = bulk(io, self.index, &items, ttl_us, &fields, at_quorum);
+                let (kind, line) = bulk(io, self.index, &items, ttl_us, &fields, level);
                 // With a TTL, an item becomes a delete if its coordinator's clock is past the
                 // expiry. It then leaves no value, so only batches without a TTL are checked for
                 // atomicity.
@@ -320,9 +344,18 @@ impl Client {
         let half = self.next_fault.take();
         let is_truncated = half.is_some();
         let ring_epoch = io.truth.ring.oldest_epochs.values().copied().min().unwrap_or(0);
-        let pending =
-            Pending { number, began_us: io.env.now_us, ring_epoch, kind, is_truncated, expect };
-        self.pending = Some(pending);
+        let reach = Reach::of(kind.level(), &io.truth.sites, place);
+        kind.writes().iter().for_each(|&id| io.truth.history.attempted(id, reach));
+        self.pending = Some(Pending {
+            number,
+            began_us: io.env.now_us,
+            ring_epoch,
+            reach,
+            needs_only_its_site: false,
+            kind,
+            is_truncated,
+            expect,
+        });
 
         let mut bytes = Bytes::from(line);
         let mut timeout_us = CLIENT_TIMEOUT_US;
@@ -371,18 +404,25 @@ impl Client {
         let fate = answer.fate();
         pending.check_reply(io, client, &answer, bytes);
         self.session.on_answer(io, &pending.kind, &answer);
+        let Pending { began_us, reach, ring_epoch, .. } = pending;
+        if fate == Fate::Acknowledged {
+            for &id in pending.kind.writes() {
+                io.truth.history.acknowledged_in_sites(id, reach);
+                durable_output::check_acknowledged_in_sites(io.truth, id, (reach, ring_epoch));
+            }
+        }
         match pending.kind {
-            Kind::Read { key, siblings, majority } => {
-                let reader = Reader { began_us: pending.began_us, majority };
+            Kind::Read { key, siblings, .. } => {
+                let reader = Read { began_us, reach };
                 self.on_read_answer(io, &key, siblings, reader, answer);
             }
-            Kind::Write { key, id, at_quorum, is_foreign } => {
-                self.on_written(io, &[id], at_quorum && answer.is_at_home(), fate);
+            Kind::Write { key, id, is_foreign, .. } => {
+                self.on_written(io, &[id], reach.cluster && answer.is_at_home(), fate);
                 if fate == Fate::Acknowledged {
                     if let Some(value) = answer.previous.map(Bytes::from) {
                         io.truth.history.replaced(io.truth.partition(&key), &key, id, &value);
                     }
-                    let (level, acks) = ((at_quorum, pending.ring_epoch), answer.acks);
+                    let (level, acks) = ((reach.cluster, ring_epoch), answer.acks);
                     durable_output::check_acknowledged(io.truth, io.hosts, &key, id, level, acks);
                 }
                 if is_foreign && fate != Fate::Refused {
@@ -391,13 +431,11 @@ impl Client {
                 }
                 io.connections[client].shown.remove(&key);
             }
-            Kind::Bulk { ids, at_quorum, .. } => self.on_written(io, &ids, at_quorum, fate),
+            Kind::Bulk { ids, .. } => self.on_written(io, &ids, reach.cluster, fate),
             Kind::Query(Query::Search(probe)) => self.last_search = probe.check(io, bytes),
             Kind::Query(query) => {
-                // The next page of a scan comes from the next node, if that one is serving.
-                let here = io.node(client).unwrap_or(0);
-                if let Some(next) = query.check(io, &answer)
-                    && (io.connect_after(client, here) || io.connect(client, Some(here)))
+                if let Some(next) = query.reaching(reach).check(io, &answer)
+                    && next.connect(io, client)
                 {
                     return self.ask(io, Kind::query(next), pending.expect);
                 }
@@ -442,7 +480,7 @@ impl Client {
         io: &mut Io<'_>,
         key: &Key,
         siblings: bool,
-        reader: Reader,
+        reader: Read,
         answer: Answer,
     ) {
         let partition = io.truth.partition(key);
@@ -451,8 +489,8 @@ impl Client {
         if siblings && answer.ok {
             let values: Vec<Bytes> = answer.values.into_iter().map(Bytes::from).collect();
             check_doubles(io.truth, key, &values);
-            io.truth.history.check_unexpired(partition, key, &values, reply_ms, Some(reader));
-            io.truth.history.shown(partition, key, &values, Some(reader));
+            io.truth.history.check_expiry(partition, key, &values, reply_ms, Some(reader));
+            io.truth.history.check_read(partition, key, &values, Some(reader));
             if let Some(token) = answer.context {
                 let seen = io.truth.history.seen_by(partition, key, &values);
                 self.contexts.insert(key.clone(), CachedContext { token, seen });
@@ -461,7 +499,7 @@ impl Client {
         } else if let Some(value) = answer.value.map(Bytes::from) {
             let shown = std::slice::from_ref(&value);
             io.truth.history.shown(partition, key, shown, None);
-            io.truth.history.check_unexpired(partition, key, shown, reply_ms, Some(reader));
+            io.truth.history.check_expiry(partition, key, shown, reply_ms, Some(reader));
             io.connections[self.index].shown.insert(key.clone(), value);
         }
     }
@@ -520,7 +558,7 @@ pub(in crate::sim) fn bulk(
     items: &[(Key, Bytes)],
     ttl_us: u64,
     rest: &str,
-    at_quorum: bool,
+    level: Consistency,
 ) -> Prepared {
     let mut ids = Vec::new();
     let mut fields = Vec::new();
@@ -535,7 +573,7 @@ pub(in crate::sim) fn bulk(
     let fields = fields.join(",");
     let line = format!("{{\"cmd\":\"BULK_SET\",\"items\":[{fields}],{rest}}}\n");
     let first = items.first().map_or_else(|| Key::plain(""), |(key, _)| key.clone());
-    (Kind::Bulk { first, ids, at_quorum }, line)
+    (Kind::Bulk { first, ids, level }, line)
 }
 
 fn on_final_read(io: &mut Io<'_>, key: &Key, answer: &Answer) {
@@ -562,6 +600,15 @@ impl Pending {
         {
             let text = format!("expected the reply {expected}, got {}", bytes.escape_ascii());
             io.truth.history.violate(invariant, &self.kind.key(), text);
+        }
+        let is_late = answer.code.as_deref().is_some_and(|code| liveness::LATE.contains(&code));
+        if let Some(place) = io.node(client).filter(|_| self.needs_only_its_site) {
+            io.truth.sample_sites(io.env, io.hosts);
+            let site = io.truth.sites.of(place);
+            if is_late && io.truth.health.is_site_healthy_since(site, self.began_us) {
+                let text = format!("n{} answered {}", place + 1, bytes.escape_ascii());
+                io.truth.history.violate(SITE_IS_LIVE, &self.kind.key(), text);
+            }
         }
         if self.kind.is_asked_for() {
             let is_read = matches!(self.kind, Kind::Read { .. });
@@ -632,6 +679,21 @@ impl Kind {
     pub(in crate::sim) fn query(query: Query) -> Prepared {
         let line = query.line();
         (Self::Query(query), line)
+    }
+
+    /// The level of a request that the causal history judges by its level.
+    fn level(&self) -> Consistency {
+        match self {
+            Self::Read { level, .. }
+            | Self::Write { level, .. }
+            | Self::Bulk { level, .. }
+            | Self::Query(Query::Scan { level, .. }) => *level,
+            Self::Query(_)
+            | Self::Outcome { .. }
+            | Self::Resend(_)
+            | Self::Ordered(_)
+            | Self::FinalRead { .. } => Consistency::One,
+        }
     }
 
     /// Whether the request is a client's own, whose reply goes to the application.

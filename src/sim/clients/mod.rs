@@ -147,7 +147,7 @@ impl Clients {
         let (node, writes, is_driven) = (io.node(client), io.truth.writes, io.is_driven(client));
         let driver = io.driver.as_mut().filter(|_| is_driven);
         let next = driver.map(|driver| driver.next(client, &mut io.env.rng.client, writes + 1));
-        let mut workload = Workload::new(io.env, &self.keys, writes);
+        let mut workload = Workload::new(io.env, client, &self.keys, writes);
         let (via, (request, level)) = match next {
             None => workload.draw(node, &mut self.json[client].just_read),
             Some(Next::Ask(Question { request, level })) => {

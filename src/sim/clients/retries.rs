@@ -14,7 +14,7 @@ use super::io::Io;
 use super::json::bulk;
 use super::workload::key_of_write;
 use super::{Kind, Prepared, quoted};
-use crate::api::RequestId;
+use crate::api::{Consistency, RequestId};
 use crate::hash::Key;
 use crate::sim::oracle::{Claim, Fate, GroundTruth, WriteId};
 
@@ -96,6 +96,7 @@ impl Attempts {
     fn reuse(&self, io: &mut Io<'_>, client: usize) -> Option<Prepared> {
         let Self { id, mark, kind, place, .. } = self;
         let &first = kind.writes().first().filter(|_| io.connect(client, Some(*place)))?;
+        let level = Consistency::Quorum;
         let fields = format!("\"level\":\"quorum\",\"request_id\":\"{id}\"");
         let (kind, request_line) = if let Kind::Bulk { .. } = kind {
             // Use other keys, whose coordinators need not know the id, and in half of the cases one
@@ -106,7 +107,7 @@ impl Attempts {
             let same = (mark >> 7 & 1 == 0).then(|| kind.key());
             let all: BTreeSet<Key> = others.chain(same).collect();
             let items: Vec<_> = all.into_iter().zip((0..).map(|at| again(first, at))).collect();
-            let (kind, request_line) = bulk(io, client, &items, 0, &fields, true);
+            let (kind, request_line) = bulk(io, client, &items, 0, &fields, level);
             io.truth.batches.push(kind.writes().to_vec());
             (kind, request_line)
         } else {
@@ -116,7 +117,7 @@ impl Attempts {
             let (name, value) = (quoted(&key.bytes), quoted(&value));
             let request_line =
                 format!("{{\"cmd\":\"SET\",\"key\":{name},\"value\":{value},{fields}}}\n");
-            (Kind::Write { key, id: write, at_quorum: true, is_foreign: false }, request_line)
+            (Kind::Write { key, id: write, level, is_foreign: false }, request_line)
         };
         io.truth.history.named(kind.writes(), *id);
         Some((kind, request_line))

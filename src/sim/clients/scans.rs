@@ -7,9 +7,9 @@ use serde::Deserialize;
 
 use super::io::Io;
 use super::{Answer, Kind, quoted};
-use crate::api::Level;
+use crate::api::Consistency;
 use crate::hash::Key;
-use crate::sim::oracle::{GroundTruth, Scan};
+use crate::sim::oracle::{GroundTruth, Reach, Scan};
 use crate::sim::ordered::bucket_of;
 use crate::sim::scenario::Answered;
 use crate::sim::search::Probe;
@@ -30,7 +30,7 @@ pub(in crate::sim) enum Query {
     Scan {
         /// Maximum keys per page.
         limit: u32,
-        level: Level,
+        level: Consistency,
         /// Cursor of the next page.
         cursor: String,
         /// The keys listed so far.
@@ -40,7 +40,7 @@ pub(in crate::sim) enum Query {
     },
     /// A count of all keys.
     Count {
-        level: Level,
+        level: Consistency,
         /// The exact result required, if the cluster is quiescent.
         exactly: Option<u64>,
     },
@@ -70,8 +70,8 @@ struct Version {
 
 impl Query {
     /// A scan that begins now.
-    pub(in crate::sim) fn scan(limit: u32, level: Level, now_us: u64) -> Self {
-        let (cursor, scan) = (String::from("0"), Scan::new(now_us, level != Level::One));
+    pub(in crate::sim) fn scan(limit: u32, level: Consistency, now_us: u64) -> Self {
+        let (cursor, scan) = (String::from("0"), Scan::new(now_us, level != Consistency::One));
         Self::Scan { limit, level, cursor, scan, exactly: None }
     }
 
@@ -90,6 +90,24 @@ impl Query {
                 format!("{{\"cmd\":\"EXPLAIN\",\"key\":{}}}\n", quoted(&key.bytes))
             }
         }
+    }
+
+    /// Notes what the request reached.
+    pub(super) fn reaching(mut self, reach: Reach) -> Self {
+        if let Self::Scan { scan, .. } = &mut self {
+            scan.set_reach(reach);
+        }
+        self
+    }
+
+    /// Moves a client on to the next node for the next page, if that one is serving. A scan at
+    /// `local` stays in its site.
+    pub(super) fn connect(&self, io: &mut Io<'_>, client: usize) -> bool {
+        let (here, nodes, sites) = (io.node(client).unwrap_or(0), io.hosts.len(), io.truth.sites);
+        let stays = matches!(self, Self::Scan { level: Consistency::Local, .. });
+        let mut later = (1..=nodes).map(|ahead| (here + ahead) % nodes);
+        let next = later.find(|&place| !stays || sites.of(place) == sites.of(here));
+        io.connect(client, next) || io.connect(client, Some(here))
     }
 
     /// Checks a reply. Returns the scan if it has more pages.
@@ -188,11 +206,11 @@ pub(in crate::sim) fn check_at_rest(world: &mut World) {
     world.truth.final_values.retain(|key, _| bucket_of(key).is_none());
     let there = world.truth.final_values.iter().filter(|(_, values)| !values.is_empty());
     let keys: BTreeSet<Key> = there.map(|(key, _)| key.clone()).collect();
-    let level = Level::All;
+    let level = Consistency::All;
     let mut queries = vec![Query::Count { level, exactly: Some(keys.len() as u64) }];
     let explained = world.truth.final_values.keys().take(EXPLAINED).cloned();
     queries.extend(explained.map(|key| Query::Explain { key, at_rest: true }));
-    let mut scan = Query::scan(100, Level::Quorum, world.env.now_us);
+    let mut scan = Query::scan(100, Consistency::Quorum, world.env.now_us);
     if let Query::Scan { exactly, .. } = &mut scan {
         *exactly = Some(keys);
     }
@@ -237,7 +255,7 @@ mod tests {
     fn a_wrong_count_is_a_violation() {
         let count = |exactly, count: u64| {
             broken(|_| {
-                let query = Query::Count { level: Level::All, exactly };
+                let query = Query::Count { level: Consistency::All, exactly };
                 (query, format!("{{\"ok\":true,\"count\":{count}}}"))
             })
         };

@@ -17,7 +17,7 @@ use crate::sim::oracle::Witnessed;
 pub(in crate::sim) struct Session {
     /// Checker clients use no session: a value that they saw may survive only on a replica that
     /// cannot serve it yet.
-    is_enabled: bool,
+    pub(super) is_enabled: bool,
     token: String,
     keys: BTreeMap<Key, Witnessed>,
 }

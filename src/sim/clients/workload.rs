@@ -28,12 +28,15 @@ pub(in crate::sim) struct Workload<'a> {
     /// Number of writes so far.
     writes: u64,
     elapsed_us: u64,
+    /// Whether `Sloppy` stands for `local`, and `Strict` for `each`.
+    is_local: bool,
 }
 
 impl<'a> Workload<'a> {
-    pub(super) fn new(env: &'a mut Env, keys: &'a [Key], writes: u64) -> Self {
+    pub(super) fn new(env: &'a mut Env, client: usize, keys: &'a [Key], writes: u64) -> Self {
+        let is_local = env.options.log.extras.local_clients.contains(client);
         let elapsed_us = env.elapsed_us();
-        Self { rng: &mut env.rng.client, options: &env.options, keys, writes, elapsed_us }
+        Self { rng: &mut env.rng.client, options: &env.options, keys, writes, elapsed_us, is_local }
     }
 
     /// An operation of a client that is connected to `node`, and the node to send it to. It
@@ -45,8 +48,11 @@ impl<'a> Workload<'a> {
     ) -> (Place, (Request, Level)) {
         let ordered = self.draw_ordered();
         let via = self.draw_via(node);
-        if let Some(ordered) = ordered {
-            return (via, ordered);
+        if let Some((request, level)) = ordered {
+            // A conditional write goes through the log at `local` too.
+            let is_local = self.is_local && matches!(request, Request::Conditional(_));
+            let is_local = is_local && level == Level::Quorum;
+            return (via, (request, if is_local { Level::Sloppy } else { level }));
         }
         let level = self.draw_level();
         let request = match just_read.take().filter(|_| self.draw_tenths(self.options.regrets)) {
@@ -163,6 +169,8 @@ impl<'a> Workload<'a> {
     fn draw_level(&mut self) -> Level {
         match self.rng.random_range(0..10_u8) {
             0 => Level::One,
+            1..7 if self.is_local => Level::Sloppy,
+            9 if self.is_local => Level::Strict,
             1..6 if self.options.sessions => Level::One,
             1..4 => Level::Sloppy,
             4..8 => Level::Quorum,

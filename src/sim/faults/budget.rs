@@ -7,12 +7,16 @@
 //! cannot be budgeted in advance, because its other copies are written later. Such an event is
 //! excused if nothing is left of it and no other disk has stored its value, and its key is counted.
 //!
+//! With sites the budget holds for each site by itself, because a write at `local` is only on a
+//! majority of one site.
+//!
 //! Source of the rule: the fault atlas of Alagappan et al., "Protocol-Aware Recovery", FAST 2018.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use crate::sim::oracle::ledger::Ledger;
+use crate::sim::scenario::sites::Sites;
 use crate::sim::world::Place;
 use crate::store::FileName;
 use crate::store::inspect::{Inspected, InspectedKind, InspectedSegment};
@@ -20,6 +24,7 @@ use crate::store::inspect::{Inspected, InspectedKind, InspectedSegment};
 /// Tracks the corruption injected so far, to decide what else is allowed.
 #[derive(Debug, Default)]
 pub(in crate::sim) struct Budget {
+    pub(in crate::sim) sites: Sites,
     /// Nodes whose disks have lost data or silently dropped a write.
     pub(in crate::sim) damaged: BTreeSet<Place>,
     /// Nodes whose log has not been replayed since it was corrupted.
@@ -29,10 +34,15 @@ pub(in crate::sim) struct Budget {
 }
 
 impl Budget {
-    /// Whether a node's disk may be corrupted at all, given the replication factor.
+    /// Whether a node's disk may be corrupted at all, given the replication factor of its site.
     pub(in crate::sim) fn may_damage(&self, place: Place, replicas: usize) -> bool {
         let minority = replicas.saturating_sub(1) / 2;
-        self.damaged.contains(&place) && minority > 0 || self.damaged.len() < minority
+        self.damaged.contains(&place) && minority > 0 || self.damaged_beside(place) < minority
+    }
+
+    /// The number of damaged disks in the site of a node.
+    pub(in crate::sim) fn damaged_beside(&self, place: Place) -> usize {
+        self.damaged.iter().filter(|&&other| self.sites.of(other) == self.sites.of(place)).count()
     }
 
     /// Records that a node has replayed its whole log, and so has detected any corruption.

@@ -305,7 +305,7 @@ impl Disks<'_> {
         file: FileName,
         bytes: &std::ops::Range<u64>,
     ) -> bool {
-        let replicas = self.truth.ring.fewest_copies(self.hosts, None);
+        let replicas = self.truth.fewest_copies(self.hosts, place, None);
         let places = self.hosts.len();
         self.truth.budget.takes(&self.truth.ledger, place, places, replicas, (file, bytes))
     }
@@ -314,10 +314,15 @@ impl Disks<'_> {
 impl Planner<'_> {
     /// Picks one of the run's few faulty disks; the budget would spare all others anyway.
     pub(super) fn draw_bad_disk(&mut self) -> Place {
-        let nodes = self.options.nodes;
+        let sites = self.options.sites();
+        let places: Vec<Place> = if sites.is_empty() {
+            (0..self.options.nodes).collect()
+        } else {
+            sites.places(self.rng.random_range(0..sites.len()))
+        };
         let minority = usize::from(self.options.replicas).saturating_sub(1) / 2;
-        let first = self.streams.at(Family::Damage, 0, 0, 0).random_range(0..nodes);
-        (first + self.rng.random_range(0..minority.max(1))) % nodes
+        let first = self.streams.at(Family::Damage, 0, 0, 0).random_range(0..places.len());
+        places[(first + self.rng.random_range(0..minority.max(1))) % places.len()]
     }
 
     /// Picks the location of bit rot. Most runs stick to one kind, so that a loss whose extent the

@@ -11,6 +11,7 @@ mod planner;
 mod process;
 mod ring;
 mod sickness;
+mod sites;
 #[cfg(test)]
 mod tests;
 

@@ -62,7 +62,7 @@ impl Planner<'_> {
     }
 
     /// The same partition repeatedly appears and heals.
-    fn flapping(&mut self, fault: &Fault) -> Plan {
+    pub(super) fn flapping(&mut self, fault: &Fault) -> Plan {
         let mut at_us = 0;
         let mut faults = Vec::new();
         for _ in 0..self.rng.random_range(2..8_u8) {

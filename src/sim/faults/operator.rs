@@ -42,16 +42,17 @@ impl Operator {
     ) -> Option<(Place, Command)> {
         let name = hosts[place].settings.name.clone();
         // The damage so far must stay in a minority of the copies.
-        let may_shrink = |copies: usize| truth.budget.damaged.len() <= copies.saturating_sub(1) / 2;
+        let may_shrink =
+            |copies: usize| truth.budget.damaged_beside(place) <= copies.saturating_sub(1) / 2;
         match step {
-            RingStep::Remove if may_shrink(truth.ring.fewest_copies(hosts, Some(place))) => {
+            RingStep::Remove if may_shrink(truth.fewest_copies(hosts, place, Some(place))) => {
                 truth.ring.departing.insert(place);
                 Some((other_member(env, hosts, place)?, Command::Remove(name)))
             }
             RingStep::SetReplicas(wanted) => {
                 let wanted = u8::try_from(wanted).unwrap_or(u8::MAX).clamp(1, REPLICAS_MAX);
                 may_shrink(wanted.into()).then(|| {
-                    truth.ring.factors.insert(wanted);
+                    truth.ring.factors.insert((truth.sites.of(place), wanted));
                     (place, Command::SetReplicas(wanted))
                 })
             }
@@ -160,7 +161,7 @@ pub(super) fn may_lose(truth: &GroundTruth, hosts: &Hosts, place: Place) -> bool
     };
     truth.ring.newest.as_ref().is_some_and(is_whole)
         && !truth.ring.departing.contains(&place)
-        && truth.budget.may_damage(place, truth.ring.fewest_copies(hosts, None))
+        && truth.budget.may_damage(place, truth.fewest_copies(hosts, place, None))
 }
 
 /// What `status` and the refusals advise about a member that is lost for good: to cancel the

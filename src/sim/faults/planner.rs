@@ -87,7 +87,7 @@ impl<'a> Planner<'a> {
     pub(in crate::sim) fn draw_faults(&mut self) -> Vec<Step> {
         let (options, span_us) = (self.options, self.options.duration_us);
         let mut steps = Vec::new();
-        let families: [(&str, u64, Draw<'a>); 19] = [
+        let families: [(&str, u64, Draw<'a>); 20] = [
             ("crash", options.crash_every_us, Self::draw_crash),
             ("power", options.power_every_us, Self::draw_power_loss),
             ("partition", options.partition_every_us, Self::draw_partition),
@@ -106,6 +106,7 @@ impl<'a> Planner<'a> {
             ("ring", options.ring_every_us, Self::draw_ring_change),
             ("stop", options.log.extras.stop_every_us, Self::draw_stop),
             ("sickness", options.log.extras.sickness_every_us, Self::draw_sickness),
+            ("site cut", options.log.extras.site_cut_every_us, Self::draw_site_cut),
             ("client", options.client_every_us, Self::draw_client_fault),
         ];
         for (name, every_us, draw) in families.into_iter().filter(|family| family.1 > 0) {

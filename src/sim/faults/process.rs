@@ -200,7 +200,7 @@ fn is_original_reached(hosts: &Hosts, place: Place, of: Place) -> bool {
 /// Whether a node's disk may be replaced by one with the extent `holds`. Every other member
 /// must durably know that the node held more, or the rollback would be undetectable.
 fn may_replace_disk(truth: &mut GroundTruth, hosts: &Hosts, place: Place, holds: Extent) -> bool {
-    let replicas = truth.ring.fewest_copies(hosts, None);
+    let replicas = truth.fewest_copies(hosts, place, None);
     let node = hosts[place].node;
     let others = (0..).zip(hosts.iter()).filter(|(other, _)| *other != place);
     let knows =

@@ -48,7 +48,11 @@ pub(in crate::sim) fn await_convergence(world: &mut World) {
     // A replica that lost its clock does not know what its siblings superseded. With a
     // replication factor of up to three it hears from all others before it counts again. With
     // more, those that it did not hear from find out only when the key is read.
-    let most = world.truth.ring.factors.iter().fold(world.env.options.replicas, |a, b| a.max(*b));
+    let most_in = |site| {
+        let factors = world.truth.ring.factors.iter().filter(|it| it.0 == site);
+        factors.fold(world.env.options.replicas, |most, it| most.max(it.1))
+    };
+    let most: u8 = (0..world.truth.sites.len().max(1)).map(most_in).sum();
     if most > 3 && !world.truth.budget.damaged.is_empty() {
         return;
     }

@@ -6,7 +6,8 @@
 
 use serde::Deserialize;
 
-use super::{GroundTruth, WriteId};
+use super::sites::in_site;
+use super::{GroundTruth, Reach, WriteId};
 use crate::causality::{Dot, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::sim::world::{Hosts, Place};
@@ -180,6 +181,42 @@ pub(in crate::sim) fn check_acknowledged(
             id.0
         );
         truth.history.violate("O1 acknowledged writes are durable", key, text);
+    }
+}
+
+/// Checks that a write at `local` or `each` is on a majority of the replicas of each of its sites.
+pub(in crate::sim) fn check_acknowledged_in_sites(
+    truth: &mut GroundTruth,
+    id: WriteId,
+    (reach, first_epoch): (Reach, u32),
+) {
+    for site in reach.each_site() {
+        let Some((key, dots)) = truth.history.write(id) else { return };
+        let partition = truth.partition(&key);
+        let sizes = truth.ring.by_epoch.range(first_epoch..).flat_map(|(_, layout)| {
+            let sets = [Some(layout.replica_set(partition)), layout.joint_replica_set(partition)];
+            sets.map(|set| Some(in_site(&truth.sites, layout, set?, site).len()))
+        });
+        // A site that is being added or removed need not have taken part.
+        let Some(replicas @ 1..) = sizes.flatten().min() else { continue };
+        let places = truth.sites.places(site);
+        let count = |dots: &[Dot]| {
+            let has = |place| dots.iter().any(|&dot| truth.is_on_disk(place, (partition, dot)));
+            places.iter().filter(|&&place| has(place)).count()
+        };
+        let copies = |&dot: &Dot| {
+            let retries = truth.history.empty_retries(partition, &key, dot).into_iter();
+            let own = count(&truth.history.descendants(partition, &key, dot));
+            retries.map(|retry| count(&[retry])).fold(own, usize::max)
+        };
+        if let Some(copies) = dots.iter().map(copies).max().filter(|&it| it <= replicas / 2) {
+            let text = format!(
+                "write {} was acknowledged, but is on {copies} of the {replicas} replicas in {}",
+                id.0,
+                truth.sites.name(site)
+            );
+            truth.history.violate("O1 acknowledged writes are durable", &key, text);
+        }
     }
 }
 

@@ -8,7 +8,8 @@ use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
 use super::GroundTruth;
-use crate::api::Level;
+use super::sites::SITE_IS_LIVE;
+use crate::api::Consistency;
 use crate::hash::{Key, PartitionId};
 use crate::sim::clients::{Answer, CLIENT_TIMEOUT_US, Client, Kind};
 use crate::sim::scenario::{Answered, Context, Operation, Request};
@@ -25,7 +26,8 @@ const PROBES: usize = 8;
 /// At this disk latency or more, a request may time out in a healthy cluster.
 pub(in crate::sim) const SLOW_DISK_US: u64 = 100_000;
 /// The error codes of such a timeout; `damaged` if only corrupt replicas answered in time.
-const LATE: [&str; 4] = ["unavailable", "timed_out", "outcome_unknown", "damaged"];
+pub(in crate::sim) const LATE: [&str; 4] =
+    ["unavailable", "timed_out", "outcome_unknown", "damaged"];
 /// The invariant that an unresponsive core violates.
 const MAJORITY_IS_LIVE: &str = "V1 a healed majority is live";
 
@@ -71,7 +73,8 @@ pub(in crate::sim) fn check_liveness(world: &mut World) {
     world.heal();
     world.run_until(world.env.now_us + DETECTION_US);
     if world.wait(|world| world.hosts.is_one_cluster(&core)) {
-        query_core(world, &core);
+        let questions = questions(&world.truth, &world.hosts, &core);
+        require_replies(world, &core, questions, (Consistency::Quorum, MAJORITY_IS_LIVE));
     } else {
         let text = format!("{:?} cannot find each other: {}", named(&core), world.hosts.states());
         world.truth.violate(MAJORITY_IS_LIVE, text);
@@ -81,8 +84,13 @@ pub(in crate::sim) fn check_liveness(world: &mut World) {
     }
 }
 
-fn query_core(world: &mut World, core: &[Place]) {
-    let mut questions = questions(&world.truth, &world.hosts, core);
+/// Sends requests at a level through the nodes of `core`. Each that fails violates `invariant`.
+pub(super) fn require_replies(
+    world: &mut World,
+    core: &[Place],
+    mut questions: Vec<Request>,
+    (consistency, invariant): (Consistency, &'static str),
+) {
     let limit_us = CORE_ANSWERS_US + comparison_us(world, core);
     let end_us = world.env.now_us + limit_us;
     // Stop retrying early enough for the last reply to arrive before the deadline.
@@ -95,10 +103,10 @@ fn query_core(world: &mut World, core: &[Place]) {
                 && let Some(request) = questions.pop()
             {
                 let via = Some(core[world.env.rng.checker.random_range(0..core.len())]);
-                let (level, expect) = (Level::Quorum, Some(Answered::Ok));
+                let (level, expect) = (consistency.level(), Some(Answered::Ok));
                 let operation = Operation { client, via, request, level, expect };
                 world.with_clients(|clients, io| {
-                    clients.json[client].begin(io, operation, MAJORITY_IS_LIVE);
+                    clients.json[client].begin_at(io, operation, consistency, invariant);
                 });
             }
         }
@@ -112,7 +120,7 @@ fn query_core(world: &mut World, core: &[Place]) {
     }
     let (seconds, count) = (limit_us / 1_000_000, questions.len());
     let text = format!("requests without a reply within {seconds} s: {count}");
-    world.truth.violate(MAJORITY_IS_LIVE, text);
+    world.truth.violate(invariant, text);
 }
 
 /// The time that small ranges add to a key comparison of the largest partition. A replica that is
@@ -152,7 +160,7 @@ fn ordered_probes(truth: &GroundTruth) -> impl Iterator<Item = Request> {
     truth.ordered.keys.iter().filter(|key| !key.bytes.contains(&b'{')).map(probe)
 }
 
-fn probe(truth: &GroundTruth, key: Key) -> Request {
+pub(super) fn probe(truth: &GroundTruth, key: Key) -> Request {
     let value = format!("{} w{}", key.bytes.escape_ascii(), truth.writes).into();
     Request::Set { key, value, context: Context::Absent, ttl_us: 0 }
 }
@@ -168,8 +176,8 @@ pub(in crate::sim) fn retry_if_slow_disk(
 ) -> bool {
     let is_late = answer.code.as_deref().is_some_and(|code| LATE.contains(&code));
     let is_slow = env.options.disk_us >= SLOW_DISK_US;
-    if invariant != MAJORITY_IS_LIVE || !is_slow || !is_late || env.now_us >= truth.retries.until_us
-    {
+    let is_of_checker = [MAJORITY_IS_LIVE, SITE_IS_LIVE].contains(&invariant);
+    if !is_of_checker || !is_slow || !is_late || env.now_us >= truth.retries.until_us {
         return false;
     }
     let request = match kind {

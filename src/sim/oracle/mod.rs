@@ -18,12 +18,14 @@ pub(super) mod pending_calls;
 pub(super) mod quorums;
 pub(super) mod recovery;
 pub(super) mod ring_watch;
+pub(super) mod sites;
 mod truth;
 pub(super) mod write_observer;
 
 pub(super) use durable_output::{Acks, Statement};
 
 pub use history::{Claim, Fate, History, Mint, Reader, Scan, Seen, Violation, Witnessed, WriteId};
+pub(super) use history::{Reach, Read};
 pub(super) use layouts::Layouts;
 pub(super) use paxos::Promises;
 pub(super) use truth::GroundTruth;

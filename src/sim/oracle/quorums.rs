@@ -4,12 +4,14 @@
 //! A coordinator may have any recent layout. It can count a replica of that layout's replica set
 //! if the replica is Ready and has no later ring epoch. If a majority of the set are such replicas
 //! and lack a write, that read is stale. The oracle runs when a write is acknowledged and whenever
-//! a shard reaches a new ring epoch.
+//! a shard reaches a new ring epoch. A write at `local` or `each` is checked in the same way
+//! against the replicas of each site that acknowledged it.
 //!
 //! Invariant R1 is here too: in the end no node stores keys that it does not own.
 
+use super::sites::in_site;
 use super::{GroundTruth, WriteId};
-use crate::causality::Dot;
+use crate::causality::{Dot, NodeId};
 use crate::cluster::Layout;
 use crate::hash::{Key, PartitionId};
 use crate::sim::world::{Hosts, Place, World};
@@ -43,17 +45,27 @@ fn report_stale(truth: &mut GroundTruth, stale: Option<(Key, String)>) {
     }
 }
 
-/// Describes a quorum read that would miss this write.
+/// A shard has rebuilt its data. From now on it counts like any other, so it must have every write
+/// that a majority of its site acknowledged. Without sites, the clients' reads check that.
+pub(in crate::sim) fn on_rebuilt(truth: &mut GroundTruth, hosts: &Hosts, place: Place, shard: u16) {
+    if !truth.sites.is_empty() {
+        truth.ring.rebuilt.insert((place, hosts[place].pid, shard));
+        audit_all_reads(truth, hosts);
+    }
+}
+
+/// Describes a quorum read, of all replicas or of one site, that would miss this write.
 fn stale_read(truth: &GroundTruth, hosts: &Hosts, id: WriteId) -> Option<(Key, String)> {
-    let key = truth.history.key_if_at_quorum(id)?;
+    let (key, reach) = truth.history.quorums_of(id)?;
     let partition = truth.partition(key);
     let dots: Vec<Dot> = truth.history.dots_of(id).collect();
     if dots.is_empty() || dots.iter().any(|&dot| truth.history.is_lost((partition, dot))) {
         return None;
     }
-    truth.ring.by_epoch.values().rev().take(EPOCHS).find_map(|layout| {
-        let majority = layout.replica_set(partition).len() / 2 + 1;
-        if readable_without(truth, hosts, layout, partition, &dots).count() < majority {
+    let stale_among = |layout: &Layout, replicas: &[NodeId]| {
+        let majority = replicas.len() / 2 + 1;
+        let read = (layout.ring_epoch(), partition, replicas);
+        if readable_without(truth, hosts, read, &dots).count() < majority {
             return None;
         }
         // A replica that knows a successor of the write need not know the write itself.
@@ -61,7 +73,7 @@ fn stale_read(truth: &GroundTruth, hosts: &Hosts, id: WriteId) -> Option<(Key, S
         let attempts = dots.iter().copied().chain(expired);
         let descendants = attempts.flat_map(|dot| truth.history.descendants(partition, key, dot));
         let descendants: Vec<Dot> = descendants.collect();
-        let stale = readable_without(truth, hosts, layout, partition, &descendants);
+        let stale = readable_without(truth, hosts, read, &descendants);
         let names: Vec<String> = stale.map(|place| format!("n{}", place + 1)).collect();
         (names.len() >= majority).then(|| {
             let (epoch, names) = (layout.ring_epoch(), names.join(", "));
@@ -71,26 +83,32 @@ fn stale_read(truth: &GroundTruth, hosts: &Hosts, id: WriteId) -> Option<(Key, S
             );
             (key.clone(), text)
         })
+    };
+    truth.ring.by_epoch.values().rev().take(EPOCHS).find_map(|layout| {
+        let all = layout.replica_set(partition);
+        let in_site = |site| stale_among(layout, &in_site(&truth.sites, layout, all, site));
+        let in_cluster = reach.cluster.then(|| stale_among(layout, all)).flatten();
+        in_cluster.or_else(|| reach.each_site().find_map(in_site))
     })
 }
 
-/// The replicas that would count towards a read by this layout, and know none of these events.
-/// A disk that was damaged or rolled back is left out: its node may not have noticed yet.
+/// Those of the replicas that would count towards a read in this ring epoch, and know none of these
+/// events. A disk that was damaged or rolled back is left out until it is rebuilt: its node may not
+/// have noticed yet.
 fn readable_without<'a>(
     truth: &'a GroundTruth,
     hosts: &'a Hosts,
-    layout: &'a Layout,
-    partition: PartitionId,
+    (ring_epoch, partition, replicas): (u32, PartitionId, &'a [NodeId]),
     dots: &'a [Dot],
 ) -> impl Iterator<Item = Place> + 'a {
-    let places =
-        layout.replica_set(partition).iter().filter_map(|node| hosts.places.get(node).copied());
+    let places = replicas.iter().filter_map(|node| hosts.places.get(node).copied());
     places.filter(move |place| {
         let host = &hosts[*place];
-        let is_intact = host.original.is_none() && !truth.budget.damaged.contains(place);
-        let process = host.process.as_ref().filter(|_| is_intact);
+        let is_whole = !truth.budget.damaged.contains(place)
+            || truth.ring.rebuilt.contains(&(*place, host.pid, partition.0 % host.shards));
+        let process = host.process.as_ref().filter(|_| is_whole && host.original.is_none());
         process.and_then(|it| it.ready_replica(partition)).is_some_and(|(epoch, clock)| {
-            epoch <= layout.ring_epoch() && !dots.iter().any(|&dot| clock.contains(dot))
+            epoch <= ring_epoch && !dots.iter().any(|&dot| clock.contains(dot))
         })
     })
 }

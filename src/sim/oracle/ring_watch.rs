@@ -3,15 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::sites::in_site;
 use super::{GroundTruth, quorums};
 use crate::causality::NodeId;
 use crate::cluster::Layout;
+use crate::hash::PartitionId;
+use crate::sim::scenario::sites::SITES_MAX;
 use crate::sim::world::{Hosts, Place};
 
 #[derive(Debug, Default)]
 pub(in crate::sim) struct RingWatch {
-    /// The number of copies of a key in the first layout.
-    pub(super) founding_copies: usize,
+    /// The number of copies of a key in each site of the first layout.
+    pub(super) founding_copies: [usize; SITES_MAX],
+    /// Whether each site has replicas in the newest layout, or is getting some.
+    pub(in crate::sim) stocked_sites: [bool; SITES_MAX],
+    /// The shards that have rebuilt their data, by node, process incarnation and shard.
+    pub(super) rebuilt: BTreeSet<(Place, u64, u16)>,
     /// The newest layout that any node has.
     pub(in crate::sim) newest: Option<Arc<Layout>>,
     /// A layout of every ring epoch.
@@ -26,8 +33,8 @@ pub(in crate::sim) struct RingWatch {
     pub(in crate::sim) given_up: BTreeSet<NodeId>,
     /// Whether anything was ever lost that way.
     pub(in crate::sim) has_losses: bool,
-    /// The replication factors that were asked for.
-    pub(in crate::sim) factors: BTreeSet<u8>,
+    /// The replication factors that were asked for, each after its site.
+    pub(in crate::sim) factors: BTreeSet<(usize, u8)>,
 }
 
 impl RingWatch {
@@ -35,25 +42,50 @@ impl RingWatch {
     pub(in crate::sim) fn has_changed(&self) -> bool {
         self.by_epoch.last_key_value().is_some_and(|(&epoch, _)| epoch > 0)
     }
+}
 
-    /// The fewest copies that a key has now or may have by any command so far, if `without` is
-    /// removed too. Disks are only damaged, and nodes only lost, in a minority of that.
-    pub(in crate::sim) fn fewest_copies(&self, hosts: &Hosts, without: Option<Place>) -> usize {
-        let Some(layout) = &self.newest else {
-            return self.founding_copies;
+impl GroundTruth {
+    /// The fewest copies that a key has in the site of the node at `beside`, or may have by any
+    /// command so far, if `without` is removed too. Disks are only damaged, and nodes only lost,
+    /// in a minority of that.
+    pub(in crate::sim) fn fewest_copies(
+        &self,
+        hosts: &Hosts,
+        beside: Place,
+        without: Option<Place>,
+    ) -> usize {
+        let Self { ring, sites, .. } = self;
+        let site = sites.of(beside);
+        let Some(layout) = &ring.newest else {
+            return ring.founding_copies[site];
         };
-        let stays = |place: &Place| !self.departing.contains(place) && without != Some(*place);
-        let staying = (0..hosts.len()).filter(stays);
+        let stays = |place: &Place| !ring.departing.contains(place) && without != Some(*place);
+        let staying = (0..hosts.len()).filter(|&place| sites.of(place) == site).filter(stays);
         let owners = staying.filter(|&place| layout.owned_by(hosts[place].node) > 0);
         let sets = layout
             .partition_ids()
             .flat_map(|id| [Some(layout.replica_set(id)), layout.joint_replica_set(id)]);
-        let factors = self.factors.iter().map(|&factor| usize::from(factor));
-        let replaced = usize::from(hosts.lost_members(layout).next().is_some());
+        let factors = ring.factors.iter().filter(|it| it.0 == site).map(|it| usize::from(it.1));
+        let lost: Vec<NodeId> = hosts.lost_members(layout).collect();
+        let replaced = usize::from(!in_site(sites, layout, &lost, site).is_empty());
         sets.flatten()
-            .map(<[NodeId]>::len)
+            .map(|set| in_site(sites, layout, set, site).len())
             .chain(factors)
             .fold(owners.count() + replaced, usize::min)
+    }
+
+    /// Tells the history of the sites that begin or cease to have replicas in a new layout.
+    fn note_sites(&mut self, layout: &Layout) {
+        let any = PartitionId(0);
+        let sets = [layout.replica_set(any), layout.joint_replica_set(any).unwrap_or_default()];
+        for site in 0..self.sites.len() {
+            let is_stocked = !in_site(&self.sites, layout, &sets.concat(), site).is_empty();
+            match (std::mem::replace(&mut self.ring.stocked_sites[site], is_stocked), is_stocked) {
+                (false, true) => self.history.on_site_added(site),
+                (true, false) => self.history.on_site_gone(site),
+                (false, false) | (true, true) => {}
+            }
+        }
     }
 }
 
@@ -66,6 +98,7 @@ pub(in crate::sim) fn observe(truth: &mut GroundTruth, hosts: &Hosts, place: Pla
         truth.ring.given_up.extend(given_up);
         truth.ring.by_epoch.entry(layout.ring_epoch()).or_insert_with(|| Arc::clone(layout));
         truth.ring.newest = Some(Arc::clone(layout));
+        truth.note_sites(layout);
         // Until the next link, a batch that a sole replica shows may not be on its successor.
         truth.history.has_single_replicas &= layout.ring_epoch() == 0;
     }

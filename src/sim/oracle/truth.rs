@@ -11,12 +11,14 @@ use super::{Claim, History, WriteId};
 use crate::hash::{Key, PartitionId};
 use crate::sim::faults::budget::Budget;
 use crate::sim::ordered::Ordered;
+use crate::sim::scenario::sites::Sites;
 use crate::sim::world::health::Health;
 use crate::sim::world::{Env, Hosts, Place};
 
 #[derive(Debug, Default)]
 pub(in crate::sim) struct GroundTruth {
     partitions: u16,
+    pub(in crate::sim) sites: Sites,
     /// The causal history of every key, and the violations found so far.
     pub(in crate::sim) history: History,
     /// The history of the keys that a log orders.
@@ -41,8 +43,13 @@ pub(in crate::sim) struct GroundTruth {
 impl GroundTruth {
     pub(in crate::sim) fn new(env: &Env) -> Self {
         let mut truth = Self { partitions: env.options.partitions, ..Self::default() };
-        truth.ring.founding_copies = env.options.founders().min(env.options.replicas.into());
-        truth.history.has_single_replicas = truth.ring.founding_copies == 1;
+        let sites = *env.options.sites();
+        (truth.sites, truth.budget.sites) = (sites, sites);
+        truth.ring.founding_copies = std::array::from_fn(|site| {
+            let founders = (0..env.options.founders()).filter(|&place| sites.of(place) == site);
+            founders.count().min(env.options.replicas.into())
+        });
+        truth.history.has_single_replicas = truth.ring.founding_copies.iter().sum::<usize>() == 1;
         truth.ordered.has_primary = env.has_primary();
         truth
     }

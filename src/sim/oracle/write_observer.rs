@@ -44,7 +44,10 @@ struct Undurable {
 impl Effect {
     /// Whether the effect only reports a node's state to the oracles.
     pub(in crate::sim) fn is_report(&self) -> bool {
-        let is_of_log = matches!(self, Self::Put(..) | Self::Durable(..) | Self::Recovered(..));
+        let is_of_log = matches!(
+            self,
+            Self::Put(..) | Self::Durable(..) | Self::Recovered(..) | Self::Rebuilt(_)
+        );
         is_of_log || matches!(self, Self::RolledBack | Self::Promised(..) | Self::Recalled(..))
     }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::{Conditional, L1, LINEARIZABLE, Ordered, Verb, bucket_of};
-use crate::api::{Level, RequestId};
+use crate::api::{Consistency, RequestId};
 use crate::hash::Key;
 use crate::sim::application;
 use crate::sim::clients::io::Io;
@@ -151,7 +151,7 @@ impl OrderedClient {
         io: &mut Io<'_>,
         client: usize,
         request: Request,
-        level: Level,
+        level: Consistency,
     ) -> Prepared {
         io.truth.writes += request.writes().max(1);
         io.truth.ordered.keys.extend(request.keys().into_iter().cloned());
@@ -190,7 +190,8 @@ impl OrderedClient {
         client: usize,
         key: Key,
     ) -> Prepared {
-        let prepared = self.begin(io, client, Request::Get { key, siblings: true }, Level::Strict);
+        let prepared =
+            self.begin(io, client, Request::Get { key, siblings: true }, Consistency::Strict);
         self.running.as_mut().expect("it has just begun").purpose = Purpose::FinalRead;
         prepared
     }
@@ -394,9 +395,9 @@ impl OrderedClient {
     }
 }
 
-fn order(has_primary: bool, request: &Request, level: Level, orders_all: bool) -> Order {
-    let is_local = has_primary && level == Level::One;
-    let is_ordered_read = if orders_all { !is_local } else { level == Level::Strict };
+fn order(has_primary: bool, request: &Request, level: Consistency, orders_all: bool) -> Order {
+    let is_local = has_primary && level == Consistency::One;
+    let is_ordered_read = if orders_all { !is_local } else { level == Consistency::Strict };
     match request {
         Request::Get { .. } if is_ordered_read => Order::Atomic,
         Request::Conditional(Conditional { verb: Verb::GetMany, .. }) if is_ordered_read => {

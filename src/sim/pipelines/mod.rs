@@ -1,6 +1,7 @@
 //! Clients that send RESP pipelines, and check every reply against a sequential model.
 //!
 //! Each client has a few keys of its own and two connections, which take turns at level `quorum`.
+//! With sites, every other client stays in one site and uses `local`.
 //! Invariants: N1, every reply is that of a map to which the commands that were not refused are
 //! applied in order; N2, a command that overlaps an earlier write of unknown outcome in its
 //! pipeline is refused.
@@ -108,12 +109,18 @@ impl PipelineClient {
     fn send(&mut self, io: &mut Io<'_>) {
         let connection = self.first + self.random.random_range(0..CONNECTIONS);
         let roams = self.random.random_range(0..8) == 0;
-        let via = self.random.random_range(0..io.hosts.len());
+        let sites = io.truth.sites;
+        let (level, places) = if !sites.is_empty() && self.index % 2 == 1 {
+            ("local", sites.places(self.index / 2 % sites.len()))
+        } else {
+            ("quorum", (0..io.hosts.len()).collect())
+        };
+        let via = places[self.random.random_range(0..places.len())];
         if (roams || !io.is_connected(connection)) && !io.connect(connection, Some(via)) {
             return;
         }
         let commands = self.draw();
-        let mut text = String::from("KV.CONSISTENCY LEVEL quorum\r\n");
+        let mut text = format!("KV.CONSISTENCY LEVEL {level}\r\n");
         for command in &commands {
             write!(text, "{}\r\n", command.line()).expect("writing to a String cannot fail");
         }

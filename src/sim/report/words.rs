@@ -56,6 +56,12 @@ pub(super) fn options_in_words(options: &Options) -> Vec<(&'static str, String)>
         ("time", span(options.duration_us)),
         ("delay", format!("{} to {}", span(network.delay_min_us), span(network.delay_max_us))),
     ];
+    let sites = options.sites();
+    for site in 0..sites.len() {
+        let nodes: Vec<_> = sites.places(site).iter().map(|it| format!("n{}", it + 1)).collect();
+        let (name, latency) = (sites.name(site), span(sites.latency_us(site)));
+        words.push(("site", format!("{name}: {}, {latency} away", nodes.join(" "))));
+    }
     let chances = [
         ("loss", network.loss),
         ("doubled", network.dup),

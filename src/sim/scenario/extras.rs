@@ -4,6 +4,7 @@
 //! `log.extras`.
 
 use super::options::Options;
+use super::sites::{IndexSet, Sites};
 use crate::planted::{AnyBug, ExtraBug};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,6 +25,13 @@ pub(crate) struct Extras {
     pub(crate) stop_every_us: u64,
     /// The same for long spells in which one node is sick.
     pub(crate) sickness_every_us: u64,
+    pub(crate) sites: Sites,
+    /// The clients whose operations use the levels `local` and `each`.
+    pub(crate) local_clients: IndexSet,
+    /// How many of the random clients, the first ones, do so too.
+    pub(crate) random_local_clients: u8,
+    /// Mean time between cuts and outages of whole sites, in microseconds; 0 means never.
+    pub(crate) site_cut_every_us: u64,
 }
 
 impl Options {

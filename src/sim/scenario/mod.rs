@@ -8,6 +8,7 @@ pub(super) mod extras;
 pub(super) mod file;
 pub(super) mod options;
 mod random;
+pub(super) mod sites;
 
 use std::fmt;
 
@@ -232,7 +233,15 @@ impl Scenario {
     pub(super) fn with_steps(&self, steps: Vec<Step>) -> Self {
         let mut clients = self.clients.clone();
         clients.extend((1..=self.options.clients).map(|number| format!("c{number}")));
-        let options = self.options.clone().without_draws();
+        let mut options = self.options.clone();
+        options.list_local_clients(self.clients.len());
+        // A file knows a local client only by its steps.
+        let local = steps.iter().filter_map(|step| match &step.action {
+            Action::Ask(it) if options.consistency(it) != it.level.into() => Some(it.client),
+            Action::Ask(_) | Action::Fault(_) => None,
+        });
+        options.log.extras.local_clients = local.collect();
+        let options = options.without_draws();
         Self { options, clients, steps, ..self.clone() }
     }
 }

@@ -211,7 +211,9 @@ impl Options {
 
     /// The same options without random clients or random faults.
     pub(in crate::sim) fn without_draws(mut self) -> Self {
-        (self.log.extras.stop_every_us, self.log.extras.sickness_every_us) = (0, 0);
+        let extras = &mut self.log.extras;
+        (extras.stop_every_us, extras.sickness_every_us) = (0, 0);
+        (extras.site_cut_every_us, extras.random_local_clients) = (0, 0);
         Self {
             clients: 0,
             crash_every_us: 0,

@@ -33,6 +33,7 @@ impl Env {
     pub(super) fn new(options: &Options, keep_trace: bool) -> Self {
         let mut network = Network::default();
         network.faults.clone_from(&options.network);
+        network.sites = *options.sites();
         Self {
             options: options.clone(),
             now_us: 1_000_000,

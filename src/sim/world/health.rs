@@ -4,9 +4,12 @@ use super::clock::UNIX_MS_START;
 use super::{Env, Hosts, Place, Process};
 use crate::sim::oracle::GroundTruth;
 use crate::sim::oracle::liveness::SLOW_DISK_US;
+use crate::sim::scenario::sites::SITES_MAX;
 
 /// A clock that is further off may be found suspect, in milliseconds.
 const CLOCK_ERROR_MS_MAX: u64 = 20_000;
+/// Time that the nodes of a site get to find each other again.
+const RECOVERY_US: u64 = 5_000_000;
 
 /// The condition of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +32,9 @@ pub(in crate::sim) struct Health {
     pub(in crate::sim) steady_since_us: u64,
     /// The first and last sample of each period in which all nodes were healthy.
     calm_periods: Vec<(u64, u64)>,
+    /// For each site whose nodes and inner links are all healthy: since when, and the sum of its
+    /// process incarnations.
+    healthy_sites: [Option<(u64, u64)>; SITES_MAX],
     /// An upper bound on the error of any wall clock so far.
     pub(in crate::sim) clock_error_us: u64,
 }
@@ -51,6 +57,11 @@ impl Health {
         self.steady_since_us <= at_us && self.nodes.iter().all(|it| it.1 == Condition::Healthy)
     }
 
+    /// Whether a site had recovered from its last fault by this time, and is still healthy.
+    pub(in crate::sim) fn is_site_healthy_since(&self, site: usize, at_us: u64) -> bool {
+        self.healthy_sites[site].is_some_and(|(since_us, _)| since_us + RECOVERY_US <= at_us)
+    }
+
     /// The earliest time at which all nodes had been healthy for `span_us`, counted from `from_us`.
     pub(in crate::sim) fn after_calm(&self, from_us: u64, span_us: u64) -> Option<u64> {
         self.calm_periods.iter().find_map(|&(first_us, last_us)| {
@@ -62,8 +73,11 @@ impl Health {
 impl GroundTruth {
     /// Must be called after each fault, and often enough to see faults end.
     pub(in crate::sim) fn sample_health(&mut self, env: &Env, hosts: &Hosts) {
-        let nodes = (0..hosts.len()).map(|it| (hosts[it].pid, self.condition(env, hosts, it)));
-        let nodes: Vec<_> = nodes.collect();
+        self.sample_sites(env, hosts);
+        let is_reliable = env.network.is_reliable(env.now_us, None);
+        let condition =
+            |it| if is_reliable { self.condition(env, hosts, it) } else { Condition::Degraded };
+        let nodes: Vec<_> = (0..hosts.len()).map(|it| (hosts[it].pid, condition(it))).collect();
         let ring_epoch = self.ring.newest.as_ref().map_or(0, |layout| layout.ring_epoch());
         let (health, now_us) = (&mut self.health, env.now_us);
         if (&nodes, ring_epoch) != (&health.nodes, health.ring_epoch) {
@@ -75,12 +89,26 @@ impl GroundTruth {
         }
     }
 
+    /// Samples the health of each site by itself.
+    pub(in crate::sim) fn sample_sites(&mut self, env: &Env, hosts: &Hosts) {
+        for site in 0..self.sites.len() {
+            let places = self.sites.places(site);
+            let is_healthy = env.network.is_reliable(env.now_us, Some(site))
+                && self.ring.stocked_sites[site]
+                && places.iter().all(|&it| self.condition(env, hosts, it) == Condition::Healthy);
+            let pids = places.iter().map(|&place| hosts[place].pid).sum();
+            let known = &mut self.health.healthy_sites[site];
+            let unchanged = known.filter(|(_, before)| *before == pids);
+            *known = is_healthy.then(|| unchanged.unwrap_or((env.now_us, pids)));
+        }
+    }
+
+    /// The condition of a node, apart from its links.
     fn condition(&self, env: &Env, hosts: &Hosts, place: Place) -> Condition {
         let (host, now_us) = (&hosts[place], env.now_us);
         let (disk_faults, process) = (&host.disk_faults, host.process.as_ref());
         let clock_error_ms = host.clock.unix_ms(now_us).abs_diff(UNIX_MS_START + now_us / 1_000);
-        let is_degraded = !env.network.is_reliable(now_us)
-            || env.options.disk_us >= SLOW_DISK_US
+        let is_degraded = env.options.disk_us >= SLOW_DISK_US
             || self.ring.newest.as_ref().is_none_or(|layout| layout.is_changing())
             || self.budget.damaged.contains(&place)
             || host.disk.misreads > 0

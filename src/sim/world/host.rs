@@ -158,10 +158,13 @@ impl Host {
         let founders = options.founders();
         let next = if place < founders { (place + 1) % founders } else { 0 };
         let seeds = if next == place { Vec::new() } else { vec![format!("n{}:7379", next + 1)] };
+        let (sites, zone) = (options.sites(), "default");
+        let site =
+            if sites.is_empty() { cluster::SITE_DEFAULT } else { sites.name(sites.of(place)) };
         let settings = Settings {
             public_key: digest.finalize().into(),
             name: format!("n{}", place + 1),
-            zone: String::from("default"),
+            zone: cluster::qualified_zone(site, zone),
             cluster_addr: format!("n{}:7379", place + 1),
             client_addr: format!("n{}:6379", place + 1),
             seeds,

@@ -26,7 +26,7 @@ use super::clients::Clients;
 use super::clients::io::{Connection, Io};
 use super::faults::{Fault, Operator, Planner, Stopping};
 use super::oracle::write_observer::WriteObserver;
-use super::oracle::{Fate, GroundTruth, Layouts, Promises, recovery, ring_watch};
+use super::oracle::{Fate, GroundTruth, Layouts, Promises, quorums, recovery, ring_watch};
 use super::scenario::{Operation, Scenario};
 use super::trace::payload::{Details, Facts};
 use super::trace::{Lane, payload};
@@ -193,6 +193,7 @@ impl World {
     pub fn new(mut scenario: Scenario, keep_trace: bool) -> Self {
         scenario.options.fit_to_mode();
         let mut env = Env::new(&scenario.options, keep_trace);
+        env.options.list_local_clients(scenario.clients.len());
         for (delay_us, fault) in Planner::new(&scenario, &env.rng).first_starts() {
             env.schedule(delay_us, SimEvent::Fault(fault));
         }
@@ -472,6 +473,9 @@ impl World {
                 }
             }
             Effect::RolledBack => self.truth.forget(place),
+            Effect::Rebuilt(shard) => {
+                quorums::on_rebuilt(&mut self.truth, &self.hosts, place, shard)
+            }
             Effect::Promised(decision, ballot) => self.promises.told(place, decision, ballot),
             Effect::Recalled(decision, ballot) => {
                 if let Some(text) = self.promises.broken(place, decision, ballot) {

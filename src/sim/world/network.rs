@@ -10,6 +10,8 @@ use std::ops::Deref;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
+use crate::sim::scenario::sites::Sites;
+
 /// The index of a simulated node, from 0.
 pub type Place = usize;
 
@@ -83,6 +85,8 @@ pub struct Copies {
 pub struct Network {
     /// The behaviour of links that are not cut.
     pub faults: NetworkFaults,
+    /// The sites, whose distance adds to every delay.
+    pub(in crate::sim) sites: Sites,
     /// The directed links that are cut.
     cut: BTreeSet<(Place, Place)>,
     /// Clogged links: the release time and the number of held messages.
@@ -126,6 +130,8 @@ impl Network {
         if self.faults.queue > 0 {
             self.drop_excess_steps((from, to), now_us, &mut sent);
         }
+        let distance_us = self.sites.delay_us(from, to);
+        sent.copies[..sent.count].iter_mut().for_each(|copy| copy.delay_us += distance_us);
         if strikes(rng, self.faults.stale) {
             let delay_us = rng.random_range(1_000_000..STALE_US_MAX);
             sent.push(Copy { delay_us, flipped_bit: None, cut_short: false });
@@ -151,13 +157,16 @@ impl Network {
         self.cutting.insert((from, to));
     }
 
-    /// Whether every message arrives intact, after no more than the usual delay.
-    pub(in crate::sim) fn is_reliable(&self, now_us: u64) -> bool {
+    /// Whether every message arrives intact, after no more than the usual delay: within this site,
+    /// or else anywhere.
+    pub(in crate::sim) fn is_reliable(&self, now_us: u64, site: Option<usize>) -> bool {
+        let matters = |&(from, to): &(Place, Place)| {
+            site.is_none_or(|site| self.sites.of(from) == site && self.sites.of(to) == site)
+        };
         let NetworkFaults { straggler, loss, corrupt, queue, .. } = self.faults;
         (straggler, loss, corrupt, queue) == (0, 0, 0, 0)
-            && self.cut.is_empty()
-            && self.cutting.is_empty()
-            && self.clogs.values().all(|(until_us, _)| *until_us <= now_us)
+            && !self.cut.iter().chain(&self.cutting).any(matters)
+            && self.clogs.iter().all(|(link, (until_us, _))| *until_us <= now_us || !matters(link))
     }
 
     /// Whether the directed link is not cut.

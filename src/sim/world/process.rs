@@ -78,6 +78,8 @@ pub(in crate::sim) enum Effect {
     Recovered(Box<Damage>, BTreeMap<PartitionId, PartitionClock>),
     /// Peers told the node that its disk was rolled back, so its clocks are void.
     RolledBack,
+    /// A shard has rebuilt what the disk had lost.
+    Rebuilt(u16),
     /// The control plane sent a Paxos promise: the instance and the ballot.
     Promised(u64, Ballot),
     /// The promise that the control plane recovered from an intact log.
@@ -293,6 +295,7 @@ impl Process {
             running.control(now, cluster::Input::Tick, &mut self.log, out);
         }
         for since in turn.rebuilt.drain(..) {
+            out.push(Effect::Rebuilt(shard));
             let input = cluster::Input::Rebuilt { shard, since };
             running.control(now, input, &mut self.log, out);
         }

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 
-use super::{Claim, Dots, Facts, History, Reader, Write};
+use super::{Claim, Dots, Facts, History, Read};
 use crate::causality::{Dot, Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::RETRY_MARKERS_MAX;
@@ -25,18 +25,17 @@ impl History {
         partition: PartitionId,
         key: &Key,
         values: &[Bytes],
-        reader: Reader,
+        reader: Read,
     ) {
         let is_sound = self.forgetful.is_empty() && self.unstored.is_empty();
-        let Some(facts) = self.keys.get(key).filter(|_| reader.majority && is_sound) else {
+        let Some(facts) = self.keys.get(key).filter(|_| is_sound) else {
             return;
         };
         let deletions = facts.deletes.iter().filter_map(|id| self.writes.get(id));
-        let mut over =
-            deletions.filter(|it| it.claim == Claim::Known && is_at_quorum(it, reader.began_us));
+        let mut over = deletions.filter(|it| it.claim == Claim::Known && it.is_owed_to(reader));
         let back = over.find_map(|deletion| {
             let is_back =
-                |value: &&Bytes| self.is_older(partition, facts, value, deletion.began_us);
+                |value: &&Bytes| self.is_older(partition, facts, value, deletion.pre_read());
             values.iter().find(is_back)
         });
         let is_retried = |value| facts.by_value.get(value).is_some_and(|tries| tries.len() > 1);
@@ -76,19 +75,13 @@ impl History {
         facts.deleted.contains(&dot) || taken.any(knows)
     }
 
-    /// Whether a value was written and acknowledged before `than_us`, and not written again since.
-    fn is_older(&self, partition: PartitionId, facts: &Facts, value: &Bytes, than_us: u64) -> bool {
+    /// Whether a read had to see a value, and the value was not written again since.
+    fn is_older(&self, partition: PartitionId, facts: &Facts, value: &Bytes, read: Read) -> bool {
         let is_older = |dot: &Dot| {
-            let event = self.events.get(&(partition, *dot)).filter(|it| it.at_us < than_us);
+            let event = self.events.get(&(partition, *dot)).filter(|it| it.at_us < read.began_us);
             let write = event.and_then(|event| self.writes.get(&event.write?));
-            write.is_some_and(|write| is_at_quorum(write, than_us))
+            write.is_some_and(|write| write.is_owed_to(read))
         };
         facts.by_value.get(value).is_some_and(|dots| dots.iter().all(is_older))
     }
-}
-
-/// Whether a write was acknowledged before `before_us` by enough replicas for every quorum read to
-/// see it.
-fn is_at_quorum(write: &Write, before_us: u64) -> bool {
-    write.firm_since_us.is_some_and(|at| at < before_us)
 }

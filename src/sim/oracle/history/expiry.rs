@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 
-use super::{Dots, Event, History, Reader};
+use super::{Dots, Event, History, Read, Reader};
 use crate::api::RequestId;
 use crate::causality::{Dot, Entry};
 use crate::hash::{Key, PartitionId};
@@ -127,6 +127,18 @@ impl History {
         unix_ms: u64,
         reader: Option<Reader>,
     ) {
+        self.check_expiry(partition, key, values, unix_ms, reader.map(Read::from));
+    }
+
+    /// [`History::check_unexpired`] for a read at any level.
+    pub(in crate::sim) fn check_expiry(
+        &mut self,
+        partition: PartitionId,
+        key: &Key,
+        values: &[Bytes],
+        unix_ms: u64,
+        reader: Option<Read>,
+    ) {
         let Some(facts) = self.keys.get(key) else { return };
         let is_expired = |dot: &Dot| {
             let event = self.events.get(&(partition, *dot));
@@ -156,13 +168,12 @@ impl History {
         partition: PartitionId,
         dot: Dot,
         copies: &Dots,
-        reader: Option<Reader>,
+        reader: Option<Read>,
     ) -> bool {
-        let Some(reader) = reader.filter(|reader| reader.majority) else { return false };
+        let Some(reader) = reader else { return false };
         copies.iter().filter_map(|copy| self.events.get(&(partition, *copy))).any(|event| {
             let write = event.write.and_then(|id| self.writes.get(&id));
-            let since_us = write.and_then(|write| write.firm_since_us);
-            event.past.contains(&dot) && since_us.is_some_and(|at_us| at_us < reader.began_us)
+            event.past.contains(&dot) && write.is_some_and(|write| write.is_owed_to(reader))
         })
     }
 }

@@ -16,6 +16,7 @@ mod lying_disk;
 mod previous;
 mod quorum_writes;
 mod races;
+mod reach;
 mod retries;
 mod scans;
 mod sessions;
@@ -23,6 +24,7 @@ mod sessions;
 mod tests;
 
 use dots::Dots;
+pub(in crate::sim) use reach::{Reach, Read};
 pub use scans::Scan;
 pub use sessions::Witnessed;
 
@@ -35,6 +37,7 @@ use crate::api::RequestId;
 use crate::causality::{Dot, Entry, VersionVector};
 use crate::hash::{Key, PartitionId};
 use crate::shard::BATCH_LOG_BUCKET;
+use crate::sim::scenario::sites::SITES_MAX;
 use crate::sim::world::Place;
 use causal_past::join_shown;
 
@@ -177,6 +180,10 @@ struct Write {
     fate: Fate,
     /// When enough replicas acknowledged it that every quorum read must see it.
     firm_since_us: Option<u64>,
+    /// The same for the reads at `local` in each site.
+    in_site_since_us: [Option<u64>; SITES_MAX],
+    /// What all of its attempts so far have reached.
+    attempted: Option<Reach>,
     /// With a single replica: when another write of its batch was read, making this one visible
     /// too.
     due_since_us: Option<u64>,
@@ -266,6 +273,8 @@ impl History {
             began_us: self.now_us,
             fate: Fate::Open,
             firm_since_us: None,
+            in_site_since_us: [None; SITES_MAX],
+            attempted: None,
             due_since_us: None,
             batch: Vec::new(),
             dots: Dots::default(),
@@ -462,6 +471,17 @@ impl History {
         values: &[Bytes],
         reader: Option<Reader>,
     ) {
+        self.check_read(partition, key, values, reader.map(Read::from));
+    }
+
+    /// [`History::shown`] for a read at any level.
+    pub(in crate::sim) fn check_read(
+        &mut self,
+        partition: PartitionId,
+        key: &Key,
+        values: &[Bytes],
+        reader: Option<Read>,
+    ) {
         let facts = self.keys.entry(key.clone()).or_default();
         let strange = values.iter().filter(|value| !facts.by_value.contains_key(*value));
         let strange: Vec<Bytes> = strange.cloned().collect();
@@ -513,7 +533,7 @@ impl History {
         partition: PartitionId,
         key: &Key,
         values: &[Bytes],
-        Reader { began_us, majority }: Reader,
+        read: Read,
     ) -> Option<(WriteId, Dots)> {
         let facts = self.keys.get(key)?;
         let shown: Dots = values
@@ -530,9 +550,8 @@ impl History {
                 || self.is_deleted(partition, facts, *dot)
                 || self.is_forfeit(partition, facts, *dot)
         };
-        let is_before = |at: Option<u64>| at.is_some_and(|at| at < began_us);
         let must_be_seen = |write: &Write| {
-            majority && is_before(write.firm_since_us) || is_before(write.due_since_us)
+            write.is_owed_to(read) || write.due_since_us.is_some_and(|at_us| at_us < read.began_us)
         };
         let writes = facts.writes.iter().filter_map(|id| Some((*id, self.writes.get(id)?)));
         let mut seen = writes.filter(|(_, write)| !write.dots.is_empty() && must_be_seen(write));

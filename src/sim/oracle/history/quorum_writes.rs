@@ -1,17 +1,18 @@
 //! The writes that every quorum read must see: those that a quorum of home replicas acknowledged.
 
-use super::{History, Minted, WriteId};
+use super::{History, Minted, Reach, WriteId};
 use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
 
 impl History {
     pub(in crate::sim) fn quorum_writes(&self) -> impl Iterator<Item = WriteId> + '_ {
-        self.writes.iter().filter(|(_, write)| write.firm_since_us.is_some()).map(|(&id, _)| id)
+        self.writes.iter().filter(|(_, it)| it.reach() != Reach::default()).map(|(&id, _)| id)
     }
 
-    /// The key of a write, if every quorum read must see it.
-    pub(in crate::sim) fn key_if_at_quorum(&self, id: WriteId) -> Option<&Key> {
-        self.writes.get(&id).filter(|write| write.firm_since_us.is_some()).map(|write| &write.key)
+    /// The key of a write, and the majorities that must see it, if there are any.
+    pub(in crate::sim) fn quorums_of(&self, id: WriteId) -> Option<(&Key, Reach)> {
+        let write = self.writes.get(&id)?;
+        Some((&write.key, write.reach())).filter(|(_, reach)| *reach != Reach::default())
     }
 
     /// The deletes that other attempts of this event's request became, because their leaders'
@@ -31,6 +32,6 @@ impl History {
     /// Whether an event belongs to such a write.
     pub(in crate::sim) fn is_at_quorum(&self, partition: PartitionId, dot: Dot) -> bool {
         let write = self.events.get(&(partition, dot)).and_then(|event| event.write);
-        write.is_some_and(|id| self.key_if_at_quorum(id).is_some())
+        write.is_some_and(|id| self.quorums_of(id).is_some())
     }
 }

@@ -6,17 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Dots, Facts, History, WriteId};
+use super::{Dots, Facts, History, Reach, Read, Reader, WriteId};
 use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
 
 /// A full scan, as its client sees it.
 #[derive(Clone, Debug)]
 pub struct Scan {
-    began_us: u64,
-    /// Whether the scan reads a quorum of each replica set, and so must see all acknowledged
-    /// writes.
-    majority: bool,
+    read: Read,
     /// How often each key was listed.
     listed: BTreeMap<Key, u32>,
 }
@@ -24,7 +21,12 @@ pub struct Scan {
 impl Scan {
     /// A scan that begins at `began_us`.
     pub fn new(began_us: u64, majority: bool) -> Self {
-        Self { began_us, majority, listed: BTreeMap::new() }
+        Self { read: Reader { began_us, majority }.into(), listed: BTreeMap::new() }
+    }
+
+    /// Records what the request for a page reaches. All pages of a scan reach the same.
+    pub(in crate::sim) fn set_reach(&mut self, reach: Reach) {
+        self.read.reach = reach;
     }
 
     /// Records a key that a page lists.
@@ -54,8 +56,8 @@ impl History {
             }
         }
         let is_missed = |(key, facts): (&Key, &Facts)| {
-            let missing = scan.majority && !scan.listed.contains_key(key);
-            let (id, dots) = self.stays(home(key), facts, scan.began_us).filter(|_| missing)?;
+            let missing = !scan.listed.contains_key(key);
+            let (id, dots) = self.stays(home(key), facts, scan.read).filter(|_| missing)?;
             Some((key.clone(), id, dots.clone()))
         };
         let missed: Vec<(Key, WriteId, Dots)> = self.keys.iter().filter_map(is_missed).collect();
@@ -73,18 +75,13 @@ impl History {
         }
     }
 
-    /// A write that a quorum acknowledged before `since_us` and that no delete has seen.
-    fn stays(&self, home: PartitionId, facts: &Facts, since_us: u64) -> Option<(WriteId, &Dots)> {
+    /// A write that the read must see and that no delete has seen.
+    fn stays(&self, home: PartitionId, facts: &Facts, read: Read) -> Option<(WriteId, &Dots)> {
         let writes = facts.writes.iter().filter_map(|id| Some((*id, self.writes.get(id)?)));
         let is_gone =
             |dot: &Dot| self.is_deleted(home, facts, *dot) || self.is_forfeit(home, facts, *dot);
-        writes.map(|(id, write)| (id, write.firm_since_us, &write.dots)).find_map(
-            |(id, firm_since_us, dots)| {
-                let stays = firm_since_us.is_some_and(|at| at < since_us)
-                    && !dots.is_empty()
-                    && !dots.iter().any(is_gone);
-                stays.then_some((id, dots))
-            },
-        )
+        let owed = writes.filter(|(_, write)| write.is_owed_to(read));
+        let mut dots = owed.map(|(id, write)| (id, &write.dots));
+        dots.find(|(_, dots)| !dots.is_empty() && !dots.iter().any(is_gone))
     }
 }

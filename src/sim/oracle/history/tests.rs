@@ -305,7 +305,7 @@ fn a_value_that_survives_its_delete_is_a_violation() {
         if forgot {
             history.forgot(2);
         }
-        history.check_deletions(HOME, &key, &[value(1)], Reader { began_us, majority });
+        history.check_deletions(HOME, &key, &[value(1)], Reader { began_us, majority }.into());
         found(&history)
     };
     assert_eq!(shown(31, true, 20, false), ["T2 deleted values stay deleted"]);

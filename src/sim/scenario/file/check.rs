@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::fields::Parser;
-use crate::api::Mode;
+use crate::api::{Consistency, Mode};
 use crate::hash::Key;
+use crate::sim::Options;
 use crate::sim::ordered::bucket_of;
 use crate::sim::scenario::{Action, Answered, Expectation, Operation, Request, Step};
 
@@ -41,6 +42,39 @@ pub(super) fn answer_fits(
         ) => {
             parser.error(at, format!("`{word}` returns no values; expect ok, refused or unknown"));
         }
+    }
+}
+
+/// Notes which clients use `local` or `each`, and checks that every step then gets its level.
+/// `levels` has the level that each step asks for, by its byte offset.
+pub(super) fn find_local_clients(
+    parser: &Parser<'_>,
+    options: &mut Options,
+    steps: &[(usize, Step)],
+    levels: &BTreeMap<usize, Consistency>,
+) {
+    let asked = steps.iter().filter_map(|(at, step)| match &step.action {
+        Action::Ask(operation) => Some((*at, operation, *levels.get(at)?)),
+        Action::Fault(_) => None,
+    });
+    let local = asked.clone().filter(|(_, operation, level)| *level != operation.level.into());
+    options.log.extras.local_clients = local.map(|(_, operation, _)| operation.client).collect();
+    for (at, _, level) in asked.filter(|(_, it, level)| options.consistency(it) != *level) {
+        let text = match level {
+            Consistency::Local | Consistency::Each => {
+                "`local` and `each` are for the first 128 clients, and `each` is not for a key \
+                 that a log orders"
+            }
+            Consistency::One
+            | Consistency::Sloppy
+            | Consistency::Quorum
+            | Consistency::Strict
+            | Consistency::All => {
+                "a client that uses `local` or `each` cannot use `sloppy` or `strict` too; give \
+                 this step to another client"
+            }
+        };
+        parser.error(at, text);
     }
 }
 

@@ -8,6 +8,7 @@ mod check;
 mod fields;
 mod literals;
 mod settings;
+mod sites;
 mod steps;
 #[cfg(test)]
 mod tests;

@@ -92,6 +92,9 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("disk", "reorder_directory_ops", ANY, |o| Slot::Flag(&mut o.disk.names_reorder)),
     setting("disk", "capacity", ANY, |o| Slot::Long(&mut o.disk.capacity)),
     setting("random", "clients", (0, 1_000), |o| Slot::Size(&mut o.clients)),
+    setting("random", "local_clients", (0, 64), |o| {
+        Slot::Byte(&mut o.log.extras.random_local_clients)
+    }),
     setting("random", "pipelines", (0, 100), |o| Slot::Byte(&mut o.pipelines)),
     setting("random", "ops_per_s", (1, 1_000_000), |o| Slot::Long(&mut o.ops_per_s)),
     setting("random", "switch_node", (0, 10), |o| Slot::Byte(&mut o.roams)),
@@ -117,6 +120,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "crash_every", EVERY, |o| Slot::Time(&mut o.crash_every_us)),
     setting("random", "power_loss_every", EVERY, |o| Slot::Time(&mut o.power_every_us)),
     setting("random", "partition_every", EVERY, |o| Slot::Time(&mut o.partition_every_us)),
+    setting("random", "site_cut_every", EVERY, |o| Slot::Time(&mut o.log.extras.site_cut_every_us)),
     setting("random", "stop_every", EVERY, |o| Slot::Time(&mut o.log.extras.stop_every_us)),
     setting("random", "sickness_every", EVERY, |o| Slot::Time(&mut o.log.extras.sickness_every_us)),
     setting("random", "pause_every", EVERY, |o| Slot::Time(&mut o.pause_every_us)),

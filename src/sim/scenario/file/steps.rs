@@ -1,6 +1,6 @@
 //! Parses the steps, requests and expectations of a scenario file.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use toml::de::{DeTable, DeValue};
@@ -9,10 +9,11 @@ use super::check;
 use super::fields::{Fields, Parser, Value};
 use super::literals;
 use super::literals::TIME_US_MAX;
-use super::settings;
-use crate::api::Level;
+use super::{settings, sites};
+use crate::api::Consistency;
 use crate::hash::Key;
 use crate::planted::AnyBug;
+use crate::sim::scenario::sites::{Sites, level_for};
 use crate::sim::scenario::{
     Action, Answered, Context, Expectation, ONLY_IF, Operation, Request, Scenario, Step,
 };
@@ -43,7 +44,10 @@ pub(super) fn words() -> Vec<&'static str> {
 struct Reader {
     nodes: usize,
     duration_us: u64,
-    level: Level,
+    sites: Sites,
+    level: Consistency,
+    /// The level that each request asks for, by the byte offset of its step.
+    levels: BTreeMap<usize, Consistency>,
     clients: Vec<String>,
     /// Whether the file lists its clients, so that no step may name another.
     listed: bool,
@@ -61,13 +65,18 @@ pub(super) fn scenario<'t>(table: &'t DeTable<'t>, parser: &Parser<'t>) -> Scena
     }
     let level = sections(parser, &mut top, &mut options);
     let (nodes, duration_us) = (options.nodes, options.duration_us);
-    let mut reader = Reader { nodes, duration_us, level, clients: Vec::new(), listed: false };
+    let sites = sites::read(parser, top.take("site"), nodes);
+    options.log.extras.sites = sites;
+    let level = level.unwrap_or(options.default_consistency());
+    let (levels, clients) = (BTreeMap::new(), Vec::new());
+    let mut reader = Reader { nodes, duration_us, sites, level, levels, clients, listed: false };
     reader.list_clients(parser, top.take("clients"));
     let steps: Vec<(usize, Step)> =
         tables(parser, top.take("step")).filter_map(|value| reader.step(parser, value)).collect();
     let expects: Vec<(usize, Expectation)> =
         tables(parser, top.take("expect")).filter_map(|value| expectation(parser, value)).collect();
     top.end(parser);
+    check::find_local_clients(parser, &mut options, &steps, &reader.levels);
     let (ordered, plain) = check::split_ordered(parser, options.log.mode, &steps);
     check::contradictions(parser, options.clients == 0 && !ordered, &plain, &expects);
     let mut steps: Vec<Step> = steps.into_iter().map(|(_, step)| step).collect();
@@ -76,16 +85,20 @@ pub(super) fn scenario<'t>(table: &'t DeTable<'t>, parser: &Parser<'t>) -> Scena
     Scenario { name: String::from(name), options, clients: reader.clients, steps, expects }
 }
 
-/// Parses the settings tables and returns the default consistency level.
-fn sections<'t>(parser: &Parser<'t>, top: &mut Fields<'t>, options: &mut Options) -> Level {
-    let mut usual = Level::default();
+/// Parses the settings tables and returns the default consistency level, if they give one.
+fn sections<'t>(
+    parser: &Parser<'t>,
+    top: &mut Fields<'t>,
+    options: &mut Options,
+) -> Option<Consistency> {
+    let mut usual = None;
     for section in settings::SECTIONS {
         let value = top.take(section);
         let fields = value.and_then(|value| Fields::of(parser, format!("[{section}]"), value));
         let Some(mut fields) = fields else { continue };
         settings::read(parser, section, &mut fields, options);
         if section == "cluster" {
-            usual = level(parser, fields.take("level")).unwrap_or_default();
+            usual = level(parser, fields.take("level"));
             if !options.partitions.is_power_of_two() {
                 let text = "`partitions` must be a power of two, such as 16";
                 parser.error(fields.at, text);
@@ -109,9 +122,9 @@ fn tables<'t>(
     list.and_then(|list| parser.list(list)).unwrap_or_default().iter()
 }
 
-fn level<'t>(parser: &Parser<'t>, value: Option<&'t Value<'t>>) -> Option<Level> {
-    let names = Level::ALL.map(Level::name);
-    value.and_then(|value| parser.word(value, "level", &names)).and_then(Level::from_name)
+fn level<'t>(parser: &Parser<'t>, value: Option<&'t Value<'t>>) -> Option<Consistency> {
+    let names = Consistency::ALL.map(Consistency::name);
+    value.and_then(|value| parser.word(value, "level", &names)).and_then(Consistency::from_name)
 }
 
 fn key<'t>(parser: &Parser<'t>, value: Option<&'t Value<'t>>) -> Option<Key> {
@@ -265,6 +278,7 @@ impl Reader {
         let via = fields.take("via");
         let place = self.node(parser, via);
         let level = level(parser, fields.take("level")).unwrap_or(self.level);
+        self.levels.insert(fields.at, level);
         let request = match word {
             "get" => {
                 let key = key(parser, fields.need(parser, "key"));
@@ -318,7 +332,7 @@ impl Reader {
             Some(answer)
         });
         let (client, request) = client.zip(request)?;
-        Some(Operation { client, via: place, request, level, expect })
+        Some(Operation { client, via: place, request, level: level_for(level), expect })
     }
 
     fn client<'t>(&mut self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<usize> {
@@ -335,37 +349,13 @@ impl Reader {
         })
     }
 
-    /// The index of a node such as `n1`.
+    /// The index of a node such as `n1`. A site stands for its first node.
     fn node<'t>(&self, parser: &Parser<'t>, value: Option<&'t Value<'t>>) -> Option<Place> {
-        let value = value?;
-        let name = parser.text(value)?;
-        let place = (0..self.nodes).find(|place| name == format!("n{}", place + 1));
-        if place.is_none() {
-            let all = if self.nodes == 1 {
-                String::from("the only node is n1")
-            } else {
-                format!("the nodes are n1 to n{}", self.nodes)
-            };
-            parser.error(value.span().start, format!("there is no node {name:?}; {all}"));
-        }
-        place
+        named_nodes(parser, value?, self.nodes, &self.sites)?.first().copied()
     }
 
-    /// A list of distinct nodes.
     fn nodes<'t>(&self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<Vec<Place>> {
-        let list = parser.list(value)?;
-        if list.is_empty() {
-            parser.error(value.span().start, "expected at least one node");
-        }
-        let mut places = Vec::new();
-        for item in list {
-            let Some(place) = self.node(parser, Some(item)) else { continue };
-            if places.contains(&place) {
-                parser.error(item.span().start, format!("n{} is listed twice", place + 1));
-            }
-            places.push(place);
-        }
-        Some(places)
+        nodes(parser, value, self.nodes, &self.sites)
     }
 
     /// The groups of a network partition; a node in several groups is a bridge.
@@ -376,6 +366,56 @@ impl Reader {
         }
         Some(list.iter().filter_map(|group| self.nodes(parser, group)).collect())
     }
+}
+
+/// A list of distinct nodes, out of `count`.
+pub(super) fn nodes<'t>(
+    parser: &Parser<'t>,
+    value: &'t Value<'t>,
+    count: usize,
+    sites: &Sites,
+) -> Option<Vec<Place>> {
+    let list = parser.list(value)?;
+    if list.is_empty() {
+        parser.error(value.span().start, "expected at least one node");
+    }
+    let mut places = Vec::new();
+    for item in list {
+        for place in named_nodes(parser, item, count, sites).unwrap_or_default() {
+            if places.contains(&place) {
+                parser.error(item.span().start, format!("n{} is listed twice", place + 1));
+            }
+            places.push(place);
+        }
+    }
+    Some(places)
+}
+
+/// The node with this name, or the nodes of the site with this name.
+fn named_nodes<'t>(
+    parser: &Parser<'t>,
+    value: &'t Value<'t>,
+    count: usize,
+    sites: &Sites,
+) -> Option<Vec<Place>> {
+    let name = parser.text(value)?;
+    if let Some(site) = sites.named(name) {
+        return Some(sites.places(site));
+    }
+    let place = (0..count).find(|place| name == format!("n{}", place + 1));
+    if place.is_none() {
+        let mut all = if count == 1 {
+            String::from("the only node is n1")
+        } else {
+            format!("the nodes are n1 to n{count}")
+        };
+        if !sites.is_empty() {
+            let names: Vec<&str> = (0..sites.len()).map(|site| sites.name(site)).collect();
+            all = format!("{all}, and the sites are {}", names.join(", "));
+        }
+        parser.error(value.span().start, format!("there is no node {name:?}; {all}"));
+    }
+    place.map(|place| vec![place])
 }
 
 fn verb(word: &str) -> Option<Verb> {

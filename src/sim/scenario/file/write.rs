@@ -5,9 +5,8 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 
 use super::literals::{jump_text, quoted, time_text};
-use super::settings;
 use super::steps::PAGE_KEYS;
-use crate::api::Level;
+use super::{settings, sites};
 use crate::hash::Key;
 use crate::sim::scenario::{
     Action, Answered, Context, Expectation, Operation, Request, Scenario, Step,
@@ -38,8 +37,9 @@ pub(super) fn scenario(scenario: &Scenario) -> String {
                 .expect("writing to a String cannot fail");
         }
     }
+    text.push_str(&sites::written(scenario.options.sites()));
     for step in &scenario.steps {
-        write!(text, "\n[[step]]\n{}", step_lines(step, &scenario.clients))
+        write!(text, "\n[[step]]\n{}", step_lines(step, scenario))
             .expect("writing to a String cannot fail");
     }
     for expectation in &scenario.expects {
@@ -58,11 +58,11 @@ pub(super) fn scenario(scenario: &Scenario) -> String {
     text
 }
 
-fn step_lines(step: &Step, clients: &[String]) -> String {
+fn step_lines(step: &Step, scenario: &Scenario) -> String {
     let mut lines = format!("at = {}\n", quoted(&time_text(step.at_us)));
     let (word, fields) = match &step.action {
-        Action::Fault(fault) => fault_fields(fault, clients),
-        Action::Ask(operation) => operation_fields(operation, clients),
+        Action::Fault(fault) => fault_fields(fault, &scenario.clients),
+        Action::Ask(operation) => operation_fields(operation, scenario),
     };
     writeln!(lines, "do = {}", quoted(word)).expect("writing to a String cannot fail");
     for (name, value) in fields {
@@ -91,7 +91,7 @@ fn fault_fields(fault: &Fault, clients: &[String]) -> (&'static str, Vec<(&'stat
 /// The name and fields of a request.
 fn operation_fields(
     operation: &Operation,
-    clients: &[String],
+    Scenario { clients, options, .. }: &Scenario,
 ) -> (&'static str, Vec<(&'static str, String)>) {
     let client = clients.get(operation.client).map_or("", String::as_str);
     let mut fields = vec![("client", quoted(client))];
@@ -134,8 +134,9 @@ fn operation_fields(
         Request::Explain { key } => ("explain", vec![named(key)]),
     };
     fields.extend(rest);
-    if operation.level != Level::default() {
-        fields.push(("level", quoted(operation.level.name())));
+    let level = options.consistency(operation);
+    if level != options.default_consistency() {
+        fields.push(("level", quoted(level.name())));
     }
     fields.extend(operation.expect.as_ref().map(|answer| {
         let text = match answer {
@@ -192,7 +193,7 @@ fn node(place: Place) -> String {
     quoted(&format!("n{}", place + 1))
 }
 
-fn nodes(places: &[Place]) -> String {
+pub(super) fn nodes(places: &[Place]) -> String {
     list(places.iter().map(|place| node(*place)))
 }
 
