@@ -233,6 +233,12 @@ pub const REPLICAS_MAX: u8 = 7;
 
 /// The most replicas of a partition in all sites together: five sites of three, or three of five.
 pub(crate) const REPLICA_SET_MAX: u8 = 15;
+
+/// The most sites of a cluster.
+pub(crate) const SITES_MAX: usize = 15;
+
+/// Longest name of a site, in bytes.
+pub(crate) const SITE_NAME_BYTES_MAX: usize = 32;
 /// Default number of ring partitions, chosen at cluster bootstrap.
 pub const PARTITIONS_DEFAULT: u16 = 1_024;
 /// Most partitions: one for each Redis hash slot.

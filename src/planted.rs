@@ -238,6 +238,20 @@ bugs! {
     /// A bug that is not part of the public API. Add new bugs here.
     pub(crate) enum ExtraBug;
 
+    /// When a site's replication factor falls, its remaining owners copy only if the whole replica
+    /// set tolerates fewer failures, so a write at `local` ends up on a minority of the site. Q2.
+    ShrunkSiteNotCopied = "shrunk-site-not-copied",
+    /// A ring change settles when half of an old replica set know of the move, although none of
+    /// them is in the site whose owners changed. Q1.
+    MoveConfirmedByOtherSite = "move-confirmed-by-other-site",
+    /// A dead member is given up although its site keeps too few replicas to copy from. D1.
+    SiteMajorityGivenUp = "site-majority-given-up",
+    /// The plan of a forced removal does not count the partitions that lose a majority in one site.
+    SiteLossNotCounted = "site-loss-not-counted",
+    /// After a site is forced out, the survivors do not copy from one another. Q2.
+    SurvivorsNotReconciled = "survivors-not-reconciled",
+    /// A restored node ends its rollback check when only other sites have answered. Q1.
+    RollbackCheckedByOtherSite = "rollback-checked-by-other-site",
     /// The leader of a log keeps the lead although its disk is full or stalled. V2.
     LogLeaderNeverYields = "log-leader-never-yields",
     /// A new leader does not look for the result of a coordinator's first attempt. L1.

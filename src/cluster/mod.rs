@@ -30,7 +30,7 @@ pub(crate) use journal::{SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4};
 pub(crate) use layout::extension::LEVEL_3;
 pub use layout::extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_MAX};
 pub use layout::placement::next as place;
-pub(crate) use layout::sites::{SITE_DEFAULT, SiteId, qualified_zone, split_zone};
+pub(crate) use layout::sites::{SITE_DEFAULT, SiteId, check_site_name, qualified_zone, split_zone};
 pub use layout::{CAPACITY_DEFAULT, ClusterId, Layout, LayoutHash, Owners, Role};
 pub(crate) use membership::clocks::ClockReport;
 pub use membership::facts::GOSSIP_MS_DEFAULT;
@@ -384,6 +384,7 @@ impl Cluster {
     fn publish(&mut self) {
         let Self { cx, bootstrap, rollback, gossip, detector, publisher, .. } = self;
         bootstrap::intent::check_mode(cx);
+        membership::site_checks::check_own_site(cx);
         cx.changed = false;
         let level = cx.feature_level();
         cx.out.reset.extend(cx.old_peers.below(level, &cx.links));

@@ -14,6 +14,8 @@ const BOOTSTRAP_DELAY_MS: u64 = 2_000;
 pub(crate) struct Extras {
     /// How the node bootstraps or joins a cluster.
     pub(crate) cluster: cluster::Options,
+    /// The node's site; `None` = `default`.
+    pub(crate) site: Option<String>,
     /// The port at which clients reach the node, if it is not the one that it listens on.
     pub(crate) advertise_port: Option<u16>,
     /// The same for other nodes.
@@ -38,6 +40,7 @@ impl Default for Extras {
                 bootstrap_delay_ms: BOOTSTRAP_DELAY_MS,
                 ..cluster::Options::default()
             },
+            site: None,
             advertise_port: None,
             advertise_cluster_port: None,
             redirect: false,

@@ -47,7 +47,10 @@ use super::threads::wal::{OpenWal, WalQueue};
 use super::tls::Tls;
 use crate::api::{Mode, Replication, Tokens};
 use crate::causality::NodeId;
-use crate::cluster::{Cluster, GOSSIP_MS_DEFAULT, Phase, RollbackStatus, Secret, Settings, View};
+use crate::cluster::{
+    Cluster, GOSSIP_MS_DEFAULT, Phase, RollbackStatus, SITE_DEFAULT, Secret, Settings, View,
+    check_site_name, qualified_zone, split_zone,
+};
 use crate::config::Config;
 use crate::limits;
 use crate::shard::{self, HintBytes, Shard, ShardConfig, ShardId, SyncConfig};
@@ -185,6 +188,8 @@ impl Node {
         let shards = shard_count(&config);
         let mut wal = open_wal(&config, &directory, shards, clock)?;
         let recovered = wal.take_recovered();
+        let zone = qualified_zone(extras.site.as_deref().unwrap_or(SITE_DEFAULT), &config.zone);
+        let config = Config { zone, ..config };
         let cluster =
             control_plane(&config, &name, &directory, &addresses, shards, &recovered, clock)?;
         let mut cluster = cluster.with_options(extras.cluster.clone());
@@ -444,6 +449,7 @@ pub(crate) fn check_settings(
     extras: &Extras,
 ) -> Result<(), StartError> {
     check(config)?;
+    check_site(config, extras).map_err(|text| StartError::BadConfig { text })?;
     exposure(config, options).check(config)?;
     load_tls(extras, &advertised_host(config)?)?;
     if let Some(name) = extras.http_hosts.iter().find(|name| !is_host_name(name)) {
@@ -460,6 +466,14 @@ pub(crate) fn check_settings(
         return Err(StartError::BadConfig { text });
     }
     Ok(())
+}
+
+fn check_site(config: &Config, extras: &Extras) -> Result<(), String> {
+    let site = extras.site.as_deref().unwrap_or(split_zone(&config.zone).0);
+    if site != SITE_DEFAULT && extras.cluster.mode == Some(Mode::PrimarySecondary) {
+        return Err(String::from("sites exist only in masterless mode; omit --site or --mode"));
+    }
+    check_site_name(site)
 }
 
 /// The number of shard threads that a node with these settings runs.

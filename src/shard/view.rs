@@ -130,7 +130,8 @@ impl ShardView {
     }
 
     pub(super) fn fallbacks(&self, partition: PartitionId) -> Vec<NodeId> {
-        self.layout().map(|layout| layout.fallbacks(partition)).unwrap_or_default()
+        let (Some(layout), Some(me)) = (self.layout(), self.me()) else { return Vec::new() };
+        layout.fallbacks_in(partition, layout.site_of(me))
     }
 
     /// The layout, if the cluster may use what was added after the first release.

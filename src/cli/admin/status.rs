@@ -15,8 +15,10 @@ use crate::cli::output::text::{self, counted};
 use crate::cli::output::{Cell, Format, Printer};
 use crate::client::{Answer, Call};
 
-/// The columns of `status`. The last three exist only in primary-secondary mode.
-static MEMBER_COLUMNS: [&str; 13] = [
+/// The columns of `status`. The first exists only with sites, and the last three only in
+/// primary-secondary mode.
+static MEMBER_COLUMNS: [&str; 14] = [
+    "site",
     "name",
     "state",
     "partitions",
@@ -155,16 +157,17 @@ pub(crate) fn show_status(
         let summary = answer.text("summary").map_or_else(String::new, |text| text + "\n");
         writeln!(out, "{head}\n{summary}").map_err(Failure::output)?;
     }
-    let columns = &MEMBER_COLUMNS[..MEMBER_COLUMNS.len() - if has_primary { 0 } else { 3 }];
-    let mut printer = Printer::new(format, columns, &mut *out);
+    let shown =
+        usize::from(ring.sites.is_empty())..MEMBER_COLUMNS.len() - if has_primary { 0 } else { 3 };
+    let mut printer = Printer::new(format, &MEMBER_COLUMNS[shown.clone()], &mut *out);
     let mut members = objects(answer.list("members"))?;
-    members.sort_by_cached_key(|member| member.text("name"));
+    members.sort_by_cached_key(|member| (member.text("site"), member.text("name")));
     for member in members {
-        printer.row(&member_row(&member)[..columns.len()]).map_err(Failure::output)?;
+        printer.row(&member_row(&member)[shown.clone()]).map_err(Failure::output)?;
     }
     printer.end().map_err(Failure::output)?;
     if format == Format::Table {
-        let mut lines = ring.activity();
+        let mut lines = [ring.site_lines(), ring.activity()].concat();
         if ring.feature_level == Some(1) {
             let advice = "the ring is fixed until every node runs this version and \
                           `peerage cluster upgrade` is run";
@@ -189,7 +192,7 @@ pub(crate) fn show_status(
 }
 
 /// The cells of one member, in the order of [`MEMBER_COLUMNS`].
-fn member_row(member: &Answer) -> [Cell; 13] {
+fn member_row(member: &Answer) -> [Cell; 14] {
     let words = |name: &str| Cell::Text(member.text(name).unwrap_or_default());
     // The node's own reachability check takes precedence over gossiped health.
     let health = member.text("health");
@@ -199,6 +202,7 @@ fn member_row(member: &Answer) -> [Cell; 13] {
         Some(_) | None => "unreachable",
     };
     [
+        words("site"),
         words("name"),
         Cell::Text(String::from(state)),
         Cell::Number(member.number("partitions").unwrap_or_default()),

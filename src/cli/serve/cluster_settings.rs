@@ -7,7 +7,7 @@ use clap::Args;
 use serde::Deserialize;
 
 use crate::cli::failure::Failure;
-use crate::cluster::View;
+use crate::cluster::{View, check_site_name};
 use crate::limits::NODES_MAX;
 use crate::server::Extras;
 
@@ -15,6 +15,10 @@ use crate::server::Extras;
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct ClusterSettings {
+    /// Site, such as a region; each has its own replicas, and zones lie within it [default:
+    /// default]
+    #[arg(long, value_name = "NAME", env = "PEERAGE_SITE", hide_env_values = true)]
+    site: Option<String>,
     /// Port at which clients reach this node, such as a published container port [default: PORT]
     #[arg(long, value_name = "PORT", env = "PEERAGE_ADVERTISE_PORT", hide_env_values = true)]
     advertise_port: Option<NonZeroU16>,
@@ -50,13 +54,23 @@ pub(crate) struct Requested {
 
 impl ClusterSettings {
     /// The names of these settings in the file.
-    pub(super) const KEYS: [&str; 5] =
-        ["advertise_port", "advertise_cluster_port", "bootstrap_expect", "auto_join", "replace"];
+    pub(super) const KEYS: [&str; 6] = [
+        "site",
+        "advertise_port",
+        "advertise_cluster_port",
+        "bootstrap_expect",
+        "auto_join",
+        "replace",
+    ];
 
     /// Sets in `extras` whatever was given.
     pub(super) fn apply(&self, extras: &mut Extras) -> Result<(), Failure> {
         if self.bootstrap_expect.is_some_and(|count| usize::from(count.get()) > NODES_MAX) {
             return Err(Failure::Usage(format!("bootstrap-expect must be 1 to {NODES_MAX}")));
+        }
+        if let Some(site) = &self.site {
+            check_site_name(site).map_err(Failure::Usage)?;
+            extras.site = Some(site.clone());
         }
         let set = |setting: &mut Option<u16>, given: Option<NonZeroU16>| {
             *setting = given.map(NonZeroU16::get).or(*setting);
@@ -76,11 +90,17 @@ impl Requested {
     pub(super) fn warnings(&self, view: &View) -> Vec<String> {
         let Some(layout) = &view.layout else { return Vec::new() };
         let mut warnings = Vec::new();
-        if let Some(replicas) = self.replicas.filter(|&replicas| replicas != layout.replicas) {
+        let site = layout.site_of(view.me);
+        let (name, factor) = (layout.site_name(site), layout.site_replicas(site));
+        if let Some(replicas) = self.replicas.filter(|&replicas| replicas != factor) {
+            let (whose, flag) = if layout.has_sites() {
+                (format!("site {name}"), format!(" --site {name}"))
+            } else {
+                (String::from("this cluster"), String::new())
+            };
             warnings.push(format!(
-                "--replicas {replicas} has no effect: the replication factor of this cluster is \
-                 {}; change it with `peerage cluster set-replicas {replicas}`",
-                layout.replicas
+                "--replicas {replicas} has no effect: the replication factor of {whose} is \
+                 {factor}; change it with `peerage cluster set-replicas {replicas}{flag}`"
             ));
         }
         if let Some(count) = self.partitions.filter(|&count| count != layout.partitions) {
@@ -91,12 +111,13 @@ impl Requested {
             ));
         }
         if let (Some(zone), Some(role)) = (&self.zone, layout.roles.get(&view.me))
-            && *zone != role.zone
+            && zone != role.zone_in_site()
         {
             warnings.push(format!(
                 "--zone {zone} has no effect: {} joined in zone {}; to move it, run `peerage \
                  cluster remove {0}` and let it join again with an empty data directory",
-                role.name, role.zone
+                role.name,
+                role.zone_in_site()
             ));
         }
         warnings

@@ -15,6 +15,7 @@ use super::tls_settings::TlsSettings;
 use crate::cli::failure::Failure;
 use crate::cli::search::model::SearchSettings;
 use crate::cli::settings::{home, text_file, units};
+use crate::cluster::split_zone;
 use crate::config::{Config, Durability};
 use crate::limits;
 use crate::server::Extras;
@@ -60,7 +61,7 @@ pub(crate) struct Settings {
     /// Name of the node, unique in the cluster [default: HOST:PORT]
     #[arg(long, value_name = "NAME", env = "PEERAGE_NODE_ID", hide_env_values = true)]
     node_id: Option<String>,
-    /// Failure domain, such as a rack or data centre [default: default]
+    /// Failure domain within the site, such as a rack or data centre [default: default]
     #[arg(long, env = "PEERAGE_ZONE", hide_env_values = true)]
     zone: Option<String>,
     /// Shard threads, 1 to 64 [default: cores - 1, at least 1]
@@ -70,7 +71,8 @@ pub(crate) struct Settings {
     /// Durability mode: when a write is acknowledged [default: always]
     #[arg(long, env = "PEERAGE_DURABILITY", hide_env_values = true)]
     durability: Option<DurabilityWord>,
-    /// Replication factor, 1 to 7; must match on all nodes of a new cluster [default: 3]
+    /// Replication factor of each site, 1 to 7; must match on all nodes of a new cluster [default:
+    /// 3]
     #[arg(long, value_name = "N", env = "PEERAGE_REPLICAS", hide_env_values = true)]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
     replicas: Option<u8>,
@@ -158,6 +160,9 @@ impl Settings {
             }
         };
         let mut config = self.over(base);
+        if split_zone(&config.zone).1 != config.zone {
+            return Err(Failure::Usage(String::from("a zone cannot contain the character U+001F")));
+        }
         self.cluster.apply(&mut extras)?;
         self.search.apply(&mut extras);
         self.http.apply(&mut extras);
@@ -336,6 +341,20 @@ mod tests {
         assert_eq!((requested.replicas, requested.partitions), (Some(3), None));
         assert!(file("replace = true\nprot = 1\n").unwrap_err().to_string().contains("prot"));
         assert!(file("bootstrap_expect = 0\n").is_err());
+    }
+
+    #[test]
+    fn a_site_comes_from_the_file_or_a_flag_and_has_a_plain_name() {
+        let Loaded { mut extras, .. } = parse_file(Path::new("f"), "site = \"eu\"\n").unwrap();
+        assert_eq!(extras.site.as_deref(), Some("eu"));
+        settings("--site us-1").cluster.apply(&mut extras).unwrap();
+        assert_eq!(extras.site.as_deref(), Some("us-1"));
+        for wrong in ["", "eu,us", "eu:3", ".eu", &"e".repeat(33)] {
+            let failure = settings(&format!("--site={wrong}")).load().unwrap_err();
+            assert_eq!(failure.code(), 2);
+            assert!(failure.to_string().contains("invalid site name"), "{failure}");
+        }
+        assert!(settings("--zone eu\u{1f}a").load().is_err());
     }
 
     #[test]

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Mode;
 use crate::causality::NodeId;
+use crate::cluster::membership::site_checks::bootstrap_conflict;
 use crate::cluster::message::CODE_MODE_DIFFERS;
 use crate::cluster::{ClusterId, Context, LEVEL_2, Layout, Message, Refusal, Role};
 
@@ -94,13 +95,14 @@ impl Intents {
             }
             primaries.extend(theirs.prefers_primary.then_some(name));
         }
-        (primaries.len() > 1).then(|| {
+        let two_primaries = (primaries.len() > 1).then(|| {
             format!(
                 "cannot bootstrap: {} were all started with --primary; restart all but one of them \
                  without it",
                 primaries.join(" and ")
             )
-        })
+        });
+        two_primaries.or_else(|| bootstrap_conflict(cx, nodes))
     }
 
     /// Why a node may not join this cluster, if it was started in another mode.

@@ -16,6 +16,7 @@ use rand::RngExt;
 use crate::causality::NodeId;
 use crate::cluster::layout::consensus::Consensus;
 use crate::cluster::membership::links::Peer;
+use crate::cluster::membership::site_checks::bootstrap_conflict;
 use crate::cluster::message::{
     BootstrapInfo, CODE_OTHER_CLUSTER, CODE_SEED_IS_SELF, Neighbor, Seed,
 };
@@ -83,7 +84,8 @@ impl Bootstrap {
         let expects_others = cx.options.bootstrap_expect.is_some_and(|count| count > 1);
         let is_alone = cx.settings.seeds.is_empty() && !expects_others && !cx.options.replace;
         let is_free = cx.chain.newest().is_none() && self.join_target.is_none();
-        (is_alone && is_free).then(|| {
+        let is_possible = bootstrap_conflict(cx, &BTreeSet::from([cx.me])).is_none();
+        (is_alone && is_free && is_possible).then(|| {
             let cluster = ClusterId(cx.rng.random());
             let roles = BTreeMap::from([(cx.me, cx.settings.role())]);
             self.intents.first_layout(cx, cluster, roles, cx.options.bootstrap_level)

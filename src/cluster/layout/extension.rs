@@ -2,7 +2,7 @@
 //!
 //! A level-1 layout is encoded exactly as the first release encoded it, so its hash never changes.
 //! A layout of level 2 or 3 is the same bytes followed by the [`Extension`]. At level 3 its
-//! `partitioning` and its `sites` follow that.
+//! `partitioning`, its `sites` and the sites' part of the ring state follow that.
 
 use std::collections::BTreeSet;
 

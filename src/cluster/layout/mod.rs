@@ -13,6 +13,7 @@ mod partitioning;
 pub(super) mod paxos;
 pub(super) mod placement;
 pub(super) mod sites;
+mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -68,7 +69,8 @@ pub struct Role {
     pub name: String,
     /// Ed25519 public key; its digest is the [`NodeId`].
     pub public_key: [u8; 32],
-    /// Failure domain; members of one zone are expected to fail together.
+    /// Failure domain; members of one zone are expected to fail together. In a site other than
+    /// `default`, it begins with the site's name and the character U+001F.
     pub zone: String,
     /// The member's relative share of the data. With 0, it only coordinates requests.
     pub capacity: u32,
@@ -92,7 +94,8 @@ pub struct Layout {
     pub feature_level: u32,
     /// Number of partitions: a power of two, fixed at bootstrap.
     pub partitions: u16,
-    /// The replication factor. A replica set has min(replicas, owners) nodes.
+    /// The replication factor. A replica set has min(replicas, owners) nodes. With sites, that
+    /// holds for each of them, and this is the sum of their factors.
     pub replicas: u8,
     /// Every member.
     pub roles: BTreeMap<NodeId, Role>,
@@ -116,25 +119,21 @@ impl Layout {
         roles: BTreeMap<NodeId, Role>,
     ) -> Self {
         let sites = sites::founding(&roles, replicas);
-        let (table, replicas) = if sites.is_empty() {
-            (placement::next(&[], &roles, partitions, replicas), replicas)
-        } else {
-            let total = sites.iter().fold(0, |sum: u8, site| sum.saturating_add(site.replicas));
-            (sites::place(&[], &roles, partitions, &sites), total)
-        };
-        Self {
+        let mut layout = Self {
             epoch: 1,
             previous: LayoutHash::default(),
             cluster,
             feature_level: LEVEL_1,
             partitions,
-            replicas,
-            voters: voters(cluster, &roles),
-            table,
+            replicas: if sites.is_empty() { replicas } else { sites::total(&sites) },
+            voters: voters::choose(cluster, &roles),
+            table: Vec::new(),
             roles,
             buckets: Buckets::default(),
             extension: Extension { sites, ..Extension::default() },
-        }
+        };
+        layout.table = layout.place_sites(&[], &layout.roles, |_| replicas, |_| true);
+        layout
     }
 
     #[doc(hidden)]
@@ -178,9 +177,11 @@ impl Layout {
     /// stays as it is until a planned change.
     #[must_use]
     pub fn with_new_members(&self, newcomers: BTreeMap<NodeId, Role>) -> Self {
-        let mut roles = self.roles.clone();
-        roles.extend(newcomers);
-        Self { voters: voters(self.cluster, &roles), roles, ..self.successor() }
+        let mut next = self.successor();
+        next.roles.extend(newcomers);
+        next.update_sites();
+        next.elect_voters();
+        next
     }
 
     #[must_use]
@@ -189,12 +190,14 @@ impl Layout {
         self.with_new_members(newcomers)
     }
 
-    /// Chooses the voters among the members that are not given up for dead.
+    /// Chooses the voters among the members that are not given up for dead, in the sites that
+    /// store data. So a site that is still being set up cannot keep the others from deciding.
     pub(crate) fn elect_voters(&mut self) {
         let mut eligible = self.roles.clone();
-        eligible.retain(|&node, _| !self.is_given_up(node));
+        let stores = |node| self.site_replicas(self.site_of(node)) > 0;
+        eligible.retain(|&node, _| !self.is_given_up(node) && stores(node));
         let eligible = if eligible.is_empty() { &self.roles } else { &eligible };
-        self.voters = voters(self.cluster, eligible);
+        self.voters = voters::choose(self.cluster, eligible);
     }
 
     /// The next layout, with these bucket changes; `None` if nothing changes. Invalid changes are
@@ -277,29 +280,9 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// At most seven nodes in the order of SHA-256(cluster, node), taken from the zones in turn.
-fn voters(cluster: ClusterId, roles: &BTreeMap<NodeId, Role>) -> Vec<NodeId> {
-    let mut by_hash: Vec<(LayoutHash, NodeId)> = roles
-        .keys()
-        .map(|&id| (Sha256::new().chain_update(cluster.0).chain_update(id.0).finalize().into(), id))
-        .collect();
-    by_hash.sort_unstable();
-    let mut taken: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut order: Vec<(usize, LayoutHash, NodeId)> = by_hash
-        .into_iter()
-        .map(|(hash, id)| {
-            let turn = taken.entry(roles[&id].zone.as_str()).or_default();
-            *turn += 1;
-            (*turn, hash, id)
-        })
-        .collect();
-    order.sort_unstable();
-    order.into_iter().take(limits::VOTERS_MAX).map(|(_, _, id)| id).collect()
-}
-
 impl Serialize for Layout {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let count = 1 + usize::from(self.has_level_2()) + 2 * usize::from(self.has_level_3());
+        let count = 1 + usize::from(self.has_level_2()) + 3 * usize::from(self.has_level_3());
         let mut parts = serializer.serialize_tuple(count)?;
         parts.serialize_element(&LayoutForm::from(self))?;
         if self.has_level_2() {
@@ -308,6 +291,7 @@ impl Serialize for Layout {
         if self.has_level_3() {
             parts.serialize_element(&self.extension.partitioning)?;
             parts.serialize_element(&self.extension.sites)?;
+            parts.serialize_element(&self.extension.ring.sites)?;
         }
         parts.end()
     }
@@ -315,7 +299,7 @@ impl Serialize for Layout {
 
 impl<'de> Deserialize<'de> for Layout {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(4, LayoutVisitor)
+        deserializer.deserialize_tuple(5, LayoutVisitor)
     }
 }
 
@@ -338,12 +322,14 @@ impl<'de> Visitor<'de> for LayoutVisitor {
         let mut layout = Layout::try_from(form).map_err(A::Error::custom)?;
         if layout.has_level_2() {
             layout.extension = parts.next_element()?.ok_or_else(truncated)?;
-            layout.extension.ring.check(&layout).map_err(A::Error::custom)?;
         }
         if layout.has_level_3() {
             layout.extension.partitioning = parts.next_element()?.ok_or_else(truncated)?;
             layout.extension.sites = parts.next_element()?.ok_or_else(truncated)?;
+            layout.extension.ring.sites = parts.next_element()?.ok_or_else(truncated)?;
+            layout.check_sites().map_err(A::Error::custom)?;
         }
+        layout.extension.ring.check(&layout).map_err(A::Error::custom)?;
         Ok(layout)
     }
 }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use super::site_checks::join_objection;
 use crate::causality::NodeId;
 use crate::cluster::bootstrap::intent::Intents;
 use crate::cluster::message::{CODE_CLUSTER_FULL, CODE_NAME_TAKEN};
@@ -133,6 +134,8 @@ impl Joins {
         newcomer: &Newcomer,
     ) -> Option<Message> {
         let objection = intents.mode_objection(layout, id);
+        let objection =
+            objection.or_else(|| join_objection(layout, &newcomer.role, newcomer.options.replace));
         let verdict = match objection.or_else(|| self.objection(layout, id, newcomer)) {
             Some(refusal) => Err(refusal),
             None if newcomer.options.replace => view.judge_replacement(layout, &newcomer.role.name),

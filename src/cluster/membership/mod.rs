@@ -12,5 +12,6 @@ pub(super) mod links;
 pub(super) mod probe;
 pub(super) mod rollback;
 pub(super) mod secret;
+pub(super) mod site_checks;
 pub(super) mod suspicion;
 pub(super) mod versions;

@@ -25,7 +25,7 @@ use crate::cluster::layout::paxos::Proposal;
 use crate::cluster::message::{CODE_IDENTITY_IN_USE, CODE_MEMORY_LOST, NodePosition, WalPosition};
 use crate::cluster::{Context, Message, Refusal, RollbackStatus};
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, ExtraBug, planted};
 use crate::time::Mono;
 
 /// How long a starting node waits for silent members, in milliseconds. They may be gone for good,
@@ -306,7 +306,13 @@ impl RollbackDetector {
             .links
             .iter()
             .any(|(node, _)| link.layout.roles.contains_key(&node) && !answered.contains(&node));
-        if answered.len() >= peers.min(enough) && !waits && !self.awaits_seed {
+        // While a site is cut off, only its own members learn how far this node has come.
+        let site = link.layout.members_of(link.layout.site_of(cx.me));
+        let enough_nearby = site.len().saturating_sub(1).min(site.len() - site.len() / 2);
+        let has_nearby = !link.layout.has_sites()
+            || site.iter().filter(|node| answered.contains(node)).count() >= enough_nearby
+            || planted(ExtraBug::RollbackCheckedByOtherSite);
+        if answered.len() >= peers.min(enough) && has_nearby && !waits && !self.awaits_seed {
             self.end_check(cx);
         }
     }

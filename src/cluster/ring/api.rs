@@ -10,6 +10,8 @@ pub const CODE_OLD_MEMBER: &str = "old_member";
 pub const CODE_CHANGE_RUNNING: &str = "change_running";
 /// No member has that name.
 pub const CODE_UNKNOWN_MEMBER: &str = "unknown_member";
+/// No member is in a site of that name.
+pub const CODE_UNKNOWN_SITE: &str = "unknown_site";
 /// The change would remove the last copy of some data, or too many copies to rebuild it safely.
 pub const CODE_LAST_COPY: &str = "last_copy";
 /// The command is for dead members, and the member answers.
@@ -42,12 +44,26 @@ pub enum Command {
     Add(String),
     /// Moves the data of a member, living or dead, to the others and then removes it.
     Remove(String),
-    /// Changes the replication factor.
+    /// Changes the replication factor of a cluster with one site.
     SetReplicas(u8),
     /// Abandons the running change while data is still being copied, and all queued ones.
     Cancel,
     /// Removes dead members at once, even without a majority of the voters or of the replicas.
     ForceRemove(Vec<String>),
+    /// Changes the replication factor of a site. The first one makes its members owners.
+    SetSiteReplicas {
+        /// The site's name.
+        site: String,
+        /// Copies of each key in that site.
+        replicas: u8,
+    },
+    /// Removes a site with all its members.
+    RemoveSite {
+        /// The site's name.
+        site: String,
+        /// Whether it is dead, and is removed at once as by [`Command::ForceRemove`].
+        force: bool,
+    },
 }
 
 /// What a command does.
@@ -74,6 +90,21 @@ pub struct Plan {
     pub partitions_at_risk: u16,
     /// What may be lost, and anything else to read before confirming.
     pub warnings: Vec<String>,
+    /// Every site, before and after; none in a cluster without sites.
+    #[serde(default)]
+    pub sites: Vec<SitePlan>,
+}
+
+/// What a command does to one site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SitePlan {
+    /// Its name.
+    pub name: String,
+    /// Its replication factor now.
+    pub before: u8,
+    /// Its replication factor afterwards; 0 if it is removed.
+    pub after: u8,
 }
 
 /// What a command does to one member.
@@ -90,6 +121,9 @@ pub struct MemberPlan {
     pub after: u16,
     /// Partitions that it receives.
     pub receives: u16,
+    /// Its site.
+    #[serde(default)]
+    pub site: String,
 }
 
 /// The ring as one member sees it.
@@ -117,6 +151,31 @@ pub struct Status {
     /// Whether no change is running or queued, and every member that can be reached has reported
     /// that it rebuilds nothing.
     pub is_settled: bool,
+    /// Every site; none in a cluster without sites.
+    #[serde(default)]
+    pub sites: Vec<SiteStatus>,
+}
+
+/// One site's part in the ring.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SiteStatus {
+    /// Its name.
+    pub name: String,
+    /// Its replication factor; 0 until an operator sets one.
+    pub replicas: u8,
+    /// How many members it has.
+    pub members: u16,
+    /// How many of them can be reached.
+    pub reachable: u16,
+    /// How many of them vote on layouts.
+    pub voters: u16,
+    /// The fewest complete copies that any key has on its members that can be reached.
+    pub copies: u8,
+    /// What stops if the site is lost; `None` if it stores nothing, or is the only one.
+    pub if_lost: Option<String>,
+    /// What an operator must do before it stores data.
+    pub advice: Option<String>,
 }
 
 /// The progress of a change.
@@ -151,4 +210,7 @@ pub struct MemberStatus {
     pub rebuilding: u16,
     /// Partitions that it no longer owns and has not deleted yet, by its last report.
     pub leftover: u16,
+    /// Its site.
+    #[serde(default)]
+    pub site: String,
 }

@@ -7,11 +7,11 @@ use super::state::{Departure, Stage};
 use super::{
     CODE_BAD_REPLICAS, CODE_CANNOT_CANCEL, CODE_CHANGE_RUNNING, CODE_LAST_COPY, CODE_MEMBER_ALIVE,
     CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NOT_UPGRADED, CODE_OLD_MEMBER,
-    CODE_UNKNOWN_MEMBER, Command, MemberPlan, Plan, RingView,
+    CODE_UNKNOWN_MEMBER, Command, MemberPlan, Plan, RingView, SitePlan,
 };
 use crate::api::Mode;
 use crate::causality::NodeId;
-use crate::cluster::{LEVEL_MAX, Layout, Refusal};
+use crate::cluster::{LEVEL_MAX, Layout, Owners, Refusal, SiteId};
 use crate::limits::REPLICAS_MAX;
 
 /// A command that may be proposed.
@@ -45,10 +45,17 @@ impl RingView<'_> {
             Command::SetReplicas(replicas) => set_replicas(&mut next, *replicas),
             Command::Cancel => self.cancel(&mut next),
             Command::ForceRemove(names) => self.force_remove(&mut next, names),
+            Command::SetSiteReplicas { site, replicas } => {
+                self.set_site_replicas(&mut next, site, *replicas)
+            }
+            Command::RemoveSite { site, force: false } => self.remove_site(&mut next, site),
+            Command::RemoveSite { site, force: true } => self.force_remove_site(&mut next, site),
         }?;
+        let is_forced =
+            matches!(command, Command::ForceRemove(_) | Command::RemoveSite { force: true, .. });
         let mut forced_voters = None;
         match self.check_majority(now) {
-            Err(_) if matches!(command, Command::ForceRemove(_)) => {
+            Err(_) if is_forced => {
                 forced_voters = Some(self.surviving_voters(now, &next)?);
             }
             Err(refusal) if !plan.is_noop => return Err(refusal),
@@ -98,6 +105,9 @@ impl RingView<'_> {
         if next.roles[&node].capacity > 0 && !next.is_leaving(node) {
             return Ok(noop(format!("{name} has its share already")));
         }
+        if let Some(advice) = next.site_advice(next.site_of(node)) {
+            return Err(Refusal::new(CODE_BAD_REPLICAS, advice));
+        }
         check_idle(next)?;
         if !self.cx.is_up(node) {
             let text = format!("{name} cannot be reached; start it, then run the command again");
@@ -114,7 +124,10 @@ impl RingView<'_> {
         if next.is_given_up(node) || next.is_leaving(node) && !is_dead {
             return Ok(noop(format!("{name} is being removed already")));
         }
-        let is_involved = |id| next.joint_replica_set(id).is_some() && next.holds(node, id);
+        let is_involved = |id| {
+            next.joint_replica_set(id).is_some() && next.holds(node, id)
+                || next.must_receive(node, id)
+        };
         let holds_up = next.stage() != Some(Stage::Joint)
             || next.is_leaving(node)
             || next.partition_ids().any(is_involved);
@@ -131,6 +144,9 @@ impl RingView<'_> {
                  `peerage serve --seed` or `peerage cluster add`"
             );
             return Err(Refusal::new(CODE_LAST_COPY, text));
+        }
+        if !is_dead {
+            next.check_site_keeps_an_owner(node)?;
         }
         let mut plan = summary(format!("move the data of {name} to the others, then remove it"));
         if is_dead {
@@ -155,7 +171,10 @@ impl RingView<'_> {
             for node in joining.difference(&next.extension.ring.joining) {
                 let name = &next.roles[node].name;
                 let text = format!("{name} owns nothing until `peerage cluster add {name}`");
-                plan.warnings.push(text);
+                let text = next.site_advice(next.site_of(*node)).unwrap_or(text);
+                if !plan.warnings.contains(&text) {
+                    plan.warnings.push(text);
+                }
             }
             if next.stage().is_some() {
                 plan.warnings.push("the running change is too far along, and goes on".into());
@@ -207,7 +226,11 @@ impl RingView<'_> {
             names.join(", ")
         );
         if layout.has_level_2() {
-            let command = format!("peerage cluster force-remove {}", names.join(" "));
+            let is_one_site = down.iter().all(|&node| layout.same_site(node, down[0]));
+            let command = match self.dead_site_of(layout, down[0]).filter(|_| is_one_site) {
+                Some(site) => format!("peerage cluster remove-site {site} --force"),
+                None => format!("peerage cluster force-remove {}", names.join(" ")),
+            };
             text = format!("{text}, or run `{command}` if they are gone for good");
         }
         Err(Refusal::new(CODE_NO_MAJORITY, text))
@@ -223,7 +246,7 @@ impl RingView<'_> {
         }
         let text = format!(
             "without a majority every remaining voter must agree, and {silent} cannot be reached; \
-             bring them back, or name them too"
+             bring them back, or name them too in `peerage cluster force-remove`"
         );
         Err(Refusal::new(CODE_MEMBER_DOWN, text))
     }
@@ -236,7 +259,8 @@ impl RingView<'_> {
             let sets = || next.table.iter().zip(&after).filter(|(_, set)| set.contains(node));
             plan.members.push(MemberPlan {
                 name: role.name.clone(),
-                zone: role.zone.clone(),
+                zone: role.zone_in_site().to_owned(),
+                site: role.site().to_owned(),
                 before: count(now.owned_by(*node)),
                 after: count(sets().count()),
                 receives: count(sets().filter(|(before, _)| !before.contains(node)).count()),
@@ -246,13 +270,8 @@ impl RingView<'_> {
         plan.partitions = now.partitions;
         plan.moves = plan.members.iter().map(|member| u32::from(member.receives)).sum();
         (plan.copies, plan.zones) = now.fewest_copies(after.iter().map(|set| set.to_vec()));
-        let wanted = next.extension.ring.replicas.unwrap_or(next.replicas);
-        if plan.copies < wanted {
-            plan.warnings.push(format!(
-                "the replication factor is {wanted}, but there are only owners for {} of those \
-                 copies",
-                plan.copies
-            ));
+        for site in now.sites() {
+            describe_site(now, next, &after, site, plan);
         }
         let absent = next.names(&self.absent_owners(next));
         if next.is_changing() && next.stage().is_none() && !absent.is_empty() {
@@ -261,8 +280,48 @@ impl RingView<'_> {
     }
 }
 
+/// Adds what becomes of a site of `now`, given the table `after` everything that `next` has queued.
+fn describe_site(now: &Layout, next: &Layout, after: &[Owners], site: SiteId, plan: &mut Plan) {
+    let name = now.site_name(site);
+    let staying =
+        next.site_named(name).filter(|&it| !next.has_sites() || !next.is_site_leaving(it));
+    let wanted = staying.map_or(0, |site| next.wanted_replicas(site));
+    let copies = after.iter().map(|set| now.in_site(set, site).len()).min().unwrap_or(0);
+    if copies < usize::from(wanted) {
+        let whose = if now.has_sites() { format!(" of site {name}") } else { String::new() };
+        plan.warnings.push(format!(
+            "the replication factor{whose} is {wanted}, but there are only owners for {copies} of \
+             those copies"
+        ));
+    }
+    if now.names_sites() {
+        let (name, before) = (name.to_owned(), now.site_replicas(site));
+        plan.sites.push(SitePlan { name, before, after: wanted });
+    }
+}
+
 fn set_replicas(next: &mut Layout, replicas: u8) -> Result<Plan, Refusal> {
-    if next.mode() == Mode::PrimarySecondary {
+    check_factor(next, replicas)?;
+    if next.has_sites() {
+        let text = format!(
+            "each site has its own replication factor; name one of {} with --site",
+            next.site_names()
+        );
+        return Err(Refusal::new(CODE_BAD_REPLICAS, text));
+    }
+    let site = SiteId::default();
+    if next.wanted_replicas(site) == replicas {
+        return Ok(noop(format!("the replication factor is {replicas} already")));
+    }
+    check_idle(next)?;
+    check_policies(next, replicas)?;
+    next.queue_replicas(site, replicas);
+    Ok(summary(format!("change the replication factor from {} to {replicas}", next.replicas)))
+}
+
+/// Refuses a replication factor that no site of this cluster can have.
+pub(super) fn check_factor(layout: &Layout, replicas: u8) -> Result<(), Refusal> {
+    if layout.mode() == Mode::PrimarySecondary {
         let text = "in primary-secondary mode every member holds all data; add or remove a member";
         return Err(Refusal::new(CODE_BAD_REPLICAS, text));
     }
@@ -270,14 +329,14 @@ fn set_replicas(next: &mut Layout, replicas: u8) -> Result<Plan, Refusal> {
         let text = format!("the replication factor must be from 1 to {REPLICAS_MAX}");
         return Err(Refusal::new(CODE_BAD_REPLICAS, text));
     }
-    if next.extension.ring.replicas.unwrap_or(next.replicas) == replicas {
-        return Ok(noop(format!("the replication factor is {replicas} already")));
-    }
-    check_idle(next)?;
-    for (name, bucket) in next.buckets.by_name() {
-        if let Some(needed) =
-            bucket.policy.numbers().into_iter().flatten().max().filter(|&it| it > replicas)
-        {
+    Ok(())
+}
+
+/// Refuses replica sets of this size if the policy of a bucket needs larger ones.
+pub(super) fn check_policies(layout: &Layout, replicas: u8) -> Result<(), Refusal> {
+    for (name, bucket) in layout.buckets.by_name() {
+        let most = bucket.policy.numbers().into_iter().flatten().max();
+        if let Some(needed) = most.filter(|&it| it > replicas) {
             let text = format!(
                 "bucket {name} asks for {needed} replicas; lower its r and w with `peerage \
                  bucket set` first"
@@ -285,8 +344,7 @@ fn set_replicas(next: &mut Layout, replicas: u8) -> Result<Plan, Refusal> {
             return Err(Refusal::new(CODE_BAD_REPLICAS, text));
         }
     }
-    next.extension.ring.replicas = Some(replicas);
-    Ok(summary(format!("change the replication factor from {} to {replicas}", next.replicas)))
+    Ok(())
 }
 
 /// Refuses to give up a dead member that some partition cannot be rebuilt without.
@@ -308,7 +366,7 @@ pub(super) fn check_copies(
     Err(Refusal::new(CODE_LAST_COPY, text))
 }
 
-fn check_idle(layout: &Layout) -> Result<(), Refusal> {
+pub(super) fn check_idle(layout: &Layout) -> Result<(), Refusal> {
     if !layout.is_changing() {
         return Ok(());
     }
@@ -337,10 +395,10 @@ pub(super) fn not_upgraded() -> Refusal {
     )
 }
 
-fn summary(summary: String) -> Plan {
+pub(super) fn summary(summary: String) -> Plan {
     Plan { summary, ..Plan::default() }
 }
 
-fn noop(summary: String) -> Plan {
+pub(super) fn noop(summary: String) -> Plan {
     Plan { summary, is_noop: true, ..Plan::default() }
 }

@@ -1,4 +1,5 @@
-//! Ring changes: members join, leave and are replaced, and the replication factor changes.
+//! Ring changes: members join, leave and are replaced, sites come and go, and the replication
+//! factor changes.
 //!
 //! A change is three links of the layout chain. The first adds a target table (*joint*), the second
 //! makes it the table that reads use (*moved*), and the third drops the old one (*settled*). Only
@@ -11,6 +12,8 @@ mod driver;
 mod losses;
 mod replace;
 mod report;
+mod site_commands;
+mod site_status;
 mod state;
 mod status;
 #[cfg(test)]
@@ -21,8 +24,8 @@ mod view;
 pub use api::{
     CODE_BAD_REPLICAS, CODE_CANNOT_CANCEL, CODE_CHANGE_RUNNING, CODE_LAST_COPY, CODE_MEMBER_ALIVE,
     CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NOT_UPGRADED, CODE_OLD_MEMBER,
-    CODE_UNDECIDED, CODE_UNKNOWN_MEMBER, ChangeStatus, Command, MemberPlan, MemberStatus, Plan,
-    Status,
+    CODE_UNDECIDED, CODE_UNKNOWN_MEMBER, CODE_UNKNOWN_SITE, ChangeStatus, Command, MemberPlan,
+    MemberStatus, Plan, SitePlan, SiteStatus, Status,
 };
 pub(super) use driver::{Driver, NextLink};
 pub use replace::JoinOptions;

@@ -6,7 +6,11 @@ use super::commands::{check_copies, member, not_upgraded};
 use super::state::Departure;
 use super::{CODE_MEMBER_ALIVE, CODE_UNKNOWN_MEMBER, RingView};
 use crate::causality::NodeId;
-use crate::cluster::{Context, Health, LEVEL_1, LEVEL_2, Layout, Message, Refusal, Role};
+use crate::cluster::membership::site_checks::needs_level_3;
+use crate::cluster::{
+    Context, Health, LEVEL_1, LEVEL_2, LEVEL_3, Layout, Message, Refusal, Role, SITE_DEFAULT,
+    split_zone,
+};
 
 /// How a node wants to join. See [`Options`](crate::cluster::Options).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +30,11 @@ impl Default for JoinOptions {
 pub(crate) fn join_request(cx: &Context, member: NodeId) -> Result<Message, Refusal> {
     let (auto_join, replace) = (cx.options.auto_join, cx.options.replace);
     let options = JoinOptions { auto_join, replace };
+    let (site, _) = split_zone(&cx.settings.zone);
+    // An earlier release would take the site for a part of the zone.
+    if site != SITE_DEFAULT && cx.highest_level_of(member).is_some_and(|level| level < LEVEL_3) {
+        return Err(needs_level_3(site));
+    }
     match cx.highest_level_of(member) {
         Some(LEVEL_1) if replace => Err(not_upgraded()),
         Some(LEVEL_2..) if options != JoinOptions::default() => Ok(Message::JoinAs(options)),
@@ -67,7 +76,7 @@ impl RingView<'_> {
 
 impl Layout {
     /// Adds a member that owns nothing yet, and queues what it asks for. A member that it replaces
-    /// gets another name for the rest of its stay.
+    /// gets another name for the rest of its stay. In a site that stores no data, it is a standby.
     pub(in crate::cluster) fn admit(
         &mut self,
         (node, mut role): (NodeId, Role),
@@ -77,11 +86,13 @@ impl Layout {
         let old = member(self, &role.name).ok().filter(|_| options.replace);
         if self.has_level_2() {
             role.capacity = 0;
-            if options.auto_join || options.replace {
-                self.extension.ring.joining.insert(node);
-            }
         }
         self.roles.insert(node, role);
+        self.update_sites();
+        let stores = self.wanted_replicas(self.site_of(node)) > 0;
+        if self.has_level_2() && stores && (options.auto_join || options.replace) {
+            self.extension.ring.joining.insert(node);
+        }
         if let Some((old, role)) = old.and_then(|old| Some((old, self.roles.get_mut(&old)?))) {
             role.name = format!("{}-replaced-{:08x}", role.name, old.tag().0);
             self.queue_departure(old, Departure { is_dead: true, successor: Some(node) }, unix_ms);

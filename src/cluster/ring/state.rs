@@ -9,9 +9,10 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::causality::NodeId;
-use crate::cluster::{Layout, Owners};
+use crate::cluster::{Layout, Owners, SITE_DEFAULT, SiteId};
 use crate::hash::PartitionId;
-use crate::limits::REPLICAS_MAX;
+use crate::limits::{REPLICA_SET_MAX, REPLICAS_MAX};
+use crate::planted::{ExtraBug, planted};
 
 /// The state of ring changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,10 +26,23 @@ pub(crate) struct RingState {
     pub(super) joining: BTreeSet<NodeId>,
     /// Members that are to be removed. They stay here until their change settles.
     pub(super) leaving: BTreeMap<NodeId, Departure>,
-    /// The replication factor that is to be set.
+    /// The replication factor that is to be set, for the site that `sites` names.
     pub(super) replicas: Option<u8>,
     /// Whether a forced removal left replica sets short.
     pub(super) is_short: bool,
+    /// The default below level 3. The layout encodes it, after its sites.
+    #[serde(skip)]
+    pub(in crate::cluster) sites: SiteChanges,
+}
+
+/// What sites add to the state of ring changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::cluster) struct SiteChanges {
+    /// The site whose replication factor is to be set, unless that is `default`.
+    pub(super) resized: Option<String>,
+    /// Whether every replica must copy from the others, even in a replica set that does not change.
+    /// After a forced removal, a write that another site acknowledged may be on one survivor only.
+    pub(super) must_reconcile: bool,
 }
 
 /// How a member leaves.
@@ -48,7 +62,7 @@ pub(super) struct Change {
     /// The joining and leaving members that this change covers; the rest are queued.
     pub(super) joins: BTreeSet<NodeId>,
     pub(super) leaves: BTreeSet<NodeId>,
-    /// The replication factor of the target table.
+    /// The replication factor of the target table. With sites, that of the resized one.
     pub(super) replicas: u8,
 }
 
@@ -134,18 +148,27 @@ impl Layout {
     /// Whether a node must copy a partition from its old owners before the change can move.
     ///
     /// New owners must. So must the remaining owners of a set that shrinks until it tolerates
-    /// fewer failures.
+    /// fewer failures, as a whole or in their site, and all owners after a forced removal in a
+    /// cluster with sites.
     pub(crate) fn must_receive(&self, node: NodeId, partition: PartitionId) -> bool {
-        let target =
-            self.joint_replica_set(partition).filter(|_| self.stage() == Some(Stage::Joint));
-        target.is_some_and(|target| {
-            let old = self.replica_set(partition);
-            // A quorum write may be missing on a minority of the old set. The next change and every
-            // rebuild count on it being missing on no more than a minority of the new one.
-            let minority = |set: &[NodeId]| set.len().saturating_sub(1) / 2;
-            let may_miss = minority(target) < minority(old);
-            target.contains(&node) && (may_miss || !old.contains(&node))
-        })
+        if self.stage() != Some(Stage::Joint) {
+            return false;
+        }
+        let Some(old) = self.table.get(usize::from(partition.0)) else { return false };
+        let target = self.joint_replica_set(partition).unwrap_or(old);
+        if !target.contains(&node) {
+            return false;
+        }
+        // A quorum write may be missing on a minority of the old set. The next change and every
+        // rebuild count on it being missing on no more than a minority of the new one.
+        let minority = |set: &[NodeId]| set.len().saturating_sub(1) / 2;
+        let local_minority = |set| minority(&self.in_site(set, self.site_of(node)));
+        let may_miss = minority(target) < minority(old)
+            || self.has_sites()
+                && local_minority(target) < local_minority(old)
+                && !planted(ExtraBug::ShrunkSiteNotCopied);
+        let has_source = || old.iter().any(|&other| other != node && !self.is_given_up(other));
+        may_miss || !old.contains(&node) || self.extension.ring.sites.must_reconcile && has_source()
     }
 
     /// Whether a change waits until this node knows that the Paxos log of a partition was handed
@@ -176,6 +199,23 @@ impl Layout {
         self.extension.ring.leaving.get(&node).is_some_and(|departure| departure.is_dead)
     }
 
+    /// Whether every member of a site is being removed.
+    pub(crate) fn is_site_leaving(&self, site: SiteId) -> bool {
+        self.members_of(site).into_iter().all(|node| self.is_leaving(node))
+    }
+
+    /// The site whose replication factor is to be set, and that factor.
+    pub(super) fn resize(&self) -> Option<(SiteId, u8)> {
+        let ring = &self.extension.ring;
+        self.site_named(ring.sites.resized.as_deref().unwrap_or(SITE_DEFAULT)).zip(ring.replicas)
+    }
+
+    /// The replication factor of a site once everything that is queued is done.
+    pub(super) fn wanted_replicas(&self, site: SiteId) -> u8 {
+        let resize = self.resize().filter(|&(resized, _)| resized == site);
+        resize.map_or_else(|| self.site_replicas(site), |(_, replicas)| replicas)
+    }
+
     /// Whether a change is running or queued.
     pub(crate) fn is_changing(&self) -> bool {
         let RingState { change, joining, leaving, replicas, is_short, .. } = &self.extension.ring;
@@ -201,14 +241,18 @@ impl RingState {
         if !self.joining.iter().chain(self.leaving.keys()).chain(successors).all(is_member) {
             return Err("a ring change names a node that is no member");
         }
+        if self.replicas.is_some() && layout.has_level_3() && layout.resize().is_none() {
+            return Err("a ring change names a site that has no members");
+        }
         let Some(change) = &self.change else {
             return if self.replicas.is_none_or(is_factor) { Ok(()) } else { Err(BAD_FACTOR) };
         };
         if !is_factor(change.replicas) || !self.replicas.is_none_or(is_factor) {
             return Err(BAD_FACTOR);
         }
+        let most = if layout.has_sites() { REPLICA_SET_MAX } else { REPLICAS_MAX };
         let is_set = |set: &Owners| {
-            (1..=usize::from(REPLICAS_MAX)).contains(&set.len())
+            (1..=usize::from(most)).contains(&set.len())
                 && set.iter().enumerate().all(|(at, it)| is_member(it) && !set[..at].contains(it))
         };
         let is_valid = change.other.0.len() == layout.table.len()

@@ -15,9 +15,8 @@ impl RingView<'_> {
     pub(crate) fn status(&self) -> Option<Status> {
         let layout = self.cx.chain.layout()?;
         let complete = layout.partition_ids().map(|id| {
-            let is_rebuilding = |node| self.report_of(node).is_some_and(|it| it.is_rebuilding(id));
             let replicas = layout.replica_set(id).iter().copied();
-            replicas.filter(|&node| self.cx.is_up(node) && !is_rebuilding(node)).collect()
+            replicas.filter(|&node| self.is_complete(node, id)).collect()
         });
         let (copies, zones) = layout.fewest_copies(complete);
         let mut members: Vec<MemberStatus> =
@@ -41,6 +40,7 @@ impl RingView<'_> {
             waits_for: self.waits_for(layout),
             members,
             is_settled: is_whole && !layout.is_changing(),
+            sites: self.site_statuses(layout),
         })
     }
 
@@ -60,7 +60,8 @@ impl RingView<'_> {
         let report = self.report_of(node);
         MemberStatus {
             name: role.name.clone(),
-            zone: role.zone.clone(),
+            zone: role.zone_in_site().to_owned(),
+            site: role.site().to_owned(),
             state: state.to_owned(),
             is_voter: layout.voters.contains(&node),
             partitions: u16::try_from(layout.owned_by(node)).unwrap_or(u16::MAX),
@@ -108,23 +109,33 @@ impl RingView<'_> {
             if is_open && layout.stage() == Some(Stage::Moved) {
                 involved.extend(replica_set);
             }
-            if is_open
-                && replica_set.iter().filter(|&&node| self.cx.is_up(node)).count()
-                    <= replica_set.len() / 2
-            {
-                needed.extend(replica_set);
+            for group in layout.majority_groups(replica_set, true).iter().filter(|_| is_open) {
+                if group.iter().filter(|&&node| self.cx.is_up(node)).count() <= group.len() / 2 {
+                    needed.extend(group);
+                }
             }
         }
         needed.retain(|&node| !self.cx.is_up(node) && !layout.is_given_up(node));
         let absent = needed.iter().map(|node| {
             let name = &layout.roles[node].name;
+            let command = match self.dead_site_of(layout, *node) {
+                Some(site) => format!("remove-site {site} --force` if its site"),
+                None => format!("remove {name}` if it"),
+            };
             format!(
-                "{name} cannot be reached; start it, or run `peerage cluster remove {name}` if it \
-                 is gone for good"
+                "{name} cannot be reached; start it, or run `peerage cluster {command} is gone for \
+                 good"
             )
         });
         involved.retain(|&node| self.cx.is_up(node));
         absent.chain(involved.iter().filter_map(|&node| self.obstacle_of(layout, node))).collect()
+    }
+
+    /// The name of a member's site, if no member of that site can be reached.
+    pub(super) fn dead_site_of<'a>(&self, layout: &'a Layout, node: NodeId) -> Option<&'a str> {
+        let site = layout.site_of(node);
+        let is_dead = layout.members_of(site).into_iter().all(|member| !self.cx.is_up(member));
+        is_dead.then(|| layout.site_name(site))
     }
 
     /// Why a member that answers cannot do its part in the running change.
@@ -162,13 +173,14 @@ impl RingView<'_> {
 
 impl Layout {
     /// What a member that owns nothing is waiting for.
-    pub(in crate::cluster) fn why_without_partitions(&self, node: NodeId) -> &'static str {
+    pub(in crate::cluster) fn why_without_partitions(&self, node: NodeId) -> String {
         if self.is_leaving(node) {
-            "it is being removed"
+            String::from("it is being removed")
         } else if self.extension.ring.joining.contains(&node) {
-            "it is joining"
+            String::from("it is joining")
         } else {
-            "owns data after `peerage cluster add`"
+            let advice = self.site_advice(self.site_of(node));
+            advice.unwrap_or_else(|| String::from("owns data after `peerage cluster add`"))
         }
     }
 
@@ -188,11 +200,14 @@ impl Layout {
         }
         if let Some(replicas) = ring.replicas {
             let is_running = change.is_some_and(|change| change.replicas == replicas);
-            items.push((is_running, format!("the replication factor becomes {replicas}")));
+            let site = self.resize().filter(|_| self.has_sites()).map(|it| self.site_name(it.0));
+            let whose = site.map_or_else(String::new, |site| format!(" of site {site}"));
+            items.push((is_running, format!("the replication factor{whose} becomes {replicas}")));
         }
         let is_unnamed = change.is_some() && items.iter().all(|(is_running, _)| !is_running);
         if ring.is_short || is_unnamed {
-            items.push((change.is_some(), String::from("the replica sets are resized")));
+            let what = if ring.sites.must_reconcile { "reconciled" } else { "resized" };
+            items.push((change.is_some(), format!("the replica sets are {what}")));
         }
         items.sort();
         items.into_iter().filter(|(is_running, _)| wanted(*is_running)).map(|it| it.1).collect()

@@ -6,8 +6,9 @@ use std::mem;
 use super::Report;
 use super::state::{Change, Departure, OtherTable, Stage, meets_every_majority};
 use crate::causality::NodeId;
-use crate::cluster::layout::placement;
-use crate::cluster::{CAPACITY_DEFAULT, LEVEL_1, LEVEL_MAX, Layout, Owners};
+use crate::cluster::{CAPACITY_DEFAULT, LEVEL_1, LEVEL_MAX, Layout, Owners, SITE_DEFAULT, SiteId};
+use crate::limits::REPLICAS_MAX;
+use crate::planted::{ExtraBug, planted};
 
 impl Layout {
     /// Turns on the newest feature level. Members that own nothing at level 1 wait for
@@ -20,6 +21,18 @@ impl Layout {
         for (_, role) in self.roles.iter_mut().filter(|(node, _)| !owners.contains(node)) {
             role.capacity = 0;
         }
+    }
+
+    /// Queues a change of the replication factor of a site.
+    pub(super) fn queue_replicas(&mut self, site: SiteId, replicas: u8) {
+        let name = Some(self.site_name(site).to_owned()).filter(|name| name != SITE_DEFAULT);
+        let ring = &mut self.extension.ring;
+        (ring.sites.resized, ring.replicas) = (name, Some(replicas));
+    }
+
+    fn unqueue_replicas(&mut self) {
+        let ring = &mut self.extension.ring;
+        (ring.sites.resized, ring.replicas) = (None, None);
     }
 
     /// Queues the removal of a member. A joint change that needs data on a dead member could never
@@ -49,21 +62,17 @@ impl Layout {
         if joins.is_empty() && leaves.is_empty() && ring.replicas.is_none() && !ring.is_short {
             return None;
         }
-        let replicas = ring.replicas.unwrap_or(self.replicas);
-        let target = self.target(&joins, &leaves, replicas);
+        let replicas = ring.replicas.unwrap_or(self.replicas.min(REPLICAS_MAX));
+        let target = self.target(&joins, &leaves);
         let change =
             Change { stage: Stage::Joint, other: OtherTable(target), joins, leaves, replicas };
         change.other.0.iter().all(|set| !set.is_empty()).then_some(change)
     }
 
     /// The table after these joins and removals. A successor takes exactly the partitions of the
-    /// member that it replaces, so a replacement alone moves nothing else.
-    fn target(
-        &self,
-        joins: &BTreeSet<NodeId>,
-        leaves: &BTreeSet<NodeId>,
-        replicas: u8,
-    ) -> Vec<Owners> {
+    /// member that it replaces, so a replacement alone moves nothing else. Neither does a
+    /// change in one site move anything in another.
+    fn target(&self, joins: &BTreeSet<NodeId>, leaves: &BTreeSet<NodeId>) -> Vec<Owners> {
         let ring = &self.extension.ring;
         let heir_of = |node: &NodeId| {
             let heir = ring.leaving.get(node)?.successor.filter(|heir| joins.contains(heir))?;
@@ -74,8 +83,15 @@ impl Layout {
         let inherit = |set: &Owners| set.iter().map(|it| *heirs.get(it).unwrap_or(it)).collect();
         let table: Vec<Owners> = self.table.iter().map(inherit).collect();
         let is_covered = |node: &NodeId| heirs.contains_key(node) || self.roles[node].capacity == 0;
-        let is_only_replacement = leaves.iter().all(is_covered) && joins.len() == heirs.len();
-        if is_only_replacement && replicas == self.replicas && !ring.is_short {
+        let moved = leaves.iter().filter(|node| !is_covered(node));
+        let added = joins.iter().filter(|node| !heirs.values().any(|heir| heir == *node));
+        let mut changed: BTreeSet<SiteId> =
+            moved.chain(added).map(|&it| self.site_of(it)).collect();
+        changed.extend(self.sites().filter(|&site| {
+            self.wanted_replicas(site) != self.site_replicas(site)
+                || ring.is_short && !self.has_sites() && !ring.sites.must_reconcile
+        }));
+        if changed.is_empty() && !ring.is_short {
             return table;
         }
         let mut roles = self.roles.clone();
@@ -86,7 +102,8 @@ impl Layout {
                 role.capacity = 0;
             }
         }
-        placement::next(&table, &roles, self.partitions, replicas)
+        let factor = |site| self.wanted_replicas(site);
+        self.place_sites(&table, &roles, factor, |site| changed.contains(&site))
     }
 
     /// The first link of a change.
@@ -97,14 +114,16 @@ impl Layout {
 
     /// The second or third link of the running change.
     pub(super) fn advance(&mut self, unix_ms: u64) {
-        let ring = &mut self.extension.ring;
-        let Some(mut change) = ring.change.take() else { return };
+        let Some(mut change) = self.extension.ring.change.take() else { return };
         match change.stage {
             Stage::Joint => {
                 mem::swap(&mut self.table, &mut change.other.0);
-                self.replicas = change.replicas;
-                ring.replicas = ring.replicas.filter(|&wanted| wanted != change.replicas);
-                ring.is_short = false;
+                if let Some((site, replicas)) = self.resize().filter(|it| it.1 == change.replicas) {
+                    self.set_site_replicas(site, replicas);
+                    self.unqueue_replicas();
+                }
+                let ring = &mut self.extension.ring;
+                (ring.is_short, ring.sites.must_reconcile) = (false, false);
                 ring.change = Some(Change { stage: Stage::Moved, ..change });
             }
             Stage::Moved => {
@@ -127,10 +146,10 @@ impl Layout {
         let moved = ring.change.as_ref().filter(|change| change.stage == Stage::Moved);
         ring.joining.retain(|node| moved.is_some_and(|change| change.joins.contains(node)));
         ring.leaving.retain(|node, _| moved.is_some_and(|change| change.leaves.contains(node)));
-        ring.replicas = None;
         if ring.change.take_if(|change| change.stage == Stage::Joint).is_some() {
             self.next_ring_epoch(unix_ms);
         }
+        self.unqueue_replicas();
         self.elect_voters();
     }
 
@@ -138,6 +157,8 @@ impl Layout {
     /// again. A partition without any surviving holder goes to a survivor, empty.
     pub(super) fn force_out(&mut self, lost: &BTreeSet<NodeId>, unix_ms: u64) {
         let change = self.extension.ring.change.take();
+        self.extension.ring.sites.must_reconcile |=
+            self.has_sites() && !planted(ExtraBug::SurvivorsNotReconciled);
         if let Some(moved) = change.as_ref().filter(|change| change.stage == Stage::Moved) {
             self.make_owners(&moved.joins);
         }
@@ -186,6 +207,10 @@ impl Layout {
         for departure in ring.leaving.values_mut() {
             departure.successor = departure.successor.filter(|node| !nodes.contains(node));
         }
+        self.update_sites();
+        if self.resize().is_none() {
+            self.unqueue_replicas();
+        }
         self.elect_voters();
     }
 
@@ -199,7 +224,8 @@ impl Layout {
     ///
     /// A joint change waits until every member has received its partitions. A moved change waits
     /// until the living old owners have handed over, and until enough of each old replica set know
-    /// of the move that no coordinator can still get a read quorum from it unnoticed.
+    /// of the move that no coordinator can still get a read quorum from it unnoticed. That
+    /// holds for the whole set, and for its part in each site.
     pub(super) fn awaited<'a>(
         &self,
         report_of: impl Fn(NodeId) -> Option<&'a Report>,
@@ -209,16 +235,24 @@ impl Layout {
         let mut working = BTreeSet::new();
         let mut unaware = BTreeSet::new();
         for id in self.partition_ids() {
-            let Some(other) = self.joint_replica_set(id) else { continue };
+            let other = &change.other.0[usize::from(id.0)];
             let has_work = |node: &NodeId| {
                 self.must_receive(*node, id)
                     || self.must_hand_over(*node, id)
                     || self.must_confirm_log(*node, id)
             };
             working.extend(other.iter().copied().filter(has_work));
-            let aware = other.iter().filter(|&&node| current(node).is_some()).count();
-            if change.stage == Stage::Moved && aware < meets_every_majority(other.len()) {
-                unaware.extend(other.iter().copied().filter(|&node| current(node).is_none()));
+            if change.stage == Stage::Joint || self.joint_replica_set(id).is_none() {
+                continue;
+            }
+            let is_aware = |node: &NodeId| current(*node).is_some();
+            let by_site = !planted(ExtraBug::MoveConfirmedByOtherSite);
+            for group in self.majority_groups(other, by_site) {
+                if group.iter().filter(|it| is_aware(it)).count()
+                    < meets_every_majority(group.len())
+                {
+                    unaware.extend(group.into_iter().filter(|node| !is_aware(node)));
+                }
             }
         }
         if change.stage == Stage::Moved {
@@ -229,8 +263,15 @@ impl Layout {
         &working | &unaware
     }
 
-    /// The partitions that would have too few replicas left to copy from if these members, and
-    /// those that are given up already, never answered again.
+    /// The groups of which a majority can acknowledge a write or answer a read: the replica set,
+    /// and with `by_site` its part in each site.
+    pub(super) fn majority_groups(&self, set: &[NodeId], by_site: bool) -> Vec<Owners> {
+        let parts = self.by_site(set).filter(|_| by_site && self.has_sites());
+        parts.chain([Owners::from_slice(set)]).collect()
+    }
+
+    /// The partitions that would have too few replicas left to copy from, in all or in one site, if
+    /// these members and those that are given up already never answered again.
     ///
     /// Once a change has moved, the old set only has to learn of that. A member that was given up
     /// and `is_up` again can do so.
@@ -243,7 +284,10 @@ impl Layout {
             let counts = |&&node: &&NodeId| {
                 !dead.contains(&node) && (!self.is_given_up(node) || is_old && is_up(node))
             };
-            set.iter().filter(counts).count() < meets_every_majority(set.len())
+            let groups = self.majority_groups(set, !planted(ExtraBug::SiteMajorityGivenUp));
+            groups
+                .iter()
+                .any(|it| it.iter().filter(counts).count() < meets_every_majority(it.len()))
         };
         let old_set =
             |id| self.joint_replica_set(id).filter(|_| self.stage() == Some(Stage::Moved));

@@ -6,6 +6,7 @@ use crate::cluster::membership::detector::FailureDetector;
 use crate::cluster::membership::gossip::Gossip;
 use crate::cluster::membership::rollback::RollbackDetector;
 use crate::cluster::{Context, Health, Layout};
+use crate::hash::PartitionId;
 
 /// A read-only view of the members, which judges commands and describes the ring.
 pub(crate) struct RingView<'a> {
@@ -29,6 +30,11 @@ impl<'a> RingView<'a> {
 
     pub(super) fn report_of(&self, node: NodeId) -> Option<&Report> {
         self.gossip.report_of(self.cx, node)
+    }
+
+    /// Whether a replica answers, and is not rebuilding the partition.
+    pub(super) fn is_complete(&self, node: NodeId, id: PartitionId) -> bool {
+        self.cx.is_up(node) && !self.report_of(node).is_some_and(|it| it.is_rebuilding(id))
     }
 
     pub(super) fn health(&self, node: NodeId) -> Health {

@@ -16,13 +16,14 @@ use crate::limits::CHANGE_TIMEOUT_MS;
 use crate::wire::Facts;
 
 /// Commands that change the ring or the feature level. They need the admin role.
-pub(super) const COMMANDS: [&str; 6] = [
+pub(super) const COMMANDS: [&str; 7] = [
     "CLUSTER_UPGRADE",
     "CLUSTER_ADD",
     "CLUSTER_REMOVE",
     "CLUSTER_SET_REPLICAS",
     "CLUSTER_CANCEL",
     "CLUSTER_FORCE_REMOVE",
+    "CLUSTER_REMOVE_SITE",
 ];
 
 /// What a client asks of the control plane.
@@ -62,6 +63,8 @@ struct Arguments {
     nodes: Option<Vec<String>>,
     without: Option<Vec<String>>,
     replicas: Option<u8>,
+    site: Option<String>,
+    force: Option<bool>,
     dry_run: Option<bool>,
 }
 
@@ -74,8 +77,8 @@ impl ControlCall {
     pub(super) fn parse(name: &str, line: &Bytes, timeout_ms: Option<u32>) -> Result<Self, Fault> {
         let arguments: Arguments = serde_json::from_slice(line).map_err(|error| {
             bad(format!(
-                "node is a name, nodes and without are lists of names, replicas is a number and \
-                 dry_run is true or false: {error}"
+                "node and site are names, nodes and without are lists of names, replicas is a \
+                 number, and force and dry_run are true or false: {error}"
             ))
         })?;
         let missing = |field: &str| bad(format!("Missing {field}"));
@@ -86,8 +89,16 @@ impl ControlCall {
             "CLUSTER_ADD" => Command::Add(arguments.node.ok_or_else(|| missing("node"))?),
             "CLUSTER_REMOVE" => Command::Remove(arguments.node.ok_or_else(|| missing("node"))?),
             "CLUSTER_SET_REPLICAS" => {
-                Command::SetReplicas(arguments.replicas.ok_or_else(|| missing("replicas"))?)
+                let replicas = arguments.replicas.ok_or_else(|| missing("replicas"))?;
+                match arguments.site {
+                    Some(site) => Command::SetSiteReplicas { site, replicas },
+                    None => Command::SetReplicas(replicas),
+                }
             }
+            "CLUSTER_REMOVE_SITE" => Command::RemoveSite {
+                site: arguments.site.ok_or_else(|| missing("site"))?,
+                force: arguments.force == Some(true),
+            },
             "CLUSTER_CANCEL" => Command::Cancel,
             "CLUSTER_FORCE_REMOVE" => {
                 Command::ForceRemove(arguments.nodes.ok_or_else(|| missing("nodes"))?)
@@ -155,6 +166,7 @@ fn describe(plan: &Plan, facts: &Facts<'_>) -> Value {
     let members = plan.members.iter().map(|member| {
         json!({
             "name": member.name,
+            "site": member.site,
             "zone": member.zone,
             "before": member.before,
             "after": member.after,
@@ -170,6 +182,7 @@ fn describe(plan: &Plan, facts: &Facts<'_>) -> Value {
         "copies": plan.copies,
         "zones": plan.zones,
         "members": members.collect::<Vec<_>>(),
+        "sites": plan.sites,
         "partitions_lost": plan.partitions_lost,
         "partitions_at_risk": plan.partitions_at_risk,
         "warnings": plan.warnings,
@@ -195,12 +208,14 @@ pub(super) fn add_ring(status: &mut Value, ring: &Status) {
         "change": change,
         "queued": ring.queued,
         "waits_for": ring.waits_for,
+        "sites": ring.sites,
     });
     extend(status, more);
     for shown in status.get_mut("members").and_then(Value::as_array_mut).into_iter().flatten() {
         let name = shown.get("name").and_then(Value::as_str);
         if let Some(member) = ring.members.iter().find(|member| Some(&*member.name) == name) {
             let more = json!({
+                "site": member.site,
                 "zone": member.zone,
                 "ring": member.state,
                 "voter": member.is_voter,
@@ -221,7 +236,11 @@ fn extend(object: &mut Value, more: Value) {
 /// The note of a member that owns no partitions.
 pub(super) fn owns_nothing(name: &str, ring: Option<&Status>) -> String {
     let me = ring.and_then(|ring| ring.members.iter().find(|member| member.name == name));
+    let site = ring.zip(me).and_then(|(ring, me)| ring.sites.iter().find(|it| it.name == me.site));
     let next = match (ring, me) {
+        _ if site.is_some_and(|site| site.advice.is_some()) => {
+            String::from(" until its site has a replication factor")
+        }
         (Some(ring), _) if ring.feature_level == 1 => format!(
             "; to give it a share, run `peerage cluster upgrade` and `peerage cluster add {name}`"
         ),

@@ -26,6 +26,8 @@ Examples:
   peerage cluster remove n2 --dry-run     only print what would move
   peerage cluster remove n2 --yes && peerage cluster wait
   peerage cluster set-replicas 5
+  peerage cluster set-replicas 3 --site us   once the nodes of a new site have joined
+  peerage cluster remove-site eu
   peerage cluster upgrade                 once every node runs this version")]
 pub(crate) struct ClusterCommand {
     #[command(subcommand)]
@@ -56,12 +58,26 @@ enum What {
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Change the replication factor
+    /// Change the replication factor, or give a new site its first one
     SetReplicas {
         /// Copies of each key, 1 to 7
         #[arg(value_name = "N")]
         #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
         replicas: u8,
+        /// The site that is to hold these copies; required if there are several
+        #[arg(long, value_name = "NAME")]
+        site: Option<String>,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Hand the data of a site to the other sites, then remove all its members
+    RemoveSite {
+        /// The site, as `peerage status` names it
+        name: String,
+        /// The site is gone for good: remove it at once, even if no majority is left; writes that
+        /// only it had are lost
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         flags: ChangeFlags,
     },
@@ -105,8 +121,18 @@ impl ClusterCommand {
             What::Remove { name, flags } => {
                 flags.run("CLUSTER_REMOVE", |call| call.text("node", name))
             }
-            What::SetReplicas { replicas, flags } => flags
-                .run("CLUSTER_SET_REPLICAS", |call| call.number("replicas", u64::from(*replicas))),
+            What::SetReplicas { replicas, site, flags } => {
+                if site.is_some() {
+                    flags.check_knows_sites()?;
+                }
+                flags.run("CLUSTER_SET_REPLICAS", |call| {
+                    let call = call.number("replicas", u64::from(*replicas));
+                    site.iter().fold(call, |call, site| call.text("site", site))
+                })
+            }
+            What::RemoveSite { name, force, flags } => flags.run("CLUSTER_REMOVE_SITE", |call| {
+                call.text("site", name).json("force", &force.to_string())
+            }),
             What::Cancel { flags } => flags.run("CLUSTER_CANCEL", |call| call),
             What::ForceRemove { names, flags } => {
                 flags.run("CLUSTER_FORCE_REMOVE", |call| call.json("nodes", &list(names)))
@@ -117,6 +143,19 @@ impl ClusterCommand {
 }
 
 impl ChangeFlags {
+    /// An earlier release would ignore the site, and change the factor of the whole cluster.
+    fn check_knows_sites(&self) -> Result<(), Failure> {
+        let mut client = self.client.outside_buckets().client()?;
+        let status = client.call(&Call::read("STATUS")).map_err(nothing_changed)?;
+        if status.text("phase").as_deref() != Some("member") || status.raw("sites").is_some() {
+            return Ok(());
+        }
+        Err(Failure::Failed(String::from(
+            "this node runs an earlier release, which has no sites; run this release on every \
+             node, then `peerage cluster upgrade`. Nothing was changed.",
+        )))
+    }
+
     /// Shows the plan of a command and, once that is confirmed, carries it out.
     fn run(&self, command: &str, with_arguments: impl Fn(Call) -> Call) -> Result<(), Failure> {
         let mut client =
@@ -141,7 +180,7 @@ impl ChangeFlags {
             answer.to_json()
         } else if !answer.claim("applied") {
             String::from("Nothing was changed.")
-        } else if plan.moves > 0 {
+        } else if plan.moves > 0 || !plan.sites.is_empty() {
             String::from("Accepted. `peerage cluster wait` shows the progress.")
         } else {
             String::from("Accepted.")

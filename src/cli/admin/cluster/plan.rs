@@ -10,6 +10,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::client::Answer;
+use crate::cluster::ring::SitePlan;
 
 /// The `plan` of a reply.
 #[derive(Debug, Deserialize)]
@@ -22,12 +23,16 @@ pub(super) struct Plan {
     copies: u64,
     zones: u64,
     members: Vec<Member>,
+    #[serde(default)]
+    pub(super) sites: Vec<SitePlan>,
     warnings: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
 struct Member {
     name: String,
+    #[serde(default)]
+    site: String,
     zone: String,
     before: u64,
     after: u64,
@@ -45,16 +50,20 @@ impl Plan {
             return writeln!(out, "Nothing to do: {}.", self.summary);
         }
         writeln!(out, "Plan: {}.\n", self.summary)?;
-        let columns = &["name", "zone", "partitions", "afterwards", "receives"];
+        let columns = &["site", "name", "zone", "partitions", "afterwards", "receives"];
+        let first = usize::from(self.sites.is_empty());
+        let columns = &columns[first..];
         let mut printer = Printer::new(Format::Table, columns, &mut *out);
         for member in &self.members {
-            printer.row(&[
+            let row = [
+                Cell::Text(member.site.clone()),
                 Cell::Text(member.name.clone()),
                 Cell::Text(member.zone.clone()),
                 Cell::Number(member.before),
                 Cell::Number(member.after),
                 Cell::Number(member.receives),
-            ])?;
+            ];
+            printer.row(&row[first..])?;
         }
         printer.end()?;
         let bytes = match self.bytes {
@@ -64,6 +73,13 @@ impl Plan {
         writeln!(out, "\nmoves: {} ({bytes})", counted(self.moves, "partition replica"))?;
         let (copies, zones) = (counted_copies(self.copies), counted(self.zones, "zone"));
         writeln!(out, "afterwards: {copies} of each key, in at least {zones}")?;
+        for SitePlan { name, before, after, .. } in &self.sites {
+            if before == after {
+                writeln!(out, "site {name}: replication factor {after}")?;
+            } else {
+                writeln!(out, "site {name}: replication factor {before}, afterwards {after}")?;
+            }
+        }
         self.warnings.iter().try_for_each(|warning| writeln!(out, "warning: {warning}"))
     }
 }

@@ -6,6 +6,7 @@ use crate::api::Mode;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
 use crate::client::Answer;
+use crate::cluster::ring::SiteStatus;
 
 /// The fields of a STATUS reply that describe the ring.
 #[derive(Debug, Default, Deserialize)]
@@ -25,6 +26,7 @@ pub(crate) struct RingState {
     queued: Vec<String>,
     waits_for: Vec<String>,
     pub(crate) members: Vec<Member>,
+    pub(crate) sites: Vec<SiteStatus>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -42,6 +44,7 @@ pub(crate) struct Member {
     pub(crate) client_addr: String,
     reachable: bool,
     partitions: u64,
+    site: String,
     ring: String,
     rebuilding: u64,
 }
@@ -86,6 +89,25 @@ impl RingState {
         change.chain(queued).chain(blocked).chain(rebuilding).collect()
     }
 
+    /// One line for each site, and one for what stops without it.
+    pub(crate) fn site_lines(&self) -> Vec<String> {
+        let state = self.sites.iter().map(|site| {
+            let SiteStatus { name, replicas, members, reachable, .. } = site;
+            site.advice.clone().unwrap_or_else(|| {
+                format!(
+                    "site {name}: replication factor {replicas}, {reachable} of {} reachable, {} \
+                     of each key",
+                    counted(u64::from(*members), "node"),
+                    counted_copies(site.copies.into())
+                )
+            })
+        });
+        let risks = self.sites.iter().filter_map(|site| {
+            Some(format!("if {} is lost: {}", site.name, site.if_lost.as_ref()?))
+        });
+        state.chain(risks).collect()
+    }
+
     /// Whether a change cannot go on without an operator.
     pub(crate) fn is_blocked(&self) -> bool {
         !self.waits_for.is_empty()
@@ -106,6 +128,8 @@ impl RingState {
         if lines.is_empty() && living < owners {
             lines.push(format!("waiting: {living} of {owners} nodes are up and own data"));
             lines.extend(self.members.iter().filter_map(|member| self.why_no_owner(member)));
+            let advice = self.sites.iter().filter_map(|site| site.advice.as_ref());
+            lines.extend(advice.map(|advice| format!("waiting: {advice}")));
         } else if lines.is_empty() && !self.settled {
             lines.push(String::from("waiting: not every member has confirmed the newest layout"));
         }
@@ -116,6 +140,9 @@ impl RingState {
         let name = &member.name;
         if !member.reachable {
             return Some(format!("waiting: {name} cannot be reached"));
+        }
+        if self.sites.iter().any(|site| site.name == member.site && site.advice.is_some()) {
+            return None;
         }
         let first =
             if self.feature_level == Some(1) { "`peerage cluster upgrade` and " } else { "" };

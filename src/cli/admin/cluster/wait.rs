@@ -80,6 +80,9 @@ impl Wait {
     }
 
     fn finish(&self, status: &Answer, ring: &RingState) -> Result<(), Failure> {
+        for advice in ring.sites.iter().filter_map(|site| site.advice.as_ref()) {
+            eprintln!("warning: {advice}");
+        }
         let line = if self.client.output.is_some_and(|format| format != Format::Table) {
             status.to_json()
         } else {

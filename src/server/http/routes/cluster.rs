@@ -31,11 +31,14 @@ pub(super) struct Cluster {
     /// The number of the layout.
     epoch: u64,
     partitions: Option<u16>,
-    /// The replication factor.
+    /// The replication factor; with sites, the sum of theirs.
     replicas: Option<u8>,
     /// The fewest complete copies that any key has on reachable nodes.
     copies: Option<u8>,
     members: Vec<Member>,
+    /// Empty in a cluster without sites.
+    #[serde(default)]
+    sites: Vec<Site>,
     change: Option<Change>,
     /// Ring changes that have not begun.
     #[serde(default)]
@@ -62,6 +65,7 @@ struct Member {
     health: String,
     /// Why it fails writes: `disk_full`, `out_of_memory`, `disk_stalled` or `shard_stuck`.
     conditions: Vec<String>,
+    site: Option<String>,
     zone: Option<String>,
     /// `owner`, `standby`, `queued`, `joining` or `leaving`.
     ring: Option<String>,
@@ -71,6 +75,25 @@ struct Member {
     partitions: u16,
     /// The partitions that it is rebuilding or receiving.
     rebuilding: Option<u16>,
+}
+
+/// A group of members with its own replication factor.
+#[derive(Serialize, Deserialize, ToSchema)]
+struct Site {
+    name: String,
+    /// Its replication factor; 0 until an operator sets one.
+    replicas: u8,
+    members: u16,
+    /// How many of its members can be reached.
+    reachable: u16,
+    /// How many of its members vote on layouts.
+    voters: u16,
+    /// The fewest complete copies that any key has on its reachable members.
+    copies: u8,
+    /// What stops if it is lost.
+    if_lost: Option<String>,
+    /// What an operator must do before it stores data.
+    advice: Option<String>,
 }
 
 /// The running ring change.
