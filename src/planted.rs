@@ -278,6 +278,22 @@ bugs! {
     SetTrustsOwnClock = "set-trusts-own-clock",
     /// A write does not wake the clients that are blocked on its key. M6.
     WriteWakesNobody = "write-wakes-nobody",
+    /// Level `each` counts its answers without regard to their sites. Q2.
+    EachIgnoresSites = "each-ignores-sites",
+    /// Level `each` waits for a site that is being removed as dead. V2.
+    DeadSiteAwaited = "dead-site-awaited",
+    /// The read before a write at `local` asks a majority of all replicas. V2.
+    PreReadLeavesSite = "pre-read-leaves-site",
+    /// DEL and EXPIRE at `local` go through the log, which needs the other sites. V2.
+    LocalDeleteUsesLog = "local-delete-uses-log",
+    /// A site replays another site's batch without asking whether it was completed. Q2.
+    BatchReplayedAbroad = "batch-replayed-abroad",
+    /// The leader of a log reads a majority that misses the coordinator's site. K1.
+    LogReadSkipsSite = "log-read-skips-site",
+    /// The leader of a log replies before the coordinator's site has applied the write. K1.
+    LogReplySkipsSite = "log-reply-skips-site",
+    /// A partition is copied from a majority that misses a site's writes at `local`. Q2.
+    CopyIgnoresSites = "copy-ignores-sites",
 }
 
 /// A bug of either list.

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Fault, Level, Merge, Op, Request};
+use super::{Consistency, Fault, Level, Merge, Op, Request};
 use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
 use crate::limits::{BUCKETS_MAX, DATABASES, KEY_BYTES_MAX, RULES_MAX, VALUE_BYTES_CEILING};
 
@@ -136,6 +136,28 @@ impl Buckets {
         Some(&self.0.get(&bucket)?.policy)
     }
 
+    /// The policy that applies to a bucket, also if it has no entry.
+    pub(crate) fn policy_in_effect(&self, bucket: BucketId) -> Policy {
+        self.policy(bucket).copied().unwrap_or_else(|| self.initial_policy())
+    }
+
+    /// The buckets of a new cluster with sites, whose default level is `local`.
+    pub(crate) fn for_sites() -> Self {
+        let mut bucket = Bucket::named(DEFAULT_BUCKET);
+        bucket.policy.set_consistency(Consistency::Local);
+        Self(BTreeMap::from([(BucketId::default(), bucket)]))
+    }
+
+    /// The policy that a bucket starts with. It has the level `local` while `default` has it.
+    fn initial_policy(&self) -> Policy {
+        let mut policy = Policy::default();
+        if self.policy(BucketId::default()).is_some_and(|it| it.consistency() == Consistency::Local)
+        {
+            policy.set_consistency(Consistency::Local);
+        }
+        policy
+    }
+
     /// The merge rule for a key, by longest matching prefix.
     pub fn rule(&self, key: &Key) -> Option<Merge> {
         let rules = &self.0.get(&key.bucket)?.rules;
@@ -165,8 +187,9 @@ impl Buckets {
                 ));
             }
         }
-        let old = found.cloned().unwrap_or_else(|| Bucket::named(&change.name));
-        let base = if change.creates { Bucket::named(&change.name) } else { old.clone() };
+        let initial = Bucket { policy: self.initial_policy(), ..Bucket::named(&change.name) };
+        let old = found.unwrap_or(&initial).clone();
+        let base = if change.creates { initial } else { old.clone() };
         let rules = change.rules_after(base.rules)?;
         let new = change.applied_to(base.policy);
         let numbers = change.numbers().into_iter().chain(new.numbers());
@@ -203,10 +226,12 @@ impl Buckets {
         let Some(bucket) = request.op.bucket().filter(|bucket| !bucket.is_internal()) else {
             return Ok(());
         };
-        let Some(policy) = self.policy(bucket) else {
-            return if self.exists(bucket) { Ok(()) } else { Err(Fault::NoBucket) };
-        };
-        if by_policy {
+        let entry = self.policy(bucket);
+        if entry.is_none() && !self.exists(bucket) {
+            return Err(Fault::NoBucket);
+        }
+        let policy = self.policy_in_effect(bucket);
+        if by_policy && (entry.is_some() || policy != Policy::default()) {
             request.level = policy.level;
             request.r = request.r.or(policy.r);
             request.w = request.w.or(policy.w);

@@ -78,7 +78,7 @@ impl Consistency {
     }
 
     /// The value of `r` or `w` at this level, given the real number if there is one.
-    pub(super) fn encode(self, number: Option<u8>) -> Option<u8> {
+    pub(crate) fn encode(self, number: Option<u8>) -> Option<u8> {
         number.or(match self {
             Self::Local => Some(LOCAL),
             Self::Each => Some(EACH),

@@ -18,7 +18,7 @@ use super::write::pre_read::Asked;
 use super::write::{Admission, lead};
 use super::{Context, Origin, ReplicaSet, ShardView, Table, Ticket, batch, read, write};
 use crate::api::transaction::Notice;
-use crate::api::{Command, Consistency, Fault, Op, Request};
+use crate::api::{Command, Fault, Op, Request};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
 use crate::limits::TIMEOUT_MS_MAX;
@@ -60,9 +60,7 @@ impl Features {
         let settled = check_session(cx.view, &request).and_then(|()| match cx.view.layout() {
             Some(layout) => {
                 layout.buckets.apply(&mut request)?;
-                if matches!(request.consistency(), Consistency::Local | Consistency::Each) {
-                    request.set_consistency(Consistency::Quorum);
-                }
+                cx.view.resolve_level(&mut request);
                 check_database(cx.view, &request)
             }
             None => Ok(()),

@@ -32,6 +32,7 @@ mod replica;
 mod replica_set;
 mod ring;
 mod search;
+mod sites;
 mod table;
 #[cfg(test)]
 mod tests;

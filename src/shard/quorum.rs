@@ -4,26 +4,36 @@
 //! [`Quorum`]. They tell it which nodes have answered, not how many, so the rule can change here
 //! alone. While the owners of a partition change, a write needs a *joint* quorum: one in each of
 //! the two replica sets.
+//!
+//! At `local` only the replicas in this node's site are asked and counted. A write is forwarded
+//! only within that site, so its coordinator and its leader mean the same one. At `each`, every
+//! site needs a majority of its own, except one whose replicas are all being removed as dead.
 
 use super::ShardView;
+use super::batch::log::BATCH_LOG_BUCKET;
 use super::coordinator::{byte, unavailable};
-use crate::api::{Fault, Level, Request};
+use crate::api::{Consistency, Fault, Request};
 use crate::causality::NodeId;
+use crate::cluster::SiteId;
 use crate::hash::PartitionId;
+use crate::planted::{ExtraBug, planted};
 
 /// How many replicas a request asks for, whatever the size of the replica set.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Demand {
-    pub(super) level: Level,
+    pub(super) level: Consistency,
     /// The request's `r` or `w`, which overrides the level.
     number: Option<u8>,
     is_write: bool,
+    /// Whether a read makes its result durable on a majority before it replies.
+    pub(super) is_strict: bool,
 }
 
 /// The answers that a request needs from the replicas of one partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Quorum<'a> {
-    consistency: Demand,
+    demand: Demand,
+    scope: Scope<'a>,
     replicas: &'a [NodeId],
     /// How many of `replicas` are needed.
     size: usize,
@@ -31,54 +41,141 @@ pub(super) struct Quorum<'a> {
     joint: Option<&'a [NodeId]>,
 }
 
+/// Which replicas of a set count, and how they are grouped.
+#[derive(Clone, Copy, Debug)]
+enum Scope<'a> {
+    All,
+    Site(&'a ShardView, SiteId),
+    EachSite(&'a ShardView),
+}
+
 impl Demand {
-    pub(super) const ONE: Self = Self { level: Level::One, number: None, is_write: false };
-    const MAJORITY: Self = Self { level: Level::Quorum, ..Self::ONE };
+    pub(super) const ONE: Self =
+        Self { level: Consistency::One, number: None, is_write: false, is_strict: false };
+    const MAJORITY: Self = Self::at(Consistency::Quorum);
+
+    pub(super) const fn at(level: Consistency) -> Self {
+        Self { level, ..Self::ONE }
+    }
 
     pub(super) fn of_read(request: &Request) -> Self {
-        Self { level: request.level, number: request.r, is_write: false }
+        let (level, number) = Consistency::decode(request.level, request.r);
+        let demand = Self { number, ..Self::at(level) };
+        // `local` and `each` have no strict form that a request could name, and a replay needs one.
+        let is_replay = || demand.is_by_site() && request.op.bucket() == Some(BATCH_LOG_BUCKET);
+        Self { is_strict: level == Consistency::Strict || is_replay(), ..demand }
     }
 
     pub(super) fn of_write(request: &Request) -> Self {
-        Self { level: request.level, number: request.w, is_write: true }
+        let (level, number) = Consistency::decode(request.level, request.w);
+        Self { number, is_write: true, ..Self::at(level) }
+    }
+
+    /// Whether the request must stay within this node's site.
+    pub(super) fn is_local(self) -> bool {
+        self.level == Consistency::Local
+    }
+
+    pub(super) fn is_by_site(self) -> bool {
+        matches!(self.level, Consistency::Local | Consistency::Each)
+    }
+
+    /// A majority, counted by site if this is. It is for what a request does on its own behalf.
+    pub(super) fn majority(self) -> Self {
+        if self.is_by_site() { Self::at(self.level) } else { Self::MAJORITY }
+    }
+
+    /// Any one replica that may be asked.
+    pub(super) fn one(self) -> Self {
+        if self.is_local() { Self { number: Some(1), ..Self::at(self.level) } } else { Self::ONE }
+    }
+
+    /// The request at this level.
+    pub(super) fn applied_to(self, mut request: Request) -> Request {
+        request.set_consistency(self.level);
+        request
     }
 
     fn size(self, replicas: usize) -> usize {
-        self.number.map_or(self.level.required(replicas), |it| usize::from(it).min(replicas))
+        let by_level = self.level.level().required(replicas);
+        self.number.map_or(by_level, |it| usize::from(it).min(replicas))
     }
 }
 
 impl<'a> Quorum<'a> {
     /// The quorum of a request that was admitted. The replica set may have shrunk since.
-    pub(super) fn new(consistency: Demand, replicas: &'a [NodeId]) -> Self {
-        Self { consistency, replicas, size: consistency.size(replicas.len()), joint: None }
+    pub(super) fn new(view: &'a ShardView, demand: Demand, replicas: &'a [NodeId]) -> Self {
+        let scope = if !demand.is_by_site() || !view.has_sites() {
+            Scope::All
+        } else if demand.is_local() {
+            Scope::Site(view, view.own_site())
+        } else {
+            Scope::EachSite(view)
+        };
+        Self::within(scope, demand, replicas)
     }
 
-    /// The quorum of a new request. Fails if its `r` or `w` does not fit the replica set.
-    pub(super) fn checked(consistency: Demand, replicas: &'a [NodeId]) -> Result<Self, Fault> {
+    /// The quorum of a new request. Fails if its level, `r` or `w` does not fit the replica set.
+    pub(super) fn checked(
+        view: &'a ShardView,
+        demand: Demand,
+        replicas: &'a [NodeId],
+    ) -> Result<Self, Fault> {
+        let quorum = Self::new(view, demand, replicas);
+        if demand.is_local() && !quorum.has_members() {
+            return Err(view.no_local_replicas());
+        }
         let fits = |number: &u8| (1..=replicas.len()).contains(&usize::from(*number));
-        let Some(number) = consistency.number.filter(|number| !fits(number)) else {
-            return Ok(Self::new(consistency, replicas));
-        };
-        let which = String::from(if consistency.is_write { "w" } else { "r" });
+        let Some(number) = demand.number.filter(|number| !fits(number)) else { return Ok(quorum) };
+        let which = String::from(if demand.is_write { "w" } else { "r" });
         Err(Fault::BadLevel { which, number, row: byte(replicas.len()) })
     }
 
-    pub(super) fn of_read(request: &Request, replicas: &'a [NodeId]) -> Result<Self, Fault> {
-        Self::checked(Demand::of_read(request), replicas)
+    pub(super) fn of_read(
+        view: &'a ShardView,
+        request: &Request,
+        replicas: &'a [NodeId],
+    ) -> Result<Self, Fault> {
+        Self::checked(view, Demand::of_read(request), replicas)
     }
 
-    pub(super) fn of_write(request: &Request, replicas: &'a [NodeId]) -> Result<Self, Fault> {
-        Self::checked(Demand::of_write(request), replicas)
+    pub(super) fn of_write(
+        view: &'a ShardView,
+        request: &Request,
+        replicas: &'a [NodeId],
+    ) -> Result<Self, Fault> {
+        Self::checked(view, Demand::of_write(request), replicas)
     }
 
     /// Any one replica.
     pub(super) fn one(replicas: &'a [NodeId]) -> Self {
-        Self::new(Demand::ONE, replicas)
+        Self::within(Scope::All, Demand::ONE, replicas)
     }
 
+    /// A majority of all replicas, whatever their sites.
     pub(super) fn majority(replicas: &'a [NodeId]) -> Self {
-        Self::new(Demand::MAJORITY, replicas)
+        Self::within(Scope::All, Demand::MAJORITY, replicas)
+    }
+
+    /// A majority of the replicas in the site of `node`.
+    pub(super) fn near(view: &'a ShardView, node: NodeId, replicas: &'a [NodeId]) -> Self {
+        Self::within(Scope::Site(view, view.site_of(node)), Demand::MAJORITY, replicas)
+    }
+
+    /// A majority in every site.
+    pub(super) fn each(view: &'a ShardView, replicas: &'a [NodeId]) -> Self {
+        Self::new(view, Demand::at(Consistency::Each), replicas)
+    }
+
+    fn within(scope: Scope<'a>, demand: Demand, replicas: &'a [NodeId]) -> Self {
+        let quorum = Self { demand, scope, replicas, size: 0, joint: None };
+        // A site without replicas never has a quorum.
+        let size = match scope {
+            Scope::All => demand.size(replicas.len()),
+            Scope::Site(..) => demand.size(quorum.members().count()).max(1),
+            Scope::EachSite(_) => quorum.groups().map(Self::size).sum::<usize>().max(1),
+        };
+        Self { size, ..quorum }
     }
 
     pub(super) fn at_least(self, size: usize) -> Self {
@@ -95,20 +192,45 @@ impl<'a> Quorum<'a> {
         self.size
     }
 
-    /// Whether it overlaps every majority.
+    /// Whether it overlaps every majority of the replicas that count.
     pub(super) fn is_majority(self) -> bool {
-        self.size >= Self::majority(self.replicas).size
+        self.size >= Self::within(self.scope, Demand::MAJORITY, self.replicas).size
+    }
+
+    /// Whether a replica's answer counts.
+    pub(super) fn includes(self, node: NodeId) -> bool {
+        match self.scope {
+            Scope::All | Scope::EachSite(_) => true,
+            Scope::Site(view, site) => view.site_of(node) == site,
+        }
+    }
+
+    /// The replicas of the first set whose answers count.
+    pub(super) fn members(self) -> impl Iterator<Item = NodeId> {
+        self.replicas.iter().copied().filter(move |&node| self.includes(node))
+    }
+
+    pub(super) fn has_members(self) -> bool {
+        self.members().next().is_some()
     }
 
     /// The replicas for which `has` holds; in a joint quorum, of the set that has fewer.
     pub(super) fn count(self, has: impl Fn(NodeId) -> bool) -> usize {
-        let count = |set: &[NodeId]| set.iter().filter(|&&node| has(node)).count();
-        count(self.replicas).min(self.joint.map_or(usize::MAX, count))
+        let count = |set: Self| set.members().filter(|&node| has(node)).count();
+        self.sets().map(count).min().unwrap_or(0)
     }
 
     /// How many more nodes it needs besides those for which `has` holds.
     pub(super) fn missing(self, has: impl Fn(NodeId) -> bool) -> usize {
-        self.sets().map(|set| set.size.saturating_sub(set.count(&has))).max().unwrap_or(0)
+        let lacks =
+            |set: Self| set.size.saturating_sub(set.members().filter(|&it| has(it)).count());
+        let missing = |set: Self| match set.scope {
+            Scope::EachSite(_) if !planted(ExtraBug::EachIgnoresSites) => {
+                lacks(set).max(set.groups().map(lacks).sum())
+            }
+            Scope::All | Scope::Site(..) | Scope::EachSite(_) => lacks(set),
+        };
+        self.sets().map(missing).max().unwrap_or(0)
     }
 
     pub(super) fn is_met(self, has: impl Fn(NodeId) -> bool) -> bool {
@@ -116,12 +238,13 @@ impl<'a> Quorum<'a> {
     }
 
     /// The reachable replicas in the order in which to ask them: this node first, because it is
-    /// nearest, then the others in preference order.
+    /// nearest, then the rest of its site, then the others. Each part is in preference order.
     pub(super) fn candidates(self, view: &ShardView) -> impl Iterator<Item = NodeId> {
         let me = view.me();
-        let own = self.replicas.iter().copied().filter(move |&node| Some(node) == me);
-        let others = self.replicas.iter().copied().filter(move |&node| Some(node) != me);
-        own.chain(others).filter(|&node| view.reaches(node))
+        let own = self.members().filter(move |&node| Some(node) == me);
+        let near = self.members().filter(move |&node| Some(node) != me && view.is_near(node));
+        let far = self.members().filter(|&node| !view.is_near(node));
+        own.chain(near).chain(far).filter(|&node| view.reaches(node))
     }
 
     /// The candidates as a stack, with the first to ask on top and those in `silent` at the bottom.
@@ -139,18 +262,20 @@ impl<'a> Quorum<'a> {
     /// Fails if too few replicas are reachable, and names those that are not.
     pub(super) fn check_reachable(self, view: &ShardView) -> Result<(), Fault> {
         let Some(set) = self.sets().find(|set| !set.is_reachable(view)) else { return Ok(()) };
-        Err(set.unavailable(view, set.count(|node| view.reaches(node))))
+        let group = set.groups().find(|group| !group.is_reachable(view)).unwrap_or(set);
+        Err(group.unavailable(view, group.count(|node| view.reaches(node))))
     }
 
     /// The same for a plain write, which needs a joint quorum during a ring change. At `sloppy`,
-    /// fallback nodes count too, provided that one replica is reachable.
+    /// fallback nodes count too for replicas of this site, provided that one replica is reachable.
     pub(super) fn check_writable(self, view: &'a ShardView, id: PartitionId) -> Result<(), Fault> {
         let reaches = |node| view.reaches(node);
         for set in self.joint_with(view.joint_replicas(id)).sets() {
             let Err(fault) = set.check_reachable(view) else { continue };
             let fallbacks = view.fallbacks(id).into_iter().filter(|&node| reaches(node)).count();
-            let is_sloppy = self.consistency.level == Level::Sloppy && set.count(reaches) > 0;
-            if !is_sloppy || fallbacks < set.missing(reaches) {
+            let replaceable = set.count(|node| !reaches(node) && view.may_hint_for(node));
+            let is_sloppy = self.demand.level == Consistency::Sloppy && set.count(reaches) > 0;
+            if !is_sloppy || fallbacks.min(replaceable) < set.missing(reaches) {
                 return Err(fault);
             }
         }
@@ -159,15 +284,26 @@ impl<'a> Quorum<'a> {
 
     /// The fault for having only so many answers, which names the unreachable replicas.
     pub(super) fn unavailable(self, view: &ShardView, answered: usize) -> Fault {
-        let unreachable = self.replicas.iter().filter(|&&node| !view.reaches(node));
-        let problem = |&node: &NodeId| format!("{} cannot be reached", view.name(node));
+        let unreachable = self.members().filter(|&node| !view.reaches(node));
+        let problem = |node| format!("{} cannot be reached", view.name(node));
         unavailable(self.size, answered, &unreachable.map(problem).collect::<Vec<_>>())
     }
 
-    /// The quorum in each of its replica sets.
+    /// The quorum in each of its replica sets. A site that gains its first replicas or loses its
+    /// last has none in the joint set.
     fn sets(self) -> impl Iterator<Item = Self> {
-        let joint = self.joint.map(|replicas| Self::new(self.consistency, replicas));
-        std::iter::once(self.joint_with(None)).chain(joint)
+        let joint = self.joint.map(|replicas| Self::within(self.scope, self.demand, replicas));
+        std::iter::once(self.joint_with(None)).chain(joint.filter(|set| set.has_members()))
+    }
+
+    /// At `each`, the quorum in each site of the first replica set. Empty at other levels.
+    fn groups(self) -> impl Iterator<Item = Self> {
+        let view = if let Scope::EachSite(view) = self.scope { Some(view) } else { None };
+        view.into_iter().flat_map(move |view| {
+            let group =
+                move |site| Self::within(Scope::Site(view, site), self.demand, self.replicas);
+            view.living_sites(self.replicas).map(group)
+        })
     }
 }
 
@@ -192,10 +328,10 @@ mod tests {
 
     #[test]
     fn an_explicit_number_is_checked_at_admission_and_capped_afterwards() {
-        let replicas = nodes([0, 1]);
+        let (view, replicas) = (ShardView::default(), nodes([0, 1]));
         let three = Demand { number: Some(3), is_write: true, ..Demand::ONE };
         let fault = Fault::BadLevel { which: String::from("w"), number: 3, row: 2 };
-        assert_eq!(Quorum::checked(three, &replicas).unwrap_err(), fault);
-        assert_eq!(Quorum::new(three, &replicas).size(), 2);
+        assert_eq!(Quorum::checked(&view, three, &replicas).unwrap_err(), fault);
+        assert_eq!(Quorum::new(&view, three, &replicas).size(), 2);
     }
 }

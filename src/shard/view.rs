@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::ReplicaSet;
 use super::coordinator::{KeyPlacement, describe_refusal, overloaded};
 use super::message::Nack;
+use super::sites::SiteIndex;
 use crate::api::{Concurrent, Fault, Merge, Mode};
 use crate::causality::NodeId;
 use crate::cluster::{Layout, Phase, View};
@@ -13,12 +14,17 @@ use crate::hash::{BucketId, Key, PartitionId};
 
 /// The newest view that a shard has been given. It is empty until the first one arrives.
 #[derive(Debug, Default)]
-pub(super) struct ShardView(Option<Arc<View>>);
+pub(super) struct ShardView(Option<Arc<View>>, SiteIndex);
 
 impl ShardView {
     /// Takes a new view, and returns the one before.
     pub(super) fn replace(&mut self, view: &Arc<View>) -> Option<Arc<View>> {
+        self.1 = SiteIndex::of(view);
         self.0.replace(Arc::clone(view))
+    }
+
+    pub(super) fn sites(&self) -> &SiteIndex {
+        &self.1
     }
 
     pub(super) fn get(&self) -> Option<&View> {
@@ -124,11 +130,16 @@ impl ShardView {
         self.layout().map_or(0, Layout::ring_epoch)
     }
 
-    /// Whether the cluster has nodes outside this replica set.
-    pub(super) fn has_fallbacks(&self, replica_set: &ReplicaSet) -> bool {
-        self.layout().is_some_and(|layout: &Layout| layout.roles.len() > replica_set.len())
+    /// Whether this site has nodes outside this replica set.
+    pub(super) fn has_fallbacks(&self, replica_set: &[NodeId]) -> bool {
+        let Some(layout) = self.layout() else { return false };
+        if !self.has_sites() {
+            return layout.roles.len() > replica_set.len();
+        }
+        layout.roles.keys().any(|node| self.is_near(*node) && !replica_set.contains(node))
     }
 
+    /// The nodes of this site that may store hints for a partition, in preference order.
     pub(super) fn fallbacks(&self, partition: PartitionId) -> Vec<NodeId> {
         let (Some(layout), Some(me)) = (self.layout(), self.me()) else { return Vec::new() };
         layout.fallbacks_in(partition, layout.site_of(me))

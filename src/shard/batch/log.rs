@@ -14,14 +14,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Expiry, Fault, Item, RequestId};
+use crate::api::{Consistency, Expiry, Fault, Item, RequestId};
 use crate::causality::Object;
 use crate::hash::{BucketId, Key};
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::batch::logged::LoggedBatchOp;
 use crate::shard::dedup::requests::WriteIdentity;
-use crate::shard::{Context, ShardView, Table};
+use crate::shard::{Context, Demand, Quorum, ShardView, Table};
 use crate::time::Mono;
 
 /// The bucket that holds batch logs.
@@ -93,6 +93,25 @@ impl BatchLog {
         Key::new(BATCH_LOG_BUCKET, Bytes::copy_from_slice(&request_id.0.to_be_bytes()))
     }
 
+    /// The key of the log of a request at `local`. It also names the coordinator's site.
+    pub(in crate::shard) fn local_key(request_id: RequestId, site: &str) -> Key {
+        Key::new(BATCH_LOG_BUCKET, [&request_id.0.to_be_bytes(), site.as_bytes()].concat().into())
+    }
+
+    /// The level at which this node reads, replays and deletes a log. The log of a batch at `local`
+    /// is deleted in its own site first, so another site replays it only after asking that one.
+    pub(in crate::shard) fn demand(view: &ShardView, log: &Key) -> Demand {
+        let site = log.bytes.get(size_of::<u128>()..).unwrap_or_default();
+        Demand::at(if site.is_empty() {
+            Consistency::Quorum
+        } else if site == view.own_site_name().as_bytes() || planted(ExtraBug::BatchReplayedAbroad)
+        {
+            Consistency::Local
+        } else {
+            Consistency::Each
+        })
+    }
+
     /// Encodes the log as the value of its key.
     pub(in crate::shard) fn encode(&self) -> Bytes {
         let expiries: Vec<Expiry> = self.items.iter().map(|item| item.expiry).collect();
@@ -150,7 +169,9 @@ fn replay_delay_ms(view: &ShardView, log: &Key, is_own: bool) -> u64 {
         return OWN_TIMEOUT_MS;
     }
     let replicas = view.place(log).map(|place| place.replica_set).ok();
-    let place = replicas.and_then(|set| set.iter().position(|&node| view.is_me(node)));
+    let demand = BatchLog::demand(view, log);
+    let place = replicas
+        .and_then(|set| Quorum::new(view, demand, &set).members().position(|it| view.is_me(it)));
     let steps = u64::try_from(place.unwrap_or(0)).expect("replica sets are short");
     TIMEOUT_MS + steps * TIMEOUT_STEP_MS
 }

@@ -134,10 +134,11 @@ fn delete_parts(
     deletions: Vec<Deletion>,
 ) -> Result<Vec<Part>, Fault> {
     let Request { level, w, .. } = *batch;
+    let r = w.filter(|_| Demand::of_write(batch).is_by_site());
     let part = |Deletion { key, context }| {
         let place = view.place(&key)?;
         let op = Op::Delete { key, context: WriteContext::Token(context) };
-        let request = Request { level, w, ..Request::new(op) };
+        let request = Request { level, r, w, ..Request::new(op) };
         Ok(Part { place, request, progress: Progress::Asked, epoch: view.ring_epoch() })
     };
     deletions.into_iter().map(part).collect()
@@ -155,6 +156,20 @@ fn order_delete<T: Table>(cx: &mut Context<'_, T>, delete: &mut Request) {
     }
 }
 
+/// The key and the place of a new batch's log. Fails if the log cannot be written.
+fn place_log(
+    view: &ShardView,
+    id: RequestId,
+    is_local: bool,
+) -> Result<(Key, KeyPlacement), Fault> {
+    let log =
+        if is_local { BatchLog::local_key(id, view.own_site_name()) } else { BatchLog::key(id) };
+    let place = view.place(&log)?;
+    Quorum::checked(view, BatchLog::demand(view, &log), &place.replica_set)?
+        .check_reachable(view)?;
+    Ok((log, place))
+}
+
 impl LoggedBatchOp {
     /// Starts a logged batch, because no reachable node replicates all its keys.
     pub(super) fn begin<T: Table>(
@@ -169,6 +184,7 @@ impl LoggedBatchOp {
         let request_id = request.request_id.unwrap_or_else(|| cx.new_request_id());
         let left_ms = request.left_ms.min(COORDINATOR_MS_MAX);
         let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
+        let is_local = Demand::of_write(&request).is_local();
         let mut request = Request { request_id: Some(request_id), left_ms, ..request };
         let Op::Batch { items, .. } = &mut request.op else {
             unreachable!("the caller matched a batch")
@@ -181,9 +197,7 @@ impl LoggedBatchOp {
         check_duplicates(items)?;
         let bytes = items.iter().map(Item::bytes).sum();
         super::check_room(cx, bytes)?;
-        let log = BatchLog::key(request_id);
-        let place = cx.view.place(&log)?;
-        Quorum::majority(&place.replica_set).check_reachable(cx.view)?;
+        let (log, place) = place_log(cx.view, request_id, is_local)?;
         let (count, events) = (u32::try_from(items.len()).unwrap_or(u32::MAX), Vec::new());
         let client = Client { origin, request_id, count, events };
         let logged = BatchLog { deletions, ..BatchLog::new(request_id, items.clone()) };
@@ -201,8 +215,8 @@ impl LoggedBatchOp {
         let context = WriteContext::Known;
         let put = Op::Put { key: log, value, context, expiry: Expiry::Never };
         let put = operation.log_request(cx, put);
-        let level = if planted(Bug::BatchLogOfOne) { Level::One } else { put.level };
-        let put = Request { request_id: Some(request_id), level, ..put };
+        let put = if planted(Bug::BatchLogOfOne) { Demand::ONE.applied_to(put) } else { put };
+        let put = Request { request_id: Some(request_id), ..put };
         operation.ask(cx, LOG_REQUEST, place, put);
         cx.wait(id, Some(Operation::LoggedBatch(Box::new(operation))));
         Ok(())
@@ -221,7 +235,9 @@ impl LoggedBatchOp {
         // it before any part is written, so that a later replay cannot mistake the batch for
         // complete.
         let request = operation.log_request(cx, Op::Get { key: log });
-        let level = if planted(Bug::BatchLogOfOne) { request.level } else { Level::Strict };
+        let is_by_site = Demand::of_read(&request).is_by_site();
+        let keeps_level = is_by_site || planted(Bug::BatchLogOfOne);
+        let level = if keeps_level { request.level } else { Level::Strict };
         let request = Request { level, ..request };
         let call = cx.operations.call(id, LOG_REQUEST);
         let node = cx.view.me().expect("a shard that holds a log knows its node");
@@ -439,7 +455,7 @@ impl LoggedBatchOp {
             }
             return;
         }
-        let quorum = Quorum::new(Demand::of_write(&request), &place.replica_set);
+        let quorum = Quorum::new(cx.view, Demand::of_write(&request), &place.replica_set);
         let (needed, left) = (quorum.size(), quorum.candidate_stack(cx.view, &[]));
         ForwardOp::begin(cx, origin, place, Box::new(request), needed, left);
     }
@@ -447,7 +463,7 @@ impl LoggedBatchOp {
     /// Builds a quorum request on the log with the remaining timeout.
     fn log_request<T: Table>(&self, cx: &Context<'_, T>, op: Op) -> Request {
         let left_ms = left_ms(cx.now.mono, self.deadline);
-        Request { level: Level::Quorum, left_ms, ..Request::new(op) }
+        BatchLog::demand(cx.view, &self.log).applied_to(Request { left_ms, ..Request::new(op) })
     }
 
     fn retry_at<T: Table>(&self, cx: &Context<'_, T>) -> Mono {

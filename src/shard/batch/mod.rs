@@ -17,6 +17,8 @@ pub(super) mod log_recovery;
 pub(super) mod logged;
 mod pre_read;
 
+use std::collections::BTreeSet;
+
 use super::acks::{Ack, Acks};
 use super::coordinator::{KeyPlacement, left_ms, overloaded};
 use super::dispatch::operations::OperationId;
@@ -143,9 +145,9 @@ pub(super) fn begin_with_deletions<T: Table>(
     let written = items(&request.op).iter().map(|item| &item.key);
     let keys = written.chain(deletions.iter().map(|deletion| &deletion.key));
     let places: Vec<_> = keys.map(|key| cx.view.place(key)).collect::<Result<_, _>>()?;
-    Quorum::of_write(&request, &places[0].replica_set)?;
+    Quorum::of_write(cx.view, &request, &places[0].replica_set)?;
     let partitions = places.iter().map(|place| place.partition);
-    let replica_sets = write_sets(cx.view, partitions);
+    let replica_sets = write_sets(cx.view, Demand::of_write(&request), partitions);
     LoggedBatchOp::begin(cx, origin, request, deletions, &replica_sets)
 }
 
@@ -187,8 +189,8 @@ pub(super) fn on_replicate<T: Table>(
     begin_locking(cx, goal, None, bytes, left_ms, parts);
 }
 
-/// Returns the nodes that replicate every key of a batch (possibly none), placed at the first
-/// key's partition, and the batch's distinct replica sets.
+/// Returns the nodes that replicate every key of a batch and may lead it (possibly none), placed at
+/// the first key's partition, and the batch's distinct replica sets.
 fn common_replicas(
     view: &ShardView,
     request: &Request,
@@ -201,25 +203,31 @@ fn common_replicas(
         let (_, nodes) = common.get_or_insert_with(|| (partition, replica_set.to_vec()));
         if replica_sets.iter().all(|other| other[..] != replica_set[..]) {
             nodes.retain(|node| replica_set.contains(node));
-            Quorum::of_write(request, &replica_set)?;
+            Quorum::of_write(view, request, &replica_set)?;
             replica_sets.push(replica_set);
         }
     }
-    let (partition, nodes) =
+    let (partition, mut nodes) =
         common.ok_or_else(|| Fault::BadRequest { text: String::from("the batch has no keys") })?;
+    let demand = Demand::of_write(request);
+    nodes.retain(|&node| !demand.is_local() || view.is_near(node));
     if let Some(layout) = view.layout().filter(|layout| layout.stage().is_some()) {
         let ids = items(&request.op).iter().map(|it| it.key.token.partition(layout.partitions));
-        replica_sets = write_sets(view, ids);
+        replica_sets = write_sets(view, demand, ids);
     }
     Ok((KeyPlacement { partition, replica_set: ReplicaSet::new(&nodes) }, replica_sets))
 }
 
 /// The different replica sets that a write of these partitions needs a quorum of.
-fn write_sets(view: &ShardView, partitions: impl Iterator<Item = PartitionId>) -> Vec<ReplicaSet> {
+fn write_sets(
+    view: &ShardView,
+    demand: Demand,
+    partitions: impl Iterator<Item = PartitionId>,
+) -> Vec<ReplicaSet> {
     let mut sets: Vec<ReplicaSet> = Vec::new();
-    for set in
-        partitions.flat_map(|id| [view.replicas(id)].into_iter().chain(view.joint_replicas(id)))
-    {
+    let counts = |set: &&[NodeId]| Quorum::new(view, demand, set).has_members();
+    let joint = |id| view.joint_replicas(id).filter(counts);
+    for set in partitions.flat_map(|id| [view.replicas(id)].into_iter().chain(joint(id))) {
         if sets.iter().all(|other| other[..] != *set) {
             sets.push(ReplicaSet::new(set));
         }
@@ -230,7 +238,7 @@ fn write_sets(view: &ShardView, partitions: impl Iterator<Item = PartitionId>) -
 /// Fails if a batch cannot reach its quorum in one of its replica sets.
 fn check_reachable(view: &ShardView, request: &Request, sets: &[ReplicaSet]) -> Result<(), Fault> {
     let consistency = Demand::of_write(request);
-    sets.iter().try_for_each(|set| Quorum::new(consistency, set).check_reachable(view))
+    sets.iter().try_for_each(|set| Quorum::new(view, consistency, set).check_reachable(view))
 }
 
 fn lead_batch<T: Table>(
@@ -572,10 +580,12 @@ impl BatchOp {
         if let Some(events) = &mut writing.events {
             *events = events_of(&items);
         }
-        writing.replica_sets = write_sets(cx.view, items.iter().map(|(id, _)| *id));
+        writing.replica_sets =
+            write_sets(cx.view, writing.consistency, items.iter().map(|(id, _)| *id));
         let me = cx.view.me();
+        let partitions: BTreeSet<PartitionId> = items.iter().map(|(id, _)| *id).collect();
         let mut replicas: Vec<NodeId> =
-            writing.replica_sets.iter().flat_map(|set| set.iter().copied()).collect();
+            partitions.into_iter().flat_map(|id| cx.view.holders(id)).collect();
         replicas.sort_unstable();
         replicas.dedup();
         replicas.retain(|&node| Some(node) != me);
@@ -604,7 +614,10 @@ impl BatchOp {
         let origin = writing.origin?;
         let has_quorums = |states: &[Ack]| {
             let has = |node| cx.view.is_me(node) || replicas.is_in(node, states);
-            writing.replica_sets.iter().all(|set| Quorum::new(writing.consistency, set).is_met(has))
+            writing
+                .replica_sets
+                .iter()
+                .all(|set| Quorum::new(cx.view, writing.consistency, set).is_met(has))
         };
         if has_quorums(&[Ack::Durable]) {
             let (count, events) = (writing.count, writing.events.take().unwrap_or_default());

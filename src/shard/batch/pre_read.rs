@@ -29,6 +29,8 @@ pub(super) struct PreReads {
     until: Mono,
     /// The id of the batch, if it may be a retry.
     request_id: Option<RequestId>,
+    /// Whom each read asks.
+    majority: Demand,
     /// The quorums that the batch needs.
     consistency: Demand,
     replica_sets: Vec<ReplicaSet>,
@@ -50,23 +52,27 @@ impl PreReads {
         let replica_set = cx.view.place(left.first()?).ok()?.replica_set;
 
         // A batch that cannot be acknowledged without a majority gains nothing by giving up early.
-        let reply_timeout_ms = if Quorum::of_write(request, &replica_set).ok()?.is_majority() {
-            request.left_ms
-        } else {
-            request.left_ms.div_ceil(2).min(PRE_READ_TIMEOUT_MS)
-        };
+        let reply_timeout_ms =
+            if Quorum::of_write(cx.view, request, &replica_set).ok()?.is_majority() {
+                request.left_ms
+            } else {
+                request.left_ms.div_ceil(2).min(PRE_READ_TIMEOUT_MS)
+            };
         let until = cx.now.mono.plus_ms(u64::from(reply_timeout_ms));
         let (_, replica_sets) = super::common_replicas(cx.view, request).ok()?;
         let (request_id, consistency) = (request.request_id, Demand::of_write(request));
-        let reads = Self { left, in_flight: 0, until, request_id, consistency, replica_sets };
-        (Quorum::majority(&replica_set).size() > 1).then_some(reads)
+        let majority = pre_read::majority_for(request);
+        let reads =
+            Self { left, in_flight: 0, until, request_id, majority, consistency, replica_sets };
+        (Quorum::new(cx.view, majority, &replica_set).size() > 1).then_some(reads)
     }
 
     /// One read has ended. Fails if the batch's quorum has become unreachable. Otherwise the quorum
     /// could return and acknowledge the batch, although an unread value has a later timestamp.
     pub(super) fn on_ack(&mut self, view: &ShardView) -> Result<(), Fault> {
         self.in_flight -= 1;
-        let mut quorums = self.replica_sets.iter().map(|set| Quorum::new(self.consistency, set));
+        let mut quorums =
+            self.replica_sets.iter().map(|set| Quorum::new(view, self.consistency, set));
         quorums.try_for_each(|quorum| quorum.check_reachable(view))
     }
 
@@ -79,7 +85,8 @@ impl PreReads {
             && let Some(key) = self.left.pop()
         {
             let get = Request::new(Op::Get { key });
-            let get = Request { level: Level::Quorum, left_ms, request_id: self.request_id, ..get };
+            let get =
+                self.majority.applied_to(Request { left_ms, request_id: self.request_id, ..get });
             // Without a reachable majority there is nothing to wait for.
             let started = pre_read::read_for_batch(cx, Origin::Peer { node, call }, &get);
             self.in_flight += usize::from(started.is_ok());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::commands::Sweep;
+use super::copies::Copies;
 use crate::api::transaction::Arrival;
 use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
 use crate::causality::{Dot, NodeId, Object, PartitionClock};
@@ -124,8 +125,7 @@ pub(super) struct Job {
     pub(super) previous: bool,
     /// Whether the client carries a session, which needs to know what the reply depends on.
     pub(super) has_session: bool,
-    /// Replicas that must have applied the log before the reply. 0 = a majority accepted it.
-    pub(super) copies: u8,
+    pub(super) copies: Copies,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

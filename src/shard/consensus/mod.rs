@@ -13,7 +13,7 @@
 //! | `acceptor`, `follower`, `last_vote` | what every replica does |
 //! | `election`, `fitness` | failover; when a node should not lead |
 //! | `pages`, `collector` | the pages of collections; when their garbage is collected |
-//! | `quorums` | ring changes |
+//! | `quorums`, `copies` | ring changes; the levels `local` and `each` |
 //! | `results`, `recent` | retries by clients; retries by coordinators |
 //!
 //! Messages are queued as they arrive and handled at the end of the turn, so that the requests of
@@ -24,6 +24,7 @@ mod acceptor;
 mod client;
 mod collector;
 mod commands;
+mod copies;
 mod election;
 mod env;
 mod fitness;

@@ -9,6 +9,7 @@
 //! The epoch of a ballot is twice the ring epoch, plus one if the ballot is joint. So each of these
 //! stages outbids all leaders of the stages before it.
 
+use super::copies::Copies;
 use super::message::Ballot;
 use crate::causality::NodeId;
 use crate::cluster::ring::Stage;
@@ -85,8 +86,29 @@ impl Quorums {
             && Quorum::majority(&self.current).joint_with(target).is_met(holds)
     }
 
-    /// Whether the ring changes, and `holds` is true for a majority of the new replica set.
-    pub(super) fn is_target_majority(&self, holds: impl Fn(NodeId) -> bool) -> bool {
-        self.target.is_some_and(|target| Quorum::majority(&target).is_met(holds))
+    /// Whether the replicas for which `holds` is true suffice for the level of a request from
+    /// `caller`, if that counts them by site.
+    pub(super) fn covers_sites(
+        &self,
+        view: &ShardView,
+        ballot: Ballot,
+        (caller, copies): (NodeId, Copies),
+        holds: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let target = self.target.as_deref().filter(|_| ballot.epoch == self.joint_epoch());
+        let quorum = copies.by_site(view, caller, &self.current);
+        quorum.is_none_or(|quorum| quorum.joint_with(target).is_met(holds))
+    }
+
+    /// Whether the ring changes, and `holds` is true for a majority of the new replica set and of
+    /// each of its sites.
+    pub(super) fn is_target_majority(
+        &self,
+        view: &ShardView,
+        holds: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        self.target.is_some_and(|target| {
+            Quorum::majority(&target).is_met(&holds) && Quorum::each(view, &target).is_met(&holds)
+        })
     }
 }

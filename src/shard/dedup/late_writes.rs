@@ -7,8 +7,8 @@
 //! other replicas whether one of them has already applied it.
 
 use super::requests::WriteIdentity;
-use crate::api::{Fault, Request};
-use crate::causality::Object;
+use crate::api::{Fault, Request, RequestId};
+use crate::causality::{NodeId, Object};
 use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::shard::batch::log::BATCH_LOG_BUCKET;
@@ -19,8 +19,8 @@ use crate::shard::message::CallId;
 use crate::shard::write::forward::ForwardOp;
 use crate::shard::write::pre_read::Asked;
 use crate::shard::write::{Admission, may_succeed_elsewhere, parts, pre_read};
-use crate::shard::{Context, Origin, Quorum, ReplicaSet, Table};
-use crate::time::{Hlc, Mono, Now};
+use crate::shard::{Context, Demand, Origin, Quorum, ReplicaSet, ShardView, Table};
+use crate::time::{Hlc, Mono};
 
 /// The age in milliseconds at which a write may also have been sent to another replica. Clients
 /// wait twice as long before retrying, and their clocks may be slightly ahead.
@@ -41,13 +41,13 @@ pub(in crate::shard) struct LateWrite {
 pub(in crate::shard) fn check_late_expire<T: Table>(
     cx: &Context<'_, T>,
     place: &KeyPlacement,
-    identity: Option<WriteIdentity>,
+    request: &Request,
     written: Hlc,
 ) -> Result<(), Fault> {
     let owned = cx.partitions.owned(place.partition);
     let has_log = owned.is_some_and(|owned| owned.clock().newest_log_actor().is_some());
-    let is_older = created_ms(identity).is_some_and(|created_ms| created_ms <= written.unix_ms());
-    if has_log && is_older && may_be_done(cx.now, identity, place) {
+    let is_older = created_ms(request).is_some_and(|created_ms| created_ms <= written.unix_ms());
+    if has_log && is_older && may_be_done(cx, request, place) {
         return Err(cx.view.unavailable_here("received it late, after the value was replaced"));
     }
     Ok(())
@@ -76,7 +76,8 @@ pub(in crate::shard) fn fail_or_forward<T: Table>(
     fault: Fault,
 ) {
     let me = cx.view.me();
-    let mut left = Quorum::one(&place.replica_set).candidate_stack(cx.view, &[]);
+    let one = Quorum::new(cx.view, Demand::of_write(&request).one(), &place.replica_set);
+    let mut left = one.candidate_stack(cx.view, &[]);
     left.retain(|&node| Some(node) != me);
     let is_of_client = matches!(origin, Origin::Client(_));
     if is_of_client && may_succeed_elsewhere(&fault) && !left.is_empty() {
@@ -98,32 +99,49 @@ pub(in crate::shard) fn forward_applied<T: Table>(
 }
 
 /// Whether a write is old enough that another replica may have applied it unknown to this one.
-pub(in crate::shard) fn may_be_done(
-    now: Now,
-    identity: Option<WriteIdentity>,
+pub(in crate::shard) fn may_be_done<T: Table>(
+    cx: &Context<'_, T>,
+    request: &Request,
     place: &KeyPlacement,
 ) -> bool {
-    let is_late = created_ms(identity)
-        .is_some_and(|created_ms| now.unix_ms > created_ms.saturating_add(u64::from(LATE_MS)));
-    is_late && answers_needed(place) > 0
+    let is_late = created_ms(request)
+        .is_some_and(|created_ms| cx.now.unix_ms > created_ms.saturating_add(u64::from(LATE_MS)));
+    is_late && answers_needed(cx.view, request, place) > 0
 }
 
 /// When a write's request id was made, in Unix milliseconds, if the id tells.
-fn created_ms(identity: Option<WriteIdentity>) -> Option<u64> {
-    let id = identity?.id;
+fn created_ms(request: &Request) -> Option<u64> {
+    let id = tracked_id(request)?;
     id.unix_ms().or_else(|| id.unix_ms_of_node())
 }
 
 /// How many other replicas must confirm that they have not applied a write: enough to intersect
 /// every majority.
-fn answers_needed(place: &KeyPlacement) -> usize {
-    place.replica_set.len() - Quorum::majority(&place.replica_set).size()
+fn answers_needed(view: &ShardView, request: &Request, place: &KeyPlacement) -> usize {
+    let majority = earlier_majority(view, request, &place.replica_set);
+    majority.members().count().saturating_sub(majority.size())
+}
+
+/// The majority that holds an earlier attempt, if one was acknowledged.
+fn earlier_majority<'a>(
+    view: &'a ShardView,
+    request: &Request,
+    replicas: &'a [NodeId],
+) -> Quorum<'a> {
+    let demand = Demand::of_write(request);
+    if demand.is_local() { Quorum::new(view, demand, replicas) } else { Quorum::majority(replicas) }
 }
 
 impl LateWrite {
     /// The replica set of the write's key.
     pub(in crate::shard) fn replica_set(&self) -> &ReplicaSet {
         &self.place.replica_set
+    }
+
+    /// The replicas to ask.
+    pub(in crate::shard) fn others(&self, view: &ShardView) -> Vec<NodeId> {
+        let majority = earlier_majority(view, &self.request, &self.place.replica_set);
+        majority.members().filter(|&node| !view.is_me(node)).collect()
     }
 
     /// The query to send to the other replicas.
@@ -147,7 +165,7 @@ impl LateWrite {
         is_done: bool,
         answered: usize,
     ) {
-        let (now, needed) = (cx.now.mono, answers_needed(&self.place));
+        let (now, needed) = (cx.now.mono, answers_needed(cx.view, &self.request, &self.place));
         // After such a long wait, the responses are as stale as the write was.
         let is_old = now >= self.deadline || now.ms_since(self.asked) >= u64::from(LATE_MS);
         self.request.left_ms = rest_ms(now, self.deadline);
@@ -186,13 +204,15 @@ pub(in crate::shard) fn delayed_since(unix_ms: u64, request: &Request) -> Option
     (unix_ms.saturating_sub(created_ms) >= TIMEOUT_MS_MIN).then_some(created_ms)
 }
 
+/// The id under which a write is deduplicated.
+fn tracked_id(request: &Request) -> Option<RequestId> {
+    // A batch log shares the batch's id, which is tracked for the batch's own keys instead.
+    request.request_id.filter(|_| parts(&request.op).0.bucket != BATCH_LOG_BUCKET)
+}
+
 /// The deduplication identity of a write that may be retried.
 pub(in crate::shard) fn identity(request: &Request) -> Option<WriteIdentity> {
-    let id = request.request_id?;
-    // A batch log shares the batch's id, which is tracked for the batch's own keys instead.
-    if parts(&request.op).0.bucket == BATCH_LOG_BUCKET {
-        return None;
-    }
+    let id = tracked_id(request)?;
     let fingerprint = request.op.print();
     Some(if id.is_given() {
         WriteIdentity { id, fingerprint, in_logged_batch: false }

@@ -159,15 +159,13 @@ impl OutcomeOp {
         Ok(())
     }
 
-    /// Asks all other replicas whether they have applied a late write.
+    /// Asks the other replicas whether they have applied a late write.
     pub(super) fn begin_for_late_write<T: Table>(
         cx: &mut Context<'_, T>,
         origin: Origin,
         late: LateWrite,
     ) {
-        let (inquiry, me) = (late.inquiry(), cx.view.me());
-        let others = late.replica_set().iter().copied().filter(|&node| Some(node) != me);
-        let others: Vec<NodeId> = others.collect();
+        let (inquiry, others) = (late.inquiry(), late.others(cx.view));
         Self::start(cx, origin, &others, &inquiry, Purpose::LateWrite(late));
     }
 

@@ -133,7 +133,7 @@ impl CountOp {
             tally.answered.push(from);
             tally.best = tally.best.max((if self.is_upper_bound { 0 } else { events }, count));
         }
-        if !tally.is_complete() && tally.lacks() == 0 {
+        if !tally.is_complete(cx.view) && tally.lacks(cx.view) == 0 {
             return Some(self);
         }
         self.advance(cx)
@@ -184,7 +184,7 @@ impl CountOp {
     fn advance<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         let sum = &mut self.sum;
         self.open.retain(|_, tally| {
-            let is_open = !tally.is_complete();
+            let is_open = !tally.is_complete(cx.view);
             if !is_open {
                 *sum += tally.best.1;
             }
@@ -198,10 +198,10 @@ impl CountOp {
         }
         let open: Vec<PartitionId> = self.open.keys().copied().collect();
         for partition in open {
-            while self.open.get(&partition).is_some_and(|tally| tally.lacks() > 0) {
+            while self.open.get(&partition).is_some_and(|tally| tally.lacks(cx.view) > 0) {
                 if !self.ask_one(cx, partition) {
                     let tally = &self.open[&partition];
-                    let fault = tally.quorum().unavailable(cx.view, tally.answered.len());
+                    let fault = tally.quorum(cx.view).unavailable(cx.view, tally.answered.len());
                     cx.fail(self.origin, fault);
                     return None;
                 }
@@ -219,7 +219,8 @@ impl CountOp {
         let partition = PartitionId(number);
         let replica_set = view.replica_set(partition).ok_or_else(|| view.no_cluster())?;
         let consistency = self.consistency;
-        let left = Quorum::checked(consistency, &replica_set)?.candidate_stack(view, &self.silent);
+        let left =
+            Quorum::checked(view, consistency, &replica_set)?.candidate_stack(view, &self.silent);
         let (waiting, answered, best) = (Vec::new(), Vec::new(), (0, 0));
         self.open
             .insert(partition, Tally { replica_set, consistency, left, waiting, answered, best });
@@ -241,15 +242,16 @@ impl CountOp {
 
 impl Tally {
     /// Number of replicas that must still be asked.
-    fn lacks(&self) -> usize {
-        self.quorum().missing(|node| self.answered.contains(&node) || self.waiting.contains(&node))
+    fn lacks(&self, view: &ShardView) -> usize {
+        self.quorum(view)
+            .missing(|node| self.answered.contains(&node) || self.waiting.contains(&node))
     }
 
-    fn is_complete(&self) -> bool {
-        self.quorum().is_met(|node| self.answered.contains(&node))
+    fn is_complete(&self, view: &ShardView) -> bool {
+        self.quorum(view).is_met(|node| self.answered.contains(&node))
     }
 
-    fn quorum(&self) -> Quorum<'_> {
-        Quorum::new(self.consistency, &self.replica_set)
+    fn quorum<'a>(&'a self, view: &'a ShardView) -> Quorum<'a> {
+        Quorum::new(view, self.consistency, &self.replica_set)
     }
 }

@@ -13,7 +13,7 @@ impl ReadOp {
         let answered = self.count(|answer| {
             matches!(answer, Answer::Object(_) | Answer::Digest(_) | Answer::Repaired)
         });
-        let needed = self.quorum().size();
+        let needed = self.quorum(cx.view).size();
         let waiting = self.count(|answer| matches!(answer, Answer::Waiting));
         let damaged = self.count(|answer| matches!(answer, Answer::Unknown(_)));
         let overloaded = self.count(|answer| matches!(answer, Answer::Refused(Nack::Overloaded)));
@@ -50,10 +50,10 @@ impl ReadOp {
     fn problems(&self, view: &ShardView) -> Vec<String> {
         let asked = self.asked.iter();
         let asked = asked.filter_map(|asked| problem(&asked.answer).map(|why| (asked.node, why)));
-        let others = self.place.replica_set.iter().filter(|&&node| {
+        let others = self.quorum(view).members().filter(|&node| {
             !view.reaches(node) && self.asked.iter().all(|asked| asked.node != node)
         });
-        let others = others.map(|&node| (node, "cannot be reached"));
+        let others = others.map(|node| (node, "cannot be reached"));
         asked.chain(others).map(|(node, why)| format!("{} {why}", view.name(node))).collect()
     }
 }

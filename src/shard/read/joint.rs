@@ -3,7 +3,7 @@
 //! read may use the other one.
 
 use super::{Answer, ReadOp};
-use crate::api::{Cause, Level};
+use crate::api::Cause;
 use crate::causality::{NodeId, Object};
 use crate::marks::sometimes;
 use crate::shard::coordinator::{left_ms, unavailable};
@@ -43,8 +43,8 @@ impl ReadOp {
         sometimes!("a read in flight started again with other replicas");
         self.id = cx.operations.open();
         self.place.replica_set = now;
-        self.durable_on = super::durable_on(self.consistency.level, &now);
-        self.left = self.quorum().candidates(cx.view).collect();
+        self.durable_on = super::durable_on(cx.view, self.consistency, &now);
+        self.left = self.quorum(cx.view).candidates(cx.view).collect();
         self.asked.clear();
         (self.repairing, self.confirming) = (None, None);
         (self.next_ask, self.behind_ms) = (self.deadline, 0);
@@ -58,8 +58,10 @@ impl ReadOp {
         object: Object,
     ) -> Option<Self> {
         let partition = self.place.partition;
-        let is_strict = self.consistency.level == Level::Strict && self.pending_write.is_none();
-        let Some(joint) = cx.view.joint_replicas(partition).filter(|_| is_strict) else {
+        let is_strict = self.consistency.is_strict && self.pending_write.is_none();
+        let joint = cx.view.joint_replicas(partition).filter(|_| is_strict);
+        let quorum = joint.map(|joint| Quorum::new(cx.view, self.consistency.majority(), joint));
+        let Some((joint, quorum)) = joint.zip(quorum.filter(|it| it.has_members())) else {
             self.show(cx, object);
             return None;
         };
@@ -68,8 +70,8 @@ impl ReadOp {
             let mut answers = answers.map(|asked| &asked.answer);
             answers.any(|it| matches!(it, Answer::Object(_) | Answer::Digest(_) | Answer::Repaired))
         };
-        let ack = |&node: &NodeId| (node, if has_it(node) { Ack::Durable } else { Ack::Waiting });
-        let members: Vec<(NodeId, Ack)> = joint.iter().map(ack).collect();
+        let ack = |node| (node, if has_it(node) { Ack::Durable } else { Ack::Waiting });
+        let members: Vec<(NodeId, Ack)> = quorum.members().map(ack).collect();
         for (index, &(node, _)) in members.iter().enumerate().filter(|it| it.1.1 == Ack::Waiting) {
             let (key, object) = (self.key.clone(), object.clone());
             let call = cx.operations.call(self.id, FIRST_REQUEST + index);
@@ -90,7 +92,8 @@ impl ReadOp {
         mut confirming: Box<Confirming>,
     ) -> Option<Self> {
         confirming.acks.on_view_change(cx.view);
-        let (quorum, acks) = (Quorum::majority(&confirming.replicas), &confirming.acks);
+        let quorum = Quorum::new(cx.view, self.consistency.majority(), &confirming.replicas);
+        let acks = &confirming.acks;
         if quorum.is_met(|node| acks.is_in(node, &[Ack::Durable])) {
             self.show(cx, confirming.object);
             return None;

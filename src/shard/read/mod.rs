@@ -25,8 +25,8 @@ use super::dispatch::operations::OperationId;
 use super::message::{Message, Nack, ReadAnswer, Witness};
 use super::replica::{Local, digest};
 use super::write::pre_read::PendingWrite;
-use super::{Context, Demand, Late, Origin, Quorum, Responder, Seq, Table, replica};
-use crate::api::{Fault, Level, Read, Reply, Request};
+use super::{Context, Demand, Late, Origin, Quorum, Responder, Seq, ShardView, Table, replica};
+use crate::api::{Fault, Read, Reply, Request};
 use crate::causality::{
     Entry, NodeId, Object, PartitionClock, VersionVector, encode_context, merge,
 };
@@ -134,10 +134,10 @@ pub(super) fn begin_at<T: Table>(
     pending_write: Option<PendingWrite>,
 ) -> Result<(), Fault> {
     let key = key_of(request);
-    let quorum = Quorum::of_read(request, &place.replica_set)?;
+    let quorum = Quorum::of_read(cx.view, request, &place.replica_set)?;
     quorum.check_reachable(cx.view)?;
     // A strict read needs its result durable on a majority, so it asks one regardless of `r`.
-    let durable_on = durable_on(request.level, &place.replica_set);
+    let durable_on = durable_on(cx.view, Demand::of_read(request), &place.replica_set);
     let needed = quorum.at_least(durable_on).size();
     let session = request.session.as_ref().filter(|_| pending_write.is_none());
     let session = session.map(|session| Box::new(session.seen.clone()));
@@ -324,10 +324,12 @@ impl ReadOp {
             return self.advance_repair(cx, merged);
         }
         loop {
-            if self.has_quorum(Answer::is_usable) {
+            if self.has_quorum(cx.view, Answer::is_usable) {
                 return self.resolve(cx);
             }
-            if self.has_quorum(|answer| answer.is_usable() || matches!(answer, Answer::Waiting)) {
+            if self.has_quorum(cx.view, |answer| {
+                answer.is_usable() || matches!(answer, Answer::Waiting)
+            }) {
                 return Some(self);
             }
             let Some(node) = self.left.pop_front() else {
@@ -428,7 +430,7 @@ impl ReadOp {
         let may_repair = corrupt > 0 && self.count(Answer::is_usable) + waiting > 0;
         let may_count =
             |it: &Answer| it.is_usable() || matches!(it, Answer::Waiting | Answer::Unknown(_));
-        if !may_repair || !self.has_quorum(may_count) {
+        if !may_repair || !self.has_quorum(cx.view, may_count) {
             self.fail(cx);
             return None;
         }
@@ -445,7 +447,7 @@ impl ReadOp {
         if self.needs_only_dots() {
             return self.resolve(cx);
         }
-        self.durable_on = self.quorum().size();
+        self.durable_on = self.quorum(cx.view).size();
         let merged = self.merged();
         if !self.knows_enough() {
             return self.catch_up(cx);
@@ -554,13 +556,13 @@ impl ReadOp {
         Routing { origin: self.origin, place: self.place }
     }
 
-    fn quorum(&self) -> Quorum<'_> {
-        Quorum::new(self.consistency, &self.place.replica_set).at_least(self.durable_on)
+    fn quorum<'a>(&'a self, view: &'a ShardView) -> Quorum<'a> {
+        Quorum::new(view, self.consistency, &self.place.replica_set).at_least(self.durable_on)
     }
 
     /// Whether the replicas with such an answer are a quorum.
-    fn has_quorum(&self, wanted: impl Fn(&Answer) -> bool) -> bool {
-        self.quorum()
+    fn has_quorum(&self, view: &ShardView, wanted: impl Fn(&Answer) -> bool) -> bool {
+        self.quorum(view)
             .is_met(|node| self.asked.iter().any(|it| it.node == node && wanted(&it.answer)))
     }
 
@@ -614,8 +616,8 @@ impl From<ReadAnswer> for Answer {
 }
 
 /// The replicas on which a result must be durable before it is shown.
-fn durable_on(level: Level, replicas: &[NodeId]) -> usize {
-    if level == Level::Strict { Quorum::majority(replicas).size() } else { 0 }
+fn durable_on(view: &ShardView, demand: Demand, replicas: &[NodeId]) -> usize {
+    if demand.is_strict { Quorum::new(view, demand.majority(), replicas).size() } else { 0 }
 }
 
 fn key_of(request: &Request) -> &Key {

@@ -6,7 +6,7 @@ use crate::causality::Object;
 use crate::marks::sometimes;
 use crate::shard::coordinator::left_ms;
 use crate::shard::message::{Message, ReplicaItem};
-use crate::shard::{Context, Table};
+use crate::shard::{Context, ShardView, Table};
 
 impl ReadOp {
     /// Sends the merged object to the replicas that lack it. The read waits for them only at
@@ -44,15 +44,15 @@ impl ReadOp {
         merged: Object,
     ) -> Option<Self> {
         // The answer to a hedged request may have come after the repairs were sent, and be stale.
-        let durable = self.count(|answer| {
+        let is_durable = |answer: &Answer| {
             matches!(answer, Answer::Repaired)
                 || matches!(answer, Answer::Object(object) if self.is_same(object, &merged))
-        });
-        let repairing = self.count(|answer| matches!(answer, Answer::Repairing));
-        if durable >= self.durable_on {
+        };
+        if self.are_enough_copies(cx.view, is_durable) {
             return self.conclude(cx, merged);
         }
-        if durable + repairing < self.durable_on {
+        if !self.are_enough_copies(cx.view, |it| is_durable(it) || matches!(it, Answer::Repairing))
+        {
             self.fail(cx);
             return None;
         }
@@ -60,6 +60,14 @@ impl ReadOp {
         self.repairing = Some(merged);
         self.next_ask = self.deadline;
         Some(self)
+    }
+
+    /// Whether the replicas with such an answer are those on which the result must be durable.
+    fn are_enough_copies(&self, view: &ShardView, wanted: impl Fn(&Answer) -> bool) -> bool {
+        if self.durable_on > 0 && self.consistency.is_by_site() {
+            return self.has_quorum(view, wanted);
+        }
+        self.count(wanted) >= self.durable_on
     }
 
     /// Repairs replicas that lost their record, but only if all replicas have answered. A repaired

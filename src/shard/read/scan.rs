@@ -120,7 +120,7 @@ impl ScanOp {
         }
         scan.cursor = scan.cursor.block();
         // List conflicts as one replica sees them; a read shows the result across replicas.
-        let consistency = if conflicts { Demand::ONE } else { consistency };
+        let consistency = if conflicts { consistency.one() } else { consistency };
         let limit = usize::try_from(scan.limit).unwrap_or(usize::MAX).clamp(1, PAGE_KEYS_MAX);
         let used = cx.view.partitions_of(scan.bucket);
         let operation = Self {
@@ -246,7 +246,7 @@ impl ScanOp {
                 return None;
             }
             for index in 0..self.ranges.len() {
-                while self.ranges[index].lacks() > 0 && !self.ranges[index].left.is_empty() {
+                while self.ranges[index].lacks(cx.view) > 0 && !self.ranges[index].left.is_empty() {
                     self.ask_one(cx, index);
                 }
             }
@@ -256,8 +256,8 @@ impl ScanOp {
                 self.finish(cx, None);
                 return None;
             };
-            if !range.quorum().is_met(|node| range.has_page(node)) {
-                if range.lacks() == 0 {
+            if !range.quorum(cx.view).is_met(|node| range.has_page(node)) {
+                if range.lacks(cx.view) == 0 {
                     return Some(self);
                 }
                 let fault = range.fault(cx.view);
@@ -278,7 +278,7 @@ impl ScanOp {
             let partition = PartitionId(number);
             let (first, last) = partition.tokens(self.partitions);
             let replica_set = cx.view.replica_set(partition).ok_or_else(|| cx.view.no_cluster())?;
-            let quorum = Quorum::checked(self.consistency, &replica_set)?;
+            let quorum = Quorum::checked(cx.view, self.consistency, &replica_set)?;
             self.ranges.push_back(Range {
                 partition,
                 replica_set,
@@ -336,7 +336,7 @@ impl ScanOp {
         let is_full = self.items.len() >= self.limit || self.bytes >= PAGE_BYTES_MAX;
         if let Some(next) = next {
             self.reached = next;
-            range.next_round(next, range.quorum().candidate_stack(view, &self.silent));
+            range.next_round(next, range.quorum(view).candidate_stack(view, &self.silent));
             return is_full && !is_inside(&self.items, next);
         }
         let is_last = u32::from(range.partition.0) + 1 == self.end;
@@ -401,8 +401,8 @@ impl ScanOp {
 
 impl Range {
     /// Number of replicas that must still be asked.
-    fn lacks(&self) -> usize {
-        self.quorum().missing(|node| self.has_page(node) || self.waiting().any(|it| it == node))
+    fn lacks(&self, view: &ShardView) -> usize {
+        self.quorum(view).missing(|node| self.has_page(node) || self.waiting().any(|it| it == node))
     }
 
     /// The replicas that have not answered yet.
@@ -415,8 +415,8 @@ impl Range {
         self.asked.iter().any(|it| it.node == node && matches!(it.answer, Answer::Page { .. }))
     }
 
-    fn quorum(&self) -> Quorum<'_> {
-        Quorum::new(self.consistency, &self.replica_set)
+    fn quorum<'a>(&'a self, view: &'a ShardView) -> Quorum<'a> {
+        Quorum::new(view, self.consistency, &self.replica_set)
     }
 
     /// Merges the replicas' pages, up to the token that all of them reached.
@@ -452,10 +452,10 @@ impl Range {
 
     /// The fault that explains why this partition is unavailable.
     fn fault(&self, view: &ShardView) -> Fault {
-        let problems: Vec<String> = self
-            .replica_set
-            .iter()
-            .filter_map(|&node| {
+        let quorum = self.quorum(view);
+        let problems: Vec<String> = quorum
+            .members()
+            .filter_map(|node| {
                 let asked = self.asked.iter().find(|asked| asked.node == node);
                 match asked.map(|asked| &asked.answer) {
                     None | Some(Answer::Lost) => {
@@ -468,7 +468,6 @@ impl Range {
                 }
             })
             .collect();
-        let quorum = self.quorum();
         unavailable(quorum.size(), quorum.count(|node| self.has_page(node)), &problems)
     }
 }

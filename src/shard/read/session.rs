@@ -2,7 +2,8 @@
 //!
 //! Every event that the session has seen in the partition must be known to at least one responding
 //! replica; the merged result then reflects it. Otherwise one more replica is asked, and then all
-//! of them repeatedly until the timeout.
+//! of them repeatedly until the timeout. At `local` these are the replicas of this site, so the
+//! read waits for a write of another site to arrive.
 
 use super::{Answer, ReadOp};
 use crate::causality::PartitionClock;
@@ -70,7 +71,7 @@ impl ReadOp {
         sometimes!("a read in a session waited until a replica had caught up");
         self.behind_ms *= 2;
         self.next_ask = cx.now.mono.plus_ms(self.behind_ms);
-        for node in self.quorum().candidates(cx.view).collect::<Vec<_>>() {
+        for node in self.quorum(cx.view).candidates(cx.view).collect::<Vec<_>>() {
             match self.asked.iter().position(|asked| asked.node == node) {
                 Some(request_index) => self.ask_again(cx, request_index, u32::MAX),
                 None => self.ask(cx, node, u32::MAX),

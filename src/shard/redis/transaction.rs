@@ -16,9 +16,7 @@ use rand::RngExt;
 use super::blocking::BlockingOp;
 use super::{Redis, RedisOperation};
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, absent_at};
-use crate::api::{
-    BatchKind, Command, Expiry, Fault, Item, Level, Op, Read, Rejection, Reply, Request,
-};
+use crate::api::{BatchKind, Command, Expiry, Fault, Item, Op, Read, Rejection, Reply, Request};
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::redis::eval::{self, Effect, Environment, Keyspace, Stop, Stored};
@@ -30,7 +28,7 @@ use crate::shard::coordinator::rest_ms;
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::redis::broadcast::BroadcastOp;
-use crate::shard::{Context, Origin, Seq, Table, batch, read};
+use crate::shard::{Context, Demand, Origin, Seq, Table, batch, read};
 use crate::time::Mono;
 
 /// Reads in flight at a time; far fewer than may wait for the disk at a shard.
@@ -244,7 +242,8 @@ impl TransactionOp {
         while it.asked < it.keys.len().min(it.reads.len() + READS_MAX) {
             let get = Request::new(Op::Get { key: it.keys[it.asked].clone() });
             let left_ms = rest_ms(cx.now.mono, self.deadline);
-            let get = Request { level: Level::Quorum, left_ms, ..get };
+            let get =
+                Demand::of_write(&self.request).majority().applied_to(Request { left_ms, ..get });
             if let Err(fault) = read::begin(cx, self.origin_for(cx, FIRST_READ + it.asked), &get) {
                 return self.fail(cx, fault);
             }

@@ -2,13 +2,14 @@
 //!
 //! Quorum writes are with the new owners by then. This is about the rest: writes at level `one`,
 //! and attempts whose outcome is unknown. The old owner coordinates no write any more, so it
-//! records its clock and waits until a majority of the new owners know as much. Anti-entropy sends
-//! them what they lack.
+//! records its clock and waits until a majority of the new owners in every site know as much.
+//! Anti-entropy sends them what they lack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Coverage, RETRY_MS, Ring, RingMessage};
 use crate::causality::{Actor, NodeId, PartitionClock};
+use crate::cluster::Layout;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::shard::anti_entropy::AntiEntropy;
@@ -59,6 +60,16 @@ impl Coverage {
         covers
     }
 
+    /// Whether a majority of the owners in every site covers the goal, or all that are alive.
+    fn is_on_majorities(&self, layout: &Layout, owners: &[NodeId]) -> bool {
+        layout.sites().all(|site| {
+            let owners = layout.in_site(owners, site);
+            let living = owners.iter().filter(|&&node| !layout.is_given_up(node)).count();
+            let covered = owners.iter().filter(|node| self.covered_by.contains(node)).count();
+            covered >= living.min(Quorum::majority(&owners).size())
+        })
+    }
+
     /// The owners to ask now.
     pub(super) fn take_due(&mut self, owners: &[NodeId], now: Mono) -> Vec<NodeId> {
         if now < self.ask_at {
@@ -95,8 +106,7 @@ impl Ring {
             let coverage = self.handovers.open.entry(id);
             let coverage = coverage.or_insert_with(|| Coverage::of(owned.clock().clone()));
             let owners = cx.view.replicas(id);
-            let living = owners.iter().filter(|&&node| !layout.is_given_up(node)).count();
-            if coverage.covered_by.len() >= living.min(Quorum::majority(owners).size()) {
+            if coverage.is_on_majorities(layout, owners) {
                 self.handovers.open.remove(&id);
                 self.handovers.done.insert(id);
             } else if asked < ASKED_MAX {

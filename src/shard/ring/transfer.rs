@@ -17,7 +17,7 @@ use crate::cluster::ring::meets_every_majority;
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::PAGE_KEYS_MAX;
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::dedup::requests::{FencedRequest, WriteIdentity};
 use crate::shard::message::Message;
 use crate::shard::{Context, REFUSED_BUCKET, Record, Recovered, Seq, ShardView, Stamp, Table};
@@ -249,7 +249,31 @@ pub(in crate::shard) fn sources<T: Table>(
     // The first source sends the values, so each takes its turn at being first.
     let first = usize::from(id.0).checked_rem(sources.len())?;
     sources.rotate_left(first);
-    (sources.len() >= needed).then_some(sources)
+    if planted(ExtraBug::CopyIgnoresSites) {
+        sources.sort_by_key(|&node| cx.view.is_near(node));
+        sources.truncate(needed);
+        return (sources.len() >= needed).then_some(sources);
+    }
+    (sources.len() >= needed && covers_sites(cx, id, &sources)).then_some(sources)
+}
+
+/// Whether the sources meet every majority of a site, which alone may hold a write at `local`. A
+/// replica that is rebuilt has acknowledged such writes only for its own site. A ring change needs
+/// those of every site that is alive.
+fn covers_sites<T: Table>(cx: &Context<'_, T>, id: PartitionId, sources: &[NodeId]) -> bool {
+    let (view, replicas) = (cx.view, cx.view.replicas(id));
+    let Some(layout) = view.layout().filter(|layout| layout.has_sites()) else { return true };
+    let is_change = view.me().is_some_and(|me| layout.must_receive(me, id));
+    let is_ready = cx.partitions.ready(id).is_some();
+    let mut sites = view.living_sites(replicas).filter(|&it| is_change || it == view.own_site());
+    sites.all(|site| {
+        let members = layout.in_site(replicas, site);
+        let usable = || members.iter().filter(|&&node| is_ready || !view.is_me(node));
+        let heard = usable().filter(|&node| view.is_me(*node) || sources.contains(node)).count();
+        // The only replica of a site, or what is left of a site, has nobody else to ask.
+        let living = usable().filter(|&&node| !layout.is_given_up(node)).count();
+        heard >= meets_every_majority(members.len()).min(living)
+    })
 }
 
 /// Remembers request ids and refusals, also in the log. An id counts only if its write is known

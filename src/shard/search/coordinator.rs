@@ -37,7 +37,7 @@ use crate::shard::consensus::routing;
 use crate::shard::coordinator::{left_ms, overloaded};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
-use crate::shard::{Context, Origin, Responder, Seq, ShardView, Table, Ticket, read};
+use crate::shard::{Context, Demand, Origin, Responder, Seq, ShardView, Table, Ticket, read};
 use crate::time::Mono;
 
 /// Hybrid ranking scales the scores of at least this many candidates of each kind.
@@ -91,6 +91,7 @@ impl SearchOp {
         ticket: Ticket,
         request: Request,
     ) -> Result<(), Fault> {
+        let demand = Demand::of_read(&request);
         let Op::Search(search) = request.op else { unreachable!("the caller matched a search") };
         if let Goal::Define(definition) = search.goal {
             return DefineOp::start(cx, ticket, definition, request.left_ms);
@@ -106,7 +107,7 @@ impl SearchOp {
             reply_timeout_ms: (timeout_ms / 4).max(REPLICA_TIMEOUT_MS),
             partial_from: search.allow_partial.then(|| now.plus_ms(timeout_ms / 2)),
         };
-        let mut cover = Cover::new(partitions, timing);
+        let mut cover = Cover::new(partitions, timing, demand);
         for (&id, seen) in &search.seen {
             cover.require(id, seen);
         }
@@ -517,7 +518,10 @@ impl SearchOp {
         self.last_index += 1;
         self.second_reads.insert(self.last_index);
         let op = Op::Conditional(Box::new(Command::GetSearchable { key }));
-        let read = Request { left_ms: self.read_timeout_ms(cx.now.mono), ..Request::new(op) };
+        let mut read = Request { left_ms: self.read_timeout_ms(cx.now.mono), ..Request::new(op) };
+        if Demand::of_read(&self.read).is_by_site() {
+            read.set_consistency(self.read.consistency());
+        }
         let node = cx.view.me().ok_or_else(|| cx.view.no_cluster())?;
         let call = cx.operations.call(self.id, self.last_index);
         routing::submit_keyed(cx, Origin::Peer { node, call }, read)

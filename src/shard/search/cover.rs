@@ -12,7 +12,7 @@ use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::search::protocol::{Clocks, Refusal};
-use crate::shard::{Quorum, Responder, ShardView};
+use crate::shard::{Demand, Quorum, Responder, ShardView};
 use crate::time::Mono;
 
 /// The first pause before replicas that refused are asked again, in milliseconds. It doubles.
@@ -37,6 +37,8 @@ pub(super) struct Cover {
     partitions: Vec<Progress>,
     /// The unanswered requests, by their index.
     requests: BTreeMap<usize, Outstanding>,
+    /// Which replicas may search a partition.
+    one: Demand,
     retry_at: Option<Mono>,
     pause_ms: u64,
 }
@@ -91,12 +93,13 @@ impl Timing {
 }
 
 impl Cover {
-    pub(super) fn new(partitions: u16, timing: Timing) -> Self {
+    pub(super) fn new(partitions: u16, timing: Timing, read: Demand) -> Self {
         let partitions = vec![Progress::default(); usize::from(partitions)];
         Self {
             timing,
             partitions,
             requests: BTreeMap::new(),
+            one: read.one(),
             retry_at: None,
             pause_ms: PAUSE_MS_MIN,
         }
@@ -279,18 +282,20 @@ impl Cover {
     /// Every reachable replica of a partition has refused it, if there is any.
     fn on_stuck(&mut self, view: &ShardView, now: Mono, id: PartitionId) -> Result<(), Fault> {
         let replica_set = view.replica_set(id).ok_or_else(|| view.no_cluster())?;
-        let is_unreachable = !Quorum::one(&replica_set).is_reachable(view);
+        let quorum = Quorum::checked(view, self.one, &replica_set)?;
+        let is_unreachable = !quorum.is_reachable(view);
         // A stale replica catches up within moments; one that is indexing may take minutes.
         let is_brief = matches!(self.progress(id).last_refusal, Some((_, Refusal::Stale)));
         let is_worth_waiting = !is_unreachable && is_brief && !self.timing.settles_for_less(now);
         if self.timing.partial_from.is_some() && !is_worth_waiting {
             self.leave_out(id);
         } else if is_unreachable {
-            let name = |&node: &NodeId| format!("{} cannot be reached", view.name(node));
+            let name = |node| format!("{} cannot be reached", view.name(node));
             let is_lost = |&id: &PartitionId| {
-                view.replica_set(id).is_none_or(|set| !Quorum::one(&set).is_reachable(view))
+                view.replica_set(id)
+                    .is_none_or(|set| !Quorum::new(view, self.one, &set).is_reachable(view))
             };
-            let reasons: Vec<String> = replica_set.iter().map(name).collect();
+            let reasons: Vec<String> = quorum.members().map(name).collect();
             return Err(incomplete(self.ids().filter(is_lost).count(), &reasons, (0, 1)));
         } else {
             self.retry_at.get_or_insert(now.plus_ms(self.pause_ms));
@@ -308,7 +313,8 @@ impl Cover {
     fn untried(&self, view: &ShardView, id: PartitionId) -> Vec<NodeId> {
         let Some(replica_set) = view.replica_set(id) else { return Vec::new() };
         let tried = &self.partitions[usize::from(id.0)].tried;
-        Quorum::one(&replica_set).candidates(view).filter(|node| !tried.contains(node)).collect()
+        let quorum = Quorum::new(view, self.one, &replica_set);
+        quorum.candidates(view).filter(|node| !tried.contains(node)).collect()
     }
 
     fn in_state(&self, state: State) -> impl Iterator<Item = PartitionId> + '_ {

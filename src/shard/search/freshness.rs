@@ -34,7 +34,7 @@ impl Freshness {
         let mut open = BTreeMap::new();
         for id in cover.ids() {
             let replica_set = view.replica_set(id).ok_or_else(|| view.no_cluster())?;
-            if Quorum::of_read(read, &replica_set)?.size() > 1 {
+            if Quorum::of_read(view, read, &replica_set)?.size() > 1 {
                 open.insert(id, replica_set);
             }
         }
@@ -67,7 +67,7 @@ impl Freshness {
         for (id, replica_set) in std::mem::take(&mut self.open) {
             let clock_of = |node: &NodeId| Some((*node, self.answers.get(node)?.get(&id)?));
             let clocks = || replica_set.iter().filter_map(clock_of);
-            let quorum = Quorum::new(self.consistency, &replica_set);
+            let quorum = Quorum::new(view, self.consistency, &replica_set);
             let has_answered = |node| clock_of(&node).is_some();
             let is_hopeless = !quorum.is_met(|node| has_answered(node) || view.reaches(node));
             if quorum.is_met(has_answered) {
@@ -99,12 +99,11 @@ impl Freshness {
             return Fault::TimedOut;
         };
         let is_silent =
-            |node: &&NodeId| self.answers.get(node).is_none_or(|it| !it.contains_key(id));
-        let name =
-            |&node: &NodeId| format!("{} did not report its writes in time", view.name(node));
-        let reasons: Vec<String> = replica_set.iter().filter(is_silent).map(name).collect();
-        let answered = replica_set.len() - reasons.len();
-        let needed = Quorum::new(self.consistency, replica_set).size();
+            |node: &NodeId| self.answers.get(node).is_none_or(|it| !it.contains_key(id));
+        let name = |node| format!("{} did not report its writes in time", view.name(node));
+        let quorum = Quorum::new(view, self.consistency, replica_set);
+        let reasons: Vec<String> = quorum.members().filter(is_silent).map(name).collect();
+        let (answered, needed) = (quorum.members().count() - reasons.len(), quorum.size());
         incomplete(self.open.len(), &reasons, (byte(answered), byte(needed)))
     }
 }

@@ -15,7 +15,7 @@ use crate::shard::coordinator::{KeyPlacement, left_ms, unavailable};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::Message;
-use crate::shard::{Context, Origin, Quorum, Responder, Seq, ShardView, Table};
+use crate::shard::{Context, Demand, Origin, Quorum, Responder, Seq, ShardView, Table};
 use crate::time::Mono;
 
 /// A write forwarded to another replica.
@@ -182,8 +182,9 @@ impl ForwardOp {
     /// asked.
     fn ask_next<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
         let now = cx.now.mono;
+        let is_local = Demand::of_write(&self.request).is_local();
         while let Some(node) = self.left.pop() {
-            if !cx.view.reaches(node) {
+            if !cx.view.reaches(node) || is_local && !cx.view.is_near(node) {
                 continue;
             }
             sometimes!("a forwarded write was retried by another leader", !self.asked.is_empty());
@@ -244,8 +245,9 @@ impl ForwardOp {
             answer
         } else {
             // The replicas that were reachable when the write arrived have since gone down.
-            let now =
-                Quorum::one(&self.place.replica_set).at_least(self.needed).check_reachable(cx.view);
+            let one = Demand::of_write(&self.request).one();
+            let quorum = Quorum::new(cx.view, one, &self.place.replica_set);
+            let now = quorum.at_least(self.needed).check_reachable(cx.view);
             Reply::Fault(now.err().unwrap_or_else(|| unavailable(self.needed, 0, &[])))
         };
         // The leader sent this reply only after its puts were durable.

@@ -96,7 +96,7 @@ pub(in crate::shard) fn coordinate<T: Table>(
         if winner.dot.actor.is_log() {
             return routing::submit_keyed(cx, origin, request.clone()).map(|()| Admission::Done);
         }
-        late_writes::check_late_expire(cx, &place, admitted.identity, winner.hlc)?;
+        late_writes::check_late_expire(cx, &place, request, winner.hlc)?;
     }
     let is_collection = |winner: &Entry| Kind::of(winner) != Kind::String;
     if request.previous
@@ -117,7 +117,7 @@ fn admit<T: Table>(
     place: KeyPlacement,
     request: &Request,
 ) -> Result<Option<Admitted>, Fault> {
-    let quorum = Quorum::of_write(request, &place.replica_set)?;
+    let quorum = Quorum::of_write(cx.view, request, &place.replica_set)?;
     let owned = cx.partitions.owned(place.partition);
     let owned = owned.filter(|_| cx.view.serves(place.partition));
     let owned = owned.ok_or_else(|| cx.view.fault_of(Nack::NotOwner))?;
@@ -159,7 +159,7 @@ fn consult<T: Table>(
     if write.done.is_some() {
         return Ok(Consult::Nobody(None));
     }
-    let is_late = || write.needed > 1 && may_be_done(cx.now, write.identity, &write.place);
+    let is_late = || write.needed > 1 && may_be_done(cx, request, &write.place);
     Ok(match asked {
         Asked::Versions(found) => Consult::Nobody(Some(found)),
         Asked::Nothing

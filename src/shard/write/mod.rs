@@ -22,7 +22,7 @@ use super::dispatch::parked::Waiting;
 use super::message::{Message, Nack, ReplicaItem};
 use super::partition::{Minted, Write, WriteEffect};
 use super::{Context, Demand, Late, Origin, Quorum, Responder, Seq, ShardView, Table, Ticket};
-use crate::api::{Cause, Fault, Level, Op, Reply, Request, RequestId, WriteContext, Written};
+use crate::api::{Cause, Consistency, Fault, Op, Reply, Request, RequestId, WriteContext, Written};
 use crate::causality::{NodeId, Object, decode_context, encode_context};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
@@ -93,7 +93,7 @@ pub(super) fn begin<T: Table>(
     let (key, _, context) = parts(&request.op);
     let origin = Origin::Client(ticket);
     let place = cx.place_for(origin, key)?;
-    let quorum = Quorum::of_write(&request, &place.replica_set)?;
+    let quorum = Quorum::of_write(cx.view, &request, &place.replica_set)?;
     if let WriteContext::Token(token) = context {
         decode(place.partition, token)?;
     }
@@ -274,7 +274,7 @@ impl WriteOp {
         let (id, now) = (self.id, cx.now.mono);
         let left_ms = left_ms(now, self.deadline);
         replicate(cx, id, self.partition, &self.replicas, &self.item, self.depends_on, left_ms);
-        let may_fall_back = self.consistency.level == Level::Sloppy
+        let may_fall_back = self.consistency.level == Consistency::Sloppy
             && cx
                 .view
                 .layout()
@@ -305,7 +305,7 @@ impl WriteOp {
 
     /// The quorum by the current layout, so that it stays right through a ring change.
     fn quorum<'a>(&self, view: &'a ShardView) -> Quorum<'a> {
-        let quorum = Quorum::new(self.consistency, view.replicas(self.partition));
+        let quorum = Quorum::new(view, self.consistency, view.replicas(self.partition));
         quorum.joint_with(view.joint_replicas(self.partition))
     }
 
@@ -392,9 +392,11 @@ impl WriteOp {
         Some(self)
     }
 
-    fn give_up<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Self> {
-        let durable = self.replicas.count(Ack::Durable);
+    fn give_up<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
+        let quorum = self.quorum(cx.view);
         let needed = 1 + self.missing(cx.view, &[]);
+        self.replicas.0.retain(|&(node, _)| quorum.includes(node));
+        let durable = self.replicas.count(Ack::Durable);
         let mut problems = self.replicas.problems(cx.view);
         if let Some(fallbacks) = &self.fallbacks {
             problems.extend(fallbacks.acks.problems(cx.view));

@@ -13,6 +13,8 @@
 //!
 //! Any other plain write makes that read only if its timestamp might lose against an acknowledged
 //! write: its leader is unsure of its clock (`clock.rs`), or it was forwarded and has come late.
+//!
+//! At `local`, every one of these reads asks a majority of the leader's site.
 
 use super::{Admission, Versions, lead, parts};
 use crate::api::{Cause, Expiry, Fault, Level, Op, Request, RequestId, WriteContext};
@@ -20,13 +22,13 @@ use crate::causality::{Object, merge};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::PRE_READ_TIMEOUT_MS;
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::coordinator::{KeyPlacement, Routing, rest_ms};
 use crate::shard::dedup::late_writes;
 use crate::shard::dedup::late_writes::{LATE_MS, delayed_since};
 use crate::shard::dispatch::parked::Waiting;
 use crate::shard::message::{Message, ReplicaItem};
-use crate::shard::{Context, Origin, Quorum, Seq, ShardView, Table, read, replica};
+use crate::shard::{Context, Demand, Origin, Quorum, Seq, ShardView, Table, read, replica};
 use crate::time::Mono;
 
 /// The queries that a write's leader has already made to other replicas.
@@ -72,6 +74,14 @@ fn is_best_effort(request: &Request) -> bool {
     matches!(request.op, Op::Put { .. })
 }
 
+/// The majority that the best-effort pre-read of a write or a batch asks.
+pub(in crate::shard) fn majority_for(request: &Request) -> Demand {
+    if planted(ExtraBug::PreReadLeavesSite) {
+        return Demand::ONE.majority();
+    }
+    Demand::of_write(request).majority()
+}
+
 /// Whether a write depends on versions of its key that only other replicas may hold.
 pub(super) fn needs_pre_read<T: Table>(
     cx: &Context<'_, T>,
@@ -82,17 +92,17 @@ pub(super) fn needs_pre_read<T: Table>(
     let replica_set = &place.replica_set;
     if let Op::Put { key, expiry, .. } = &request.op {
         let expires = *expiry != Expiry::Never && !planted(Bug::OverwrittenReturns);
-        let majority = Quorum::majority(replica_set);
+        let majority = Quorum::new(cx.view, majority_for(request), replica_set);
         let may_lose = (cx.is_timestamp_uncertain(key)
             || delayed_since(cx.now.unix_ms, request).is_some() && cx.view.orders_writes(key))
-            && Quorum::of_write(request, replica_set)?.is_majority();
+            && Quorum::of_write(cx.view, request, replica_set)?.is_majority();
         return Ok((expires || request.previous || may_lose)
             && !keeps_losers
             && majority.size() > 1
             && majority.is_reachable(cx.view));
     }
     let is_deletion = matches!(request.op, Op::Delete { context: WriteContext::Known, .. });
-    let asks_others = is_deletion && Quorum::of_read(request, replica_set)?.size() > 1;
+    let asks_others = is_deletion && Quorum::of_read(cx.view, request, replica_set)?.size() > 1;
     let is_planted = planted(Bug::DeletedUnheard);
     Ok(matches!(request.op, Op::Expire { .. }) || asks_others && !is_planted)
 }
@@ -109,7 +119,7 @@ pub(super) fn begin_pre_read<T: Table>(
         let left_ms = pre_read_ms(cx.view, request, &place)?;
         pending_write.spare_ms = request.left_ms - left_ms;
         let get = Request::new(Op::Get { key: parts(&request.op).0.clone() });
-        let get = Request { level: Level::Quorum, left_ms, ..get };
+        let get = majority_for(request).applied_to(Request { left_ms, ..get });
         return read::begin_at(cx, origin, place, &get, Some(pending_write))
             .map(|()| Admission::Asking);
     }
@@ -139,7 +149,7 @@ fn pre_read_ms(view: &ShardView, request: &Request, place: &KeyPlacement) -> Res
     let replica_set = &place.replica_set;
 
     let is_sloppy = request.level == Level::Sloppy && view.has_fallbacks(replica_set);
-    if !is_sloppy && Quorum::of_write(request, replica_set)?.is_majority() {
+    if !is_sloppy && Quorum::of_write(view, request, replica_set)?.is_majority() {
         return Ok(request.left_ms);
     }
     Ok(request.left_ms.div_ceil(2).min(PRE_READ_TIMEOUT_MS))

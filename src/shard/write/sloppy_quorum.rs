@@ -4,7 +4,8 @@
 //! A replica is skipped if it refuses, is unreachable, or stays silent for the maximum per-replica
 //! timeout. The next node in `Layout::fallbacks` then durably stores a hint for it and delivers
 //! it later (`hints/`). The leader is always a replica, so a hint is never the only copy of an
-//! acknowledged write. If no replica is reachable, the write is refused.
+//! acknowledged write. If no replica is reachable, the write is refused. With several sites, a
+//! hint stays in the leader's site and is for a replica there.
 
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
@@ -14,7 +15,7 @@ use crate::shard::acks::{Ack, Acks};
 use crate::shard::coordinator::left_ms;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, ReplicaItem};
-use crate::shard::{Context, Seq, Table};
+use crate::shard::{Context, Seq, ShardView, Table};
 use crate::time::Mono;
 
 /// The fallback state of one sloppy write.
@@ -93,7 +94,7 @@ impl Fallbacks {
             .take(missing - likely)
             .collect();
         for node in left {
-            let Some(target) = self.target(replicas) else { return };
+            let Some(target) = self.target(cx.view, replicas) else { return };
             sometimes!("a hint was sent for a replica that did not acknowledge a write");
             let request_index = self.replicas + self.targets.len();
             let message = Message::Hint {
@@ -112,11 +113,12 @@ impl Fallbacks {
 
     /// The replica that the next fallback stands in for: one without a fallback yet, preferring
     /// those known to lack the write.
-    fn target(&self, replicas: &[(NodeId, Ack)]) -> Option<NodeId> {
+    fn target(&self, view: &ShardView, replicas: &[(NodeId, Ack)]) -> Option<NodeId> {
         let keeps = |ack: Ack| matches!(ack, Ack::Waiting | Ack::Durable);
         let asked = || self.targets.iter().zip(&self.acks.0);
         let has_one = |node| asked().any(|(&target, &(_, ack))| target == node && keeps(ack));
         let open = replicas.iter().filter(|&&(node, ack)| ack != Ack::Durable && !has_one(node));
+        let open = open.filter(|(node, _)| view.may_hint_for(*node));
         open.min_by_key(|(_, ack)| *ack == Ack::Waiting).map(|(node, _)| *node)
     }
 }

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::RngExt;
 
 use super::collector::Collector;
+use super::copies::Copies;
 use super::message::{Body, Done, Envelope, Job, Task};
 use super::quorums::Quorums;
 use super::results::has_written;
@@ -232,9 +233,11 @@ impl Submission {
         if let Some(me) = me.filter(|me| is_usable(me) && self.redirects(cx, quorums)) {
             return me;
         }
-        // Every coordinator tries the replicas in the same order, so they agree on a leader.
-        let mut usable =
-            leader.into_iter().chain(me).chain(quorums.current.iter().copied()).filter(is_usable);
+        // The coordinators of a site try the replicas in the same order, so they agree on a leader.
+        // Their own site comes first, so the site that first uses a partition gets its leader.
+        let replicas = quorums.current.iter().copied();
+        let near = replicas.clone().filter(|&node| cx.view.is_near(node));
+        let mut usable = leader.into_iter().chain(me).chain(near).chain(replicas).filter(is_usable);
         let fresh = usable.clone().find(|node| !self.avoid.contains(node));
         fresh.unwrap_or_else(|| {
             self.avoid.clear();
@@ -380,6 +383,7 @@ impl Submission {
 impl Job {
     /// A job that is no client's command.
     fn internal(task: Task, copies: u8) -> Self {
+        let copies = Copies(copies);
         Self { task, id: None, is_retry: false, previous: false, has_session: false, copies }
     }
 }

@@ -11,11 +11,11 @@
 //! | a scan or a count | plain | plain; with a primary, after the log is applied on a majority |
 //!
 //! Deletes and EXPIRE stay plain where `ShardView::orders_writes` is false, except for an EXPIRE of
-//! a value that came from the log.
+//! a value that came from the log. At `local`, whatever works without a majority stays plain.
 
 use crate::api::{
-    Attempt, Command, Condition, Expiry, Fault, Known, Level, Op, Outcome, Rejection, Reply,
-    Request, RequestId, Settled, WriteContext,
+    Attempt, Command, Condition, Consistency, Expiry, Fault, Known, Level, Op, Outcome, Rejection,
+    Reply, Request, RequestId, Settled, WriteContext,
 };
 use crate::causality::{PartitionClock, decode_context};
 use crate::cluster::Layout;
@@ -25,6 +25,7 @@ use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::needs_level;
 use crate::shard::consensus::Consensus;
 use crate::shard::consensus::commands::{Sweep, Swept};
+use crate::shard::consensus::copies::Copies;
 use crate::shard::consensus::log::NUDGE_MS;
 use crate::shard::consensus::message::{Job, Registration, Task, reads};
 use crate::shard::coordinator::{KeyPlacement, byte, rest_ms};
@@ -32,7 +33,7 @@ use crate::shard::dedup::late_writes::identity;
 use crate::shard::read::count::CountOp;
 use crate::shard::read::scan::ScanOp;
 use crate::shard::search::SearchOp;
-use crate::shard::{Context, Origin, Quorum, Seq, ShardView, Table, Ticket, write};
+use crate::shard::{Context, Demand, Origin, Quorum, Seq, ShardView, Table, Ticket, write};
 use crate::time::Mono;
 
 /// What the coordinator does with the result of a request.
@@ -225,11 +226,17 @@ fn changes_through_log<T: Table>(cx: &Context<'_, T>, request: &Request) -> bool
     let Ok(place) = cx.view.place(key) else { return false };
 
     cx.view.orders_writes(key)
-        && Quorum::of_read(request, &place.replica_set).is_ok_and(Quorum::is_majority)
-        && Quorum::of_write(request, &place.replica_set).is_ok_and(Quorum::is_majority)
+        && !stays_in_site(request)
+        && Quorum::of_read(cx.view, request, &place.replica_set).is_ok_and(Quorum::is_majority)
+        && Quorum::of_write(cx.view, request, &place.replica_set).is_ok_and(Quorum::is_majority)
         && !cx.requests.has_plain_record(key.token, identity(request))
         && !planted(ExtraBug::DeleteBypassesLog)
         && !planted(Bug::DeletedUnheard)
+}
+
+/// Whether a request is at `local`, and so uses the log only if it cannot do without.
+fn stays_in_site(request: &Request) -> bool {
+    request.consistency() == Consistency::Local && !planted(ExtraBug::LocalDeleteUsesLog)
 }
 
 /// Whether a SET must be ordered by the log because of its expiry: it keeps the TTL of the old
@@ -248,6 +255,7 @@ fn expiry_needs_log<T: Table>(cx: &Context<'_, T>, request: &Request) -> bool {
 /// the plain path. So does a write with a context token, which may leave siblings.
 fn prefers_log(view: &ShardView, request: &Request, context: &WriteContext) -> bool {
     if request.level == Level::One
+        || stays_in_site(request)
         || matches!(context, WriteContext::Token(_))
         || !view.layout().is_some_and(Layout::has_level_2)
     {
@@ -260,8 +268,9 @@ fn prefers_log(view: &ShardView, request: &Request, context: &WriteContext) -> b
     let majority = Quorum::majority(&replica_set);
     let is_majority =
         |number: Option<u8>| number.is_none_or(|it| usize::from(it) >= majority.size());
-    let reads_majority = matches!(request.op, Op::Delete { .. }) && is_majority(request.r);
-    is_majority(request.w) && (reads_majority || majority.is_reachable(view))
+    let [r, w] = request.numbers();
+    let reads_majority = matches!(request.op, Op::Delete { .. }) && is_majority(r);
+    is_majority(w) && (reads_majority || majority.is_reachable(view))
 }
 
 /// Whether the plain path could still acknowledge a `SET ... GET` with the help of hints.
@@ -297,12 +306,16 @@ fn build_job<T: Table>(
     let policy = request.op.bucket().and_then(|bucket| layout.buckets.policy(bucket));
     let bucket_bytes_max = policy.and_then(|policy| policy.value_bytes_max);
     let place = place_all(cx, origin, &request.op)?;
-    let mut copies = Quorum::of_write(&request, &place.replica_set)?;
-    let readers = Quorum::of_read(&request, &place.replica_set)?;
+    let mut copies = Quorum::of_write(cx.view, &request, &place.replica_set)?;
+    let readers = Quorum::of_read(cx.view, &request, &place.replica_set)?;
     if changes_through_log(cx, &request) {
         // The leader reads as many replicas as must apply the write.
         copies = copies.at_least(readers.size());
         copies.check_reachable(cx.view)?;
+    }
+    let demand = if request.op.is_write() { Demand::of_write } else { Demand::of_read }(&request);
+    if demand.is_by_site() {
+        Quorum::new(cx.view, demand, &place.replica_set).check_reachable(cx.view)?;
     }
     let mut command = command(request.op, place.partition)?;
     if let (Command::Append { bytes_max, .. }, Some(max)) = (&mut command, bucket_bytes_max) {
@@ -313,6 +326,7 @@ fn build_job<T: Table>(
     }
     let is_write = command.is_write();
     let wants_more = is_write && copies.size() > Quorum::majority(&place.replica_set).size();
+    let copies = if wants_more { byte(copies.size()) } else { u8::from(!cx.view.has_primary()) };
     let own_id = || (is_write && assigns_ids).then(|| cx.new_request_id());
     let id = request.request_id.filter(|_| is_write).or_else(own_id);
     let job = Job {
@@ -321,7 +335,7 @@ fn build_job<T: Table>(
         is_retry: request.attempt == Attempt::Again,
         previous: request.previous,
         has_session: request.session.is_some(),
-        copies: if wants_more { byte(copies.size()) } else { u8::from(!cx.view.has_primary()) },
+        copies: Copies::of(demand, copies),
     };
     Ok((place, job))
 }

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Leader;
+use super::{Leader, Waiter};
 use crate::api::transaction::Listing;
 use crate::causality::{Dot, Entry, NodeId, Object, merge};
 use crate::hash::Key;
@@ -18,8 +18,12 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::Table;
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::message::ReadSet;
+use crate::shard::consensus::message::{Done, ReadSet};
 use crate::time::Mono;
+
+/// How long a round waits for a site that only some of its requests need, in milliseconds. It
+/// exceeds the round trip between continents.
+const SITE_WAIT_MS: u64 = 500;
 
 /// What a round knows about its keys.
 #[derive(Debug, Default)]
@@ -79,13 +83,14 @@ impl Leader {
     }
 
     /// Merges the answers once they suffice. Returns whether the snapshot is complete. A request
-    /// that `wants` more replicas than a majority is waited for briefly.
+    /// that wants more replicas than a majority is waited for briefly.
     pub(super) fn advance_read<T: Table>(
         &mut self,
-        env: &Env<'_, '_, T>,
+        env: &mut Env<'_, '_, T>,
         read: &mut MajorityRead,
-        (snapshot, wants): (&mut Snapshot, usize),
+        (snapshot, waiters): (&mut Snapshot, &mut Vec<Waiter>),
     ) -> bool {
+        let wants = waiters.iter().map(|waiter| waiter.job.copies.number()).max().unwrap_or(0);
         let has_answered = |node| read.has_answered(node);
         let is_awaited = |node| !has_answered(node) && env.cx.view.reaches(node);
         let lacks_some = env.quorums.count(has_answered) < wants
@@ -95,6 +100,7 @@ impl Leader {
         if self.member(env.me).confirmed < read.serial
             || !env.quorums.is_quorum(self.ballot, has_answered)
             || lacks_some
+            || !self.has_read_sites(env, read, waiters)
         {
             return false;
         }
@@ -112,6 +118,31 @@ impl Leader {
         sometimes!("the leader of a log read a key a second time");
         *read = self.ask(env.now(), changed.iter().map(|key| (key, &snapshot.objects[key])), None);
         false
+    }
+
+    /// Whether the answers cover the sites that the requests need. A request goes back to its
+    /// coordinator if its sites cannot be reached, or stay silent while it holds up others.
+    fn has_read_sites<T: Table>(
+        &self,
+        env: &mut Env<'_, '_, T>,
+        read: &MajorityRead,
+        waiters: &mut Vec<Waiter>,
+    ) -> bool {
+        let (quorums, view) = (env.quorums, env.cx.view);
+        let covers = |waiter: &Waiter, holds: &dyn Fn(NodeId) -> bool| {
+            quorums.covers_sites(view, self.ballot, (waiter.caller.node, waiter.job.copies), holds)
+        };
+        let is_covered = |waiter: &Waiter| covers(waiter, &|node| read.has_answered(node));
+        if waiters.iter().all(is_covered) || planted(ExtraBug::LogReadSkipsSite) {
+            return true;
+        }
+        let holds_up = !self.queue.is_empty() || waiters.iter().any(is_covered);
+        let is_overdue = holds_up && env.now().ms_since(read.began) >= SITE_WAIT_MS;
+        let may_count = |node| read.has_answered(node) || !is_overdue && view.reaches(node);
+        for waiter in waiters.extract_if(.., |waiter| !covers(waiter, &may_count)) {
+            waiter.caller.answer(env, Done::Elsewhere(Some(env.me)));
+        }
+        waiters.iter().all(is_covered)
     }
 
     fn ask<'a>(

@@ -356,7 +356,7 @@ impl Leader {
         };
         if !self.is_handed_over
             && self.ballot.epoch == env.quorums.joint_epoch()
-            && env.quorums.is_target_majority(holds_log)
+            && env.quorums.is_target_majority(env.cx.view, holds_log)
         {
             self.is_handed_over = true;
             self.broadcast_by(env.now());

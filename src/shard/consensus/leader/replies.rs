@@ -8,8 +8,9 @@
 use super::Leader;
 use crate::api::{Command, Fault, Reply};
 use crate::causality::{Dot, NodeId};
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::eval::Environment;
+use crate::shard::consensus::copies::Copies;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::message::{Body, Done, EntryId, Job, reads};
 use crate::shard::consensus::pages::ColdPages;
@@ -41,8 +42,7 @@ pub(in crate::shard::consensus) struct Waiter {
 pub(super) struct PendingReply {
     pub(super) caller: Caller,
     pub(super) reply: Box<Reply>,
-    /// See [`Job::copies`].
-    pub(super) copies: u8,
+    pub(super) copies: Copies,
     pub(super) has_session: bool,
 }
 
@@ -101,7 +101,7 @@ impl Replies {
 
     /// Whether a reply waits for replicas to apply the log.
     pub(super) fn awaits_copies(&self) -> bool {
-        self.0.iter().flat_map(|round| &round.pending).any(|pending| pending.copies > 0)
+        self.0.iter().flat_map(|round| &round.pending).any(|pending| pending.copies.number() > 0)
     }
 
     /// A new ballot cannot confirm what was read in the old one: those requests start again.
@@ -177,9 +177,13 @@ impl Leader {
             let has_applied = |node| self.member(node).applied >= round.upto.seq;
             let is_on_quorum = env.quorums.is_quorum(self.ballot, has_applied);
             let copies = if is_on_quorum { env.quorums.count(has_applied) } else { 0 };
-            let replicas = env.quorums.current.len();
+            let (quorums, view) = (env.quorums, env.cx.view);
+            let replicas = quorums.current.len();
             let is_due = |pending: &mut PendingReply| {
-                usize::from(pending.copies).min(replicas) <= copies
+                let request = (pending.caller.node, pending.copies);
+                let is_in_sites = quorums.covers_sites(view, self.ballot, request, has_applied)
+                    || planted(ExtraBug::LogReplySkipsSite);
+                pending.copies.number().min(replicas) <= copies && is_in_sites
                     || planted(Bug::LogReplyBeforeApplied)
             };
             for pending in round.pending.extract_if(.., is_due) {

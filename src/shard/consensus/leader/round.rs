@@ -106,8 +106,7 @@ impl Leader {
                 }
             }
         }
-        let wants = round.waiters.iter().map(|waiter| usize::from(waiter.job.copies)).max();
-        let wanted = (&mut round.snapshot, wants.unwrap_or(0));
+        let wanted = (&mut round.snapshot, &mut round.waiters);
         let is_read = round.read.as_mut().is_none_or(|read| self.advance_read(env, read, wanted));
         let Some(hlc) = round.hlc.filter(|_| is_read) else {
             self.round = Some(round);
