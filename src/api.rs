@@ -10,6 +10,7 @@ mod cause;
 pub mod collection;
 mod conditional;
 mod consistency;
+pub(crate) mod convergent;
 mod expiry;
 mod fault;
 mod merge;
@@ -32,6 +33,7 @@ pub use bucket::{
 pub use cause::{Cause, Fate, Version};
 pub use conditional::{Command, Condition, Lag, Mode, Rejection, Replication};
 pub use consistency::Consistency;
+pub use convergent::ConvergentWrite;
 pub use expiry::{ENDS, EXPIRY_MS_MAX, Expiry, OnlyIf, TTL_WORDS};
 pub use fault::{Fault, Outcome};
 pub use merge::Merge;

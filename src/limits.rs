@@ -56,6 +56,11 @@ pub const LOSER_AGE_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 /// Siblings of a key. A write that would make more is refused if it may drop none: it carries a
 /// context, or its bucket has the view `siblings`, or a merge rule fits its key.
 pub const SIBLINGS_MAX: usize = 64;
+/// Members of a convergent set, or fields and shares of a convergent hash, up to which a write may
+/// grow it. A merge may leave more.
+pub const CONVERGENT_ENTRIES_MAX: usize = 32_768;
+/// The same for a write of the whole collection, which must be able to restore such a merge.
+pub const CONVERGENT_RESTORED_ENTRIES_MAX: usize = 524_288;
 /// Bytes of siblings, the new value included, beyond which such a write is refused.
 pub const SIBLING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// How long a write that can be acknowledged without a majority of its replicas waits for one to

@@ -294,6 +294,21 @@ bugs! {
     LogReplySkipsSite = "log-reply-skips-site",
     /// A partition is copied from a majority that misses a site's writes at `local`. Q2.
     CopyIgnoresSites = "copy-ignores-sites",
+    /// The leader of an increment folds the shares of all nodes into its own, so two leaders count
+    /// them twice. X1.
+    CounterTakesAllShares = "counter-takes-all-shares",
+    /// After a restart, a node replaces its share of a counter without going on from it. X1.
+    RestartForgetsShare = "restart-forgets-share",
+    /// The retry of a convergent write is applied without fencing the other replicas. X1.
+    ConvergentRetryNotFenced = "convergent-retry-not-fenced",
+    /// The coordinator of a convergent write fails over from a silent leader. X1.
+    ConvergentWriteFailsOver = "convergent-write-fails-over",
+    /// A convergent write acts on its leader's copy alone, so a removal misses an add. X2.
+    ConvergentWriteReadsNothing = "convergent-write-reads-nothing",
+    /// Adding a member that exists makes no new entry, so a concurrent removal wins. X2.
+    AddKeepsOldDot = "add-keeps-old-dot",
+    /// A read shows a member before its quorum holds it, so the next removal misses it. X2.
+    MemberShownBeforeRepair = "member-shown-before-repair",
 }
 
 /// A bug of either list.

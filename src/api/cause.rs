@@ -114,6 +114,11 @@ impl Fate {
 impl Explained {
     /// Every version that some replica holds, with its status, winner first.
     pub fn versions(&self) -> Vec<Version> {
+        self.versions_of(false)
+    }
+
+    /// The same for a key whose entries may be the parts of one convergent value.
+    pub(crate) fn versions_of(&self, is_merged: bool) -> Vec<Version> {
         let mut times: BTreeMap<Dot, Hlc> = BTreeMap::new();
         for replica in &self.replicas {
             times.extend(siblings(replica).iter().map(|&(dot, hlc, _)| (dot, hlc)));
@@ -121,7 +126,11 @@ impl Explained {
         let is_alive = |dot: &Dot| self.replicas.iter().all(|replica| !has_replaced(replica, *dot));
         let alive = times.iter().filter(|(dot, _)| is_alive(dot));
         let shown = alive.clone().max_by_key(|(dot, hlc)| (**hlc, **dot)).map(|(dot, _)| *dot);
-        let has_siblings = alive.count() > 1;
+        let shown_why = match (is_merged, alive.count()) {
+            (true, _) => "it is merged with the other entries into one value",
+            (false, 2..) => "it has the latest timestamp among concurrent writes",
+            (false, _) => "nothing has replaced it",
+        };
         let mut versions: Vec<Version> = times
             .iter()
             .map(|(&dot, &hlc)| {
@@ -129,6 +138,7 @@ impl Explained {
                 let leader = self.replicas.iter().find(|it| it.node.tag() == dot.actor.tag());
                 let fate = match shown {
                     Some(shown) if shown == dot => Fate::Shown,
+                    _ if is_merged && is_alive(&dot) => Fate::Shown,
                     _ if is_alive(&dot) => Fate::Sibling,
                     _ => Fate::Replaced,
                 };
@@ -138,7 +148,7 @@ impl Explained {
                     leader: leader.map(|replica| replica.name.clone()),
                     held_by: names(self.replicas.iter().filter(holds)),
                     fate,
-                    why: self.why(dot, fate, has_siblings),
+                    why: self.why(dot, fate, shown_why),
                 }
             })
             .collect();
@@ -147,7 +157,7 @@ impl Explained {
         versions
     }
 
-    fn why(&self, dot: Dot, fate: Fate, has_siblings: bool) -> String {
+    fn why(&self, dot: Dot, fate: Fate, shown_why: &str) -> String {
         let why = match fate {
             Fate::Replaced => {
                 let knows = self.replicas.iter().filter(|replica| has_replaced(replica, dot));
@@ -158,8 +168,7 @@ impl Explained {
                     names(knows).join(", ")
                 );
             }
-            Fate::Shown if has_siblings => "it has the latest timestamp among concurrent writes",
-            Fate::Shown => "nothing has replaced it",
+            Fate::Shown => shown_why,
             Fate::Sibling => "it was written concurrently with the winning version",
         };
         let lacks = |replica: &&Replica| match &replica.holds {

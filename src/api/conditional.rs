@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use super::collection::Kind;
 use super::transaction::Impact;
-use super::{Broadcast, Download, Expiry, Item, OnlyIf, Transaction, Upload};
+use super::{Broadcast, ConvergentWrite, Download, Expiry, Item, OnlyIf, Transaction, Upload};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, Key};
 
@@ -140,6 +140,8 @@ pub enum Command {
     GetPart(Box<Download>),
     /// Adds a part to a collection that replaces its key at the end. It needs feature level 3.
     SetPart(Box<Upload>),
+    /// What a command becomes in a convergent bucket. It uses no log, and needs feature level 3.
+    Convergent(Box<ConvergentWrite>),
 }
 
 /// What must be true of a key for a write to take effect. An expired value counts as absent.
@@ -255,6 +257,7 @@ impl Command {
             | Self::GetSearchable { key } => Some(key),
             Self::GetPart(download) => Some(&download.key),
             Self::SetPart(upload) => Some(&upload.key),
+            Self::Convergent(write) => Some(&write.key),
             Self::GetMany { .. }
             | Self::SetMany { .. }
             | Self::DeleteMany { .. }
@@ -301,6 +304,7 @@ impl Command {
             | Self::GetSearchable { .. }
             | Self::GetPart(_)
             | Self::SetPart(_)
+            | Self::Convergent(_)
             | Self::GetMany { .. }
             | Self::SetMany { .. }
             | Self::DeleteMany { .. }
@@ -317,6 +321,9 @@ impl Command {
         }
         if let Self::Broadcast(broadcast) = self {
             return broadcast.bytes();
+        }
+        if let Self::Convergent(write) = self {
+            return write.key.bytes.len() + write.edit.bytes();
         }
         if let Self::SetPart(upload) = self {
             return upload.key.bytes.len() + upload.payload.len();

@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Expiry, Op};
+use super::{ConvergentWrite, Expiry, Op};
 use crate::hash::{Fingerprint, Key, fold};
 
 /// The idempotency key of one operation, chosen by the client or else by the coordinator.
@@ -124,6 +124,7 @@ impl Op {
                 print.finish() & !SEVERAL_KEYS
             }
             Self::Delete { .. } => SEVERAL_KEYS,
+            _ if let Some(write) = ConvergentWrite::of(self) => write.fingerprint(),
             Self::Expire { key, expiry, only_if } => {
                 let mut print = Fingerprint::default();
                 let said = |word: Option<bool>| word.map_or(0, |word| 1 + u8::from(word));

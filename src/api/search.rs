@@ -224,12 +224,15 @@ pub(crate) struct Definition {
     /// Whether all its keys are to lie in one partition. A change is never sent to another node.
     #[serde(skip)]
     pub(crate) single_partition: Option<bool>,
+    /// Whether its counters, sets and hashes are to merge.
+    #[serde(skip)]
+    pub(crate) convergent: Option<bool>,
     #[serde(skip)]
     pub(crate) step: Option<Step>,
 }
 
-/// A step in changing `single_partition` of a bucket that exists. One with an epoch applies only to
-/// the layout of that epoch.
+/// A step in changing `single_partition` or `convergent` of a bucket that exists. One with an epoch
+/// applies only to the layout of that epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Makes the bucket refuse requests.
@@ -316,7 +319,13 @@ impl Indexes {
 
 impl From<BucketChange> for Definition {
     fn from(bucket: BucketChange) -> Self {
-        Self { bucket, index: IndexChange::default(), single_partition: None, step: None }
+        Self {
+            bucket,
+            index: IndexChange::default(),
+            single_partition: None,
+            convergent: None,
+            step: None,
+        }
     }
 }
 

@@ -19,5 +19,6 @@ pub(crate) use backdating::{backdated, written_ms};
 pub use clock::PartitionClock;
 pub use context::{ContextError, decode_context, encode_context};
 pub use dot::{Actor, Dot, Dots, NodeId, NodeTag, VersionVector};
+pub(crate) use object::PART_TAG_MIN;
 pub use object::{Entry, Object, Put, fill, fill_from_siblings, merge, put, strip};
 pub use session::{Ring, SessionPart, SessionToken};

@@ -19,6 +19,10 @@ use crate::time::Hlc;
 /// conditional writes are put into one order. A value from the log that loses against it is ordered
 /// before it. That loser is never shown, and expires with the overwrite instead of reappearing.
 const OVERWRITE: &[u8] = &[0];
+/// The lowest `tag` of a part: an entry that makes one convergent value together with the others.
+pub(crate) const PART_TAG_MIN: u8 = 64;
+/// About what a part takes on disk or in a message besides its path and payload, in bytes.
+const PART_BYTES: usize = 32;
 
 /// One sibling.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -73,6 +77,16 @@ impl Entry {
     #[doc(hidden)]
     pub fn is_over(&self, unix_ms: u64) -> bool {
         self.is_expired(unix_ms)
+    }
+
+    /// Whether it is a member, a field or a share of a convergent value.
+    pub(crate) fn is_part(&self) -> bool {
+        self.tag >= PART_TAG_MIN
+    }
+
+    /// The bytes that it counts for in a budget. Parts are many, and may have no payload.
+    pub(crate) fn bytes(&self) -> usize {
+        self.payload.len() + if self.is_part() { PART_BYTES + self.path.len() } else { 0 }
     }
 
     /// The order of siblings, in which the last one wins.
@@ -159,7 +173,12 @@ impl Object {
 
     /// Whether a sibling is hidden by an [overwrite](OVERWRITE).
     fn is_overwritten(&self, entry: &Entry) -> bool {
-        self.entries.iter().any(|other| other.overwrites(entry))
+        entry.dot.actor.is_log() && self.entries.iter().any(|other| other.overwrites(entry))
+    }
+
+    /// Whether its entries make one convergent value, instead of being rivals.
+    pub(crate) fn has_parts(&self) -> bool {
+        self.entries.iter().any(Entry::is_part)
     }
 
     /// The siblings that a reader sees: the winner, then the losers in the same order. Of several

@@ -55,6 +55,9 @@ impl Entry {
     pub fn leave_out_value(&mut self) {
         self.rid = self.name().map_or(0, |name| name.0);
         self.payload.clear();
+        if self.is_part() {
+            self.path.clear();
+        }
     }
 }
 

@@ -138,10 +138,14 @@ impl Evaluated {
         postcard::from_bytes(bytes).ok()
     }
 
+    /// The form in which a reply carries it.
+    pub(crate) fn encode(&self) -> Bytes {
+        postcard::to_stdvec(self).expect("a result can be encoded into memory").into()
+    }
+
     /// The reply that carries it, which is a `Written` if there are events.
     pub(crate) fn into_reply(self) -> Reply {
-        let encoded = postcard::to_stdvec(&self).expect("a result can be encoded into memory");
-        let result = Some(Bytes::from(encoded));
+        let result = Some(self.encode());
         match self.events.last() {
             None => Reply::Unchanged { existed: false, shown: result },
             Some(&(_, dot)) => Reply::Written(Written {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::protocol::{Asker, IndexRequest, PageRequest};
 use crate::api::collection::paged::Head;
 use crate::api::collection::searchable;
+use crate::api::convergent::entries::merged;
 use crate::api::search::IndexSettings;
 use crate::causality::{Dots, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -96,8 +97,10 @@ pub(crate) struct Inbox {
 
 impl Document {
     pub(crate) fn new(key: Key, object: &Object) -> Self {
-        let mut values: Vec<(Bytes, u64)> = Vec::with_capacity(object.entries.len());
-        for entry in &object.entries {
+        let merged = merged(object);
+        let entries = merged.as_ref().map_or(&object.entries[..], std::slice::from_ref);
+        let mut values: Vec<(Bytes, u64)> = Vec::with_capacity(entries.len());
+        for entry in entries {
             let text = searchable(entry);
             match values.iter_mut().find(|(value, _)| *value == text) {
                 // Equal siblings are one document, which lives as long as any of them.

@@ -16,12 +16,15 @@ use super::redis::{BroadcastOp, is_for_redis};
 use super::search::SearchOp;
 use super::write::pre_read::Asked;
 use super::write::{Admission, lead};
-use super::{Context, Origin, ReplicaSet, ShardView, Table, Ticket, batch, read, write};
+use super::{
+    Context, Origin, ReplicaSet, Seq, ShardView, Table, Ticket, batch, convergent, read, write,
+};
 use crate::api::transaction::Notice;
-use crate::api::{Command, Fault, Op, Request};
+use crate::api::{Command, ConvergentWrite, Fault, Op, Reply, Request};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
 use crate::limits::TIMEOUT_MS_MAX;
+use crate::redis::{Evaluated, Refusal, Value};
 use crate::time::Mono;
 
 /// Where a request came from, and where its key lives.
@@ -65,11 +68,21 @@ impl Features {
             }
             None => Ok(()),
         });
-        if let Err(fault) = settled.and_then(|()| cx.view.check_placement(&request.op)) {
-            return cx.fail(Origin::Client(ticket), fault);
+        let checked = settled
+            .map_err(Refusal::from)
+            .and_then(|()| convergent::translate(cx.view, &mut request))
+            .and_then(|()| Ok(cx.view.check_placement(&request.op)?));
+        if let Err(refusal) = checked {
+            let error = |line| Evaluated::of(Value::Error(line)).into_reply();
+            let reply = refusal.into_line().map_or_else(Reply::Fault, error);
+            return cx.answer(Origin::Client(ticket), Seq(0), reply);
         }
         let done = if is_for_redis(&request) {
             self.redis.begin(cx, Origin::Client(ticket), *request)
+        } else if ConvergentWrite::of(&request.op).is_some() {
+            // A client may repeat the write under the id that an unknown outcome gives it.
+            request.request_id = request.request_id.or_else(|| Some(cx.new_request_id()));
+            write::begin(cx, ticket, request)
         } else if self.consensus.takes(cx, &request) {
             routing::begin(cx, ticket, request)
         } else {
@@ -115,14 +128,11 @@ impl Features {
     ) {
         let origin = Origin::Peer { node: from, call };
         let admission = match &request.op {
-            Op::Put { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. } => {
-                match cx.view.place(key) {
-                    Ok(place) if place.partition == partition => {
-                        lead::coordinate(cx, origin, place, &mut request, Asked::Nothing)
-                    }
-                    Ok(_) => Err(cx.view.fault_of(Nack::NotOwner)),
-                    Err(fault) => Err(fault),
-                }
+            Op::Put { .. } | Op::Delete { .. } | Op::Expire { .. } => {
+                lead_forwarded(cx, origin, partition, &mut request)
+            }
+            op if ConvergentWrite::of(op).is_some() => {
+                lead_forwarded(cx, origin, partition, &mut request)
             }
             Op::Conditional(command) if let Command::Broadcast(broadcast) = &**command => {
                 let (redis, left_ms) = (&mut self.redis, request.left_ms);
@@ -153,6 +163,20 @@ impl Features {
         };
         write::park_or_fail(cx, origin, partition, request, admission);
     }
+}
+
+/// Leads the write of one key, which its sender has placed in `partition`.
+fn lead_forwarded<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    partition: PartitionId,
+    request: &mut Request,
+) -> Result<Admission, Fault> {
+    let place = cx.view.place(write::parts(&request.op).0)?;
+    if place.partition != partition {
+        return Err(cx.view.fault_of(Nack::NotOwner));
+    }
+    lead::coordinate(cx, origin, place, request, Asked::Nothing)
 }
 
 /// Refuses a session token from another cluster, whose events do not exist here.

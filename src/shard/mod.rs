@@ -16,6 +16,7 @@ mod anti_entropy;
 mod batch;
 mod consensus;
 mod context;
+mod convergent;
 mod coordinator;
 mod dedup;
 mod dispatch;

@@ -1,10 +1,10 @@
-//! Refuses requests whose keys were placed by another single-partition policy than the current one,
-//! and those for a bucket whose policy is changing (`admin/partitioning.rs`).
+//! Refuses requests that were made under another single-partition or convergent policy than the
+//! current one, and those for a bucket whose policy is changing (`admin/partitioning.rs`).
 //!
 //! The coordinator checks every request. Whoever gives a write its dot checks it again, because the
 //! coordinator may not have had the newest layout.
 
-use super::ShardView;
+use super::{ShardView, convergent};
 use crate::api::{Command, Fault, Op, PlacedBucket};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, Key};
@@ -18,7 +18,8 @@ impl ShardView {
         }
         let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
         let mut keys = op.key().into_iter().chain(items.iter().map(|item| &item.key));
-        keys.try_for_each(|key| check(layout, key.bucket, |it| it.has_placed(key)))
+        let fits = |key: &Key| !layout.is_convergent(key.bucket) || !convergent::has_ttl(op);
+        keys.try_for_each(|key| check(layout, key.bucket, |it| it.has_placed(key) && fits(key)))
     }
 
     pub(super) fn check_command_placement(&self, command: &Command) -> Result<(), Fault> {
@@ -26,7 +27,11 @@ impl ShardView {
         if let Command::Transaction(transaction) = command {
             check(layout, transaction.bucket.id(), |it| it == transaction.bucket)?;
         }
-        command.keys().try_for_each(|key| check(layout, key.bucket, |it| it.has_placed(key)))
+        let merges = matches!(command, Command::Convergent(_));
+        let fits = |key: &Key| layout.is_convergent(key.bucket) == merges;
+        command
+            .keys()
+            .try_for_each(|key| check(layout, key.bucket, |it| it.has_placed(key) && fits(key)))
     }
 
     /// Whether a key lies where the current policy of its bucket does not look for it.
@@ -67,10 +72,10 @@ fn check(
 ) -> Result<(), Fault> {
     let partitioning = &layout.extension.partitioning;
     let detail = if partitioning.closed.contains(&bucket) {
-        "the bucket's single-partition policy is changing; nothing was applied; retry shortly, and \
+        "the bucket's policy is changing; nothing was applied; retry shortly, and \
          if this lasts, repeat the `peerage bucket set` command"
     } else if partitioning.changed.contains(&bucket) && !agrees(layout.placed(bucket)) {
-        "the bucket's single-partition policy has just changed; nothing was applied; retry"
+        "the bucket's policy has just changed; nothing was applied; retry"
     } else {
         return Ok(());
     };

@@ -179,7 +179,12 @@ impl ShardView {
             && !key.bucket.is_internal()
             && !self.has_primary()
             && !self.is_linearizable(key.bucket)
+            && !self.is_convergent(key.bucket)
             && !self.keeps_losers(key)
+    }
+
+    pub(super) fn is_convergent(&self, bucket: BucketId) -> bool {
+        self.layout().is_some_and(|layout| layout.is_convergent(bucket))
     }
 
     pub(super) fn is_linearizable(&self, bucket: BucketId) -> bool {

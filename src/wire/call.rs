@@ -15,6 +15,7 @@ use super::stats::CommandId;
 use super::witness::{self, Asked};
 use super::{ClientsCall, ControlCall, json, resp};
 use crate::api::collection::{self, Kind};
+use crate::api::convergent::entries::is_merged;
 use crate::api::{
     Attempt, Command, Consistency, Explained, Fate, Fault, Level, Mode, Op, Page, Read, Reply,
     Request, RequestId, Scan, Transaction,
@@ -33,6 +34,7 @@ use crate::time::{Mono, Now};
 
 /// One client command, from decoding until its answer is encoded.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Call {
     work: Work,
     answer: Answer,
@@ -44,6 +46,8 @@ pub struct Call {
     /// Whether its client gave an empty pattern, which matches only the empty key. To a shard that
     /// means all keys, so its pages are filtered here.
     has_empty_pattern: bool,
+    /// Whether it explains a key of a convergent bucket.
+    explains_parts: bool,
     /// The requested keys, if the client uses a session.
     asked: Option<Vec<Asked>>,
     /// The command under which its answer is counted.
@@ -76,6 +80,15 @@ pub(super) enum Replies {
     /// The result of a transaction that only reads.
     Evaluated(Box<Value>),
     Walked(Box<Walked>),
+}
+
+/// What an explained key holds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Contents {
+    /// The type and the length of the winner, if that is a collection.
+    pub(super) members: Option<(Kind, usize)>,
+    /// Whether its versions are the parts of one convergent value.
+    pub(super) is_merged: bool,
 }
 
 /// The result of a multi-page scan of the ring.
@@ -155,6 +168,7 @@ impl Call {
             is_interrupted: false,
             closes: false,
             has_empty_pattern: false,
+            explains_parts: false,
             asked,
             command,
             decoded_at,
@@ -242,6 +256,9 @@ impl Call {
 
     /// Makes its requests one atomic request, where the layout allows that and asks for it.
     pub(super) fn fit_to(&mut self, layout: &Layout) {
+        if let [Request { op: Op::Explain { key }, .. }] = self.requests() {
+            self.explains_parts = layout.is_convergent(key.bucket);
+        }
         let Work::Many(many) = &mut self.work else { return };
         many.partitions = layout.partitions;
         let has_primary = layout.mode() == Mode::PrimarySecondary;
@@ -427,7 +444,7 @@ impl Call {
                     return reply_bytes(&given);
                 }
                 let given = if self.is_interrupted { interrupted(given) } else { given };
-                match Many::after_explain(given) {
+                match Many::after_explain(given, self.explains_parts) {
                     Ok(many) => self.work = Work::Many(many),
                     Err(given) => *one = One::Has(given),
                 }
@@ -658,11 +675,11 @@ impl Many {
         self.transaction.as_ref().is_some_and(|transaction| transaction.is_block)
     }
 
-    /// Follows an EXPLAIN with a read if the log wrote the key, which may then be a collection.
-    /// Any other reply is handed back.
-    fn after_explain(reply: Box<Reply>) -> Result<Box<Self>, Box<Reply>> {
+    /// Follows an EXPLAIN with a read if the key may be a collection: the log wrote it, or it
+    /// `has_parts`. Any other reply is handed back.
+    fn after_explain(reply: Box<Reply>, has_parts: bool) -> Result<Box<Self>, Box<Reply>> {
         let Reply::Explained(explained) = &*reply else { return Err(reply) };
-        if !explained.versions().iter().any(|version| version.dot.actor.is_log()) {
+        if !has_parts && !explained.versions().iter().any(|version| version.dot.actor.is_log()) {
             return Err(reply);
         }
         let get = Request::new(Op::Get { key: explained.key.clone() });
@@ -704,15 +721,17 @@ impl Many {
     }
 }
 
-/// The explanation among the replies to an EXPLAIN. With it come the type and the length of the
-/// winner, if that is a collection.
-pub(super) fn explanation(replies: &[Reply]) -> Option<(&Explained, Option<(Kind, usize)>)> {
+/// The explanation among the replies to an EXPLAIN, with what a read has found of its key.
+pub(super) fn explanation(replies: &[Reply]) -> Option<(&Explained, Contents)> {
     let [Reply::Explained(explained), read] = replies else { return None };
-    let Reply::Read(read) = read else { return Some((explained, None)) };
-    let winner = explained.versions().into_iter().find(|version| version.fate == Fate::Shown);
-    let entry =
-        read.siblings.iter().find(|entry| Some(entry.dot) == winner.as_ref().map(|it| it.dot));
-    Some((explained, entry.and_then(|entry| Some((Kind::of(entry), collection::length(entry)?)))))
+    let Reply::Read(read) = read else { return Some((explained, Contents::default())) };
+    let merged = read.siblings.first().filter(|entry| is_merged(entry));
+    let entry = merged.or_else(|| {
+        let winner = explained.versions().into_iter().find(|it| it.fate == Fate::Shown)?;
+        read.siblings.iter().find(|entry| entry.dot == winner.dot)
+    });
+    let members = entry.and_then(|entry| Some((Kind::of(entry), collection::length(entry)?)));
+    Some((explained, Contents { members, is_merged: merged.is_some() }))
 }
 
 impl Walk {

@@ -12,6 +12,7 @@ mod clients;
 mod commands;
 #[path = "../common/mod.rs"]
 mod common;
+mod convergent;
 mod differential;
 mod generated;
 mod paged;

@@ -10,19 +10,19 @@ use crate::cluster;
 use crate::common::{Node, Resp, Value, cli, folder, printed, wait_for};
 
 /// Runs the command line against a node, and returns whether it succeeded and what it printed.
-fn run(node: &Node, line: &str) -> (bool, String) {
+pub(crate) fn run(node: &Node, line: &str) -> (bool, String) {
     let addr = node.addr();
     let output = cli(&[line.split(' ').collect(), vec!["--addr", &addr]].concat());
     (output.status.success(), printed(&output))
 }
 
-fn done(node: &Node, line: &str) -> String {
+pub(crate) fn done(node: &Node, line: &str) -> String {
     let (is_done, printed) = run(node, line);
     assert!(is_done, "{line}: {printed}");
     printed
 }
 
-fn database(node: &Node, number: u8) -> Resp {
+pub(crate) fn database(node: &Node, number: u8) -> Resp {
     let mut client = node.resp();
     assert_eq!(replies(&mut client, &format!("SELECT {number}")), "OK");
     client

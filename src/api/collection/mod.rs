@@ -1,6 +1,6 @@
 //! Collections: how they are stored, and how they are shown outside the Redis protocol.
 //!
-//! The entry of a collection has the tag of its [`Kind`]. Only the log of a partition writes one,
+//! The entry of a collection has the tag of its [`Kind`]. Only the log of a partition stores one,
 //! so it needs no merge rule. A small collection is inline. The payload of a hash or set then lists
 //! the members in ascending order, each as a varint length and its bytes; in a hash the field's
 //! value follows in the same form. The other kinds are made of `Trees`. The payload of a large
@@ -215,7 +215,8 @@ pub(crate) fn put_quoted(text: &mut Vec<u8>, bytes: &[u8]) {
     text.push(b'"');
 }
 
-fn members(kind: Kind, mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+/// The names and values in the inline form of a hash or set.
+pub(crate) fn members(kind: Kind, mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     std::iter::from_fn(move || {
         let name = take_part(&mut rest)?;
         Some((name, if kind == Kind::Hash { take_part(&mut rest)? } else { &[] }))

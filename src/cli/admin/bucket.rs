@@ -28,6 +28,7 @@ Examples:
   peerage bucket set notes --search text --language english
   peerage bucket create accounts --linearizable  no siblings and no stale reads
   peerage bucket set db1 --single-partition      database 1 acts as one Redis server
+  peerage bucket set db2 --convergent            counters, sets and hashes that merge
   peerage bucket list
 
 Both create and set are idempotent.")]
@@ -85,6 +86,11 @@ struct PolicyFlags {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
     single_partition: Option<bool>,
+    /// Let counters, sets and hashes accept writes on every side of a network partition, and merge;
+    /// can be changed only while the bucket is empty and every node is up [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    convergent: Option<bool>,
     /// The search index: by words, or by words and meaning [default: off]
     #[arg(long, value_name = "KIND", value_parser = IndexKind::ALL.map(IndexKind::name))]
     search: Option<String>,
@@ -151,8 +157,11 @@ impl PolicyFlags {
             [("search", &self.search), ("language", &self.language), ("embedder", &self.embedder)];
         let words = words.into_iter().filter_map(|(name, word)| Some((name, word.as_ref()?)));
         let call = words.fold(call, |call, (name, word)| call.text(name, word));
-        let switches =
-            [("linearizable", self.linearizable), ("single_partition", self.single_partition)];
+        let switches = [
+            ("linearizable", self.linearizable),
+            ("single_partition", self.single_partition),
+            ("convergent", self.convergent),
+        ];
         let switches = switches.into_iter().filter_map(|(name, is_on)| Some((name, is_on?)));
         let call = switches.fold(call, |call, (name, is_on)| call.json(name, &is_on.to_string()));
         numbers.iter().fold(call, |call, (name, number)| match number {
@@ -177,6 +186,7 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
         "embedder",
         "linearizable",
         "single_partition",
+        "convergent",
     ];
     let mut printer = Printer::new(format, columns, io::stdout().lock());
     let buckets = answer.objects("buckets");
@@ -199,6 +209,7 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
             text("embedder"),
             Cell::Bool(bucket.claim("linearizable")),
             Cell::Bool(bucket.claim("single_partition")),
+            Cell::Bool(bucket.claim("convergent")),
         ];
         printer.row(&row).map_err(Failure::output)?;
     }

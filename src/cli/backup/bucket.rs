@@ -33,6 +33,8 @@ pub(super) struct Settings {
     /// Older backups and nodes do not have it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) single_partition: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) convergent: bool,
 }
 
 /// A merge rule.
@@ -62,6 +64,12 @@ pub(super) fn listed(client: &mut Client) -> Result<Vec<Bucket>, Failure> {
     Ok(buckets)
 }
 
+impl Bucket {
+    pub(super) fn is_convergent(&self) -> bool {
+        self.settings.as_ref().is_some_and(|settings| settings.convergent)
+    }
+}
+
 impl Settings {
     /// Whether the bucket has a search index.
     pub(super) fn has_index(&self) -> bool {
@@ -87,7 +95,7 @@ impl Settings {
     }
 
     /// Every setting but the rules, with its name. The pattern makes a new one fail to compile.
-    fn named(&self) -> [(&'static str, String); 10] {
+    fn named(&self) -> [(&'static str, String); 11] {
         let Self {
             level,
             r,
@@ -100,6 +108,7 @@ impl Settings {
             language,
             embedder,
             single_partition,
+            convergent,
         } = self;
         let number = |it: &Option<u64>| it.map_or(String::from("unset"), |it| it.to_string());
         [
@@ -113,6 +122,7 @@ impl Settings {
             ("language", language.clone()),
             ("embedder", embedder.clone()),
             ("single_partition", single_partition.to_string()),
+            ("convergent", convergent.to_string()),
         ]
     }
 
@@ -139,11 +149,18 @@ impl Settings {
         if self.single_partition != now.is_some_and(|now| now.single_partition) {
             policy = policy.json("single_partition", &self.single_partition.to_string());
         }
+        let was_convergent = now.is_some_and(|now| now.convergent);
+        if self.convergent != was_convergent {
+            policy = policy.json("convergent", &self.convergent.to_string());
+        }
         let old = now.map_or(&[][..], |now| &now.rules);
         let rule = |prefix: &str, merge: &str| set().text("prefix", prefix).text("merge", merge);
         let gone = old.iter().filter(|old| self.rules.iter().all(|new| new.prefix != old.prefix));
         let new = self.rules.iter().filter(|new| !old.contains(new));
         let rules = gone.map(|it| rule(&it.prefix, "none"));
-        rules.chain(new.map(|it| rule(&it.prefix, &it.merge))).chain([policy]).collect()
+        let mut calls: Vec<Call> = rules.chain(new.map(|it| rule(&it.prefix, &it.merge))).collect();
+        // A convergent bucket has no rules, so they go before it becomes one, and come afterwards.
+        calls.insert(if was_convergent { 0 } else { calls.len() }, policy);
+        calls
     }
 }

@@ -55,6 +55,7 @@ pub(super) struct Target {
     /// Whether its keys can have siblings while they are written.
     pub(super) keeps_siblings: bool,
     pub(super) is_single_partition: bool,
+    pub(super) is_convergent: bool,
     /// The changes of the bucket before its keys are written, and after.
     pub(super) before: Vec<Call>,
     pub(super) after: Vec<Call>,
@@ -116,7 +117,15 @@ impl Plan {
                 );
             }
             let now = existing.iter().find(|it| it.name == bucket.name);
-            plan.add(bucket, counts, now.and_then(|it| it.settings.as_ref()), keys.is_none());
+            let now = now.and_then(|it| it.settings.as_ref());
+            if keys.is_some() && now.is_some_and(|it| it.convergent) && !bucket.is_convergent() {
+                return Err(Failure::Failed(format!(
+                    "bucket {} is convergent and has keys, but in the backup it is not; delete its \
+                     keys first (FLUSHDB)",
+                    bucket.name
+                )));
+            }
+            plan.add(bucket, counts, now, keys.is_none());
         }
         Ok(plan)
     }
@@ -126,6 +135,12 @@ impl Plan {
         Limits {
             value_bytes_max: self.value_bytes_max,
             buckets: BTreeMap::new(),
+            convergent: self
+                .buckets
+                .iter()
+                .filter(|it| it.is_convergent)
+                .map(|it| it.name.clone())
+                .collect(),
             feature_level: self.status.feature_level,
         }
     }
@@ -133,8 +148,9 @@ impl Plan {
     /// Fails if the cluster cannot hold the bucket.
     fn check(&self, bucket: &Bucket, counts: &Counts) -> Result<(), Failure> {
         let is_newer = bucket.settings.as_ref().is_none_or(|it| it.linearizable || it.has_index());
-        let is_single = bucket.settings.as_ref().is_some_and(|it| it.single_partition);
-        let level = counts.feature_level.max(if is_single { 3 } else { 1 + u32::from(is_newer) });
+        let is_newest =
+            bucket.settings.as_ref().is_some_and(|it| it.single_partition || it.convergent);
+        let level = counts.feature_level.max(if is_newest { 3 } else { 1 + u32::from(is_newer) });
         let why = if counts.longest_bytes > self.value_bytes_max {
             format!(
                 "has a value of {0} bytes; start the nodes with --value-bytes-max {0} or more",
@@ -156,6 +172,7 @@ impl Plan {
         let (mut before, mut after) = (Vec::new(), Vec::new());
         let mut is_linearizable = now.is_some_and(|it| it.linearizable);
         let mut is_single_partition = now.is_some_and(|it| it.single_partition);
+        let mut is_convergent = now.is_some_and(|it| it.convergent);
         if let Some(mut wanted) = bucket.settings.as_ref().map(|it| self.fitted(bucket, it)) {
             if is_empty {
                 is_single_partition = wanted.single_partition;
@@ -164,6 +181,14 @@ impl Plan {
                 let text = format!("single_partition stays {is_single_partition}, as it has keys");
                 self.warn(bucket, &text);
             }
+            if wanted.convergent && self.status.mode != Mode::Masterless {
+                self.warn(bucket, "it is not convergent here, because a primary orders all writes");
+            } else if is_empty {
+                is_convergent = wanted.convergent;
+            } else if wanted.convergent != is_convergent {
+                self.warn(bucket, &format!("convergent stays {is_convergent}, as it has keys"));
+            }
+            wanted.convergent = is_convergent;
             for change in now.map(|now| wanted.differences(now)).unwrap_or_default() {
                 self.warn(bucket, &change);
             }
@@ -175,6 +200,10 @@ impl Plan {
                 .extend(now.is_none().then(|| Call::write("BUCKET_CREATE").text("bucket", &name)));
             before.extend(open.changes(&name, now));
             after = wanted.changes(&name, Some(&open));
+        } else if std::mem::take(&mut is_convergent) {
+            self.warn(bucket, "convergent changes from true to false");
+            before
+                .push(Call::write("BUCKET_SET").text("bucket", &name).json("convergent", "false"));
         }
         let keeps_siblings =
             self.status.mode == Mode::Masterless && !is_linearizable && !is_single_partition;
@@ -190,7 +219,14 @@ impl Plan {
                 &format!("{why}; only the value that a read shows is kept for {keys}"),
             );
         }
-        self.buckets.push(Target { name, keeps_siblings, is_single_partition, before, after });
+        self.buckets.push(Target {
+            name,
+            keeps_siblings,
+            is_single_partition,
+            is_convergent,
+            before,
+            after,
+        });
     }
 
     /// The settings with `r` and `w` lowered to the replicas that this cluster has.

@@ -51,7 +51,9 @@ impl KeyWriter<'_> {
             match self.versions(record)[..] {
                 [] => {}
                 [version] if version.kind.is_none() => strings.push((key, version)),
-                [version] if self.plan.limits().needs_parts(None, &version.value) => {
+                [version]
+                    if self.plan.limits().needs_parts(Some(&self.bucket.name), &version.value) =>
+                {
                     self.write_part(client, &mut None, Part::ONLY, (key, version))?;
                     uploaded += 1;
                 }

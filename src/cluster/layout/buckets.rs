@@ -75,8 +75,8 @@ impl Layout {
         Ok(has_changed || wanted != was)
     }
 
-    /// Applies all of a bucket change but `single_partition`, and returns whether it changed
-    /// anything. A refused one changes nothing.
+    /// Applies all of a bucket change but `single_partition` and `convergent`, and returns whether
+    /// it changed anything. A refused one changes nothing.
     pub(super) fn change_settings(
         &mut self,
         Definition { bucket, index, .. }: &Definition,

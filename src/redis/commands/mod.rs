@@ -23,8 +23,10 @@ use super::eval::listing;
 use super::{Arguments, Refusal, Value, error, wrong_number};
 use crate::api::PlacedBucket;
 use crate::api::Role;
+use crate::api::convergent::Edit;
 use released::Verb;
 
+type EditParser = fn(Arguments<'_>) -> Result<Edit, Refusal>;
 type KeyFinder = fn(Arguments<'_>) -> Range<usize>;
 
 /// One row of the table.
@@ -52,6 +54,8 @@ pub(crate) struct Command {
     pub(crate) blocks: Option<Blocks>,
     /// What it does in a transaction; `None` = it may not be in one.
     pub(in crate::redis) handler: Option<Handler>,
+    /// What it does in a convergent bucket; `None` = it needs an order, unless it has a shortcut.
+    pub(crate) edit: Option<EditParser>,
     pub(crate) route: Route,
     /// The documentation group, as Redis names it.
     pub(crate) topic: &'static str,
@@ -166,6 +170,7 @@ impl Command {
             is_script: false,
             blocks: None,
             handler: None,
+            edit: None,
             route,
             topic: "",
             usage: "",
@@ -287,6 +292,11 @@ impl Command {
 
     pub(super) const fn shortcut(self, shortcut: Shortcut) -> Self {
         Self { route: Route::Shortcut(shortcut), ..self }
+    }
+
+    /// For a write whose effect merges, so that convergent buckets accept it.
+    pub(super) const fn merges(self, edit: EditParser) -> Self {
+        Self { edit: Some(edit), ..self }
     }
 
     /// For a command that came with this feature level.

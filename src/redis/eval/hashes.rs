@@ -9,17 +9,21 @@ use super::strings::sum_of_floats;
 use super::{Keyspace, Outcome, decimal};
 use crate::api::Rejection;
 use crate::api::collection::Kind::Hash;
+use crate::api::convergent::Edit;
 use crate::redis::commands::{Command, read, removal, write};
 use crate::redis::numbers::increment;
 use crate::redis::{Arguments, Refusal, Value, error, syntax_error, wrong_number};
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
     removal("hdel", -3, |keyspace, it| remove(keyspace, it, Hash))
+        .merges(|it| Ok(Edit::Remove { kind: Hash, names: it.bytes_from(2).collect() }))
         .says("key field [field ...]", "deletes fields; returns how many existed"),
     read("hexists", 3, contains).says("key field", "returns whether a field exists"),
     read("hget", 3, get).says("key field", "returns the value of a field, or null"),
     read("hgetall", 2, get_all).says("key", "returns all fields with their values"),
-    write("hincrby", 4, add).says("key field increment", "adds to a field; returns its new value"),
+    write("hincrby", 4, add)
+        .merges(|it| Ok(Edit::IncrementField(it.bytes(2), it.integer(3)?)))
+        .says("key field increment", "adds to a field; returns its new value"),
     write("hincrbyfloat", 4, add_float)
         .says("key field increment", "adds a floating-point number to a field"),
     read("hkeys", 2, names).says("key", "returns all fields"),
@@ -27,6 +31,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .says("key", "returns the number of fields"),
     read("hmget", -3, get_many).says("key field [field ...]", "returns the values of fields"),
     write("hmset", -4, |keyspace, it| set(keyspace, it, "hmset").map(|_| Value::ok()))
+        .merges(|it| insertion(it, "hmset"))
         .says("key field value [field value ...]", "like HSET, but returns OK"),
     read("hrandfield", -2, random_fields).says("key [count [WITHVALUES]]", "returns random fields"),
     read("hscan", -3, |keyspace, it| scan(keyspace, it, Hash)).says(
@@ -34,6 +39,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         "returns a page of matching fields",
     ),
     write("hset", -4, |keyspace, it| set(keyspace, it, "hset").map(Value::count))
+        .merges(|it| insertion(it, "hset"))
         .says("key field value [field value ...]", "writes fields; returns how many are new"),
     write("hsetnx", 4, set_if_absent).says("key field value", "writes a field that does not exist"),
     read("hstrlen", 3, length).says("key field", "returns the length of a field's value"),
@@ -118,6 +124,15 @@ fn set(
         }
         Ok(added)
     })
+}
+
+fn insertion(arguments: Arguments<'_>, name: &str) -> Result<Edit, Refusal> {
+    if !arguments.len().is_multiple_of(2) {
+        return Err(wrong_number(name));
+    }
+    let pair = |at| (arguments.bytes(at), arguments.bytes(at + 1));
+    let pairs = (2..arguments.len()).step_by(2).map(pair).collect();
+    Ok(Edit::Insert { kind: Hash, pairs, is_counted: name == "hset" })
 }
 
 fn set_if_absent(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {

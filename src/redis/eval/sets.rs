@@ -8,6 +8,7 @@ use super::collections::{MEMBERS, count, length, look, pick, pick_count, remove}
 use super::scans::scan;
 use super::{Keyspace, Outcome};
 use crate::api::collection::Kind::Set;
+use crate::api::convergent::Edit;
 use crate::hash::Key;
 use crate::redis::commands::{Command, read, removal, write};
 use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
@@ -25,6 +26,7 @@ pub(super) enum Operator {
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
     write("sadd", -3, add)
+        .merges(|it| Ok(addition(it)))
         .says("key member [member ...]", "adds members; returns how many are new"),
     read("scard", 2, |keyspace, it| count(keyspace, it, Set))
         .says("key", "returns the number of members"),
@@ -53,6 +55,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     removal("spop", -2, pop).says("key [count]", "removes random members and returns them"),
     read("srandmember", -2, random_members).says("key [count]", "returns random members"),
     removal("srem", -3, |keyspace, it| remove(keyspace, it, Set))
+        .merges(|it| Ok(Edit::Remove { kind: Set, names: it.bytes_from(2).collect() }))
         .says("key member [member ...]", "removes members; returns how many existed"),
     read("sscan", -3, |keyspace, it| scan(keyspace, it, Set))
         .says("key cursor [MATCH pattern] [COUNT count]", "returns a page of matching members"),
@@ -97,6 +100,11 @@ fn random_members(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outc
 
 fn add(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     add_all(keyspace, &arguments.key(1)?, arguments.bytes_from(2)).map(Value::count)
+}
+
+fn addition(arguments: Arguments<'_>) -> Edit {
+    let pairs = arguments.bytes_from(2).map(|member| (member, Bytes::new())).collect();
+    Edit::Insert { kind: Set, pairs, is_counted: true }
 }
 
 fn pop(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {

@@ -66,6 +66,7 @@ fn write(
         | Command::GetSearchable { .. }
         | Command::GetPart(_)
         | Command::SetPart(_)
+        | Command::Convergent(_)
         | Command::Transaction(_)
         | Command::Broadcast(_) => {}
     }

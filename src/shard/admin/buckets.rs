@@ -49,7 +49,7 @@ impl DefineOp {
             change.bucket.set_consistency(consistency.level().into());
         }
         let origin = Origin::Client(ticket);
-        if change.single_partition.is_some() {
+        if change.single_partition.is_some() || change.convergent.is_some() {
             return PartitioningOp::begin(cx, origin, change, left_ms);
         }
         if let Some(epoch) = defined_epoch(cx.view, &change)? {

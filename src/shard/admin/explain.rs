@@ -132,7 +132,10 @@ fn holding(object: &Object, cause: Cause) -> Holding {
         .entries
         .iter()
         .map(|entry| {
-            let bytes = u64::try_from(entry.payload.len()).expect("a length fits 64 bits");
+            let bytes = u64::try_from(
+                entry.payload.len() + if entry.is_part() { entry.path.len() } else { 0 },
+            )
+            .expect("a length fits 64 bits");
             (entry.dot, entry.hlc, bytes)
         })
         .collect();

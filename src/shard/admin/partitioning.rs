@@ -1,4 +1,4 @@
-//! Sets or removes the single-partition policy of a bucket, without stranding a key.
+//! Sets or removes the single-partition or convergent policy of a bucket, without stranding a key.
 //!
 //! 1. A census of every shard of every member finds the bucket empty. So a bucket that is in use is
 //!    never closed.
@@ -125,7 +125,7 @@ impl PartitioningOp {
     }
 
     fn next(&mut self, layout: &Layout) -> Next {
-        let (epoch, moves_keys) = (layout.epoch, layout.moves_keys(&self.definition));
+        let (epoch, needs_empty) = (layout.epoch, layout.needs_empty(&self.definition));
         let is_closed = layout.extension.partitioning.closed.contains(&self.bucket());
         // The other settings are checked first, and change together with this one.
         let mut trial = layout.clone();
@@ -133,13 +133,13 @@ impl PartitioningOp {
         let step = Some(Step::Switch { epoch });
         let changes = trial.define(&Definition { step, ..self.definition.clone() });
         self.refusal = self.refusal.take().or(changes.clone().err());
-        if is_closed && (self.refusal.is_some() || !moves_keys) {
+        if is_closed && (self.refusal.is_some() || !needs_empty) {
             return Next::Propose(Some(Step::Reopen));
         }
         if let Some(fault) = self.refusal.take() {
             return Next::Answer(Reply::Fault(fault));
         }
-        match (moves_keys, is_closed, self.confirmed) {
+        match (needs_empty, is_closed, self.confirmed) {
             (false, ..) if changes == Ok(true) => Next::Propose(None),
             // The reply to a change waits until all nodes decode requests by the new policy.
             (false, _, 0) if self.round > 0 => Next::Census,
@@ -159,9 +159,9 @@ impl PartitioningOp {
         let is_awaited = self.wait == Wait::Census && index == usize::from(self.round);
         let Some(layout) = cx.view.layout().filter(|_| is_awaited) else { return Some(self) };
         let (census, now) = (Census::in_reply(reply, layout), cx.now.mono);
-        let moves_keys = layout.moves_keys(&self.definition);
+        let needs_empty = layout.needs_empty(&self.definition);
         let is_closed = layout.extension.partitioning.closed.contains(&self.bucket());
-        let has_keys = moves_keys && census.has_keys;
+        let has_keys = needs_empty && census.has_keys;
         let is_unsettled = !census.is_complete || is_closed && census.has_writes;
         self.wait = Wait::Nothing;
         if !has_keys && !is_unsettled {
@@ -173,8 +173,8 @@ impl PartitioningOp {
         if now.ms_since(*self.failing_since.get_or_insert(now)) < patience_ms {
             self.wait = Wait::Until(now.plus_ms(RETRY_MS));
         } else if has_keys {
-            self.refusal = Some(self.not_empty());
-        } else if moves_keys {
+            self.refusal = Some(self.not_empty(layout));
+        } else if needs_empty {
             self.refusal = Some(unconfirmed(cx.view, layout));
         } else {
             // The change is made. A node that lags refuses requests until it has the layout.
@@ -212,9 +212,11 @@ impl PartitioningOp {
         BucketId::named(&self.definition.bucket.name)
     }
 
-    fn not_empty(&self) -> Fault {
+    fn not_empty(&self, layout: &Layout) -> Fault {
+        let switches = self.definition.convergent == Some(!layout.is_convergent(self.bucket()));
+        let policy = if switches { "convergent" } else { "single-partition" };
         let text = format!(
-            "bucket {} is not empty, and single-partition can be set or removed only while it is; \
+            "bucket {} is not empty, and {policy} can be set or removed only while it is; \
              export its keys and delete them (FLUSHDB), or use another bucket",
             self.definition.bucket.name
         );

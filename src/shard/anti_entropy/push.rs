@@ -308,6 +308,6 @@ pub(in crate::shard) fn bytes_of(item: &ReplicaItem) -> usize {
 
 /// The approximate size of a key and its object on the wire.
 pub(super) fn listed_bytes(key: &Key, object: &Object) -> usize {
-    let values: usize = object.entries.iter().map(|entry| ENTRY_BYTES + entry.payload.len()).sum();
+    let values: usize = object.entries.iter().map(|entry| ENTRY_BYTES + entry.bytes()).sum();
     ITEM_BYTES + key.bytes.len() + values + DOT_BYTES * object.ctx.len()
 }

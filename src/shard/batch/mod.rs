@@ -676,7 +676,7 @@ fn events_of(items: &[(PartitionId, ReplicaItem)]) -> Vec<(PartitionId, Dot)> {
 }
 
 fn item_bytes(item: &ReplicaItem) -> usize {
-    let payloads = item.object.entries.iter().map(|entry| entry.payload.len());
+    let payloads = item.object.entries.iter().map(crate::causality::Entry::bytes);
     item.key.bytes.len() + payloads.sum::<usize>()
 }
 

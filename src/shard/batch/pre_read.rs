@@ -4,7 +4,7 @@
 //! that its leader has missed, or they would reappear when it expires. So before the leader locks
 //! any key, it reads those keys from a majority and merges the results into its own replicas. The
 //! reads are best effort, and each ends with one `ReplicateAck` to the batch. A leader that is
-//! unsure of its timestamps (`write/clock.rs`) reads every key.
+//! unsure of its timestamps (`write/clock.rs`) reads every key, as does one in a convergent bucket.
 
 use crate::api::{BatchKind, Expiry, Fault, Item, Level, Op, Request, RequestId};
 use crate::hash::Key;
@@ -46,7 +46,9 @@ impl PreReads {
         }
         let needs_read = |item: &&Item| {
             item.expiry != Expiry::Never && !cx.view.keeps_losers(&item.key)
-                || request.level != Level::One && cx.is_timestamp_uncertain(&item.key)
+                || request.level != Level::One
+                    && (cx.is_timestamp_uncertain(&item.key)
+                        || cx.view.is_convergent(item.key.bucket))
         };
         let left: Vec<Key> = items.iter().filter(needs_read).map(|item| item.key.clone()).collect();
         let replica_set = cx.view.place(left.first()?).ok()?.replica_set;

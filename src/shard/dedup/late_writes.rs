@@ -18,7 +18,7 @@ use crate::shard::dispatch::latency::TIMEOUT_MS_MIN;
 use crate::shard::message::CallId;
 use crate::shard::write::forward::ForwardOp;
 use crate::shard::write::pre_read::Asked;
-use crate::shard::write::{Admission, may_succeed_elsewhere, parts, pre_read};
+use crate::shard::write::{Admission, convergent, may_succeed_elsewhere, parts, pre_read};
 use crate::shard::{Context, Demand, Origin, Quorum, ReplicaSet, ShardView, Table};
 use crate::time::{Hlc, Mono};
 
@@ -33,6 +33,8 @@ pub(in crate::shard) struct LateWrite {
     request: Box<Request>,
     asked: Mono,
     deadline: Mono,
+    /// Whether they are asked to fence its id, as the retry of a convergent write needs.
+    pub(super) fences: bool,
 }
 
 /// Refuses a late EXPIRE that finds a value newer than itself in a partition whose Paxos log is
@@ -62,8 +64,16 @@ pub(in crate::shard) fn check_other_replicas<T: Table>(
 ) -> Admission {
     let asked = cx.now.mono;
     let deadline = asked.plus_ms(u64::from(request.left_ms));
-    cx.queues.block_clients(origin, parts(&request.op).0.token);
-    let late = LateWrite { place, request: Box::new(request.clone()), asked, deadline };
+    let is_convergent = convergent::is_retry(request);
+    if !is_convergent {
+        cx.queues.block_clients(origin, parts(&request.op).0.token);
+    }
+    // A fence that cannot be completed would only keep later retries from the other replicas.
+    let fences = is_convergent
+        && cx.view.joint_replicas(place.partition).is_none()
+        && place.replica_set.iter().all(|&node| cx.view.reaches(node))
+        && request.request_id.is_some_and(|id| !cx.requests.may_have_forgotten(id));
+    let late = LateWrite { place, request: Box::new(request.clone()), asked, deadline, fences };
     OutcomeOp::begin_for_late_write(cx, origin, late);
     Admission::Asking
 }
@@ -83,7 +93,7 @@ pub(in crate::shard) fn fail_or_forward<T: Table>(
     if is_of_client && may_succeed_elsewhere(&fault) && !left.is_empty() {
         return ForwardOp::begin(cx, origin, place, request, 1, left);
     }
-    cx.fail(origin, fault);
+    cx.fail(origin, if is_of_client { convergent::final_fault(&request, fault) } else { fault });
 }
 
 /// Hands over a write that another replica has already applied, since that one knows the reply.
@@ -138,10 +148,13 @@ impl LateWrite {
         &self.place.replica_set
     }
 
-    /// The replicas to ask.
+    /// The replicas to ask. An attempt of a convergent write may be in any site, unacknowledged.
     pub(in crate::shard) fn others(&self, view: &ShardView) -> Vec<NodeId> {
         let majority = earlier_majority(view, &self.request, &self.place.replica_set);
-        majority.members().filter(|&node| !view.is_me(node)).collect()
+        let is_convergent = convergent::is_retry(&self.request);
+        let asked =
+            if is_convergent { Quorum::majority(&self.place.replica_set) } else { majority };
+        asked.members().filter(|&node| !view.is_me(node)).collect()
     }
 
     /// The query to send to the other replicas.
@@ -152,7 +165,7 @@ impl LateWrite {
             partition: self.place.partition,
             key: parts(&self.request.op).0.clone(),
             id: self.request.request_id.expect("a late write has an id"),
-            deny: false,
+            deny: self.fences,
             left_ms: self.request.left_ms.min(reply_timeout_ms),
         }
     }
@@ -170,6 +183,9 @@ impl LateWrite {
         let is_old = now >= self.deadline || now.ms_since(self.asked) >= u64::from(LATE_MS);
         self.request.left_ms = rest_ms(now, self.deadline);
         let routing = Routing { origin, place: self.place };
+        if convergent::is_retry(&self.request) {
+            return self.settle_convergent(cx, routing, is_done, answered);
+        }
         if !is_old && !is_done && answered >= needed {
             sometimes!("a late write was applied after no replica reported it");
             return pre_read::resume(cx, routing, self.request, Asked::EarlierAttempts);
@@ -186,6 +202,25 @@ impl LateWrite {
             cx.fail(origin, unavailable(needed, answered, &[why]));
         }
         cx.queues.unblock_clients(origin, token);
+    }
+
+    /// The same for the retry of a convergent write, which every other replica must have `fenced`.
+    fn settle_convergent<T: Table>(
+        self,
+        cx: &mut Context<'_, T>,
+        routing: Routing,
+        is_done: bool,
+        fenced: usize,
+    ) {
+        if is_done && self.request.left_ms > 0 {
+            forward_applied(cx, routing, self.request);
+        } else if self.fences && fenced + 1 == self.place.replica_set.len() {
+            sometimes!("the retry of a convergent write was applied behind a fence");
+            pre_read::resume(cx, routing, self.request, Asked::EarlierAttempts);
+        } else {
+            let id = self.request.request_id.expect("a retry has an id");
+            cx.fail(routing.origin, convergent::unsettled(id));
+        }
     }
 }
 

@@ -259,7 +259,8 @@ impl OutcomeOp {
         let (denies, id, key) = match self.purpose {
             Purpose::Client { denies, id, key } => (denies, id, key),
             Purpose::LateWrite(late) => {
-                late.settle(cx, self.origin, applied > 0, unheard);
+                let answered = if late.fences { denied } else { unheard };
+                late.settle(cx, self.origin, applied > 0, answered);
                 return None;
             }
         };

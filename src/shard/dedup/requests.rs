@@ -304,6 +304,11 @@ impl RequestTable {
         is_new && (has_expired || self.refused.len() < REFUSAL_RECORDS_MAX)
     }
 
+    /// Whether a time-ordered id is so old that this replica may have applied and forgotten it.
+    pub(in crate::shard) fn may_have_forgotten(&self, id: RequestId) -> bool {
+        id.unix_ms().is_some_and(|unix_ms| unix_ms <= self.forgotten_ms)
+    }
+
     /// Fences a request. Returns the expired fences, whose records can be deleted.
     pub(in crate::shard) fn refuse(
         &mut self,

@@ -59,7 +59,7 @@ pub(super) enum Operation {
     Count(Box<CountOp>),
     /// A bucket change that is not in the layout yet.
     Define(Box<DefineOp>),
-    /// The same, if it says whether the bucket is a single partition.
+    /// The same, if it says whether the bucket is a single partition, or convergent.
     Partitioning(Box<PartitioningOp>),
     /// An EXPLAIN request.
     Explain(Box<ExplainOp>),

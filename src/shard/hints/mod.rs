@@ -242,7 +242,7 @@ pub fn hinted(record: &Record) -> Option<ReplicaItem> {
 
 /// A hint's accounted size: at least the memory that its key uses.
 fn cost(name: &Key, object: &Object) -> u64 {
-    let payloads: usize = object.entries.iter().map(|entry| entry.payload.len()).sum();
+    let payloads: usize = object.entries.iter().map(Entry::bytes).sum();
     u64::try_from(name.bytes.len() + payloads).unwrap_or(u64::MAX).max(HINT_BYTES_MIN)
 }
 

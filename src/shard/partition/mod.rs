@@ -4,6 +4,7 @@
 //! clocks are folds over the log. Each dot is minted once: the actor is new at every start, and its
 //! sequence number only grows (I2).
 
+mod convergent;
 pub(super) mod dot_log;
 pub(super) mod expiry;
 pub(super) mod owned;
@@ -436,5 +437,8 @@ fn drops_attempt(held: &Object, sent: &Object, new: &[Dot]) -> bool {
 
 /// The dots of `before` that `after` does not hold.
 fn missing(before: &Object, after: &Object) -> Dots {
-    before.dots().filter(|dot| after.entries.iter().all(|entry| entry.dot != *dot)).collect()
+    before
+        .dots()
+        .filter(|dot| after.entries.binary_search_by_key(dot, |it| it.dot).is_err())
+        .collect()
 }

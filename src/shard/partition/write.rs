@@ -91,6 +91,12 @@ pub(in crate::shard) enum WriteEffect {
 }
 
 impl Minted {
+    /// The result of a write that has no context and returns no old value.
+    pub(super) fn plain(effect: WriteEffect, dot: Dot, existed: bool, siblings: usize) -> Self {
+        let (previous, known) = (None, VersionVector::new());
+        Self { effect, dot, is_repeated: false, existed, previous, known, siblings, dropped: 0 }
+    }
+
     /// The context to return to the writer: the one that it sent plus its own dot, unless that dot
     /// would cover a sibling that the writer never saw.
     pub(in crate::shard) fn seen(&self) -> VersionVector {
@@ -296,7 +302,7 @@ impl Partition {
     }
 }
 
-fn stamp_of(identity: WriteIdentity, dot: Dot, existed: bool, at_ms: u64) -> Stamp {
+pub(super) fn stamp_of(identity: WriteIdentity, dot: Dot, existed: bool, at_ms: u64) -> Stamp {
     let WriteIdentity { id, fingerprint, in_logged_batch } = identity;
     Stamp { id, at_ms, dot, print: fingerprint, existed, owed: in_logged_batch }
 }
@@ -351,7 +357,7 @@ fn without_losers(
     let mut staying: Vec<(Hlc, Dot, usize)> = held
         .entries
         .iter()
-        .filter(|sibling| !known.covers(sibling.dot))
+        .filter(|sibling| !known.covers(sibling.dot) && !sibling.is_part())
         .map(|sibling| (sibling.hlc, sibling.dot, sibling.payload.len()))
         .collect();
     if staying.is_empty() {
@@ -381,5 +387,6 @@ fn without_losers(
 
 /// Number of siblings that a reader is shown.
 fn visible_count(object: &Object) -> usize {
-    if object.entries.len() < 2 { object.entries.len() } else { object.visible().len() }
+    let count = object.entries.len();
+    if count < 2 || object.has_parts() { count.min(1) } else { object.visible().len() }
 }

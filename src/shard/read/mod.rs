@@ -26,13 +26,15 @@ use super::message::{Message, Nack, ReadAnswer, Witness};
 use super::replica::{Local, digest};
 use super::write::pre_read::PendingWrite;
 use super::{Context, Demand, Late, Origin, Quorum, Responder, Seq, ShardView, Table, replica};
+use crate::api::collection::Kind;
+use crate::api::convergent::entries;
 use crate::api::{Fault, Read, Reply, Request};
 use crate::causality::{
     Entry, NodeId, Object, PartitionClock, VersionVector, encode_context, merge,
 };
 use crate::hash::Key;
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::dispatch::Operation;
 use crate::time::Mono;
 
@@ -394,10 +396,16 @@ impl ReadOp {
             pending_write.on_found(cx, self.routing(), self.deadline, found);
             return None;
         }
+        if self.pending_write.is_none() && self.has_members() && self.quorum(cx.view).is_majority()
+        {
+            // A removal that follows this read must find every member that it shows.
+            self.consistency.is_strict = true;
+            self.durable_on = durable_on(cx.view, self.consistency, &self.place.replica_set);
+        }
         let first = self.asked.iter().position(|asked| matches!(asked.answer, Answer::Object(_)));
-        let is_deletion = self.pending_write.as_ref().is_some_and(PendingWrite::is_deletion);
+        let removes = self.pending_write.as_ref().is_some_and(PendingWrite::removes);
         if let Some(first) = first
-            && !is_deletion
+            && !removes
             && self.agrees(first)
             && self.knows_enough()
         {
@@ -420,6 +428,13 @@ impl ReadOp {
         }
         sometimes!("a read in a session was satisfied by a later answer", self.behind_ms > 0);
         self.repair(cx, merged, false)
+    }
+
+    /// Whether an answer has members of a convergent set or hash.
+    fn has_members(&self) -> bool {
+        let objects = self.asked.iter().filter_map(|asked| object(&asked.answer));
+        objects.flat_map(|it| &it.entries).any(|entry| entries::kind_of(entry) != Kind::String)
+            && !planted(ExtraBug::MemberShownBeforeRepair)
     }
 
     /// Handles a shortage of usable answers. If some replicas lost their record and all the others
@@ -626,12 +641,18 @@ fn key_of(request: &Request) -> &Key {
 
 /// The siblings that a client is shown of an object at `unix_ms`, the winner first.
 fn visible(mut object: Object, unix_ms: u64) -> Vec<Entry> {
-    if object.entries.len() > 1 {
+    if object.entries.len() > 1 || object.has_parts() {
         // Hide expired copies first, so that of two copies of one value the live one is shown.
         object.hide_expired(unix_ms);
-        object.entries = object.visible().into_iter().cloned().collect();
+        return shown(&object);
     }
     object.entries
+}
+
+/// The visible siblings of an object, or the one value that its parts make.
+fn shown(object: &Object) -> Vec<Entry> {
+    entries::merged(object)
+        .map_or_else(|| object.visible().into_iter().cloned().collect(), |merged| vec![merged])
 }
 
 /// The object in an answer, including the surviving data of a replica that lost records.

@@ -329,7 +329,7 @@ impl ScanOp {
             if object.entries.is_empty() {
                 continue;
             }
-            let value: usize = object.entries.iter().map(|entry| entry.payload.len()).sum();
+            let value: usize = object.entries.iter().map(Entry::bytes).sum();
             self.bytes += key.bytes.len() + value;
             self.items.push((key, object));
         }
@@ -391,8 +391,7 @@ impl ScanOp {
         let values = self.scan.values;
         let item = |(key, object): (Key, Object)| {
             let merge = if object.entries.len() > 1 { view.merge_rule(&key) } else { None };
-            let siblings = || object.visible().into_iter().cloned().collect();
-            let read = values.then(|| Read::of(siblings(), merge));
+            let read = values.then(|| Read::of(super::shown(&object), merge));
             (key, read)
         };
         Reply::Page(Page { items: items.into_iter().map(item).collect(), next })
@@ -486,9 +485,6 @@ const ROUND_STRIDE: usize = PARTITIONS_MAX as usize;
 const ROUNDS: usize = 4;
 
 fn conflicts(items: Vec<(Key, Object)>, next: Token) -> Reply {
-    let item = |(key, object): (Key, Object)| {
-        let siblings: Vec<Entry> = object.visible().into_iter().cloned().collect();
-        (key, siblings)
-    };
+    let item = |(key, object): (Key, Object)| (key, super::shown(&object));
     Reply::Conflicts(Conflicts { items: items.into_iter().map(item).collect(), next })
 }

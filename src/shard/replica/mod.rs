@@ -196,8 +196,8 @@ pub(super) fn read_local<T: Table>(
     if full_up_to == 0 {
         stored.entries.iter_mut().for_each(Entry::leave_out_value);
     }
-    let bytes: usize = stored.entries.iter().map(|entry| entry.payload.len()).sum();
-    let answer = if u32::try_from(bytes).is_ok_and(|bytes| bytes <= full_up_to) {
+    let bytes: usize = stored.entries.iter().map(Entry::bytes).sum();
+    let answer = if full_up_to == 0 || u32::try_from(bytes).is_ok_and(|it| it <= full_up_to) {
         ReadAnswer::Object(owned.filled(key.token, stored))
     } else {
         ReadAnswer::Digest(digest(stored.dots()))

@@ -438,7 +438,7 @@ impl Page {
             self.examined += 1;
             let (_, state) = self.ahead.pop_front().expect("the caller has just seen it");
             if let Prefetched::Read(Some((key, object))) = state {
-                let payloads: usize = object.entries.iter().map(|entry| entry.payload.len()).sum();
+                let payloads: usize = object.entries.iter().map(Entry::bytes).sum();
                 let context = object.ctx.len() * CONTEXT_ENTRY_BYTES;
                 self.bytes += KEY_OVERHEAD_BYTES + key.bytes.len() + payloads + context;
                 self.items.push((key, object));
@@ -457,7 +457,7 @@ impl Filter {
         key.bucket == self.scan.bucket
             && key.bytes.starts_with(&self.scan.prefix)
             && self.glob.as_ref().is_none_or(|glob| glob.matches(&key.bytes))
-            && (self.of == PageOf::Bucket || object.visible().len() > 1)
+            && (self.of == PageOf::Bucket || !object.has_parts() && object.visible().len() > 1)
     }
 
     /// Whether the page is for a replica comparison.

@@ -6,10 +6,11 @@
 //! a dot, a failure is no longer a refusal. From then on only the reply to a request flagged as a
 //! retry counts, because its leader has stored a retry marker (`causality/retry.rs`).
 
-use super::may_succeed_elsewhere;
-use crate::api::{Attempt, Fault, Op, Outcome, Reply, Request};
+use super::{convergent, may_succeed_elsewhere};
+use crate::api::{Attempt, ConvergentWrite, Fault, Op, Outcome, Reply, Request};
 use crate::causality::NodeId;
 use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
 use crate::shard::batch::log::BATCH_LOG_BUCKET;
 use crate::shard::coordinator::{KeyPlacement, left_ms, unavailable};
 use crate::shard::dispatch::Operation;
@@ -171,7 +172,7 @@ impl ForwardOp {
             // If the batch log was written, a replay will complete the batch.
             return self.give_up(cx);
         }
-        if self.request.takes() {
+        if self.has_one_leader() {
             sometimes!("the leader of a write that returns the old value became unreachable");
             return self.give_up(cx);
         }
@@ -188,7 +189,9 @@ impl ForwardOp {
                 continue;
             }
             sometimes!("a forwarded write was retried by another leader", !self.asked.is_empty());
-            if self.is_waiting() && !matches!(self.request.op, Op::Delete { .. }) {
+            if self.is_waiting()
+                && !matches!(self.request.op, Op::Delete { .. } | Op::Conditional(_))
+            {
                 self.request.attempt = Attempt::Again;
             }
             let mut request = self.request.clone();
@@ -200,7 +203,7 @@ impl ForwardOp {
             // Batches are slow anyway, so they fail over only when the leader is unreachable. A
             // write that returns the replaced value never fails over: a second leader would return
             // the first attempt's result.
-            self.next_ask = if self.is_batch() || self.is_log() || self.request.takes() {
+            self.next_ask = if self.is_batch() || self.is_log() || self.has_one_leader() {
                 self.deadline
             } else {
                 cx.latency.write_timeout(node, now)
@@ -209,6 +212,13 @@ impl ForwardOp {
         }
         self.next_ask = self.deadline;
         if self.is_waiting() { Some(self) } else { self.give_up(cx) }
+    }
+
+    /// Whether a second leader would not recognise the result of the first.
+    fn has_one_leader(&self) -> bool {
+        self.request.takes()
+            || ConvergentWrite::of(&self.request.op).is_some()
+                && !planted(ExtraBug::ConvergentWriteFailsOver)
     }
 
     fn is_batch(&self) -> bool {
@@ -241,6 +251,8 @@ impl ForwardOp {
             let detail = format!("the coordinator {} did not answer in time", silent.join(", "));
             let request_id = self.request.request_id.expect("forwarded requests have ids");
             Reply::Fault(Fault::OutcomeUnknown { request_id, detail })
+        } else if let Some(Reply::Fault(fault)) = answer {
+            Reply::Fault(convergent::final_fault(&self.request, fault))
         } else if let Some(answer) = answer {
             answer
         } else {

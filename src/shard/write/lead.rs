@@ -16,9 +16,10 @@ use std::mem;
 use bytes::Bytes;
 
 use super::pre_read::Asked;
-use super::{Admission, Goal, Versions, decode, parts, pre_read, set_expiry};
+use super::{Admission, Goal, Versions, convergent, decode, parts, pre_read, set_expiry};
 use crate::api::collection::Kind;
-use crate::api::{Expiry, Fault, Op, Rejection, Request, RequestId, WriteContext};
+use crate::api::convergent::Edit;
+use crate::api::{ConvergentWrite, Expiry, Fault, Op, Rejection, Request, RequestId, WriteContext};
 use crate::causality::{Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX, UNDURABLE_BYTES_MAX};
@@ -36,17 +37,17 @@ use crate::shard::partition::{Partition, Seen, Write};
 use crate::shard::{Context, Demand, Lookup, Origin, Quorum, Seq, Stamp, Table};
 
 /// A write that this replica may coordinate.
-struct Admitted {
-    origin: Origin,
-    place: KeyPlacement,
+pub(super) struct Admitted {
+    pub(super) origin: Origin,
+    pub(super) place: KeyPlacement,
     /// The write quorum.
-    needed: usize,
+    pub(super) needed: usize,
     /// The versions that it supersedes.
     seen: Seen,
     /// Its request id, if it can be retried.
-    identity: Option<WriteIdentity>,
+    pub(super) identity: Option<WriteIdentity>,
     /// The result of an earlier attempt, if this replica remembers one.
-    done: Option<Stamp>,
+    pub(super) done: Option<Stamp>,
     /// Whether concurrent values of its key are exempt from the cap on losing values.
     keeps_losers: bool,
 }
@@ -73,6 +74,9 @@ pub(in crate::shard) fn coordinate<T: Table>(
     let Some(admitted) = admit(cx, origin, place, request)? else {
         return Ok(Admission::Blocked);
     };
+    if ConvergentWrite::of(&request.op).is_some() {
+        return convergent::coordinate(cx, &admitted, request, asked);
+    }
     let (found, reads_first) = match consult(cx, &admitted, request, asked)? {
         Consult::EarlierAttempts => {
             return Ok(late_writes::check_other_replicas(cx, origin, place, request));
@@ -128,7 +132,7 @@ fn admit<T: Table>(
     }
     cx.check_clock(&request.op)?;
     // The other writes create no key, and the replay of a batch repeats a delete until it succeeds.
-    if matches!(request.op, Op::Put { .. }) {
+    if matches!(request.op, Op::Put { .. } | Op::Conditional(_)) {
         cx.view.check_placement(&request.op)?;
     }
     let (key, _, context) = parts(&request.op);
@@ -204,7 +208,7 @@ fn load<T: Table>(
 
 /// The local versions of a key, and the put that they depend on. `None` = the record is being
 /// read from disk.
-fn local_versions<T: Table>(
+pub(super) fn local_versions<T: Table>(
     cx: &mut Context<'_, T>,
     place: KeyPlacement,
     key: &Key,
@@ -293,7 +297,7 @@ fn check_siblings(stored: &Object, seen: &Seen, request: &Request) -> Result<(),
     let mark = request.request_id.map_or(0, RequestId::mark);
     let value = parts(&request.op).1;
     let (mut count, mut bytes) = (0, value.map_or(0, Bytes::len));
-    for entry in stored.entries.iter().filter(|entry| !seen.replaces(entry)) {
+    for entry in stored.entries.iter().filter(|entry| !seen.replaces(entry) && !entry.is_part()) {
         if mark != 0 && entry.rid == mark {
             return Ok(());
         }
@@ -340,6 +344,7 @@ fn take_parts(op: &mut Op) -> (Key, Option<Bytes>) {
 fn removes(op: &Op, unix_ms: u64) -> bool {
     let is_past = |expiry: Expiry| matches!(expiry, Expiry::At(at_ms) if at_ms <= unix_ms);
     matches!(op, Op::Delete { .. })
+        || ConvergentWrite::of(op).is_some_and(|write| matches!(write.edit, Edit::Remove { .. }))
         || matches!(op, Op::Expire { expiry, .. } if is_past(*expiry))
         || matches!(op, Op::Put { key, value, .. } if is_log_of_deletes(key, value))
 }

@@ -7,6 +7,7 @@
 //! refusal: the outcome is unknown, and the client must read the key before writing it again.
 
 pub(super) mod clock;
+pub(super) mod convergent;
 pub(super) mod forward;
 pub(super) mod lead;
 pub(super) mod pre_read;
@@ -22,7 +23,10 @@ use super::dispatch::parked::Waiting;
 use super::message::{Message, Nack, ReplicaItem};
 use super::partition::{Minted, Write, WriteEffect};
 use super::{Context, Demand, Late, Origin, Quorum, Responder, Seq, ShardView, Table, Ticket};
-use crate::api::{Cause, Consistency, Fault, Op, Reply, Request, RequestId, WriteContext, Written};
+use crate::api::{
+    Cause, Consistency, ConvergentWrite, Fault, Op, Reply, Request, RequestId, WriteContext,
+    Written,
+};
 use crate::causality::{NodeId, Object, decode_context, encode_context};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
@@ -117,7 +121,7 @@ pub(super) fn begin<T: Table>(
     cx.latency.demote_unresponsive(&mut left, cx.now.mono);
     left.reverse();
     match refusal {
-        Some(fault) if left.is_empty() => Err(fault),
+        Some(fault) if left.is_empty() => Err(convergent::final_fault(&request, fault)),
         Some(_) | None => {
             sometimes!("a replica that could not lead a write forwarded it", tried.is_some());
             ForwardOp::begin(cx, origin, place, request, quorum.size(), left);
@@ -424,6 +428,7 @@ pub(super) fn parts(op: &Op) -> (&Key, Option<&Bytes>, &WriteContext) {
         Op::Put { key, value, context, .. } => (key, Some(value), context),
         Op::Delete { key, context } => (key, None, context),
         Op::Expire { key, .. } => (key, None, &WriteContext::Known),
+        _ if let Some(write) = ConvergentWrite::of(op) => (&write.key, None, &WriteContext::Known),
         _ => unreachable!("only writes of one key come here"),
     }
 }

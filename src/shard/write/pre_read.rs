@@ -15,9 +15,15 @@
 //! write: its leader is unsure of its clock (`clock.rs`), or it was forwarded and has come late.
 //!
 //! At `local`, every one of these reads asks a majority of the leader's site.
+//!
+//! In a convergent bucket, every write without a context reads at its level (`convergent.rs`). Only
+//! at `sloppy` does one that is no removal go ahead if that read fails.
 
 use super::{Admission, Versions, lead, parts};
-use crate::api::{Cause, Expiry, Fault, Level, Op, Request, RequestId, WriteContext};
+use crate::api::convergent::Edit;
+use crate::api::{
+    Cause, ConvergentWrite, Expiry, Fault, Level, Op, Request, RequestId, WriteContext,
+};
 use crate::causality::{Object, merge};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::PRE_READ_TIMEOUT_MS;
@@ -50,6 +56,8 @@ pub(in crate::shard) struct PendingWrite {
     request: Box<Request>,
     /// Milliseconds between the deadline of the read and that of the write.
     spare_ms: u32,
+    /// Whether its bucket is convergent.
+    is_convergent: bool,
 }
 
 /// A write that has queried other replicas and is waiting for its local record.
@@ -70,8 +78,28 @@ impl PreRead {
 }
 
 /// Whether the pre-read of a write is best effort.
-fn is_best_effort(request: &Request) -> bool {
-    matches!(request.op, Op::Put { .. })
+fn is_best_effort(request: &Request, is_convergent: bool) -> bool {
+    let edit = ConvergentWrite::of(&request.op).map(|write| &write.edit);
+    let may_fail = request.level == Level::Sloppy && !matches!(edit, Some(Edit::Remove { .. }));
+    !makes_others_wait(request) && (may_fail || !is_convergent)
+}
+
+/// Whether other requests for the key wait during the pre-read of a write.
+fn makes_others_wait(request: &Request) -> bool {
+    !matches!(request.op, Op::Put { .. } | Op::Conditional(_))
+}
+
+/// Whether a write of a convergent bucket, other than a delete, reads the key first.
+fn reads_convergent<T: Table>(
+    cx: &Context<'_, T>,
+    request: &Request,
+    place: &KeyPlacement,
+) -> Result<bool, Fault> {
+    let quorum = Quorum::of_read(cx.view, request, &place.replica_set)?;
+    Ok(*parts(&request.op).2 == WriteContext::Known
+        && quorum.size() > 1
+        && (!is_best_effort(request, true) || quorum.is_reachable(cx.view))
+        && !planted(ExtraBug::ConvergentWriteReadsNothing))
 }
 
 /// The majority that the best-effort pre-read of a write or a batch asks.
@@ -89,6 +117,9 @@ pub(super) fn needs_pre_read<T: Table>(
     place: &KeyPlacement,
     keeps_losers: bool,
 ) -> Result<bool, Fault> {
+    if !makes_others_wait(request) && cx.view.is_convergent(parts(&request.op).0.bucket) {
+        return reads_convergent(cx, request, place);
+    }
     let replica_set = &place.replica_set;
     if let Op::Put { key, expiry, .. } = &request.op {
         let expires = *expiry != Expiry::Never && !planted(Bug::OverwrittenReturns);
@@ -114,8 +145,17 @@ pub(super) fn begin_pre_read<T: Table>(
     place: KeyPlacement,
     request: &Request,
 ) -> Result<Admission, Fault> {
-    let mut pending_write = PendingWrite { request: Box::new(request.clone()), spare_ms: 0 };
-    if is_best_effort(request) {
+    let mut pending_write = PendingWrite::new(cx.view, request);
+    if pending_write.is_convergent && !makes_others_wait(request) {
+        let may_fail = is_best_effort(request, true);
+        let left_ms =
+            if may_fail { pre_read_ms(cx.view, request, &place)? } else { request.left_ms };
+        pending_write.spare_ms = request.left_ms - left_ms;
+        let get = Request { left_ms, ..request.clone() };
+        return read::begin_at(cx, origin, place, &get, Some(pending_write))
+            .map(|()| Admission::Asking);
+    }
+    if !makes_others_wait(request) {
         let left_ms = pre_read_ms(cx.view, request, &place)?;
         pending_write.spare_ms = request.left_ms - left_ms;
         let get = Request::new(Op::Get { key: parts(&request.op).0.clone() });
@@ -139,7 +179,7 @@ pub(in crate::shard) fn read_for_batch<T: Table>(
     get: &Request,
 ) -> Result<(), Fault> {
     let place = cx.view.place(get.op.key().expect("the request has a key"))?;
-    let pending_write = PendingWrite { request: Box::new(get.clone()), spare_ms: 0 };
+    let pending_write = PendingWrite::new(cx.view, get);
     read::begin_at(cx, origin, place, get, Some(pending_write))
 }
 
@@ -167,7 +207,8 @@ pub(in crate::shard) fn resume<T: Table>(
     // The ring may have changed while the write waited.
     let replica_set = cx.view.replica_set(place.partition).unwrap_or(place.replica_set);
     let place = KeyPlacement { replica_set, ..place };
-    let holds_key = !is_best_effort(&request) || asked == Asked::EarlierAttempts;
+    let holds_key = makes_others_wait(&request)
+        || asked == Asked::EarlierAttempts && !super::convergent::is_retry(&request);
     let admission = if request.left_ms == 0 {
         // The client has timed out and may have retried at another replica.
         Err(Fault::TimedOut)
@@ -203,7 +244,14 @@ pub(super) fn merge_pre_read<T: Table>(
         let owned = cx.partitions.owned(partition).expect("a leader owns the partition");
         return Versions { object: merge(&owned.filled(key.token, local.object), &found), ..local };
     }
-    if found.dots().eq(local.object.dots()) {
+    if cx.view.is_convergent(key.bucket) {
+        // The context matters even if no entry changes: a third replica may hold what it covers.
+        let owned = cx.partitions.owned(partition).expect("a leader owns the partition");
+        let object = merge(&owned.filled(key.token, local.object.clone()), &found);
+        if object.dots().eq(local.object.dots()) {
+            return Versions { object, ..local };
+        }
+    } else if found.dots().eq(local.object.dots()) {
         return local;
     }
     let item = ReplicaItem::of_state(key.clone(), found);
@@ -219,6 +267,11 @@ pub(super) fn merge_pre_read<T: Table>(
 }
 
 impl PendingWrite {
+    fn new(view: &ShardView, request: &Request) -> Self {
+        let is_convergent = request.op.bucket().is_some_and(|it| view.is_convergent(it));
+        Self { request: Box::new(request.clone()), spare_ms: 0, is_convergent }
+    }
+
     /// The token of the write's key.
     pub(in crate::shard) fn token(&self) -> Token {
         self.request.op.key().expect("the request has a key").token
@@ -229,15 +282,18 @@ impl PendingWrite {
         self.request.request_id
     }
 
-    /// Whether the write is a delete, which needs every replica's context even if their siblings
-    /// agree.
-    pub(in crate::shard) fn is_deletion(&self) -> bool {
+    /// Whether the write removes what it does not outrank, and so needs every replica's context
+    /// even if their siblings agree.
+    pub(in crate::shard) fn removes(&self) -> bool {
+        let edit = ConvergentWrite::of(&self.request.op).map(|write| &write.edit);
         matches!(self.request.op, Op::Delete { .. })
+            || self.is_convergent
+                && edit.is_none_or(|it| matches!(it, Edit::Remove { .. } | Edit::Replace { .. }))
     }
 
     /// Whether the write needs only dots, not values.
     pub(in crate::shard) fn needs_no_value(&self) -> bool {
-        self.is_deletion() && !self.request.previous
+        matches!(self.request.op, Op::Delete { .. }) && !self.request.previous
     }
 
     /// Resumes the write with the object that a quorum returned.
@@ -267,11 +323,12 @@ impl PendingWrite {
             return self.notify_batch(cx, routing, None);
         }
         let token = self.token();
+        let may_fail = is_best_effort(&self.request, self.is_convergent);
         let request = self.resume(cx.now.mono, deadline);
-        if !is_best_effort(&request) {
+        if makes_others_wait(&request) {
             cx.fail(routing.origin, fault);
             cx.queues.unblock_clients(routing.origin, token);
-        } else if request.left_ms == 0 {
+        } else if request.left_ms == 0 || !may_fail {
             cx.fail(routing.origin, fault);
         } else {
             sometimes!("a write went ahead after its pre-read found no majority");
@@ -292,7 +349,7 @@ impl PendingWrite {
         }
         let token = self.token();
         let request = self.resume(cx.now.mono, deadline);
-        let holds_key = !is_best_effort(&request);
+        let holds_key = makes_others_wait(&request);
         late_writes::forward_applied(cx, routing, request);
         if holds_key {
             cx.queues.unblock_clients(routing.origin, token);

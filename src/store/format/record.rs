@@ -288,7 +288,13 @@ pub(in crate::store) fn encode_write(out: &mut BytesMut, record: &Record) -> (us
         put_dots(out, record.object.ctx.iter().map(|(actor, seq)| Dot { actor, seq }));
         put_varint(out, to_u64(record.object.entries.len()));
         for entry in &record.object.entries {
-            put_entry(out, entry, record.dots.iter().position(|&dot| dot == entry.dot));
+            // The dots of parts are sorted, and may be many.
+            let added = if entry.is_part() {
+                record.dots.binary_search(&entry.dot).ok()
+            } else {
+                record.dots.iter().position(|&dot| dot == entry.dot)
+            };
+            put_entry(out, entry, added);
         }
         if let Some(stamp) = &record.stamp {
             put_stamp(out, stamp);

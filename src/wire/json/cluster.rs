@@ -199,6 +199,7 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>) {
             "language": index.language.name(),
             "embedder": index.embedder.name(),
             "single_partition": layout.is_some_and(|it| it.is_single_partition(id)),
+            "convergent": layout.is_some_and(|it| it.is_convergent(id)),
         })
     });
     let buckets: Vec<Value> = buckets.collect();

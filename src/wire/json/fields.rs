@@ -56,6 +56,7 @@ pub(super) enum Field {
     By,
     Linearizable,
     SinglePartition,
+    Convergent,
     Session,
     Token,
     User,
@@ -87,7 +88,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 61] = [
+const FIELDS: [(Field, &str); 62] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -121,6 +122,7 @@ const FIELDS: [(Field, &str); 61] = [
     (Field::By, "by"),
     (Field::Linearizable, "linearizable"),
     (Field::SinglePartition, "single_partition"),
+    (Field::Convergent, "convergent"),
     (Field::Session, "session"),
     (Field::Token, "token"),
     (Field::User, "user"),

@@ -28,6 +28,7 @@ use crate::causality::{Entry, SessionToken, VersionVector, written_ms};
 use crate::hash::{Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::time::Mono;
+use crate::wire::call::Contents;
 use crate::wire::call::{self, Replies, Walked};
 use crate::wire::pages::Shown;
 use crate::wire::shown::plain;
@@ -285,7 +286,9 @@ impl Writer<'_> {
             (Body::Count, Reply::Count(count)) => self.only("count", count),
             (Body::Page { values }, Reply::Page(page)) => self.page(&page, values),
             (Body::PageWithSiblings, Reply::Page(page)) => self.page_with_siblings(&page),
-            (Body::Explain, Reply::Explained(explained)) => self.explained(&explained, None),
+            (Body::Explain, Reply::Explained(explained)) => {
+                self.explained(&explained, Contents::default())
+            }
             (Body::Searched, Reply::Searched(searched)) => self.searched(&searched),
             (Body::Verified { contents }, Reply::Verified(it)) => self.verified(&it, contents),
             (Body::Conflicts, Reply::Conflicts(conflicts)) => self.conflicts(&conflicts, facts),
@@ -380,8 +383,8 @@ impl Writer<'_> {
     }
 
     fn values(&mut self, body: Body, replies: &[Reply], session: &mut Session, now: Mono) {
-        if let Some((explained, members)) = call::explanation(replies) {
-            return self.explained(explained, members);
+        if let Some((explained, contents)) = call::explanation(replies) {
+            return self.explained(explained, contents);
         }
         let Body::Values { keys } = body else { unreachable!("only MGET asks more than once") };
         let mut values = Vec::with_capacity(replies.len());
@@ -476,7 +479,7 @@ impl Writer<'_> {
         self.close();
     }
 
-    fn explained(&mut self, explained: &Explained, members: Option<(Kind, usize)>) {
+    fn explained(&mut self, explained: &Explained, Contents { members, is_merged }: Contents) {
         self.base64 |= !is_text(&explained.key.bytes);
         self.raw(r#"{"ok":true,"key":"#);
         self.bytes(&explained.key.bytes);
@@ -498,7 +501,7 @@ impl Writer<'_> {
             self.raw("}");
         }
         self.raw("]");
-        self.versions(&explained.versions());
+        self.versions(&explained.versions_of(is_merged));
         if let Some((kind, length)) = members {
             self.raw(r#","type":"#);
             put_string(self.out, kind.name());

@@ -453,11 +453,12 @@ impl<'a> Parser<'a> {
         bucket.set_numbers(numbers);
         let index = search::index_change(self.fields)?;
         let single_partition = self.fields.switch(Field::SinglePartition)?;
-        let is_plain = index == IndexChange::default() && single_partition.is_none();
+        let convergent = self.fields.switch(Field::Convergent)?;
+        let is_plain = index == IndexChange::default() && single_partition.or(convergent).is_none();
         let mut request = Request::new(if is_plain {
             Op::Define(Box::new(bucket))
         } else {
-            let definition = Definition { bucket, index, single_partition, step: None };
+            let definition = Definition { bucket, index, single_partition, convergent, step: None };
             Op::Search(Box::new(Search::defining(definition)))
         });
         request.left_ms = self.fields.timeout_ms()?.unwrap_or(CHANGE_TIMEOUT_MS);

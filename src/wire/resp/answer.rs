@@ -247,7 +247,7 @@ fn one(
         (Body::Changed, Reply::Written(_)) => writer.signed(1),
         (Body::Changed, Reply::Unchanged { .. }) => writer.signed(0),
         (Body::Explained, Reply::Explained(explained)) => {
-            own::put_explained(writer, explained, None);
+            own::put_explained(writer, explained, call::Contents::default());
         }
         (Body::Searched, Reply::Searched(searched)) => search::put(writer, searched),
         (Body::Verified, Reply::Verified(verified)) => own::put_verified(writer, verified),
@@ -279,8 +279,8 @@ fn put_value(writer: &mut Writer<'_>, token: Token, read: &Read, session: &mut S
 }
 
 fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply], session: &mut Session, now: Now) {
-    if let Some((explained, members)) = call::explanation(replies) {
-        return own::put_explained(writer, explained, members);
+    if let Some((explained, contents)) = call::explanation(replies) {
+        return own::put_explained(writer, explained, contents);
     }
     let hits = replies.iter().filter(|it| matches!(it, Reply::Written(it) if it.existed)).count();
     let fault =

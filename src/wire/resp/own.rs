@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::answer::Body;
 use super::plan::{request, request_id};
 use super::writer::Writer;
-use crate::api::collection::{self, Kind};
+use crate::api::collection;
 use crate::api::{
     Cause, Conflicts, Consistency, Expiry, Explained, Holding, Op, Read, Request, Session,
     VERIFIED_MAX, Verified, WriteContext, Written,
@@ -18,6 +18,7 @@ use crate::hash::Token;
 use crate::limits::{PAGE_KEYS_MAX, VERIFY_TIMEOUT_MS};
 use crate::redis::{Arguments, Refusal, bad_cursor, not_an_integer, syntax_error};
 use crate::time::Mono;
+use crate::wire::call::Contents;
 use crate::wire::check;
 
 /// Longest part of an argument that an error quotes, in bytes.
@@ -224,7 +225,7 @@ pub(super) fn put_written(writer: &mut Writer<'_>, written: &Written) {
 pub(super) fn put_explained(
     writer: &mut Writer<'_>,
     explained: &Explained,
-    members: Option<(Kind, usize)>,
+    Contents { members, is_merged }: Contents,
 ) {
     writer.map(if members.is_some() { 9 } else { 7 });
     writer.bulk(b"key");
@@ -243,7 +244,7 @@ pub(super) fn put_explained(
         put_text(writer, "name", &replica.name);
         put_holding(writer, replica.holds.as_ref());
     }
-    let versions = explained.versions();
+    let versions = explained.versions_of(is_merged);
     writer.bulk(b"versions");
     writer.array(versions.len());
     for version in versions {

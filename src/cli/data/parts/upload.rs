@@ -1,6 +1,6 @@
 //! Writes a large collection with `SET_PART`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::split::Splitter;
 use crate::api::RequestId;
@@ -21,6 +21,8 @@ pub(crate) struct Limits {
     pub(crate) value_bytes_max: usize,
     /// The same for the buckets that have a limit of their own.
     pub(crate) buckets: BTreeMap<String, usize>,
+    /// The buckets whose collections are never in parts.
+    pub(crate) convergent: BTreeSet<String>,
     pub(crate) feature_level: u32,
 }
 
@@ -43,8 +45,10 @@ impl Limits {
         let level = client.call(&Call::read("STATUS"))?.number("feature_level");
         let listed = client.call(&Call::read("BUCKETS")).ok().and_then(|it| it.objects("buckets"));
         let limit = |bucket: Answer| bucket.text("name").zip(bytes_max(&bucket));
+        let convergent = listed.iter().flatten().filter(|bucket| bucket.claim("convergent"));
         Ok(Self {
             value_bytes_max,
+            convergent: convergent.filter_map(|bucket| bucket.text("name")).collect(),
             buckets: listed.into_iter().flatten().filter_map(limit).collect(),
             feature_level: level.and_then(|it| it.try_into().ok()).unwrap_or(1),
         })
@@ -52,9 +56,12 @@ impl Limits {
 
     /// Whether a collection with this JSON text may be too large for SET, and can go in parts.
     pub(crate) fn needs_parts(&self, bucket: Option<&str>, text: &[u8]) -> bool {
-        let of_bucket = self.buckets.get(bucket.unwrap_or(DEFAULT_BUCKET));
+        let bucket = bucket.unwrap_or(DEFAULT_BUCKET);
+        let of_bucket = self.buckets.get(bucket);
         let bytes_max = self.value_bytes_max.min(of_bucket.copied().unwrap_or(usize::MAX));
-        self.feature_level >= 3 && text.len() > bytes_max / STORED_GROWTH
+        self.feature_level >= 3
+            && !self.convergent.contains(bucket)
+            && text.len() > bytes_max / STORED_GROWTH
     }
 }
 

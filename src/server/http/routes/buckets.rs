@@ -231,6 +231,8 @@ struct Bucket {
     linearizable: bool,
     /// Whether all its keys lie in one partition.
     single_partition: bool,
+    /// Whether its counters, sets and hashes merge.
+    convergent: bool,
     /// `off`, `text` or `semantic`.
     search: String,
 }
@@ -245,6 +247,8 @@ struct PolicyChange {
     linearizable: Option<bool>,
     /// Whether all keys lie in one partition. It changes only while the bucket is empty.
     single_partition: Option<bool>,
+    /// Whether counters, sets and hashes merge. It changes only while the bucket is empty.
+    convergent: Option<bool>,
     /// `off`, `text` or `semantic`.
     search: Option<String>,
 }

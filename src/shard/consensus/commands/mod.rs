@@ -63,6 +63,7 @@ pub(super) fn needs_values(command: &Command, previous: bool) -> bool {
         | Command::GetSearchable { .. }
         | Command::GetPart(_)
         | Command::SetPart(_)
+        | Command::Convergent(_)
         | Command::GetMany { .. } => true,
     }
 }

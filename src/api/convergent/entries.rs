@@ -1,0 +1,174 @@
+//! The entries of a convergent value, and the one value that they show.
+//!
+//! Each member, each field and each node's share of a counter is an entry with a dot of its own.
+//! The ordinary merge of objects therefore keeps an entry unless a write has seen and replaced it,
+//! and storage, replication and repair need not know the types.
+//!
+//! | tag | path | payload |
+//! | --- | --- | --- |
+//! | 0 | | a string from SET; a counter starts from it |
+//! | 64 | | a [`Share`] of a counter |
+//! | 65 | a member | |
+//! | 66 | a field | its value |
+//! | 67 | a field | a [`Share`] of the increments of that field |
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::api::collection::{Kind, encode_members};
+use crate::causality::{Actor, Entry, NodeTag, Object, PART_TAG_MIN};
+
+/// The `path` of the entry that [`merged`] makes. Such an entry is never stored.
+const MERGED: &[u8] = b"merged";
+/// The longest decimal number that a counter starts from, in bytes. Sums stay far within 128 bits.
+const DIGITS_MAX: usize = 30;
+
+/// What an entry of a convergent value is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    Share,
+    Member,
+    Field,
+    FieldShare,
+}
+
+/// The sum of the increments that one node has led. Only that node replaces its share, and after a
+/// restart it goes on from the share of its previous actor. So restarts add no entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Share {
+    total: i128,
+    /// The actor whose share this one continues, and that share's total then. A node that has lost
+    /// data may have missed a later total, which this allows to be counted when it turns up.
+    predecessor: (Actor, i128),
+}
+
+impl Part {
+    const ALL: [Self; 4] = [Self::Share, Self::Member, Self::Field, Self::FieldShare];
+
+    /// `None` for a string.
+    pub(crate) fn of(entry: &Entry) -> Option<Self> {
+        Self::ALL.into_iter().find(|part| part.tag() == entry.tag)
+    }
+
+    pub(crate) fn tag(self) -> u8 {
+        PART_TAG_MIN + self as u8
+    }
+
+    pub(crate) fn is_share(entry: &Entry) -> bool {
+        matches!(Self::of(entry), Some(Self::Share | Self::FieldShare))
+    }
+}
+
+impl Share {
+    /// The share of `actor` after it adds `by`. It replaces `own`, the shares of its node.
+    pub(crate) fn after(own: &[&Entry], actor: Actor, by: i64) -> Self {
+        let earlier = own.iter().filter(|it| it.dot.actor != actor).max_by_key(|it| it.dot);
+        let predecessor = match (earlier, own) {
+            (Some(earlier), _) => (earlier.dot.actor, Self::of(earlier).total),
+            (None, [current, ..]) => Self::of(current).predecessor,
+            (None, []) => Self::default().predecessor,
+        };
+        Self { total: total_of_node(own).wrapping_add(by.into()), predecessor }
+    }
+
+    /// A share with just this total.
+    pub(crate) fn with_total(total: i128) -> Self {
+        Self { total, ..Self::default() }
+    }
+
+    pub(crate) fn encode(self) -> Bytes {
+        let (actor, inherited) = self.predecessor;
+        let encoded = postcard::to_stdvec(&(self.total, actor, inherited));
+        encoded.expect("it is encoded into memory").into()
+    }
+
+    fn of(entry: &Entry) -> Self {
+        let (total, actor, inherited) = postcard::from_bytes(&entry.payload).unwrap_or_default();
+        Self { total, predecessor: (actor, inherited) }
+    }
+}
+
+/// The type of value that an entry belongs to.
+pub(crate) fn kind_of(entry: &Entry) -> Kind {
+    match Part::of(entry) {
+        None | Some(Part::Share) => Kind::String,
+        Some(Part::Member) => Kind::Set,
+        Some(Part::Field | Part::FieldShare) => Kind::Hash,
+    }
+}
+
+/// The type of a key. After concurrent writes of different types, a hash hides a set, and both hide
+/// a string. The order is fixed so that no two replicas can each drop what the other keeps.
+pub(crate) fn shown_kind(object: &Object) -> Option<Kind> {
+    let has = |kind: &Kind| object.entries.iter().any(|entry| kind_of(entry) == *kind);
+    [Kind::Hash, Kind::Set, Kind::String].into_iter().find(has)
+}
+
+/// The entries of one type, by member or field.
+pub(crate) fn by_name(object: &Object, kind: Kind) -> BTreeMap<&[u8], Vec<&Entry>> {
+    let mut named: BTreeMap<&[u8], Vec<&Entry>> = BTreeMap::new();
+    for entry in object.entries.iter().filter(|entry| kind_of(entry) == kind) {
+        named.entry(&entry.path).or_default().push(entry);
+    }
+    named
+}
+
+/// The newest string among the entries of a counter or field, plus their shares. `None` if that
+/// string is no integer.
+pub(crate) fn sum(entries: &[&Entry]) -> Option<i128> {
+    let start = newest_string(entries).map_or(Some(0), |entry| integer(&entry.payload))?;
+    let mut nodes: BTreeMap<NodeTag, Vec<&Entry>> = BTreeMap::new();
+    for entry in entries.iter().filter(|entry| Part::is_share(entry)) {
+        nodes.entry(entry.dot.actor.tag()).or_default().push(entry);
+    }
+    Some(nodes.values().map(|shares| total_of_node(shares)).fold(start, i128::wrapping_add))
+}
+
+/// The one entry that readers see of a convergent value: an ordinary string, set or hash under the
+/// newest dot. `None` if the object has only ordinary siblings.
+pub(crate) fn merged(object: &Object) -> Option<Entry> {
+    let kind = object.has_parts().then(|| shown_kind(object))??;
+    let named = by_name(object, kind);
+    let newest = named.values().flatten().max_by_key(|entry| entry.rank())?;
+    let payload = if kind == Kind::String {
+        value(named.values().next()?)
+    } else {
+        let pair = |entries: &Vec<&Entry>| (entries[0].path.clone(), value(entries));
+        encode_members(kind, &named.values().map(pair).collect())
+    };
+    let (tag, path) = (kind.tag(), Bytes::from_static(MERGED));
+    Some(Entry { tag, path, ..Entry::register(newest.dot, newest.hlc, payload) })
+}
+
+/// Whether a reader's entry stands for all the entries of a convergent value.
+pub(crate) fn is_merged(entry: &Entry) -> bool {
+    entry.path == MERGED
+}
+
+/// The value of a counter or field. A string that is no integer hides concurrent increments.
+fn value(entries: &[&Entry]) -> Bytes {
+    let has_shares = entries.iter().any(|entry| Part::is_share(entry));
+    match has_shares.then(|| sum(entries)).flatten() {
+        Some(sum) => sum.to_string().into(),
+        None => newest_string(entries).map(|entry| entry.payload.clone()).unwrap_or_default(),
+    }
+}
+
+fn newest_string<'a>(entries: &[&'a Entry]) -> Option<&'a Entry> {
+    entries.iter().copied().filter(|entry| !Part::is_share(entry)).max_by_key(|entry| entry.rank())
+}
+
+/// What the shares of one node add up to. There is more than one only after it has lost data.
+fn total_of_node(shares: &[&Entry]) -> i128 {
+    let Some(newest) = shares.iter().max_by_key(|entry| entry.dot) else { return 0 };
+    let Share { total, predecessor: (actor, inherited) } = Share::of(newest);
+    let missed = shares.iter().find(|entry| entry.dot.actor == actor && entry.dot != newest.dot);
+    total.wrapping_add(missed.map_or(0, |entry| Share::of(entry).total.wrapping_sub(inherited)))
+}
+
+/// An integer as Redis writes it. It may exceed 64 bits, as a restored sum can.
+fn integer(text: &[u8]) -> Option<i128> {
+    let text = str::from_utf8(text).ok().filter(|text| text.len() <= DIGITS_MAX)?;
+    text.parse().ok().filter(|number: &i128| number.to_string() == text)
+}

@@ -1,0 +1,198 @@
+//! The rules of convergent writes, against a plain model.
+//!
+//! The model keeps every operation with the set of operations that its replica knew, and derives a
+//! value from those alone. The replicas keep entries, and exchange objects in any order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use rand::RngExt as _;
+
+use super::plan::Plan;
+use crate::api::collection::{Kind, encode_members};
+use crate::api::convergent::Edit;
+use crate::api::convergent::entries::merged;
+use crate::api::{ConvergentWrite, Fault, Rejection};
+use crate::causality::{Actor, NodeId, NodeTag, Object, PartitionClock, merge};
+use crate::hash::{Key, PartitionId};
+use crate::limits::{CONVERGENT_ENTRIES_MAX, CONVERGENT_RESTORED_ENTRIES_MAX};
+use crate::redis::Refusal;
+use crate::shard::message::ReplicaItem;
+use crate::shard::partition::dot_log::DotLog;
+use crate::shard::partition::{Partition, State, WriteEffect};
+use crate::time::Hlc;
+
+struct Replica {
+    actor: Actor,
+    partition: Partition,
+    stored: Object,
+    /// The operations of the model that it knows.
+    known: BTreeSet<usize>,
+}
+
+/// An operation of the model, and those that it has seen.
+type Operation = (Edit, BTreeSet<usize>);
+
+impl Replica {
+    fn new(node: u32) -> Self {
+        let dot_log = DotLog::new(&[], NodeId::default(), 0);
+        let mut partition =
+            Partition::new(PartitionId(0), PartitionClock::new(), State::Ready, dot_log);
+        let actor = Actor::new(NodeTag(node), 1);
+        partition.open(Some(actor));
+        Self { actor, partition, stored: Object::default(), known: BTreeSet::new() }
+    }
+
+    fn restart(&mut self) {
+        self.actor = Actor(self.actor.0 + 1);
+        self.partition.open(Some(self.actor));
+    }
+
+    fn write(&mut self, edit: Edit, time: usize) -> Result<i64, Fault> {
+        let write = ConvergentWrite { key: Key::plain("k"), edit, bytes_max: u64::MAX };
+        let plan = Plan::new(&write, &self.stored, self.actor).map_err(|refusal| {
+            let Refusal::Fault(fault) = refusal else { panic!("{refusal:?}") };
+            fault
+        })?;
+        let (result, held) = (plan.result, (write.key, self.stored.clone()));
+        let minted = self.partition.mint_parts(held, plan, None, (Hlc(time as u64), 0));
+        let WriteEffect::Change(record) = minted.effect else { panic!("a new write is stored") };
+        self.stored = record.object;
+        Ok(result)
+    }
+
+    fn object(&self) -> Object {
+        self.partition.filled(Key::plain("k").token, self.stored.clone())
+    }
+
+    fn receive(&mut self, object: Object) {
+        let item = ReplicaItem::of_state(Key::plain("k"), object);
+        if let Some(record) = self.partition.absorb(Some(self.stored.clone()), item, false) {
+            self.stored = record.object;
+        }
+    }
+
+    fn value(&self) -> Option<Bytes> {
+        merged(&self.stored).map(|entry| entry.payload)
+    }
+}
+
+fn insertion(kind: Kind, name: &str, value: &str) -> Edit {
+    let pairs = vec![(name.to_owned().into(), value.to_owned().into())];
+    Edit::Insert { kind, pairs, is_counted: true }
+}
+
+/// The value that these operations make: the sum of the increments, or for each name the newest add
+/// that no write of that name has seen.
+fn expected(kind: Kind, operations: &[Operation], known: &BTreeSet<usize>) -> Option<Bytes> {
+    let name_of = |index: usize| match &operations[index].0 {
+        Edit::Insert { pairs, .. } | Edit::Replace { pairs, .. } => Some(&pairs[0].0),
+        Edit::Remove { names, .. } => Some(&names[0]),
+        Edit::Increment(_) | Edit::IncrementField(..) => None,
+    };
+    let (mut sum, mut members) = (None, BTreeMap::new());
+    for &index in known {
+        let replaces = |&later: &usize| {
+            let (edit, seen) = &operations[later];
+            seen.contains(&index)
+                && (name_of(later) == name_of(index) || matches!(edit, Edit::Replace { .. }))
+        };
+        match &operations[index].0 {
+            Edit::Increment(by) | Edit::IncrementField(_, by) => *sum.get_or_insert(0) += by,
+            Edit::Insert { pairs, .. } | Edit::Replace { pairs, .. } => {
+                members.extend(pairs.iter().filter(|_| !known.iter().any(replaces)).cloned());
+            }
+            Edit::Remove { .. } => {}
+        }
+    }
+    let sum = sum.map(|sum: i64| Bytes::from(sum.to_string()));
+    if kind == Kind::String {
+        return sum;
+    }
+    members.extend(sum.map(|sum| (Bytes::from("count"), sum)));
+    (!members.is_empty()).then(|| encode_members(kind, &members))
+}
+
+#[test]
+fn replicas_show_what_the_operations_that_they_know_add_up_to() {
+    let (mut random, rounds) = crate::fuzz::start(150, 20_000);
+    for round in 0..rounds {
+        let kind = [Kind::String, Kind::Set, Kind::Hash][round % 3];
+        let mut replicas = [1, 2, 3].map(Replica::new);
+        let (mut operations, mut messages) = (Vec::<Operation>::new(), Vec::new());
+        for time in 1..60 {
+            let replica = &mut replicas[random.random_range(0..3)];
+            let (name, by) = (random.random_range(0..3).to_string(), random.random_range(-9..9));
+            let value = if kind == Kind::Hash { time.to_string() } else { String::new() };
+            let edit = match (random.random_range(0..12), kind) {
+                (0, _) => {
+                    replica.restart();
+                    None
+                }
+                (1..6, _) if !messages.is_empty() => {
+                    let message: &(Object, BTreeSet<usize>) =
+                        &messages[random.random_range(0..messages.len())];
+                    replica.receive(message.0.clone());
+                    replica.known.extend(&message.1);
+                    None
+                }
+                (_, Kind::String) => Some(Edit::Increment(by)),
+                (6, Kind::Hash) => Some(Edit::IncrementField("count".into(), by)),
+                (6, _) => Some(Edit::Replace { kind, pairs: vec![(name.into(), value.into())] }),
+                (7 | 8, _) => Some(Edit::Remove { kind, names: vec![name.into()] }),
+                _ => Some(insertion(kind, &name, &value)),
+            };
+            if let Some(edit) = edit {
+                replica.write(edit.clone(), time).expect("nothing is refused");
+                operations.push((edit, replica.known.clone()));
+                replica.known.insert(operations.len() - 1);
+            }
+            messages.push((replica.object(), replica.known.clone()));
+            assert_eq!(replica.value(), expected(kind, &operations, &replica.known), "{round}");
+            assert!(kind != Kind::String || replica.stored.entries.len() <= 3, "one share a node");
+        }
+    }
+}
+
+#[test]
+fn a_node_that_lost_data_neither_drops_nor_repeats_its_later_share() {
+    let (mut before, mut after) = (Replica::new(1), Replica::new(1));
+    before.write(Edit::Increment(100), 1).unwrap();
+    after.restart();
+    after.receive(before.object());
+    before.write(Edit::Increment(10), 2).unwrap();
+    assert_eq!(after.write(Edit::Increment(1), 3), Ok(101));
+    after.receive(before.object());
+    assert_eq!(after.value().unwrap(), "111");
+    assert_eq!(after.write(Edit::Increment(1), 4), Ok(112));
+    assert_eq!(after.stored.entries.len(), 1);
+}
+
+#[test]
+fn concurrent_types_have_a_fixed_order_and_the_next_write_drops_the_hidden_one() {
+    let [mut hash, mut set, mut counter] = [1, 2, 3].map(Replica::new);
+    hash.write(insertion(Kind::Hash, "f", "v"), 1).unwrap();
+    set.write(insertion(Kind::Set, "m", ""), 2).unwrap();
+    counter.write(Edit::Increment(1), 3).unwrap();
+    counter.receive(set.object());
+    assert_eq!(counter.value(), set.value());
+    assert_eq!(counter.write(Edit::Increment(1), 4), Err(Rejection::WrongType.into()));
+    counter.receive(hash.object());
+    assert_eq!(counter.value(), hash.value());
+    assert_eq!(counter.write(Edit::Remove { kind: Kind::Hash, names: vec!["f".into()] }, 5), Ok(1));
+    assert_eq!(merge(&counter.object(), &set.object()).entries, []);
+}
+
+#[test]
+fn a_merge_may_pass_the_limit_on_members_and_then_only_growth_is_refused() {
+    let pairs = |count| (0..count).map(|it: usize| (it.to_string().into(), Bytes::new())).collect();
+    let whole = |count| Edit::Replace { kind: Kind::Set, pairs: pairs(count) };
+    let [mut full, mut other] = [1, 2].map(Replica::new);
+    assert!(full.write(whole(CONVERGENT_RESTORED_ENTRIES_MAX + 1), 1).is_err());
+    full.write(whole(CONVERGENT_ENTRIES_MAX), 1).unwrap();
+    assert!(full.write(insertion(Kind::Set, "more", ""), 2).is_err());
+    other.write(insertion(Kind::Set, "more", ""), 2).unwrap();
+    full.receive(other.object());
+    assert_eq!(full.write(insertion(Kind::Set, "more", ""), 3), Ok(0));
+    assert_eq!(full.stored.entries.len(), CONVERGENT_ENTRIES_MAX + 1);
+}
