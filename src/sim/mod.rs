@@ -25,6 +25,7 @@
 mod aliases;
 pub mod application;
 mod clients;
+mod convergent;
 mod faults;
 #[cfg(test)]
 mod healing;

@@ -27,6 +27,8 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "cloned_node",
     "concurrent_writes",
     "contended_lock",
+    "convergent_removals",
+    "convergent_retries",
     "counter_with_expiry",
     "disk_full",
     "expire_through_a_stale_leader",

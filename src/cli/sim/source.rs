@@ -36,6 +36,9 @@ pub(super) struct SourceFlags {
     /// Add Redis clients that race plain and log writes on the same keys to every run
     #[arg(long)]
     races: bool,
+    /// Add Redis clients of a convergent bucket to every masterless run
+    #[arg(long)]
+    convergent: bool,
     /// Spread every random scenario over two or three sites
     #[arg(long, conflicts_with_all = ["file", "mode"])]
     sites: bool,
@@ -54,6 +57,7 @@ pub(super) struct Source {
     forces_search: bool,
     adds_transactions: bool,
     adds_races: bool,
+    adds_mergers: bool,
     adds_sites: bool,
 }
 
@@ -84,6 +88,9 @@ impl SourceFlags {
         if self.transactions {
             words = format!("{words} --transactions");
         }
+        if self.convergent {
+            words = format!("{words} --convergent");
+        }
         if self.races {
             words = format!("{words} --races");
         }
@@ -101,6 +108,7 @@ impl SourceFlags {
             forces_search,
             adds_transactions,
             adds_races: self.races,
+            adds_mergers: self.convergent,
             adds_sites: self.sites,
         })
     }
@@ -132,6 +140,9 @@ impl Source {
         scenario.options.search |= self.forces_search;
         if self.adds_transactions {
             scenario.options.log.transactions = 3;
+        }
+        if self.adds_mergers {
+            scenario.options.log.extras.mergers = 3;
         }
         if self.adds_races {
             scenario.options.log.extras.racers = 3;

@@ -1,8 +1,8 @@
 //! All simulated clients. [`Clients`] routes each event to the workload that owns the connection.
 //!
 //! Connections are numbered in this order: scripted clients, random clients, the searcher, racers,
-//! their partitioner, probers, the publisher and its subscribers, uploads, transactions, pipelines,
-//! and the checker clients.
+//! their partitioner, probers, the publisher and its subscribers, uploads, mergers, transactions,
+//! pipelines, and the checker clients.
 
 mod contexts;
 mod expiry;
@@ -16,6 +16,7 @@ pub(super) mod workload;
 use std::ops::Range;
 
 use super::application::{Next, Question};
+use super::convergent::Mergers;
 use super::oracle::availability::Probers;
 use super::pipelines::{self, PipelineClient};
 use super::races::Races;
@@ -34,7 +35,7 @@ use workload::Workload;
 
 /// Number of checker clients, which send only the requests of the final checks.
 const CHECKERS: usize = 4;
-/// Period of the timer of racers, probers, subscribers and uploads.
+/// Period of the timer of racers, probers, subscribers, uploads and mergers.
 const TICK_US: u64 = 100_000;
 
 #[derive(Debug)]
@@ -44,12 +45,13 @@ pub(super) struct Clients {
     /// The random clients' keys by index, so that their tokens are computed only once.
     keys: Vec<Key>,
 
-    /// The connections of the clients that share a timer: racers, probers, subscribers and uploads.
+    /// The connections of the clients that share a timer: those from racers to mergers.
     timed: Range<usize>,
     pub(super) races: Races,
     pub(super) probers: Probers,
     pub(super) pubsub: PubSub,
     pub(super) uploads: Uploads,
+    pub(super) mergers: Mergers,
     pub(super) transactions: Transactions,
     pub(super) pipelines: Vec<PipelineClient>,
 }
@@ -65,7 +67,8 @@ impl Clients {
         let pubsub = after(&probers, (extras.subscribers + extras.subscribers.min(1)).into());
         let uploads =
             after(&pubsub, usize::from(options.log.transactions > 0) * uploads::CONNECTIONS);
-        let transactions = after(&uploads, options.log.transactions.into());
+        let mergers = after(&uploads, if env.has_primary() { 0 } else { extras.mergers.into() });
+        let transactions = after(&mergers, options.log.transactions.into());
         let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
         let client = |index| {
             let mut client =
@@ -79,11 +82,12 @@ impl Clients {
             json: (0..piped.end + CHECKERS).map(client).collect(),
             keys: (0..options.keys).map(workload::key).collect(),
 
-            timed: racers.start..uploads.end,
+            timed: racers.start..mergers.end,
             races: Races::new(racers, partitioner.last(), &env.rng),
             probers: Probers::new(probers),
             pubsub: PubSub::new(pubsub),
             uploads: Uploads::new(uploads),
+            mergers: Mergers::new(mergers, &env.rng),
             transactions: Transactions::new(transactions, &env.rng),
             pipelines: piped.step_by(pipelines::CONNECTIONS).enumerate().map(pipeline).collect(),
         }
@@ -132,6 +136,8 @@ impl Clients {
             self.races.advance(io, client - self.races.connections.start);
         } else if self.probers.connections.contains(&client) {
             self.probers.check(io, client - self.probers.connections.start);
+        } else if self.mergers.connections.contains(&client) {
+            self.mergers.advance(io, client - self.mergers.connections.start);
         } else if self.pubsub.connections.contains(&client) {
             self.pubsub.check(io);
         } else if self.json[client].draws && self.json[client].is_idle() {
@@ -161,12 +167,13 @@ impl Clients {
         self.submit(io, Operation { client, via: Some(via), request, level, expect: None });
     }
 
-    /// The timer of racers, probers, subscribers and uploads, which runs until the workload ends.
+    /// The timer that some clients share, which runs until the workload ends.
     pub(super) fn on_tick(&mut self, io: &mut Io<'_>) {
         io.truth.sample_health(io.env, io.hosts);
         if io.env.elapsed_us() >= io.env.options.duration_us {
             self.races.end(io.env.now_us);
             self.probers.end();
+            self.mergers.end();
             self.pubsub.end(io);
             return self.timed.clone().for_each(|client| io.hang_up(client));
         }
@@ -174,6 +181,7 @@ impl Clients {
         self.probers.tick(io);
         self.pubsub.tick(io);
         self.uploads.tick(io);
+        self.mergers.tick(io);
         io.env.schedule(TICK_US, SimEvent::Tick);
     }
 

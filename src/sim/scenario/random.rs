@@ -115,7 +115,16 @@ impl Options {
         extras.single_partition = rng.random();
         // With the smallest size, every collection has pages.
         extras.page_bytes = [0, 1, 1, 24, 96][rng.random_range(0..5)];
-        let workloads = [self.pipelines, self.log.transactions, self.search.into(), extras.racers];
+        if rng.random_ratio(1, 4) && self.log.mode == Mode::Masterless {
+            extras.mergers = 3;
+        }
+        let workloads = [
+            self.pipelines,
+            self.log.transactions,
+            self.search.into(),
+            extras.racers,
+            extras.mergers,
+        ];
         let shares = 1 + workloads.iter().filter(|&&clients| clients > 0).count() as u64;
         self.ops_per_s = self.ops_per_s.div_ceil(shares);
     }
@@ -141,6 +150,7 @@ mod tests {
         ];
         let seeds: Vec<Options> = (1..300).map(|seed| Scenario::random(seed).options).collect();
         assert!(seeds.iter().any(|it| it.log.conditional > 0));
+        assert!(seeds.iter().any(|it| it.log.extras.mergers > 0));
         for mode in [Mode::Masterless, Mode::PrimarySecondary] {
             for (index, has) in features.iter().enumerate() {
                 assert!(seeds.iter().any(|it| it.log.mode == mode && has(it)), "{mode:?} {index}");

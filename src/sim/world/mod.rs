@@ -455,7 +455,10 @@ impl World {
             }
             Effect::Dial(addrs) => self.links.set_dials(&mut self.env, (place, pid), addrs),
             Effect::Put(shard, seq, batch) => {
-                batch.records.iter().for_each(|record| self.clients.races.observe(record));
+                for record in &batch.records {
+                    self.clients.races.observe(record);
+                    self.clients.mergers.observe(record);
+                }
                 let put = (place, pid, shard, seq);
                 self.puts.on_put(&mut self.env, &self.hosts, &mut self.truth, put, &batch);
             }

@@ -1,0 +1,215 @@
+//! Redis clients that write counters, sets and hashes of a convergent bucket, at mixed levels.
+//!
+//! `workload` says what they send, and `oracle` what must hold. This file carries the requests.
+//! Their keys are named like those of the log's oracles, so the causal oracle leaves them alone.
+
+mod oracle;
+mod workload;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+use rand::RngExt as _;
+use rand::seq::IndexedRandom as _;
+
+use super::clients::io::Io;
+use super::resp::{Poll, Words, words};
+use super::world::clock::UNIX_MS_START;
+use super::world::{Family, Host, Place, SimRng, World};
+use crate::api::RequestId;
+use crate::causality::Dot;
+use crate::hash::{BucketId, Key, PartitionId};
+use crate::shard::Record;
+use oracle::{Call, Fate, History, Scope};
+use workload::{Action, Subject, Workload};
+
+const BUCKET: &str = "merging";
+/// Attempts of a write that has a request id.
+const ATTEMPTS: u8 = 4;
+/// Time limit for the last reads.
+const FINAL_READ_US: u64 = 60_000_000;
+const POLL_US: u64 = 20_000;
+
+#[derive(Debug)]
+pub(super) struct Mergers {
+    pub(super) connections: Range<usize>,
+    /// The request that each client has under way.
+    sent: Vec<Option<Sent>>,
+    workload: Workload,
+    histories: BTreeMap<Subject, History>,
+    /// The events of each key, to tell whether a fault has destroyed the last copy of one.
+    events: BTreeMap<Bytes, BTreeSet<(PartitionId, Dot)>>,
+    /// The last reads that have not succeeded yet.
+    last_reads: Vec<Subject>,
+    /// Writes whose clients were told that they took effect.
+    pub(super) acknowledged: usize,
+}
+
+#[derive(Debug)]
+struct Sent {
+    subject: Subject,
+    /// Its index in the history of its subject.
+    call: usize,
+    id: Option<RequestId>,
+    attempt: u8,
+}
+
+impl Mergers {
+    pub(super) fn new(connections: Range<usize>, rng: &SimRng) -> Self {
+        Self {
+            sent: connections.clone().map(|_| None).collect(),
+            connections,
+            workload: Workload::new(rng.at(Family::Wire, 0, 0, 9)),
+            histories: BTreeMap::new(),
+            events: BTreeMap::new(),
+            last_reads: Vec::new(),
+            acknowledged: 0,
+        }
+    }
+
+    /// Notes the events in a record that a node puts.
+    pub(super) fn observe(&mut self, record: &Record) {
+        if !self.connections.is_empty() && record.key.bucket == BucketId::named(BUCKET) {
+            let events = self.events.entry(Bytes::copy_from_slice(&record.key.bytes)).or_default();
+            events.extend(record.dots.iter().map(|&dot| (record.partition, dot)));
+        }
+    }
+
+    /// Starts a request of every idle client.
+    pub(super) fn tick(&mut self, io: &mut Io<'_>) {
+        for index in 0..self.sent.len() {
+            self.advance(io, index);
+            if self.sent[index].is_none() {
+                let scope = self.workload.draw_scope(io.env.options.sites().len());
+                let (subject, action) = self.workload.draw(scope);
+                self.begin(io, index, (subject, scope), action);
+            }
+        }
+    }
+
+    /// The outcome of what is under way stays unknown.
+    pub(super) fn end(&mut self) {
+        self.sent.fill_with(|| None);
+    }
+
+    /// Takes the reply of a client, and sends what follows from it.
+    pub(super) fn advance(&mut self, io: &mut Io<'_>, index: usize) {
+        let Some(sent) = self.sent[index].take() else { return };
+        let replies = match io.poll_resp(self.connections.start + index) {
+            Poll::Waiting => return self.sent[index] = Some(sent),
+            Poll::Answered(replies) => replies,
+            Poll::Lost => Vec::new(),
+        };
+        let history = self.histories.get_mut(&sent.subject).expect("the call was recorded");
+        let fate = history.on_reply(sent.call, replies.last(), sent.attempt > 1, io.env.now_us);
+        let Call { action, scope, shown, .. } = history.calls[sent.call].clone();
+        let is_done = matches!(fate, Fate::Done(_));
+        let random = &mut self.workload.random;
+        if action != Action::Read {
+            self.acknowledged += usize::from(is_done);
+            // Some writes are repeated although they succeeded, as if the reply had been lost.
+            let repeats = fate == Fate::Unknown || is_done && random.random_ratio(1, 8);
+            if repeats && sent.id.is_some() && sent.attempt < ATTEMPTS {
+                self.send(io, index, Sent { attempt: sent.attempt + 1, ..sent });
+            }
+        } else if scope == Scope::Final {
+            self.last_reads.pop_if(|_| is_done);
+        } else if let Some(&name) = shown.keys().last()
+            && !sent.subject.is_counter()
+            && random.random()
+        {
+            self.begin(io, index, (sent.subject, scope), Action::Remove(name));
+        }
+    }
+
+    fn begin(&mut self, io: &mut Io<'_>, index: usize, to: (Subject, Scope), action: Action) {
+        let ((subject, scope), now_us) = (to, io.env.now_us);
+        let random = &mut self.workload.random;
+        let has_id = !matches!(action, Action::Read | Action::Clear) && random.random_ratio(2, 3);
+        let id =
+            has_id.then(|| RequestId::of_time(UNIX_MS_START + now_us / 1_000, random.random()));
+        let history = self.histories.entry(subject).or_insert_with(|| History::new(subject));
+        let call = history.begin(action, scope, now_us);
+        self.send(io, index, Sent { subject, call, id, attempt: 1 });
+    }
+
+    /// Sends an attempt through any node of its scope.
+    fn send(&mut self, io: &mut Io<'_>, index: usize, sent: Sent) {
+        let history = self.histories.get_mut(&sent.subject).expect("the call was recorded");
+        let call = &mut history.calls[sent.call];
+        let places: Vec<Place> = if let Scope::Local(site) = call.scope {
+            io.env.options.sites().places(site)
+        } else {
+            (0..io.hosts.len()).collect()
+        };
+        let via = *places.choose(&mut self.workload.random).expect("a site has nodes");
+        let first = if sent.attempt == 1 { " FIRST" } else { "" };
+        let lines = [
+            Some(format!("KV.BUCKET {BUCKET}")),
+            Some(format!("KV.CONSISTENCY LEVEL {}", call.scope.level())),
+            sent.id.map(|id| format!("KV.ID {id}{first}")),
+            Some(sent.subject.command(&call.action, sent.call)),
+        ];
+        let commands: Vec<Words> = lines.iter().flatten().map(|line| words(line)).collect();
+        let has_bucket = io.hosts[via].has_bucket(BUCKET);
+        if has_bucket && io.send_resp(self.connections.start + index, via, &commands) {
+            self.sent[index] = Some(sent);
+        } else if sent.attempt == 1 {
+            call.fate = Fate::Refused;
+        }
+    }
+}
+
+/// Creates the bucket, if the scenario has such clients.
+pub(super) fn create_bucket(world: &mut World) {
+    let Some(client) = world.clients.mergers.connections.clone().next() else { return };
+    let line = format!(r#"{{"cmd":"BUCKET_CREATE","bucket":"{BUCKET}","convergent":true}}"#) + "\n";
+    let founders = world.env.options.founders();
+    let has_it = |host: &Host| host.has_bucket(BUCKET);
+    for place in (0..founders).cycle().take(5) {
+        world.with_clients(|_, io| {
+            io.connections[client].inbox.get_or_insert_default();
+            if io.connect(client, Some(place)) {
+                io.send(client, line.clone().into());
+            }
+        });
+        let is_created = world.wait(|world| world.hosts[..founders].iter().all(has_it));
+        world.with_clients(|_, io| io.hang_up(client));
+        if is_created {
+            return;
+        }
+    }
+    world.truth.violate("V1 a cluster creates a bucket", world.hosts.states());
+}
+
+/// Reads every key from all replicas of the healed cluster, and judges its history.
+pub(super) fn check_final_state(world: &mut World) {
+    let mergers = &mut world.clients.mergers;
+    mergers.last_reads = mergers.histories.keys().copied().collect();
+    let end_us = world.env.now_us + FINAL_READ_US;
+    while let Some(&subject) = world.clients.mergers.last_reads.last() {
+        if world.env.now_us >= end_us {
+            let text = format!("{} cannot be read: {}", subject.key(), world.hosts.states());
+            return world.truth.violate("V1 a healed cluster serves reads", text);
+        }
+        world.with_clients(|clients, io| {
+            let mergers = &mut clients.mergers;
+            if mergers.sent[0].is_none() {
+                mergers.begin(io, 0, (subject, Scope::Final), Action::Read);
+            } else {
+                mergers.advance(io, 0);
+            }
+        });
+        world.run_until(world.env.now_us + POLL_US);
+    }
+    let Mergers { histories, events, .. } = &world.clients.mergers;
+    for (subject, history) in histories {
+        let key = Key::plain(subject.key());
+        let mut events = events.get(&key.bytes).into_iter().flatten();
+        let has_lost_events = events.any(|&event| world.truth.history.is_lost(event));
+        if let Err((invariant, text)) = history.check(has_lost_events) {
+            world.truth.history.violate(invariant, &key, text);
+        }
+    }
+}
