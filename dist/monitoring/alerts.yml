@@ -144,6 +144,22 @@ groups:
           summary: "Other replicas lack many writes of {{ $labels.instance }}."
           description: "`peerage verify` shows which; sync_bytes_per_s may be too low."
 
+      - alert: PeerageSiteUnreachable
+        expr: peerage_site_reachable == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach site {{ $labels.peer_site }}."
+          description: "Requests at the level local go on. `peerage status` says what has stopped."
+
+      - alert: PeerageSiteLagging
+        expr: peerage_site_lag_seconds > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Site {{ $labels.peer_site }} is over a minute behind {{ $labels.instance }}."
+          description: "Losing this site now would lose writes. Check the link and sync_bytes_per_s."
+
       - alert: PeerageConflictsDropped
         expr: increase(peerage_conflicts_dropped_total[1h]) > 0
         labels: {severity: warning}

@@ -53,6 +53,10 @@ tests:
       - {series: 'peerage_hints_pending{instance="well"}', values: "0+0x70"}
       - {series: 'peerage_anti_entropy_lag_writes{instance="sick"}', values: "20000+0x70"}
       - {series: 'peerage_anti_entropy_lag_writes{instance="well"}', values: "3+0x70"}
+      - {series: 'peerage_site_reachable{instance="sick",peer_site="us"}', values: "0+0x70"}
+      - {series: 'peerage_site_reachable{instance="well",peer_site="us"}', values: "1+0x63 0 1+0x6"}
+      - {series: 'peerage_site_lag_seconds{instance="sick",peer_site="us"}', values: "0+60x70"}
+      - {series: 'peerage_site_lag_seconds{instance="well",peer_site="us"}', values: "5+0x70"}
       - {series: 'peerage_conflicts_dropped_total{instance="sick"}', values: "0+1x70"}
       - {series: 'peerage_conflicts_dropped_total{instance="well"}', values: "0+0x70"}
       - {series: 'peerage_ring_change_blocked{instance="sick"}', values: "1+0x70"}
@@ -68,7 +72,7 @@ tests:
     promql_expr_test:
       - expr: count by (instance) (count by (instance, alertname) (ALERTS{alertstate="firing"}))
         eval_time: 65m
-        exp_samples: [{labels: '{instance="sick"}', value: 23}]
+        exp_samples: [{labels: '{instance="sick"}', value: 25}]
   # A replica that is full fails no request of its own, and corruption found at startup never grows.
   - interval: 1m
     input_series:
