@@ -34,6 +34,7 @@ pub const NAMES: &[&str] = &[
     "a read was refused because every replica was behind its session",
     // Writes.
     "a write left three siblings or more",
+    "a write from another site was passed on",
     "a losing sibling was dropped at the limit",
     "the token of a stale reader was merged",
     "a retry found the value of its earlier attempt",
@@ -84,6 +85,7 @@ pub const NAMES: &[&str] = &[
     "a replica merged siblings",
     "a replicated write changed nothing",
     "anti-entropy pushed missed writes to a replica",
+    "a gateway repaired another site",
     "gossiped digests showed that replicas are equal",
     "a replica compared its keys with another one",
     "a key was put while it was compared",

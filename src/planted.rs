@@ -278,6 +278,8 @@ bugs! {
     SetTrustsOwnClock = "set-trusts-own-clock",
     /// A write does not wake the clients that are blocked on its key. M6.
     WriteWakesNobody = "write-wakes-nobody",
+    /// Only the gateways of two sites repair each other, even if they cannot. C1.
+    OnlyGatewaysRepair = "only-gateways-repair",
     /// Level `each` counts its answers without regard to their sites. Q2.
     EachIgnoresSites = "each-ignores-sites",
     /// Level `each` waits for a site that is being removed as dead. V2.

@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 use crate::api::search::Definition;
 use crate::api::{BucketChange, Cause, Replication, Reply};
 use crate::causality::{Dot, NodeId, PartitionClock};
+use crate::cluster::RoundTrips;
 use crate::cluster::ring::ShardReport;
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::marks::sometimes;
@@ -22,7 +23,7 @@ use crate::redis::pubsub::{Change, Delivery, Subscriber};
 use crate::search::Job;
 use crate::shard::{
     Batch, Counters, Divergence, HintsHeld, IndexEntry, Input, Late, Lookup, MemoryBudget, Message,
-    Output, Seq, Shard, Table, Ticket,
+    Output, Seq, Shard, SiteLags, Table, Ticket,
 };
 use crate::store::{DiskDone, DiskError, ReadId, ReadRequest, Store, WalBatch, WalNotification};
 use crate::time::{ClockCheck, ClockRange, Mono, Now};
@@ -247,6 +248,16 @@ impl Worker {
     /// See [`Shard::report_clocks`].
     pub(crate) fn report_clocks(&mut self, range: ClockRange) {
         self.shard.report_clocks(range);
+    }
+
+    /// See [`Shard::set_round_trips`].
+    pub(crate) fn set_round_trips(&mut self, round_trips: RoundTrips) {
+        self.shard.set_round_trips(round_trips);
+    }
+
+    /// See [`Shard::take_site_lags`].
+    pub(crate) fn take_site_lags(&mut self) -> Option<SiteLags> {
+        self.shard.take_site_lags()
     }
 
     /// See [`Shard::begin_stop`].

@@ -35,6 +35,7 @@ pub use layout::{CAPACITY_DEFAULT, ClusterId, Layout, LayoutHash, Owners, Role};
 pub(crate) use membership::clocks::ClockReport;
 pub use membership::facts::GOSSIP_MS_DEFAULT;
 pub use membership::identity::{Settings, node_id};
+pub(crate) use membership::round_trips::RoundTrips;
 pub use membership::secret::{
     AuthError, AuthMessage, Claim, Exchange, Next, Nonce, Proof, SECRET_BYTES, Secret,
 };

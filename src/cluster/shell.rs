@@ -110,6 +110,11 @@ impl Cluster {
         self.clocks.take_range()
     }
 
+    /// The round-trip times to other sites for the shards, if they have changed.
+    pub(crate) fn take_round_trips(&mut self) -> Option<super::RoundTrips> {
+        self.clocks.take_round_trips()
+    }
+
     /// The report of the last round, if it has not been taken.
     pub(crate) fn take_clock_report(&mut self) -> Option<ClockReport> {
         self.clocks.take_report()

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use super::relay::Payload;
+pub use super::relay::Relay;
 pub use super::ring::RingMessage;
 use super::table::Stamp;
 use super::{Envelope, SearchMessage, ShardId};

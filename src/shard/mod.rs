@@ -29,6 +29,7 @@ mod placement;
 mod quorum;
 mod read;
 mod redis;
+mod relay;
 mod replica;
 mod replica_set;
 mod ring;
@@ -65,8 +66,8 @@ use self::ring::Ring;
 use crate::api::search::Definition;
 use crate::api::{BucketChange, Fault, Op, Replication, Reply, Request, RequestId};
 use crate::causality::{NodeId, PartitionClock};
-use crate::cluster::View;
 use crate::cluster::ring::ShardReport;
+use crate::cluster::{RoundTrips, View};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{FORWARDED_DEDUP_MAX, REQUESTS_REMEMBERED, SHARDS_MAX};
 use crate::prefetch;
@@ -76,6 +77,7 @@ use crate::time::{ClockCheck, ClockRange, Hlc, Mono, Now};
 use admin::bootstrap::Bootstrap;
 use anti_entropy::{AntiEntropy, RepairSchedule};
 pub use anti_entropy::{Divergence, SyncConfig};
+pub(crate) use anti_entropy::{SiteLag, SiteLags};
 use batch::locks::BatchLocks;
 use batch::log::BatchLogs;
 use consensus::{Consensus, LogClient};
@@ -443,6 +445,16 @@ impl Shard {
     /// Takes what the control plane has read of the other members' clocks (`write/clock.rs`).
     pub(crate) fn report_clocks(&mut self, range: ClockRange) {
         self.shared.clocks.write.report(range);
+    }
+
+    /// Takes the round-trip times to other sites, by which timeouts are extended.
+    pub(crate) fn set_round_trips(&mut self, round_trips: RoundTrips) {
+        self.shared.latency.round_trips = round_trips;
+    }
+
+    /// How far the other sites are behind this shard, if that has changed since the last call.
+    pub(crate) fn take_site_lags(&mut self) -> Option<SiteLags> {
+        self.features.anti_entropy.take_site_lags()
     }
 
     /// Sets the size of the pages of collections, so that small collections have deep trees.

@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::search::IndexGauges;
 use super::stats::{CommandStats, RequestCounters, Traffic};
-use super::{Condition, Conditions};
+use super::{Condition, Conditions, SiteTraffic};
 use crate::api::Replication;
 use crate::causality::NodeId;
 use crate::cluster::ClockReport;
-use crate::shard::HintsHeld;
+use crate::shard::{HintsHeld, ShardId, SiteLag, SiteLags};
 
 /// The gauge names, in storage order.
 const NAMES: [&str; 20] = [
@@ -83,6 +83,10 @@ pub struct Gauges {
     member_conditions: Mutex<BTreeMap<NodeId, Conditions>>,
     /// The state of the search index.
     pub(crate) index: IndexGauges,
+    /// The bytes sent to each other site.
+    site_traffic: Mutex<BTreeMap<String, Arc<SiteTraffic>>>,
+    /// How far the other sites are behind each shard.
+    site_lags: Mutex<BTreeMap<ShardId, SiteLags>>,
     /// The request counters of each thread that answers clients.
     requests: Mutex<Vec<Arc<RequestCounters>>>,
 }
@@ -215,6 +219,23 @@ impl Gauges {
     /// How the members' clocks compare.
     pub(crate) fn clocks(&self) -> ClockReport {
         self.clocks.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The counters of the links to a site.
+    pub(crate) fn site_traffic(&self, site: &str) -> Arc<SiteTraffic> {
+        let mut all = self.site_traffic.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(all.entry(site.to_owned()).or_default())
+    }
+
+    /// Publishes how far the other sites are behind a shard.
+    pub(crate) fn set_site_lags(&self, shard: ShardId, lags: SiteLags) {
+        self.site_lags.lock().unwrap_or_else(PoisonError::into_inner).insert(shard, lags);
+    }
+
+    /// How far a site is behind this node.
+    pub(super) fn site_lag(&self, site: &str) -> Option<SiteLag> {
+        let all = self.site_lags.lock().unwrap_or_else(PoisonError::into_inner);
+        all.values().filter_map(|lags| lags.get(site).copied()).reduce(SiteLag::plus)
     }
 
     /// Publishes how many log lines the process has dropped.

@@ -33,6 +33,7 @@ mod replication;
 mod resp;
 mod search;
 mod shown;
+mod sites;
 mod sniff;
 pub(crate) mod stats;
 #[cfg(test)]
@@ -55,6 +56,7 @@ pub(crate) use pipeline::{Pipeline, RequestSlot};
 pub(crate) use resp::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound};
 
 pub(crate) use search::IndexStatus;
+pub(crate) use sites::{SiteReport, SiteTraffic};
 
 pub use crate::redis::commands::released as commands;
 

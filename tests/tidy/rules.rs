@@ -250,6 +250,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("humantime", &["tls", "config", "cli", "server"]),
     ("hyper", &["server"]),
     ("hyper-util", &["server"]),
+    ("lz4_flex", &["wire"]),
     ("mlua", &["redis"]),
     ("percent-encoding", &["cli", "server"]),
     ("prometheus-client", &["server"]),

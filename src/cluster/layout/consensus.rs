@@ -146,7 +146,8 @@ impl Consensus {
     }
 
     fn begin(&mut self, cx: &mut Context, proposal: Proposal, is_new_bootstrap: bool) {
-        let timeout_ms = ATTEMPT_MS << self.failures.min(ATTEMPT_DOUBLINGS);
+        let round_trip_ms = cx.links.round_trips().longest_ms();
+        let timeout_ms = (ATTEMPT_MS + 2 * round_trip_ms) << self.failures.min(ATTEMPT_DOUBLINGS);
         self.current = Some((proposal, cx.now.mono.plus_ms(timeout_ms)));
         self.is_new_bootstrap = is_new_bootstrap;
         self.send_requests(cx);
@@ -154,7 +155,7 @@ impl Consensus {
 
     /// Sends or resends the current phase's request to every acceptor that has not answered.
     fn send_requests(&mut self, cx: &mut Context) {
-        self.resend_at = cx.now.mono.plus_ms(RESEND_MS);
+        self.resend_at = cx.now.mono.plus_ms(RESEND_MS + cx.links.round_trips().longest_ms());
         let Some((proposal, _)) = &self.current else { return };
         let (instance, ballot) = (proposal.instance, proposal.ballot);
         let (nodes, layout) = proposal.unanswered();

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 
+use super::round_trips::{RoundTrips, Samples};
 use crate::causality::NodeId;
 use crate::cluster::{Context, Message, Severity};
 use crate::limits::{CLOCK_SKEW_MS_MAX, CLOCK_WARNING_MS};
@@ -37,6 +38,8 @@ pub(crate) struct ClockReport {
     pub(crate) skew_ms: i64,
     /// How far each member's clock is ahead of this node's, in milliseconds.
     pub(crate) offsets: BTreeMap<NodeId, i64>,
+    /// The round-trip times to the members of other sites.
+    pub(crate) round_trips: RoundTrips,
     /// Warnings for the operator.
     pub(crate) notes: Vec<String>,
 }
@@ -56,6 +59,8 @@ pub(crate) struct Clocks {
     fastest_us: Option<i64>,
     /// The clocks of the last round, until the shell has passed them on.
     new_range: Option<ClockRange>,
+    /// Changed round-trip times, until the shell has passed them on.
+    new_round_trips: Option<RoundTrips>,
 }
 
 #[derive(Debug, Default)]
@@ -64,6 +69,7 @@ struct Peer {
     asked: Option<Mono>,
     /// The origin of its clock in milliseconds, and when it was read.
     reading: Option<(i64, Mono)>,
+    round_trip: Samples,
     /// Whether the log has a warning about it that still holds.
     is_off: bool,
 }
@@ -80,6 +86,7 @@ impl Clocks {
             has_report: false,
             fastest_us: None,
             new_range: None,
+            new_round_trips: None,
         }
     }
 
@@ -92,6 +99,7 @@ impl Clocks {
         let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.asked == Some(asked)) else {
             return;
         };
+        peer.round_trip.add(now.ms_since(asked));
         let read_us = i64::try_from(unix_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
         self.fastest_us = self.fastest_us.max(Some(read_us.saturating_sub_unsigned(now.0)));
         // A slow answer says little about when the clock was read.
@@ -113,6 +121,11 @@ impl Clocks {
     /// The other members' clocks for the shards, if there are new readings.
     pub(crate) fn take_range(&mut self) -> Option<ClockRange> {
         self.new_range.take()
+    }
+
+    /// The round-trip times for the shards, if they have changed.
+    pub(crate) fn take_round_trips(&mut self) -> Option<RoundTrips> {
+        self.new_round_trips.take()
     }
 
     /// The report of the last round, if it has not been taken.
@@ -153,7 +166,20 @@ impl Clocks {
         self.new_range =
             self.fastest_us.take().map(|fastest_us| ClockRange { fastest_us, slowest_ms });
         self.update_check(cx, &origins);
+        self.update_round_trips(cx);
         self.update_report(cx, &origins);
+    }
+
+    fn update_round_trips(&mut self, cx: &mut Context) {
+        let Some(layout) = cx.chain.layout() else { return };
+        let is_far = |node| !layout.same_site(cx.me, node) && cx.links.reaches(node);
+        let far = self.peers.iter().filter(|(node, _)| is_far(**node));
+        let round_trips: RoundTrips =
+            far.map(|(&node, peer)| (node, peer.round_trip.estimate_ms())).collect();
+        if round_trips != *cx.links.round_trips() {
+            self.new_round_trips = Some(round_trips.clone());
+            cx.links.set_round_trips(round_trips);
+        }
     }
 
     /// The origins of the clocks that count. Suspicion outlasts a network partition, so a suspect
@@ -230,7 +256,13 @@ impl Clocks {
                 cx.out.info(format!("the clock of {name} agrees again"));
             }
         }
-        self.report = ClockReport { is_suspect, skew_ms, offsets, notes };
+        self.report = ClockReport {
+            is_suspect,
+            skew_ms,
+            offsets,
+            round_trips: cx.links.round_trips().clone(),
+            notes,
+        };
         self.has_report = true;
     }
 }

@@ -7,6 +7,9 @@
 //! (Dynamo, section 4.8.3). With more than [`PINGS_MAX`] links, pings go round-robin, so 1,000
 //! silent links are detected within four seconds; closed links are still noticed at once.
 //!
+//! A peer in another site may be silent for two round trips longer, because that is what the
+//! retransmission of one lost packet takes.
+//!
 //! A link that stays silent for [`RESET_MS`] is closed and redialled, because after a long network
 //! partition TCP may take minutes to retransmit.
 //!
@@ -15,6 +18,7 @@
 
 use std::collections::BTreeMap;
 
+use super::round_trips::RoundTrips;
 use crate::causality::NodeId;
 use crate::cluster::message::Hello;
 use crate::cluster::{ClusterId, Message};
@@ -83,6 +87,7 @@ pub(crate) struct Links {
     due: Option<Mono>,
     /// A lower bound on the start of every ongoing silence.
     oldest_unanswered: Option<Mono>,
+    round_trips: RoundTrips,
 }
 
 impl Links {
@@ -95,7 +100,17 @@ impl Links {
             seen: now,
             due: None,
             oldest_unanswered: None,
+            round_trips: RoundTrips::default(),
         }
+    }
+
+    pub(crate) fn round_trips(&self) -> &RoundTrips {
+        &self.round_trips
+    }
+
+    pub(crate) fn set_round_trips(&mut self, round_trips: RoundTrips) {
+        self.round_trips = round_trips;
+        self.update_deadlines();
     }
 
     pub(crate) fn peer(&self, node: NodeId) -> Option<&Peer> {
@@ -116,7 +131,8 @@ impl Links {
 
     /// Whether a node has answered very recently, which is stricter than being reachable.
     pub(crate) fn hears(&self, node: NodeId, now: Mono) -> bool {
-        let is_overdue = |since| now.ms_since(since) >= HEARD_MS_MAX;
+        let is_overdue =
+            |since| now.ms_since(since) >= HEARD_MS_MAX + self.round_trips.allowance_ms(node);
         let peer = self.peers.get(&node).filter(|peer| peer.is_reachable());
         peer.is_some_and(|peer| !peer.unanswered_since.is_some_and(is_overdue))
     }
@@ -190,8 +206,9 @@ impl Links {
         sometimes!("a suspected member answered again", was_silent);
         peer.silent = false;
         // The next deadline is the next ping, unless it was this node's timeout.
+        let silence_ms = silence_ms(&self.round_trips, node);
         let was_next =
-            oldest_unanswered.is_some_and(|since| Some(since.plus_ms(SILENCE_MS_MAX)) <= self.due);
+            oldest_unanswered.is_some_and(|since| Some(since.plus_ms(silence_ms)) <= self.due);
         if was_next {
             self.update_deadlines();
         }
@@ -228,9 +245,10 @@ impl Links {
             }
         }
         let mut has_lost = false;
-        for peer in self.peers.values_mut() {
+        for (&node, peer) in &mut self.peers {
+            let silence_ms = silence_ms(&self.round_trips, node);
             let is_overdue =
-                peer.unanswered_since.is_some_and(|since| now.ms_since(since) >= SILENCE_MS_MAX);
+                peer.unanswered_since.is_some_and(|since| now.ms_since(since) >= silence_ms);
             has_lost |= is_overdue && !peer.silent;
             peer.silent |= is_overdue;
         }
@@ -264,12 +282,13 @@ impl Links {
     fn update_deadlines(&mut self) {
         self.due = (!self.peers.is_empty()).then_some(self.next_ping);
         self.oldest_unanswered = None;
-        for peer in self.peers.values() {
+        for (&node, peer) in &self.peers {
             let Some(since) = peer.unanswered_since else { continue };
             self.oldest_unanswered =
                 Some(self.oldest_unanswered.map_or(since, |oldest| oldest.min(since)));
             if !peer.silent {
-                self.due = self.due.map(|due| due.min(since.plus_ms(SILENCE_MS_MAX)));
+                let silence_ms = silence_ms(&self.round_trips, node);
+                self.due = self.due.map(|due| due.min(since.plus_ms(silence_ms)));
             }
         }
     }
@@ -284,6 +303,11 @@ impl Links {
     }
 }
 
+/// The silence after which a node is unreachable, in milliseconds.
+fn silence_ms(round_trips: &RoundTrips, node: NodeId) -> u64 {
+    SILENCE_MS_MAX + 2 * round_trips.allowance_ms(node)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -296,6 +320,20 @@ mod tests {
             links.on_up(hello_of(index));
         }
         links
+    }
+
+    #[test]
+    fn a_node_in_another_site_may_be_silent_for_two_round_trips_longer() {
+        let (mut links, [near, far]) = (links(2), [0, 1].map(|index| hello_of(index).node));
+        links.set_round_trips([(far, 200)].into_iter().collect());
+        let mut lost = BTreeMap::new();
+        for ms in (0..2_000).step_by(10) {
+            links.on_tick(Mono(0).plus_ms(ms), |_, _| {});
+            for node in [near, far].into_iter().filter(|&node| !links.reaches(node)) {
+                lost.entry(node).or_insert(ms);
+            }
+        }
+        assert_eq!((lost[&near], lost[&far]), (1_000, 1_500));
     }
 
     /// Steps every 10 ms; the nodes in `answering` acknowledge at once.

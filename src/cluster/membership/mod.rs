@@ -11,6 +11,7 @@ pub(super) mod join;
 pub(super) mod links;
 pub(super) mod probe;
 pub(super) mod rollback;
+pub(super) mod round_trips;
 pub(super) mod secret;
 pub(super) mod site_checks;
 pub(super) mod suspicion;

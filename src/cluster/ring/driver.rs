@@ -114,7 +114,9 @@ impl Driver {
         let is_proposer = |node: NodeId| cx.is_up(node) && !layout.expels_next(node);
         let before = layout.roles.keys().take_while(|&&node| node < cx.me);
         let turns = before.filter(|&&node| is_proposer(node)).take(TURNS_MAX).count() as u64;
-        let is_my_turn = is_proposer(cx.me) && now >= since.plus_ms(turns * TURN_MS);
+        // Paxos takes two round trips, and the news of its result part of a third.
+        let turn_ms = TURN_MS + 3 * cx.links.round_trips().longest_ms();
+        let is_my_turn = is_proposer(cx.me) && now >= since.plus_ms(turns * turn_ms);
         if !is_due || !is_my_turn || !may_propose {
             return None;
         }

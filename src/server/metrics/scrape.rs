@@ -1,6 +1,7 @@
 //! Collects every metric of a node for `/metrics`. docs/monitoring.md lists them.
 //!
-//! Invariant: labels hold command names, error codes and node names, and never keys or values.
+//! Invariant: labels hold command names, error codes and the names of nodes and sites, and never
+//! keys or values.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -10,14 +11,14 @@ use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
 
 use super::ShardMetrics;
 use super::exposition::{Exposition, Labels, Sample};
-use crate::cluster::View;
 use crate::cluster::ring::Status;
+use crate::cluster::{SITE_DEFAULT, View};
 use crate::server::logging;
 use crate::server::os::process::resident_bytes;
 use crate::server::shared::{Shared, Stage};
 use crate::shard::Divergence;
 use crate::wire::stats::{Answered, Distribution};
-use crate::wire::{Condition, Readiness};
+use crate::wire::{Condition, Readiness, SiteReport};
 
 /// The error codes that alert rules watch. They start at 0, so that their first increase shows.
 const WATCHED_CODES: [&str; 7] = [
@@ -42,6 +43,7 @@ pub(in crate::server) fn scrape(shared: &Shared, ring: Option<&Status>, http: u6
     storage(&mut out, shared);
     replication(&mut out, shared);
     membership(&mut out, shared, &view, ring);
+    sites(&mut out, shared, &view);
     ring_changes(&mut out, shared, ring);
     search(&mut out, shared);
     out.into_text()
@@ -224,6 +226,32 @@ fn membership(out: &mut Exposition, shared: &Shared, view: &View, ring: Option<&
         "1 if this node is the primary.",
         primary.primary == Some(view.me),
     );
+}
+
+fn sites(out: &mut Exposition, shared: &Shared, view: &View) {
+    let own = view.layout.as_deref().map_or(SITE_DEFAULT, |it| it.site_name(it.site_of(view.me)));
+    out.family(Gauge, "peerage_site_info", "The node's site.", by("site", [(own, true)]));
+    let sites = SiteReport::all(view, &shared.stats.gauges, shared.clock.mono());
+    let mut add = |kind, name, help, of: fn(&SiteReport) -> Option<Sample>| {
+        let sample = |site: &SiteReport| Some((label("peer_site", &site.name), of(site)?));
+        out.family(kind, name, help, sites.iter().filter_map(sample));
+    };
+    let help = "1 if a member of the other site answers.";
+    add(Gauge, "peerage_site_reachable", help, |it| Some(it.is_reachable.into()));
+    let help = "Writes on this node that no replica in the other site has.";
+    add(Gauge, "peerage_site_lag_writes", help, |it| Some(it.lag_writes.into()));
+    let help = "For how long the other site has lacked the oldest of them.";
+    add(Gauge, "peerage_site_lag_seconds", help, |it| Some(seconds(it.lag_ms)));
+    let help = "Round-trip time to the other site.";
+    add(Gauge, "peerage_site_round_trip_seconds", help, |it| it.round_trip_ms.map(seconds));
+    let help = "Bytes sent to the other site.";
+    add(Counter, "peerage_site_sent_bytes_total", help, |it| Some(it.sent_bytes.into()));
+    let (name, help) = ("peerage_site_uncompressed_bytes_total", "The same before compression.");
+    add(Counter, name, help, |it| Some(it.uncompressed_bytes.into()));
+}
+
+fn seconds(ms: u64) -> Sample {
+    Sample::thousandths(ms.cast_signed())
 }
 
 fn ring_changes(out: &mut Exposition, shared: &Shared, ring: Option<&Status>) {

@@ -26,7 +26,7 @@ use super::auth::AuthStream;
 use super::links::{self, Link, LinkSocket, PeerLinks};
 use super::{auth, transport};
 use crate::causality::NodeId;
-use crate::cluster::{Hello, Input, Refusal};
+use crate::cluster::{Hello, Input, Refusal, split_zone};
 use crate::server::panic;
 use crate::server::threads::control::Control;
 use crate::server::threads::shard::Mail;
@@ -303,7 +303,12 @@ fn refusal_of(error: &FrameError) -> Option<Refusal> {
 fn register(control: &Rc<Control>, met: PeerConnection) -> Registration {
     let PeerConnection { stream, received, hello, protocol, lane, dialer } = met;
     let Ok(stream) = stream.detach() else { return Registration::Stale };
-    let link = Arc::new(Link::new(control.next_link(), &hello, lane, dialer, protocol));
+    let mut link = Link::new(control.next_link(), &hello, lane, dialer, protocol);
+    let (site, _) = split_zone(&hello.zone);
+    if site != split_zone(&control.hello().zone).0 {
+        link.other_site = Some(control.shared.stats.gauges.site_traffic(site));
+    }
+    let link = Arc::new(link);
     let me = control.shared.identity.node;
     let registration = control
         .shared

@@ -3,7 +3,7 @@
 //! A pair of nodes has one control link, owned by the control threads, and a few data links, each
 //! owned by one shard thread and shared by all. Delivery is best effort: a message is dropped if
 //! there is no link or its queue is full, and the request then times out. A malformed frame or a
-//! checksum mismatch closes the link.
+//! checksum mismatch closes the link. A link to another site compresses what it sends.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -25,6 +25,7 @@ use crate::server::threads::control::ControlMail;
 use crate::server::threads::shard::Mail;
 use crate::server::tls::{Detached, Stream};
 use crate::shard::{Message, ShardId};
+use crate::wire::SiteTraffic;
 use crate::wire::peer::{self, Frame};
 
 /// The minimum weight of a message in an inbox, so that the byte limit also bounds the message
@@ -58,6 +59,8 @@ pub(crate) struct Link {
     /// The bits of the conditions last sent to the peer, and last received from it.
     pub(crate) conditions_sent: AtomicU8,
     pub(crate) conditions_received: AtomicU8,
+    /// The counters of the peer's site, if that is not this node's.
+    pub(crate) other_site: Option<Arc<SiteTraffic>>,
     queue: Mutex<Queue>,
     wakeup: Notify,
     closed: AtomicBool,
@@ -196,6 +199,7 @@ impl Link {
             protocol,
             conditions_sent: AtomicU8::new(0),
             conditions_received: AtomicU8::new(0),
+            other_site: None,
             queue: Mutex::default(),
             wakeup: Notify::new(),
             closed: AtomicBool::new(false),
@@ -292,6 +296,12 @@ async fn write(link: &Link, mut writer: impl AsyncWrite + Unpin) -> io::Error {
             std::mem::take(&mut queue.chunks)
         };
         let bytes: usize = chunks.iter().map(Bytes::len).sum();
+        if let Some(traffic) = &link.other_site {
+            if link.protocol >= 3 {
+                chunks = peer::compress(&chunks);
+            }
+            traffic.add(bytes as u64, chunks.iter().map(|chunk| chunk.len() as u64).sum());
+        }
         for chunks in chunks.chunks_mut(WRITE_PARTS_MAX) {
             if let Err(error) = write_all(&mut writer, chunks).await {
                 return error;
@@ -333,22 +343,9 @@ async fn read(
 ) -> String {
     let mut post = FramesByThread::new(shared, link);
     loop {
-        loop {
-            let before = received.len();
-            match next_frame(link, &mut received) {
-                Ok(Some(frame)) => {
-                    if let Err(reason) = post.sort(frame, before - received.len()) {
-                        return reason;
-                    }
-                }
-                Ok(None) => break,
-                Err(error) => {
-                    shared.stats.metrics.links_damaged.increment();
-                    return error.to_string();
-                }
-            }
+        if let Err(reason) = post.take_all(&mut received).await {
+            return reason;
         }
-        post.deliver().await;
         if received.capacity() - received.len() < READ_BYTES / 4 {
             received.reserve(READ_BYTES);
         }
@@ -371,11 +368,12 @@ async fn read(
 }
 
 /// Takes the next frame for the core out of `received`, and notes any conditions before it.
+/// It stops at a compressed frame.
 fn next_frame(link: &Link, received: &mut BytesMut) -> Result<Option<Frame>, peer::FrameError> {
     while let Some(conditions) = peer::take_conditions(received)? {
         link.conditions_received.store(conditions.0, Ordering::Relaxed);
     }
-    peer::decode(received)
+    if peer::is_compressed(received) { Ok(None) } else { peer::decode(received) }
 }
 
 /// The frames of one read, grouped by destination thread.
@@ -390,6 +388,43 @@ impl<'a> FramesByThread<'a> {
     fn new(shared: &'a Shared, link: &'a Link) -> Self {
         let shards = shared.shards.iter().map(|_| (Vec::new(), 0)).collect();
         Self { shared, link, control: Vec::new(), shards }
+    }
+
+    /// Delivers every complete frame in `received`. An error is the reason to close the link.
+    async fn take_all(&mut self, received: &mut BytesMut) -> Result<(), String> {
+        loop {
+            self.sort_plain(received)?;
+            let Some(mut frames) =
+                peer::take_compressed(received).map_err(|it| self.damage(&it))?
+            else {
+                break;
+            };
+            self.sort_plain(&mut frames)?;
+            if !frames.is_empty() {
+                return Err(self.damage(&"a compressed frame holds another one"));
+            }
+            // A few bytes can expand a lot, so backpressure must apply before the next frame.
+            self.deliver().await;
+        }
+        self.deliver().await;
+        Ok(())
+    }
+
+    /// Sorts frames until the next one is incomplete or compressed.
+    fn sort_plain(&mut self, received: &mut BytesMut) -> Result<(), String> {
+        loop {
+            let before = received.len();
+            match next_frame(self.link, received).map_err(|error| self.damage(&error))? {
+                Some(frame) => self.sort(frame, before - received.len())?,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Counts a malformed frame, and returns the reason to close the link.
+    fn damage(&self, error: &impl ToString) -> String {
+        self.shared.stats.metrics.links_damaged.increment();
+        error.to_string()
     }
 
     fn sort(&mut self, frame: Frame, bytes: usize) -> Result<(), String> {

@@ -440,6 +440,11 @@ impl Control {
                 mailbox.post(Mail::ClockRange(range), 0);
             }
         }
+        if let Some(round_trips) = cluster.take_round_trips() {
+            for mailbox in &self.shared.shards {
+                mailbox.post(Mail::RoundTrips(round_trips.clone()), 0);
+            }
+        }
         if let Some(report) = cluster.take_clock_report() {
             self.shared.stats.gauges.set_clocks(report);
         }

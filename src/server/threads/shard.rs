@@ -25,7 +25,7 @@ use super::local::{LOCAL_SLOT, LocalRequests, ReplySender};
 use super::readers::bytes_of;
 use crate::api::Request;
 use crate::causality::NodeId;
-use crate::cluster::View;
+use crate::cluster::{RoundTrips, View};
 use crate::hash::PartitionId;
 use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX, TURN_INPUTS_MAX};
 use crate::redis::pubsub::{Change, Subscriber};
@@ -66,6 +66,8 @@ pub(crate) enum Mail {
     Clock(ClockCheck),
     /// The clocks of the other members.
     ClockRange(ClockRange),
+    /// The round-trip times to other sites.
+    RoundTrips(RoundTrips),
     /// The node is stopping. The shard drops the sender once it has handed its logs over.
     Stop(mpsc::Sender<()>),
     /// A peer's partition digests.
@@ -240,6 +242,9 @@ impl Shell {
             *divergence = worker.divergence();
             shared.set_divergence(self.id, *divergence);
         }
+        if let Some(lags) = worker.take_site_lags() {
+            shared.stats.gauges.set_site_lags(self.id, lags);
+        }
         if let Some(now) = worker.take_hint_update() {
             shared.stats.gauges.change_hints(mem::replace(hints, now), now);
         }
@@ -318,6 +323,7 @@ impl Shell {
             }
             Mail::Clock(check) => worker.set_clock_check(check),
             Mail::ClockRange(range) => worker.report_clocks(range),
+            Mail::RoundTrips(round_trips) => worker.set_round_trips(round_trips),
             Mail::Stop(waiting) => {
                 worker.begin_stop();
                 self.stopping.replace(Some(waiting));

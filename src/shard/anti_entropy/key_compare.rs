@@ -26,12 +26,17 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, PageOf, ReadAnswer, ReplicaItem};
 use crate::shard::partition::Partition;
+use crate::shard::relay::is_remote;
 use crate::shard::replica::range_read::full_page;
 use crate::shard::{ACCEPTOR_BUCKET, Context, Responder, Seq, Table};
 use crate::time::Mono;
 
 /// Maximum number of keys being merged at once.
 const WINDOW: usize = 32;
+/// With another site, the window grows up to this many keys, ...
+const REMOTE_WINDOW: usize = 512;
+/// ... as long as objects like the largest one so far would total at most this many bytes.
+const REMOTE_WINDOW_BYTES: usize = 1024 * 1024;
 /// Inactivity timeout in milliseconds. A listing may have to be read from a slow disk.
 const TIMEOUT_MS: u32 = 5 * WRITE_TIMEOUT_MS;
 /// Request indexes per request group: one for each replica, including this one.
@@ -78,6 +83,8 @@ pub(in crate::shard) struct KeyCompareOp {
     left: VecDeque<Key>,
     /// Keys being merged, by request group.
     merging: BTreeMap<usize, Merging>,
+    /// The size of the largest object that was read, in bytes.
+    largest_bytes: usize,
     group: usize,
     /// The request group of the listing requests of the current range.
     listing: usize,
@@ -168,6 +175,7 @@ impl KeyCompareOp {
             lists: Vec::new(),
             left: only.into_iter().flat_map(|(_, keys)| keys).cloned().collect(),
             merging: BTreeMap::new(),
+            largest_bytes: 0,
             group: 0,
             listing: 0,
             is_transfer,
@@ -269,9 +277,9 @@ impl KeyCompareOp {
                 return self.give_up(cx, anti_entropy);
             }
         };
-        cx.repairs
-            .rate_limit
-            .spend(cx.now.mono, MESSAGE_BYTES + listed_bytes(&merging.key, &object));
+        let bytes = MESSAGE_BYTES + listed_bytes(&merging.key, &object);
+        cx.repairs.rate_limit.spend(cx.now.mono, bytes);
+        self.largest_bytes = self.largest_bytes.max(bytes);
         merging.merged = merge(&merging.merged, &object);
         self.progress(cx);
         self.store(cx, group);
@@ -484,8 +492,11 @@ impl KeyCompareOp {
         cx: &mut Context<'_, T>,
         anti_entropy: &mut AntiEntropy,
     ) -> Option<Box<Self>> {
+        let is_far = self.replicas.iter().any(|&node| is_remote(cx.view, node));
+        let fitting = REMOTE_WINDOW_BYTES.checked_div(self.largest_bytes).filter(|_| is_far);
+        let window = fitting.map_or(WINDOW, |keys| keys.clamp(WINDOW, REMOTE_WINDOW));
         loop {
-            while self.merging.len() < WINDOW
+            while self.merging.len() < window
                 && let Some(key) = self.left.pop_front()
             {
                 // A vote of the log may be put during a comparison, and no other node's will do.

@@ -5,7 +5,7 @@
 //! gossip to show that they are equal again (`digests`). Otherwise the two exchange clocks. Each
 //! then sends the keys of the events that the other lacks, through the normal replication path, so
 //! a clock never claims more than its keys reflect. Events younger than two seconds are skipped,
-//! because they are probably still in flight.
+//! because they are probably still in flight. Between sites, replicas take turns (`sites`).
 //!
 //! Invariant: a clock is durable before it leaves this node. Two replicas count as equal only when
 //! neither has an event that the other lacks.
@@ -20,6 +20,7 @@ mod key_compare;
 mod push;
 mod rate_limit;
 mod schedule;
+mod sites;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,10 +28,12 @@ use std::ops::Bound;
 
 use super::message::{Message, ReplicaItem};
 use super::partition::Partition;
+use super::relay::is_remote;
 use super::ring::{Ring, transfer};
 use super::{Context, Responder, Seq, ShardView, Table};
 use crate::api::Cause;
 use crate::causality::{NodeId, PartitionClock};
+use crate::cluster::Layout;
 use crate::hash::{PartitionId, Token};
 use crate::limits::{
     DOT_LOG_ENTRIES_MAX, PAGE_KEYS_MAX, SYNC_BYTES_PER_S_DEFAULT, WRITE_TIMEOUT_MS,
@@ -44,6 +47,8 @@ pub(super) use key_compare::KeyCompareOp;
 use key_compare::{ListedPage, Scope};
 pub(super) use push::{MESSAGE_BYTES, PushOp, bytes_of};
 pub(super) use schedule::RepairSchedule;
+use sites::{Remote, Sites};
+pub(crate) use sites::{SiteLag, SiteLags};
 
 /// Interval between rounds while there is work, in milliseconds.
 const ROUND_MS: u64 = 500;
@@ -114,6 +119,7 @@ pub(super) struct AntiEntropy {
     pub(super) divergence: Divergence,
     /// When `divergence` was measured, to compute the repair rate.
     measured: Mono,
+    sites: Sites,
 }
 
 /// A key comparison that has merged a whole partition.
@@ -156,6 +162,10 @@ struct PeerState {
     is_backlogged: bool,
     /// When the last complete push finished.
     sent: Option<Mono>,
+    /// Whether it said that it is rebuilding.
+    is_rebuilding: bool,
+    /// The lag of a peer in another site.
+    remote: Remote,
 }
 
 impl PeerState {
@@ -195,6 +205,7 @@ impl AntiEntropy {
         self.pairs.extract_if(all, |_, _| true).for_each(drop);
         self.own.remove(&partition);
         self.requested.remove(&partition);
+        self.sites.forget(partition);
     }
 
     /// Resets all equality results when this node starts serving its replicas. Peers that asked
@@ -215,18 +226,23 @@ impl AntiEntropy {
         let has_retry_markers = cx.partitions.iter().any(|owned| owned.retries.wants_round());
         cx.repairs.is_awake = has_unpublished || has_retry_markers || !different.is_empty();
         self.measure(cx);
+        self.measure_sites(cx);
         cx.repairs.next_round = cx.now.mono.plus_ms(ROUND_MS);
-        let mut due: Vec<(Option<Mono>, Pair)> = different
+        let mut due: Vec<(Option<Mono>, bool, Pair)> = different
             .into_iter()
             .map(|pair| (self.pairs.get(&pair).copied().unwrap_or_default(), pair))
             .filter(|(peer_state, _)| peer_state.is_due(cx.now.mono))
-            .map(|(peer_state, pair)| (peer_state.compared, pair))
+            .map(|(peer_state, pair)| (peer_state.compared, is_remote(cx.view, pair.1), pair))
             .collect();
         due.sort_unstable();
         // Only one peer per partition at a time: the next one may then have nothing to add.
         let mut begun = BTreeSet::new();
-        due.retain(|(_, (partition, _))| begun.insert(*partition));
-        for (_, pair) in due.into_iter().take(EXCHANGES_MAX) {
+        let mut is_first = |(partition, _): &Pair| begun.insert(*partition);
+        let due = due.into_iter().map(|(.., pair)| pair);
+        let mut pairs = self.urgent_pairs(cx, due.clone());
+        pairs.retain(&mut is_first);
+        pairs.extend(due.filter(is_first).take(EXCHANGES_MAX));
+        for pair in pairs {
             self.send_clock(cx, pair, true);
         }
         self.repair_corrupt(cx);
@@ -260,7 +276,7 @@ impl AntiEntropy {
                 self.compare_keys(cx, partition, Scope::Transfer, &sources);
             }
         }
-        while self.comparing.len() < COMPARISONS_MAX
+        while self.comparing.len() < comparisons_max(cx.view)
             && let Some((partition, node)) = self.requested.pop_first()
         {
             self.on_compare_keys(cx, ring, node, partition);
@@ -326,8 +342,11 @@ impl AntiEntropy {
         if !is_member || cx.partitions.ready(partition).is_none() {
             return;
         }
-        if self.comparing.len() >= COMPARISONS_MAX {
-            self.requested.insert(partition, from);
+        if self.comparing.len() >= comparisons_max(cx.view) {
+            let source = self.requested.entry(partition).or_insert(from);
+            if !is_remote(cx.view, from) || is_remote(cx.view, *source) {
+                *source = from;
+            }
         } else if !ring.needs_transfer(cx, partition) {
             self.compare_keys(cx, partition, Scope::Partition, &[from]);
         }
@@ -424,6 +443,8 @@ impl AntiEntropy {
         peer_state.equal = Some(peer_state.known);
         peer_state.equal_ms = cx.now.unix_ms;
         peer_state.due = None;
+        peer_state.is_rebuilding = false;
+        peer_state.remote.on_clock(0, cx.now.mono);
     }
 
     /// Sends this replica's clock to a peer.
@@ -449,15 +470,18 @@ impl AntiEntropy {
         let Some(member) = cx.view.holders(partition).iter().position(|&node| node == from) else {
             return;
         };
-        let settled = cx.partitions.round.saturating_sub(SETTLED_ROUNDS);
+        let is_remote = is_remote(cx.view, from);
+        let settled = settled_round(cx, partition);
         let Some(owned) = cx.partitions.owned_mut(partition) else { return };
         let (is_ready, events) = (owned.is_ready(), owned.clock().events());
         let pair = (partition, from);
         let we_lack = theirs.map_or(0, |theirs| owned.clock().lacks(theirs));
-        if wants_answer && (we_lack == 0 || self.may_ask(pair, cx.now.mono)) {
+        let will_wait = is_remote && !self.are_gateways(cx.view, pair);
+        if wants_answer && (we_lack == 0 || will_wait || self.may_ask(pair, cx.now.mono)) {
             self.send_clock(cx, pair, false);
         }
         let peer_state = self.pairs.entry(pair).or_default();
+        peer_state.is_rebuilding = theirs.is_none();
         let Some(theirs) = theirs.filter(|_| is_ready) else {
             // A rebuilding replica restarts the exchange when it has finished.
             peer_state.equal = Some(events);
@@ -476,6 +500,13 @@ impl AntiEntropy {
         if they_lack <= missing.logged {
             owned.dot_log.mark_complete_for(member);
         }
+        if is_remote {
+            let overdue =
+                missing.changes.iter().map(|change| change.dots.len() as u64).sum::<u64>();
+            let unnamed = they_lack.saturating_sub(missing.logged);
+            peer_state.remote.on_clock(overdue + unnamed, cx.now.mono);
+            cx.repairs.wake(cx.now.mono);
+        }
         // Back off: if the peer still lacks these keys just after a push, another push will not
         // help.
         let was_sent = peer_state.sent.is_some_and(|sent| sent.plus_ms(RETRY_MS) > cx.now.mono);
@@ -483,6 +514,9 @@ impl AntiEntropy {
             return;
         }
         let is_sent_first = !missing.changes.is_empty() && !peer_state.is_backlogged;
+        if is_remote && !self.takes_turn(cx.view, pair, cx.now.mono) {
+            return;
+        }
         if they_lack > missing.logged && !is_sent_first {
             cx.send(Seq(0), from, Message::CompareKeys { partition });
         }
@@ -539,6 +573,18 @@ impl AntiEntropy {
             self.send_clock(cx, pair, true);
         }
     }
+}
+
+/// The newest round whose events are no longer on their way to any holder of the partition.
+fn settled_round<T: Table>(cx: &Context<'_, T>, partition: PartitionId) -> u32 {
+    let distance_ms = cx.latency.round_trips.farthest_ms(cx.view.holders(partition));
+    let distance = u32::try_from(distance_ms.div_ceil(ROUND_MS)).expect("round trips are bounded");
+    cx.partitions.round.saturating_sub(SETTLED_ROUNDS + distance)
+}
+
+/// How many requested comparisons may run at once. Between sites they mostly wait for the network.
+fn comparisons_max(view: &ShardView) -> usize {
+    if view.layout().is_some_and(Layout::has_sites) { TRANSFERS_MAX } else { COMPARISONS_MAX }
 }
 
 /// Whether a holder of the token's partition cannot be reached.

@@ -2,7 +2,7 @@
 //!
 //! Keys are batched, because a small value costs less than its message overhead. If the peer
 //! refuses a batch because of one of its own records, or times out on it, the keys are resent one
-//! by one.
+//! by one. A peer in another site passes what it is sent on to the other holders there.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -17,12 +17,15 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, ReadAnswer, ReplicaItem};
 use crate::shard::partition::dot_log::Change;
+use crate::shard::relay::{Payload, Relay, is_remote};
 use crate::shard::replica::Local;
 use crate::shard::{Context, Responder, Seq, Table, replica};
 use crate::time::Mono;
 
 /// Maximum messages in flight.
 const WINDOW: usize = 8;
+/// The same towards another site: up to 4 MiB for each round trip.
+const REMOTE_WINDOW: usize = 64;
 /// Maximum keys per message.
 const KEYS_MAX: usize = 32;
 /// A message is full once it reaches this many bytes.
@@ -206,7 +209,8 @@ impl PushOp {
         anti_entropy: &mut AntiEntropy,
     ) -> Option<Self> {
         self.next = None;
-        while self.sent.len() < WINDOW {
+        let window = if is_remote(cx.view, self.pair.1) { REMOTE_WINDOW } else { WINDOW };
+        while self.sent.len() < window {
             self.read_more(cx);
             if self.ready.items.is_empty() || !self.ready.is_full() && !self.reading.is_empty() {
                 break;
@@ -296,6 +300,12 @@ impl PushOp {
         self.sent.insert(request_index, changes);
         let (partition, to) = self.pair;
         let call = cx.operations.call(self.id, request_index);
+        if is_remote(cx.view, to) {
+            let payload = Payload::Items(items, Cause::Sync);
+            let mut relay = Relay::new(partition, WRITE_TIMEOUT_MS, payload);
+            relay.await_ack(to, call);
+            return relay.send(cx, depends_on, to);
+        }
         let message = Message::merge(call, partition, WRITE_TIMEOUT_MS, items, Cause::Sync);
         cx.send(depends_on, to, message);
     }

@@ -40,7 +40,7 @@ pub(super) struct Election {
 
 impl Election {
     pub(super) fn new<T: Table>(env: &mut Env<'_, '_, T>) -> Self {
-        let (now, jitter_ms) = (env.now(), env.cx.random.random_range(0..JITTER_MS));
+        let (now, jitter_ms) = (env.now(), draw_jitter_ms(env));
         let (last_leader, successor, supporters) = (None, None, BTreeSet::new());
         Self { last_leader, heard: now, successor, jitter_ms, next_poll: now, supporters }
     }
@@ -59,7 +59,7 @@ impl Election {
 
     /// The other node that leads or campaigns, as far as this replica can tell.
     pub(super) fn live_leader<T: Table>(&self, env: &Env<'_, '_, T>) -> Option<NodeId> {
-        let is_recent = env.now().ms_since(self.heard) < ELECTION_TIMEOUT_MS;
+        let is_recent = env.now().ms_since(self.heard) < silence_ms(env);
         self.last_leader.filter(|&node| is_recent && !self.is_gone(env, node))
     }
 
@@ -83,7 +83,7 @@ impl Election {
             (None, Some(node)) if node == env.me => 0,
             (None, Some(_)) => PREFERENCE_MS + self.jitter_ms,
             (Some(node), _) if self.is_gone(env, node) => GONE_TIMEOUT_MS + self.jitter_ms,
-            (Some(_) | None, _) => ELECTION_TIMEOUT_MS + self.jitter_ms,
+            (Some(_) | None, _) => silence_ms(env) + self.jitter_ms,
         };
         let (now, quorums) = (env.now(), env.quorums);
         let is_unfit = env.unfit().is_some() && !quorums.is_single();
@@ -93,12 +93,12 @@ impl Election {
             return false;
         }
         if is_named || quorums.count(|it| self.supporters.contains(&it)) >= quorums.promises() {
-            self.jitter_ms = env.cx.random.random_range(0..JITTER_MS);
+            self.jitter_ms = draw_jitter_ms(env);
             self.hear(env.me, now);
             return true;
         }
         if now >= self.next_poll {
-            self.next_poll = now.plus_ms(JITTER_MS);
+            self.next_poll = now.plus_ms(JITTER_MS + env.round_trip_ms());
             self.supporters = BTreeSet::from([env.me]);
             for &node in quorums.current.iter() {
                 if node != env.me && env.cx.view.reaches(node) {
@@ -116,4 +116,16 @@ impl Election {
             || !env.cx.view.reaches(node)
             || !env.quorums.current.contains(&node)
     }
+}
+
+/// For how long a leader may be silent, in milliseconds. Between sites, the retransmission of one
+/// lost packet takes two round trips.
+fn silence_ms<T: Table>(env: &Env<'_, '_, T>) -> u64 {
+    ELECTION_TIMEOUT_MS + 2 * env.round_trip_ms()
+}
+
+/// Candidates must begin further apart than a poll takes, or they outbid each other.
+fn draw_jitter_ms<T: Table>(env: &mut Env<'_, '_, T>) -> u64 {
+    let spread_ms = JITTER_MS + 2 * env.round_trip_ms();
+    env.cx.random.random_range(0..spread_ms)
 }

@@ -47,6 +47,12 @@ impl<T: Table> Env<'_, '_, T> {
         self.cx.now.mono
     }
 
+    /// The time to allow for a round trip to the farthest replica, in milliseconds; 0 within one
+    /// site.
+    pub(super) fn round_trip_ms(&self) -> u64 {
+        self.cx.latency.round_trips.farthest_ms(self.quorums.members())
+    }
+
     pub(super) fn owned(&self) -> &Partition {
         self.cx.partitions.owned(self.partition).expect("a log runs at a replica")
     }

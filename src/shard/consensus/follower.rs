@@ -210,7 +210,7 @@ impl Follower {
             && env.now() >= self.next_catch_up;
         if is_behind {
             sometimes!("a replica asked for log entries that it had missed");
-            self.next_catch_up = env.now().plus_ms(CATCH_UP_MS);
+            self.next_catch_up = env.now().plus_ms(CATCH_UP_MS + env.round_trip_ms());
         }
         let vote = acceptor.vote().filter(|(ballot, _)| *ballot == latest.ballot);
         let progress = Progress {

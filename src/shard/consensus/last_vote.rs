@@ -39,7 +39,7 @@ pub(super) fn settle<T: Table>(
     let Some(vote) = acceptor.vote().filter(|(_, entry)| !entry.items.is_empty()) else {
         return LastVote::Settled;
     };
-    let due = acceptor.voted_at().plus_ms(LOG_QUIET_MS);
+    let due = acceptor.voted_at().plus_ms(LOG_QUIET_MS + 2 * env.round_trip_ms());
     let is_known = env.owned().is_ready()
         && !follower.is_applying()
         && (env.has_applied(vote.1.head.last) || is_superseded(vote, follower));

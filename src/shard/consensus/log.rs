@@ -33,6 +33,9 @@ pub(super) const NUDGE_MS: u32 = 1_000;
 /// The same for an old owner while new owners copy the partition, in milliseconds. They ask as soon
 /// as they are ready, so this only makes up for lost messages.
 const OLD_OWNER_NUDGE_MS: u64 = 4_000;
+/// The round trips of a request to a log without a leader: to the candidate, its campaign, its
+/// first entry, the read, the proposal, and applying that.
+pub(super) const REQUEST_ROUND_TRIPS: u64 = 6;
 /// Time between two checks whether such a replica is ready, in milliseconds.
 const READY_CHECK_MS: u64 = 250;
 
@@ -450,6 +453,7 @@ impl Replica {
             && quorums.current.contains(&env.me)
             && quorums.members().count() > quorums.current.len();
         let interval_ms = if awaits_owners { OLD_OWNER_NUDGE_MS } else { NUDGE_MS.into() };
+        let interval_ms = interval_ms + REQUEST_ROUND_TRIPS * env.round_trip_ms();
         if awaits_owners && self.awaits_owners_in != quorums.joint_epoch() {
             self.awaits_owners_in = quorums.joint_epoch();
             self.next_nudge = now.plus_ms(interval_ms);

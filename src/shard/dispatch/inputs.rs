@@ -20,7 +20,7 @@ use crate::shard::dedup::outcome::Inquiry;
 use crate::shard::dispatch::parked;
 use crate::shard::dispatch::parked::{Queue, Waiting};
 use crate::shard::hints::{Hints, Offer};
-use crate::shard::message::{Message, Nack};
+use crate::shard::message::{Message, Nack, Relay, RingMessage};
 use crate::shard::ownership::Ownership;
 use crate::shard::partition::expiry;
 use crate::shard::read::count;
@@ -165,14 +165,10 @@ impl Features {
                 verify_clocks::on_verify(cx, &self.anti_entropy, from, call, partition);
             }
             Message::ClockSummary { partition, clock, wants_answer } => {
-                self.anti_entropy.on_clock_summary(
-                    cx,
-                    from,
-                    partition,
-                    clock.as_ref(),
-                    wants_answer,
-                );
+                let clock = clock.as_ref();
+                self.anti_entropy.on_clock_summary(cx, from, partition, clock, wants_answer);
             }
+            Message::Ring(RingMessage::Relay(relay)) => self.on_relay(cx, from, *relay),
             Message::Ring(message) => {
                 self.ring.on_message(cx, &mut self.pages, &mut self.anti_entropy, from, message);
             }
@@ -186,6 +182,12 @@ impl Features {
             Message::Hint { call, partition, left_ms, target, item } => {
                 self.hints.on_hint(cx, from, Offer { call, partition, left_ms, target, item });
             }
+        }
+    }
+
+    fn on_relay<T: Table>(&mut self, cx: &mut Context<'_, T>, from: NodeId, relay: Relay) {
+        if let Some((asker, message)) = relay.on_receive(cx, from) {
+            self.on_message(cx, asker, message);
         }
     }
 

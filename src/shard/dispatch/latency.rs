@@ -9,10 +9,14 @@
 //! slower response and falls slowly on a faster one, in a ratio of 99 to 1, so about one response
 //! in a hundred exceeds it. Source: ours, after the stochastic approximation of quantiles of
 //! Robbins and Monro, 1951.
+//!
+//! For a node in another site, the estimate is of the time beyond the round trip, which is added to
+//! every timeout afterwards.
 
 use std::collections::BTreeMap;
 
 use crate::causality::NodeId;
+use crate::cluster::RoundTrips;
 use crate::limits::{HEDGE_MS_MAX, REPLICA_TIMEOUT_MS};
 use crate::time::Mono;
 
@@ -43,19 +47,28 @@ pub(in crate::shard) struct Latency {
     silent: BTreeMap<NodeId, (u32, Mono)>,
     /// The hedge budget; [`READS_PER_HEDGE`] reads pay for one hedge.
     credit: u32,
+    /// The round-trip times to other sites, as the control plane measures them.
+    pub(in crate::shard) round_trips: RoundTrips,
 }
 
 impl Latency {
     /// Records the latency of a read.
     pub(in crate::shard) fn record_read(&mut self, node: NodeId, sent: Mono, now: Mono) {
         self.silent.remove(&node);
-        update(self.reads.entry(node).or_insert(READ_START_US), now.0.saturating_sub(sent.0));
+        let sample = now.0.saturating_sub(self.earliest_answer(node, sent).0);
+        update(self.reads.entry(node).or_insert(READ_START_US), sample);
     }
 
     /// Records the latency of a forwarded write.
     pub(in crate::shard) fn record_write(&mut self, node: NodeId, sent: Mono, now: Mono) {
         self.silent.remove(&node);
-        update(self.writes.entry(node).or_insert(WRITE_START_US), now.0.saturating_sub(sent.0));
+        let sample = now.0.saturating_sub(self.earliest_answer(node, sent).0);
+        update(self.writes.entry(node).or_insert(WRITE_START_US), sample);
+    }
+
+    /// When the distance alone allows an answer to a request that leaves at `sent`.
+    pub(in crate::shard) fn earliest_answer(&self, node: NodeId, sent: Mono) -> Mono {
+        sent.plus_ms(self.round_trips.allowance_ms(node))
     }
 
     /// Records an overdue read. A response that never arrives yields no sample, so the time waited
@@ -96,19 +109,19 @@ impl Latency {
     /// When to hedge a read that was just sent to `node`: after min(p99, 50 ms).
     pub(in crate::shard) fn hedge_at(&self, node: NodeId, now: Mono) -> Mono {
         let p99 = self.reads.get(&node).copied().unwrap_or(READ_START_US);
-        Mono(now.0 + p99.clamp(FLOOR_US, HEDGE_MS_MAX * 1_000))
+        Mono(self.earliest_answer(node, now).0 + p99.clamp(FLOOR_US, HEDGE_MS_MAX * 1_000))
     }
 
     /// When to stop waiting for a read at `node` and ask another replica.
     pub(in crate::shard) fn read_timeout(&self, node: NodeId, now: Mono) -> Mono {
         let p99 = self.reads.get(&node).copied().unwrap_or(READ_START_US);
-        timeout(p99, now)
+        timeout(p99, self.earliest_answer(node, now))
     }
 
     /// When to stop waiting for a write forwarded to `node` and ask another replica.
     pub(in crate::shard) fn write_timeout(&self, node: NodeId, now: Mono) -> Mono {
         let p99 = self.writes.get(&node).copied().unwrap_or(WRITE_START_US);
-        timeout(p99, now)
+        timeout(p99, self.earliest_answer(node, now))
     }
 
     /// Adds one read to the hedge budget.
@@ -190,6 +203,21 @@ mod tests {
         assert_eq!(order(&mut latency, 530), [other, one], "by one request");
         latency.record_read(one, Mono(0), Mono(0).plus_ms(540));
         assert_eq!(order(&mut latency, 550), [one, other]);
+    }
+
+    #[test]
+    fn a_node_in_another_site_is_not_late_before_its_round_trip() {
+        let (node, start) = (NodeId([1; 16]), Mono(5));
+        let round_trips = [(node, 300)].into_iter().collect();
+        let mut latency = Latency { round_trips, ..Latency::default() };
+        let answered = start.plus_ms(310);
+        for _ in 0..10_000 {
+            assert!(latency.hedge_at(node, start) > answered);
+            assert!(latency.write_timeout(node, start) > answered);
+            latency.record_read(node, start, answered);
+            latency.record_write(node, start, answered);
+        }
+        assert_eq!(latency.read_timeout(node, start), start.plus_ms(375 + TIMEOUT_MS_MIN));
     }
 
     #[test]

@@ -150,7 +150,9 @@ impl BroadcastOp {
             let others = (0..redis.shards).filter(|&shard| shard != cx.id.0);
             targets.extend(others.map(|shard| (view.me, PartitionId(shard), Scope::Shard)));
         }
-        let (id, left_ms) = (cx.operations.open(), left_ms.min(BROADCAST_TIMEOUT_MS));
+        let distance_ms = cx.latency.round_trips.farthest_ms(targets.iter().map(|it| it.0));
+        let distance_ms = u32::try_from(distance_ms).expect("round trips are bounded");
+        let (id, left_ms) = (cx.operations.open(), left_ms.min(BROADCAST_TIMEOUT_MS + distance_ms));
         let mut waiting = BTreeMap::new();
         for (index, (node, partition, scope)) in targets.into_iter().enumerate() {
             let command = Command::Broadcast(Broadcast { scope, notices: notices.clone() });

@@ -8,6 +8,7 @@ use crate::causality::PartitionClock;
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::Stamp;
 use crate::shard::message::{CallId, Message, Route};
+use crate::shard::relay::Relay;
 
 /// A message for ring changes. Replies are routed by partition, like requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +48,8 @@ pub enum RingMessage {
         /// Where the page begins.
         cursor: Token,
     },
+    /// Items for all holders in another site. Sent only in a cluster with sites.
+    Relay(Box<Relay>),
 }
 
 /// The position of a remembered request: its key's token, its id and its fingerprint.
@@ -81,6 +84,7 @@ impl RingMessage {
             | Self::Clock { partition, .. }
             | Self::AskDigests { partition, .. } => Route::Partition(*partition),
             Self::AskRequests(page) => Route::Partition(page.partition),
+            Self::Relay(relay) => Route::Partition(relay.partition),
             Self::Requests(reply) => Route::Partition(reply.page.partition),
         }
     }

@@ -100,8 +100,9 @@ impl Ring {
         message: RingMessage,
     ) {
         match message {
-            // The fence unwraps a message once, and no shard wraps one twice.
-            RingMessage::Fenced { .. } => {}
+            // The fence unwraps a message once, and no shard wraps one twice. The router
+            // handles a relay.
+            RingMessage::Fenced { .. } | RingMessage::Relay(_) => {}
             RingMessage::AskClock { partition } => handover::on_ask_clock(cx, from, partition),
             RingMessage::Clock { partition, clock } => {
                 self.on_clock(cx, anti_entropy, from, partition, &clock);

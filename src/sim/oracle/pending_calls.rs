@@ -8,7 +8,7 @@ use crate::api::Reply;
 use crate::causality::{Dot, NodeId, Object};
 use crate::hash::{Key, PartitionId};
 use crate::shard::Message;
-use crate::shard::message::{CallId, ReadAnswer, ReplicaItem, RingMessage};
+use crate::shard::message::{CallId, Payload, ReadAnswer, Relay, ReplicaItem, RingMessage};
 
 /// Maximum number of tracked requests; beyond it, unanswered ones are evicted.
 const QUESTIONS_MAX: usize = 4_096;
@@ -71,10 +71,26 @@ impl PendingCalls {
             | Message::Ring(_)
             | Message::Release { .. } => return,
         };
+        self.insert((from, *call), question);
+    }
+
+    /// Records an incoming message if it is a relayed write that the node `me` must acknowledge.
+    pub(in crate::sim) fn note_relay(&mut self, me: NodeId, from: NodeId, message: &Message) {
+        if let Message::Ring(RingMessage::Relay(relay)) = message.unfenced().1
+            && let Some(asker) = relay.awaited_from(me, from)
+        {
+            let events =
+                |(home, item): (_, ReplicaItem)| item.dots.into_iter().map(move |dot| (home, dot));
+            let events = relayed_items(relay).into_iter().flat_map(events).collect();
+            self.insert(asker, Question::Replicate(events));
+        }
+    }
+
+    fn insert(&mut self, asker: (NodeId, CallId), question: Question) {
         if self.0.len() >= QUESTIONS_MAX {
             self.0.pop_first();
         }
-        self.0.insert((from, *call), question);
+        self.0.insert(asker, question);
     }
 
     /// The claims that an outgoing message makes about its sender.
@@ -114,6 +130,10 @@ impl PendingCalls {
                 (Some(_) | None, _) => Vec::new(),
             },
             Message::Ring(RingMessage::Fenced { message, .. }) => self.statements(to, *message),
+            // A node that only passes a write on claims nothing.
+            Message::Ring(RingMessage::Relay(relay)) if relay.origin.is_none() => {
+                relayed_items(&relay).into_iter().map(|(home, item)| knows(home, item)).collect()
+            }
             Message::Ring(RingMessage::Clock { partition, clock })
             | Message::ClockSummary { partition, clock: Some(clock), .. } => {
                 vec![Statement::Clock(partition, clock)]
@@ -141,6 +161,13 @@ impl PendingCalls {
             | Message::Ring(_)
             | Message::Release { .. } => Vec::new(),
         }
+    }
+}
+
+fn relayed_items(relay: &Relay) -> Vec<(PartitionId, ReplicaItem)> {
+    match &relay.payload {
+        Payload::Items(items, _) => items.iter().map(|it| (relay.partition, it.clone())).collect(),
+        Payload::Batch(items) => items.clone(),
     }
 }
 

@@ -651,6 +651,9 @@ impl Running {
         if let Some(range) = self.cluster.take_clock_range() {
             self.lanes.iter_mut().for_each(|lane| lane.worker.report_clocks(range));
         }
+        if let Some(times) = self.cluster.take_round_trips() {
+            self.lanes.iter_mut().for_each(|lane| lane.worker.set_round_trips(times.clone()));
+        }
         if let Some(check) = self.cluster.take_clock_check() {
             self.lanes.iter_mut().for_each(|lane| lane.worker.set_clock_check(check));
         }
@@ -723,6 +726,7 @@ impl Running {
         };
         let Some(lane) = self.lanes.get_mut(usize::from(shard)) else { return false };
         self.questions.note(from, &message);
+        self.questions.note_relay(self.me, from, &message);
         lane.inbox.push_back(Input::Peer { from, message });
         out.push(Effect::Turn(shard));
         true

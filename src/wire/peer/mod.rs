@@ -22,6 +22,7 @@
 //!
 //! A malformed frame is an error, never a panic: the shell closes the link and counts it.
 
+mod compression;
 mod conditions;
 mod downgrade;
 mod entry;
@@ -33,6 +34,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
 
 pub use crate::cluster::Refusal;
+pub(crate) use compression::{compress, is_compressed, take_compressed};
 pub(crate) use conditions::{encode_conditions, take_conditions};
 pub(crate) use downgrade::to_version;
 pub use entry::{Entry, decode_entry, encode_entry};
@@ -141,6 +143,7 @@ mod kind {
     pub(super) const CHALLENGE: u8 = 4;
     pub(super) const PROOF: u8 = 5;
     pub(super) const CONDITIONS: u8 = 9;
+    pub(super) const COMPRESSED: u8 = 10;
     pub(super) const SHARD: u8 = 19;
     pub(super) const FORWARD: u8 = 20;
     pub(super) const FORWARD_REPLY: u8 = 21;

@@ -22,6 +22,7 @@ use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
+use crate::shard::consensus::log::REQUEST_ROUND_TRIPS;
 use crate::shard::consensus::nudges::Nudges;
 use crate::shard::coordinator::{byte, rest_ms};
 use crate::shard::dispatch::operations::OperationId;
@@ -193,9 +194,14 @@ impl Submission {
         let left_ms = rest_ms(now, self.deadline);
         // Once all attempts have been turned away, the next one is a first attempt again.
         self.first_retry = self.may_be_applied().then(|| self.first_retry.unwrap_or(self.attempts));
+        let round_trips = &cx.latency.round_trips;
+        let margin_ms = u64::from(MARGIN_MS) + round_trips.allowance_ms(node);
+        let margin_ms = u32::try_from(margin_ms).expect("round trips are bounded");
+        let retry_ms =
+            self.retry_ms() + REQUEST_ROUND_TRIPS * round_trips.farthest_ms(quorums.members());
         let body = Body::Submit {
             call: cx.operations.call(self.id, self.attempts.into()),
-            left_ms: left_ms - MARGIN_MS.min(left_ms / 4),
+            left_ms: left_ms - margin_ms.min(left_ms / 4),
             avoid: self.avoid.iter().copied().chain(self.referrer).collect(),
             job: Job { is_retry: self.job.is_retry || self.may_be_applied(), ..self.job.clone() },
         };
@@ -204,7 +210,7 @@ impl Submission {
         self.attempts += 1;
         // Asking another replica starts a takeover in masterless mode, so the timeout grows there.
         let doublings = if quorums.has_primary { 0 } else { (self.open.len() - 1).min(8) };
-        let again = self.is_repeatable().then(|| now.plus_ms(self.retry_ms() << doublings));
+        let again = self.is_repeatable().then(|| now.plus_ms(retry_ms << doublings));
         self.wait_until(cx, again);
     }
 

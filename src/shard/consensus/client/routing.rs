@@ -26,7 +26,7 @@ use crate::redis::needs_level;
 use crate::shard::consensus::Consensus;
 use crate::shard::consensus::commands::{Sweep, Swept};
 use crate::shard::consensus::copies::Copies;
-use crate::shard::consensus::log::NUDGE_MS;
+use crate::shard::consensus::log::{NUDGE_MS, REQUEST_ROUND_TRIPS};
 use crate::shard::consensus::message::{Job, Registration, Task, reads};
 use crate::shard::coordinator::{KeyPlacement, byte, rest_ms};
 use crate::shard::dedup::late_writes::identity;
@@ -201,9 +201,10 @@ pub(in crate::shard) fn ask_for_outcome<T: Table>(
 
 /// Makes the leader of a partition talk to all replicas, or a replica become the leader.
 pub(in crate::shard) fn nudge<T: Table>(cx: &mut Context<'_, T>, partition: PartitionId) {
+    let distance_ms = REQUEST_ROUND_TRIPS * cx.latency.round_trips.longest_ms();
     super::submit(
         cx,
-        (partition, NUDGE_MS),
+        (partition, NUDGE_MS + u32::try_from(distance_ms).expect("round trips are bounded")),
         Job::internal(Task::Barrier, 0),
         Continuation::Nothing,
     );

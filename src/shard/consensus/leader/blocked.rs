@@ -57,6 +57,8 @@ struct Line {
 
 #[derive(Debug, Default)]
 pub(super) struct BlockedClients {
+    /// How much longer a woken client may take because it is in another site, in milliseconds.
+    pub(super) round_trip_ms: u64,
     registrations: BTreeMap<Place, Sleeper>,
     line: Line,
     /// Keys whose elements have not been taken: when to wake more clients, and how many.
@@ -176,7 +178,8 @@ impl BlockedClients {
 
     fn offer(&mut self, token: Token, count: usize, now: Mono) {
         if count > 0 && self.wake(token, Role::Taker, count, now) == count {
-            self.offers.insert(token, (now.plus_ms(RESPONSE_MS), count.saturating_mul(ESCALATION)));
+            let due = now.plus_ms(RESPONSE_MS + self.round_trip_ms);
+            self.offers.insert(token, (due, count.saturating_mul(ESCALATION)));
         } else {
             self.offers.remove(&token);
         }
@@ -194,7 +197,8 @@ impl BlockedClients {
         for ((.., since, node), sleeper) in live.take(count) {
             self.woken.push((node, sleeper.call));
             if sleeper.is_ordered {
-                self.line.set((token, since, node), Some(now.plus_ms(TURN_MS)));
+                self.line
+                    .set((token, since, node), Some(now.plus_ms(TURN_MS + self.round_trip_ms)));
             }
         }
         self.woken.len() - before

@@ -122,7 +122,7 @@ impl Leader {
             return self.propose(env, replica, (entry, Phase::Establishing));
         }
         if is_due {
-            self.next_broadcast = Some(env.now().plus_ms(POLL_MS));
+            self.next_broadcast = Some(env.now().plus_ms(POLL_MS + env.round_trip_ms()));
             let quorums = env.quorums;
             for &node in quorums.current.iter() {
                 if !campaign.promises.contains_key(&node) && env.cx.view.reaches(node) {

@@ -32,7 +32,8 @@ impl Leader {
             return None;
         };
         self.abandon_round();
-        let leaves_by = *self.leaves_by.get_or_insert(env.now().plus_ms(FINISH_MS));
+        let leaves_by =
+            *self.leaves_by.get_or_insert(env.now().plus_ms(FINISH_MS + 2 * env.round_trip_ms()));
         let is_proposing = matches!(self.stage, Stage::Leading(_, Phase::Proposed));
         let is_finished = !is_proposing && self.replies.is_empty();
         let is_stalled = matches!(unfit, Unfit::Stalled(_));
@@ -54,7 +55,7 @@ impl Leader {
     pub(super) fn holds_requests<T: Table>(&self, env: &Env<'_, '_, T>) -> bool {
         let is_unheard = |node| env.cx.view.reaches(node) && self.member(node).answered == 0;
         let is_inquiring = env.is_full()
-            && env.now().ms_since(self.since) < INQUIRY_MS
+            && env.now().ms_since(self.since) < INQUIRY_MS + 2 * env.round_trip_ms()
             && env.quorums.count(is_unheard) > 0;
         self.is_leaving() || is_inquiring
     }

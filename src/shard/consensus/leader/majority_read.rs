@@ -95,7 +95,7 @@ impl Leader {
         let is_awaited = |node| !has_answered(node) && env.cx.view.reaches(node);
         let lacks_some = env.quorums.count(has_answered) < wants
             && env.quorums.count(is_awaited) > 0
-            && env.now().ms_since(read.began) < REPLICA_TIMEOUT_MS;
+            && env.now().ms_since(read.began) < REPLICA_TIMEOUT_MS + env.round_trip_ms();
         // This replica's own answer says that what it read here is durable.
         if self.member(env.me).confirmed < read.serial
             || !env.quorums.is_quorum(self.ballot, has_answered)

@@ -213,6 +213,7 @@ impl Leader {
         replica: &mut Replica,
     ) -> Result<(), Resign> {
         self.check_leadership(env, replica)?;
+        self.blocked.round_trip_ms = env.round_trip_ms();
         self.renew_ballot(env, replica)?;
         if env.now() >= self.next_sweep {
             self.next_sweep = env.now().plus_ms(POLL_MS);
@@ -279,8 +280,9 @@ impl Leader {
             return Err(Resign(Some(replica.highest.node)));
         }
         let now = env.now();
+        let silence_ms = PRIMARY_SILENCE_MS + 2 * env.round_trip_ms();
         let is_recent =
-            |member: Member| now.ms_since(member.heard.unwrap_or(self.since)) < PRIMARY_SILENCE_MS;
+            |member: Member| now.ms_since(member.heard.unwrap_or(self.since)) < silence_ms;
         let is_stuck = match self.stage {
             // This also bounds the age of a promise, which its replica may have lost since.
             Stage::Campaign(_) => now.ms_since(self.since) >= GIVE_UP_MS,
@@ -395,7 +397,7 @@ impl Leader {
             }
         }
         if !self.is_idle() {
-            self.broadcast_by(now.plus_ms(POLL_MS));
+            self.broadcast_by(now.plus_ms(POLL_MS + env.round_trip_ms()));
         } else if !env.quorums.has_primary && self.is_applied_by_all(env, &entry) {
             // Only a poll can be left, and it would cost a quiet log one more round per write.
             self.next_broadcast = None;
@@ -428,7 +430,8 @@ impl Leader {
             append.entry = Some(Arc::clone(entry));
         }
         append.read = self.round.as_ref().and_then(|round| round.read_for(node));
-        member.resend = env.now().plus_ms(RESEND_MS + (bytes / RESEND_BYTES_PER_MS) as u64);
+        let earliest = env.cx.latency.earliest_answer(node, env.now());
+        member.resend = earliest.plus_ms(RESEND_MS + (bytes / RESEND_BYTES_PER_MS) as u64);
         append
     }
 
