@@ -280,6 +280,10 @@ bugs! {
     WriteWakesNobody = "write-wakes-nobody",
     /// Only the gateways of two sites repair each other, even if they cannot. C1.
     OnlyGatewaysRepair = "only-gateways-repair",
+    /// A write waits until its deadline for replicas that its relay cannot reach. V2.
+    RelayNeverBypassed = "relay-never-bypassed",
+    /// The acknowledgement of a relay counts for the replicas that it passes the write on to. O1.
+    RelayVouchesForSite = "relay-vouches-for-site",
     /// Level `each` counts its answers without regard to their sites. Q2.
     EachIgnoresSites = "each-ignores-sites",
     /// Level `each` waits for a site that is being removed as dead. V2.

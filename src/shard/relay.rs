@@ -12,9 +12,11 @@ use super::message::{CallId, Message, ReplicaItem, RingMessage};
 use super::{Context, Seq, ShardView, Table};
 use crate::api::Cause;
 use crate::causality::{NodeId, NodeTag};
-use crate::cluster::SiteId;
+use crate::cluster::{Layout, SiteId};
 use crate::hash::PartitionId;
+use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
+use crate::time::Mono;
 
 /// Items for the holders of a partition in the receiver's site.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +56,17 @@ impl Relay {
         cx.send(depends_on, to, Message::Ring(RingMessage::Relay(Box::new(self))));
     }
 
+    /// Sends it once to each other site that holds the partition.
+    pub(super) fn send_to_sites<T: Table>(&self, cx: &mut Context<'_, T>, depends_on: Seq) {
+        for site in other_sites(cx.view) {
+            let holders = holders_in(cx.view, self.partition, site);
+            let Some(to) = choose(cx.view, &holders) else { continue };
+            let mut relay = self.clone();
+            relay.calls.retain(|(tag, _)| holders.iter().any(|node| node.tag() == *tag));
+            relay.send(cx, depends_on, to);
+        }
+    }
+
     /// Passes it on if that is this node's task. Returns the message for this node and its sender.
     pub(super) fn on_receive<T: Table>(
         self,
@@ -66,7 +79,7 @@ impl Relay {
             return None;
         }
         if self.origin.is_none() {
-            for node in holders_in(cx.view, self.partition, layout.site_of(me)) {
+            for node in holders_in(cx.view, self.partition, cx.view.own_site()) {
                 if node != me {
                     sometimes!("a write from another site was passed on");
                     Self { origin: Some(from), ..self.clone() }.send(cx, Seq(0), node);
@@ -92,22 +105,55 @@ impl Relay {
     }
 }
 
-/// Whether a node is in another site than this one.
-#[inline]
-pub(super) fn is_remote(view: &ShardView, node: NodeId) -> bool {
-    view.layout().zip(view.me()).is_some_and(|(layout, me)| !layout.same_site(me, node))
+/// Relays a durable batch, without acknowledgements, to each other site in which all its partitions
+/// have the same holders. Returns those holders.
+pub(super) fn send_batch<T: Table>(
+    cx: &mut Context<'_, T>,
+    left_ms: u32,
+    items: &[(PartitionId, ReplicaItem)],
+) -> Vec<NodeId> {
+    let mut served = Vec::new();
+    let Some(&(partition, _)) = items.first() else { return served };
+    for site in other_sites(cx.view) {
+        let holders = holders_in(cx.view, partition, site);
+        let has_same_holders = |(id, _): &(PartitionId, _)| {
+            let others = holders_in(cx.view, *id, site);
+            others.len() == holders.len() && others.iter().all(|node| holders.contains(node))
+        };
+        if let Some(to) = choose(cx.view, &holders).filter(|_| items.iter().all(has_same_holders)) {
+            Relay::new(partition, left_ms, Payload::Batch(items.to_vec())).send(cx, Seq(0), to);
+            served.extend(holders);
+        }
+    }
+    served
+}
+
+fn other_sites(view: &ShardView) -> impl Iterator<Item = SiteId> {
+    view.layout().into_iter().flat_map(Layout::sites).filter(|&site| site != view.own_site())
+}
+
+/// The relay among the holders of a site. If none is reachable, a silent link may still deliver.
+fn choose(view: &ShardView, holders: &[NodeId]) -> Option<NodeId> {
+    holders.iter().find(|&&node| view.reaches(node)).or(holders.first()).copied()
 }
 
 /// The holders of a partition in one site, in the order in which they become its relay. The order
 /// rotates with the partition, which spreads the work.
 pub(super) fn holders_in(view: &ShardView, id: PartitionId, site: SiteId) -> SmallVec<[NodeId; 4]> {
-    let Some(layout) = view.layout().filter(|layout| id.0 < layout.partitions) else {
+    if view.replicas(id).is_empty() {
         return SmallVec::new();
-    };
+    }
     let mut holders = view.holders(id);
-    holders.retain(|node| layout.site_of(*node) == site);
+    holders.retain(|node| view.site_of(*node) == site);
     holders.sort_unstable();
     let first = usize::from(id.0).checked_rem(holders.len()).unwrap_or(0);
     holders.rotate_left(first);
     holders
+}
+
+/// When acknowledgements that depend on a relay are overdue. That is early enough before the
+/// `deadline` to send the write again.
+pub(super) fn overdue_at<T: Table>(cx: &Context<'_, T>, id: PartitionId, deadline: Mono) -> Mono {
+    let wait_ms = cx.latency.round_trips.farthest_ms(cx.view.holders(id)) + REPLICA_TIMEOUT_MS;
+    cx.now.mono.plus_ms(wait_ms.min(deadline.ms_since(cx.now.mono) / 2))
 }

@@ -26,7 +26,6 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, PageOf, ReadAnswer, ReplicaItem};
 use crate::shard::partition::Partition;
-use crate::shard::relay::is_remote;
 use crate::shard::replica::range_read::full_page;
 use crate::shard::{ACCEPTOR_BUCKET, Context, Responder, Seq, Table};
 use crate::time::Mono;
@@ -492,7 +491,7 @@ impl KeyCompareOp {
         cx: &mut Context<'_, T>,
         anti_entropy: &mut AntiEntropy,
     ) -> Option<Box<Self>> {
-        let is_far = self.replicas.iter().any(|&node| is_remote(cx.view, node));
+        let is_far = self.replicas.iter().any(|&node| !cx.view.is_near(node));
         let fitting = REMOTE_WINDOW_BYTES.checked_div(self.largest_bytes).filter(|_| is_far);
         let window = fitting.map_or(WINDOW, |keys| keys.clamp(WINDOW, REMOTE_WINDOW));
         loop {

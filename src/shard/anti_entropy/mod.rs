@@ -28,12 +28,10 @@ use std::ops::Bound;
 
 use super::message::{Message, ReplicaItem};
 use super::partition::Partition;
-use super::relay::is_remote;
 use super::ring::{Ring, transfer};
 use super::{Context, Responder, Seq, ShardView, Table};
 use crate::api::Cause;
 use crate::causality::{NodeId, PartitionClock};
-use crate::cluster::Layout;
 use crate::hash::{PartitionId, Token};
 use crate::limits::{
     DOT_LOG_ENTRIES_MAX, PAGE_KEYS_MAX, SYNC_BYTES_PER_S_DEFAULT, WRITE_TIMEOUT_MS,
@@ -232,7 +230,7 @@ impl AntiEntropy {
             .into_iter()
             .map(|pair| (self.pairs.get(&pair).copied().unwrap_or_default(), pair))
             .filter(|(peer_state, _)| peer_state.is_due(cx.now.mono))
-            .map(|(peer_state, pair)| (peer_state.compared, is_remote(cx.view, pair.1), pair))
+            .map(|(peer_state, pair)| (peer_state.compared, !cx.view.is_near(pair.1), pair))
             .collect();
         due.sort_unstable();
         // Only one peer per partition at a time: the next one may then have nothing to add.
@@ -344,7 +342,7 @@ impl AntiEntropy {
         }
         if self.comparing.len() >= comparisons_max(cx.view) {
             let source = self.requested.entry(partition).or_insert(from);
-            if !is_remote(cx.view, from) || is_remote(cx.view, *source) {
+            if cx.view.is_near(from) || !cx.view.is_near(*source) {
                 *source = from;
             }
         } else if !ring.needs_transfer(cx, partition) {
@@ -470,7 +468,7 @@ impl AntiEntropy {
         let Some(member) = cx.view.holders(partition).iter().position(|&node| node == from) else {
             return;
         };
-        let is_remote = is_remote(cx.view, from);
+        let is_remote = !cx.view.is_near(from);
         let settled = settled_round(cx, partition);
         let Some(owned) = cx.partitions.owned_mut(partition) else { return };
         let (is_ready, events) = (owned.is_ready(), owned.clock().events());
@@ -584,7 +582,7 @@ fn settled_round<T: Table>(cx: &Context<'_, T>, partition: PartitionId) -> u32 {
 
 /// How many requested comparisons may run at once. Between sites they mostly wait for the network.
 fn comparisons_max(view: &ShardView) -> usize {
-    if view.layout().is_some_and(Layout::has_sites) { TRANSFERS_MAX } else { COMPARISONS_MAX }
+    if view.has_sites() { TRANSFERS_MAX } else { COMPARISONS_MAX }
 }
 
 /// Whether a holder of the token's partition cannot be reached.

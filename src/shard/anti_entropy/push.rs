@@ -17,7 +17,7 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, ReadAnswer, ReplicaItem};
 use crate::shard::partition::dot_log::Change;
-use crate::shard::relay::{Payload, Relay, is_remote};
+use crate::shard::relay::{Payload, Relay};
 use crate::shard::replica::Local;
 use crate::shard::{Context, Responder, Seq, Table, replica};
 use crate::time::Mono;
@@ -209,7 +209,7 @@ impl PushOp {
         anti_entropy: &mut AntiEntropy,
     ) -> Option<Self> {
         self.next = None;
-        let window = if is_remote(cx.view, self.pair.1) { REMOTE_WINDOW } else { WINDOW };
+        let window = if cx.view.is_near(self.pair.1) { WINDOW } else { REMOTE_WINDOW };
         while self.sent.len() < window {
             self.read_more(cx);
             if self.ready.items.is_empty() || !self.ready.is_full() && !self.reading.is_empty() {
@@ -300,7 +300,7 @@ impl PushOp {
         self.sent.insert(request_index, changes);
         let (partition, to) = self.pair;
         let call = cx.operations.call(self.id, request_index);
-        if is_remote(cx.view, to) {
+        if !cx.view.is_near(to) {
             let payload = Payload::Items(items, Cause::Sync);
             let mut relay = Relay::new(partition, WRITE_TIMEOUT_MS, payload);
             relay.await_ack(to, call);

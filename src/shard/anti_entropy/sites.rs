@@ -19,7 +19,7 @@ use crate::cluster::SiteId;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
-use crate::shard::relay::{holders_in, is_remote};
+use crate::shard::relay::holders_in;
 use crate::shard::{Context, ShardView, Table};
 use crate::time::Mono;
 
@@ -121,7 +121,7 @@ impl AntiEntropy {
             history.rotate_right(1);
             history[0] = events;
             let mut most = 0;
-            for node in cx.view.holders(id).into_iter().filter(|&it| is_remote(cx.view, it)) {
+            for node in cx.view.holders(id).into_iter().filter(|&it| !cx.view.is_near(it)) {
                 let peer = self.pairs.entry((id, node)).or_default();
                 peer.remote.on_round(cx.view.reaches(node), history, cx.now.mono);
                 peer.remote.lag = peer.lag(events);
@@ -154,8 +154,7 @@ impl AntiEntropy {
     /// Whether a node is the gateway of its site.
     fn is_gateway(&self, view: &ShardView, (id, node): Pair) -> bool {
         let is_fit = |&it: &NodeId| view.reaches(it) && !self.peer((id, it)).is_rebuilding;
-        let holders = view.layout().map(|layout| holders_in(view, id, layout.site_of(node)));
-        holders.into_iter().flatten().find(is_fit) == Some(node)
+        holders_in(view, id, view.site_of(node)).into_iter().find(is_fit) == Some(node)
     }
 
     /// Whether this node and a remote one are the gateways of their sites.
@@ -166,7 +165,7 @@ impl AntiEntropy {
 
     /// Whether no replica in the site of a remote one has all the writes.
     fn is_site_behind(&self, view: &ShardView, (id, node): Pair) -> bool {
-        view.layout().and_then(|layout| self.site_lag(view, id, layout.site_of(node))).is_some()
+        self.site_lag(view, id, view.site_of(node)).is_some()
     }
 
     /// Whether a remote replica has lagged for so long that this one steps in.
@@ -182,14 +181,13 @@ impl AntiEntropy {
 
     /// Whether this replica is to repair a remote one now. If so, its next turn begins anew.
     pub(super) fn takes_turn(&mut self, view: &ShardView, pair: Pair, now: Mono) -> bool {
-        let Some(layout) = view.layout() else { return false };
         let is_served = |node| {
             let peer = self.peer((pair.0, node));
             peer.is_sending || peer.sent.is_some_and(|sent| sent.plus_ms(RETRY_MS) > now)
         };
         // What was pushed to one of its neighbours is passed on to it.
         let is_passed_on =
-            holders_in(view, pair.0, layout.site_of(pair.1)).into_iter().any(is_served);
+            holders_in(view, pair.0, view.site_of(pair.1)).into_iter().any(is_served);
         let is_first =
             self.are_gateways(view, pair) && self.is_site_behind(view, pair) && !is_passed_on;
         let takes_turn = is_first || self.is_overdue(view, pair, now);

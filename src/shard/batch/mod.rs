@@ -23,6 +23,7 @@ use super::acks::{Ack, Acks};
 use super::coordinator::{KeyPlacement, left_ms, overloaded};
 use super::dispatch::operations::OperationId;
 use super::message::{CallId, HoldWork, Message, Nack, ReplicaItem};
+use super::relay;
 use super::write::forward::ForwardOp;
 use super::write::may_succeed_elsewhere;
 use super::{Context, Demand, Origin, Quorum, ReplicaSet, Responder, Seq, ShardView, Table};
@@ -591,7 +592,12 @@ impl BatchOp {
         replicas.retain(|&node| Some(node) != me);
         // Replicate even if the client has already been told that the outcome is unknown.
         let left_ms = left_ms(cx.now.mono, self.deadline).max(1);
-        for (index, &node) in replicas.iter().enumerate() {
+        let relayed = if writing.consistency.is_local() {
+            relay::send_batch(cx, left_ms, &items)
+        } else {
+            Vec::new()
+        };
+        for (index, &node) in replicas.iter().enumerate().filter(|it| !relayed.contains(it.1)) {
             let owns = |id: PartitionId| cx.view.layout().is_some_and(|it| it.holds(node, id));
             let items: Vec<_> = items.iter().filter(|(id, _)| owns(*id)).cloned().collect();
             let call = cx.operations.call(self.id, FIRST_REPLICA_REQUEST + index);

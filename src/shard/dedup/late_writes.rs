@@ -157,9 +157,10 @@ impl LateWrite {
         asked.members().filter(|&node| !view.is_me(node)).collect()
     }
 
-    /// The query to send to the other replicas.
-    pub(in crate::shard) fn inquiry(&self) -> Inquiry {
-        let reply_timeout_ms = u32::try_from(REPLICA_TIMEOUT_MS).expect("it is short");
+    /// The query to send to the other replicas, the farthest of which is `distance_ms` away.
+    pub(in crate::shard) fn inquiry(&self, distance_ms: u64) -> Inquiry {
+        let reply_timeout_ms =
+            u32::try_from(REPLICA_TIMEOUT_MS + distance_ms).expect("it is short");
         Inquiry {
             call: CallId(0),
             partition: self.place.partition,

@@ -165,7 +165,8 @@ impl OutcomeOp {
         origin: Origin,
         late: LateWrite,
     ) {
-        let (inquiry, others) = (late.inquiry(), late.others(cx.view));
+        let others = late.others(cx.view);
+        let inquiry = late.inquiry(cx.latency.round_trips.farthest_ms(others.iter().copied()));
         Self::start(cx, origin, &others, &inquiry, Purpose::LateWrite(late));
     }
 
@@ -227,7 +228,7 @@ impl OutcomeOp {
         match &mut self.purpose {
             Purpose::Client { denies, .. } => *denies = false,
             Purpose::LateWrite(late) => {
-                let now = view.replica_set(late.inquiry().partition);
+                let now = view.replica_set(late.inquiry(0).partition);
                 if now.is_none_or(|now| !now.is_same(late.replica_set())) {
                     self.replicas.clear();
                 }

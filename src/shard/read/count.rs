@@ -97,7 +97,7 @@ impl CountOp {
             consistency: Demand::of_read(request),
             is_upper_bound: request.previous,
             deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
-            next_ask: cx.now.mono.plus_ms(REPLICA_TIMEOUT_MS),
+            next_ask: next_ask(cx, Demand::of_read(request)),
             silent: Vec::new(),
             open: BTreeMap::new(),
             next: partitions.start,
@@ -148,7 +148,7 @@ impl CountOp {
             cx.fail(self.origin, Fault::TimedOut);
             return None;
         }
-        self.next_ask = cx.now.mono.plus_ms(REPLICA_TIMEOUT_MS);
+        self.next_ask = next_ask(cx, self.consistency);
         for node in self.open.values().flat_map(|tally| &tally.waiting) {
             if !self.silent.contains(node) {
                 self.silent.push(*node);
@@ -238,6 +238,12 @@ impl CountOp {
         cx.send(Seq(0), node, message);
         true
     }
+}
+
+/// When replicas that are asked now count as silent.
+fn next_ask<T: Table>(cx: &Context<'_, T>, demand: Demand) -> Mono {
+    let distance_ms = if demand.is_local() { 0 } else { cx.latency.round_trips.longest_ms() };
+    cx.now.mono.plus_ms(REPLICA_TIMEOUT_MS + distance_ms)
 }
 
 impl Tally {

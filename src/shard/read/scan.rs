@@ -312,7 +312,7 @@ impl ScanOp {
             left_ms: left_ms(cx.now.mono, self.deadline),
         };
         range.asked.push(Asked { node, answer: Answer::Waiting });
-        range.next_ask = cx.now.mono.plus_ms(REPLICA_TIMEOUT_MS);
+        range.next_ask = cx.latency.earliest_answer(node, cx.now.mono).plus_ms(REPLICA_TIMEOUT_MS);
         cx.send(Seq(0), node, message);
     }
 

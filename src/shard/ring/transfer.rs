@@ -246,9 +246,10 @@ pub(in crate::shard) fn sources<T: Table>(
         needed = (needed - 1).max(1);
         sources.truncate(needed);
     }
-    // The first source sends the values, so each takes its turn at being first.
+    // The first source sends the values, so each takes its turn, but those of this site go first.
     let first = usize::from(id.0).checked_rem(sources.len())?;
     sources.rotate_left(first);
+    sources.sort_by_key(|&node| !cx.view.is_near(node));
     if planted(ExtraBug::CopyIgnoresSites) {
         sources.sort_by_key(|&node| cx.view.is_near(node));
         sources.truncate(needed);

@@ -11,6 +11,7 @@ pub(super) mod convergent;
 pub(super) mod forward;
 pub(super) mod lead;
 pub(super) mod pre_read;
+mod sending;
 pub(super) mod set_expiry;
 pub(super) mod sloppy_quorum;
 
@@ -22,19 +23,20 @@ use super::dispatch::operations::OperationId;
 use super::dispatch::parked::Waiting;
 use super::message::{Message, Nack, ReplicaItem};
 use super::partition::{Minted, Write, WriteEffect};
+use super::relay;
 use super::{Context, Demand, Late, Origin, Quorum, Responder, Seq, ShardView, Table, Ticket};
 use crate::api::{
-    Cause, Consistency, ConvergentWrite, Fault, Op, Reply, Request, RequestId, WriteContext,
-    Written,
+    Consistency, ConvergentWrite, Fault, Op, Reply, Request, RequestId, WriteContext, Written,
 };
 use crate::causality::{NodeId, Object, decode_context, encode_context};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::dispatch::Operation;
 use crate::time::Mono;
 use forward::ForwardOp;
 use pre_read::Asked;
+use sending::Sending;
 use sloppy_quorum::Fallbacks;
 
 /// A write at its leader, waiting for acknowledgements.
@@ -54,6 +56,8 @@ pub(super) struct WriteOp {
     replicas: Acks,
     /// Set if fallback nodes may store hints in place of replicas.
     fallbacks: Option<Box<Fallbacks>>,
+    /// When it stops relying on the relays in other sites.
+    relays_overdue: Option<Mono>,
 }
 
 /// The quorum that a write must reach and the reply that its sender expects.
@@ -229,7 +233,9 @@ fn store_and_replicate<T: Table>(
         Some(item) if needed > 1 || is_joint => Box::new(item),
         item => {
             if let Some(item) = item {
-                replicate(cx, id, partition, &replicas, &item, depends_on, left_ms);
+                let item = &item;
+                Sending { id, partition, replicas: &replicas, item, depends_on, left_ms }
+                    .replicate(cx, false);
             }
             let reply = Reply::Written(written);
             return cx.answer_by(origin, depends_on, reply, deadline, Late::Unknown(request_id));
@@ -247,37 +253,19 @@ fn store_and_replicate<T: Table>(
         written,
         replicas,
         fallbacks: None,
+        relays_overdue: None,
     };
     operation.start(cx);
-}
-
-/// Sends a write to the members that do not have it. The messages leave only once the write is
-/// durable here, so every acknowledgement implies ours.
-fn replicate<T: Table>(
-    cx: &mut Context<'_, T>,
-    id: OperationId,
-    partition: PartitionId,
-    replicas: &Acks,
-    item: &ReplicaItem,
-    depends_on: Seq,
-    left_ms: u32,
-) {
-    for (request_index, &(node, ack)) in replicas.0.iter().enumerate() {
-        if ack == Ack::Waiting {
-            let call = cx.operations.call(id, request_index);
-            let (items, repair, cause) = (vec![item.clone()], false, Cause::Write);
-            let message = Message::Replicate { call, partition, left_ms, items, repair, cause };
-            cx.send(depends_on, node, message);
-        }
-    }
 }
 
 impl WriteOp {
     /// Sends the write to the other holders of its partition, and waits for them.
     fn start<T: Table>(mut self, cx: &mut Context<'_, T>) {
         let (id, now) = (self.id, cx.now.mono);
-        let left_ms = left_ms(now, self.deadline);
-        replicate(cx, id, self.partition, &self.replicas, &self.item, self.depends_on, left_ms);
+        let awaits_relays = cx.view.has_sites() && !self.consistency.is_local();
+        self.sending(now).replicate(cx, awaits_relays);
+        self.relays_overdue =
+            awaits_relays.then(|| relay::overdue_at(cx, self.partition, self.deadline));
         let may_fall_back = self.consistency.level == Consistency::Sloppy
             && cx
                 .view
@@ -289,6 +277,11 @@ impl WriteOp {
         // Do not wait for unreachable replicas if a fallback node can take their place.
         let operation = if may_fall_back { self.on_view_change(cx) } else { self.advance(cx) };
         cx.wait(id, operation.map(Operation::Write));
+    }
+
+    fn sending(&self, now: Mono) -> Sending<'_> {
+        let Self { id, partition, ref replicas, ref item, depends_on, deadline, .. } = *self;
+        Sending { id, partition, replicas, item, depends_on, left_ms: left_ms(now, deadline) }
     }
 
     /// Starts again if the partition has other holders now. Acknowledgements stay valid.
@@ -320,7 +313,8 @@ impl WriteOp {
 
     /// The time of the next timer event.
     pub(super) fn wake(&self) -> Mono {
-        self.fallbacks.as_ref().map_or(self.deadline, |nodes| nodes.wake().min(self.deadline))
+        let due = self.relays_overdue.unwrap_or(self.deadline);
+        self.fallbacks.as_ref().map_or(due, |nodes| nodes.wake().min(due))
     }
 
     /// Handles an acknowledgement or refusal from a replica or fallback node.
@@ -341,12 +335,24 @@ impl WriteOp {
             sometimes!("a repeated acknowledgement counted once");
             return Some(self);
         }
+        if planted(ExtraBug::RelayVouchesForSite) && !cx.view.is_near(from) {
+            let site = self.replicas.0.iter_mut().filter(|(node, _)| !cx.view.is_near(*node));
+            site.for_each(|(_, ack)| *ack = Ack::Durable);
+        }
         self.advance(cx)
     }
 
-    /// Turns to fallback nodes for silent replicas, or gives up at the deadline. The write may
-    /// still spread.
+    /// Bypasses silent relays, turns to fallback nodes for silent replicas, or gives up at the
+    /// deadline. The write may still spread.
     pub(super) fn on_timer<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
+        let now = cx.now.mono;
+        if now < self.deadline && self.relays_overdue.take_if(|due| *due <= now).is_some() {
+            sometimes!("a write bypassed a silent relay");
+            let view = cx.view;
+            let is_bypassed = |node| !view.is_near(node) && !planted(ExtraBug::RelayNeverBypassed);
+            self.sending(now).send_directly(cx, is_bypassed);
+            return Some(self);
+        }
         if cx.now.mono < self.deadline
             && let Some(fallbacks) = &mut self.fallbacks
         {
