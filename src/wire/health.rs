@@ -3,12 +3,14 @@
 //!
 //! A node is ready if it can serve a quorum read and a quorum write of every key. A full node
 //! stays ready, and only degrades the cluster: it serves reads, and the deletes that make room.
+//! Where requests are served at `local` by default, only the replicas in the node's site count.
 
 use super::{Condition, Gauges};
-use crate::api::Mode;
+use crate::api::{Consistency, Mode};
 use crate::causality::NodeId;
 use crate::cluster::ring::Status;
-use crate::cluster::{Layout, Phase, Recall, View};
+use crate::cluster::{Layout, Phase, Recall, SiteId, View};
+use crate::hash::BucketId;
 
 /// The most nodes that the summary names.
 const NAMES_MAX: usize = 3;
@@ -46,6 +48,9 @@ impl Readiness {
         let summary = match (absent, worst, ring.and_then(|ring| ring.change.as_ref())) {
             (Some(absent), Some(worst), _) => format!("{absent}, and {worst}."),
             (None, Some(worst), _) => format!("{everyone}, but {worst}."),
+            (Some(absent), ..) if short_partitions(view, layout, None) > 0 => {
+                format!("{absent}, but every key can still be read and written at level local.")
+            }
             (Some(absent), ..) => format!("{absent}, but every key can still be read and written."),
             (None, ..) if copies < wanted => {
                 format!("{everyone}, but some keys have only {copies} of {wanted} copies so far.")
@@ -93,27 +98,45 @@ fn obstacle(
     if gauges.conditions().has(Condition::ShardStuck) {
         return Some(String::from("a shard of this node is stuck"));
     }
-    let lacks_quorum = |replicas: &[NodeId]| {
-        replicas.iter().filter(|&&node| view.reaches(node)).count() <= replicas.len() / 2
-    };
-    let short = layout
-        .partition_ids()
-        .filter(|&id| {
-            lacks_quorum(layout.replica_set(id))
-                || layout.joint_replica_set(id).is_some_and(lacks_quorum)
-        })
-        .count();
-    let replicas = smallest_replica_set(layout);
+    let level = layout.buckets.policy_in_effect(BucketId::default()).consistency();
+    let is_local =
+        layout.has_sites() && level == Consistency::Local && layout.mode() == Mode::Masterless;
+    let site = is_local.then(|| layout.site_of(view.me));
+    let short = short_partitions(view, layout, site);
+    let is_rebuilding = ring.is_some_and(|ring| match site {
+        Some(site) => {
+            let replicas = layout.table.iter().map(|set| layout.in_site(set, site).len()).min();
+            let copies = ring.sites.get(site.index()).map(|site| usize::from(site.copies));
+            copies.zip(replicas).is_some_and(|(copies, replicas)| copies <= replicas / 2)
+        }
+        None => usize::from(ring.copies) <= smallest_replica_set(layout) / 2,
+    });
     let has_primary = gauges.replication().is_some_and(|state| state.primary.is_some());
     if short > 0 {
-        Some(format!("{short} of {} partitions have no quorum", layout.partitions))
-    } else if ring.is_some_and(|ring| usize::from(ring.copies) <= replicas / 2) {
+        let place = if is_local { " in this site" } else { "" };
+        Some(format!("{short} of {} partitions have no quorum{place}", layout.partitions))
+    } else if is_rebuilding {
         Some(String::from("some partitions have no quorum until their replicas are rebuilt"))
     } else if layout.mode() == Mode::PrimarySecondary && !has_primary {
         Some(String::from("there is no primary"))
     } else {
         None
     }
+}
+
+/// The number of partitions without a reachable majority, of all their replicas or of one site's.
+fn short_partitions(view: &View, layout: &Layout, site: Option<SiteId>) -> usize {
+    let counts = |node: &&NodeId| site.is_none_or(|site| layout.site_of(**node) == site);
+    let lacks_quorum = |replicas: &[NodeId]| {
+        let counted = replicas.iter().filter(counts);
+        counted.clone().filter(|&&node| view.reaches(node)).count() <= counted.count() / 2
+    };
+    let is_short = |&id: &_| {
+        // A site that is being removed has no part in the new replica set.
+        let joint = layout.joint_replica_set(id).filter(|set| set.iter().any(|it| counts(&it)));
+        lacks_quorum(layout.replica_set(id)) || joint.is_some_and(lacks_quorum)
+    };
+    layout.partition_ids().filter(is_short).count()
 }
 
 /// Each condition that a member has, the worst first, with a clause that names those members.
@@ -144,6 +167,9 @@ fn smallest_replica_set(layout: &Layout) -> usize {
 
 /// The members that this node cannot reach, as the start of a sentence.
 fn absent_members(view: &View) -> Option<String> {
+    if let Some(site) = absent_site(view) {
+        return Some(format!("Site {site} is unreachable"));
+    }
     let absent = view.members.values().filter(|member| !member.reachable);
     let mut names: Vec<&str> = absent.map(|member| member.name.as_str()).collect();
     names.sort_unstable();
@@ -154,4 +180,13 @@ fn absent_members(view: &View) -> Option<String> {
         }
         _ => format!("{} nodes are unreachable", names.len()),
     })
+}
+
+/// The name of a site, if the members that this node cannot reach are exactly that site's.
+fn absent_site(view: &View) -> Option<&str> {
+    let layout = view.layout.as_deref().filter(|layout| layout.has_sites())?;
+    let is_absent = |&site: &SiteId| {
+        layout.roles.keys().all(|&node| view.reaches(node) != (layout.site_of(node) == site))
+    };
+    layout.sites().find(is_absent).map(|site| layout.site_name(site))
 }

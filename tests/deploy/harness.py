@@ -177,9 +177,19 @@ class Case(unittest.TestCase):
 
     @classmethod
     def cluster(cls, count, *flags):
-        nodes = [cls.node(f"n{number + 1}", *flags) for number in range(count)]
+        return cls.form([cls.node(f"n{number + 1}", *flags) for number in range(count)], flags)
+
+    @classmethod
+    def sites(cls, count):
+        """A cluster of the sites eu and us, each with this many nodes."""
+        names = [(site, f"{site}{number + 1}") for site in ("eu", "us") for number in range(count)]
+        nodes = cls.form([cls.node(name, "--site", site) for site, name in names])
+        return nodes[:count], nodes[count:]
+
+    @classmethod
+    def form(cls, nodes, flags=()):
         for node, following in zip(nodes, nodes[1:] + nodes[:1]):
-            if count > 1:
+            if len(nodes) > 1:
                 node.seed(following)
             node.start()
         for node in nodes:

@@ -98,6 +98,17 @@ class Console(Case):
         for url in self.browser.execute_script(script):
             self.assertTrue(url.startswith(self.origin), url)
 
+    def test_it_shows_how_far_a_lost_site_lags(self):
+        (eu,), (us,) = self.sites(1)
+        self.open(node=eu)
+        self.see("#sites tbody tr:last-child", "none")
+        us.kill()
+        self.see("#summary", "Site us is unreachable")
+        for number in range(12):
+            eu.put(f"k{number}", "v", "level=local")
+        self.see("#sites tbody tr:last-child", "12 writes")
+        self.shoot("sites")
+
     def test_it_shows_a_node_that_is_out_of_memory(self):
         (node,) = self.cluster(1, *LITTLE_MEMORY)
         all(add_tagged_keys(node, first, 500) for first in range(0, 100_000, 500))

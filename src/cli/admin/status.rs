@@ -167,7 +167,7 @@ pub(crate) fn show_status(
     }
     printer.end().map_err(Failure::output)?;
     if format == Format::Table {
-        let mut lines = [ring.site_lines(), ring.activity()].concat();
+        let mut lines = [ring.site_lines(), site_lags(answer)?, ring.activity()].concat();
         if ring.feature_level == Some(1) {
             let advice = "the ring is fixed until every node runs this version and \
                           `peerage cluster upgrade` is run";
@@ -233,6 +233,25 @@ fn describe_primary(answer: &Answer, ring: &RingState) -> String {
         "{node} is a member of primary-secondary cluster {cluster}\nlayout {epoch}: {copies}\n\
          term {term}: {primary}"
     )
+}
+
+/// One line for each other site that stores data: how far it lags behind the queried node.
+fn site_lags(answer: &Answer) -> Result<Vec<String>, Failure> {
+    let line = |site: &Answer| {
+        let writes = site.number("lag_writes").filter(|_| site.number("replicas") != Some(0))?;
+        let seconds = site.number("lag_ms").unwrap_or_default() / 1_000;
+        let lag = match writes {
+            0 => String::from("none"),
+            _ => format!("{}, {seconds} s", counted(writes, "write")),
+        };
+        let link = match site.number("round_trip_ms") {
+            Some(ms) => format!(" (round trip {ms} ms)"),
+            None if site.number("reachable") == Some(0) => String::from(" (unreachable)"),
+            None => String::new(),
+        };
+        Some(format!("lag of site {}: {lag}{link}", site.text("name")?))
+    };
+    Ok(objects(answer.list("sites"))?.iter().filter_map(line).collect())
 }
 
 /// Describes how far other replicas lag behind the queried node; `None` if they do not.
@@ -517,6 +536,21 @@ mod tests {
              other replicas are missing 900 writes from this node in 2 partitions: sending 90 per \
              second, about 10 s left\n\n\
              note: mind this\n"
+        );
+    }
+
+    #[test]
+    fn each_other_site_with_replicas_has_a_line_with_its_lag() {
+        let json = r#"{"sites":[{"name":"ap","replicas":0,"lag_writes":0},
+            {"name":"eu","replicas":3,"me":true,"lag_writes":null},
+            {"name":"sa","replicas":3,"reachable":3,"lag_writes":0,"lag_ms":0,"round_trip_ms":80},
+            {"name":"us","replicas":3,"reachable":0,"lag_writes":52,"lag_ms":9100}]}"#;
+        assert_eq!(
+            site_lags(&answer(json)).unwrap(),
+            [
+                "lag of site sa: none (round trip 80 ms)",
+                "lag of site us: 52 writes, 9 s (unreachable)"
+            ]
         );
     }
 

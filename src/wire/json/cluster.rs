@@ -13,7 +13,7 @@ use crate::cluster::{ClockReport, Health, Layout, Phase};
 use crate::hash::BucketId;
 use crate::limits::MEMORY_WARNING_PERCENT;
 use crate::wire::health::ailments;
-use crate::wire::{Condition, Facts, Readiness, replication};
+use crate::wire::{Condition, Facts, Readiness, SiteReport, replication};
 
 /// INFO: this node in one flat object.
 pub(super) fn put_info(out: &mut BytesMut, facts: &Facts<'_>) {
@@ -170,8 +170,22 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
     });
     if let Some(ring) = ring {
         control::add_ring(&mut status, ring);
+        add_site_reports(&mut status, facts);
     }
     put(out, &replication::describe(status, facts));
+}
+
+/// Adds to each of the `sites` how far it lags behind this node, and the traffic to it.
+fn add_site_reports(status: &mut Value, facts: &Facts<'_>) {
+    let reports = SiteReport::all(facts.view, facts.gauges, facts.now.mono);
+    for site in status["sites"].as_array_mut().into_iter().flatten() {
+        let report = reports.iter().find(|report| site["name"] == report.name);
+        site["me"] = json!(report.is_none());
+        site["lag_writes"] = json!(report.map(|it| it.lag_writes));
+        site["lag_ms"] = json!(report.map(|it| it.lag_ms));
+        site["round_trip_ms"] = json!(report.and_then(|it| it.round_trip_ms));
+        site["sent_bytes"] = json!(report.map(|it| it.sent_bytes));
+    }
 }
 
 /// BUCKETS: every bucket with its policy.

@@ -13,8 +13,8 @@ const COLORS = ["#4269d0", "#2ca58d", "#e9a425", "#a463f2", "#3fb6dc", "#e46fae"
 const OWN_COMMANDS = /command="(status|ring|buckets)"/;
 
 export async function overviewPage(root, { restart }) {
-  const [health, change, nodes, ring, rates] = Array.from({ length: 5 }, () => h("div"));
-  show(root, health, change, h("div", { class: "columns" }, nodes, ring), rates);
+  const [health, change, sites, nodes, ring, rates] = Array.from({ length: 6 }, () => h("div"));
+  show(root, health, change, sites, h("div", { class: "columns" }, nodes, ring), rates);
   const samples = [];
   let [layout, drawn] = [null, new Map()];
   // Redrawing only what changed keeps selections and tooltips alive.
@@ -26,11 +26,13 @@ export async function overviewPage(root, { restart }) {
     try {
       const [cluster, metrics] = await Promise.all([get("v1/cluster"), call("metrics")]);
       if (layout?.epoch !== cluster.epoch) layout = await get("v1/ring");
-      cluster.members.sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+      const place = (member) => `${member.site} ${member.name}`;
+      cluster.members.sort((a, b) => place(a).localeCompare(place(b), "en", { numeric: true }));
       samples.push(sample(await metrics.text()));
       samples.splice(0, samples.length - HISTORY - 1);
       update(health, healthBanner(cluster));
       update(change, ringChange(cluster));
+      update(sites, sitesCard(cluster));
       update(nodes, nodesCard(cluster));
       update(ring, ringCard(cluster, layout));
       update(rates, ratesCard(cluster, samples));
@@ -69,6 +71,28 @@ function ringChange({ change, queued, waits_for: obstacles }) {
     obstacles.map((obstacle) => notice("warn", `Waiting: ${obstacle}.`)));
 }
 
+function sitesCard({ node, sites }) {
+  if (sites.length === 0) return h("span");
+  const rows = sites.map((site) => {
+    const kind = site.reachable === site.members ? "good" : site.reachable > 0 ? "warn" : "bad";
+    const lag = site.lag_writes > 0
+      ? badge("warn", `${counted(site.lag_writes, "write")}, ${duration(site.lag_ms)}`) : "none";
+    return [
+      [h("b", {}, site.name), site.me && h("small", {}, "this site")],
+      badge(kind, site.reachable > 0 ? `${site.reachable} of ${site.members} up` : "unreachable"),
+      `${site.copies} of ${site.replicas}`,
+      !site.me && lag,
+      site.round_trip_ms != null && `${number(site.round_trip_ms)} ms`,
+      site.sent_bytes != null && size(site.sent_bytes),
+    ];
+  });
+  const headings = ["Site", "State", "Copies", "Lag", "Round trip", "Sent"];
+  return card("Sites", `as seen by ${node}`,
+    h("div", { id: "sites" }, table(headings, rows)),
+    sites.map(({ advice }) => advice && notice("warn", sentenceOf(advice))),
+    sites.map((site) => site.if_lost && h("p", {}, `If ${site.name} is lost: ${site.if_lost}.`)));
+}
+
 const colorOf = (cluster, name) =>
   COLORS[Math.max(0, cluster.members.findIndex((it) => it.name === name)) % COLORS.length];
 
@@ -85,13 +109,14 @@ function nodesCard(cluster) {
         member.conditions.map((name) => badge("warn", name.replaceAll("_", " "))),
         member.since_ms > 0 && h("small", {}, duration(Date.now() - member.since_ms))],
       [number(member.partitions), duties.filter(Boolean).map((duty) => badge("info", duty))],
-      member.zone,
+      cluster.sites.length > 0 ? [member.site, h("small", {}, member.zone)] : member.zone,
       h("code", {}, member.client_addr),
     ];
   });
   const up = cluster.members.filter((member) => member.reachable).length;
+  const place = cluster.sites.length > 0 ? "Site" : "Zone";
   return card("Nodes", `${up} of ${rows.length} up`,
-    table(["Node", "State", "Partitions", "Zone", "Address"], rows));
+    table(["Node", "State", "Partitions", place, "Address"], rows));
 }
 
 /** Gathers the partitions of each replica set, which are scattered too finely to be drawn. */

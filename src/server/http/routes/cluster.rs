@@ -90,6 +90,16 @@ struct Site {
     voters: u16,
     /// The fewest complete copies that any key has on its reachable members.
     copies: u8,
+    /// Whether the answering node is in it. The next four fields are null then.
+    me: bool,
+    /// The writes on the answering node that none of its replicas has.
+    lag_writes: Option<u64>,
+    /// For how long it has lacked the oldest of them.
+    lag_ms: Option<u64>,
+    /// The round-trip time to it; null if it is unreachable.
+    round_trip_ms: Option<u64>,
+    /// The bytes that the answering node has sent to it since it started.
+    sent_bytes: Option<u64>,
     /// What stops if it is lost.
     if_lost: Option<String>,
     /// What an operator must do before it stores data.
