@@ -124,6 +124,25 @@ fn an_idle_cluster_sends_little() {
     }
 }
 
+#[test]
+fn idle_sites_send_little_to_each_other() {
+    let count = if is_full() { 50 } else { 4 };
+    let mut world = World::running_in(1, count, &["eu", "us", "ap"]);
+    (0..3 * count).for_each(|node| world.start(node));
+    world.run_ms(8_000);
+    assert!((0..3 * count).all(|other| world.reaches(0, other)), "{}", world.describe());
+    let sent = |world: &World| {
+        let sums = world.nodes.iter().map(|node| (node.sent_bytes, node.sent_abroad_bytes));
+        sums.fold((0, 0), |sum, node| (sum.0 + node.0, sum.1 + node.1))
+    };
+    let before = sent(&world);
+    world.run_ms(10_000);
+    let after = sent(&world);
+    let [all, abroad] = [after.0 - before.0, after.1 - before.1].map(|it| it / (30 * count as u64));
+    println!("3 sites of {count}: {all} bytes per node and second, {abroad} of them between sites");
+    assert!((1..=32 * 1_024).contains(&abroad), "{abroad}");
+}
+
 /// A node that is partitioned from one peer is neither suspected nor down, because others hear it.
 #[test]
 fn one_broken_link_marks_no_node_down() {

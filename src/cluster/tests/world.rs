@@ -13,6 +13,7 @@ use rand::{RngExt, SeedableRng};
 use crate::api::BucketChange;
 use crate::causality::{Actor, NodeId};
 use crate::cluster::journal::Journal;
+use crate::cluster::layout::sites::{SITE_DEFAULT, qualified_zone};
 use crate::cluster::{
     Cluster, ClusterId, ControlRecord, GOSSIP_MS_DEFAULT, Hello, Input, Layout, LayoutHash, Member,
     Message, Options, Output, Phase, Refusal, RollbackStatus, Settings, View,
@@ -56,6 +57,8 @@ pub(super) struct Node {
     frozen_us: u64,
     /// Bytes of the frames sent, estimated by sampling one in [`CODED_EVERY`].
     pub(super) sent_bytes: u64,
+    /// The part of them that went to other sites.
+    pub(super) sent_abroad_bytes: u64,
     run: u64,
     disk: BTreeMap<u8, Bytes>,
     /// Number of records stored, including replaced ones.
@@ -155,9 +158,20 @@ impl World {
 
     /// Members of an established cluster; none of them is started.
     pub(super) fn running(seed: u64, count: usize) -> Self {
-        let mut world = Self::new(seed, &vec![&[][..]; count]);
+        Self::running_in(seed, count, &[SITE_DEFAULT])
+    }
+
+    /// The same with `count` members in each of these sites.
+    pub(super) fn running_in(seed: u64, count: usize, sites: &[&str]) -> Self {
+        let mut world = Self::new(seed, &vec![&[][..]; count * sites.len()]);
+        for (index, node) in world.nodes.iter_mut().enumerate() {
+            node.settings.zone = qualified_zone(sites[index / count], &node.settings.zone);
+        }
         let roles = world.nodes.iter().map(|node| (node.id, node.settings.role())).collect();
-        let layout = Layout::bootstrap(ClusterId([9; 16]), 16, 3, roles);
+        let mut layout = Layout::bootstrap(ClusterId([9; 16]), 16, 3, roles);
+        if sites.len() > 1 {
+            layout.feature_level = crate::cluster::LEVEL_3;
+        }
         let mut out = Output::default();
         Journal::default().store_layout(&layout, &mut out);
         let records = out.records.into_iter().map(|(_, record)| (record.slot, record.body));
@@ -619,7 +633,10 @@ impl World {
         }
         if self.next.is_multiple_of(CODED_EVERY) {
             let bytes = postcard::to_stdvec(message).unwrap();
-            self.nodes[node].sent_bytes += (FRAME_HEAD_BYTES + bytes.len() as u64) * CODED_EVERY;
+            let sent = (FRAME_HEAD_BYTES + bytes.len() as u64) * CODED_EVERY;
+            let is_abroad = self.layout(node).is_some_and(|it| !it.same_site(self.id(node), to));
+            self.nodes[node].sent_bytes += sent;
+            self.nodes[node].sent_abroad_bytes += if is_abroad { sent } else { 0 };
             assert_eq!(postcard::from_bytes::<Message>(&bytes).as_ref(), Ok(message));
         }
         self.at(at - self.now_us, Event::Deliver(id, end, message.clone()));
@@ -679,6 +696,7 @@ impl Node {
             behind_ms: 0,
             frozen_us: 0,
             sent_bytes: 0,
+            sent_abroad_bytes: 0,
             run: 0,
             disk: BTreeMap::new(),
             records: 0,

@@ -29,6 +29,8 @@ pub(in crate::sim) struct Budget {
     pub(in crate::sim) damaged: BTreeSet<Place>,
     /// Nodes whose log has not been replayed since it was corrupted.
     unread: BTreeSet<Place>,
+    /// The site that was destroyed, until it is removed. Meanwhile no other disk is damaged.
+    pub(in crate::sim) lost_site: Option<usize>,
     /// Number of faults skipped because they would have voided the guarantees.
     pub(in crate::sim) spared: u64,
 }
@@ -37,7 +39,9 @@ impl Budget {
     /// Whether a node's disk may be corrupted at all, given the replication factor of its site.
     pub(in crate::sim) fn may_damage(&self, place: Place, replicas: usize) -> bool {
         let minority = replicas.saturating_sub(1) / 2;
-        self.damaged.contains(&place) && minority > 0 || self.damaged_beside(place) < minority
+        self.lost_site.is_none()
+            && (self.damaged.contains(&place) && minority > 0
+                || self.damaged_beside(place) < minority)
     }
 
     /// The number of damaged disks in the site of a node.

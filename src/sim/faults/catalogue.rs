@@ -231,7 +231,7 @@ pub const CATALOGUE: &[Kind] = &[
     Kind {
         name: "set_replicas",
         area: Area::Operator,
-        does: "a node is asked to change the replication factor",
+        does: "a node is asked to change the replication factor, of its site if there are any",
         fields: &[NODE, ("replicas", Shape::Number)],
     },
     Kind {
@@ -244,6 +244,18 @@ pub const CATALOGUE: &[Kind] = &[
         name: "force_remove",
         area: Area::Operator,
         does: "another member is asked to force a dead node out; not drawn in random runs",
+        fields: &[NODE],
+    },
+    Kind {
+        name: "lose_site",
+        area: Area::Operator,
+        does: "every node of a node's site loses its disk and its identity, and stays down",
+        fields: &[NODE],
+    },
+    Kind {
+        name: "remove_site",
+        area: Area::Operator,
+        does: "a member of another site is asked to remove a node's site; by force, if it was lost",
         fields: &[NODE],
     },
     Kind {

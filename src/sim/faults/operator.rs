@@ -53,7 +53,11 @@ impl Operator {
                 let wanted = u8::try_from(wanted).unwrap_or(u8::MAX).clamp(1, REPLICAS_MAX);
                 may_shrink(wanted.into()).then(|| {
                     truth.ring.factors.insert((truth.sites.of(place), wanted));
-                    (place, Command::SetReplicas(wanted))
+                    if truth.sites.is_empty() {
+                        return (place, Command::SetReplicas(wanted));
+                    }
+                    let site = truth.sites.name(truth.sites.of(place)).to_owned();
+                    (place, Command::SetSiteReplicas { site, replicas: wanted })
                 })
             }
             RingStep::Cancel => Some((place, Command::Cancel)),
@@ -61,11 +65,18 @@ impl Operator {
                 self.is_forced = true;
                 Some((other_member(env, hosts, place)?, Command::ForceRemove(vec![name])))
             }
-            RingStep::Remove | RingStep::Replace => {
+            RingStep::RemoveSite if !truth.sites.is_empty() => {
+                let (site, sites) = (truth.sites.of(place), truth.sites);
+                let force = truth.budget.lost_site == Some(site);
+                truth.ring.departing.extend(sites.places(site).into_iter().filter(|_| !force));
+                let via = member(env, hosts, place, |other| sites.of(other) != site)?;
+                Some((via, Command::RemoveSite { site: sites.name(site).to_owned(), force }))
+            }
+            RingStep::Remove | RingStep::Replace | RingStep::RemoveSite => {
                 truth.budget.spared += 1;
                 None
             }
-            RingStep::Join | RingStep::Stop | RingStep::FullMemory(_) => None,
+            RingStep::Join | RingStep::Stop | RingStep::FullMemory(_) | RingStep::LoseSite => None,
         }
     }
 
@@ -180,7 +191,12 @@ pub(super) fn advice(env: &Env, hosts: &Hosts, layout: &Layout) -> Option<(Place
 
 /// A random running member other than `place`.
 fn other_member(env: &Env, hosts: &Hosts, place: Place) -> Option<Place> {
-    let is_member = |&other: &Place| other != place && hosts[other].layout().is_some();
+    member(env, hosts, place, |other| other != place)
+}
+
+/// A random running member that fits, for a command about `place`.
+fn member(env: &Env, hosts: &Hosts, place: Place, fits: impl Fn(Place) -> bool) -> Option<Place> {
+    let is_member = |&other: &Place| fits(other) && hosts[other].layout().is_some();
     let members: Vec<Place> = (0..hosts.len()).filter(is_member).collect();
     members.choose(&mut env.rng_now(Family::Process, place, 2)).copied()
 }

@@ -80,14 +80,17 @@ impl<'a> Planner<'a> {
             let mut rng = self.streams.at(Family::Process, place, 0, 0);
             (rng.random_range(0..=self.options.duration_us / 2), Fault::Start(place))
         };
-        (self.options.founders()..self.options.nodes).filter(has_no_step).map(start).collect()
+        let newcomers = self.options.founders()..self.options.nodes;
+        let starts: Plan = newcomers.filter(has_no_step).map(start).collect();
+        let additions = self.site_additions(&starts, steps);
+        [starts, additions].concat()
     }
 
     /// Generates the faults of the workload, sorted by time.
     pub(in crate::sim) fn draw_faults(&mut self) -> Vec<Step> {
         let (options, span_us) = (self.options, self.options.duration_us);
         let mut steps = Vec::new();
-        let families: [(&str, u64, Draw<'a>); 20] = [
+        let families: [(&str, u64, Draw<'a>); 21] = [
             ("crash", options.crash_every_us, Self::draw_crash),
             ("power", options.power_every_us, Self::draw_power_loss),
             ("partition", options.partition_every_us, Self::draw_partition),
@@ -107,6 +110,7 @@ impl<'a> Planner<'a> {
             ("stop", options.log.extras.stop_every_us, Self::draw_stop),
             ("sickness", options.log.extras.sickness_every_us, Self::draw_sickness),
             ("site cut", options.log.extras.site_cut_every_us, Self::draw_site_cut),
+            ("site change", options.log.extras.site_change_every_us, Self::draw_site_change),
             ("client", options.client_every_us, Self::draw_client_fault),
         ];
         for (name, every_us, draw) in families.into_iter().filter(|family| family.1 > 0) {

@@ -7,7 +7,7 @@
 use rand::RngExt as _;
 
 use super::planner::Plan;
-use super::{Fault, NodeFault, Part, Planner, operator};
+use super::{Fault, NodeFault, Part, Planner, operator, sites};
 use crate::cluster::message::CODE_REMOVED;
 use crate::cluster::ring::{CODE_UNKNOWN_MEMBER, Command};
 use crate::sim::oracle::ring_watch;
@@ -44,6 +44,10 @@ pub enum RingStep {
     Stop,
     /// The node's memory is full for this many microseconds.
     FullMemory(u64),
+    /// Every node of the node's site loses its disk and its identity, and stays down.
+    LoseSite,
+    /// A member of another site is asked to remove the node's site; by force, if that was lost.
+    RemoveSite,
 }
 
 impl RingStep {
@@ -57,6 +61,8 @@ impl RingStep {
             Self::ForceRemove => ("force_remove", Vec::new()),
             Self::Stop => ("stop", Vec::new()),
             Self::FullMemory(span_us) => ("memory_full", vec![Part::Time(span_us)]),
+            Self::LoseSite => ("lose_site", Vec::new()),
+            Self::RemoveSite => ("remove_site", Vec::new()),
         }
     }
 
@@ -70,6 +76,8 @@ impl RingStep {
             ("force_remove", []) => Self::ForceRemove,
             ("stop", []) => Self::Stop,
             ("memory_full", [Part::Time(span_us)]) => Self::FullMemory(*span_us),
+            ("lose_site", []) => Self::LoseSite,
+            ("remove_site", []) => Self::RemoveSite,
             (_, _) => return None,
         })
     }
@@ -85,6 +93,8 @@ impl RingStep {
             Self::Stop => String::from("stops gracefully"),
             Self::FullMemory(0) => String::from("has free memory again"),
             Self::FullMemory(_) => String::from("runs out of memory"),
+            Self::LoseSite => String::from("is destroyed with its whole site"),
+            Self::RemoveSite => String::from("is to be removed with its whole site"),
         }
     }
 }
@@ -96,6 +106,7 @@ impl World {
             RingStep::Stop => self.begin_stop(place),
             RingStep::FullMemory(span_us) => self.fill_memory(place, span_us),
             RingStep::Join => self.join(place),
+            RingStep::LoseSite => self.lose_site(self.truth.sites.of(place)),
             RingStep::Replace if operator::may_lose(&self.truth, &self.hosts, place) => {
                 self.stop(place);
                 self.env.tally.disks_replaced += 1;
@@ -109,6 +120,7 @@ impl World {
             | RingStep::Remove
             | RingStep::SetReplicas(_)
             | RingStep::Cancel
+            | RingStep::RemoveSite
             | RingStep::ForceRemove => {
                 let Self { operator, env, hosts, truth, .. } = self;
                 let command = operator.decide(env, hosts, truth, (place, step));
@@ -118,6 +130,10 @@ impl World {
     }
 
     fn join(&mut self, place: Place) {
+        if self.truth.budget.lost_site == Some(self.truth.sites.of(place)) {
+            // Its name is taken until the site is removed.
+            return;
+        }
         if self.operator.is_removed(place) {
             self.renew(place);
         } else if self.truth.ring.departing.contains(&place) {
@@ -134,7 +150,7 @@ impl World {
     }
 
     /// Turns a host that is down into a new node.
-    fn renew(&mut self, place: Place) {
+    pub(super) fn renew(&mut self, place: Place) {
         self.close_links_to(place);
         self.promises.forget(place);
         self.puts.forget(place);
@@ -168,24 +184,31 @@ pub(in crate::sim) fn finish_ring_changes(world: &mut World) {
     let end_us = world.env.now_us + FINISHING_US;
     let is_settled = |it: &World| it.operator.is_settled(&it.truth, &it.hosts);
     loop {
+        if let Some(site) = world.truth.budget.lost_site {
+            world.on_ring_step(world.truth.sites.places(site)[0], RingStep::RemoveSite);
+        }
         if world.wait_long(OPERATOR_US, is_settled) {
             world.run_until(world.env.now_us + UNDECIDED_US);
         }
         let is_settled = is_settled(world);
         let removed: Vec<Place> = world.operator.removed.iter().copied().collect();
-        if is_settled && removed.is_empty() {
+        let new_site = (0..world.truth.sites.len()).find(|&it| !world.truth.ring.stocked_sites[it]);
+        if is_settled && removed.is_empty() && new_site.is_none() {
             return;
         }
-        if !is_settled && world.env.now_us >= end_us {
+        if (!is_settled || removed.is_empty()) && world.env.now_us >= end_us {
             let status = world.hosts.processes().find_map(Process::ring_status);
             let text = format!("{status:?}; {}", world.hosts.states());
             return world.truth.violate("V1 a ring change finishes", text);
         }
-        if is_settled {
+        if let Some(site) = new_site.filter(|_| is_settled && removed.is_empty()) {
+            let (place, step) = sites::first_replicas(&world.env.options, site);
+            world.on_ring_step(place, step);
+        } else if is_settled {
             for place in removed {
                 world.join(place);
             }
-        } else {
+        } else if world.truth.budget.lost_site.is_none() {
             restart_stranded_newcomers(world);
             let layout = world.truth.ring.newest.as_ref();
             world.command(layout.and_then(|it| operator::advice(&world.env, &world.hosts, it)));

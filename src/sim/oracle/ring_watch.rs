@@ -78,6 +78,7 @@ impl GroundTruth {
     fn note_sites(&mut self, layout: &Layout) {
         let any = PartitionId(0);
         let sets = [layout.replica_set(any), layout.joint_replica_set(any).unwrap_or_default()];
+        self.budget.lost_site.take_if(|site| layout.site_named(self.sites.name(*site)).is_none());
         for site in 0..self.sites.len() {
             let is_stocked = !in_site(&self.sites, layout, &sets.concat(), site).is_empty();
             match (std::mem::replace(&mut self.ring.stocked_sites[site], is_stocked), is_stocked) {

@@ -34,6 +34,8 @@ pub(crate) struct Extras {
     pub(crate) random_local_clients: u8,
     /// Mean time between cuts and outages of whole sites, in microseconds; 0 means never.
     pub(crate) site_cut_every_us: u64,
+    /// The same for losses, removals and new replication factors of sites.
+    pub(crate) site_change_every_us: u64,
 }
 
 impl Options {

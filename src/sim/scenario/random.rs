@@ -85,6 +85,9 @@ impl Options {
         if !has_other_faults || rng.random() {
             extras.site_cut_every_us = rng.random_range(4_000_000..=12_000_000);
         }
+        if rng.random() {
+            extras.site_change_every_us = rng.random_range(6_000_000..=14_000_000);
+        }
     }
 
     /// Keeps the workloads, and drops every fault.

@@ -2,7 +2,7 @@
 //!
 //! A majority in every site is also a majority of all replicas. The reverse is not true.
 
-use super::{History, Reader, Write, WriteId};
+use super::{Event, History, Reader, Write, WriteId};
 use crate::api::Consistency;
 use crate::sim::scenario::sites::{SITES_MAX, Sites};
 use crate::sim::world::Place;
@@ -98,6 +98,17 @@ impl History {
         for site in reach.each_site() {
             write.in_site_since_us[site].get_or_insert(self.now_us);
         }
+    }
+
+    /// What all attempts of a write have reached.
+    pub(in crate::sim) fn attempts_of(&self, id: WriteId) -> Reach {
+        self.writes.get(&id).and_then(|write| write.attempted).unwrap_or_default()
+    }
+
+    /// Whether an event is the only one of a write that a majority of some site must have.
+    pub(in crate::sim) fn is_in_some_site(&self, event: Event) -> bool {
+        let write = self.events.get(&event).and_then(|event| self.writes.get(&event.write?));
+        write.is_some_and(|it| it.dots.len() == 1 && it.reach().each_site().next().is_some())
     }
 
     /// A site begins to get replicas. They must copy every write that any majority has.

@@ -122,6 +122,9 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "power_loss_every", EVERY, |o| Slot::Time(&mut o.power_every_us)),
     setting("random", "partition_every", EVERY, |o| Slot::Time(&mut o.partition_every_us)),
     setting("random", "site_cut_every", EVERY, |o| Slot::Time(&mut o.log.extras.site_cut_every_us)),
+    setting("random", "site_change_every", EVERY, |o| {
+        Slot::Time(&mut o.log.extras.site_change_every_us)
+    }),
     setting("random", "stop_every", EVERY, |o| Slot::Time(&mut o.log.extras.stop_every_us)),
     setting("random", "sickness_every", EVERY, |o| Slot::Time(&mut o.log.extras.sickness_every_us)),
     setting("random", "pause_every", EVERY, |o| Slot::Time(&mut o.pause_every_us)),

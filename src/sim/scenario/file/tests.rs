@@ -356,6 +356,52 @@ fn all_errors_are_reported_at_once_including_syntax_errors() {
     check_refused("step = 5", &[(1, "is missing `name`"), (1, "expected a list in []")]);
 }
 
+const TWO_SITES: &str = "name = 'x'\nnodes = 3\n[[site]]\nname = 'eu'\nnodes = ['n1', 'n3']\n\
+                         latency = '40ms'\n[[site]]\nname = 'us'\nnodes = ['n2']\n";
+
+#[test]
+fn a_file_with_sites_keeps_its_levels_and_names_nodes_by_site() {
+    let get = |client, level| {
+        format!("[[step]]\nat = '1s'\ndo = 'get'\nclient = '{client}'\nkey = 'k'\n{level}\n")
+    };
+    let gets = [get("a", ""), get("a", "level = 'each'"), get("b", "level = 'strict'")].concat();
+    let cut = "[[step]]\nat = '2s'\ndo = 'partition'\ngroups = [['eu'], ['us']]";
+    let scenario = Scenario::from_toml(&format!("{TWO_SITES}{gets}{cut}")).unwrap();
+    let levels = scenario.steps.iter().filter_map(|step| match &step.action {
+        Action::Ask(operation) => Some(scenario.options.consistency(operation).name()),
+        Action::Fault(_) => None,
+    });
+    assert_eq!(levels.collect::<Vec<_>>(), ["local", "each", "strict"]);
+    assert_eq!(
+        scenario.steps[3].action,
+        Action::Fault(Fault::Partition(vec![vec![0, 2], vec![1]]))
+    );
+    assert_eq!([1, 2].map(|from| scenario.options.sites().delay_us(from, 0)), [40_000, 0]);
+    check_round_trip(&scenario);
+    let mixed = format!("{TWO_SITES}{}{}", get("a", ""), get("a", "level = 'sloppy'"));
+    check_refused(&mixed, &[(16, "give this step to another client")]);
+}
+
+#[test]
+fn every_node_is_in_exactly_one_well_named_site() {
+    check_refused(&TWO_SITES.replace(", 'n3'", ""), &[(3, "n3 is in no site")]);
+    check_refused(&TWO_SITES.replace("'n2'", "'n2', 'n3'"), &[(7, "already in another site")]);
+    check_refused(&TWO_SITES.replace("'us'", "'eu'"), &[(8, "listed twice")]);
+    check_refused(&TWO_SITES.replace("'us'", "'n7'"), &[(8, "the name of a node")]);
+    check_refused(&TWO_SITES.replace("'us'", "'u s'"), &[(8, "letters, digits")]);
+}
+
+#[test]
+fn a_recorded_run_with_sites_replays_from_its_file() {
+    let mut drawn = Scenario::random_in(5, Some(crate::api::Mode::Masterless), false);
+    drawn.options.draw_sites();
+    drawn.options.duration_us = 2_000_000;
+    let drawn = run(drawn, false);
+    let written = drawn.to_scenario();
+    check_round_trip(&written);
+    assert_eq!(run(written, false).trace.hash(), drawn.trace.hash());
+}
+
 #[test]
 fn every_released_key_still_loads() {
     let text = include_str!("../../../../tests/fixtures/ba1197c/scenario.toml");
