@@ -7,8 +7,9 @@
 //! id that may have been dropped is answered as unknown.
 //!
 //! The id of a coordinator whose clock is far ahead does not count as the newest one, or every
-//! retry would be unknown until that time has come. Its result is a record, and its own retry is
-//! unknown if that record may be gone.
+//! retry would be unknown until that time has come. Its result is a record. A corrupt record may
+//! have held any such id, so all retries of coordinators are unknown until the request in it must
+//! have timed out.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,7 +23,7 @@ use super::recent::{self, RecentResults};
 use crate::api::{Command, Fault, Known, Reply, RequestId, Settled};
 use crate::causality::{Actor, Dot, Object};
 use crate::hash::{BucketId, Fingerprint, Key, Token, fold};
-use crate::limits::{LOG_RESULT_MS_MIN, REQUEST_MEMORY_MS};
+use crate::limits::{LOG_RESULT_MS_MIN, REQUEST_MEMORY_MS, TIMEOUT_MS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::Table;
@@ -38,6 +39,8 @@ const RESULT_OVERHEAD_BYTES: usize = 200;
 const EVICTIONS_MAX: usize = 16;
 /// An id that leads the clock by more than this many milliseconds says nothing about time.
 const ID_LEAD_MS_MAX: u64 = 60_000;
+/// How long a coordinator may retry a write, in milliseconds.
+const RETRY_MS_MAX: u64 = TIMEOUT_MS_MAX as u64;
 
 /// A request id, and the token of the first key of its request.
 type ResultKey = (RequestId, Token);
@@ -75,6 +78,8 @@ pub(super) struct ResultCache {
     bytes: usize,
     /// Ids up to this time may have been in a corrupt record.
     gap_ms: u64,
+    /// When a corrupt record was found, as long as a coordinator may retry a write in it.
+    recent_gap: Option<Mono>,
 }
 
 #[derive(Debug)]
@@ -111,6 +116,7 @@ impl ResultCache {
         if self.actor != head.last.actor || self.next_number() < window.oldest {
             *self = Self { actor: head.last.actor, first: window.oldest, ..Self::default() };
         }
+        self.recent_gap.take_if(|since| env.now().ms_since(*since) > RETRY_MS_MAX);
         while self.first < window.oldest {
             let cached = self.records.pop_front().expect("the cache reaches the oldest record");
             for result_key in &cached.result_keys {
@@ -134,6 +140,7 @@ impl ResultCache {
             };
             if found.is_none() {
                 self.gap_ms = window.newest_ms.max(env.cx.now.unix_ms);
+                self.recent_gap = Some(env.now());
             }
             self.push(found.unwrap_or_default(), env.now());
         }
@@ -159,9 +166,16 @@ impl ResultCache {
             if age_ms < REQUEST_MEMORY_MS && !is_crowded && bytes <= bytes_max {
                 break;
             }
+            let may_be_retried = age_ms <= RETRY_MS_MAX;
+            // The next leader must find the corrupt record too.
+            if may_be_retried && cached.result_keys.is_empty() {
+                break;
+            }
             let latest_ms = env.cx.now.unix_ms.saturating_add(ID_LEAD_MS_MAX);
-            let times = cached.result_keys.iter().filter_map(|(id, _)| created_ms(*id));
-            let times = times.filter(|&ms| ms <= latest_ms).chain([self.gap_ms]);
+            let times = cached.result_keys.iter().filter_map(|&(id, _)| {
+                created_ms(id).filter(|&ms| ms <= latest_ms || may_be_retried && !id.is_given())
+            });
+            let times = times.chain([self.gap_ms]);
             window.forgotten_ms = times.fold(window.forgotten_ms, u64::max);
             write_record(workspace, &self.key(env, window.oldest), None);
             window.oldest += 1;
@@ -329,7 +343,9 @@ impl<'a> RoundResults<'a> {
         let recorded = self.head.window.forgotten_ms.max(self.cache.gap_ms);
         // Half the limit, because the id has aged since its first attempt.
         let is_uncounted = is_ahead(id, self.unix_ms, ID_LEAD_MS_MAX / 2);
-        Some(created_ms(id)? <= recorded.max(in_memory) || is_uncounted && recorded > 0)
+        let may_be_in_gap = !id.is_given() && self.cache.recent_gap.is_some();
+        let is_old = created_ms(id)? <= recorded.max(in_memory);
+        Some(is_old || may_be_in_gap || is_uncounted && recorded > 0)
     }
 }
 
@@ -406,4 +422,28 @@ pub(super) fn created_ms(id: RequestId) -> Option<u64> {
 
 pub(super) fn encode(value: &impl Serialize) -> Bytes {
     postcard::to_stdvec(value).expect("a result can be encoded into memory").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shard::consensus::message::{Ballot, EntryId};
+
+    #[test]
+    fn a_corrupt_record_may_have_held_the_id_of_any_coordinator_whatever_its_clock() {
+        let (now_ms, recent) = (1_800_000_000_000, RecentResults::default());
+        let (id, dot) = (EntryId { ballot: Ballot::default(), index: 1 }, Dot::default());
+        let head = Head { id, parent: None, before: dot, last: dot, window: Window::default() };
+        let is_unknown = |recent_gap: Option<Mono>, id: RequestId| {
+            let cache = ResultCache { gap_ms: now_ms, recent_gap, ..ResultCache::default() };
+            RoundResults::new(&cache, &recent, (head, now_ms), true).may_have_dropped(id)
+        };
+        for lead_ms in [1, 10_000, 29_000, 3_600_000] {
+            let id = RequestId::of_node(now_ms + lead_ms, 7);
+            assert_eq!(is_unknown(Some(Mono::default()), id), Some(true), "{lead_ms} ms ahead");
+        }
+        let (of_node, of_client) = (RequestId::of_node, RequestId::of_time);
+        assert_eq!(is_unknown(None, of_node(now_ms + 1, 7)), Some(false));
+        assert_eq!(is_unknown(Some(Mono::default()), of_client(now_ms + 1, 7)), Some(false));
+    }
 }
