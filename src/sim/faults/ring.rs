@@ -10,10 +10,11 @@ use super::planner::Plan;
 use super::{Fault, NodeFault, Part, Planner, operator, sites};
 use crate::cluster::message::CODE_REMOVED;
 use crate::cluster::ring::{CODE_UNKNOWN_MEMBER, Command};
-use crate::sim::oracle::ring_watch;
+use crate::sim::oracle::{liveness, ring_watch};
 use crate::sim::world::{Place, Process, SimEvent, World};
 
-/// Time limit for the ring changes that are under way when all faults are healed.
+/// Time limit for the ring changes that are under way when all faults are healed, without the
+/// time that tiny comparison ranges add to each host's copy.
 const FINISHING_US: u64 = 90_000_000;
 /// Time after which the operator looks at a cluster that has not settled.
 const OPERATOR_US: u64 = 15_000_000;
@@ -181,7 +182,9 @@ pub(in crate::sim) fn finish_ring_changes(world: &mut World) {
     }
     world.operator.returning.clear();
     world.heal();
-    let end_us = world.env.now_us + FINISHING_US;
+    let places: Vec<Place> = (0..world.hosts.len()).collect();
+    let copies_us = places.len() as u64 * liveness::comparison_us(world, &places);
+    let end_us = world.env.now_us + FINISHING_US + copies_us;
     let is_settled = |it: &World| it.operator.is_settled(&it.truth, &it.hosts);
     loop {
         if let Some(site) = world.truth.budget.lost_site {

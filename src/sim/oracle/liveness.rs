@@ -124,9 +124,9 @@ pub(super) fn require_replies(
 }
 
 /// The time that small ranges add to a key comparison of the largest partition. A replica that is
-/// behind cannot vote before that ends, and each range waits for two operations of the disks. With
-/// the range size of a real node this is zero.
-fn comparison_us(world: &World, core: &[Place]) -> u64 {
+/// behind cannot vote before that ends, and each range waits for a round trip and two operations
+/// of the disks. With the range size of a real node this is zero.
+pub(in crate::sim) fn comparison_us(world: &World, core: &[Place]) -> u64 {
     let mut records = BTreeMap::<(Place, PartitionId), u64>::new();
     for &place in core {
         for record in world.truth.ledger.current(place) {
@@ -135,7 +135,7 @@ fn comparison_us(world: &World, core: &[Place]) -> u64 {
     }
     let options = &world.env.options;
     let ranges = records.into_values().max().unwrap_or(0) / u64::from(options.range_keys.max(1));
-    ranges * 2 * options.disk_us
+    ranges * 2 * (options.disk_us + options.network.delay_max_us)
 }
 
 /// A read of every key and writes of some new keys, restricted to those for which the core has
