@@ -8,6 +8,7 @@
 //! | where | what |
 //! | --- | --- |
 //! | `sandbox`, `prelude.lua`, `shebang` | one run, and what the script can see |
+//! | `compiler` | compiling, and the cache of compiled scripts |
 //! | `guard`, `cost/` | its limits; the price of each instruction and library call |
 //! | `vm/` | the view into the interpreter that the prices are computed from |
 //! | `library/` | `redis`, `cjson`, `cmsgpack`, `struct`, `bit` and `math.random` |
@@ -22,6 +23,7 @@
     reason = "Lua's only numbers are floats, and it converts and compares them as C does"
 )]
 
+mod compiler;
 mod convert;
 mod cost;
 mod guard;

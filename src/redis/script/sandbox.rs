@@ -19,10 +19,11 @@ use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, StdLib};
 
+use super::compiler::compile;
 use super::guard::{Checked, Failure, Guard};
 use super::library::{self, Host};
 use super::vm::Machine;
-use super::{convert, cost, sha1_hex};
+use super::{compiler, convert, sha1_hex};
 use crate::api::PlacedBucket;
 use crate::redis::eval::{Keyspace, Meter};
 use crate::redis::{Refusal, Value, error};
@@ -61,7 +62,7 @@ impl Script<'_> {
         keyspace.meter().spend(START_STEPS)?;
         let machine = Machine::new(libraries())?;
         let lua = &machine.lua;
-        let script = compile(&machine, &keyspace.meter(), self.source)?;
+        let script = compiler::load(&machine, &keyspace.meter(), self.source)?;
         let guard = Guard::new(&machine, keyspace.meter(), self.source)?;
         guard.survey_strings()?;
         let globals = lua.globals();
@@ -98,20 +99,6 @@ pub(super) fn libraries() -> StdLib {
 pub(super) fn furnish(machine: &Machine, dispatcher: &Function) -> mlua::Result<()> {
     library::install(machine, dispatcher)?;
     machine.lua.load(PRELUDE.as_slice()).set_mode(ChunkMode::Binary).exec()
-}
-
-/// Compiles source text. Lua does not verify bytecode, so that is refused.
-fn compile(machine: &Machine, meter: &Meter, source: &[u8]) -> Checked<Function> {
-    // The first line may hold flags. Its end stays, so that the other lines keep their numbers.
-    let shebang = source.iter().take_while(|&&byte| byte != b'\n' && source.starts_with(b"#!"));
-    let source = &source[shebang.count()..];
-    cost::source::spend(meter, source)?;
-    if source.starts_with(b"\x1b") {
-        let message = String::from("user_script: bytecode is not accepted");
-        return Err(mlua::Error::SyntaxError { message, incomplete_input: false }.into());
-    }
-    let chunk = machine.lua.load(source).set_name("@user_script").set_mode(ChunkMode::Text);
-    Ok(machine.limited(|| chunk.into_function())?)
 }
 
 fn refusal(failure: Failure) -> Refusal {
