@@ -255,6 +255,7 @@ impl Replay {
         let drafts = std::mem::take(&mut self.drafts);
         let clocks = std::mem::take(&mut self.clocks);
         let is_complete = !self.is_pruned && self.damage.is_none() && self.first_lsn <= Some(1);
+        self.report_lost_metadata();
         let refused = std::mem::take(&mut self.refused);
         let stamps = std::mem::take(&mut self.stamps).into_iter().zip(refused);
         let expiring = std::mem::take(&mut self.expiring);
@@ -266,6 +267,7 @@ impl Replay {
         {
             let mut parts = TableParts {
                 clocks: clocks.clone(),
+                lost_clocks: self.damage.partitions.iter().copied().collect(),
                 cache_bytes,
                 memory_bytes,
                 ..TableParts::default()
@@ -291,7 +293,6 @@ impl Replay {
         for control in self.control.values() {
             count_live(&mut live, control.place);
         }
-        self.report_lost_metadata();
         let Self {
             overhead,
             filters,

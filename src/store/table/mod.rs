@@ -13,7 +13,7 @@ pub(super) mod index;
 pub(super) mod read_cache;
 pub(super) mod tail_cache;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
@@ -77,6 +77,9 @@ pub struct Store {
     /// Segments that the WAL wants to remove when no read is under way in them.
     releasing: Vec<u32>,
     clocks: Clocks,
+    /// Partitions whose newest clock record is corrupt. They get no snapshot until they have been
+    /// rebuilt, because the next recovery would take it for their whole clock.
+    lost_clocks: BTreeSet<PartitionId>,
     /// Events that became durable since the clocks were last brought up to date.
     gained: ClockBuffer,
     full: bool,
@@ -140,6 +143,7 @@ pub(super) struct TableParts {
     pub(super) index: Index,
     pub(super) counts: BTreeMap<(PartitionId, BucketId), u64>,
     pub(super) clocks: Clocks,
+    pub(super) lost_clocks: BTreeSet<PartitionId>,
     pub(super) seeds: BTreeMap<u32, Seed>,
     pub(super) cache_bytes: usize,
     pub(super) memory_bytes: usize,
@@ -167,6 +171,7 @@ impl Store {
             index: parts.index,
             counts: parts.counts,
             clocks: parts.clocks,
+            lost_clocks: parts.lost_clocks,
             seeds: parts.seeds,
             tail: Tail::new(tail_bytes),
             cache: Cache::new(parts.cache_bytes - tail_bytes),
@@ -338,6 +343,7 @@ impl Store {
                 Written::Record(record) => record,
                 Written::Clock(clock) => {
                     self.clocks.entry(pending.partition).or_default().join(&clock);
+                    self.lost_clocks.remove(&pending.partition);
                     continue;
                 }
             };
@@ -377,7 +383,8 @@ impl Store {
         let clock_of = |&partition: &PartitionId| {
             self.clocks.get(&partition).map(|clock| (partition, clock.clone()))
         };
-        let clocks = ask.partitions.iter().filter_map(clock_of).collect();
+        let whole = ask.partitions.iter().filter(|it| !self.lost_clocks.contains(it));
+        let clocks = whole.filter_map(clock_of).collect();
         self.outgoing.answers.push(Answer::Live { records, clocks });
     }
 

@@ -2,6 +2,7 @@
 
 use super::disk::MemoryDisk;
 use super::node::{Node, config, partition_of};
+use crate::causality::{Actor, Dot, PartitionClock};
 use crate::config::Durability;
 use crate::hash::Key;
 use crate::shard::{Lookup, ShardId, Table as _};
@@ -523,4 +524,35 @@ fn tombstones_are_dropped_once_they_hide_nothing() {
     let tombstones: u64 = tombstones.sum();
     assert!(tombstones < BYTES / 4, "{tombstones} bytes of deletes stay");
     assert_eq!(node.restart().stores[0].keys(), 2_400);
+}
+
+/// A snapshot of what is left of a clock would pass for the whole, and the partition would serve
+/// without a rebuild and take back values that it had replaced (seed 280874066).
+#[test]
+fn a_lost_clock_stays_lost_until_its_partition_adopts_another() {
+    let partition = partition_of(&filler(0));
+    let mut clock = PartitionClock::new();
+    clock.add(Dot { actor: Actor(0x1234_5678_9abc_def0), seq: 1 });
+    let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
+    node.stores[0].adopt(partition, &clock);
+    for number in 0..2 {
+        node.put(&filler(number), Some(b"proves that the clock was synced"));
+        node.settle();
+    }
+    let (mut disk, body) = (node.disk, postcard::to_stdvec(&clock).unwrap());
+    disk.damage(FileName::Segment(1), |bytes| {
+        let at = bytes.windows(body.len()).position(|found| found == body).unwrap();
+        bytes[at + 2] ^= 0xff;
+    });
+    let mut node = Node::start(config(1, SEGMENT_BYTES), disk, 1);
+    assert_eq!(node.damage.partitions, [partition]);
+    churn(&mut node, 3);
+    let mut node = node.restart();
+    assert_eq!(node.damage.partitions, [partition]);
+
+    node.stores[0].adopt(partition, &clock);
+    churn(&mut node, 3);
+    let node = node.restart();
+    assert_eq!(node.damage.partitions, []);
+    assert_eq!(node.clocks[&partition].lacks(&clock), 0);
 }
