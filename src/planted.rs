@@ -264,6 +264,8 @@ bugs! {
     LogWriteTakesOwnTimestamp = "log-write-takes-own-timestamp",
     /// The leader of a log trusts answers that were given at different moments. K1.
     LogReadsOnce = "log-reads-once",
+    /// The leader of a log replies while the old replica set can still serve a stale read. Q2.
+    LogIgnoresFormerReplicas = "log-ignores-former-replicas",
     /// RENAME does not tell the directory of pages, so the collector takes them for garbage. G1.
     RenameKeepsPageOwner = "rename-keeps-page-owner",
     /// The collector of pages deletes no leaves. G2.

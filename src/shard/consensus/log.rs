@@ -329,7 +329,12 @@ impl Replica {
                 env.anti_entropy.push_missing(env.cx, (env.partition, from), &clock);
             }
             Body::HandOff { ballot, successor } => self.on_hand_off(ballot, successor, env.now()),
-            Body::Done { .. } => unreachable!("the coordinator takes these"),
+            Body::RingEpoch(epoch) => {
+                if let Some(leader) = leader {
+                    leader.former_replicas.on_epoch(from, epoch);
+                }
+            }
+            Body::Done { .. } | Body::AskRingEpoch => unreachable!("these need no log"),
         }
     }
 

@@ -111,6 +111,10 @@ pub(super) enum Body {
     /// A `Progress` of a replica whose disk has only so many bytes of headroom. Sent from feature
     /// level 3 on.
     ProgressWithHeadroom(Progress, usize),
+    /// A leader asks a former replica for its ring epoch. Sent from feature level 3 on.
+    AskRingEpoch,
+    /// The answer to an `AskRingEpoch`.
+    RingEpoch(u32),
 }
 
 /// A request as the leader sees it.
@@ -250,6 +254,8 @@ impl Envelope {
             Body::Outbid { .. } => "outbid",
             Body::CatchUp { .. } => "log catch-up",
             Body::HandOff { .. } => "log handoff",
+            Body::AskRingEpoch => "log epoch request",
+            Body::RingEpoch(_) => "log epoch",
         }
     }
 

@@ -162,6 +162,10 @@ impl Consensus {
         if let Body::Done { call, result } = body {
             return client::on_answer(cx, from, call, result);
         }
+        if body == Body::AskRingEpoch {
+            let body = Body::RingEpoch(cx.view.ring_epoch());
+            return send_to_log(cx, from, Envelope { partition, body });
+        }
         if let Body::Submit { call, .. } = body {
             if Some(from) != cx.view.me() && !forwards.is_news(from, call) {
                 return;

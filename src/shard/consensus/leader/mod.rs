@@ -12,6 +12,7 @@ mod blocked;
 mod campaign;
 mod cold;
 mod evaluation;
+mod former;
 mod handoff;
 mod listing;
 mod majority_read;
@@ -42,6 +43,7 @@ use crate::shard::coordinator::overloaded;
 use crate::time::Mono;
 use blocked::BlockedClients;
 use campaign::Campaign;
+use former::FormerReplicas;
 use replies::Replies;
 use round::Round;
 
@@ -66,6 +68,7 @@ pub(super) struct Leader {
     stage: Stage,
     /// What the replicas have answered in this ballot.
     members: BTreeMap<NodeId, Member>,
+    pub(super) former_replicas: FormerReplicas,
     queue: VecDeque<Waiter>,
     queued_bytes: usize,
     /// The requests that wait for pages.
@@ -133,6 +136,7 @@ impl Leader {
             tickets: BTreeMap::new(),
             stage: Stage::Campaign(Campaign::default()),
             members: BTreeMap::new(),
+            former_replicas: FormerReplicas::default(),
             queue: VecDeque::new(),
             queued_bytes: 0,
             cold: Vec::new(),

@@ -3,7 +3,8 @@
 //! The replies of a round are safe when its entry is decided. A round that writes nothing needs a
 //! quorum to confirm the ballot after its requests arrived, or a deposed leader would answer from
 //! old data. In masterless mode a reply also waits until a majority has applied the log, so that
-//! plain reads and deletes see what it reports.
+//! plain reads and deletes see what it reports, and just after a ring change until no majority of
+//! the old replica set can serve them (`former.rs`).
 
 use super::Leader;
 use crate::api::{Command, Fault, Reply};
@@ -166,6 +167,9 @@ impl Leader {
 
     /// Sends the replies that have become safe.
     pub(super) fn release_replies<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+        if !self.is_idle() && !self.former_replicas.are_informed(env) {
+            return;
+        }
         let mut rounds = std::mem::take(&mut self.replies.0);
         for round in &mut rounds {
             round.is_safe |= round.entry.is_none()
