@@ -10,9 +10,10 @@ use super::POLL_MS;
 use crate::causality::NodeId;
 use crate::cluster::ring::{Stage, meets_every_majority};
 use crate::planted::{ExtraBug, planted};
-use crate::shard::Table;
+use crate::shard::consensus::copies::Copies;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::message::Body;
+use crate::shard::{ShardView, Table};
 use crate::time::Mono;
 
 #[derive(Debug, Default)]
@@ -28,28 +29,44 @@ impl FormerReplicas {
         *known = epoch.max(*known);
     }
 
-    /// Whether enough of them know of the move. If not, the others are asked.
-    pub(super) fn are_informed<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> bool {
+    /// Asks those that are not known to have heard of the move.
+    pub(super) fn ask<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
         let view = env.cx.view;
-        let has_moved = view.layout().is_some_and(|it| it.stage() == Some(Stage::Moved));
-        let Some(former) = view.joint_replicas(env.partition).filter(|_| has_moved) else {
-            return true;
-        };
-        let is_informed = |node| self.epochs.get(&node) >= Some(&view.ring_epoch());
-        let informed = former.iter().filter(|&&node| is_informed(node)).count();
-        if informed >= meets_every_majority(former.len())
-            || env.quorums.has_primary
-            || !env.has_level_3()
-            || planted(ExtraBug::LogIgnoresFormerReplicas)
-        {
-            return true;
-        }
-        if env.now() >= self.next_request {
-            for &node in former.iter().filter(|&&node| !is_informed(node) && view.reaches(node)) {
+        let Some(former) = awaited(env).filter(|_| env.now() >= self.next_request) else { return };
+        for &node in former {
+            if !self.is_informed(view, node) && view.reaches(node) {
                 env.send(node, Body::AskRingEpoch);
             }
-            self.next_request = env.now().plus_ms(POLL_MS);
         }
-        false
+        self.next_request = env.now().plus_ms(POLL_MS);
     }
+
+    /// Whether enough of them know of the move to reply to a request from `caller`.
+    pub(super) fn allow_reply<T: Table>(
+        &self,
+        env: &Env<'_, '_, T>,
+        (caller, copies): (NodeId, Copies),
+    ) -> bool {
+        let view = env.cx.view;
+        let is_informed = |node| self.is_informed(view, node);
+        awaited(env).is_none_or(|former| {
+            let informed = former.iter().filter(|&&node| is_informed(node)).count();
+            informed >= meets_every_majority(former.len())
+                && copies.by_site(view, caller, former).is_none_or(|it| it.is_met(is_informed))
+        })
+    }
+
+    fn is_informed(&self, view: &ShardView, node: NodeId) -> bool {
+        self.epochs.get(&node) >= Some(&view.ring_epoch())
+    }
+}
+
+/// The old replica set, if plain reads have just moved away from it.
+fn awaited<'a, T: Table>(env: &Env<'_, 'a, T>) -> Option<&'a [NodeId]> {
+    let view = env.cx.view;
+    let applies = view.layout()?.stage() == Some(Stage::Moved)
+        && !env.quorums.has_primary
+        && env.has_level_3()
+        && !planted(ExtraBug::LogIgnoresFormerReplicas);
+    view.joint_replicas(env.partition).filter(|_| applies)
 }

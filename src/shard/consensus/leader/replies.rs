@@ -167,8 +167,8 @@ impl Leader {
 
     /// Sends the replies that have become safe.
     pub(super) fn release_replies<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
-        if !self.is_idle() && !self.former_replicas.are_informed(env) {
-            return;
+        if self.has_requests() {
+            self.former_replicas.ask(env);
         }
         let mut rounds = std::mem::take(&mut self.replies.0);
         for round in &mut rounds {
@@ -187,10 +187,12 @@ impl Leader {
                 let request = (pending.caller.node, pending.copies);
                 let is_in_sites = quorums.covers_sites(view, self.ballot, request, has_applied)
                     || planted(ExtraBug::LogReplySkipsSite);
-                pending.copies.number().min(replicas) <= copies && is_in_sites
+                let is_readable = is_in_sites && self.former_replicas.allow_reply(env, request);
+                pending.copies.number().min(replicas) <= copies && is_readable
                     || planted(Bug::LogReplyBeforeApplied)
             };
-            for pending in round.pending.extract_if(.., is_due) {
+            let due: Vec<PendingReply> = round.pending.extract_if(.., is_due).collect();
+            for pending in due {
                 pending.send(env, copies);
             }
         }
