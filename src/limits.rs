@@ -39,6 +39,8 @@ pub const INLINE_BYTES_MAX: usize = 64 * 1024;
 /// Longest frame between nodes, in bytes. A key is always sent whole, including the siblings that
 /// all of its replicas accepted concurrently.
 pub const FRAME_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// The same for replica sets that span several sites, which are larger. Links accept this much.
+pub(crate) const LINK_FRAME_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
 /// Longest client context token, in bytes.
 pub const CONTEXT_BYTES_MAX: usize = 16 * 1024;
 /// Most entries in a session's clock: one for each actor of each partition that it read.
@@ -455,6 +457,7 @@ const _: () = {
     // Each replica may accept this much before it hears from the others.
     assert!(VALUE_BYTES_CEILING <= SIBLING_BYTES_MAX);
     assert!(SIBLING_BYTES_MAX + LOSER_BYTES_MAX < FRAME_BYTES_MAX / (REPLICAS_MAX as usize));
+    assert!(SIBLING_BYTES_MAX + LOSER_BYTES_MAX < LINK_FRAME_BYTES_MAX / REPLICA_SET_MAX as usize);
     assert!(BATCH_KEYS_MAX * 2 < RESP_ARRAY_MAX);
     assert!(HEDGE_MS_MAX < REPLICA_TIMEOUT_MS);
     assert!(PARTITIONS_DEFAULT.is_power_of_two() && PARTITIONS_MAX.is_power_of_two());

@@ -9,4 +9,5 @@ mod load;
 mod operator;
 mod ring;
 mod seeds;
+mod sites;
 mod tools;

@@ -246,11 +246,13 @@ pub(crate) fn status_line(view: &Arc<View>) -> String {
         ),
         (Phase::Member, Some(layout)) => {
             let owned = layout.table.iter().filter(|row| row.contains(&view.me)).count();
-            let note = if owned == 0 {
-                "; it owns no partitions, but coordinates requests for any key"
-            } else {
-                ""
-            };
+            let mut note = String::new();
+            if owned == 0 {
+                note.push_str("; it owns no partitions, but coordinates requests for any key");
+                note.extend(
+                    layout.site_advice(layout.site_of(view.me)).map(|it| format!("; {it}")),
+                );
+            }
             format!(
                 "ready: member of a cluster of {}, layout {}, {owned} of {} partitions{note}",
                 layout.roles.len(),

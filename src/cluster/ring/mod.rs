@@ -14,6 +14,8 @@ mod replace;
 mod report;
 mod site_commands;
 mod site_status;
+#[cfg(test)]
+mod site_tests;
 mod state;
 mod status;
 #[cfg(test)]

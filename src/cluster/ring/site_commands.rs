@@ -156,7 +156,7 @@ impl Layout {
     }
 
     /// What the operator must do before the members of a site store data; `None` if they can.
-    pub(in crate::cluster) fn site_advice(&self, site: SiteId) -> Option<String> {
+    pub(crate) fn site_advice(&self, site: SiteId) -> Option<String> {
         let members = self.members_of(site);
         let staying = members.iter().filter(|&&node| !self.is_leaving(node)).count();
         let name = self.site_name(site);

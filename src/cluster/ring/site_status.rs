@@ -45,22 +45,19 @@ impl Layout {
         if self.table.iter().any(|set| survivors(set) == 0) {
             return Some(String::from("everything stops, because no other site has the data"));
         }
-        let mut stops = vec!["the levels each and all"];
-        if !self.table.iter().all(|set| keeps_majority(set)) {
-            stops = vec![
-                "the levels each, all, quorum and strict",
-                "commands that need the log (INCR, SET NX, HSET and the like) outside convergent \
-                 buckets",
-            ];
-        }
+        let mut stops = String::from(if self.table.iter().all(|set| keeps_majority(set)) {
+            "ring changes and the levels each and all"
+        } else {
+            "ring changes, the levels sloppy, quorum, strict, each and all, and commands that need \
+             the log (INCR, SET NX, HSET and the like, outside convergent buckets)"
+        });
         if !keeps_majority(&self.voters) {
-            stops.push("bucket changes");
+            stops.insert_str(0, "bucket changes, ");
         }
         Some(format!(
-            "the other sites go on at level local; these stop until it is back, or until `peerage \
-             cluster remove-site {} --force`: {}; and ring changes",
-            self.site_name(site),
-            stops.join("; ")
+            "level local goes on elsewhere; {stops} stop until it is back or `peerage cluster \
+             remove-site {} --force` is run",
+            self.site_name(site)
         ))
     }
 }

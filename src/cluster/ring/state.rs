@@ -40,9 +40,9 @@ pub(crate) struct RingState {
 pub(in crate::cluster) struct SiteChanges {
     /// The site whose replication factor is to be set, unless that is `default`.
     pub(super) resized: Option<String>,
-    /// Whether every replica must copy from the others, even in a replica set that does not change.
-    /// After a forced removal, a write that another site acknowledged may be on one survivor only.
-    pub(super) must_reconcile: bool,
+    /// The replication factor before a forced removal in a cluster with sites, until the survivors
+    /// have copied from one another. An acknowledged write may be on only one of them.
+    pub(super) former_replicas: Option<u8>,
 }
 
 /// How a member leaves.
@@ -168,7 +168,23 @@ impl Layout {
                 && local_minority(target) < local_minority(old)
                 && !planted(ExtraBug::ShrunkSiteNotCopied);
         let has_source = || old.iter().any(|&other| other != node && !self.is_given_up(other));
-        may_miss || !old.contains(&node) || self.extension.ring.sites.must_reconcile && has_source()
+        may_miss || !old.contains(&node) || self.is_reconciling() && has_source()
+    }
+
+    /// Whether the survivors of a forced removal have yet to copy from one another.
+    pub(crate) fn is_reconciling(&self) -> bool {
+        self.extension.ring.sites.former_replicas.is_some()
+    }
+
+    /// How many replicas must promise a ballot of a partition's log: enough to meet every majority,
+    /// also of the replica set before a forced removal that is not reconciled yet.
+    pub(crate) fn log_promises(&self, partition: PartitionId) -> usize {
+        let set = self.replica_set(partition);
+        let former = self.extension.ring.sites.former_replicas.map_or(0, |replicas| {
+            let living = set.iter().filter(|&&node| !self.is_given_up(node)).count();
+            meets_every_majority(replicas.into()).min(living)
+        });
+        meets_every_majority(set.len()).max(former)
     }
 
     /// Whether a change waits until this node knows that the Paxos log of a partition was handed

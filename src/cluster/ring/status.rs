@@ -206,7 +206,7 @@ impl Layout {
         }
         let is_unnamed = change.is_some() && items.iter().all(|(is_running, _)| !is_running);
         if ring.is_short || is_unnamed {
-            let what = if ring.sites.must_reconcile { "reconciled" } else { "resized" };
+            let what = if self.is_reconciling() { "reconciled" } else { "resized" };
             items.push((change.is_some(), format!("the replica sets are {what}")));
         }
         items.sort();

@@ -11,7 +11,7 @@ use super::state::Departure;
 use crate::causality::NodeId;
 use crate::cluster::{CAPACITY_DEFAULT, ClusterId, Layout, Role, node_id};
 
-fn node(random: &mut Xoshiro256PlusPlus, number: usize, zones: usize) -> (NodeId, Role) {
+pub(super) fn node(random: &mut Xoshiro256PlusPlus, number: usize, zones: usize) -> (NodeId, Role) {
     let public_key = random.random();
     let role = Role {
         name: format!("n{number}"),
@@ -30,7 +30,7 @@ fn cluster(random: &mut Xoshiro256PlusPlus, nodes: usize, partitions: u16) -> La
 }
 
 /// Runs the queued change to its end, and returns how many replicas it copied.
-fn settle(layout: &mut Layout) -> usize {
+pub(super) fn settle(layout: &mut Layout) -> usize {
     let before = layout.table.clone();
     layout.begin(layout.next_change(|_| true).unwrap(), 1);
     layout.advance(2);

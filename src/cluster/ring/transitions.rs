@@ -89,7 +89,7 @@ impl Layout {
             moved.chain(added).map(|&it| self.site_of(it)).collect();
         changed.extend(self.sites().filter(|&site| {
             self.wanted_replicas(site) != self.site_replicas(site)
-                || ring.is_short && !self.has_sites() && !ring.sites.must_reconcile
+                || ring.is_short && !self.has_sites() && !self.is_reconciling()
         }));
         if changed.is_empty() && !ring.is_short {
             return table;
@@ -123,7 +123,7 @@ impl Layout {
                     self.unqueue_replicas();
                 }
                 let ring = &mut self.extension.ring;
-                (ring.is_short, ring.sites.must_reconcile) = (false, false);
+                (ring.is_short, ring.sites.former_replicas) = (false, None);
                 ring.change = Some(Change { stage: Stage::Moved, ..change });
             }
             Stage::Moved => {
@@ -157,8 +157,10 @@ impl Layout {
     /// again. A partition without any surviving holder goes to a survivor, empty.
     pub(super) fn force_out(&mut self, lost: &BTreeSet<NodeId>, unix_ms: u64) {
         let change = self.extension.ring.change.take();
-        self.extension.ring.sites.must_reconcile |=
-            self.has_sites() && !planted(ExtraBug::SurvivorsNotReconciled);
+        if self.has_sites() && !planted(ExtraBug::SurvivorsNotReconciled) {
+            let former = &mut self.extension.ring.sites.former_replicas;
+            *former = (*former).max(Some(self.replicas));
+        }
         if let Some(moved) = change.as_ref().filter(|change| change.stage == Stage::Moved) {
             self.make_owners(&moved.joins);
         }

@@ -11,6 +11,7 @@ mod placement;
 mod ring;
 mod rollback;
 mod seeds;
+mod sites;
 mod world;
 
 use std::collections::BTreeMap;

@@ -10,13 +10,13 @@ fn name(name: &str) -> String {
     name.to_owned()
 }
 
-fn plan(world: &mut World, node: usize, command: &Command) -> Result<Plan, Refusal> {
+pub(super) fn plan(world: &mut World, node: usize, command: &Command) -> Result<Plan, Refusal> {
     let mut result = None;
     world.update(node, |cluster| result = Some(cluster.plan(command)));
     result.unwrap()
 }
 
-fn run(world: &mut World, node: usize, command: Command) -> Result<Plan, Refusal> {
+pub(super) fn run(world: &mut World, node: usize, command: Command) -> Result<Plan, Refusal> {
     world.update(node, |cluster| cluster.submit(7, command, 5_000));
     world.run_ms(2_000);
     let mut outcomes = Vec::new();
@@ -26,14 +26,14 @@ fn run(world: &mut World, node: usize, command: Command) -> Result<Plan, Refusal
 }
 
 /// The code with which a command is refused. Checks that nothing changed.
-fn refused(world: &mut World, node: usize, command: Command) -> String {
+pub(super) fn refused(world: &mut World, node: usize, command: Command) -> String {
     let before = world.layout(node).cloned();
     let refusal = run(world, node, command).unwrap_err();
     assert_eq!(world.layout(node).cloned(), before);
     refusal.code
 }
 
-fn status(world: &mut World, node: usize) -> Status {
+pub(super) fn status(world: &mut World, node: usize) -> Status {
     let mut status = None;
     world.update(node, |cluster| status = cluster.ring_status());
     status.unwrap()
@@ -44,7 +44,7 @@ fn stage(world: &World) -> Option<Stage> {
 }
 
 /// These nodes report that they have done their part in their current ring epoch.
-fn report(world: &mut World, nodes: impl IntoIterator<Item = usize>) {
+pub(super) fn report(world: &mut World, nodes: impl IntoIterator<Item = usize>) {
     for node in nodes {
         if let Some(layout) = world.layout(node).filter(|_| world.is_up(node)) {
             let report = ShardReport { epoch: layout.ring_epoch(), ..ShardReport::default() };
@@ -54,7 +54,7 @@ fn report(world: &mut World, nodes: impl IntoIterator<Item = usize>) {
     world.run_ms(3_000);
 }
 
-fn settle(world: &mut World) {
+pub(super) fn settle(world: &mut World) {
     for _ in 0..6 {
         report(world, 0..world.nodes.len());
     }
@@ -69,7 +69,7 @@ fn join(world: &mut World, number: usize, auto_join: bool) -> usize {
     node
 }
 
-fn refusal_of(world: &World, node: usize) -> &str {
+pub(super) fn refusal_of(world: &World, node: usize) -> &str {
     let Phase::Refused(text) = &world.view(node).phase else { panic!("{}", world.describe()) };
     text
 }

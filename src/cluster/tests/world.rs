@@ -675,8 +675,8 @@ impl World {
         let hash = layout.hash();
         let decided = *self.decided.entry((layout.cluster, layout.epoch)).or_insert(hash);
         assert_eq!(decided, hash, "two layouts have one epoch");
-        let row = usize::from(layout.replicas)
-            .min(layout.roles.values().filter(|role| role.capacity > 0).count());
+        let in_site = |site| layout.members_of(site).len().min(layout.site_replicas(site).into());
+        let row: usize = layout.sites().map(in_site).sum();
         assert!(layout.epoch > 1 || layout.table.iter().all(|owners| owners.len() == row));
     }
 

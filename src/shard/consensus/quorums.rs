@@ -23,6 +23,7 @@ pub(super) struct Quorums {
     ring_epoch: u64,
     /// The replica set that serves reads, and that may lead.
     pub(super) current: ReplicaSet,
+    promises: usize,
     /// The replica set that data is being copied to.
     pub(super) target: Option<ReplicaSet>,
 }
@@ -36,6 +37,7 @@ impl Quorums {
             has_primary: view.has_primary(),
             ring_epoch: layout.ring_epoch().into(),
             current: view.replica_set(partition)?,
+            promises: layout.log_promises(partition),
             target: view
                 .joint_replicas(partition)
                 .filter(|_| layout.stage() == Some(Stage::Joint))
@@ -70,7 +72,7 @@ impl Quorums {
     /// The number of promises that meets every majority. For an even number of replicas it is less
     /// than a majority, so one of two replicas can give the other its vote back.
     pub(super) fn promises(&self) -> usize {
-        self.current.len() - self.current.len() / 2
+        self.promises
     }
 
     /// The number of current replicas for which `holds` is true.

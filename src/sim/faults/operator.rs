@@ -62,8 +62,16 @@ impl Operator {
             }
             RingStep::Cancel => Some((place, Command::Cancel)),
             RingStep::ForceRemove => {
-                self.is_forced = true;
-                Some((other_member(env, hosts, place)?, Command::ForceRemove(vec![name])))
+                let (via, command) =
+                    (other_member(env, hosts, place)?, Command::ForceRemove(vec![name]));
+                if truth.sites.is_empty() {
+                    self.is_forced = true;
+                } else if let Some(plan) = hosts[via].process.as_ref()?.plan(&command) {
+                    // The loss of a write that a majority acknowledged is excused only if foretold.
+                    self.is_forced |= plan.partitions_lost + plan.partitions_at_risk > 0;
+                    self.excuse_loss_of(truth, hosts, place);
+                }
+                Some((via, command))
             }
             RingStep::RemoveSite if !truth.sites.is_empty() => {
                 let (site, sites) = (truth.sites.of(place), truth.sites);

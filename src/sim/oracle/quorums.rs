@@ -87,7 +87,9 @@ fn stale_read(truth: &GroundTruth, hosts: &Hosts, id: WriteId) -> Option<(Key, S
     truth.ring.by_epoch.values().rev().take(EPOCHS).find_map(|layout| {
         let all = layout.replica_set(partition);
         let in_site = |site| stale_among(layout, &in_site(&truth.sites, layout, all, site));
-        let in_cluster = reach.cluster.then(|| stale_among(layout, all)).flatten();
+        // A forced removal shrinks the quorums at once, and promises nothing until it has moved.
+        let is_promised = reach.cluster && !layout.is_reconciling();
+        let in_cluster = is_promised.then(|| stale_among(layout, all)).flatten();
         in_cluster.or_else(|| reach.each_site().find_map(in_site))
     })
 }

@@ -361,6 +361,11 @@ impl Process {
         }
     }
 
+    /// What a command would do; `None` if it would be refused.
+    pub(in crate::sim) fn plan(&self, command: &Command) -> Option<cluster::ring::Plan> {
+        self.running.as_ref()?.cluster.plan(command).ok()
+    }
+
     /// Whether a command has no outcome yet.
     pub(in crate::sim) fn has_commands(&self) -> bool {
         self.running.as_ref().is_some_and(|running| running.cluster.has_commands())

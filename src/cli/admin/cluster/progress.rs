@@ -102,8 +102,14 @@ impl RingState {
                 )
             })
         });
+        let is_lost = |site: &SiteStatus| site.reachable == 0 && site.if_lost.is_some();
+        let has_loss = self.sites.iter().any(is_lost);
         let risks = self.sites.iter().filter_map(|site| {
-            Some(format!("if {} is lost: {}", site.name, site.if_lost.as_ref()?))
+            let (name, text) = (&site.name, site.if_lost.as_ref()?);
+            if is_lost(site) {
+                return Some(format!("{name} cannot be reached: {text}"));
+            }
+            (!has_loss).then(|| format!("if {name} is lost: {text}"))
         });
         state.chain(risks).collect()
     }

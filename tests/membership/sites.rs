@@ -1,0 +1,60 @@
+//! A running cluster gains a site, and loses sites alive and dead.
+
+use crate::common::{Node, wait_for};
+use crate::load::Load;
+use crate::tools::{
+    SMALL, assert_filled, assert_verified, fill, join, member, refuse, settle, succeed,
+    wait_for_status, wait_until_missed,
+};
+
+#[test]
+fn a_site_is_added_under_load_and_outlives_the_first() {
+    let mut first = Node::cluster(2, &[&SMALL[..], &["--replicas", "2"]].concat());
+    fill(&first[0], 100);
+    let load = Load::start(&first[0]);
+    let [one, mut two, mut ap] = [("us1", "us"), ("us2", "us"), ("ap1", "ap")]
+        .map(|(name, site)| join(name, &first[0], &["--site", site, "--zone", "b"]));
+    let status = wait_for_status(&first[0], "the joins", |it| it["members"].get(4).is_some());
+    let joined = member(&status, "us1");
+    assert_eq!([&joined["site"], &joined["zone"], &joined["ring"]], ["us", "b", "standby"]);
+    for name in ["us1", "us2", "ap1"] {
+        wait_for_status(&first[0], name, |it| member(it, name)["reachable"] == true);
+    }
+    assert!(succeed(&first[0], "cluster wait").contains("cluster set-replicas 2 --site us"));
+    wait_for("the advice in the log", || one.printed().contains("--site us`").then_some(()));
+    refuse(&first[0], "cluster set-replicas 3 --site us --yes", "start more nodes");
+    refuse(&first[0], "cluster set-replicas 3 --yes", "name one of ap, default, us with --site");
+    let plan = succeed(&first[0], "cluster set-replicas 2 --site us --yes");
+    assert!(plan.contains("site us: replication factor 0, afterwards 2"), "{plan}");
+    load.advance();
+    assert_eq!(settle(&first[0], 4)["copies"], 4);
+    let shown = succeed(&first[0], "status");
+    assert!(shown.contains("if default is lost") && shown.contains("INCR"), "{shown}");
+
+    succeed(&first[0], "cluster set-replicas 1 --site ap --yes");
+    settle(&first[0], 5);
+    succeed(&first[0], "cluster remove-site ap --yes");
+    settle(&first[0], 4);
+    assert!(ap.wait_end().success(), "a removed node exits with code 0");
+
+    load.advance();
+    load.add(&one);
+    first.iter_mut().for_each(Node::kill);
+    for name in ["n1", "n2"] {
+        wait_until_missed(&one, name);
+    }
+    refuse(&one, "cluster remove-site default --yes", "remove-site default --force");
+    succeed(&one, "cluster remove-site default --force --yes");
+    assert_eq!(settle(&one, 2)["replicas"], 2);
+    load.advance();
+    load.finish(&[&one, &two]);
+    assert_filled(&two, 100);
+    assert_verified(&one);
+
+    two.kill();
+    let mut moved = Node::new("us2");
+    moved.data.clone_from(&two.data);
+    moved.options(&["--site", "eu"]);
+    let printed = moved.start_and_fail();
+    assert!(printed.contains("Start it with --site us"), "{printed}");
+}
