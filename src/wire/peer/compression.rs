@@ -8,8 +8,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use lz4_flex::block;
 
 use super::{
-    FRAME_BYTES_MAX, FrameError, HEADER_BYTES, PREFIX_BYTES, kind, plain_header, put_header, seal,
-    take_body,
+    FrameError, HEADER_BYTES, LINK_FRAME_BYTES_MAX, PREFIX_BYTES, kind, plain_header, put_header,
+    seal, take_body,
 };
 
 /// Chunks are joined up to this size, because neighbouring messages have much in common.
@@ -66,7 +66,7 @@ pub(crate) fn take_compressed(buffer: &mut BytesMut) -> Result<Option<BytesMut>,
     if !is_compressed(buffer) {
         return Ok(None);
     }
-    let Some((_, payload)) = take_body(buffer, FRAME_BYTES_MAX)? else { return Ok(None) };
+    let Some((_, payload)) = take_body(buffer, LINK_FRAME_BYTES_MAX)? else { return Ok(None) };
     unpack(payload).map(Some).ok_or(FrameError::Malformed { kind: kind::COMPRESSED })
 }
 

@@ -7,7 +7,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{FRAME_BYTES_MAX, Header, PREFIX_BYTES, kind, put_header, seal, take_body};
+use super::{Header, LINK_FRAME_BYTES_MAX, PREFIX_BYTES, kind, put_header, seal, take_body};
 
 /// Variants of `cluster::Message` in version 1. Frozen.
 const CLUSTER_VARIANTS: u8 = 22;
@@ -19,7 +19,7 @@ const SHARD_VARIANTS: u8 = 25;
 pub(crate) fn to_version(version: u8, frames: &[u8]) -> Bytes {
     let (mut rest, mut out) = (BytesMut::from(frames), BytesMut::with_capacity(frames.len()));
     while let Some((header, payload)) =
-        take_body(&mut rest, FRAME_BYTES_MAX).expect("this node encoded the frames")
+        take_body(&mut rest, LINK_FRAME_BYTES_MAX).expect("this node encoded the frames")
     {
         if version > 1 || is_in_version_1(header, &payload) {
             let start = out.len();

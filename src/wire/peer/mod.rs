@@ -40,7 +40,7 @@ pub(crate) use downgrade::to_version;
 pub use entry::{Entry, decode_entry, encode_entry};
 pub use greeting::{Greeting, Link, PROTOCOL_MAX, PROTOCOL_MIN, agree};
 
-use crate::limits::FRAME_BYTES_MAX;
+use crate::limits::LINK_FRAME_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::{cluster, shard};
 use reader::Reader;
@@ -75,7 +75,7 @@ pub enum Frame {
 /// A frame decoding error. The link must be closed; no part of the frame was used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum FrameError {
-    /// The frame is longer than [`FRAME_BYTES_MAX`], or than the limit during the handshake.
+    /// The frame is longer than 256 MiB, or than the limit during the handshake.
     #[error("a frame of {bytes} bytes exceeds the limit for this stage of the connection")]
     TooLong {
         /// The frame's length.
@@ -193,7 +193,7 @@ pub fn encode(frame: &Frame, out: &mut BytesMut) -> Result<(), FrameError> {
 ///
 /// [`FrameError`]: framing is lost, and the link must be closed.
 pub fn decode(buffer: &mut BytesMut) -> Result<Option<Frame>, FrameError> {
-    let Some((header, payload)) = take_body(buffer, FRAME_BYTES_MAX)? else { return Ok(None) };
+    let Some((header, payload)) = take_body(buffer, LINK_FRAME_BYTES_MAX)? else { return Ok(None) };
     parse(header, payload).map(Some)
 }
 
@@ -347,7 +347,7 @@ fn put_header(header: Header, out: &mut BytesMut) {
 /// Fills in length and checksum of the frame that began at `start`.
 fn seal(start: usize, out: &mut BytesMut) -> Result<(), FrameError> {
     let bytes = out.len() - start;
-    if bytes > FRAME_BYTES_MAX {
+    if bytes > LINK_FRAME_BYTES_MAX {
         out.truncate(start);
         let bytes = u64::try_from(bytes).expect("a length fits 64 bits");
         return Err(FrameError::TooLong { bytes });

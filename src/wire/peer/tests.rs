@@ -534,7 +534,7 @@ fn random_bytes_are_no_frames() {
 #[test]
 fn lengths_and_checksums_are_checked_before_anything_else() {
     let frame = Frame::Cluster(cluster::Message::Ping { seq: 7 });
-    let long = u32::try_from(FRAME_BYTES_MAX).unwrap();
+    let long = u32::try_from(LINK_FRAME_BYTES_MAX).unwrap();
     let mut bytes = BytesMut::from(&long.to_le_bytes()[..]);
     bytes.put_u32_le(0);
     assert_eq!(decode(&mut bytes), Err(FrameError::TooLong { bytes: u64::from(long) }));
@@ -554,7 +554,7 @@ fn lengths_and_checksums_are_checked_before_anything_else() {
 
 #[test]
 fn a_frame_above_the_limit_is_not_written() {
-    let value = Bytes::from(vec![0; FRAME_BYTES_MAX]);
+    let value = Bytes::from(vec![0; LINK_FRAME_BYTES_MAX]);
     let items = vec![Item::new(Key::plain("k"), value)];
     let request = Box::new(Request::new(Op::Batch { items, kind: BatchKind::Any }));
     let message = Message::Forward { call: CallId(1), partition: PartitionId(0), request };
