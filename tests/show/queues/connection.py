@@ -8,8 +8,8 @@ class ErrorReply(Exception):
 
 
 class Connection:
-    def __init__(self, port, database=0):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=30)
+    def __init__(self, port, database=0, host="127.0.0.1"):
+        self.socket = socket.create_connection((host, port), timeout=30)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.replies = self.socket.makefile("rb")
         self.call("SELECT", database)
