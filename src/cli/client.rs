@@ -49,7 +49,7 @@ pub(crate) struct ClientFlags {
 }
 
 /// Consistency flags of a read.
-#[derive(Args, Clone, Debug, Default)]
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReadLevel {
     /// Read consistency level [default: the bucket's level]
     #[arg(long, value_name = "LEVEL", env = "PEERAGE_LEVEL", hide_env_values = true)]
@@ -162,6 +162,11 @@ impl ReadLevel {
         Self { level: self.level.or(Some(default)), r: self.r }
     }
 
+    /// Whether a read is sure to find every write that a site has acknowledged at `local`.
+    pub(crate) fn meets_every_site(&self) -> bool {
+        self.r.is_none() && matches!(self.level, Some(Level::Each | Level::All))
+    }
+
     /// `call` with the level, if one was given.
     pub(crate) fn apply(&self, call: Call) -> Call {
         with_level(call, self.level, self.r)
@@ -172,6 +177,12 @@ impl WriteLevel {
     /// These flags, with `default` as the level unless one was given.
     pub(crate) fn or(&self, default: Level) -> Self {
         Self { level: self.level.or(Some(default)), w: self.w }
+    }
+
+    /// The level of a read that precedes these writes: `local` if they stay in the site.
+    pub(crate) fn to_read_first(&self, otherwise: Level) -> ReadLevel {
+        let local = self.level.filter(|&level| level == Level::Local);
+        ReadLevel { level: local.or(Some(otherwise)), r: None }
     }
 
     /// `call` with the level, if one was given.

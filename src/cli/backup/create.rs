@@ -24,7 +24,7 @@ use crate::limits::PAGE_KEYS_MAX;
 
 /// Arguments of `backup create`.
 #[derive(Args, Debug)]
-#[command(mut_arg("level", |it| it.help("Read consistency level [default: quorum]")))]
+#[command(mut_arg("level", |it| it.help("Read consistency level [default: quorum, or each with sites]")))]
 #[command(mut_arg("bucket", |it| it.hide(true)))]
 pub(super) struct Create {
     /// File to write; - is stdout
@@ -63,7 +63,7 @@ impl Create {
 
     fn write(&self, client: &mut Client, out: impl Write) -> Result<Contents, Failure> {
         let status = plan::status(client)?;
-        let level = self.level.or(Level::Quorum);
+        let level = super::level::to_copy(client, "backup", &self.level)?.or(Level::Quorum);
         let mut buckets = bucket::listed(client)?;
         let databases = pages::databases().filter(|name| buckets.iter().all(|it| it.name != *name));
         buckets.extend(databases.map(|name| Bucket { name, settings: None }).collect::<Vec<_>>());

@@ -9,6 +9,7 @@ mod file;
 #[cfg(test)]
 mod fuzz;
 mod keys;
+pub(super) mod level;
 mod plan;
 mod restore;
 pub(super) mod retry;

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::bucket::{self, Bucket, Settings};
 use super::retry;
 use super::verify::{Contents, Counts};
-use crate::api::{Level, Mode};
-use crate::cli::client::Client;
+use crate::api::Mode;
+use crate::cli::client::{Client, Level, ReadLevel, WriteLevel};
 use crate::cli::data::parts::Limits;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
@@ -27,6 +28,8 @@ pub(super) struct Status {
     feature_level: u32,
     replicas: u64,
     owners: u64,
+    #[serde(default)]
+    sites: Vec<IgnoredAny>,
 }
 
 /// The clock of the node that answered.
@@ -40,6 +43,9 @@ pub(super) struct Clock {
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) status: Status,
+    /// The levels of the writes, and of the reads before them.
+    pub(super) write_level: WriteLevel,
+    pub(super) read_level: ReadLevel,
     /// The smallest `value_bytes_max` of the nodes that are written to.
     pub(super) value_bytes_max: usize,
     /// The buckets, in the order of the backup.
@@ -89,6 +95,7 @@ impl Plan {
         client: &mut Client,
         nodes: usize,
         contents: &Contents,
+        level: &WriteLevel,
     ) -> Result<Self, Failure> {
         let mut value_bytes_max = u64::MAX;
         for place in 0..nodes {
@@ -97,8 +104,13 @@ impl Plan {
             let limit = node.call(&Call::read("INFO"))?.number("value_bytes_max");
             value_bytes_max = value_bytes_max.min(limit.unwrap_or(u64::MAX));
         }
+        let status = status(client)?;
+        // After a write at `quorum`, a read at `local` may still find the old value.
+        let default = if status.sites.len() > 1 { Level::Each } else { Level::Quorum };
         let mut plan = Self {
-            status: status(client)?,
+            status,
+            write_level: level.or(default),
+            read_level: level.to_read_first(default),
             value_bytes_max: usize::try_from(value_bytes_max).unwrap_or(usize::MAX),
             buckets: Vec::new(),
             warnings: Vec::new(),
@@ -106,7 +118,7 @@ impl Plan {
         let existing = bucket::listed(client)?;
         for (bucket, counts) in &contents.buckets {
             plan.check(bucket, counts)?;
-            let count = Call::read("COUNT").level(Level::Quorum).text("bucket", &bucket.name);
+            let count = plan.read_level.apply(Call::read("COUNT")).text("bucket", &bucket.name);
             let keys = retry::read_bucket(client, &count)?.and_then(|it| it.number("count"));
             let keys = keys.filter(|&keys| keys > 0);
             if let Some(keys) = keys {

@@ -16,7 +16,7 @@ use super::retry;
 use super::verify::{self, Block, Reader};
 use super::writer::KeyWriter;
 use crate::cli::admin::cluster::confirm;
-use crate::cli::client::{Client, ClientFlags, Level, WriteLevel};
+use crate::cli::client::{Client, ClientFlags, WriteLevel};
 use crate::cli::data::parts::Part;
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
@@ -26,7 +26,7 @@ use crate::cli::settings::home;
 
 /// Arguments of `backup restore`.
 #[derive(Args, Debug)]
-#[command(mut_arg("level", |it| it.help("Write consistency level [default: quorum]")))]
+#[command(mut_arg("level", |it| it.help("Write consistency level [default: quorum, or each with sites]")))]
 #[command(mut_arg("bucket", |it| it.hide(true)))]
 pub(super) struct Restore {
     /// Backup to restore
@@ -48,7 +48,6 @@ pub(super) struct Restore {
 /// What the connections of a restore share.
 struct Work<'a> {
     plan: &'a Plan,
-    level: WriteLevel,
     progress: Progress,
     expired: AtomicU64,
 }
@@ -66,7 +65,7 @@ impl Restore {
         };
         let contents = verify::check(&file, Some(length))
             .map_err(|why| untouched(format!("{}: {why}", self.path.display())))?;
-        let plan = Plan::new(&mut client, self.client.addr.len(), &contents)
+        let plan = Plan::new(&mut client, self.client.addr.len(), &contents, &self.level)
             .map_err(|why| untouched(why.to_string()))?;
         eprintln!("restore: {}", contents.summary());
         for warning in &plan.warnings {
@@ -77,7 +76,6 @@ impl Restore {
         }
         let work = Work {
             plan: &plan,
-            level: self.level.or(Level::Quorum),
             progress: Progress::start("restore", Some(contents.keys())),
             expired: AtomicU64::new(0),
         };
@@ -148,7 +146,6 @@ impl Work<'_> {
             let writer = KeyWriter {
                 plan: self.plan,
                 bucket: &self.plan.buckets[bucket],
-                level: &self.level,
                 now_ms: self.plan.status.clock.now_ms + elapsed_ms,
             };
             let written = if let (Some(part), [record]) = (part, &records[..]) {

@@ -16,10 +16,9 @@ use bytes::Bytes;
 
 use super::plan::{Plan, Target};
 use super::retry;
-use crate::api::Level;
 use crate::api::PlacedBucket;
 use crate::api::collection;
-use crate::cli::client::{Client, WriteLevel};
+use crate::cli::client::Client;
 use crate::cli::data::pages::{Stored, Version};
 use crate::cli::data::parts::{Part, Upload};
 use crate::cli::failure::Failure;
@@ -36,7 +35,6 @@ const ITEM_BYTES: usize = 64;
 pub(super) struct KeyWriter<'a> {
     pub(super) plan: &'a Plan,
     pub(super) bucket: &'a Target,
-    pub(super) level: &'a WriteLevel,
     /// The cluster's time; versions that have expired by then are left out.
     pub(super) now_ms: u64,
 }
@@ -156,7 +154,7 @@ impl KeyWriter<'_> {
     }
 
     fn addressed(&self, call: Call) -> Call {
-        self.level.apply(call).text("bucket", &self.bucket.name)
+        self.plan.write_level.apply(call).text("bucket", &self.bucket.name)
     }
 
     /// One attempt to write keys with siblings. After an error, it must start again from the reads.
@@ -168,7 +166,8 @@ impl KeyWriter<'_> {
         let mut round = |calls: Vec<Call>| -> Result<Vec<Answer>, Error> {
             client.pipeline(&calls).into_iter().collect()
         };
-        let read = |key| Call::siblings(key).level(Level::Quorum).text("bucket", &self.bucket.name);
+        let read =
+            |key| self.plan.read_level.apply(Call::siblings(key)).text("bucket", &self.bucket.name);
         let found = round(keys.iter().map(|(key, _)| read(key)).collect())?;
         let most = keys.iter().map(|(_, siblings)| siblings.len()).max().unwrap_or(0);
         for place in 0..most {

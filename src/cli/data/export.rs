@@ -12,6 +12,7 @@ use super::pages::{self, Filter, FullPage, Large, Stored, Version};
 use super::parts::{self, Part};
 use crate::api::Level;
 use crate::api::collection;
+use crate::cli::backup::level;
 use crate::cli::client::{Client, ClientFlags, ReadLevel};
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
@@ -37,6 +38,9 @@ With --json-values every value must be JSON; use it for data stored by `import -
 Other values are reported and skipped, and the exit code is 1.
 Values written during the export may or may not be included. An export holds one bucket, and no
 TTLs or siblings; `peerage backup` keeps everything.")]
+#[command(mut_arg("level", |it| {
+    it.help("Read consistency level [default: the bucket's level, or each with sites]")
+}))]
 pub(crate) struct Export {
     /// File to write; - is stdout
     #[arg(default_value = "-")]
@@ -123,12 +127,14 @@ impl Export {
     /// Writes all lines, and returns the numbers of written lines and skipped values.
     fn write(&self, mut out: impl Write, progress: &Progress) -> Result<(u64, u64), Failure> {
         let mut client = self.client.client()?;
+        let level = level::to_copy(&mut client, "export", &self.level);
+        let level = level.map_err(|failure| interrupted(0, failure))?;
         let values = Values::from_flag(self.json_values);
         let (mut count, mut left_out) = (0, 0);
         let (mut next, mut omissions) = (Some(0), Omissions::default());
         while let Some(cursor) = next {
             let scan = pages::with_siblings(Call::scan(cursor, limits::PAGE_KEYS_MAX as u64));
-            let scan = self.filter.apply(self.level.apply(scan))?;
+            let scan = self.filter.apply(level.apply(scan))?;
             let page = client.call(&scan).and_then(|answer| FullPage::of(&answer));
             let page = page.map_err(|failure| interrupted(count, failure))?;
             let before = count;
@@ -155,8 +161,9 @@ impl Export {
                 };
                 if !matches!(large, Some(Large::Shown(_))) {
                     write(Part::ONLY, shown)?;
-                } else if let Some(found) = parts::download(&mut client, &key, &|call| call)
-                    .map_err(|failure| interrupted(before, failure))?
+                } else if let Some(found) =
+                    parts::download(&mut client, &key, &|call| level.apply(call))
+                        .map_err(|failure| interrupted(before, failure))?
                 {
                     found.each(write)?;
                 }
