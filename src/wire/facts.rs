@@ -3,8 +3,10 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Gauges;
+use crate::api::Consistency;
 use crate::cluster::View;
 use crate::config::Config;
+use crate::hash::BucketId;
 use crate::time::Now;
 
 /// The state that answers may show beyond the shards' replies. It is all borrowed, so it is cheap
@@ -42,6 +44,13 @@ pub struct Facts<'a> {
 }
 
 impl Facts<'_> {
+    /// The level that is reported to a connection which has chosen none. Without sites that is
+    /// `sloppy` in every bucket, as released.
+    pub(super) fn default_level(&self, bucket: BucketId) -> Consistency {
+        let layout = self.view.layout.as_ref().filter(|layout| layout.has_sites());
+        layout.map(|it| it.buckets.policy_in_effect(bucket).consistency()).unwrap_or_default()
+    }
+
     /// The initial value of the `seq` counter: the start time in milliseconds x 4096. It therefore
     /// increases across restarts, and stays below 2^53 until the year 2039.
     pub fn first_write_seq(started_unix_ms: u64) -> AtomicU64 {

@@ -25,7 +25,7 @@ use crate::api::{
     Session, Settled, Verified, Version, Written,
 };
 use crate::causality::{Entry, SessionToken, VersionVector, written_ms};
-use crate::hash::{Key, Token};
+use crate::hash::{BucketId, Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::time::Mono;
 use crate::wire::call::Contents;
@@ -92,7 +92,8 @@ pub(super) enum Body {
     },
     /// A write that computes its value from the old one.
     Updated(Update),
-    Consistency(Consistency),
+    /// The connection's consistency level, if it has chosen one, and the bucket.
+    Consistency(Option<Consistency>, BucketId),
     Granted(Role),
     Ping,
     Info,
@@ -199,7 +200,8 @@ impl Writer<'_> {
                 self.raw(role.name());
                 self.raw("\"}");
             }
-            Body::Consistency(level) => {
+            Body::Consistency(level, bucket) => {
+                let level = level.unwrap_or_else(|| facts.default_level(bucket));
                 self.raw(r#"{"ok":true,"level":""#);
                 self.raw(level.name());
                 self.raw("\"}");

@@ -496,7 +496,7 @@ impl<'a> Parser<'a> {
         if let Some(level) = self.fields.level()? {
             self.session.set_consistency(level);
         }
-        Ok(self.immediate(Body::Consistency(self.session.consistency().unwrap_or_default())))
+        Ok(self.immediate(Body::Consistency(self.session.consistency(), self.bucket)))
     }
 
     /// The requested page size in keys, capped at the maximum.

@@ -10,7 +10,7 @@ use super::pubsub::Confirmation;
 use super::writer::Writer;
 use super::{Version, cluster, describe, info, node, own, search, transaction};
 use crate::api::collection::Kind;
-use crate::api::{Denial, Fault, Read, Rejection, Reply, Session, Written};
+use crate::api::{Consistency, Denial, Fault, Read, Rejection, Reply, Session, Written};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::redis::commands::Command;
@@ -84,6 +84,8 @@ pub(super) enum Body {
     Outcome,
     /// The connection switched to this bucket; an error if the bucket does not exist.
     InBucket(BucketId),
+    /// The connection's consistency level, if it has chosen one, and its bucket.
+    Consistency(Option<Consistency>, BucketId),
     /// The connection's session token at the time the answer is encoded.
     Session,
     Map(cluster::Map),
@@ -183,6 +185,9 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         Body::Manual(commands) => describe::put_manual(writer, &commands),
         Body::Help(command) => writer.value(&command.help()),
         Body::Map(map) => cluster::put(writer, map, facts),
+        Body::Consistency(level, bucket) => {
+            writer.bulk(level.unwrap_or_else(|| facts.default_level(bucket)).name().as_bytes());
+        }
         Body::InBucket(bucket) => {
             let layout = facts.view.layout.as_ref();
             if layout.is_none_or(|layout| layout.buckets.exists(bucket)) {

@@ -3,7 +3,6 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use bytes::Bytes;
 
 use super::answer::Body;
 use super::plan::{request, request_id};
@@ -181,8 +180,7 @@ pub(super) fn consistency(
     if let Some(level) = options(arguments, 1, &["level"])?.level {
         session.set_consistency(level);
     }
-    let level = session.consistency().unwrap_or_default();
-    Ok(Body::Bulk(Bytes::from_static(level.name().as_bytes())))
+    Ok(Body::Consistency(session.consistency(), session.bucket))
 }
 
 /// KV.BUCKET name. If the bucket does not exist, later commands are refused too, so that nothing

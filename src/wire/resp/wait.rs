@@ -76,7 +76,7 @@ impl Copies {
 /// The copies that every acknowledged write has at a level, or by the policy of its bucket.
 fn promised((level, bucket): (Option<Consistency>, BucketId), layout: &Layout) -> usize {
     let replicas = layout.replica_set(PartitionId(0));
-    let policy = layout.buckets.policy(bucket).copied().unwrap_or_default();
+    let policy = layout.buckets.policy_in_effect(bucket);
     let (level, w) = level.map_or((policy.consistency(), policy.numbers()[1]), |it| (it, None));
     let in_sites = layout.sites().map(|site| layout.in_site(replicas, site).len());
     let majorities = in_sites.filter(|&count| count > 0).map(|count| count / 2 + 1);
