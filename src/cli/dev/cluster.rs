@@ -15,7 +15,6 @@ use crate::cli::scratch::{Directory, ports, spare_port};
 use crate::cli::serve::mode_settings::{ModeWord, too_many_members};
 use crate::cli::serve::{start_failure, status_line};
 use crate::client;
-use crate::cluster::qualified_zone;
 use crate::config::Config;
 use crate::hash::DEFAULT_BUCKET;
 use crate::limits::{REPLICAS_MAX, TIMEOUT_MS_MAX};
@@ -79,6 +78,10 @@ impl Cluster {
             let text = "--latency applies between sites; name two, as in --sites eu:3,us:3";
             return Err(Failure::Usage(String::from(text)));
         }
+        if mode == Some(Mode::PrimarySecondary) && dev.sites.is_some() {
+            let text = "sites exist only in masterless mode; omit --sites or --mode";
+            return Err(Failure::Usage(String::from(text)));
+        }
         if mode == Some(Mode::PrimarySecondary) && count > REPLICAS_MAX.into() {
             return Err(Failure::Usage(too_many_members()));
         }
@@ -96,7 +99,6 @@ impl Cluster {
                     port,
                     cluster_port: Some(cluster_port),
                     seeds,
-                    zone: zone(sites.of(index + 1)),
                     shards: Some(dev.shards),
                     segment_bytes: SEGMENT_BYTES,
                     allow_fault_injection: true,
@@ -141,6 +143,7 @@ impl Cluster {
         let sites: Vec<_> = self.sites.by_name().values().map(|it| names(it)).collect();
         self.links.set_latency(&sites, self.latency);
         let (links, mode, http_port) = (self.links.clone(), self.mode, self.http_port(number)?);
+        let site = self.sites.of(number).map(String::from);
         let dev_node = self.dev_node(number)?;
         if dev_node.node.as_ref().is_some_and(|node| node.failed().is_none()) {
             return Err(Failure::Failed(format!("n{number} is already running; kill it first")));
@@ -148,7 +151,7 @@ impl Cluster {
         // A failed node holds its directory lock until it is dropped.
         dev_node.node = None;
         dev_node.http_port = Some(http_port);
-        let mut extras = Extras { http_port: dev_node.http_port, ..Extras::default() };
+        let mut extras = Extras { http_port: dev_node.http_port, site, ..Extras::default() };
         (extras.cluster.replace, extras.cluster.bootstrap_delay_ms) = (dev_node.replaces, 0);
         extras.cluster.mode = mode;
         extras.cluster.prefers_primary = number == 1 && mode == Some(Mode::PrimarySecondary);
@@ -169,7 +172,6 @@ impl Cluster {
             port,
             cluster_port: Some(cluster_port),
             seeds: self.seeds(),
-            zone: zone(site.as_deref()),
             ..self.nodes[0].config.clone()
         }));
         self.sites.0.extend(site);
@@ -435,11 +437,6 @@ pub(super) fn name(number: usize) -> String {
 
 fn names(numbers: &[usize]) -> Vec<String> {
     numbers.iter().copied().map(name).collect()
-}
-
-fn zone(site: Option<&str>) -> String {
-    let zone = Config::default().zone;
-    site.map(|site| qualified_zone(site, &zone)).unwrap_or(zone)
 }
 
 fn with_number(number: usize, failure: &Failure) -> Failure {

@@ -21,8 +21,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Starts one more node, which takes its share.
 pub(super) fn join(cluster: &mut Cluster, site: Option<String>) -> Result<String, Failure> {
     let number = cluster.add_node(site)?;
-    let ring = wait(cluster, |cluster, _| cluster.owns_data(number))?;
-    Ok(format!("{} has joined, clients {}; {ring}\n", name(number), cluster.client_addr(number)))
+    let (name, addr) = (name(number), cluster.client_addr(number));
+    // A new site stores nothing until it has a replication factor.
+    let site = cluster.sites().of(number).map(String::from);
+    let mut advice = None;
+    let ring = wait(cluster, |cluster, ring| {
+        let own = ring.sites.iter().find(|it| Some(&it.name) == site.as_ref());
+        advice = own.and_then(|site| site.advice.clone());
+        let is_member = ring.members.iter().any(|member| member.name == name);
+        cluster.owns_data(number) || (is_member && advice.is_some())
+    })?;
+    Ok(format!("{name} has joined, clients {addr}; {}\n", advice.unwrap_or(ring)))
 }
 
 /// Removes a living or dead node from the cluster, and deletes its directory.
@@ -44,7 +53,7 @@ pub(super) fn replace(cluster: &mut Cluster, number: usize) -> Result<String, Fa
 /// Waits until the ring is settled and `is_done` holds, and describes the ring.
 fn wait(
     cluster: &mut Cluster,
-    is_done: impl Fn(&mut Cluster, &RingState) -> bool,
+    mut is_done: impl FnMut(&mut Cluster, &RingState) -> bool,
 ) -> Result<String, Failure> {
     let (runtime, started) = (serve::runtime()?, Instant::now());
     let mut unblocked = started;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::NODES_MAX;
-use crate::api::is_bucket_name;
 use crate::cli::settings::units;
+use crate::cluster::check_site_name;
 
 /// Longest one-way delay. With more, a round trip would exceed the default timeout of a read.
 const LATENCY_MS_MAX: u64 = 400;
@@ -101,10 +101,7 @@ fn site_name(word: &str) -> Result<String, String> {
     if node_number(word).is_ok() {
         return Err(format!("{word} would name a node at the prompt; give the site another name"));
     }
-    if !is_bucket_name(word) {
-        return Err(format!("{word:?} cannot name a site; use letters, digits, '.', '_' and '-'"));
-    }
-    Ok(word.to_owned())
+    check_site_name(word).map(|()| word.to_owned())
 }
 
 #[cfg(test)]

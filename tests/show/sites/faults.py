@@ -193,7 +193,7 @@ class Writer:
 
     def __init__(self, node, acknowledged, destroyed):
         self.node, self.acknowledged, self.destroyed = node, acknowledged, destroyed
-        self.plain, self.convergent = node.connect(), node.connect(CONVERGENT)
+        self.plain, self.convergent = node.connect(0, "local"), node.connect(CONVERGENT, "local")
 
     def step(self, number):
         name = f"{self.node.name}:{number}"
@@ -208,8 +208,8 @@ class Writer:
 
 
 def check_written(node, names):
-    assert_stored(node.connect(), {name: name for name in names}, f"through {node.name}")
-    convergent = node.connect(CONVERGENT)
+    assert_stored(node.connect(0, "local"), dict(zip(names, names)), f"through {node.name}")
+    convergent = node.connect(CONVERGENT, "local")
     members = {name for i in range(KEYS) for name in convergent.call("SMEMBERS", f"set:{i}")}
     assert not set(names) - members, f"missing through {node.name}: {set(names) - members}"
 
@@ -238,8 +238,8 @@ def add(network):
     for node in us.nodes:
         check_written(node, promised)
 
-    force_remove = ("cluster", "force-remove", *(node.name for node in eu.nodes), "--yes")
-    wait_for("eu to be removed", lambda: succeeds(us.nodes[0], " ".join(force_remove)))
+    # It is refused until the survivors have noticed that eu is down.
+    wait_for("eu's removal", lambda: succeeds(us.nodes[0], "cluster remove-site eu --force --yes"))
     for node in us.nodes:
         node.cli("cluster", "wait", "--nodes", 3, "--timeout", 100)
         check_written(node, promised)
