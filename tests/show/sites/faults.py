@@ -72,9 +72,11 @@ class Load:
     def work(self, steps, seconds=0):
         """Waits for `seconds`, and until every client has done more steps."""
         targets, end = [done + steps for done in self.steps], time.monotonic() + seconds
-        while time.monotonic() < end and not self.errors:
-            time.sleep(0.2)
-        wait_for("work", lambda: self.errors or all(map(int.__ge__, self.steps, targets)))
+        # Each request has a timeout, so a client that makes no progress ends with an error.
+        while not self.errors and (
+            time.monotonic() < end or any(done < it for done, it in zip(self.steps, targets))
+        ):
+            time.sleep(0.1)
         if self.errors:
             raise self.errors[0]
 

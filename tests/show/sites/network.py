@@ -159,11 +159,13 @@ class Network:
             node.wait_log("ready: member")
         for node in self.nodes:
             node.cli("cluster", "wait", "--nodes", len(self.nodes), "--timeout", 100)
-            wait_for(f"{node.name} to reach all", lambda n=node: succeeds(n, "count --level all"))
+            wait_for(f"{node.name} to reach all", lambda n=node: succeeds(n, "scan --level all"))
         return sites
 
 
 def succeeds(node, words):
     """Whether a command of the command line exits with 0."""
     command = [harness.PEERAGE, *words.split(), "--addr", node.addr]
-    return subprocess.run(command, capture_output=True, check=False).returncode == 0
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode != 2, f"{words}: {done.stderr}"
+    return done.returncode == 0
