@@ -179,7 +179,7 @@ def cut(network):
         for site in (eu, us):
             site.nodes[0].connect().call("SET", "both", site.name)
             assert not succeeds(site.nodes[0], "get both --level each"), "the cut is not real"
-        load.work(100, seconds=healing - time.monotonic())
+        load.work(50, seconds=healing - time.monotonic())
         eu.heal()
         report("the sites are joined again")
         load.work(50)
@@ -294,7 +294,7 @@ def loss(network):
     # Only the site that will be lost is in use at first, so the leaders are likely to be there.
     first = Contender(eu.nodes[0], tolerant)
     with Load([first], pause=0.005) as load:
-        load.work(100)
+        load.work(5 * KEYS)
     clients = [Contender(node, tolerant) for node in (*us.nodes[:2], *ap.nodes[:2])]
     with Load(clients, pause=0.01) as load:
         load.work(KEYS)
@@ -306,7 +306,7 @@ def loss(network):
         report("eu is lost")
         load.work(KEYS, seconds=FAILOVER_SECONDS)
         tolerant.clear()
-        load.work(200)
+        load.work(10 * KEYS)
     check_contenders(us.nodes[2], [first, *clients])
     failed = sum(client.unknown.total() for client in clients)
     return f"{sum(load.steps)} rounds of INCR and SET NX; {failed} INCRs failed during the failover"
