@@ -24,7 +24,9 @@ use crate::limits::PAGE_KEYS_MAX;
 
 /// Arguments of `backup create`.
 #[derive(Args, Debug)]
-#[command(mut_arg("level", |it| it.help("Read consistency level [default: quorum, or each with sites]")))]
+#[command(mut_arg("level", |it| {
+    it.help("Read consistency level [default: quorum, or each with sites]")
+}))]
 #[command(mut_arg("bucket", |it| it.hide(true)))]
 pub(super) struct Create {
     /// File to write; - is stdout

@@ -26,7 +26,9 @@ use crate::cli::settings::home;
 
 /// Arguments of `backup restore`.
 #[derive(Args, Debug)]
-#[command(mut_arg("level", |it| it.help("Write consistency level [default: quorum, or each with sites]")))]
+#[command(mut_arg("level", |it| {
+    it.help("Write consistency level [default: quorum, or each with sites]")
+}))]
 #[command(mut_arg("bucket", |it| it.hide(true)))]
 pub(super) struct Restore {
     /// Backup to restore

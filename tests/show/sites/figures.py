@@ -8,7 +8,7 @@ visibility   the time from sending a SET until a GET in the other site returns i
 bytes        bytes between the sites per byte written, for 1 KiB random values
 convergence  the time until all replicas are equal, after WRITES on each side of a cut
 
-With network namespaces and netem the nodes are processes; otherwise they are those of `peerage dev`.
+With network namespaces and netem the nodes are processes; otherwise `peerage dev` runs them.
 `bytes` reads the kernel's counters, so it needs namespaces, and has no delay without netem.
 """
 
