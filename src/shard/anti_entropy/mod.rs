@@ -442,7 +442,7 @@ impl AntiEntropy {
         peer_state.equal_ms = cx.now.unix_ms;
         peer_state.due = None;
         peer_state.is_rebuilding = false;
-        peer_state.remote.on_clock(0, cx.now.mono);
+        peer_state.remote = Remote::default();
     }
 
     /// Sends this replica's clock to a peer.
@@ -499,10 +499,7 @@ impl AntiEntropy {
             owned.dot_log.mark_complete_for(member);
         }
         if is_remote {
-            let overdue =
-                missing.changes.iter().map(|change| change.dots.len() as u64).sum::<u64>();
-            let unnamed = they_lack.saturating_sub(missing.logged);
-            peer_state.remote.on_clock(overdue + unnamed, cx.now.mono);
+            peer_state.remote.on_clock(theirs, (they_lack, &missing), cx.now.mono);
             cx.repairs.wake(cx.now.mono);
         }
         // Back off: if the peer still lacks these keys just after a push, another push will not

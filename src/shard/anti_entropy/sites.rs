@@ -14,11 +14,12 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use super::{AntiEntropy, Pair, PeerState, RETRY_MS, ROUND_MS, SETTLED_ROUNDS};
-use crate::causality::NodeId;
+use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::cluster::SiteId;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
+use crate::shard::partition::dot_log::Missing;
 use crate::shard::relay::holders_in;
 use crate::shard::{Context, ShardView, Table};
 use crate::time::Mono;
@@ -62,6 +63,8 @@ pub(super) struct Remote {
     lag: Option<SiteLag>,
     /// When its clock first showed a lag that has not been pushed since.
     found: Option<Mono>,
+    /// One of the events that its last clock lacked, and when the newest of those was written.
+    sample: Option<(Dot, Mono)>,
     is_cut_off: bool,
 }
 
@@ -95,10 +98,20 @@ impl Remote {
         }
     }
 
-    /// Takes the number of events that its clock lacks and that are no longer on their way.
-    pub(super) fn on_clock(&mut self, writes: u64, now: Mono) {
-        let settled_us = u64::from(SETTLED_ROUNDS) * ROUND_MS * 1_000;
-        let since = self.lag.map_or(Mono(now.0.saturating_sub(settled_us)), |lag| lag.since);
+    /// Takes its clock, which `lacks` so many events. Those that are on their way do not count.
+    pub(super) fn on_clock(
+        &mut self,
+        clock: &PartitionClock,
+        (lacks, missing): (u64, &Missing),
+        now: Mono,
+    ) {
+        let overdue = missing.changes.iter().flat_map(|change| &change.dots);
+        let writes = overdue.clone().count() as u64 + lacks.saturating_sub(missing.logged);
+        let settled = Mono(now.0.saturating_sub(u64::from(SETTLED_ROUNDS) * ROUND_MS * 1_000));
+        // A replica that stays a little behind lacks other writes each time.
+        let caught_up_to = self.sample.filter(|(dot, _)| clock.contains(*dot)).map(|(_, at)| at);
+        let since = self.lag.map_or(settled, |lag| lag.since.max(caught_up_to.unwrap_or_default()));
+        self.sample = overdue.min().map(|&dot| (dot, settled));
         self.lag = (writes > 0).then_some(SiteLag { writes, since });
         self.found = self.lag.and(self.found.or(Some(now)));
     }
@@ -222,5 +235,50 @@ impl Sites {
     /// Forgets a partition whose holders have changed.
     pub(super) fn forget(&mut self, partition: PartitionId) {
         self.history.remove(&partition);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::causality::Actor;
+    use crate::hash::Key;
+    use crate::shard::partition::dot_log::Change;
+
+    fn at(seconds: u64) -> Mono {
+        Mono(0).plus_ms(1_000 * seconds)
+    }
+
+    /// Shows a clock with the first `has` events, while `settled` are overdue and 5 more are not.
+    fn show(remote: &mut Remote, (has, settled): (u64, u64), now: Mono) {
+        let mut clock = PartitionClock::new();
+        clock.add_run(Actor(1), 1..=has);
+        let dots = (has + 1..=settled).map(|seq| Dot { actor: Actor(1), seq }).collect();
+        let changes = vec![Change { key: Key::plain("k"), dots, stamp: None }];
+        let lacks = settled - has + 5;
+        remote.on_clock(&clock, (lacks, &Missing { changes, logged: lacks }), now);
+    }
+
+    #[test]
+    fn writes_count_from_shortly_before_a_cut_until_the_replica_is_reachable_again() {
+        let mut remote = Remote::default();
+        remote.on_round(true, &[40, 30, 20, 10], at(1));
+        assert_eq!(remote.lag, None);
+        remote.on_round(false, &[50, 40, 30, 20], at(2));
+        remote.on_round(false, &[57, 50, 40, 30], at(3));
+        remote.on_round(true, &[99, 57, 50, 40], at(4));
+        assert_eq!(remote.lag, Some(SiteLag { writes: 37, since: at(2) }));
+    }
+
+    #[test]
+    fn a_lag_ages_only_while_the_same_writes_are_missing() {
+        let mut remote = Remote::default();
+        show(&mut remote, (10, 20), at(10));
+        show(&mut remote, (10, 30), at(20));
+        assert_eq!(remote.lag, Some(SiteLag { writes: 20, since: at(8) }));
+        show(&mut remote, (35, 40), at(30));
+        assert_eq!(remote.lag, Some(SiteLag { writes: 5, since: at(18) }));
+        show(&mut remote, (50, 50), at(40));
+        assert_eq!((remote.lag, remote.found), (None, None));
     }
 }
