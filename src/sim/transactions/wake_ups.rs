@@ -5,11 +5,13 @@
 //!
 //! The bound is below the renewal of a wait, which would otherwise hide a lost wake-up. A woken
 //! consumer may need longer than that for its pages, so the shards are asked who is still asleep.
+//! On disks so slow that any request may time out, the pop of a woken consumer may too.
 
 use rand::RngExt as _;
 
 use super::FINAL_READ_US;
 use crate::limits::BLOCKED_RENEWAL_MS;
+use crate::sim::oracle::liveness::SLOW_DISK_US;
 use crate::sim::resp::replies::Reply;
 use crate::sim::resp::{Poll, TIMEOUT_US, words};
 use crate::sim::world::{POLL_US, Place, Process, World};
@@ -70,14 +72,21 @@ fn sleepers(world: &World) -> usize {
 
 /// Removes the consumers that have got a job, and returns whether that was all of them.
 fn are_served(world: &mut World, blocked: &mut Vec<usize>) -> Option<bool> {
+    let is_slow = world.env.options.disk_us >= SLOW_DISK_US;
     for consumer in std::mem::take(blocked) {
         match world.with_clients(|_, io| io.poll_resp(consumer)) {
             Poll::Waiting => blocked.push(consumer),
             Poll::Answered(replies) if matches!(replies[..], [_, Reply::Array(_)]) => {}
+            Poll::Answered(replies) if is_slow && is_timeout(&replies) => {}
             Poll::Answered(_) | Poll::Lost => return None,
         }
     }
     Some(blocked.is_empty())
+}
+
+fn is_timeout(replies: &[Reply]) -> bool {
+    let codes = ["UNKNOWN", "UNAVAILABLE", "ERR the request timed out"];
+    matches!(replies, [_, Reply::Error(text)] if codes.iter().any(|code| text.starts_with(code)))
 }
 
 /// Sends a command to database 1, where a list that a failed attempt leaves disturbs no key count.
