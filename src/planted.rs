@@ -288,17 +288,15 @@ bugs! {
     RelayVouchesForSite = "relay-vouches-for-site",
     /// Level `each` counts its answers without regard to their sites. Q2.
     EachIgnoresSites = "each-ignores-sites",
-    /// Level `each` waits for a site that is being removed as dead. V2.
-    DeadSiteAwaited = "dead-site-awaited",
-    /// The read before a write at `local` asks a majority of all replicas. V2.
+    /// The read before a write at `local` asks a majority of all replicas. V3.
     PreReadLeavesSite = "pre-read-leaves-site",
-    /// DEL and EXPIRE at `local` go through the log, which needs the other sites. V2.
+    /// DEL and EXPIRE at `local` go through the log, which needs the other sites. V3.
     LocalDeleteUsesLog = "local-delete-uses-log",
-    /// A site replays another site's batch without asking whether it was completed. Q2.
+    /// A site replays another site's batch without asking whether it was completed.
     BatchReplayedAbroad = "batch-replayed-abroad",
-    /// The leader of a log reads a majority that misses the coordinator's site. K1.
+    /// The leader of a log reads a majority that misses the coordinator's site. L1.
     LogReadSkipsSite = "log-read-skips-site",
-    /// The leader of a log replies before the coordinator's site has applied the write. K1.
+    /// The leader of a log replies before the coordinator's site has applied the write. L1.
     LogReplySkipsSite = "log-reply-skips-site",
     /// A partition is copied from a majority that misses a site's writes at `local`. Q2.
     CopyIgnoresSites = "copy-ignores-sites",

@@ -4,7 +4,6 @@ use super::ShardView;
 use crate::api::{Consistency, Fault, Request};
 use crate::causality::NodeId;
 use crate::cluster::{SiteId, View};
-use crate::planted::{ExtraBug, planted};
 
 /// The site of every member, for lookups on the request path.
 #[derive(Debug, Default)]
@@ -61,9 +60,8 @@ impl ShardView {
     /// The sites of those of `replicas` that are not being removed as dead, each once.
     pub(super) fn living_sites(&self, replicas: &[NodeId]) -> impl Iterator<Item = SiteId> {
         self.layout().into_iter().flat_map(move |layout| {
-            let lives = move |node| !layout.is_given_up(node) || planted(ExtraBug::DeadSiteAwaited);
             layout.sites().filter(move |&site| {
-                replicas.iter().any(|&node| self.site_of(node) == site && lives(node))
+                replicas.iter().any(|&node| self.site_of(node) == site && !layout.is_given_up(node))
             })
         })
     }

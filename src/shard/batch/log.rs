@@ -5,7 +5,8 @@
 //! and the value is the whole batch. It is written and deleted by quorum like any other key, so it
 //! is as durable as the writes that it promises, reaches all its replicas, and leaves nothing
 //! behind. A log that still exists after a timeout has lost its coordinator. One of its replicas
-//! then replays the batch (`logged.rs`); replicas take turns in preference order.
+//! then replays the batch (`logged.rs`); replicas take turns in preference order. The log of a
+//! batch at `local` needs only a quorum of its site, whose name follows the request id in the key.
 //!
 //! Source: Cassandra's batch log, which is a separate table rather than a key.
 
