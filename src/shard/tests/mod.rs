@@ -17,5 +17,6 @@ mod ring;
 mod scan;
 mod scenarios;
 mod sessions;
+mod sites;
 mod sync;
 mod verify;

@@ -2,7 +2,7 @@
 
 use super::oracle::Fate;
 use super::world::World;
-use crate::api::{Item, Level, Op, Outcome, Reply, Request};
+use crate::api::{Consistency, Item, Level, Op, Outcome, Reply, Request};
 use crate::causality::{Actor, Dot, NodeId, Object};
 use crate::hash::{Key, PartitionId};
 use crate::shard::message::{CallId, ReadAnswer, ReplicaItem};
@@ -42,7 +42,7 @@ impl World {
         kept: usize,
     ) {
         let (_, replica_set) = self.place(key);
-        let needed = request.w.map_or(request.level.required(replica_set.len()), usize::from);
+        let needed = required(request, request.w, replica_set.len());
         let durable =
             replica_set.iter().filter(|&&node| self.is_durable_at(node, key, dot)).count();
         assert!(durable > 0, "{dot} is on no member");
@@ -106,8 +106,8 @@ impl World {
             (Op::Get { key }, Reply::Read(read)) => {
                 let (partition, replica_set) = self.place(key);
                 let whole = format!("{open:?} over {replica_set:?}{}", self.oracle.trace(key));
-                let level = open.request.level.required(replica_set.len());
-                let of_all = open.request.r.map_or(level, usize::from) == replica_set.len();
+                let members = required(&open.request, open.request.r, replica_set.len());
+                let of_all = members == replica_set.len();
                 let siblings = &read.siblings;
                 self.oracle.check_read(partition, siblings, &open.visible, of_all, &whole);
             }
@@ -152,7 +152,7 @@ impl World {
     fn on_batch_reply(&mut self, items: &[Item], reply: &Reply, request: &Request) {
         for Item { key, value, .. } in items {
             let replica_set = self.place(key).1.len();
-            let members = request.w.map_or(request.level.required(replica_set), usize::from);
+            let members = required(request, request.w, replica_set);
             let fate = match reply {
                 Reply::BatchWritten { .. } => Fate::Acknowledged { members },
                 Reply::Fault(fault) if fault.outcome() == Outcome::Refused => Fate::Refused,
@@ -197,6 +197,17 @@ impl World {
         }
         self.oracle.check_refusals();
     }
+}
+
+/// The replicas that a request with this `r` or `w` needs. The tests of sites check their own.
+pub(in crate::shard::tests) fn required(
+    request: &Request,
+    number: Option<u8>,
+    replicas: usize,
+) -> usize {
+    let (level, number) = Consistency::decode(request.level, number);
+    let is_by_site = matches!(level, Consistency::Local | Consistency::Each);
+    number.map_or(if is_by_site { 1 } else { request.level.required(replicas) }, usize::from)
 }
 
 /// The dots that are durable where this item was acknowledged.

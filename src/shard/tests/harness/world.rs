@@ -12,7 +12,7 @@ use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::judge::{kind, merged};
+use super::judge::{kind, merged, required};
 use super::oracle::{Fate, Oracle};
 use super::table::MemoryTable;
 use crate::api::{BucketChange, Cause, Expiry, Item, OnlyIf, Op, Reply, Request, WriteContext};
@@ -285,7 +285,7 @@ impl World {
             Op::Put { value, .. } => self.oracle.begin(value, seen),
             Op::Get { key } => {
                 let replica_set = self.place(key).1.len();
-                let members = request.r.map_or(request.level.required(replica_set), usize::from);
+                let members = required(&request, request.r, replica_set);
                 visible = self.oracle.visible(key, replica_set, members);
             }
             Op::Batch { items, .. } => {
