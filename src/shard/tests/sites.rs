@@ -6,7 +6,7 @@ use super::harness::world::{Faults, World, delete, expire, get, node_id, put};
 use crate::api::{
     BatchKind, Command, Consistency, Expiry, Fault, Item, OnlyIf, Op, Reply, Request, WriteContext,
 };
-use crate::causality::SessionToken;
+use crate::causality::{PartitionClock, SessionToken};
 use crate::cluster::{LEVEL_3, Layout, qualified_zone};
 use crate::hash::{BucketId, Key};
 
@@ -121,8 +121,10 @@ fn local_needs_a_majority_of_its_own_site_and_each_of_every_site() {
 #[test]
 fn the_log_sees_a_write_that_only_the_site_of_its_coordinator_has() {
     let (mut world, key) = (world(2, 3, 1), Key::plain("k"));
-    world.loses_syncs = true;
-    world.call(3, local(increment(&key)));
+    for node in [3, 2] {
+        world.call(node, local(increment(&key)));
+    }
+    world.run_until(world.now.mono.plus_ms(10));
     isolate(&mut world, &[0, 1]);
     assert!(matches!(world.call(0, local(set(&key, "10"))), Reply::Written(_)));
     world.run_until(world.now.mono.plus_ms(10));
@@ -156,14 +158,14 @@ fn a_session_waits_for_its_write_in_another_site() {
     let (mut world, key) = (world(2, 3, 1), Key::plain("k"));
     isolate(&mut world, &[0, 1, 2]);
     let Reply::Written(written) = world.call(0, local(set(&key, "v"))) else { panic!("it works") };
-    let (mut session, mut seen) =
-        (SessionToken::default(), crate::causality::PartitionClock::new());
+    let (mut session, mut seen) = (SessionToken::default(), PartitionClock::new());
     seen.add(written.dot);
     session.record(world.layout.ring(), world.place(&key).0, &seen);
     let session = Some(Box::new(session.part(Some(key.token))));
     let read = local(Request { session, ..get(&key) });
     assert!(matches!(world.call(3, read.clone()), Reply::Fault(Fault::Stale { .. })));
     world.cut.clear();
+    world.publish();
     let Reply::Read(read) = world.call(3, Request { left_ms: 20_000, ..read }) else {
         panic!("anti-entropy brings the write");
     };

@@ -406,7 +406,12 @@ impl WriteOp {
         let quorum = self.quorum(cx.view);
         let needed = 1 + self.missing(cx.view, &[]);
         self.replicas.0.retain(|&(node, _)| quorum.includes(node));
-        let durable = self.replicas.count(Ack::Durable);
+        let durable = if self.consistency.is_by_site() {
+            // Acknowledgements beyond the majority of a site make up for no other site.
+            (needed - 1).saturating_sub(self.missing(cx.view, &[Ack::Durable]))
+        } else {
+            self.replicas.count(Ack::Durable)
+        };
         let mut problems = self.replicas.problems(cx.view);
         if let Some(fallbacks) = &self.fallbacks {
             problems.extend(fallbacks.acks.problems(cx.view));
