@@ -102,9 +102,13 @@ impl Quorums {
         quorum.is_none_or(|quorum| quorum.joint_with(target).is_met(holds))
     }
 
-    /// Whether the ring changes, and `holds` is true for a majority of the new replica set and of
-    /// each of its sites.
-    pub(super) fn is_target_majority(
+    /// Whether the ring changes, and `holds` is true for a majority of the new replica set.
+    pub(super) fn is_target_majority(&self, holds: impl Fn(NodeId) -> bool) -> bool {
+        self.target.is_some_and(|target| Quorum::majority(&target).is_met(holds))
+    }
+
+    /// The same, and also for a majority in each of its sites.
+    pub(super) fn covers_target_sites(
         &self,
         view: &ShardView,
         holds: impl Fn(NodeId) -> bool,

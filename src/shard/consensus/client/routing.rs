@@ -11,7 +11,7 @@
 //! | a scan or a count | plain | plain; with a primary, after the log is applied on a majority |
 //!
 //! Deletes and EXPIRE stay plain where `ShardView::orders_writes` is false, except for an EXPIRE of
-//! a value that came from the log. At `local`, whatever works without a majority stays plain.
+//! a value that came from the log. So they do at `local`, like `KEEPTTL` and a past expiry.
 
 use crate::api::{
     Attempt, Command, Condition, Consistency, Expiry, Fault, Known, Level, Op, Outcome, Rejection,
@@ -235,7 +235,7 @@ fn changes_through_log<T: Table>(cx: &Context<'_, T>, request: &Request) -> bool
         && !planted(Bug::DeletedUnheard)
 }
 
-/// Whether a request is at `local`, and so uses the log only if it cannot do without.
+/// Whether a delete or a change of expiry is at `local`, and so must not wait for other sites.
 fn stays_in_site(request: &Request) -> bool {
     request.consistency() == Consistency::Local && !planted(ExtraBug::LocalDeleteUsesLog)
 }
@@ -248,6 +248,7 @@ fn expiry_needs_log<T: Table>(cx: &Context<'_, T>, request: &Request) -> bool {
     (*expiry == Expiry::Kept || matches!(expiry, Expiry::At(ms) if *ms <= cx.now.unix_ms))
         && *context == WriteContext::Known
         && cx.view.orders_writes(key)
+        && !stays_in_site(request)
         && prefers_log(cx.view, request, context)
         && !cx.requests.has_plain_record(key.token, identity(request))
 }
@@ -256,7 +257,6 @@ fn expiry_needs_log<T: Table>(cx: &Context<'_, T>, request: &Request) -> bool {
 /// the plain path. So does a write with a context token, which may leave siblings.
 fn prefers_log(view: &ShardView, request: &Request, context: &WriteContext) -> bool {
     if request.level == Level::One
-        || stays_in_site(request)
         || matches!(context, WriteContext::Token(_))
         || !view.layout().is_some_and(Layout::has_level_2)
     {
@@ -271,7 +271,9 @@ fn prefers_log(view: &ShardView, request: &Request, context: &WriteContext) -> b
         |number: Option<u8>| number.is_none_or(|it| usize::from(it) >= majority.size());
     let [r, w] = request.numbers();
     let reads_majority = matches!(request.op, Op::Delete { .. }) && is_majority(r);
-    is_majority(w) && (reads_majority || majority.is_reachable(view))
+    // At `local` the plain path would succeed, and two sites could take the same old value.
+    let is_local = Demand::of_write(request).is_local();
+    is_majority(w) && (reads_majority || is_local || majority.is_reachable(view))
 }
 
 /// Whether the plain path could still acknowledge a `SET ... GET` with the help of hints.

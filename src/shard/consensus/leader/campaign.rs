@@ -93,7 +93,7 @@ impl Leader {
         }
         let is_ready = |node| self.member(node).status != VoterStatus::NotReady;
         let wants_joint = self.ballot.epoch == env.quorums.lowest_epoch()
-            && env.quorums.is_target_majority(env.cx.view, is_ready);
+            && env.quorums.covers_target_sites(env.cx.view, is_ready);
         let has_new_ticket = self.members.iter().any(|(node, member)| {
             matches!(member.status, VoterStatus::Lost { ticket }
                 if self.tickets.get(node) != Some(&ticket))

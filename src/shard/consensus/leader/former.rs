@@ -52,7 +52,9 @@ impl FormerReplicas {
         awaited(env).is_none_or(|former| {
             let informed = former.iter().filter(|&&node| is_informed(node)).count();
             informed >= meets_every_majority(former.len())
-                && copies.by_site(view, caller, former).is_none_or(|it| it.is_met(is_informed))
+                && copies
+                    .by_site(view, caller, former)
+                    .is_none_or(|it| !it.has_members() || it.is_met(is_informed))
         })
     }
 

@@ -360,9 +360,13 @@ impl Leader {
             let member = self.member(node);
             member.accepted.is_some() && member.applied >= self.handover
         };
+        // Reads at `local` need only the data. A decided entry is never offered again, so the
+        // replicas of a distant site may not have accepted it.
+        let has_applied = |node| self.member(node).applied >= self.handover;
         if !self.is_handed_over
             && self.ballot.epoch == env.quorums.joint_epoch()
-            && env.quorums.is_target_majority(env.cx.view, holds_log)
+            && env.quorums.is_target_majority(holds_log)
+            && env.quorums.covers_target_sites(env.cx.view, has_applied)
         {
             self.is_handed_over = true;
             self.broadcast_by(env.now());
