@@ -111,15 +111,16 @@ impl Mergers {
             // Some writes are repeated although they succeeded, as if the reply had been lost.
             let repeats = fate == Fate::Unknown || is_done && random.random_ratio(1, 8);
             if repeats && sent.id.is_some() && sent.attempt < ATTEMPTS {
-                self.send(io, index, Sent { attempt: sent.attempt + 1, ..sent });
+                return self.send(io, index, Sent { attempt: sent.attempt + 1, ..sent });
             }
-        } else if scope == Scope::Final {
+        }
+        if scope == Scope::Final {
             self.last_reads.pop_if(|_| is_done);
-        } else if let Some(&name) = shown.keys().last()
-            && !sent.subject.is_counter()
-            && random.random()
-        {
-            self.begin(io, index, (sent.subject, scope), Action::Remove(name));
+        } else if is_done && !sent.subject.is_counter() {
+            let other = self.workload.draw_scope(io.env.options.sites().len());
+            if let Some((scope, next)) = self.workload.follow_up(&action, &shown, (scope, other)) {
+                self.begin(io, index, (sent.subject, scope), next);
+            }
         }
     }
 

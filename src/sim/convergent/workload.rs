@@ -81,7 +81,7 @@ impl Workload {
         let action = match self.random.random_range(0..20) {
             0..5 => return (*subject, Action::Read),
             // At the weaker levels, a plain delete may take effect a second time.
-            5 if subject.number % 3 == 0 && scope.is_strong() => Action::Clear,
+            5 if subject.number.is_multiple_of(3) && scope.is_strong() => Action::Clear,
             _ if subject.is_counter() => Action::Add(vec![*writes]),
             6..10 => Action::Remove(name),
             10..13 if name != other => Action::Add(vec![name, other]),
@@ -89,6 +89,26 @@ impl Workload {
         };
         *writes += 1;
         (*subject, action)
+    }
+
+    /// What a client does next to a set or hash, at once, while its replicas may still differ. It
+    /// stays in the `same` scope or moves to the `other`.
+    pub(super) fn follow_up(
+        &mut self,
+        done: &Action,
+        shown: &Shown,
+        (same, other): (Scope, Scope),
+    ) -> Option<(Scope, Action)> {
+        match (done, self.random.random_range(0..4)) {
+            (Action::Add(names), 0 | 1) if same.is_strong() => {
+                Some((same, Action::Remove(names[0])))
+            }
+            (Action::Add(_), 1..) if !same.is_strong() => Some((other, Action::Read)),
+            (Action::Read, 1..) => Some((same, Action::Remove(*shown.keys().last()?))),
+            (Action::Remove(_) | Action::Clear, 0 | 1) => Some((same, Action::Read)),
+            (Action::Remove(name), 2) => Some((other, Action::Add(vec![*name]))),
+            _ => None,
+        }
     }
 }
 

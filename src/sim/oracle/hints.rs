@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::GroundTruth;
+use crate::api::Cause;
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::shard::message::ReplicaItem;
@@ -11,7 +12,11 @@ use crate::sim::world::{Hosts, Place};
 
 /// The latest contents of each hint, by node and hint key.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Hints(BTreeMap<(Place, Key), ReplicaItem>);
+pub(in crate::sim) struct Hints(
+    BTreeMap<(Place, Key), ReplicaItem>,
+    /// The events of the keys that have no causal history, in the order in which they were minted.
+    BTreeMap<Key, Vec<Dot>>,
+);
 
 impl Hints {
     /// Drops the hints of a node whose disk is gone.
@@ -27,6 +32,9 @@ impl Hints {
         place: Place,
         record: &Record,
     ) {
+        if record.cause == Cause::Led && truth.ordered.is_ordered(&record.key) {
+            self.1.entry(record.key.clone()).or_default().extend(record.dots.iter().copied());
+        }
         if record.key.bucket != HINT_BUCKET {
             return;
         }
@@ -46,7 +54,9 @@ impl Hints {
         let was_kept = |&dot: &Dot| truth.ledger.has_kept_as(place, &item.key, &record.key, dot);
         let kept: Vec<Dot> = events.filter(was_kept).collect();
         let lacks = |&(member, dot): &(Place, Dot)| {
-            let descendants = truth.history.descendants(record.partition, &item.key, dot);
+            let mut descendants = truth.history.descendants(record.partition, &item.key, dot);
+            descendants
+                .extend(self.1.get(&item.key).into_iter().flatten().skip_while(|it| **it != dot));
             !descendants.iter().any(|&dot| truth.is_on_disk(member, (record.partition, dot)))
         };
         let all = members.iter().flat_map(|&member| kept.iter().map(move |&dot| (member, dot)));
@@ -66,7 +76,6 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::api::Cause;
     use crate::causality::{Actor, Dots, Object};
     use crate::sim::scenario::Scenario;
     use crate::sim::scenario::options::Options;
