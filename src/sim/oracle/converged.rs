@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::GroundTruth;
+use super::{GroundTruth, liveness};
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::sim::clients::SCENARIO;
@@ -56,7 +56,12 @@ pub(in crate::sim) fn await_convergence(world: &mut World) {
     if most > 3 && !world.truth.budget.damaged.is_empty() {
         return;
     }
-    let differences = differences_until(world, world.env.now_us + HEALING_US);
+    // Between sites each tiny range takes a long round trip, and a node compares with one peer
+    // after another.
+    let places: Vec<Place> = (0..world.hosts.len()).collect();
+    let peers = if world.truth.sites.is_empty() { 0 } else { places.len() as u64 };
+    let limit_us = HEALING_US + peers * liveness::comparison_us(world, &places);
+    let differences = differences_until(world, world.env.now_us + limit_us);
     report_all(world, "C1 replicas converge without reads", differences);
 }
 

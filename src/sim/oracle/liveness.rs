@@ -135,7 +135,8 @@ pub(in crate::sim) fn comparison_us(world: &World, core: &[Place]) -> u64 {
     }
     let options = &world.env.options;
     let ranges = records.into_values().max().unwrap_or(0) / u64::from(options.range_keys.max(1));
-    ranges * 2 * (options.disk_us + options.network.delay_max_us)
+    let delay_us = options.network.delay_max_us + options.sites().latency_max_us();
+    ranges * 2 * (options.disk_us + delay_us)
 }
 
 /// A read of every key and writes of some new keys, restricted to those for which the core has

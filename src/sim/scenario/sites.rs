@@ -76,6 +76,11 @@ impl Sites {
         self.all[site].latency_us
     }
 
+    /// The one-way delay between the two sites that are furthest apart.
+    pub(in crate::sim) fn latency_max_us(&self) -> u64 {
+        self.all.iter().map(|site| site.latency_us).max().unwrap_or(0)
+    }
+
     /// The delay that the distance between two nodes adds to a message.
     pub(in crate::sim) fn delay_us(&self, from: Place, to: Place) -> u64 {
         let (from, to) = (self.of(from), self.of(to));
