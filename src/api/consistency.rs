@@ -200,7 +200,9 @@ mod tests {
         let (mut buckets, id) = (Buckets::default(), BucketId::named("db1"));
         let mut change = |level: Option<Consistency>, r| {
             let mut change = BucketChange { name: String::from("db1"), ..BucketChange::default() };
-            level.into_iter().for_each(|level| change.set_consistency(level));
+            if let Some(level) = level {
+                change.set_consistency(level);
+            }
             change.set_numbers([r, None]);
             buckets.change(&change, 3)?;
             let policy = buckets.policy(id).unwrap();

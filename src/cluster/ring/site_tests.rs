@@ -124,7 +124,7 @@ fn a_change_in_one_site_moves_nothing_in_another() {
                     layout.queue_departure(some, Departure::default(), 0);
                 }
                 (1, Some(_)) => {
-                    layout.queue_replicas(site(&layout, name), random.random_range(1..4))
+                    layout.queue_replicas(site(&layout, name), random.random_range(1..4));
                 }
                 (2, Some(some)) => {
                     let old = &layout.roles[some];
@@ -161,7 +161,7 @@ fn every_sequence_of_steps_leaves_a_valid_layout_with_sites() {
             let (site, name) = (layout.site_of(some), *SITES.choose(&mut random).unwrap());
             match random.random_range(0..14) {
                 0 | 1 => {
-                    layout.admit(node_in(&mut random, name, number), JoinOptions::default(), 0)
+                    layout.admit(node_in(&mut random, name, number), JoinOptions::default(), 0);
                 }
                 2 if staying > 1 => {
                     let departure = Departure { is_dead: random.random(), successor: None };

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 /// Controls which nodes of a local cluster can reach each other. Clones share one state, and a
 /// change takes effect at once on all nodes started with them.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct LinkControl {
     groups: watch::Sender<Groups>,
     /// The nodes of each site, and the one-way delay between sites.
@@ -17,12 +17,6 @@ pub struct LinkControl {
 /// The partition group of each named node; all unnamed nodes form one more group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Groups(BTreeMap<String, usize>);
-
-impl Default for LinkControl {
-    fn default() -> Self {
-        Self { groups: watch::Sender::default(), latency: watch::Sender::default() }
-    }
-}
 
 impl LinkControl {
     /// Partitions the network into groups of node names, replacing any previous partition. Nodes in

@@ -28,7 +28,9 @@ impl World {
             return;
         }
         let places = self.truth.sites.places(site);
-        places.iter().for_each(|&place| self.stop(place));
+        for &place in &places {
+            self.stop(place);
+        }
         excuse_loss(&mut self.truth, self.hosts.len(), site);
         for place in places {
             self.env.tally.disks_replaced += 1;
@@ -73,7 +75,9 @@ fn excuse_loss(truth: &mut GroundTruth, nodes: usize, site: usize) {
     let held = places.iter().flat_map(|&place| ledger.held(place).copied());
     let lost: Vec<_> = held.filter(|event| !is_safe(event)).collect();
     (0..nodes).for_each(|place| history.note_lost(place, lost.clone()));
-    places.iter().for_each(|&place| history.forgot(place));
+    for &place in &places {
+        history.forgot(place);
+    }
     let is_logged_elsewhere = |id: &WriteId| {
         let reach = history.attempts_of(*id);
         reach.each_site().any(|other| other != site)

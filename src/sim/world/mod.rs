@@ -444,15 +444,7 @@ impl World {
             }
             Effect::Answer(client, bytes)
                 if self.with_clients(|clients, io| clients.receive_resp(io, client, &bytes)) => {}
-            Effect::Answer(client, bytes) => {
-                let delay = self.env.wire_us(client);
-                let serial = self.connections[client].serial;
-                self.connections[client].reply_ms =
-                    self.hosts[place].clock.unix_ms(self.env.now_us);
-                self.env.keep(Lane::Node(place), "reply", || payload::answered(&bytes, client));
-                let answer = SimEvent::ToClient { client, serial, place, pid, bytes };
-                self.env.schedule(delay, answer);
-            }
+            Effect::Answer(client, bytes) => self.answer(place, client, bytes),
             Effect::Dial(addrs) => self.links.set_dials(&mut self.env, (place, pid), addrs),
             Effect::Put(shard, seq, batch) => {
                 for record in &batch.records {
@@ -477,7 +469,7 @@ impl World {
             }
             Effect::RolledBack => self.truth.forget(place),
             Effect::Rebuilt(shard) => {
-                quorums::on_rebuilt(&mut self.truth, &self.hosts, place, shard)
+                quorums::on_rebuilt(&mut self.truth, &self.hosts, place, shard);
             }
             Effect::Promised(decision, ballot) => self.promises.told(place, decision, ballot),
             Effect::Recalled(decision, ballot) => {
@@ -487,6 +479,15 @@ impl World {
             }
             Effect::Ended(why) => self.on_exit(place, why),
         }
+    }
+
+    /// Sends a reply to a newline-JSON client.
+    fn answer(&mut self, place: Place, client: usize, bytes: Bytes) {
+        let (pid, delay) = (self.hosts[place].pid, self.env.wire_us(client));
+        let serial = self.connections[client].serial;
+        self.connections[client].reply_ms = self.hosts[place].clock.unix_ms(self.env.now_us);
+        self.env.keep(Lane::Node(place), "reply", || payload::answered(&bytes, client));
+        self.env.schedule(delay, SimEvent::ToClient { client, serial, place, pid, bytes });
     }
 
     /// A process stopped itself. Unless its node was removed, the supervisor restarts it.

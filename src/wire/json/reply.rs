@@ -289,7 +289,7 @@ impl Writer<'_> {
             (Body::Page { values }, Reply::Page(page)) => self.page(&page, values),
             (Body::PageWithSiblings, Reply::Page(page)) => self.page_with_siblings(&page),
             (Body::Explain, Reply::Explained(explained)) => {
-                self.explained(&explained, Contents::default())
+                self.explained(&explained, Contents::default());
             }
             (Body::Searched, Reply::Searched(searched)) => self.searched(&searched),
             (Body::Verified { contents }, Reply::Verified(it)) => self.verified(&it, contents),
