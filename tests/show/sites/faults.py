@@ -162,6 +162,13 @@ def check_merged(node, clients):
     return f"{len(added)} increments and adds, and {len(removed)} removals"
 
 
+def check_copies_admit_the_cut(node):
+    for command in (["export"], ["backup", "create"]):
+        words = [*command, node.folder / command[0]]
+        assert "site us is unreachable" in node.cli(*words, code=1)
+        assert "may be missing" in node.cli(*words, "--level", "local")
+
+
 def cut(network):
     eu, us = network.bootstrap("eu", "us")
     make_convergent(network.nodes)
@@ -180,6 +187,7 @@ def cut(network):
             site.nodes[0].connect().call("SET", "both", site.name)
             assert not succeeds(site.nodes[0], "get both --level each"), "the cut is not real"
         load.work(50, seconds=healing - time.monotonic())
+        check_copies_admit_the_cut(eu.nodes[0])
         eu.heal()
         report("the sites are joined again")
         load.work(50)
