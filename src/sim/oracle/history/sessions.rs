@@ -1,5 +1,7 @@
 //! Session oracle, invariant S1: read-your-writes and monotonic reads.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use super::{Dots, History, WriteId};
@@ -13,8 +15,8 @@ const S1: &str = "S1 session reads are monotonic";
 pub struct Witnessed {
     /// Events that the session wrote or read.
     seen: Dots,
-    /// Events that the session has seen superseded.
-    gone: Dots,
+    /// Events that the session has seen superseded, and when it last did.
+    gone: BTreeMap<Dot, u64>,
 }
 
 impl Witnessed {
@@ -57,8 +59,9 @@ impl History {
             let events = self.known_of(partition, facts).into_iter().map(|(_, event)| event);
             events.filter(|event| event.past.contains(dot)).collect::<Vec<_>>()
         };
-        let is_back =
-            |dot: &&Dot| witnessed.gone.contains(dot) && is_only(dot) && !who_know(dot).is_empty();
+        let is_back = |dot: &&Dot| {
+            witnessed.gone.contains_key(dot) && is_only(dot) && !who_know(dot).is_empty()
+        };
         let is_known = |dot: &Dot| {
             shown.contains(dot)
                 || !is_only(dot)
@@ -66,7 +69,15 @@ impl History {
                 || self.is_deleted(partition, facts, *dot)
                 || self.is_forfeit(partition, facts, *dot)
         };
-        let is_disputed = |dot: &Dot| who_know(dot).iter().all(|event| event.past_is_disputed);
+        // A write that came after the session last saw the value removed told the session nothing.
+        let is_disputed = |dot: &Dot| {
+            let mut events = who_know(dot);
+            let seen_us = witnessed.gone[dot];
+            if events.iter().any(|event| event.at_us <= seen_us) {
+                events.retain(|event| event.at_us <= seen_us);
+            }
+            events.iter().all(|event| event.past_is_disputed)
+        };
         let back = shown.iter().filter(is_back);
         let back =
             back.map(|dot| (*dot, "reappeared after the session saw it removed", is_disputed(dot)));
@@ -86,7 +97,7 @@ impl History {
         }
         witnessed.seen.retain(|dot| !gone.contains(dot));
         witnessed.seen.extend(shown.iter().filter(|dot| is_only(dot)));
-        witnessed.gone.extend(gone);
+        witnessed.gone.extend(gone.into_iter().map(|dot| (dot, self.now_us)));
         for (dot, what, is_disputed) in broken {
             if is_disputed {
                 self.excused.insert(key.clone());
