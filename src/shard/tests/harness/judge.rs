@@ -1,7 +1,7 @@
 //! The test world's checks, on every outgoing message and reply and after convergence.
 
 use super::oracle::Fate;
-use super::world::World;
+use super::world::{World, node_id};
 use crate::api::{Consistency, Item, Level, Op, Outcome, Reply, Request};
 use crate::causality::{Actor, Dot, NodeId, Object};
 use crate::hash::{Key, PartitionId};
@@ -11,7 +11,11 @@ use crate::shard::{Message, Ticket};
 impl World {
     /// An acknowledgement is sent only after the data is durable.
     pub(in crate::shard::tests) fn check_ack(&self, from: usize, to: NodeId, call: CallId) {
-        for (key, dots) in &self.replicates[&(to, call)] {
+        let Some(items) = self.replicates.get(&(to, call)) else {
+            // A relayed write that nobody waits for is acknowledged to its receiver itself.
+            return assert!(self.layout.has_sites() && to == node_id(from), "nobody asked");
+        };
+        for (key, dots) in items {
             for &dot in dots {
                 let is_durable =
                     self.is_durable_at(from, key, dot) || self.is_kept_at(from, key, dot);

@@ -20,7 +20,8 @@ use crate::causality::{Actor, Dot, NodeId};
 use crate::cluster::{Health, Layout, Member, Phase, RollbackStatus, View};
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::message::CallId;
-use crate::shard::message::Route;
+use crate::shard::message::{RingMessage, Route};
+use crate::shard::relay::Payload;
 use crate::shard::tests::ring::layout;
 use crate::shard::{
     HintBytes, Input, Message, Output, Recovered, Seq, Shard, ShardConfig, ShardId, SyncConfig,
@@ -574,6 +575,14 @@ impl World {
             }
             Message::Hint { call, item, .. } => {
                 self.replicates.insert((node_id(from), *call), vec![merged(item)]);
+            }
+            Message::Ring(RingMessage::Relay(relay)) => {
+                let merged: Vec<_> = match &relay.payload {
+                    Payload::Items(items, _) => items.iter().map(merged).collect(),
+                    Payload::Batch(items) => items.iter().map(|(_, item)| merged(item)).collect(),
+                };
+                let calls = relay.awaited_from(to, node_id(from));
+                self.replicates.extend(calls.map(|call| (call, merged)));
             }
             Message::ReplicateAck { call, refusal: None } => self.check_ack(from, to, *call),
             _ => {}
