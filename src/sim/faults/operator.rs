@@ -117,6 +117,7 @@ impl Operator {
         }
         self.seed_with_all(hosts);
         truth.ledger.retire(place);
+        truth.history.retire(place);
         truth.ring.oldest_epochs.remove(&place);
         truth.ring.departing.remove(&place);
         self.removed.insert(place);

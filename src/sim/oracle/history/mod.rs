@@ -400,6 +400,15 @@ impl History {
         }
     }
 
+    /// Records that a node was removed, so it cannot make up for what others forget later. The
+    /// removal excuses nothing by itself: an event that only this node held stays known, because
+    /// the node had to hand it over.
+    pub(in crate::sim) fn retire(&mut self, place: Place) {
+        for event in self.events.values_mut().filter(|event| event.holders.len() > 1) {
+            event.holders.remove(&place);
+        }
+    }
+
     /// The events that a write produced.
     pub(in crate::sim) fn dots_of(&self, id: WriteId) -> impl Iterator<Item = Dot> + '_ {
         self.writes.get(&id).into_iter().flat_map(|write| write.dots.iter().copied())
