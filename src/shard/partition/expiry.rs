@@ -5,7 +5,8 @@
 //!
 //! This is not a delete and mints no dot. The partition clock still covers the removed
 //! entry, so a replica that still holds it drops it at the next merge. Only the expired version is
-//! removed; a later write of the key has its own dot and survives.
+//! removed; a later write of the key has its own dot and survives. The exception is a value from
+//! the log that an expired overwrite hid: it is removed too, and that removal gets a dot.
 //!
 //! Invariants: a key with an expiry is examined no later than needed, under the same rules as any
 //! other input, so never while a batch has locked it. The schedule is derived from the table, so it
@@ -148,7 +149,7 @@ fn purge_token<T: Table>(cx: &mut Context<'_, T>, token: Token) {
             }
             Some((_, Lookup::Absent | Lookup::Unknown)) | None => continue,
         };
-        let owned = cx.partitions.owned(partition).expect("it is owned, see above");
+        let owned = cx.partitions.owned_mut(partition).expect("it is owned, see above");
         let until_ms = cx.now.unix_ms.saturating_sub(EXPIRED_KEPT_MS);
         match owned.purged(key.clone(), &object, until_ms) {
             // On a full disk, do not rewrite a value just to shrink its context.

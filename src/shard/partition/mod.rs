@@ -349,8 +349,9 @@ impl Partition {
 
     /// The key's record without the values that had expired at `unix_ms` and without the context
     /// that the clock now covers; `None` if there is nothing to remove. The clock also covers the
-    /// removed values, so other replicas cannot bring them back.
-    pub(super) fn purged(&self, key: Key, stored: &Object, unix_ms: u64) -> Option<Record> {
+    /// removed values, so other replicas cannot bring them back. It may mint a dot, so a record
+    /// that removes a value must be put in the same step.
+    pub(super) fn purged(&mut self, key: Key, stored: &Object, unix_ms: u64) -> Option<Record> {
         let mut left = self.filled(key.token, stored.clone());
         left.hide_expired(unix_ms);
         let removed = missing(stored, &left);
@@ -366,7 +367,14 @@ impl Partition {
             !removed.is_empty() && !object.entries.is_empty()
         );
         let cause = if removed.is_empty() { Cause::Notes } else { Cause::Expiry };
-        Some(Record { removed, cause, ..Record::without_event(key, self.id, object) })
+        // A loser that goes with an expired overwrite has not expired itself. A replica that got it
+        // after purging the overwrite would keep it, so a new dot makes anti-entropy remove it.
+        let is_loser = |entry: &Entry| !entry.is_expired(unix_ms) && removed.contains(&entry.dot);
+        let mut dots = Dots::new();
+        if stored.entries.iter().any(is_loser) && self.actor.is_some() {
+            dots.push(self.next_dot());
+        }
+        Some(Record { dots, removed, cause, ..Record::without_event(key, self.id, object) })
     }
 
     /// Tracks a stored record's retry markers, and the record itself if it is a tombstone. A live

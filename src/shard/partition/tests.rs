@@ -166,6 +166,37 @@ fn a_purged_value_does_not_return_from_a_replica_that_holds_it() {
     assert!(replicated.object.entries.is_empty());
 }
 
+/// One replica purged an overwrite and then got the value from the log that had lost against it.
+/// The others purged both, and all clocks were equal, so it kept the loser (seed 194071767).
+#[test]
+fn the_purge_of_a_hidden_loser_is_an_event() {
+    let (mut early, mut late) = (ready(7), ready(8));
+    let key = Key::plain("k");
+    let entry = |actor: Actor, hlc: u64| {
+        Entry::register(Dot { actor, seq: 1 }, Hlc(hlc), Bytes::from_static(b"v"))
+    };
+    let loser = entry(Actor::of_log(1), 1);
+    let mut overwrite = Entry { expiry_ms: 150, ..entry(Actor::new(NodeTag(9), 1), 2) };
+    overwrite.mark_as_overwrite();
+    let receive = |replica: &mut Partition, held: Object, sent: &Entry| {
+        let object = Object { entries: vec![sent.clone()], ctx: [sent.dot].into_iter().collect() };
+        let item = ReplicaItem { key: key.clone(), object, dots: Vec::new(), stamp: None };
+        replica.absorb(Some(held), item, false).expect("it is news to it").object
+    };
+
+    let at_early = receive(&mut early, Object::default(), &overwrite);
+    let at_early = early.purged(key.clone(), &at_early, 150).expect("it has expired").object;
+    let at_early = receive(&mut early, at_early, &loser);
+    assert_eq!(at_early.dots().collect::<Vec<_>>(), [loser.dot]);
+
+    let at_late = receive(&mut late, Object::default(), &overwrite);
+    let at_late = receive(&mut late, at_late, &loser);
+    let purge = late.purged(key.clone(), &at_late, 150).expect("it has expired");
+    assert_eq!((purge.dots.len(), purge.removed.len()), (1, 2));
+    let synced = early.absorb(Some(at_early), late.item(&purge), false).expect("it is news to it");
+    assert!(synced.object.entries.is_empty());
+}
+
 #[test]
 fn a_write_concurrent_with_a_purge_survives() {
     let (mut one, mut other) = (ready(7), ready(8));
