@@ -71,12 +71,8 @@ impl History {
         };
         // A write that came after the session last saw the value removed told the session nothing.
         let is_disputed = |dot: &Dot| {
-            let mut events = who_know(dot);
-            let seen_us = witnessed.gone[dot];
-            if events.iter().any(|event| event.at_us <= seen_us) {
-                events.retain(|event| event.at_us <= seen_us);
-            }
-            events.iter().all(|event| event.past_is_disputed)
+            let mut events = who_know(dot).into_iter();
+            events.all(|event| event.past_is_disputed || event.at_us > witnessed.gone[dot])
         };
         let back = shown.iter().filter(is_back);
         let back =
