@@ -60,6 +60,9 @@ class Sites(Case):
 
     def test_a_site_that_was_away_lags_and_is_sent_each_write_once(self):
         eu, lag = self.eu[0], 'peerage_site_lag_writes{peer_site="us"}'
+        # A partition counts its lag only from its first round of anti-entropy.
+        self.crossings("w", lambda: write(eu, "w", lambda: b"earlier"))
+        time.sleep(3)
         cli("verify", "--addr", eu.addr)
         for node in self.us:
             node.kill()

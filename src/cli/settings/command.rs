@@ -67,6 +67,7 @@ fn effective(loaded: &Loaded) -> Result<Map<String, Value>, Failure> {
         "advertise_cluster_port": extras.advertise_cluster_port,
         "bootstrap_expect": cluster.bootstrap_expect,
         "auto_join": cluster.auto_join,
+        "site": extras.site,
         "replace": cluster.replace,
         "mode": cluster.mode,
         "peers": modes.peers,
