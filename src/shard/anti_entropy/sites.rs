@@ -192,7 +192,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Whether this replica is to repair a remote one now. If so, its next turn begins anew.
+    /// Whether this replica should repair a remote one now. If so, its wait to step in restarts.
     pub(super) fn takes_turn(&mut self, view: &ShardView, pair: Pair, now: Mono) -> bool {
         let is_served = |node| {
             let peer = self.peer((pair.0, node));
