@@ -222,6 +222,7 @@ pub const NAMES: &[&str] = &[
     "a request id moved with its partition",
     "an old owner had writes that a new owner lacked",
     "an old owner deleted a partition",
+    "an old owner knew events that no owner knew",
 ];
 
 /// A bit for each mark.

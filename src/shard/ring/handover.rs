@@ -129,7 +129,7 @@ impl Ring {
             return;
         }
         self.touch();
-        self.purges.on_clock(partition, from, clock);
+        self.purges.on_clock(partition, (from, clock), cx.view.replicas(partition).len());
         if let Some(coverage) = self.handovers.open.get_mut(&partition)
             && !coverage.on_clock(from, clock)
         {

@@ -5,7 +5,9 @@
 //! So nothing is deleted until every current owner's clock covers the one stored here.
 //!
 //! This node's own events are exempt. The handover took its writes to a majority of the owners.
-//! What it minted as a mere holder of the partition names no value, and may reach nobody.
+//! What it minted as a mere holder of the partition names no value, and may reach nobody. The same
+//! holds for what other former holders minted, so events that no owner knows are waived too. A
+//! record with the value of such an event is kept, and the wait begins again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,21 +20,64 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::ownership::Ownership;
 use crate::shard::{Context, HINT_BUCKET, Lookup, Record, Table};
+use crate::time::Mono;
 
 /// Records that are read at a time.
 const WINDOW: usize = 128;
 /// Windows in one round, so that requests do not wait long.
 const WINDOWS_MAX: usize = 32;
+/// The pause after a purge that had to keep a record, in milliseconds.
+const RESTART_MS: u64 = 5_000;
 
 /// The partitions that a shard stores and does not own.
 #[derive(Debug, Default)]
 pub(super) struct Purges {
-    leftovers: BTreeMap<PartitionId, Coverage>,
+    leftovers: BTreeMap<PartitionId, Leftover>,
     /// Whether the table has been searched for leftovers in this ring epoch.
     is_listed: bool,
     current: Option<Purge>,
     /// Windows that may still be read in this round.
     budget: usize,
+}
+
+/// A partition that waits until its owners know what is stored here.
+#[derive(Debug)]
+struct Leftover {
+    /// The events stored here, apart from this node's own.
+    stored: PartitionClock,
+    /// Its goal is `stored` without the waived events.
+    coverage: Coverage,
+    /// The owners that have sent a clock, and the join of those clocks.
+    answered: BTreeSet<NodeId>,
+    known: PartitionClock,
+}
+
+impl Leftover {
+    fn of(stored: PartitionClock) -> Self {
+        let coverage = Coverage::of(stored.clone());
+        Self { stored, coverage, answered: BTreeSet::new(), known: PartitionClock::new() }
+    }
+
+    fn on_clock(&mut self, node: NodeId, clock: &PartitionClock, owners: usize) {
+        self.answered.insert(node);
+        self.known.join(clock);
+        if self.answered.len() >= owners && self.known.lacks(&self.coverage.goal) > 0 {
+            sometimes!("an old owner knew events that no owner knew");
+            self.coverage.goal = self.stored.common(&self.known);
+        }
+        self.coverage.on_clock(node, clock);
+    }
+
+    /// Whether the owners may lack one of an object's values.
+    fn needs(&self, object: &Object) -> bool {
+        object.dots().any(|dot| self.stored.contains(dot) && !self.coverage.goal.contains(dot))
+    }
+
+    /// Waits for all the stored events again.
+    fn restart(&mut self, now: Mono) {
+        *self = Self::of(std::mem::take(&mut self.stored));
+        self.coverage.ask_at = now.plus_ms(RESTART_MS);
+    }
 }
 
 /// The deletion of one partition.
@@ -43,6 +88,8 @@ struct Purge {
     from: Option<Token>,
     /// Tokens whose records are being read, because a record alone knows its key.
     cold: BTreeSet<Token>,
+    /// Whether a record was kept because the owners may lack its value.
+    has_kept: bool,
 }
 
 impl Purges {
@@ -55,9 +102,15 @@ impl Purges {
         *self = Self::default();
     }
 
-    pub(super) fn on_clock(&mut self, id: PartitionId, node: NodeId, clock: &PartitionClock) {
-        if let Some(coverage) = self.leftovers.get_mut(&id) {
-            coverage.on_clock(node, clock);
+    /// Takes in the clock of one of a partition's `owners`.
+    pub(super) fn on_clock(
+        &mut self,
+        id: PartitionId,
+        (node, clock): (NodeId, &PartitionClock),
+        owners: usize,
+    ) {
+        if let Some(leftover) = self.leftovers.get_mut(&id) {
+            leftover.on_clock(node, clock, owners);
         }
     }
 }
@@ -79,14 +132,13 @@ impl Ring {
                     cx.table.page(first, last, 1, &mut found);
                 }
                 if !found.is_empty() {
-                    let coverage =
-                        Coverage::of(ownership.stored_clock(id).without_node(view.me.tag()));
-                    self.purges.leftovers.insert(id, coverage);
+                    let stored = ownership.stored_clock(id).without_node(view.me.tag());
+                    self.purges.leftovers.insert(id, Leftover::of(stored));
                 }
             }
         }
         let mut due = Vec::new();
-        for (&id, coverage) in &mut self.purges.leftovers {
+        for (&id, Leftover { coverage, .. }) in &mut self.purges.leftovers {
             if due.len() < ASKED_MAX {
                 let nodes = coverage.take_due(cx.view.replicas(id), cx.now.mono);
                 due.extend((!nodes.is_empty()).then_some((id, nodes)));
@@ -113,11 +165,12 @@ impl Ring {
             let purges = &mut self.purges;
             if purges.current.is_none() {
                 let mut leftovers = purges.leftovers.iter();
-                let covered =
-                    leftovers.find(|(id, it)| it.covered_by.len() >= cx.view.replicas(**id).len());
+                let covered = leftovers
+                    .find(|(id, it)| it.coverage.covered_by.len() >= cx.view.replicas(**id).len());
                 let Some((&partition, _)) = covered else { return };
                 let from = Some(partition.tokens(layout.partitions).0);
-                purges.current = Some(Purge { partition, from, cold: BTreeSet::new() });
+                purges.current =
+                    Some(Purge { partition, from, cold: BTreeSet::new(), has_kept: false });
             }
             let Some(purge) = purges.current.as_mut() else { return };
             let is_busy = cx.table.undurable_bytes() > UNDURABLE_BYTES_MAX / 2;
@@ -125,8 +178,12 @@ impl Ring {
                 return self.touch();
             }
             let Some(from) = purge.from else {
-                sometimes!("an old owner deleted a partition");
-                purges.leftovers.remove(&purge.partition);
+                if !purge.has_kept {
+                    sometimes!("an old owner deleted a partition");
+                    purges.leftovers.remove(&purge.partition);
+                } else if let Some(leftover) = purges.leftovers.get_mut(&purge.partition) {
+                    leftover.restart(cx.now.mono);
+                }
                 purges.current = None;
                 self.touch();
                 continue;
@@ -147,11 +204,16 @@ impl Ring {
         (from, to): (Token, Token),
     ) -> Option<Token> {
         let purge = self.purges.current.as_mut()?;
+        let leftover = self.purges.leftovers.get(&purge.partition)?;
         let mut found = Vec::new();
         cx.table.page(from, to, WINDOW, &mut found);
         for entry in &found {
             match cx.table.read(entry).0 {
-                Some((key, Lookup::Found(_))) if key.bucket != HINT_BUCKET => {
+                Some((key, Lookup::Found(object))) if key.bucket != HINT_BUCKET => {
+                    if leftover.needs(&object) {
+                        purge.has_kept = true;
+                        continue;
+                    }
                     let record = Record::without_event(key, purge.partition, Object::default());
                     cx.partitions.store_local(cx.table, record);
                 }
@@ -162,5 +224,42 @@ impl Ring {
             }
         }
         found.last().map(|entry| entry.token)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::causality::{Actor, Dot, Entry};
+    use crate::time::Hlc;
+
+    fn clock(runs: &[(u64, u64)]) -> PartitionClock {
+        let mut clock = PartitionClock::new();
+        runs.iter().for_each(|&(actor, last)| clock.add_run(Actor(actor), 1..=last));
+        clock
+    }
+
+    fn value(actor: u64, seq: u64) -> Object {
+        let entry = Entry::register(Dot { actor: Actor(actor), seq }, Hlc::default(), Bytes::new());
+        Object { entries: vec![entry], ..Object::default() }
+    }
+
+    #[test]
+    fn only_events_that_no_owner_knows_are_waived_and_their_values_are_kept() {
+        let (first, second) = (NodeId([1; 16]), NodeId([2; 16]));
+        let mut leftover = Leftover::of(clock(&[(1, 5), (2, 1)]));
+        leftover.on_clock(first, &clock(&[(1, 4)]), 2);
+        leftover.on_clock(second, &clock(&[(1, 5)]), 2);
+        leftover.on_clock(first, &clock(&[(1, 4)]), 2);
+        assert_eq!(leftover.coverage.covered_by, [second].into());
+        leftover.on_clock(first, &clock(&[(1, 5)]), 2);
+        assert_eq!(leftover.coverage.covered_by.len(), 2);
+        assert!(leftover.needs(&value(2, 1)) && !leftover.needs(&value(1, 5)));
+
+        leftover.restart(Mono(0));
+        leftover.on_clock(first, &clock(&[(1, 5)]), 2);
+        assert!(leftover.coverage.covered_by.is_empty());
     }
 }
