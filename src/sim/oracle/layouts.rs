@@ -31,7 +31,8 @@ impl Layouts {
         }
         if let Some(newest) = self.by_epoch.values().last().filter(|_| self.by_epoch.len() > known)
         {
-            truth.history.incomplete = incomplete_replicas(newest, hosts).collect();
+            let former = self.by_epoch.values().flat_map(|it| leaving_replicas(it, newest, hosts));
+            truth.history.transient = incomplete_replicas(newest, hosts).chain(former).collect();
         }
     }
 
@@ -70,6 +71,20 @@ fn incomplete_replicas(
         let target = layout.joint_replica_set(id).unwrap_or_default().iter();
         let gaining = target.filter(move |node| !layout.replica_set(id).contains(node));
         gaining.filter_map(move |node| Some((*hosts.places.get(node)?, id)))
+    })
+}
+
+/// The replicas of an `earlier` layout that have lost a partition, or are about to.
+fn leaving_replicas(
+    earlier: &Layout,
+    newest: &Layout,
+    hosts: &Hosts,
+) -> impl Iterator<Item = (Place, PartitionId)> {
+    newest.partition_ids().flat_map(move |id| {
+        let joint = newest.joint_replica_set(id).filter(|_| newest.stage() == Some(Stage::Joint));
+        let target = joint.unwrap_or_else(|| newest.replica_set(id));
+        let leaving = earlier.holders(id).into_iter().filter(move |node| !target.contains(node));
+        leaving.filter_map(move |node| Some((*hosts.places.get(&node)?, id)))
     })
 }
 

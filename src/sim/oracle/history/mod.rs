@@ -117,8 +117,8 @@ pub struct History {
     unstored: BTreeSet<Event>,
     /// Nodes that have lost records, and possibly request ids with them.
     forgetful: BTreeSet<Place>,
-    /// The replicas that a ring change is still filling, by the newest layout.
-    pub(super) incomplete: BTreeSet<(Place, PartitionId)>,
+    /// The replicas that a ring change is still filling or takes away, by the newest layout.
+    pub(super) transient: BTreeSet<(Place, PartitionId)>,
     /// Keys whose violations are due only to such undetectable loss.
     excused: BTreeSet<Key>,
     /// Events that have yet to expire, by expiry time.
@@ -385,7 +385,8 @@ impl History {
 
     /// Records that a node found corruption, so its knowledge of superseded events is unreliable.
     /// So is that of nodes with earlier corruption, and of replicas that a ring change is still
-    /// filling: what they learn during a rebuild is lost on restart.
+    /// filling: what they learn during a rebuild is lost on restart. A replica that leaves hands
+    /// over events by their dots, so it does not notice that the others lack an event's past.
     pub fn forgot(&mut self, place: Place) {
         self.forgetful.insert(place);
         for (&(partition, _), event) in &mut self.events {
@@ -394,7 +395,7 @@ impl History {
                 event.past_is_disputed = true;
                 event.past_is_forgotten |= event.holders.iter().all(|&holder| {
                     self.forgetful.contains(&holder)
-                        || self.incomplete.contains(&(holder, partition))
+                        || self.transient.contains(&(holder, partition))
                 });
             }
         }

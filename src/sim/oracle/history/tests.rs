@@ -130,7 +130,7 @@ fn later_writes_do_not_inherit_a_past_lost_to_corruption() {
 fn a_replica_that_is_being_filled_passes_on_no_causal_past() {
     for (partition, is_excused) in [(HOME, true), (PartitionId(HOME.0 + 1), false)] {
         let (mut history, key) = two_writes(&[dot(1, 1)], Claim::Known);
-        history.incomplete.insert((1, partition));
+        history.transient.insert((1, partition));
         history.stored(1, HOME, dot(2, 1));
         history.forgot(0);
         history.settled(HOME, &key, &[value(1), value(2)]);
