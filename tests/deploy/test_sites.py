@@ -59,11 +59,8 @@ class Sites(Case):
         self.assertLess(self.crossings("b", lambda: write(self.eu[0], "b", lambda: text)), 0.4)
 
     def test_a_site_that_was_away_lags_and_is_sent_each_write_once(self):
+        """This runs first, so the cut begins before any partition has had a write."""
         eu, lag = self.eu[0], 'peerage_site_lag_writes{peer_site="us"}'
-        # A partition counts its lag only from its first round of anti-entropy.
-        self.crossings("w", lambda: write(eu, "w", lambda: b"earlier"))
-        time.sleep(3)
-        cli("verify", "--addr", eu.addr)
         for node in self.us:
             node.kill()
         wait_for("the loss", lambda: total(self.eu, "peerage_site_reachable") == 0)

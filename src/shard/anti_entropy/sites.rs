@@ -130,7 +130,9 @@ impl AntiEntropy {
         self.sites.backlog = 0;
         for owned in cx.partitions.iter().filter(|owned| layout.has_sites() && owned.is_ready()) {
             let (id, events) = (owned.id(), owned.clock().events());
-            let history = self.sites.history.entry(id).or_insert([events; UNNOTICED_ROUNDS + 1]);
+            // Rounds begin only after the first write, so what is unconfirmed counts as new.
+            let confirmed = events.saturating_sub(owned.dot_log.usage().0 as u64);
+            let history = self.sites.history.entry(id).or_insert([confirmed; UNNOTICED_ROUNDS + 1]);
             history.rotate_right(1);
             history[0] = events;
             let mut most = 0;
