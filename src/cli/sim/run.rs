@@ -16,9 +16,10 @@ const SEEDS_DEFAULT: u64 = 100;
 /// Arguments of `sim run`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-Without a file, each seed generates a random scenario: up to five nodes in either mode for 30
-virtual seconds, clients of a few features, and random faults. A file describes a directed scenario
-(see docs/simulations.md). The store's invariants are checked in every run.
+Without a file, each seed generates a random scenario: up to five nodes in either mode, or up to
+nine in several sites, for 30 virtual seconds, clients of a few features, and random faults. A file
+describes a directed scenario (see docs/simulations.md). The store's invariants are checked in every
+run.
 
 Examples:
   peerage sim run --seeds 2000 --jobs 2     seeds 1 to 2,000 with a summary

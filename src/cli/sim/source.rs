@@ -39,7 +39,7 @@ pub(super) struct SourceFlags {
     /// Add Redis clients of a convergent bucket to every masterless run
     #[arg(long)]
     convergent: bool,
-    /// Spread every random scenario over two or three sites
+    /// Spread every random scenario over two or three sites [default: as drawn from the seed]
     #[arg(long, conflicts_with_all = ["file", "mode"])]
     sites: bool,
 }

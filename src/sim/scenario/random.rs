@@ -42,6 +42,10 @@ impl Scenario {
             options = options.with_one_sick_node();
         }
         options.draw_features(&mut rng);
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(!seed ^ SITES_STREAM);
+        if mode == Mode::Masterless && rng.random_ratio(1, 4) {
+            options.draw_sites();
+        }
         Self::of(format!("random seed {seed}"), options)
     }
 }
@@ -154,6 +158,10 @@ mod tests {
         let seeds: Vec<Options> = (1..300).map(|seed| Scenario::random(seed).options).collect();
         assert!(seeds.iter().any(|it| it.log.conditional > 0));
         assert!(seeds.iter().any(|it| it.log.extras.mergers > 0));
+        let with_sites: Vec<&Options> = seeds.iter().filter(|it| !it.sites().is_empty()).collect();
+        assert!((40..80).contains(&with_sites.len()), "{}", with_sites.len());
+        assert!(with_sites.iter().any(|it| it.sites().len() == 3));
+        assert!(with_sites.iter().any(|it| it.log.extras.site_change_every_us > 0));
         for mode in [Mode::Masterless, Mode::PrimarySecondary] {
             for (index, has) in features.iter().enumerate() {
                 assert!(seeds.iter().any(|it| it.log.mode == mode && has(it)), "{mode:?} {index}");
