@@ -250,6 +250,10 @@ bugs! {
     SiteLossNotCounted = "site-loss-not-counted",
     /// After a site is forced out, the survivors do not copy from one another. Q2.
     SurvivorsNotReconciled = "survivors-not-reconciled",
+    /// After a majority was forced out, the log reuses the dots that only that majority knew. L2.
+    LogContinuesAfterLoss = "log-continues-after-loss",
+    /// A site that is being removed still acknowledges writes at `local` by itself. Q1.
+    LeavingSiteWritesAlone = "leaving-site-writes-alone",
     /// A restored node ends its rollback check when only other sites have answered. Q1.
     RollbackCheckedByOtherSite = "rollback-checked-by-other-site",
     /// The leader of a log keeps the lead although its disk is full or stalled. V2.

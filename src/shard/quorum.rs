@@ -289,11 +289,18 @@ impl<'a> Quorum<'a> {
         unavailable(self.size, answered, &unreachable.map(problem).collect::<Vec<_>>())
     }
 
-    /// The quorum in each of its replica sets. A site that gains its first replicas or loses its
-    /// last has none in the joint set.
+    /// Whether it counts as the second quorum of a joint one. A site that has just gained its first
+    /// replicas has none in the old set. One that is about to lose its last has none in the new
+    /// set, and a write that it acknowledged alone could miss the copy.
+    pub(super) fn binds_jointly(self) -> bool {
+        let is_leaving = |view: &ShardView| self.demand.is_write && view.is_losing_replicas();
+        self.has_members() || matches!(self.scope, Scope::Site(view, _) if is_leaving(view))
+    }
+
+    /// The quorum in each of its replica sets.
     fn sets(self) -> impl Iterator<Item = Self> {
         let joint = self.joint.map(|replicas| Self::within(self.scope, self.demand, replicas));
-        std::iter::once(self.joint_with(None)).chain(joint.filter(|set| set.has_members()))
+        std::iter::once(self.joint_with(None)).chain(joint.filter(|set| set.binds_jointly()))
     }
 
     /// At `each`, the quorum in each site of the first replica set. Empty at other levels.

@@ -3,7 +3,10 @@
 use super::ShardView;
 use crate::api::{Consistency, Fault, Request};
 use crate::causality::NodeId;
+use crate::cluster::ring::Stage;
 use crate::cluster::{SiteId, View};
+use crate::hash::PartitionId;
+use crate::planted::{ExtraBug, planted};
 
 /// The site of every member, for lookups on the request path.
 #[derive(Debug, Default)]
@@ -66,8 +69,18 @@ impl ShardView {
         })
     }
 
+    /// Whether this node's site is being removed, and its data is being copied to the others.
+    pub(super) fn is_losing_replicas(&self) -> bool {
+        let Some(layout) = self.layout().filter(|_| self.has_sites()) else { return false };
+        // A site has replicas of every partition or of none.
+        let target = layout.joint_replica_set(PartitionId(0));
+        layout.stage() == Some(Stage::Joint)
+            && target.is_some_and(|target| !target.iter().any(|&node| self.is_near(node)))
+            && !planted(ExtraBug::LeavingSiteWritesAlone)
+    }
+
     /// Turns `local` and `each` into `quorum` where they add nothing to it: without sites, and
-    /// where the log orders every read and write.
+    /// where the log orders every read and write. A site that is being removed writes at `each`.
     pub(super) fn resolve_level(&self, request: &mut Request) {
         if !matches!(request.consistency(), Consistency::Local | Consistency::Each) {
             return;
@@ -75,6 +88,8 @@ impl ShardView {
         let is_linearizable = request.op.bucket().is_some_and(|it| self.is_linearizable(it));
         if !self.has_sites() || self.has_primary() || is_linearizable {
             request.set_consistency(Consistency::Quorum);
+        } else if request.op.is_write() && self.is_losing_replicas() {
+            request.set_consistency(Consistency::Each);
         }
     }
 

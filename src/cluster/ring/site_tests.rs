@@ -220,6 +220,20 @@ fn a_change_does_not_settle_until_each_site_knows_of_the_move() {
 }
 
 #[test]
+fn a_lost_majority_is_noted_also_if_it_is_forced_out_node_by_node() {
+    for (sites, forced, is_noted) in
+        [(&[3, 3][..], 3, false), (&[3, 2], 3, true), (&[3], 1, false), (&[3], 2, true)]
+    {
+        let mut layout = cluster(&mut Xoshiro256PlusPlus::seed_from_u64(0), sites, 3);
+        let first_site = layout.roles.iter().filter(|(_, role)| role.site() == SITES[0]);
+        for node in first_site.map(|(&node, _)| node).take(forced).collect::<Vec<_>>() {
+            layout.force_out(&[node].into(), 0);
+        }
+        assert_eq!(layout.majority_lost_in(PartitionId(0)) > 0, is_noted, "{sites:?}");
+    }
+}
+
+#[test]
 fn the_survivors_of_a_lost_site_all_promise_and_all_copy() {
     let mut layout = cluster(&mut Xoshiro256PlusPlus::seed_from_u64(0), &[3, 3], 3);
     let (id, before) = (PartitionId(0), tables_beside(&layout, "eu"));

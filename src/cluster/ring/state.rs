@@ -35,7 +35,7 @@ pub(crate) struct RingState {
     pub(in crate::cluster) sites: SiteChanges,
 }
 
-/// What sites add to the state of ring changes.
+/// What feature level 3 adds to the state of ring changes, mostly for sites.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::cluster) struct SiteChanges {
     /// The site whose replication factor is to be set, unless that is `default`.
@@ -43,6 +43,8 @@ pub(in crate::cluster) struct SiteChanges {
     /// The replication factor before a forced removal in a cluster with sites, until the survivors
     /// have copied from one another. An acknowledged write may be on only one of them.
     pub(super) former_replicas: Option<u8>,
+    /// By partition, the ring epoch of the last forced removal that took a majority of its replicas.
+    pub(super) majority_losses: BTreeMap<u16, u32>,
 }
 
 /// How a member leaves.
@@ -148,8 +150,8 @@ impl Layout {
     /// Whether a node must copy a partition from its old owners before the change can move.
     ///
     /// New owners must. So must the remaining owners of a set that shrinks until it tolerates
-    /// fewer failures, as a whole or in their site, and all owners after a forced removal in a
-    /// cluster with sites.
+    /// fewer failures, as a whole or in their site, or that loses a site, and all owners after a
+    /// forced removal in a cluster with sites.
     pub(crate) fn must_receive(&self, node: NodeId, partition: PartitionId) -> bool {
         if self.stage() != Some(Stage::Joint) {
             return false;
@@ -167,8 +169,10 @@ impl Layout {
             || self.has_sites()
                 && local_minority(target) < local_minority(old)
                 && !planted(ExtraBug::ShrunkSiteNotCopied);
+        // Writes at `local` may be in no other site than one that leaves.
+        let loses_site = old.iter().any(|&it| self.in_site(target, self.site_of(it)).is_empty());
         let has_source = || old.iter().any(|&other| other != node && !self.is_given_up(other));
-        may_miss || !old.contains(&node) || self.is_reconciling() && has_source()
+        may_miss || loses_site || !old.contains(&node) || self.is_reconciling() && has_source()
     }
 
     /// Whether the survivors of a forced removal have yet to copy from one another.
@@ -185,6 +189,12 @@ impl Layout {
             meets_every_majority(replicas.into()).min(living)
         });
         meets_every_majority(set.len()).max(former)
+    }
+
+    /// The ring epoch in which a partition last lost a majority by force, or 0. The survivors may
+    /// not know how far its log had come before.
+    pub(crate) fn majority_lost_in(&self, partition: PartitionId) -> u32 {
+        self.extension.ring.sites.majority_losses.get(&partition.0).copied().unwrap_or(0)
     }
 
     /// Whether a change waits until this node knows that the Paxos log of a partition was handed

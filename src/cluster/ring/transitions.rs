@@ -172,6 +172,7 @@ impl Layout {
         if survivors.iter().any(is_owner) {
             survivors.retain(is_owner);
         }
+        self.note_majority_losses(&dead);
         for (index, set) in self.table.iter_mut().enumerate() {
             set.retain(|node| !lost.contains(node));
             if set.iter().all(|node| dead.contains(node)) {
@@ -190,6 +191,23 @@ impl Layout {
         }
         self.extension.ring.is_short = true;
         self.next_ring_epoch(unix_ms);
+    }
+
+    /// Records the partitions whose surviving replicas do not meet every majority without `dead`.
+    fn note_majority_losses(&mut self, dead: &BTreeSet<NodeId>) {
+        if !self.has_level_3() {
+            return;
+        }
+        let ring = &mut self.extension.ring;
+        // An earlier forced removal may have shortened the sets already.
+        let earlier = ring.sites.former_replicas.unwrap_or(self.replicas);
+        let earlier = if ring.is_short { usize::from(earlier) } else { 0 };
+        for (partition, set) in (0..).zip(&self.table) {
+            let living = set.iter().filter(|node| !dead.contains(node)).count();
+            if (1..meets_every_majority(set.len().max(earlier))).contains(&living) {
+                ring.sites.majority_losses.insert(partition, ring.epoch + 1);
+            }
+        }
     }
 
     fn make_owners(&mut self, nodes: &BTreeSet<NodeId>) {

@@ -226,7 +226,7 @@ fn write_sets(
     partitions: impl Iterator<Item = PartitionId>,
 ) -> Vec<ReplicaSet> {
     let mut sets: Vec<ReplicaSet> = Vec::new();
-    let counts = |set: &&[NodeId]| Quorum::new(view, demand, set).has_members();
+    let counts = |set: &&[NodeId]| Quorum::new(view, demand, set).binds_jointly();
     let joint = |id| view.joint_replicas(id).filter(counts);
     for set in partitions.flat_map(|id| [view.replicas(id)].into_iter().chain(joint(id))) {
         if sets.iter().all(|other| other[..] != *set) {

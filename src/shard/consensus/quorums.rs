@@ -21,6 +21,8 @@ pub(super) struct Quorums {
     pub(super) partitions: u16,
     pub(super) has_primary: bool,
     ring_epoch: u64,
+    /// The ring epoch in which a majority was last removed by force.
+    majority_lost_in: u64,
     /// The replica set that serves reads, and that may lead.
     pub(super) current: ReplicaSet,
     promises: usize,
@@ -36,6 +38,7 @@ impl Quorums {
             partitions: layout.partitions,
             has_primary: view.has_primary(),
             ring_epoch: layout.ring_epoch().into(),
+            majority_lost_in: layout.majority_lost_in(partition).into(),
             current: view.replica_set(partition)?,
             promises: layout.log_promises(partition),
             target: view
@@ -52,6 +55,12 @@ impl Quorums {
 
     pub(super) fn joint_epoch(&self) -> u64 {
         self.lowest_epoch() + 1
+    }
+
+    /// Whether replicas that were removed by force may have decided later entries than those of this
+    /// ballot, unknown to all survivors.
+    pub(super) fn precedes_loss(&self, ballot: Ballot) -> bool {
+        ballot.epoch < 2 * self.majority_lost_in
     }
 
     /// Every replica, each once.

@@ -5,7 +5,8 @@
 //! entry may have reached it in parts, and a decided one may not have reached it at all.
 //!
 //! Where the end of the log cannot be recovered, because it is empty or most replicas have lost
-//! their records, the log continues under a new actor. So no dot ever names two writes.
+//! their records or were removed by force, the log continues under a new actor. So no dot ever
+//! names two writes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use super::{Leader, POLL_MS, Resign, Stage};
 use crate::causality::{Actor, Dot, NodeId};
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::Table;
 use crate::shard::consensus::acceptor::rank;
 use crate::shard::consensus::commands::Deletions;
@@ -172,7 +173,10 @@ impl Campaign {
             return Some(empty(Head { id, parent: None, before: last, last, ..head }));
         }
         let has_gap = !env.has_applied(head.before) && !planted(Bug::LogLeadsWithoutCatchUp);
-        if !is_certain || has_gap && quorums.is_single() && !replica.follower.is_applying() {
+        let is_cut_short =
+            quorums.precedes_loss(head.id.ballot) && !planted(ExtraBug::LogContinuesAfterLoss);
+        let is_alone = has_gap && quorums.is_single() && !replica.follower.is_applying();
+        if !is_certain || is_alone || is_cut_short && !has_gap {
             // The entry may have been acknowledged, and nobody can tell any more: keep its writes.
             replica.follower.learn(entry, env.now());
             replica.follower.apply(env);
