@@ -120,6 +120,15 @@ impl Leader {
         false
     }
 
+    /// Whether too many replicas have answered its broadcast without the keys, as they do if a
+    /// record is corrupt, locked, too large or still on disk.
+    pub(super) fn is_withheld<T: Table>(&self, env: &Env<'_, '_, T>, read: &MajorityRead) -> bool {
+        !env.quorums.is_quorum(self.ballot, |node| {
+            let is_awaited = self.member(node).answered < read.serial && env.cx.view.reaches(node);
+            read.has_answered(node) || is_awaited
+        })
+    }
+
     /// Whether the answers cover the sites that the requests need. A request goes back to its
     /// coordinator if its sites cannot be reached, or stay silent while it holds up others.
     fn has_read_sites<T: Table>(

@@ -203,9 +203,7 @@ impl Leader {
     /// Answers the requests whose time is up.
     pub(super) fn sweep<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
         let now = env.now();
-        if self.round.as_ref().is_some_and(|round| round.has_late_request(now)) {
-            self.abandon_round();
-        }
+        self.refuse_late_in_round(env);
         let mut queued_bytes = 0;
         self.queue.retain(|waiter| {
             let is_late = waiter.caller.deadline <= now;

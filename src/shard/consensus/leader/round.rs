@@ -25,7 +25,7 @@ use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::message::{
     Done, EntryId, Head, Job, Phase, ReadSet, Task, payload_bytes,
 };
-use crate::time::{Hlc, Mono};
+use crate::time::Hlc;
 
 #[derive(Debug, Default)]
 pub(super) struct Round {
@@ -130,28 +130,35 @@ impl Leader {
         }
     }
 
+    /// Refuses the requests of the current round whose time is up. The others keep their read,
+    /// unless the keys of the late ones may be what holds it up. No new request joins them. In a
+    /// steady stream some request is always about to expire, and the round must still end.
+    pub(super) fn refuse_late_in_round<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+        let Some(mut round) = self.round.take() else { return };
+        let (now, count) = (env.now(), round.waiters.len());
+        for waiter in round.waiters.extract_if(.., |waiter| waiter.caller.deadline <= now) {
+            waiter.caller.answer(env, Done::Refused(too_slow(env)));
+        }
+        if round.waiters.len() < count
+            && round.read.as_ref().is_none_or(|read| self.is_withheld(env, read))
+        {
+            round = Round::new(env, round.waiters);
+        }
+        self.round = Some(round).filter(|round| !round.waiters.is_empty());
+    }
+
     fn take_requests<T: Table>(&mut self, env: &Env<'_, '_, T>) -> Round {
-        let (mut round, mut bytes) = (Round::default(), 0);
-        while round.waiters.len() < LOG_SLOT_REQUESTS_MAX
+        let (mut waiters, mut bytes) = (Vec::new(), 0);
+        while waiters.len() < LOG_SLOT_REQUESTS_MAX
             && bytes < LOG_SLOT_BYTES
             && let Some(waiter) = self.queue.pop_front()
         {
             bytes += waiter.bytes();
-            let Job { task, previous, .. } = &waiter.job;
-            // What a majority lacks may have to be written back, values included.
-            let wants_values = task.command().is_some_and(|command| {
-                commands::needs_values(command, *previous)
-                    || !env.quorums.has_primary && !commands::is_blind(command, *previous)
-            });
-            if wants_values || matches!(task, Task::Sweep(_)) {
-                round.wanted.extend(task.keys().cloned());
-            }
-            round.waiters.push(waiter);
+            waiters.push(waiter);
         }
         self.queued_bytes -= bytes;
-        round.lister = round.waiters.first().and_then(|first| Lister::for_task(&first.job.task));
-        sometimes!("several requests shared a log entry", round.waiters.len() > 1);
-        round
+        sometimes!("several requests shared a log entry", waiters.len() > 1);
+        Round::new(env, waiters)
     }
 
     /// Runs the requests of a round, and proposes what they wrote.
@@ -224,8 +231,20 @@ impl Leader {
 }
 
 impl Round {
-    pub(super) fn has_late_request(&self, now: Mono) -> bool {
-        self.waiters.iter().any(|waiter| waiter.caller.deadline <= now)
+    fn new<T: Table>(env: &Env<'_, '_, T>, waiters: Vec<Waiter>) -> Self {
+        let mut wanted = BTreeSet::new();
+        for Job { task, previous, .. } in waiters.iter().map(|waiter| &waiter.job) {
+            // What a majority lacks may have to be written back, values included.
+            let wants_values = task.command().is_some_and(|command| {
+                commands::needs_values(command, *previous)
+                    || !env.quorums.has_primary && !commands::is_blind(command, *previous)
+            });
+            if wants_values || matches!(task, Task::Sweep(_)) {
+                wanted.extend(task.keys().cloned());
+            }
+        }
+        let lister = waiters.first().and_then(|first| Lister::for_task(&first.job.task));
+        Self { waiters, wanted, lister, ..Self::default() }
     }
 
     /// The majority read, unless this replica has answered it.
