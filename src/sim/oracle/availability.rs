@@ -3,16 +3,21 @@
 //!
 //! A prober picks a key and a healthy node, and increments the key through that node until it
 //! succeeds. The bound counts from the last change in any node's condition.
+//!
+//! With sites the default level is `local`, which also needs a majority in the node's own site.
+//! While that site has none, the prober asks for `quorum`, which must succeed without it.
 
 use std::ops::Range;
 
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
+use super::sites::in_site;
+use crate::causality::NodeId;
 use crate::hash::Key;
 use crate::sim::clients::io::Io;
 use crate::sim::resp::replies::Reply;
-use crate::sim::resp::{Poll, words};
+use crate::sim::resp::{Poll, Words, words};
 use crate::sim::world::health::Condition;
 use crate::sim::world::{Family, Place};
 
@@ -82,9 +87,7 @@ impl Probers {
                 continue;
             }
             if !probe.is_waiting {
-                let increment = format!("INCR {}", probe.key.bytes.escape_ascii());
-                let commands = ["SELECT 1", &increment].map(words);
-                probe.is_waiting = io.send_resp(client, probe.via, &commands);
+                probe.is_waiting = io.send_resp(client, probe.via, &probe.commands(io));
             }
             self.probes[index] = Some(probe);
         }
@@ -112,13 +115,21 @@ impl Probe {
     /// Whether the node of a probe and a majority of its key's replicas are healthy.
     fn is_promised(&self, io: &Io<'_>) -> bool {
         let Some(layout) = &io.truth.ring.newest else { return false };
-        let is_healthy = |place: &Place| io.truth.health.of(*place) == Condition::Healthy;
-        let replicas = layout.replica_set(io.truth.partition(&self.key));
-        let healthy =
-            replicas.iter().filter(|node| io.hosts.places.get(node).is_some_and(is_healthy));
         !io.truth.health.is_degraded()
-            && is_healthy(&self.via)
-            && healthy.count() > replicas.len() / 2
+            && io.truth.health.of(self.via) == Condition::Healthy
+            && is_majority_healthy(io, layout.replica_set(io.truth.partition(&self.key)))
+    }
+
+    /// The pipeline of one attempt.
+    fn commands(&self, io: &Io<'_>) -> Vec<Words> {
+        let sites = &io.truth.sites;
+        let lacks_site = io.truth.ring.newest.as_ref().is_some_and(|layout| {
+            let replicas = layout.replica_set(io.truth.partition(&self.key));
+            !is_majority_healthy(io, &in_site(sites, layout, replicas, sites.of(self.via)))
+        });
+        let level = lacks_site.then_some("KV.CONSISTENCY LEVEL quorum");
+        let increment = format!("INCR {}", self.key.bytes.escape_ascii());
+        [Some("SELECT 1"), level, Some(&increment)].into_iter().flatten().map(words).collect()
     }
 
     fn report(&self, io: &mut Io<'_>) {
@@ -133,6 +144,11 @@ impl Probe {
         );
         io.truth.history.violate(AVAILABLE, key, text);
     }
+}
+
+fn is_majority_healthy(io: &Io<'_>, replicas: &[NodeId]) -> bool {
+    let places = replicas.iter().filter_map(|node| io.hosts.places.get(node));
+    places.filter(|&&it| io.truth.health.of(it) == Condition::Healthy).count() > replicas.len() / 2
 }
 
 #[cfg(test)]
