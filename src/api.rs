@@ -426,6 +426,17 @@ pub struct Conflicts {
     pub next: Token,
 }
 
+/// Whether the timeout of a new request is a default, which grows with the distance between sites.
+pub(crate) fn is_default_timeout(ms: u32) -> bool {
+    ms == crate::limits::READ_TIMEOUT_MS || ms == crate::limits::WRITE_TIMEOUT_MS
+}
+
+/// The timeout of a request whose client has asked for `ms`. It must not grow, and the released
+/// [`Request`] has no field to say so. So it is a millisecond short if it equals a default.
+pub(crate) fn chosen_timeout_ms(ms: u32) -> u32 {
+    ms - u32::from(is_default_timeout(ms))
+}
+
 impl Request {
     /// A request for `op` with the default consistency level and timeout.
     pub fn new(op: Op) -> Self {

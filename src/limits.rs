@@ -216,6 +216,9 @@ pub const VERIFY_TIMEOUT_MS: u32 = 10_000;
 pub const CHANGE_TIMEOUT_MS: u32 = 10_000;
 /// Default write timeout, in milliseconds.
 pub const WRITE_TIMEOUT_MS: u32 = 2_000;
+/// The most that the two defaults above grow to between distant sites, in milliseconds. The Rust
+/// client waits 4 s for a reply.
+pub(crate) const DISTANT_TIMEOUT_MS_MAX: u32 = 3_500;
 /// Longest timeout that a client may request, in milliseconds.
 pub const TIMEOUT_MS_MAX: u32 = 60_000;
 /// Longest wait for a replica before the next one is tried, in milliseconds.

@@ -31,7 +31,7 @@ impl RoundTrips {
     /// quarter more for jitter. 0 within a site.
     #[inline]
     pub(crate) fn allowance_ms(&self, node: NodeId) -> u64 {
-        self.get(node).map_or(0, |ms| ms + ms / 4)
+        self.get(node).map_or(0, with_jitter)
     }
 
     /// The allowance of the farthest of these nodes.
@@ -44,7 +44,7 @@ impl RoundTrips {
 
     /// The allowance of the farthest member.
     pub(crate) fn longest_ms(&self) -> u64 {
-        self.farthest_ms(self.0.keys().copied())
+        self.0.values().max().map_or(0, |&ms| with_jitter(ms))
     }
 }
 
@@ -62,6 +62,10 @@ impl Samples {
     pub(super) fn estimate_ms(self) -> u64 {
         self.0.into_iter().flatten().min().map_or(ASSUMED_MS, |ms| ms.min(ESTIMATE_MS_MAX))
     }
+}
+
+fn with_jitter(ms: u64) -> u64 {
+    ms + ms / 4
 }
 
 #[cfg(test)]

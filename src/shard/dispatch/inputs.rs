@@ -56,7 +56,10 @@ impl Features {
     ) {
         match input {
             Input::Tick => self.on_tick(cx),
-            Input::Client { ticket, request } => self.on_client(cx, ticket, request),
+            Input::Client { ticket, mut request } => {
+                request.left_ms = cx.latency.request_timeout_ms(request.left_ms);
+                self.on_client(cx, ticket, request);
+            }
             Input::Peer { from, message } => self.on_peer(cx, from, message),
             Input::Fetched { token } => self.on_fetched(cx, token),
             Input::Durable { upto } => cx.loopback.on_durable(upto),

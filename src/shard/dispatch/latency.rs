@@ -15,9 +15,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::api::is_default_timeout;
 use crate::causality::NodeId;
 use crate::cluster::RoundTrips;
-use crate::limits::{HEDGE_MS_MAX, REPLICA_TIMEOUT_MS};
+use crate::limits::{DISTANT_TIMEOUT_MS_MAX, HEDGE_MS_MAX, REPLICA_TIMEOUT_MS};
 use crate::time::Mono;
 
 /// The initial read estimate in microseconds: slow for a single data center.
@@ -37,6 +38,9 @@ const RETRY_MS: u64 = 500;
 const READS_PER_HEDGE: u32 = 20;
 /// Hedges that may be saved up.
 const HEDGES_SAVED_MAX: u32 = 10;
+/// The round trips that a default timeout allows. A transaction that deletes across partitions
+/// takes up to nine: a read, the write of its batch log, six for the delete, and the log's removal.
+const TIMEOUT_ROUND_TRIPS: u64 = 10;
 
 /// Latency measurements for every node that was queried.
 #[derive(Debug, Default)]
@@ -69,6 +73,14 @@ impl Latency {
     /// When the distance alone allows an answer to a request that leaves at `sent`.
     pub(in crate::shard) fn earliest_answer(&self, node: NodeId, sent: Mono) -> Mono {
         sent.plus_ms(self.round_trips.allowance_ms(node))
+    }
+
+    /// The timeout of a client's new request, which grows with the distance if it is a default.
+    #[inline]
+    pub(in crate::shard) fn request_timeout_ms(&self, ms: u32) -> u32 {
+        let distance_ms = TIMEOUT_ROUND_TRIPS * self.round_trips.longest_ms();
+        let distance_ms = u32::try_from(distance_ms).expect("round trips are bounded");
+        if is_default_timeout(ms) { ms.max(distance_ms.min(DISTANT_TIMEOUT_MS_MAX)) } else { ms }
     }
 
     /// Records an overdue read. A response that never arrives yields no sample, so the time waited
@@ -218,6 +230,19 @@ mod tests {
             latency.record_write(node, start, answered);
         }
         assert_eq!(latency.read_timeout(node, start), start.plus_ms(375 + TIMEOUT_MS_MIN));
+    }
+
+    #[test]
+    fn only_a_default_timeout_grows_with_the_distance() {
+        let chosen_ms = crate::api::chosen_timeout_ms(2_000);
+        let timeouts = |round_trip_ms| {
+            let round_trips = [(NodeId([1; 16]), round_trip_ms)].into_iter().collect();
+            let latency = Latency { round_trips, ..Latency::default() };
+            [1_000, 2_000, 500, chosen_ms].map(|ms| latency.request_timeout_ms(ms))
+        };
+        assert_eq!(timeouts(80), [1_000, 2_000, 500, 1_999]);
+        assert_eq!(timeouts(120), [1_500, 2_000, 500, 1_999]);
+        assert_eq!(timeouts(500), [3_500, 3_500, 500, 1_999]);
     }
 
     #[test]

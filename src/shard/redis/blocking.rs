@@ -155,8 +155,8 @@ impl BlockingOp {
             is_ordered,
         };
         let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
-        let request =
-            Request { op, left_ms: left_ms.min(WRITE_TIMEOUT_MS), ..self.request.clone() };
+        let left_ms = left_ms.min(cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS));
+        let request = Request { op, left_ms, ..self.request.clone() };
         match routing::submit_blocking(cx, origin, request, registration) {
             Ok(()) => Some(self),
             Err(fault) => self.on_fault(cx, fault),

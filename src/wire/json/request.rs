@@ -15,7 +15,7 @@ use super::{search, text};
 use crate::api::search::{Definition, IndexChange, SEARCH_COMMANDS, Search};
 use crate::api::{
     Attempt, BatchKind, BucketChange, Concurrent, ENDS, Expiry, Fault, Item, Merge, OnlyIf, Op,
-    Request, Role, Scan, Session, VERIFIED_MAX, WriteContext,
+    Request, Role, Scan, Session, VERIFIED_MAX, WriteContext, chosen_timeout_ms,
 };
 use crate::causality::{SessionPart, SessionToken};
 use crate::hash::{BucketId, Key};
@@ -461,7 +461,7 @@ impl<'a> Parser<'a> {
             let definition = Definition { bucket, index, single_partition, convergent, step: None };
             Op::Search(Box::new(Search::defining(definition)))
         });
-        request.left_ms = self.fields.timeout_ms()?.unwrap_or(CHANGE_TIMEOUT_MS);
+        request.left_ms = self.fields.timeout_ms()?.map_or(CHANGE_TIMEOUT_MS, chosen_timeout_ms);
         Ok(Call::one(request, self.answer(Body::Defined)?))
     }
 
@@ -530,7 +530,7 @@ impl<'a> Parser<'a> {
             None => request.by_policy = true,
         }
         request.set_numbers(self.fields.numbers()?);
-        request.left_ms = self.fields.timeout_ms()?.unwrap_or(request.left_ms);
+        request.left_ms = self.fields.timeout_ms()?.map_or(request.left_ms, chosen_timeout_ms);
         request.request_id = self.fields.request_id()?;
         if request.request_id.is_some() && !self.fields.flag(Field::FirstTry)? {
             request.attempt = Attempt::Again;

@@ -62,7 +62,8 @@ impl Parser<'_> {
 
     fn part_call(&self, command: Command, body: Body) -> Result<Call, Fault> {
         let mut request = self.request(Op::Conditional(Box::new(command)))?;
-        request.left_ms = self.fields.timeout_ms()?.unwrap_or(PAGE_READ_TIMEOUT_MS);
+        request.left_ms =
+            self.fields.timeout_ms()?.map_or(PAGE_READ_TIMEOUT_MS, crate::api::chosen_timeout_ms);
         Ok(Call::one(request, self.answer(body)?))
     }
 }
