@@ -43,7 +43,7 @@ pub(in crate::cluster) struct SiteChanges {
     /// The replication factor before a forced removal in a cluster with sites, until the survivors
     /// have copied from one another. An acknowledged write may be on only one of them.
     pub(super) former_replicas: Option<u8>,
-    /// By partition, the ring epoch of the last forced removal that took a majority of its replicas.
+    /// By partition, the ring epoch of the last forced removal that took a majority of it.
     pub(super) majority_losses: BTreeMap<u16, u32>,
 }
 

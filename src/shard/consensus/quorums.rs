@@ -57,8 +57,8 @@ impl Quorums {
         self.lowest_epoch() + 1
     }
 
-    /// Whether replicas that were removed by force may have decided later entries than those of this
-    /// ballot, unknown to all survivors.
+    /// Whether replicas that were removed by force may have decided later entries than those of
+    /// this ballot, unknown to all survivors.
     pub(super) fn precedes_loss(&self, ballot: Ballot) -> bool {
         ballot.epoch < 2 * self.majority_lost_in
     }
