@@ -237,7 +237,9 @@ mod tests {
 
     fn clock(runs: &[(u64, u64)]) -> PartitionClock {
         let mut clock = PartitionClock::new();
-        runs.iter().for_each(|&(actor, last)| clock.add_run(Actor(actor), 1..=last));
+        for &(actor, last) in runs {
+            clock.add_run(Actor(actor), 1..=last);
+        }
         clock
     }
 
