@@ -198,6 +198,11 @@ impl Cluster {
         if found.is_empty() { numbers.iter().copied().take(1).collect() } else { found }
     }
 
+    /// Whether a member is killed or the network is partitioned.
+    pub(super) fn has_fault(&self) -> bool {
+        self.cut.is_some() || self.nodes.iter().any(|it| it.node.is_none() && !it.is_removed)
+    }
+
     /// Deletes the directory of a dead node and starts a replacement.
     pub(super) fn replace_node(&mut self, number: usize) -> Result<(), Failure> {
         let dev_node = self.dev_node(number)?;

@@ -13,10 +13,12 @@ use crate::client::Call;
 
 /// Longest wait for a change. It goes on after that.
 const DONE_WITHIN: Duration = Duration::from_mins(2);
-/// Time for which a change must be blocked before the wait ends. A busy node may seem unreachable.
+/// Time for which a change must be blocked before the wait ends, if a node is killed or cut off.
 const BLOCKED_FOR: Duration = Duration::from_secs(5);
+/// The same otherwise. A busy node may seem unreachable for a while.
+const BUSY_FOR: Duration = Duration::from_secs(45);
 /// Time between two looks at a change.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Starts one more node, which takes its share.
 pub(super) fn join(cluster: &mut Cluster, site: Option<String>) -> Result<String, Failure> {
@@ -67,7 +69,8 @@ fn wait(
         if !ring.is_blocked() {
             unblocked = Instant::now();
         }
-        if unblocked.elapsed() >= BLOCKED_FOR || started.elapsed() >= DONE_WITHIN {
+        let patience = if cluster.has_fault() { BLOCKED_FOR } else { BUSY_FOR };
+        if unblocked.elapsed() >= patience || started.elapsed() >= DONE_WITHIN {
             let lines = [pending.join("\n"), cluster.status()].join("\n");
             return Err(Failure::Failed(format!("not done yet:\n{}", lines.trim())));
         }
