@@ -170,7 +170,8 @@ impl Layout {
                 && local_minority(target) < local_minority(old)
                 && !planted(ExtraBug::ShrunkSiteNotCopied);
         // Writes at `local` may be in no other site than one that leaves.
-        let loses_site = old.iter().any(|&it| self.in_site(target, self.site_of(it)).is_empty());
+        let loses_site = self.has_sites()
+            && old.iter().any(|&it| self.in_site(target, self.site_of(it)).is_empty());
         let has_source = || old.iter().any(|&other| other != node && !self.is_given_up(other));
         may_miss || loses_site || !old.contains(&node) || self.is_reconciling() && has_source()
     }
