@@ -2,7 +2,7 @@
 
 use super::{Answer, Asked, ReadOp};
 use crate::api::Cause;
-use crate::causality::Object;
+use crate::causality::{Object, PartitionClock};
 use crate::marks::sometimes;
 use crate::shard::coordinator::left_ms;
 use crate::shard::message::{Message, ReplicaItem};
@@ -43,23 +43,48 @@ impl ReadOp {
         cx: &mut Context<'_, T>,
         merged: Object,
     ) -> Option<Self> {
-        // The answer to a hedged request may have come after the repairs were sent, and be stale.
-        let is_durable = |answer: &Answer| {
-            matches!(answer, Answer::Repaired)
-                || matches!(answer, Answer::Object(object) if self.is_same(object, &merged))
-        };
-        if self.are_enough_copies(cx.view, is_durable) {
+        if self.are_enough_copies(cx.view, |it| self.is_durable(it, &merged)) {
             return self.conclude(cx, merged);
         }
-        if !self.are_enough_copies(cx.view, |it| is_durable(it) || matches!(it, Answer::Repairing))
-        {
-            self.fail(cx);
-            return None;
+        while !self.are_enough_copies(cx.view, |it| {
+            self.is_durable(it, &merged) || matches!(it, Answer::Repairing)
+        }) {
+            let Some(request_index) = self.substitute(cx, &merged) else {
+                self.fail(cx);
+                return None;
+            };
+            self.send_repair(cx, request_index, &merged);
+            self.asked[request_index].answer = Answer::Repairing;
         }
         sometimes!("a strict read waited for its read repair");
         self.repairing = Some(merged);
         self.next_ask = self.deadline;
         Some(self)
+    }
+
+    /// Whether a replica has the merged object. The answer to a hedged request may have come after
+    /// the repairs were sent, and be stale.
+    fn is_durable(&self, answer: &Answer, merged: &Object) -> bool {
+        matches!(answer, Answer::Repaired)
+            || matches!(answer, Answer::Object(object) if self.is_same(object, merged))
+    }
+
+    /// The request index of a replica to repair in place of one that has refused, for example
+    /// because its disk is full. The refusal keeps [`Self::has_all_replicas`] false, although the
+    /// substitute may not have reported its state.
+    fn substitute<T: Table>(&mut self, cx: &Context<'_, T>, merged: &Object) -> Option<usize> {
+        if self.count(|answer| matches!(answer, Answer::Refused(_))) == 0 {
+            return None;
+        }
+        let hedged = self.asked.iter().position(|Asked { answer, .. }| {
+            matches!(answer, Answer::Waiting | Answer::Digest(_) | Answer::Object(_))
+                && !self.is_durable(answer, merged)
+        });
+        hedged.or_else(|| {
+            let (node, sent, known) = (self.left.pop_front()?, cx.now.mono, PartitionClock::new());
+            self.asked.push(Asked { node, sent, answer: Answer::Waiting, known });
+            Some(self.asked.len() - 1)
+        })
     }
 
     /// Whether the replicas with such an answer are those on which the result must be durable.
