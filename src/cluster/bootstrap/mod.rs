@@ -41,6 +41,9 @@ const OTHER_SEEDS_MS: u64 = 2_000;
 /// Interval between join requests, in milliseconds.
 const JOIN_INTERVAL_MS: u64 = 1_000;
 
+/// Nodes that could bootstrap, and when they were first seen so.
+type SetSince = (BTreeSet<NodeId>, Mono);
+
 /// The discovery state of an unjoined node; irrelevant once it is a member.
 #[derive(Debug)]
 pub(crate) struct Bootstrap {
@@ -48,8 +51,11 @@ pub(crate) struct Bootstrap {
     pub(crate) intents: Intents,
     /// The latest bootstrap information from each linked unjoined node.
     peers: BTreeMap<NodeId, BootstrapInfo>,
-    /// The closed set at the last poll, whether it was fully linked, and since when.
-    closed: Option<(BTreeSet<NodeId>, bool, Mono)>,
+    /// The last set that was closed and fully linked. It outlasts a broken link, because on a lossy
+    /// network many nodes are rarely all linked for `SETTLE_MS`.
+    closed: Option<SetSince>,
+    /// The set that was closed at the last poll, if it was not fully linked.
+    unlinked: Option<SetSince>,
     /// The cluster that this node has asked to join. Remembered across restarts.
     join_target: Option<ClusterId>,
     /// When this node first found a cluster.
@@ -67,6 +73,7 @@ impl Bootstrap {
             intents: Intents::default(),
             peers: BTreeMap::new(),
             closed: None,
+            unlinked: None,
             join_target,
             found_cluster_at: None,
             next_join_request: Mono(0),
@@ -325,17 +332,18 @@ impl Bootstrap {
         if consensus.acceptor().accepted.is_none()
             && let Some(text) = self.intents.conflict(cx, &nodes.keys().copied().collect())
         {
-            self.closed = None;
+            (self.closed, self.unlinked) = (None, None);
             return text;
         }
         match founders::judge(cx.me, &nodes) {
             Verdict::Wait(text) => {
-                self.closed = None;
+                self.unlinked = None;
                 text
             }
             Verdict::Begun(members) => self.propose(cx, consensus, members, false, &nodes),
             Verdict::Closed(members) => {
-                let has_settled = self.closed_for(cx, &members, true) >= SETTLE_MS;
+                self.unlinked = None;
+                let has_settled = age_of(&mut self.closed, &members, cx.now.mono) >= SETTLE_MS;
                 if let Some(text) = self.seeds.obstacle(cx, &self.intents, &members) {
                     return text;
                 }
@@ -345,7 +353,7 @@ impl Bootstrap {
                 format!("about to bootstrap a cluster with {}", names(&members, &nodes))
             }
             Verdict::Unlinked(members, text) => {
-                if self.closed_for(cx, &members, false) < UNLINKED_MS {
+                if age_of(&mut self.unlinked, &members, cx.now.mono) < UNLINKED_MS {
                     return text;
                 }
                 match founders::closed_from(cx.me, &nodes) {
@@ -354,20 +362,6 @@ impl Bootstrap {
                     }
                     Some(_) | None => text,
                 }
-            }
-        }
-    }
-
-    /// For how many milliseconds this has been the set that can bootstrap.
-    fn closed_for(&mut self, cx: &Context, members: &BTreeSet<NodeId>, linked: bool) -> u64 {
-        let now = cx.now.mono;
-        match &self.closed {
-            Some((known, was_linked, since)) if known == members && *was_linked == linked => {
-                now.ms_since(*since)
-            }
-            Some(_) | None => {
-                self.closed = Some((members.clone(), linked, now));
-                0
             }
         }
     }
@@ -444,6 +438,12 @@ impl Bootstrap {
             claim: claim.map(|(ballot, layout)| (*ballot, layout.roles.keys().copied().collect())),
         }
     }
+}
+
+/// For how many milliseconds `members` has been the remembered set. It replaces any other.
+fn age_of(known: &mut Option<SetSince>, members: &BTreeSet<NodeId>, now: Mono) -> u64 {
+    known.take_if(|(set, _)| set != members);
+    now.ms_since(known.get_or_insert_with(|| (members.clone(), now)).1)
 }
 
 fn names(members: &BTreeSet<NodeId>, nodes: &BTreeMap<NodeId, Candidate>) -> String {

@@ -21,6 +21,8 @@ use crate::time::Mono;
 const ATTEMPT_MS: u64 = 1_000;
 /// Maximum number of doublings of that timeout.
 const ATTEMPT_DOUBLINGS: u32 = 3;
+/// Time for which a ballot of the bootstrap goes on after each answer, in milliseconds.
+const BOOTSTRAP_SILENCE_MS: u64 = 3_000;
 /// Retransmission interval for unanswered requests, in milliseconds. A broken link loses the
 /// messages in flight, and a bootstrap needs every answer.
 const RESEND_MS: u64 = 250;
@@ -288,6 +290,11 @@ impl Consensus {
     }
 
     fn on_progress(&mut self, cx: &mut Context, progress: Progress) -> Option<Outcome> {
+        // A bootstrap has one proposer and needs every answer, so starting over only loses those
+        // that it has.
+        if let Some((_, until)) = self.current.as_mut().filter(|_| cx.chain.newest().is_none()) {
+            *until = (*until).max(cx.now.mono.plus_ms(BOOTSTRAP_SILENCE_MS));
+        }
         match progress {
             Progress::Waiting => {}
             Progress::Nothing => self.fail_attempt(cx),
