@@ -316,6 +316,23 @@ class Limits(Case):
         self.assertIn(" 400 ", self.answer(b"*1\r\n$4\r\nPING\r\n"))
         self.assertEqual(self.server.get("/v1/kv/default/k").status, 404)
 
+    def test_a_client_that_sends_a_long_request_before_it_reads_gets_the_refusal(self):
+        long = bytes(16 << 20)
+        for status, *request in [
+            (413, "PUT", "/v1/kv/default/k", long),
+            (413, "PUT", "/v1/kv/default/k", iter([long])),
+            (413, "POST", "/v1/batch", long),
+            (400, "PUT", "/v1/kv/default/k?ttl=soon", long),
+            (431, "PUT", "/v1/kv/default/k", long, {"X": "x" * 66000}),
+        ]:
+            self.assertEqual(self.server.request(*request).status, status)
+
+    def test_a_part_of_a_value_is_refused(self):
+        self.server.put("whole", "0123456789")
+        part = {"Content-Range": "bytes 8-9/10"}
+        self.assertEqual(self.server.request("PUT", "/v1/kv/default/whole", "89", part).status, 400)
+        self.assertEqual(self.server.get("/v1/kv/default/whole").body, b"0123456789")
+
     def test_slow_requests_are_closed_and_apply_nothing(self):
         put = b"PUT /v1/kv/default/slow HTTP/1.1\r\nHost: localhost\r\n"
         silent, in_head, in_body = self.connect(), self.connect(), self.connect()

@@ -13,6 +13,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -26,6 +27,13 @@ use crate::server::os::notsent_lowat;
 use crate::server::shared::Stage;
 use crate::server::threads::control;
 use crate::server::tls::{Stream, TlsMode, begins_handshake};
+
+/// How long a closing connection goes on discarding a request, in all and while nothing arrives.
+/// Source: nginx's `lingering_time` and `lingering_timeout`.
+const LINGER_TIME: Duration = Duration::from_secs(30);
+const LINGER_SILENCE: Duration = Duration::from_secs(5);
+/// The most bytes that one read discards.
+const LINGER_READ_BYTES: usize = 16 * 1024;
 
 /// The answer to a connection beyond the limits, which is not worth reading a request for.
 const TOO_MANY: &str = concat!(
@@ -74,6 +82,23 @@ async fn serve(admitted: Admitted, router: Router, stream: TcpStream) {
     };
     let Ok(Some(mut stream)) = opened else { return };
     let remote = Remote { origin: permit.origin, is_encrypted: matches!(stream, Stream::Tls(_)) };
+    if exchange(app, router, remote, &mut stream, is_late).await {
+        tokio::select! {
+            _ = timeout(LINGER_TIME, linger(&mut stream)) => {}
+            () = app.stage_reached(Stage::Draining) => {}
+        }
+    }
+}
+
+/// Answers requests until the connection ends. Returns whether the client may still be sending one
+/// that has been answered.
+async fn exchange(
+    app: &App,
+    router: Router,
+    remote: Remote,
+    stream: &mut Stream,
+    is_late: bool,
+) -> bool {
     let (allowance, allowed) = watch::channel(None);
     let routes = TowerToHyperService::new(router);
     let service = service_fn(|mut request: Request<Incoming>| {
@@ -99,13 +124,23 @@ async fn serve(admitted: Admitted, router: Router, stream: TcpStream) {
             .serve_connection(TokioIo::new(stream.io()), service)
     );
     tokio::select! {
-        _ = &mut connection => {}
-        () = overdue(allowed) => {}
+        ended = &mut connection => ended.map_or_else(|error| error.is_parse(), |()| true),
+        () = overdue(allowed) => false,
         () = app.stage_reached(Stage::Draining), if !is_late => {
             connection.as_mut().graceful_shutdown();
             let _ = connection.await;
+            false
         }
     }
+}
+
+/// Discards what the client sends until it closes. Closing with unread bytes would reset the
+/// connection, and a client that is still sending would never see its answer (RFC 9112, 9.6).
+async fn linger(stream: &mut Stream) {
+    // Best effort: the connection closes either way.
+    let _ = stream.io().shutdown().await;
+    let mut unread = vec![0; LINGER_READ_BYTES];
+    while let Ok(Ok(1..)) = timeout(LINGER_SILENCE, stream.io().read(&mut unread)).await {}
 }
 
 /// Runs the TLS handshake, if the node has a certificate and the client begins one.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::FromRequestParts;
-use axum::http::header::{CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
+use axum::http::header::{CONTENT_RANGE, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -262,6 +262,11 @@ pub(super) async fn put(
     body: Body,
 ) -> Result<Response, Problem> {
     caller.require(Role::Write)?;
+    // RFC 9110, 14.5: the fragment must not be taken for the whole value.
+    if request.contains_key(CONTENT_RANGE) {
+        let text = "Content-Range is not supported; send the whole value. Nothing was applied";
+        return Err(Problem::bad_request(text));
+    }
     let mut fields = path.fields(&options, options.encoding);
     if let Some(ttl) = &options.ttl {
         let not_a_number = |_| Problem::bad_request(format!("ttl must be {TTL_WORDS}"));
