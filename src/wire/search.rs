@@ -81,7 +81,8 @@ impl IndexGauges {
             ));
         }
         if model_missing > 0 {
-            notes.push("the embedding model is missing: run `peerage model fetch`".to_owned());
+            let advice = "run `peerage model fetch` with the node's --model-dir";
+            notes.push(format!("the embedding model is missing: {advice}"));
         } else if unembedded > 0 {
             notes.push(format!("{unembedded} values wait to be embedded for search by meaning"));
         }

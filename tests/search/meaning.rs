@@ -122,7 +122,8 @@ fn a_node_without_the_model_serves_text_and_picks_the_model_up_later() {
     let by_words = json!({"cmd": "SEARCH", "query": "puppies", "fresh": true});
     assert_eq!(keys(&eventually(&nodes[1], &by_words)), ["dog"]);
     let refused = ask(&mut nodes[0].json(), semantic("a pet"));
-    assert!(refused["error"].as_str().unwrap().contains("`peerage model fetch`"), "{refused}");
+    let advice = format!("`peerage model fetch --model-dir {}`", missing.display());
+    assert!(refused["error"].as_str().unwrap().contains(&advice), "{refused}");
     let Some(model) = model_dir() else { return };
     std::os::unix::fs::symlink(model, missing).unwrap();
     for node in &nodes {

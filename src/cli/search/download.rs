@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
-use ureq::Agent;
 use ureq::tls::{RootCerts, TlsConfig, TlsProvider};
+use ureq::{Agent, Proxy};
 
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
@@ -38,7 +38,11 @@ pub(super) fn fetch(folder: &Path) -> Result<(), Failure> {
     let unwritable =
         |error| Failure::Failed(format!("cannot write to {}: {error}", folder.display()));
     fs::create_dir_all(folder).map_err(unwritable)?;
-    let agent = agent();
+    // The lock makes a second run wait, so drafts are those of runs that were interrupted.
+    let lock = File::open(folder).and_then(|lock| lock.lock().map(|()| lock));
+    if lock.is_ok() {
+        remove_drafts(folder).map_err(unwritable)?;
+    }
     for (name, length, checksum) in FILES {
         let path = folder.join(name);
         let present = File::open(&path).and_then(|file| copy(file, io::sink(), |_| ()));
@@ -48,6 +52,7 @@ pub(super) fn fetch(folder: &Path) -> Result<(), Failure> {
         let draft = folder.join(format!("{name}.{}.part", std::process::id()));
         let urls =
             REVISIONS.map(|revision| format!("{endpoint}/{REPOSITORY}/resolve/{revision}/{name}"));
+        let agent = agent(super::proxy::for_url(endpoint)?);
         let progress = Progress::of(name, "bytes", Some(length));
         let received = download(&agent, &urls, (&draft, length), &progress);
         progress.finish();
@@ -69,14 +74,30 @@ pub(super) fn fetch(folder: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
+fn remove_drafts(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let parts = name.strip_suffix(".part").and_then(|rest| rest.rsplit_once('.'));
+        if let Some((name, process)) = parts
+            && FILES.iter().any(|file| file.0 == name)
+            && process.parse::<u32>().is_ok()
+        {
+            fs::remove_file(&path)?;
+        }
+    }
+    Ok(())
+}
+
 #[expect(deprecated, reason = "ring has no post-quantum key exchange; checksums protect the files")]
-fn agent() -> Agent {
+fn agent(proxy: Option<Proxy>) -> Agent {
     let tls = TlsConfig::builder()
         .provider(TlsProvider::Rustls)
         .root_certs(RootCerts::PlatformVerifier)
         .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let config = Agent::config_builder()
         .tls_config(tls.build())
+        .proxy(proxy)
         .timeout_connect(Some(TIMEOUT))
         .timeout_per_read(Some(TIMEOUT));
     config.build().into()

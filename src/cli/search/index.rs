@@ -76,8 +76,8 @@ fn wait(client: &mut Client, embeds: bool) -> Result<(), Failure> {
         let figures = figures(client)?;
         let figure = |name| figures.number(name).unwrap_or(0);
         if embeds && figure("model_missing") > 0 {
-            let text =
-                "the node lacks the embedding model; run `peerage model fetch` on its machine";
+            let text = "the node lacks the embedding model; run `peerage model fetch` on its \
+                        machine, with the node's --model-dir";
             return Err(Failure::Failed(text.to_owned()));
         }
         let (current, all) = (figure("partitions_current"), figure("partitions"));

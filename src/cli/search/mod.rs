@@ -7,6 +7,8 @@ mod download;
 mod download;
 pub(super) mod index;
 pub(super) mod model;
+#[cfg(feature = "semantic")]
+mod proxy;
 
 use std::io::{self, IsTerminal, Write};
 

@@ -24,6 +24,7 @@ pub(crate) struct SearchSettings {
 Downloads sentence-transformers/all-MiniLM-L6-v2 (Apache-2.0, 91 MB) from Hugging Face, or from the
 mirror that HF_ENDPOINT names, and verifies its checksums. Run it on every machine that has a node,
 as the user that runs the node. A running node finds the model without a restart.
+The variables https_proxy, http_proxy, all_proxy and no_proxy apply.
 
 Examples:
   peerage model fetch

@@ -110,10 +110,10 @@ impl Worker<'_> {
     fn model(&mut self) -> Result<&mut (Model, u64), String> {
         if self.model.is_none() {
             let loaded = guarded(|| load(self.folder)).map_err(|error| {
-                let folder = self.folder.display();
+                let folder = shell_word(self.folder);
                 format!(
                     "there is no usable embedding model in {folder} ({error}); run `peerage model \
-                     fetch` on that machine, or start the node with --model-dir"
+                     fetch --model-dir {folder}` on that machine"
                 )
             });
             let (model, fingerprint) =
@@ -125,6 +125,14 @@ impl Worker<'_> {
         }
         Ok(self.model.as_mut().expect("it was just loaded"))
     }
+}
+
+/// A folder as a shell must get it, in any working directory.
+fn shell_word(folder: &Path) -> String {
+    let path = std::path::absolute(folder).unwrap_or_else(|_empty| folder.to_owned());
+    let path = path.display().to_string();
+    let is_plain = path.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it));
+    if is_plain { path } else { format!("'{}'", path.replace('\'', r"'\''")) }
 }
 
 fn load(folder: &Path) -> Result<(Model, u64), String> {

@@ -223,7 +223,9 @@ impl Cover {
                     "is still building its index (`peerage status` shows progress)"
                 }
                 Refusal::Stale => "lacks writes that the search must see",
-                Refusal::Model => "lacks the embedding model (`peerage model fetch` installs it)",
+                Refusal::Model => {
+                    "lacks the embedding model (run `peerage model fetch` with its --model-dir)"
+                }
                 Refusal::Silent => "did not answer in time",
             };
             format!("{} {what}", view.name(node))
