@@ -56,7 +56,7 @@ use crate::limits;
 use crate::shard::{self, HintBytes, Shard, ShardConfig, ShardId, SyncConfig};
 use crate::store::{Recovered, RecoveredShard, WalConfig, WalError, WalStatus};
 use crate::turn::Worker;
-use crate::wire::Facts;
+use crate::wire::{Facts, Readiness};
 
 /// Startup options that a node may share with other nodes in its process.
 #[derive(Clone, Debug, Default)]
@@ -257,6 +257,11 @@ impl Node {
     /// Whether the node is the primary of a primary-secondary cluster.
     pub(crate) fn is_primary(&self) -> bool {
         self.shared.stats.gauges.replication().is_some_and(|it| it.primary == Some(self.id()))
+    }
+
+    /// Why the node cannot serve quorum requests now, leaving aside replicas that are rebuilding.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        Readiness::of(&self.view(), &self.shared.stats.gauges, None).obstacle
     }
 
     /// Replaces the accepted client tokens, if the node requires any. Connections whose token is

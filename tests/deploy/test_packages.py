@@ -76,6 +76,12 @@ class Packages(Case):
             self.assertIn(".TH", (self.etc / f"peerage-{command}.1").read_text())
         self.assertIn("tls\\-cert\\-file", (self.etc / "peerage-serve.1").read_text())
 
+    def test_dev_does_not_call_a_node_without_a_quorum_ready(self):
+        script = "partition 1 | 2,3\nwait 2\nstatus\n"
+        said = cli("dev", "--nodes", 3, "--port", 0, input=script, cwd=self.etc)
+        self.assertRegex(said, "  not ready: .* have no quorum; .*cannot reach n2, n3")
+        self.assertRegex(said, "  ready: .*cannot reach n1")
+
     def test_dev_serves_the_console_outside_the_checkout(self):
         command = [PEERAGE, "dev", "--nodes", "2", "--port", "0"]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}

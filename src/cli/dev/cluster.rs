@@ -476,5 +476,9 @@ fn node_status(node: &Node) -> String {
         Some(Mode::PrimarySecondary) => "secondary; ",
         Some(Mode::Masterless) | None => "",
     };
-    format!("{role}{}; {reaches}", status_line(&view))
+    let line = status_line(&view);
+    match line.strip_prefix("ready: ").zip(node.obstacle()) {
+        Some((member, obstacle)) => format!("{role}not ready: {obstacle}; {member}; {reaches}"),
+        None => format!("{role}{line}; {reaches}"),
+    }
 }
