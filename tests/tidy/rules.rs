@@ -258,6 +258,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("rmp", &["redis"]),
     ("tokio-rustls", &[SHELLS]),
     ("utoipa", &["server"]),
+    ("x509-parser", &["cli", "server"]),
 ];
 const SHELLS: &str = "shells";
 

@@ -1,8 +1,9 @@
 //! `certs`: creates a certificate authority for a cluster, and certificates for its nodes.
 
 use std::fs::{self, OpenOptions};
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{self, Write};
+use std::net::IpAddr;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,13 +13,14 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
 use rustls::pki_types::UnixTime;
+use x509_parser::extensions::GeneralName;
 
 use super::secret::{print, random, read_private};
 use crate::api::is_bucket_name as is_file_name;
 use crate::cli::failure::Failure;
 use crate::cli::settings::home;
 use crate::encoding::Hex;
-use crate::tls::server_name;
+use crate::tls::{certificates, server_name};
 
 const DAY: Duration = Duration::from_hours(24);
 /// The lifetime of a CA, in days.
@@ -38,7 +40,7 @@ give clients ca.crt. Keep ca.key away from both: its holder can make a node's ce
 Examples:
   peerage certs create n1 n2 n3                            for nodes on this machine
   peerage certs create n4=10.0.0.4,db4.example             include the node's --advertise-host
-  peerage certs create n4=10.0.0.4,db4.example --renew     then send the node SIGHUP
+  peerage certs create n4 --renew                          same hosts; a running node loads it
   peerage serve --tls-cert-file certs/n1.crt --tls-key-file certs/n1.key \\
     --tls-ca-file certs/ca.crt")]
 pub(crate) struct CertsCommand {
@@ -64,7 +66,8 @@ struct Create {
     #[arg(long, value_name = "N", default_value_t = 365)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(CA_DAYS)))]
     days: u32,
-    /// Replace the certificates and keys that these nodes already have
+    /// Replace the certificates and keys that these nodes already have. The files keep their owner
+    /// and mode, and a NAME without hosts keeps its hosts
     #[arg(long)]
     renew: bool,
 }
@@ -74,6 +77,14 @@ struct Create {
 struct Subject {
     name: String,
     hosts: Vec<String>,
+    /// Whether the command line gave hosts.
+    has_hosts: bool,
+}
+
+/// The new contents of a file, under another name until they are complete. Removed on drop.
+struct Draft {
+    partial: PathBuf,
+    path: PathBuf,
 }
 
 impl CertsCommand {
@@ -97,10 +108,14 @@ impl Create {
                 )));
             }
         }
+        self.check_renewal()?;
+        let hosts = self.nodes.iter().map(|node| self.hosts(node));
+        let hosts = hosts.collect::<Result<Vec<_>, _>>()?;
         fs::create_dir_all(&self.dir).map_err(|error| cannot_write(&self.dir, &error))?;
         let issuer = self.authority()?;
-        for node in &self.nodes {
-            let mut params = params(&node.name, node.hosts.clone(), self.days)?;
+        for (node, hosts) in self.nodes.iter().zip(hosts) {
+            let what = format!("{} days, for {}", self.days, hosts.join(", "));
+            let mut params = params(&node.name, hosts, self.days)?;
             params.is_ca = IsCa::ExplicitNoCa;
             params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
             // A node presents its certificate when it dials another, too.
@@ -109,10 +124,45 @@ impl Create {
             params.use_authority_key_identifier_extension = true;
             let key = new_key()?;
             let certificate = params.signed_by(&key, &issuer).map_err(cannot_create)?;
-            let what = format!("{} days, for {}", self.days, node.hosts.join(", "));
             self.save(&node.name, &certificate.pem(), &key, &what)?;
         }
         Ok(())
+    }
+
+    /// Refuses a renewal that would create a CA, which no running node or client trusts. A set-up
+    /// script may still use `--renew` for the first certificates of an existing folder.
+    fn check_renewal(&self) -> Result<(), Failure> {
+        let has_files = |name: &str| self.paths(name).iter().any(|path| path.exists());
+        let is_first_use = self.dir.is_dir() && !self.nodes.iter().any(|it| has_files(&it.name));
+        if !self.renew || has_files("ca") || is_first_use {
+            return Ok(());
+        }
+        Err(Failure::Failed(format!(
+            "there is no CA in {} to renew with; nothing was written. Give the folder of ca.crt \
+             and ca.key with --dir, or leave out --renew to create a new CA",
+            self.dir.display()
+        )))
+    }
+
+    /// The hosts of a node's new certificate: those that were given, or else those of the old one.
+    fn hosts(&self, node: &Subject) -> Result<Vec<String>, Failure> {
+        let [path, _] = self.paths(&node.name);
+        if node.has_hosts || !path.exists() {
+            return Ok(node.hosts.clone());
+        }
+        let mut hosts = hosts_of(&path).map_err(|why| {
+            Failure::Failed(format!(
+                "cannot read the hosts of {}: {why}; nothing was written. Give them as {}=HOST,...",
+                path.display(),
+                node.name
+            ))
+        })?;
+        for host in &node.hosts {
+            if !hosts.contains(host) {
+                hosts.push(host.clone());
+            }
+        }
+        Ok(hosts)
     }
 
     /// The folder's CA, which is created if there is none.
@@ -142,8 +192,9 @@ impl Create {
 
     fn save(&self, name: &str, pem: &str, key: &KeyPair, what: &str) -> Result<(), Failure> {
         let [cert_path, key_path] = self.paths(name);
-        replace(&key_path, &key.serialize_pem(), 0o600)?;
-        replace(&cert_path, pem, 0o644)?;
+        let key = Draft::write(&key_path, &key.serialize_pem(), 0o600)?;
+        let certificate = Draft::write(&cert_path, pem, 0o644)?;
+        key.install().and_then(|()| certificate.install())?;
         print(&format!("{} and {}: {what}\n", cert_path.display(), key_path.display()))
     }
 
@@ -169,7 +220,24 @@ fn parse_subject(text: &str) -> Result<Subject, String> {
             all.push(host);
         }
     }
-    Ok(Subject { name: name.to_owned(), hosts: all })
+    Ok(Subject { name: name.to_owned(), hosts: all, has_hosts: hosts.is_some() })
+}
+
+/// The host names and addresses for which the first certificate in a file is valid.
+fn hosts_of(path: &Path) -> Result<Vec<String>, String> {
+    let chain = certificates(&fs::read(path).map_err(|error| error.to_string())?)?;
+    let (_, certificate) =
+        x509_parser::parse_x509_certificate(&chain[0]).map_err(|error| error.to_string())?;
+    let names = certificate.subject_alternative_name().map_err(|error| error.to_string())?;
+    let host = |name: &GeneralName<'_>| {
+        if let GeneralName::DNSName(host) = *name {
+            return Some(host.to_owned());
+        }
+        let GeneralName::IPAddress(bytes) = *name else { return None };
+        let ipv4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+        Some(ipv4.or(<[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?.to_string())
+    };
+    Ok(names.iter().flat_map(|names| &names.value.general_names).filter_map(host).collect())
 }
 
 fn params(name: &str, hosts: Vec<String>, days: u32) -> Result<CertificateParams, Failure> {
@@ -185,17 +253,46 @@ fn new_key() -> Result<KeyPair, Failure> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(cannot_create)
 }
 
-/// Writes a file under another name first, so that a node never reads half of it.
-fn replace(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
-    let partial = path.with_added_extension("partial");
-    let _ = fs::remove_file(&partial);
-    let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&partial);
-    file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
-        .and_then(|()| fs::rename(&partial, path))
-        .map_err(|error| cannot_write(path, &error))
+impl Draft {
+    /// Writes the text with the owner and mode of the file that it replaces, or else with `mode`.
+    fn write(path: &Path, text: &str, mode: u32) -> Result<Self, Failure> {
+        // A symbolic link stays, and its target is replaced.
+        let path = path.canonicalize().unwrap_or_else(|_absent| path.to_owned());
+        let draft = Self { partial: path.with_added_extension("partial"), path };
+        draft.fill(text, mode).map_err(|error| cannot_write(&draft.path, &error))?;
+        Ok(draft)
+    }
+
+    fn fill(&self, text: &str, mode: u32) -> io::Result<()> {
+        let _ = fs::remove_file(&self.partial);
+        let mut file =
+            OpenOptions::new().write(true).create_new(true).mode(mode).open(&self.partial)?;
+        if let Ok(old) = self.path.metadata() {
+            let new = file.metadata()?;
+            if (new.uid(), new.gid()) != (old.uid(), old.gid()) {
+                fchown(&file, Some(old.uid()), Some(old.gid())).map_err(|error| {
+                    io::Error::other(format!("its owner and group cannot be kept: {error}"))
+                })?;
+            }
+            file.set_permissions(old.permissions())?;
+        }
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
+    }
+
+    fn install(self) -> Result<(), Failure> {
+        fs::rename(&self.partial, &self.path).map_err(|error| cannot_write(&self.path, &error))
+    }
 }
 
-fn cannot_write(path: &Path, error: &std::io::Error) -> Failure {
+impl Drop for Draft {
+    fn drop(&mut self) {
+        // It is gone already if it was installed.
+        let _ = fs::remove_file(&self.partial);
+    }
+}
+
+fn cannot_write(path: &Path, error: &io::Error) -> Failure {
     Failure::Failed(format!("cannot write {}: {error}", path.display()))
 }
 
