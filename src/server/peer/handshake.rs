@@ -24,7 +24,7 @@ use tokio::time::timeout;
 
 use super::auth::AuthStream;
 use super::links::{self, Link, LinkSocket, PeerLinks};
-use super::{auth, transport};
+use super::{auth, locations, transport};
 use crate::causality::NodeId;
 use crate::cluster::{Hello, Input, Refusal, split_zone};
 use crate::server::panic;
@@ -302,8 +302,10 @@ fn refusal_of(error: &FrameError) -> Option<Refusal> {
 /// Registers a connection as a link, unless a preferred one exists.
 fn register(control: &Rc<Control>, met: PeerConnection) -> Registration {
     let PeerConnection { stream, received, hello, protocol, lane, dialer } = met;
+    let own_location = locations::own(control, &stream);
     let Ok(stream) = stream.detach() else { return Registration::Stale };
     let mut link = Link::new(control.next_link(), &hello, lane, dialer, protocol);
+    link.own_location = own_location;
     let (site, _) = split_zone(&hello.zone);
     if site != split_zone(&control.hello().zone).0 {
         link.other_site = Some(control.shared.stats.gauges.site_traffic(site));

@@ -7,8 +7,9 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -61,6 +62,9 @@ pub(crate) struct Link {
     pub(crate) conditions_received: AtomicU8,
     /// The counters of the peer's site, if that is not this node's.
     pub(crate) other_site: Option<Arc<SiteTraffic>>,
+    /// Where the peer can dial this node without DNS, and where the peer says that it listens.
+    pub(crate) own_location: Option<SocketAddr>,
+    pub(crate) peer_location: OnceLock<SocketAddr>,
     queue: Mutex<Queue>,
     wakeup: Notify,
     closed: AtomicBool,
@@ -200,6 +204,8 @@ impl Link {
             conditions_sent: AtomicU8::new(0),
             conditions_received: AtomicU8::new(0),
             other_site: None,
+            own_location: None,
+            peer_location: OnceLock::new(),
             queue: Mutex::default(),
             wakeup: Notify::new(),
             closed: AtomicBool::new(false),
@@ -367,15 +373,6 @@ async fn read(
     }
 }
 
-/// Takes the next frame for the core out of `received`, and notes any conditions before it.
-/// It stops at a compressed frame.
-fn next_frame(link: &Link, received: &mut BytesMut) -> Result<Option<Frame>, peer::FrameError> {
-    while let Some(conditions) = peer::take_conditions(received)? {
-        link.conditions_received.store(conditions.0, Ordering::Relaxed);
-    }
-    if peer::is_compressed(received) { Ok(None) } else { peer::decode(received) }
-}
-
 /// The frames of one read, grouped by destination thread.
 struct FramesByThread<'a> {
     shared: &'a Shared,
@@ -414,11 +411,36 @@ impl<'a> FramesByThread<'a> {
     fn sort_plain(&mut self, received: &mut BytesMut) -> Result<(), String> {
         loop {
             let before = received.len();
-            match next_frame(self.link, received).map_err(|error| self.damage(&error))? {
+            match self.next_frame(received).map_err(|error| self.damage(&error))? {
                 Some(frame) => self.sort(frame, before - received.len())?,
                 None => return Ok(()),
             }
         }
+    }
+
+    /// Takes the next frame for the core out of `received`, and handles any frames for the shell
+    /// before it. It stops at a compressed frame.
+    fn next_frame(&self, received: &mut BytesMut) -> Result<Option<Frame>, peer::FrameError> {
+        loop {
+            if let Some(conditions) = peer::take_conditions(received)? {
+                self.link.conditions_received.store(conditions.0, Ordering::Relaxed);
+            } else if let Some(locations) = peer::take_locations(received)? {
+                self.on_locations(&locations);
+            } else if peer::is_compressed(received) {
+                return Ok(None);
+            } else {
+                return peer::decode(received);
+            }
+        }
+    }
+
+    fn on_locations(&self, locations: &[peer::Location]) {
+        let parsed = locations.iter().filter_map(|(node, addr)| Some((*node, addr.parse().ok()?)));
+        let located: Vec<(NodeId, SocketAddr)> = parsed.collect();
+        if let Some(&(_, addr)) = located.iter().find(|(node, _)| *node == self.link.node) {
+            self.link.peer_location.get_or_init(|| addr);
+        }
+        self.shared.control.post(ControlMail::Located(located), 0);
     }
 
     /// Counts a malformed frame, and returns the reason to close the link.

@@ -5,6 +5,7 @@ mod delay;
 pub(super) mod handshake;
 pub(super) mod link_control;
 pub(super) mod links;
+pub(super) mod locations;
 pub(super) mod pending;
 pub(super) mod seeds;
 mod transport;

@@ -35,7 +35,7 @@ use crate::server::client::reject::Rejections;
 use crate::server::os::notsent_lowat;
 use crate::server::peer::links::{Link, Peers};
 use crate::server::peer::pending::PendingPeers;
-use crate::server::peer::{handshake, seeds};
+use crate::server::peer::{handshake, locations, seeds};
 use crate::server::shared::{Shared, Stage};
 use crate::server::tls::Tls;
 use crate::server::{Failure, StartError};
@@ -72,6 +72,8 @@ const REMOVED_GRACE: Duration = Duration::from_secs(1);
 pub(crate) enum ControlMail {
     /// Messages from a peer's control plane.
     Messages(NodeId, Vec<Message>),
+    /// A peer says at which addresses these nodes listen.
+    Located(Vec<(NodeId, SocketAddr)>),
     /// A link closed.
     LinkClosed { link: Arc<Link>, reason: String },
     /// Control records up to this one are durable.
@@ -108,6 +110,7 @@ pub(in crate::server) struct Control {
     held: RefCell<HeldBack<(NodeId, Message)>>,
     durable: Cell<Seq>,
     dials: RefCell<BTreeMap<String, JoinHandle<()>>>,
+    pub(in crate::server) dialling: locations::Dialling,
     random: RefCell<Xoshiro256PlusPlus>,
     links_made: Cell<u64>,
     /// Notified when a link is added or removed.
@@ -140,6 +143,7 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<(
         held: RefCell::default(),
         durable: Cell::new(Seq(0)),
         dials: RefCell::default(),
+        dialling: locations::Dialling::default(),
         random: RefCell::new(Xoshiro256PlusPlus::seed_from_u64(seed)),
         links_made: Cell::new(0),
         links_changed: Notify::new(),
@@ -162,6 +166,7 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<(
         panic::spawn(shared, "the warning task", warn_each_minute(Arc::clone(shared)));
         panic::spawn(shared, "the health watch", health::watch(Arc::clone(shared)));
         panic::spawn(shared, "the client listener", accept_clients(Arc::clone(shared), clients));
+        panic::spawn(shared, "the locations", locations::announce(Arc::clone(shared)));
         for name in shared.config.seeds.iter().filter(|seed| seeds::is_name(seed)) {
             panic::spawn(shared, "a seed", seeds::resolve(Rc::clone(&control), name.clone()));
         }
@@ -202,6 +207,7 @@ async fn read_mail(control: Rc<Control>) {
                     }
                 }
                 ControlMail::LinkClosed { link, reason } => control.on_link_closed(&link, &reason),
+                ControlMail::Located(located) => locations::on_located(&control, located),
                 ControlMail::Durable(upto) => control.on_durable(upto),
                 ControlMail::Digests(digests) => control.step(Input::Digests(digests)),
                 ControlMail::Stored(records) => control.step(Input::Stored { records }),

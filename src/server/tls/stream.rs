@@ -3,6 +3,7 @@
 //! The control thread runs a peer's handshake, and a shard thread then serves the link.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -42,6 +43,16 @@ impl Stream {
         match self {
             Self::Plain(stream) => stream,
             Self::Tls(stream) => &mut **stream,
+        }
+    }
+
+    pub(in crate::server) fn local_addr(&self) -> io::Result<SocketAddr> {
+        match self {
+            Self::Plain(socket) => socket.local_addr(),
+            Self::Tls(stream) => {
+                let socket = stream.get_ref().0.get_ref().0.as_ref();
+                socket.expect("a stream has its socket").local_addr()
+            }
         }
     }
 

@@ -27,6 +27,7 @@ mod conditions;
 mod downgrade;
 mod entry;
 mod greeting;
+mod locations;
 mod reader;
 mod value;
 
@@ -39,6 +40,7 @@ pub(crate) use conditions::{encode_conditions, take_conditions};
 pub(crate) use downgrade::to_version;
 pub use entry::{Entry, decode_entry, encode_entry};
 pub use greeting::{Greeting, Link, PROTOCOL_MAX, PROTOCOL_MIN, agree};
+pub(crate) use locations::{Location, encode_locations, take_locations};
 
 use crate::limits::LINK_FRAME_BYTES_MAX;
 use crate::marks::sometimes;
@@ -144,6 +146,7 @@ mod kind {
     pub(super) const PROOF: u8 = 5;
     pub(super) const CONDITIONS: u8 = 9;
     pub(super) const COMPRESSED: u8 = 10;
+    pub(super) const LOCATIONS: u8 = 11;
     pub(super) const SHARD: u8 = 19;
     pub(super) const FORWARD: u8 = 20;
     pub(super) const FORWARD_REPLY: u8 = 21;

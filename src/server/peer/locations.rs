@@ -1,0 +1,107 @@
+//! Lets nodes that advertise host names find each other while DNS still has their old addresses.
+//!
+//! A restarted node dials the others, so one stale name does no harm. But two nodes that restart
+//! one after the other each dial the other's old address. So a node tells the members the IP
+//! address at which it listens, and they pass that on for as long as they have a link to it.
+//!
+//! A location is only a place to dial: the handshake authenticates whoever answers there.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::handshake;
+use super::links::Link;
+use super::seeds::is_name;
+use crate::causality::NodeId;
+use crate::limits::{NODES_MAX, SWEEP_MS};
+use crate::server::panic;
+use crate::server::shared::Shared;
+use crate::server::threads::control::Control;
+use crate::server::tls::Stream;
+use crate::wire::peer::{self, Location};
+
+/// The pause before each dial of a location. Usually the name has worked by then.
+const DIAL_PAUSE: Duration = Duration::from_millis(500);
+/// How often a location is dialled before it is given up.
+const DIALS_MAX: usize = 20;
+
+/// The locations that are being dialled.
+#[derive(Debug, Default)]
+pub(in crate::server) struct Dialling(RefCell<BTreeSet<(NodeId, SocketAddr)>>);
+
+/// Where the other end of a connection can dial this node. `None` if the advertised address needs
+/// no lookup, or if its port shows that others reach the node through address translation.
+pub(super) fn own(control: &Control, stream: &Stream) -> Option<SocketAddr> {
+    let (advertised, bound) = (control.hello().cluster_addr, control.shared.cluster_addr);
+    if !is_name(&advertised) || !advertised.ends_with(&format!(":{}", bound.port())) {
+        return None;
+    }
+    let ip = if bound.ip().is_unspecified() { stream.local_addr().ok()?.ip() } else { bound.ip() };
+    Some(SocketAddr::new(ip.to_canonical(), bound.port()))
+}
+
+/// Sends every location once over each link to a member, for as long as the node runs.
+pub(in crate::server) async fn announce(shared: Arc<Shared>) {
+    // The links that have been told all locations, and those whose own has been passed on.
+    let (mut told, mut passed_on) = (BTreeSet::new(), BTreeSet::new());
+    loop {
+        sleep(Duration::from_millis(SWEEP_MS)).await;
+        let links = links_to_members(&shared);
+        let located = links.iter().filter_map(|link| Some((link, link.peer_location.get()?)));
+        let location = |(link, addr): (&Arc<Link>, &SocketAddr)| (link.node, addr.to_string());
+        let news = located.clone().filter(|(link, _)| !passed_on.contains(&link.id));
+        let news: Vec<Location> = news.map(location).collect();
+        for link in &links {
+            let locations = if told.contains(&link.id) {
+                news.clone()
+            } else {
+                let own = link.own_location.map(|addr| (shared.identity.node, addr.to_string()));
+                located.clone().map(location).chain(own).collect()
+            };
+            if !locations.is_empty() {
+                link.push(peer::encode_locations(&locations));
+            }
+        }
+        passed_on = located.map(|(link, _)| link.id).collect();
+        told = links.iter().map(|link| link.id).collect();
+    }
+}
+
+/// The control links that may carry locations.
+fn links_to_members(shared: &Shared) -> Vec<Arc<Link>> {
+    let layout = shared.view.borrow().layout.clone();
+    let Some(layout) = layout.filter(|layout| layout.has_level_3()) else { return Vec::new() };
+    shared.peers.change(|peers| {
+        let links = peers.values().filter_map(|links| links.control.clone());
+        links.filter(|link| link.protocol >= 3 && layout.roles.contains_key(&link.node)).collect()
+    })
+}
+
+/// Starts to dial the nodes that a peer has located and to which this node has no link.
+pub(in crate::server) fn on_located(control: &Rc<Control>, located: Vec<(NodeId, SocketAddr)>) {
+    let (shared, mut dialling) = (&control.shared, control.dialling.0.borrow_mut());
+    for (node, addr) in located {
+        let is_missing = node != shared.identity.node && shared.peers.control(node).is_none();
+        if is_missing && dialling.len() < NODES_MAX && dialling.insert((node, addr)) {
+            panic::spawn(shared, "a dial", dial(Rc::clone(control), node, addr));
+        }
+    }
+}
+
+async fn dial(control: Rc<Control>, node: NodeId, addr: SocketAddr) {
+    for _ in 0..DIALS_MAX {
+        sleep(DIAL_PAUSE).await;
+        if control.shared.peers.control(node).is_some()
+            || handshake::dial(&control, &addr.to_string()).await.is_ok()
+        {
+            break;
+        }
+    }
+    control.dialling.0.borrow_mut().remove(&(node, addr));
+}
