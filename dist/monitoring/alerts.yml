@@ -203,5 +203,5 @@ groups:
         expr: peerage_tls_certificate_expiry_timestamp_seconds - time() < 21 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires within three weeks."
-          description: "Run `peerage certs create --renew`, and send the node SIGHUP."
+          summary: "The certificate chain of {{ $labels.instance }} expires within three weeks."
+          description: "Run `peerage certs create NAME --renew`, or renew the CA that expires."

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Tests what a deployment uses, with independent tools: metrics, health, TLS, the HTTP API, the
 # console and the service files. Arguments go to unittest, such as `test_tls` or `-k siblings`.
-# Needs promtool, chromium, chromedriver, redis-cli, openssl and systemd-analyze. $PEERAGE names
-# the binary; screenshots of the console go to $SCREENSHOTS, if it is set.
+# Needs promtool, chromium, chromedriver, redis-cli, openssl, a JDK, ip and systemd-analyze.
+# $PEERAGE names the binary; screenshots of the console go to $SCREENSHOTS, if it is set.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 if [ -z "${PEERAGE:-}" ]; then

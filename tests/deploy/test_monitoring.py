@@ -101,6 +101,20 @@ class Metrics(Case):
     def test_alerts_fire_for_a_sick_node_and_not_for_a_well_one(self):
         run("promtool", "test", "rules", ROOT / "tests" / "deploy" / "alerts_test.yml")
 
+    def test_corruption_that_is_found_at_startup_is_counted(self):
+        (node,) = self.cluster(1)
+        for number in range(5):
+            node.put(f"key{number}", f"value-{number}")
+        self.assertEqual(node.stop(), 0)
+        with open(min((node.folder / "data" / "log").glob("*.seg")), "r+b") as segment:
+            segment.seek(segment.read().index(b"value-2"))
+            segment.write(b"rotten")
+        node.start()
+        node.wait_log("corruption in the log")
+        node.wait_log("listens on")
+        counter = "peerage_storage_corrupt_regions_total"
+        wait_for("the counter", lambda: node.metrics().get(counter))
+
     def test_the_memory_alert_holds_before_a_write_is_refused(self):
         (node,) = self.cluster(1, *LITTLE_MEMORY)
         rules = yaml.safe_load((MONITORING / "alerts.yml").read_text())["groups"][0]["rules"]

@@ -11,9 +11,10 @@ import time
 
 import peerage
 import redis
-from harness import PATIENCE, Case, cli, run, tls_flags, wait_for, wait_healthy
+from harness import PATIENCE, ROOT, Case, cli, run, tls_flags, wait_for, wait_healthy
 
 REQUIRES = "this node requires TLS"
+EXPIRY = "peerage_tls_certificate_expiry_timestamp_seconds"
 
 
 def issue(folder, name, days, hosts="IP:127.0.0.1", usage="serverAuth,clientAuth"):
@@ -77,6 +78,17 @@ class Clients(WithCertificates):
             for _ in range(8):
                 pipeline.get("large").get("k")
             self.assertTrue(pipeline.execute() == [value, b"v"] * 8)
+
+    def test_the_tls_socket_of_the_jdk(self):
+        program = ROOT / "tests" / "deploy" / "TlsClient.java"
+        said = run("java", program, self.ca, self.server.port, self.server.http_port)
+        answers = ("+PONG", "HTTP/1.1 200 OK")
+        expected = [f"TLSv1.{minor} {answer}" for minor in (3, 2) for answer in answers]
+        self.assertEqual(said.splitlines()[-4:], expected)
+
+    def test_an_oversized_put_gets_its_answer(self):
+        response = self.server.request("PUT", "/v1/kv/default/huge", bytes(16 << 20), ca=self.ca)
+        self.assertEqual(response.status, 413)
 
     def test_the_command_line_the_python_client_and_https(self):
         flags = ("--addr", self.server.addr, "--tls-ca-file", self.ca)
@@ -192,13 +204,93 @@ class Clients(WithCertificates):
         (self.certs / "renewed.crt").write_text("half a fi")
         node.process.send_signal(signal.SIGHUP)
         node.wait_log("the old certificates stay: cannot use")
-        expiry = node.metrics(ca=self.ca)["peerage_tls_certificate_expiry_timestamp_seconds"]
+        expiry = node.metrics(ca=self.ca)[EXPIRY]
         self.assertAlmostEqual(expiry, time.time() + 30 * 86400, delta=3600)
         for port in (node.port, node.http_port):
             presented = self.connect(port).getpeercert()["notAfter"]
             self.assertEqual(ssl.cert_time_to_seconds(presented), expiry)
         opened.sendall(b"PING\r\n")
         self.assertEqual(opened.recv(100), b"+PONG\r\n")
+
+    def test_files_that_change_are_loaded_without_a_signal(self):
+        # Kubernetes updates a secret by switching a link to its folder.
+        old, new, link = (self.folder / name for name in ("old", "new", "secret"))
+        cli("certs", "create", "n1=db1.example", "--dir", old, "--days", 1)
+        link.symlink_to(old)
+        (node,) = self.cluster(1, *tls_flags(link, "n1"))
+
+        def days_left(folder):
+            context = ssl.create_default_context(cafile=folder / "ca.crt")
+            end = self.connect(node.port, context).getpeercert()["notAfter"]
+            return round((ssl.cert_time_to_seconds(end) - time.time()) / 86400)
+
+        cli("certs", "create", "n1", "--renew", "--dir", old, "--days", 30)
+        wait_for("the renewed certificate", lambda: days_left(old) == 30)
+        cli("certs", "create", "n1=db1.example", "--dir", new, "--days", 60)
+        shutil.copy(new / "n1.key", old)
+        node.wait_log("the old certificates stay: cannot use")
+        self.assertEqual(days_left(old), 30)
+        link.with_name("next").symlink_to(new)
+        link.with_name("next").replace(link)
+        wait_for("the certificate of the new CA", lambda: days_left(new) == 60)
+
+    def test_the_expiry_metric_is_the_earliest_end_in_the_chain(self):
+        def sign(name, days, issuer, *extensions):
+            key = f"-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout {name}.key"
+            words = f"req -x509 {key} -out {name}.crt -subj /CN={name} -days {days}".split()
+            words += ["-CA", f"{issuer}.crt", "-CAkey", f"{issuer}.key"] if issuer else []
+            words += [word for it in extensions for word in ("-addext", it)]
+            run("openssl", *words, cwd=self.folder)
+            return (self.folder / f"{name}.crt").read_text()
+
+        for root_days, middle_days in [(100, 2), (3, 100)]:
+            trusted = sign("unrelated", 1, None) + sign("root", root_days, None)
+            middle = sign("middle", middle_days, "root")
+            usage = ("basicConstraints=CA:FALSE", "subjectAltName=IP:127.0.0.1")
+            (self.folder / "leaf.crt").write_text(sign("leaf", 50, "middle", *usage) + middle)
+            (self.folder / "ca.crt").write_text(trusted)
+            (node,) = self.cluster(1, *tls_flags(self.folder, "leaf"), "--tls-mode", "optional")
+            expected = time.time() + min(root_days, middle_days) * 86400
+            self.assertAlmostEqual(node.metrics()[EXPIRY], expected, delta=3600)
+            node.kill()
+
+
+class Renewal(Case):
+    def create(self, *words, **options):
+        return cli("certs", "create", *words, "--dir", self.folder / self.id(), **options)
+
+    def test_hosts_owner_and_mode_stay(self):
+        self.create("n1=db.example,*.db.example,10.0.0.1,[fd00::1]")
+        certificate, key = (self.folder / self.id() / f"n1.{it}" for it in ("crt", "key"))
+        key.chmod(0o640)
+        certificate.chmod(0o444)
+        if os.geteuid() == 0:
+            os.chown(key, 1234, 5678)
+
+        def state():
+            hosts = run("openssl", "x509", "-in", certificate, "-noout", "-ext", "subjectAltName")
+            files = (certificate.stat(), key.stat())
+            return hosts, [(it.st_mode, it.st_uid, it.st_gid) for it in files]
+
+        before, old_key = state(), key.read_text()
+        self.create("n1", "--renew")
+        self.assertEqual(state(), before)
+        self.assertNotEqual(key.read_text(), old_key)
+        self.create("n1=other.example", "--renew")
+        self.assertRegex(state()[0], "DNS:n1, DNS:other.example, DNS:localhost")
+
+    def test_a_renewal_that_would_break_the_node_writes_nothing(self):
+        folder = self.folder / self.id()
+        self.assertIn("no CA", self.create("n1", "--renew", code=1))
+        self.assertFalse(folder.exists())
+        self.create("n1", "n2")
+        (folder / "n2.crt").write_text("damaged")
+        for missing, reason in [([], "cannot read the hosts"), (["ca.crt", "ca.key"], "no CA")]:
+            for name in missing:
+                (folder / name).unlink()
+            before = {path: path.read_bytes() for path in folder.iterdir()}
+            self.assertIn(reason, self.create("n1", "n2", "--renew", code=1))
+            self.assertEqual({path: path.read_bytes() for path in folder.iterdir()}, before)
 
 
 class Nodes(WithCertificates):

@@ -48,7 +48,7 @@ Examples:
 Precedence, highest first: flags, PEERAGE_* variables, the settings file, defaults.
 SIGTERM or Ctrl-C shuts down gracefully: requests in flight finish and the log is synced. A second
 signal stops the node immediately, which is as safe as a power loss.
-SIGHUP reloads the tokens file and the TLS certificates.
+SIGHUP reloads the tokens file and the TLS certificates; changed certificates also load without it.
 Sizes and durations take units, such as 512MiB and 30s; `peerage config check` checks the settings.
 Exit codes: 1 the node could not start or continue, 2 invalid settings.")]
 pub(crate) struct Serve {

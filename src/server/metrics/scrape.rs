@@ -113,7 +113,7 @@ fn tls(out: &mut Exposition, shared: &Shared) {
     let help = "Connections accepted without TLS, where it is optional.";
     out.counter("peerage_tls_plaintext_connections_total", help, tls.plaintext.count());
     if let Some(expiry) = tls.expiry_unix_seconds() {
-        let help = "When the node's certificate expires, in Unix time.";
+        let help = "When the node's certificate or one of its issuers expires, in Unix time.";
         out.gauge("peerage_tls_certificate_expiry_timestamp_seconds", help, expiry);
     }
 }

@@ -37,7 +37,7 @@ use crate::server::peer::links::{Link, Peers};
 use crate::server::peer::pending::PendingPeers;
 use crate::server::peer::{handshake, locations, seeds};
 use crate::server::shared::{Shared, Stage};
-use crate::server::tls::Tls;
+use crate::server::tls::{Tls, renewal};
 use crate::server::{Failure, StartError};
 use crate::server::{health, logging, panic};
 use crate::shard::{Seq, ShardId};
@@ -167,6 +167,9 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<(
         panic::spawn(shared, "the health watch", health::watch(Arc::clone(shared)));
         panic::spawn(shared, "the client listener", accept_clients(Arc::clone(shared), clients));
         panic::spawn(shared, "the locations", locations::announce(Arc::clone(shared)));
+        if let Some(tls) = shared.security.tls.clone() {
+            panic::spawn(shared, "the certificates", renewal::watch(tls, shared.name.clone()));
+        }
         for name in shared.config.seeds.iter().filter(|seed| seeds::is_name(seed)) {
             panic::spawn(shared, "a seed", seeds::resolve(Rc::clone(&control), name.clone()));
         }

@@ -1,9 +1,9 @@
 //! Reads a node's certificate, key and CAs, checks them as its peers will, and builds the rustls
 //! configurations from them.
 
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -13,14 +13,13 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig,
-    SignatureScheme,
+    ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig, SignatureScheme,
 };
+use sha2::{Digest as _, Sha256};
+use x509_parser::certificate::X509Certificate;
 
 use crate::tls::{self, explain, provider};
 
-/// The last second that a certificate can name, at the end of the year 9999.
-const END_OF_TIME: Duration = Duration::from_secs(253_402_300_799);
 const VERSIONS: &str = "the provider supports the default versions";
 
 /// The PEM files of a node.
@@ -33,9 +32,20 @@ pub(super) struct Files {
     pub(super) ca: PathBuf,
 }
 
-/// What the files held when they were last read.
+/// The bytes of those files.
+pub(super) struct Contents {
+    cert: Vec<u8>,
+    key: Vec<u8>,
+    ca: Vec<u8>,
+}
+
+/// The SHA-256 of each file.
+pub(super) type Digest = [[u8; 32]; 3];
+
+/// What the files held when they were last usable.
 #[derive(Debug)]
 pub(super) struct Credentials {
+    pub(super) digest: Digest,
     pub(super) for_clients: Arc<ServerConfig>,
     pub(super) for_peers: Arc<ServerConfig>,
     pub(super) to_peers: Arc<ClientConfig>,
@@ -50,14 +60,31 @@ struct IssuedByCa {
     standard: Arc<WebPkiServerVerifier>,
 }
 
+impl Files {
+    pub(super) fn read(&self) -> Result<Contents, String> {
+        let read = |path: &Path| std::fs::read(path).map_err(|it| unusable(path, &it.to_string()));
+        Ok(Contents { ca: read(&self.ca)?, cert: read(&self.cert)?, key: read(&self.key)? })
+    }
+
+    /// Whether one of them is a pipe, which can be read only once.
+    pub(super) fn has_pipe(&self) -> bool {
+        let is_pipe = |path: &PathBuf| path.metadata().is_ok_and(|it| it.file_type().is_fifo());
+        [&self.cert, &self.key, &self.ca].into_iter().any(is_pipe)
+    }
+}
+
+impl Contents {
+    pub(super) fn digest(&self) -> Digest {
+        [&self.cert, &self.key, &self.ca].map(|bytes| Sha256::digest(bytes).into())
+    }
+}
+
 impl Credentials {
-    pub(super) fn load(files: &Files, host: &str) -> Result<Self, String> {
-        let roots = Arc::new(read(&files.ca, tls::roots)?);
-        let chain = read(&files.cert, tls::certificates)?;
-        let key = read(&files.key, |pem| {
-            PrivateKeyDer::from_pem_slice(pem)
-                .map_err(|_no_key| String::from("it holds no unencrypted PEM private key"))
-        })?;
+    pub(super) fn load(files: &Files, contents: &Contents, host: &str) -> Result<Self, String> {
+        let roots = Arc::new(tls::roots(&contents.ca).map_err(|why| unusable(&files.ca, &why))?);
+        let chain = tls::certificates(&contents.cert).map_err(|why| unusable(&files.cert, &why))?;
+        let key = PrivateKeyDer::from_pem_slice(&contents.key)
+            .map_err(|_no_key| unusable(&files.key, "it holds no unencrypted PEM private key"))?;
         let no_ca = |error| unusable(&files.ca, &format!("{error}"));
         let as_server = WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), provider());
         let as_server = as_server.build().map_err(no_ca)?;
@@ -70,7 +97,7 @@ impl Credentials {
             .verify_server_cert(own, issuers, &name, &[], now)
             .and_then(|_| as_client.verify_client_cert(own, issuers, now))
             .map_err(|error| unusable(&files.cert, &explain(&error)))?;
-        let expiry_unix_seconds = expiry(&*as_client, own, issuers);
+        let expiry_unix_seconds = expiry(&chain, &tls::certificates(&contents.ca)?);
 
         let certified = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| {
             let mismatch = format!("it is not the key of {}", files.cert.display());
@@ -87,6 +114,7 @@ impl Credentials {
         // A resumed session would skip the certificate, which may have expired or been replaced.
         to_peers.resumption = Resumption::disabled();
         Ok(Self {
+            digest: contents.digest(),
             for_clients: server_config(WebPkiClientVerifier::no_client_auth(), &own),
             for_peers: server_config(as_client, &own),
             to_peers: Arc::new(to_peers),
@@ -108,25 +136,21 @@ fn server_config(
     Arc::new(config)
 }
 
-/// The end of a certificate's validity, which rustls reports when it verifies at a later time.
-fn expiry(
-    verifier: &dyn ClientCertVerifier,
-    own: &CertificateDer<'_>,
-    issuers: &[CertificateDer<'_>],
-) -> Option<u64> {
-    let verdict =
-        verifier.verify_client_cert(own, issuers, UnixTime::since_unix_epoch(END_OF_TIME));
-    let Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) =
-        verdict
-    else {
-        return None;
+/// When clients stop accepting a chain: the earliest end of its certificates and of its CA.
+fn expiry(chain: &[CertificateDer<'_>], cas: &[CertificateDer<'_>]) -> Option<u64> {
+    let (chain, cas) = (parse(chain), parse(cas));
+    let end = |certificate: &X509Certificate<'_>| certificate.validity().not_after.timestamp();
+    let issued = |ca: &&X509Certificate<'_>| {
+        chain.iter().any(|certificate| certificate.issuer().as_raw() == ca.subject().as_raw())
     };
-    Some(not_after.as_secs())
+    // A renewed CA may stand beside its predecessor.
+    let ca_end = cas.iter().filter(issued).map(end).max();
+    u64::try_from(chain.iter().map(end).chain(ca_end).min()?).ok()
 }
 
-fn read<T>(path: &Path, parse: impl FnOnce(&[u8]) -> Result<T, String>) -> Result<T, String> {
-    let pem = std::fs::read(path).map_err(|error| unusable(path, &error.to_string()))?;
-    parse(&pem).map_err(|why| unusable(path, &why))
+fn parse<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<X509Certificate<'a>> {
+    let parsed = certificates.iter().filter_map(|it| x509_parser::parse_x509_certificate(it).ok());
+    parsed.map(|(_, certificate)| certificate).collect()
 }
 
 fn unusable(path: &Path, why: &str) -> String {

@@ -7,6 +7,7 @@
 //! falls back to plaintext only in the optional mode, and never after a certificate was refused.
 
 mod credentials;
+pub(super) mod renewal;
 mod stream;
 
 use std::collections::BTreeSet;
@@ -22,13 +23,10 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::metrics::Counter;
 use crate::tls;
-use credentials::{Credentials, Files};
+use credentials::{Contents, Credentials, Files};
 use stream::Movable;
 pub(super) use stream::{Detached, Stream};
 
-/// How a TLS connection begins: a handshake record of version 3.1. No request or peer handshake
-/// begins like this.
-const FIRST_BYTES: [u8; 3] = [0x16, 0x03, 0x01];
 /// Distinct reasons for failed handshakes that are logged each minute.
 const REASONS_MAX: usize = 32;
 
@@ -69,14 +67,17 @@ pub(crate) struct Tls {
     logged: Mutex<BTreeSet<String>>,
 }
 
-/// Whether a connection that begins with these bytes speaks TLS.
+/// Whether a connection that begins with these bytes speaks TLS: a handshake record of version 3.x.
+///
+/// Clients differ in the minor version (RFC 8446, section 5.1): OpenSSL sends 1, and Java 3. Only
+/// 0 is excluded, because a plaintext peer frame of 790 bytes begins like that.
 pub(super) fn is_handshake(first: &[u8]) -> bool {
-    !first.is_empty() && first.iter().zip(FIRST_BYTES).all(|(byte, expected)| *byte == expected)
+    matches!(first, [0x16] | [0x16, 0x03] | [0x16, 0x03, 1..=u8::MAX, ..])
 }
 
 /// Waits for the first bytes of a connection, and tells whether it speaks TLS.
 pub(super) async fn begins_handshake(stream: &TcpStream) -> io::Result<bool> {
-    let mut first = [0; FIRST_BYTES.len()];
+    let mut first = [0; 3];
     match stream.peek(&mut first).await? {
         0 => Err(io::ErrorKind::UnexpectedEof.into()),
         count => Ok(is_handshake(&first[..count])),
@@ -98,7 +99,7 @@ impl Tls {
             }
         };
         Ok(Some(Self {
-            credentials: RwLock::new(Arc::new(Credentials::load(&files, host)?)),
+            credentials: RwLock::new(Arc::new(Credentials::load(&files, &files.read()?, host)?)),
             files,
             host: host.to_owned(),
             peer_mode: mode.unwrap_or_default(),
@@ -111,7 +112,11 @@ impl Tls {
 
     /// Reads the files again. New connections use them; after an error nothing has changed.
     pub(super) fn reload(&self) -> Result<(), String> {
-        let credentials = Arc::new(Credentials::load(&self.files, &self.host)?);
+        self.install(&self.files.read()?)
+    }
+
+    fn install(&self, contents: &Contents) -> Result<(), String> {
+        let credentials = Arc::new(Credentials::load(&self.files, contents, &self.host)?);
         *self.credentials.write().unwrap_or_else(PoisonError::into_inner) = credentials;
         Ok(())
     }
@@ -121,7 +126,7 @@ impl Tls {
         self.peer_mode == TlsMode::Required && self.client_mode == TlsMode::Required
     }
 
-    /// When the node's certificate expires, in seconds since the Unix epoch.
+    /// When the first certificate of the node's chain expires, in seconds since the Unix epoch.
     pub(super) fn expiry_unix_seconds(&self) -> Option<u64> {
         self.credentials().expiry_unix_seconds
     }
