@@ -6,6 +6,7 @@ use crate::api::Mode;
 /// How a node bootstraps or joins a cluster. See [`Cluster::with_options`](super::Cluster).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent settings")]
 pub struct Options {
     /// The feature level of a cluster that this node bootstraps. Default: the newest.
     pub bootstrap_level: u32,
@@ -15,6 +16,9 @@ pub struct Options {
     /// Whether the node, if its data directory is empty, takes the place of the dead member of
     /// the same name. Default: false.
     pub replace: bool,
+    /// Whether the node turns `replace` on by itself if it finds a cluster in which its name is
+    /// taken. Otherwise it bootstraps or joins as usual. Default: false.
+    pub auto_replace: bool,
     /// The number of nodes that a bootstrap waits for. Default: one for a node without seeds, else
     /// two.
     pub bootstrap_expect: Option<u16>,
@@ -37,6 +41,7 @@ impl Default for Options {
             bootstrap_level: LEVEL_MAX,
             auto_join: true,
             replace: false,
+            auto_replace: false,
             bootstrap_expect: None,
             bootstrap_delay_ms: 0,
             mode: None,

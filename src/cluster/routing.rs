@@ -126,7 +126,9 @@ impl Cluster {
             Message::JoinRequest => self.on_join_request(from, JoinOptions::default()),
             Message::JoinAs(options) => self.on_join_request(from, options),
             Message::JoinPending { text } => self.bootstrap.on_join_pending(cx, &text),
-            Message::JoinRefused { refusal } if cx.chain.newest().is_none() => cx.refuse(refusal),
+            Message::JoinRefused { refusal } if cx.chain.newest().is_none() => {
+                self.bootstrap.on_join_refused(cx, refusal);
+            }
             Message::JoinRefused { .. } => {}
             Message::Holds(position) => self.rollback.on_peer_position(cx, from, position),
             Message::Remembers(position) => {

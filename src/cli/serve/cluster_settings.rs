@@ -40,6 +40,12 @@ pub(crate) struct ClusterSettings {
     #[arg(value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
     replace: Option<bool>,
+    /// Act as with --replace if the data directory is empty and a member has this node's name;
+    /// otherwise bootstrap or join as usual
+    #[arg(long, env = "PEERAGE_AUTO_REPLACE", hide_env_values = true)]
+    #[arg(value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    auto_replace: Option<bool>,
 }
 
 /// The settings for which it matters whether they were given explicitly.
@@ -54,13 +60,14 @@ pub(crate) struct Requested {
 
 impl ClusterSettings {
     /// The names of these settings in the file.
-    pub(super) const KEYS: [&str; 6] = [
+    pub(super) const KEYS: [&str; 7] = [
         "site",
         "advertise_port",
         "advertise_cluster_port",
         "bootstrap_expect",
         "auto_join",
         "replace",
+        "auto_replace",
     ];
 
     /// Sets in `extras` whatever was given.
@@ -81,6 +88,7 @@ impl ClusterSettings {
         set(&mut options.bootstrap_expect, self.bootstrap_expect);
         options.auto_join = self.auto_join.unwrap_or(options.auto_join);
         options.replace = self.replace.unwrap_or(options.replace);
+        options.auto_replace = self.auto_replace.unwrap_or(options.auto_replace);
         Ok(())
     }
 }

@@ -69,6 +69,7 @@ fn effective(loaded: &Loaded) -> Result<Map<String, Value>, Failure> {
         "auto_join": cluster.auto_join,
         "site": extras.site,
         "replace": cluster.replace,
+        "auto_replace": cluster.auto_replace,
         "mode": cluster.mode,
         "peers": modes.peers,
         "primary": cluster.prefers_primary,

@@ -18,7 +18,7 @@ use crate::cluster::layout::consensus::Consensus;
 use crate::cluster::membership::links::Peer;
 use crate::cluster::membership::site_checks::bootstrap_conflict;
 use crate::cluster::message::{
-    BootstrapInfo, CODE_OTHER_CLUSTER, CODE_SEED_IS_SELF, Neighbor, Seed,
+    BootstrapInfo, CODE_NAME_TAKEN, CODE_OTHER_CLUSTER, CODE_SEED_IS_SELF, Neighbor, Seed,
 };
 use crate::cluster::ring::join_request;
 use crate::cluster::{ClusterId, Context, Layout, Message, Refusal, Settings};
@@ -312,6 +312,24 @@ impl Bootstrap {
             self.text = format!("joining a cluster: {text}");
             cx.changed = true;
         }
+    }
+
+    /// Stops the node, unless it may ask for the place of the member that has its name. It then has
+    /// a new identity like any replacement, so it inherits no vote, and the members still refuse
+    /// while the old one is alive or holds the last copy of anything.
+    pub(crate) fn on_join_refused(&mut self, cx: &mut Context, refusal: Refusal) {
+        if !cx.options.auto_replace || refusal.code != CODE_NAME_TAKEN {
+            return cx.refuse(refusal);
+        }
+        if std::mem::replace(&mut cx.options.replace, true) {
+            // Usually the late answer to an earlier request.
+            return self.on_join_pending(cx, &refusal.text);
+        }
+        let text = format!(
+            "{} is a member, but this data directory is new; asking to replace it (--auto-replace)",
+            cx.settings.name
+        );
+        cx.out.warn(text);
     }
 
     /// Sends this node's bootstrap information to the other unjoined nodes, and proposes the
