@@ -40,6 +40,7 @@ metadata:
   name: peerage
 spec:
   serviceName: peerage-nodes
+  # To lower this, run shrink.sh first: a pod must hand over its data before it goes.
   replicas: 3
   # One node alone never becomes ready.
   podManagementPolicy: Parallel
@@ -84,6 +85,8 @@ spec:
             - {name: PEERAGE_ADVERTISE_HOST, value: $(POD).peerage-nodes.$(NAMESPACE).svc}
             - {name: PEERAGE_SEED, value: "peerage-nodes.$(NAMESPACE).svc:7379"}
             - {name: PEERAGE_BOOTSTRAP_EXPECT, value: "3"}
+            # A pod that has lost its volume takes its own place again.
+            - {name: PEERAGE_AUTO_REPLACE, value: "true"}
             - {name: PEERAGE_HTTP_HOSTS, value: "peerage,peerage.$(NAMESPACE).svc"}
             - {name: PEERAGE_LOG_FORMAT, value: json}
             - {name: PEERAGE_CLUSTER_SECRET_FILE, value: /etc/peerage/cluster.secret}
@@ -100,9 +103,13 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /health/ready, port: http}
+            # Rollouts and evictions also wait for a pod that is still receiving its data.
+            httpGet: {path: "/health/ready?stable=true", port: http}
             periodSeconds: 2
             timeoutSeconds: 2
+          lifecycle:
+            # The service needs a moment to stop sending new connections to this pod.
+            preStop: {exec: {command: [sleep, "5"]}}
           resources:
             requests: {cpu: "1", memory: 2Gi}
             # A node takes its memory budget from this limit.

@@ -6,10 +6,13 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
-use serde::Serialize;
-use utoipa::ToSchema;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
+use super::parameters::Parameters;
 use crate::api::{Fault, Role};
+use crate::cluster::ring::Status;
+use crate::cluster::{RollbackStatus, View};
 use crate::server::http::App;
 use crate::server::http::caller::Caller;
 use crate::server::http::problem::Problem;
@@ -20,6 +23,14 @@ use crate::wire::{Condition, Readiness};
 pub(super) struct Probe {
     /// `live` or `ready`.
     status: &'static str,
+}
+
+/// Other parameters are ignored, because some load balancers add their own.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ReadyOptions {
+    /// Also fail while this node joins, leaves or rebuilds, so that a rollout waits for it.
+    stable: Option<bool>,
 }
 
 /// Check that the process runs and none of its shards is stuck; 503 if one is
@@ -35,17 +46,34 @@ pub(super) async fn live(State(app): State<Arc<App>>) -> Result<Json<Probe>, Pro
 }
 
 /// Check that the node can serve quorum requests for every key; 503 if not
-#[utoipa::path(get, path = "/health/ready", tag = "node",
+#[utoipa::path(get, path = "/health/ready", tag = "node", params(ReadyOptions),
     responses((status = 200, description = "It can", body = Probe)))]
-pub(super) async fn ready(State(app): State<Arc<App>>) -> Result<Json<Probe>, Problem> {
+pub(super) async fn ready(
+    State(app): State<Arc<App>>,
+    Parameters(options): Parameters<ReadyOptions>,
+) -> Result<Json<Probe>, Problem> {
     let ring = app.ring_status().await?;
     let shared = &app.backend()?.shared;
     let view = shared.view.borrow().clone();
     let code = if view.layout.is_some() { "unavailable" } else { "no_cluster" };
-    match Readiness::of(&view, &shared.stats.gauges, ring.as_ref()).obstacle {
+    let obstacle = Readiness::of(&view, &shared.stats.gauges, ring.as_ref()).obstacle;
+    let ring = ring.filter(|_| options.stable == Some(true));
+    match obstacle.or_else(|| transition(&view, &ring?)) {
         None => Ok(Json(Probe { status: "ready" })),
         Some(obstacle) => Err(Problem::refusal(code, obstacle)),
     }
+}
+
+/// Why the other members cannot count on this node's copies, although it serves requests.
+fn transition(view: &View, ring: &Status) -> Option<String> {
+    let own = ring.members.iter().find(|member| member.name == view.name)?;
+    let state = match own.state.as_str() {
+        "queued" | "joining" => "receiving its share of the data",
+        "leaving" => "leaving the cluster",
+        _ if matches!(view.recall, RollbackStatus::Lost { .. }) => "rebuilding its data",
+        _ => return None,
+    };
+    Some(format!("this node is {state}"))
 }
 
 /// Read the node's metrics
