@@ -127,7 +127,7 @@ class StatefulSet(Case):
             if "value" in it
         }
         own = {"HOST": address, "HTTP_PORT": "8379", "DATA_DIR": f"data-{name}"}
-        small = {} if IS_FULL else {"PARTITIONS": "32", "SEGMENT_BYTES": "8MiB"}
+        small = {"PARTITIONS": "32", "SEGMENT_BYTES": "8MiB"}
         variables |= {f"PEERAGE_{setting}": value for setting, value in (own | small).items()}
         with open(f"{name}.log", "a") as log:
             pod = subprocess.Popen([PEERAGE, "serve"], env=variables, stdout=log, stderr=log)
