@@ -35,3 +35,23 @@ pub(crate) fn take_locations(buffer: &mut BytesMut) -> Result<Option<Vec<Locatio
         Ok(_) | Err(_) => Err(FrameError::Malformed { kind: kind::LOCATIONS }),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::peer::decode;
+
+    #[test]
+    fn locations_are_taken_once_they_are_whole_and_only_up_to_the_size_of_a_cluster() {
+        let longest = "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff%4294967295]:65535";
+        let of = |count| vec![(NodeId([7; 16]), String::from(longest)); count];
+        let frame = encode_locations(&of(2));
+        for length in 0..frame.len() {
+            let mut part = BytesMut::from(frame.slice(..length));
+            assert_eq!((take_locations(&mut part), decode(&mut part)), (Ok(None), Ok(None)));
+        }
+        let take = |count| take_locations(&mut BytesMut::from(encode_locations(&of(count))));
+        assert_eq!(take(NODES_MAX), Ok(Some(of(NODES_MAX))));
+        assert_eq!(take(NODES_MAX + 1), Err(FrameError::Malformed { kind: kind::LOCATIONS }));
+    }
+}
