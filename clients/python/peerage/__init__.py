@@ -20,6 +20,7 @@ from .errors import (
 )
 from .results import NOTHING_SEEN, Conflict, Siblings, Version, Written
 from .search import Hit, Hits
+from .typed import TypedValue
 
 __version__ = "0.1.0"
 
@@ -36,6 +37,7 @@ __all__ = [
     "ProtocolError",
     "RefusedError",
     "Siblings",
+    "TypedValue",
     "UnreachableError",
     "Version",
     "Written",

@@ -30,11 +30,12 @@ from typing import (
 
 from .conditional import ConditionalWrites
 from .connection import Address, Deadline
-from .errors import PeerageError
+from .errors import PeerageError, RefusedError
 from .results import Conflict, Siblings, T, Version, Written
 from .search import SearchMethods
 from .tls import Tls, tls_context
 from .transport import Patience, Transport, turn
+from .typed import STRING, TypedValue, sibling_types, type_fields
 from .wire import (
     IN_SESSION,
     NAMED,
@@ -103,6 +104,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T]):
     :param tls: a PEM file with the CAs to trust, True for the system's CAs, an SSLContext, or False
         for plaintext; the file in PEERAGE_TLS_CA_FILE unless given, and without one plaintext.
     :raises UnreachableError: when no address takes a connection.
+    :raises RefusedError: with the code ``wrong_token``, when no node accepts the token.
     """
 
     def __init__(
@@ -150,6 +152,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T]):
         *,
         context: Optional[str] = None,
         ttl: Optional[Seconds] = None,
+        type: str = STRING,
     ) -> bool:
         """Stores ``value`` under ``key`` and returns True; see :meth:`put` for what else is known.
 
@@ -157,14 +160,23 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T]):
         :param context: of a read: replaces exactly what that read saw. ``NOTHING_SEEN``: replaces
             nothing. None: what the last plain read on this connection showed, else everything.
         :param ttl: seconds after which the value ends, to the millisecond. None: it never does.
+        :param type: ``hash``, ``set``, ``list``, ``zset`` or ``stream`` stores ``value`` as that
+            collection. Such a write needs a majority, and takes no context.
         """
-        self.put(key, value, context=context, debug=debug, ttl=ttl)
+        self.put(key, value, context=context, debug=debug, ttl=ttl, type=type)
         return True
 
     def get(self, key: Data) -> Optional[T]:
         """The value of ``key``, None where it is absent; of siblings, the winner."""
         reply = self._ask("GET", key=to_bytes(key))
         return None if reply.found_nothing else self._taken(reply, "value")
+
+    def get_typed(self, key: Data) -> Optional[TypedValue[T]]:
+        """Like :meth:`get`, with the Redis type of the value."""
+        reply = self._ask("GET", key=to_bytes(key))
+        if reply.found_nothing:
+            return None
+        return TypedValue(self._taken(reply, "value"), reply.fields.get("type", STRING))
 
     def delete(self, key: Data, *, context: Optional[str] = None) -> bool:
         """Removes ``key``, and says whether it was there. ``context`` as for :meth:`set`, except
@@ -263,6 +275,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T]):
             values=tuple(self._decode(reply.data(raw, "values")) for raw in values),
             context=reply.take("context", str),
             vclock=reply.take("vclock", dict),
+            types=sibling_types(reply, len(values)),
         )
 
     def put(
@@ -274,6 +287,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T]):
         debug: bool = False,
         ttl: Optional[Seconds] = None,
         request_id: Optional[str] = None,
+        type: str = STRING,
     ) -> Written:
         """Like :meth:`set`, and returns what is known of the write.
 
@@ -287,6 +301,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T]):
             debug=debug,
             ttl=seconds(ttl),
             request_id=request_id,
+            **type_fields(type),
         )
         return Written(
             context=reply.take("context", str),
@@ -301,9 +316,24 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T]):
 
         ``change`` gets no values where the key is absent. What another client writes meanwhile is
         not lost: it stays beside the new value, for the next update to merge.
+
+        The key keeps the type of its winner, or that of the sibling which ``change`` returns as it
+        is. A collection is replaced only if nobody has changed it meanwhile; otherwise ``change``
+        is called again, and after ``timeout`` the error is ``condition_failed``.
         """
-        seen = self.siblings(key)
-        return self.put(key, change(seen.values), context=seen.context)
+        deadline = Deadline(self._patience.timeout)
+        while True:
+            seen = self.siblings(key)
+            value = to_bytes(change(seen.values))
+            kept = [kind for old, kind in zip(seen.values, seen.types) if to_bytes(old) == value]
+            kind = (*kept, *seen.types, STRING)[0]
+            if kind == STRING:
+                return self.put(key, value, context=seen.context)
+            written = self.set_if_match(key, value, seen.context, type=kind)
+            if written is not None:
+                return written
+            if deadline.left() == 0:
+                raise RefusedError(f"others kept changing this {kind}", "condition_failed")
 
     def conflicts(self) -> Iterator[Conflict[T]]:
         """Every key that has siblings, with all of its values."""
@@ -355,12 +385,20 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T]):
         self, *, prefix: Data = "", pattern: Data = "", page_size: int = PAGE_KEYS_MAX
     ) -> Iterator[Tuple[T, T]]:
         """Like :meth:`scan`, with the value of each key beside it."""
+        for key, typed in self.scan_typed(prefix=prefix, pattern=pattern, page_size=page_size):
+            yield key, typed.value
+
+    def scan_typed(
+        self, *, prefix: Data = "", pattern: Data = "", page_size: int = PAGE_KEYS_MAX
+    ) -> Iterator[Tuple[T, TypedValue[T]]]:
+        """Like :meth:`scan_items`, with the Redis type of each value."""
         fields = {**_filters(prefix, pattern), "limit": page_size, "values": True}
         for reply in self._pages("SCAN", fields):
             for raw in reply.take("items", list):
                 item = reply.of(raw, "items", dict)
                 key = reply.data(item.get("key"), "key")
-                yield self._decode(key), self._decode(reply.data(item.get("value"), "value"))
+                value = self._decode(reply.data(item.get("value"), "value"))
+                yield self._decode(key), TypedValue(value, item.get("type", STRING))
 
     # How requests are carried out, and by whom
 
@@ -433,6 +471,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T]):
             value=self._decode(reply.data(fields.get("value"), "value")),
             dot=reply.of(fields.get("dot"), "dot", str),
             written_ms=reply.of(fields.get("written_ms"), "written_ms", int),
+            type=fields.get("type", STRING),
         )
 
     def _decode(self, data: bytes) -> T:

@@ -11,6 +11,7 @@ from typing import Generic
 
 from .errors import RefusedError
 from .results import T, Written
+from .typed import STRING, type_fields
 from .wire import Data, Reply, Seconds, seconds, to_bytes
 
 #: The ``if_match`` that every version satisfies.
@@ -21,23 +22,29 @@ class ConditionalWrites(Generic[T]):
     """The conditional writes of :class:`peerage.BaseClient`."""
 
     def set_if_absent(
-        self, key: Data, value: Data, *, ttl: Seconds | None = None
+        self, key: Data, value: Data, *, ttl: Seconds | None = None, type: str = STRING
     ) -> Written | None:
         """Stores ``value`` only if ``key`` has none, like SET NX; returns None if it has one."""
-        return self._set_if(key, value, ttl, if_absent=True)
+        return self._set_if(key, value, ttl, type, if_absent=True)
 
     def set_if_present(
-        self, key: Data, value: Data, *, ttl: Seconds | None = None
+        self, key: Data, value: Data, *, ttl: Seconds | None = None, type: str = STRING
     ) -> Written | None:
         """Stores ``value`` only if ``key`` has one, like SET XX; returns None if it has none."""
-        return self._set_if(key, value, ttl, if_match=_ANY_VERSION)
+        return self._set_if(key, value, ttl, type, if_match=_ANY_VERSION)
 
     def set_if_match(
-        self, key: Data, value: Data, context: str, *, ttl: Seconds | None = None
+        self,
+        key: Data,
+        value: Data,
+        context: str,
+        *,
+        ttl: Seconds | None = None,
+        type: str = STRING,
     ) -> Written | None:
         """Compare-and-set: stores ``value`` only if ``key`` still holds the version that
         ``context`` came with, from ``siblings`` or from a write. Returns None otherwise."""
-        return self._set_if(key, value, ttl, if_match=_required(context))
+        return self._set_if(key, value, ttl, type, if_match=_required(context))
 
     def delete_if_match(self, key: Data, context: str) -> bool:
         """Deletes ``key`` only if it still holds the version that ``context`` came with."""
@@ -73,10 +80,10 @@ class ConditionalWrites(Generic[T]):
         return self._ask("APPEND", key=to_bytes(key), value=to_bytes(suffix)).take("length", int)
 
     def _set_if(
-        self, key: Data, value: Data, ttl: Seconds | None, **condition: object
+        self, key: Data, value: Data, ttl: Seconds | None, type: str, **condition: object
     ) -> Written | None:
         fields = {"key": to_bytes(key), "value": to_bytes(value), "ttl": seconds(ttl)}
-        reply = self._ask_if("SET", **fields, **condition)
+        reply = self._ask_if("SET", **fields, **type_fields(type), **condition)
         if reply is None:
             return None
         return Written(

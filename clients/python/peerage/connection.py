@@ -15,6 +15,8 @@ import ssl
 import time
 from typing import Any, Dict, NamedTuple, Optional
 
+from . import authentication
+
 #: Longest reply that is read. Nodes stay well below: their limit is 64 MiB of keys and values.
 REPLY_BYTES_MAX = 256 * 1024 * 1024
 
@@ -132,6 +134,13 @@ class Connection:
         # A node that has too many clients may say so in Redis' words, which are no JSON.
         if answer is None or answer.get("code") in _TURNED_AWAY:
             raise NotSent(f"turned away: {said}")
+        if token is not None and answer.get("code") in authentication.CODES:
+            raise authentication.RefusedError(
+                f"not let in: {answer.get('error')}",
+                answer["code"],
+                address=str(self.address),
+                retry_after_ms=answer.get("retry_after_ms"),
+            )
         # A node that asks for no token takes everybody; what else it says to a PING is left to the
         # first request.
         if token is not None and answer.get("ok") is not True and answer.get("code") != "no_tokens":

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Dict, Generic, Optional, Tuple, TypeVar
 
 #: Text or bytes: what a client gives keys and values as.
@@ -22,6 +22,8 @@ class Siblings(Generic[T]):
     context: str
     #: Per actor, the newest of its writes that this read knows of.
     vclock: Dict[str, int]
+    #: The Redis type of each value, such as ``string`` or ``hash``.
+    types: Tuple[str, ...] = field(default=(), compare=False)
 
     @property
     def value(self) -> Optional[T]:
@@ -59,6 +61,8 @@ class Version(Generic[T]):
     dot: str
     #: When it was written, by the clock of the node that took it, in ms since 1970.
     written_ms: int
+    #: Its Redis type.
+    type: str = field(default="string", compare=False)
 
 
 @dataclass(frozen=True)

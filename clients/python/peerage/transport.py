@@ -11,6 +11,8 @@ The rules, for which the rest of the package is written:
    tried again. In the end it raises :class:`OutcomeUnknownError`: what a later try is refused does
    not say what became of the first, unless the refusal is the remembered result of the write.
 5. A write that a secondary redirects is sent to the primary, whose address joins the list.
+6. A token that one node refuses is shown to the others, which may have newer tokens, but not to
+   that node again in the same call: wrong tokens lock an address out.
 
 Tries are bounded by a number of rounds through the addresses and by the time of the call. The node
 that answered last is asked first.
@@ -24,8 +26,9 @@ import threading
 import time
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Iterator, List, Optional, Sequence
+from typing import Iterator, List, Optional, Sequence, Set
 
+from . import authentication
 from .connection import Address, Connection, Deadline, NoReply, NotSent
 from .errors import NO, UNKNOWN, OutcomeUnknownError, PeerageError, UnreachableError
 from .wire import Reply, Request
@@ -105,7 +108,9 @@ class Transport:
                     return
                 except NotSent as error:
                     failures.append(self._unreachable(str(error)))
-                    self._move_on()
+                except authentication.RefusedError as error:
+                    failures.append(error)
+                self._move_on()
         raise _most_telling(failures, self.addresses)
 
     def call(self, request: Request, patience: Patience, deadline: Deadline) -> Reply:
@@ -121,7 +126,10 @@ class Transport:
     def _call(self, request: Request, patience: Patience, deadline: Deadline) -> Reply:
         failures: List[PeerageError] = []
         pause = PAUSE_FIRST
+        refusing: Set[Address] = set()
         for number in range(patience.rounds * len(self.addresses)):
+            if refusing.issuperset(self.addresses):
+                break
             if number and number % len(self.addresses) == 0:
                 wait = _wait_before_round(pause, failures[-len(self.addresses):])
                 if wait >= deadline.left():
@@ -131,7 +139,11 @@ class Transport:
             if deadline.left() == 0:
                 break
             try:
-                return self._try_once(request, patience, deadline)
+                if self.addresses[self._current] not in refusing:
+                    return self._try_once(request, patience, deadline)
+            except authentication.RefusedError as error:
+                failures.append(error)
+                refusing.add(self.addresses[self._current])
             except PeerageError as error:
                 if error.code in RESULTS:
                     raise
@@ -242,7 +254,7 @@ def _most_telling(failures: Sequence[PeerageError], addresses: Sequence[Address]
     unknown = [error for error in failures if error.applied == UNKNOWN]
     if unknown:
         return unknown[-1]
-    spoken = [error for error in failures if not isinstance(error, UnreachableError)]
+    spoken = [error for error in failures if error.code != "unreachable"]
     if spoken:
         return spoken[-1]
     if not failures:
