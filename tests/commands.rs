@@ -8,9 +8,10 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::process::Output;
 use std::thread;
+use std::time::Duration;
 
 use common::{Node, Value, cli, cli_with_input, free_port, printed, wait_for};
-use peerage::client::{Call, Client, Level};
+use peerage::client::{Call, Client, Context, Level, TypedValue, ValueType};
 use serde_json::{Value as JsonValue, json};
 
 /// Runs a command against `node` that must succeed, and returns its standard output.
@@ -108,6 +109,35 @@ fn concurrent_carts_are_merged_on_read() {
 }
 
 #[test]
+fn the_rust_client_keeps_the_type_of_a_value() {
+    let nodes = Node::cluster(1, &[]);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("the system has an event queue").block_on(async {
+        let mut client = Client::new([nodes[0].addr()]).with_timeout(Duration::from_secs(30));
+        assert_eq!(client.get_typed("k").await, Ok(None));
+        for (value_type, text) in [
+            (ValueType::String, r#"{"a":"1"}"#),
+            (ValueType::Hash, r#"{"a":"1"}"#),
+            (ValueType::Set, r#"["a"]"#),
+            (ValueType::List, r#"["b","a"]"#),
+            (ValueType::SortedSet, r#"{"a":"1"}"#),
+            (ValueType::Stream, r#"{"entries":[{"id":"5-0","fields":[["a","1"]]}]}"#),
+        ] {
+            client.set_typed("k", &TypedValue::new(value_type, text)).await.expect("it is valid");
+            let seen = client.siblings_typed("k").await.expect("the node is up");
+            let rewritten = client.set_typed("k", &seen.values[0]).if_match(&seen.context).await;
+            rewritten.expect("nobody else writes");
+            assert_eq!(seen.values[0].value_type, value_type);
+            assert_eq!(client.get_typed("k").await, Ok(Some(seen.values[0].clone())));
+        }
+        client.set("k", "text").after(&Context::nothing_seen()).await.expect("the node is up");
+        let seen = client.siblings_typed("k").await.expect("the node is up");
+        let types: BTreeSet<_> = seen.values.iter().map(|it| it.value_type.name()).collect();
+        assert_eq!(types, BTreeSet::from(["stream", "string"]));
+    });
+}
+
+#[test]
 fn the_rust_client_fails_over_to_a_live_node() {
     let mut nodes = Node::cluster(3, &[]);
     let addrs: Vec<String> = nodes.iter().map(Node::addr).collect();
@@ -140,7 +170,7 @@ fn the_rust_client_fails_over_to_a_live_node() {
         let values = client.mget(&["{t}a", "nobody"]).await;
         assert_eq!(values, Ok(vec![Some(b"1".to_vec()), None]));
         // A count asks every partition, which takes an unoptimised build long on a busy machine.
-        let mut client = client.with_timeout(std::time::Duration::from_secs(20));
+        let mut client = client.with_timeout(Duration::from_secs(20));
         assert_eq!(client.count().await, Ok(503));
         assert!(client.delete("k").await.expect("a majority lives").existed);
     });

@@ -75,6 +75,12 @@ impl Error {
         reasons.iter().map(|reason| reason.retry_after_ms).max().unwrap_or(0)
     }
 
+    /// Whether a node refused the client's token: it is wrong or missing, or this address is locked
+    /// out after too many wrong ones.
+    pub fn is_unauthenticated(&self) -> bool {
+        matches!(self.code(), Some("wrong_token" | "not_authenticated" | "too_many_failures"))
+    }
+
     /// Whether the write may have been applied.
     pub fn is_unknown(&self) -> bool {
         matches!(self, Self::Unknown(_))

@@ -32,6 +32,8 @@
 //! A secondary that answers a write with "Not primary" names the primary. The client sends the
 //! write there, and keeps that address among its nodes.
 //!
+//! [`Client::get_typed`] and [`Client::set_typed`] keep a hash a hash, and so for every Redis type.
+//!
 //! [`Client::with_session`] adds read-your-writes and monotonic reads across nodes.
 //!
 //! A client has one connection at a time, with one request or one [`Client::pipeline`] in flight.
@@ -51,6 +53,7 @@ mod search;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod typed;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -64,6 +67,7 @@ pub use request::{Context, Deleted, Request, Siblings, Written};
 pub use scan::{Page, Record, Scan};
 pub use search::{Hit, Hits};
 pub use tls::Tls;
+pub use typed::{TypedSiblings, TypedValue, ValueType};
 
 use crate::causality::SessionToken;
 use crate::limits;

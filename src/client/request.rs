@@ -78,8 +78,9 @@ impl Client {
         })
     }
 
-    /// Writes a value. Without a context, it supersedes the value of the last plain read of this
-    /// key on this connection, or else everything that the coordinating replica holds.
+    /// Writes a string. Without a context, it supersedes the value of the last plain read of this
+    /// key on this connection, or else everything that the coordinating replica holds. To write
+    /// back a value that may be a collection, use [`Client::set_typed`].
     pub fn set(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Request<'_, Written> {
         Request::new(self, Call::set(key.as_ref(), value.as_ref()), |answer| {
             Ok(Written { acks: acks(answer)?, context: Context::of(answer)? })
@@ -245,7 +246,7 @@ impl Context {
         &self.0
     }
 
-    fn of(answer: &Answer) -> Result<Self, String> {
+    pub(super) fn of(answer: &Answer) -> Result<Self, String> {
         answer.text("context").map(Self).ok_or_else(|| String::from("missing `context`"))
     }
 }

@@ -146,6 +146,7 @@ fn a_wrong_token_is_reported_after_one_node() {
     let mut client = Client::new([addr, unreachable_addr()]).with_token("old");
     let refused = run(async { client.set("k", "v").await }).unwrap_err();
     assert_eq!(refused.code(), Some("wrong_token"), "{refused}");
+    assert!(refused.is_unauthenticated());
     let outcomes = run(client.pipeline(&[Call::set(b"k", b"v")]));
     assert_eq!(outcomes[0].as_ref().unwrap_err().code(), Some("wrong_token"));
     assert_eq!(asked.join().unwrap().len(), 2);
