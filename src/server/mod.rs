@@ -24,6 +24,7 @@ mod shared;
 mod tests;
 mod threads;
 mod tls;
+mod usage;
 
 pub use data_dir::DirectoryError;
 pub use data_dir::identity::IdentityError;

@@ -22,6 +22,7 @@ use super::threads::readers::Readers;
 use super::threads::shard::Mail;
 use super::threads::wal::WalQueue;
 use super::tls::Tls;
+use super::usage::OwnUsage;
 use super::{Failure, LinkControl};
 use crate::api::{Replication, Tokens};
 use crate::cluster::{Secret, View};
@@ -112,6 +113,7 @@ pub(crate) struct Stats {
     pub(crate) ring_changes: Counter,
     /// Partial requests that were refused under memory pressure.
     pub(crate) requests_dropped: Counter,
+    pub(crate) usage: OwnUsage,
 }
 
 impl Stats {
@@ -126,6 +128,7 @@ impl Stats {
             elections: Counter::default(),
             ring_changes: Counter::default(),
             requests_dropped: Counter::default(),
+            usage: OwnUsage::default(),
         }
     }
 }

@@ -1,14 +1,17 @@
 """The console in headless Chromium. Every test also fails if the browser logs anything."""
 
+import base64
 import functools
 import http.server
 import json
 import os
+import re
 import shutil
 import threading
 from pathlib import Path
 from urllib.parse import quote
 
+import redis
 from harness import LITTLE_MEMORY, PATIENCE, Case, add_tagged_keys, cli, wait_for, wait_healthy
 from selenium import webdriver
 from selenium.webdriver.common.by import By
@@ -68,6 +71,36 @@ class Console(Case):
         self.find("#query").send_keys(query, Keys.ENTER)
         self.see("h1", query)
 
+    def redis(self, **options):
+        client = redis.Redis(port=self.first.port, **options)
+        self.addCleanup(client.close)
+        return client
+
+    def open_key(self, key, bucket="default"):
+        self.open(f"key?bucket={bucket}&key={quote(base64.b64encode(key.encode()))}")
+        self.see("#key", key)
+
+    def fill(self, *texts):
+        """Replaces what the boxes of the open dialog hold."""
+        boxes = "dialog :is(textarea, input:not([type=checkbox]))"
+        for box, text in zip(self.browser.find_elements(By.CSS_SELECTOR, boxes), texts):
+            box.clear()
+            box.send_keys(text)
+
+    def submit(self, button, *texts, outcome):
+        """Opens a dialog, fills it in, confirms it and waits for the outcome."""
+        self.browser.execute_script("document.querySelector('.notice')?.remove()")
+        self.find(button).click()
+        if texts:
+            self.fill(*texts)
+        self.find("#confirm").click()
+        self.see(".notice", outcome)
+
+    def expect_refusals(self, *statuses):
+        logged = [entry["message"] for entry in self.browser.get_log("browser")]
+        found = [int(re.search(r"status of (\d+)", message)[1]) for message in logged]
+        self.assertEqual(found, list(statuses))
+
     def shoot(self, name):
         if folder := os.environ.get("SCREENSHOTS"):
             self.browser.save_screenshot(str(Path(folder) / f"{name}.png"))
@@ -79,16 +112,20 @@ class Console(Case):
         self.see(".tile strong", "0/s")
 
         def has_load():
-            self.first.put("load", "v")
+            self.nodes[1].put("load", "v")
             return self.texts(".tile strong")[0] != "0/s"
 
         wait_for("a request rate", has_load)
+        self.see("h2", "of the whole cluster")
+        for row in self.texts("#usage tbody tr"):
+            self.assertRegex(row, r"n\d\s+[1-9][\d,]*\s+[\d.]+ .?i?Bof [\d.]+ .iB\s+[\d.]+ .?i?B")
         self.shoot("healthy")
         self.nodes[2].kill()
         self.see("#summary", "Node n3 is unreachable, but every key can still be read and written.")
         self.see("h2", "2 of 3 up")
         self.assertIn("n3", self.texts("tr:has(.badge.bad)")[0])
         self.assertEqual(len(self.texts(".ring path.absent")), 1)
+        self.see("#usage tbody tr:last-child", "no answer")
         self.shoot("killed")
         self.nodes[2].start()
         self.see("#summary", "All 3 nodes are up")
@@ -154,6 +191,133 @@ class Console(Case):
         self.assertEqual(values(), ['["jam"]'])
         self.assertIn("Peerage-Expires-Ms", self.first.get("/v1/kv/default/cart:42").headers)
 
+    def test_siblings_are_kept_and_merged_byte_for_byte(self):
+        client = self.redis()
+        for value in (b"\x80\x01\r\n", b"\x80\x02\r\n"):
+            self.first.put("binary", value, "context=&level=all&timeout_ms=30000")
+        winner = client.get("binary")
+        self.open_key("binary")
+        self.assertFalse(self.find("#save").is_enabled())
+        self.find("#merged").send_keys("\\xff")
+        self.shoot("binary-siblings")
+        self.find("#save").click()
+        self.see(".notice", "The conflict is resolved.")
+        self.assertEqual(client.get("binary"), winner + b"\xff")
+
+        client.hset("mixed", b"\xff", "Ada")
+        self.first.put("mixed", "text", "context=&level=all&timeout_ms=30000")
+        self.open_key("mixed")
+        self.assertEqual(self.texts("#save"), [])
+        (index,) = (at for at, it in enumerate(self.texts(".sibling")) if "hash" in it)
+        self.find(f".sibling:nth-child({index + 1}) button").click()
+        self.see(".notice", "The conflict is resolved.")
+        self.assertEqual(client.hgetall("mixed"), {b"\xff": b"Ada"})
+
+    def test_a_string_is_edited_expired_and_deleted_but_never_behind_another_write(self):
+        client, stored = self.redis(), '{"id":12345678901234567890,"2":[1.0,{}],"1":"a, b"}'
+        client.set("doc", stored, ex=3600)
+        expiry = client.pexpiretime("doc")
+        self.open_key("doc")
+        lines = ['"id": 12345678901234567890,', '"2": [', "  1.0,", "  {}", "],", '"1": "a, b"']
+        self.assertEqual(self.texts("pre"), ["{\n  " + "\n  ".join(lines) + "\n}"])
+        self.shoot("json")
+        self.find("#edit").click()
+        self.assertFalse(self.find("#confirm").is_enabled())
+        self.find("dialog textarea").send_keys(" ")
+        self.find("#confirm").click()
+        self.see(".notice", "saved")
+        self.assertEqual(client.get("doc").decode().strip(), stored)
+        self.assertEqual(client.pexpiretime("doc"), expiry)
+
+        client.expire("doc", 7200)
+        self.submit("#edit", "mine", outcome="Nothing was applied")
+        self.assertEqual(self.find("dialog textarea").get_property("value"), "mine")
+        self.shoot("edit-refused")
+        self.find("dialog textarea").send_keys(Keys.ESCAPE)
+        self.submit("#delete", outcome="Nothing was applied")
+        self.expect_refusals(412, 412)
+        self.find("#always").send_keys(Keys.ESCAPE)
+        self.submit("#persist", outcome="removed")
+        self.assertEqual(client.ttl("doc"), -1)
+        self.find("#expire").click()
+        self.fill("0")
+        self.assertFalse(self.find("#confirm").is_enabled())
+        self.fill("900")
+        self.find("#confirm").click()
+        self.see(".notice", "The expiry is set")
+        self.assertTrue(600 < client.ttl("doc") <= 900)
+        self.submit("#delete", outcome="deleted")
+        self.assertEqual(client.exists("doc"), 0)
+
+    def test_the_elements_of_every_type_are_added_edited_and_removed(self):
+        client, every_byte = self.redis(db=2), bytes(range(256))
+        client.hset("hash", mapping={"10": "a", "9": "b", every_byte: every_byte})
+        client.sadd("set", "a", "b", every_byte)
+        client.rpush("list", "a", "b", "a", every_byte)
+        client.zadd("zset", {"2": 1, "1": 2, every_byte: 3})
+        for number in (1, 2):
+            client.xadd("stream", {"job": "<b>resize</b>", "data": b"\xff"}, id=f"{number}-0")
+        # The rows to edit and to remove count from 1.
+        for kind, edited, text, removed, added in [
+            ("hash", 1, "\\x00!", 2, ["new", "c"]),
+            ("set", 2, "z", 2, ["new"]),
+            ("list", 2, "z", 3, ["new"]),
+            ("zset", 1, "2.5", 1, ["new", "-inf"]),
+            ("stream", None, None, 1, ["new", "c"]),
+        ]:
+            client.expire(kind, 3600)
+            self.open_key(kind, "db2")
+            self.shoot(kind)
+            if edited:
+                self.submit(f"#elements tr:nth-child({edited}) button", text, outcome="saved")
+            self.submit(f"#elements tr:nth-child({removed}) button:last-child", outcome="removed")
+            self.submit("#add", *added, outcome="added")
+            self.assertGreater(client.ttl(kind), 0)
+        self.assertEqual(client.hgetall("hash"), {every_byte: b"\0!", b"9": b"b", b"new": b"c"})
+        self.assertEqual(client.smembers("set"), {every_byte, b"z", b"new"})
+        self.assertEqual(client.lrange("list", 0, -1), [b"a", b"z", every_byte, b"new"])
+        scores = [client.zscore("zset", member) for member in ("new", "1", "2", every_byte)]
+        self.assertEqual(scores, [-float("inf"), None, 2.5, 3])
+        (kept, _), (_, fields) = client.xrange("stream")
+        self.assertEqual((kept, fields), (b"2-0", {b"new": b"c"}))
+
+        self.open_key("list", "db2")
+        client.lpush("list", "first")
+        self.submit("#elements button", "lost", outcome="Nothing was applied")
+        self.expect_refusals(412)
+        self.assertEqual(client.lrange("list", 0, 1), [b"first", b"a"])
+
+    def test_a_large_list_is_filtered_and_edited_in_parts(self):
+        client = self.redis(db=3)
+        for first in range(0, 3000, 500):
+            client.rpush("long", *(f"<{at}>".ljust(500, "x") for at in range(first, first + 500)))
+        self.open_key("long", "db3")
+        self.see("h2", "3,000 elements")
+        self.find("#filter").send_keys("<2998>")
+        wait_for("one row", lambda: self.texts("#elements td:first-child") == ["2998"])
+        self.submit("#elements button", "edited", outcome="saved")
+        self.assertEqual((client.lindex("long", 2998), client.llen("long")), (b"edited", 3000))
+
+    def test_it_lists_databases_filters_by_glob_and_creates_a_key(self):
+        client = self.redis(db=1)
+        client.mset({"user:1:name": "Ada", "user:22:name": "Grace", "user:1:city": "London"})
+        self.open("keys")
+        self.find("#databases a[href$=db1]").click()
+        self.see("#databases .current", "db13 keys")
+        self.assertNotIn("db15", self.texts("#databases b"))
+        self.shoot("databases")
+        self.search("user:*:n?me")
+        self.see("#keys a", "user")
+        self.assertEqual(sorted(self.texts("#keys a")), ["user:1:name", "user:22:name"])
+        self.submit("#create", "user:1:name", "other", outcome="exists already")
+        self.find("#type").send_keys("hash")
+        self.fill("user:3", "name", "Joan")
+        self.shoot("new-key")
+        self.find("#confirm").click()
+        self.see("#elements", "Joan")
+        self.assertEqual(client.hgetall("user:3"), {b"name": b"Joan"})
+        self.assertEqual(client.get("user:1:name"), b"Ada")
+
     def test_it_finds_a_value(self):
         self.first.put("note:1", "Caf\u00e9 \U0001f98a: a quick fox jumps over the dog".encode())
         self.first.put("fox:den", "under the old oak")
@@ -170,6 +334,7 @@ class Console(Case):
     def test_keys_and_values_stay_text(self):
         markup = "<img src=x onerror=alert(1)><script>alert(2)</script>"
         keys = {b"<script>": "<script>", b"..": "..", b"\xff\x00&=#": "\\xff\\x00&=#"}
+        keys |= {b"a\nb ": "a\\nb\\x20", b"a\\nb": "a\\\\nb"}
         for key in keys:
             self.first.put(quote(key, safe=""), markup)
         for shown in keys.values():
@@ -197,6 +362,10 @@ class Console(Case):
         self.find("#token").send_keys(tokens["read"], Keys.ENTER)
         self.find("#conflicts a.key").click()
         self.see("main", "needs a token with the write role")
+        self.assertEqual(self.texts("main button"), [])
+        node.put("hash", '{"a":"1"}', "type=hash", token=tokens["write"])
+        self.open("key?key=aGFzaA%3D%3D", node)
+        self.see("#elements", "Field")
         self.assertEqual(self.texts("main button"), [])
         self.find("#sign-out").click()
         self.see("h2", "Sign in")

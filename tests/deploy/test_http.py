@@ -11,12 +11,14 @@ import jsonschema
 import openapi_spec_validator
 import redis
 from harness import PATIENCE, ROLES, Case, cli, wait_for
+from peerage import KVClient, RefusedError
 
 BATCH = json.dumps({"items": [{"key": "k", "value": "v"}]})
 #: A request for each operation, and the least role that it needs.
 OPERATIONS = {
     "getKey": ("GET", "/v1/kv/default/present", None, "read"),
     "putKey": ("PUT", "/v1/kv/default/k", "v", "write"),
+    "editKey": ("PATCH", "/v1/kv/default/k", '{"command": "PERSIST"}', "write"),
     "deleteKey": ("DELETE", "/v1/kv/default/k", None, "write"),
     "getPart": ("GET", "/v1/part/default/present", None, "read"),
     "explainKey": ("GET", "/v1/explain/default/present", None, "read"),
@@ -25,6 +27,7 @@ OPERATIONS = {
     "search": ("GET", "/v1/search?query=here", None, "read"),
     "conflicts": ("GET", "/v1/conflicts", None, "read"),
     "buckets": ("GET", "/v1/buckets", None, "read"),
+    "databases": ("GET", "/v1/databases", None, "read"),
     "changeBucket": ("PATCH", "/v1/buckets/db9", '{"single_partition": true}', "admin"),
     "cluster": ("GET", "/v1/cluster", None, "read"),
     "ring": ("GET", "/v1/ring", None, "read"),
@@ -190,6 +193,82 @@ class Operations(Api):
         self.redis.hset("user", "name", "Ada")
         found = self.call(200, "GET", "/v1/kv/default/user")
         self.assertEqual((found.headers["Peerage-Type"], found.json), ("hash", {"name": "Ada"}))
+
+    def test_a_collection_is_put_with_its_type_and_an_absolute_expiry(self):
+        key, at_ms = "/v1/kv/default/queue", 4_000_000_000_123
+        self.call(204, "PUT", f"{key}?type=list&expires_at_ms={at_ms}", '["b","a"]')
+        self.refused(400, "bad_request", "PUT", f"{key}?type=lsit", '["c"]')
+        self.refused(400, "bad_request", "PUT", f"{key}?type=hash", '["c"]')
+        self.refused(400, "bad_request", "DELETE", f"{key}?type=list")
+        self.assertEqual(self.redis.lrange("queue", 0, -1), [b"b", b"a"])
+        self.assertEqual(self.redis.pexpiretime("queue"), at_ms)
+
+    def test_a_patch_changes_one_element_if_it_has_the_expected_value(self):
+        def patch(command, *arguments, **more):
+            body = json.dumps({"command": command, "arguments": arguments, **more})
+            return "PATCH", "/v1/kv/default/jobs", body
+
+        model = [f"job {number % 7}" for number in range(2000)]
+        self.assertEqual(self.call(200, *patch("RPUSH", *model)).json, {"result": 2000})
+        for index in [0, 1500, 9, -1, -30]:
+            self.refused(412, "condition_failed", *patch("LDEL", str(index), if_value="other"))
+            self.call(200, *patch("LDEL", str(index), if_value=model.pop(index)), node=1)
+        self.call(200, *patch("LSET", "3", "new", if_value=model[3]))
+        self.refused(412, "condition_failed", *patch("LSET", "3", "newer", if_value=model[3]))
+        model[3] = "new"
+        self.refused(409, "wrong_type", *patch("HSET", "f", "v"))
+        self.refused(409, "wrong_type", *patch("HSET", "f", "v", if_value="old"))
+        bad = [patch("FLUSHALL"), patch("LDEL", "0"), patch("LSET", "0"), patch("PEXPIRE", "soon")]
+        for request in [*bad, patch("RPUSH", "x", if_value="y"), patch("LDEL", "x", if_value="")]:
+            self.refused(400, "bad_request", *request)
+        self.refused(404, "no_bucket", "PATCH", "/v1/kv/nowhere/k", '{"command": "PERSIST"}')
+        self.assertEqual([it.decode() for it in self.redis.lrange("jobs", 0, -1)], model)
+
+    def test_databases_and_the_usage_of_every_member_are_listed(self):
+        def usage():
+            members = self.call(200, "GET", "/v1/cluster?usage=true").json["members"]
+            return {member["name"]: member.get("usage") for member in members}
+
+        before = wait_for("every member", lambda: all((now := usage()).values()) and now)
+        for number in range(5):
+            self.call(204, "PUT", f"/v1/kv/db7/k{number}?level=all&timeout_ms=30000", "v", node=2)
+        databases = self.call(200, "GET", "/v1/databases").json["databases"]
+        self.assertEqual(databases[7], {"name": "db7", "number": 7, "keys": 5})
+        keys = sum(database["keys"] for database in databases)
+        wait_for("the keys", lambda: all(it and it["keys"] == keys for it in usage().values()))
+        after = wait_for("the third member", lambda: usage()["n3"])
+        self.assertEqual(after["requests"] - before["n3"]["requests"], 5)
+        self.assertTrue(0 < after["memory_bytes"] < after["memory_budget_bytes"])
+        self.assertGreater(after["disk_bytes"], 0)
+
+    def test_the_python_client_keeps_types(self):
+        self.redis.hset("py:hash", b"\xff", "Ada")
+        self.redis.sadd("py:set", "a")
+        self.redis.rpush("py:list", "b", "a")
+        self.redis.zadd("py:zset", {"a": 0.1})
+        self.redis.xadd("py:stream", {"f": "v"})
+        self.redis.set("py:string", '{"a":"1"}')
+        with KVClient("127.0.0.1", self.nodes[0].port, PATIENCE, patience=PATIENCE) as client:
+            found = dict(client.scan_typed(prefix="py:"))
+            self.assertEqual(len(found), 6)
+            for key, typed in found.items():
+                client.update(key, lambda values: values[0])
+                client.set("copied", typed.value, type=typed.type)
+                for name in (key, "copied"):
+                    self.assertEqual(b"py:" + self.redis.type(name), key.encode())
+                    self.assertEqual(client.get_typed(name), typed)
+
+            def add_c(values):
+                self.redis.sadd("py:set", "b")
+                return [*json.loads(values[0]), "c"]
+
+            client.update("py:set", add_c)
+            self.assertEqual(self.redis.smembers("py:set"), {b"a", b"b", b"c"})
+            with self.assertRaises(RefusedError):
+                client.update("py:hash", lambda values: "no hash")
+            with self.assertRaises(ValueError):
+                client.set("py:hash", "{}", type="hsah")
+            self.assertEqual(self.redis.hgetall("py:hash"), {b"\xff": b"Ada"})
 
     def test_the_cluster_and_its_ring_are_described(self):
         cluster = self.call(200, "GET", "/v1/cluster", node=1).json

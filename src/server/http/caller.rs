@@ -9,6 +9,7 @@ use axum::http::request::Parts;
 use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tokio::sync::oneshot;
 
 use super::App;
@@ -41,6 +42,16 @@ pub(super) struct Caller {
     pub(super) app: Arc<App>,
     pub(super) shared: Arc<Shared>,
     access: Access,
+}
+
+/// The encoded answer to a command, and what its replies said besides.
+#[derive(Default)]
+struct Exchanged {
+    answer: BytesMut,
+    /// The causal context of the key that was read.
+    context: Bytes,
+    /// The code of a fault, which RESP leaves out.
+    code: Option<&'static str>,
 }
 
 /// A line of newline-JSON. A field that is null counts as missing.
@@ -108,7 +119,8 @@ impl Caller {
         // JSON that was passed through may have line breaks between its tokens.
         line.iter_mut().filter(|byte| **byte == b'\n').for_each(|byte| *byte = b' ');
         line.push(b'\n');
-        let (reply, context) = self.exchange(Bytes::from(line).into()).await?;
+        let Exchanged { answer: reply, context, .. } =
+            self.exchange(&mut self.codec()?, Bytes::from(line).into()).await?;
         let unreadable = |error| Problem::unknown(format!("unexpected reply to {cmd}: {error}"));
         if !reply.starts_with(br#"{"ok":true"#) {
             return Err(serde_json::from_slice::<Details>(&reply).map_err(unreadable)?.into());
@@ -116,18 +128,49 @@ impl Caller {
         Ok((serde_json::from_slice(&reply).map_err(unreadable)?, context))
     }
 
-    async fn exchange(&self, mut line: BytesMut) -> Result<(BytesMut, Bytes), Problem> {
+    /// Runs a Redis command that neither blocks nor returns an array, and returns its reply.
+    pub(super) async fn run_redis(
+        &self,
+        bucket: &str,
+        words: &[Vec<u8>],
+    ) -> Result<Value, Problem> {
+        let (mut codec, mut result) = (self.codec()?, Value::Null);
+        for command in [["KV.BUCKET", bucket].map(Vec::from).as_slice(), words] {
+            let mut request = BytesMut::from(format!("*{}\r\n", command.len()).as_bytes());
+            for word in command {
+                request.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
+                request.extend_from_slice(word);
+                request.extend_from_slice(b"\r\n");
+            }
+            result = self.exchange(&mut codec, request).await?.redis_reply()?;
+        }
+        Ok(result)
+    }
+
+    /// A connection with the client's access.
+    fn codec(&self) -> Result<wire::Connection, Problem> {
         let (backend, shared) = (self.app.backend()?, &self.shared);
         let mut codec = wire::Connection::new(shared.config.value_bytes_max);
         codec.set_access(self.access.clone());
         codec.set_counters(Arc::clone(&backend.counters));
         codec.use_view(&shared.view.borrow());
-        let mut call = codec.decode(shared.clock.mono(), &mut line).expect("the line is complete");
-        let mut context = Bytes::new();
+        Ok(codec)
+    }
+
+    async fn exchange(
+        &self,
+        codec: &mut wire::Connection,
+        mut command: BytesMut,
+    ) -> Result<Exchanged, Problem> {
+        let (backend, shared) = (self.app.backend()?, &self.shared);
+        let mut call = codec.decode(shared.clock.mono(), &mut command).expect("it is complete");
+        let mut exchanged = Exchanged::default();
         while let Some((slot, request)) = call.next_request() {
             let reply = backend.submit(request).await?;
             if let Reply::Read(read) = &*reply {
-                context = read.context.clone();
+                exchanged.context = read.context.clone();
+            } else if let Reply::Fault(fault) = &*reply {
+                exchanged.code = Some(fault.code());
             }
             call.on_reply(slot, reply);
         }
@@ -135,9 +178,25 @@ impl Caller {
             let answer = self.app.ask_control(request).await?;
             call.control_mut().expect("the call has asked").on_answer(answer);
         }
-        let (view, mut reply) = (shared.view.borrow().clone(), BytesMut::new());
-        codec.encode(call, &shared.facts(shared.clock.now(), &view, 0), &mut reply);
-        Ok((reply, context))
+        let view = shared.view.borrow().clone();
+        codec.encode(call, &shared.facts(shared.clock.now(), &view, 0), &mut exchanged.answer);
+        Ok(exchanged)
+    }
+}
+
+impl Exchanged {
+    /// The answer as a RESP2 error, number, string or null.
+    fn redis_reply(&self) -> Result<Value, Problem> {
+        let answer = String::from_utf8_lossy(&self.answer);
+        let (line, rest) = answer.split_once("\r\n").unwrap_or_default();
+        match line.split_at_checked(1).unwrap_or_default() {
+            ("-", error) => Err(Problem::of_redis(error, self.code)),
+            ("+", text) => Ok(text.into()),
+            (":", digits) => Ok(digits.parse::<i64>().ok().into()),
+            ("$", "-1") => Ok(Value::Null),
+            ("$", _) => Ok(rest.trim_end().into()),
+            _ => Err(Problem::unknown("unexpected reply to a Redis command")),
+        }
     }
 }
 

@@ -62,6 +62,24 @@ impl Problem {
         Self::new("outcome_unknown", detail.into(), Some("unknown"))
     }
 
+    /// A Redis error. Its prefix gives the code, unless that is known.
+    pub(super) fn of_redis(error: &str, code: Option<&str>) -> Self {
+        let (prefix, detail) = error.split_once(' ').unwrap_or(("", error));
+        let usual = match prefix {
+            "UNKNOWN" => return Self::unknown(detail),
+            "NOAUTH" => "not_authenticated",
+            "NOPERM" => "not_permitted",
+            "WRONGTYPE" => "wrong_type",
+            "OOM" => "out_of_memory",
+            "OVERLOADED" => "overloaded",
+            "UNAVAILABLE" => "unavailable",
+            "READONLY" | "MOVED" => "not_primary",
+            _ if detail == Fault::NoBucket.to_string() => "no_bucket",
+            _ => "bad_request",
+        };
+        Self::refusal(code.unwrap_or(usual), detail)
+    }
+
     pub(super) fn with_status(mut self, status: StatusCode) -> Self {
         self.0.status = status.as_u16();
         status.canonical_reason().unwrap_or_default().clone_into(&mut self.0.title);

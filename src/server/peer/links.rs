@@ -25,6 +25,7 @@ use crate::server::shared::Shared;
 use crate::server::threads::control::ControlMail;
 use crate::server::threads::shard::Mail;
 use crate::server::tls::{Detached, Stream};
+use crate::server::usage::PeerUsage;
 use crate::shard::{Message, ShardId};
 use crate::wire::SiteTraffic;
 use crate::wire::peer::{self, Frame};
@@ -60,6 +61,7 @@ pub(crate) struct Link {
     /// The bits of the conditions last sent to the peer, and last received from it.
     pub(crate) conditions_sent: AtomicU8,
     pub(crate) conditions_received: AtomicU8,
+    pub(crate) usage: PeerUsage,
     /// The counters of the peer's site, if that is not this node's.
     pub(crate) other_site: Option<Arc<SiteTraffic>>,
     /// Where the peer can dial this node without DNS, and where the peer says that it listens.
@@ -203,6 +205,7 @@ impl Link {
             protocol,
             conditions_sent: AtomicU8::new(0),
             conditions_received: AtomicU8::new(0),
+            usage: PeerUsage::default(),
             other_site: None,
             own_location: None,
             peer_location: OnceLock::new(),
@@ -426,6 +429,8 @@ impl<'a> FramesByThread<'a> {
                 self.link.conditions_received.store(conditions.0, Ordering::Relaxed);
             } else if let Some(locations) = peer::take_locations(received)? {
                 self.on_locations(&locations);
+            } else if let Some(usage) = peer::take_usage(received)? {
+                self.link.usage.on_frame(self.shared, &usage);
             } else if peer::is_compressed(received) {
                 return Ok(None);
             } else {

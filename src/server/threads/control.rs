@@ -39,7 +39,7 @@ use crate::server::peer::{handshake, locations, seeds};
 use crate::server::shared::{Shared, Stage};
 use crate::server::tls::{Tls, renewal};
 use crate::server::{Failure, StartError};
-use crate::server::{health, logging, panic};
+use crate::server::{health, logging, panic, usage};
 use crate::shard::{Seq, ShardId};
 use crate::turn::HeldBack;
 use crate::wire::ControlRequest;
@@ -165,6 +165,7 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<(
         panic::spawn(shared, "the control plane", run_timers(Rc::clone(&control)));
         panic::spawn(shared, "the warning task", warn_each_minute(Arc::clone(shared)));
         panic::spawn(shared, "the health watch", health::watch(Arc::clone(shared)));
+        panic::spawn(shared, "the usage report", usage::serve(Arc::clone(shared)));
         panic::spawn(shared, "the client listener", accept_clients(Arc::clone(shared), clients));
         panic::spawn(shared, "the locations", locations::announce(Arc::clone(shared)));
         if let Some(tls) = shared.security.tls.clone() {

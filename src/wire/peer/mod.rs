@@ -29,6 +29,7 @@ mod entry;
 mod greeting;
 mod locations;
 mod reader;
+mod usage;
 mod value;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -41,6 +42,7 @@ pub(crate) use downgrade::to_version;
 pub use entry::{Entry, decode_entry, encode_entry};
 pub use greeting::{Greeting, Link, PROTOCOL_MAX, PROTOCOL_MIN, agree};
 pub(crate) use locations::{Location, encode_locations, take_locations};
+pub(crate) use usage::{Usage, UsageFrame, encode_usage, take_usage};
 
 use crate::limits::LINK_FRAME_BYTES_MAX;
 use crate::marks::sometimes;
@@ -147,6 +149,7 @@ mod kind {
     pub(super) const CONDITIONS: u8 = 9;
     pub(super) const COMPRESSED: u8 = 10;
     pub(super) const LOCATIONS: u8 = 11;
+    pub(super) const USAGE: u8 = 13;
     pub(super) const SHARD: u8 = 19;
     pub(super) const FORWARD: u8 = 20;
     pub(super) const FORWARD_REPLY: u8 = 21;

@@ -1,6 +1,9 @@
 // Builds elements and formats numbers. Strings become text nodes, never markup.
 
 const SVG = "http://www.w3.org/2000/svg";
+const PAGE_ROWS = 50;
+/** How long one click may go on reading, since a page of a filtered scan can be empty. */
+const READING_MS = 5000;
 
 function fill(element, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) {
@@ -35,6 +38,39 @@ export function table(headings, rows) {
   const head = h("tr", {}, headings.map((heading) => h("th", {}, heading)));
   const body = rows.map((cells) => h("tr", {}, cells.map((cell) => h("td", {}, cell))));
   return h("div", { class: "scroll" }, h("table", {}, h("thead", {}, head), h("tbody", {}, body)));
+}
+
+/**
+ * Shows a table that grows by a page at each click. `load` takes a cursor and a number of rows, and
+ * returns rows and the next cursor, which is null at the end.
+ */
+export async function paged(element, headings, nothing, load) {
+  const rows = [];
+  let cursor;
+  async function more() {
+    const [wanted, deadline] = [rows.length + PAGE_ROWS, performance.now() + READING_MS];
+    let failure = null;
+    try {
+      do {
+        const [found, next] = await load(cursor, wanted - rows.length);
+        rows.push(...found);
+        cursor = next;
+      } while (cursor !== null && rows.length < wanted && performance.now() < deadline);
+    } catch (error) {
+      failure = error.message;
+    }
+    const onclick = (event) => {
+      event.target.disabled = true;
+      more();
+    };
+    show(element,
+      rows.length > 0 ? table(headings, rows)
+        : !failure && empty(cursor === null ? nothing : "Nothing has matched so far."),
+      failure && notice("bad", failure),
+      cursor !== null
+        && h("button", { class: "more", onclick }, failure ? "Try again" : "Show more"));
+  }
+  await more();
 }
 
 export const number = (value) => Math.round(value).toLocaleString("en-US");

@@ -1,36 +1,49 @@
 // The lists of keys: search results, a bucket's keys, and the keys that have siblings.
 
-import { base64Of, get, keyLink, keyName, printable } from "./api.js";
-import { card, counted, empty, h, notice, show, table } from "./dom.js";
+import { get, keyLink, keysLink } from "./api.js";
+import { bytesOf, keyName, printable } from "./bytes.js";
+import { createKey } from "./create.js";
+import { card, counted, empty, h, notice, paged, show, table } from "./dom.js";
 
-const PAGE_KEYS = 50;
-/** The requests that one click may make, since a page of a filtered scan can be empty. */
-const REQUESTS_MAX = 10;
 const PREVIEW_CHARACTERS = 120;
+/** A glob may have to pass many keys before it finds one. */
+const LISTED = { summarize: true, encoding: "base64", timeout_ms: 10000 };
 
-const link = (bucket, key) => h("a", { class: "key", href: keyLink(bucket, key) }, keyName(key));
+const link = (bucket, key) =>
+  h("a", { class: "key", href: keyLink(bucket, atob(key)) }, keyName(atob(key)));
 
 /** A large collection comes with its length in place of its value. */
-const preview = ({ value, length }) => h("span", { class: "preview" },
-  length === undefined ? printable(value, PREVIEW_CHARACTERS) : counted(length, "element"));
+const preview = ({ value, length }) => h("span", { class: "preview" }, length === undefined
+  ? printable(atob(value), PREVIEW_CHARACTERS).replace(/\s+/g, " ") : counted(length, "element"));
 
-export async function keysPage(root, { bucket, parameters, isIndexed }) {
+const next = (page) => (page.cursor === "0" ? null : page.cursor);
+
+export async function keysPage(root, visit) {
+  const { bucket, parameters, isIndexed, mayWrite } = visit;
   const query = parameters.get("q") ?? "";
-  const [values, keys] = [h("div", { id: "values" }), h("div", { id: "keys" })];
-  const prefix = base64Of(query);
+  const [databases, values, keys] = ["databases", "values", "keys"].map((id) => h("div", { id }));
+  const isGlob = /[*?[]/.test(query);
+  const filter = { [isGlob ? "pattern" : "prefix"]: btoa(bytesOf(query)) };
+  const order = isGlob ? "that match this glob" : "that begin with it";
+  // A glob such as user:* is meant for keys, unless the bucket has an index.
+  const searchesValues = query !== "" && (isIndexed || !isGlob);
+  const cards = [searchesValues && card("Values", "by their words", values),
+    card("Keys", query ? order : "in the order of the ring", keys, query !== ""
+      && h("p", {}, h("a", { href: keyLink(bucket, bytesOf(query)) }, "Open this key")))];
   show(root,
-    h("h1", {}, query ? ["Results for ", h("q", {}, query)] : `Keys in ${bucket}`),
-    query !== "" && card("Values", "by their words", values),
-    card("Keys", query ? "that begin with it" : "in the order of the ring", keys,
-      query !== "" && h("p", {}, h("a", { href: keyLink(bucket, prefix) }, "Open this key"))));
+    h("div", { class: "title" },
+      h("h1", {}, query ? ["Results for ", h("q", {}, query)] : `Keys in ${bucket}`),
+      mayWrite && h("button", { id: "create", onclick: () => createKey(root, visit) }, "New key")),
+    databases, isGlob || !isIndexed ? cards.reverse() : cards);
   await Promise.all([
-    query && searchValues(values, bucket, query, isIndexed),
-    paged(keys, ["Key", "Value"], "No keys.", async (cursor, limit) => {
-      const page = await get("v1/scan",
-        { bucket, prefix, cursor, limit, values: true, summarize: true, encoding: "base64" });
+    listDatabases(databases, bucket),
+    searchesValues && searchValues(values, bucket, query, isIndexed),
+    paged(keys, ["Key", "Type", "Value"], "No keys.", async (cursor, limit) => {
+      const page =
+        await get("v1/scan", { bucket, ...filter, cursor, limit, values: true, ...LISTED });
       const row = ({ key, type, ...shown }) =>
-        [link(bucket, key), [type && h("small", {}, `${type} `), preview(shown)]];
-      return [page.items.map(row), page.cursor];
+        [link(bucket, key), h("small", {}, type ?? "string"), preview(shown)];
+      return [page.items.map(row), next(page)];
     }),
   ]);
 }
@@ -40,12 +53,25 @@ export async function conflictsPage(root, { bucket }) {
   show(root, h("h1", {}, `Conflicts in ${bucket}`),
     card("Keys with siblings", "written concurrently; open one to resolve it", keys));
   await paged(keys, ["Key", "Siblings", "Winner"], "No conflicts.", async (cursor, limit) => {
-    const page =
-      await get("v1/conflicts", { bucket, cursor, limit, summarize: true, encoding: "base64" });
+    const page = await get("v1/conflicts", { bucket, cursor, limit, ...LISTED });
     const row = ({ key, siblings }) =>
       [link(bucket, key), String(siblings.length), preview(siblings[0])];
-    return [page.conflicts.map(row), page.cursor];
+    return [page.conflicts.map(row), next(page)];
   });
+}
+
+/** The Redis databases that have keys, and every other bucket. */
+async function listDatabases(element, bucket) {
+  try {
+    const { databases } = await get("v1/databases");
+    const isShown = (it) => it.name === bucket || it.number === null || it.keys !== 0;
+    show(element, databases.filter(isShown).map(({ name, number: index, keys }) => h("a",
+      { href: keysLink(name), class: name === bucket && "current",
+        title: index !== null && `Redis database ${index}` },
+      h("b", {}, name), keys !== null && h("small", {}, counted(keys, "key")))));
+  } catch (error) {
+    show(element, notice("warn", `The databases cannot be listed: ${error.message}.`));
+  }
 }
 
 async function searchValues(element, bucket, query, isIndexed) {
@@ -75,33 +101,4 @@ function highlighted({ snippet, highlights }) {
     const text = characters.slice(edges[index], end).join("");
     return index % 2 === 1 ? h("mark", {}, text) : text;
   });
-}
-
-/** Shows a table that grows by a page at each click. `load` returns rows and the next cursor. */
-async function paged(element, headings, nothing, load) {
-  const rows = [];
-  let cursor = "0";
-  async function more() {
-    const wanted = rows.length + PAGE_KEYS;
-    let [requests, failure] = [0, null];
-    try {
-      do {
-        const [found, next] = await load(cursor, wanted - rows.length);
-        rows.push(...found);
-        cursor = next;
-      } while (cursor !== "0" && rows.length < wanted && ++requests < REQUESTS_MAX);
-    } catch (error) {
-      failure = error.message;
-    }
-    const onclick = (event) => {
-      event.target.disabled = true;
-      more();
-    };
-    const isComplete = cursor === "0" && !failure;
-    show(element,
-      rows.length > 0 ? table(headings, rows) : isComplete && empty(nothing),
-      failure && notice("bad", failure),
-      !isComplete && h("button", { onclick }, failure ? "Try again" : "Show more"));
-  }
-  await more();
 }

@@ -8,6 +8,8 @@ import { overviewPage } from "./overview.js";
 
 const PAGES = new Map([["keys", keysPage], ["conflicts", conflictsPage], ["key", keyPage]]);
 const RETRY_MS = 2000;
+/** The buckets of the Redis databases, which exist without being created. */
+const DATABASES = Array.from({ length: 16 }, (_, number) => (number ? `db${number}` : "default"));
 
 const [main, bucketBox, queryBox, signOut] =
   ["page", "bucket", "query", "sign-out"].map((id) => document.getElementById(id));
@@ -37,17 +39,20 @@ async function route() {
     if (!role) return signIn(root);
     const { buckets } = await get("v1/buckets");
     const bucket = parameters.get("bucket") ?? bucketBox.value;
-    const names = new Set(["default", ...buckets.map((it) => it.name), bucket]);
+    const names = new Set([...DATABASES, ...buckets.map((it) => it.name), bucket]);
     show(bucketBox, [...names].map((it) => h("option", {}, it)));
     bucketBox.value = bucket;
     if (name === "keys") queryBox.value = parameters.get("q") ?? "";
-    const isIndexed = buckets.some((it) => it.name === bucket && it.search !== "off");
-    const visit = { bucket, parameters, isIndexed, mayWrite: role !== "read", restart: route };
+    const { search = "off", convergent } = buckets.find((it) => it.name === bucket) ?? {};
+    const visit = { bucket, parameters, isIndexed: search !== "off", isOrdered: !convergent,
+      mayWrite: role !== "read", restart: route };
     await (PAGES.get(name) ?? overviewPage)(root, visit);
   } catch (error) {
     if (error.status === 401 || error.status === 429) return signIn(root, error.message);
     show(root, notice("bad", `This page cannot be shown: ${error.message}.`));
-    if (!(error.status < 500)) setTimeout(() => root.isConnected && route(), RETRY_MS);
+    if (error.outcome === "unknown" || error.status >= 500) {
+      setTimeout(() => root.isConnected && route(), RETRY_MS);
+    }
   }
 }
 

@@ -1,6 +1,6 @@
 // The first page: the cluster's health, its nodes, the ring, a ring change and live rates.
 
-import { call, get } from "./api.js";
+import { get } from "./api.js";
 import { badge, card, counted, duration, empty, h, notice, number, show, size, svg, table }
   from "./dom.js";
 
@@ -9,14 +9,14 @@ const REFRESH_MS = 1000;
 const HISTORY = 60;
 const COLORS = ["#4269d0", "#2ca58d", "#e9a425", "#a463f2", "#3fb6dc", "#e46fae", "#9c6b4e",
   "#8fb339", "#5d6b98"];
-/** The commands that this page sends itself, which the rates leave out. */
-const OWN_COMMANDS = /command="(status|ring|buckets)"/;
+const COUNTERS = ["requests", "errors", "request_us", "appended_bytes"];
 
 export async function overviewPage(root, { restart }) {
-  const [health, change, sites, nodes, ring, rates] = Array.from({ length: 6 }, () => h("div"));
-  show(root, health, change, sites, h("div", { class: "columns" }, nodes, ring), rates);
+  const [health, change, sites, nodes, ring, rates, usage] =
+    Array.from({ length: 7 }, () => h("div"));
+  show(root, health, change, sites, h("div", { class: "columns" }, nodes, ring), rates, usage);
   const samples = [];
-  let [layout, drawn] = [null, new Map()];
+  let [layout, drawn, earlier] = [null, new Map(), new Map()];
   // Redrawing only what changed keeps selections and tooltips alive.
   const update = (element, content) => {
     if (!drawn.get(element)?.isEqualNode(content)) show(element, content);
@@ -24,21 +24,25 @@ export async function overviewPage(root, { restart }) {
   };
   while (root.isConnected) {
     try {
-      const [cluster, metrics] = await Promise.all([get("v1/cluster"), call("metrics")]);
+      const cluster = await get("v1/cluster", { usage: true });
       if (layout?.epoch !== cluster.epoch) layout = await get("v1/ring");
       const place = (member) => `${member.site} ${member.name}`;
       cluster.members.sort((a, b) => place(a).localeCompare(place(b), "en", { numeric: true }));
-      samples.push(sample(await metrics.text()));
-      samples.splice(0, samples.length - HISTORY - 1);
+      const current = ratesOf(cluster.members, earlier);
+      earlier = new Map(cluster.members.map((member) => [member.id, member.usage]));
+      if (current.size > 0) samples.push(total([...current.values()]));
+      samples.splice(0, samples.length - HISTORY);
       update(health, healthBanner(cluster));
       update(change, ringChange(cluster));
       update(sites, sitesCard(cluster));
       update(nodes, nodesCard(cluster));
       update(ring, ringCard(cluster, layout));
       update(rates, ratesCard(cluster, samples));
+      update(usage, usageCard(cluster, current));
       root.classList.remove("stale");
     } catch (error) {
       if (error.status === 401) return restart();
+      if (error.status === 403) return show(root, notice("warn", sentenceOf(error.message)));
       update(health, banner("unavailable", `The cluster's state is unknown: ${error.message}.`,
         "Open the console of another node, or wait for this one."));
       root.classList.add("stale");
@@ -163,31 +167,54 @@ function ringCard(cluster, { arcs, partitions }) {
       svg("text", { y: 17 }, "partitions")));
 }
 
-/** Adds up the lines of the Prometheus text that the charts need. */
-function sample(text) {
-  const lines = text.split("\n").filter((line) => !OWN_COMMANDS.test(line));
-  const sum = (pattern) => lines.filter((line) => pattern.test(line))
-    .reduce((total, line) => total + Number(line.slice(line.lastIndexOf(" "))), 0);
-  return {
-    seconds: performance.now() / 1000,
-    requests: sum(/^peerage_requests_total\{/),
-    errors: sum(/^peerage_requests_total\{.*outcome="(refused|unknown)"/),
-    busy: sum(/^peerage_request_duration_seconds_sum\{/),
-    appended: sum(/^peerage_storage_appended_bytes_total /),
-  };
+/** The growth per second of the counters of each member that has answered twice in one run. */
+function ratesOf(members, earlier) {
+  return new Map(members.flatMap(({ id, usage }) => {
+    const before = earlier.get(id);
+    const seconds = (usage?.uptime_ms - before?.uptime_ms) / 1000;
+    if (!(seconds > 0)) return [];
+    const rate = (name) => [name, Math.max(0, usage[name] - before[name]) / seconds];
+    return [[id, Object.fromEntries(COUNTERS.map(rate))]];
+  }));
 }
 
-function ratesCard(cluster, samples) {
-  const series = (of, per) => samples.slice(1).map((now, index) => {
-    const [amount, base] = [of, per].map((name) => now[name] - samples[index][name]);
-    return base > 0 ? Math.max(0, amount / base) : 0;
-  });
-  return card("Live rates", `requests that ${cluster.node} coordinates, over the last minute`,
+const total = (rates) => Object.fromEntries(
+  COUNTERS.map((name) => [name, rates.reduce((sum, rate) => sum + rate[name], 0)]));
+
+const latencyMs = (rate) => (rate.requests > 0 ? rate.request_us / rate.requests / 1000 : 0);
+
+const perSecond = (rate) => `${number(rate)}/s`;
+
+const milliseconds = (ms) => `${ms.toFixed(2)} ms`;
+
+function ratesCard({ members }, samples) {
+  const answering = members.filter((member) => member.usage).length;
+  const scope = answering === members.length ? "the whole cluster"
+    : `${answering} of ${counted(members.length, "node")}`;
+  return card("Live rates", `of ${scope}, over the last minute`,
     h("div", { class: "tiles" },
-      tile("Requests", series("requests", "seconds"), (it) => `${number(it)}/s`),
-      tile("Errors", series("errors", "seconds"), (it) => `${number(it)}/s`),
-      tile("Mean latency", series("busy", "requests"), (it) => `${(it * 1000).toFixed(2)} ms`),
-      tile("Log writes", series("appended", "seconds"), (it) => `${size(it)}/s`)));
+      tile("Requests", samples.map((it) => it.requests), perSecond),
+      tile("Errors", samples.map((it) => it.errors), perSecond),
+      tile("Mean latency", samples.map(latencyMs), milliseconds),
+      tile("Log writes", samples.map((it) => it.appended_bytes), (it) => `${size(it)}/s`)));
+}
+
+function usageCard({ members }, rates) {
+  const rows = members.map(({ id, name, usage }) => {
+    if (!usage) return [h("b", {}, name), h("small", {}, "no answer"), "", "", "", ""];
+    const { keys, memory_bytes: used, memory_budget_bytes: budget } = usage;
+    const rate = rates.get(id);
+    return [
+      h("b", {}, name),
+      keys === null ? "\u2013" : number(keys),
+      [h("meter", { max: budget, value: used }), size(used), h("small", {}, `of ${size(budget)}`)],
+      size(usage.disk_bytes),
+      rate ? perSecond(rate.requests) : "\u2013",
+      rate?.requests > 0 ? milliseconds(latencyMs(rate)) : "\u2013",
+    ];
+  });
+  return card("Usage", "a key counts on each of its replicas", h("div", { id: "usage" },
+    table(["Node", "Keys", "Memory", "Disk", "Requests", "Mean latency"], rows)));
 }
 
 function tile(title, values, format) {

@@ -7,13 +7,13 @@ use axum::extract::rejection::PathRejection;
 use axum::http::StatusCode;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use serde_json::Number;
 use serde_json::value::RawValue;
+use serde_json::{Number, json};
 use utoipa::{IntoParams, ToSchema};
 
 use super::parameters::{Encoding, Level, NoFields, Parameters};
 use crate::api::Role;
-use crate::limits::HTTP_BUFFER_BYTES_MAX;
+use crate::limits::{DATABASES, HTTP_BUFFER_BYTES_MAX};
 use crate::server::http::buffers::BATCH_VALUES;
 use crate::server::http::caller::Caller;
 use crate::server::http::problem::Problem;
@@ -237,6 +237,28 @@ struct Bucket {
     search: String,
 }
 
+#[derive(Serialize, ToSchema)]
+pub(super) struct Databases {
+    /// Those of Redis by their numbers, then the other buckets by their names.
+    databases: Vec<Database>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Database {
+    /// The name of its bucket.
+    name: String,
+    /// The number that Redis clients select it by, if it has one.
+    number: Option<usize>,
+    /// Its keys, by one replica of each partition; null if they could not be counted.
+    keys: Option<u64>,
+}
+
+/// The reply to COUNT.
+#[derive(Deserialize)]
+struct Counted {
+    count: u64,
+}
+
 /// The settings to change. The others keep their values.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -314,6 +336,34 @@ pub(super) async fn list(caller: Caller) -> Result<Json<Buckets>, Problem> {
     caller.run("BUCKETS", NoFields {}).await.map(Json)
 }
 
+/// List the Redis databases and the other buckets, with their numbers of keys
+#[utoipa::path(get, path = "/v1/databases", tag = "buckets", security(("token" = ["read"])),
+    responses((status = 200, description = "Those that the caller may read", body = Databases)))]
+pub(super) async fn databases(
+    caller: Caller,
+    Parameters(NoFields {}): Parameters<NoFields>,
+) -> Result<Json<Databases>, Problem> {
+    let Buckets { buckets } = caller.run("BUCKETS", NoFields {}).await?;
+    let numbered = (1..DATABASES).map(|number| format!("db{number}"));
+    let numbered: Vec<String> = std::iter::once("default".to_owned()).chain(numbered).collect();
+    let others = buckets.into_iter().map(|it| it.name).filter(|name| !numbered.contains(name));
+    let names: Vec<String> = numbered.iter().cloned().chain(others).collect();
+    let (mut databases, mut is_available) = (Vec::new(), true);
+    for (index, name) in names.into_iter().enumerate() {
+        let mut keys = None;
+        if is_available {
+            match caller.run("COUNT", json!({ "bucket": name, "level": Level::One })).await {
+                Ok(Counted { count }) => keys = Some(count),
+                Err(problem) if problem.code() == "not_permitted" => continue,
+                // Every further count would wait for its timeout too.
+                Err(_) => is_available = false,
+            }
+        }
+        databases.push(Database { name, number: (index < DATABASES).then_some(index), keys });
+    }
+    Ok(Json(Databases { databases }))
+}
+
 /// Change the policy of a bucket
 #[utoipa::path(patch, path = "/v1/buckets/{bucket}", operation_id = "changeBucket", tag = "buckets",
     security(("token" = ["admin"])), request_body = PolicyChange,
@@ -331,7 +381,7 @@ pub(super) async fn change(
     let body = caller.app.read_body(body, POLICY_BYTES_MAX, too_large).await?;
     let change: PolicyChange = serde_json::from_slice(&body)
         .map_err(|error| Problem::bad_request(format!("the body is not a policy: {error}")))?;
-    let mut fields = serde_json::json!(change);
+    let mut fields = json!(change);
     fields["bucket"] = bucket.into();
     caller.run::<IgnoredAny>("BUCKET_SET", fields).await?;
     Ok(StatusCode::NO_CONTENT)

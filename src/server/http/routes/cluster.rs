@@ -2,12 +2,21 @@
 
 use axum::Json;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
-use super::parameters::NoFields;
+use super::parameters::{NoFields, Parameters};
 use crate::api::Role;
 use crate::server::http::caller::Caller;
 use crate::server::http::problem::Problem;
+use crate::server::usage;
+use crate::wire::peer;
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ClusterOptions {
+    /// Ask each member for its `usage`, which takes up to a second.
+    usage: Option<bool>,
+}
 
 /// The cluster as one node sees it. Before the node has joined, most fields are null.
 #[derive(Serialize, Deserialize, ToSchema)]
@@ -75,6 +84,30 @@ struct Member {
     partitions: u16,
     /// The partitions that it is rebuilding or receiving.
     rebuilding: Option<u16>,
+    /// If it was asked for, and the member answered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    usage: Option<Usage>,
+}
+
+/// What a node stores, and the work that it has done since it started.
+#[derive(Serialize, Deserialize, ToSchema)]
+struct Usage {
+    uptime_ms: u64,
+    /// The keys of all buckets of which it is a replica.
+    keys: Option<u64>,
+    /// The memory of its stores, client buffers and search index.
+    memory_bytes: u64,
+    memory_budget_bytes: u64,
+    /// The size of its log.
+    disk_bytes: u64,
+    /// The commands that it has answered, without STATUS, RING and BUCKETS.
+    requests: u64,
+    /// Those that failed.
+    errors: u64,
+    /// The sum of their latencies.
+    request_us: u64,
+    /// The bytes that it has appended to its log.
+    appended_bytes: u64,
 }
 
 /// A group of members with its own replication factor.
@@ -147,9 +180,22 @@ pub(super) struct Access {
 
 /// Show the members, their health and any ring change
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster", security(("token" = ["read"])),
+    params(ClusterOptions),
     responses((status = 200, description = "This node's view", body = Cluster)))]
-pub(super) async fn cluster(caller: Caller) -> Result<Json<Cluster>, Problem> {
-    caller.run("STATUS", NoFields {}).await.map(Json)
+pub(super) async fn cluster(
+    caller: Caller,
+    Parameters(options): Parameters<ClusterOptions>,
+) -> Result<Json<Cluster>, Problem> {
+    let mut cluster: Cluster = caller.run("STATUS", NoFields {}).await?;
+    if options.usage == Some(true) {
+        for (node, usage) in usage::of_members(&caller.shared).await {
+            let id = node.to_string();
+            if let Some(member) = cluster.members.iter_mut().find(|member| member.id == id) {
+                member.usage = Some(usage.into());
+            }
+        }
+    }
+    Ok(Json(cluster))
 }
 
 /// Show the replica set of each partition
@@ -165,4 +211,20 @@ pub(super) async fn ring(caller: Caller) -> Result<Json<Ring>, Problem> {
 pub(super) async fn access(caller: Caller) -> Json<Access> {
     let role = caller.role().map(Role::name).map(str::to_owned);
     Json(Access { tokens: caller.shared.security.tokens.is_some(), role })
+}
+
+impl From<peer::Usage> for Usage {
+    fn from(usage: peer::Usage) -> Self {
+        Self {
+            uptime_ms: usage.uptime_ms,
+            keys: usage.keys,
+            memory_bytes: usage.memory_bytes,
+            memory_budget_bytes: usage.memory_budget_bytes,
+            disk_bytes: usage.disk_bytes,
+            requests: usage.requests,
+            errors: usage.errors,
+            request_us: usage.request_us,
+            appended_bytes: usage.appended_bytes,
+        }
+    }
 }

@@ -20,6 +20,7 @@ use serde_json::{Number, Value, json};
 use utoipa::{IntoParams, ToSchema};
 
 use super::parameters::{Encoding, Level, Parameters};
+use crate::api::collection::Kind;
 use crate::api::{Fault, Role, TTL_WORDS};
 use crate::server::http::caller::Caller;
 use crate::server::http::problem::Problem;
@@ -29,10 +30,10 @@ use crate::server::http::problem::Problem;
 #[into_params(parameter_in = Path)]
 pub(super) struct KeyPath {
     /// The bucket; every cluster has `default`.
-    bucket: String,
+    pub(super) bucket: String,
     /// The key, percent-encoded. It may be any bytes.
     #[param(value_type = String)]
-    key: Vec<u8>,
+    pub(super) key: Vec<u8>,
 }
 
 #[derive(Debug, Serialize, Deserialize, IntoParams)]
@@ -59,6 +60,12 @@ pub(super) struct WriteOptions {
     /// Seconds until the value expires, with up to three decimals. Only for PUT.
     #[param(value_type = Option<f64>)]
     ttl: Option<String>,
+    /// Instead of `ttl`: when the value expires, in Unix milliseconds. Only for PUT.
+    expires_at_ms: Option<u64>,
+    /// Store the body as a collection, in the JSON form that GET gives it. Only for PUT.
+    #[serde(rename = "type")]
+    #[param(inline)]
+    kind: Option<ValueType>,
     /// The context of an earlier read. The write replaces what that read saw, and values written
     /// since then stay as siblings. Without it, the write replaces everything.
     context: Option<String>,
@@ -71,6 +78,17 @@ pub(super) struct WriteOptions {
     timeout_ms: Option<u32>,
     /// With `base64`, the key in the path is base64.
     encoding: Option<Encoding>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum ValueType {
+    String,
+    Hash,
+    Set,
+    List,
+    Zset,
+    Stream,
 }
 
 #[derive(Debug, Serialize, Deserialize, IntoParams)]
@@ -272,6 +290,9 @@ pub(super) async fn put(
         let not_a_number = |_| Problem::bad_request(format!("ttl must be {TTL_WORDS}"));
         fields["ttl"] = ttl.parse::<Number>().map_err(not_a_number)?.into();
     }
+    if let Value::String(name) = json!(options.kind) {
+        fields[Kind::field_for(&name)] = name.as_str().into();
+    }
     let max = caller.shared.config.value_bytes_max;
     let too_large = |bytes| Fault::ValueTooLarge { bytes, max: max as u64 }.into();
     let value = caller.app.read_body(body, max, too_large).await?;
@@ -298,8 +319,8 @@ pub(super) async fn delete(
     request: HeaderMap,
 ) -> Result<Response, Problem> {
     caller.require(Role::Write)?;
-    if options.ttl.is_some() {
-        return Err(Problem::bad_request("a delete takes no ttl"));
+    if options.ttl.is_some() || options.expires_at_ms.is_some() || options.kind.is_some() {
+        return Err(Problem::bad_request("a delete takes no ttl, expires_at_ms or type"));
     }
     let written =
         write(&caller, "DELETE", path.fields(&options, options.encoding), &request).await?;

@@ -5,6 +5,7 @@
 mod buckets;
 mod cluster;
 mod console;
+mod edits;
 mod keys;
 mod monitoring;
 mod parameters;
@@ -29,6 +30,7 @@ use super::{App, guard};
         keys::get,
         keys::put,
         keys::delete,
+        edits::edit,
         keys::explain,
         keys::part,
         buckets::batch,
@@ -36,6 +38,7 @@ use super::{App, guard};
         buckets::search,
         buckets::conflicts,
         buckets::list,
+        buckets::databases,
         buckets::change,
         cluster::cluster,
         cluster::ring,
@@ -54,7 +57,7 @@ struct Document;
 struct Common;
 
 pub(super) fn router(app: Arc<App>) -> Router {
-    let key = get(keys::get).put(keys::put).delete(keys::delete);
+    let key = get(keys::get).put(keys::put).delete(keys::delete).patch(edits::edit);
     let no_route = async || Problem::refusal("no_route", "no such path; see /openapi.json");
     let bad_method = async || Problem::refusal("bad_method", "this path has no such method");
     Router::new()
@@ -71,6 +74,7 @@ pub(super) fn router(app: Arc<App>) -> Router {
         .route("/v1/conflicts", get(buckets::conflicts))
         .route("/v1/buckets", get(buckets::list))
         .route("/v1/buckets/{bucket}", patch(buckets::change))
+        .route("/v1/databases", get(buckets::databases))
         .route("/v1/cluster", get(cluster::cluster))
         .route("/v1/ring", get(cluster::ring))
         .route("/v1/access", get(cluster::access))

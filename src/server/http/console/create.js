@@ -1,0 +1,36 @@
+// The dialog that creates a key of any type.
+
+import { keyApi, keyLink } from "./api.js";
+import { h, show } from "./dom.js";
+import { ask, editor } from "./editor.js";
+import { TYPES, newElement } from "./elements.js";
+
+const STRING = {
+  inputs: [["Value", 6]],
+  add: ({ api, isOrdered }, [value]) => api.put(value, {}, isOrdered && { "If-None-Match": "*" }),
+};
+
+export function createKey(root, { bucket, isOrdered }) {
+  const [name, boxes] = [editor("Key"), h("div")];
+  const types = isOrdered ? ["string", ...Object.keys(TYPES)] : ["string", "hash", "set"];
+  const type = h("select", { id: "type", "aria-label": "Type", onchange: showBoxes },
+    types.map((it) => h("option", {}, it)));
+  const kind = () => TYPES[type.value] ?? STRING;
+  let element;
+  function showBoxes() {
+    element = newElement(kind());
+    show(boxes, element.body);
+  }
+  async function write() {
+    const [key, words] = [name.read(), element.read()];
+    const api = keyApi(bucket, key);
+    const { values } = await api.get("kv", { siblings: true, summarize: true });
+    if (values.length > 0) throw new Error("this key exists already");
+    await kind().add({ api, isOrdered }, words);
+    location.hash = keyLink(bucket, key);
+  }
+  showBoxes();
+  ask(root, { title: `New key in ${bucket}`, verb: "Create", isReady: name.isChanged, write,
+    body: [name.element, h("label", { class: "actions editor" }, h("b", {}, "Type"), type), boxes],
+  });
+}

@@ -1,0 +1,190 @@
+// The elements of hashes, sets, lists, sorted sets and streams: a table, and the edits of one.
+//
+// An edit changes one element with a Redis command. The collection is never written back whole, so
+// it keeps its type, its expiry, and what others have changed meanwhile.
+
+import { bytesOf, clipped, escaped, printable } from "./bytes.js";
+import { h, paged } from "./dom.js";
+import { ask, editor } from "./editor.js";
+
+const CELL_CHARACTERS = 2000;
+
+/** The strings of a flat JSON object or array. `JSON.parse` would reorder numeric names. */
+const strings = (json) => (json.match(/"[^"\\]*(?:\\.[^"\\]*)*"/g) ?? []).map(JSON.parse);
+
+const pairs = (json) =>
+  strings(json).flatMap((name, index, all) => (index % 2 === 0 ? [[name, all[index + 1]]] : []));
+
+const name = (bytes) =>
+  h("span", { class: "preview" }, clipped(escaped(bytes, true), CELL_CHARACTERS));
+
+const value = (bytes) => h("span", { class: "preview" }, printable(bytes, CELL_CHARACTERS));
+
+function expect(isDone, why) {
+  if (!isDone) throw new Error(why);
+}
+
+/**
+ * For each type: how its JSON becomes elements, their cells, and its commands. `inputs` are the
+ * label and height of each box for a new element, and `edited` gives the box for an existing one.
+ * A convergent bucket has no conditional writes, so there `isOrdered` is false.
+ */
+export const TYPES = {
+  hash: {
+    noun: "field",
+    headings: ["Field", "Value"],
+    parse: pairs,
+    cells: ([field, text]) => [name(field), value(text)],
+    inputs: [["Field", 1], ["Value", 6]],
+    add: async ({ api, isOrdered }, words) => (isOrdered
+      ? expect(await api.run("HSETNX", words), "the hash has this field already")
+      : api.run("HSET", words)),
+    edited: ([, text]) => editor("Value", text, { rows: 10 }),
+    change: ({ api, isOrdered }, [field, old], text) =>
+      api.run("HSET", [field, text], isOrdered ? old : undefined),
+    remove: ({ api, isOrdered }, [field, old]) =>
+      api.run("HDEL", [field], isOrdered ? old : undefined),
+  },
+  set: {
+    noun: "member",
+    headings: ["Member"],
+    parse: (json) => strings(json).map((member) => [member]),
+    cells: ([member]) => [name(member)],
+    inputs: [["Member", 1]],
+    add: async ({ api }, words) =>
+      expect(await api.run("SADD", words), "the set has this member already"),
+    edited: ([member]) => editor("Member", member),
+    async change(key, [old], member) {
+      await this.add(key, [member]);
+      await key.api.run("SREM", [old]).catch((error) => {
+        const message = `the new member was added, but the old one may remain: ${error.message}`;
+        throw Object.assign(new Error(message), { outcome: "unknown" });
+      });
+    },
+    remove: ({ api }, [member]) => api.run("SREM", [member]),
+  },
+  list: {
+    noun: "element",
+    headings: ["Index", "Element"],
+    parse: (json, first) => strings(json).map((text, index) => [String(first + index), text]),
+    cells: ([index, text]) => [index, value(text)],
+    inputs: [["Element, added at the end", 6]],
+    add: ({ api }, words) => api.run("RPUSH", words),
+    edited: ([, text]) => editor("Element", text, { rows: 10 }),
+    change: ({ api }, [index, old], text) => api.run("LSET", [index, text], old),
+    remove: ({ api }, [index, old]) => api.run("LDEL", [index], old),
+  },
+  zset: {
+    noun: "member",
+    headings: ["Member", "Score"],
+    parse: pairs,
+    cells: ([member, score]) => [name(member), score],
+    inputs: [["Member", 1], ["Score", 1]],
+    add: async ({ api }, [member, score]) =>
+      expect(await api.run("ZADD", ["NX", score, member]), "the set has this member already"),
+    edited: ([, score]) => editor("Score", score),
+    change: async ({ api }, [member], score) => expect(
+      await api.run("ZADD", ["XX", "CH", score, member]),
+      "the member is gone, or has this score already"),
+    remove: ({ api }, [member]) => api.run("ZREM", [member]),
+  },
+  stream: {
+    noun: "entry",
+    headings: ["Id", "Fields"],
+    parse: (json) => JSON.parse(json).entries.map(({ id, fields }) => [id, ...fields.flat()]),
+    cells: ([id, ...words]) => [h("code", {}, id), words.map((field, index) => index % 2 === 0
+      && h("div", { class: "pair" }, name(field), value(words[index + 1])))],
+    inputs: [["Field", 1], ["Value", 3]],
+    repeatsInputs: true,
+    add: ({ api }, words) => api.run("XADD", ["*", ...words]),
+    remove: ({ api }, [id]) => api.run("XDEL", [id]),
+  },
+};
+
+/** The boxes for a new element. `read` returns their bytes. */
+export function newElement({ inputs, repeatsInputs }) {
+  const [boxes, holder] = [[], h("div")];
+  function addBoxes() {
+    boxes.push(...inputs.map(([label, rows]) => editor(label, "", { rows })));
+    holder.append(...boxes.slice(-inputs.length).map((box) => box.element));
+  }
+  addBoxes();
+  return {
+    body: [holder, repeatsInputs
+      && h("button", { type: "button", class: "link", onclick: addBoxes }, "Another field")],
+    // A further field that was left blank is not wanted.
+    read: () => boxes.filter((_, index) => index < inputs.length
+      || boxes[index].isChanged() || boxes[index ^ 1].isChanged()).map((box) => box.read()),
+    isChanged: () => boxes.some((box) => box.isChanged()),
+  };
+}
+
+/** The table of a collection. `json` is all of it, or null if it must be read in parts. */
+export async function elementsView(key, type, json) {
+  const [elements, table] = [[], h("div", { id: "elements", class: type })];
+  const kind = TYPES[type];
+  let [cursor, isComplete, reading] = [undefined, false, null];
+  async function readPart() {
+    const part =
+      json === null ? await key.api.get("part", { cursor }) : { value: btoa(json), type };
+    expect(part.type === type, "the key has another type now; reload the page");
+    for (const element of kind.parse(atob(part.value), elements.length)) elements.push(element);
+    [cursor, isComplete] = [part.cursor, part.cursor === undefined];
+  }
+  const row = (element) => [...kind.cells(element), ...(key.mayWrite ? [buttons(element)] : [])];
+  const buttons = (element) => h("div", { class: "actions" },
+    kind.change
+      && h("button", { class: "link", onclick: () => change(key, kind, element) }, "Edit"),
+    h("button", { class: "link", onclick: () => remove(key, kind, element) }, "Remove"));
+  function list(wanted) {
+    const rows = h("div");
+    table.replaceChildren(rows);
+    const headings = [...kind.headings, ...(key.mayWrite ? [""] : [])];
+    return paged(rows, headings, "No elements.", async (from, limit) => {
+      let index = Number(from ?? 0);
+      if (index === elements.length && !isComplete) {
+        // The table of an earlier filter may be reading the same part.
+        await (reading ??= readPart().finally(() => { reading = null; }));
+      }
+      const found = [];
+      for (; index < elements.length && found.length < limit; index++) {
+        if (elements[index].some((it) => it.includes(wanted))) found.push(row(elements[index]));
+      }
+      return [found, isComplete && index === elements.length ? null : index];
+    });
+  }
+  await list("");
+  const filter = h("input", { id: "filter", type: "search", placeholder: "Filter",
+    "aria-label": "Filter", oninput: () => list(bytesOf(filter.value)) });
+  return [h("div", { class: "actions toolbar" }, filter,
+    key.mayWrite && h("button", { id: "add", onclick: () => add(key, kind) }, `Add ${kind.noun}`)),
+  table];
+}
+
+function add(key, kind) {
+  const { body, read, isChanged } = newElement(kind);
+  ask(key.root, { title: `Add ${kind.noun}`, body, verb: "Add", isReady: isChanged,
+    write: () => key.apply(kind.add(key, read()), `The ${kind.noun} is added.`) });
+}
+
+function change(key, kind, element) {
+  const box = kind.edited(element);
+  ask(key.root, {
+    title: `Edit ${kind.noun}`,
+    body: [kind.headings.length > 1 && h("p", {}, `${kind.headings[0]} `, name(element[0])),
+      box.element],
+    verb: "Save",
+    isReady: box.isChanged,
+    write: () => key.apply(kind.change(key, element, box.read()), `The ${kind.noun} is saved.`),
+  });
+}
+
+function remove(key, kind, element) {
+  ask(key.root, {
+    title: `Remove this ${kind.noun}?`,
+    body: kind.cells(element).map((cell) => h("p", { class: "excerpt" }, cell)),
+    verb: "Remove",
+    isDestructive: true,
+    write: () => key.apply(kind.remove(key, element), `The ${kind.noun} is removed.`),
+  });
+}

@@ -1,0 +1,145 @@
+//! Collects the [`Usage`] of this node and of the other members, for the console.
+//!
+//! Nothing is measured or sent until a client asks. Each link has at most one open request, and one
+//! measurement answers all who wait, so the cost does not grow with the number of clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::{Duration, Instant, sleep, timeout, timeout_at};
+
+use super::peer::links::Link;
+use super::shared::Shared;
+use super::threads::shard::Mail;
+use crate::api::transaction::{Broadcast, Notice, Scope};
+use crate::api::{Command, Op, Request, databases};
+use crate::causality::NodeId;
+use crate::hash::BucketId;
+use crate::redis::Evaluated;
+use crate::wire::peer::{Usage, UsageFrame, encode_usage};
+
+/// The pause after a measurement, which bounds the work of the control thread.
+const PAUSE: Duration = Duration::from_millis(100);
+/// How long the shards have to count their keys.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(400);
+/// How long a member has to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The commands that monitor a cluster, which its rates leave out.
+const MONITORING: [&str; 3] = ["status", "ring", "buckets"];
+
+/// The node's own usage.
+#[derive(Debug, Default)]
+pub(crate) struct OwnUsage {
+    wanted: Notify,
+    latest: watch::Sender<Usage>,
+}
+
+/// The exchange of usage over one control link.
+#[derive(Debug, Default)]
+pub(crate) struct PeerUsage {
+    /// Whether the peer waits for this node's usage.
+    is_owed: AtomicBool,
+    /// Whether this node waits for the peer's.
+    is_awaited: AtomicBool,
+    latest: watch::Sender<Usage>,
+}
+
+impl PeerUsage {
+    pub(super) fn on_frame(&self, shared: &Shared, frame: &UsageFrame) {
+        match frame {
+            UsageFrame::Request => {
+                self.is_owed.store(true, Relaxed);
+                shared.stats.usage.wanted.notify_one();
+            }
+            UsageFrame::Answer(usage) => {
+                self.is_awaited.store(false, Relaxed);
+                self.latest.send_replace(*usage);
+            }
+        }
+    }
+}
+
+/// The usage of every member that answers in time. Below feature level 3 only this node does.
+pub(super) async fn of_members(shared: &Shared) -> BTreeMap<NodeId, Usage> {
+    let view = Arc::clone(&shared.view.borrow());
+    let mut answers = vec![(view.me, shared.stats.usage.latest.subscribe())];
+    shared.stats.usage.wanted.notify_one();
+    let may_ask = view.layout.as_ref().is_some_and(|layout| layout.has_level_3());
+    for link in control_links(shared) {
+        if may_ask && link.protocol >= 3 && view.reaches(link.node) {
+            answers.push((link.node, link.usage.latest.subscribe()));
+            if !link.usage.is_awaited.swap(true, Relaxed)
+                && !link.push(encode_usage(&UsageFrame::Request))
+            {
+                link.usage.is_awaited.store(false, Relaxed);
+            }
+        }
+    }
+    let (deadline, mut found) = (Instant::now() + ANSWER_TIMEOUT, BTreeMap::new());
+    for (node, mut answer) in answers {
+        if matches!(timeout_at(deadline, answer.changed()).await, Ok(Ok(()))) {
+            found.insert(node, *answer.borrow());
+        }
+    }
+    found
+}
+
+/// Measures the node's usage whenever it is wanted, forever.
+pub(super) async fn serve(shared: Arc<Shared>) {
+    loop {
+        shared.stats.usage.wanted.notified().await;
+        let usage = measure(&shared, count_keys(&shared).await);
+        shared.stats.usage.latest.send_replace(usage);
+        for link in control_links(&shared) {
+            if link.usage.is_owed.swap(false, Relaxed)
+                && !link.push(encode_usage(&UsageFrame::Answer(usage)))
+            {
+                // The peer will not ask again, so try again after the pause.
+                link.usage.on_frame(&shared, &UsageFrame::Request);
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+fn control_links(shared: &Shared) -> Vec<Arc<Link>> {
+    shared.peers.change(|peers| peers.values().filter_map(|it| it.control.clone()).collect())
+}
+
+fn measure(shared: &Shared, keys: Option<u64>) -> Usage {
+    let (gauges, memory) = (&shared.stats.gauges, &shared.memory);
+    let mut usage = Usage {
+        uptime_ms: shared.clock.now().unix_ms.saturating_sub(shared.started_unix_ms),
+        keys,
+        memory_bytes: (memory.stores() + memory.clients() + shared.index.memory_bytes()) as u64,
+        memory_budget_bytes: memory.budget.total as u64,
+        disk_bytes: gauges.figure("storage_file_bytes"),
+        appended_bytes: gauges.figure("storage_appended_bytes"),
+        ..Usage::default()
+    };
+    for (command, stats) in gauges.requests() {
+        if !MONITORING.contains(&command) {
+            let [ok, refused, unknown] = stats.outcomes;
+            usage.requests += ok + refused + unknown;
+            usage.errors += refused + unknown;
+            usage.request_us += stats.latency.sum_us;
+        }
+    }
+    usage
+}
+
+/// The keys that this node stores, in all buckets.
+async fn count_keys(shared: &Shared) -> Option<u64> {
+    let named = shared.view.borrow().layout.as_ref()?.buckets.by_name();
+    let named = named.keys().map(|name| BucketId::named(name));
+    let buckets: BTreeSet<BucketId> = named.chain(*databases()).collect();
+    let notices = buckets.into_iter().map(Notice::CountKeys).collect();
+    let command = Command::Broadcast(Broadcast { scope: Scope::Node, notices });
+    let request = Box::new(Request::new(Op::Conditional(Box::new(command))));
+    let (sender, receiver) = oneshot::channel();
+    shared.shards.first()?.post(Mail::Local(request, sender), 0);
+    let reply = timeout(COUNT_TIMEOUT, receiver).await.ok()?.ok()?;
+    u64::try_from(Evaluated::in_reply(&reply)?.sums().into_iter().sum::<i64>()).ok()
+}
