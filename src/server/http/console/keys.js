@@ -36,7 +36,6 @@ export async function keysPage(root, visit) {
       mayWrite && h("button", { id: "create", onclick: () => createKey(root, visit) }, "New key")),
     databases, isGlob || !isIndexed ? cards.reverse() : cards);
   await Promise.all([
-    listDatabases(databases, bucket),
     searchesValues && searchValues(values, bucket, query, isIndexed),
     paged(keys, ["Key", "Type", "Value"], "No keys.", async (cursor, limit) => {
       const page =
@@ -46,6 +45,8 @@ export async function keysPage(root, visit) {
       return [page.items.map(row), next(page)];
     }),
   ]);
+  // Counting takes longer than a page of keys, and would hold it up.
+  if (root.isConnected) await listDatabases(databases, bucket);
 }
 
 export async function conflictsPage(root, { bucket }) {
