@@ -17,6 +17,7 @@ use crate::limits::{DATABASES, HTTP_BUFFER_BYTES_MAX};
 use crate::server::http::buffers::BATCH_VALUES;
 use crate::server::http::caller::Caller;
 use crate::server::http::problem::Problem;
+use crate::server::usage;
 
 /// The longest body of a policy change, in bytes.
 const POLICY_BYTES_MAX: usize = 4_096;
@@ -348,10 +349,11 @@ pub(super) async fn databases(
     let numbered: Vec<String> = std::iter::once("default".to_owned()).chain(numbered).collect();
     let others = buckets.into_iter().map(|it| it.name).filter(|name| !numbered.contains(name));
     let names: Vec<String> = numbered.iter().cloned().chain(others).collect();
+    let empty = usage::empty_databases(&caller.shared).await;
     let (mut databases, mut is_available) = (Vec::new(), true);
     for (index, name) in names.into_iter().enumerate() {
-        let mut keys = None;
-        if is_available {
+        let mut keys = empty.contains(&index).then_some(0);
+        if is_available && keys.is_none() {
             match caller.run("COUNT", json!({ "bucket": name, "level": Level::One })).await {
                 Ok(Counted { count }) => keys = Some(count),
                 Err(problem) if problem.code() == "not_permitted" => continue,
