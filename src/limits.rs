@@ -314,6 +314,10 @@ pub(crate) const WHOLE_COLLECTION_BYTES_MAX: usize = ANSWER_BYTES_MAX / 2;
 pub(crate) const PAGE_READ_TIMEOUT_MS: u32 = 5_000;
 /// The size of the parts in which a large collection is copied, unless values must be smaller.
 pub(crate) const COLLECTION_PART_BYTES: usize = 256 * 1024;
+/// The JSON text of one collection that `import` takes from Redis or from an RDB file.
+pub(crate) const IMPORTED_COLLECTION_BYTES_MAX: usize = 1024 * 1024 * 1024;
+/// Memory for the names of the changed keys that `import --follow` has yet to copy.
+pub(crate) const FOLLOWED_KEYS_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// The size above which `summarize` leaves out a collection, unless values must be smaller.
 pub(crate) const SUMMARY_THRESHOLD_BYTES: usize = 1024 * 1024;
 /// The time after its newest part at which an unfinished upload is dropped.

@@ -1,4 +1,4 @@
-//! `import` from files and from other servers, and what `export` says it leaves out.
+//! `import` from files and from a KV Database, and what `export` says it leaves out.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -6,10 +6,11 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::process::Output;
 
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use serde_json::{Value as JsonValue, json};
 
 use crate::common::{Node, Value, cli_with_input, folder};
-use crate::reference::Reference;
 use crate::{expect_exit, has, run};
 
 fn import(node: &Node, bytes: impl AsRef<[u8]>, flags: &[&str]) -> Output {
@@ -90,38 +91,103 @@ fn export_warns_of_what_it_leaves_out_and_keeps_the_type_of_a_hash() {
 }
 
 #[test]
-fn the_strings_of_a_real_redis_are_copied_with_their_ttls() {
-    let Some(reference) = Reference::start() else { return };
-    let (mut source, node) = (reference.resp(), Node::cluster(1, &[]).remove(0));
-    let mut keys: Vec<Vec<u8>> = (0..700).map(|number| format!("key:{number}").into()).collect();
-    keys.extend([b"".into(), b"\xff\r\n\0".into()]);
-    for (number, key) in keys.iter().enumerate() {
-        source.call(&[b"SET", key, &key.repeat(number % 50)]);
-        if number % 2 == 0 {
-            source.call(&[b"PEXPIRE", key, (3_600_000 + 60_000 * number).to_string().as_bytes()]);
+fn ordinary_records_are_stored_whole_and_an_object_member_by_member() {
+    let node = Node::cluster(1, &[]).remove(0);
+    let lines = "{\"id\": 1, \"name\": \"Ada\", \"ttl\": 5, \"tags\": [1.50], \"none\": null}\n";
+    has(&expect_exit(0, &import(&node, lines.repeat(2), &[])), "stored whole as JSON");
+    let table = "Id;Name;TTL;Bucket\n2;\"B;\"\"b\";600;x\n";
+    expect_exit(0, &import(&node, table, &[]));
+    expect_exit(0, &import(&node, lines, &["--key-column", "name", "--records", "hash"]));
+    let flags = ["--key-column", "bucket", "--records", "hash", "--ttl-column", "ttl"];
+    expect_exit(0, &import(&node, table, &flags));
+    has(&expect_exit(1, &import(&node, lines, &[])), "--object");
+    expect_exit(0, &import(&node, "{\n\"city\": \"Paris\",\n\"n\": {\"a\": 1}\n}\n", &[]));
+    for (key, value) in [
+        ("1", r#"{"id":1,"name":"Ada","ttl":5,"tags":[1.50],"none":null}"#),
+        ("2", r#"{"Id":"2","Name":"B;\"b","TTL":"600","Bucket":"x"}"#),
+        ("Ada", r#"{"id":"1","name":"Ada","tags":"[1.50]","ttl":"5"}"#),
+        ("x", r#"{"Bucket":"x","Id":"2","Name":"B;\"b","TTL":"600"}"#),
+        ("city", "Paris"),
+        ("n", r#"{"a":1}"#),
+    ] {
+        let found = get(&node, "default", key);
+        assert_eq!(found["value"], value);
+        assert_eq!(found["type"] == "hash", ["Ada", "x"].contains(&key), "{found}");
+        assert_eq!(found["expires_ms"].is_u64(), key == "x", "{found}");
+    }
+}
+
+#[test]
+fn columns_named_ttl_or_bucket_and_quotes_in_tsv_change_nothing_silently() {
+    let node = Node::cluster(1, &[]).remove(0);
+    let mut redis = node.resp();
+    let (table, flags) = ("Key,TTL,Size\nk,300,1\n", ["--value-column", "size"]);
+    has(&expect_exit(0, &import(&node, table, &flags)), "1 record will expire");
+    assert!(redis.say("TTL k").int() > 0);
+    expect_exit(0, &import(&node, table, &[&flags[..], &["--ttl-column", "none"]].concat()));
+    assert_eq!(redis.say("TTL k").int(), -1);
+
+    let flags = ["--value-column", "size", "--bucket", "db1"];
+    for (cell, bucket, note) in
+        [("my.photos", "db1", "ignored the column"), ("db2", "db2", "went to")]
+    {
+        let table = format!("Bucket,Key,Size\n{cell},a,{bucket}\n");
+        has(&expect_exit(0, &import(&node, table, &flags)), note);
+        assert_eq!(get(&node, bucket, "a")["value"], bucket);
+    }
+
+    for (rows, flags, note, value) in [
+        ("q\t\"a\"\n", &[][..], "removed the quotes around 1 cell", "a"),
+        ("q\t\"b\"\n", &["--quotes", "literal"], "1 keys", "\"b\""),
+        ("q\t\"c\"\nr\t\"To be\" is\n", &[], "quotes in line 3", "\"c\""),
+        ("q\t\"d\nr\te\n", &[], "quotes in line 2", "\"d"),
+    ] {
+        let (addr, text) = (node.addr(), format!("key\tvalue\n{rows}"));
+        let output =
+            cli_with_input(&[&["import", "-", "--addr", &addr], flags].concat(), text.as_bytes());
+        has(&expect_exit(0, &output), note);
+        assert_eq!(redis.say("GET q"), Value::text(value));
+    }
+}
+
+#[test]
+fn a_gzip_file_is_verified_before_anything_is_stored_and_may_be_padded() {
+    let node = Node::cluster(1, &[]).remove(0);
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::none());
+    let padding = " ".repeat(300_000);
+    write!(encoder, "{{\"key\":\"k\",\"value\":\"hello\"}}\n{padding}").unwrap();
+    let whole = encoder.finish().unwrap();
+    let mut damaged = whole.clone();
+    damaged[whole.windows(5).position(|it| it == b"hello").unwrap()] = b'j';
+    for (bytes, cause) in [(&damaged[..], "is damaged"), (&whole[..whole.len() - 1], "truncated")] {
+        let piped = cli_with_input(&["import", "-", "--addr", &node.addr()], bytes);
+        for output in [import(&node, bytes, &[]), piped] {
+            has(&expect_exit(1, &output), cause);
         }
     }
-    let port = source.say("CONFIG GET port").array()[1].bytes().escape_ascii().to_string();
-    for line in
-        ["RPUSH list a", "SELECT 3", "SET third 3", "SELECT 0", "CONFIG SET requirepass p@ss"]
-    {
-        source.say(line);
-    }
-    let copy = |url: String| run(&node, &["import", "--from", &url]);
-    has(&expect_exit(1, &copy(format!("redis://127.0.0.1:{port}"))), "NOAUTH");
-    let printed = expect_exit(0, &copy(format!("redis://:p%40ss@127.0.0.1:{port}")));
-    has(&printed, "left out 1 key of other types");
-    has(&printed, "left out database 3 with 1 key");
-    let mut target = node.resp();
-    assert_eq!(target.say("DBSIZE").int(), 702);
-    for key in &keys {
-        assert_eq!(target.call(&[b"GET", key]), source.call(&[b"GET", key]));
-        let [ours, theirs] =
-            [&mut target, &mut source].map(|it| it.call(&[b"PEXPIRETIME", key]).int());
-        assert!(ours.abs_diff(theirs) < 20_000 && (ours < 0) == (theirs < 0), "{ours} {theirs}");
-    }
-    expect_exit(0, &copy(format!("redis://:p%40ss@127.0.0.1:{port}/3")));
-    assert_eq!(target.say("GET third"), Value::text("3"));
+    assert_eq!(node.resp().say("DBSIZE").int(), 0);
+    expect_exit(0, &import(&node, [whole, vec![0; 512]].concat(), &[]));
+    assert_eq!(get(&node, "default", "k")["value"], "hello");
+}
+
+#[test]
+fn an_export_as_csv_imports_to_the_same_values() {
+    let (node, folder) = (Node::cluster(1, &[]).remove(0), folder());
+    let mut redis = node.resp();
+    redis.call(&[b"SET", b"k", b"a,\"b\"\n"]);
+    assert_eq!(
+        run(&node, &["export", "-o", "csv"]).stdout,
+        b"key,value,peerage_type,encoding\nk,\"a,\"\"b\"\"\n\",,\n"
+    );
+    redis.call(&[b"RPUSH", b"list", b"\xff", b"x"]);
+    let before = run(&node, &["export"]).stdout;
+    let [table, other] = ["all.csv", "all"].map(|it| folder.path().join(it).display().to_string());
+    has(&expect_exit(0, &run(&node, &["export", &other, "-o", "csv"])), "holds JSON Lines");
+    assert_eq!(fs::read(other).unwrap(), before);
+    expect_exit(0, &run(&node, &["export", &table, "-o", "csv"]));
+    redis.say("FLUSHDB");
+    expect_exit(0, &run(&node, &["import", &table]));
+    assert_eq!(run(&node, &["export"]).stdout, before);
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod hosts;
 mod import;
 mod large_collections;
 mod memory;
+mod migration;
 #[path = "../redis/reference.rs"]
 mod reference;
 mod settings;

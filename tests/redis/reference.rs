@@ -15,9 +15,15 @@ pub(crate) struct Reference {
 impl Reference {
     /// Starts the server. `None` = it is not installed, which fails the test if `CI=true`.
     pub(crate) fn start() -> Option<Self> {
+        Self::start_with(&[])
+    }
+
+    /// The same with more arguments.
+    pub(crate) fn start_with(arguments: &[&str]) -> Option<Self> {
         let (port, folder) = (free_port(), folder());
         let started = Command::new("redis-server")
             .args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""])
+            .args(arguments)
             .current_dir(folder.path())
             .stdin(Stdio::null())
             .stdout(Stdio::null())

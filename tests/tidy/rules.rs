@@ -193,6 +193,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("candle-nn", &["server"]),
     ("candle-transformers", &["server"]),
     ("rustls", &["tls", SHELLS]),
+    ("rustls-native-certs", &["cli"]),
     ("tantivy", &["search", "server"]),
     ("tokenizers", &["server"]),
     ("unicode-normalization", &["search"]),

@@ -1,4 +1,4 @@
-//! `export`: dumps all keys, or those that match a filter, as JSON lines.
+//! `export`: dumps all keys, or those that match a filter, as JSON lines or CSV.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -15,9 +15,10 @@ use crate::api::collection;
 use crate::cli::backup::level;
 use crate::cli::client::{Client, ClientFlags, ReadLevel};
 use crate::cli::failure::Failure;
+use crate::cli::import::TYPE_COLUMN;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text::{self, counted};
-use crate::cli::output::{Cell, Printer};
+use crate::cli::output::{Cell, Format, Printer};
 use crate::client::Call;
 use crate::hash::DEFAULT_BUCKET;
 use crate::limits;
@@ -32,10 +33,12 @@ Examples:
   peerage export > all.jsonl
   peerage export all.jsonl --prefix user:
   peerage export --json-values packages.jsonl   write values as JSON instead of as strings
+  peerage export all.csv -o csv
   peerage export - --addr 127.0.0.1:6380 | sort > sorted.jsonl
 
-With --json-values every value must be JSON; use it for data stored by `import --json-values`.
-Other values are reported and skipped, and the exit code is 1.
+With -o csv or -o excel, stdout or a FILE named *.csv gets a table. Otherwise -o is the format of a
+summary. With --json-values every value must be JSON; use it for data stored by
+`import --json-values`. Other values are reported and skipped, and the exit code is 1.
 Values written during the export may or may not be included. An export holds one bucket, and no
 TTLs or siblings; `peerage backup` keeps everything.")]
 #[command(mut_arg("level", |it| {
@@ -63,7 +66,9 @@ const FAILURES_SHOWN: u64 = 20;
 
 impl Export {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        if self.file == "-" && self.client.output.is_some() {
+        if self.table().is_some() && self.json_values {
+            return Err(Failure::Usage(String::from("--json-values does not apply to CSV")));
+        } else if self.file == "-" && self.client.output.is_some() && self.table().is_none() {
             return Err(Failure::Usage(String::from(
                 "--output prints a summary to stdout, so the exported lines need a FILE",
             )));
@@ -79,18 +84,38 @@ impl Export {
             self.write_file(Path::new(&self.file), &progress)?
         };
         eprintln!("export: {}", progress.finish());
-        if let Some(format) = self.client.output {
+        if self.table().is_none() && (self.has_csv_name() || self.csv_format().is_some()) {
+            eprintln!("export: the file holds JSON Lines; for CSV, name it *.csv and add -o csv");
+        }
+        if let Some(format) = self.client.output.filter(|_| self.file != "-") {
             let mut printer = Printer::new(format, &["exported", "left_out"], io::stdout().lock());
             let row = [Cell::Number(count), Cell::Number(left_out)];
             printer.row(&row).and_then(|()| printer.end()).map_err(Failure::output)?;
         }
-        if left_out > 0 {
-            return Err(Failure::Failed(format!(
-                "skipped {} with invalid JSON; export without --json-values to include every value",
-                counted(left_out, "value")
-            )));
+        let values = counted(left_out, "value");
+        match (left_out, self.table()) {
+            (0, _) => Ok(()),
+            (_, Some(_)) => Err(Failure::Failed(format!(
+                "skipped {values} too large for one row; export JSON Lines to include every value"
+            ))),
+            (_, None) => Err(Failure::Failed(format!(
+                "skipped {values} with invalid JSON; export without --json-values to include every \
+                 value"
+            ))),
         }
-        Ok(())
+    }
+
+    fn csv_format(&self) -> Option<Format> {
+        self.client.output.filter(|format| [Format::Csv, Format::Excel].contains(format))
+    }
+
+    fn has_csv_name(&self) -> bool {
+        Path::new(&self.file).extension().is_some_and(|it| it.eq_ignore_ascii_case("csv"))
+    }
+
+    /// The format of the keys if they are written as a table.
+    fn table(&self) -> Option<Format> {
+        self.csv_format().filter(|_| self.file == "-" || self.has_csv_name())
     }
 
     /// Writes to a temporary file and renames it when complete, so that an aborted export leaves
@@ -125,11 +150,16 @@ impl Export {
     }
 
     /// Writes all lines, and returns the numbers of written lines and skipped values.
-    fn write(&self, mut out: impl Write, progress: &Progress) -> Result<(u64, u64), Failure> {
+    fn write(&self, out: impl Write, progress: &Progress) -> Result<(u64, u64), Failure> {
         let mut client = self.client.client()?;
         let level = level::to_copy(&mut client, "export", &self.level);
         let level = level.map_err(|failure| interrupted(0, failure))?;
-        let values = Values::from_flag(self.json_values);
+        let mut out = match self.table() {
+            Some(format) => {
+                Out::Table(Box::new(Printer::new(format, &["key", "value", TYPE_COLUMN], out)))
+            }
+            None => Out::Lines(out, Values::from_flag(self.json_values)),
+        };
         let (mut count, mut left_out) = (0, 0);
         let (mut next, mut omissions) = (Some(0), Omissions::default());
         while let Some(cursor) = next {
@@ -143,13 +173,10 @@ impl Export {
                 omissions.ttls += u64::from(shown.expires_ms.is_some());
                 omissions.siblings +=
                     u64::from(!siblings.is_empty() || large == Some(&Large::Sibling));
-                let mut write = |part: Part, Version { kind, value, .. }| {
-                    match (Record { key: key.clone(), value }).line(values) {
-                        Ok(line) => {
-                            let line = with_part(with_type(line, kind), part);
-                            writeln!(out, "{line}").map_err(Failure::output)?;
-                            count += u64::from(part.is_first());
-                        }
+                let mut write = |part: Part, version| {
+                    match out.write(&key, part, version).map_err(Failure::output)? {
+                        Ok(()) => count += u64::from(part.is_first()),
+                        Err(_) if !part.is_first() => {}
                         Err(why) => {
                             left_out += 1;
                             if left_out <= FAILURES_SHOWN {
@@ -171,7 +198,7 @@ impl Export {
             next = page.next;
             progress.reach(count - before, next.unwrap_or(u64::MAX) >> TOKEN_SHIFT);
         }
-        out.flush().map_err(Failure::output)?;
+        out.finish().map_err(Failure::output)?;
         if self.client.bucket.is_none() {
             omissions.buckets = other_buckets(&mut client);
         }
@@ -179,6 +206,42 @@ impl Export {
             progress.suspend(|| eprintln!("export: warning: {warning}"));
         }
         Ok((count, left_out))
+    }
+}
+
+/// Where the keys go.
+enum Out<W: Write> {
+    Lines(W, Values),
+    Table(Box<Printer<W>>),
+}
+
+impl<W: Write> Out<W> {
+    /// Writes a value or one part of it. The inner error says why this format cannot hold it.
+    fn write(
+        &mut self,
+        key: &[u8],
+        part: Part,
+        version: Version,
+    ) -> io::Result<Result<(), String>> {
+        let Version { kind, value, .. } = version;
+        match self {
+            Self::Lines(out, values) => match (Record { key: key.into(), value }).line(*values) {
+                Ok(line) => writeln!(out, "{}", with_part(with_type(line, kind), part)).map(Ok),
+                Err(why) => Ok(Err(why)),
+            },
+            Self::Table(printer) if part == Part::ONLY => {
+                let kind = kind.map_or(Cell::Nothing, Cell::Text);
+                printer.row(&[Cell::Bytes(key.into()), Cell::Bytes(value), kind]).map(Ok)
+            }
+            Self::Table(_) => Ok(Err(String::from("the collection is too large for one row"))),
+        }
+    }
+
+    fn finish(self) -> io::Result<()> {
+        match self {
+            Self::Lines(mut out, _) => out.flush(),
+            Self::Table(printer) => printer.end().map(drop),
+        }
     }
 }
 

@@ -45,12 +45,23 @@ pub(crate) enum Values {
 }
 
 /// How a record is read from an object or a row.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Schema<'a> {
     pub(crate) values: Values,
     /// The fields or columns of the key and the value, if they are not the usual ones.
     pub(crate) key: Option<&'a str>,
     pub(crate) value: Option<&'a str>,
+    pub(crate) ttl: Column<'a>,
+    pub(crate) bucket: Column<'a>,
+}
+
+/// Which field or column has a record's TTL, or its bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Column<'a> {
+    /// The one with the usual name, if there is one.
+    Usual,
+    Named(&'a str),
+    Ignored,
 }
 
 /// An input line of `import` or `bulk`: a record and how to store it.
@@ -61,6 +72,10 @@ pub(crate) struct Line {
     pub(crate) ttl: Option<Duration>,
     /// The time of the import from which the TTL runs; `None` means from the write.
     pub(crate) ttl_since: Option<Duration>,
+    /// Instead of a TTL: the expiry in milliseconds since the Unix epoch.
+    pub(crate) expires_at_ms: Option<u64>,
+    /// Whether the key is deleted instead.
+    pub(crate) is_deletion: bool,
     pub(crate) bucket: Option<String>,
     /// The type of the value; `None` means a string.
     pub(crate) kind: Option<&'static str>,
@@ -69,7 +84,7 @@ pub(crate) struct Line {
 }
 
 /// The fields of an object, as they were written.
-struct Fields<'a>(Vec<(Name<'a>, &'a RawValue)>);
+pub(crate) struct Fields<'a>(Vec<(Name<'a>, &'a RawValue)>);
 
 #[derive(Deserialize)]
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
@@ -77,12 +92,32 @@ struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 impl<'a> Schema<'a> {
     /// The usual fields.
     pub(crate) const fn of(values: Values) -> Self {
-        Self { values, key: None, value: None }
+        Self { values, key: None, value: None, ttl: Column::Usual, bucket: Column::Usual }
     }
 
     /// The names of the key and of the value.
     pub(crate) fn names(self) -> (&'a str, &'a str) {
         (self.key.unwrap_or("key"), self.value.unwrap_or("value"))
+    }
+}
+
+impl<'a> Column<'a> {
+    /// The column that a flag names; `none` means no column.
+    pub(crate) fn from_flag(name: Option<&'a str>) -> Self {
+        match name {
+            None => Self::Usual,
+            Some("none") => Self::Ignored,
+            Some(name) => Self::Named(name),
+        }
+    }
+
+    /// Its name, if the user has given one.
+    pub(crate) fn named(self) -> Option<&'a str> {
+        if let Self::Named(name) = self { Some(name) } else { None }
+    }
+
+    pub(crate) fn name_or(self, usual: &'a str) -> Option<&'a str> {
+        self.named().or((self == Self::Usual).then_some(usual))
     }
 }
 
@@ -150,7 +185,8 @@ impl Line {
         let is_named =
             |name: &&str| extra(Kind::field_for(name)).ok().flatten().as_deref() == Some(name);
         let kind = Kind::collections().map(Kind::name).find(is_named);
-        let (ttl, bucket) = (extra("ttl")?, extra("bucket")?);
+        let ttl = schema.ttl.name_or("ttl").map_or(Ok(None), extra)?;
+        let bucket = schema.bucket.name_or("bucket").map_or(Ok(None), extra)?;
         let number = |name| extra(name).ok()??.parse().ok();
         let part = is_part.then(|| {
             let part = kind.and(number("part")).zip(number("parts"));
@@ -188,13 +224,26 @@ impl Line {
         if let Some(name) = bucket.as_ref().filter(|name| !is_bucket_name(name)) {
             return Err(format!("{} is no bucket name", text::printable_cut(name.as_bytes(), 60)));
         }
-        Ok(Self { record, ttl: ttl.transpose()?, ttl_since: None, bucket, kind: None, part: None })
+        Ok(Self {
+            record,
+            ttl: ttl.transpose()?,
+            ttl_since: None,
+            expires_at_ms: None,
+            is_deletion: false,
+            bucket,
+            kind: None,
+            part: None,
+        })
     }
 }
 
 impl<'a> Fields<'a> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &'a RawValue)> {
+        self.0.iter().map(|(name, raw)| (&*name.0, *raw))
+    }
+
     /// The field of this name, or else the one that differs from it only in case.
-    fn get(&self, name: &str) -> Result<Option<&'a RawValue>, String> {
+    pub(crate) fn get(&self, name: &str) -> Result<Option<&'a RawValue>, String> {
         let is_exact = self.0.iter().any(|(found, _)| found.0 == name);
         let is_it =
             |found: &str| if is_exact { found == name } else { found.eq_ignore_ascii_case(name) };

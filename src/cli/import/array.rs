@@ -5,13 +5,14 @@
 use std::io::{self, BufRead};
 
 use super::input::Input;
+use super::record::Parser;
 use super::source::{Entry, Source};
-use crate::cli::data::json_lines::{LINE_BYTES_MAX, Line, Schema};
+use crate::cli::data::json_lines::LINE_BYTES_MAX;
 
 /// The elements of one or more arrays, and values that stand outside an array.
 pub(super) struct Array<'a> {
     input: Input,
-    schema: Schema<'a>,
+    parser: Parser<'a>,
     scanner: Scanner,
     number: u64,
 }
@@ -33,8 +34,8 @@ enum InString {
 }
 
 impl<'a> Array<'a> {
-    pub(super) fn new(input: Input, schema: Schema<'a>) -> Self {
-        Self { input, schema, scanner: Scanner::default(), number: 0 }
+    pub(super) fn new(input: Input, parser: Parser<'a>) -> Self {
+        Self { input, parser, scanner: Scanner::default(), number: 0 }
     }
 
     fn next_element(&mut self) -> io::Result<Option<Vec<u8>>> {
@@ -70,7 +71,7 @@ impl Source for Array<'_> {
         let element = self.next_element().map_err(|error| format!("element {number}: {error}"))?;
         Ok(element.map(|bytes| {
             let text = String::from_utf8(bytes).map_err(|_not_text| json_not_text());
-            let line = text.and_then(|text| Line::parse(&text, self.schema));
+            let line = text.and_then(|text| self.parser.parse(&text));
             self.input.meter.on_record(line.is_ok());
             Entry { number, line }
         }))
@@ -79,6 +80,22 @@ impl Source for Array<'_> {
     fn unit(&self) -> &'static str {
         "element"
     }
+
+    fn notes(&self) -> Vec<String> {
+        self.parser.notes()
+    }
+}
+
+/// The elements in the start of a text. The last one may be cut short.
+pub(super) fn elements(sample: &[u8]) -> Vec<Vec<u8>> {
+    let (mut scanner, mut found) = (Scanner::default(), Vec::new());
+    for &byte in sample {
+        if scanner.ends_element(byte) {
+            found.push(std::mem::take(&mut scanner.element));
+        }
+    }
+    found.push(scanner.element);
+    found
 }
 
 fn json_not_text() -> String {

@@ -8,10 +8,12 @@ use rand::RngExt;
 
 use super::input::Input;
 use super::source::{Format, Options};
-use crate::cli::data::json_lines::{Schema, Values};
 use crate::fuzz::{self, mutate};
 
-const SAMPLES: [&str; 7] = [
+const SAMPLES: [&str; 10] = [
+    "{\"a\":\"x,}\",\n\"b\":{\"n\":[1,2]},\"c\":null}",
+    "{\"id\":1,\"name\":\"Ada\"}\n{\"id\":\"b\",\"tags\":[1]}\n",
+    "id,name,,city\n1,Ada,x,\"London\"\n",
     "{\"key\":\"a\",\"value\":\"x\\u00e9\",\"ttl\":60}\n{\"key\":1,\"value\":{\"n\":[1.5]}}\n",
     "{\"key\":\"YQ==\",\"value\":\"Yg==\",\"encoding\":\"base64\",\"bucket\":\"b\"}\n",
     "[\n{\"key\":\"h\",\"type\":\"hash\",\"value\":{\"f\":\"v\"}},\n{\"key\":\"]\",\"value\":2}\n]",
@@ -41,11 +43,10 @@ fn a_corrupt_file_yields_records_or_an_error() {
             }
             _ => {}
         }
-        let schema = Schema::of(Values::Text);
-        let options = Options { schema, delimiter: None, has_header: random.random_ratio(7, 8) };
-        let Ok(input) = Input::of(Box::new(Cursor::new(bytes.clone())), None) else { continue };
-        let Ok(format) = Format::of(&input.sample, options) else { continue };
-        let (mut source, mut entries) = (format.read(input, schema), 0);
+        let options = Options { has_header: random.random_ratio(7, 8), ..Options::DEFAULT };
+        let Ok(mut input) = Input::of(Box::new(Cursor::new(bytes.clone())), None) else { continue };
+        let Ok(format) = Format::of(&mut input, options) else { continue };
+        let (mut source, mut entries) = (format.read(input), 0);
         while let Ok(Some(entry)) = source.next() {
             (entries, records) = (entries + 1, records + usize::from(entry.line.is_ok()));
             assert!(entries <= most, "the reader does not advance in {}", bytes.escape_ascii());

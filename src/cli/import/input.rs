@@ -1,5 +1,6 @@
 //! Turns an input file into UTF-8 text: gzip is unpacked, UTF-16 is converted, and a byte order
-//! mark is dropped. All of that is recognised by content, not by the file's name.
+//! mark is dropped. All of that is recognised by content, not by the file's name. An RDB file is
+//! only unpacked.
 //!
 //! Reading stops with an error after [`GAP_BYTES_MAX`] bytes without a valid record, so an endless
 //! line or an endless compressed stream ends.
@@ -10,8 +11,9 @@ use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::rc::Rc;
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
-use flate2::read::MultiGzDecoder;
 
+use super::gzip::{self, Gzip};
+use super::rdb::is_rdb;
 use crate::cli::failure::Failure;
 
 /// Most bytes between two valid records, before or after unpacking. It exceeds the longest line.
@@ -22,7 +24,6 @@ const READ_BYTES: usize = 256 * 1024;
 /// Bytes at the start of the text from which its format is told.
 const SAMPLE_BYTES: u64 = 64 * 1024;
 
-const GZIP: &[u8] = b"\x1f\x8b";
 /// The first bytes of files that cannot be read, and what to do about each.
 const UNREADABLE: [(&[u8], &str); 7] = [
     (b"PK\x03\x04", "a ZIP archive or a workbook; unpack it, or save the sheet as CSV"),
@@ -48,6 +49,9 @@ pub(crate) struct Meter {
     file_bytes: Cell<u64>,
     /// Bytes since the last valid record: of the file, and unpacked.
     gaps: [Cell<u64>; 2],
+    /// Set for an RDB file, in which one key may be longer than any gap.
+    has_no_gaps: Cell<bool>,
+    is_packed: Cell<bool>,
 }
 
 /// A reader that feeds one of the meter's gaps.
@@ -68,11 +72,15 @@ struct Converter {
 impl Input {
     /// Opens a file; `-` is stdin. `encoding` applies unless the file shows its own.
     pub(crate) fn open(file: &str, encoding: Option<&'static Encoding>) -> Result<Self, Failure> {
-        let cannot = |error| Failure::Usage(format!("cannot open {file}: {error}"));
-        let bytes: Box<dyn Read> = match file {
-            "-" => Box::new(io::stdin()),
-            _ => Box::new(File::open(file).map_err(cannot)?),
-        };
+        Self::named(file, open(file)?, encoding)
+    }
+
+    /// Reads the bytes of the file with this name.
+    pub(super) fn named(
+        file: &str,
+        bytes: Box<dyn Read>,
+        encoding: Option<&'static Encoding>,
+    ) -> Result<Self, Failure> {
         Self::of(bytes, encoding).map_err(|error| {
             Failure::Failed(format!("cannot read {file}: {error}. Nothing was stored."))
         })
@@ -86,14 +94,17 @@ impl Input {
         let metered =
             |inner, is_file| Box::new(Metered { inner, meter: Rc::clone(&meter), is_file });
         let (start, mut bytes) = peek(metered(bytes, true), 2)?;
-        if start == GZIP {
-            bytes = metered(Box::new(MultiGzDecoder::new(bytes)), false);
+        if start == gzip::MAGIC {
+            meter.is_packed.set(true);
+            bytes = metered(Box::new(Gzip::new(BufReader::new(bytes))), false);
         }
         let (start, mut bytes) = peek(bytes, 16)?;
         if let Some((_, what)) = UNREADABLE.iter().find(|(magic, _)| start.starts_with(magic)) {
             return Err(io::Error::other(format!("it is {what}")));
         }
+        meter.has_no_gaps.set(is_rdb(&start));
         let (encoding, mark_bytes) = Encoding::for_bom(&start).unwrap_or(match start[..] {
+            _ if is_rdb(&start) => (UTF_8, 0),
             [1..=127, 0, _, 0, ..] => (UTF_16LE, 0),
             [0, 1..=127, 0, _, ..] => (UTF_16BE, 0),
             _ => (encoding.unwrap_or(UTF_8), 0),
@@ -110,6 +121,29 @@ impl Input {
         let (sample, bytes) = peek(bytes, SAMPLE_BYTES)?;
         Ok(Self { text: Box::new(BufReader::with_capacity(READ_BYTES, bytes)), sample, meter })
     }
+
+    /// Lengthens the sample, before any text is read. Returns whether there was more text.
+    pub(super) fn grow_sample(&mut self, bytes_max: usize) -> io::Result<bool> {
+        let before = self.sample.len();
+        let text = std::mem::replace(&mut self.text, Box::new(io::empty()));
+        let (sample, bytes) = peek(Box::new(text), (8 * before).min(bytes_max) as u64)?;
+        (self.sample, self.text) = (sample, Box::new(BufReader::with_capacity(READ_BYTES, bytes)));
+        Ok(self.sample.len() > before)
+    }
+}
+
+/// The bytes of a file; `-` is stdin.
+pub(super) fn open(file: &str) -> Result<Box<dyn Read>, Failure> {
+    let cannot = |error| Failure::Usage(format!("cannot open {file}: {error}"));
+    Ok(match file {
+        "-" => Box::new(io::stdin()),
+        _ => Box::new(File::open(file).map_err(cannot)?),
+    })
+}
+
+/// Whether a file with these first bytes ends with a checksum.
+pub(super) fn has_checksum(start: &[u8]) -> bool {
+    start.starts_with(gzip::MAGIC) || is_rdb(start)
 }
 
 /// The first `count` bytes, and a reader that still begins with them.
@@ -125,6 +159,11 @@ impl Meter {
         self.file_bytes.get()
     }
 
+    /// Whether the file is compressed.
+    pub(super) fn is_packed(&self) -> bool {
+        self.is_packed.get()
+    }
+
     /// Notes that a record was read.
     pub(crate) fn on_record(&self, is_valid: bool) {
         for gap in &self.gaps {
@@ -136,15 +175,12 @@ impl Meter {
 impl Read for Metered {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let gap = &self.meter.gaps[usize::from(!self.is_file)];
-        if gap.get() > GAP_BYTES_MAX {
+        if gap.get() > GAP_BYTES_MAX && !self.meter.has_no_gaps.get() {
             return Err(io::Error::other(
                 "the input goes on and on without a valid record; a line may be too long",
             ));
         }
-        let count = self.inner.read(buffer).map_err(|error| {
-            let is_truncated = error.kind() == io::ErrorKind::UnexpectedEof;
-            if is_truncated { io::Error::other("the gzip stream is truncated") } else { error }
-        })?;
+        let count = self.inner.read(buffer)?;
         gap.set(gap.get() + count as u64);
         if self.is_file {
             self.meter.file_bytes.set(self.meter.position() + count as u64);

@@ -1,41 +1,59 @@
 //! `import`: loads a file or another server into the cluster over parallel connections.
 
 mod array;
+mod databases;
+mod file;
 #[cfg(test)]
 mod fuzz;
+mod gzip;
 pub(super) mod input;
+mod object;
 mod parts;
 mod pipeline;
+mod rdb;
+mod record;
 mod remote;
+mod shape;
+mod sink;
 mod source;
+mod spool;
 mod table;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
-use std::rc::Rc;
-use std::{fs, io};
+use std::io;
 
 use clap::Args;
 use encoding_rs::Encoding;
 
-use super::client::{ClientFlags, WriteLevel};
-use super::data::json_lines::{Schema, Values};
-use super::data::parts::{Limits, Part};
+pub(super) use table::TYPE_COLUMN;
+
+use super::client::{Client, ClientFlags, WriteLevel};
+use super::data::json_lines::{Column, Schema, Values};
+use super::data::pages;
 use super::failure::Failure;
 use super::output::progress::Progress;
 use super::output::text::counted;
 use super::output::{Cell, Printer};
-use input::{Input, Meter};
-use pipeline::{Feed, Pipeline, Tally};
-use remote::Url;
-use source::{Entry, Format, Options, Source};
+use crate::client::Call;
+use crate::hash::DEFAULT_BUCKET;
+use databases::Databases;
+use file::{File, Opened};
+use input::Input;
+use pipeline::{Pipeline, Tally};
+use record::Form;
+use remote::{Redis, TlsFlags, Url};
+use sink::Sink;
+use source::{Entry, Options};
+use table::Quotes;
 
 /// Arguments of `import`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
-FILE holds JSON Lines, a JSON array, CSV or TSV. It may be compressed with gzip, and in UTF-8 or
-UTF-16. A record has a key and a value, and may have a ttl in seconds (-1 for none) and a bucket.
+FILE holds JSON Lines, a JSON array, one JSON object of keys and values, CSV, TSV, or an RDB file of
+Redis or Valkey. It may be compressed with gzip, and in UTF-8 or UTF-16.
+A record has a key and a value, and may have a ttl in seconds (-1 for none) and a bucket. Records
+without a value are stored whole, under their key or id.
 In JSON, a string value is stored as its characters; any other value is stored as compact JSON, with
 numbers exactly as written. With the encoding base64, the key and value are base64-encoded bytes.
 Other fields, empty rows and a title above the header are ignored.
@@ -47,29 +65,62 @@ Examples:
   peerage import users.csv --key-column email --value-column name
   peerage import data.jsonl --json-values      `export --json-values` then gives the same lines
   peerage import data.jsonl --from-line 4001   resume an interrupted import
-  peerage import --from redis://127.0.0.1:6400 string keys with their TTLs
+  peerage import users.csv --key-column email --records hash
+  peerage import dump.rdb
+  peerage import --from redis://127.0.0.1:6400 every key of every database
+  peerage import --from redis://127.0.0.1:6400 --follow
 
 Overloaded or unreachable nodes are retried for about a minute. If a key appears twice, its last
 record wins. Repeating an import writes the same values again.
-Exit codes: 1 the listed records were not stored, or the file is ambiguous and nothing was stored;
-3 the outcome of some records is unknown.")]
+Exit codes: 1 the listed records were not stored, or the file is ambiguous or damaged and nothing
+was stored; 3 the outcome of some records is unknown.")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
 pub(crate) struct Import {
     /// File to read; - reads stdin
     #[arg(required_unless_present = "from")]
     file: Option<String>,
-    /// Server to copy instead: `redis://HOST:PORT[/DATABASE]`, with the password in `REDISCLI_AUTH`
-    /// or in the URL, or `kvdb://HOST:PORT` for a Python KV Database
+    /// Server to copy instead: `redis://HOST:PORT[/DATABASE]` or `rediss://...`, with the password
+    /// in `REDISCLI_AUTH` or in the URL, or `kvdb://HOST:PORT` for a Python KV Database
     #[arg(long, value_name = "URL")]
     #[arg(conflicts_with_all = [
         "file", "from_line", "key_column", "value_column", "no_header", "delimiter", "encoding",
+        "ttl_column", "bucket_column", "records", "object", "quotes",
     ])]
     from: Option<String>,
-    /// Column or JSON field that holds the key [default: key]
+    /// After the copy, keep applying the changes of Redis and show the lag; Ctrl-C applies the last
+    /// ones and ends
+    #[arg(long, requires = "from", conflicts_with = "file")]
+    follow: bool,
+    /// The one database of Redis or of an RDB file to copy [default: all, or 0 with --bucket]
+    #[arg(long, value_name = "N")]
+    database: Option<u64>,
+    #[command(flatten)]
+    tls: TlsFlags,
+    /// Column or JSON field that holds the key [default: key, or id in whole records]
     #[arg(long, value_name = "NAME")]
     key_column: Option<String>,
     /// Column or JSON field that holds the value [default: value]
     #[arg(long, value_name = "NAME")]
     value_column: Option<String>,
+    /// Store each record or row whole [default: json, if records have no value]
+    #[arg(long, value_name = "FORM", conflicts_with_all = ["value_column", "no_header"])]
+    records: Option<Form>,
+    /// Column or JSON field that holds the TTL, or `none` [default: ttl; none in whole records]
+    #[arg(long, value_name = "NAME")]
+    ttl_column: Option<String>,
+    /// Column or JSON field that holds the bucket, or `none` [default: bucket; none in whole
+    /// records]
+    #[arg(long, value_name = "NAME")]
+    bucket_column: Option<String>,
+    /// The file is one JSON object of keys and values, even if it looks like a record
+    #[arg(long, conflicts_with_all = [
+        "key_column", "value_column", "ttl_column", "bucket_column", "records", "no_header",
+        "delimiter",
+    ])]
+    object: bool,
+    /// What quotes in a table mean [default: csv; literal in TSV where they enclose no cell]
+    #[arg(long, value_name = "MEANING")]
+    quotes: Option<Quotes>,
     /// The table has no header; columns are given by number, and default to 1 and 2
     #[arg(long)]
     no_header: bool,
@@ -97,123 +148,185 @@ pub(crate) struct Import {
 
 /// Maximum number of failed records to list; the rest are only counted.
 const FAILURES_SHOWN: usize = 20;
-/// Memory for the records of a pipe that are checked before the first is stored, in bytes.
-const HELD_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Records between two updates of the progress bar.
 const RECORDS_PER_UPDATE: u64 = 256;
 
-/// A source, with the records that were taken from it to check them.
-struct Opened<'a> {
-    source: Box<dyn Source + 'a>,
-    held: VecDeque<Entry>,
-    /// Counts the bytes of a file.
-    meter: Option<Rc<Meter>>,
+/// What is imported.
+enum Origin<'a> {
+    /// Records whose failures are reported by their numbers.
+    Records(Opened<'a>),
+    Rdb(Opened<'a>),
+    Redis(Box<Redis>),
 }
 
 impl Import {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let url = self.from.as_deref().map(Url::parse).transpose()?;
-        let file = self.file.as_deref().unwrap_or("-");
-        let about = fs::metadata(file).ok().filter(|about| about.is_file() && file != "-");
-        let progress = Progress::start("import", about.as_ref().map(fs::Metadata::len));
+        let name = self.file.as_deref().unwrap_or("-");
+        let progress = Progress::start("import", file::length(name));
         let mut client = self.client.outside_buckets().client()?;
-        let mut opened = match url {
-            Some(url) => {
-                let source = url.open(Values::from_flag(self.json_values), &progress)?;
-                Opened { source, held: VecDeque::new(), meter: None }
-            }
-            None => self.open(file, about.is_some())?,
+        let mut reader = client.fork(0)?;
+        let mut origin = match url {
+            Some(url) => self.open_server(&url)?,
+            None => self.open_file(name, &mut reader)?,
         };
-        let pipeline = Pipeline::new(&client, &self.level, usize::from(self.connections));
-        let read = pipeline.run(&progress, |feed| self.feed(&mut opened, feed, &progress));
+        let mut pipeline = Pipeline::new(&client, &self.level, usize::from(self.connections));
+        let lists_keys = !matches!(origin, Origin::Records(_));
+        if lists_keys {
+            pipeline.list_keys();
+        }
+        let read = pipeline.run(&progress, |feed| {
+            let mut sink = Sink::new(feed, &self.client, &progress);
+            let copied = match &mut origin {
+                Origin::Records(opened) => return self.feed(opened, &mut sink, true),
+                Origin::Rdb(opened) => return self.feed(opened, &mut sink, false),
+                Origin::Redis(redis) if self.follow => redis.follow(&mut reader, &mut sink),
+                Origin::Redis(redis) => redis.copy(&mut sink),
+            };
+            copied.map_err(|error| Failure::Failed(error.to_string()))
+        });
         let mut tally = pipeline.into_tally();
         let summary = progress.finish();
         let kept = client.join(std::mem::take(&mut tally.seen));
-        self.show(&tally, &summary, &*opened.source)?;
-        self.verdict(&tally, read, opened.source.unit())?;
+        let (unit, notes) = match origin {
+            Origin::Records(it) | Origin::Rdb(it) => {
+                (it.source.unit(), [it.source.notes(), it.notes].concat())
+            }
+            Origin::Redis(_) => ("key", Vec::new()),
+        };
+        self.show(&tally, &summary, unit, &notes)?;
+        self.verdict(&tally, read, Some(unit).filter(|_| !lists_keys))?;
         kept
     }
 
-    /// Opens a file. If a late fault can make the whole file ambiguous, it is checked first: to its
-    /// end if it can be read again, and otherwise as far as its records fit in memory.
-    fn open(&self, file: &str, is_regular: bool) -> Result<Opened<'_>, Failure> {
-        let refuse = |why| Failure::Failed(format!("{file}: {why}. Nothing was stored."));
-        let (key, value) = (self.key_column.as_deref(), self.value_column.as_deref());
-        let schema = Schema { values: Values::from_flag(self.json_values), key, value };
-        let options = Options { schema, delimiter: self.delimiter, has_header: !self.no_header };
-        let start = || -> Result<_, Failure> {
-            let input = Input::open(file, self.encoding)?;
-            let format = Format::of(&input.sample, options).map_err(refuse)?;
-            let (needs_check, meter) = (format.needs_check(), Some(Rc::clone(&input.meter)));
-            let source = format.read(input, schema);
-            Ok((Opened { source, held: VecDeque::new(), meter }, needs_check))
+    fn open_server(&self, url: &Url) -> Result<Origin<'_>, Failure> {
+        if !url.is_redis {
+            if self.follow || self.database.is_some() || self.tls.is_given() {
+                return Err(usage("--follow, --database and certificates apply only to Redis"));
+            }
+            let source = url.open_kvdb(Values::from_flag(self.json_values))?;
+            return Ok(Origin::Records(Opened::of(source)));
+        } else if self.json_values {
+            return Err(usage("--json-values does not apply to Redis, whose values are bytes"));
+        } else if url.database.zip(self.database).is_some_and(|(one, other)| one != other) {
+            return Err(usage("the URL and --database name different databases"));
+        }
+        let databases = self.databases(url.database.or(self.database));
+        Ok(Origin::Redis(Box::new(url.open_redis(&self.tls, databases)?)))
+    }
+
+    fn open_file<'a>(&'a self, name: &'a str, client: &mut Client) -> Result<Origin<'a>, Failure> {
+        let (file, mut options) = (File::new(name, self.encoding)?, self.options());
+        let input = file.start()?;
+        if rdb::is_rdb(&input.sample) {
+            if options != Options::DEFAULT {
+                return Err(usage("flags for records and tables do not apply to an RDB file"));
+            }
+            return file.open_rdb(input, self.databases(self.database)).map(Origin::Rdb);
+        } else if self.database.is_some() {
+            return Err(usage("--database applies only to Redis and to RDB files; use --bucket"));
+        }
+        let is_foreign = self.has_foreign_buckets(&input, client);
+        if is_foreign {
+            options.schema.bucket = Column::Ignored;
+        }
+        let mut opened = file.open_text(input, options)?;
+        let note = "ignored the column bucket, which names no bucket of the cluster";
+        opened.notes.extend(is_foreign.then(|| String::from(note)));
+        Ok(Origin::Records(opened))
+    }
+
+    fn options(&self) -> Options<'_> {
+        let schema = Schema {
+            values: Values::from_flag(self.json_values),
+            key: self.key_column.as_deref(),
+            value: self.value_column.as_deref(),
+            ttl: Column::from_flag(self.ttl_column.as_deref()),
+            bucket: Column::from_flag(self.bucket_column.as_deref()),
         };
-        let (mut opened, needs_check) = start()?;
-        let mut bytes = 0;
-        while needs_check && bytes < HELD_BYTES_MAX {
-            let Some(entry) = opened.source.next().map_err(refuse)? else { return Ok(opened) };
-            let size = entry.line.as_ref().map(|it| it.record.key.len() + it.record.value.len());
-            bytes += size_of::<Entry>() + size.unwrap_or_else(String::len);
-            opened.held.push_back(entry);
+        Options {
+            schema,
+            delimiter: self.delimiter,
+            has_header: !self.no_header,
+            quotes: self.quotes,
+            form: self.records,
+            is_object: self.object,
         }
-        if needs_check && is_regular {
-            opened.held = VecDeque::new();
-            while opened.source.next().map_err(refuse)?.is_some() {}
-            opened = start()?.0;
+    }
+
+    fn databases(&self, only: Option<u64>) -> Databases {
+        Databases { only, bucket: self.client.bucket.clone() }
+    }
+
+    /// Whether a file from elsewhere only happens to have a column `bucket`: the user has named its
+    /// value and a bucket, and its first records name none that exists.
+    fn has_foreign_buckets(&self, input: &Input, client: &mut Client) -> bool {
+        let is_named = self.value_column.is_some() || self.key_column.is_some();
+        if !is_named || self.client.bucket.is_none() || self.bucket_column.is_some() {
+            return false;
         }
-        Ok(opened)
+        let names = file::first_buckets(input, self.options());
+        let listed = (!names.is_empty()).then(|| client.call(&Call::read("BUCKETS")).ok());
+        listed.flatten().and_then(|answer| answer.objects("buckets")).is_some_and(|listed| {
+            let listed = listed.iter().filter_map(|bucket| bucket.text("name"));
+            let mut all = listed.chain(pages::databases()).chain([String::from(DEFAULT_BUCKET)]);
+            !all.any(|bucket| names.contains(&bucket))
+        })
     }
 
     /// Feeds records to the pipeline until the source ends or the pipeline aborts.
     fn feed(
         &self,
         opened: &mut Opened<'_>,
-        feed: &mut Feed<'_>,
-        progress: &Progress,
+        sink: &mut Sink<'_, '_>,
+        has_columns: bool,
     ) -> Result<(), Failure> {
-        let mut limits = None;
-        for count in 0_u64.. {
-            let next =
-                opened.held.pop_front().map_or_else(|| opened.source.next(), |it| Ok(Some(it)));
-            let Some(Entry { number, line }) = next.map_err(Failure::Failed)? else { break };
+        let (mut count, mut ttls, mut buckets) = (0, 0, 0);
+        while !sink.is_stopped() {
+            let Some(Entry { number, line }) = opened.next().map_err(Failure::Failed)? else {
+                break;
+            };
             let is_due =
                 count % RECORDS_PER_UPDATE == 0 || line.as_ref().is_ok_and(|it| it.part.is_some());
             if let Some(meter) = opened.meter.as_ref().filter(|_| is_due) {
-                progress.reach(0, meter.position());
+                sink.progress.reach(0, meter.position());
             }
-            match line {
-                _ if number < self.from_line => {}
-                Ok(mut line) => {
-                    line.bucket = line.bucket.or_else(|| self.client.bucket.clone());
-                    if line.kind.is_some() && line.part.is_none() {
-                        // If no node answers, the write fails with the reason.
-                        let ask = || Limits::of(&mut self.client.outside_buckets().client()?);
-                        let limits = limits.get_or_insert_with(|| ask().ok());
-                        let (bucket, text) = (line.bucket.as_deref(), &line.record.value);
-                        let is_large =
-                            limits.as_ref().is_some_and(|it| it.needs_parts(bucket, text));
-                        line.part = is_large.then_some(Part::ONLY);
-                    }
-                    if !feed.give(number, line) {
-                        break;
-                    }
-                }
-                Err(why) => feed.fail(number, why),
+            count += 1;
+            if number >= self.from_line {
+                ttls += u64::from(line.as_ref().is_ok_and(|it| it.ttl.is_some()));
+                buckets += u64::from(line.as_ref().is_ok_and(|it| it.bucket.is_some()));
+                sink.put_at(number, line);
+            }
+        }
+        for (count, name, flag, effect) in [
+            (ttls, "ttl", &self.ttl_column, "will expire"),
+            (buckets, "bucket", &self.bucket_column, "went to a bucket"),
+        ] {
+            if has_columns && count > 0 && flag.is_none() {
+                opened.notes.push(format!(
+                    "{} {effect} as the column {name} says; --{name}-column none ignores it",
+                    counted(count, "record")
+                ));
             }
         }
         Ok(())
     }
 
-    fn show(&self, tally: &Tally, summary: &str, source: &dyn Source) -> Result<(), Failure> {
-        let unit = source.unit();
+    fn show(
+        &self,
+        tally: &Tally,
+        summary: &str,
+        unit: &str,
+        notes: &[String],
+    ) -> Result<(), Failure> {
         eprintln!("import: {summary}; {} failed", counted(tally.failed, unit));
         for (number, why) in tally.failures.iter().take(FAILURES_SHOWN) {
             eprintln!("  {unit} {number}: {why}");
         }
-        if tally.failed > FAILURES_SHOWN as u64 {
+        if tally.failures.len() > FAILURES_SHOWN {
             eprintln!("  and {} more", tally.failed - FAILURES_SHOWN as u64);
         }
-        for note in source.notes() {
+        for note in notes {
             eprintln!("import: {note}");
         }
         let Some(format) = self.client.output else { return Ok(()) };
@@ -224,8 +337,14 @@ impl Import {
         Ok(())
     }
 
-    /// Maps the totals and the result of reading to the command's result.
-    fn verdict(&self, tally: &Tally, read: Result<(), Failure>, unit: &str) -> Result<(), Failure> {
+    /// Maps the totals and the result of reading to the command's result. There is no `unit` if
+    /// failures were listed by their keys.
+    fn verdict(
+        &self,
+        tally: &Tally,
+        read: Result<(), Failure>,
+        unit: Option<&str>,
+    ) -> Result<(), Failure> {
         let stored = counted(tally.stored, "key");
         if let Some(stop) = &tally.stop {
             let next = match self.from {
@@ -238,15 +357,23 @@ impl Import {
         read.map_err(|why| {
             Failure::Failed(format!("the import stopped: {why}\n  Stored {stored} before that."))
         })?;
-        if tally.failed > 0 {
-            return Err(Failure::Failed(format!(
+        match unit {
+            _ if tally.failed == 0 => Ok(()),
+            Some(unit) => Err(Failure::Failed(format!(
                 "{} failed; all other {unit}s were stored. Fix the failed {unit}s and import them \
                  again.",
                 counted(tally.failed, unit)
-            )));
+            ))),
+            None => Err(Failure::Failed(format!(
+                "left out {}, as listed above; everything else was stored.",
+                counted(tally.failed, "item")
+            ))),
         }
-        Ok(())
     }
+}
+
+fn usage(text: &str) -> Failure {
+    Failure::Usage(String::from(text))
 }
 
 fn parse_delimiter(text: &str) -> Result<u8, &'static str> {

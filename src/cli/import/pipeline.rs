@@ -10,6 +10,7 @@ use std::sync::{Condvar, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
+use super::databases::about;
 use super::parts::{self, Unfinished};
 use crate::api::collection;
 use crate::cli::client::{Client, WriteLevel};
@@ -20,7 +21,7 @@ use crate::client::{Answer, Call, Error};
 use crate::hash;
 
 /// Pipeline depth: the maximum number of writes per chunk.
-const CHUNK_RECORDS_MAX: usize = 64;
+const CHUNK_RECORDS_MAX: usize = 256;
 /// A chunk is sent once its keys and values reach this size.
 const CHUNK_BYTES_MAX: usize = 1024 * 1024;
 /// Queue capacity of a lane, in chunks.
@@ -33,6 +34,8 @@ const BACK_OFF_MS: u64 = 50;
 const BACK_OFF_MS_MAX: u64 = 2_000;
 /// Maximum number of failure messages to keep.
 const FAILURES_KEPT: usize = 100;
+/// Maximum number of listed messages that are remembered, so that they are not repeated.
+const LISTED_KEPT: usize = 10_000;
 
 /// Totals of an import.
 #[derive(Debug, Default)]
@@ -75,8 +78,10 @@ pub(crate) struct Pipeline<'a> {
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
-    /// Notified when the import aborts.
-    stopped: Condvar,
+    /// Notified when the import aborts, and when no chunk is left.
+    changed: Condvar,
+    /// Whether each failure is printed at once with its key, and not kept by its line.
+    lists_keys: bool,
 }
 
 #[derive(Debug, Default)]
@@ -84,6 +89,7 @@ struct State {
     tally: Tally,
     /// First line and lane of each unfinished chunk; the smallest is the line to resume from.
     pending: BTreeSet<(u64, usize)>,
+    listed: BTreeSet<String>,
 }
 
 /// One write with the line that it came from.
@@ -99,8 +105,10 @@ struct Item {
 #[derive(Debug)]
 pub(crate) struct Feed<'a> {
     shared: &'a Shared,
+    progress: &'a Progress,
     lanes: Vec<SyncSender<Vec<Item>>>,
-    chunks: Vec<Vec<Item>>,
+    /// The chunk that is being filled for each lane, and its bytes.
+    chunks: Vec<(Vec<Item>, usize)>,
 }
 
 /// Outcome of one attempt to write a record.
@@ -122,6 +130,11 @@ impl<'a> Pipeline<'a> {
         Self { client, level, lanes, shared: Shared::default() }
     }
 
+    /// Prints every failure at once, by its key.
+    pub(crate) fn list_keys(&mut self) {
+        self.shared.lists_keys = true;
+    }
+
     /// Runs `read`, which feeds records, and sends them concurrently. Returns when every record has
     /// an outcome or the import is aborted.
     pub(crate) fn run(
@@ -139,8 +152,8 @@ impl<'a> Pipeline<'a> {
                 let lane = Lane { index, level: self.level, shared, progress, client };
                 scope.spawn(move || lane.run(&receiver));
             }
-            let chunks = (0..lanes).map(|_| Vec::new()).collect();
-            let mut feed = Feed { shared, lanes: senders, chunks };
+            let chunks = (0..lanes).map(|_| (Vec::new(), 0)).collect();
+            let mut feed = Feed { shared, progress, lanes: senders, chunks };
             let read = read(&mut feed);
             feed.flush();
             read
@@ -162,9 +175,17 @@ impl Shared {
         self.lock().tally.stop.is_some()
     }
 
-    fn fail(&self, line: u64, why: String) {
-        let tally = &mut self.lock().tally;
+    fn fail(&self, progress: &Progress, line: u64, why: String) {
+        let State { tally, listed, .. } = &mut *self.lock();
+        if listed.contains(&why) {
+            return;
+        }
         tally.failed += 1;
+        if self.lists_keys {
+            progress.suspend(|| eprintln!("import: left out: {why}"));
+            listed.extend((listed.len() < LISTED_KEPT).then_some(why));
+            return;
+        }
         tally.failures.insert(line, why);
         if tally.failures.len() > FAILURES_KEPT {
             tally.failures.pop_last();
@@ -176,7 +197,7 @@ impl Shared {
         let mut state = self.lock();
         let line = state.pending.first().map_or(1, |(line, _)| *line);
         state.tally.stop.get_or_insert(Stop { why, line, unknown: false });
-        self.stopped.notify_all();
+        self.changed.notify_all();
     }
 
     /// Records whether any write that a lane abandons on abort has an unknown outcome.
@@ -189,7 +210,7 @@ impl Shared {
     /// Sleeps between rounds, waking early if the import aborts.
     fn back_off(&self, ms: u64) {
         let waited =
-            self.stopped.wait_timeout_while(self.lock(), Duration::from_millis(ms), |state| {
+            self.changed.wait_timeout_while(self.lock(), Duration::from_millis(ms), |state| {
                 state.tally.stop.is_none()
             });
         drop(waited.expect("no lane panics"));
@@ -202,19 +223,16 @@ impl Feed<'_> {
         let index = usize::from(hash::crc16(&write.record.key)) % self.lanes.len();
         // A part is a chunk of its own.
         let is_part = write.part.is_some();
-        if is_part && !self.chunks[index].is_empty() && !self.send(index) {
+        if is_part && !self.chunks[index].0.is_empty() && !self.send(index) {
             return false;
         }
-        let chunk = &mut self.chunks[index];
+        let (chunk, size) = &mut self.chunks[index];
         if chunk.is_empty() {
             self.shared.lock().pending.insert((number, index));
         }
+        *size += write.record.key.len() + write.record.value.len();
         chunk.push(Item { line: number, write, unknown: false });
-        let size: usize = chunk
-            .iter()
-            .map(|item| item.write.record.key.len() + item.write.record.value.len())
-            .sum();
-        if is_part || chunk.len() >= CHUNK_RECORDS_MAX || size >= CHUNK_BYTES_MAX {
+        if is_part || chunk.len() >= CHUNK_RECORDS_MAX || *size >= CHUNK_BYTES_MAX {
             return self.send(index);
         }
         !self.shared.is_stopped()
@@ -222,19 +240,27 @@ impl Feed<'_> {
 
     /// Records an invalid line.
     pub(crate) fn fail(&self, line: u64, why: String) {
-        self.shared.fail(line, why);
+        self.shared.fail(self.progress, line, why);
+    }
+
+    /// Waits until every queued record has an outcome. Returns `false` after an abort.
+    pub(crate) fn settle(&mut self) -> bool {
+        self.flush();
+        let is_busy = |state: &mut State| !state.pending.is_empty() && state.tally.stop.is_none();
+        let state = self.shared.changed.wait_while(self.shared.lock(), is_busy);
+        state.expect("no lane panics").tally.stop.is_none()
     }
 
     fn flush(&mut self) {
         for lane in 0..self.lanes.len() {
-            if !self.chunks[lane].is_empty() {
+            if !self.chunks[lane].0.is_empty() {
                 self.send(lane);
             }
         }
     }
 
     fn send(&mut self, lane: usize) -> bool {
-        let chunk = std::mem::take(&mut self.chunks[lane]);
+        let (chunk, _) = std::mem::take(&mut self.chunks[lane]);
         // A lane drops its receiver early only if the import is aborted.
         self.lanes[lane].send(chunk).is_ok() && !self.shared.is_stopped()
     }
@@ -256,7 +282,7 @@ impl Lane<'_> {
             let Some(first) = chunk.first().filter(|_| !self.shared.is_stopped()) else { break };
             let lines = [Some(first.line), unfinished.as_ref().map(|it| it.first_line)];
             if let Some(broken) = unfinished.take_if(|it| !it.is_continued_by(&first.write)) {
-                self.shared.fail(broken.first_line, broken.why());
+                self.shared.fail(self.progress, broken.first_line, broken.why());
             }
             if first.write.part.is_some() {
                 unfinished = self.send_part(unfinished, first);
@@ -268,19 +294,20 @@ impl Lane<'_> {
             for line in lines.into_iter().filter(|&line| line != kept).flatten() {
                 self.shared.lock().pending.remove(&(line, self.index));
             }
+            if self.shared.lock().pending.is_empty() {
+                self.shared.changed.notify_all();
+            }
         }
         if let Some(broken) = unfinished.filter(|_| !self.shared.is_stopped()) {
-            self.shared.fail(broken.first_line, broken.why());
+            self.shared.fail(self.progress, broken.first_line, broken.why());
         }
         self.shared.lock().tally.seen.extend(self.client.session().map(String::from));
     }
 
     /// Sends a part, and returns its collection if more must follow.
     fn send_part(&mut self, before: Option<Unfinished>, item: &Item) -> Option<Unfinished> {
-        let address = |call: Call| {
-            let call = self.level.apply(call).ttl(item.write.ttl);
-            item.write.bucket.iter().fold(call, |call, name| call.text("bucket", name))
-        };
+        let address =
+            |call| self.level.apply(addressed(call, &item.write, self.progress.elapsed()));
         match parts::send(&mut self.client, before, (item.line, &item.write), &address) {
             Ok(Some(unfinished)) => return Some(unfinished),
             Ok(None) => {
@@ -291,9 +318,16 @@ impl Lane<'_> {
                 self.shared.stop(why);
                 self.shared.lock().tally.stop.iter_mut().for_each(|stop| stop.unknown = true);
             }
-            Err(why) => self.shared.fail(item.line, why.to_string()),
+            Err(why) => self.fail(item, why.to_string()),
         }
         None
+    }
+
+    fn fail(&self, item: &Item, mut why: String) {
+        if self.shared.lists_keys {
+            why = about(&item.write.record.key, item.write.bucket.as_deref(), &why);
+        }
+        self.shared.fail(self.progress, item.line, why);
     }
 
     /// Retries a chunk until every record has an outcome. Returns `false` after an abort.
@@ -327,14 +361,11 @@ impl Lane<'_> {
         // When a write is retried, resend the later writes of its key too, so that the last one
         // wins.
         let mut keys_again = BTreeSet::new();
-        let (mut last, mut longest_ms) = (None, 0);
+        let (mut last, mut longest_ms, mut stored) = (None, 0, 0);
         for (mut item, verdict) in items.into_iter().zip(verdicts) {
             match verdict {
-                Verdict::Stored if !keys_again.contains(&item.write.record.key) => {
-                    self.shared.lock().tally.stored += 1;
-                    self.progress.advance(1, 0);
-                }
-                Verdict::Failed(why) => self.shared.fail(item.line, why),
+                Verdict::Stored if !keys_again.contains(&item.write.record.key) => stored += 1,
+                Verdict::Failed(why) => self.fail(&item, why),
                 Verdict::Stored => again.push(item),
                 Verdict::Stop(why) => {
                     self.shared.stop(why.clone());
@@ -350,28 +381,36 @@ impl Lane<'_> {
                 }
             }
         }
+        self.shared.lock().tally.stored += stored;
+        self.progress.advance(stored, 0);
         (again, last, longest_ms)
     }
 
     fn send(&mut self, items: &[Item]) -> Vec<Verdict> {
         let now = self.progress.elapsed();
-        let calls: Vec<Call> =
-            items.iter().map(|it| self.level.apply(set(&it.write, now))).collect();
+        let calls: Vec<Call> = items
+            .iter()
+            .map(|it| self.level.apply(addressed(write(&it.write), &it.write, now)))
+            .collect();
         self.client.pipeline(&calls).into_iter().map(judge).collect()
     }
 }
 
-/// The request that writes a line at the time `now` of the import.
-fn set(line: &Line, now: Duration) -> Call {
+/// The request that writes or deletes the key of a line.
+fn write(line: &Line) -> Call {
+    if line.is_deletion {
+        return Call::delete(&line.record.key);
+    }
+    let call = Call::set(&line.record.key, &line.record.value);
+    line.kind.iter().fold(call, |call, kind| call.text(collection::Kind::field_for(kind), kind))
+}
+
+/// Adds the bucket of a line, and its expiry at the time `now` of the import.
+fn addressed(call: Call, line: &Line, now: Duration) -> Call {
     let waited = line.ttl_since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
-    let ttl = line.ttl.map(|ttl| ttl.saturating_sub(waited));
-    let fields = [
-        ("bucket", line.bucket.as_deref()),
-        (collection::Kind::field_for(line.kind.unwrap_or_default()), line.kind),
-    ];
-    let given = fields.into_iter().filter_map(|(name, text)| Some((name, text?)));
-    let call = Call::set(&line.record.key, &line.record.value).ttl(ttl);
-    given.fold(call, |call, (name, text)| call.text(name, text))
+    let call = call.ttl(line.ttl.map(|ttl| ttl.saturating_sub(waited)));
+    let call = line.expires_at_ms.iter().fold(call, |call, &ms| call.number("expires_at_ms", ms));
+    line.bucket.iter().fold(call, |call, name| call.text("bucket", name))
 }
 
 fn judge(outcome: Result<Answer, Error>) -> Verdict {

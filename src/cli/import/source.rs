@@ -1,9 +1,12 @@
 //! What `import` reads from: a file in one of several formats, or another server.
 
-use super::array::Array;
+use super::array::{self, Array};
 use super::input::Input;
-use super::table::{Layout, Table};
-use crate::cli::data::json_lines::{self, Line, Schema};
+use super::object::Object;
+use super::record::{Form, Parser};
+use super::shape;
+use super::table::{Layout, Quotes, Table};
+use crate::cli::data::json_lines::{self, Line, Schema, Values};
 
 /// One record of a source, or why it is invalid.
 pub(super) struct Entry {
@@ -22,76 +25,113 @@ pub(super) trait Source {
         "line"
     }
 
-    /// What it has left out so far, for the user.
+    /// Whether its error may only mean that quotes are ordinary characters in this file.
+    fn may_lack_quoting(&self) -> bool {
+        false
+    }
+
+    /// What it has skipped or decided so far, for the user.
     fn notes(&self) -> Vec<String> {
         Vec::new()
     }
 }
 
 /// How a file is to be read, as far as the user has said.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Options<'a> {
     pub(super) schema: Schema<'a>,
     pub(super) delimiter: Option<u8>,
     pub(super) has_header: bool,
+    pub(super) quotes: Option<Quotes>,
+    /// Set if records are to be stored whole.
+    pub(super) form: Option<Form>,
+    /// Whether the file is one object of keys and values.
+    pub(super) is_object: bool,
 }
 
 /// The format of a file.
-#[derive(Debug)]
-pub(super) enum Format {
+#[derive(Clone, Debug)]
+pub(super) enum Format<'a> {
     /// One JSON object per line. The byte ends a line.
-    Lines(u8),
+    Lines(u8, Parser<'a>),
     /// JSON objects in an array, or one after the other over several lines.
-    Array,
+    Array(Parser<'a>),
+    /// One JSON object of keys and values.
+    Object(Values),
     /// CSV or TSV.
-    Table(Layout),
+    Table(Layout, Values),
 }
 
 /// JSON Lines.
 struct Lines<'a> {
     input: Input,
-    schema: Schema<'a>,
+    parser: Parser<'a>,
     newline: u8,
     number: u64,
 }
 
-impl Format {
+impl Options<'_> {
+    pub(super) const DEFAULT: Self = Self {
+        schema: Schema::of(Values::Text),
+        delimiter: None,
+        has_header: true,
+        quotes: None,
+        form: None,
+        is_object: false,
+    };
+
+    /// Whether the user has said that the file is a table.
+    pub(super) fn is_table(self) -> bool {
+        self.delimiter.is_some() || !self.has_header
+    }
+}
+
+impl<'a> Format<'a> {
     /// Tells the format from the start of the text.
-    pub(super) fn of(sample: &[u8], options: Options<'_>) -> Result<Self, String> {
+    pub(super) fn of(input: &mut Input, options: Options<'a>) -> Result<Self, String> {
+        if options.is_object || shape::is_one_object(input, options)? {
+            return Ok(Self::Object(options.schema.values));
+        }
+        let sample = &input.sample[..];
         let is_old_mac = sample.contains(&b'\r') && !sample.contains(&b'\n');
         let newline = if is_old_mac { b'\r' } else { b'\n' };
         let lines = sample.split(|&byte| byte == newline).map(<[u8]>::trim_ascii);
         let mut lines = lines.filter(|line| !line.is_empty());
-        let Some(first) = lines.next() else { return Ok(Self::Lines(newline)) };
+        let objects = lines.clone();
+        let json_lines = || Self::Lines(newline, shape::parser(objects.clone(), options));
+        let array = || Self::Array(shape::parser(array::elements(sample).iter(), options));
+        let table =
+            || Layout::find(sample, options).map(|it| Self::Table(it, options.schema.values));
+        let Some(first) = lines.next() else { return Ok(json_lines()) };
         let is_object = |line: &[u8]| line.starts_with(b"{") && line.ends_with(b"}");
         let after_start = sample.trim_ascii_start()[1..].trim_ascii_start().first();
-        let is_table = options.delimiter.is_some() || !options.has_header;
         match (first[0], after_start) {
-            _ if is_table => Layout::find(sample, options).map(Self::Table),
-            (b'{', _) if first.len() == 1 => Ok(Self::Array),
-            (b'{', _) => Ok(Self::Lines(newline)),
+            _ if options.is_table() => table(),
+            (b'{', _) if first.len() == 1 => Ok(array()),
+            (b'{', _) => Ok(json_lines()),
             (b'[', _) if first.ends_with(b"]") && lines.clone().next().is_some_and(is_object) => {
-                Ok(Self::Lines(newline))
+                Ok(json_lines())
             }
-            (b'[', None | Some(b'{' | b'[' | b']' | b'"')) => Ok(Self::Array),
-            _ => match Layout::find(sample, options) {
+            (b'[', None | Some(b'{' | b'[' | b']' | b'"')) => Ok(array()),
+            _ => match table() {
                 // JSON Lines whose first lines are invalid.
-                Err(_) if lines.any(is_object) => Ok(Self::Lines(newline)),
-                found => found.map(Self::Table),
+                Err(_) if lines.any(is_object) => Ok(json_lines()),
+                found => found,
             },
         }
     }
 
     /// Whether a fault further down can change the meaning of what came before it.
     pub(super) fn needs_check(&self) -> bool {
-        !matches!(self, Self::Lines(_))
+        !matches!(self, Self::Lines(..))
     }
 
-    pub(super) fn read<'a>(self, input: Input, schema: Schema<'a>) -> Box<dyn Source + 'a> {
+    pub(super) fn read(self, input: Input) -> Box<dyn Source + 'a> {
         match self {
-            Self::Lines(newline) => Box::new(Lines { input, schema, newline, number: 0 }),
-            Self::Array => Box::new(Array::new(input, schema)),
-            Self::Table(layout) => Box::new(Table::new(input, layout, schema.values)),
+            Self::Lines(newline, parser) => Box::new(Lines { input, parser, newline, number: 0 }),
+            Self::Array(parser) => Box::new(Array::new(input, parser)),
+            Self::Object(values) => Box::new(Object::new(input, values)),
+            Self::Table(layout, values) => Box::new(Table::new(input, layout, values)),
         }
     }
 }
@@ -100,9 +140,13 @@ impl Source for Lines<'_> {
     fn next(&mut self) -> Result<Option<Entry>, String> {
         let text = json_lines::next_line(&mut self.input.text, self.newline, &mut self.number)?;
         Ok(text.map(|text| {
-            let line = text.and_then(|text| Line::parse(&text, self.schema));
+            let line = text.and_then(|text| self.parser.parse(&text));
             self.input.meter.on_record(line.is_ok());
             Entry { number: self.number, line }
         }))
+    }
+
+    fn notes(&self) -> Vec<String> {
+        self.parser.notes()
     }
 }

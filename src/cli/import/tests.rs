@@ -7,15 +7,14 @@ use flate2::write::GzEncoder;
 
 use super::input::Input;
 use super::source::{Format, Options};
-use crate::cli::data::json_lines::{Schema, Values};
+use crate::cli::data::json_lines::Schema;
 
-const DEFAULT: Options<'static> =
-    Options { schema: Schema::of(Values::Text), delimiter: None, has_header: true };
+const DEFAULT: Options<'static> = Options::DEFAULT;
 
 /// Each record as `NUMBER KEY=VALUE`, with its TTL and bucket, or the error that stopped reading.
 fn read_with(bytes: impl Read + 'static, options: Options<'_>) -> Result<Vec<String>, String> {
-    let input = Input::of(Box::new(bytes), None).map_err(|error| error.to_string())?;
-    let mut source = Format::of(&input.sample, options)?.read(input, options.schema);
+    let mut input = Input::of(Box::new(bytes), None).map_err(|error| error.to_string())?;
+    let mut source = Format::of(&mut input, options)?.read(input);
     let mut found = Vec::new();
     while let Some(entry) = source.next()? {
         let text = entry.line.map_or_else(
@@ -93,6 +92,37 @@ fn columns_are_chosen_by_name_or_by_number() {
     assert_eq!(with("7;Ada;a@b\n", "3", "2", false).unwrap(), ["1 a@b=Ada"]);
     assert!(with("7;Ada;a@b\n", "3", "2", true).unwrap_err().contains("--no-header"));
     assert!(with("7;Ada,a@b\n", "1", "2", false).unwrap_err().contains("--delimiter"));
+}
+
+#[test]
+fn records_are_stored_whole_only_if_none_of_the_first_has_a_value() {
+    let whole = [r#"1 7={"id":7,"n":"a"}"#, r#"2 8={"ID":8,"n":"b"}"#];
+    for text in [
+        "{\"id\":7,\"n\":\"a\"}\n{\"ID\":8, \"n\":\"b\"}",
+        r#"[{"id":7,"n":"a"},{"ID":8,"n":"b"}]"#,
+    ] {
+        assert_eq!(read(text).unwrap(), whole);
+    }
+    assert_eq!(read("Staff\nn,id,,\na,7,,\n").unwrap(), [r#"3 7={"n":"a","id":"7"}"#]);
+    let mixed = read("{\"key\":\"a\",\"n\":1}\n{\"key\":\"b\",\"value\":2}").unwrap();
+    assert_eq!(mixed, ["1 failed: missing value", "2 b=2"]);
+    let late = "{\"id\":7,\"n\":\"a\"}\n".repeat(5_000) + "{\"id\":8,\"value\":2}";
+    assert!(read(late).unwrap()[5_000].contains("failed: it has a value"));
+}
+
+#[test]
+fn one_object_is_a_record_or_a_map_however_long_it_is() {
+    let long = "x".repeat(100_000);
+    assert_eq!(read(format!(r#"{{"note":"{long}","key":"k","value":1}}"#)).unwrap(), ["1 k=1"]);
+    let found = read(format!(r#" {{"a":"{long}", "b,\"}}":[1,{{}}],"c":null}} "#)).unwrap();
+    assert_eq!(found, [&format!("1 a={long}"), "2 b,\"}=[1,{}]", "3 failed: c: missing value"]);
+    assert_eq!(read("{}"), Ok(Vec::new()));
+    let as_object =
+        |text: &'static str| read_with(text.as_bytes(), Options { is_object: true, ..DEFAULT });
+    assert_eq!(as_object(r#"{"key":1,"value":2}"#).unwrap(), ["1 key=1", "2 value=2"]);
+    for wrong in [r#"{"a":1"#, r#"{"a":1}{"b":2}"#, r#"{"a":1 "b":2}"#, "[1]"] {
+        assert!(as_object(wrong).is_err(), "{wrong}");
+    }
 }
 
 #[test]

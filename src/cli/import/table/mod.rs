@@ -3,18 +3,34 @@
 mod layout;
 mod strict;
 
+use std::borrow::Cow;
 use std::io::{self, BufRead, Read};
 use std::rc::Rc;
 
+use clap::ValueEnum;
 use csv::{ByteRecord, Reader, ReaderBuilder, Terminator};
 
 pub(super) use layout::Layout;
 
 use super::input::{Input, Meter};
+use super::record;
 use super::source::{Entry, Source};
+use crate::api::collection::Kind;
 use crate::cli::data::json_lines::{Line, Record, Values};
 use crate::cli::output::text::{self, counted};
 use strict::Strict;
+
+/// The column in which `export` names the type of a collection.
+pub(crate) const TYPE_COLUMN: &str = "peerage_type";
+
+/// Values of `--quotes`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Quotes {
+    /// Quotes around a cell are removed, and doubled ones inside it become single
+    Csv,
+    /// Quotes are ordinary characters
+    Literal,
+}
 
 /// The rows of a table.
 pub(super) struct Table {
@@ -32,7 +48,7 @@ impl Table {
         let strict = Strict::new(input.text, layout.delimiter, layout.is_padded, layout.top_lines);
         let (row, to_skip) = (ByteRecord::new(), layout.top_bytes);
         Self {
-            rows: reader(strict, layout.delimiter),
+            rows: reader(strict, layout.delimiter, layout.quotes),
             row,
             layout,
             values,
@@ -69,7 +85,8 @@ impl Table {
                 char::from(*delimiter)
             ));
         }
-        let is_name = |(name, cell): (&String, &&str)| *name == layout::name_of(cell);
+        let is_name =
+            |(name, cell): (&String, &&str)| layout::name_of(name) == layout::name_of(cell);
         if !names.is_empty() && cells.len() >= names.len() && names.iter().zip(&cells).all(is_name)
         {
             return Err(String::from("the row repeats the header; remove it"));
@@ -88,6 +105,11 @@ impl Table {
             cells.get(column?).map(|cell| cell.trim()).filter(|cell| !cell.is_empty())
         };
         let key = cells.get(layout.key).filter(|key| !key.is_empty()).ok_or("missing key")?;
+        if let Some(form) = layout.form {
+            let record = Record { key: key.as_bytes().into(), value: self.whole(cells)? };
+            let line = Line::checked(record, optional(layout.ttl), optional(layout.bucket))?;
+            return Ok(Line { kind: form.kind(), ..line });
+        }
         let value = cells.get(layout.value).ok_or("missing value")?;
         let record =
             if optional(layout.encoding).is_some_and(|it| it.eq_ignore_ascii_case("base64")) {
@@ -97,7 +119,34 @@ impl Table {
             } else {
                 Record { key: key.as_bytes().into(), value: value.as_bytes().into() }
             };
-        Line::checked(record, optional(layout.ttl), optional(layout.bucket))
+        let kind = optional(layout.kind).map(|name| {
+            let kind = Kind::collections().map(Kind::name).find(|&kind| kind == name);
+            kind.ok_or_else(|| format!("{TYPE_COLUMN} names no type of collection"))
+        });
+        let line = Line::checked(record, optional(layout.ttl), optional(layout.bucket))?;
+        Ok(Line { kind: kind.transpose()?, ..line })
+    }
+
+    /// The row as a JSON object. A column without a name is named by its number, if it has text.
+    fn whole(&self, cells: &[&str]) -> Result<Vec<u8>, String> {
+        let Layout { names, width, .. } = &self.layout;
+        if cells.len() < *width {
+            return Err(format!(
+                "the row has {}, but the table has {width}",
+                counted(cells.len(), "field")
+            ));
+        }
+        let members =
+            (1..).zip(names).zip(cells).filter_map(|((number, name), cell)| match &**name {
+                "" => (!cell.trim().is_empty()).then(|| (Cow::Owned(format!("{number}")), cell)),
+                name => Some((Cow::Borrowed(name), cell)),
+            });
+        Ok(record::object(members))
+    }
+
+    /// Whether the table is TSV, which has quoting or not, and nothing has said which.
+    fn has_uncertain_quotes(&self) -> bool {
+        self.layout.delimiter == b'\t' && self.layout.quotes.is_none()
     }
 }
 
@@ -109,18 +158,30 @@ impl Source for Table {
         Ok(Some(Entry { number, line }))
     }
 
+    fn may_lack_quoting(&self) -> bool {
+        self.has_uncertain_quotes() && self.rows.get_ref().is_misquoted
+    }
+
     fn notes(&self) -> Vec<String> {
-        let count = self.layout.title_lines;
-        let note = format!("skipped {} above the header", counted(count, "line"));
-        if count > 0 { vec![note] } else { Vec::new() }
+        let count = self.rows.get_ref().quoted_fields;
+        let unquoted = (count > 0 && self.has_uncertain_quotes()).then(|| {
+            let cells = counted(count, "cell");
+            format!("removed the quotes around {cells}; --quotes literal stores them as typed")
+        });
+        self.layout.notes.iter().cloned().chain(unquoted).collect()
     }
 }
 
 /// A parser of rows that end with a line feed.
-fn reader<R: Read>(text: R, delimiter: u8) -> Reader<R> {
+fn reader<R: Read>(
+    mut text: Strict<R>,
+    delimiter: u8,
+    quotes: Option<Quotes>,
+) -> Reader<Strict<R>> {
+    text.is_literal = quotes == Some(Quotes::Literal);
     let mut builder = ReaderBuilder::new();
     builder.has_headers(false).flexible(true).terminator(Terminator::Any(b'\n'));
-    builder.delimiter(delimiter).from_reader(text)
+    builder.quoting(!text.is_literal).delimiter(delimiter).from_reader(text)
 }
 
 /// Whether a number such as 3.600 means 3600 where the decimal sign is a comma.

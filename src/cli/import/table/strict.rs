@@ -18,6 +18,12 @@ pub(super) struct Strict<R> {
     delimiter: u8,
     /// Whether spaces after a delimiter are padding.
     is_padded: bool,
+    /// Whether a quote is an ordinary character.
+    pub(super) is_literal: bool,
+    /// Fields that began with a quote.
+    pub(super) quoted_fields: u64,
+    /// Set once the quoting has proved to be wrong.
+    pub(super) is_misquoted: bool,
     state: State,
     /// Lines that have ended, and how many had when the row began.
     lines: u64,
@@ -46,6 +52,9 @@ impl<R: Read> Strict<R> {
             inner,
             delimiter,
             is_padded,
+            is_literal: false,
+            quoted_fields: 0,
+            is_misquoted: false,
             state,
             lines,
             lines_before_row,
@@ -62,6 +71,7 @@ impl<R: Read> Strict<R> {
     fn pass(&mut self, byte: u8) -> io::Result<Option<u8>> {
         self.row_bytes += 1;
         if self.row_bytes > ROW_BYTES_MAX || self.fields >= FIELDS_MAX {
+            self.is_misquoted = self.state == State::Quoted;
             return Err(self.error("the row is too long, or a quote is never closed"));
         }
         self.state = match (self.state, byte) {
@@ -85,11 +95,16 @@ impl<R: Read> Strict<R> {
                 State::FieldStart
             }
             (State::FieldStart | State::AfterQuote, b' ') if self.is_padded => return Ok(None),
-            (State::FieldStart | State::AfterReturn | State::AfterQuote, b'"') => State::Quoted,
+            (State::FieldStart | State::AfterReturn, b'"') if !self.is_literal => {
+                self.quoted_fields += 1;
+                State::Quoted
+            }
+            (State::AfterQuote, b'"') => State::Quoted,
             (State::AfterQuote, _) => {
+                self.is_misquoted = true;
                 return Err(self.error(
-                    "text follows the closing quote of a field; close the field, or double the \
-                     quotes inside it",
+                    "text follows the closing quote of a field; close the field, double the \
+                     quotes inside it, or add --quotes literal",
                 ));
             }
             (State::FieldStart | State::AfterReturn | State::Unquoted | State::Ended, _) => {
@@ -111,6 +126,7 @@ impl<R: Read> Read for Strict<R> {
             let count = self.inner.read(buffer)?;
             if count == 0 {
                 if self.state == State::Quoted {
+                    self.is_misquoted = true;
                     return Err(self.error("a quote is never closed"));
                 }
                 (self.state, buffer[0], kept) = (State::Ended, b'\n', 1);

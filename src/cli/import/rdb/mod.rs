@@ -1,0 +1,199 @@
+//! Reads the RDB files of Redis and Valkey, one key at a time.
+//!
+//! The checksum comes last, so a file must be read to its end before any key of it is trusted.
+
+mod packed;
+mod reader;
+mod stream;
+#[cfg(test)]
+mod tests;
+mod text;
+mod value;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, BufRead, Read};
+
+pub(super) use value::Value;
+
+use super::databases::{Databases, Key, unix_ms};
+use super::source::{Entry, Source};
+use crate::cli::data::json_lines::Line;
+use crate::cli::output::text::{counted, printable_cut};
+use crate::limits::IMPORTED_COLLECTION_BYTES_MAX;
+use reader::{Reader, corrupt};
+
+/// The bytes that begin the records other than keys.
+const SLOT_INFO: u8 = 244;
+const FUNCTION: u8 = 245;
+const MODULE_DATA: u8 = 247;
+const IDLE_TIME: u8 = 248;
+const FREQUENCY: u8 = 249;
+const PROPERTY: u8 = 250;
+const TABLE_SIZES: u8 = 251;
+const EXPIRY_MS: u8 = 252;
+const EXPIRY_SECONDS: u8 = 253;
+const DATABASE: u8 = 254;
+const END: u8 = 255;
+/// The length of the mark that ends a diskless transfer, which `redis-cli --rdb -` passes on.
+pub(super) const END_MARK_BYTES: usize = 40;
+/// Most databases that are reported one by one as left out.
+const LEFT_OUT_MAX: usize = 1_024;
+
+/// The keys of an RDB file.
+pub(super) struct Rdb {
+    reader: Reader<Box<dyn BufRead>>,
+    databases: Databases,
+    /// The bound on a collection's text; 0 if the file is only checked.
+    bytes_max: usize,
+    has_checksum: bool,
+    has_ended: bool,
+    database: u64,
+    /// The expiry of the next key.
+    expires_at_ms: Option<i64>,
+    /// Keys read, whether they are copied or not.
+    number: u64,
+    ready: VecDeque<Result<Line, String>>,
+    expired: u64,
+    /// The number of keys in each database that has no place to go.
+    left_out: BTreeMap<u64, u64>,
+}
+
+/// Whether a file with these first bytes is an RDB file.
+pub(super) fn is_rdb(start: &[u8]) -> bool {
+    let version = start.strip_prefix(b"REDIS00").or_else(|| start.strip_prefix(b"VALKEY0"));
+    version.and_then(|it| it.get(..2)).is_some_and(|it| it.iter().all(u8::is_ascii_digit))
+}
+
+impl Rdb {
+    pub(super) fn new(bytes: Box<dyn BufRead>, databases: Databases) -> Self {
+        Self {
+            reader: Reader::new(bytes),
+            databases,
+            bytes_max: IMPORTED_COLLECTION_BYTES_MAX,
+            has_checksum: true,
+            has_ended: false,
+            database: 0,
+            expires_at_ms: None,
+            number: 0,
+            ready: VecDeque::new(),
+            expired: 0,
+            left_out: BTreeMap::new(),
+        }
+    }
+
+    /// Reads a whole file without keeping its collections.
+    pub(super) fn check(bytes: Box<dyn BufRead>) -> Result<(), String> {
+        let mut file = Self { bytes_max: 0, ..Self::new(bytes, Databases::default()) };
+        while file.next()?.is_some() {}
+        Ok(())
+    }
+
+    fn read_record(&mut self) -> io::Result<()> {
+        let reader = &mut self.reader;
+        if reader.position == 0 {
+            let header = reader.array::<9>()?;
+            self.has_checksum = &header >= b"REDIS0005";
+        }
+        reader.has_skipped = false;
+        match reader.byte()? {
+            SLOT_INFO => reader.skip_numbers(3)?,
+            FUNCTION => {
+                let code = reader.string()?;
+                let title = code.split(|&byte| byte == b'\n').next().unwrap_or_default();
+                let title = printable_cut(title, 60);
+                self.ready.push_back(Err(format!("a library of functions ({title})")));
+            }
+            MODULE_DATA => {
+                let name = value::skip_module(reader)?;
+                self.ready.push_back(Err(format!("the data of the module {name} outside keys")));
+            }
+            IDLE_TIME => reader.skip_numbers(1)?,
+            FREQUENCY => reader.byte().map(drop)?,
+            PROPERTY => (0..2).try_for_each(|_| reader.string().map(drop))?,
+            TABLE_SIZES => reader.skip_numbers(2)?,
+            EXPIRY_MS => self.expires_at_ms = Some(reader.time_ms()?),
+            EXPIRY_SECONDS => {
+                self.expires_at_ms = Some(i64::from(i32::from_le_bytes(reader.array()?)) * 1_000);
+            }
+            DATABASE => self.database = reader.number()?,
+            END => self.read_end()?,
+            encoding => self.read_key(encoding)?,
+        }
+        Ok(())
+    }
+
+    fn read_key(&mut self, encoding: u8) -> io::Result<()> {
+        let key = Key { database: self.database, name: self.reader.string()? };
+        let value = Value::read(&mut self.reader, encoding, self.bytes_max)?;
+        let expires_at_ms = self.expires_at_ms.take().map(|ms| u64::try_from(ms).unwrap_or(0));
+        self.number += 1;
+        if expires_at_ms.is_some_and(|ms| ms <= unix_ms()) {
+            self.expired += u64::from(self.databases.includes(key.database));
+        } else if self.databases.includes(key.database) {
+            let lines = self.databases.lines(&key, value);
+            self.ready.extend(lines.map(|line| line.map(|line| Line { expires_at_ms, ..line })));
+        } else if self.databases.leaves_out(key.database) {
+            *self.left_out.entry(key.database).or_default() += 1;
+            if self.left_out.len() > LEFT_OUT_MAX {
+                self.report_left_out();
+            }
+        }
+        Ok(())
+    }
+
+    fn read_end(&mut self) -> io::Result<()> {
+        if self.has_checksum {
+            check_sum(&mut self.reader)?;
+        }
+        // Reading to the end also checks a gzip stream around the file.
+        let mut rest = Vec::new();
+        self.reader.by_ref().take(END_MARK_BYTES as u64 + 1).read_to_end(&mut rest)?;
+        let is_mark = rest.len() == END_MARK_BYTES && rest.iter().all(u8::is_ascii_hexdigit);
+        if !rest.is_empty() && !is_mark {
+            return Err(corrupt(
+                "more data follows its end; if it is an append-only file, load it into Redis and \
+                 use --from",
+            ));
+        }
+        self.has_ended = true;
+        self.report_left_out();
+        Ok(())
+    }
+
+    fn report_left_out(&mut self) {
+        let left_out = std::mem::take(&mut self.left_out).into_iter();
+        self.ready.extend(left_out.map(|(number, keys)| Err(Databases::left_out(number, keys))));
+    }
+}
+
+impl Source for Rdb {
+    fn next(&mut self) -> Result<Option<Entry>, String> {
+        while self.ready.is_empty() && !self.has_ended {
+            self.read_record().map_err(|error| {
+                let position = self.reader.position;
+                if error.kind() == io::ErrorKind::UnexpectedEof {
+                    format!("the RDB file ends too early, at byte {position}; it is truncated")
+                } else {
+                    format!("the RDB file cannot be read at byte {position}: {error}")
+                }
+            })?;
+        }
+        Ok(self.ready.pop_front().map(|line| Entry { number: self.number.max(1), line }))
+    }
+
+    fn unit(&self) -> &'static str {
+        "key"
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let note = format!("skipped {} whose TTL has run out", counted(self.expired, "key"));
+        if self.expired > 0 { vec![note] } else { Vec::new() }
+    }
+}
+
+/// Reads the checksum of everything before it. Redis writes 0 if checksums are turned off.
+fn check_sum(reader: &mut Reader<impl Read>) -> io::Result<()> {
+    let computed = reader.checksum;
+    let stored = u64::from_le_bytes(reader.array()?);
+    if stored == 0 || stored == computed { Ok(()) } else { Err(corrupt("the checksum is wrong")) }
+}

@@ -1,0 +1,97 @@
+//! Damaged RDB files. Whole ones are compared with a real Redis in `tests/operations/migration`.
+
+use std::io::{self, BufReader, Cursor, Read};
+
+use super::Rdb;
+use crate::cli::import::databases::Databases;
+use crate::cli::import::source::Source;
+use crate::fuzz::{self, mutate};
+
+const FILES: [&[u8]; 3] = [
+    include_bytes!("../../../../tests/fixtures/rdb/redis-6.2.rdb"),
+    include_bytes!("../../../../tests/fixtures/rdb/redis-8.8.rdb"),
+    include_bytes!("../../../../tests/fixtures/rdb/valkey-9.1.rdb"),
+];
+
+fn check(bytes: &[u8]) -> Result<(), String> {
+    Rdb::check(Box::new(Cursor::new(bytes.to_vec())))
+}
+
+/// Each key as `KEY=VALUE`, or why it is left out.
+fn read(bytes: impl Read + 'static) -> Result<Vec<String>, String> {
+    let mut file = Rdb::new(Box::new(BufReader::new(bytes)), Databases::default());
+    let mut found = Vec::new();
+    while let Some(entry) = file.next()? {
+        let line = entry.line.map(|it| [it.record.key, it.record.value].join(&b'='));
+        found.push(line.map_or_else(|why| why, |it| String::from_utf8_lossy(&it).into_owned()));
+    }
+    Ok(found)
+}
+
+#[test]
+fn a_truncated_or_changed_file_is_refused_or_reads_the_same() {
+    let (mut random, rounds) = fuzz::start(400, 100_000);
+    for file in FILES {
+        assert_eq!(check(file), Ok(()));
+        for length in (9..file.len()).rev().step_by(41) {
+            assert!(check(&file[..length]).unwrap_err().contains("truncated"), "{length}");
+        }
+    }
+    let whole = FILES.map(read);
+    for _ in 0..rounds {
+        let bytes = mutate(&mut random, &FILES);
+        let found = read(Cursor::new(bytes.clone()));
+        assert_eq!(found.is_ok(), check(&bytes).is_ok(), "{}", bytes.escape_ascii());
+        // A header of version 4 or less announces no checksum.
+        let is_checked = bytes.get(..9) >= Some(&b"REDIS0005"[..]);
+        assert!(
+            found.is_err() || whole.contains(&found) || !is_checked,
+            "{}",
+            bytes.escape_ascii()
+        );
+    }
+}
+
+#[test]
+fn no_claimed_length_is_allocated() {
+    let huge: &[u8] = b"\x81\x7f\xff\xff\xff\xff\xff\xff\xff";
+    let starts: [&[u8]; 7] = [
+        b"\0",
+        b"\0\x01k",
+        b"\0\x01k\xc3\x01",
+        b"\x01\x01k",
+        b"\x04\x01k",
+        b"\x10\x01k",
+        b"\x13\x01k",
+    ];
+    for start in starts {
+        let why = check(&[b"REDIS0011", start, huge, b"\0"].concat()).unwrap_err();
+        assert!(why.contains("truncated"), "{}: {why}", start.escape_ascii());
+    }
+}
+
+#[test]
+fn reading_goes_on_after_keys_that_cannot_be_copied() {
+    let module = b"\x07\x01m\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x02\x05\x05\x02{}\x00";
+    let expired = b"\xfc\x01\0\0\0\0\0\0\0\0\x01e\x01v";
+    let start = [&b"REDIS0009"[..], module, expired, b"\0\x01s\x80\x01\0\0\x01"].concat();
+    let old_scores: &[u8] = b"\x03\x01z\x02\x01a\x031.5\x01b\xff\xff\0\0\0\0\0\0\0\0";
+    let long = io::repeat(0).take((1 << 24) + 1);
+    assert_eq!(
+        read(Cursor::new(start).chain(long).chain(old_scores)).unwrap(),
+        [
+            "m: its type ReJSON-RL belongs to a Redis module",
+            "s: it has a string of more than 16777216 bytes",
+            r#"z={"a":"1.5","b":"-inf"}"#
+        ]
+    );
+}
+
+#[test]
+fn a_collection_above_the_limit_is_left_out() {
+    let bytes: &[u8] = b"REDIS0004\x01\x01a\x02\x01x\x01y\x01\x01b\x01\x01x\xff";
+    let mut file = Rdb { bytes_max: 8, ..Rdb::new(Box::new(bytes), Databases::default()) };
+    let mut next = || file.next().unwrap().unwrap().line.map(|line| line.record.value);
+    assert_eq!(next(), Err(String::from("a: the collection takes more than 8 bytes")));
+    assert_eq!(next(), Ok(br#"["x"]"#.to_vec()));
+}

@@ -1,0 +1,99 @@
+//! Tells what a replicated command changes. The server itself says which arguments are keys.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use super::changes::Change;
+use super::server::{Reply, Server, not_redis, parse};
+use crate::cli::import::databases::Key;
+use crate::cli::import::remote::unexpected;
+use crate::cli::output::text::printable_cut;
+
+/// Interprets the commands of one primary, in their order.
+pub(super) struct CommandKeys {
+    server: Server,
+    /// For each known command, the places of its keys; `None` if they vary.
+    places: BTreeMap<Vec<u8>, Option<Places>>,
+    database: u64,
+}
+
+/// Indices of arguments. A negative `last` counts from the end.
+#[derive(Clone, Copy)]
+struct Places {
+    first: usize,
+    last: isize,
+    step: usize,
+}
+
+impl CommandKeys {
+    pub(super) fn new(mut server: Server) -> io::Result<Self> {
+        // Fails early if the user lacks the permission.
+        places(&mut server, b"set")?;
+        Ok(Self { server, places: BTreeMap::new(), database: 0 })
+    }
+
+    pub(super) fn changes(&mut self, words: &[Vec<u8>]) -> io::Result<Vec<Change>> {
+        let name = words.first().ok_or_else(not_redis)?.to_ascii_lowercase();
+        let number =
+            |at: usize| words.get(at).and_then(|it| parse::<u64>(it)).ok_or_else(not_redis);
+        let key = |database, name: &Vec<u8>| Change::Key(Key { database, name: name.clone() });
+        Ok(match (&name[..], words) {
+            (
+                b"ping" | b"replconf" | b"multi" | b"exec" | b"publish" | b"spublish" | b"script",
+                _,
+            ) => Vec::new(),
+            (b"select", _) => {
+                self.database = number(1)?;
+                Vec::new()
+            }
+            (b"flushall", _) => vec![Change::Everything],
+            (b"flushdb", _) => vec![Change::Database(self.database)],
+            (b"swapdb", _) => vec![Change::Database(number(1)?), Change::Database(number(2)?)],
+            (b"move", [_, name, ..]) => vec![key(self.database, name), key(number(2)?, name)],
+            (b"copy", [_, _, name, options @ ..]) => {
+                let option = options.iter().rposition(|it| it.eq_ignore_ascii_case(b"db"));
+                vec![key(option.map_or(Ok(self.database), |at| number(at + 4))?, name)]
+            }
+            _ => match self.keys(&name, words)? {
+                keys if keys.is_empty() => {
+                    let name = printable_cut(&name.to_ascii_uppercase(), 60);
+                    vec![Change::LeftOut(format!("the effect of the command {name}"))]
+                }
+                keys => keys.iter().map(|name| key(self.database, name)).collect(),
+            },
+        })
+    }
+
+    fn keys(&mut self, name: &[u8], words: &[Vec<u8>]) -> io::Result<Vec<Vec<u8>>> {
+        if !self.places.contains_key(name) {
+            self.places.insert(name.to_vec(), self.server.retrying(|it| places(it, name))?);
+        }
+        if let Some(Places { first, last, step }) = self.places[name] {
+            let last = usize::try_from(last).unwrap_or(words.len().saturating_add_signed(last));
+            return Ok(words.iter().take(last + 1).skip(first).step_by(step).cloned().collect());
+        }
+        let mut command = vec![&b"COMMAND"[..], b"GETKEYS"];
+        command.extend(words.iter().map(Vec::as_slice));
+        let reply = self.server.retrying(|server| server.call(&command))?;
+        if matches!(&reply, Reply::Error(error) if error.starts_with(b"ERR")) {
+            return Ok(Vec::new());
+        }
+        reply.array()?.into_iter().map(Reply::text).collect()
+    }
+}
+
+fn places(server: &mut Server, name: &[u8]) -> io::Result<Option<Places>> {
+    use Reply::{Array, Integer};
+    let Some(Array(about)) = server.call(&[b"COMMAND", b"INFO", name])?.array()?.pop() else {
+        return Err(unexpected(&[b"no such command: ", name].concat()));
+    };
+    let [_, _, Array(flags), Integer(first), Integer(last), Integer(step), ..] = &about[..] else {
+        return Err(not_redis());
+    };
+    let positive = |number: i64| usize::try_from(number).ok().filter(|&number| number > 0);
+    let places = || {
+        let last = isize::try_from(*last).ok()?;
+        Some(Places { first: positive(*first)?, last, step: positive(*step)? })
+    };
+    Ok(places().filter(|_| !flags.contains(&Reply::Text(b"movablekeys".to_vec()))))
+}

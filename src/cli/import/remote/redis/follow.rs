@@ -1,0 +1,253 @@
+//! `--follow`: copies everything, and then every key that changes, until a signal comes.
+//!
+//! Commands are not replayed. A changed key is read again and replaces its copy, which is safe to
+//! repeat, and works for commands that Peerage lacks or whose keys lie in several partitions.
+//! Invariant: a key is read after the last change that its batch has for it, so once a batch is
+//! stored, the copy is at least as new as the offsets at which it was taken.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use std::{io, process, thread};
+
+use super::changes::{Batch, Changes};
+use super::fetch::fingerprint;
+use super::replica::{Context, Replica};
+use super::server::{Server, not_redis};
+use super::{Check, PAGE_KEYS, Redis, primaries};
+use crate::cli::backup::retry;
+use crate::cli::client::Client;
+use crate::cli::failure::Failure;
+use crate::cli::import::sink::Sink;
+use crate::cli::output::progress::Progress;
+use crate::cli::output::text::counted;
+use crate::cli::serve::{self, StopSignals};
+use crate::client::Call;
+use crate::limits::PAGE_KEYS_MAX;
+
+/// The pause between two batches, in which the writes of a hot key add up to one.
+const BATCH_PAUSE: Duration = Duration::from_millis(50);
+/// How often the primaries of a cluster are looked up.
+const TOPOLOGY_PERIOD: Duration = Duration::from_secs(2);
+
+/// What the copying thread works with.
+struct Follower<'a> {
+    changes: &'a Changes,
+    progress: &'a Progress,
+    /// Reads the keys of the target.
+    client: &'a mut Client,
+    is_cut_over: Arc<AtomicBool>,
+}
+
+impl Redis {
+    pub(in crate::cli::import) fn follow(
+        &mut self,
+        client: &mut Client,
+        sink: &mut Sink<'_, '_>,
+    ) -> io::Result<()> {
+        let (changes, databases, progress) =
+            (Changes::default(), self.databases.clone(), sink.progress);
+        self.copied = Some(BTreeMap::new());
+        thread::scope(|scope| {
+            let mut run = || {
+                for (primary, server) in self.servers[..self.primaries].iter().enumerate() {
+                    let (changes, databases) = (&changes, &databases);
+                    let context = Context { primary, changes, databases, progress };
+                    let replica = Replica::start(server, context).map_err(|why| {
+                        io::Error::other(format!(
+                            "cannot become a replica of {}: {why}",
+                            server.addr
+                        ))
+                    })?;
+                    scope.spawn(|| replica.run());
+                }
+                let is_cut_over = catch_signals().map_err(io::Error::other)?;
+                Follower { changes: &changes, progress, client, is_cut_over }.run(self, sink)
+            };
+            let result = run();
+            changes.lock().is_over = true;
+            result
+        })
+    }
+
+    /// The present replication offset of each primary.
+    fn offsets(&mut self) -> io::Result<Vec<u64>> {
+        let offset = |server: &mut Server| {
+            let info = server.retrying(Server::info)?;
+            info.and_then(|it| it.get("master_repl_offset")?.parse().ok()).ok_or_else(not_redis)
+        };
+        self.servers[..self.primaries].iter_mut().map(offset).collect()
+    }
+
+    /// Copies these keys, and deletes those that the source no longer has.
+    fn refresh(
+        &mut self,
+        (primary, database): (usize, u64),
+        names: Vec<Vec<u8>>,
+        sink: &mut Sink<'_, '_>,
+    ) -> io::Result<()> {
+        for key in self.fetch(primary, database, names, sink)? {
+            if let Some(copied) = self.copied.as_mut().and_then(|it| it.get_mut(&database)) {
+                copied.remove(&fingerprint(&key.name));
+            }
+            if let Some(line) = self.databases.deletion(&key) {
+                sink.put(Ok(line));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Follower<'_> {
+    fn run(&mut self, redis: &mut Redis, sink: &mut Sink<'_, '_>) -> io::Result<()> {
+        self.copy_everything(redis, sink)?;
+        let (mut goal, mut checked_at) = (None, Duration::ZERO);
+        while !sink.is_stopped() {
+            if goal.is_none() && self.is_cut_over.load(Ordering::Relaxed) {
+                goal = Some(redis.offsets()?);
+            }
+            let (batch, offsets) = {
+                let mut state = self.changes.lock();
+                (std::mem::take(&mut state.waiting), state.received.clone())
+            };
+            self.apply(batch, redis, sink)?;
+            let is_reached = |goal: &Vec<u64>| offsets.values().zip(goal).all(|(at, to)| at >= to);
+            let is_done = goal.as_ref().is_some_and(is_reached);
+            if is_done || self.progress.elapsed() >= checked_at + TOPOLOGY_PERIOD {
+                redis.check_slots(|before, now| primaries(before) == primaries(now))?;
+                checked_at = self.progress.elapsed();
+            }
+            if is_done || sink.is_stopped() {
+                break;
+            }
+            self.changes.lock().stored = offsets;
+            thread::park_timeout(BATCH_PAUSE);
+        }
+        if !sink.is_stopped() {
+            self.say("applied every change that Redis had made before the signal");
+        }
+        Ok(())
+    }
+
+    fn copy_everything(&mut self, redis: &mut Redis, sink: &mut Sink<'_, '_>) -> io::Result<()> {
+        for database in redis.list_databases(sink)? {
+            let bucket = redis.databases.bucket(database);
+            let count = self.client.call(&Call::read("COUNT").text("bucket", &bucket));
+            if let Some(count) = count.ok().and_then(|it| it.number("count")).filter(|&it| it > 0) {
+                let keys = counted(count, "key");
+                self.say(&format!(
+                    "warning: {bucket} already has {keys}; those that Redis lacks will stay"
+                ));
+            }
+            let check = || {
+                if self.is_cut_over.load(Ordering::Relaxed) {
+                    return Err(io::Error::other("a signal came before every key was copied"));
+                }
+                report(self.changes, self.progress, None)
+            };
+            redis.copy_database(database, sink, &check)?;
+        }
+        if sink.settle() {
+            self.say(
+                "copied every key; following changes. To cut over, stop the writers of Redis and \
+                 press Ctrl-C",
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns when the batch is stored, or when the import has stopped.
+    fn apply(
+        &mut self,
+        batch: Batch,
+        redis: &mut Redis,
+        sink: &mut Sink<'_, '_>,
+    ) -> io::Result<()> {
+        let Batch { keys, mut databases, has_everything, left_out, since, .. } = batch;
+        let (changes, progress) = (self.changes, self.progress);
+        let check = || report(changes, progress, since);
+        for what in left_out {
+            sink.put(Err(what));
+        }
+        if has_everything {
+            databases.extend(redis.list_databases(sink)?);
+            databases.extend(redis.copied.iter().flat_map(BTreeMap::keys));
+        }
+        for database in databases {
+            self.refresh_copied(database, redis, sink, &check)?;
+            redis.copy_database(database, sink, &check)?;
+        }
+        for (place, names) in keys {
+            let mut names = names.into_iter().peekable();
+            while names.peek().is_some() && !sink.is_stopped() {
+                check()?;
+                redis.refresh(place, names.by_ref().take(PAGE_KEYS).collect(), sink)?;
+            }
+        }
+        sink.settle();
+        check()
+    }
+
+    /// Refreshes the keys of the target that came from this database. Its other keys stay.
+    fn refresh_copied(
+        &mut self,
+        database: u64,
+        redis: &mut Redis,
+        sink: &mut Sink<'_, '_>,
+        check: Check<'_>,
+    ) -> io::Result<()> {
+        let copied = redis.copied.as_mut().and_then(|it| it.remove(&database));
+        let copied: BTreeSet<u64> = copied.unwrap_or_default();
+        let bucket = redis.databases.bucket(database);
+        let mut next = (!copied.is_empty()).then_some(0);
+        while let Some(cursor) = next.filter(|_| !sink.is_stopped()) {
+            check()?;
+            let scan = Call::scan(cursor, PAGE_KEYS_MAX as u64).text("bucket", &bucket);
+            let answer = retry::call_unless(self.client, &scan, "no_bucket");
+            let Some(answer) = answer.map_err(io::Error::other)? else { break };
+            let page = answer.page().map_err(io::Error::other)?;
+            let names = page.records.into_iter().map(|record| record.key);
+            let names = names.filter(|name| copied.contains(&fingerprint(name)));
+            redis.refresh((0, database), names.collect(), sink)?;
+            next = page.next;
+        }
+        Ok(())
+    }
+
+    fn say(&self, text: &str) {
+        self.progress.suspend(|| eprintln!("import: {text}"));
+    }
+}
+
+/// Shows the lag: the age of the oldest change that is not stored yet, or was not until just now.
+/// Fails if changes can no longer be received.
+fn report(changes: &Changes, progress: &Progress, since: Option<Duration>) -> io::Result<()> {
+    let (since, waiting, error) = {
+        let state = changes.lock();
+        (since.or(state.waiting.since), state.waiting.key_count(), state.error.clone())
+    };
+    let lag = since.map_or(Duration::ZERO, |since| progress.elapsed().saturating_sub(since));
+    let waiting = counted(waiting, "changed key");
+    progress.set_status(format!("lag {:.2} s, {waiting} waiting", lag.as_secs_f64()));
+    progress.advance(0, 0);
+    error.map_or(Ok(()), |why| Err(io::Error::other(why)))
+}
+
+/// A flag that the first SIGINT or SIGTERM sets. The second one ends the process.
+fn catch_signals() -> Result<Arc<AtomicBool>, Failure> {
+    let runtime = serve::runtime()?;
+    let mut signals = runtime.block_on(async { StopSignals::new() })?;
+    let flag = Arc::new(AtomicBool::new(false));
+    let shared = Arc::clone(&flag);
+    thread::spawn(move || {
+        runtime.block_on(signals.next());
+        shared.store(true, Ordering::Relaxed);
+        runtime.block_on(signals.next());
+        let text = "the import stopped at the second signal; the last changes may be missing";
+        let failure = Failure::Failed(String::from(text));
+        failure.report();
+        process::exit(failure.code().into());
+    });
+    Ok(flag)
+}
