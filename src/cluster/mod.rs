@@ -360,8 +360,15 @@ impl Cluster {
         let is_idle = self.consensus.is_idle(now);
         let joined = self.joins.on_tick(&view, &self.bootstrap.intents, is_idle);
         let defined = self.buckets.on_tick(&self.cx).filter(|_| is_idle && is_checked);
-        let next = joined.or(defined).map(|layout| NextLink { layout, forced_voters: None });
+        // Without a majority those cannot be decided, so they must not hold up a forced removal.
+        let was_forcing = self.ring.is_forcing();
+        let next = joined.or(defined).map(|layout| {
+            self.ring.forced_link().unwrap_or(NextLink { layout, forced_voters: None })
+        });
         let ring = self.ring.on_tick(&view, is_idle && is_checked && next.is_none());
+        if self.ring.is_forcing() && !was_forcing {
+            self.consensus.abandon();
+        }
         let Some(NextLink { layout, forced_voters }) = next.or(ring) else { return };
         match forced_voters {
             None => self.consensus.propose_change(&mut self.cx, layout),

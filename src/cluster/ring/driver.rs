@@ -64,6 +64,18 @@ impl Driver {
         !self.commands.is_empty()
     }
 
+    /// Whether the command being proposed is a forced removal without a majority.
+    pub(crate) fn is_forcing(&self) -> bool {
+        self.forced_link().is_some()
+    }
+
+    /// The link of that forced removal.
+    pub(crate) fn forced_link(&self) -> Option<NextLink> {
+        let prepared = self.commands.front()?.prepared.as_ref()?;
+        let forced_voters = Some(prepared.forced_voters.clone()?);
+        Some(NextLink { layout: prepared.layout.clone(), forced_voters })
+    }
+
     /// Records a shard's report. Returns the sum of all, once every one of `shards` has reported.
     pub(crate) fn on_shard_report(&mut self, report: ShardReport, shards: u16) -> Option<Report> {
         self.shards.insert(report.shard, report);
