@@ -131,7 +131,8 @@ fn writes_that_never_met_merge_and_survive_a_restore() {
         format!("INCRBY n 10 | SREM s kept gone | HSET h f new | INCR t | INCRBY big {most}"),
         String::from("DECRBY n 3 | SADD s lighthouse | HINCRBY h c 3 | SADD l more"),
     ];
-    for (node, commands) in nodes.iter_mut().zip(&sides) {
+    let words = ["anchor", "harbour", "compass"];
+    for ((node, commands), word) in nodes.iter_mut().zip(&sides).zip(words) {
         node.start();
         let mut client = wait_for("the node to take writes alone", || {
             let mut client = Resp::try_open(node.port)?;
@@ -140,6 +141,7 @@ fn writes_that_never_met_merge_and_survive_a_restore() {
         });
         let results = replies(&mut client, commands);
         assert!(!results.contains(char::is_uppercase), "{results}");
+        assert_eq!(replies(&mut client, &format!("SET p {word}")), "OK");
         node.stop();
     }
     nodes.iter_mut().for_each(Node::start);
@@ -162,6 +164,10 @@ fn writes_that_never_met_merge_and_survive_a_restore() {
     wait_for("the search to find the set", || {
         run(&nodes[1], "search lighthouse --bucket db2").1.contains("kept").then_some(())
     });
+    for word in words {
+        let hits = done(&nodes[1], &format!("search {word} --bucket db2 --fresh -o jsonl"));
+        assert_eq!(hits.contains(r#""key":"p""#), word == "compass", "{word}: {hits}");
+    }
 
     let folder = folder();
     let [backup, export] = ["backup", "export"].map(|name| folder.path().join(name));

@@ -193,6 +193,10 @@ impl SearchOp {
     ) -> Option<Operation> {
         let values = if let Reply::Read(mut read) = reply {
             read.siblings.retain(|entry| !entry.is_expired(cx.now.unix_ms));
+            // Of concurrent SETs in a convergent bucket, only the winner is the key's value.
+            if cx.view.is_convergent(self.search.bucket) {
+                read.siblings.truncate(1);
+            }
             Ok(read.siblings)
         } else if let Reply::Fault(fault) = reply {
             Err(fault)
