@@ -230,6 +230,8 @@ pub(super) fn unavailable(needed: usize, answered: usize, problems: &[String]) -
     } else {
         "nothing was applied; retry when a replica is available"
     });
+    // Enough answers in all may still be too few in one site, or in one set of a joint quorum.
+    let needed = needed.max(answered + 1);
     Fault::Unavailable { needed: byte(needed), answered: byte(answered), detail }
 }
 

@@ -277,8 +277,11 @@ impl Findings {
             "anti-entropy may not repair a replica that has diverged: if it stays so, empty that \
              node's data directory and start it with --replace"
         };
+        let mut replicas = self.different.iter().flat_map(|different| &different.replicas);
+        let is_unanswered = replicas.any(|(_, state, _)| state == "no_answer");
+        let finding = if is_unanswered { "differ or did not answer" } else { "differ" };
         Err(Failure::Failed(format!(
-            "replicas differ in {} of {} partitions; {advice}",
+            "replicas {finding} in {} of {} partitions; {advice}",
             self.different.len(),
             self.partitions
         )))
