@@ -20,11 +20,9 @@ const RED: &str = "Red with --planted ";
 /// so a scenario that needs some luck must not depend on one seed.
 const SEEDS: u64 = 30;
 /// Bugs for which no scenario is known. Each is a gap in the simulator.
-const UNDETECTED: [&str; 7] = [
+const UNDETECTED: [&str; 5] = [
     "log-leads-without-catch-up",
     "member-shown-before-repair",
-    "convergent-retry-not-fenced",
-    "convergent-write-fails-over",
     "add-keeps-old-dot",
     "move-confirmed-by-other-site",
     "rollback-checked-by-other-site",
