@@ -20,13 +20,8 @@ const RED: &str = "Red with --planted ";
 /// so a scenario that needs some luck must not depend on one seed.
 const SEEDS: u64 = 30;
 /// Bugs for which no scenario is known. Each is a gap in the simulator.
-const UNDETECTED: [&str; 5] = [
-    "log-leads-without-catch-up",
-    "member-shown-before-repair",
-    "add-keeps-old-dot",
-    "move-confirmed-by-other-site",
-    "rollback-checked-by-other-site",
-];
+const UNDETECTED: [&str; 3] =
+    ["log-leads-without-catch-up", "member-shown-before-repair", "rollback-checked-by-other-site"];
 
 #[test]
 fn every_bug_fails_the_scenarios_that_name_it() {
