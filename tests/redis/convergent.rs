@@ -158,7 +158,8 @@ fn writes_that_never_met_merge_and_survive_a_restore() {
     wait_for("verify to pass", || run(&nodes[0], "verify").0.then_some(()));
     assert_eq!(done(&nodes[1], "get s --bucket db2").trim(), r#"["kept","lighthouse"]"#);
     let conflicts = nodes[1].json().call(&json!({"cmd": "CONFLICTS", "bucket": "db2"}));
-    assert_eq!(conflicts["conflicts"], json!([]), "{conflicts}");
+    let listed = conflicts["conflicts"].as_array().unwrap().iter().map(|it| &it["key"]);
+    assert_eq!(listed.collect::<Vec<_>>(), [&json!("p")], "only the concurrent SETs");
     let explained = done(&nodes[1], "explain s --bucket db2 -o table");
     assert!(explained.contains("a set of 2 members") && !explained.contains("sibling"));
     wait_for("the search to find the set", || {

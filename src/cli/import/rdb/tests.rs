@@ -55,19 +55,15 @@ fn a_truncated_or_changed_file_is_refused_or_reads_the_same() {
 #[test]
 fn no_claimed_length_is_allocated() {
     let huge: &[u8] = b"\x81\x7f\xff\xff\xff\xff\xff\xff\xff";
-    let starts: [&[u8]; 7] = [
-        b"\0",
-        b"\0\x01k",
-        b"\0\x01k\xc3\x01",
-        b"\x01\x01k",
-        b"\x04\x01k",
-        b"\x10\x01k",
-        b"\x13\x01k",
-    ];
+    let starts: [&[u8]; 6] =
+        [b"\0", b"\0\x01k", b"\0\x01k\xc3\x01", b"\x01\x01k", b"\x04\x01k", b"\x10\x01k"];
     for start in starts {
         let why = check(&[b"REDIS0011", start, huge, b"\0"].concat()).unwrap_err();
         assert!(why.contains("truncated"), "{}: {why}", start.escape_ascii());
     }
+    // A stream that claims countless nodes is refused at the first one.
+    let why = check(&[b"REDIS0011\x13\x01k", huge, b"\0"].concat()).unwrap_err();
+    assert!(why.contains("an id is invalid"), "{why}");
 }
 
 #[test]
