@@ -156,12 +156,15 @@ class Console(Case):
 
     def test_it_shows_a_ring_change(self):
         (first,) = self.cluster(1, "--sync-bytes-per-s", "64KiB")
-        items = [{"key": f"k{number}", "value": "v" * 2000} for number in range(1000)]
-        first.request("POST", "/v1/batch", json.dumps({"items": items, "timeout_ms": 30000}))
+        # At that rate the copy takes minutes, and the page is open before it begins.
+        for start in range(0, 5000, 1000):
+            items = [{"key": f"k{start + number}", "value": "v" * 2000} for number in range(1000)]
+            batch = json.dumps({"items": items, "timeout_ms": 30000})
+            self.assertEqual(first.request("POST", "/v1/batch", batch).status, 200)
+        self.open(node=first)
         second = self.node("n2")
         second.seed(first)
         second.start()
-        self.open(node=first)
         self.see("#summary", "the ring is changing: n2 joins")
         self.see("#change", "of 32 partition replicas")
         self.shoot("ring-change")
