@@ -533,9 +533,15 @@ fn a_strict_read_shows_only_what_is_durable_on_a_majority() {
     assert_eq!(shown.siblings[0].dot, dot);
     let durable = (0..3).filter(|&node| world.is_durable_at(node, &key, dot)).count();
     assert_eq!(durable, 2, "it was repaired before it was shown");
+    // Another replica takes the place of one that cannot store the value.
+    let (mut world, key) = stale(10);
+    world.table(1, &key).full = true;
+    let dot = read(world.call(0, strict.clone())).siblings[0].dot;
+    assert!(world.is_durable_at(0, &key, dot) && world.is_durable_at(2, &key, dot));
     // If a majority cannot store the value, it is not returned.
     let (mut world, key) = stale(10);
     world.table(1, &key).full = true;
+    world.table(2, &key).full = true;
     assert_eq!(fault(world.call(0, strict)).code(), "unavailable");
 }
 
