@@ -4,7 +4,7 @@
 //! one after the other each dial the other's old address. So a node tells the members the IP
 //! address at which it listens, and they pass that on for as long as they have a link to it.
 //!
-//! A location is only a place to dial: the handshake authenticates whoever answers there.
+//! Such an address is not trusted: the handshake authenticates the node that answers at it.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

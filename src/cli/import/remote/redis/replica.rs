@@ -63,7 +63,7 @@ impl<'a> Replica<'a> {
         Ok(Self { server, stream })
     }
 
-    /// Receives changes until the import is over.
+    /// Receives changes until the import ends.
     pub(super) fn run(self) {
         let Self { mut server, mut stream } = self;
         let mut is_linked = true;
