@@ -17,6 +17,7 @@ mod merge;
 mod parts;
 mod placed_bucket;
 mod request_id;
+pub(crate) mod scope;
 pub(crate) mod search;
 mod session;
 pub(crate) mod transaction;

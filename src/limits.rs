@@ -104,6 +104,8 @@ pub const UNAUTHENTICATED_REPLY_BYTES_MAX: usize = 1024;
 pub const AUTH_FAILURES_MAX: u32 = 5;
 /// The window for counting failed authentications, and the lockout time, in milliseconds.
 pub const AUTH_FAILURES_MS: u64 = 60_000;
+/// Bytes of the buckets, prefixes and channels of one token, as the tokens file spells them.
+pub const SCOPE_BYTES_MAX: usize = 4 * 1024;
 /// Default limit on a node's client connections.
 pub const CONNECTIONS_MAX_DEFAULT: usize = 10_000;
 /// Most connections that any setting may allow.

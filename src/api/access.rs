@@ -10,6 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::scope::AccessScope;
 use crate::encoding::Hex;
 use crate::hash::{digest, equal};
 use crate::limits::{AUTH_FAILURES_MAX, AUTH_FAILURES_MS};
@@ -40,7 +41,14 @@ pub struct Grant {
 
 /// The tokens that a node knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tokens(Vec<Arc<Grant>>);
+pub struct Tokens(Vec<Arc<User>>);
+
+/// A token with its scope; `None` = only its role limits it.
+#[derive(Debug, PartialEq, Eq)]
+struct User {
+    grant: Grant,
+    scope: Option<Arc<AccessScope>>,
+}
 
 /// A malformed line in a tokens file.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -92,7 +100,7 @@ pub enum Denial {
 pub struct Access {
     /// `None` if authentication is disabled.
     tokens: Option<Arc<Tokens>>,
-    granted: Option<Arc<Grant>>,
+    granted: Option<Arc<User>>,
     /// Failed attempts since the shell last collected the count.
     failures: u32,
     /// Remaining lockout of the client's address, if any.
@@ -147,10 +155,14 @@ impl Grant {
     pub fn line(&self) -> String {
         format!("{} {} {}", Hex(&self.digest), self.role, self.name)
     }
+}
 
+impl User {
     fn parse(line: &str) -> Result<Self, &'static str> {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let &[hex, role, name] = words.as_slice() else { return Err("expected three fields") };
+        let &[hex, role, name, ref scope @ ..] = words.as_slice() else {
+            return Err("expected three fields");
+        };
         let digits = hex.as_bytes();
         let mut digest = [0; 32];
         if digits.len() != 64 || !digits.iter().all(u8::is_ascii_hexdigit) {
@@ -164,7 +176,8 @@ impl Grant {
         if !is_name(name) {
             return Err("the name is not 1 to 64 visible ASCII characters");
         }
-        Ok(Self { digest, role, name: name.to_owned() })
+        let scope = AccessScope::parse(scope)?.map(Arc::new);
+        Ok(Self { grant: Grant { digest, role, name: name.to_owned() }, scope })
     }
 }
 
@@ -180,7 +193,7 @@ impl Tokens {
         let lines = (1..).zip(text.lines().map(str::trim));
         let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
         let grants = lines.map(|(line, text)| {
-            Grant::parse(text).map(Arc::new).map_err(|what| BadTokens { line, what })
+            User::parse(text).map(Arc::new).map_err(|what| BadTokens { line, what })
         });
         grants.collect::<Result<_, _>>().map(Self)
     }
@@ -192,16 +205,21 @@ impl Tokens {
 
     /// The grants, in the order of the file.
     pub fn grants(&self) -> impl Iterator<Item = &Grant> {
-        self.0.iter().map(AsRef::as_ref)
+        self.0.iter().map(|user| &user.grant)
+    }
+
+    /// The scope of each grant, in the same order.
+    pub(crate) fn scopes(&self) -> impl Iterator<Item = Option<&AccessScope>> {
+        self.0.iter().map(|user| user.scope.as_deref())
     }
 
     /// Looks a token up in constant time: every entry is compared, so timing reveals no near match.
-    fn find(&self, token: &[u8]) -> Option<&Arc<Grant>> {
+    fn find(&self, token: &[u8]) -> Option<&Arc<User>> {
         let presented = digest(token);
         let mut found = None;
-        for grant in &self.0 {
-            if equal(&presented, &grant.digest) {
-                found = Some(grant);
+        for user in &self.0 {
+            if equal(&presented, &user.grant.digest) {
+                found = Some(user);
             }
         }
         found
@@ -229,7 +247,7 @@ impl Access {
         if self.tokens.is_none() {
             return Ok(());
         }
-        let grant = self.granted.as_ref().ok_or(Denial::NotAuthenticated)?;
+        let grant = self.grant().ok_or(Denial::NotAuthenticated)?;
         if grant.role < needed {
             let (name, role) = (grant.name.clone(), grant.role);
             return Err(Denial::NotPermitted { name, role, needed });
@@ -246,31 +264,43 @@ impl Access {
         if let Some(retry_after_ms) = self.denied_ms.or(many) {
             return Err(Denial::TooManyFailures { retry_after_ms });
         }
-        let is_user = |grant: &&Arc<Grant>| {
-            user.is_none_or(|user| user == b"default" || user == grant.name.as_bytes())
+        let is_user = |found: &&Arc<User>| {
+            user.is_none_or(|user| user == b"default" || user == found.grant.name.as_bytes())
         };
         self.granted = tokens.find(token).filter(is_user).cloned();
-        let Some(grant) = &self.granted else {
+        let Some(grant) = self.grant() else {
             self.failures = self.failures.saturating_add(1);
             return Err(Denial::WrongToken);
         };
         Ok(grant.role)
     }
 
-    /// Switches to reloaded tokens. The client gets the role that its token has there, and is no
-    /// longer authenticated if the token is gone.
+    /// Switches to reloaded tokens. The client gets the role and scope that its token has there,
+    /// and is no longer authenticated if the token is gone.
     pub(crate) fn use_tokens(&mut self, tokens: Arc<Tokens>) {
         if self.tokens.as_ref().is_some_and(|known| Arc::ptr_eq(known, &tokens)) {
             return;
         }
-        let renewed = |old: Arc<Grant>| tokens.0.iter().rfind(|it| it.digest == old.digest);
+        let renewed =
+            |old: Arc<User>| tokens.0.iter().rfind(|it| it.grant.digest == old.grant.digest);
         self.granted = self.granted.take().and_then(renewed).cloned();
         self.tokens = Some(tokens);
     }
 
     /// The token that the client has shown; `None` also if authentication is disabled.
     pub(crate) fn grant(&self) -> Option<&Grant> {
-        self.granted.as_deref()
+        self.granted.as_ref().map(|user| &user.grant)
+    }
+
+    /// The scope of that token, if it is limited.
+    #[inline]
+    pub(crate) fn scope(&self) -> Option<&Arc<AccessScope>> {
+        self.granted.as_ref()?.scope.as_ref()
+    }
+
+    /// Whether the client may reach only some keys of its buckets.
+    pub(crate) fn has_prefixes(&self) -> bool {
+        self.scope().is_some_and(|scope| scope.has_prefixes())
     }
 
     /// Drops the authentication, as RESET does.

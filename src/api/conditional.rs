@@ -200,6 +200,12 @@ pub enum Rejection {
         /// What happened.
         reason: String,
     },
+    /// The token is limited to other buckets, keys or channels.
+    #[error("this user has no permission to {action}; nothing was applied")]
+    OutOfScope {
+        /// What was refused.
+        action: String,
+    },
 }
 
 /// What a member of a primary-secondary cluster knows about the primary.
@@ -364,6 +370,7 @@ impl Rejection {
             Self::NotPrimary { .. } => "not_primary",
             Self::WrongType => "wrong_type",
             Self::Aborted { .. } => "aborted",
+            Self::OutOfScope { .. } => "not_permitted",
         }
     }
 }

@@ -11,10 +11,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::collection::Kind;
-use super::{PlacedBucket, Read};
+use super::scope::{AccessScope, forbidden};
+use super::{Fault, PlacedBucket, Read};
 use crate::causality::Dot;
 use crate::hash::{BucketId, Key};
 use crate::time::Hlc;
+
+/// The first word of the statement that carries a scope. No command has this name.
+const SCOPE_WORD: &[u8] = b"(scope)";
 
 /// Redis commands that run as one unit: a MULTI block, a script, or one command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,6 +145,32 @@ pub(crate) enum Notice {
 impl Transaction {
     pub(crate) fn may_publish(&self) -> bool {
         self.has_publish || self.has_script
+    }
+
+    /// Limits its scripts to a scope, which needs feature level 3. The encoding of the fields is
+    /// frozen, so the scope is a last statement. A leader that does not know it aborts.
+    pub(crate) fn set_scope(&mut self, scope: &AccessScope) {
+        let encoded = postcard::to_stdvec(scope).expect("it is encoded into memory");
+        self.statements.push(Statement::new([SCOPE_WORD, &encoded].into_iter()));
+    }
+
+    /// Its scope, if it has one.
+    pub(crate) fn scope(&self) -> Result<Option<AccessScope>, Fault> {
+        let unreadable = |_error| forbidden("run a script on a leader that cannot read its scope");
+        self.encoded_scope().map(postcard::from_bytes).transpose().map_err(unreadable)
+    }
+
+    pub(crate) fn has_scope(&self) -> bool {
+        self.encoded_scope().is_some()
+    }
+
+    /// Its statements without the scope.
+    pub(crate) fn commands(&self) -> &[Statement] {
+        &self.statements[..self.statements.len() - usize::from(self.has_scope())]
+    }
+
+    fn encoded_scope(&self) -> Option<&[u8]> {
+        self.statements.last()?.frame.strip_prefix(SCOPE_WORD)
     }
 
     /// Bytes of its commands and scripts.

@@ -84,6 +84,7 @@ pub(crate) fn rejection_line(rejection: &Rejection) -> String {
              {client_addr}"
         ),
         Rejection::WrongType => format!("WRONGTYPE {rejection}"),
+        Rejection::OutOfScope { .. } => format!("NOPERM {rejection}"),
         Rejection::SeveralPartitions => format!("CROSSSLOT {rejection}"),
         Rejection::NotAnInteger
         | Rejection::Overflow

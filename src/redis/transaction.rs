@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::commands::{self, Command, Control, Group, Route, Shortcut};
 use super::options::SetOptions;
-use super::{Arguments, aborted, needs_upgrade};
+use super::{Arguments, aborted, needs_level, needs_upgrade};
 use crate::api::transaction::{Impact, Statement, Transaction};
 use crate::api::{Fault, PlacedBucket};
 use crate::causality::Dot;
@@ -149,6 +149,9 @@ pub(crate) fn is_unconditional(transaction: &Transaction) -> bool {
 
 /// Fails if the leader of a partition may not know one of the commands.
 pub(crate) fn check_feature_level(transaction: &Transaction, level: u32) -> Result<(), Fault> {
+    if level < 3 && transaction.has_scope() {
+        return Err(needs_level(String::from("a script of a limited user"), 3));
+    }
     let command = |statement| commands::find(Arguments::of(statement, transaction.bucket).at(0));
     let mut commands = transaction.statements.iter().filter_map(command);
     commands.find(|it| it.feature_level > level).map_or(Ok(()), |it| Err(needs_upgrade(it)))

@@ -4,6 +4,7 @@
 //! came with its request. An MGET makes one request per key; KEYS requests the next page when the
 //! previous one has arrived.
 
+use std::sync::Arc;
 use std::vec;
 
 use bytes::Bytes;
@@ -13,12 +14,13 @@ use super::flush::Flush;
 use super::pages::{Evaluation, PageReads, Shown};
 use super::stats::CommandId;
 use super::witness::{self, Asked};
-use super::{ClientsCall, ControlCall, json, resp};
+use super::{ClientsCall, ControlCall, json, resp, scope};
 use crate::api::collection::{self, Kind};
 use crate::api::convergent::entries::is_merged;
+use crate::api::scope::AccessScope;
 use crate::api::{
-    Attempt, Command, Consistency, Explained, Fate, Fault, Level, Mode, Op, Page, Read, Reply,
-    Request, RequestId, Scan, Transaction,
+    Access, Attempt, Command, Consistency, Explained, Fate, Fault, Level, Mode, Op, Page, Read,
+    Reply, Request, RequestId, Scan, Transaction,
 };
 use crate::causality::Entry;
 use crate::cluster::Layout;
@@ -48,6 +50,8 @@ pub struct Call {
     has_empty_pattern: bool,
     /// Whether it explains a key of a convergent bucket.
     explains_parts: bool,
+    /// The scope by which its lists of keys are filtered.
+    scope: Option<Arc<AccessScope>>,
     /// The requested keys, if the client uses a session.
     asked: Option<Vec<Asked>>,
     /// The command under which its answer is counted.
@@ -169,6 +173,7 @@ impl Call {
             closes: false,
             has_empty_pattern: false,
             explains_parts: false,
+            scope: None,
             asked,
             command,
             decoded_at,
@@ -320,6 +325,27 @@ impl Call {
         }
     }
 
+    /// Holds a new call to the scope of its client's token, if that is limited.
+    #[inline]
+    pub(super) fn confine(&mut self, access: &Access) -> Result<(), Fault> {
+        let Some(scope) = access.scope() else { return Ok(()) };
+        self.scope = Some(Arc::clone(scope));
+        let requests = match &mut self.work {
+            Work::None => &mut [],
+            Work::One(One::Asks(request)) => std::slice::from_mut(&mut **request),
+            Work::Many(many) => many.requests.as_mut_slice(),
+            Work::Walk(walk) => return scope::confine_scan(&mut walk.scan, scope),
+            // It deletes only the keys that are left in its pages.
+            Work::Flush(flush) => {
+                return flush.buckets().iter().try_for_each(|&it| scope.check_bucket(it));
+            }
+            Work::One(One::Waits | One::Has(_)) | Work::Pages(_) => {
+                unreachable!("a new call has sent no request")
+            }
+        };
+        requests.iter_mut().try_for_each(|request| scope::confine(&mut request.op, scope))
+    }
+
     /// A call that closes the connection without an answer.
     pub(super) fn close_silently() -> Self {
         Self::immediate(Answer::Silence).closing()
@@ -387,10 +413,13 @@ impl Call {
     pub fn on_reply(&mut self, slot: u32, given: impl Into<Box<Reply>>) -> usize {
         let mut given = given.into();
         let mut filtered_bytes = 0;
-        if self.has_empty_pattern {
+        if self.has_empty_pattern || self.scope.is_some() {
             let before = reply_bytes(&given);
-            if let Reply::Page(page) = &mut *given {
+            if let (true, Reply::Page(page)) = (self.has_empty_pattern, &mut *given) {
                 page.items.retain(|(key, _)| key.bytes.is_empty());
+            }
+            if let Some(scope) = &self.scope {
+                scope::filter(&mut given, scope);
             }
             filtered_bytes = before - reply_bytes(&given);
         }

@@ -34,6 +34,10 @@ impl Flush {
         flush
     }
 
+    pub(super) fn buckets(&self) -> &[BucketId] {
+        &self.buckets
+    }
+
     pub(super) fn requests(&self) -> &[Request] {
         self.requests.as_slice()
     }

@@ -31,6 +31,7 @@ pub mod peer;
 mod pipeline;
 mod replication;
 mod resp;
+mod scope;
 mod search;
 mod shown;
 mod sites;
@@ -228,9 +229,12 @@ impl Connection {
         decoder.take_subscription_changes()
     }
 
-    /// Appends a published message, between two answers.
+    /// Appends a published message, between two answers. The scope is checked for each, because a
+    /// subscription outlives an AUTH and a reload of the tokens.
     pub(crate) fn put_message(&self, delivery: &Delivery, out: &mut BytesMut) {
-        if let Codec::Resp(decoder) = &self.codec {
+        if let Codec::Resp(decoder) = &self.codec
+            && self.session.access.scope().is_none_or(|it| it.has_channel(&delivery.channel))
+        {
             decoder.put_message(delivery, out);
         }
     }

@@ -253,7 +253,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("hyper-util", &["server"]),
     ("lz4_flex", &["wire"]),
     ("mlua", &["redis"]),
-    ("percent-encoding", &["cli", "server"]),
+    ("percent-encoding", &["api", "cli", "server"]),
     ("prometheus-client", &["server"]),
     ("rcgen", &["cli", "server"]),
     ("rmp", &["redis"]),

@@ -9,6 +9,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::secret::{print, random};
+use crate::api::scope::AccessScope;
 use crate::api::{Grant, Role, Tokens, is_name};
 use crate::cli::failure::Failure;
 use crate::cli::settings::{home, text_file};
@@ -27,9 +28,13 @@ TOKEN over RESP, {\"cmd\":\"AUTH\",\"token\":TOKEN} over newline-JSON, and PEERA
 --token-file for peerage commands. Give every node the same file. Nodes read it at startup and on
 SIGHUP. To revoke a token, delete its line and send SIGHUP to every node.
 
+--bucket, --prefix and --channel limit a token to what they name. Each may be repeated. In a prefix
+or channel, %20 is a space, %25 a percent sign, and so on for any byte.
+
 Examples:
   peerage token create app --tokens-file tokens                a token that can read and write
   peerage token create report --role read --tokens-file tokens
+  peerage token create shop --prefix shop: --channel 'shop.*' --tokens-file tokens
   peerage token list --tokens-file tokens
   peerage serve --tokens-file tokens")]
 pub(crate) struct TokenCommand {
@@ -46,18 +51,34 @@ enum What {
         /// Permissions of the token
         #[arg(long, default_value = "write")]
         role: RoleWord,
+        #[command(flatten)]
+        scope: ScopeFlags,
         /// Tokens file to append to; created if missing
         #[arg(long, value_name = "FILE", env = "PEERAGE_TOKENS_FILE", hide_env_values = true)]
         #[arg(value_parser = home::parser())]
         tokens_file: PathBuf,
     },
-    /// List the names and roles of the tokens in a file
+    /// List the names, roles and scopes of the tokens in a file
     List {
         /// File to read
         #[arg(long, value_name = "FILE", env = "PEERAGE_TOKENS_FILE", hide_env_values = true)]
         #[arg(value_parser = home::parser())]
         tokens_file: PathBuf,
     },
+}
+
+/// The flags that limit a token.
+#[derive(Args, Debug, Default)]
+struct ScopeFlags {
+    /// Limit the token to this bucket; Redis database 1 is db1
+    #[arg(long, value_name = "NAME")]
+    bucket: Vec<String>,
+    /// Limit the token to keys that begin with this; without --bucket, in the default bucket
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Vec<String>,
+    /// Limit the token to this channel; a final * stands for any ending
+    #[arg(long, value_name = "NAME")]
+    channel: Vec<String>,
 }
 
 /// Values of `--role`.
@@ -74,13 +95,13 @@ enum RoleWord {
 impl TokenCommand {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         match &self.what {
-            What::Create { name, role, tokens_file } => {
+            What::Create { name, role, scope, tokens_file } => {
                 let role = match role {
                     RoleWord::Read => Role::Read,
                     RoleWord::Write => Role::Write,
                     RoleWord::Admin => Role::Admin,
                 };
-                let token = create(name, role, tokens_file)?;
+                let token = create(name, role, scope, tokens_file)?;
                 print(&format!("{token}\n"))?;
                 eprintln!(
                     "the token is shown only once; {} stores its hash",
@@ -90,11 +111,32 @@ impl TokenCommand {
             }
             What::List { tokens_file } => {
                 let tokens = read(tokens_file)?;
-                let lines = tokens.grants().map(|grant| format!("{} {}\n", grant.role, grant.name));
+                let lines = tokens.grants().zip(tokens.scopes()).map(|(grant, scope)| {
+                    format!("{} {}{}\n", grant.role, grant.name, line_end(scope))
+                });
                 print(&lines.collect::<String>())
             }
         }
     }
+}
+
+impl ScopeFlags {
+    fn parse(&self) -> Result<Option<AccessScope>, &'static str> {
+        let flags =
+            [("bucket", &self.bucket), ("prefix", &self.prefix), ("channel", &self.channel)];
+        let mut words = Vec::new();
+        for (label, values) in flags {
+            words.extend(values.iter().map(|value| format!("{label}={value}")));
+        }
+        let scope = AccessScope::parse(&words.iter().map(String::as_str).collect::<Vec<_>>())?;
+        // Nodes read the encoded form, which may be longer.
+        AccessScope::parse(&line_end(scope.as_ref()).split_whitespace().collect::<Vec<_>>())
+    }
+}
+
+/// What follows the name of a token in its line.
+fn line_end(scope: Option<&AccessScope>) -> String {
+    scope.map(|scope| format!(" {scope}")).unwrap_or_default()
 }
 
 /// Loads the configured tokens file, if any.
@@ -121,18 +163,21 @@ pub(in crate::cli) fn to_show(file: Option<&Path>) -> Result<Option<String>, Fai
     Ok(text.map(|text| text.trim().to_owned()).filter(|token| !token.is_empty()))
 }
 
-fn create(name: &str, role: Role, path: &Path) -> Result<String, Failure> {
+fn create(name: &str, role: Role, scope: &ScopeFlags, path: &Path) -> Result<String, Failure> {
     if !is_name(name) {
         let text = "a token name must be 1 to 64 visible ASCII characters, without spaces";
         return Err(Failure::Usage(String::from(text)));
     }
+    let scope =
+        scope.parse().map_err(|why| Failure::Usage(format!("{why}; no token was added")))?;
     let known = if path.exists() { read(path)? } else { Tokens::default() };
     if known.grants().any(|grant| grant.name == name) {
         let text = format!("{} already has a token named {name}", path.display());
         return Err(Failure::Usage(text));
     }
     let token = URL_SAFE_NO_PAD.encode(random()?);
-    text_file::append_line(path, &Grant::of(&token, role, name).line())
+    let line = Grant::of(&token, role, name).line() + &line_end(scope.as_ref());
+    text_file::append_line(path, &line)
         .map_err(|error| Failure::Failed(format!("cannot write {}: {error}", path.display())))?;
     Ok(token)
 }
@@ -158,8 +203,9 @@ mod tests {
     fn a_token_is_added_under_its_name_and_only_its_digest_is_kept() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("tokens");
-        let token = create("app", Role::Write, &path).unwrap();
-        let other = create("report", Role::Read, &path).unwrap();
+        let unlimited = ScopeFlags::default();
+        let token = create("app", Role::Write, &unlimited, &path).unwrap();
+        let other = create("report", Role::Read, &unlimited, &path).unwrap();
         assert_ne!(token, other);
         assert_eq!(token.len(), 43);
         let text = std::fs::read_to_string(&path).unwrap();
@@ -168,7 +214,11 @@ mod tests {
         assert_eq!(grants[0], Grant::of(&token, Role::Write, "app"));
         assert_eq!(grants[1], Grant::of(&other, Role::Read, "report"));
         for name in ["app", "", "a b"] {
-            assert_eq!(create(name, Role::Read, &path).unwrap_err().code(), 2, "{name}");
+            assert_eq!(
+                create(name, Role::Read, &unlimited, &path).unwrap_err().code(),
+                2,
+                "{name}"
+            );
         }
     }
 

@@ -6,8 +6,7 @@ const SUBSTRING: &str = "it comes in a later version; GETRANGE and SETRANGE work
 const FIELD_TTL: &str = "fields have no TTL of their own; EXPIRE sets one for the whole hash";
 const HYPERLOGLOG: &str = "it tests the internals of Redis; GET returns the registers";
 const SHARDED: &str = "use PUBLISH and SUBSCRIBE, which reach all nodes";
-const ACL: &str =
-    "access control lists come in a later version; tokens have roles (`peerage token --help`)";
+const ACL: &str = "users and their permissions are in the tokens file (`peerage token --help`)";
 const ADMIN: &str = "it comes in a later version; use INFO";
 const SEARCH: &str = "use KV.SEARCH, which finds values by their words or meaning";
 const OWN: &str = "it comes in a later version; use RING over newline-JSON on this port";

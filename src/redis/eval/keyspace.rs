@@ -19,6 +19,7 @@ use super::stored::Data;
 use super::{Cursor, Effect, Meter, Stop, Stored};
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{PageSource, Paged};
+use crate::api::scope::AccessScope;
 use crate::api::transaction::Transaction;
 use crate::api::{Expiry, Fault, Rejection};
 use crate::hash::Key;
@@ -39,6 +40,8 @@ pub(crate) struct Keyspace<'k> {
     /// The steps by which the meter was put forward when the run was doomed.
     skipped_steps: Option<u64>,
     pub(super) listed: Listed,
+    /// The scope of a limited user. The keys that are loaded lie within it.
+    pub(super) scope: Option<AccessScope>,
     published: Vec<(Bytes, Bytes)>,
     published_bytes: usize,
     meter: Meter,
@@ -107,6 +110,7 @@ impl<'k> Keyspace<'k> {
             pages: Loader::default(),
             skipped_steps: None,
             listed: Listed::default(),
+            scope: None,
             published: Vec::new(),
             published_bytes: 0,
             meter,
@@ -197,6 +201,7 @@ impl<'k> Keyspace<'k> {
 
     /// Queues a message, and returns its index.
     pub(super) fn publish(&mut self, channel: Bytes, message: Bytes) -> Result<usize, Fault> {
+        self.scope.as_ref().map_or(Ok(()), |scope| scope.check_channel(&channel))?;
         self.check_length(message.len())?;
         self.published_bytes += channel.len() + message.len();
         if self.published_bytes > BATCH_BYTES_MAX

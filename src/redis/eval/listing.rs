@@ -117,6 +117,9 @@ fn page(
     let (mut keys, mut next) = (BTreeMap::<Key, Kind>::new(), None);
     for (key, &(kind, expiry_ms)) in listing.keys.range(&first..) {
         meter.spend(KEY_STEPS)?;
+        if keyspace.scope.as_ref().is_some_and(|scope| !scope.has_key(key)) {
+            continue;
+        }
         let begins_block = |(last, _): (&Key, _)| last.token.block() != key.token.block();
         if keys.len() >= count && keys.last_key_value().is_some_and(begins_block) {
             next = Some(key.token.block());

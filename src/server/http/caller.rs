@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use axum::extract::FromRequestParts;
+use axum::extract::{FromRequestParts, MatchedPath};
 use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use bytes::{Bytes, BytesMut};
@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use super::App;
 use super::connection::Remote;
 use super::problem::{Details, Problem};
+use crate::api::scope::{AccessScope, forbidden};
 use crate::api::{Access, Denial, Fault, Reply, Request, Role};
 use crate::cluster::ring::Status;
 use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
@@ -26,6 +27,22 @@ use crate::wire::{self, ControlAnswer, ControlCall, ControlRequest};
 
 /// The least weight of a request in a shard's mailbox, so that its byte limit bounds their number.
 const REQUEST_WEIGHT_MIN: usize = INBOX_BYTES_MAX / INBOX_INPUTS_MAX;
+
+/// The routes that a limited token may use, by the word after `/v1/`. They learn about keys only
+/// through a codec, which holds them to the scope.
+const ROUTES_IN_SCOPE: [&str; 11] = [
+    "access",
+    "batch",
+    "buckets",
+    "conflicts",
+    "databases",
+    "explain",
+    "kv",
+    "part",
+    "ring",
+    "scan",
+    "search",
+];
 
 /// The node behind the HTTP port.
 #[derive(Debug)]
@@ -84,6 +101,13 @@ impl FromRequestParts<Arc<App>> for Caller {
             }
             granted?;
         }
+        if access.scope().is_some() {
+            let route = parts.extensions.get::<MatchedPath>().map_or("", MatchedPath::as_str);
+            let word = route.strip_prefix("/v1/").and_then(|rest| rest.split('/').next());
+            if !word.is_some_and(|word| ROUTES_IN_SCOPE.contains(&word)) {
+                return Err(forbidden(&format!("use {route}")).into());
+            }
+        }
         Ok(Self { app: Arc::clone(app), shared, access })
     }
 }
@@ -97,6 +121,11 @@ impl Caller {
     /// The highest role that the client has.
     pub(super) fn role(&self) -> Option<Role> {
         Role::ALL.into_iter().rev().find(|role| self.access.require(*role).is_ok())
+    }
+
+    /// The scope of the client's token, if it is limited.
+    pub(super) fn scope(&self) -> Option<&AccessScope> {
+        self.access.scope().map(Arc::as_ref)
     }
 
     /// Runs a newline-JSON command, and returns the fields of its reply.

@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::control;
 use crate::api::Bucket;
+use crate::api::scope::AccessScope;
 use crate::causality::NodeId;
 use crate::cluster::ring::Status;
 use crate::cluster::{ClockReport, Health, Layout, Phase};
@@ -188,15 +189,17 @@ fn add_site_reports(status: &mut Value, facts: &Facts<'_>) {
     }
 }
 
-/// BUCKETS: every bucket with its policy.
-pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>) {
+/// BUCKETS: every bucket of the scope, with its policy.
+pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>, scope: Option<&AccessScope>) {
     let layout = facts.view.layout.as_deref();
     let buckets = layout.map(|layout| layout.buckets.by_name()).unwrap_or_default();
-    let buckets = buckets.into_values().map(|Bucket { name, policy, rules }| {
+    let is_shown = |it: &Bucket| scope.is_none_or(|own| own.has_bucket(BucketId::named(&it.name)));
+    let buckets = buckets.into_values().filter(is_shown).map(|Bucket { name, policy, rules }| {
         let index = layout.map(|it| it.extension.indexes.of(BucketId::named(&name)));
         let index = index.unwrap_or_default();
         let rules = rules
             .into_iter()
+            .filter(|(prefix, _)| scope.is_none_or(|own| own.overlaps(prefix.as_bytes())))
             .map(|(prefix, merge)| json!({ "prefix": prefix, "merge": merge.name() }));
         let id = BucketId::named(&name);
         let is_linearizable = layout.is_some_and(|it| it.extension.linearizable.contains(&id));

@@ -9,6 +9,7 @@ mod siblings;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
@@ -19,6 +20,7 @@ use super::control::ControlCall;
 use super::text::put_string;
 use super::{cluster, search};
 use crate::api::collection::{self, Kind};
+use crate::api::scope::AccessScope;
 use crate::api::search::{Results, Searched};
 use crate::api::{
     Conflicts, Consistency, Explained, Fault, Holding, Outcome, Page, Read, Rejection, Reply, Role,
@@ -100,7 +102,8 @@ pub(super) enum Body {
     /// STATUS, or a command for the control plane.
     Control(Box<ControlCall>),
     Ring,
-    Buckets,
+    /// Those of this scope, or all.
+    Buckets(Option<Arc<AccessScope>>),
     Defined,
     Searched,
 }
@@ -209,7 +212,7 @@ impl Writer<'_> {
             Body::Info => cluster::put_info(self.out, facts),
             Body::Control(call) => call.put(self.out, facts),
             Body::Ring => cluster::put_ring(self.out, facts),
-            Body::Buckets => cluster::put_buckets(self.out, facts),
+            Body::Buckets(scope) => cluster::put_buckets(self.out, facts, scope.as_deref()),
             Body::Set { .. }
             | Body::Get { .. }
             | Body::Siblings { .. }

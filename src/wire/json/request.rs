@@ -12,6 +12,7 @@ use super::control::{self, ControlCall};
 use super::fields::{self, Field, Fields, bad};
 use super::reply::{Answer, Body};
 use super::{search, text};
+use crate::api::scope::forbidden;
 use crate::api::search::{Definition, IndexChange, SEARCH_COMMANDS, Search};
 use crate::api::{
     Attempt, BatchKind, BucketChange, Concurrent, ENDS, Expiry, Fault, Item, Merge, OnlyIf, Op,
@@ -52,6 +53,33 @@ const READS: [&str; 16] = [
     "BUCKETS",
 ];
 
+/// The commands that a limited token may send, besides AUTH and the searches.
+const IN_SCOPE: [&str; 23] = [
+    "APPEND",
+    "BUCKETS",
+    "BULK_SET",
+    "CONFLICTS",
+    "CONSISTENCY",
+    "COUNT",
+    "DELETE",
+    "EXPIRE",
+    "EXPLAIN",
+    "GET",
+    "GET_PART",
+    "INCR",
+    "INCRBYFLOAT",
+    "KEYS",
+    "MGET",
+    "OUTCOME",
+    "PERSIST",
+    "PING",
+    "RING",
+    "SCAN",
+    "SET",
+    "SET_PART",
+    "TTL",
+];
+
 /// The rule name that removes a merge rule.
 const NO_RULE: &str = "none";
 /// Commands that change the cluster.
@@ -80,6 +108,9 @@ pub(super) fn parse(
         Err(fault) => return super::refuse(fault),
     };
     let mut call = parser.call(&name).unwrap_or_else(super::refuse);
+    if let Err(fault) = call.confine(&session.access) {
+        call = super::refuse(fault);
+    }
     call.command = CommandId::of_json(&name);
     call
 }
@@ -136,6 +167,7 @@ impl<'a> Parser<'a> {
         if let Some(name) = self.fields.text(Field::Bucket)? {
             self.bucket = check::bucket(&name)?;
         }
+        self.check_scope(&command, is_search)?;
         self.base64 = self.fields.is_base64()?;
         self.witnessed = self.fields.session()?;
         if self.witnessed.is_some() && !is_search && !Session::is_carried_by(&command) {
@@ -168,7 +200,7 @@ impl<'a> Parser<'a> {
             "INFO" => Ok(self.immediate(Body::Info)),
             "STATUS" => Ok(self.immediate(Body::Control(Box::new(ControlCall::status())))),
             "RING" => Ok(self.immediate(Body::Ring)),
-            "BUCKETS" => Ok(self.immediate(Body::Buckets)),
+            "BUCKETS" => Ok(self.immediate(Body::Buckets(self.session.access.scope().cloned()))),
             "BUCKET_CREATE" => self.define(true),
             "BUCKET_SET" => self.define(false),
             _ if is_search || command == "INDEX_REBUILD" => self.search(&command),
@@ -181,6 +213,16 @@ impl<'a> Parser<'a> {
                 Err(bad(format!("Unknown command: {shown}")))
             }
         }
+    }
+
+    /// Fails if a limited token may not send the command, or name its bucket.
+    fn check_scope(&self, command: &str, is_search: bool) -> Result<(), Fault> {
+        let Some(scope) = self.session.access.scope() else { return Ok(()) };
+        if !is_search && !IN_SCOPE.contains(&command) {
+            let shown: String = command.chars().take(NAME_SHOWN_MAX).collect();
+            return Err(forbidden(&format!("run {shown}")));
+        }
+        self.fields.raw(Field::Bucket).map_or(Ok(()), |_| scope.check_bucket(self.bucket))
     }
 
     fn auth(&mut self) -> Result<Call, Fault> {
@@ -362,7 +404,8 @@ impl<'a> Parser<'a> {
 
     fn count(&self) -> Result<Call, Fault> {
         let scan = self.scan_of(1, false)?;
-        if scan.prefix.is_empty() && self.pattern()?.is_none() {
+        let is_filtered = !scan.prefix.is_empty() || self.session.access.has_prefixes();
+        if !is_filtered && self.pattern()?.is_none() {
             let mut request = self.request(Op::Count { bucket: scan.bucket })?;
             request.previous = self.fields.flag(Field::UpperBound)?;
             return Ok(Call::one(request, self.answer(Body::Count)?));

@@ -101,6 +101,9 @@ impl Planner {
     /// Only the keyspace section needs the shards.
     pub(super) fn info(&self, arguments: Arguments<'_>, session: &Session) -> Call {
         let sections: Vec<Bytes> = arguments.bytes_from(1).collect();
+        if session.access.scope().is_some() {
+            return self.immediate(Body::Info(super::scope::info_sections(&sections)));
+        }
         if !super::info::wants_section(&sections, "keyspace") {
             return self.immediate(Body::Info(sections));
         }

@@ -115,7 +115,8 @@ pub(super) fn plan(name: &str, arguments: Arguments<'_>, access: &Access) -> Res
         "unblock" => unblock(arguments)?,
         _ => (ClientAction::List, vec![Filter::Caller]),
     };
-    let limiting = access.grant().filter(|grant| grant.role < Role::Admin);
+    let limiting =
+        access.grant().filter(|grant| grant.role < Role::Admin || access.scope().is_some());
     filters.extend(limiting.map(|grant| Filter::Token(grant.digest)));
     let query = Some(ClientQuery { action, filters });
     Ok(Body::Clients(Box::new(ClientsCall { query, action, needs_match, found: None })))

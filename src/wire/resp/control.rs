@@ -4,10 +4,10 @@ use bytes::Bytes;
 
 use super::answer::Body;
 use super::broadcast::check_flush_mode;
-use super::plan::{Client, Planner, request, request_id};
+use super::plan::{Client, Planner, request_id};
 use super::transaction::Transactions;
 use super::{describe, node, own, search, wait};
-use crate::api::{Attempt, Op, Session, databases};
+use crate::api::{Attempt, Session, databases};
 use crate::redis::commands::{Command, Control};
 use crate::redis::{Arguments, Refusal, error, syntax_error, wrong_number};
 use crate::time::Mono;
@@ -34,7 +34,7 @@ impl Planner {
             Control::Pubsub => self.pubsub(command, arguments, session)?,
             Control::Script => self.script(command, arguments, session)?,
             Control::Info => self.info(arguments, session),
-            Control::Dbsize => self.one(request(Op::Count { bucket }, session), Body::Size),
+            Control::Dbsize => self.size(bucket, session),
             Control::Scan => self.scan(arguments, session)?,
             Control::Keys => self.keys(arguments, session)?,
             Control::Randomkey => self.random_key(arguments.bucket, session, now),

@@ -72,6 +72,14 @@ impl Planner {
         Ok(Call::walk(walk, self.answer(Body::Keys)).matching(Some(arguments.at(1))))
     }
 
+    pub(super) fn size(&self, bucket: BucketId, session: &Session) -> Call {
+        if session.access.has_prefixes() {
+            let walk = walk(whole_bucket(bucket, Token(0)), None, session);
+            return Call::walk(walk, self.answer(Body::Counted));
+        }
+        self.one(request(Op::Count { bucket }, session), Body::Size)
+    }
+
     pub(super) fn cluster(
         &self,
         command: &'static Command,

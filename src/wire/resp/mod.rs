@@ -17,6 +17,7 @@ mod own;
 mod plan;
 mod pubsub;
 mod redirect;
+mod scope;
 mod search;
 mod shortcut;
 mod transaction;

@@ -186,7 +186,9 @@ pub(super) fn consistency(
 /// KV.BUCKET name. If the bucket does not exist, later commands are refused too, so that nothing
 /// goes to the wrong bucket.
 pub(super) fn bucket(arguments: Arguments<'_>, session: &mut Session) -> Result<Body, Refusal> {
-    session.bucket = check::bucket(&arguments.shown(1, SHOWN_BYTES_MAX))?;
+    let bucket = check::bucket(&arguments.shown(1, SHOWN_BYTES_MAX))?;
+    session.access.scope().map_or(Ok(()), |scope| scope.check_bucket(bucket))?;
+    session.bucket = bucket;
     Ok(Body::InBucket(session.bucket))
 }
 

@@ -76,7 +76,13 @@ impl Planner {
         now: Mono,
     ) -> Call {
         let id = self.client.next_id.take();
-        let planned = self.try_plan(arguments, session, (now, id));
+        let mut planned = self.try_plan(arguments, session, (now, id));
+        if let Ok(call) = &mut planned
+            && let Err(fault) = call.confine(&session.access)
+        {
+            self.transactions.resume();
+            planned = Err(fault.into());
+        }
         if planned.is_err() {
             self.transactions.on_refusal();
         }
@@ -129,6 +135,10 @@ impl Planner {
         if command.has_handler() && !command.subcommands.is_empty() {
             // Inside MULTI this discards the transaction, as in Redis.
             command.checked_subcommand(arguments)?;
+        }
+        if let Some(scope) = session.access.scope() {
+            let checked = super::scope::check(command, arguments, scope);
+            checked.inspect_err(|_| self.transactions.on_forbidden(command))?;
         }
         self.redirects.knows_slots |=
             command.is(Control::Cluster) || command.is(Control::NoRedirect);

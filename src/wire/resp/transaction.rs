@@ -86,6 +86,16 @@ impl Transactions {
         }
     }
 
+    /// A command was outside the scope. If it was a WATCH, the next EXEC must not run unguarded.
+    pub(super) fn on_forbidden(&mut self, command: &Command) {
+        self.watched.has_failed |= command.is(Control::Watch);
+    }
+
+    /// Ends the pause behind a call that is refused after all.
+    pub(super) fn resume(&mut self) {
+        self.is_paused = false;
+    }
+
     /// Looks at the replies to a call before they are encoded.
     pub(super) fn on_answer(&mut self, body: &Body, replies: &Replies) {
         if let (Body::Watched(keys), Replies::Many(replies)) = (body, replies) {

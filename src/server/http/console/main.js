@@ -34,18 +34,26 @@ async function route() {
     link.classList.toggle("current", link.dataset.page === (name === "key" ? "keys" : name));
   }
   try {
-    const { tokens, role } = await get("v1/access");
+    const { tokens, role, scope } = await get("v1/access");
     signOut.hidden = !(tokens && role);
+    document.querySelector("nav a").hidden = Boolean(scope);
     if (!role) return signIn(root);
+    if (scope?.buckets.length === 0) {
+      return show(root, notice("warn", `This token has no keys; it is limited to ${scope.text}.`));
+    }
+    // The first page describes the whole cluster.
+    if (scope && !PAGES.has(name)) return location.replace("#/keys");
     const { buckets } = await get("v1/buckets");
-    const bucket = parameters.get("bucket") ?? bucketBox.value;
-    const names = new Set([...DATABASES, ...buckets.map((it) => it.name), bucket]);
+    const known = scope?.buckets ?? [...DATABASES, ...buckets.map((it) => it.name)];
+    const bucket = parameters.get("bucket")
+      ?? (known.includes(bucketBox.value) ? bucketBox.value : known[0]);
+    const names = new Set([...known, bucket]);
     show(bucketBox, [...names].map((it) => h("option", {}, it)));
     bucketBox.value = bucket;
     if (name === "keys") queryBox.value = parameters.get("q") ?? "";
     const { search = "off", convergent } = buckets.find((it) => it.name === bucket) ?? {};
     const visit = { bucket, parameters, isIndexed: search !== "off", isOrdered: !convergent,
-      mayWrite: role !== "read", restart: route };
+      mayWrite: role !== "read", maySearch: scope?.all_keys ?? true, restart: route };
     await (PAGES.get(name) ?? overviewPage)(root, visit);
   } catch (error) {
     if (error.status === 401 || error.status === 429) return signIn(root, error.message);
@@ -58,6 +66,7 @@ async function route() {
 
 function signIn(root, why) {
   setToken(null);
+  show(bucketBox, h("option", {}, DATABASES[0]));
   const input = h("input",
     { id: "token", type: "password", autocomplete: "off", "aria-label": "Token", required: "" });
   const onsubmit = (event) => {

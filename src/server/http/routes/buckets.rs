@@ -13,6 +13,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::parameters::{Encoding, Level, NoFields, Parameters};
 use crate::api::Role;
+use crate::hash::BucketId;
 use crate::limits::{DATABASES, HTTP_BUFFER_BYTES_MAX};
 use crate::server::http::buffers::BATCH_VALUES;
 use crate::server::http::caller::Caller;
@@ -352,11 +353,13 @@ pub(super) async fn databases(
     let empty = usage::empty_databases(&caller.shared).await;
     let (mut databases, mut is_available) = (Vec::new(), true);
     for (index, name) in names.into_iter().enumerate() {
+        if caller.scope().is_some_and(|scope| !scope.has_bucket(BucketId::named(&name))) {
+            continue;
+        }
         let mut keys = empty.contains(&index).then_some(0);
         if is_available && keys.is_none() {
             match caller.run("COUNT", json!({ "bucket": name, "level": Level::One })).await {
                 Ok(Counted { count }) => keys = Some(count),
-                Err(problem) if problem.code() == "not_permitted" => continue,
                 // Every further count would wait for its timeout too.
                 Err(_) => is_available = false,
             }

@@ -176,6 +176,19 @@ pub(super) struct Access {
     tokens: bool,
     /// `read`, `write` or `admin`; null if a token is required and none was sent.
     role: Option<String>,
+    /// Present if the token is limited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    scope: Option<Scope>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Scope {
+    /// The buckets that the token may use.
+    buckets: Vec<String>,
+    /// Whether it may use every key of them, and so search them.
+    all_keys: bool,
+    /// Its buckets, prefixes and channels as `peerage token list` prints them.
+    text: String,
 }
 
 /// Show the members, their health and any ring change
@@ -205,12 +218,17 @@ pub(super) async fn ring(caller: Caller) -> Result<Json<Ring>, Problem> {
     caller.run("RING", NoFields {}).await.map(Json)
 }
 
-/// Show the caller's role
+/// Show the caller's role and scope
 #[utoipa::path(get, path = "/v1/access", tag = "node", security((), ("token" = [])),
     responses((status = 200, description = "What the caller may do", body = Access)))]
 pub(super) async fn access(caller: Caller) -> Json<Access> {
     let role = caller.role().map(Role::name).map(str::to_owned);
-    Json(Access { tokens: caller.shared.security.tokens.is_some(), role })
+    let scope = caller.scope().map(|scope| Scope {
+        buckets: scope.bucket_names().map(str::to_owned).collect(),
+        all_keys: !scope.has_prefixes(),
+        text: scope.to_string(),
+    });
+    Json(Access { tokens: caller.shared.security.tokens.is_some(), role, scope })
 }
 
 impl From<peer::Usage> for Usage {

@@ -1,0 +1,101 @@
+//! Holds the requests of a limited token to its scope, whichever protocol has made them.
+//!
+//! Each codec first refuses the commands that are not on its list for limited tokens, and then
+//! passes the call through [`Call::confine`](super::Call::confine), which uses this file. A request
+//! that is not recognised here is refused.
+
+use crate::api::scope::{AccessScope, forbidden};
+use crate::api::transaction::{Notice, Transaction};
+use crate::api::{Command, Fault, Op, Reply, Scan};
+use crate::redis::Arguments;
+
+/// Fails unless an operation stays within the scope, once [`filter`] has seen its reply.
+pub(super) fn confine(op: &mut Op, scope: &AccessScope) -> Result<(), Fault> {
+    match op {
+        Op::Get { key }
+        | Op::Put { key, .. }
+        | Op::Delete { key, .. }
+        | Op::Expire { key, .. }
+        | Op::Explain { key }
+        | Op::Outcome { key, .. } => scope.check_key(key),
+        Op::Batch { items, .. } => items.iter().try_for_each(|item| scope.check_key(&item.key)),
+        Op::Scan(scan) => confine_scan(scan, scope),
+        Op::Conflicts { bucket, .. } => scope.check_bucket(*bucket),
+        Op::Conditional(command) => confine_command(command, scope),
+        // Totals, scores and terms describe all keys of the bucket, so filtering is not enough.
+        Op::Count { .. } | Op::Search(_) if scope.has_prefixes() => {
+            Err(forbidden("search or count a whole bucket, because it is limited to key prefixes"))
+        }
+        Op::Count { .. } | Op::Search(_) | Op::Verify { .. } | Op::Define(_) => {
+            scope.check_bucket(op.bucket().ok_or_else(unknown_request)?)
+        }
+    }
+}
+
+/// Also lets the shards skip what they can of the other keys, so that fewer pages come back empty.
+pub(super) fn confine_scan(scan: &mut Scan, scope: &AccessScope) -> Result<(), Fault> {
+    let common = scope.common_prefix();
+    if common.starts_with(&scan.prefix) {
+        scan.prefix = common;
+    }
+    scope.check_bucket(scan.bucket)
+}
+
+/// Removes the keys outside the scope from a list of keys.
+pub(super) fn filter(reply: &mut Reply, scope: &AccessScope) {
+    if let Reply::Page(page) = reply {
+        page.items.retain(|(key, _)| scope.has_key(key));
+    } else if let Reply::Conflicts(conflicts) = reply {
+        conflicts.items.retain(|(key, _)| scope.has_key(key));
+    }
+}
+
+fn confine_command(command: &mut Command, scope: &AccessScope) -> Result<(), Fault> {
+    if let Command::Transaction(transaction) = command {
+        confine_transaction(transaction, scope)
+    } else if let Command::Broadcast(broadcast) = command {
+        broadcast.notices.iter().try_for_each(|notice| check_notice(notice, scope))
+    } else if let Some(key) = command.key() {
+        scope.check_key(key)
+    } else {
+        command.keys().next().ok_or_else(unknown_request)?;
+        command.keys().try_for_each(|key| scope.check_key(key))
+    }
+}
+
+/// The commands of a MULTI block were checked when they were queued, but the scope may have changed
+/// since. What a script does is known only where it runs, so the scope travels with it.
+fn confine_transaction(transaction: &mut Transaction, scope: &AccessScope) -> Result<(), Fault> {
+    if transaction.has_script {
+        scope.check_bucket(transaction.bucket.id())?;
+        // In a single-partition bucket the empty key stands in where a script names none.
+        if let [key] = transaction.keys.as_mut_slice()
+            && key.bytes.is_empty()
+            && transaction.watched.is_empty()
+        {
+            *key = transaction.bucket.key(scope.any_key_name());
+        }
+        transaction.set_scope(scope);
+    }
+    for statement in &transaction.statements {
+        let arguments = Arguments::of(statement, transaction.bucket);
+        if arguments.is(0, "publish") {
+            scope.check_channel(arguments.at(1))?;
+        }
+    }
+    transaction.keys.iter().try_for_each(|key| scope.check_key(key))
+}
+
+fn check_notice(notice: &Notice, scope: &AccessScope) -> Result<(), Fault> {
+    if let Notice::Publish { channel, .. } | Notice::CountSubscribers(channel) = notice {
+        scope.check_channel(channel)
+    } else if matches!(notice, Notice::LoadScript(_) | Notice::HasScript(_)) {
+        Ok(())
+    } else {
+        Err(unknown_request())
+    }
+}
+
+fn unknown_request() -> Fault {
+    forbidden("run this command")
+}
