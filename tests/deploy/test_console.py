@@ -373,6 +373,25 @@ class Console(Case):
         self.find("#sign-out").click()
         self.see("h2", "Sign in")
 
+    def test_a_limited_user_sees_only_its_keys(self):
+        flags = ("--tokens-file", self.folder / "limited-tokens")
+        scopes = {"root": (), "shop": ("--bucket", "db3", "--prefix", "shop:")}
+        token = {it: cli("token", "create", it, *scopes[it], *flags).split()[0] for it in scopes}
+        (node,) = self.cluster(1, *flags)
+        for path in ("db3/shop:1", "db3/shoe:1", "default/shop:2"):
+            node.request("PUT", f"/v1/kv/{path}", "v", token=token["root"])
+        self.open("", node)
+        self.find("#token").send_keys(token["shop"], Keys.ENTER)
+        self.see("#databases", "1 key")
+        self.shoot("limited")
+        self.assertEqual(self.texts("#bucket option"), ["db3"])
+        self.assertEqual(self.texts("nav a:not([hidden])"), ["Keys", "Conflicts"])
+        self.search("sho")
+        self.see("#keys", "shop:1")
+        self.assertEqual(self.texts("a.key"), ["shop:1"])
+        self.find("a.key").click()
+        self.see("#key", "shop:1")
+
     def test_a_page_of_another_site_can_neither_read_nor_write(self):
         site = self.folder / "site"
         site.mkdir()

@@ -46,6 +46,18 @@ pub(super) fn put_info(out: &mut BytesMut, facts: &Facts<'_>) {
     put(out, &replication::describe(reply, facts));
 }
 
+/// INFO for a limited token: what a client must know in order to write.
+pub(super) fn put_brief_info(out: &mut BytesMut, facts: &Facts<'_>) {
+    let reply = json!({
+        "ok": true,
+        "node_id": facts.view.name,
+        "version": env!("CARGO_PKG_VERSION"),
+        "value_bytes_max": facts.config.value_bytes_max,
+        "feature_level": facts.view.layout.as_ref().map(|layout| layout.feature_level),
+    });
+    put(out, &reply);
+}
+
 /// The gauges with the prefix `of`, which is stripped. INFO over RESP shows the same gauges.
 fn gauges(facts: &Facts<'_>, of: &str) -> Value {
     let named = facts.gauges.figures().filter_map(|(name, figure)| {

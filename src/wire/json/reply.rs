@@ -99,6 +99,7 @@ pub(super) enum Body {
     Granted(Role),
     Ping,
     Info,
+    BriefInfo,
     /// STATUS, or a command for the control plane.
     Control(Box<ControlCall>),
     Ring,
@@ -209,6 +210,7 @@ impl Writer<'_> {
                 self.raw(level.name());
                 self.raw("\"}");
             }
+            Body::BriefInfo => cluster::put_brief_info(self.out, facts),
             Body::Info => cluster::put_info(self.out, facts),
             Body::Control(call) => call.put(self.out, facts),
             Body::Ring => cluster::put_ring(self.out, facts),

@@ -54,7 +54,7 @@ const READS: [&str; 16] = [
 ];
 
 /// The commands that a limited token may send, besides AUTH and the searches.
-const IN_SCOPE: [&str; 23] = [
+const IN_SCOPE: [&str; 24] = [
     "APPEND",
     "BUCKETS",
     "BULK_SET",
@@ -68,6 +68,7 @@ const IN_SCOPE: [&str; 23] = [
     "GET_PART",
     "INCR",
     "INCRBYFLOAT",
+    "INFO",
     "KEYS",
     "MGET",
     "OUTCOME",
@@ -108,7 +109,7 @@ pub(super) fn parse(
         Err(fault) => return super::refuse(fault),
     };
     let mut call = parser.call(&name).unwrap_or_else(super::refuse);
-    if let Err(fault) = call.confine(&session.access) {
+    if let Err(fault) = call.confine(&parser.session.access) {
         call = super::refuse(fault);
     }
     call.command = CommandId::of_json(&name);
@@ -197,6 +198,7 @@ impl<'a> Parser<'a> {
             "OUTCOME" => self.outcome(),
             "CONSISTENCY" => self.consistency(),
             "PING" => Ok(self.immediate(Body::Ping)),
+            "INFO" if self.session.access.scope().is_some() => Ok(self.immediate(Body::BriefInfo)),
             "INFO" => Ok(self.immediate(Body::Info)),
             "STATUS" => Ok(self.immediate(Body::Control(Box::new(ControlCall::status())))),
             "RING" => Ok(self.immediate(Body::Ring)),

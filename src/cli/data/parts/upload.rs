@@ -41,8 +41,13 @@ pub(crate) struct Upload {
 impl Limits {
     pub(crate) fn of(client: &mut Client) -> Result<Self, Failure> {
         let bytes_max = |it: &Answer| usize::try_from(it.number("value_bytes_max")?).ok();
-        let value_bytes_max = bytes_max(&client.call(&Call::read("INFO"))?).unwrap_or(usize::MAX);
-        let level = client.call(&Call::read("STATUS"))?.number("feature_level");
+        let info = client.call(&Call::read("INFO"))?;
+        let value_bytes_max = bytes_max(&info).unwrap_or(usize::MAX);
+        // A limited token may not ask for the status, so its INFO has the level.
+        let level = match info.number("feature_level") {
+            None => client.call(&Call::read("STATUS"))?.number("feature_level"),
+            known => known,
+        };
         let listed = client.call(&Call::read("BUCKETS")).ok().and_then(|it| it.objects("buckets"));
         let limit = |bucket: Answer| bucket.text("name").zip(bytes_max(&bucket));
         let convergent = listed.iter().flatten().filter(|bucket| bucket.claim("convergent"));
