@@ -94,7 +94,8 @@ pub struct Request {
     /// Whether the reply to a single-key write includes the replaced value (for [`Op::Expire`], the
     /// current value). [`Op::Count`] then takes each partition's largest count, which may include
     /// deleted keys. [`Op::Verify`] with `keys` then reports only contents that have diverged, and
-    /// its cursors are slots instead of partitions.
+    /// its cursors are slots instead of partitions. [`Op::Scan`] then also lists the keys that have
+    /// expired and are not purged yet.
     pub previous: bool,
     /// Whether the reply includes the context token and vector clock. Building them costs as much
     /// as the read, and plain commands need neither. Not sent to other nodes, which always build

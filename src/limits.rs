@@ -442,6 +442,13 @@ pub const HTTP_HEAD_BYTES_MAX: usize = 64 * 1024;
 /// Bytes of all HTTP bodies that are being received or wait to be read.
 pub const HTTP_BUFFER_BYTES_MAX: usize = 128 * 1024 * 1024;
 
+/// Bytes of the entries in the slow log of a node, whatever number its setting allows.
+pub(crate) const SLOW_LOG_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Sampled keys, and sampled commands, that a node keeps of one window for `peerage top`.
+pub(crate) const TOP_SAMPLES_MAX: usize = 2_048;
+/// Bytes of the keys or names in those samples.
+pub(crate) const TOP_SAMPLE_BYTES_MAX: usize = 512 * 1024;
+
 // The released names.
 #[doc(hidden)]
 pub use self::{

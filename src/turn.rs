@@ -464,6 +464,10 @@ impl Table for Observed<'_> {
         self.store.count(partition, bucket)
     }
 
+    fn count_with_ttl(&self, partition: PartitionId, bucket: BucketId) -> u64 {
+        self.store.count_with_ttl(partition, bucket)
+    }
+
     fn undurable_bytes(&self) -> usize {
         self.store.undurable_bytes()
     }

@@ -60,8 +60,8 @@ fn a_misspelt_setting_is_refused_in_the_file_and_reported_as_a_variable() {
 
 #[test]
 fn unsupported_commands_are_refused_by_name_and_help_succeeds() {
-    let text = expect_exit(2, &["top"]);
-    assert!(text.contains("`peerage top` is not in this version"), "{text}");
+    let text = expect_exit(2, &["audit"]);
+    assert!(text.contains("`peerage audit` is not in this version"), "{text}");
     let text = expect_exit(2, &["serve", "--segment-bytes", "4294967296"]);
     assert!(text.contains("segment-bytes must be 1048576 to 1073741824"), "{text}");
     let text = expect_exit(0, &["help", "import"]);

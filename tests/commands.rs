@@ -358,7 +358,7 @@ fn exit_codes_report_the_outcome_of_a_request() {
     assert_eq!(output.status.code(), Some(1), "{}", printed(&output));
     let output = cli(&["set", "a"]);
     assert_eq!(output.status.code(), Some(2), "{}", printed(&output));
-    let output = cli(&["top", "k"]);
+    let output = cli(&["audit", "k"]);
     assert_eq!(output.status.code(), Some(2), "{}", printed(&output));
     assert!(printed(&output).contains("not in this version"), "{}", printed(&output));
     let nodes = Node::cluster(1, &[]);

@@ -140,6 +140,8 @@ pub(crate) enum Notice {
         bucket: BucketId,
         epoch: u64,
     },
+    /// Answer: the keys of this bucket that have a TTL. It is never sent to another node.
+    CountKeysWithTtl(BucketId),
 }
 
 impl Transaction {
@@ -226,6 +228,7 @@ impl Broadcast {
             Notice::ListChannels(pattern) => pattern.as_ref().map_or(0, Bytes::len),
             Notice::FlushScripts
             | Notice::CountKeys(_)
+            | Notice::CountKeysWithTtl(_)
             | Notice::ListPatterns
             | Notice::Census { .. } => 0,
         };

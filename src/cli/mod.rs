@@ -95,6 +95,8 @@ enum Command {
     Backup(backup::BackupCommand),
     /// Show the cluster as a node sees it
     Status(admin::status::Status),
+    /// Show the hottest keys, the busiest clients and the largest keys of the cluster
+    Top(admin::top::Top),
     /// Show the ring: partitions and their replica sets
     Ring(admin::status::Ring),
     /// Add, remove and upgrade nodes, change the replication factor, and wait for changes
@@ -176,6 +178,7 @@ impl Command {
             Self::Export(command) => command.run(),
             Self::Backup(command) => command.run(),
             Self::Status(command) => command.run(),
+            Self::Top(command) => command.run(),
             Self::Ring(command) => command.run(),
             Self::Cluster(command) => command.run(),
             Self::Explain(command) => command.run(),

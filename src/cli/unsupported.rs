@@ -5,8 +5,7 @@ use std::ffi::OsString;
 use super::failure::Failure;
 
 /// Planned commands.
-const COMMANDS: [(&str, &str); 4] = [
-    ("top", "will show the cluster live; use `peerage status` until then"),
+const COMMANDS: [(&str, &str); 3] = [
     ("check", "will test a live cluster for what it claims"),
     ("fault", "will inject faults; `peerage dev` has kill, partition and heal at its prompt"),
     ("audit", "will show and verify the audit log"),
@@ -29,9 +28,9 @@ mod tests {
 
     #[test]
     fn only_unsupported_commands_are_refused_by_name() {
-        let failure = refusal_of("peerage top k").unwrap();
+        let failure = refusal_of("peerage audit k").unwrap();
         assert_eq!(failure.code(), 2);
-        assert!(failure.to_string().starts_with("`peerage top` is not in this version"));
+        assert!(failure.to_string().starts_with("`peerage audit` is not in this version"));
         for line in ["peerage", "peerage serve --port 6379", "peerage get top"] {
             assert!(refusal_of(line).is_none(), "{line}");
         }

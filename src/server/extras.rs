@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use super::TlsOptions;
 use crate::cluster;
+use crate::wire::SlowLogSettings;
 
 /// How long an empty node with seeds listens for members of an existing cluster before it
 /// bootstraps a new one, in milliseconds. Members redial a lost address well within this time.
@@ -29,6 +30,7 @@ pub(crate) struct Extras {
     /// The host names that HTTP requests may use besides the advertised one.
     pub(crate) http_hosts: Vec<String>,
     pub(crate) tls: TlsOptions,
+    pub(crate) slow_log: SlowLogSettings,
     /// The size of the pages of collections, if it is not the usual one.
     pub(crate) page_bytes: Option<usize>,
 }
@@ -48,6 +50,7 @@ impl Default for Extras {
             http_port: None,
             http_hosts: Vec::new(),
             tls: TlsOptions::default(),
+            slow_log: SlowLogSettings::default(),
             page_bytes: None,
         }
     }

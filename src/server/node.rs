@@ -197,6 +197,7 @@ impl Node {
             cluster.set_seed_addresses(name, Vec::new());
         }
         let shared = share(config, options, name, &directory, &addresses, shards, clock);
+        shared.stats.gauges.slow_log.configure(|settings| *settings = extras.slow_log);
         if extras.cluster.mode == Some(Mode::PrimarySecondary) {
             shared.stats.gauges.set_replication(Some(Replication::default()));
         }

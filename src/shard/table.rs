@@ -44,6 +44,12 @@ pub trait Table {
     /// Number of keys with at least one sibling.
     fn count(&self, partition: PartitionId, bucket: BucketId) -> u64;
 
+    /// Number of those keys that have a TTL, for statistics only: after a restart it may include
+    /// keys whose TTL was removed. 0 if the table does not count them.
+    fn count_with_ttl(&self, _partition: PartitionId, _bucket: BucketId) -> u64 {
+        0
+    }
+
     /// Bytes put and not yet durable.
     fn undurable_bytes(&self) -> usize;
 

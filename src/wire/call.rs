@@ -10,6 +10,7 @@ use std::vec;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::diagnostics::Excerpt;
 use super::flush::Flush;
 use super::pages::{Evaluation, PageReads, Shown};
 use super::stats::CommandId;
@@ -62,6 +63,8 @@ pub struct Call {
     pub(super) slot: Option<u16>,
     /// The level and the bucket that the connection had for a Redis command.
     pub(super) consistency: (Option<Consistency>, BucketId),
+    /// What the slow log would show of it.
+    pub(super) excerpt: Excerpt,
 }
 
 /// How the answer is encoded.
@@ -179,6 +182,7 @@ impl Call {
             decoded_at,
             slot: None,
             consistency: (None, BucketId::default()),
+            excerpt: Excerpt::None,
         }
     }
 
@@ -259,6 +263,21 @@ impl Call {
         self.is_blocking() || matches!(self.work, Work::Flush(_))
     }
 
+    /// Refuses a DEL that would have to be atomic in this layout, and has too many keys for that.
+    pub(super) fn refuse_oversized(&mut self, layout: &Layout) {
+        let Work::Many(many) = &self.work else { return };
+        let requests = many.requests.as_slice();
+        let is_atomic_delete = |request: &Request| {
+            let Op::Delete { key, .. } = &request.op else { return false };
+            layout.mode() == Mode::PrimarySecondary || layout.is_single_partition(key.bucket)
+        };
+        if requests.len() > BATCH_KEYS_MAX && requests.iter().all(is_atomic_delete) {
+            let bytes = requests.iter().map(|request| request.op.bytes()).sum();
+            let fault = super::check::batch_too_large(requests.len(), bytes);
+            (self.work, self.asked) = (Work::One(One::Has(Box::new(Reply::Fault(fault)))), None);
+        }
+    }
+
     /// Makes its requests one atomic request, where the layout allows that and asks for it.
     pub(super) fn fit_to(&mut self, layout: &Layout) {
         if let [Request { op: Op::Explain { key }, .. }] = self.requests() {
@@ -284,9 +303,7 @@ impl Call {
             request.op.key().filter(|_| matches!(request.op, Op::Delete { .. })).cloned()
         };
         let keys: Option<Vec<Key>> = self.requests().iter().map(key).collect();
-        if let ([first, _, ..], Some(keys)) = (self.requests(), keys)
-            && keys.len() <= BATCH_KEYS_MAX
-        {
+        if let ([first, _, ..], Some(keys)) = (self.requests(), keys) {
             let op = Op::Conditional(Box::new(Command::DeleteMany { keys }));
             self.work = Work::One(One::Asks(Box::new(Request { op, ..first.clone() })));
         }

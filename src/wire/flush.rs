@@ -78,7 +78,9 @@ impl Flush {
         let Some(&bucket) = self.buckets.last() else { return };
         let (cursor, prefix, pattern) = (self.walked.next, Bytes::new(), Bytes::new());
         let scan = Scan { bucket, cursor, limit: PAGE_KEYS, prefix, pattern, values: false };
-        self.requests = vec![self.request(Op::Scan(scan))].into_iter();
+        // Expired keys are deleted too, or DBSIZE would count them until they are purged.
+        self.requests =
+            vec![Request { previous: true, ..self.request(Op::Scan(scan)) }].into_iter();
     }
 
     fn request(&self, op: Op) -> Request {

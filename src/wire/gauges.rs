@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::diagnostics::{Activity, SlowLog};
 use super::search::IndexGauges;
 use super::stats::{CommandStats, RequestCounters, Traffic};
 use super::{Condition, Conditions, SiteTraffic};
@@ -89,6 +90,9 @@ pub struct Gauges {
     site_lags: Mutex<BTreeMap<ShardId, SiteLags>>,
     /// The request counters of each thread that answers clients.
     requests: Mutex<Vec<Arc<RequestCounters>>>,
+    pub(crate) slow_log: SlowLog,
+    /// Samples of the recent requests of all those threads.
+    pub(super) activity: Arc<Activity>,
 }
 
 /// What the operating system reports about the process; `None` where it reports nothing.
@@ -103,7 +107,7 @@ pub(crate) struct Process {
 impl Gauges {
     /// New request counters for the calling thread, which become part of [`Gauges::requests`].
     pub(crate) fn add_request_counters(&self) -> Arc<RequestCounters> {
-        let counters = Arc::new(RequestCounters::default());
+        let counters = Arc::new(RequestCounters::new(Arc::clone(&self.activity)));
         self.requests.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&counters));
         counters
     }

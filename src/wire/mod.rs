@@ -20,6 +20,7 @@
 mod call;
 mod check;
 mod conditions;
+mod diagnostics;
 mod facts;
 mod flush;
 mod gauges;
@@ -42,12 +43,14 @@ mod testing;
 mod witness;
 mod write;
 
+use core::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::BytesMut;
 
 pub use call::{Call, detach, reply_bytes};
 pub(crate) use conditions::{Condition, Conditions};
+pub(crate) use diagnostics::SlowLogSettings;
 pub use facts::Facts;
 pub use gauges::Gauges;
 pub(crate) use gauges::Process;
@@ -82,6 +85,10 @@ pub struct Connection {
     last: Option<(CommandId, Mono)>,
     /// The layout by which it places keys; 0 = none.
     epoch: u64,
+    /// The address of the client, if the shell knows it.
+    remote: Option<SocketAddr>,
+    /// When its last blocking command ended. The commands behind that have waited until then.
+    unblocked_at: Mono,
 }
 
 #[derive(Debug)]
@@ -104,6 +111,8 @@ impl Connection {
             counters: None,
             last: None,
             epoch: 0,
+            remote: None,
+            unblocked_at: Mono(0),
         }
     }
 
@@ -170,6 +179,7 @@ impl Connection {
             call.decoded_at = now;
             self.last = Some((call.command, now));
             self.session.note_call();
+            self.sample(call, now);
         }
         call
     }
@@ -298,7 +308,7 @@ impl Connection {
         if let Some(clients) = call.clients_mut().filter(|it| !it.is_answered()) {
             clients.run_alone(&self.describe(facts.connection, facts.now.mono, facts.now.mono));
         }
-        let consistency = call.consistency;
+        let (consistency, excerpt) = (call.consistency, std::mem::take(&mut call.excerpt));
         let (asked, evaluation, slot) = (call.take_asked(), call.take_evaluation(), call.slot);
         let (mut replies, mut answer) = call.into_parts();
         if let (Some(asked), Some(layout)) = (asked, &facts.view.layout) {
@@ -334,6 +344,7 @@ impl Connection {
         if let Some(counters) = &self.counters {
             let answered = Answered::of(out.get(start..).unwrap_or_default());
             counters.count(command, answered, facts.now.mono.0.saturating_sub(decoded_at.0));
+            self.log_if_slow(excerpt, decoded_at, facts);
         }
     }
 }

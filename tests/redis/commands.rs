@@ -190,6 +190,7 @@ const NOT_COMPARED: &[&str] = &[
     "readonly",
     "readwrite",
     "reset",
+    "slowlog",
     "time",
     "wait",
 ];

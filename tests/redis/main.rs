@@ -15,12 +15,15 @@ mod common;
 mod convergent;
 mod differential;
 mod generated;
+mod keyspace;
 mod paged;
 mod pubsub;
 mod reference;
 mod scripts;
 mod single_partition;
+mod slow_log;
 mod templates;
+mod top;
 mod transactions;
 
 use common::resp::encode;

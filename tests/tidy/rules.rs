@@ -342,6 +342,8 @@ pub(crate) fn purity(file: &File) -> Vec<String> {
     // The gauges are written by the server's threads for the codecs to print; nothing is decided by
     // them.
     found.retain(|word| file.path != "src/wire/gauges.rs" || **word != "Mutex");
+    // The same holds for the slow log and the samples, which are part of the gauges.
+    found.retain(|word| !file.path.starts_with("src/wire/diagnostics/") || **word != "Mutex");
     found.extend(hashed.filter(|_| !file.shipped.contains("Hasher")));
     found.into_iter().map(|word| format!("names {word}")).collect()
 }

@@ -7,4 +7,5 @@ pub(super) mod policy;
 pub(super) mod secret;
 pub(super) mod status;
 pub(super) mod token;
+pub(super) mod top;
 pub(super) mod verify;

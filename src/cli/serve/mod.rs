@@ -7,6 +7,7 @@ pub(super) mod log_settings;
 pub(super) mod mode_settings;
 mod reload;
 pub(super) mod settings;
+mod slow_log_settings;
 mod tls_settings;
 
 use std::sync::Arc;

@@ -46,6 +46,7 @@ pub(crate) enum Control {
     Scan,
     Script,
     Select,
+    Slowlog,
     Subscribe,
     Unsubscribe,
     Unwatch,
@@ -122,6 +123,11 @@ pub(super) const SERVER: &[Command] = &[
     control("script", -2, Group::Node, Control::Script)
         .with(subcommands::SCRIPT)
         .says("SUBCOMMAND [argument ...]", "manages the cache of scripts"),
+    // The entries show the keys and values of all users.
+    control("slowlog", -2, Group::Node, Control::Slowlog)
+        .role(Some(Role::Admin))
+        .with(subcommands::SLOWLOG)
+        .says("SUBCOMMAND [argument ...]", "reports the slow commands of this node"),
     read("time", 1, keyless::time)
         .keys(0, 0, 0)
         .group(Group::Node)

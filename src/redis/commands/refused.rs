@@ -54,7 +54,7 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
         "hpttl", "httl",
     ]),
     (Later(OWN), &["kv.ring"]),
-    (Later(ADMIN), &["latency", "lolwut", "monitor", "role", "slowlog", "waitaof"]),
+    (Later(ADMIN), &["latency", "lolwut", "monitor", "role", "waitaof"]),
     (Never(DATABASES), &["move", "swapdb"]),
     (Never(HYPERLOGLOG), &["pfdebug", "pfselftest"]),
     (Never(SORT), &["sort", "sort_ro"]),

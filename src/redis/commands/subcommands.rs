@@ -69,6 +69,12 @@ pub(super) const CONFIG: &[Subcommand] = &[
         "returns settings by name, or by a prefix followed by *",
     ),
     HELP,
+    sub(
+        "set",
+        -4,
+        "name value [name value ...]",
+        "changes slowlog-log-slower-than or slowlog-max-len on this node, until it restarts",
+    ),
 ];
 
 pub(super) const FUNCTION: &[Subcommand] = &[
@@ -103,6 +109,13 @@ pub(super) const SCRIPT: &[Subcommand] = &[
     HELP,
     sub("kill", 2, "", "returns NOTBUSY: a script ends at its instruction limit"),
     sub("load", 3, "script", "caches a script on every node; returns its digest"),
+];
+
+pub(super) const SLOWLOG: &[Subcommand] = &[
+    sub("get", -2, "[count]", "returns the newest entries: 10 by default, all for -1"),
+    HELP,
+    sub("len", 2, "", "returns the number of entries"),
+    sub("reset", 2, "", "removes all entries"),
 ];
 
 pub(in crate::redis) const XGROUP: &[Subcommand] = &[

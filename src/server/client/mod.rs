@@ -172,6 +172,11 @@ impl Client {
         self.codec.set_counters(counters);
     }
 
+    /// Sets the address under which the slow log and `peerage top` show it.
+    pub(crate) fn set_remote(&mut self, remote: Option<std::net::SocketAddr>) {
+        self.codec.set_remote(remote);
+    }
+
     /// The number that the next request would have.
     pub(crate) fn next_request(&self) -> u32 {
         let waiting = u32::try_from(self.requests.len()).expect("requests in flight are bounded");

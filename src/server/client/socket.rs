@@ -107,6 +107,7 @@ impl Shell {
         let tokens = self.shared.security.tokens();
         let mut client = Client::new(self.shared.config.value_bytes_max, tokens, first_request);
         client.set_counters(Arc::clone(&self.requests));
+        client.set_remote(addrs.map(|(remote, _)| remote));
         let socket = Rc::new(ClientSocket {
             connection,
             opened: self.shared.clock.mono(),

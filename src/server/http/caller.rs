@@ -1,5 +1,6 @@
 //! The client of one request: its authentication, and the commands that it runs on the node.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -59,6 +60,8 @@ pub(super) struct Caller {
     pub(super) app: Arc<App>,
     pub(super) shared: Arc<Shared>,
     access: Access,
+    /// Its address, with the port 0.
+    remote: Option<SocketAddr>,
 }
 
 /// The encoded answer to a command, and what its replies said besides.
@@ -108,7 +111,8 @@ impl FromRequestParts<Arc<App>> for Caller {
                 return Err(forbidden(&format!("use {route}")).into());
             }
         }
-        Ok(Self { app: Arc::clone(app), shared, access })
+        let remote = parts.extensions.get::<Remote>().map(|it| SocketAddr::new(it.origin.0, 0));
+        Ok(Self { app: Arc::clone(app), shared, access, remote })
     }
 }
 
@@ -182,6 +186,7 @@ impl Caller {
         let mut codec = wire::Connection::new(shared.config.value_bytes_max);
         codec.set_access(self.access.clone());
         codec.set_counters(Arc::clone(&backend.counters));
+        codec.set_remote(self.remote);
         codec.use_view(&shared.view.borrow());
         Ok(codec)
     }

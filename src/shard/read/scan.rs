@@ -44,6 +44,7 @@ pub(in crate::shard) struct ScanOp {
     /// The cluster tag that cursors carry.
     cluster_tag: u64,
     conflicts: bool,
+    lists_expired: bool,
     consistency: Demand,
     limit: usize,
     deadline: Mono,
@@ -128,6 +129,7 @@ impl ScanOp {
             origin: Origin::Client(ticket),
             cluster_tag,
             conflicts,
+            lists_expired: request.previous && !conflicts,
             consistency,
             limit,
             deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
@@ -370,7 +372,7 @@ impl ScanOp {
             Some(_) | None => {
                 let mut items = std::mem::take(&mut self.items);
                 // Check expiry now rather than on arrival, since the page took time to collect.
-                for (_, object) in &mut items {
+                for (_, object) in items.iter_mut().filter(|_| !self.lists_expired) {
                     object.hide_expired(cx.now.unix_ms);
                 }
                 items.retain(|(_, object)| !object.entries.is_empty());

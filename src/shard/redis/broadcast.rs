@@ -60,6 +60,9 @@ impl Redis {
             Notice::CountKeys(bucket) => {
                 cx.partitions.iter().map(|it| cx.table.count(it.id(), *bucket)).sum()
             }
+            Notice::CountKeysWithTtl(bucket) => {
+                cx.partitions.iter().map(|it| cx.table.count_with_ttl(it.id(), *bucket)).sum()
+            }
             Notice::ListChannels(pattern) => {
                 return Total::of_names(self.subscriptions.channels(pattern.as_deref()));
             }

@@ -48,6 +48,8 @@ pub(in crate::store) struct Draft {
     pub(in crate::store) partition: PartitionId,
     pub(in crate::store) bucket: BucketId,
     pub(in crate::store) state: State,
+    /// Set by replay: whether a record of its token in its segment has a TTL. It is not stored.
+    pub(in crate::store) may_expire: bool,
 }
 
 /// The state in which a record leaves its key.
@@ -216,6 +218,7 @@ impl Summary {
             partition: header.partition,
             bucket: header.bucket,
             state,
+            may_expire: false,
         });
         Some(())
     }
@@ -408,6 +411,7 @@ fn decode_entry(bytes: &[u8; ENTRY_BYTES], segment: &Segment) -> Option<Draft> {
         place: lies_inside.then_some(place)?,
         bucket: BucketId(u32::from_le_bytes(array_at(bytes, 32)?)),
         partition: PartitionId(u16_at(36)?),
+        may_expire: false,
         state: match u16_at(38)? {
             1 => State::Live,
             2 => State::ContextOnly,

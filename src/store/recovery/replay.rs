@@ -167,9 +167,13 @@ impl Replay {
         if !segment.cold && !tokens.is_empty() {
             self.newest_tokens = (segment.number, tokens);
         }
+        let with_ttl = summary.expiring.iter().filter(|(.., expiry_ms)| *expiry_ms != 0);
+        let mut with_ttl: Vec<Token> = with_ttl.map(|(_, token, _)| *token).collect();
+        with_ttl.sort_unstable();
         for draft in summary.drafts {
             let shard = self.shard_of(draft.partition);
-            self.drafts[shard].push(draft);
+            let may_expire = with_ttl.binary_search(&draft.token).is_ok();
+            self.drafts[shard].push(Draft { may_expire, ..draft });
         }
         for (partition, clock) in summary.clocks {
             let shard = self.shard_of(partition);
@@ -229,6 +233,7 @@ impl Replay {
                     partition: name.partition,
                     bucket: BucketId(0),
                     state: State::Lost,
+                    may_expire: false,
                 });
             }
             Kind::ClockAdopt => {
@@ -348,7 +353,12 @@ impl Replay {
                 if has_siblings {
                     *parts.counts.entry((draft.partition, draft.bucket)).or_default() += 1;
                 }
-                entries.push(Entry::new(draft.token, draft.mark, draft.place, has_siblings));
+                let mut entry = Entry::new(draft.token, draft.mark, draft.place, has_siblings);
+                if has_siblings && draft.may_expire {
+                    *parts.ttl_counts.entry((draft.partition, draft.bucket)).or_default() += 1;
+                    entry = entry.with_ttl();
+                }
+                entries.push(entry);
             }
         }
         parts.index.extend_sorted(&entries);

@@ -136,6 +136,7 @@ mod tests {
                 partition: PartitionId(0),
                 bucket: BucketId(0),
                 state,
+                may_expire: false,
             };
             sorter.push(draft);
             let newest = model.entry((draft.token, mark)).or_insert(draft);

@@ -48,6 +48,8 @@ pub struct Store {
     index: Index,
     /// The number of keys with siblings, per partition and bucket.
     counts: BTreeMap<(PartitionId, BucketId), u64>,
+    /// The number of those that have a TTL.
+    ttl_counts: BTreeMap<(PartitionId, BucketId), u64>,
     /// Puts that are not durable yet, oldest first.
     pending: VecDeque<Pending>,
     /// The number of the oldest pending record.
@@ -142,6 +144,7 @@ struct Reading {
 pub(super) struct TableParts {
     pub(super) index: Index,
     pub(super) counts: BTreeMap<(PartitionId, BucketId), u64>,
+    pub(super) ttl_counts: BTreeMap<(PartitionId, BucketId), u64>,
     pub(super) clocks: Clocks,
     pub(super) lost_clocks: BTreeSet<PartitionId>,
     pub(super) seeds: BTreeMap<u32, Seed>,
@@ -170,6 +173,7 @@ impl Store {
         Self {
             index: parts.index,
             counts: parts.counts,
+            ttl_counts: parts.ttl_counts,
             clocks: parts.clocks,
             lost_clocks: parts.lost_clocks,
             seeds: parts.seeds,
@@ -558,6 +562,8 @@ impl Store {
         let mut entry = Entry::new(key.token, key.mark, Location::pending(number), live);
         if let Some(dot) = object.plain() {
             entry = self.index.with_event(entry, dot);
+        } else if object.entries.iter().any(|sibling| sibling.expiry_ms != 0) {
+            entry = entry.with_ttl();
         }
         // A refusal record shares its key's token but does not repair a lost record of that key.
         let repairs_lost_record = key.bucket != REFUSED_BUCKET;
@@ -571,6 +577,10 @@ impl Store {
             let count = self.counts.entry((*partition, key.bucket)).or_default();
             // A lost entry has no known partition or bucket, so it was never counted.
             *count = if live { *count + 1 } else { count.saturating_sub(1) };
+        }
+        if entry.has_ttl() != replaced.is_some_and(Entry::has_ttl) {
+            let count = self.ttl_counts.entry((*partition, key.bucket)).or_default();
+            *count = if entry.has_ttl() { *count + 1 } else { count.saturating_sub(1) };
         }
         let (partition, what) = (*partition, Written::Record(record));
         self.pending.push_back(Pending { what, hint, partition, bytes, seq });
@@ -693,6 +703,10 @@ impl Table for Store {
 
     fn count(&self, partition: PartitionId, bucket: BucketId) -> u64 {
         self.counts.get(&(partition, bucket)).copied().unwrap_or(0)
+    }
+
+    fn count_with_ttl(&self, partition: PartitionId, bucket: BucketId) -> u64 {
+        self.ttl_counts.get(&(partition, bucket)).copied().unwrap_or(0)
     }
 
     fn undurable_bytes(&self) -> usize {

@@ -11,6 +11,7 @@ mod reply;
 mod request;
 mod search;
 mod text;
+mod top;
 
 use bytes::{Buf, BytesMut};
 

@@ -18,7 +18,7 @@ pub(super) use conditional::Update;
 
 use super::control::ControlCall;
 use super::text::put_string;
-use super::{cluster, search};
+use super::{cluster, search, top};
 use crate::api::collection::{self, Kind};
 use crate::api::scope::AccessScope;
 use crate::api::search::{Results, Searched};
@@ -103,6 +103,9 @@ pub(super) enum Body {
     /// STATUS, or a command for the control plane.
     Control(Box<ControlCall>),
     Ring,
+    Top,
+    /// A page of keys with their sizes.
+    Sizes,
     /// Those of this scope, or all.
     Buckets(Option<Arc<AccessScope>>),
     Defined,
@@ -214,6 +217,7 @@ impl Writer<'_> {
             Body::Info => cluster::put_info(self.out, facts),
             Body::Control(call) => call.put(self.out, facts),
             Body::Ring => cluster::put_ring(self.out, facts),
+            Body::Top => top::put_activity(self.out, facts),
             Body::Buckets(scope) => cluster::put_buckets(self.out, facts, scope.as_deref()),
             Body::Set { .. }
             | Body::Get { .. }
@@ -226,6 +230,7 @@ impl Writer<'_> {
             | Body::Count
             | Body::Page { .. }
             | Body::PageWithSiblings
+            | Body::Sizes
             | Body::Part
             | Body::Explain
             | Body::Verified { .. }
@@ -292,6 +297,7 @@ impl Writer<'_> {
             }
             (Body::Count, Reply::Count(count)) => self.only("count", count),
             (Body::Page { values }, Reply::Page(page)) => self.page(&page, values),
+            (Body::Sizes, Reply::Page(page)) => top::put_sizes(self.out, &page),
             (Body::PageWithSiblings, Reply::Page(page)) => self.page_with_siblings(&page),
             (Body::Explain, Reply::Explained(explained)) => {
                 self.explained(&explained, Contents::default());

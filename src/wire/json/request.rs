@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::control::{self, ControlCall};
 use super::fields::{self, Field, Fields, bad};
 use super::reply::{Answer, Body};
-use super::{search, text};
+use super::{search, text, top};
 use crate::api::scope::forbidden;
 use crate::api::search::{Definition, IndexChange, SEARCH_COMMANDS, Search};
 use crate::api::{
@@ -27,6 +27,7 @@ use crate::limits::{
 use crate::time::Mono;
 use crate::wire::call::{self, Call, Walk};
 use crate::wire::check::{self, Duplicates};
+use crate::wire::diagnostics::Excerpt;
 use crate::wire::stats::CommandId;
 
 /// Commands planned for a later version, each with a workaround.
@@ -113,6 +114,7 @@ pub(super) fn parse(
         call = super::refuse(fault);
     }
     call.command = CommandId::of_json(&name);
+    call.excerpt = Excerpt::of_keys(call.command.name(), &call);
     call
 }
 
@@ -156,7 +158,12 @@ impl<'a> Parser<'a> {
         let is_search = SEARCH_COMMANDS.contains(&command.as_str());
         let needed = if is_search || READS.contains(&command.as_str()) {
             Role::Read
-        } else if CHANGES.iter().chain(&control::COMMANDS).any(|name| *name == command) {
+        } else if CHANGES
+            .iter()
+            .chain(&control::COMMANDS)
+            .chain(&top::COMMANDS)
+            .any(|name| *name == command)
+        {
             Role::Admin
         } else {
             Role::Write
@@ -202,6 +209,8 @@ impl<'a> Parser<'a> {
             "INFO" => Ok(self.immediate(Body::Info)),
             "STATUS" => Ok(self.immediate(Body::Control(Box::new(ControlCall::status())))),
             "RING" => Ok(self.immediate(Body::Ring)),
+            "TOP" => Ok(self.immediate(Body::Top)),
+            "KEY_SIZES" => self.key_sizes(),
             "BUCKETS" => Ok(self.immediate(Body::Buckets(self.session.access.scope().cloned()))),
             "BUCKET_CREATE" => self.define(true),
             "BUCKET_SET" => self.define(false),
@@ -210,10 +219,7 @@ impl<'a> Parser<'a> {
                 let call = ControlCall::parse(name, self.line, self.fields.timeout_ms()?)?;
                 Ok(self.immediate(Body::Control(Box::new(call))))
             }
-            _ => {
-                let shown: String = name.chars().take(NAME_SHOWN_MAX).collect();
-                Err(bad(format!("Unknown command: {shown}")))
-            }
+            _ => Err(unknown_command(name)),
         }
     }
 
@@ -431,6 +437,11 @@ impl<'a> Parser<'a> {
         Ok(call.matching(self.pattern()?.as_deref()))
     }
 
+    fn key_sizes(&self) -> Result<Call, Fault> {
+        let request = self.request(Op::Scan(self.scan_of(self.page_limit()?, true)?))?;
+        Ok(Call::one(request, self.answer(Body::Sizes)?).matching(self.pattern()?.as_deref()))
+    }
+
     fn pattern(&self) -> Result<Option<Bytes>, Fault> {
         self.fields.raw(Field::Pattern).map(|raw| self.bytes_of(raw)).transpose()
     }
@@ -603,6 +614,11 @@ impl<'a> Parser<'a> {
         }
         Ok(call::Answer::Json(Box::new(answer)))
     }
+}
+
+fn unknown_command(name: &str) -> Fault {
+    let shown: String = name.chars().take(NAME_SHOWN_MAX).collect();
+    bad(format!("Unknown command: {shown}"))
 }
 
 fn not_supported(what: &str, instead: &str) -> Fault {

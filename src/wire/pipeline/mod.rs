@@ -89,12 +89,14 @@ impl Pipeline {
     /// Appends a call that was decoded from `decoded_bytes` bytes, at a node with this `view`.
     pub(crate) fn push(&mut self, call: Call, decoded_bytes: usize, view: &View) {
         let number = self.next_number();
-        let mut entry = Entry::new(call);
+        let (mut entry, layout) = (Entry::new(call), view.layout.as_deref());
+        if let Some(layout) = layout {
+            entry.call.refuse_oversized(layout);
+        }
         if entry.call.is_ready() {
             // It needs no shard, and its answer may repeat what was sent.
             entry.held_bytes = decoded_bytes;
         } else {
-            let layout = view.layout.as_deref();
             let has_primary = layout.is_some_and(|it| it.mode() == api::Mode::PrimarySecondary);
             // Writes that wait for the leader of a log may be retried in any order.
             let is_alone = layout.is_some_and(|layout| {

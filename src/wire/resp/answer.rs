@@ -8,7 +8,7 @@ use super::broadcast::{self, Sums};
 use super::clients::ClientsCall;
 use super::pubsub::Confirmation;
 use super::writer::Writer;
-use super::{Version, cluster, describe, info, node, own, search, transaction};
+use super::{Version, cluster, describe, info, node, own, search, slow_log, transaction};
 use crate::api::collection::Kind;
 use crate::api::{Consistency, Denial, Fault, Read, Rejection, Reply, Session, Written};
 use crate::hash::{BucketId, Key, Token};
@@ -51,6 +51,7 @@ pub(super) enum Body {
     },
     Info(Vec<Bytes>),
     Settings(Vec<Bytes>),
+    SlowLog(slow_log::Action),
     Commands(Vec<Option<&'static Command>>),
     Manual(Vec<&'static Command>),
     Help(&'static Command),
@@ -181,6 +182,7 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         Body::Known(value) => writer.value(&value),
         Body::Confirmations(all) => all.iter().for_each(|confirmation| confirmation.put(writer)),
         Body::Settings(patterns) => node::put_settings(writer, &patterns, facts),
+        Body::SlowLog(action) => writer.value(&action.run(&facts.gauges.slow_log)),
         Body::Commands(commands) => describe::put_commands(writer, &commands),
         Body::Manual(commands) => describe::put_manual(writer, &commands),
         Body::Help(command) => writer.value(&command.help()),

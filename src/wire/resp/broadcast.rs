@@ -107,7 +107,8 @@ impl Planner {
         if !super::info::wants_section(&sections, "keyspace") {
             return self.immediate(Body::Info(sections));
         }
-        let notices = databases().iter().copied().map(Notice::CountKeys).collect();
+        let counts = |&bucket| [Notice::CountKeys(bucket), Notice::CountKeysWithTtl(bucket)];
+        let notices = databases().iter().flat_map(counts).collect();
         self.broadcast((Scope::Node, notices), Body::Info(sections), session)
     }
 

@@ -6,7 +6,7 @@ use super::answer::Body;
 use super::broadcast::check_flush_mode;
 use super::plan::{Client, Planner, request_id};
 use super::transaction::Transactions;
-use super::{describe, node, own, search, wait};
+use super::{describe, node, own, search, slow_log, wait};
 use crate::api::{Attempt, Session, databases};
 use crate::redis::commands::{Command, Control};
 use crate::redis::{Arguments, Refusal, error, syntax_error, wrong_number};
@@ -56,7 +56,8 @@ impl Planner {
             Control::KvBucket => self.immediate(own::bucket(arguments, session)?),
             Control::Auth => self.immediate(node::auth(&mut session.access, arguments)?),
             Control::Command => self.immediate(describe::command(command, arguments)?),
-            Control::Config => self.immediate(node::config(command, arguments)?),
+            Control::Config => self.immediate(node::config(command, &session.access, arguments)?),
+            Control::Slowlog => self.immediate(slow_log::plan(command, arguments)?),
             Control::Function => self.immediate(function(command, arguments)?),
             Control::Ping => self.immediate(self.ping(arguments)?),
             Control::Select => self.change(|it| it.select(arguments, session))?,

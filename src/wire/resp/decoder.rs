@@ -220,6 +220,11 @@ impl Decoder {
         self.planner.subscriptions.on_answer(&answer.body);
     }
 
+    /// The name that the client has given itself; empty if none.
+    pub(in crate::wire) fn client_name(&self) -> &Bytes {
+        &self.planner.client.name
+    }
+
     /// Adds what only a RESP connection has to its line of CLIENT LIST.
     pub(in crate::wire) fn describe(&self, info: &mut ClientInfo) {
         info.settings = self.planner.client.clone();

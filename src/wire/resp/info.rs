@@ -12,8 +12,8 @@ use crate::cluster::Phase;
 use crate::wire::Facts;
 use crate::wire::replication::Roles;
 
-/// The reply to INFO: the requested sections, or the default ones. `keys` counts the keys of
-/// each database on this node.
+/// The reply to INFO: the requested sections, or the default ones. `keys` has two numbers for
+/// each database: its keys on this node, and those of them with a TTL.
 pub(super) fn put_info(
     writer: &mut Writer<'_>,
     sections: &[Bytes],
@@ -21,8 +21,12 @@ pub(super) fn put_info(
     facts: &Facts<'_>,
 ) {
     let keyspace_section = |text: &mut String, _: &Facts<'_>| {
-        for (database, count) in keys.iter().enumerate().filter(|(_, count)| **count > 0) {
-            put_line(text, format_args!("db{database}:keys={count}"));
+        for (database, [count, expires]) in keys.as_chunks::<2>().0.iter().enumerate() {
+            if *count > 0 {
+                // Parsers need all three fields. Redis too reports 0 while it has no estimate.
+                let line = format!("keys={count},expires={expires},avg_ttl=0");
+                put_line(text, format_args!("db{database}:{line}"));
+            }
         }
     };
     let all: [(&str, Section<'_>); 12] = [

@@ -20,6 +20,7 @@ mod redirect;
 mod scope;
 mod search;
 mod shortcut;
+mod slow_log;
 mod transaction;
 mod wait;
 mod writer;

@@ -7,7 +7,7 @@ use super::Version;
 use super::answer::Body;
 use super::plan::{Client, not_supported};
 use super::writer::Writer;
-use super::{clients, describe};
+use super::{clients, describe, slow_log};
 use crate::api::{Access, Fault, Role};
 use crate::limits::{DATABASES, RESP_BULK_BYTES_MAX};
 use crate::redis::commands::Command;
@@ -123,20 +123,27 @@ fn client_name(arguments: Arguments<'_>, index: usize) -> Result<Bytes, Refusal>
     Ok(Bytes::copy_from_slice(name))
 }
 
-/// CONFIG GET; everything else of CONFIG is refused.
-pub(super) fn config(command: &'static Command, arguments: Arguments<'_>) -> Result<Body, Refusal> {
+/// CONFIG GET, and CONFIG SET for the slow log; everything else of CONFIG is refused.
+pub(super) fn config(
+    command: &'static Command,
+    access: &Access,
+    arguments: Arguments<'_>,
+) -> Result<Body, Refusal> {
     if command.subcommand(arguments.at(1)).is_some() {
         return Ok(match describe::subcommand(command, arguments)? {
             "help" => Body::Help(command),
+            "set" => slow_log::configure(access, arguments)?,
             _ => Body::Settings(arguments.bytes_from(2).collect()),
         });
     }
     let what = format!("CONFIG {}", arguments.shown(1, NAME_BYTES_MAX).to_ascii_uppercase());
-    Err(not_supported(
-        &what,
-        "settings come from flags, environment variables and a file, and are read at startup",
-    )
-    .into())
+    Err(fixed_at_startup(&what))
+}
+
+/// The refusal of a command that would change a setting.
+pub(super) fn fixed_at_startup(what: &str) -> Refusal {
+    let why = "settings come from flags, environment variables and a file, and are read at startup";
+    not_supported(what, why).into()
 }
 
 /// The reply to HELLO.
@@ -172,6 +179,7 @@ pub(super) fn put_settings(writer: &mut Writer<'_>, patterns: &[Bytes], facts: &
         crate::config::Durability::Interval => "everysec",
         crate::config::Durability::Os => "no",
     };
+    let slow = facts.gauges.slow_log.settings();
     let settings = [
         ("appendfsync", appendfsync.to_string()),
         ("appendonly", "yes".to_string()),
@@ -185,6 +193,8 @@ pub(super) fn put_settings(writer: &mut Writer<'_>, patterns: &[Bytes], facts: &
         ("replica-read-only", "no".to_string()),
         ("save", String::new()),
         ("slave-read-only", "no".to_string()),
+        (slow_log::THRESHOLD, slow.threshold_us.to_string()),
+        (slow_log::LENGTH, slow.entries_max.to_string()),
         ("timeout", "0".to_string()),
     ];
     let asked: Vec<_> = settings

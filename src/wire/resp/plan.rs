@@ -14,6 +14,7 @@ use crate::redis::{Arguments, Refusal, wrong_number};
 use crate::time::Mono;
 use crate::wire::call::{self, Call};
 use crate::wire::check;
+use crate::wire::diagnostics::Excerpt;
 use crate::wire::stats::CommandId;
 
 /// Longest part of an argument that an error quotes, in bytes.
@@ -91,6 +92,7 @@ impl Planner {
                 if let Some((id, attempt)) = id {
                     call.name(id, attempt);
                 }
+                call.excerpt = Excerpt::of_resp(self.last, arguments, &call);
                 call
             }
             Err(refusal) => match refusal.into_line() {

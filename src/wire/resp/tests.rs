@@ -167,7 +167,7 @@ fn commands_say_what_they_do() {
     let summary = "$7\r\nsummary\r\n$19\r\nreturns the message\r\n";
     assert!(docs.starts_with(&format!("*2\r\n$4\r\necho\r\n*8\r\n{summary}")), "{docs}");
     let docs = world.say(&command(&["COMMAND", "DOCS", "config"]));
-    assert!(docs.contains("$11\r\nsubcommands\r\n*4\r\n$10\r\nconfig|get\r\n"), "{docs}");
+    assert!(docs.contains("$11\r\nsubcommands\r\n*6\r\n$10\r\nconfig|get\r\n"), "{docs}");
     for name in ["CLIENT", "COMMAND", "CONFIG"] {
         let help = world.say(&command(&[name, "HELP"]));
         assert!(help.contains(&format!("+{name} HELP: prints this help\r\n")), "{help}");

@@ -4,7 +4,7 @@
 use crate::redis::commands::{self, Command, TABLE};
 
 /// Newline-JSON commands that Redis does not have, after the two that are worth finding at once.
-const JSON_COMMANDS: [&str; 32] = [
+const JSON_COMMANDS: [&str; 34] = [
     "get",
     "set",
     "delete",
@@ -19,6 +19,8 @@ const JSON_COMMANDS: [&str; 32] = [
     "consistency",
     "status",
     "ring",
+    "top",
+    "key_sizes",
     "buckets",
     "bucket_create",
     "bucket_set",

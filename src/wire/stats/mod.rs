@@ -7,8 +7,10 @@ mod command;
 mod histogram;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::diagnostics::Activity;
 pub(crate) use command::CommandId;
 pub(crate) use histogram::{Distribution, Histogram};
 
@@ -32,6 +34,9 @@ pub(crate) enum Answered {
 pub(crate) struct RequestCounters {
     commands: Box<[CommandCounters]>,
     pub(crate) traffic: Traffic<Tally>,
+    /// The samples of the node, and the random numbers that this thread has drawn for them.
+    pub(super) activity: Arc<Activity>,
+    pub(super) draws: Tally,
 }
 
 /// What the clients of a thread, or of the node, have done.
@@ -110,12 +115,16 @@ impl Answered {
 
 impl Default for RequestCounters {
     fn default() -> Self {
-        let commands = CommandId::all().map(|_| CommandCounters::default()).collect();
-        Self { commands, traffic: Traffic::default() }
+        Self::new(Arc::default())
     }
 }
 
 impl RequestCounters {
+    pub(super) fn new(activity: Arc<Activity>) -> Self {
+        let commands = CommandId::all().map(|_| CommandCounters::default()).collect();
+        Self { commands, traffic: Traffic::default(), activity, draws: Tally::default() }
+    }
+
     /// Counts one answer.
     pub(super) fn count(&self, command: CommandId, answered: Answered, latency_us: u64) {
         let Some(counters) = self.commands.get(command.index()) else { return };

@@ -70,6 +70,9 @@ const _: () = assert!(size_of::<Entry>() == 32);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Event(u64);
 
+/// Stands for a value with a TTL. Such a value is never plain, and no dot has the actor 0.
+const HAS_TTL: Event = Event(1);
+
 /// The counter bits of an [`Event`].
 const SEQ_BITS: u32 = 48;
 
@@ -133,6 +136,15 @@ impl Entry {
     /// Whether the key has siblings.
     pub(in crate::store) fn is_live(self) -> bool {
         self.mark & LIVE != 0
+    }
+
+    /// The same entry for a key that has a TTL.
+    pub(in crate::store) fn with_ttl(self) -> Self {
+        Self { event: HAS_TTL, ..self }
+    }
+
+    pub(in crate::store) fn has_ttl(self) -> bool {
+        self.event == HAS_TTL
     }
 
     /// Whether the record is known to be corrupt.
