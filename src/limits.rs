@@ -150,6 +150,16 @@ pub(crate) const MEMORY_WARNING_PERCENT: u64 = 85;
 pub(crate) const SHARD_STUCK_MS: u64 = 10_000;
 /// Duration of one WAL write or fsync after which the disk is reported as stalled, in milliseconds.
 pub(crate) const DISK_STALLED_MS: u64 = 5_000;
+/// How full a shard's memory for keys is, in percent, when it starts to evict.
+pub(crate) const EVICTION_MEMORY_PERCENT: usize = 80;
+/// The same when writes start to wait for evictions.
+pub(crate) const EVICTION_URGENT_PERCENT: usize = 88;
+/// The live data at which eviction starts, in percent of the disk space that the log can use.
+pub(crate) const EVICTION_DISK_PERCENT: u64 = 40;
+/// Evictions that one shard has under way.
+pub(crate) const EVICTIONS_MAX: usize = 512;
+/// Writes that wait for evictions at one shard.
+pub(crate) const EVICTION_HELD_WRITES_MAX: usize = 16_384;
 /// Smallest memory budget, in bytes.
 pub const MEMORY_BYTES_MIN: u64 = 64 * 1024 * 1024;
 /// Clients over the connection limit that are sent an error at one time; further ones are closed

@@ -22,8 +22,8 @@ use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
 use crate::redis::pubsub::{Change, Delivery, Subscriber};
 use crate::search::Job;
 use crate::shard::{
-    Batch, Counters, Divergence, HintsHeld, IndexEntry, Input, Late, Lookup, MemoryBudget, Message,
-    Output, Seq, Shard, SiteLags, Table, Ticket,
+    Batch, Counters, Divergence, HandMove, HintsHeld, IndexEntry, Input, Late, Lookup,
+    MemoryBudget, Message, Output, Pressure, Seq, Shard, SiteLags, Table, Ticket,
 };
 use crate::store::{DiskDone, DiskError, ReadId, ReadRequest, Store, WalBatch, WalNotification};
 use crate::time::{ClockCheck, ClockRange, Mono, Now};
@@ -192,6 +192,11 @@ impl Worker {
         self.shard.counters().conflicts_dropped
     }
 
+    /// The keys that this shard has evicted since it started.
+    pub(crate) fn evicted(&self) -> u64 {
+        self.shard.evicted()
+    }
+
     /// Makes the blocked requests with these tickets reply in the next turn.
     pub(crate) fn end_waits(&mut self, tickets: &BTreeSet<Ticket>) {
         self.shard.end_waits(tickets);
@@ -324,6 +329,7 @@ impl Worker {
             }
         }
         self.store.budget.shard = self.shard.memory_use();
+        self.store.evicts = self.shard.has_evicting_buckets();
         turn.reads.append(&mut self.store.take_reads());
         self.messages.release(self.durable, &mut turn.messages);
         for (seq, node, message) in self.output.messages.drain(..) {
@@ -482,6 +488,18 @@ impl Table for Observed<'_> {
 
     fn is_out_of_memory(&self) -> bool {
         self.store.is_out_of_memory()
+    }
+
+    fn pressure(&self) -> Pressure {
+        self.store.pressure()
+    }
+
+    fn touch(&mut self, token: Token) {
+        self.store.touch(token);
+    }
+
+    fn move_hand(&mut self, tokens: (Token, Token), buckets: &[BucketId]) -> HandMove {
+        self.store.move_hand(tokens, buckets)
     }
 }
 

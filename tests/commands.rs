@@ -83,7 +83,7 @@ fn a_bucket_is_made_at_one_node_and_used_at_another() {
         json!({
             "name": "carts", "level": "quorum", "r": null, "w": null, "view": "siblings",
             "value_bytes_max": 3, "search": "off", "language": "none", "embedder": "sentence",
-            "linearizable": false, "single_partition": false, "convergent": false,
+            "linearizable": false, "single_partition": false, "convergent": false, "evict": false,
         })
     );
     assert_eq!(listed[1]["name"], "default");

@@ -220,6 +220,10 @@ impl Buckets {
         Ok(true)
     }
 
+    pub(crate) fn remove(&mut self, bucket: BucketId) {
+        self.0.remove(&bucket);
+    }
+
     /// Applies the bucket's policy to a request: fills in unset options and checks value sizes.
     pub fn apply(&self, request: &mut Request) -> Result<(), Fault> {
         let by_policy = std::mem::take(&mut request.by_policy);

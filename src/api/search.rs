@@ -227,6 +227,12 @@ pub(crate) struct Definition {
     /// Whether its counters, sets and hashes are to merge.
     #[serde(skip)]
     pub(crate) convergent: Option<bool>,
+    /// Whether it is to evict keys.
+    #[serde(skip)]
+    pub(crate) evict: Option<bool>,
+    /// Whether it is to be removed. Then only its name counts.
+    #[serde(skip)]
+    pub(crate) removes: bool,
     #[serde(skip)]
     pub(crate) step: Option<Step>,
 }
@@ -297,6 +303,10 @@ impl Indexes {
         all.filter(|(_, settings)| settings.kind != IndexKind::Off)
     }
 
+    pub(crate) fn remove(&mut self, bucket: BucketId) {
+        self.0.remove(&bucket);
+    }
+
     /// Applies a change and returns whether it changed anything. A refused one changes nothing.
     pub(crate) fn change(&mut self, bucket: BucketId, change: IndexChange) -> Result<bool, Fault> {
         let old = self.of(bucket);
@@ -317,6 +327,13 @@ impl Indexes {
     }
 }
 
+impl Definition {
+    /// Whether it names something that may need the steps of [`Step`].
+    pub(crate) fn may_close_bucket(&self) -> bool {
+        self.removes || self.single_partition.or(self.convergent).or(self.evict).is_some()
+    }
+}
+
 impl From<BucketChange> for Definition {
     fn from(bucket: BucketChange) -> Self {
         Self {
@@ -324,6 +341,8 @@ impl From<BucketChange> for Definition {
             index: IndexChange::default(),
             single_partition: None,
             convergent: None,
+            evict: None,
+            removes: false,
             step: None,
         }
     }

@@ -150,6 +150,11 @@ impl ClientFlags {
         Self { bucket: None, ..self.clone() }
     }
 
+    /// These flags with another bucket.
+    pub(crate) fn in_bucket(&self, name: &str) -> Self {
+        Self { bucket: Some(name.to_owned()), ..self.clone() }
+    }
+
     /// The requested output format, or the default for stdout.
     pub(crate) fn format(&self) -> Format {
         self.output.unwrap_or_else(Format::default_for_stdout)

@@ -9,6 +9,7 @@ use super::consensus::routing;
 use super::dedup::outcome::OutcomeOp;
 use super::dispatch::Features;
 use super::dispatch::parked::{Queue, Waiting};
+use super::eviction::levels;
 use super::message::{CallId, Nack};
 use super::read::count::CountOp;
 use super::read::scan::ScanOp;
@@ -64,6 +65,7 @@ impl Features {
             Some(layout) => {
                 layout.buckets.apply(&mut request)?;
                 cx.view.resolve_level(&mut request);
+                levels::raise_write(cx.view, &mut request);
                 check_database(cx.view, &request)
             }
             None => Ok(()),
@@ -137,7 +139,7 @@ impl Features {
             Op::Conditional(command) if let Command::Broadcast(broadcast) = &**command => {
                 let (redis, left_ms) = (&mut self.redis, request.left_ms);
                 if let [Notice::Census { bucket, epoch }] = broadcast.notices[..] {
-                    let shard = (&self.consensus, redis.shards);
+                    let shard = (&self.consensus, &self.evictor, redis.shards);
                     let sums = census::answer(cx, shard, (bucket, epoch));
                     BroadcastOp::begin_with_sums(cx, (redis, origin), broadcast, left_ms, sums)
                 } else {

@@ -20,6 +20,7 @@ mod convergent;
 mod coordinator;
 mod dedup;
 mod dispatch;
+mod eviction;
 mod hints;
 mod memory;
 pub mod message;
@@ -58,7 +59,9 @@ pub use hints::{HINT_BUCKET, HintBytes, HintsHeld, hinted};
 pub(crate) use memory::{MemoryBudget, MemoryUse};
 pub use message::Message;
 pub use search::SearchMessage;
-pub use table::{Batch, Group, IndexEntry, Lookup, Record, Records, Stamp, Table};
+pub use table::{
+    Batch, Group, HandMove, IndexEntry, Lookup, Pressure, Record, Records, Stamp, Table,
+};
 
 pub use crate::seq::Seq;
 
@@ -89,6 +92,7 @@ use dispatch::latency::Latency;
 use dispatch::loopback::Loopback;
 use dispatch::operations::{Operations, Responder};
 use dispatch::parked::WaitQueues;
+use eviction::Evictor;
 use hints::Hints;
 use message::CallId;
 use ownership::Ownership;
@@ -324,6 +328,7 @@ impl Shard {
             ring,
             consensus: Consensus::default(),
             redis: Redis::new(shards),
+            evictor: Evictor::default(),
         };
         Self { shared, features }
     }
@@ -368,6 +373,7 @@ impl Shard {
             self.features.ring.deadline(),
             self.features.consensus.deadline(),
             self.shared.log_client.deadline(),
+            self.features.evictor.deadline(),
         ];
         due.into_iter().flatten().min()
     }
@@ -460,6 +466,20 @@ impl Shard {
     /// Sets the size of the pages of collections, so that small collections have deep trees.
     pub(crate) fn set_page_bytes(&mut self, bytes: Option<usize>) {
         self.features.consensus.page_bytes = bytes;
+    }
+
+    /// Makes the shard evict as soon as it has more than so many evictable keys.
+    pub(crate) fn set_evictable_keys_max(&mut self, keys: Option<u64>) {
+        self.features.evictor.keys_max = keys;
+    }
+
+    pub(crate) fn has_evicting_buckets(&self) -> bool {
+        self.shared.view.has_evicting_buckets()
+    }
+
+    /// The keys that this shard has evicted since startup.
+    pub(crate) fn evicted(&self) -> u64 {
+        self.features.evictor.evicted
     }
 
     /// Makes a secondary refuse writes with the name of the primary, instead of forwarding them.

@@ -38,7 +38,7 @@ impl ShardView {
     pub(super) fn is_misplaced(&self, key: &Key) -> bool {
         self.layout().is_some_and(|layout| {
             layout.extension.partitioning.changed.contains(&key.bucket)
-                && !layout.placed(key.bucket).has_placed(key)
+                && !(layout.buckets.exists(key.bucket) && layout.placed(key.bucket).has_placed(key))
         })
     }
 
@@ -71,9 +71,12 @@ fn check(
     agrees: impl FnOnce(PlacedBucket) -> bool,
 ) -> Result<(), Fault> {
     let partitioning = &layout.extension.partitioning;
+    if partitioning.changed.contains(&bucket) && !layout.buckets.exists(bucket) {
+        return Err(Fault::NoBucket);
+    }
     let detail = if partitioning.closed.contains(&bucket) {
         "the bucket's policy is changing; nothing was applied; retry shortly, and \
-         if this lasts, repeat the `peerage bucket set` command"
+         if this lasts, repeat the `peerage bucket set` or `remove` command"
     } else if partitioning.changed.contains(&bucket) && !agrees(layout.placed(bucket)) {
         "the bucket's policy has just changed; nothing was applied; retry"
     } else {

@@ -66,6 +66,41 @@ pub trait Table {
     fn is_out_of_memory(&self) -> bool {
         false
     }
+
+    /// What eviction should free.
+    fn pressure(&self) -> Pressure {
+        Pressure::default()
+    }
+
+    /// Counts a use of the keys with this token, which delays their eviction.
+    fn touch(&mut self, _token: Token) {}
+
+    /// Moves the hand of the eviction clock over a few of these tokens. Each key of `buckets` that
+    /// it passes loses one use, and it stops at one that has none. That may, rarely, be a key of
+    /// another bucket.
+    fn move_hand(&mut self, _tokens: (Token, Token), _buckets: &[BucketId]) -> HandMove {
+        HandMove::default()
+    }
+}
+
+/// What a table asks eviction to free.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pressure {
+    /// The keys that are too many for the memory.
+    pub(crate) keys: u64,
+    /// The live bytes that are too many for the disk.
+    pub(crate) bytes: u64,
+    /// Whether writes will soon be refused.
+    pub(crate) is_urgent: bool,
+}
+
+/// The result of [`Table::move_hand`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HandMove {
+    /// The key at which it stopped, and the bytes of its record.
+    pub(crate) cold: Option<(IndexEntry, u64)>,
+    /// Where it goes on; `None` at the end of the tokens.
+    pub(crate) next: Option<Token>,
 }
 
 /// The result of looking up a key.

@@ -24,6 +24,7 @@
 
 mod aliases;
 pub mod application;
+mod cache;
 mod clients;
 mod convergent;
 mod faults;

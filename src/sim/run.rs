@@ -16,7 +16,7 @@ use super::oracle::{GroundTruth, Violation, converged, liveness, pages, quorums,
 use super::scenario::{Action, Answered, Expectation, Scenario, Step};
 use super::trace::Trace;
 use super::world::{POLL_US, Place, Process, SETTLING_US, SimEvent, Tally, World};
-use super::{convergent, faults, ordered, races, search, transactions};
+use super::{cache, convergent, faults, ordered, races, search, transactions};
 use crate::hash::Key;
 use crate::marks::{self, Marks};
 use crate::planted;
@@ -104,6 +104,7 @@ pub(super) fn run_phases(world: &mut World) {
     if world.wait(|world| world.hosts.is_one_cluster(&founders)) {
         ordered::create_buckets(world);
         convergent::create_bucket(world);
+        cache::create_bucket(world);
         work(world);
         world.clients.stop();
         faults::finish_ring_changes(world);
@@ -132,6 +133,7 @@ fn into_outcome(mut world: World) -> Outcome {
             + world.truth.ordered.acknowledged
             + world.clients.races.acknowledged
             + world.clients.mergers.acknowledged
+            + world.clients.cachers.acknowledged()
             + world.clients.transactions.acknowledged(),
         contended: world.truth.history.contended(),
         marks: marks::take(),
@@ -244,6 +246,7 @@ fn check_final_state(world: &mut World) {
     races::check_final_state(world);
     transactions::check_final_state(world);
     convergent::check_final_state(world);
+    cache::check_final_state(world);
     // Wait for the second round's repairs to reach the disks.
     world.run_until(world.env.now_us + STRAGGLERS_US);
     converged::check_converged(world);

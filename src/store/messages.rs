@@ -54,6 +54,8 @@ pub struct WalBatch {
     pub(super) freed: Vec<Location>,
     /// Responses to a compaction's queries.
     pub(super) answers: Vec<Answer>,
+    /// Whether some bucket evicts.
+    pub(super) evicts: bool,
 }
 
 /// One put of a [`WalBatch`], or several consecutive puts merged.
@@ -151,6 +153,15 @@ pub struct Placed {
     pub(super) pieces: Vec<Piece>,
     /// The WAL's headroom after these records; `None` if it is ample.
     pub(super) headroom: Option<usize>,
+    pub(super) excess: DiskExcess,
+}
+
+/// The live bytes that a shard should evict, because the disk cannot hold them for long.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct DiskExcess {
+    pub(super) bytes: u64,
+    /// Whether writes should wait for that.
+    pub(super) is_urgent: bool,
 }
 
 /// A compaction's liveness query about records of an old segment.

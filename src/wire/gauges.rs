@@ -65,6 +65,8 @@ pub struct Gauges {
     replication: Mutex<Option<Replication>>,
     /// Losing values that writes led by this node have dropped since startup.
     conflicts_dropped: AtomicU64,
+    /// Keys that this node has evicted since startup.
+    evicted_keys: AtomicU64,
     /// Client connections served since startup.
     connections: AtomicU64,
     /// Client connections that a limit has refused.
@@ -274,6 +276,14 @@ impl Gauges {
 
     pub(super) fn connections_refused(&self) -> u64 {
         self.connections_refused.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn add_evicted_keys(&self, count: u64) {
+        self.evicted_keys.fetch_add(count, Ordering::Relaxed);
+    }
+
+    pub(crate) fn evicted_keys(&self) -> u64 {
+        self.evicted_keys.load(Ordering::Relaxed)
     }
 
     /// Counts losing values that a shard has dropped.

@@ -7,6 +7,7 @@ mod backup;
 mod clocks;
 #[path = "../common/mod.rs"]
 mod common;
+mod eviction;
 mod hosts;
 mod import;
 mod large_collections;

@@ -4,21 +4,22 @@ use std::io;
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use super::bucket_removal::Removal;
 use crate::api::Concurrent;
 use crate::api::search::{Embedder, IndexKind, Language};
 use crate::cli::client::{ClientFlags, Level};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::cli::settings::units;
-use crate::client::Call;
+use crate::client::{Answer, Call};
 use crate::limits;
 
 /// Arguments of `bucket`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 A bucket is a namespace: the same key name in two buckets is two separate keys. The `default` bucket
-always exists and is used when --bucket is not given. With authentication enabled, create and set
-require an admin token.
+always exists and is used when --bucket is not given. With authentication enabled, create, set and
+remove require an admin token.
 
 Examples:
   peerage bucket create carts --view siblings --level quorum
@@ -29,6 +30,8 @@ Examples:
   peerage bucket create accounts --linearizable  no siblings and no stale reads
   peerage bucket set db1 --single-partition      database 1 acts as one Redis server
   peerage bucket set db2 --convergent            counters, sets and hashes that merge
+  peerage bucket create pages --evict            a cache that drops its coldest keys
+  peerage bucket remove pages --delete-keys
   peerage bucket list
 
 Both create and set are idempotent.")]
@@ -43,6 +46,8 @@ enum What {
     Create(Change),
     /// Change a bucket's policy; settings that are not given keep their value
     Set(Change),
+    /// Remove a bucket; every node must be up
+    Remove(Removal),
     /// List the buckets with their policies
     List {
         #[command(flatten)]
@@ -91,6 +96,11 @@ struct PolicyFlags {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
     convergent: Option<bool>,
+    /// Drop the coldest keys when memory or disk space runs short, instead of refusing writes; can
+    /// be turned off only while every node is up [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    evict: Option<bool>,
     /// The search index: by words, or by words and meaning [default: off]
     #[arg(long, value_name = "KIND", value_parser = IndexKind::ALL.map(IndexKind::name))]
     search: Option<String>,
@@ -118,6 +128,7 @@ impl BucketCommand {
         match &self.what {
             What::Create(change) => change.run("BUCKET_CREATE"),
             What::Set(change) => change.run("BUCKET_SET"),
+            What::Remove(removal) => removal.run(),
             What::List { client } => list(client),
         }
     }
@@ -129,14 +140,23 @@ impl Change {
             self.client.outside_buckets().client_with_timeout(limits::CHANGE_TIMEOUT_MS)?;
         let answer =
             client.call(&self.policy.apply(Call::write(command)).text("bucket", &self.name))?;
-        if let Some(format) = self.client.output {
-            let mut printer = Printer::new(format, &["bucket", "epoch"], io::stdout().lock());
-            let epoch = answer.number("epoch").map_or(Cell::Nothing, Cell::Number);
-            let row = [Cell::Text(self.name.clone()), epoch];
-            printer.row(&row).and_then(|()| printer.end()).map_err(Failure::output)?;
-        }
-        Ok(())
+        print_change(&self.client, &self.name, &answer)
     }
+}
+
+/// Prints the layout that has a change, if a format was asked for.
+pub(super) fn print_change(
+    flags: &ClientFlags,
+    name: &str,
+    answer: &Answer,
+) -> Result<(), Failure> {
+    if let Some(format) = flags.output {
+        let mut printer = Printer::new(format, &["bucket", "epoch"], io::stdout().lock());
+        let epoch = answer.number("epoch").map_or(Cell::Nothing, Cell::Number);
+        let row = [Cell::Text(name.to_owned()), epoch];
+        printer.row(&row).and_then(|()| printer.end()).map_err(Failure::output)?;
+    }
+    Ok(())
 }
 
 impl PolicyFlags {
@@ -161,6 +181,7 @@ impl PolicyFlags {
             ("linearizable", self.linearizable),
             ("single_partition", self.single_partition),
             ("convergent", self.convergent),
+            ("evict", self.evict),
         ];
         let switches = switches.into_iter().filter_map(|(name, is_on)| Some((name, is_on?)));
         let call = switches.fold(call, |call, (name, is_on)| call.json(name, &is_on.to_string()));
@@ -187,6 +208,7 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
         "linearizable",
         "single_partition",
         "convergent",
+        "evict",
     ];
     let mut printer = Printer::new(format, columns, io::stdout().lock());
     let buckets = answer.objects("buckets");
@@ -210,6 +232,7 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
             Cell::Bool(bucket.claim("linearizable")),
             Cell::Bool(bucket.claim("single_partition")),
             Cell::Bool(bucket.claim("convergent")),
+            Cell::Bool(bucket.claim("evict")),
         ];
         printer.row(&row).map_err(Failure::output)?;
     }

@@ -35,6 +35,8 @@ pub(super) struct Settings {
     pub(super) single_partition: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) convergent: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) evict: bool,
 }
 
 /// A merge rule.
@@ -95,7 +97,7 @@ impl Settings {
     }
 
     /// Every setting but the rules, with its name. The pattern makes a new one fail to compile.
-    fn named(&self) -> [(&'static str, String); 11] {
+    fn named(&self) -> [(&'static str, String); 12] {
         let Self {
             level,
             r,
@@ -109,6 +111,7 @@ impl Settings {
             embedder,
             single_partition,
             convergent,
+            evict,
         } = self;
         let number = |it: &Option<u64>| it.map_or(String::from("unset"), |it| it.to_string());
         [
@@ -123,6 +126,7 @@ impl Settings {
             ("embedder", embedder.clone()),
             ("single_partition", single_partition.to_string()),
             ("convergent", convergent.to_string()),
+            ("evict", evict.to_string()),
         ]
     }
 
@@ -148,6 +152,9 @@ impl Settings {
         }
         if self.single_partition != now.is_some_and(|now| now.single_partition) {
             policy = policy.json("single_partition", &self.single_partition.to_string());
+        }
+        if self.evict != now.is_some_and(|now| now.evict) {
+            policy = policy.json("evict", &self.evict.to_string());
         }
         let was_convergent = now.is_some_and(|now| now.convergent);
         if self.convergent != was_convergent {

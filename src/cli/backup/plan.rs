@@ -160,8 +160,10 @@ impl Plan {
     /// Fails if the cluster cannot hold the bucket.
     fn check(&self, bucket: &Bucket, counts: &Counts) -> Result<(), Failure> {
         let is_newer = bucket.settings.as_ref().is_none_or(|it| it.linearizable || it.has_index());
-        let is_newest =
-            bucket.settings.as_ref().is_some_and(|it| it.single_partition || it.convergent);
+        let is_newest = bucket
+            .settings
+            .as_ref()
+            .is_some_and(|it| it.single_partition || it.convergent || it.evict);
         let level = counts.feature_level.max(if is_newest { 3 } else { 1 + u32::from(is_newer) });
         let why = if counts.longest_bytes > self.value_bytes_max {
             format!(

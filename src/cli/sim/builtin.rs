@@ -31,6 +31,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "convergent_retries",
     "counter_with_expiry",
     "disk_full",
+    "eviction",
     "expire_through_a_stale_leader",
     "expiry_under_clock_skew",
     "flapping_node",

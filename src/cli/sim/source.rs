@@ -39,6 +39,9 @@ pub(super) struct SourceFlags {
     /// Add Redis clients of a convergent bucket to every masterless run
     #[arg(long)]
     convergent: bool,
+    /// Add Redis clients of an evicting bucket to every run
+    #[arg(long)]
+    evict: bool,
     /// Spread every random scenario over two or three sites [default: as drawn from the seed]
     #[arg(long, conflicts_with_all = ["file", "mode"])]
     sites: bool,
@@ -58,6 +61,7 @@ pub(super) struct Source {
     adds_transactions: bool,
     adds_races: bool,
     adds_mergers: bool,
+    adds_cachers: bool,
     adds_sites: bool,
 }
 
@@ -91,6 +95,9 @@ impl SourceFlags {
         if self.convergent {
             words = format!("{words} --convergent");
         }
+        if self.evict {
+            words = format!("{words} --evict");
+        }
         if self.races {
             words = format!("{words} --races");
         }
@@ -109,6 +116,7 @@ impl SourceFlags {
             adds_transactions,
             adds_races: self.races,
             adds_mergers: self.convergent,
+            adds_cachers: self.evict,
             adds_sites: self.sites,
         })
     }
@@ -143,6 +151,9 @@ impl Source {
         }
         if self.adds_mergers {
             scenario.options.log.extras.mergers = 3;
+        }
+        if self.adds_cachers {
+            scenario.options.log.extras.cachers = 3;
         }
         if self.adds_races {
             scenario.options.log.extras.racers = 3;

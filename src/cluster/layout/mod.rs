@@ -8,6 +8,7 @@ mod adoption;
 pub(super) mod buckets;
 pub(super) mod chain;
 pub(super) mod consensus;
+mod eviction;
 pub(super) mod extension;
 mod partitioning;
 pub(super) mod paxos;

@@ -27,6 +27,16 @@ pub(crate) struct Partitioning {
     pub(crate) changed: BTreeSet<BucketId>,
     /// The convergent buckets.
     pub(crate) convergent: BTreeSet<BucketId>,
+    /// The buckets that evict keys.
+    pub(crate) evicting: BTreeSet<BucketId>,
+}
+
+impl Partitioning {
+    /// Makes a bucket refuse requests, and returns whether it was open.
+    pub(super) fn close(&mut self, bucket: BucketId) -> bool {
+        self.changed.insert(bucket);
+        self.closed.insert(bucket)
+    }
 }
 
 impl Layout {
@@ -47,7 +57,8 @@ impl Layout {
     pub(crate) fn needs_empty(&self, definition: &Definition) -> bool {
         let id = BucketId::named(&definition.bucket.name);
         self.buckets.exists(id)
-            && (definition.single_partition == Some(!self.is_single_partition(id))
+            && (definition.removes
+                || definition.single_partition == Some(!self.is_single_partition(id))
                 || definition.convergent == Some(!self.is_convergent(id)))
     }
 
@@ -63,6 +74,10 @@ impl Layout {
         if definition.step == Some(Step::Reopen) {
             return Ok(self.extension.partitioning.closed.remove(&id));
         }
+        if definition.removes {
+            return self.remove_bucket(definition);
+        }
+        let evicts = self.evicts_after(definition, is_convergent)?;
         if (is_single || is_convergent) && !self.has_level_3() {
             let policy = if is_single { "single-partition" } else { "convergent" };
             return refuse(format!(
@@ -81,28 +96,25 @@ impl Layout {
         let is_closed = self.extension.partitioning.closed.contains(&id);
         match definition.step {
             Some(Step::Close { epoch }) if epoch == self.epoch => {
-                self.extension.partitioning.changed.insert(id);
-                return Ok(self.extension.partitioning.closed.insert(id));
+                return Ok(self.extension.partitioning.close(id));
             }
             Some(Step::Switch { epoch }) if epoch == self.epoch && is_closed => {}
-            None if !self.needs_empty(definition) => {}
+            None if !self.needs_closing(definition) => {}
             None | Some(_) => return Ok(false),
         }
         let has_changed = self.change_settings(definition)?;
+        let Partitioning { single, closed, changed, convergent, evicting } =
+            &mut self.extension.partitioning;
         if wanted != was {
-            let Partitioning { single, closed, changed, convergent } =
-                &mut self.extension.partitioning;
-            closed.remove(&id);
             changed.insert(id);
-            for (buckets, is_wanted) in [(single, is_single), (convergent, is_convergent)] {
-                if is_wanted {
-                    buckets.insert(id)
-                } else {
-                    buckets.remove(&id)
-                };
-            }
         }
-        Ok(has_changed || wanted != was)
+        if wanted != was || definition.step.is_some() {
+            closed.remove(&id);
+        }
+        let sets = [(single, is_single), (convergent, is_convergent), (evicting, evicts)];
+        let switched =
+            sets.map(|(set, is_in)| if is_in { set.insert(id) } else { set.remove(&id) });
+        Ok(has_changed || switched.contains(&true))
     }
 
     /// What keeps a bucket from being convergent after this change, and the way out.

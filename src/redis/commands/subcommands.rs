@@ -27,7 +27,7 @@ pub(super) const CLIENT: &[Subcommand] = &[
     ),
     sub("list", -2, "[TYPE type|ID id ...]", "lists the connections of this node"),
     sub("no-evict", 3, "ON|OFF", "accepted for compatibility; clients are never evicted"),
-    sub("no-touch", 3, "ON|OFF", "accepted for compatibility; reads never affect eviction"),
+    sub("no-touch", 3, "ON|OFF", "accepted for compatibility; every read delays an eviction"),
     sub("reply", 3, "ON", "every command gets a reply"),
     sub("setinfo", 4, "LIB-NAME|LIB-VER value", "records the client library's name or version"),
     sub("setname", 3, "name", "sets the connection's name"),

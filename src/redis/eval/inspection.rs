@@ -27,11 +27,8 @@ fn object(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     match subcommand {
         "encoding" => Ok(Value::Bulk(encoding(stored).into())),
         "refcount" => Ok(Value::Integer(1)),
-        "idletime" => Err(error("idle time is not tracked, because keys are never evicted")),
-        _ => Err(error(
-            "An LFU maxmemory policy is not selected, access frequency not tracked. Keys are never \
-             evicted.",
-        )),
+        "idletime" => Err(error("idle time is not tracked")),
+        _ => Err(error("An LFU maxmemory policy is not selected, access frequency not tracked.")),
     }
 }
 

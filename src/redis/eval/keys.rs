@@ -46,7 +46,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .says("key newkey", "like RENAME, unless the new key exists"),
     read("touch", -2, exists)
         .keys(1, -1, 1)
-        .says("key [key ...]", "like EXISTS; keys are never evicted"),
+        .says("key [key ...]", "like EXISTS, which delays an eviction too"),
     read("ttl", 2, expiry)
         .says("key", "returns a key's TTL in seconds; -1 if it has none, -2 if the key is missing"),
     read("type", 2, kind).says("key", "returns the type of a value, or none for a missing key"),

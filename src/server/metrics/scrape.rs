@@ -185,6 +185,8 @@ fn replication(out: &mut Exposition, shared: &Shared) {
     out.counter("peerage_hedged_reads_total", "Extra reads sent after a late reply.", hedges);
     let expired = sum(|shard| shard.expired.load(Ordering::Relaxed));
     out.counter("peerage_expired_values_total", "Expired values that were purged.", expired);
+    let evicted = stats.gauges.evicted_keys();
+    out.counter("peerage_evicted_keys_total", "Keys that this node evicted.", evicted);
 
     let divergence = stats.divergence.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let lag = |of: fn(&Divergence) -> u64| divergence.iter().map(of).sum::<u64>();

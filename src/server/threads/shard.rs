@@ -228,10 +228,13 @@ impl Shell {
         shared.stats.metrics.turns.increment();
         shared.stats.metrics.inputs.add(taken.len() as u64);
         let now = shared.clock.now();
-        let dropped = worker.conflicts_dropped();
+        let (dropped, evicted) = (worker.conflicts_dropped(), worker.evicted());
         self.pass_subscriptions(worker);
         step(worker, now, taken, turn);
         worker.end_waits(&self.ended_waits.take());
+        if worker.evicted() > evicted {
+            shared.stats.gauges.add_evicted_keys(worker.evicted() - evicted);
+        }
         if worker.conflicts_dropped() > dropped {
             shared.stats.gauges.add_conflicts_dropped(worker.conflicts_dropped() - dropped);
         }

@@ -4,6 +4,7 @@
 use super::partitioning::PartitioningOp;
 use crate::api::search::{Definition, IndexChange};
 use crate::api::{Fault, Op, Reply, Request};
+use crate::hash::BucketId;
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::{Context, Origin, Seq, ShardView, Table, Ticket};
@@ -49,7 +50,11 @@ impl DefineOp {
             change.bucket.set_consistency(consistency.level().into());
         }
         let origin = Origin::Client(ticket);
-        if change.single_partition.is_some() || change.convergent.is_some() {
+        let bucket = BucketId::named(&change.bucket.name);
+        if change.removes && !cx.view.require_layout()?.buckets.exists(bucket) {
+            return Err(Fault::NoBucket);
+        }
+        if change.may_close_bucket() {
             return PartitioningOp::begin(cx, origin, change, left_ms);
         }
         if let Some(epoch) = defined_epoch(cx.view, &change)? {

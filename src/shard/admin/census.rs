@@ -10,6 +10,7 @@ use crate::hash::{BucketId, PartitionId};
 use crate::redis::Evaluated;
 use crate::shard::consensus::Consensus;
 use crate::shard::dispatch::Operation;
+use crate::shard::eviction::Evictor;
 use crate::shard::message::{CallId, Message};
 use crate::shard::{Context, Seq, Table};
 
@@ -52,14 +53,15 @@ pub(super) fn ask<T: Table>(
 /// The answer of one of a node's `shards`.
 pub(in crate::shard) fn answer<T: Table>(
     cx: &mut Context<'_, T>,
-    (consensus, shards): (&Consensus, u16),
+    (consensus, evictor, shards): (&Consensus, &Evictor, u16),
     (bucket, epoch): (BucketId, u64),
 ) -> [i64; 3] {
     let share = if cx.id.0 == 0 { NODE_WEIGHT - i64::from(shards - 1) } else { 1 };
     let has_layout = cx.view.layout().is_some_and(|layout| layout.epoch == epoch);
     let has_entries = consensus.finish_writes_to(cx, bucket);
     let is_batch = |it: &Operation| matches!(it, Operation::Batch(it) if it.will_write_to(bucket));
-    let has_writes = has_entries || cx.operations.iter().any(is_batch);
+    let has_writes =
+        has_entries || evictor.is_evicting_from(bucket) || cx.operations.iter().any(is_batch);
     let has_keys = cx.partitions.iter().any(|it| cx.table.count(it.id(), bucket) > 0);
     [if has_layout { share } else { 0 }, has_writes.into(), has_keys.into()]
 }

@@ -1,4 +1,5 @@
 //! Sets or removes the single-partition or convergent policy of a bucket, without stranding a key.
+//! A bucket is removed in the same way. One that stops evicting is closed too, but may have keys.
 //!
 //! 1. A census of every shard of every member finds the bucket empty. So a bucket that is in use is
 //!    never closed.
@@ -125,7 +126,7 @@ impl PartitioningOp {
     }
 
     fn next(&mut self, layout: &Layout) -> Next {
-        let (epoch, needs_empty) = (layout.epoch, layout.needs_empty(&self.definition));
+        let (epoch, needs_closing) = (layout.epoch, layout.needs_closing(&self.definition));
         let is_closed = layout.extension.partitioning.closed.contains(&self.bucket());
         // The other settings are checked first, and change together with this one.
         let mut trial = layout.clone();
@@ -133,13 +134,13 @@ impl PartitioningOp {
         let step = Some(Step::Switch { epoch });
         let changes = trial.define(&Definition { step, ..self.definition.clone() });
         self.refusal = self.refusal.take().or(changes.clone().err());
-        if is_closed && (self.refusal.is_some() || !needs_empty) {
+        if is_closed && (self.refusal.is_some() || !needs_closing) {
             return Next::Propose(Some(Step::Reopen));
         }
         if let Some(fault) = self.refusal.take() {
             return Next::Answer(Reply::Fault(fault));
         }
-        match (needs_empty, is_closed, self.confirmed) {
+        match (needs_closing, is_closed, self.confirmed) {
             (false, ..) if changes == Ok(true) => Next::Propose(None),
             // The reply to a change waits until all nodes decode requests by the new policy.
             (false, _, 0) if self.round > 0 => Next::Census,
@@ -174,8 +175,8 @@ impl PartitioningOp {
             self.wait = Wait::Until(now.plus_ms(RETRY_MS));
         } else if has_keys {
             self.refusal = Some(self.not_empty(layout));
-        } else if needs_empty {
-            self.refusal = Some(unconfirmed(cx.view, layout));
+        } else if layout.needs_closing(&self.definition) {
+            self.refusal = Some(unconfirmed(cx.view, layout, needs_empty));
         } else {
             // The change is made. A node that lags refuses requests until it has the layout.
             self.confirmed = 1;
@@ -213,6 +214,14 @@ impl PartitioningOp {
     }
 
     fn not_empty(&self, layout: &Layout) -> Fault {
+        if self.definition.removes {
+            let name = &self.definition.bucket.name;
+            let text = format!(
+                "bucket {name} is not empty, so it was not removed; delete its keys first, or run \
+                 `peerage bucket remove {name} --delete-keys`"
+            );
+            return Fault::BadBucket { text };
+        }
         let switches = self.definition.convergent == Some(!layout.is_convergent(self.bucket()));
         let policy = if switches { "convergent" } else { "single-partition" };
         let text = format!(
@@ -225,7 +234,8 @@ impl PartitioningOp {
 }
 
 /// The refusal when some member has not confirmed a census.
-fn unconfirmed(view: &ShardView, layout: &Layout) -> Fault {
+fn unconfirmed(view: &ShardView, layout: &Layout, needs_empty: bool) -> Fault {
+    let state = if needs_empty { "is empty" } else { "has stopped evicting" };
     let silent = layout.roles.keys().filter(|&&node| !view.is_me(node) && !view.reaches(node));
     let names: Vec<String> = silent.map(|&node| view.name(node)).collect();
     let problem = if names.is_empty() {
@@ -234,7 +244,7 @@ fn unconfirmed(view: &ShardView, layout: &Layout) -> Fault {
         format!("{} cannot be reached", names.join(", "))
     };
     let detail = format!(
-        "every node must confirm that the bucket is empty, and {problem}; nothing was changed; \
+        "every node must confirm that the bucket {state}, and {problem}; nothing was changed; \
          retry when all nodes are up"
     );
     let needed = u8::try_from(layout.roles.len()).unwrap_or(u8::MAX);

@@ -19,6 +19,7 @@ use crate::shard::dedup::outcome;
 use crate::shard::dedup::outcome::Inquiry;
 use crate::shard::dispatch::parked;
 use crate::shard::dispatch::parked::{Queue, Waiting};
+use crate::shard::eviction::Evictor;
 use crate::shard::hints::{Hints, Offer};
 use crate::shard::message::{Message, Nack, Relay, RingMessage};
 use crate::shard::ownership::Ownership;
@@ -44,6 +45,7 @@ pub(in crate::shard) struct Features {
     pub(in crate::shard) ring: Ring,
     pub(in crate::shard) consensus: Consensus,
     pub(in crate::shard) redis: Redis,
+    pub(in crate::shard) evictor: Evictor,
 }
 
 impl Features {
@@ -58,7 +60,9 @@ impl Features {
             Input::Tick => self.on_tick(cx),
             Input::Client { ticket, mut request } => {
                 request.left_ms = cx.latency.request_timeout_ms(request.left_ms);
-                self.on_client(cx, ticket, request);
+                if let Some(request) = self.evictor.admit(cx, ticket, request) {
+                    self.on_client(cx, ticket, request);
+                }
             }
             Input::Peer { from, message } => self.on_peer(cx, from, message),
             Input::Fetched { token } => self.on_fetched(cx, token),
@@ -67,6 +71,7 @@ impl Features {
             Input::Digests { node, digests } => self.anti_entropy.on_digests(cx, node, &digests),
         }
         self.run_loopback(cx);
+        self.run_evictor(cx);
         self.repair_found_corruption(cx);
     }
 
@@ -75,6 +80,21 @@ impl Features {
         self.pages.work(cx, units);
         self.run_loopback(cx);
         self.run_consensus(cx);
+        self.run_evictor(cx);
+    }
+
+    /// Lets writes go on that have waited for evictions, and starts further evictions.
+    #[inline]
+    fn run_evictor<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        if self.evictor.is_off(cx.view) {
+            return;
+        }
+        while let Some((ticket, request)) = self.evictor.release(cx) {
+            self.on_client(cx, ticket, request);
+        }
+        self.run_loopback(cx);
+        self.evictor.run(cx, &self.consensus);
+        self.run_loopback(cx);
     }
 
     /// Schedules the repair of newly found corruption, even if no client reads those keys.
@@ -132,6 +152,11 @@ impl Features {
             }
             Message::Replicate { .. } => replica::on_replicate(cx, from, message),
             Message::Read { .. } => replica::on_read(cx, from, message),
+            Message::ForwardReply { call, reply }
+                if self.evictor.awaits(call) && cx.view.is_me(from) =>
+            {
+                self.evictor.on_reply(cx.now.mono, call, &reply);
+            }
             Message::ForwardReply { call, .. }
             | Message::ReplicateAck { call, .. }
             | Message::ReadReply { call, .. }
@@ -201,6 +226,7 @@ impl Features {
             self.rerun_parked(cx, token, Queue::Record);
         }
         expiry::on_fetched(cx, token);
+        self.evictor.on_fetched(cx, &self.consensus, token);
         self.hints.resume_recovery(cx, token);
         self.hints.resume_handoffs(cx, token);
         self.ring.on_fetched(cx, token);

@@ -50,6 +50,13 @@ pub enum RingMessage {
     },
     /// Items for all holders in another site. Sent only in a cluster with sites.
     Relay(Box<Relay>),
+    /// Keys of evicting buckets that were read. Sent from feature level 3 on.
+    Used {
+        /// The partition.
+        partition: PartitionId,
+        /// The tokens of the keys.
+        tokens: Vec<Token>,
+    },
 }
 
 /// The position of a remembered request: its key's token, its id and its fingerprint.
@@ -82,6 +89,7 @@ impl RingMessage {
             Self::Fenced { message, .. } => message.route(),
             Self::AskClock { partition }
             | Self::Clock { partition, .. }
+            | Self::Used { partition, .. }
             | Self::AskDigests { partition, .. } => Route::Partition(*partition),
             Self::AskRequests(page) => Route::Partition(page.partition),
             Self::Relay(relay) => Route::Partition(relay.partition),

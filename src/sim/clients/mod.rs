@@ -1,8 +1,8 @@
 //! All simulated clients. [`Clients`] routes each event to the workload that owns the connection.
 //!
 //! Connections are numbered in this order: scripted clients, random clients, the searcher, racers,
-//! their partitioner, probers, the publisher and its subscribers, uploads, mergers, transactions,
-//! pipelines, and the checker clients.
+//! their partitioner, probers, the publisher and its subscribers, uploads, mergers, cachers,
+//! transactions, pipelines, and the checker clients.
 
 mod contexts;
 mod expiry;
@@ -16,6 +16,7 @@ pub(super) mod workload;
 use std::ops::Range;
 
 use super::application::{Next, Question};
+use super::cache::Cachers;
 use super::convergent::Mergers;
 use super::oracle::availability::Probers;
 use super::pipelines::{self, PipelineClient};
@@ -35,7 +36,7 @@ use workload::Workload;
 
 /// Number of checker clients, which send only the requests of the final checks.
 const CHECKERS: usize = 4;
-/// Period of the timer of racers, probers, subscribers, uploads and mergers.
+/// Period of the timer of racers, probers, subscribers, uploads, mergers and cachers.
 const TICK_US: u64 = 100_000;
 
 #[derive(Debug)]
@@ -45,13 +46,14 @@ pub(super) struct Clients {
     /// The random clients' keys by index, so that their tokens are computed only once.
     keys: Vec<Key>,
 
-    /// The connections of the clients that share a timer: those from racers to mergers.
+    /// The connections of the clients that share a timer: those from racers to cachers.
     timed: Range<usize>,
     pub(super) races: Races,
     pub(super) probers: Probers,
     pub(super) pubsub: PubSub,
     pub(super) uploads: Uploads,
     pub(super) mergers: Mergers,
+    pub(super) cachers: Cachers,
     pub(super) transactions: Transactions,
     pub(super) pipelines: Vec<PipelineClient>,
 }
@@ -68,7 +70,8 @@ impl Clients {
         let uploads =
             after(&pubsub, usize::from(options.log.transactions > 0) * uploads::CONNECTIONS);
         let mergers = after(&uploads, if env.has_primary() { 0 } else { extras.mergers.into() });
-        let transactions = after(&mergers, options.log.transactions.into());
+        let cachers = after(&mergers, extras.cachers.into());
+        let transactions = after(&cachers, options.log.transactions.into());
         let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
         let client = |index| {
             let mut client =
@@ -82,12 +85,13 @@ impl Clients {
             json: (0..piped.end + CHECKERS).map(client).collect(),
             keys: (0..options.keys).map(workload::key).collect(),
 
-            timed: racers.start..mergers.end,
+            timed: racers.start..cachers.end,
             races: Races::new(racers, partitioner.last(), &env.rng),
             probers: Probers::new(probers),
             pubsub: PubSub::new(pubsub),
             uploads: Uploads::new(uploads),
             mergers: Mergers::new(mergers, &env.rng),
+            cachers: Cachers::new(cachers, &env.rng),
             transactions: Transactions::new(transactions, &env.rng),
             pipelines: piped.step_by(pipelines::CONNECTIONS).enumerate().map(pipeline).collect(),
         }
@@ -138,6 +142,8 @@ impl Clients {
             self.probers.check(io, client - self.probers.connections.start);
         } else if self.mergers.connections.contains(&client) {
             self.mergers.advance(io, client - self.mergers.connections.start);
+        } else if self.cachers.connections.contains(&client) {
+            self.cachers.advance(io, client - self.cachers.connections.start);
         } else if self.pubsub.connections.contains(&client) {
             self.pubsub.check(io);
         } else if self.json[client].draws && self.json[client].is_idle() {
@@ -174,6 +180,7 @@ impl Clients {
             self.races.end(io.env.now_us);
             self.probers.end();
             self.mergers.end();
+            self.cachers.end();
             self.pubsub.end(io);
             return self.timed.clone().for_each(|client| io.hang_up(client));
         }
@@ -182,6 +189,7 @@ impl Clients {
         self.pubsub.tick(io);
         self.uploads.tick(io);
         self.mergers.tick(io);
+        self.cachers.tick(io);
         io.env.schedule(TICK_US, SimEvent::Tick);
     }
 

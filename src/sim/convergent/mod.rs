@@ -165,9 +165,14 @@ impl Mergers {
 /// Creates the bucket, if the scenario has such clients.
 pub(super) fn create_bucket(world: &mut World) {
     let Some(client) = world.clients.mergers.connections.clone().next() else { return };
-    let line = format!(r#"{{"cmd":"BUCKET_CREATE","bucket":"{BUCKET}","convergent":true}}"#) + "\n";
+    create_bucket_with(world, client, (BUCKET, r#""convergent":true"#));
+}
+
+/// Creates a bucket through a RESP client's connection. `policy` holds the fields of the request.
+pub(super) fn create_bucket_with(world: &mut World, client: usize, (name, policy): (&str, &str)) {
+    let line = format!(r#"{{"cmd":"BUCKET_CREATE","bucket":"{name}",{policy}}}"#) + "\n";
     let founders = world.env.options.founders();
-    let has_it = |host: &Host| host.has_bucket(BUCKET);
+    let has_it = |host: &Host| host.has_bucket(name);
     for place in (0..founders).cycle().take(5) {
         world.with_clients(|_, io| {
             io.connections[client].inbox.get_or_insert_default();

@@ -17,6 +17,8 @@ pub(crate) struct Extras {
     pub(crate) single_partition: bool,
     /// Redis clients that write the counters, sets and hashes of a convergent bucket.
     pub(crate) mergers: u8,
+    /// Redis clients that fill and read an evicting bucket.
+    pub(crate) cachers: u8,
     /// Redis clients that check that a healthy majority serves writes through the log.
     pub(crate) probers: u8,
     /// Redis clients that subscribe to the messages of one more.

@@ -15,6 +15,8 @@ use crate::sim::world::Place;
 const STREAM: u64 = 0x6665_6174_7572_6573;
 /// The stream of everything about sites, so that a seed without them does not depend on it.
 const SITES_STREAM: u64 = 0x0073_6974_6573_2121;
+/// The same for the evicting bucket.
+const CACHE_STREAM: u64 = 0x0063_6163_6865_2121;
 /// The sizes of the sites of a seed. The cost of a run grows with the square of its nodes.
 const SITE_SIZES: [&[usize]; 10] = [
     &[3, 3],
@@ -45,6 +47,9 @@ impl Scenario {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(!seed ^ SITES_STREAM);
         if mode == Mode::Masterless && rng.random_ratio(1, 4) {
             options.draw_sites();
+        }
+        if Xoshiro256PlusPlus::seed_from_u64(seed ^ CACHE_STREAM).random_ratio(1, 6) {
+            options.log.extras.cachers = 3;
         }
         Self::of(format!("random seed {seed}"), options)
     }
@@ -143,7 +148,7 @@ mod tests {
 
     #[test]
     fn a_few_hundred_seeds_draw_every_feature_in_both_modes() {
-        let features: [fn(&Options) -> bool; 10] = [
+        let features: [fn(&Options) -> bool; 11] = [
             |it| it.pipelines > 0,
             |it| it.search,
             |it| it.log.transactions > 0,
@@ -152,6 +157,7 @@ mod tests {
             |it| it.log.transactions > 0 && it.log.extras.page_bytes > 0,
             |it| it.log.extras.subscribers > 0,
             |it| it.log.extras.probers > 0,
+            |it| it.log.extras.cachers > 0,
             |it| it.log.extras.stop_every_us > 0,
             |it| it.log.extras.sickness_every_us > 0,
         ];

@@ -16,6 +16,7 @@ use crate::cluster::{self, Layout, Settings, View};
 use crate::config::{Config, Durability};
 use crate::hash::BucketId;
 use crate::shard::SyncConfig;
+use crate::sim::cache::KEYS_PER_SHARD;
 use crate::sim::faults::ActiveDiskFaults;
 use crate::sim::scenario::options::Options;
 use crate::store::{DiskOp, IoId, LogConfig};
@@ -269,6 +270,7 @@ impl Host {
             bytes_per_s: config.sync_bytes_per_s,
         };
         let page_bytes = Some(options.log.extras.page_bytes).filter(|&bytes| bytes > 0);
+        let evictable_keys_max = (options.log.extras.cachers > 0).then_some(KEYS_PER_SHARD);
         let has_primary = options.log.mode == Mode::PrimarySecondary;
         let options = cluster::Options {
             replace: self.replaces,
@@ -276,6 +278,16 @@ impl Host {
             prefers_primary: has_primary && settings.name == "n1",
             ..cluster::Options::default()
         };
-        Setup { settings, log, shards: self.shards, seed, sync, page_bytes, config, options }
+        Setup {
+            settings,
+            log,
+            shards: self.shards,
+            seed,
+            sync,
+            page_bytes,
+            evictable_keys_max,
+            config,
+            options,
+        }
     }
 }

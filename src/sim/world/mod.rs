@@ -450,6 +450,7 @@ impl World {
                 for record in &batch.records {
                     self.clients.races.observe(record);
                     self.clients.mergers.observe(record);
+                    self.clients.cachers.observe(record);
                 }
                 let put = (place, pid, shard, seq);
                 self.puts.on_put(&mut self.env, &self.hosts, &mut self.truth, put, &batch);

@@ -47,6 +47,7 @@ pub(in crate::sim) struct Setup {
     pub(in crate::sim) sync: SyncConfig,
     /// The size of the pages of collections, if it is not the usual one.
     pub(in crate::sim) page_bytes: Option<usize>,
+    pub(in crate::sim) evictable_keys_max: Option<u64>,
     pub(in crate::sim) config: Config,
     pub(in crate::sim) options: cluster::Options,
 }
@@ -585,6 +586,7 @@ impl Process {
             };
             let mut shard = Shard::new(config);
             shard.set_page_bytes(setup.page_bytes);
+            shard.set_evictable_keys_max(setup.evictable_keys_max);
             Lane::new(Worker::new(shard, recovered.store).observed())
         });
         let mut running = Running {

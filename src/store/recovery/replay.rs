@@ -358,7 +358,7 @@ impl Replay {
                     *parts.ttl_counts.entry((draft.partition, draft.bucket)).or_default() += 1;
                     entry = entry.with_ttl();
                 }
-                entries.push(entry);
+                entries.push(parts.index.with_bucket(entry, draft.bucket));
             }
         }
         parts.index.extend_sorted(&entries);

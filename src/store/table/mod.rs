@@ -10,6 +10,7 @@
 mod budget;
 pub(super) mod clock_buffer;
 pub(super) mod index;
+mod pressure;
 pub(super) mod read_cache;
 pub(super) mod tail_cache;
 
@@ -26,8 +27,8 @@ use super::format::record::{
     Clocks, Header, Kind, Seed, decode_object, encode_clock, encode_write, key_range, verify,
 };
 use super::messages::{
-    Answer, Ask, CorruptRegions, Liveness, Move, NewSegment, Placed, ReadId, ReadRequest, WalBatch,
-    WalNotification, WalPut,
+    Answer, Ask, CorruptRegions, DiskExcess, Liveness, Move, NewSegment, Placed, ReadId,
+    ReadRequest, WalBatch, WalNotification, WalPut,
 };
 use crate::api::Cause;
 use crate::causality::{Dot, Object, PartitionClock};
@@ -35,7 +36,9 @@ use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{CACHED_RECORD_BYTES_MAX, HELD_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
-use crate::shard::{Batch, IndexEntry, Lookup, REFUSED_BUCKET, Record, Seq, Table};
+use crate::shard::{
+    Batch, HandMove, IndexEntry, Lookup, Pressure, REFUSED_BUCKET, Record, Seq, Table,
+};
 use budget::Budget;
 use clock_buffer::ClockBuffer;
 use index::{Entry, Index, PositionHint};
@@ -87,6 +90,9 @@ pub struct Store {
     full: bool,
     /// The WAL's headroom before the pending puts are written; `None` if it is ample.
     headroom: Option<usize>,
+    disk_excess: DiskExcess,
+    /// Whether some bucket evicts, so that the WAL must report the excess.
+    pub(crate) evicts: bool,
     pub(crate) budget: Budget,
     damaged_reads: u64,
     /// Tokens of corrupt records not yet reported to the shard.
@@ -206,6 +212,7 @@ impl Store {
             return None;
         }
         let mut batch = std::mem::take(&mut self.outgoing);
+        batch.evicts = self.evicts;
         if !batch.puts.is_empty() {
             self.last_capacity = BatchCapacity::of(&batch);
             // The tail cache retains this buffer, so drop its unused capacity.
@@ -313,6 +320,7 @@ impl Store {
 
     fn on_placed(&mut self, placed: Placed) -> Option<Seq> {
         self.headroom = placed.headroom;
+        self.disk_excess = placed.excess;
         for piece in placed.pieces {
             self.tail.push(piece);
         }
@@ -559,7 +567,8 @@ impl Store {
         let Record { key, partition, object, .. } = &*record;
         let number = self.pending_first + to_u64(self.pending.len());
         let live = !object.entries.is_empty();
-        let mut entry = Entry::new(key.token, key.mark, Location::pending(number), live);
+        let entry = Entry::new(key.token, key.mark, Location::pending(number), live);
+        let mut entry = self.index.with_bucket(entry, key.bucket);
         if let Some(dot) = object.plain() {
             entry = self.index.with_event(entry, dot);
         } else if object.entries.iter().any(|sibling| sibling.expiry_ms != 0) {
@@ -723,6 +732,18 @@ impl Table for Store {
 
     fn is_out_of_memory(&self) -> bool {
         self.memory_bytes() + self.budget.charged() > self.budget.max
+    }
+
+    fn pressure(&self) -> Pressure {
+        self.eviction_pressure()
+    }
+
+    fn touch(&mut self, token: Token) {
+        self.index.touch(token);
+    }
+
+    fn move_hand(&mut self, tokens: (Token, Token), buckets: &[BucketId]) -> HandMove {
+        self.index.move_hand(tokens, buckets)
     }
 }
 

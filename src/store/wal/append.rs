@@ -469,6 +469,7 @@ impl Wal {
     fn announce(&mut self, now: Now, group: Group) {
         self.lsns.announced = group.next_lsn;
         let control_writer = self.control_writer();
+        let excess = self.disk_excess();
         for (writer, upto, places) in group.writers {
             self.writers.durable[writer] = upto;
             if writer == control_writer {
@@ -477,7 +478,7 @@ impl Wal {
             }
             let shard = ShardId(u16::try_from(writer).expect("shards are counted by 16 bits"));
             let (pieces, headroom) = (group.pieces.clone(), self.headroom());
-            let note = WalNotification::Placed(Placed { upto, places, pieces, headroom });
+            let note = WalNotification::Placed(Placed { upto, places, pieces, headroom, excess });
             self.events.push(Event::Note { shard, note });
         }
         self.append.seal_due = Some(now.mono.plus_ms(SEAL_AFTER_MS));

@@ -19,8 +19,9 @@ impl Wal {
         (left < to_u64(HEADROOM_BYTES_AMPLE)).then(|| to_usize(left))
     }
 
-    /// Derives the headroom from the free bytes of the file system, and tells the shards.
-    pub(in crate::store) fn measure_headroom(&mut self, free: u64) {
+    /// Derives the headroom from the free bytes of the file system, and tells the shards if it
+    /// or their excess has changed.
+    pub(in crate::store) fn measure_headroom(&mut self, free: u64, has_new_excess: bool) {
         let before = self.headroom();
         // A group cannot span segments, so only the emptiest one counts.
         let segments = self.segments.files.values();
@@ -31,12 +32,13 @@ impl Wal {
         let left = free.saturating_add(unused.unwrap_or(0)).saturating_sub(kept);
         self.maintenance.appendable_until = Some(self.status.appended_bytes.saturating_add(left));
         let headroom = self.headroom();
-        if headroom == before {
+        if headroom == before && !has_new_excess {
             return;
         }
+        let excess = self.disk_excess();
         for shard in 0..self.config.shards {
             let upto = self.writers.durable[usize::from(shard)];
-            let placed = Placed { upto, places: Vec::new(), pieces: Vec::new(), headroom };
+            let placed = Placed { upto, places: Vec::new(), pieces: Vec::new(), headroom, excess };
             let note = WalNotification::Placed(placed);
             self.events.push(Event::Note { shard: ShardId(shard), note });
         }

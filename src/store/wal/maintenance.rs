@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use rand::Rng as _;
 
+use super::capacity::Capacity;
 use super::compaction::Compaction;
 use super::scrub::{Scrub, SegmentScan};
 use super::throttle::SLICE_BYTES;
@@ -70,6 +71,7 @@ pub(in crate::store) struct Maintenance {
     room: u64,
     /// The total of appended bytes at which the headroom is used up, once it has been measured.
     pub(in crate::store) appendable_until: Option<u64>,
+    pub(in crate::store) capacity: Capacity,
     /// Bytes freed by compactions since retained tombstones were last re-examined.
     freed_bytes: u64,
     space_due: Mono,
@@ -524,7 +526,8 @@ impl Wal {
         let room_max = if free > self.maintenance.free { u64::MAX } else { self.maintenance.room };
         self.maintenance.room = free.saturating_sub(kept).min(room_max);
         self.maintenance.free = free;
-        self.measure_headroom(free);
+        let has_new_excess = self.measure_capacity(free, reserve.max(share));
+        self.measure_headroom(free, has_new_excess);
         self.set_full(free < reserve.max(share));
     }
 

@@ -9,6 +9,7 @@
 
 pub(super) mod append;
 pub(super) mod bloom;
+mod capacity;
 pub(super) mod compaction;
 mod format_gate;
 mod headroom;
@@ -143,7 +144,8 @@ impl Wal {
     /// Accepts a shard's batch after a turn. Call it only after `Event::Recovered`.
     pub fn submit(&mut self, shard: ShardId, batch: WalBatch) {
         let writer = usize::from(shard.0);
-        let WalBatch { mut bytes, puts, freed, answers } = batch;
+        let WalBatch { mut bytes, puts, freed, answers, evicts } = batch;
+        self.maintenance.capacity.is_watched = evicts;
         for WalPut { seq, group, tally } in puts {
             let bytes = bytes.split_to(tally.bytes);
             self.writers.handed[writer] = seq;

@@ -76,7 +76,12 @@ impl Space {
         (2 * live).saturating_sub(under_way).max(least)
     }
 
-    fn records(self) -> u64 {
+    /// The bytes of segments and sidecars.
+    pub(super) fn file_bytes(self) -> u64 {
+        self.segments + self.sidecars
+    }
+
+    pub(super) fn records(self) -> u64 {
         self.live - self.commits
     }
 }

@@ -229,6 +229,7 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>, scope: Option<&
             "embedder": index.embedder.name(),
             "single_partition": layout.is_some_and(|it| it.is_single_partition(id)),
             "convergent": layout.is_some_and(|it| it.is_convergent(id)),
+            "evict": layout.is_some_and(|it| it.evicts(id)),
         })
     });
     let buckets: Vec<Value> = buckets.collect();

@@ -57,6 +57,7 @@ pub(super) enum Field {
     Linearizable,
     SinglePartition,
     Convergent,
+    Evict,
     Session,
     Token,
     User,
@@ -88,7 +89,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 62] = [
+const FIELDS: [(Field, &str); 63] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -123,6 +124,7 @@ const FIELDS: [(Field, &str); 62] = [
     (Field::Linearizable, "linearizable"),
     (Field::SinglePartition, "single_partition"),
     (Field::Convergent, "convergent"),
+    (Field::Evict, "evict"),
     (Field::Session, "session"),
     (Field::Token, "token"),
     (Field::User, "user"),

@@ -85,7 +85,7 @@ const IN_SCOPE: [&str; 24] = [
 /// The rule name that removes a merge rule.
 const NO_RULE: &str = "none";
 /// Commands that change the cluster.
-const CHANGES: [&str; 3] = ["INDEX_REBUILD", "BUCKET_CREATE", "BUCKET_SET"];
+const CHANGES: [&str; 4] = ["INDEX_REBUILD", "BUCKET_CREATE", "BUCKET_SET", "BUCKET_REMOVE"];
 
 /// Longest part of an unknown command name that the error quotes, in characters.
 const NAME_SHOWN_MAX: usize = 128;
@@ -214,6 +214,7 @@ impl<'a> Parser<'a> {
             "BUCKETS" => Ok(self.immediate(Body::Buckets(self.session.access.scope().cloned()))),
             "BUCKET_CREATE" => self.define(true),
             "BUCKET_SET" => self.define(false),
+            "BUCKET_REMOVE" => self.remove_bucket(),
             _ if is_search || command == "INDEX_REBUILD" => self.search(&command),
             name if control::COMMANDS.contains(&name) => {
                 let call = ControlCall::parse(name, self.line, self.fields.timeout_ms()?)?;
@@ -507,14 +508,27 @@ impl<'a> Parser<'a> {
             bucket.set_consistency(level);
         }
         bucket.set_numbers(numbers);
-        let index = search::index_change(self.fields)?;
-        let single_partition = self.fields.switch(Field::SinglePartition)?;
-        let convergent = self.fields.switch(Field::Convergent)?;
-        let is_plain = index == IndexChange::default() && single_partition.or(convergent).is_none();
+        self.change_layout(Definition {
+            index: search::index_change(self.fields)?,
+            single_partition: self.fields.switch(Field::SinglePartition)?,
+            convergent: self.fields.switch(Field::Convergent)?,
+            evict: self.fields.switch(Field::Evict)?,
+            ..bucket.into()
+        })
+    }
+
+    fn remove_bucket(&self) -> Result<Call, Fault> {
+        let name = self.fields.text(Field::Bucket)?;
+        let name = name.ok_or_else(|| bad("Missing bucket".to_string()))?.into_owned();
+        let bucket = BucketChange { name, ..BucketChange::default() };
+        self.change_layout(Definition { removes: true, ..bucket.into() })
+    }
+
+    fn change_layout(&self, definition: Definition) -> Result<Call, Fault> {
+        let is_plain = definition.index == IndexChange::default() && !definition.may_close_bucket();
         let mut request = Request::new(if is_plain {
-            Op::Define(Box::new(bucket))
+            Op::Define(Box::new(definition.bucket))
         } else {
-            let definition = Definition { bucket, index, single_partition, convergent, step: None };
             Op::Search(Box::new(Search::defining(definition)))
         });
         request.left_ms = self.fields.timeout_ms()?.map_or(CHANGE_TIMEOUT_MS, chosen_timeout_ms);

@@ -133,7 +133,7 @@ fn stats_section(text: &mut String, facts: &Facts<'_>) {
     put_line(text, format_args!("total_net_input_bytes:{}", traffic.received_bytes));
     put_line(text, format_args!("total_net_output_bytes:{}", traffic.sent_bytes));
     put_line(text, format_args!("rejected_connections:{}", facts.gauges.connections_refused()));
-    put_line(text, format_args!("evicted_keys:0"));
+    put_line(text, format_args!("evicted_keys:{}", facts.gauges.evicted_keys()));
     put_line(text, format_args!("keyspace_hits:{}", traffic.hits));
     put_line(text, format_args!("keyspace_misses:{}", traffic.misses));
 }

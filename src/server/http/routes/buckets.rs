@@ -235,6 +235,8 @@ struct Bucket {
     single_partition: bool,
     /// Whether its counters, sets and hashes merge.
     convergent: bool,
+    /// Whether it drops its coldest keys when memory or disk space runs short.
+    evict: bool,
     /// `off`, `text` or `semantic`.
     search: String,
 }
@@ -273,6 +275,8 @@ struct PolicyChange {
     single_partition: Option<bool>,
     /// Whether counters, sets and hashes merge. It changes only while the bucket is empty.
     convergent: Option<bool>,
+    /// Whether it drops its coldest keys when memory or disk space runs short.
+    evict: Option<bool>,
     /// `off`, `text` or `semantic`.
     search: Option<String>,
 }

@@ -12,11 +12,13 @@
 
 #[cfg(test)]
 mod tests;
+mod usage;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::causality::{Actor, Dot};
-use crate::hash::Token;
+use crate::hash::{BucketId, Token};
 use crate::prefetch::{self, AT_ONCE};
 use crate::shard::IndexEntry;
 use crate::store::format::codec::{to_u64, to_usize};
@@ -36,7 +38,7 @@ const BUCKET_ENTRIES_MIN: usize = 16;
 const BUCKET_GROWTH: usize = 8;
 
 /// Approximate memory per entry in bytes, including buckets and spare capacity.
-const ENTRY_BYTES: usize = 37;
+pub(super) const ENTRY_BYTES: usize = 37;
 
 /// The width of the window checked around an interpolated position. Within a bucket, seven of eight
 /// estimates are off by less than half of it.
@@ -65,16 +67,19 @@ pub(in crate::store) struct Entry {
 
 const _: () = assert!(size_of::<Entry>() == 32);
 
-/// A dot packed into eight bytes: 16 bits for the actor's 1-based position in [`Index::actors`] and
-/// 48 bits for the counter. 0 = unknown.
+/// A dot in the low [`EVENT_BITS`]: the actor's 1-based position in [`Index::actors`], and the
+/// counter. 0 = unknown. The other bits belong to `usage.rs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Event(u64);
 
-/// Stands for a value with a TTL. Such a value is never plain, and no dot has the actor 0.
-const HAS_TTL: Event = Event(1);
+/// In place of a dot, a value with a TTL. Such a value is never plain, and no dot has the actor 0.
+const HAS_TTL: u64 = 1;
 
 /// The counter bits of an [`Event`].
-const SEQ_BITS: u32 = 48;
+const SEQ_BITS: u32 = 39;
+/// Those and the bits of its actor.
+const EVENT_BITS: u32 = 51;
+const EVENT_MASK: u64 = (1 << EVENT_BITS) - 1;
 
 /// A hint at an entry's position. The entry may have moved, so users must check what they find
 /// there; any value, including the default, is safe.
@@ -94,6 +99,8 @@ pub(in crate::store) struct Index {
     entries: usize,
     /// The actors of the stored dots: one for each start of a node that wrote here.
     actors: Vec<Actor>,
+    /// The numbers by which entries name the buckets of their keys.
+    bucket_numbers: BTreeMap<BucketId, u64>,
 }
 
 /// A part of the ring.
@@ -140,11 +147,11 @@ impl Entry {
 
     /// The same entry for a key that has a TTL.
     pub(in crate::store) fn with_ttl(self) -> Self {
-        Self { event: HAS_TTL, ..self }
+        Self { event: Event(self.event.0 & !EVENT_MASK | HAS_TTL), ..self }
     }
 
     pub(in crate::store) fn has_ttl(self) -> bool {
-        self.event == HAS_TTL
+        self.event.0 & EVENT_MASK == HAS_TTL
     }
 
     /// Whether the record is known to be corrupt.
@@ -170,6 +177,7 @@ impl Default for Index {
             position_hint: Box::new([PositionHint::default(); HINTS]),
             entries: 0,
             actors: Vec::new(),
+            bucket_numbers: BTreeMap::new(),
         }
     }
 }
@@ -199,17 +207,17 @@ impl Index {
             self.actors.push(dot.actor);
             self.actors.len() - 1
         });
-        match u16::try_from(place + 1) {
-            Ok(place) if dot.seq < 1 << SEQ_BITS => {
-                Entry { event: Event(u64::from(place) << SEQ_BITS | dot.seq), ..entry }
-            }
-            Ok(_) | Err(_) => entry,
+        let actor = to_u64(place + 1);
+        if actor >= 1 << (EVENT_BITS - SEQ_BITS) || dot.seq >= 1 << SEQ_BITS {
+            return entry;
         }
+        let usage = entry.event.0 & !EVENT_MASK;
+        Entry { event: Event(usage | actor << SEQ_BITS | dot.seq), ..entry }
     }
 
     /// The dot of an entry's plain value, if known.
     pub(in crate::store) fn event(&self, entry: Entry) -> Option<Dot> {
-        let Event(event) = entry.event;
+        let event = entry.event.0 & EVENT_MASK;
         let place = usize::try_from(event >> SEQ_BITS).ok()?.checked_sub(1)?;
         let actor = *self.actors.get(place)?;
         Some(Dot { actor, seq: event & ((1 << SEQ_BITS) - 1) })
@@ -324,7 +332,7 @@ impl Index {
             old.token == entry.token && old.fingerprint() == entry.fingerprint() && !old.is_lost()
         };
         if let Some(old) = self.at(entry.token, position_hint).filter(|old| same(old)) {
-            return (Some(std::mem::replace(old, entry)), position_hint);
+            return (Some(old.replace(entry)), position_hint);
         }
         let region = &mut self.regions[region(entry.token)];
         if region.buckets.is_empty() {
@@ -340,7 +348,7 @@ impl Index {
         });
         if let Some(found) = found {
             let place = run.start + found;
-            let old = std::mem::replace(&mut bucket[place], entry);
+            let old = bucket[place].replace(entry);
             return (Some(old), PositionHint { bucket: position, entry: place });
         }
         if bucket.len() == bucket.capacity() {

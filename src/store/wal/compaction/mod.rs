@@ -589,9 +589,9 @@ impl Wal {
         for (shard, moves) in output.moves {
             let (upto, shard) = (self.writers.durable[usize::from(shard)], ShardId(shard));
             if let Some(pieces) = output.pieces.clone() {
-                let headroom = self.headroom();
-                let note =
-                    WalNotification::Placed(Placed { upto, places: Vec::new(), pieces, headroom });
+                let (headroom, excess) = (self.headroom(), self.disk_excess());
+                let placed = Placed { upto, places: Vec::new(), pieces, headroom, excess };
+                let note = WalNotification::Placed(placed);
                 self.events.push(Event::Note { shard, note });
             }
             for slice in moves.chunks(GROUP_RECORDS) {

@@ -1,0 +1,77 @@
+//! `bucket remove`: removes a bucket, after deleting its keys if that is asked for.
+
+use clap::Args;
+
+use super::bucket::print_change;
+use crate::api::Level;
+use crate::cli::client::ClientFlags;
+use crate::cli::failure::Failure;
+use crate::client::Call;
+use crate::limits::{CHANGE_TIMEOUT_MS, EXPIRED_KEPT_MS, EXPIRY_CHECK_MS};
+
+/// Keys of one page; far fewer than may wait for the disk at a shard.
+const PAGE_KEYS: u64 = 256;
+/// A refusal takes half a second, so these rounds outlast the expired keys that scans do not show.
+const ROUNDS_MAX: u64 = (EXPIRED_KEPT_MS + 2 * EXPIRY_CHECK_MS) / 500 + 2;
+
+/// Arguments of `bucket remove`.
+#[derive(Args, Debug)]
+pub(super) struct Removal {
+    /// The bucket's name
+    name: String,
+    /// Delete its keys first; without this, only an empty bucket is removed
+    #[arg(long)]
+    delete_keys: bool,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+impl Removal {
+    /// Keys are deleted only after the cluster has named them as the obstacle.
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        let mut client = self.client.outside_buckets().client_with_timeout(CHANGE_TIMEOUT_MS)?;
+        let call = Call::write("BUCKET_REMOVE").text("bucket", &self.name);
+        let mut result = client.call(&call);
+        for _ in 0..ROUNDS_MAX {
+            let has_keys = matches!(&result, Err(Failure::Failed(it)) if it.contains("not empty"));
+            if !has_keys || !self.delete_keys {
+                return print_change(&self.client, &self.name, &result?);
+            }
+            self.delete_all().map_err(|failure| self.unfinished(&failure.to_string()))?;
+            result = client.call(&call);
+        }
+        let answer = result.map_err(|_| self.unfinished("clients are still writing to it"))?;
+        print_change(&self.client, &self.name, &answer)
+    }
+
+    fn delete_all(&self) -> Result<(), Failure> {
+        let mut client = self.client.in_bucket(&self.name).client()?;
+        let mut cursor = 0;
+        loop {
+            let scan = Call::scan(cursor, PAGE_KEYS).text("encoding", "base64").level(Level::All);
+            let page = client.call(&scan)?;
+            let mut deletes = Vec::new();
+            for key in page.list("keys").unwrap_or_default() {
+                let key = page.decoded(&key).map_err(Failure::unreadable)?;
+                deletes.push(Call::delete(&key).level(Level::All));
+            }
+            for (result, delete) in client.pipeline(&deletes).into_iter().zip(&deletes) {
+                if result.is_err() {
+                    client.call(delete)?;
+                }
+            }
+            match page.number("cursor") {
+                None | Some(0) => return Ok(()),
+                Some(next) => cursor = next,
+            }
+        }
+    }
+
+    fn unfinished(&self, why: &str) -> Failure {
+        Failure::Failed(format!(
+            "bucket {} was not removed, and some of its keys may be deleted; the command is safe \
+             to repeat: {why}",
+            self.name
+        ))
+    }
+}

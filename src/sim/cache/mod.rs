@@ -1,0 +1,184 @@
+//! Redis clients that fill and read an evicting bucket, of which each shard keeps very few keys.
+//!
+//! Each key has one writer, and `oracle` judges the reads. The other oracles show that no other
+//! bucket loses a key. The keys are named like those of the log's oracles, so the causal oracle
+//! leaves them alone.
+
+mod oracle;
+
+use std::ops::Range;
+
+use rand::RngExt as _;
+use rand::rngs::Xoshiro256PlusPlus;
+
+use super::clients::io::Io;
+use super::convergent::create_bucket_with;
+use super::resp::replies::Reply;
+use super::resp::{Poll, words};
+use super::world::{Family, SimRng, World};
+use crate::hash::{BucketId, Key};
+use crate::shard::Record;
+use oracle::History;
+
+/// The evictable keys that a shard keeps.
+pub(super) const KEYS_PER_SHARD: u64 = 3;
+const BUCKET: &str = "cache";
+const KEYS_PER_CLIENT: usize = 6;
+/// Time limit for the last reads.
+const FINAL_READ_US: u64 = 60_000_000;
+const POLL_US: u64 = 20_000;
+
+#[derive(Debug)]
+pub(super) struct Cachers {
+    pub(super) connections: Range<usize>,
+    /// The request that each client has under way.
+    sent: Vec<Option<Sent>>,
+    random: Xoshiro256PlusPlus,
+    /// The key that each client wrote last, counted among its own.
+    written: Vec<usize>,
+    /// By key.
+    histories: Vec<History>,
+    /// The keys whose last read has not succeeded yet.
+    last_reads: Vec<usize>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Sent {
+    key: usize,
+    is_write: bool,
+    began_us: u64,
+}
+
+impl Cachers {
+    pub(super) fn new(connections: Range<usize>, rng: &SimRng) -> Self {
+        Self {
+            sent: vec![None; connections.len()],
+            histories: vec![History::default(); connections.len() * KEYS_PER_CLIENT],
+            written: vec![0; connections.len()],
+            connections,
+            random: rng.at(Family::Wire, 0, 0, 17),
+            last_reads: Vec::new(),
+        }
+    }
+
+    pub(super) fn acknowledged(&self) -> usize {
+        self.histories.iter().map(History::acknowledged).sum()
+    }
+
+    /// Notes the events in a record that a node puts.
+    pub(super) fn observe(&mut self, record: &Record) {
+        if !self.connections.is_empty() && record.key.bucket == BucketId::named(BUCKET) {
+            let key = (0..self.histories.len()).find(|&key| record.key.bytes == name(key));
+            self.histories[key.expect("only these clients use the bucket")].observe(record);
+        }
+    }
+
+    /// Starts a request of every idle client.
+    pub(super) fn tick(&mut self, io: &mut Io<'_>) {
+        for index in 0..self.sent.len() {
+            self.advance(io, index);
+            if self.sent[index].is_none() {
+                // A key is often written again while some replica still lacks its last value.
+                let is_write = self.random.random_ratio(2, 3);
+                if is_write && self.random.random() {
+                    self.written[index] = self.random.random_range(0..KEYS_PER_CLIENT);
+                }
+                let own = index * KEYS_PER_CLIENT + self.written[index];
+                if is_write && self.histories[own].may_write(io.env.now_us) {
+                    self.send(io, index, own, true);
+                } else {
+                    let key = self.random.random_range(0..self.histories.len());
+                    self.send(io, index, key, false);
+                }
+            }
+        }
+    }
+
+    /// The outcome of what is under way stays unknown.
+    pub(super) fn end(&mut self) {
+        self.sent.fill(None);
+    }
+
+    /// Takes the reply of a client, if it has come.
+    pub(super) fn advance(&mut self, io: &mut Io<'_>, index: usize) {
+        let Some(Sent { key, is_write, began_us }) = self.sent[index] else { return };
+        let reply = match io.poll_resp(self.connections.start + index) {
+            Poll::Waiting => return,
+            Poll::Answered(mut replies) => replies.pop(),
+            Poll::Lost => None,
+        };
+        self.sent[index] = None;
+        let value = match reply {
+            Some(Reply::Text(_)) if is_write => {
+                return self.histories[key].on_acknowledged(io.env.now_us);
+            }
+            Some(Reply::Text(text)) => Some(text),
+            Some(Reply::Null) => None,
+            Some(Reply::Error(_) | Reply::Array(_)) | None => return,
+        };
+        self.histories[key].on_read(began_us, value);
+        self.last_reads.pop_if(|last| *last == key);
+    }
+
+    /// Sends a request through any node. A write may ask for less than the majority that it gets.
+    fn send(&mut self, io: &mut Io<'_>, index: usize, key: usize, is_write: bool) {
+        let via = self.random.random_range(0..io.hosts.len());
+        let (level, command) = if is_write {
+            let level = ["one", "sloppy", "quorum"][self.random.random_range(0..3)];
+            (level, format!("SET {} {}", name(key), self.histories[key].begin_write()))
+        } else {
+            ("quorum", format!("GET {}", name(key)))
+        };
+        let lines =
+            [format!("KV.BUCKET {BUCKET}"), format!("KV.CONSISTENCY LEVEL {level}"), command];
+        let commands = lines.map(|line| words(&line));
+        if io.hosts[via].has_bucket(BUCKET)
+            && io.send_resp(self.connections.start + index, via, &commands)
+        {
+            self.sent[index] = Some(Sent { key, is_write, began_us: io.env.now_us });
+        }
+    }
+}
+
+fn name(key: usize) -> String {
+    format!("log:cached{key}")
+}
+
+/// Creates the bucket, if the scenario has such clients.
+pub(super) fn create_bucket(world: &mut World) {
+    let Some(client) = world.clients.cachers.connections.clone().next() else { return };
+    create_bucket_with(world, client, (BUCKET, r#""evict":true"#));
+}
+
+/// Reads every key from the healed cluster, and judges its history.
+pub(super) fn check_final_state(world: &mut World) {
+    let cachers = &mut world.clients.cachers;
+    cachers.last_reads = (0..cachers.histories.len()).collect();
+    let end_us = world.env.now_us + FINAL_READ_US;
+    while let Some(&key) = world.clients.cachers.last_reads.last() {
+        if world.env.now_us >= end_us {
+            let text = format!("{} cannot be read: {}", name(key), world.hosts.states());
+            return world.truth.violate("V1 a healed cluster serves reads", text);
+        }
+        world.with_clients(|clients, io| match clients.cachers.sent[0] {
+            None => clients.cachers.send(io, 0, key, false),
+            Some(_) => clients.cachers.advance(io, 0),
+        });
+        world.run_until(world.env.now_us + POLL_US);
+    }
+    let options = &world.env.options;
+    let disk_faults = [options.rot_every_us, options.astray_every_us, options.operator_every_us];
+    for (key, history) in world.clients.cachers.histories.iter().enumerate() {
+        let has_lost_events = history.events().any(|event| world.truth.history.is_lost(event));
+        let has_wrong_clocks = world.truth.health.clock_error_us > 0;
+        let may_be_stale = has_lost_events || has_wrong_clocks;
+        let mut verdict = history.check_reads(may_be_stale);
+        // A replica that is being rebuilt may hold anything.
+        if !may_be_stale && disk_faults == [0; 3] {
+            verdict = verdict.and(history.check_replicas());
+        }
+        if let Err(text) = verdict {
+            world.truth.history.violate(oracle::INVARIANT, &Key::plain(name(key)), text);
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! How much a table asks eviction to free.
+
+use super::Store;
+use super::index::ENTRY_BYTES;
+use crate::limits::{EVICTION_MEMORY_PERCENT, EVICTION_URGENT_PERCENT, EVICTIONS_MAX};
+use crate::shard::Pressure;
+use crate::store::format::codec::to_u64;
+
+/// Up to 1/`BATCH_SHARE` of the keys go beyond what is needed, so that evictions share fsyncs.
+const BATCH_SHARE: usize = 512;
+/// Writes wait when pending puts leave less than 1/`MARGIN_SHARE` of the budget.
+const MARGIN_SHARE: usize = 32;
+
+impl Store {
+    pub(super) fn eviction_pressure(&self) -> Pressure {
+        let (needed, max) = (self.needed_bytes(), self.budget.max);
+        let excess = needed.saturating_sub(max / 100 * EVICTION_MEMORY_PERCENT);
+        let batch = (self.index.len() / BATCH_SHARE).min(EVICTIONS_MAX / 2);
+        let keys = if excess > 0 { excess.div_ceil(ENTRY_BYTES) + batch } else { 0 };
+        let is_urgent = needed > max / 100 * EVICTION_URGENT_PERCENT
+            || self.memory_bytes() + self.budget.charged() > max - max / MARGIN_SHARE
+            || self.disk_excess.is_urgent
+            || self.full;
+        Pressure { keys: to_u64(keys), bytes: self.disk_excess.bytes, is_urgent }
+    }
+}

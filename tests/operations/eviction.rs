@@ -1,0 +1,157 @@
+//! Evicting buckets on nodes that are short of memory or disk space, and the removal of buckets.
+//! All keys have one `{tag}`, so that they fill one shard's small part of the budget.
+
+use std::ops::Range;
+
+use serde_json::json;
+
+use crate::common::disk::SmallDisk;
+use crate::common::resp::encode;
+use crate::common::{Node, Resp, Value, rounds, skip, wait_for};
+use crate::{expect_exit, has, run};
+
+const SMALL: [&str; 4] = ["--memory-bytes", "64MiB", "--shards", "64"];
+const COMMON: [&str; 4] = ["--durability", "os", "--partitions", "16"];
+/// More keys than one shard's part of the memory holds.
+const SHARD_KEYS: usize = 48 * 1024 * 1024 / 64 / 37;
+const PIPELINE: usize = 250;
+const DURABLE: Range<usize> = 0..500;
+
+fn bucket(node: &Node, code: i32, args: &str) -> String {
+    let args: Vec<&str> = ["bucket"].into_iter().chain(args.split(' ')).collect();
+    expect_exit(code, &run(node, &args))
+}
+
+fn in_bucket(node: &Node, name: &str) -> Resp {
+    let mut client = node.resp();
+    client.say(&format!("KV.BUCKET {name}"));
+    wait_for("the bucket", || matches!(client.say("DBSIZE"), Value::Int(_)).then_some(()));
+    client
+}
+
+/// Sends a command for each key, with further arguments. A timeout is the machine's fault, so then
+/// the command is repeated. Any other error fails the test.
+fn for_keys(client: &mut Resp, command: &str, keys: Range<usize>, rest: &[&[u8]]) -> Vec<Value> {
+    let request = |key: usize| {
+        encode(&[&[command.as_bytes(), format!("{{tag}}{key}").as_bytes()], rest].concat())
+    };
+    let is_done = |reply: &Value| {
+        let Value::Error(text) = reply else { return true };
+        assert!(text.starts_with("UNKNOWN") || text.contains("timed out"), "{text}");
+        false
+    };
+    let mut replies = Vec::new();
+    for first in keys.clone().step_by(PIPELINE) {
+        let keys = first..keys.end.min(first + PIPELINE);
+        replies.extend(wait_for(command, || {
+            client.send(&keys.clone().flat_map(request).collect::<Vec<u8>>());
+            let replies: Vec<Value> = keys.clone().map(|_| client.reply()).collect();
+            replies.iter().all(is_done).then_some(replies)
+        }));
+    }
+    replies
+}
+
+fn count(client: &mut Resp, keys: Range<usize>, value: &[u8]) -> usize {
+    let found = for_keys(client, "GET", keys, &[]);
+    let hits: Vec<&Value> = found.iter().filter(|it| **it != Value::Null).collect();
+    assert!(hits.iter().all(|hit| hit.bytes() == value));
+    hits.len()
+}
+
+fn info(node: &Node, name: &str) -> usize {
+    let text = String::from_utf8(node.resp().say("INFO").bytes().to_vec()).unwrap();
+    let figure = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    figure.unwrap().parse().unwrap()
+}
+
+#[test]
+fn a_cache_outgrows_the_memory_and_keeps_its_hot_keys_and_other_buckets() {
+    let mut node = Node::cluster(1, &[SMALL, COMMON].concat()).remove(0);
+    bucket(&node, 0, "create cache --evict");
+    for_keys(&mut node.resp(), "SET", DURABLE, &[b"durable"]);
+    let (mut cache, hot) = (in_bucket(&node, "cache"), 0..50);
+    let written = rounds(2, 10) * SHARD_KEYS;
+    for first in (0..written).step_by(1_000) {
+        // After a restart, the index must know the buckets of the recovered keys.
+        if first == 10_000 {
+            assert!(node.stop().success());
+            node.start();
+            node.wait_ready();
+            cache = in_bucket(&node, "cache");
+            count(&mut cache, hot.clone(), b"cached");
+        }
+        for_keys(&mut cache, "SET", first..first + 1_000, &[b"cached"]);
+        assert_eq!(count(&mut cache, hot.clone(), b"cached"), hot.len(), "after {first} keys");
+        let memory = &node.status()["memory"];
+        assert!(memory["fill_percent"].as_u64().unwrap() < 100, "{memory}");
+    }
+    let kept = usize::try_from(cache.say("DBSIZE").int()).unwrap();
+    assert!((SHARD_KEYS / 2..SHARD_KEYS).contains(&kept), "{kept}");
+    assert!(info(&node, "evicted_keys") > SHARD_KEYS);
+    assert!(count(&mut cache, 1_000..2_000, b"cached") < 500);
+    assert_eq!(count(&mut cache, written - 20..written, b"cached"), 20);
+    assert_eq!(count(&mut node.resp(), DURABLE, b"durable"), DURABLE.len());
+
+    // Without the policy the bucket keeps what it has, and fills up.
+    bucket(&node, 0, "set cache --evict=false");
+    let before = (info(&node, "evicted_keys"), cache.say("DBSIZE").int());
+    for_keys(&mut cache, "SET", 2 * written..2 * written + 1_000, &[b"cached"]);
+    let after = (info(&node, "evicted_keys"), cache.say("DBSIZE").int());
+    assert_eq!(after, (before.0, before.1 + 1_000));
+}
+
+#[test]
+fn a_cache_takes_ten_times_the_disk_and_other_buckets_stay_whole() {
+    const MEGABYTES: usize = 32;
+    let Some(disk) = SmallDisk::mount(MEGABYTES) else {
+        return skip("mounting a small disk needs root");
+    };
+    let mut node = Node::new("n1");
+    node.data = disk.path().join("data");
+    node.options(&[&COMMON[..], &["--segment-bytes", "1MiB", "--shards", "2"]].concat());
+    node.start();
+    node.wait_ready();
+    bucket(&node, 0, "create cache --evict");
+    for_keys(&mut node.resp(), "SET", DURABLE, &[&[b'd'; 2_000]]);
+    let (mut cache, value) = (in_bucket(&node, "cache"), vec![b'c'; 32 * 1024]);
+    for first in (0..10 * MEGABYTES * 32).step_by(16) {
+        for_keys(&mut cache, "SET", first..first + 16, &[&value]);
+    }
+    assert!(cache.say("DBSIZE").int() > 100);
+    assert_eq!(count(&mut node.resp(), DURABLE, &[b'd'; 2_000]), DURABLE.len());
+}
+
+#[test]
+fn a_bucket_is_removed_on_every_node_and_its_name_starts_afresh() {
+    let mut nodes = Node::cluster(3, &COMMON);
+    let node = &nodes[0];
+    bucket(node, 0, "create old --evict --single-partition --level all --search text");
+    for_keys(&mut node.resp(), "SET", 0..10, &[b"durable"]);
+    let mut old = in_bucket(&nodes[1], "old");
+    for_keys(&mut old, "SET", 0..300, &[b"old"]);
+    assert_eq!(old.call(&[b"HSET", b"\xff", b"field", b"value"]).int(), 1);
+    has(&bucket(node, 1, "remove old"), "is not empty");
+    has(&bucket(node, 1, "remove default --delete-keys"), "cannot be removed");
+    has(&bucket(node, 1, "remove absent"), "bucket");
+    has(&bucket(node, 1, "create other --evict --convergent"), "cannot evict");
+    assert_eq!(old.say("DBSIZE").int(), 301);
+
+    bucket(node, 0, "remove old --delete-keys");
+    for node in &nodes {
+        let set = json!({"cmd": "SET", "bucket": "old", "key": "k", "value": "v"});
+        wait_for("the removal", || (node.json().call(&set)["code"] == "no_bucket").then_some(()));
+    }
+    for name in ["new", "old"] {
+        bucket(node, 0, &format!("create {name}"));
+    }
+    let mut listed = node.json().call(&json!({"cmd": "BUCKETS"}))["buckets"].take();
+    listed[2]["name"] = "new".into();
+    assert_eq!(listed[2], listed[1]);
+    assert_eq!(count(&mut in_bucket(&nodes[2], "old"), 0..300, b""), 0);
+    assert_eq!(count(&mut node.resp(), 0..10, b"durable"), 10);
+
+    nodes[2].kill();
+    has(&bucket(&nodes[0], 1, "remove old"), "nothing was changed");
+    for_keys(&mut in_bucket(&nodes[0], "old"), "SET", 0..1, &[b"new"]);
+}
