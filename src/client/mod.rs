@@ -67,8 +67,9 @@ pub use request::{Context, Deleted, Request, Siblings, Written};
 pub use scan::{Page, Record, Scan};
 pub use search::{Hit, Hits};
 pub use tls::Tls;
-pub use typed::{TypedSiblings, TypedValue, ValueType};
+pub use typed::{TypedSiblings, TypedValue};
 
+pub use crate::api::collection::Kind as ValueType;
 use crate::causality::SessionToken;
 use crate::limits;
 use connection::Connection;

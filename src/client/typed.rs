@@ -2,26 +2,7 @@
 //!
 //! [`Client::get`] returns a collection as JSON text, and [`Client::set`] always stores a string.
 
-use super::{Answer, Call, Client, Context, Request, Written};
-use crate::api::collection::Kind;
-
-/// The Redis type of a value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum ValueType {
-    /// Any bytes.
-    String,
-    /// A JSON object of strings.
-    Hash,
-    /// A JSON array of strings.
-    Set,
-    /// A JSON array of strings, in order.
-    List,
-    /// A JSON object from members to scores, which are strings.
-    SortedSet,
-    /// A JSON object with the entries and consumer groups.
-    Stream,
-}
+use super::{Answer, Call, Client, Context, Request, ValueType, Written};
 
 /// A value and its type.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +10,9 @@ pub enum ValueType {
 pub struct TypedValue {
     /// The type.
     pub value_type: ValueType,
-    /// A string's bytes, or the JSON text of a collection.
+    /// A string's bytes, or the JSON text of a collection: an object of strings for a hash, an
+    /// array of strings for a set or a list, an object from members to scores, which are strings,
+    /// for a sorted set, and an object with the entries and consumer groups for a stream.
     pub bytes: Vec<u8>,
 }
 
@@ -47,7 +30,7 @@ impl Client {
     /// Reads the winning value with its type; `None` if the key is absent.
     pub fn get_typed(&mut self, key: impl AsRef<[u8]>) -> Request<'_, Option<TypedValue>> {
         Request::new(self, Call::get(key.as_ref()), |answer| {
-            let value_type = ValueType::named(answer.text("type").as_deref())?;
+            let value_type = type_named(answer.text("type").as_deref())?;
             Ok(answer.value()?.map(|bytes| TypedValue { value_type, bytes }))
         })
     }
@@ -74,36 +57,12 @@ impl Client {
         if value.value_type == ValueType::String {
             return request;
         }
-        request.with(|call| call.text(Kind::field_for(name), name))
-    }
-}
-
-impl ValueType {
-    const ALL: [Self; 6] =
-        [Self::String, Self::Hash, Self::Set, Self::List, Self::SortedSet, Self::Stream];
-
-    /// The name that Redis's `TYPE` gives it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::String => "string",
-            Self::Hash => "hash",
-            Self::Set => "set",
-            Self::List => "list",
-            Self::SortedSet => "zset",
-            Self::Stream => "stream",
-        }
-    }
-
-    /// A reply names no type for a string.
-    fn named(name: Option<&str>) -> Result<Self, String> {
-        let Some(name) = name else { return Ok(Self::String) };
-        let known = Self::ALL.into_iter().find(|it| it.name() == name);
-        known.ok_or_else(|| format!("unknown type `{name}`"))
+        request.with(|call| call.text(ValueType::field_for(name), name))
     }
 }
 
 impl TypedValue {
-    /// A value of this type, in the form that [`ValueType`] describes.
+    /// A value of this type, in the form that [`TypedValue::bytes`] describes.
     pub fn new(value_type: ValueType, bytes: impl Into<Vec<u8>>) -> Self {
         Self { value_type, bytes: bytes.into() }
     }
@@ -117,9 +76,15 @@ impl TypedSiblings {
             None => answer.text("type").into_iter().collect(),
         };
         let values = answer.values()?.into_iter().enumerate().map(|(index, bytes)| {
-            let value_type = ValueType::named(names.get(index).map(String::as_str))?;
+            let value_type = type_named(names.get(index).map(String::as_str))?;
             Ok(TypedValue { value_type, bytes })
         });
         Ok(Self { values: values.collect::<Result<_, String>>()?, context: Context::of(answer)? })
     }
+}
+
+/// A reply names no type for a string.
+fn type_named(name: Option<&str>) -> Result<ValueType, String> {
+    let Some(name) = name else { return Ok(ValueType::String) };
+    ValueType::from_name(name).ok_or_else(|| format!("unknown type `{name}`"))
 }
