@@ -206,7 +206,7 @@ pub enum Fault {
     /// The write may have been applied.
     #[error(
         "the write may or may not have been applied ({detail}); {advice} (request id {request_id})",
-        advice = advice(*request_id)
+        advice = advice(*request_id, detail)
     )]
     OutcomeUnknown {
         /// The id to retry with.
@@ -222,9 +222,14 @@ pub enum Fault {
     Rejected(#[from] Rejection),
 }
 
+/// Begins the detail of a write that has no key. The fields of a fault are frozen.
+const BUCKET_CHANGE_TIMED_OUT: &str = "the change of the bucket timed out";
+
 /// The advice for a write whose outcome is unknown.
-fn advice(id: RequestId) -> &'static str {
-    if id.is_given() {
+fn advice(id: RequestId, detail: &str) -> &'static str {
+    if detail.starts_with(BUCKET_CHANGE_TIMED_OUT) {
+        "`peerage bucket list` shows the bucket, and the command is safe to repeat"
+    } else if id.is_given() {
         "resend it to any node with the same request id"
     } else {
         "read the key before writing it again"
@@ -232,6 +237,11 @@ fn advice(id: RequestId) -> &'static str {
 }
 
 impl Fault {
+    /// The unknown outcome of a change of a bucket.
+    pub(crate) fn bucket_change_timed_out(request_id: RequestId, why: &str) -> Self {
+        Self::OutcomeUnknown { request_id, detail: format!("{BUCKET_CHANGE_TIMED_OUT}: {why}") }
+    }
+
     /// The refusal to show collections of so many bytes in one answer.
     pub(crate) fn collection_too_large(kind: Kind, bytes: usize) -> Self {
         let (name, command) = (kind.name(), kind.ranged_command());

@@ -152,7 +152,7 @@ impl Unknown {
     pub(super) fn silent(node: &str, error: &impl fmt::Display) -> Self {
         let text = format!(
             "the write was sent, but the node did not reply ({error}). It may or may not have \
-             been applied. Read the key to check, or repeat the write if that is safe"
+             been applied. Read it back to check, or repeat the write if that is safe"
         );
         Self { node: node.to_owned(), text }
     }

@@ -94,11 +94,8 @@ impl DefineOp {
 
     /// Handles the timeout. A Paxos ballot may still be in flight, so the outcome is unknown.
     pub(in crate::shard) fn on_timer<T: Table>(self, cx: &mut Context<'_, T>) {
-        let detail = String::from(
-            "too few voters agreed in time; `peerage bucket list` shows whether the bucket \
-             changed, and the command is safe to repeat",
-        );
+        let why = "too few voters agreed";
         let request_id = cx.new_request_id();
-        cx.fail(self.origin, Fault::OutcomeUnknown { request_id, detail });
+        cx.fail(self.origin, Fault::bucket_change_timed_out(request_id, why));
     }
 }

@@ -193,12 +193,9 @@ impl PartitioningOp {
             return self.advance(cx);
         }
         self.propose(cx, Some(Step::Reopen), crate::limits::CHANGE_TIMEOUT_MS);
-        let detail = String::from(
-            "the nodes did not agree in time; repeat the command, because the bucket may refuse \
-             requests until it has ended",
-        );
+        let why = "the bucket may refuse requests until the command is repeated";
         let request_id = cx.new_request_id();
-        cx.fail(self.origin, Fault::OutcomeUnknown { request_id, detail });
+        cx.fail(self.origin, Fault::bucket_change_timed_out(request_id, why));
         None
     }
 
