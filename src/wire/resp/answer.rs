@@ -49,8 +49,10 @@ pub(super) enum Body {
     Wait {
         required: i64,
     },
-    Info(Vec<Bytes>),
-    Settings(Vec<Bytes>),
+    /// The sections, and the connection's bucket.
+    Info(Vec<Bytes>, BucketId),
+    /// The patterns, and the connection's bucket.
+    Settings(Vec<Bytes>, BucketId),
     SlowLog(slow_log::Action),
     Commands(Vec<Option<&'static Command>>),
     Manual(Vec<&'static Command>),
@@ -177,11 +179,11 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         Body::Hello => node::put_hello(writer, facts),
         Body::ClientId => writer.number(facts.connection),
         Body::Clients(call) => call.put(writer),
-        Body::Info(sections) => info::put_info(writer, &sections, &[], facts),
+        Body::Info(sections, bucket) => info::put_info(writer, (&sections, bucket), &[], facts),
         Body::Reset => writer.simple("RESET"),
         Body::Known(value) => writer.value(&value),
         Body::Confirmations(all) => all.iter().for_each(|confirmation| confirmation.put(writer)),
-        Body::Settings(patterns) => node::put_settings(writer, &patterns, facts),
+        Body::Settings(patterns, bucket) => node::put_settings(writer, &patterns, bucket, facts),
         Body::SlowLog(action) => writer.value(&action.run(&facts.gauges.slow_log)),
         Body::Commands(commands) => describe::put_commands(writer, &commands),
         Body::Manual(commands) => describe::put_manual(writer, &commands),
@@ -212,8 +214,8 @@ fn one(
     let now = facts.now;
     match (body, reply) {
         // Clients send INFO when they connect, so it does without the counts rather than fail.
-        (Body::Info(sections), _) => {
-            info::put_info(writer, &sections, &broadcast::of(reply), facts);
+        (Body::Info(sections, bucket), _) => {
+            info::put_info(writer, (&sections, bucket), &broadcast::of(reply), facts);
         }
         (Body::Evaluated { .. }, _) => transaction::put_evaluated(writer, reply),
         (Body::Sums(sums), _) => sums.put(writer, reply),

@@ -102,14 +102,15 @@ impl Planner {
     pub(super) fn info(&self, arguments: Arguments<'_>, session: &Session) -> Call {
         let sections: Vec<Bytes> = arguments.bytes_from(1).collect();
         if session.access.scope().is_some() {
-            return self.immediate(Body::Info(super::scope::info_sections(&sections)));
+            return self
+                .immediate(Body::Info(super::scope::info_sections(&sections), session.bucket));
         }
         if !super::info::wants_section(&sections, "keyspace") {
-            return self.immediate(Body::Info(sections));
+            return self.immediate(Body::Info(sections, session.bucket));
         }
         let counts = |&bucket| [Notice::CountKeys(bucket), Notice::CountKeysWithTtl(bucket)];
         let notices = databases().iter().flat_map(counts).collect();
-        self.broadcast((Scope::Node, notices), Body::Info(sections), session)
+        self.broadcast((Scope::Node, notices), Body::Info(sections, session.bucket), session)
     }
 
     fn broadcast(

@@ -6,9 +6,10 @@ use std::fmt::Write;
 use bytes::Bytes;
 
 use super::cluster;
-use super::node::REDIS_VERSION;
+use super::node::{REDIS_VERSION, eviction_policy};
 use super::writer::Writer;
 use crate::cluster::Phase;
+use crate::hash::BucketId;
 use crate::wire::Facts;
 use crate::wire::replication::Roles;
 
@@ -16,7 +17,7 @@ use crate::wire::replication::Roles;
 /// each database: its keys on this node, and those of them with a TTL.
 pub(super) fn put_info(
     writer: &mut Writer<'_>,
-    sections: &[Bytes],
+    (sections, bucket): (&[Bytes], BucketId),
     keys: &[i64],
     facts: &Facts<'_>,
 ) {
@@ -29,11 +30,12 @@ pub(super) fn put_info(
             }
         }
     };
+    let memory = |text: &mut String, facts: &Facts<'_>| memory_section(text, bucket, facts);
     let all: [(&str, Section<'_>); 12] = [
         ("Server", &server_section),
         ("Clients", &clients_section),
         ("Persistence", &persistence_section),
-        ("Memory", &memory_section),
+        ("Memory", &memory),
         ("Stats", &stats_section),
         ("Storage", &storage_section),
         ("Replication", &replication_section),
@@ -104,7 +106,7 @@ fn persistence_section(text: &mut String, facts: &Facts<'_>) {
     put_line(text, format_args!("aof_current_size:{}", gauge("storage_file_bytes")));
 }
 
-fn memory_section(text: &mut String, facts: &Facts<'_>) {
+fn memory_section(text: &mut String, bucket: BucketId, facts: &Facts<'_>) {
     let gauge = |name| facts.gauges.figure(name);
     let used = gauge("memory_store_bytes").saturating_add(gauge("memory_client_bytes"));
     for (name, bytes) in [
@@ -118,7 +120,7 @@ fn memory_section(text: &mut String, facts: &Facts<'_>) {
         put_line(text, format_args!("{name}:{bytes}"));
         put_line(text, format_args!("{name}_human:{}.{:02}M", hundredths / 100, hundredths % 100));
     }
-    put_line(text, format_args!("maxmemory_policy:noeviction"));
+    put_line(text, format_args!("maxmemory_policy:{}", eviction_policy(bucket, facts)));
     put_gauges(text, facts, "memory_");
 }
 

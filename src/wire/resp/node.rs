@@ -9,6 +9,7 @@ use super::plan::{Client, not_supported};
 use super::writer::Writer;
 use super::{clients, describe, slow_log};
 use crate::api::{Access, Fault, Role};
+use crate::hash::BucketId;
 use crate::limits::{DATABASES, RESP_BULK_BYTES_MAX};
 use crate::redis::commands::Command;
 use crate::redis::{Arguments, Refusal, syntax_error};
@@ -133,7 +134,7 @@ pub(super) fn config(
         return Ok(match describe::subcommand(command, arguments)? {
             "help" => Body::Help(command),
             "set" => slow_log::configure(access, arguments)?,
-            _ => Body::Settings(arguments.bytes_from(2).collect()),
+            _ => Body::Settings(arguments.bytes_from(2).collect(), arguments.bucket.id()),
         });
     }
     let what = format!("CONFIG {}", arguments.shown(1, NAME_BYTES_MAX).to_ascii_uppercase());
@@ -173,7 +174,12 @@ pub(super) fn put_pair(writer: &mut Writer<'_>, name: &str, value: &str) {
 }
 
 /// The reply to CONFIG GET: the Redis settings that clients query, with this node's equivalents.
-pub(super) fn put_settings(writer: &mut Writer<'_>, patterns: &[Bytes], facts: &Facts<'_>) {
+pub(super) fn put_settings(
+    writer: &mut Writer<'_>,
+    patterns: &[Bytes],
+    bucket: BucketId,
+    facts: &Facts<'_>,
+) {
     let appendfsync = match facts.config.durability {
         crate::config::Durability::Always => "always",
         crate::config::Durability::Interval => "everysec",
@@ -187,7 +193,7 @@ pub(super) fn put_settings(writer: &mut Writer<'_>, patterns: &[Bytes], facts: &
         ("databases", DATABASES.to_string()),
         ("maxclients", facts.config.connections_max.to_string()),
         ("maxmemory", facts.gauges.figure("memory_budget_bytes").to_string()),
-        ("maxmemory-policy", "noeviction".to_string()),
+        ("maxmemory-policy", eviction_policy(bucket, facts).to_string()),
         ("port", facts.port.to_string()),
         ("proto-max-bulk-len", RESP_BULK_BYTES_MAX.to_string()),
         ("replica-read-only", "no".to_string()),
@@ -205,6 +211,12 @@ pub(super) fn put_settings(writer: &mut Writer<'_>, patterns: &[Bytes], facts: &
     for (name, value) in asked {
         put_pair(writer, name, value);
     }
+}
+
+/// The nearest `maxmemory-policy` of Redis for a bucket: eviction counts uses, and ignores TTLs.
+pub(super) fn eviction_policy(bucket: BucketId, facts: &Facts<'_>) -> &'static str {
+    let evicts = facts.view.layout.as_ref().is_some_and(|layout| layout.evicts(bucket));
+    if evicts { "allkeys-lfu" } else { "noeviction" }
 }
 
 /// Whether a CONFIG GET pattern matches a setting: its name in any case, or a prefix and `*`.
