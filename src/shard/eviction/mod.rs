@@ -28,6 +28,7 @@ use crate::causality::Object;
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::{COLLECTION_PAGE_BYTES, EVICTIONS_MAX, WRITE_TIMEOUT_MS};
 use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
 use crate::time::Mono;
 use backpressure::HeldWrites;
 use hand::{Found, Hand};
@@ -265,7 +266,7 @@ impl Evictor {
             let until = now.plus_ms(COLLECTION_MS);
             match self.collecting.back_mut() {
                 Some((last, pages)) if until.ms_since(*last) < CHECK_MS => {
-                    pages.add(deletion.pages)
+                    pages.add(deletion.pages);
                 }
                 Some(_) | None => self.collecting.push_back((until, deletion.pages)),
             }
@@ -284,8 +285,10 @@ fn delete<T: Table>(
     let (id, left_ms) = (cx.operations.open(), cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS));
     let call = cx.operations.call(id, 0);
     let op = Op::Delete { key, context: WriteContext::Known };
+    let is_alone = planted(ExtraBug::EvictionAsksOneReplica);
+    let level = if is_alone { Level::One } else { level };
     let request = Request { level, left_ms, by_policy: false, ..Request::new(op) };
-    if consensus.takes(cx, &request) {
+    if !is_alone && consensus.takes(cx, &request) {
         let node = cx.view.me().expect("a shard with a layout knows its node");
         let origin = Origin::Peer { node, call };
         if let Err(fault) = routing::submit_keyed(cx, origin, request) {
