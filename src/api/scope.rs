@@ -63,6 +63,11 @@ impl AccessScope {
         self.buckets.iter().map(|(_, name)| name.as_str())
     }
 
+    /// Empty = all keys of its buckets.
+    pub(crate) fn prefixes(&self) -> &[Bytes] {
+        &self.prefixes
+    }
+
     /// Whether it has only some keys of its buckets.
     pub(crate) fn has_prefixes(&self) -> bool {
         !self.prefixes.is_empty()

@@ -62,6 +62,10 @@ pub struct Search {
     pub(crate) allow_partial: bool,
     /// The events that the client's session has seen and some replica may lack.
     pub(crate) seen: BTreeMap<PartitionId, PartitionClock>,
+    /// Only the keys that begin with one of these are searched; empty = all keys. The node that a
+    /// client has asked coordinates its search, so they are never encoded.
+    #[serde(skip)]
+    pub(crate) prefixes: Vec<Bytes>,
 }
 
 /// What a [`Search`] asks for.
@@ -327,6 +331,14 @@ impl Indexes {
     }
 }
 
+impl Goal {
+    /// The key whose value is embedded, if it has one.
+    pub(crate) fn subject_key(&self) -> Option<&Key> {
+        let (Self::Meaning { subject, .. } | Self::Embedding(subject)) = self else { return None };
+        if let Subject::Key(key) = subject { Some(key) } else { None }
+    }
+}
+
 impl Definition {
     /// Whether it names something that may need the steps of [`Step`].
     pub(crate) fn may_close_bucket(&self) -> bool {
@@ -352,7 +364,8 @@ impl Search {
     /// The request that changes a bucket.
     pub(crate) fn defining(definition: Definition) -> Self {
         let (bucket, goal) = (BucketId::named(&definition.bucket.name), Goal::Define(definition));
-        Self { bucket, goal, limit: 0, fresh: false, allow_partial: false, seen: BTreeMap::new() }
+        let (seen, prefixes) = (BTreeMap::new(), Vec::new());
+        Self { bucket, goal, limit: 0, fresh: false, allow_partial: false, seen, prefixes }
     }
 
     /// The bucket that must exist for it.

@@ -156,7 +156,7 @@ impl Inbox {
             Job::Ask(ask) => {
                 let is_ordered = match &ask.request {
                     IndexRequest::Clocks => true,
-                    IndexRequest::Read(read) => read.fresh,
+                    IndexRequest::Read(read) | IndexRequest::ReadWithin(read, _) => read.fresh,
                     IndexRequest::Embed(..)
                     | IndexRequest::Describe { .. }
                     | IndexRequest::Rebuild => false,

@@ -391,6 +391,11 @@ impl<I: TextIndex> Indexer<I> {
                 let held = HeldRead { asker, deadline, read: *read, refused: Vec::new(), serial };
                 return self.read(now, held, out);
             }
+            IndexRequest::ReadWithin(mut read, prefixes) => {
+                read.scope.prefixes = prefixes;
+                let request = IndexRequest::Read(read);
+                return self.on_ask(now, Ask { asker, deadline, request }, out);
+            }
             IndexRequest::Embed(embedder, text) => {
                 return out.push(Outgoing::Embed(asker, embedder, text));
             }

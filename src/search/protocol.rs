@@ -22,7 +22,7 @@ pub(crate) struct Asker {
     pub(crate) via: u16,
 }
 
-/// A request to an index. The last three are only sent to the coordinator's own node.
+/// A request to an index. `Embed`, `Describe` and `Rebuild` go only to the coordinator's own node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum IndexRequest {
     /// The clocks of all partitions that the node indexes.
@@ -36,6 +36,8 @@ pub(crate) enum IndexRequest {
         candidates: Vec<Current>,
     },
     Rebuild,
+    /// A read with the prefixes of its scope. Sent only at feature level 3.
+    ReadWithin(Box<IndexRead>, Vec<Bytes>),
 }
 
 /// The answer to the [`IndexRequest`] in the same position.
@@ -74,6 +76,10 @@ pub(crate) struct Scope {
     pub(crate) partitions: Vec<PartitionId>,
     /// The coordinator's time, so that all nodes agree on what has expired.
     pub(crate) unix_ms: u64,
+    /// Only the keys that begin with one of these; empty = all keys. The encoding of a scope is
+    /// frozen, so they travel in [`IndexRequest::ReadWithin`].
+    #[serde(skip)]
+    pub(crate) prefixes: Vec<Bytes>,
 }
 
 /// What an index does with the documents of a scope.
@@ -170,6 +176,14 @@ pub(crate) struct PageRequest {
     pub(crate) from: Token,
     /// Tells the answer from those to walks that were abandoned.
     pub(crate) serial: u64,
+}
+
+impl From<IndexRead> for IndexRequest {
+    fn from(mut read: IndexRead) -> Self {
+        let prefixes = std::mem::take(&mut read.scope.prefixes);
+        let read = Box::new(read);
+        if prefixes.is_empty() { Self::Read(read) } else { Self::ReadWithin(read, prefixes) }
+    }
 }
 
 impl Findings {

@@ -190,7 +190,13 @@ impl Rig {
 
     fn ask_for_terms(&mut self) {
         let settings = IndexSettings::default();
-        let scope = Scope { bucket: SLOT.1, settings, partitions: vec![SLOT.0], unix_ms: 0 };
+        let scope = Scope {
+            bucket: SLOT.1,
+            settings,
+            partitions: vec![SLOT.0],
+            unix_ms: 0,
+            prefixes: Vec::new(),
+        };
         let task = Task::Terms { prefix: String::new(), after: String::new(), limit: 9 };
         let read = IndexRead { scope, task, fresh: true, wanted: protocol::Clocks::new() };
         let asker = Asker { node: NodeId::default(), call: 0, via: 0 };

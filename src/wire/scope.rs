@@ -5,6 +5,7 @@
 //! that is not recognised here is refused.
 
 use crate::api::scope::{AccessScope, forbidden};
+use crate::api::search::Search;
 use crate::api::transaction::{Notice, Transaction};
 use crate::api::{Command, Fault, Op, Reply, Scan};
 use crate::redis::Arguments;
@@ -22,11 +23,11 @@ pub(super) fn confine(op: &mut Op, scope: &AccessScope) -> Result<(), Fault> {
         Op::Scan(scan) => confine_scan(scan, scope),
         Op::Conflicts { bucket, .. } => scope.check_bucket(*bucket),
         Op::Conditional(command) => confine_command(command, scope),
-        // Totals, scores and terms describe all keys of the bucket, so filtering is not enough.
-        Op::Count { .. } | Op::Search(_) if scope.has_prefixes() => {
-            Err(forbidden("search or count a whole bucket, because it is limited to key prefixes"))
+        Op::Search(search) => confine_search(search, scope),
+        Op::Count { .. } if scope.has_prefixes() => {
+            Err(forbidden("count a whole bucket, because it is limited to key prefixes"))
         }
-        Op::Count { .. } | Op::Search(_) | Op::Verify { .. } | Op::Define(_) => {
+        Op::Count { .. } | Op::Verify { .. } | Op::Define(_) => {
             scope.check_bucket(op.bucket().ok_or_else(unknown_request)?)
         }
     }
@@ -48,6 +49,14 @@ pub(super) fn filter(reply: &mut Reply, scope: &AccessScope) {
     } else if let Reply::Conflicts(conflicts) = reply {
         conflicts.items.retain(|(key, _)| scope.has_key(key));
     }
+}
+
+/// Totals, scores and terms describe every key that is searched, so filtering the hits would not be
+/// enough: the indexes themselves leave the other keys out.
+fn confine_search(search: &mut Search, scope: &AccessScope) -> Result<(), Fault> {
+    scope.check_bucket(search.bucket().ok_or_else(unknown_request)?)?;
+    search.prefixes = scope.prefixes().to_vec();
+    search.goal.subject_key().map_or(Ok(()), |key| scope.check_key(key))
 }
 
 fn confine_command(command: &mut Command, scope: &AccessScope) -> Result<(), Fault> {

@@ -108,7 +108,15 @@ pub(super) fn search(
         return Err(bad(format!("limit must lie between 1 and {SEARCH_HITS_MAX}")));
     }
     let seen = session.map(SessionToken::seen).cloned().unwrap_or_default();
-    Ok(Search { bucket, goal, limit, fresh: false, allow_partial: false, seen })
+    Ok(Search {
+        bucket,
+        goal,
+        limit,
+        fresh: false,
+        allow_partial: false,
+        seen,
+        prefixes: Vec::new(),
+    })
 }
 
 /// The goal of a query in the named mode.

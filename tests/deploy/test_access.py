@@ -22,6 +22,7 @@ USERS = {
         *("--role", "admin", "--bucket", "default", "--bucket", "db2"),
         *("--prefix", OWN, "--prefix", "cart:", "--channel", "shop.*", "--channel", "news"),
     ],
+    "seeker": ["--bucket", "db3", "--prefix", OWN, "--prefix", "cart:"],
     "author": ["--bucket", "articles"],
     "moving": ["--prefix", "cart:", "--channel", "before"],
 }
@@ -49,7 +50,7 @@ ARGUMENTS = {
 HARMLESS = re.compile(
     r"asking|auth|dbsize|discard|echo|exec|flushdb|hello|info|keys|multi|ping|p?unsubscribe|quit"
     r"|randomkey|readonly|readwrite|reset|scan|select|time|unwatch|wait"
-    r"|kv\.(conflicts|consistency|id|session)|command( (count|docs|getkeys|help|info|list))?"
+    r"|kv\.(conflicts|consistency|id|search|session)|command( (count|docs|getkeys|help|info|list))?"
     r"|client (getname|getredir|help|id|info|kill|list|no-evict|no-touch|reply|setinfo|setname"
     r"|tracking|unblock)|config (get|help)|pubsub (help|numsub)|script (exists|help|load)"
     r"|cluster (countkeysinslot|getkeysinslot|help|info|keyslot|myid|nodes|shards|slots)"
@@ -57,9 +58,9 @@ HARMLESS = re.compile(
 )
 #: The same for newline-JSON and HTTP.
 HARMLESS_JSON = {"BUCKETS", "CONFLICTS", "CONSISTENCY", "COUNT", "INFO", "KEYS", "PING", "RING"}
-HARMLESS_JSON |= {"SCAN"}
+HARMLESS_JSON |= {"SCAN", "SEARCH", "SEARCH_PHRASE", "SEARCH_PREFIX", "TERM_FREQUENCY", "TERMS"}
 HARMLESS_ROUTES = {"access", "buckets", "conflicts", "databases", "live", "openapi", "ready"}
-HARMLESS_ROUTES |= {"ring", "scan"}
+HARMLESS_ROUTES |= {"ring", "scan", "search"}
 RELAY = "return redis.pcall(unpack(ARGV))"
 
 
@@ -161,6 +162,8 @@ class Access(Case):
         for cmd, bucket, policy in [
             ("BUCKET_SET", "default", {"search": "text", "merge": "max", "prefix": "secret#"}),
             ("BUCKET_SET", "db2", {"single_partition": True}),
+            ("BUCKET_SET", "db3", {"search": "text"}),
+            ("BUCKET_CREATE", "alone", {"search": "text"}),
             ("BUCKET_CREATE", "secrets", {"search": "text"}),
             ("BUCKET_CREATE", "articles", {"search": "text"}),
         ]:
@@ -182,6 +185,7 @@ class Access(Case):
                 self.assertTrue(reply["ok"], reply)
         for value in ("a secret", "another secret"):
             self.root.json("SET", key="secret siblings", value=value, context="")
+        wait_for("the index", lambda: self.root.json("SEARCH", query="secret", fresh=True)["ok"])
 
     def foreign_keys(self):
         found = {}
@@ -250,6 +254,7 @@ class Access(Case):
         other.say("SUBSCRIBE secret")
         commands = [it for it in usages(self.redis("root")) if not KEY_WORDS & set(it[2])]
         self.assertGreater(len(commands), 70)
+        self.assertLess({"slowlog get", "slowlog reset", "config set"}, {it[0] for it in commands})
         for name, _, words in commands:
             with self.subTest(command=name):
                 client = self.redis("shop")
@@ -280,6 +285,7 @@ class Access(Case):
 
         commands = [word for word in sorted(words - {"AUTH", "SUBSCRIBE"}) if is_command(word)]
         self.assertGreater(len(commands), 40)
+        self.assertLess({"TOP", "KEY_SIZES", "BUCKET_REMOVE"}, set(commands))
         client = self.json("shop")
 
         def send(cmd, key, **more):
@@ -303,11 +309,14 @@ class Access(Case):
                 if cmd in HARMLESS_JSON:
                     self.assertTrue(reply["ok"], reply)
                     self.assertNotIn("secret", str(reply))
+                elif cmd == "SEARCH_SEMANTIC":
+                    self.assertEqual(reply["code"], "not_supported", reply)
                 else:
                     self.assertEqual(reply.get("code"), "not_permitted", reply)
                     if send(cmd, OWN + "json").get("code") != "not_permitted":
                         allowed.add(cmd)
         keyed = "APPEND BULK_SET DELETE EXPIRE EXPLAIN GET GET_PART INCR INCRBYFLOAT MGET OUTCOME"
+        keyed += " EMBEDDING FIND_SIMILAR"
         self.assertEqual(allowed, {*keyed.split(), "PERSIST", "SET", "SET_PART", "TTL"})
         for fields in ({"if_value": "secret"}, {"type": "set"}):
             reply = client.json("SET", key=FOREIGN + "string", value=["1"], **fields)
@@ -344,7 +353,7 @@ class Access(Case):
                 else:
                     self.assertEqual(response.status, 403, response.body)
                     self.assertEqual(response.json["code"], "not_permitted")
-                if name not in HARMLESS_ROUTES - {"scan", "conflicts"}:
+                if name not in HARMLESS_ROUTES - {"scan", "search", "conflicts"}:
                     self.assertEqual(send(*route, "secrets", OWN).status, 403)
                 if "{key}" in path or name == "batch":
                     self.assertIn(send(*route, "default", OWN + "http").status, (200, 204, 404))
@@ -412,6 +421,36 @@ class Access(Case):
         self.assertEqual(([hit["key"] for hit in found["hits"]], found["total"]), (["a"], 1))
         self.assertEqual(client.json("SEARCH", query="secret")["code"], "not_permitted")
         self.assertEqual(client.json("INDEX_REBUILD", bucket="articles")["code"], "not_permitted")
+
+    def test_a_user_with_prefixes_searches_as_if_there_were_no_other_keys(self):
+        own = {f"cart:{it}": "red " * it + f"apple pie{it}" for it in range(1, 9)}
+        own[OWN + "pear"] = "green pear"
+        foreign = {f"car{it}": "red apple pies, secret" for it in ("", "s", "t", "t;", "u")}
+        for bucket, values in [("db3", own | foreign), ("alone", own)]:
+            for key, value in values.items():
+                self.assertTrue(self.root.json("SET", bucket=bucket, key=key, value=value)["ok"])
+        self.root.json("SET", bucket="db3", key="Yg==", value="/w==", encoding="base64")
+
+        def search(client, bucket, cmd, fields):
+            def attempt():
+                reply = client.json(cmd, bucket=bucket, fresh=True, **fields)
+                return reply["ok"] and reply
+
+            return wait_for("the index", attempt)
+
+        for number, (cmd, fields) in enumerate([
+            ("SEARCH", {"query": "red apple", "limit": 3}),
+            ("SEARCH", {"query": "pear OR secret"}),
+            ("SEARCH_PHRASE", {"phrase": "red apple"}),
+            ("SEARCH_PREFIX", {"prefix": "pie"}),
+            ("TERM_FREQUENCY", {"term": "apple"}),
+            ("TERMS", {}),
+        ]):
+            with self.subTest(command=cmd):
+                client = self.json("seeker", self.nodes[number % 3])
+                expected = search(self.root, "alone", cmd, fields)
+                self.assertNotEqual(search(self.root, "db3", cmd, fields), expected)
+                self.assertEqual(search(client, "db3", cmd, fields), expected)
 
     def test_subscribers_get_only_their_channels(self):
         subscriber, publisher = self.redis("shop"), self.redis("shop", self.nodes[1])

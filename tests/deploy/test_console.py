@@ -375,17 +375,23 @@ class Console(Case):
 
     def test_a_limited_user_sees_only_its_keys(self):
         flags = ("--tokens-file", self.folder / "limited-tokens")
-        scopes = {"root": (), "shop": ("--bucket", "db3", "--prefix", "shop:")}
+        scopes = {"root": ("--role", "admin"), "shop": ("--bucket", "db3", "--prefix", "shop:")}
         token = {it: cli("token", "create", it, *scopes[it], *flags).split()[0] for it in scopes}
         (node,) = self.cluster(1, *flags)
+        admin = {"PEERAGE_TOKEN": token["root"]}
+        cli("bucket", "set", "db3", "--search", "text", "--addr", node.addr, env=admin)
         for path in ("db3/shop:1", "db3/shoe:1", "default/shop:2"):
             node.request("PUT", f"/v1/kv/{path}", "v", token=token["root"])
+        cli("index", "wait", "--addr", node.addr, env=admin)
         self.open("", node)
         self.find("#token").send_keys(token["shop"], Keys.ENTER)
         self.see("#databases", "1 key")
         self.shoot("limited")
         self.assertEqual(self.texts("#bucket option"), ["db3"])
         self.assertEqual(self.texts("nav a:not([hidden])"), ["Keys", "Conflicts"])
+        self.search("v")
+        self.see("#values", "shop:1")
+        self.assertEqual(self.texts("a.key"), ["shop:1"])
         self.search("sho")
         self.see("#keys", "shop:1")
         self.assertEqual(self.texts("a.key"), ["shop:1"])

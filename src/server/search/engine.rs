@@ -24,7 +24,7 @@ use crate::search::protocol::{Findings, Scope, Task};
 use crate::search::{Checkpoint, Document, Slot, TextIndex};
 
 /// Changes whenever the schema or the analysis of text does, so that older indexes are rebuilt.
-const FORMAT: &str = "1";
+const FORMAT: &str = "2";
 
 /// The index of a node. It takes no memory and no files until something is indexed.
 pub(super) struct Engine {
@@ -54,6 +54,7 @@ pub(super) struct Fields {
     pub(super) words: Field,
     /// Their stems, if the bucket has a language.
     pub(super) stems: Field,
+    /// The name of the key. It is indexed for the searches that are limited to prefixes.
     pub(super) key: Field,
     /// In a semantic bucket: the beginning of the text, kept so that it can be embedded later.
     pub(super) text: Field,
@@ -192,7 +193,7 @@ impl TextIndex for Engine {
 
     fn read(&mut self, scope: &Scope, task: &Task) -> Result<Findings, String> {
         let Some(open) = &mut self.open else { return Ok(Findings::default()) };
-        Reading::new(open, scope).run(task, self.vectors.as_ref()).map_err(text)
+        Reading::new(open, scope).map_err(text)?.run(task, self.vectors.as_ref()).map_err(text)
     }
 }
 
@@ -238,7 +239,7 @@ impl Fields {
             id: schema.add_bytes_field("id", INDEXED),
             words: schema.add_text_field("words", terms(IndexRecordOption::WithFreqsAndPositions)),
             stems: schema.add_text_field("stems", terms(IndexRecordOption::WithFreqs)),
-            key: schema.add_bytes_field("key", STORED),
+            key: schema.add_bytes_field("key", INDEXED | STORED),
             text: schema.add_text_field("text", STORED),
             slot: schema.add_u64_field("slot", INDEXED | FAST),
             token: schema.add_u64_field("token", FAST),

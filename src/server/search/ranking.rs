@@ -35,9 +35,10 @@ struct Best {
 }
 
 impl<'a> Reading<'a> {
-    pub(super) fn new(open: &'a mut Open, scope: &'a Scope) -> Self {
-        let visible = open.segments.iter_mut().map(|segment| segment.visible(scope)).collect();
-        Self { open, scope, visible }
+    pub(super) fn new(open: &'a mut Open, scope: &'a Scope) -> tantivy::Result<Self> {
+        let visible = open.segments.iter_mut().map(|segment| segment.visible(scope));
+        let visible = visible.collect::<tantivy::Result<_>>()?;
+        Ok(Self { open, scope, visible })
     }
 
     pub(super) fn run(&self, task: &Task, vectors: Option<&Vectors>) -> tantivy::Result<Findings> {

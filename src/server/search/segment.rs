@@ -3,8 +3,10 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tantivy::columnar::ColumnValues;
-use tantivy::{DocId, SegmentReader};
+use tantivy::schema::{Field, IndexRecordOption};
+use tantivy::{DocId, DocSet, SegmentReader, TERMINATED};
 
 use super::engine::{Fields, slot_number};
 use super::vectors::VectorId;
@@ -20,6 +22,7 @@ type Column = Arc<dyn ColumnValues<u64>>;
 /// One segment, with the deletes of the last commit.
 pub(super) struct Segment {
     pub(super) reader: SegmentReader,
+    key: Field,
     slots: Column,
     pub(super) tokens: Column,
     /// Unix milliseconds; 0 = never.
@@ -41,6 +44,7 @@ pub(super) struct Segment {
 pub(super) struct Visible {
     bucket: BucketId,
     partitions: Vec<PartitionId>,
+    prefixes: Vec<Bytes>,
     /// The times at which the same documents have expired, in Unix milliseconds.
     valid: std::ops::Range<u64>,
     documents: Vec<bool>,
@@ -59,6 +63,7 @@ impl Segment {
         }
         Ok(Self {
             reader: reader.clone(),
+            key: fields.key,
             slots: column("slot")?,
             tokens: column("token")?,
             expiries: column("expiry")?,
@@ -103,22 +108,44 @@ impl Segment {
     }
 
     /// O(documents), unless the scope was seen recently and no document has expired since.
-    pub(super) fn visible(&mut self, scope: &Scope) -> Arc<Visible> {
+    pub(super) fn visible(&mut self, scope: &Scope) -> tantivy::Result<Arc<Visible>> {
         let fits = |visible: &&Arc<Visible>| {
             visible.bucket == scope.bucket
                 && visible.valid.contains(&scope.unix_ms)
                 && visible.partitions == scope.partitions
+                && visible.prefixes == scope.prefixes
         };
         if let Some(visible) = self.cache.iter().find(fits) {
-            return Arc::clone(visible);
+            return Ok(Arc::clone(visible));
         }
-        let visible = Arc::new(self.scan(scope));
+        let visible = Arc::new(self.scan(scope, self.with_prefixes(&scope.prefixes)?.as_deref()));
         self.cache.truncate(SCOPES_CACHED - 1);
         self.cache.insert(0, Arc::clone(&visible));
-        visible
+        Ok(visible)
     }
 
-    fn scan(&self, scope: &Scope) -> Visible {
+    /// For each document, whether its key begins with one of the prefixes; `None` without any.
+    fn with_prefixes(&self, prefixes: &[Bytes]) -> tantivy::Result<Option<Vec<bool>>> {
+        if prefixes.is_empty() {
+            return Ok(None);
+        }
+        let index = self.reader.inverted_index(self.key)?;
+        let mut found = vec![false; self.reader.max_doc() as usize];
+        for prefix in prefixes {
+            let mut keys = index.terms().range().ge(prefix).into_stream()?;
+            while keys.advance() && keys.key().starts_with(prefix) {
+                let mut postings =
+                    index.read_postings_from_terminfo(keys.value(), IndexRecordOption::Basic)?;
+                while postings.doc() != TERMINATED {
+                    found[postings.doc() as usize] = true;
+                    postings.advance();
+                }
+            }
+        }
+        Ok(Some(found))
+    }
+
+    fn scan(&self, scope: &Scope, has_prefix: Option<&[bool]>) -> Visible {
         let first_slot = slot_number((PartitionId(0), scope.bucket));
         let mut wanted =
             vec![false; scope.partitions.iter().max().map_or(0, |id| usize::from(id.0) + 1)];
@@ -128,6 +155,7 @@ impl Segment {
         let mut visible = Visible {
             bucket: scope.bucket,
             partitions: scope.partitions.clone(),
+            prefixes: scope.prefixes.clone(),
             valid: 0..u64::MAX,
             documents: vec![false; self.reader.max_doc() as usize],
             count: 0,
@@ -138,7 +166,8 @@ impl Segment {
         for doc in 0..self.reader.max_doc() {
             let partition = usize::try_from(self.slots.get_val(doc).wrapping_sub(first_slot));
             let is_wanted = partition.is_ok_and(|partition| wanted.get(partition) == Some(&true));
-            if !is_wanted || self.reader.is_deleted(doc) {
+            let is_foreign = has_prefix.is_some_and(|documents| !documents[doc as usize]);
+            if !is_wanted || is_foreign || self.reader.is_deleted(doc) {
                 continue;
             }
             match if may_expire { self.expiries.get_val(doc) } else { 0 } {

@@ -24,7 +24,7 @@ fn settings() -> IndexSettings {
 
 fn scope(partitions: impl IntoIterator<Item = u16>, unix_ms: u64) -> Scope {
     let partitions = partitions.into_iter().map(PartitionId).collect();
-    Scope { bucket: BucketId(0), settings: settings(), partitions, unix_ms }
+    Scope { bucket: BucketId(0), settings: settings(), partitions, unix_ms, prefixes: Vec::new() }
 }
 
 /// Counts and then ranks over these scopes, as a coordinator would.
@@ -98,6 +98,11 @@ fn tantivy_finds_what_a_scan_finds_and_scores_do_not_depend_on_the_cover() {
             let cover = [scope([0, 2], now), scope([1], now), scope([3], now)];
             assert_eq!(search(&mut engine, &cover, &query), found, "{query:?}");
             hits += found.total;
+            let limited = [Scope { prefixes: vec!["1".into(), "42".into()], ..scope(0..4, now) }];
+            let mut own = documents(&found);
+            own.retain(|(key, _)| key.bytes.starts_with(b"1") || key.bytes == "42");
+            assert_eq!(documents(&search(&mut engine, &limited, &query)), own, "{query:?}");
+            assert_eq!(documents(&search(&mut naive, &limited, &query)), own, "{query:?}");
         }
         for (prefix, after, limit) in [("", "", 99), ("ru", "run", 2), ("", "cats", 3)] {
             let task = Task::Terms { prefix: prefix.into(), after: after.into(), limit };

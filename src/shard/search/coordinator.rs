@@ -27,6 +27,7 @@ use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
 use crate::limits::{EMBEDDED_BYTES_MAX, REPLICA_TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::redis::needs_level;
 use crate::search::analyzer::{indexed_text, truncated, words};
 use crate::search::protocol::{
     Candidate, Embedding, Findings, IndexAnswer, IndexRead, IndexRequest, Scope, Statistics, Task,
@@ -213,7 +214,7 @@ impl SearchOp {
             (Some(candidate), Err(fault)) => self.on_unreadable(cx.view, &candidate.key, fault),
             (None, Err(fault)) => Err(fault),
             (None, Ok(values)) if !is_second && values.first().and_then(Head::of).is_some() => {
-                let key = subject_key(&self.search.goal).expect("it was read");
+                let key = self.search.goal.subject_key().expect("it was read");
                 self.read_collection(cx, key.clone())
             }
             (None, Ok(values)) => self.on_subject(cx, values.first()),
@@ -413,19 +414,14 @@ impl SearchOp {
         let is_fresh = self.search.fresh || self.read.session.is_some();
         let (bucket, settings, unix_ms) = (self.search.bucket, self.settings, self.unix_ms);
         for assignment in self.cover.assign(cx.view, cx.now.mono, &mut self.last_index)? {
+            let (partitions, prefixes) = (assignment.partitions, self.search.prefixes.clone());
             let read = IndexRead {
-                scope: Scope { bucket, settings, partitions: assignment.partitions, unix_ms },
+                scope: Scope { bucket, settings, partitions, unix_ms, prefixes },
                 task: task.clone(),
                 fresh: is_fresh && assignment.is_new,
                 wanted: assignment.wanted,
             };
-
-            self.ask(
-                cx,
-                assignment.request_index,
-                assignment.node,
-                IndexRequest::Read(Box::new(read)),
-            );
+            self.ask(cx, assignment.request_index, assignment.node, read.into());
         }
         Ok(())
     }
@@ -558,12 +554,6 @@ impl SearchOp {
     }
 }
 
-/// The key whose value is embedded, if the goal has one.
-fn subject_key(goal: &Goal) -> Option<&Key> {
-    let (Goal::Meaning { subject, .. } | Goal::Embedding(subject)) = goal else { return None };
-    if let Subject::Key(key) = subject { Some(key) } else { None }
-}
-
 /// The query by words, if the goal has one.
 fn text_query(goal: &Goal) -> Option<TextQuery> {
     match goal {
@@ -580,6 +570,9 @@ fn text_query(goal: &Goal) -> Option<TextQuery> {
 
 /// The settings of the bucket, or a refusal that names the command that makes the search possible.
 fn settings_for(layout: &Layout, search: &Search) -> Result<IndexSettings, Fault> {
+    if !search.prefixes.is_empty() && !layout.has_level_3() {
+        return Err(needs_level(String::from("a search of a user with key prefixes"), 3));
+    }
     let settings = layout.extension.indexes.of(search.bucket);
     let needed = match search.goal {
         Goal::Embedding(_) | Goal::Rebuild | Goal::Define(_) => return Ok(settings),

@@ -94,6 +94,10 @@ impl TextIndex for NaiveIndex {
     fn read(&mut self, scope: &Scope, task: &Task) -> Result<Findings, String> {
         let (mut findings, mut texts) = (Findings::default(), Vec::new());
         for (key, (partition, values)) in &self.committed {
+            let has_prefix = scope.prefixes.iter().any(|prefix| key.bytes.starts_with(prefix));
+            if !has_prefix && !scope.prefixes.is_empty() {
+                continue;
+            }
             let is_visible = |value: &&Value| {
                 let is_live = value.expiry_ms == 0 || value.expiry_ms > scope.unix_ms;
                 is_live && key.bucket == scope.bucket && scope.partitions.contains(partition)

@@ -274,7 +274,13 @@ fn search_until_answered(
 fn scan(values: &Values, task: &Task) -> Findings {
     let (mut index, settings) = (NaiveIndex::default(), IndexSettings::default());
     let partitions = vec![PartitionId(0)];
-    let scope = Scope { bucket: BucketId::default(), settings, partitions, unix_ms: 0 };
+    let scope = Scope {
+        bucket: BucketId::default(),
+        settings,
+        partitions,
+        unix_ms: 0,
+        prefixes: Vec::new(),
+    };
     let mut run = || {
         for (key, values) in values {
             let values: BTreeSet<_> = values.iter().map(|value| (value.clone(), 0)).collect();

@@ -19,14 +19,14 @@ const preview = ({ value, length }) => h("span", { class: "preview" }, length ==
 const next = (page) => (page.cursor === "0" ? null : page.cursor);
 
 export async function keysPage(root, visit) {
-  const { bucket, parameters, isIndexed, mayWrite, maySearch } = visit;
+  const { bucket, parameters, isIndexed, mayWrite } = visit;
   const query = parameters.get("q") ?? "";
   const [databases, values, keys] = ["databases", "values", "keys"].map((id) => h("div", { id }));
   const isGlob = /[*?[]/.test(query);
   const filter = { [isGlob ? "pattern" : "prefix"]: btoa(bytesOf(query)) };
   const order = isGlob ? "that match this glob" : "that begin with it";
   // A glob such as user:* is meant for keys, unless the bucket has an index.
-  const searchesValues = maySearch && query !== "" && (isIndexed || !isGlob);
+  const searchesValues = query !== "" && (isIndexed || !isGlob);
   const cards = [searchesValues && card("Values", "by their words", values),
     card("Keys", query ? order : "in the order of the ring", keys, query !== ""
       && h("p", {}, h("a", { href: keyLink(bucket, bytesOf(query)) }, "Open this key")))];

@@ -53,7 +53,7 @@ async function route() {
     if (name === "keys") queryBox.value = parameters.get("q") ?? "";
     const { search = "off", convergent } = buckets.find((it) => it.name === bucket) ?? {};
     const visit = { bucket, parameters, isIndexed: search !== "off", isOrdered: !convergent,
-      mayWrite: role !== "read", maySearch: scope?.all_keys ?? true, restart: route };
+      mayWrite: role !== "read", restart: route };
     await (PAGES.get(name) ?? overviewPage)(root, visit);
   } catch (error) {
     if (error.status === 401 || error.status === 429) return signIn(root, error.message);

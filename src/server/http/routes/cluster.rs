@@ -185,8 +185,6 @@ pub(super) struct Access {
 struct Scope {
     /// The buckets that the token may use.
     buckets: Vec<String>,
-    /// Whether it may use every key of them, and so search them.
-    all_keys: bool,
     /// Its buckets, prefixes and channels as `peerage token list` prints them.
     text: String,
 }
@@ -225,7 +223,6 @@ pub(super) async fn access(caller: Caller) -> Json<Access> {
     let role = caller.role().map(Role::name).map(str::to_owned);
     let scope = caller.scope().map(|scope| Scope {
         buckets: scope.bucket_names().map(str::to_owned).collect(),
-        all_keys: !scope.has_prefixes(),
         text: scope.to_string(),
     });
     Json(Access { tokens: caller.shared.security.tokens.is_some(), role, scope })
