@@ -321,8 +321,6 @@ bugs! {
     MemberShownBeforeRepair = "member-shown-before-repair",
     /// An eviction deletes only the versions that its own replica has. Y1.
     EvictionAsksOneReplica = "eviction-asks-one-replica",
-    /// A write to an evicting bucket is acknowledged by a minority, which an eviction can miss. Y1.
-    EvictingWriteNotRaised = "evicting-write-not-raised",
 }
 
 /// A bug of either list.

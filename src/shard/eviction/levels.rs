@@ -7,7 +7,6 @@
 
 use crate::api::{Consistency, Level, Request};
 use crate::hash::{BucketId, Key, PartitionId};
-use crate::planted::{ExtraBug, planted};
 use crate::shard::{Quorum, ShardView};
 
 impl ShardView {
@@ -32,7 +31,6 @@ pub(in crate::shard) fn raise_write(view: &ShardView, request: &mut Request) {
     if !view.has_evicting_buckets()
         || !request.op.is_write()
         || !request.op.bucket().is_some_and(|bucket| view.evicts(bucket))
-        || planted(ExtraBug::EvictingWriteNotRaised)
     {
         return;
     }
