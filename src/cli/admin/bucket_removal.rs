@@ -40,7 +40,8 @@ impl Removal {
             self.delete_all().map_err(|failure| self.unfinished(&failure.to_string()))?;
             result = client.call(&call);
         }
-        let answer = result.map_err(|_| self.unfinished("clients are still writing to it"))?;
+        let answer =
+            result.map_err(|_not_empty| self.unfinished("clients are still writing to it"))?;
         print_change(&self.client, &self.name, &answer)
     }
 

@@ -19,6 +19,7 @@ pub(super) struct Bucket {
 
 /// The settings of a bucket, as BUCKETS lists them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent settings")]
 pub(super) struct Settings {
     pub(super) level: String,
     pub(super) r: Option<u64>,

@@ -225,6 +225,7 @@ pub(super) struct Buckets {
 }
 
 #[derive(Serialize, Deserialize, ToSchema)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent settings")]
 struct Bucket {
     name: String,
     level: Level,
