@@ -118,6 +118,18 @@ pub(super) fn parse(
     call
 }
 
+/// The role that a command other than a search needs.
+fn role_for(command: &str) -> Role {
+    let mut for_admins = CHANGES.iter().chain(&control::COMMANDS).chain(&top::COMMANDS);
+    if READS.contains(&command) {
+        Role::Read
+    } else if for_admins.any(|name| *name == command) {
+        Role::Admin
+    } else {
+        Role::Write
+    }
+}
+
 pub(super) fn invalid_json() -> Fault {
     bad("Invalid JSON".to_string())
 }
@@ -156,19 +168,7 @@ impl<'a> Parser<'a> {
             return self.auth();
         }
         let is_search = SEARCH_COMMANDS.contains(&command.as_str());
-        let needed = if is_search || READS.contains(&command.as_str()) {
-            Role::Read
-        } else if CHANGES
-            .iter()
-            .chain(&control::COMMANDS)
-            .chain(&top::COMMANDS)
-            .any(|name| *name == command)
-        {
-            Role::Admin
-        } else {
-            Role::Write
-        };
-        self.session.access.require(needed)?;
+        self.session.access.require(if is_search { Role::Read } else { role_for(&command) })?;
         if let Some((known, instead)) = LATER.iter().find(|(later, _)| *later == command) {
             return Err(not_supported(known, instead));
         }
