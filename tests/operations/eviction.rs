@@ -1,5 +1,5 @@
 //! Evicting buckets on nodes that are short of memory or disk space, and the removal of buckets.
-//! All keys have one `{tag}`, so that they fill one shard's small part of the budget.
+//! Most keys have one `{tag}`, so that they fill one shard's small part of the budget.
 
 use std::ops::Range;
 
@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::common::disk::SmallDisk;
 use crate::common::resp::encode;
-use crate::common::{Node, Resp, Value, rounds, skip, wait_for};
+use crate::common::{Node, Resp, Value, full, rounds, skip, wait_for};
 use crate::{expect_exit, has, run};
 
 const SMALL: [&str; 4] = ["--memory-bytes", "64MiB", "--shards", "64"];
@@ -101,8 +101,39 @@ fn a_cache_outgrows_the_memory_and_keeps_its_hot_keys_and_other_buckets() {
     assert_eq!(after, (before.0, before.1 + 1_000));
 }
 
+/// The values alone are ten times the budget, and the keys are too many for the index. No write may
+/// fail, not even by a timeout, so this needs an optimised binary.
 #[test]
-fn a_cache_takes_ten_times_the_disk_and_other_buckets_stay_whole() {
+fn a_cache_takes_ten_times_the_memory_of_a_node_without_a_refusal() {
+    const BUDGET: usize = 64 * 1024 * 1024;
+    const VALUE: [u8; 200] = [b'c'; 200];
+    if !full() {
+        return skip("it takes minutes; set PEERAGE_FULL=1");
+    }
+    let flags = ["--memory-bytes", "64MiB", "--shards", "2"];
+    let node = Node::cluster(1, &[flags, COMMON].concat()).remove(0);
+    bucket(&node, 0, "create cache --evict");
+    for_keys(&mut node.resp(), "SET", DURABLE, &[b"durable"]);
+    let mut cache = in_bucket(&node, "cache");
+    let set = |key: usize| encode(&[b"SET", key.to_string().as_bytes(), &VALUE]);
+    let written = (10 * BUDGET / VALUE.len()).next_multiple_of(PIPELINE);
+    for first in (0..written).step_by(PIPELINE) {
+        cache.send(&(first..first + PIPELINE).flat_map(set).collect::<Vec<u8>>());
+        for key in first..first + PIPELINE {
+            let reply = cache.reply();
+            assert!(!matches!(reply, Value::Error(_)), "key {key}: {reply:?}");
+        }
+    }
+    let peak = info(&node, "used_memory_peak");
+    assert!(peak <= BUDGET, "{peak}");
+    let kept = usize::try_from(cache.say("DBSIZE").int()).unwrap();
+    assert!((written / 10..written / 2).contains(&kept), "{kept} of {written}");
+    assert_eq!(cache.say(&format!("GET {}", written - 1)).bytes(), VALUE);
+    assert_eq!(count(&mut node.resp(), DURABLE, b"durable"), DURABLE.len());
+}
+
+#[test]
+fn a_cache_outgrows_the_disk_and_other_buckets_stay_whole() {
     const MEGABYTES: usize = 32;
     let Some(disk) = SmallDisk::mount(MEGABYTES) else {
         return skip("mounting a small disk needs root");
@@ -115,7 +146,7 @@ fn a_cache_takes_ten_times_the_disk_and_other_buckets_stay_whole() {
     bucket(&node, 0, "create cache --evict");
     for_keys(&mut node.resp(), "SET", DURABLE, &[&[b'd'; 2_000]]);
     let (mut cache, value) = (in_bucket(&node, "cache"), vec![b'c'; 32 * 1024]);
-    for first in (0..10 * MEGABYTES * 32).step_by(16) {
+    for first in (0..rounds(3, 10) * MEGABYTES * 32).step_by(16) {
         for_keys(&mut cache, "SET", first..first + 16, &[&value]);
     }
     assert!(cache.say("DBSIZE").int() > 100);
@@ -131,6 +162,11 @@ fn a_bucket_is_removed_on_every_node_and_its_name_starts_afresh() {
     let mut old = in_bucket(&nodes[1], "old");
     for_keys(&mut old, "SET", 0..300, &[b"old"]);
     assert_eq!(old.call(&[b"HSET", b"\xff", b"field", b"value"]).int(), 1);
+    for (client, policy) in [(&mut old, "allkeys-lfu"), (&mut node.resp(), "noeviction")] {
+        let text = String::from_utf8(client.say("INFO").bytes().to_vec()).unwrap();
+        has(&text, &format!("maxmemory_policy:{policy}"));
+        assert_eq!(client.say("CONFIG GET maxmemory-policy").array()[1].bytes(), policy.as_bytes());
+    }
     has(&bucket(node, 1, "remove old"), "is not empty");
     has(&bucket(node, 1, "remove default --delete-keys"), "cannot be removed");
     has(&bucket(node, 1, "remove absent"), "bucket");
@@ -154,4 +190,9 @@ fn a_bucket_is_removed_on_every_node_and_its_name_starts_afresh() {
     nodes[2].kill();
     has(&bucket(&nodes[0], 1, "remove old"), "nothing was changed");
     for_keys(&mut in_bucket(&nodes[0], "old"), "SET", 0..1, &[b"new"]);
+
+    nodes[1].kill();
+    let change = json!({"cmd": "BUCKET_SET", "bucket": "new", "level": "one", "timeout_ms": 300});
+    let reply = nodes[0].json().call(&change);
+    assert!(reply["ok"] == false && !reply.to_string().contains("the key"), "{reply}");
 }
