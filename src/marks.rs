@@ -132,6 +132,7 @@ pub const NAMES: &[&str] = &[
     "a blocking command waited for its turn",
     "a collection was written in pages",
     "a request waited for a page while others ran",
+    "requests that had waited for pages kept their majority read",
     "a range of pages was left to the collector",
     "the collector deleted pages",
     "a script ran again at once with the keys that it had missed",

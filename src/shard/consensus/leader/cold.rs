@@ -46,6 +46,9 @@ impl Leader {
                 ready.push(waiter);
             }
         }
+        if self.cold.is_empty() && ready.is_empty() && self.queue.is_empty() {
+            self.paused = None;
+        }
         self.requeue(ready);
     }
 
@@ -64,6 +67,7 @@ impl Leader {
         let aside = self.cold.drain(..).chain(self.held.drain(..)).collect();
         self.requeue(aside);
         self.kept_pages = ColdPages::default();
+        self.paused = None;
         self.queue.iter_mut().for_each(|waiter| waiter.pages = ColdPages::default());
     }
 }

@@ -89,7 +89,7 @@ impl<'a> Evaluation<'a> {
     pub(super) fn run<T: Table>(
         &mut self,
         env: &mut Env<'_, '_, T>,
-        Waiter { job, environment, caller, pages }: &mut Waiter,
+        Waiter { job, environment, caller, pages, .. }: &mut Waiter,
         corrupt: &BTreeSet<Key>,
         blocked: &mut BlockedClients,
     ) -> Result<Option<Reply>, Fault> {

@@ -26,7 +26,7 @@ use crate::time::Mono;
 const SITE_WAIT_MS: u64 = 500;
 
 /// What a round knows about its keys.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Snapshot {
     /// What commands see of each key.
     pub(super) objects: BTreeMap<Key, Object>,

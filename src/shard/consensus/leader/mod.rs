@@ -16,6 +16,7 @@ mod former;
 mod handoff;
 mod listing;
 mod majority_read;
+mod paused;
 mod replies;
 mod room;
 mod round;
@@ -44,6 +45,7 @@ use crate::time::Mono;
 use blocked::BlockedClients;
 use campaign::Campaign;
 use former::FormerReplicas;
+use paused::PausedRound;
 use replies::Replies;
 use round::Round;
 
@@ -77,6 +79,7 @@ pub(super) struct Leader {
     kept_pages: ColdPages,
     last_request: Mono,
     round: Option<Round>,
+    paused: Option<Box<PausedRound>>,
     replies: Replies,
     deletions: Deletions,
     blocked: BlockedClients,
@@ -143,6 +146,7 @@ impl Leader {
             kept_pages: ColdPages::default(),
             last_request: now,
             round: None,
+            paused: None,
             replies: Replies::default(),
             deletions: Deletions::default(),
             blocked: BlockedClients::default(),

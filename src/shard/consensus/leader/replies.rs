@@ -36,6 +36,8 @@ pub(in crate::shard::consensus) struct Waiter {
     /// Set once a transaction has run and missed keys.
     pub(in crate::shard::consensus) environment: Option<Environment>,
     pub(super) pages: ColdPages,
+    /// The majority read of the last round in which it waited for pages.
+    pub(super) read_serial: Option<u64>,
 }
 
 /// The reply to a request that was evaluated.
@@ -77,7 +79,7 @@ impl Caller {
 
 impl Waiter {
     pub(in crate::shard::consensus) fn new(caller: Caller, job: Job) -> Self {
-        Self { caller, job, environment: None, pages: ColdPages::default() }
+        Self { caller, job, environment: None, pages: ColdPages::default(), read_serial: None }
     }
 
     pub(super) fn bytes(&self) -> usize {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::evaluation::Evaluation;
 use super::listing::{Lister, Progress};
 use super::majority_read::{MajorityRead, Snapshot};
+use super::paused::PausedRound;
 use super::replies::{PendingReply, RoundReplies, too_slow};
 use super::{Leader, Resign, Stage, Waiter};
 use crate::api::Fault;
@@ -82,6 +83,15 @@ impl Leader {
             return Ok(false);
         }
         let mut round = self.round.take().unwrap_or_else(|| self.take_requests(env));
+        if let Some(paused) = self.resume(head.id, &round.waiters, &round.wanted)
+            && round.lister.is_none()
+        {
+            sometimes!("requests that had waited for pages kept their majority read");
+            let PausedRound { hlc, read, snapshot, wanted, corrupt, .. } = paused;
+            let round = Round { read: Some(read), snapshot, wanted, corrupt, ..round };
+            self.evaluate(env, replica, round, (head, hlc));
+            return Ok(true);
+        }
         if round.hlc.is_none() {
             match round.gather(env) {
                 Gathered::Requests(count) => {
@@ -169,6 +179,9 @@ impl Leader {
         round: Round,
         (head, hlc): (Head, Hlc),
     ) {
+        let read_serial = round.read.as_ref().map(|read| read.serial);
+        let may_pause = env.round_trip_ms() > 0 && round.snapshot.listing.is_none();
+        let (snapshot, cold) = (may_pause.then(|| round.snapshot.clone()), self.cold.len());
         let state = (self.room(env), std::mem::take(&mut self.deletions));
         let mut evaluation = Evaluation::new(env, replica, (head, hlc), round.snapshot, state);
         let (mut pending, mut waiters) = (Vec::new(), round.waiters.into_iter());
@@ -188,7 +201,7 @@ impl Leader {
                 Ok(None) if waiter.pages.is_waiting() => {
                     sometimes!("a request waited for a page while others ran");
                     env.is_stalled = true;
-                    self.await_pages(waiter);
+                    self.await_pages(Waiter { read_serial, ..waiter });
                 }
                 // No later request may pass it: they could keep changing which keys it needs.
                 Ok(None) => {
@@ -225,7 +238,15 @@ impl Leader {
         match entry {
             Some(entry) => self.propose(env, replica, (Arc::new(entry), Phase::Proposed)),
             None if read.is_none() => self.broadcast_by(env.now()),
-            None => {}
+            None => {
+                if let Some((read, snapshot)) = read.zip(snapshot)
+                    && self.cold.len() > cold
+                {
+                    let (head, wanted, corrupt) = (head.id, round.wanted, round.corrupt);
+                    let paused = PausedRound { head, hlc, read, snapshot, wanted, corrupt };
+                    self.paused = Some(Box::new(paused));
+                }
+            }
         }
     }
 }
