@@ -335,8 +335,9 @@ fn next_step(code: &str) -> &'static str {
 
 /// The "nothing was applied" suffix, unless the call is a read or the message already says so.
 fn applied(kind: Kind, said: &str) -> &'static str {
+    let is_said = ["nothing was applied", "nothing was changed"].iter().any(|it| said.contains(it));
     match kind {
-        Kind::Write if !said.contains("nothing was applied") => " Nothing was applied.",
+        Kind::Write if !is_said => " Nothing was applied.",
         Kind::Write | Kind::Read => "",
     }
 }

@@ -148,8 +148,9 @@ impl Context {
         let Some(layout) = self.chain.layout() else { return };
         if !layout.roles.contains_key(&self.me) {
             let text = format!(
-                "layout {} of cluster {} no longer lists this node, and its data is on the other \
-                 nodes; to rejoin, start it with an empty data directory and a --seed",
+                "layout {} of cluster {} no longer lists this node; to rejoin, start it with an \
+                 empty data directory and a --seed. If it was removed with --force, keep this \
+                 directory: it may hold writes that no other node has",
                 layout.epoch, layout.cluster
             );
             self.refuse(Refusal::new(CODE_REMOVED, text));

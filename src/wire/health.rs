@@ -12,6 +12,9 @@ use crate::cluster::ring::Status;
 use crate::cluster::{Layout, Phase, Recall, SiteId, View};
 use crate::hash::BucketId;
 
+/// How an obstacle ends that stops only the level `local`.
+const IN_THIS_SITE: &str = " in this site";
+
 /// The most nodes that the summary names.
 const NAMES_MAX: usize = 3;
 
@@ -80,6 +83,9 @@ impl Readiness {
     fn not_ready(obstacle: String, absent: Option<String>) -> Self {
         let summary = match absent {
             Some(absent) => format!("{absent}, and {obstacle}."),
+            None if obstacle.ends_with(IN_THIS_SITE) => {
+                format!("Requests at level local fail: {obstacle}.")
+            }
             None => format!("Quorum requests fail: {obstacle}."),
         };
         Self { obstacle: Some(obstacle), is_healthy: false, summary }
@@ -113,7 +119,7 @@ fn obstacle(
     });
     let has_primary = gauges.replication().is_some_and(|state| state.primary.is_some());
     if short > 0 {
-        let place = if is_local { " in this site" } else { "" };
+        let place = if is_local { IN_THIS_SITE } else { "" };
         Some(format!("{short} of {} partitions have no quorum{place}", layout.partitions))
     } else if is_rebuilding {
         Some(String::from("some partitions have no quorum until their replicas are rebuilt"))

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Condvar, Mutex, MutexGuard};
+use std::sync::{Condvar, Mutex, MutexGuard, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -28,6 +28,8 @@ const CHUNK_BYTES_MAX: usize = 1024 * 1024;
 const CHUNKS_WAITING_MAX: usize = 2;
 /// Consecutive rounds without progress after which the import aborts: about a minute.
 const ROUNDS_MAX: u32 = 36;
+/// Such rounds after which the reason is shown; they take about a second.
+const ROUNDS_BEFORE_WARNING: u32 = 4;
 /// Initial back-off, in milliseconds; it doubles with each round that makes no progress.
 const BACK_OFF_MS: u64 = 50;
 /// Maximum back-off between rounds, in milliseconds.
@@ -82,6 +84,8 @@ struct Shared {
     changed: Condvar,
     /// Whether each failure is printed at once with its key, and not kept by its line.
     lists_keys: bool,
+    /// Set once the reason for the retries has been shown.
+    warning: OnceLock<()>,
 }
 
 #[derive(Debug, Default)]
@@ -339,6 +343,10 @@ impl Lane<'_> {
             left = again;
             let Some(why) = last else { continue };
             idle_rounds = if left.len() < before { 0 } else { idle_rounds + 1 };
+            if idle_rounds == ROUNDS_BEFORE_WARNING {
+                let warn = || eprintln!("warning: retrying for up to a minute: {why}");
+                self.shared.warning.get_or_init(|| self.progress.suspend(warn));
+            }
             if idle_rounds == ROUNDS_MAX {
                 self.shared.stop(why);
             }

@@ -250,9 +250,8 @@ pub(crate) fn status_line(view: &Arc<View>) -> String {
             let mut note = String::new();
             if owned == 0 {
                 note.push_str("; it owns no partitions, but coordinates requests for any key");
-                note.extend(
-                    layout.site_advice(layout.site_of(view.me)).map(|it| format!("; {it}")),
-                );
+                let advice = layout.site_advice(layout.site_of(view.me));
+                note.extend(advice.map(|it| format!(", at any level but local; {it}")));
             }
             format!(
                 "ready: member of a cluster of {}, layout {}, {owned} of {} partitions{note}",

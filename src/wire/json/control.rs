@@ -239,7 +239,7 @@ pub(super) fn owns_nothing(name: &str, ring: Option<&Status>) -> String {
     let site = ring.zip(me).and_then(|(ring, me)| ring.sites.iter().find(|it| it.name == me.site));
     let next = match (ring, me) {
         _ if site.is_some_and(|site| site.advice.is_some()) => {
-            String::from(" until its site has a replication factor")
+            String::from(", at any level but local, until its site has a replication factor")
         }
         (Some(ring), _) if ring.feature_level == 1 => format!(
             "; to give it a share, run `peerage cluster upgrade` and `peerage cluster add {name}`"

@@ -60,7 +60,7 @@ enum What {
     },
     /// Change the replication factor, or give a new site its first one
     SetReplicas {
-        /// Copies of each key, 1 to 7
+        /// Copies of each key, 1 to 7; `remove-site` takes the last copy from a site
         #[arg(value_name = "N")]
         #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
         replicas: u8,
