@@ -1,6 +1,9 @@
 //! A running cluster gains a site, and loses sites alive and dead.
 
-use crate::common::{Node, wait_for};
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+use crate::common::{Node, binary, cli, folder, printed, wait_for};
 use crate::load::Load;
 use crate::tools::{
     SMALL, assert_filled, assert_verified, fill, join, member, refuse, settle, succeed,
@@ -57,4 +60,29 @@ fn a_site_is_added_under_load_and_outlives_the_first() {
     moved.options(&["--site", "eu"]);
     let printed = moved.start_and_fail();
     assert!(printed.contains("Start it with --site us"), "{printed}");
+}
+
+#[test]
+fn a_site_without_replicas_explains_why_the_level_local_fails() {
+    let first = Node::cluster(1, &[&SMALL[..], &["--replicas", "1"]].concat());
+    let other = join("us1", &first[0], &["--site", "us"]);
+    succeed(&first[0], "bucket set default --level local");
+    wait_for("the headline", || {
+        let shown = printed(&cli(&["status", "--addr", &other.addr()]));
+        shown.contains("Requests at level local fail").then_some(())
+    });
+
+    let folder = folder();
+    let file = folder.path().join("keys.jsonl");
+    std::fs::write(&file, "{\"key\":\"k\",\"value\":\"v\"}\n").unwrap();
+    let mut import = Command::new(binary());
+    import.arg("import").arg(file).args(["--level", "local", "--addr", &other.addr()]);
+    let mut import = import.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(import.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let warning = lines.find(|line| line.contains("retrying")).unwrap();
+    assert!(warning.contains("the site us has no replicas"), "{warning}");
+    succeed(&first[0], "cluster set-replicas 1 --site us --yes");
+    let rest: Vec<String> = lines.collect();
+    assert!(import.wait().unwrap().success(), "{rest:?}");
+    assert_eq!(other.resp().say("GET k").bytes(), b"v");
 }

@@ -113,7 +113,7 @@ function nodesCard(cluster) {
         member.conditions.map((name) => badge("warn", name.replaceAll("_", " "))),
         member.since_ms > 0 && h("small", {}, duration(Date.now() - member.since_ms))],
       [number(member.partitions), duties.filter(Boolean).map((duty) => badge("info", duty))],
-      cluster.sites.length > 0 ? [member.site, h("small", {}, member.zone)] : member.zone,
+      cluster.sites.length > 0 ? [member.site, " ", h("small", {}, member.zone)] : member.zone,
       h("code", {}, member.client_addr),
     ];
   });
