@@ -198,3 +198,19 @@ fn a_redis_cluster_is_copied_and_followed_while_a_slot_moves() {
     follower.expect_exit(0);
     assert_same(&mut node.resp(), &mut redis, &[0]);
 }
+
+#[test]
+fn the_lag_counts_changes_that_the_cluster_does_not_take() {
+    let Some(source) = Reference::start_with(&AT_ONCE) else { return };
+    let mut node = Node::cluster(1, &[]).remove(0);
+    let follower = Follower::start(&source, &node);
+    node.kill();
+    source.resp().say("MSET a 1 b 2");
+    follower.wait_for("retrying");
+    source.resp().say("SET c 3");
+    follower.wait_for("3 changed keys waiting");
+    node.start();
+    follower.signal("-INT");
+    follower.expect_exit(0);
+    assert_eq!(node.resp().say("DBSIZE").int(), 3);
+}

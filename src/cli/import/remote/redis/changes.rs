@@ -43,6 +43,8 @@ pub(super) struct Changes(Mutex<State>);
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) waiting: Batch,
+    /// The time of the first change of the batch that is being stored, and the number of its keys.
+    pub(super) storing: (Option<Duration>, usize),
     /// For each primary, the replication offsets up to which changes have arrived and are stored.
     pub(super) received: BTreeMap<usize, u64>,
     pub(super) stored: BTreeMap<usize, u64>,

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, process, thread};
 
-use super::changes::{Batch, Changes};
+use super::changes::{Batch, Changes, State};
 use super::fetch::fingerprint;
 use super::replica::{Context, Replica};
 use super::server::{Server, not_redis};
@@ -28,6 +28,8 @@ use crate::limits::PAGE_KEYS_MAX;
 
 /// The pause between two batches, in which the writes of a hot key add up to one.
 const BATCH_PAUSE: Duration = Duration::from_millis(50);
+/// How often the lag is shown.
+const REPORT_PERIOD: Duration = Duration::from_millis(100);
 /// How often the primaries of a cluster are looked up.
 const TOPOLOGY_PERIOD: Duration = Duration::from_secs(2);
 
@@ -62,6 +64,7 @@ impl Redis {
                     })?;
                     scope.spawn(|| replica.run());
                 }
+                scope.spawn(|| report_lag(&changes, progress));
                 let is_cut_over = catch_signals().map_err(io::Error::other)?;
                 Follower { changes: &changes, progress, client, is_cut_over }.run(self, sink)
             };
@@ -109,6 +112,7 @@ impl Follower<'_> {
             }
             let (batch, offsets) = {
                 let mut state = self.changes.lock();
+                state.storing = (state.waiting.since, state.waiting.key_count());
                 (std::mem::take(&mut state.waiting), state.received.clone())
             };
             self.apply(batch, redis, sink)?;
@@ -144,7 +148,7 @@ impl Follower<'_> {
                 if self.is_cut_over.load(Ordering::Relaxed) {
                     return Err(io::Error::other("a signal came before every key was copied"));
                 }
-                report(self.changes, self.progress, None)
+                check_link(self.changes)
             };
             redis.copy_database(database, sink, &check)?;
         }
@@ -164,9 +168,9 @@ impl Follower<'_> {
         redis: &mut Redis,
         sink: &mut Sink<'_, '_>,
     ) -> io::Result<()> {
-        let Batch { keys, mut databases, has_everything, left_out, since, .. } = batch;
-        let (changes, progress) = (self.changes, self.progress);
-        let check = || report(changes, progress, since);
+        let Batch { keys, mut databases, has_everything, left_out, .. } = batch;
+        let changes = self.changes;
+        let check = || check_link(changes);
         for what in left_out {
             sink.put(Err(what));
         }
@@ -185,7 +189,9 @@ impl Follower<'_> {
                 redis.refresh(place, names.by_ref().take(PAGE_KEYS).collect(), sink)?;
             }
         }
-        sink.settle();
+        if sink.settle() {
+            changes.lock().storing = (None, 0);
+        }
         check()
     }
 
@@ -220,18 +226,27 @@ impl Follower<'_> {
     }
 }
 
-/// Shows the lag: the age of the oldest change that is not stored yet, or was not until just now.
+/// Shows the lag, the age of the oldest change that is not stored yet, until the import ends. It
+/// has a thread of its own, because the lag matters most while the copying thread is held up.
+fn report_lag(changes: &Changes, progress: &Progress) {
+    loop {
+        let (since, waiting) = match &*changes.lock() {
+            State { is_over: true, .. } => return,
+            State { storing: (since, count), waiting, .. } => {
+                (since.or(waiting.since), count + waiting.key_count())
+            }
+        };
+        let lag = since.map_or(Duration::ZERO, |since| progress.elapsed().saturating_sub(since));
+        let waiting = counted(waiting, "changed key");
+        progress.set_status(format!("lag {:.2} s, {waiting} waiting", lag.as_secs_f64()));
+        progress.advance(0, 0);
+        thread::park_timeout(REPORT_PERIOD);
+    }
+}
+
 /// Fails if changes can no longer be received.
-fn report(changes: &Changes, progress: &Progress, since: Option<Duration>) -> io::Result<()> {
-    let (since, waiting, error) = {
-        let state = changes.lock();
-        (since.or(state.waiting.since), state.waiting.key_count(), state.error.clone())
-    };
-    let lag = since.map_or(Duration::ZERO, |since| progress.elapsed().saturating_sub(since));
-    let waiting = counted(waiting, "changed key");
-    progress.set_status(format!("lag {:.2} s, {waiting} waiting", lag.as_secs_f64()));
-    progress.advance(0, 0);
-    error.map_or(Ok(()), |why| Err(io::Error::other(why)))
+fn check_link(changes: &Changes) -> io::Result<()> {
+    changes.lock().error.clone().map_or(Ok(()), |why| Err(io::Error::other(why)))
 }
 
 /// A flag that the first SIGINT or SIGTERM sets. The second one ends the process.
