@@ -104,7 +104,7 @@ impl<'a> File<'a> {
         }
     }
 
-    fn refuse(&self, why: &str) -> Failure {
+    pub(super) fn refuse(&self, why: &str) -> Failure {
         Failure::Failed(format!("{}: {why}. Nothing was stored.", self.name))
     }
 }

@@ -223,6 +223,8 @@ impl Import {
                 return Err(usage("flags for records and tables do not apply to an RDB file"));
             }
             return file.open_rdb(input, self.databases(self.database)).map(Origin::Rdb);
+        } else if rdb::is_cut_in_header(name, &input.sample) {
+            return Err(file.refuse("the RDB file is truncated within its header"));
         } else if self.database.is_some() {
             return Err(usage("--database applies only to Redis and to RDB files; use --bucket"));
         }
@@ -357,8 +359,13 @@ impl Import {
         read.map_err(|why| {
             Failure::Failed(format!("the import stopped: {why}\n  Stored {stored} before that."))
         })?;
+        let lacks_keys = tally.failures.values().all(|it| it.ends_with("missing key"));
         match unit {
             _ if tally.failed == 0 => Ok(()),
+            Some(unit) if tally.stored == 0 && lacks_keys => Err(Failure::Failed(format!(
+                "no {unit} has a key, so nothing was stored. Name the field that holds the key \
+                     with --key-column."
+            ))),
             Some(unit) => Err(Failure::Failed(format!(
                 "{} failed; all other {unit}s were stored. Fix the failed {unit}s and import them \
                  again.",

@@ -64,6 +64,12 @@ pub(super) fn is_rdb(start: &[u8]) -> bool {
     version.and_then(|it| it.get(..2)).is_some_and(|it| it.iter().all(u8::is_ascii_digit))
 }
 
+/// Whether a file is named as an RDB file, and is too short to be recognised as one.
+pub(super) fn is_cut_in_header(name: &str, start: &[u8]) -> bool {
+    let extension = std::path::Path::new(name.trim_end_matches(".gz")).extension();
+    start.len() < b"REDIS0011".len() && extension.is_some_and(|it| it == "rdb")
+}
+
 impl Rdb {
     pub(super) fn new(bytes: Box<dyn BufRead>, databases: Databases) -> Self {
         Self {
