@@ -31,7 +31,13 @@ pub(crate) fn to_copy(
     command: &str,
     flags: &ReadLevel,
 ) -> Result<ReadLevel, Failure> {
-    let status = client.call(&Call::read("STATUS"))?.to_json();
+    let status = match client.call(&Call::read("STATUS")) {
+        // A user with a scope cannot learn of the sites, and `each` is right with or without them.
+        Err(Failure::Failed(why)) if why.contains("no permission") => {
+            return Ok(flags.or(Level::Each));
+        }
+        answer => answer?.to_json(),
+    };
     let Status { sites } =
         serde_json::from_str(&status).map_err(|error| Failure::unreadable(error.to_string()))?;
     if sites.len() < 2 {
