@@ -69,7 +69,8 @@ def to_bytes(data: Data) -> bytes:
     if data is None:
         raise TypeError("None is neither a key nor a value; delete() removes a key")
     text = json.dumps(data, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
-    return text.encode("utf-8")
+    # Only surrogates cannot be encoded, and their backslash form is their JSON escape.
+    return text.encode("utf-8", "backslashreplace")
 
 
 def seconds(ttl: Optional[Seconds]) -> Union[None, int, float]:

@@ -33,6 +33,9 @@ class Data(unittest.TestCase):
         self.assertEqual(to_bytes(5), b"5")
         self.assertEqual(to_bytes({"n": [1.5, True, None]}), b'{"n":[1.5,true,null]}')
 
+    def test_json_text_escapes_the_bytes_that_are_not_text(self):
+        self.assertEqual(to_bytes({"picture": to_text(b"\xff")}), rb'{"picture":"\udcff"}')
+
     def test_what_cannot_be_stored_is_an_error_before_anything_is_sent(self):
         with self.assertRaises(TypeError):
             to_bytes(None)
