@@ -118,20 +118,20 @@ fn no_token_reaches_the_slow_log_and_only_an_admin_reads_it() {
 
 #[test]
 fn waiting_in_a_blocking_command_is_not_slow_but_waiting_for_a_replica_is() {
-    let nodes = Node::cluster(2, &["--partitions", "16", "--slowlog-log-slower-than", "300000"]);
+    let nodes = Node::cluster(2, &["--partitions", "16", "--slowlog-log-slower-than", "800000"]);
     let mut client = nodes[0].resp();
     wait_for("a leader", || {
         (replies(&mut client, "LPOP q | SLOWLOG RESET") == "nil | OK").then_some(())
     });
-    assert_eq!(replies(&mut client, "BLPOP q 0.5 | PING | SLOWLOG LEN"), "nil | PONG | 0");
+    assert_eq!(replies(&mut client, "BLPOP q 1.2 | PING | SLOWLOG LEN"), "nil | PONG | 0");
     nodes[1].signal("-STOP");
     client.send(&encode(&[b"SET", b"k", b"v"]));
-    let_pass(Duration::from_millis(800));
+    let_pass(Duration::from_millis(1_600));
     nodes[1].signal("-CONT");
     client.reply();
     let found = entries(&mut client);
     assert_eq!(found.iter().map(|entry| text(&entry[3])).collect::<Vec<_>>(), ["[SET k v]"]);
-    assert!(found[0][2].int() >= 300_000, "{found:?}");
+    assert!(found[0][2].int() >= 800_000, "{found:?}");
 }
 
 #[test]

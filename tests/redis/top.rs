@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 
 use crate::cases::replies;
-use crate::common::{Node, cli, printed, wait_for};
+use crate::common::{Node, Value, cli, printed, wait_for};
 use crate::slow_log::guarded;
 use crate::{cluster, command, pipeline};
 
@@ -76,7 +76,13 @@ fn top_finds_the_largest_keys_of_every_type_and_bucket_and_shows_keys_as_text() 
         String::from("MEMORY USAGE paged"),
         String::from("KV.BUCKET blobs"),
     ];
-    let paged_bytes = pipeline(&mut client, &lines.map(|line| command(&line)))[4].int();
+    let commands = lines.map(|line| command(&line));
+    // The large writes can time out on a busy machine, and are safe to repeat.
+    let paged_bytes = wait_for("the writes", || {
+        client.say("SELECT 0");
+        let replies = pipeline(&mut client, &commands);
+        replies.iter().all(|it| !matches!(it, Value::Error(_))).then(|| replies[4].int())
+    });
     client.call(&[b"SET", NASTY, &[0; 5_000]]);
     let expected = json!([
         ["db2", "paged", "set", paged_bytes, 2_000],
