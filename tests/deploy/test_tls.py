@@ -278,6 +278,7 @@ class Renewal(Case):
         self.assertNotEqual(key.read_text(), old_key)
         self.create("n1=other.example", "--renew")
         self.assertRegex(state()[0], "DNS:n1, DNS:other.example, DNS:localhost")
+        self.assertIn("typo has no certificate to renew", self.create("typo", "--renew"))
 
     def test_a_renewal_that_would_break_the_node_writes_nothing(self):
         folder = self.folder / self.id()

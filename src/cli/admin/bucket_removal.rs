@@ -13,6 +13,8 @@ use crate::limits::{CHANGE_TIMEOUT_MS, EXPIRED_KEPT_MS, EXPIRY_CHECK_MS};
 const PAGE_KEYS: u64 = 256;
 /// A refusal takes half a second, so these rounds outlast the expired keys that scans do not show.
 const ROUNDS_MAX: u64 = (EXPIRED_KEPT_MS + 2 * EXPIRY_CHECK_MS) / 500 + 2;
+/// Rounds after which the wait is explained.
+const ROUNDS_BEFORE_NOTE: u64 = 3;
 
 /// Arguments of `bucket remove`.
 #[derive(Args, Debug)]
@@ -32,10 +34,20 @@ impl Removal {
         let mut client = self.client.outside_buckets().client_with_timeout(CHANGE_TIMEOUT_MS)?;
         let call = Call::write("BUCKET_REMOVE").text("bucket", &self.name);
         let mut result = client.call(&call);
-        for _ in 0..ROUNDS_MAX {
+        if matches!(&result, Err(Failure::Failed(it)) if it.contains("too few replicas")) {
+            return Err(Failure::Failed(format!(
+                "removing bucket {} needs every replica; nothing was changed. `peerage status` \
+                 shows which node is missing",
+                self.name
+            )));
+        }
+        for round in 0..ROUNDS_MAX {
             let has_keys = matches!(&result, Err(Failure::Failed(it)) if it.contains("not empty"));
             if !has_keys || !self.delete_keys {
                 return print_change(&self.client, &self.name, &result?);
+            }
+            if round == ROUNDS_BEFORE_NOTE {
+                eprintln!("waiting up to a minute for expired keys to be purged");
             }
             self.delete_all().map_err(|failure| self.unfinished(&failure.to_string()))?;
             result = client.call(&call);

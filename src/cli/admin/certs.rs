@@ -109,6 +109,11 @@ impl Create {
             }
         }
         self.check_renewal()?;
+        if self.renew && self.paths("ca")[0].exists() {
+            for node in self.nodes.iter().filter(|node| !self.paths(&node.name)[0].exists()) {
+                eprintln!("warning: {} has no certificate to renew; creating one", node.name);
+            }
+        }
         let hosts = self.nodes.iter().map(|node| self.hosts(node));
         let hosts = hosts.collect::<Result<Vec<_>, _>>()?;
         fs::create_dir_all(&self.dir).map_err(|error| cannot_write(&self.dir, &error))?;

@@ -13,7 +13,9 @@ pub(crate) fn counted(count: impl Display, noun: &str) -> String {
 
 /// Formats `bytes` on one line, escaping control characters and invalid UTF-8.
 pub(crate) fn printable(bytes: &[u8]) -> String {
-    escaped(bytes, |character| character == '\\' || character.is_control())
+    // These would reverse the text that follows them on the line.
+    let sets_direction = |it| matches!(it, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    escaped(bytes, |it| it == '\\' || it.is_control() || sets_direction(it))
 }
 
 /// Like [`printable`], but keeps newlines and tabs. No other control character reaches the
@@ -94,6 +96,7 @@ mod tests {
     #[test]
     fn control_characters_and_broken_text_are_shown_as_escapes() {
         assert_eq!(printable("a\tb\0\\ \u{e9}".as_bytes()), "a\\tb\\u{0}\\\\ \u{e9}");
+        assert_eq!(printable("a\u{202e}b".as_bytes()), "a\\u{202e}b");
         assert_eq!(printable(b"\xff\xfeok\xc3"), "\\xff\\xfeok\\xc3");
     }
 

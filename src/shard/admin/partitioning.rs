@@ -215,7 +215,8 @@ impl PartitioningOp {
             let name = &self.definition.bucket.name;
             let text = format!(
                 "bucket {name} is not empty, so it was not removed; delete its keys first, or run \
-                 `peerage bucket remove {name} --delete-keys`"
+                 `peerage bucket remove {name} --delete-keys`. Keys that have expired count for up \
+                 to a minute"
             );
             return Fault::BadBucket { text };
         }
