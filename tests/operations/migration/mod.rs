@@ -68,14 +68,14 @@ fn nothing_is_stored_of_a_damaged_rdb_file() {
         let output = cli_with_input(&["import", "-", "--addr", &node.addr()], &bytes);
         has(&expect_exit(1, &output), cause);
     }
-    let folder = crate::common::folder();
+    let folder = folder();
     for (name, bytes, cause) in [
         ("dump.rdb", &whole[..0], "truncated"),
         ("dump.rdb", &whole[..4], "truncated"),
         ("people.jsonl", b"{\"name\":\"Ann\"}\n", "--key-column"),
     ] {
         let file = folder.path().join(name);
-        std::fs::write(&file, bytes).unwrap();
+        fs::write(&file, bytes).unwrap();
         has(&expect_exit(1, &run(&node, &["import", file.to_str().unwrap()])), cause);
     }
     assert_eq!(node.resp().say("DBSIZE").int(), 0);
