@@ -72,7 +72,7 @@ fn nothing_is_stored_of_a_damaged_rdb_file() {
     for (name, bytes, cause) in [
         ("dump.rdb", &whole[..0], "truncated"),
         ("dump.rdb", &whole[..4], "truncated"),
-        ("people.jsonl", b"{\"name\":\"Ann\"}\n", "--key-column"),
+        ("people.jsonl", b"{\"name\":\"Ann\"}\n{\"name\":\"Bo\"}\n", "--key-column"),
     ] {
         let file = folder.path().join(name);
         fs::write(&file, bytes).unwrap();
