@@ -68,7 +68,7 @@ fn a_site_without_replicas_explains_why_the_level_local_fails() {
     let other = join("us1", &first[0], &["--site", "us"]);
     succeed(&first[0], "bucket set default --level local");
     wait_for("the headline", || {
-        let shown = printed(&cli(&["status", "--addr", &other.addr()]));
+        let shown = printed(&cli(&["status", "-o", "table", "--addr", &other.addr()]));
         shown.contains("Requests at level local fail").then_some(())
     });
 
