@@ -21,8 +21,7 @@ const RED: &str = "Red with --planted ";
 const SEEDS: u64 = 30;
 /// Bugs for which no scenario is known. Each is a gap in the simulator. It restores only a disk
 /// whose rollback every member can detect, so a unit test of `cluster` covers the last one.
-const UNDETECTED: [&str; 3] =
-    ["log-leads-without-catch-up", "member-shown-before-repair", "rollback-checked-by-other-site"];
+const UNDETECTED: [&str; 2] = ["log-leads-without-catch-up", "rollback-checked-by-other-site"];
 
 #[test]
 fn every_bug_fails_the_scenarios_that_name_it() {
