@@ -19,8 +19,8 @@ const RED: &str = "Red with --planted ";
 /// Seeds that a scenario gets, from its own on. Any change to the core shifts the timing of a run,
 /// so a scenario that needs some luck must not depend on one seed.
 const SEEDS: u64 = 30;
-/// Bugs for which no scenario is known. Each is a gap in the simulator. It restores only a disk
-/// whose rollback every member can detect, so a unit test of `cluster` covers the last one.
+/// Bugs for which no scenario is known. Each is a gap in the simulator. The last one needs a
+/// restore that the simulator never injects; a unit test in `cluster` covers its rule.
 const UNDETECTED: [&str; 2] = ["log-leads-without-catch-up", "rollback-checked-by-other-site"];
 
 #[test]
