@@ -6,15 +6,17 @@
 //! `benches/peers/run.sh` fetches any missing systems and runs this.
 
 mod etcd;
+mod paced;
 mod servers;
 mod skewed;
+mod wait_aof;
 
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use peerage::load::{Mix, Plan};
 
-use servers::{Protocol, Running, SYSTEMS, System};
+use servers::{Protocol, Running, SYSTEMS, Shape, System};
 use skewed::Skew;
 
 /// Pipeline depth while preloading keys, if the protocol supports pipelining.
@@ -28,7 +30,7 @@ struct Arguments {
     /// Number of connections
     #[arg(long, default_value_t = 50)]
     clients: usize,
-    /// Pipeline depth of each connection; always 1 for etcd
+    /// Pipeline depth of each connection; always 1 for etcd and at a fixed rate
     #[arg(long, default_value_t = 1)]
     pipeline: usize,
     /// Value size in bytes
@@ -43,12 +45,18 @@ struct Arguments {
     /// Time slices per system and operation
     #[arg(long, default_value_t = 5)]
     slices: usize,
-    /// Nodes per cluster; Redis and Valkey run standalone, so they are skipped above 1
+    /// Also measure each load at these fixed rates, in requests per second
+    #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
+    rates: Vec<u32>,
+    /// Nodes per cluster; above 1, Redis has replicas and waits for a majority with WAITAOF
     #[arg(long, default_value_t = 1)]
     nodes: usize,
     /// Only the systems with these names
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
+    /// Only the systems that acknowledge a write once it is on disk
+    #[arg(long)]
+    durable: bool,
     /// The loads to measure
     #[arg(long, value_enum, value_delimiter = ',', default_value = "set,get,a,b")]
     loads: Vec<Load>,
@@ -88,23 +96,25 @@ fn main() -> Result<(), String> {
 async fn compare(arguments: &Arguments) -> Result<(), String> {
     let wanted = |system: &&System| {
         let named = arguments.only.is_empty() || arguments.only.iter().any(|n| n == system.name);
-        named && (arguments.nodes == 1 || system.is_cluster())
+        named && system.runs_on(arguments.nodes) && (system.is_durable() || !arguments.durable)
     };
     let mut running = Vec::new();
     for system in SYSTEMS.iter().filter(wanted) {
-        if system.program().is_none() {
-            eprintln!("{} is not installed and is left out", system.name);
+        if let Some(why) = system.obstacle() {
+            eprintln!("{} is left out: {why}", system.name);
             continue;
         }
         let started = system.start(arguments.nodes).await;
         let started = started.map_err(|why| format!("{}: {why}", system.name))?;
         let plan = plan(arguments, system, Mix::Fill);
         let pipeline = plan.pipeline.max(fill_pipeline(system));
-        let filled = started.run(&Plan { time: FILL_WITHIN, pipeline, ..plan }, None).await?;
+        let plan = Plan { time: FILL_WITHIN, pipeline, ..plan };
+        let filled = started.run(&plan, Shape::default()).await?;
         if filled.done != arguments.keys {
             return Err(format!("{}: {:?}", system.name, filled.first_failure));
         }
-        eprintln!("{} ({}) is filled", system.name, system.durability);
+        let version = system.version().unwrap_or_default();
+        println!("{} {version} ({}) is filled", system.name, system.durability);
         running.push(started);
     }
     println!(
@@ -125,26 +135,39 @@ async fn compare(arguments: &Arguments) -> Result<(), String> {
             Load::A => ("YCSB A", Mix::Set, Some(Skew::new(arguments.keys, 50))),
             Load::B => ("YCSB B", Mix::Set, Some(Skew::new(arguments.keys, 95))),
         };
-        let mut slices = vec![Vec::new(); running.len()];
-        for turn in 0..arguments.slices {
-            for step in 0..running.len() {
-                let index = (turn + step) % running.len();
-                let plan = plan(arguments, &running[index].system, mix);
-                slices[index].push(measure(&running[index], &plan, skew.as_ref()).await?);
-            }
-            eprintln!("{name}: slice {} of {}", turn + 1, arguments.slices);
+        for rate in std::iter::once(None).chain(arguments.rates.iter().copied().map(Some)) {
+            let name = rate.map_or_else(|| name.to_owned(), |rate| format!("{name} at {rate}/s"));
+            let shape = Shape { skew: skew.as_ref(), rate };
+            show(&name, &running, &alternate(arguments, &running, mix, shape).await?);
         }
-        show(name, &running, &slices);
     }
     Ok(())
 }
 
+/// The slices of each system, measured in rotating order.
+async fn alternate(
+    arguments: &Arguments,
+    running: &[Running],
+    mix: Mix,
+    shape: Shape<'_>,
+) -> Result<Vec<Vec<Slice>>, String> {
+    let mut slices = vec![Vec::new(); running.len()];
+    for turn in 0..arguments.slices {
+        for step in 0..running.len() {
+            let index = (turn + step) % running.len();
+            let plan = plan(arguments, &running[index].system, mix);
+            slices[index].push(measure(&running[index], &plan, shape).await?);
+        }
+    }
+    Ok(slices)
+}
+
 fn fill_pipeline(system: &System) -> usize {
-    if system.protocol == Protocol::Gateway { 1 } else { FILL_PIPELINE }
+    if system.protocol == Protocol::Grpc { 1 } else { FILL_PIPELINE }
 }
 
 fn plan(arguments: &Arguments, system: &System, mix: Mix) -> Plan {
-    let pipeline = if system.protocol == Protocol::Gateway { 1 } else { arguments.pipeline };
+    let pipeline = if system.protocol == Protocol::Grpc { 1 } else { arguments.pipeline };
     Plan {
         addrs: Vec::new(),
         clients: arguments.clients,
@@ -157,9 +180,9 @@ fn plan(arguments: &Arguments, system: &System, mix: Mix) -> Plan {
     }
 }
 
-async fn measure(running: &Running, plan: &Plan, skew: Option<&Skew>) -> Result<Slice, String> {
+async fn measure(running: &Running, plan: &Plan, shape: Shape<'_>) -> Result<Slice, String> {
     let before = running.cpu();
-    let tally = running.run(plan, skew).await?;
+    let tally = running.run(plan, shape).await?;
     let cpu = running.cpu().zip(before).and_then(|(after, before)| after.checked_sub(before));
     if tally.failed > 0 {
         return Err(format!("{}: {:?}", running.system.name, tally.first_failure));

@@ -1,33 +1,11 @@
 #!/usr/bin/env bash
 # Compares Peerage with Redis, Valkey and etcd on this machine: benches/peers/run.sh [--nodes 3] ...
-# Uses the servers that are installed, and unpacks the others into target/peers: Redis and etcd from
-# Debian, and Valkey from conda-forge if micromamba is there. `run.sh --help` lists the arguments.
-# PEERAGE names another binary than that of this build, as for the scripts of tests/show.
+# `run.sh --help` lists the arguments, and servers.sh says where the other servers come from.
+# PEERAGE names another binary than that of this build, as for the scripts of tests/show, and PEERS
+# a build of this benchmark, so that nothing is compiled.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+. benches/peers/servers.sh
 
-unpacked="$PWD/target/peers"
-export PATH="$PATH:/usr/sbin:$unpacked/usr/bin:$unpacked/valkey/bin"
-
-# fetch PROGRAM PACKAGE...: the packages of Debian that hold a program that is missing.
-fetch() {
-    local program=$1
-    shift
-    command -v "$program" >/dev/null && return
-    if ! command -v apt-get >/dev/null; then
-        echo "$program is not installed and is left out; your system's packages may have it" >&2
-        return
-    fi
-    mkdir -p "$unpacked"
-    (cd "$unpacked" && apt-get download -qq "$@" && for package in *.deb; do
-        dpkg-deb -x "$package" .
-    done) || echo "$program could not be had and is left out; try apt-get install $*" >&2
-}
-fetch redis-server redis-server redis-tools
-fetch etcd etcd-server
-if ! command -v valkey-server >/dev/null; then
-    micromamba create --quiet --yes --prefix "$unpacked/valkey" -c conda-forge valkey-server >&2 ||
-        echo "valkey-server is left out; install it, or micromamba" >&2
-fi
-
+[ -z "${PEERS:-}" ] || exec "$PEERS" "$@"
 exec cargo bench --quiet --bench peers -- "$@"

@@ -11,8 +11,10 @@ use peerage::load::{self, Json, Resp};
 use peerage::load::{Count, Mix, Plan, Tally, Wire};
 use tokio::time::{Instant, interval};
 
-use crate::etcd::Gateway;
+use crate::etcd::Grpc;
+use crate::paced;
 use crate::skewed::Skew;
+use crate::wait_aof::WaitAof;
 
 /// Timeout for a system to accept writes.
 const READY_WITHIN: Duration = Duration::from_secs(30);
@@ -22,7 +24,18 @@ const READY_WITHIN: Duration = Duration::from_secs(30);
 pub(crate) enum Protocol {
     Json,
     Resp,
-    Gateway,
+    /// RESP, with `WAITAOF` after each write.
+    WaitAof,
+    Grpc,
+}
+
+/// How requests are chosen and timed, beyond what a [`Plan`] says.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Shape<'a> {
+    /// Chooses the keys and commands instead of the plan.
+    pub(crate) skew: Option<&'a Skew>,
+    /// Arrivals per second; without it the load is a closed loop.
+    pub(crate) rate: Option<u32>,
 }
 
 /// A system and its durability mode.
@@ -53,13 +66,14 @@ pub(crate) struct Running {
 }
 
 /// All configurations that can be compared.
-pub(crate) const SYSTEMS: [System; 10] = [
+pub(crate) const SYSTEMS: [System; 11] = [
     System::new("peerage", "fdatasync", Protocol::Resp, Program::Peerage),
     System::new("peerage (JSON)", "fdatasync", Protocol::Json, Program::Peerage),
     System::new("primary-secondary", "fdatasync", Protocol::Resp, Program::PrimarySecondary),
     System::new("redis", "appendfsync always", Protocol::Resp, Program::Redis),
     System::new("valkey", "appendfsync always", Protocol::Resp, Program::Valkey),
-    System::new("etcd", "fdatasync", Protocol::Gateway, Program::Etcd),
+    System::new("redis", "appendfsync always, WAITAOF", Protocol::WaitAof, Program::Redis),
+    System::new("etcd", "fdatasync", Protocol::Grpc, Program::Etcd),
     System::new("peerage", "interval, 50 ms", Protocol::Resp, Program::Peerage),
     System::new("redis", "appendfsync everysec", Protocol::Resp, Program::Redis),
     System::new("redis", "none", Protocol::Resp, Program::Redis),
@@ -76,13 +90,37 @@ impl System {
         Self { name, durability, protocol, program }
     }
 
-    /// Whether the system can run as a replicated cluster.
-    pub(crate) fn is_cluster(self) -> bool {
-        !matches!(self.program, Program::Redis | Program::Valkey)
+    /// Whether the system can run with this number of nodes.
+    pub(crate) fn runs_on(self, nodes: usize) -> bool {
+        match self.program {
+            Program::Redis | Program::Valkey => (self.protocol == Protocol::WaitAof) == (nodes > 1),
+            Program::Peerage | Program::PrimarySecondary | Program::Etcd => true,
+        }
+    }
+
+    /// Whether a write is on disk when it is acknowledged.
+    pub(crate) fn is_durable(self) -> bool {
+        self.durability == "fdatasync" || self.durability.contains("always")
+    }
+
+    /// The version of the installed program, such as `7.2.4`.
+    pub(crate) fn version(self) -> Option<String> {
+        let output = Command::new(self.program()?).arg("--version").output().ok()?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        let is_version = |word: &&str| word.starts_with(|first: char| first.is_ascii_digit());
+        text.split([' ', '=', '\n']).find(is_version).map(String::from)
+    }
+
+    /// Why the system cannot be measured on this machine, if it cannot.
+    pub(crate) fn obstacle(self) -> Option<String> {
+        let Some(version) = self.version() else { return Some("it is not installed".into()) };
+        let numbers: Vec<u32> = version.split('.').map_while(|part| part.parse().ok()).collect();
+        (self.protocol == Protocol::WaitAof && numbers < vec![7, 2])
+            .then(|| format!("WAITAOF needs version 7.2, and this is {version}"))
     }
 
     /// The path of the executable, if it is installed.
-    pub(crate) fn program(self) -> Option<PathBuf> {
+    fn program(self) -> Option<PathBuf> {
         let name = match self.program {
             Program::Peerage | Program::PrimarySecondary => {
                 let built = || env!("CARGO_BIN_EXE_peerage").into();
@@ -103,7 +141,9 @@ impl System {
         let name = format!("peers-{}-{}", std::process::id(), ports[0].0);
         let directory = std::env::temp_dir().join(name);
         fs::create_dir_all(&directory).map_err(|error| error.to_string())?;
-        let addrs = ports.iter().map(|(port, _)| format!("127.0.0.1:{port}")).collect();
+        // Of Redis only the primary takes writes, and only its reads are current.
+        let serving = if self.protocol == Protocol::WaitAof { &ports[..1] } else { &ports[..] };
+        let addrs = serving.iter().map(|(port, _)| format!("127.0.0.1:{port}")).collect();
         let mut running = Running { system: self, addrs, children: Vec::new(), directory };
         for index in 0..nodes {
             let data = running.directory.join(format!("n{index}"));
@@ -138,14 +178,15 @@ impl System {
                 words.split(' ').map(String::from).collect()
             }
             Program::Redis | Program::Valkey => {
-                let mut words = vec!["--port".into(), port.to_string(), "--save".into()];
-                words.push(String::new());
-                match self.durability.strip_prefix("appendfsync ") {
-                    None => words.extend(["--appendonly", "no"].map(String::from)),
-                    Some(mode) => words
-                        .extend(["--appendonly", "yes", "--appendfsync", mode].map(String::from)),
+                let mut words =
+                    format!("--bind 127.0.0.1 --port {port} --repl-diskless-sync-delay 0");
+                if let Some(mode) = self.durability.split([' ', ',']).nth(1) {
+                    words.extend([" --appendonly yes --appendfsync ", mode]);
                 }
-                words
+                if index > 0 {
+                    words.extend([" --replicaof 127.0.0.1 ", &ports[0].0.to_string()]);
+                }
+                words.split(' ').chain(["--save", ""]).map(String::from).collect()
             }
             Program::Etcd => {
                 let member = |index: usize| format!("n{index}=http://127.0.0.1:{}", ports[index].1);
@@ -166,16 +207,24 @@ impl System {
 }
 
 impl Running {
-    /// Runs the plan against all nodes. A skew chooses the keys and commands instead of the plan.
-    pub(crate) async fn run(&self, plan: &Plan, skew: Option<&Skew>) -> Result<Tally, String> {
-        self.run_at(&Plan { addrs: self.addrs.clone(), ..plan.clone() }, skew).await
+    /// Runs the plan against all nodes that serve clients.
+    pub(crate) async fn run(&self, plan: &Plan, shape: Shape<'_>) -> Result<Tally, String> {
+        let plan = Plan { addrs: self.addrs.clone(), ..plan.clone() };
+        self.run_at(&plan, shape, self.children.len() / 2).await
     }
 
-    async fn run_at(&self, plan: &Plan, skew: Option<&Skew>) -> Result<Tally, String> {
+    /// `replicas` is the number of Redis replicas that must have each write on disk.
+    async fn run_at(
+        &self,
+        plan: &Plan,
+        shape: Shape<'_>,
+        replicas: usize,
+    ) -> Result<Tally, String> {
         match self.system.protocol {
-            Protocol::Json => drive(plan, Json, skew).await,
-            Protocol::Resp => drive(plan, Resp, skew).await,
-            Protocol::Gateway => drive(plan, Gateway, skew).await,
+            Protocol::Json => drive(plan, || Json, shape).await,
+            Protocol::Resp => drive(plan, || Resp, shape).await,
+            Protocol::WaitAof => drive(plan, || WaitAof::new(replicas), shape).await,
+            Protocol::Grpc => drive(plan, Grpc::default, shape).await,
         }
     }
 
@@ -184,7 +233,7 @@ impl Running {
         self.children.iter().map(|child| load::cpu_time(child.id())).sum()
     }
 
-    /// Waits until every node accepts a write.
+    /// Waits until every node accepts a write, or as a replica of Redis stores one.
     async fn wait_ready(&self) -> Result<(), String> {
         let deadline = Instant::now() + READY_WITHIN;
         let mut ticks = interval(Duration::from_millis(200));
@@ -199,7 +248,8 @@ impl Running {
                 value_bytes: 1,
                 seed: 0,
             };
-            while self.run_at(&plan, None).await.map_or(0, |tally| tally.done) == 0 {
+            let write = || self.run_at(&plan, Shape::default(), self.children.len() - 1);
+            while write().await.map_or(0, |tally| tally.done) == 0 {
                 if Instant::now() >= deadline {
                     return Err(format!("{} takes no writes", self.system.name));
                 }
@@ -223,13 +273,28 @@ impl Drop for Running {
     }
 }
 
-async fn drive<W: Wire + Copy>(plan: &Plan, wire: W, skew: Option<&Skew>) -> Result<Tally, String> {
-    let (count, seed) = (Count::default(), Cell::new(plan.seed));
-    match skew {
-        None => load::run(plan, || wire, &count).await,
+async fn drive<W: Wire>(
+    plan: &Plan,
+    wire: impl Fn() -> W,
+    shape: Shape<'_>,
+) -> Result<Tally, String> {
+    let seed = Cell::new(plan.seed);
+    match shape.skew {
+        None => pace(plan, wire, shape.rate).await,
         Some(skew) => {
-            load::run(plan, || skew.wrap(wire, seed.replace(seed.get() + 1)), &count).await
+            pace(plan, || skew.wrap(wire(), seed.replace(seed.get() + 1)), shape.rate).await
         }
+    }
+}
+
+async fn pace<W: Wire>(
+    plan: &Plan,
+    wire: impl Fn() -> W,
+    rate: Option<u32>,
+) -> Result<Tally, String> {
+    match rate {
+        None => load::run(plan, wire, &Count::default()).await,
+        Some(rate) => paced::run(plan, wire, rate),
     }
 }
 

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Measures conditional writes and primary-secondary mode on three durable nodes with 50 connections:
 # INCR on one key and SET NX on distinct keys beside plain SET, and failover after kill -9.
-# If etcd is on PATH, benches/peers then compares primary-secondary SET with it; that needs a build.
 # REQUESTS sets the number of requests of each figure.
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -84,12 +83,4 @@ for _ in 1 2 3 4 5; do
 done 2>/dev/null
 echo "  failover after kill -9  ${times[*]} ms (target: 1500)"
 for node in n1 n2 n3; do kill_node "$node"; done
-
-if command -v etcd >/dev/null; then
-    echo "== primary-secondary beside etcd (target: 3 times its puts)"
-    PEERAGE=$PEERAGE PEERAGE_MODE=primary-secondary "$root/benches/peers/run.sh" --nodes 3 \
-        --only peerage,etcd --slices 3
-else
-    echo "== etcd is not on PATH; see benches/peers/run.sh"
-fi
 verdict PASS "measured"
