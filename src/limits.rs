@@ -300,6 +300,8 @@ pub const CACHED_RECORD_BYTES_MAX: usize = 4 * 1024;
 /// should fit.
 pub const HELD_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// Most keyspace events that wait for the disk at one shard. Further ones are dropped.
+pub(crate) const KEY_EVENTS_QUEUED_MAX: usize = 262_144;
 /// How long a replica keeps an expired value before purging it, in milliseconds. It exceeds normal
 /// clock skew, so that no replica purges a value that another one still serves.
 pub const EXPIRED_KEPT_MS: u64 = 50_000;

@@ -101,6 +101,8 @@ pub const NAMES: &[&str] = &[
     "a rebuilding replica merged a write",
     "a deleted key's metadata was dropped",
     "a timestamp too far ahead was not adopted",
+    "an expired key was announced",
+    "keyspace events were published",
     "an expired value was purged",
     "a sibling outlived an expired one",
     "a purge was postponed because its key was in use",

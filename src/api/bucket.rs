@@ -131,6 +131,11 @@ impl Buckets {
         bucket == BucketId::default() || self.0.contains_key(&bucket)
     }
 
+    /// The name of a bucket that was created.
+    pub(crate) fn name_of(&self, bucket: BucketId) -> Option<&str> {
+        self.0.get(&bucket).map(|bucket| bucket.name.as_str())
+    }
+
     /// The policy of a bucket; `None` if it has no entry, as for an unmodified `default`.
     pub fn policy(&self, bucket: BucketId) -> Option<&Policy> {
         Some(&self.0.get(&bucket)?.policy)

@@ -78,8 +78,13 @@ impl AccessScope {
     }
 
     pub(crate) fn has_key(&self, key: &Key) -> bool {
-        self.has_bucket(key.bucket)
-            && (!self.has_prefixes() || self.prefixes.iter().any(|it| key.bytes.starts_with(it)))
+        self.has_name(key.bucket, &key.bytes)
+    }
+
+    /// The same for a key that has not been placed.
+    pub(crate) fn has_name(&self, bucket: BucketId, name: &[u8]) -> bool {
+        self.has_bucket(bucket)
+            && (!self.has_prefixes() || self.prefixes.iter().any(|it| name.starts_with(it)))
     }
 
     /// Whether some of its keys begin with these bytes.

@@ -142,6 +142,13 @@ pub(crate) enum Notice {
     },
     /// Answer: the keys of this bucket that have a TTL. It is never sent to another node.
     CountKeysWithTtl(BucketId),
+    /// Delivers a keyspace notification to those who may read the key that it is about. It needs
+    /// feature level 3.
+    KeyEvent {
+        about: (BucketId, Bytes),
+        channel: Bytes,
+        message: Bytes,
+    },
 }
 
 impl Transaction {
@@ -221,7 +228,9 @@ impl Broadcast {
     /// Bytes of its messages and scripts.
     pub(crate) fn bytes(&self) -> usize {
         let bytes = |notice: &Notice| match notice {
-            Notice::Publish { channel, message } => channel.len() + message.len(),
+            Notice::Publish { channel, message } | Notice::KeyEvent { channel, message, .. } => {
+                channel.len() + message.len()
+            }
             Notice::CountSubscribers(bytes)
             | Notice::LoadScript(bytes)
             | Notice::HasScript(bytes) => bytes.len(),

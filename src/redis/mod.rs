@@ -12,7 +12,7 @@
 //! | `blocking` | what the blocking commands wait for |
 //! | `script/` | running Lua |
 //! | `merge` | the merge rules, by which siblings are shown as one value |
-//! | `value`, `pubsub` | results; subscriptions and messages |
+//! | `value`, `pubsub`, `notifications` | results; subscriptions and messages; keyspace events |
 
 mod arguments;
 pub(crate) mod blocking;
@@ -20,6 +20,7 @@ pub(crate) mod commands;
 pub(crate) mod eval;
 mod glob;
 pub(crate) mod merge;
+pub(crate) mod notifications;
 pub(crate) mod numbers;
 pub(crate) mod options;
 pub(crate) mod pubsub;

@@ -2,6 +2,9 @@
 
 use bytes::Bytes;
 
+use crate::api::scope::AccessScope;
+use crate::hash::BucketId;
+
 /// What a connection can subscribe to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Topic {
@@ -31,6 +34,18 @@ pub(crate) struct Delivery {
     pub(crate) pattern: Option<Bytes>,
     pub(crate) channel: Bytes,
     pub(crate) message: Bytes,
+    /// The bucket and the key, if it is a keyspace notification.
+    pub(crate) about: Option<(BucketId, Bytes)>,
+}
+
+impl Delivery {
+    /// Whether a limited token may receive it. A keyspace notification goes by its key.
+    pub(crate) fn is_in(&self, scope: &AccessScope) -> bool {
+        match &self.about {
+            Some((bucket, key)) => scope.has_name(*bucket, key),
+            None => scope.has_channel(&self.channel),
+        }
+    }
 }
 
 impl Topic {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use super::TlsOptions;
 use crate::cluster;
+use crate::redis::notifications::EventFlags;
 use crate::wire::SlowLogSettings;
 
 /// How long an empty node with seeds listens for members of an existing cluster before it
@@ -31,6 +32,7 @@ pub(crate) struct Extras {
     pub(crate) http_hosts: Vec<String>,
     pub(crate) tls: TlsOptions,
     pub(crate) slow_log: SlowLogSettings,
+    pub(crate) keyspace_events: EventFlags,
     /// The size of the pages of collections, if it is not the usual one.
     pub(crate) page_bytes: Option<usize>,
 }
@@ -51,6 +53,7 @@ impl Default for Extras {
             http_hosts: Vec::new(),
             tls: TlsOptions::default(),
             slow_log: SlowLogSettings::default(),
+            keyspace_events: EventFlags::default(),
             page_bytes: None,
         }
     }

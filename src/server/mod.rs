@@ -26,6 +26,7 @@ mod threads;
 mod tls;
 mod usage;
 
+pub(crate) use crate::redis::notifications::EventFlags;
 pub use data_dir::DirectoryError;
 pub use data_dir::identity::IdentityError;
 pub(crate) use data_dir::may_belong_to;

@@ -198,6 +198,7 @@ impl Node {
         }
         let shared = share(config, options, name, &directory, &addresses, shards, clock);
         shared.stats.gauges.slow_log.configure(|settings| *settings = extras.slow_log);
+        shared.stats.gauges.keyspace_events.get_or_init(|| extras.keyspace_events);
         if extras.cluster.mode == Some(Mode::PrimarySecondary) {
             shared.stats.gauges.set_replication(Some(Replication::default()));
         }
@@ -365,6 +366,7 @@ impl Node {
             let mut core = Shard::new(config);
             core.set_redirect(extras.redirect);
             core.set_page_bytes(extras.page_bytes);
+            core.set_keyspace_events(extras.keyspace_events);
             core.set_awaits_bootstrap(!extras.cluster.peer_names.is_empty());
             let worker = Worker::new(core, store);
             self.spawn(&format!("shard-{index}"), move |shared| {

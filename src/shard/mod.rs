@@ -24,6 +24,7 @@ mod eviction;
 mod hints;
 mod memory;
 pub mod message;
+mod notifications;
 mod ownership;
 mod partition;
 mod placement;
@@ -74,6 +75,7 @@ use crate::cluster::{RoundTrips, View};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{FORWARDED_DEDUP_MAX, REQUESTS_REMEMBERED, SHARDS_MAX};
 use crate::prefetch;
+use crate::redis::notifications::EventFlags;
 use crate::redis::pubsub::{Change, Delivery, Subscriber};
 use crate::search::Job;
 use crate::time::{ClockCheck, ClockRange, Hlc, Mono, Now};
@@ -95,6 +97,7 @@ use dispatch::parked::WaitQueues;
 use eviction::Evictor;
 use hints::Hints;
 use message::CallId;
+use notifications::Notifier;
 use ownership::Ownership;
 use partition::Partition;
 use partition::owned::Partitions;
@@ -367,6 +370,7 @@ impl Shard {
             self.shared.queues.behind.deadline(),
             self.features.batch_logs.deadline(),
             self.shared.partitions.expiring.deadline(),
+            self.shared.partitions.notifier.deadline(),
             self.shared.repairs.deadline(),
             self.features.hints.deadline(),
             self.shared.partitions.feed.deadline(),
@@ -381,6 +385,7 @@ impl Shard {
     /// Whether a background job has work for [`Shard::work`].
     pub fn has_work(&self) -> bool {
         self.features.pages.has_work()
+            || self.shared.partitions.notifier.has_work(self.shared.loopback.durable())
             || self.features.consensus.has_work()
             || self.shared.log_client.nudges.can_start()
     }
@@ -439,6 +444,7 @@ impl Shard {
         let remembered = self.shared.requests.memory_bytes()
             + self.features.consensus.result_bytes()
             + self.features.redis.script_bytes()
+            + self.shared.partitions.notifier.memory_bytes()
             + self.features.hints.memory_bytes();
         MemoryUse { schedule: self.shared.partitions.expiring.memory_bytes(), remembered }
     }
@@ -461,6 +467,12 @@ impl Shard {
     /// How far the other sites are behind this shard, if that has changed since the last call.
     pub(crate) fn take_site_lags(&mut self) -> Option<SiteLags> {
         self.features.anti_entropy.take_site_lags()
+    }
+
+    /// Selects the keyspace events that it publishes. Call it before the first step.
+    pub(crate) fn set_keyspace_events(&mut self, flags: EventFlags) {
+        let partitions = &mut self.shared.partitions;
+        partitions.notifier = Notifier::new(flags, partitions.expiring.expiries());
     }
 
     /// Sets the size of the pages of collections, so that small collections have deep trees.

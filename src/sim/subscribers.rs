@@ -2,6 +2,8 @@
 //!
 //! - U1: a subscriber gets only messages of its topic that were published, each at most once.
 //! - U2: a message reaches as many subscribers as PUBLISH reports, and in a healthy cluster all.
+//! - U3: the publisher also sets keys with a TTL, each once. A subscriber hears only `set`,
+//!   `expire` and `expired` for them, and in a healthy cluster each exactly once.
 //!
 //! TCP never duplicates a frame and the simulated network may, so "at most once" is checked only in
 //! runs without duplicates.
@@ -18,6 +20,11 @@ use super::world::Family;
 
 const ONLY_PUBLISHED: &str = "U1 subscribers get only published messages, once";
 const DELIVERED: &str = "U2 a message reaches its subscribers";
+const NOTIFIED: &str = "U3 a keyspace event is heard once";
+/// The channels of the keys that the publisher sets end with the number of a message.
+const KEY_CHANNEL: &str = "__keyspace@1__:notified:";
+/// The time after a SET by which all its events have arrived in a healthy cluster.
+const NOTIFIED_US: u64 = 3_000_000;
 /// Time for all links to come up after a fault.
 const LINKING_US: u64 = 5_000_000;
 /// Publishes, and is then aborted for a command that scripts may not use, if `ARGV[2]` is 1.
@@ -35,6 +42,10 @@ pub(super) struct PubSub {
     last_message: u64,
     /// When the last message was sent, and whether by PUBLISH, until it is answered.
     pending: Option<(u64, bool)>,
+    /// The keys that were set and are not checked yet, each with the time of its SET.
+    unchecked: BTreeMap<u64, u64>,
+    /// The events of each key, by connection and session.
+    heard: BTreeMap<(u64, usize, u64), Vec<String>>,
 }
 
 impl PubSub {
@@ -53,7 +64,8 @@ impl PubSub {
                 io.hang_up(client);
                 let command = if random.random() { "SUBSCRIBE news" } else { "PSUBSCRIBE n*s" };
                 let via = random.random_range(0..io.hosts.len());
-                io.send_resp(client, via, &[words(command)]);
+                let events = words(&format!("PSUBSCRIBE {KEY_CHANNEL}*"));
+                io.send_resp(client, via, &[events, words(command)]);
             }
         }
         if self.pending.is_none() && random.random() {
@@ -68,11 +80,13 @@ impl PubSub {
                 0 => (script(1), false),
                 1 => (script(0), true),
                 2 => (words(&format!("PUBLISH noise {message}")), false),
+                3 => (words(&format!("SET notified:{message} 1 PX 500")), false),
                 _ => (words(&format!("PUBLISH news {message}")), true),
             };
             if io.send_resp(publisher, via, &[words("SELECT 1"), command]) {
                 self.receivers.extend(is_received.then(|| (message, BTreeSet::new())));
-                self.pending = Some((io.env.now_us, kind >= 2));
+                self.unchecked.extend((kind == 3).then_some((message, io.env.now_us)));
+                self.pending = Some((io.env.now_us, kind >= 2 && kind != 3));
             }
         }
     }
@@ -91,6 +105,7 @@ impl PubSub {
                 self.on_push(io, client, reply.items());
             }
         }
+        self.check_events(io);
         let Some((sent_us, has_count)) = self.pending else { return };
         let count = match io.poll_resp(publisher) {
             Poll::Waiting => return,
@@ -106,8 +121,15 @@ impl PubSub {
     fn on_push(&mut self, io: &mut Io<'_>, client: usize, items: &[Reply]) {
         let [Reply::Text(kind), .., last] = items else { return };
         if kind.ends_with("subscribe") {
-            self.subscribed.insert(client, io.env.now_us);
+            // The subscription to the events comes first.
+            self.subscribed.extend((last.number() == Some(2)).then_some((client, io.env.now_us)));
             return;
+        }
+        if let [_, _, Reply::Text(channel), Reply::Text(event)] = items
+            && let Some(key) = channel.strip_prefix(KEY_CHANNEL).and_then(|it| it.parse().ok())
+        {
+            let events = self.heard.entry((key, client, io.connections[client].serial));
+            return events.or_default().push(event.clone());
         }
         let network = &io.env.options.network;
         let may_repeat = network.dup > 0 || network.stale > 0;
@@ -115,6 +137,30 @@ impl PubSub {
         let serial = io.connections[client].serial;
         if !receivers.is_some_and(|it| it.insert((client, serial)) || may_repeat) {
             io.truth.violate(ONLY_PUBLISHED, format!("client {client} got {items:?}"));
+        }
+    }
+
+    fn check_events(&mut self, io: &mut Io<'_>) {
+        while let Some(oldest) = self.unchecked.first_entry()
+            && oldest.get() + NOTIFIED_US <= io.env.now_us
+        {
+            let (key, sent_us) = oldest.remove_entry();
+            io.truth.sample_health(io.env, io.hosts);
+            let is_calm = io.truth.health.is_calm_since(sent_us.saturating_sub(LINKING_US));
+            let network = &io.env.options.network;
+            let may_repeat = network.dup > 0 || network.stale > 0;
+            for (&client, &since_us) in &self.subscribed {
+                let heard = self.heard.get(&(key, client, io.connections[client].serial));
+                let mut heard = heard.cloned().unwrap_or_default();
+                heard.sort_unstable();
+                let is_whole = is_calm && since_us < sent_us && io.is_connected(client);
+                let is_possible = |it: &String| ["expire", "expired", "set"].contains(&it.as_str());
+                if !heard.iter().all(is_possible)
+                    || is_whole && !may_repeat && heard != ["expire", "expired", "set"]
+                {
+                    io.truth.violate(NOTIFIED, format!("client {client} got {heard:?} for {key}"));
+                }
+            }
         }
     }
 
@@ -153,5 +199,6 @@ mod tests {
         run_phases(&mut world);
         assert_eq!(world.truth.history.violations(), []);
         assert!(world.clients.pubsub.receivers.values().filter(|it| it.len() == 3).count() > 10);
+        assert!(world.clients.pubsub.heard.values().any(|it| it.len() == 3));
     }
 }

@@ -14,6 +14,7 @@ use super::{Condition, Conditions, SiteTraffic};
 use crate::api::Replication;
 use crate::causality::NodeId;
 use crate::cluster::ClockReport;
+use crate::redis::notifications::EventFlags;
 use crate::shard::{HintsHeld, ShardId, SiteLag, SiteLags};
 
 /// The gauge names, in storage order.
@@ -93,6 +94,8 @@ pub struct Gauges {
     /// The request counters of each thread that answers clients.
     requests: Mutex<Vec<Arc<RequestCounters>>>,
     pub(crate) slow_log: SlowLog,
+    /// The setting `notify-keyspace-events`, which is fixed at startup.
+    pub(crate) keyspace_events: std::sync::OnceLock<EventFlags>,
     /// Samples of the recent requests of all those threads.
     pub(super) activity: Arc<Activity>,
 }

@@ -243,7 +243,7 @@ impl Connection {
     /// subscription outlives an AUTH and a reload of the tokens.
     pub(crate) fn put_message(&self, delivery: &Delivery, out: &mut BytesMut) {
         if let Codec::Resp(decoder) = &self.codec
-            && self.session.access.scope().is_none_or(|it| it.has_channel(&delivery.channel))
+            && self.session.access.scope().is_none_or(|it| delivery.is_in(it))
         {
             decoder.put_message(delivery, out);
         }

@@ -145,7 +145,8 @@ class Access(Case):
             command = [PEERAGE, "token", "create", name, *flags, "--tokens-file", cls.file]
             printed = subprocess.check_output(command, stderr=subprocess.DEVNULL, text=True)
             cls.token[name] = printed.strip()
-        cls.nodes = cls.cluster(3, "--tokens-file", cls.file, "--durability", "os", "--shards", 1)
+        flags = ["--durability", "os", "--shards", 1, "--notify-keyspace-events", "E$"]
+        cls.nodes = cls.cluster(3, "--tokens-file", cls.file, *flags)
 
     def setUp(self):
         self.root = self.json("root")
@@ -461,6 +462,17 @@ class Access(Case):
         self.assertEqual(subscriber.read(), ["pmessage", "shop.*", "shop.paid", "7"])
         publisher.say("MULTI")
         self.refused(publisher.say("PUBLISH newsletter 1"))
+
+    def test_keyspace_notifications_name_only_the_keys_of_the_user(self):
+        subscriber, writer = self.redis("shop"), self.redis("root", self.nodes[1])
+        self.assertEqual(subscriber.say("PSUBSCRIBE __key*"), ["psubscribe", "__key*", 1])
+        for database, key in [(0, FOREIGN + "heard"), (1, OWN + "heard")]:
+            for line in (f"SELECT {database}", f"SET {key} 1", f"DEL {key}"):
+                self.assertNotIsInstance(writer.say(line), Error)
+        for line in ("PUBLISH __keyevent@0__:set secret", "SELECT 0", f"SET {OWN}heard 1"):
+            self.assertNotIsInstance(writer.say(line), Error)
+        self.assertEqual(subscriber.read()[2:], ["__keyevent@0__:set", OWN + "heard"])
+        writer.say(f"DEL {OWN}heard")
 
     def test_open_connections_get_a_changed_scope(self):
         node = self.nodes[2]

@@ -16,6 +16,7 @@ mod convergent;
 mod differential;
 mod generated;
 mod keyspace;
+mod notifications;
 mod paged;
 mod pubsub;
 mod reference;
@@ -47,7 +48,14 @@ fn pipeline(client: &mut Resp, commands: &[Command]) -> Vec<Value> {
 
 /// A cluster in which every node reaches all others and accepts writes.
 fn cluster(nodes: usize, shards: u16) -> Vec<Node> {
-    let nodes = Node::cluster(nodes, &["--shards", &shards.to_string(), "--partitions", "64"]);
+    cluster_with(nodes, shards, &[])
+}
+
+/// The same with more options.
+fn cluster_with(nodes: usize, shards: u16, options: &[&str]) -> Vec<Node> {
+    let shards = shards.to_string();
+    let options = [&["--shards", &shards, "--partitions", "64"], options].concat();
+    let nodes = Node::cluster(nodes, &options);
     for node in &nodes {
         let mut client = node.resp();
         client.say("KV.CONSISTENCY LEVEL all");

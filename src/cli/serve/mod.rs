@@ -5,6 +5,7 @@ mod cluster_settings;
 mod http_settings;
 pub(super) mod log_settings;
 pub(super) mod mode_settings;
+mod notification_settings;
 mod reload;
 pub(super) mod settings;
 mod slow_log_settings;

@@ -11,6 +11,7 @@ use super::cluster_settings::{ClusterSettings, Requested};
 use super::http_settings::HttpSettings;
 use super::log_settings::{self, LogSettings};
 use super::mode_settings::ModeSettings;
+use super::notification_settings::NotificationSettings;
 use super::slow_log_settings::SlowLogFlags;
 use super::tls_settings::TlsSettings;
 use crate::cli::failure::Failure;
@@ -116,6 +117,8 @@ pub(crate) struct Settings {
     #[command(flatten)]
     slow_log: SlowLogFlags,
     #[command(flatten)]
+    notifications: NotificationSettings,
+    #[command(flatten)]
     cluster: ClusterSettings,
     #[command(flatten)]
     modes: ModeSettings,
@@ -170,6 +173,7 @@ impl Settings {
         self.search.apply(&mut extras);
         self.http.apply(&mut extras);
         self.slow_log.apply(&mut extras);
+        self.notifications.apply(&mut extras);
         extras.tls = self.tls.over(extras.tls);
         expand_paths(&mut config, &mut extras)?;
         let log_format = self.logs.over(log_format);
@@ -266,6 +270,7 @@ fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
     toml::from_str::<SearchSettings>(text).map_err(bad)?.apply(&mut extras);
     toml::from_str::<HttpSettings>(text).map_err(bad)?.apply(&mut extras);
     toml::from_str::<SlowLogFlags>(text).map_err(bad)?.apply(&mut extras);
+    toml::from_str::<NotificationSettings>(text).map_err(bad)?.apply(&mut extras);
     extras.tls = toml::from_str::<TlsSettings>(text).map_err(bad)?.over(extras.tls);
     // `Config` refuses keys that it does not know. Only errors from the text have line numbers.
     let mut table: toml::Table = toml::from_str(text).map_err(bad)?;
@@ -274,6 +279,7 @@ fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
         [&ClusterSettings::KEYS, &ModeSettings::KEYS, &HttpSettings::KEYS, &TlsSettings::KEYS];
     table.retain(|key, _| !others.iter().any(|keys| keys.contains(&key)));
     table.remove(SearchSettings::KEY);
+    table.remove(NotificationSettings::KEY);
     table.remove(log_settings::KEY);
     table.retain(|key, _| !SlowLogFlags::KEYS.contains(&key));
     let config = if table.len() == count { toml::from_str(text) } else { table.try_into() };

@@ -75,6 +75,7 @@ fn effective(loaded: &Loaded) -> Result<Map<String, Value>, Failure> {
         "primary": cluster.prefers_primary,
         "redirect": extras.redirect,
         "model_dir": text(&extras.model_dir.clone().unwrap_or_else(default_model_dir))?,
+        "notify_keyspace_events": extras.keyspace_events.to_string(),
         "slowlog_log_slower_than": extras.slow_log.threshold_us,
         "slowlog_max_len": extras.slow_log.entries_max,
         "http_port": extras.http_port,

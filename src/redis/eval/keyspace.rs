@@ -14,6 +14,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use super::cursor::Loader;
+use super::journal::{Edit, Journal, state_of};
 use super::listing::Listed;
 use super::stored::Data;
 use super::{Cursor, Effect, Meter, Stop, Stored};
@@ -26,7 +27,8 @@ use crate::hash::Key;
 use crate::limits::{
     BATCH_BYTES_MAX, COLLECTION_PAGE_BYTES, TRANSACTION_COMMANDS_MAX, TRANSACTION_STEPS_MAX,
 };
-use crate::redis::{Refusal, aborted};
+use crate::redis::notifications::KeyEvent;
+use crate::redis::{Arguments, Refusal, aborted};
 
 /// The steps for which a run goes on after its first missing key.
 const RECONNAISSANCE_STEPS: u64 = TRANSACTION_STEPS_MAX / 20;
@@ -44,6 +46,8 @@ pub(crate) struct Keyspace<'k> {
     pub(super) scope: Option<AccessScope>,
     published: Vec<(Bytes, Bytes)>,
     published_bytes: usize,
+    /// `None` unless keyspace events are wanted.
+    journal: Option<Journal>,
     meter: Meter,
     random: Xoshiro256PlusPlus,
     /// The source that the current command names, if it is an EVALSHA.
@@ -113,6 +117,7 @@ impl<'k> Keyspace<'k> {
             scope: None,
             published: Vec::new(),
             published_bytes: 0,
+            journal: None,
             meter,
             random: Xoshiro256PlusPlus::seed_from_u64(environment.seed),
             cached_script: None,
@@ -123,6 +128,31 @@ impl<'k> Keyspace<'k> {
     pub(crate) fn with_pages(mut self, source: &'k mut PageSource<'k>) -> Self {
         self.pages.source = Some(source);
         self
+    }
+
+    /// Makes it collect keyspace events, if they are wanted.
+    pub(crate) fn with_events(self, are_wanted: bool) -> Self {
+        Self { journal: are_wanted.then(Journal::default), ..self }
+    }
+
+    /// The keyspace events of the commands that have run.
+    pub(crate) fn take_events(&mut self) -> Vec<KeyEvent> {
+        self.journal.as_mut().map(|it| std::mem::take(&mut it.events)).unwrap_or_default()
+    }
+
+    /// Gives the changes since the last call to a command, which names their events.
+    pub(super) fn end_command(&mut self, name: &'static str, arguments: Option<Arguments<'_>>) {
+        if let Some(journal) = &mut self.journal {
+            let after = |key: &Key| state_of(self.keys.get(key)?.stored.as_ref());
+            journal.end_command(name, arguments, after);
+        }
+    }
+
+    /// Tells the journal that a key is about to change.
+    fn note(&mut self, key: &Key, edit: Edit) {
+        if let Some(journal) = &mut self.journal {
+            journal.note(key, state_of(self.keys.get(key).and_then(|it| it.stored.as_ref())), edit);
+        }
     }
 
     /// The work of this run.
@@ -257,7 +287,9 @@ impl<'k> Keyspace<'k> {
     ) -> Result<R, Refusal> {
         let Environment { value_bytes_max, page_bytes, .. } = self.environment;
         let absent = || Stored { data: Data::Payload(kind, Bytes::new()), expiry_ms: 0 };
-        if self.read(key).stored.get_or_insert_with(absent).kind() != kind {
+        let stored = &mut self.read(key).stored;
+        let previous = state_of(stored.as_ref());
+        if stored.get_or_insert_with(absent).kind() != kind {
             return Err(Rejection::WrongType.into());
         }
         let state = self.keys.get_mut(key).expect("it was just read");
@@ -275,6 +307,7 @@ impl<'k> Keyspace<'k> {
         let (bytes, written, is_empty) = (trees.bytes(), trees.written_bytes(), trees.is_empty());
         if is_changed {
             state.change = Change::Value;
+            self.journal.iter_mut().for_each(|it| it.note(key, previous, Edit::Elements));
         }
         state.stored.take_if(|_| is_empty);
         if self.pages.miss.is_some() {
@@ -329,12 +362,14 @@ impl<'k> Keyspace<'k> {
     /// Replaces a key. A value whose expiry is in the past deletes it.
     pub(super) fn set(&mut self, key: &Key, stored: Stored) {
         let is_expired = (1..=self.environment.unix_ms).contains(&stored.expiry_ms);
+        self.note(key, Edit::Whole);
         let state = self.state(key);
         (state.stored, state.change) = ((!is_expired).then_some(stored), Change::Value);
     }
 
     /// Changes the expiry of a key that exists. One in the past deletes it.
     pub(super) fn set_expiry(&mut self, key: &Key, expiry_ms: u64) {
+        self.note(key, Edit::Expiry);
         if (1..=self.environment.unix_ms).contains(&expiry_ms) {
             self.take(key);
         } else if let KeyState { stored: Some(stored), change, .. } = self.read(key) {
@@ -349,12 +384,14 @@ impl<'k> Keyspace<'k> {
 
     /// Deletes a key, which counts as a change even if it is absent.
     pub(super) fn delete(&mut self, key: &Key) {
+        self.note(key, Edit::Whole);
         let state = self.state(key);
         (state.stored, state.change) = (None, Change::Value);
     }
 
     /// Deletes a key, and returns what it held.
     pub(super) fn take(&mut self, key: &Key) -> Option<Stored> {
+        self.note(key, Edit::Whole);
         let state = self.read(key);
         let stored = state.stored.take()?;
         state.change = Change::Value;

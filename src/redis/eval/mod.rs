@@ -13,6 +13,7 @@ mod fuzz;
 pub(super) mod hashes;
 pub(super) mod hyperloglog;
 pub(super) mod inspection;
+mod journal;
 pub(super) mod keyless;
 pub(super) mod keys;
 mod keyspace;
@@ -159,6 +160,7 @@ pub(super) fn run_command(
         Ok(value) => value,
         Err(refusal) => Value::Error(refusal.into_line()?),
     };
+    keyspace.end_command(command.name, Some(arguments));
     meter.spend_on(arguments.frame.len() + 4 * result.bytes())?;
     Ok(result)
 }

@@ -18,7 +18,20 @@ pub(crate) fn run(
     command: &Command,
     previous: bool,
 ) -> Result<Option<Bytes>, Fault> {
-    write(keyspace, command, previous).map_err(Refusal::into_fault)
+    let shown = write(keyspace, command, previous).map_err(Refusal::into_fault);
+    keyspace.end_command(redis_name(command), None);
+    shown
+}
+
+/// The Redis command after which the keyspace events of a write are named.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others store or remove whole values")]
+fn redis_name(command: &Command) -> &'static str {
+    match command {
+        Command::Increment { .. } => "incrby",
+        Command::IncrementFloat { .. } => "incrbyfloat",
+        Command::Append { .. } => "append",
+        _ => super::journal::STORE,
+    }
 }
 
 fn write(

@@ -23,6 +23,7 @@ use super::acks::{Ack, Acks};
 use super::coordinator::{KeyPlacement, left_ms, overloaded};
 use super::dispatch::operations::OperationId;
 use super::message::{CallId, HoldWork, Message, Nack, ReplicaItem};
+use super::notifications::{self, plain::of_batch_item};
 use super::relay;
 use super::write::forward::ForwardOp;
 use super::write::may_succeed_elsewhere;
@@ -626,6 +627,10 @@ impl BatchOp {
                 .all(|set| Quorum::new(cx.view, writing.consistency, set).is_met(has))
         };
         if has_quorums(&[Ack::Durable]) {
+            if cx.partitions.notifier.is_on() {
+                let key_events = writing.items.iter().flat_map(|(_, item)| of_batch_item(item));
+                notifications::announce(cx, Seq(0), key_events.collect());
+            }
             let (count, events) = (writing.count, writing.events.take().unwrap_or_default());
             let reply = Reply::BatchWritten { count, isolated: true, events };
             cx.answer(origin, Seq(0), reply);

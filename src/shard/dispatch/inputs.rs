@@ -29,7 +29,7 @@ use crate::shard::redis::Redis;
 use crate::shard::replica::range_read::Pages;
 use crate::shard::ring::{Ring, fence};
 use crate::shard::search::feed;
-use crate::shard::{Context, Input, Table, batch, ownership, replica, search};
+use crate::shard::{Context, Input, Table, batch, notifications, ownership, replica, search};
 
 /// The features of a shard that have state of their own. Only the router sees all of them.
 #[derive(Debug)]
@@ -81,6 +81,8 @@ impl Features {
         self.run_loopback(cx);
         self.run_consensus(cx);
         self.run_evictor(cx);
+        notifications::run(cx, &mut self.redis);
+        self.run_loopback(cx);
     }
 
     /// Lets writes go on that have waited for evictions, and starts further evictions.
@@ -123,6 +125,7 @@ impl Features {
         self.bootstrap.on_timer(cx);
         self.batch_logs.on_timer(cx);
         expiry::on_timer(cx);
+        notifications::run(cx, &mut self.redis);
         self.anti_entropy.on_timer(cx, &self.ring);
         self.hints.on_timer(cx);
         feed::on_timer(cx);
@@ -225,6 +228,7 @@ impl Features {
             sometimes!("a cold record was fetched and its parked inputs resumed");
             self.rerun_parked(cx, token, Queue::Record);
         }
+        notifications::on_fetched(cx, token);
         expiry::on_fetched(cx, token);
         self.evictor.on_fetched(cx, &self.consensus, token);
         self.hints.resume_recovery(cx, token);

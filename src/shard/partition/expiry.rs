@@ -77,6 +77,11 @@ impl ExpirySchedule {
         }
     }
 
+    /// The earliest expiry of each token. It is exact only before anything was put.
+    pub(in crate::shard) fn expiries(&self) -> impl Iterator<Item = (Token, u64)> {
+        self.due.iter().map(|(token, at_ms)| (token, at_ms.saturating_sub(EXPIRED_KEPT_MS)))
+    }
+
     /// The memory that the schedule takes, in bytes.
     pub(in crate::shard) fn memory_bytes(&self) -> usize {
         self.due.memory_bytes()

@@ -8,7 +8,7 @@ mod convergent;
 pub(super) mod dot_log;
 pub(super) mod expiry;
 pub(super) mod owned;
-mod schedule;
+pub(super) mod schedule;
 #[cfg(test)]
 mod tests;
 mod write;

@@ -16,6 +16,7 @@ use crate::prefetch;
 use crate::shard::Seq;
 use crate::shard::batch::log::BATCH_LOG_BUCKET;
 use crate::shard::dedup::requests::WriteIdentity;
+use crate::shard::notifications::Notifier;
 use crate::shard::search::IndexFeed;
 use crate::shard::table::{Batch, Group, Record, Records, Table};
 
@@ -30,6 +31,7 @@ pub(in crate::shard) struct Partitions {
     batch_logs: Vec<(Key, bool)>,
     /// The purge schedule for all stored records.
     pub(in crate::shard) expiring: ExpirySchedule,
+    pub(in crate::shard) notifier: Notifier,
     /// The changes that the search index has not been given yet.
     pub(in crate::shard) feed: IndexFeed,
     /// Tokens with a corrupt record for which no other replica held a key, and that have not been
@@ -57,6 +59,7 @@ impl Partitions {
             shards,
             batch_logs: Vec::new(),
             expiring: ExpirySchedule::default(),
+            notifier: Notifier::default(),
             feed: IndexFeed::default(),
             unclaimed: BTreeSet::new(),
             round: 0,
@@ -144,6 +147,7 @@ impl Partitions {
         self.batch_logs.extend(logs.map(|record| (record.key.clone(), is_held(record))));
         for record in &mut records {
             self.expiring.track(record.key.token, &record.object);
+            self.notifier.expiries.iter_mut().for_each(|expiries| expiries.stage(record));
             self.feed.stage(record);
             self.unclaimed.remove(&record.key.token);
             let (round, mut spare) = (self.round, self.dot_log_spare);

@@ -22,7 +22,7 @@ const ENTRY_BYTES: usize = 20;
 type Entry = (Token, u64);
 
 #[derive(Debug, Default)]
-pub(super) struct Schedule {
+pub(in crate::shard) struct Schedule {
     /// The chunks by the lowest token that each may hold. The first starts at token 0.
     chunks: BTreeMap<Token, Chunk>,
     /// The earliest time of each chunk that has entries, and the chunk's lowest token.
@@ -39,7 +39,7 @@ struct Chunk {
 
 impl Schedule {
     /// Schedules a token for `time`, unless it is scheduled earlier already.
-    pub(super) fn insert(&mut self, token: Token, time: u64) {
+    pub(in crate::shard) fn insert(&mut self, token: Token, time: u64) {
         if self.chunks.is_empty() {
             self.chunks.insert(Token(0), Chunk::default());
         }
@@ -68,30 +68,39 @@ impl Schedule {
         }
     }
 
-    pub(super) fn contains(&self, token: Token) -> bool {
+    pub(in crate::shard) fn contains(&self, token: Token) -> bool {
         self.find(token).is_some()
     }
 
-    pub(super) fn remove(&mut self, token: Token) {
+    pub(in crate::shard) fn time_of(&self, token: Token) -> Option<u64> {
+        self.find(token).map(|(lowest, index)| self.chunks[&lowest].entries[index].1)
+    }
+
+    /// Every token with its time.
+    pub(in crate::shard) fn iter(&self) -> impl Iterator<Item = Entry> {
+        self.chunks.values().flat_map(|chunk| chunk.entries.iter().copied())
+    }
+
+    pub(in crate::shard) fn remove(&mut self, token: Token) {
         if let Some((lowest, index)) = self.find(token) {
             self.remove_at(lowest, index);
         }
     }
 
     /// The earliest time of any token.
-    pub(super) fn earliest(&self) -> Option<u64> {
+    pub(in crate::shard) fn earliest(&self) -> Option<u64> {
         self.due.first().map(|&(time, _)| time)
     }
 
     /// Removes and returns the earliest token, if it is due at `now`.
-    pub(super) fn take_due(&mut self, now: u64) -> Option<Token> {
+    pub(in crate::shard) fn take_due(&mut self, now: u64) -> Option<Token> {
         let &(time, lowest) = self.due.first().filter(|(time, _)| *time <= now)?;
         let index = self.chunks[&lowest].entries.iter().position(|entry| entry.1 == time);
         Some(self.remove_at(lowest, index.expect("a chunk has an entry at its earliest time")))
     }
 
     /// The approximate memory use, in bytes.
-    pub(super) fn memory_bytes(&self) -> usize {
+    pub(in crate::shard) fn memory_bytes(&self) -> usize {
         self.entries * ENTRY_BYTES
     }
 

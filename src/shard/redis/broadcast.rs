@@ -46,7 +46,10 @@ impl Redis {
     fn on_notice<T: Table>(&mut self, cx: &Context<'_, T>, notice: &Notice) -> Total {
         let answer = match notice {
             Notice::Publish { channel, message } => {
-                self.subscriptions.publish(channel, message) as u64
+                self.subscriptions.publish(channel, message, None) as u64
+            }
+            Notice::KeyEvent { about, channel, message } => {
+                self.subscriptions.publish(channel, message, Some(about)) as u64
             }
             Notice::CountSubscribers(channel) => self.subscriptions.count(channel) as u64,
             Notice::LoadScript(source) => self.scripts.insert(source).into(),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use crate::hash::BucketId;
 use crate::redis::Glob;
 use crate::redis::pubsub::{Change, Delivery, Subscriber, Topic};
 
@@ -43,7 +44,12 @@ impl Subscriptions {
     }
 
     /// Queues a message for every subscription that it matches, and returns their number.
-    pub(super) fn publish(&mut self, channel: &Bytes, message: &Bytes) -> usize {
+    pub(super) fn publish(
+        &mut self,
+        channel: &Bytes,
+        message: &Bytes,
+        about: Option<&(BucketId, Bytes)>,
+    ) -> usize {
         let exact = self.channels.get(channel).map(|subscribers| (None, subscribers));
         let matching = self.patterns.iter().filter(|(_, (glob, _))| glob.matches(channel));
         let matching = matching.map(|(pattern, (_, subscribers))| (Some(pattern), subscribers));
@@ -55,6 +61,7 @@ impl Subscriptions {
                 pattern: pattern.cloned(),
                 channel: channel.clone(),
                 message: message.clone(),
+                about: about.cloned(),
             });
         }
         receivers

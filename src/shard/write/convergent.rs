@@ -22,6 +22,7 @@ use crate::planted::{ExtraBug, planted};
 use crate::redis::{Evaluated, Value};
 use crate::shard::convergent::plan::Plan;
 use crate::shard::dedup::late_writes;
+use crate::shard::notifications::plain::of_convergent;
 use crate::shard::{Context, Demand, Table};
 
 /// Takes a write that was admitted as far as it can go. An error means that nothing was applied.
@@ -123,7 +124,9 @@ fn commit<T: Table>(
     let (consistency, left_ms) = (Demand::of_write(request), request.left_ms);
     let (previous, context) = (true, request.context);
     let goal = Goal { origin, place, request_id, needed, consistency, left_ms, previous, context };
-    super::store_and_replicate(cx, goal, minted, depends_on);
+    let is_on = cx.partitions.notifier.is_on();
+    let key_events = if is_on { of_convergent(write, &minted, result) } else { Vec::new() };
+    super::store_and_replicate(cx, goal, (minted, key_events), depends_on);
     Ok(())
 }
 

@@ -22,6 +22,7 @@ use super::coordinator::{KeyPlacement, byte, left_ms, unavailable};
 use super::dispatch::operations::OperationId;
 use super::dispatch::parked::Waiting;
 use super::message::{Message, Nack, ReplicaItem};
+use super::notifications::{self, plain::Intent};
 use super::partition::{Minted, Write, WriteEffect};
 use super::relay;
 use super::{Context, Demand, Late, Origin, Quorum, Responder, Seq, ShardView, Table, Ticket};
@@ -32,6 +33,7 @@ use crate::causality::{NodeId, Object, decode_context, encode_context};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
+use crate::redis::notifications::KeyEvent;
 use crate::shard::dispatch::Operation;
 use crate::time::Mono;
 use forward::ForwardOp;
@@ -58,6 +60,8 @@ pub(super) struct WriteOp {
     fallbacks: Option<Box<Fallbacks>>,
     /// When it stops relying on the relays in other sites.
     relays_overdue: Option<Mono>,
+    /// Published when the write is acknowledged.
+    key_events: Vec<KeyEvent>,
 }
 
 /// The quorum that a write must reach and the reply that its sender expects.
@@ -168,20 +172,22 @@ fn apply<T: Table>(
     stored_at: Seq,
 ) {
     let token = write.key.token;
+    let intent = cx.partitions.notifier.is_on().then(|| Intent::of(&write));
     let owned = cx.partitions.owned_mut(goal.place.partition);
     let owned = owned.expect("a leader owns the partition");
     let minted = owned.mint(stored, write, cx.now.unix_ms);
     if let Some(stamp) = minted.stamp() {
         cx.requests.insert(token, stamp, cx.now.mono);
     }
-    store_and_replicate(cx, goal, minted, stored_at);
+    let key_events = intent.map(|it| it.events(&minted, cx.now.unix_ms)).unwrap_or_default();
+    store_and_replicate(cx, goal, (minted, key_events), stored_at);
 }
 
 /// Stores a minted write, sends it to the other replicas, and replies once a quorum has it.
 fn store_and_replicate<T: Table>(
     cx: &mut Context<'_, T>,
     goal: Goal,
-    minted: Minted,
+    (minted, key_events): (Minted, Vec<KeyEvent>),
     stored_at: Seq,
 ) {
     let Goal { origin, place, request_id, needed, consistency, left_ms, previous, context } = goal;
@@ -223,12 +229,7 @@ fn store_and_replicate<T: Table>(
     };
     let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
     let id = cx.operations.open();
-    let mut replicas = Acks::default();
-    if has_others {
-        let me = cx.view.me();
-        let others = cx.view.holders(partition).into_iter().filter(|&node| Some(node) != me);
-        replicas = Acks::awaiting(others);
-    }
+    let replicas = if has_others { other_holders(cx.view, partition) } else { Acks::default() };
     let item = match item {
         Some(item) if needed > 1 || is_joint => Box::new(item),
         item => {
@@ -237,6 +238,7 @@ fn store_and_replicate<T: Table>(
                 Sending { id, partition, replicas: &replicas, item, depends_on, left_ms }
                     .replicate(cx, false);
             }
+            notifications::announce(cx, depends_on, key_events);
             let reply = Reply::Written(written);
             return cx.answer_by(origin, depends_on, reply, deadline, Late::Unknown(request_id));
         }
@@ -254,8 +256,14 @@ fn store_and_replicate<T: Table>(
         replicas,
         fallbacks: None,
         relays_overdue: None,
+        key_events,
     };
     operation.start(cx);
+}
+
+fn other_holders(view: &ShardView, partition: PartitionId) -> Acks {
+    let me = view.me();
+    Acks::awaiting(view.holders(partition).into_iter().filter(|&node| Some(node) != me))
 }
 
 impl WriteOp {
@@ -385,6 +393,7 @@ impl WriteOp {
             sometimes!("a sloppy write was acknowledged with the help of hints", hinted > 0);
             let (home, hinted) = if is_all_home { (durable, 0) } else { (home, hinted) };
             (self.written.acks_home, self.written.acks_fallback) = (byte(home), byte(hinted));
+            notifications::announce(cx, self.depends_on, self.key_events);
             let reply = Reply::Written(self.written);
             let late = Late::Unknown(self.request_id);
             cx.answer_by(self.origin, self.depends_on, reply, self.deadline, late);

@@ -272,6 +272,7 @@ impl Host {
         let page_bytes = Some(options.log.extras.page_bytes).filter(|&bytes| bytes > 0);
         let evictable_keys_max = (options.log.extras.cachers > 0).then_some(KEYS_PER_SHARD);
         let has_primary = options.log.mode == Mode::PrimarySecondary;
+        let has_keyspace_events = options.log.extras.subscribers > 0;
         let options = cluster::Options {
             replace: self.replaces,
             mode: has_primary.then_some(Mode::PrimarySecondary),
@@ -286,6 +287,7 @@ impl Host {
             sync,
             page_bytes,
             evictable_keys_max,
+            has_keyspace_events,
             config,
             options,
         }

@@ -48,6 +48,7 @@ pub(in crate::sim) struct Setup {
     /// The size of the pages of collections, if it is not the usual one.
     pub(in crate::sim) page_bytes: Option<usize>,
     pub(in crate::sim) evictable_keys_max: Option<u64>,
+    pub(in crate::sim) has_keyspace_events: bool,
     pub(in crate::sim) config: Config,
     pub(in crate::sim) options: cluster::Options,
 }
@@ -586,6 +587,9 @@ impl Process {
             };
             let mut shard = Shard::new(config);
             shard.set_page_bytes(setup.page_bytes);
+            if setup.has_keyspace_events {
+                shard.set_keyspace_events("KEA".parse().expect("these letters are valid"));
+            }
             shard.set_evictable_keys_max(setup.evictable_keys_max);
             Lane::new(Worker::new(shard, recovered.store).observed())
         });

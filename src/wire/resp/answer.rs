@@ -14,6 +14,7 @@ use crate::api::{Consistency, Denial, Fault, Read, Rejection, Reply, Session, Wr
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::redis::commands::Command;
+use crate::redis::notifications::EventFlags;
 use crate::redis::{Value, rejection_line};
 use crate::time::{Mono, Now};
 use crate::wire::Facts;
@@ -54,6 +55,8 @@ pub(super) enum Body {
     /// The patterns, and the connection's bucket.
     Settings(Vec<Bytes>, BucketId),
     SlowLog(slow_log::Action),
+    /// CONFIG SET for keyspace notifications.
+    KeyspaceEvents(EventFlags),
     Commands(Vec<Option<&'static Command>>),
     Manual(Vec<&'static Command>),
     Help(&'static Command),
@@ -184,6 +187,7 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         Body::Known(value) => writer.value(&value),
         Body::Confirmations(all) => all.iter().for_each(|confirmation| confirmation.put(writer)),
         Body::Settings(patterns, bucket) => node::put_settings(writer, &patterns, bucket, facts),
+        Body::KeyspaceEvents(it) => writer.value(&node::confirm_keyspace_events(it, facts)),
         Body::SlowLog(action) => writer.value(&action.run(&facts.gauges.slow_log)),
         Body::Commands(commands) => describe::put_commands(writer, &commands),
         Body::Manual(commands) => describe::put_manual(writer, &commands),

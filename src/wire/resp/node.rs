@@ -12,12 +12,15 @@ use crate::api::{Access, Fault, Role};
 use crate::hash::BucketId;
 use crate::limits::{DATABASES, RESP_BULK_BYTES_MAX};
 use crate::redis::commands::Command;
-use crate::redis::{Arguments, Refusal, syntax_error};
+use crate::redis::notifications::EventFlags;
+use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
 use crate::wire::Facts;
 use crate::wire::replication::Roles;
 
 /// The version of Redis whose commands and replies are the model: clients choose features by it.
 pub(super) const REDIS_VERSION: &str = "7.0.15";
+/// The name of the setting for keyspace notifications.
+const KEYSPACE_EVENTS: &str = "notify-keyspace-events";
 /// Longest name that a client may give itself, in bytes.
 const NAME_BYTES_MAX: usize = 256;
 
@@ -133,12 +136,33 @@ pub(super) fn config(
     if command.subcommand(arguments.at(1)).is_some() {
         return Ok(match describe::subcommand(command, arguments)? {
             "help" => Body::Help(command),
+            "set" if arguments.len() == 4 && arguments.is(2, KEYSPACE_EVENTS) => {
+                let flags = String::from_utf8_lossy(arguments.at(3)).parse();
+                Body::KeyspaceEvents(flags.map_err(|why: String| error(&why))?)
+            }
             "set" => slow_log::configure(access, arguments)?,
             _ => Body::Settings(arguments.bytes_from(2).collect(), arguments.bucket.id()),
         });
     }
     let what = format!("CONFIG {}", arguments.shown(1, NAME_BYTES_MAX).to_ascii_uppercase());
     Err(fixed_at_startup(&what))
+}
+
+fn keyspace_events(facts: &Facts<'_>) -> EventFlags {
+    facts.gauges.keyspace_events.get().copied().unwrap_or_default()
+}
+
+/// The reply to CONFIG SET for keyspace notifications. Any node may be the source of an event, so a
+/// change at one node would publish only some of them. Asking for what is in effect succeeds.
+pub(super) fn confirm_keyspace_events(wanted: EventFlags, facts: &Facts<'_>) -> Value {
+    let current = keyspace_events(facts);
+    if wanted == current {
+        return Value::ok();
+    }
+    Value::Error(format!(
+        "ERR {KEYSPACE_EVENTS} is '{current}', and is read at startup; nothing was changed; start \
+         every node with --{KEYSPACE_EVENTS} '{wanted}'"
+    ))
 }
 
 /// The refusal of a command that would change a setting.
@@ -194,6 +218,7 @@ pub(super) fn put_settings(
         ("maxclients", facts.config.connections_max.to_string()),
         ("maxmemory", facts.gauges.figure("memory_budget_bytes").to_string()),
         ("maxmemory-policy", eviction_policy(bucket, facts).to_string()),
+        (KEYSPACE_EVENTS, keyspace_events(facts).to_string()),
         ("port", facts.port.to_string()),
         ("proto-max-bulk-len", RESP_BULK_BYTES_MAX.to_string()),
         ("replica-read-only", "no".to_string()),

@@ -54,6 +54,9 @@ const SUBCOMMANDS: &[(Control, &str)] = &[
     (Control::Script, "exists help load"),
 ];
 
+/// How the channels and patterns of keyspace notifications begin.
+const KEY_CHANNELS: [&str; 3] = ["__keyspace@", "__keyevent@", "__key*"];
+
 /// The sections of INFO that client libraries need. They say nothing about keys or commands.
 const SECTIONS: [&str; 5] = ["Server", "Persistence", "Memory", "Replication", "Cluster"];
 
@@ -69,7 +72,10 @@ pub(super) fn check(
         let name = [command.name, subcommand.unwrap_or_default()].join(" ");
         return Err(forbidden(&format!("run {}", name.trim_end().to_ascii_uppercase())));
     }
-    let mut names = (1..arguments.len()).map(|index| arguments.at(index));
+    // Anyone may subscribe to keyspace notifications, because each is delivered by its key.
+    let is_for_keys = |name: &&[u8]| KEY_CHANNELS.iter().any(|it| name.starts_with(it.as_bytes()));
+    let names = (1..arguments.len()).map(|index| arguments.at(index));
+    let mut names = names.filter(|name| !is_for_keys(name));
     if command.name == "psubscribe" {
         names.try_for_each(|pattern| scope.check_pattern(pattern))
     } else if command.is(Control::Subscribe) {

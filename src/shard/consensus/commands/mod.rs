@@ -118,7 +118,10 @@ fn write(workspace: &mut Workspace, command: &Command, previous: bool) -> Result
     let shown = typed::run(&mut keyspace, command, previous)?;
     workspace.steps += keyspace.steps();
     let events = if has_version(workspace, command)? {
-        workspace.commit(keyspace.into_effects().collect())?
+        let key_events = keyspace.take_events();
+        let events = workspace.commit(keyspace.into_effects().collect())?;
+        workspace.add_key_events(key_events);
+        events
     } else {
         Vec::new()
     };

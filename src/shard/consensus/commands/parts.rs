@@ -60,11 +60,13 @@ pub(in crate::shard::consensus) fn write_part(
     let mut keyspace = workspace.load(environment, keys, false).with_pages(source);
     let result = upload::run(&mut keyspace, part);
     let steps = keyspace.steps();
+    let key_events = keyspace.take_events();
     let effects = if result.is_ok() { keyspace.into_effects().collect() } else { Effects::new() };
     workspace.steps += steps;
     result?;
     let place = effects.iter().position(|(key, _)| *key == part.key).unwrap_or(0);
     let events = workspace.commit_with_pages(store, effects)?;
+    workspace.add_key_events(key_events);
     let &(partition, dot) = events.get(place).expect("every part writes a key");
     Ok(Reply::Written(Written {
         dot,

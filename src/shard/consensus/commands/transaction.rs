@@ -40,6 +40,7 @@ pub(in crate::shard::consensus) fn run(
         workspace.load(*environment, transaction.keys.iter(), true).with_pages(source);
     let value = eval::run(&mut keyspace, transaction);
     let (steps, published) = (keyspace.steps(), keyspace.take_published());
+    let key_events = keyspace.take_events();
     let effects = if value.is_ok() { keyspace.into_effects().collect() } else { Effects::new() };
     workspace.steps += steps;
     let is_rerun = environment.spent_steps > 0;
@@ -53,6 +54,7 @@ pub(in crate::shard::consensus) fn run(
     let value = value?;
     workspace.bytes += value.bytes() + published.iter().map(|it| it.1.len()).sum::<usize>();
     let events = workspace.commit_with_pages(store, effects)?;
+    workspace.add_key_events(key_events);
     Ok(Evaluated { value, published, events }.into_reply())
 }
 

@@ -24,6 +24,7 @@ use crate::hash::{Key, PartitionId, fold};
 use crate::limits::COLLECTION_PAGE_BYTES;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::eval::{Effect, Environment, Keyspace, Stored};
+use crate::redis::notifications::KeyEvent;
 use crate::shard::consensus::pages::Pages;
 use crate::shard::message::ReplicaItem;
 use crate::time::Hlc;
@@ -77,6 +78,8 @@ pub(in crate::shard::consensus) struct Workspace {
     /// Whether the keys of the current command are ordered with plain writes.
     pub(in crate::shard::consensus) meets_plain_writes: bool,
     pub(in crate::shard::consensus) deletions: Deletions,
+    /// The keyspace events of the current command; `None` if they are not wanted.
+    pub(in crate::shard::consensus) key_events: Option<Vec<KeyEvent>>,
 }
 
 impl Workspace {
@@ -104,6 +107,7 @@ impl Workspace {
             room: Room::default(),
             meets_plain_writes: false,
             deletions: Deletions::default(),
+            key_events: None,
         }
     }
 
@@ -178,6 +182,14 @@ impl Workspace {
             Stored::of(&object.shown(), Some(rule))
         };
         Keyspace::new(environment, keys.map(|key| (key, stored(key))))
+            .with_events(self.key_events.is_some())
+    }
+
+    /// Keeps the keyspace events of a command that has been committed.
+    pub(super) fn add_key_events(&mut self, events: Vec<KeyEvent>) {
+        if let Some(all) = &mut self.key_events {
+            all.extend(events);
+        }
     }
 
     /// Writes what a command has changed, unless there is no room. Returns the dots of the writes.

@@ -13,6 +13,7 @@ use crate::limits::{LOG_SLOT_BYTES, TURN_STEPS};
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::eval::{Environment, Stop};
+use crate::redis::notifications::KeyEvent;
 use crate::redis::transaction::add_missing_keys;
 use crate::redis::{Evaluated, Value};
 use crate::shard::Table;
@@ -53,6 +54,7 @@ impl<'a> Evaluation<'a> {
         (workspace.room, workspace.deletions) = (room, deletions);
         workspace.layout = env.cx.view.get().and_then(|view| view.layout.clone());
         workspace.page_bytes = env.page_bytes;
+        workspace.key_events = env.cx.partitions.notifier.is_on().then(Vec::new);
         workspace.common_time = env.cx.clocks.write.common_time(hlc, env.now());
         let (recent, position) = (&replica.follower.recent, (head, env.cx.now.unix_ms));
         let results = RoundResults::new(&replica.results, recent, position, env.has_level_3());
@@ -72,6 +74,11 @@ impl<'a> Evaluation<'a> {
     /// The leader's deletes, with those of this round.
     pub(super) fn take_deletions(&mut self) -> Deletions {
         std::mem::take(&mut self.workspace.deletions)
+    }
+
+    /// The keyspace events of the request that has just run.
+    pub(super) fn take_key_events(&mut self) -> Vec<KeyEvent> {
+        self.workspace.key_events.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// The pages that it has written.

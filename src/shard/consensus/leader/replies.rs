@@ -11,13 +11,14 @@ use crate::api::{Command, Fault, Reply};
 use crate::causality::{Dot, NodeId};
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::eval::Environment;
+use crate::redis::notifications::KeyEvent;
 use crate::shard::consensus::copies::Copies;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::message::{Body, Done, EntryId, Job, reads};
 use crate::shard::consensus::pages::ColdPages;
 use crate::shard::coordinator::byte;
 use crate::shard::message::{CallId, Message};
-use crate::shard::{Seq, Table};
+use crate::shard::{Seq, Table, notifications};
 use crate::time::Mono;
 
 /// The coordinator that waits for a request.
@@ -47,6 +48,7 @@ pub(super) struct PendingReply {
     pub(super) reply: Box<Reply>,
     pub(super) copies: Copies,
     pub(super) has_session: bool,
+    pub(super) key_events: Vec<KeyEvent>,
 }
 
 /// The replies of one round.
@@ -230,7 +232,8 @@ impl Leader {
 
 impl PendingReply {
     fn send<T: Table>(self, env: &mut Env<'_, '_, T>, copies: usize) {
-        let Self { caller, mut reply, has_session, .. } = self;
+        let Self { caller, mut reply, has_session, key_events, .. } = self;
+        notifications::announce(env.cx, Seq(0), key_events);
         let mut depends_on = Seq(0);
         if let Reply::Written(written) = &mut *reply {
             written.acks_home = byte(copies.max(env.quorums.majority()));

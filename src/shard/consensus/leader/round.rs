@@ -210,12 +210,8 @@ impl Leader {
                 }
                 Ok(Some(reply)) => {
                     let Job { copies, has_session, .. } = waiter.job;
-                    pending.push(PendingReply {
-                        caller,
-                        reply: Box::new(reply),
-                        copies,
-                        has_session,
-                    });
+                    let (reply, key_events) = (Box::new(reply), evaluation.take_key_events());
+                    pending.push(PendingReply { caller, reply, copies, has_session, key_events });
                 }
                 Err(fault) => caller.answer(env, Done::Refused(fault)),
             }

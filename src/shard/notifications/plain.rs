@@ -1,0 +1,77 @@
+//! The keyspace events of the writes that do not go through the log.
+
+use crate::api::collection::Kind;
+use crate::api::convergent::Edit;
+use crate::api::{ConvergentWrite, Expiry};
+use crate::causality::Entry;
+use crate::hash::Key;
+use crate::redis::notifications::{KeyEvent, whole_value_event};
+use crate::shard::message::ReplicaItem;
+use crate::shard::partition::{Minted, Write, WriteEffect};
+
+/// What a write of one key is meant to do.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::shard) struct Intent {
+    changes_only_expiry: bool,
+    keeps_expiry: bool,
+}
+
+impl Intent {
+    pub(in crate::shard) fn of(write: &Write) -> Self {
+        Self { changes_only_expiry: write.keeps_value, keeps_expiry: write.expiry == Expiry::Kept }
+    }
+
+    /// The events of SET, DEL or EXPIRE. A retry that was already applied has none.
+    pub(in crate::shard) fn events(self, minted: &Minted, unix_ms: u64) -> Vec<KeyEvent> {
+        let WriteEffect::Change(record) = &minted.effect else { return Vec::new() };
+        let (key, object) = (&record.key, &record.object);
+        let own = object.entries.iter().find(|entry| entry.dot == minted.dot);
+        let generic = |name| vec![KeyEvent::generic(key, name)];
+        match (own, object.live_winner(unix_ms)) {
+            _ if minted.is_repeated => Vec::new(),
+            (Some(own), _) if self.changes_only_expiry => {
+                generic(if own.expiry_ms == 0 { "persist" } else { "expire" })
+            }
+            (Some(own), _) => stored(key, own, !self.keeps_expiry),
+            // The delete has left a concurrent value, which is the key's value now.
+            (None, Some(left)) if !record.removed.is_empty() => stored(key, left, false),
+            (None, None) if minted.existed => generic("del"),
+            (None, _) => Vec::new(),
+        }
+    }
+}
+
+/// The events of one key of a batch.
+pub(in crate::shard) fn of_batch_item(item: &ReplicaItem) -> Vec<KeyEvent> {
+    let own = item.object.entries.iter().find(|entry| item.dots.contains(&entry.dot));
+    own.map(|own| stored(&item.key, own, true)).unwrap_or_default()
+}
+
+/// The events of a write in a convergent bucket. `result` is the number in its reply.
+pub(in crate::shard) fn of_convergent(
+    ConvergentWrite { key, edit, .. }: &ConvergentWrite,
+    minted: &Minted,
+    result: i64,
+) -> Vec<KeyEvent> {
+    let kind = edit.kind();
+    let name = match edit {
+        _ if matches!(minted.effect, WriteEffect::Nothing(..)) => return Vec::new(),
+        Edit::Insert { kind: Kind::Set, .. } | Edit::Remove { .. } if result == 0 => {
+            return Vec::new();
+        }
+        Edit::Increment(_) => "incrby",
+        Edit::IncrementField(..) => "hincrby",
+        Edit::Insert { .. } | Edit::Replace { .. } => whole_value_event(kind),
+        Edit::Remove { kind: Kind::Set, .. } => "srem",
+        Edit::Remove { .. } => "hdel",
+    };
+    let emptied = (minted.siblings == 0).then(|| KeyEvent::generic(key, "del"));
+    [KeyEvent::of_kind(key, kind, name)].into_iter().chain(emptied).collect()
+}
+
+fn stored(key: &Key, entry: &Entry, sets_expiry: bool) -> Vec<KeyEvent> {
+    let kind = crate::api::convergent::entries::kind_of(entry);
+    let kind = if entry.is_part() { kind } else { Kind::of(entry) };
+    let expire = (sets_expiry && entry.expiry_ms != 0).then(|| KeyEvent::generic(key, "expire"));
+    [KeyEvent::of_kind(key, kind, whole_value_event(kind))].into_iter().chain(expire).collect()
+}
