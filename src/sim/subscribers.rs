@@ -3,7 +3,7 @@
 //! - U1: a subscriber gets only messages of its topic that were published, each at most once.
 //! - U2: a message reaches as many subscribers as PUBLISH reports, and in a healthy cluster all.
 //! - U3: the publisher also sets keys with a TTL, each once. A subscriber hears only `set`,
-//!   `expire` and `expired` for them, and in a healthy cluster each exactly once.
+//!   `expire` and `expired` for them, and in a healthy cluster with right clocks each once.
 //!
 //! TCP never duplicates a frame and the simulated network may, so "at most once" is checked only in
 //! runs without duplicates.
@@ -17,6 +17,7 @@ use super::clients::io::Io;
 use super::resp::replies::Reply;
 use super::resp::{Poll, words};
 use super::world::Family;
+use super::world::clock::UNIX_MS_START;
 
 const ONLY_PUBLISHED: &str = "U1 subscribers get only published messages, once";
 const DELIVERED: &str = "U2 a message reaches its subscribers";
@@ -25,6 +26,8 @@ const NOTIFIED: &str = "U3 a keyspace event is heard once";
 const KEY_CHANNEL: &str = "__keyspace@1__:notified:";
 /// The time after a SET by which all its events have arrived in a healthy cluster.
 const NOTIFIED_US: u64 = 3_000_000;
+/// The largest error of a clock that cannot delay `expired` beyond that.
+const CLOCK_ERROR_MS_MAX: u64 = 500;
 /// Time for all links to come up after a fault.
 const LINKING_US: u64 = 5_000_000;
 /// Publishes, and is then aborted for a command that scripts may not use, if `ARGV[2]` is 1.
@@ -44,6 +47,8 @@ pub(super) struct PubSub {
     pending: Option<(u64, bool)>,
     /// The keys that were set and are not checked yet, each with the time of its SET.
     unchecked: BTreeMap<u64, u64>,
+    /// The last time at which a clock was wrong, or a SET had not succeeded within a second.
+    disturbed_us: u64,
     /// The events of each key, by connection and session.
     heard: BTreeMap<(u64, usize, u64), Vec<String>>,
 }
@@ -107,7 +112,16 @@ impl PubSub {
         }
         self.check_events(io);
         let Some((sent_us, has_count)) = self.pending else { return };
-        let count = match io.poll_resp(publisher) {
+        let poll = io.poll_resp(publisher);
+        let has_failed = match &poll {
+            Poll::Waiting => sent_us + 1_000_000 < io.env.now_us,
+            Poll::Answered(replies) => matches!(replies.last(), Some(Reply::Error(_))),
+            Poll::Lost => true,
+        };
+        if has_failed && self.unchecked.contains_key(&self.last_message) {
+            self.disturbed_us = io.env.now_us;
+        }
+        let count = match poll {
             Poll::Waiting => return,
             Poll::Answered(replies) => replies.last().and_then(Reply::number),
             Poll::Lost => None,
@@ -141,12 +155,19 @@ impl PubSub {
     }
 
     fn check_events(&mut self, io: &mut Io<'_>) {
+        let (now_us, true_ms) = (io.env.now_us, UNIX_MS_START + io.env.now_us / 1_000);
+        let error_ms = |place: usize| io.hosts[place].clock.unix_ms(now_us).abs_diff(true_ms);
+        if (0..io.hosts.len()).any(|place| error_ms(place) > CLOCK_ERROR_MS_MAX) {
+            self.disturbed_us = now_us;
+        }
         while let Some(oldest) = self.unchecked.first_entry()
             && oldest.get() + NOTIFIED_US <= io.env.now_us
         {
             let (key, sent_us) = oldest.remove_entry();
             io.truth.sample_health(io.env, io.hosts);
-            let is_calm = io.truth.health.is_calm_since(sent_us.saturating_sub(LINKING_US));
+            let calm_since_us = sent_us.saturating_sub(LINKING_US);
+            let is_calm =
+                io.truth.health.is_calm_since(calm_since_us) && self.disturbed_us <= calm_since_us;
             let network = &io.env.options.network;
             let may_repeat = network.dup > 0 || network.stale > 0;
             for (&client, &since_us) in &self.subscribed {
