@@ -7,6 +7,7 @@
 mod access;
 mod bucket;
 mod cause;
+pub(crate) mod changes;
 pub mod collection;
 mod conditional;
 mod consistency;
@@ -32,6 +33,7 @@ pub use bucket::{
     BUCKET_NAME_BYTES_MAX, Bucket, BucketChange, Buckets, Concurrent, Policy, is_bucket_name,
 };
 pub use cause::{Cause, Fate, Version};
+pub use changes::Changes;
 pub use conditional::{Command, Condition, Lag, Mode, Rejection, Replication};
 pub use consistency::Consistency;
 pub use convergent::ConvergentWrite;

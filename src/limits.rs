@@ -402,6 +402,21 @@ pub const SUBSCRIBER_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Memory for the subscriptions of one connection, in bytes: about 25,000 channels or 450 patterns.
 pub const SUBSCRIPTION_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// Events in one reply of the change feed, by default and at most.
+pub(crate) const CHANGES_EVENTS_DEFAULT: u32 = 1_000;
+pub(crate) const CHANGES_EVENTS_MAX: u32 = 10_000;
+/// The bytes of keys and values after which a shard ends its part of such a reply.
+pub(crate) const CHANGES_BYTES_MAX: usize = 1024 * 1024;
+/// Longest wait for a change, in milliseconds.
+pub(crate) const CHANGES_WAIT_MS_MAX: u32 = 30_000;
+/// Memory of a node for the journals of the change feed, in bytes.
+pub(crate) const JOURNAL_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// How long a journal is kept after the last request of any feed, in milliseconds.
+pub(crate) const JOURNAL_KEPT_MS: u64 = 3_600_000;
+/// How long a feed waits for replicas that are behind its cursor before it resets their partition,
+/// in milliseconds. Anti-entropy runs several rounds in that time.
+pub(crate) const FEED_STALL_MS: u64 = 3_000;
+
 /// Most buckets with a search index.
 pub const SEARCH_BUCKETS_MAX: usize = 64;
 /// Default timeout of a search, in milliseconds. It is below what clients wait for a reply.

@@ -32,6 +32,13 @@ pub const NAMES: &[&str] = &[
     "a read in a session was satisfied by a later answer",
     "a read in a session waited until a replica had caught up",
     "a read was refused because every replica was behind its session",
+    // The change feed.
+    "the journal of the change feed dropped an entry",
+    "a poll of the change feed stopped within the journal",
+    "a replica was behind a cursor of the change feed",
+    "a change feed went on in another journal",
+    "a waiting change feed was woken",
+    "a change feed was reset",
     // Writes.
     "a write left three siblings or more",
     "a write from another site was passed on",

@@ -238,6 +238,9 @@ bugs! {
     /// A bug that is not part of the public API. Add new bugs here.
     pub(crate) enum ExtraBug;
 
+    /// The journal of the change feed drops its oldest entries without noting that, so a slow
+    /// consumer misses changes and gets no reset. CF1.
+    FeedGap = "feed-gap",
     /// When a site's replication factor falls, its remaining owners copy only if the whole replica
     /// set tolerates fewer failures, so a write at `local` ends up on a minority of the site. Q2.
     ShrunkSiteNotCopied = "shrunk-site-not-copied",

@@ -10,7 +10,9 @@ use thiserror::Error;
 
 use super::collection::Kind;
 use super::transaction::Impact;
-use super::{Broadcast, ConvergentWrite, Download, Expiry, Item, OnlyIf, Transaction, Upload};
+use super::{
+    Broadcast, Changes, ConvergentWrite, Download, Expiry, Item, OnlyIf, Transaction, Upload,
+};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, Key};
 
@@ -142,6 +144,8 @@ pub enum Command {
     SetPart(Box<Upload>),
     /// What a command becomes in a convergent bucket. It uses no log, and needs feature level 3.
     Convergent(Box<ConvergentWrite>),
+    /// Reads the change feed. It uses no log, and needs feature level 3.
+    Changes(Box<Changes>),
 }
 
 /// What must be true of a key for a write to take effect. An expired value counts as absent.
@@ -268,6 +272,7 @@ impl Command {
             | Self::SetMany { .. }
             | Self::DeleteMany { .. }
             | Self::Transaction(_)
+            | Self::Changes(_)
             | Self::Broadcast(_) => None,
         }
     }
@@ -276,6 +281,9 @@ impl Command {
     pub(crate) fn bucket(&self) -> Option<BucketId> {
         if let Self::Transaction(transaction) = self {
             return Some(transaction.bucket.id());
+        }
+        if let Self::Changes(changes) = self {
+            return Some(changes.filter.bucket);
         }
         self.keys().next().map(|key| key.bucket)
     }
@@ -315,6 +323,7 @@ impl Command {
             | Self::SetMany { .. }
             | Self::DeleteMany { .. }
             | Self::Transaction(_)
+            | Self::Changes(_)
             | Self::Broadcast(_) => None,
         };
         single.into_iter().chain(self.items().iter().map(|item| &item.value))
@@ -352,6 +361,7 @@ impl Command {
                 | Self::GetContents { .. }
                 | Self::GetSearchable { .. }
                 | Self::GetPart(_)
+                | Self::Changes(_)
         )
     }
 

@@ -40,12 +40,12 @@ impl PartitionClock {
     }
 
     /// For each actor, its base and the events above it as (number / 64, bits).
-    pub(super) fn parts(&self) -> impl Iterator<Item = (Actor, u64, &[(u64, u64)])> {
+    pub(crate) fn parts(&self) -> impl Iterator<Item = (Actor, u64, &[(u64, u64)])> {
         self.0.iter().map(|(actor, reach)| (*actor, reach.base, reach.above.as_slice()))
     }
 
     /// Adds one item in the form that `parts` yields. An actor without events is skipped.
-    pub(super) fn add_part(&mut self, actor: Actor, base: u64, above: &[(u64, u64)]) {
+    pub(crate) fn add_part(&mut self, actor: Actor, base: u64, above: &[(u64, u64)]) {
         if base == 0 && above.iter().all(|(_, bits)| *bits == 0) {
             return;
         }
@@ -163,6 +163,16 @@ impl PartitionClock {
         let mut joined = self.clone();
         joined.join(other);
         joined.events() - self.events()
+    }
+
+    /// Whether it knows every event that `other` knows.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        let nothing = Reach::default();
+        other.0.iter().all(|(actor, theirs)| {
+            let ours = self.reach(*actor).unwrap_or(&nothing);
+            theirs.base <= ours.base
+                && theirs.above.iter().all(|&(word, bits)| bits & !ours.word(word) == 0)
+        })
     }
 
     /// The events that both clocks know.

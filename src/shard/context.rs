@@ -81,6 +81,7 @@ impl Shared {
         table: &'a mut T,
         out: &'a mut Output,
     ) -> Context<'a, T> {
+        self.partitions.journal.now = now;
         Context {
             now,
             table,

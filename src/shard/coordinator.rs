@@ -5,6 +5,7 @@ use super::admin::buckets::DefineOp;
 use super::admin::census;
 use super::admin::explain::ExplainOp;
 use super::admin::verify_clocks::VerifyClocksOp;
+use super::changes::ChangesOp;
 use super::consensus::routing;
 use super::dedup::outcome::OutcomeOp;
 use super::dispatch::Features;
@@ -21,7 +22,7 @@ use super::{
     Context, Origin, ReplicaSet, Seq, ShardView, Table, Ticket, batch, convergent, read, write,
 };
 use crate::api::transaction::Notice;
-use crate::api::{Command, ConvergentWrite, Fault, Op, Reply, Request};
+use crate::api::{Changes, Command, ConvergentWrite, Fault, Op, Reply, Request};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
 use crate::limits::TIMEOUT_MS_MAX;
@@ -81,6 +82,8 @@ impl Features {
         }
         let done = if is_for_redis(&request) {
             self.redis.begin(cx, Origin::Client(ticket), *request)
+        } else if let Some(changes) = Changes::of(&request.op) {
+            ChangesOp::begin(cx, ticket, changes.clone(), request.left_ms)
         } else if ConvergentWrite::of(&request.op).is_some() {
             // A client may repeat the write under the id that an unknown outcome gives it.
             request.request_id = request.request_id.or_else(|| Some(cx.new_request_id()));

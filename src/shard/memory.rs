@@ -4,7 +4,9 @@
 //! recent requests or for absent nodes. Each of those tables has a fixed limit in `limits.rs`, and
 //! gets at most a share of the shard's budget if that is less.
 
-use crate::limits::{LOG_RESULT_BYTES_MAX, REQUESTS_REMEMBERED, SCRIPT_CACHE_BYTES_MAX};
+use crate::limits::{
+    JOURNAL_BYTES_MAX, LOG_RESULT_BYTES_MAX, REQUESTS_REMEMBERED, SCRIPT_CACHE_BYTES_MAX,
+};
 
 /// The memory of a remembered request id, in bytes.
 pub(super) const REQUEST_BYTES: usize = 128;
@@ -14,6 +16,7 @@ const REQUESTS_SHARE: usize = 8;
 const FORWARDED_SHARE: usize = 12;
 const RESULTS_SHARE: usize = 8;
 const SCRIPTS_SHARE: usize = 16;
+const JOURNAL_SHARE: usize = 8;
 const HINTS_SHARE: usize = 4;
 
 /// The memory budget of one shard and its table, in bytes.
@@ -25,7 +28,7 @@ pub(crate) struct MemoryBudget(pub(crate) usize);
 pub(crate) struct MemoryUse {
     /// The purge schedule of the keys with a TTL.
     pub(crate) schedule: usize,
-    /// Request ids, results for retries, cached scripts and the list of hints.
+    /// Request ids, results for retries, cached scripts, the journal and the list of hints.
     pub(crate) remembered: usize,
 }
 
@@ -54,6 +57,11 @@ impl MemoryBudget {
     /// The bytes that the list of hints may take.
     pub(super) fn hint_bytes(self) -> usize {
         self.0 / HINTS_SHARE
+    }
+
+    /// The bytes of the change feed's journal in one of `shards` shards.
+    pub(super) fn journal_bytes(self, shards: u16) -> usize {
+        (JOURNAL_BYTES_MAX / usize::from(shards)).min(self.0 / JOURNAL_SHARE)
     }
 
     /// The bytes of scripts that the shard caches.

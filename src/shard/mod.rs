@@ -14,6 +14,7 @@ mod acks;
 mod admin;
 mod anti_entropy;
 mod batch;
+mod changes;
 mod consensus;
 mod context;
 mod convergent;
@@ -53,6 +54,7 @@ use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 pub use batch::log::BATCH_LOG_BUCKET;
+pub use changes::ChangesMessage;
 pub use consensus::Envelope;
 pub(crate) use consensus::{ACCEPTOR_BUCKET, AcceptedEntry, PAGE_BUCKET, RESULT_BUCKET};
 pub use dedup::requests::REFUSED_BUCKET;
@@ -374,6 +376,7 @@ impl Shard {
             self.shared.repairs.deadline(),
             self.features.hints.deadline(),
             self.shared.partitions.feed.deadline(),
+            self.shared.partitions.journal.deadline(),
             self.features.ring.deadline(),
             self.features.consensus.deadline(),
             self.shared.log_client.deadline(),
@@ -445,6 +448,7 @@ impl Shard {
             + self.features.consensus.result_bytes()
             + self.features.redis.script_bytes()
             + self.shared.partitions.notifier.memory_bytes()
+            + self.shared.partitions.journal.memory_bytes()
             + self.features.hints.memory_bytes();
         MemoryUse { schedule: self.shared.partitions.expiring.memory_bytes(), remembered }
     }
@@ -531,6 +535,7 @@ impl Shard {
     pub(crate) fn end_waits(&mut self, tickets: &BTreeSet<Ticket>) {
         if !tickets.is_empty() {
             redis::end_waits(&mut self.shared.operations, tickets);
+            changes::end_waits(&mut self.shared.operations, tickets);
         }
     }
 

@@ -245,6 +245,13 @@ impl Call {
         self
     }
 
+    /// Marks its request as one that waits in its shard, so that it ends when its client goes.
+    #[must_use]
+    pub(super) fn waiting(mut self) -> Self {
+        self.repeated = self.requests().first().cloned().map(Box::new);
+        self
+    }
+
     /// Makes a blocking command end with its current attempt. Returns whether it was waiting.
     pub(super) fn stop_waiting(&mut self, with_error: bool) -> bool {
         let was_waiting = self.is_blocking() && !self.is_ready();

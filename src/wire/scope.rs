@@ -4,6 +4,7 @@
 //! passes the call through [`Call::confine`](super::Call::confine), which uses this file. A request
 //! that is not recognised here is refused.
 
+use crate::api::changes::ChangeBatch;
 use crate::api::scope::{AccessScope, forbidden};
 use crate::api::search::Search;
 use crate::api::transaction::{Notice, Transaction};
@@ -45,7 +46,10 @@ pub(super) fn confine_scan(scan: &mut Scan, scope: &AccessScope) -> Result<(), F
 /// Removes the keys outside the scope from a list of keys.
 pub(super) fn filter(reply: &mut Reply, scope: &AccessScope) {
     if let Reply::Page(page) = reply {
-        page.items.retain(|(key, _)| scope.has_key(key));
+        // The replicas have filtered the change feed.
+        if !ChangeBatch::is_in(page) {
+            page.items.retain(|(key, _)| scope.has_key(key));
+        }
     } else if let Reply::Conflicts(conflicts) = reply {
         conflicts.items.retain(|(key, _)| scope.has_key(key));
     }
@@ -64,6 +68,9 @@ fn confine_command(command: &mut Command, scope: &AccessScope) -> Result<(), Fau
         confine_transaction(transaction, scope)
     } else if let Command::Broadcast(broadcast) = command {
         broadcast.notices.iter().try_for_each(|notice| check_notice(notice, scope))
+    } else if let Command::Changes(changes) = command {
+        changes.filter.allowed = scope.prefixes().to_vec();
+        scope.check_bucket(changes.filter.bucket)
     } else if let Some(key) = command.key() {
         scope.check_key(key)
     } else {

@@ -81,6 +81,7 @@ fn write(
         | Command::SetPart(_)
         | Command::Convergent(_)
         | Command::Transaction(_)
+        | Command::Changes(_)
         | Command::Broadcast(_) => {}
     }
     Ok(old)

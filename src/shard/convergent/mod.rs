@@ -63,7 +63,7 @@ pub(super) fn has_ttl(op: &Op) -> bool {
 /// The convergent write that does what a command does; `None` if the command can stay as it is.
 fn write_of(command: &Command) -> Result<Option<ConvergentWrite>, Refusal> {
     let (key, edit) = match command {
-        Command::Convergent(_) | Command::Broadcast(_) => return Ok(None),
+        Command::Convergent(_) | Command::Broadcast(_) | Command::Changes(_) => return Ok(None),
         Command::Transaction(transaction) => return write_of_transaction(transaction),
         Command::Increment { key, by } => (key, Edit::Increment(*by)),
         Command::SetCollection { key, kind, payload, expiry, condition: Condition::Always } => {

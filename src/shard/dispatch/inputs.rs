@@ -21,7 +21,7 @@ use crate::shard::dispatch::parked;
 use crate::shard::dispatch::parked::{Queue, Waiting};
 use crate::shard::eviction::Evictor;
 use crate::shard::hints::{Hints, Offer};
-use crate::shard::message::{Message, Nack, Relay, RingMessage};
+use crate::shard::message::{CallId, Message, Nack, Relay, RingMessage};
 use crate::shard::ownership::Ownership;
 use crate::shard::partition::expiry;
 use crate::shard::read::count;
@@ -29,7 +29,9 @@ use crate::shard::redis::Redis;
 use crate::shard::replica::range_read::Pages;
 use crate::shard::ring::{Ring, fence};
 use crate::shard::search::feed;
-use crate::shard::{Context, Input, Table, batch, notifications, ownership, replica, search};
+use crate::shard::{
+    Context, Input, Table, batch, changes, notifications, ownership, replica, search,
+};
 
 /// The features of a shard that have state of their own. Only the router sees all of them.
 #[derive(Debug)]
@@ -129,6 +131,7 @@ impl Features {
         self.anti_entropy.on_timer(cx, &self.ring);
         self.hints.on_timer(cx);
         feed::on_timer(cx);
+        changes::on_timer(cx);
         self.on_ring_timer(cx);
         self.consensus.on_timer(cx);
     }
@@ -199,12 +202,10 @@ impl Features {
                 let clock = clock.as_ref();
                 self.anti_entropy.on_clock_summary(cx, from, partition, clock, wants_answer);
             }
+            ref it if let Some(call) = answered_call(it) => self.on_answer(cx, from, call, message),
             Message::Ring(RingMessage::Relay(relay)) => self.on_relay(cx, from, *relay),
             Message::Ring(message) => {
                 self.ring.on_message(cx, &mut self.pages, &mut self.anti_entropy, from, message);
-            }
-            Message::Search(ref search) if let Some(call) = search.answered_call() => {
-                self.on_answer(cx, from, call, message);
             }
             Message::Search(message) => search::on_message(cx, from, *message),
             Message::CompareKeys { partition } => {
@@ -367,5 +368,16 @@ impl Features {
                 self.run_loopback(cx);
             }
         }
+    }
+}
+
+/// The call that a message of search or of the change feed answers, if it is a response.
+fn answered_call(message: &Message) -> Option<CallId> {
+    if let Message::Search(search) = message {
+        search.answered_call()
+    } else if let Message::Ring(RingMessage::Changes(changes)) = message {
+        changes.answered_call()
+    } else {
+        None
     }
 }

@@ -21,6 +21,7 @@ use super::anti_entropy::{KeyCompareOp, PushOp};
 use super::batch::BatchOp;
 use super::batch::log_recovery::LogRecoveryOp;
 use super::batch::logged::LoggedBatchOp;
+use super::changes::ChangesOperation;
 use super::dedup::outcome::OutcomeOp;
 use super::hints::Handoff;
 use super::message::{CallId, Message};
@@ -79,6 +80,8 @@ pub(super) enum Operation {
     Search(SearchOperation),
     /// A transaction or a broadcast.
     Redis(RedisOperation),
+    /// A request of the change feed, or a shard's part of one.
+    Changes(ChangesOperation),
 }
 
 impl Operation {
@@ -101,6 +104,7 @@ impl Operation {
             Self::Outcome(op) => op.wake(),
             Self::Search(op) => op.wake(),
             Self::Redis(op) => op.wake(),
+            Self::Changes(op) => op.wake(),
             Self::Push(op) => op.wake(),
             Self::KeyCompare(op) => op.wake(),
             Self::Handoff(op) => op.wake(),
@@ -172,9 +176,8 @@ impl Features {
             (operation @ (Operation::VerifyClocks(_) | Operation::VerifyKeys(_)), message) => {
                 verify_clocks::on_answer(cx, operation, responder, message)
             }
-            (Operation::Redis(redis), message) => {
-                redis.on_answer(cx, &mut self.redis, (index, from), message)
-            }
+            (Operation::Redis(op), it) => op.on_answer(cx, &mut self.redis, (index, from), it),
+            (Operation::Changes(op), message) => op.on_answer(cx, responder, message),
             (Operation::Search(search), message) => search.on_answer(cx, responder, message),
             (Operation::Handoff(op), Message::ReplicateAck { refusal, .. }) => {
                 op.on_ack(cx, &mut self.hints, responder, refusal).map(Operation::Handoff)
@@ -213,6 +216,7 @@ impl Features {
             Operation::VerifyKeys(op) => op.on_timer(cx).map(Operation::VerifyKeys),
             Operation::Outcome(op) => op.on_timer(cx).map(inquiring),
             Operation::Search(op) => op.resume(cx),
+            Operation::Changes(op) => op.resume(cx),
             Operation::Redis(op) => op.on_timer(cx, &mut self.redis),
             Operation::Push(op) => op.on_timer(cx, &mut self.anti_entropy).map(Operation::Push),
             Operation::KeyCompare(op) => {
@@ -242,6 +246,7 @@ impl Features {
             Operation::VerifyKeys(op) => op.on_view_change(cx).map(Operation::VerifyKeys),
             Operation::Outcome(op) => op.on_view_change(cx).map(inquiring),
             Operation::Search(op) => op.resume(cx),
+            Operation::Changes(op) => op.resume(cx),
             Operation::Redis(op) => op.on_view_change(cx),
             Operation::Push(op) => {
                 op.on_view_change(cx, &mut self.anti_entropy).map(Operation::Push)

@@ -87,6 +87,11 @@ impl ExpirySchedule {
         self.due.memory_bytes()
     }
 
+    /// When the next token is examined, in milliseconds since the Unix epoch.
+    pub(in crate::shard) fn earliest_ms(&self) -> Option<u64> {
+        self.due.earliest()
+    }
+
     fn take_due(&mut self, unix_ms: u64) -> Option<Token> {
         self.due.take_due(unix_ms)
     }

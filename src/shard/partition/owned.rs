@@ -15,6 +15,7 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::prefetch;
 use crate::shard::Seq;
 use crate::shard::batch::log::BATCH_LOG_BUCKET;
+use crate::shard::changes::Journal;
 use crate::shard::dedup::requests::WriteIdentity;
 use crate::shard::notifications::Notifier;
 use crate::shard::search::IndexFeed;
@@ -34,6 +35,8 @@ pub(in crate::shard) struct Partitions {
     pub(in crate::shard) notifier: Notifier,
     /// The changes that the search index has not been given yet.
     pub(in crate::shard) feed: IndexFeed,
+    /// The recent changes, for the change feed.
+    pub(in crate::shard) journal: Journal,
     /// Tokens with a corrupt record for which no other replica held a key, and that have not been
     /// written since.
     pub(in crate::shard) unclaimed: BTreeSet<Token>,
@@ -61,6 +64,7 @@ impl Partitions {
             expiring: ExpirySchedule::default(),
             notifier: Notifier::default(),
             feed: IndexFeed::default(),
+            journal: Journal::new(),
             unclaimed: BTreeSet::new(),
             round: 0,
             dot_log_spare: 0,
@@ -68,6 +72,11 @@ impl Partitions {
             has_changed: false,
             ids: Vec::new(),
         }
+    }
+
+    /// The number of shards of this node.
+    pub(in crate::shard) fn shards(&self) -> u16 {
+        self.shards
     }
 
     /// The shard responsible for a partition.
@@ -112,6 +121,7 @@ impl Partitions {
         if self.by_index.len() <= index {
             self.by_index.resize_with(index + 1, || None);
         }
+        self.journal.on_owned(partition.id(), partition.clock());
         let before = self.by_index[index].replace(partition);
         assert!(before.is_none(), "a partition is taken over once");
     }
@@ -149,6 +159,7 @@ impl Partitions {
             self.expiring.track(record.key.token, &record.object);
             self.notifier.expiries.iter_mut().for_each(|expiries| expiries.stage(record));
             self.feed.stage(record);
+            self.journal.track(record);
             self.unclaimed.remove(&record.key.token);
             let (round, mut spare) = (self.round, self.dot_log_spare);
             let owned = self.owned_mut(record.partition);
@@ -229,6 +240,7 @@ impl Partitions {
         let seq = table.adopt(id, partition.clock());
         partition.on_adopted(seq);
         let clock = partition.clock().clone();
+        self.journal.on_adopted(id, &clock);
         self.feed.on_adopted(seq, id, clock);
     }
 

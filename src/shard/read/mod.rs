@@ -650,7 +650,7 @@ fn visible(mut object: Object, unix_ms: u64) -> Vec<Entry> {
 }
 
 /// The visible siblings of an object, or the one value that its parts make.
-fn shown(object: &Object) -> Vec<Entry> {
+pub(super) fn shown(object: &Object) -> Vec<Entry> {
     entries::merged(object)
         .map_or_else(|| object.visible().into_iter().cloned().collect(), |merged| vec![merged])
 }

@@ -6,9 +6,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::api::RequestId;
 use crate::causality::PartitionClock;
 use crate::hash::{Key, PartitionId, Token};
-use crate::shard::Stamp;
 use crate::shard::message::{CallId, Message, Route};
 use crate::shard::relay::Relay;
+use crate::shard::{ChangesMessage, Stamp};
 
 /// A message for ring changes. Replies are routed by partition, like requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +57,8 @@ pub enum RingMessage {
         /// The tokens of the keys.
         tokens: Vec<Token>,
     },
+    /// A message of the change feed. Sent from feature level 3 on.
+    Changes(Box<ChangesMessage>),
 }
 
 /// The position of a remembered request: its key's token, its id and its fingerprint.
@@ -91,6 +93,7 @@ impl RingMessage {
             | Self::Clock { partition, .. }
             | Self::Used { partition, .. }
             | Self::AskDigests { partition, .. } => Route::Partition(*partition),
+            Self::Changes(message) => message.route(),
             Self::AskRequests(page) => Route::Partition(page.partition),
             Self::Relay(relay) => Route::Partition(relay.partition),
             Self::Requests(reply) => Route::Partition(reply.page.partition),

@@ -103,6 +103,7 @@ impl Ring {
             // The fence unwraps a message once, and no shard wraps one twice. The router
             // handles a relay.
             RingMessage::Fenced { .. } | RingMessage::Relay(_) => {}
+            RingMessage::Changes(message) => super::changes::on_message(cx, from, *message),
             RingMessage::Used { tokens, .. } => super::eviction::uses::on_used(cx, tokens),
             RingMessage::AskClock { partition } => handover::on_ask_clock(cx, from, partition),
             RingMessage::Clock { partition, clock } => {

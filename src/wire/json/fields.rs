@@ -58,6 +58,8 @@ pub(super) enum Field {
     SinglePartition,
     Convergent,
     Evict,
+    Snapshot,
+    WaitMs,
     Session,
     Token,
     User,
@@ -89,7 +91,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 63] = [
+const FIELDS: [(Field, &str); 65] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -125,6 +127,8 @@ const FIELDS: [(Field, &str); 63] = [
     (Field::SinglePartition, "single_partition"),
     (Field::Convergent, "convergent"),
     (Field::Evict, "evict"),
+    (Field::Snapshot, "snapshot"),
+    (Field::WaitMs, "wait_ms"),
     (Field::Session, "session"),
     (Field::Token, "token"),
     (Field::User, "user"),

@@ -3,6 +3,7 @@
 //! In a reply with `"encoding":"base64"`, every key and value is base64, either because the request
 //! asked for it or because one of them is not UTF-8.
 
+mod changes;
 mod conditional;
 mod parts;
 mod siblings;
@@ -80,6 +81,7 @@ pub(super) enum Body {
         values: bool,
     },
     PageWithSiblings,
+    Changes,
     Part,
     Explain,
     Verified {
@@ -230,6 +232,7 @@ impl Writer<'_> {
             | Body::Count
             | Body::Page { .. }
             | Body::PageWithSiblings
+            | Body::Changes
             | Body::Sizes
             | Body::Part
             | Body::Explain
@@ -297,6 +300,7 @@ impl Writer<'_> {
             }
             (Body::Count, Reply::Count(count)) => self.only("count", count),
             (Body::Page { values }, Reply::Page(page)) => self.page(&page, values),
+            (Body::Changes, Reply::Page(page)) => self.changes(page),
             (Body::Sizes, Reply::Page(page)) => top::put_sizes(self.out, &page),
             (Body::PageWithSiblings, Reply::Page(page)) => self.page_with_siblings(&page),
             (Body::Explain, Reply::Explained(explained)) => {

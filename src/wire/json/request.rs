@@ -1,5 +1,6 @@
 //! Parses one line of JSON into a call.
 
+mod changes;
 mod collection;
 mod conditional;
 mod parts;
@@ -35,8 +36,9 @@ const LATER: [(&str, &str); 1] =
     [("SUBSCRIBE", "subscribe with the Redis protocol, on the same port")];
 
 /// Commands that the read role may run; the others need at least the write role.
-const READS: [&str; 16] = [
+const READS: [&str; 17] = [
     "GET",
+    "CHANGES",
     "GET_PART",
     "TTL",
     "MGET",
@@ -55,10 +57,11 @@ const READS: [&str; 16] = [
 ];
 
 /// The commands that a limited token may send, besides AUTH and the searches.
-const IN_SCOPE: [&str; 24] = [
+const IN_SCOPE: [&str; 25] = [
     "APPEND",
     "BUCKETS",
     "BULK_SET",
+    "CHANGES",
     "CONFLICTS",
     "CONSISTENCY",
     "COUNT",
@@ -114,7 +117,11 @@ pub(super) fn parse(
         call = super::refuse(fault);
     }
     call.command = CommandId::of_json(&name);
-    call.excerpt = Excerpt::of_keys(call.command.name(), &call);
+    call.excerpt = if call.is_blocking() {
+        Excerpt::Blocking
+    } else {
+        Excerpt::of_keys(call.command.name(), &call)
+    };
     call
 }
 
@@ -198,6 +205,7 @@ impl<'a> Parser<'a> {
             "MGET" => self.mget(),
             "KEYS" => self.keys(),
             "SCAN" => self.scan(),
+            "CHANGES" => self.changes(),
             "COUNT" => self.count(),
             "EXPLAIN" => self.explain(),
             "VERIFY" => self.verify(),

@@ -4,13 +4,14 @@
 use crate::redis::commands::{self, Command, TABLE};
 
 /// Newline-JSON commands that Redis does not have, after the two that are worth finding at once.
-const JSON_COMMANDS: [&str; 34] = [
+const JSON_COMMANDS: [&str; 35] = [
     "get",
     "set",
     "delete",
     "bulk_set",
     "get_part",
     "set_part",
+    "changes",
     "count",
     "explain",
     "verify",

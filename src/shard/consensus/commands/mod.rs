@@ -52,7 +52,10 @@ pub(super) fn needs_values(command: &Command, previous: bool) -> bool {
         Command::Set { condition, .. }
         | Command::SetCollection { condition, .. }
         | Command::Delete { condition, .. } => previous || matches!(condition, Condition::Value(_)),
-        Command::SetMany { .. } | Command::DeleteMany { .. } | Command::Broadcast(_) => false,
+        Command::SetMany { .. }
+        | Command::DeleteMany { .. }
+        | Command::Broadcast(_)
+        | Command::Changes(_) => false,
         Command::Transaction(_)
         | Command::Increment { .. }
         | Command::IncrementFloat { .. }

@@ -1,42 +1,70 @@
 //! The page of a SCAN with `"siblings":true`: everything that is stored under each key.
 
+use std::borrow::Cow;
+
+use bytes::Bytes;
+
 use super::{Writer, is_text};
 use crate::api::{Page, Read, collection};
 use crate::causality::Entry;
 use crate::wire::shown::plain;
 
+/// What is stored under a key, as clients see it.
+pub(super) struct Stored<'a> {
+    /// What a plain read shows.
+    value: Cow<'a, [u8]>,
+    winner: &'a Entry,
+    /// All siblings if there are several, the winner first.
+    siblings: Vec<(Bytes, &'a Entry)>,
+}
+
+impl<'a> Stored<'a> {
+    /// `None` if the key has no value.
+    pub(super) fn of(read: &'a Read) -> Option<Self> {
+        let siblings = read.siblings.iter().filter(|_| read.siblings.len() > 1);
+        let siblings = siblings.map(|entry| (collection::shown(entry), entry)).collect();
+        Some(Self { value: plain(read)?.0, winner: read.siblings.first()?, siblings })
+    }
+
+    pub(super) fn is_text(&self) -> bool {
+        is_text(&self.value) && self.siblings.iter().all(|(value, _)| is_text(value))
+    }
+}
+
 impl Writer<'_> {
     /// Writes each key as a plain read shows it, with its expiry, and its siblings if it has any.
     pub(super) fn page_with_siblings(&mut self, page: &Page) {
         let reads = page.items.iter().filter_map(|(key, read)| Some((key, read.as_ref()?)));
-        let items: Vec<_> = reads
-            .filter_map(|(key, read)| Some((key, plain(read)?.0, read, others(read))))
-            .collect();
-        self.base64 |= !items.iter().all(|(key, value, _, siblings)| {
-            is_text(&key.bytes) && is_text(value) && siblings.iter().all(|(it, _)| is_text(it))
-        });
+        let items: Vec<_> =
+            reads.filter_map(|(key, read)| Some((key, Stored::of(read)?))).collect();
+        self.base64 |= !items.iter().all(|(key, stored)| is_text(&key.bytes) && stored.is_text());
         self.raw(r#"{"ok":true,"siblings":true,"items":["#);
-        for (index, (key, value, read, siblings)) in items.iter().enumerate() {
+        for (index, (key, stored)) in items.iter().enumerate() {
             self.comma(index);
             self.raw(r#"{"key":"#);
             self.bytes(&key.bytes);
-            self.raw(",");
-            self.version(value, read.siblings.first().expect("a value has a winner"));
-            if !siblings.is_empty() {
-                self.raw(r#","siblings":["#);
-                for (index, (value, entry)) in siblings.iter().enumerate() {
-                    self.comma(index);
-                    self.raw("{");
-                    self.version(value, entry);
-                    self.raw("}");
-                }
-                self.raw("]");
-            }
+            self.stored(stored);
             self.raw("}");
         }
         self.raw("]");
         self.cursor(page.next.cursor());
         self.close();
+    }
+
+    /// Writes the fields that follow a key.
+    pub(super) fn stored(&mut self, stored: &Stored<'_>) {
+        self.raw(",");
+        self.version(&stored.value, stored.winner);
+        if !stored.siblings.is_empty() {
+            self.raw(r#","siblings":["#);
+            for (index, (value, entry)) in stored.siblings.iter().enumerate() {
+                self.comma(index);
+                self.raw("{");
+                self.version(value, entry);
+                self.raw("}");
+            }
+            self.raw("]");
+        }
     }
 
     fn version(&mut self, value: &[u8], entry: &Entry) {
@@ -47,10 +75,4 @@ impl Writer<'_> {
             self.number("expires_ms", entry.expiry_ms);
         }
     }
-}
-
-/// The siblings of a key that has several, the winner first, each as clients see it.
-fn others(read: &Read) -> Vec<(bytes::Bytes, &Entry)> {
-    let siblings = read.siblings.iter().filter(|_| read.siblings.len() > 1);
-    siblings.map(|entry| (collection::shown(entry), entry)).collect()
 }

@@ -1,0 +1,86 @@
+//! The request of the change feed, and its reply.
+//!
+//! [`Reply`] is released and cannot grow, so a [`ChangeBatch`] travels as a page: its keys, and
+//! then one key of an internal bucket that holds the rest.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{Command, Op, Page, Read, Reply};
+use crate::hash::{BucketId, Key, Token};
+
+/// Marks the last item of a page that is a batch. Nothing is stored in it.
+const TRAILER_BUCKET: BucketId = BucketId(u32::MAX - 31);
+
+/// Asks which keys have changed since a cursor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Changes {
+    pub(crate) filter: KeyFilter,
+    /// The cursor of the previous reply, not yet verified; `None` starts a feed.
+    pub(crate) cursor: Option<Bytes>,
+    /// Whether a new feed begins with the keys that exist.
+    pub(crate) snapshot: bool,
+    /// Most events in the reply; at least 1.
+    pub(crate) limit: u32,
+    /// How long to wait for an event, in milliseconds. The request's timeout comes on top.
+    pub(crate) wait_ms: u32,
+}
+
+/// The keys that a feed follows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyFilter {
+    pub(crate) bucket: BucketId,
+    pub(crate) prefix: Bytes,
+    /// The prefixes of a limited token, of which a key needs one; empty allows every key.
+    pub(crate) allowed: Vec<Bytes>,
+}
+
+/// One reply of the feed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ChangeBatch {
+    /// Inclusive slot ranges whose keys are sent again. They come before the items.
+    pub(crate) resets: Vec<(u16, u16)>,
+    /// Each changed key with its state, or `None` if it is gone.
+    pub(crate) items: Vec<(Key, Option<Read>)>,
+    pub(crate) cursor: Vec<u8>,
+    /// Whether nothing is known to be pending.
+    pub(crate) is_caught_up: bool,
+}
+
+impl Changes {
+    /// The request in an operation, if it is one of the feed.
+    pub(crate) fn of(op: &Op) -> Option<&Self> {
+        let Op::Conditional(command) = op else { return None };
+        if let Command::Changes(changes) = &**command { Some(changes) } else { None }
+    }
+}
+
+impl KeyFilter {
+    pub(crate) fn matches(&self, bucket: BucketId, key: &[u8]) -> bool {
+        bucket == self.bucket
+            && key.starts_with(&self.prefix)
+            && (self.allowed.is_empty() || self.allowed.iter().any(|it| key.starts_with(it)))
+    }
+}
+
+impl ChangeBatch {
+    pub(crate) fn into_reply(self) -> Reply {
+        let Self { resets, mut items, cursor, is_caught_up } = self;
+        let rest = postcard::to_stdvec(&(resets, cursor, is_caught_up));
+        let bytes = rest.expect("it is encoded into memory").into();
+        items.push((Key { token: Token(0), bucket: TRAILER_BUCKET, bytes, mark: 0 }, None));
+        Reply::Page(Page { items, next: Token(0) })
+    }
+
+    /// Whether a page was made by [`ChangeBatch::into_reply`].
+    pub(crate) fn is_in(page: &Page) -> bool {
+        page.items.last().is_some_and(|(key, _)| key.bucket == TRAILER_BUCKET)
+    }
+
+    /// The reverse of [`ChangeBatch::into_reply`].
+    pub(crate) fn of_page(mut page: Page) -> Option<Self> {
+        let (trailer, _) = page.items.pop().filter(|(key, _)| key.bucket == TRAILER_BUCKET)?;
+        let (resets, cursor, is_caught_up) = postcard::from_bytes(&trailer.bytes).ok()?;
+        Some(Self { resets, items: page.items, cursor, is_caught_up })
+    }
+}
