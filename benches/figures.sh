@@ -16,9 +16,9 @@ scale     tests/show/scale.sh
 modes     REQUESTS=20000 tests/show/modes.sh
 hashes    REQUESTS=60000 tests/show/collections.sh
 queues    DURATION=2 tests/show/queue_speed.sh throughput bytes wake-up bullmq
-feed      tests/show/feed_speed.sh
+feed      WRITES=1000 ROUNDS=3 REQUESTS=50000 tests/show/feed_speed.sh
 search    VALUES=100000 tests/show/search.sh
-fields    tests/show/search_fields_speed.sh
+fields    tests/show/search_fields_speed.sh 300000
 sites     RUN_SECONDS=2 tests/show/sites/figures.py latency visibility bytes
 memory    tests/show/memory.sh
 tls       ROUNDS=3 REQUESTS=40000 tests/show/tls_cost.sh
