@@ -3,7 +3,7 @@
 
 mod common;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::process::Output;
@@ -11,7 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use common::{Node, Value, cli, cli_with_input, free_port, printed, wait_for};
-use peerage::client::{Call, Client, Context, Level, TypedValue, ValueType};
+use peerage::client::{Call, Change, Client, Context, Level, TypedValue, ValueType};
 use serde_json::{Value as JsonValue, json};
 
 /// Runs a command against `node` that must succeed, and returns its standard output.
@@ -134,6 +134,41 @@ fn the_rust_client_keeps_the_type_of_a_value() {
         let seen = client.siblings_typed("k").await.expect("the node is up");
         let types: BTreeSet<_> = seen.values.iter().map(|it| it.value_type.name()).collect();
         assert_eq!(types, BTreeSet::from(["stream", "string"]));
+    });
+}
+
+#[test]
+fn the_rust_client_follows_changes_through_the_loss_of_its_node() {
+    let mut nodes = Node::cluster(3, &[]);
+    let addrs: Vec<String> = nodes.iter().map(Node::addr).collect();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("the system has an event queue").block_on(async {
+        let mut client = Client::new(addrs).with_timeout(Duration::from_secs(30));
+        client.set(b"a\xff", b"\0").level(Level::All).await.expect("all live");
+        client.set("other", "1").level(Level::All).await.expect("all live");
+        let mut feed = client.changes().prefix("a").with_snapshot();
+        let mut copy = BTreeMap::new();
+        let mut expect = async |key: &[u8], value: TypedValue| {
+            let mut polls = 0..50;
+            while !copy.iter().eq([(&key.to_vec(), &Some(value.clone()))]) {
+                assert!(polls.next().is_some(), "{copy:?}");
+                for change in feed.next().await.expect("the cursor is valid").changes {
+                    if let Change::Set { key, value, .. } = change {
+                        copy.insert(key, value);
+                    } else if let Change::Delete { key, .. } = change {
+                        copy.remove(&key);
+                    }
+                }
+            }
+        };
+        expect(b"a\xff", TypedValue::new(ValueType::String, b"\0")).await;
+        client.delete(b"a\xff").level(Level::All).await.expect("all live");
+        let set = TypedValue::new(ValueType::Set, r#"["b"]"#);
+        client.set_typed("a", &set).await.expect("all live");
+        nodes[0].kill();
+        expect(b"a", set).await;
+        let forged = client.changes().from_cursor("forged").next().await;
+        assert_eq!(forged.expect_err("it is forged").code(), Some("bad_cursor"));
     });
 }
 

@@ -277,6 +277,22 @@ impl Client {
         }
     }
 
+    /// A consumer of the change feed, with the settings of this client.
+    pub(crate) fn changes(&self) -> client::Changes {
+        self.library.changes()
+    }
+
+    /// The next batch of a feed, and its reply. The errors are those of [`Client::try_read`].
+    pub(crate) fn next_changes(
+        &self,
+        feed: &mut client::Changes,
+    ) -> Result<Result<(client::ChangeBatch, Answer), Failure>, Failure> {
+        match self.runtime.block_on(feed.next_with_answer()) {
+            Err(error) if !client::is_temporary(&error) => Err(failure(&error, Kind::Read)),
+            result => Ok(result.map_err(|error| failure(&error, Kind::Read))),
+        }
+    }
+
     /// Saves the session token for the next command.
     fn keep_session(&self) -> Result<(), Failure> {
         let (Some(file), Some(session)) = (&self.session_file, self.library.session()) else {

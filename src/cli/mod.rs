@@ -85,6 +85,8 @@ enum Command {
     Bulk(data::bulk::Bulk),
     /// List keys
     Scan(data::scan::Scan),
+    /// Follow the changes of keys
+    Watch(data::watch::Watch),
     /// Find values by their words or their meaning
     Search(search::Search),
     /// Import keys and values from JSON, CSV, Redis or a Python KV Database
@@ -171,6 +173,7 @@ impl Command {
             Self::Mget(command) => command.run(),
             Self::Bulk(command) => command.run(),
             Self::Scan(command) => command.run(),
+            Self::Watch(command) => command.run(),
             Self::Search(command) => command.run(),
             Self::Index(command) => command.run(),
             Self::Model(command) => command.run(),

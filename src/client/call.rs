@@ -17,6 +17,8 @@ pub struct Call {
     id: Option<RequestId>,
     pub(super) is_first_attempt: bool,
     in_session: bool,
+    /// How long the node may hold the request, on top of its timeout.
+    pub(super) wait: Duration,
 }
 
 /// Whether a request reads or writes, which decides whether it may be retried.
@@ -135,6 +137,7 @@ impl Call {
             id: None,
             is_first_attempt: false,
             in_session,
+            wait: Duration::ZERO,
         }
     }
 
@@ -166,6 +169,12 @@ impl Call {
     #[must_use]
     pub fn first_try(self) -> Self {
         Self { is_first_attempt: true, ..self }
+    }
+
+    /// Lets the node wait so long for something to report.
+    pub(super) fn waiting(self, wait: Duration) -> Self {
+        let ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+        Self { wait, ..self.number("wait_ms", ms) }
     }
 
     /// The request id, if set.

@@ -34,6 +34,8 @@
 //!
 //! [`Client::get_typed`] and [`Client::set_typed`] keep a hash a hash, and so for every Redis type.
 //!
+//! [`Client::changes`] follows the changes of a bucket.
+//!
 //! [`Client::with_session`] adds read-your-writes and monotonic reads across nodes.
 //!
 //! A client has one connection at a time, with one request or one [`Client::pipeline`] in flight.
@@ -42,6 +44,7 @@
 
 mod answer;
 mod call;
+mod changes;
 mod conditional;
 mod connection;
 mod error;
@@ -61,6 +64,8 @@ use std::time::Duration;
 pub use crate::api::{Consistency, Known, Level, RequestId};
 pub use answer::Answer;
 pub use call::{Call, Item, Kind};
+pub(crate) use changes::is_temporary;
+pub use changes::{Change, ChangeBatch, Changes};
 pub use error::{Error, Reason, Refused, Unknown};
 pub use id::new_request_id;
 pub use request::{Context, Deleted, Request, Siblings, Written};
@@ -179,7 +184,7 @@ impl Client {
         let mut redirects = 0;
         while let Some(index) = untried.pop_front() {
             let line = self.line(call, unknown.is_some());
-            match self.attempt(index, &line, call.kind()).await {
+            match self.attempt(index, &line, call).await {
                 Attempt::Done(answer) => {
                     self.first = index;
                     if let Some(session) = answer.text("session") {
@@ -313,7 +318,7 @@ impl Client {
         self.timeout.unwrap_or(default) + REPLY_GRACE
     }
 
-    async fn attempt(&mut self, index: usize, line: &str, kind: Kind) -> Attempt {
+    async fn attempt(&mut self, index: usize, line: &str, call: &Call) -> Attempt {
         let node = self.nodes[index].clone();
         let open = self.connection.take().filter(|connection| connection.node() == node);
         let mut connection = match open {
@@ -325,7 +330,7 @@ impl Client {
             },
         };
         let mut answers = Vec::with_capacity(1);
-        let reply_timeout = self.reply_timeout();
+        let reply_timeout = self.reply_timeout().saturating_add(call.wait);
         let done = connection.exchange(line.as_bytes(), 1, reply_timeout, &mut answers).await;
         match (done, answers.pop()) {
             (Ok(()), Some(answer)) => {
@@ -341,7 +346,7 @@ impl Client {
                     Err(error) => Attempt::Over(error),
                 }
             }
-            (Err(error), _) => match unanswered(kind, &node, &error) {
+            (Err(error), _) => match unanswered(call.kind(), &node, &error) {
                 Error::Refused(refused) => Attempt::Elsewhere(last_reason(refused)),
                 error @ Error::Unknown(_) => Attempt::Over(error),
             },

@@ -59,8 +59,9 @@ HARMLESS = re.compile(
 #: The same for newline-JSON and HTTP.
 HARMLESS_JSON = {"BUCKETS", "CONFLICTS", "CONSISTENCY", "COUNT", "INFO", "KEYS", "PING", "RING"}
 HARMLESS_JSON |= {"SCAN", "SEARCH", "SEARCH_PHRASE", "SEARCH_PREFIX", "TERM_FREQUENCY", "TERMS"}
+HARMLESS_JSON |= {"CHANGES"}
 HARMLESS_ROUTES = {"access", "buckets", "conflicts", "databases", "live", "openapi", "ready"}
-HARMLESS_ROUTES |= {"ring", "scan", "search"}
+HARMLESS_ROUTES |= {"changes", "postChanges", "ring", "scan", "search"}
 RELAY = "return redis.pcall(unpack(ARGV))"
 
 
@@ -294,6 +295,7 @@ class Access(Case):
             fields["items"] = [{"key": it, "value": "1"} for it in (OWN, key)]
             fields |= dict.fromkeys(("query", "phrase", "term"), "secret")
             fields |= {
+                "CHANGES": {"snapshot": True},
                 "EXPIRE": {"ttl": 1000},
                 "OUTCOME": {"request_id": uuid.uuid4().hex},
                 "SEARCH_PREFIX": {"prefix": "sec"},
@@ -331,13 +333,14 @@ class Access(Case):
 
         def send(path, method, operation, bucket, key):
             known = {it["name"] for it in operation.get("parameters", []) if it["in"] == "query"}
-            given = {"bucket": bucket, "query": "secret", "values": "true"}
+            given = {"bucket": bucket, "query": "secret", "values": "true", "snapshot": "true"}
             query = "&".join(f"{name}={given[name]}" for name in known & given.keys())
             body = {
                 "putKey": "1",
                 "editKey": '{"command": "PEXPIRE", "arguments": ["900000"]}',
                 "batch": json.dumps({"bucket": bucket, "items": [{"key": key, "value": "1"}]}),
                 "changeBucket": '{"level": "one"}',
+                "postChanges": json.dumps({"bucket": bucket, "snapshot": True}),
             }.get(operation["operationId"])
             target = path.format(bucket=bucket, key=quote(key))
             token = self.token["shop"]

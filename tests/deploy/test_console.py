@@ -334,6 +334,24 @@ class Console(Case):
         self.find("#values a").click()
         self.see("pre", "a quick fox jumps")
 
+    def test_it_lists_changes_as_they_happen(self):
+        self.open("changes?bucket=default&prefix=live:")
+        self.see("#changes", "Waiting for changes.")
+        client = self.redis()
+        client.set("elsewhere", "unseen")
+        client.set("live:<b>", "<i>first</i>")
+        self.see("#changes tbody tr", "<i>first</i>")
+        self.find("#pause").click()
+        client.delete("live:<b>")
+        client.hset("live:hash", "field", "second")
+        self.find("#pause").click()
+        self.see("#changes tbody .badge", "delete")
+        self.see("#changes tbody tr", '{"field":"second"}')
+        self.assertEqual(set(self.texts("#changes .key")), {"live:<b>", "live:hash"})
+        self.shoot("changes")
+        self.browser.find_element(By.LINK_TEXT, "live:hash").click()
+        self.see("#key", "live:hash")
+
     def test_keys_and_values_stay_text(self):
         markup = "<img src=x onerror=alert(1)><script>alert(2)</script>"
         keys = {b"<script>": "<script>", b"..": "..", b"\xff\x00&=#": "\\xff\\x00&=#"}

@@ -24,6 +24,8 @@ OPERATIONS = {
     "explainKey": ("GET", "/v1/explain/default/present", None, "read"),
     "batch": ("POST", "/v1/batch", BATCH, "write"),
     "scan": ("GET", "/v1/scan", None, "read"),
+    "changes": ("GET", "/v1/changes?snapshot=true", None, "read"),
+    "postChanges": ("POST", "/v1/changes", '{"snapshot": true}', "read"),
     "search": ("GET", "/v1/search?query=here", None, "read"),
     "conflicts": ("GET", "/v1/conflicts", None, "read"),
     "buckets": ("GET", "/v1/buckets", None, "read"),

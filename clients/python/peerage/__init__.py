@@ -10,6 +10,7 @@
 error is a ``PeerageError`` that says what happened, whether anything was applied, and what to do.
 """
 
+from .changes import Change, ChangeBatch
 from .client import BaseClient, KVBytesClient, KVClient
 from .errors import (
     OutcomeUnknownError,
@@ -27,6 +28,8 @@ __version__ = "0.1.0"
 __all__ = [
     "NOTHING_SEEN",
     "BaseClient",
+    "Change",
+    "ChangeBatch",
     "Conflict",
     "Hit",
     "Hits",

@@ -28,6 +28,7 @@ from typing import (
     Union,
 )
 
+from .changes import ChangeMethods
 from .conditional import ConditionalWrites
 from .connection import Address, Deadline
 from .errors import PeerageError, RefusedError
@@ -74,7 +75,7 @@ class _Session:
         self.lock = threading.Lock()
 
 
-class BaseClient(ConditionalWrites[T], SearchMethods[T]):
+class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
     """A client of one cluster, of which it knows at least one node.
 
     ``KVClient("127.0.0.1", 6379)`` asks that node; ``KVClient(addresses=["a:6379", "b:6379"])``

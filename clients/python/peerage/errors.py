@@ -34,7 +34,7 @@ CODES: Dict[str, Code] = {
     "bad_session": Code("Begin a new session with session=True."),
     "stale": Code("Retry, or bring the replicas back that the text names.", True),
     "bad_level": Code("Use r and w between 1 and the number of replicas, or a level."),
-    "bad_cursor": Code("Start the scan again."),
+    "bad_cursor": Code("Start the scan or the feed again."),
     "request_id_reused": Code("Give each operation an id of its own."),
     "request_id_refused": Code(
         "Its outcome was asked for before this try came: give a new write a new id."

@@ -118,6 +118,11 @@ class Transport:
         with turn(self._lock, deadline):
             return self._call(request, patience, deadline)
 
+    def fork(self) -> Transport:
+        """A transport to the same nodes, the current one first, with its own connection."""
+        addresses = self.addresses[self._current:] + self.addresses[:self._current]
+        return Transport(addresses, self._token, self._tls)
+
     def close(self) -> None:
         """Closes the connection; the next call opens another one."""
         with self._lock:

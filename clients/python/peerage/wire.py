@@ -32,6 +32,7 @@ SEARCHES = frozenset(
 #: What changes nothing, and may be asked again of any node at any time.
 READS = SEARCHES | frozenset(
     {"GET", "TTL", "MGET", "SCAN", "COUNT", "CONFLICTS", "EXPLAIN", "PING", "INFO", "STATUS"}
+    | {"CHANGES"}
 )
 
 #: Writes that get an id, under which nodes carry them out once.

@@ -11,3 +11,4 @@ pub(super) mod pages;
 pub(super) mod parts;
 pub(super) mod request_id;
 pub(super) mod scan;
+pub(super) mod watch;

@@ -31,10 +31,11 @@ const REQUEST_WEIGHT_MIN: usize = INBOX_BYTES_MAX / INBOX_INPUTS_MAX;
 
 /// The routes that a limited token may use, by the word after `/v1/`. They learn about keys only
 /// through a codec, which holds them to the scope.
-const ROUTES_IN_SCOPE: [&str; 11] = [
+const ROUTES_IN_SCOPE: [&str; 12] = [
     "access",
     "batch",
     "buckets",
+    "changes",
     "conflicts",
     "databases",
     "explain",
@@ -120,6 +121,16 @@ impl Caller {
     /// Fails unless the client has at least this role. Handlers call it before they read a body.
     pub(super) fn require(&self, role: Role) -> Result<(), Problem> {
         Ok(self.access.require(role)?)
+    }
+
+    /// Gives the client the role and the scope that its token has now. Returns whether either
+    /// has changed.
+    pub(super) fn reload_tokens(&mut self) -> bool {
+        let before = (self.role(), self.access.scope().cloned());
+        if let Some(tokens) = self.shared.security.tokens() {
+            self.access.use_tokens(tokens);
+        }
+        before != (self.role(), self.access.scope().cloned())
     }
 
     /// The highest role that the client has.

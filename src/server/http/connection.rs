@@ -50,6 +50,11 @@ pub(super) struct Remote {
     pub(super) is_encrypted: bool,
 }
 
+/// The time that a connection has to read a response; `None` while the node works on one. A stream
+/// renews it with every piece that it sends.
+#[derive(Clone, Debug)]
+pub(super) struct Allowance(watch::Sender<Option<Duration>>);
+
 /// A connection's place among the admitted ones, returned on drop.
 struct Admitted(Arc<App>, Permit);
 
@@ -103,6 +108,7 @@ async fn exchange(
     let routes = TowerToHyperService::new(router);
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(remote);
+        request.extensions_mut().insert(Allowance(allowance.clone()));
         allowance.send_replace(None);
         let (response, allowance) = (routes.call(request), &allowance);
         async move {
@@ -162,6 +168,12 @@ async fn overdue(mut allowed: watch::Receiver<Option<Duration>>) {
         if !matches!(timeout(allowance, allowed.changed()).await, Ok(Ok(()))) {
             return;
         }
+    }
+}
+
+impl Allowance {
+    pub(super) fn set(&self, time: Option<Duration>) {
+        self.0.send_replace(time);
     }
 }
 

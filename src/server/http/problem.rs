@@ -90,6 +90,11 @@ impl Problem {
         &self.0.code
     }
 
+    /// The document that a response would have.
+    pub(super) fn into_json(self) -> serde_json::Value {
+        serde_json::to_value(self.0).expect("a problem is JSON")
+    }
+
     fn new(code: &str, detail: String, outcome: Option<&str>) -> Self {
         let (code, outcome) = (code.to_owned(), outcome.map(str::to_owned));
         Details { detail, code, outcome, ..Details::default() }.into()

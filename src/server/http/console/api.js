@@ -30,6 +30,9 @@ async function call(path, parameters = {}, options = {}) {
 
 export const get = async (path, parameters) => (await call(path, parameters)).json();
 
+export const post = async (path, body) =>
+  (await call(path, {}, { method: "POST", body: JSON.stringify(body) })).json();
+
 /** The requests for one key, which is given as bytes. */
 export function keyApi(bucket, key) {
   const path = `${encodeURIComponent(bucket)}/${encodeURIComponent(btoa(key))}`;

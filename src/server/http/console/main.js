@@ -1,12 +1,14 @@
 // Signs the user in, and shows the page that the address names.
 
 import { get, setToken } from "./api.js";
+import { changesPage } from "./changes.js";
 import { card, h, notice, show } from "./dom.js";
 import { keyPage } from "./key.js";
 import { conflictsPage, keysPage } from "./keys.js";
 import { overviewPage } from "./overview.js";
 
-const PAGES = new Map([["keys", keysPage], ["conflicts", conflictsPage], ["key", keyPage]]);
+const PAGES = new Map([["keys", keysPage], ["conflicts", conflictsPage], ["key", keyPage],
+  ["changes", changesPage]]);
 const RETRY_MS = 2000;
 /** The buckets of the Redis databases, which exist without being created. */
 const DATABASES = Array.from({ length: 16 }, (_, number) => (number ? `db${number}` : "default"));
@@ -88,7 +90,8 @@ document.getElementById("search").addEventListener("submit", (event) => {
   go("keys", { bucket: bucketBox.value, q: queryBox.value });
 });
 bucketBox.addEventListener("change", () => {
-  go(address()[0] === "conflicts" ? "conflicts" : "keys", { bucket: bucketBox.value });
+  const [name] = address();
+  go(["conflicts", "changes"].includes(name) ? name : "keys", { bucket: bucketBox.value });
 });
 signOut.addEventListener("click", () => {
   setToken(null);

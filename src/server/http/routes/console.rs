@@ -16,13 +16,14 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, media type and content of each file.
-const FILES: [(&str, &str, &str); 13] = [
+const FILES: [(&str, &str, &str); 14] = [
     ("/", "text/html; charset=utf-8", include_str!("../console/index.html")),
     ("/console/style.css", "text/css; charset=utf-8", include_str!("../console/style.css")),
     ("/console/icon.svg", "image/svg+xml", include_str!("../console/icon.svg")),
     ("/console/main.js", SCRIPT, include_str!("../console/main.js")),
     ("/console/api.js", SCRIPT, include_str!("../console/api.js")),
     ("/console/dom.js", SCRIPT, include_str!("../console/dom.js")),
+    ("/console/changes.js", SCRIPT, include_str!("../console/changes.js")),
     ("/console/overview.js", SCRIPT, include_str!("../console/overview.js")),
     ("/console/keys.js", SCRIPT, include_str!("../console/keys.js")),
     ("/console/key.js", SCRIPT, include_str!("../console/key.js")),

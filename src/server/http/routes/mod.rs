@@ -3,6 +3,7 @@
 #![allow(unused_qualifications, reason = "utoipa generates them for parameters")]
 
 mod buckets;
+mod changes;
 mod cluster;
 mod console;
 mod edits;
@@ -35,6 +36,8 @@ use super::{App, guard};
         keys::part,
         buckets::batch,
         buckets::scan,
+        changes::changes,
+        changes::post_changes,
         buckets::search,
         buckets::conflicts,
         buckets::list,
@@ -70,6 +73,7 @@ pub(super) fn router(app: Arc<App>) -> Router {
         .route("/v1/part/{bucket}/{*key}", get(keys::part))
         .route("/v1/batch", post(buckets::batch))
         .route("/v1/scan", get(buckets::scan))
+        .route("/v1/changes", get(changes::changes).post(changes::post_changes))
         .route("/v1/search", get(buckets::search))
         .route("/v1/conflicts", get(buckets::conflicts))
         .route("/v1/buckets", get(buckets::list))

@@ -1,0 +1,184 @@
+//! `watch`: prints the change feed, and resumes it on another node when one fails.
+
+use std::ffi::OsString;
+use std::fs;
+use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+
+use super::argument;
+use crate::cli::client::ClientFlags;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Format, text};
+use crate::cli::settings::{home, text_file};
+use crate::client::{Answer, Change, ChangeBatch, ValueType};
+use crate::server::logging;
+
+/// The pause after a round in which no node could answer.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Values are cut to this many characters in the text format.
+const VALUE_COLUMNS: usize = 100;
+
+/// Arguments of `watch`.
+#[derive(Args, Debug)]
+#[command(after_long_help = "\
+Examples:
+  peerage watch                                   every change from now on
+  peerage watch user: --snapshot -o jsonl         every user, and then their changes
+  peerage watch --cursor-file feed.cursor --once  what has changed since the last run
+  peerage watch --addr 10.0.0.1,10.0.0.2          goes on when one of the nodes fails
+
+Each line has the current state of a changed key, or its deletion. A key may be repeated, and states
+in between may be skipped. `reset` means that the keys in some slots are sent again, because their
+changes are no longer known. The formats are table (plain lines) and jsonl.")]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
+pub(crate) struct Watch {
+    /// Only keys with this prefix
+    prefix: Option<OsString>,
+    /// PREFIX is in base64
+    #[arg(long)]
+    base64: bool,
+    /// Begin with every key that exists, unless there is a cursor
+    #[arg(long)]
+    snapshot: bool,
+    /// Resume from this cursor, which needs the same bucket and prefix
+    #[arg(long, conflicts_with = "cursor_file", allow_hyphen_values = true)]
+    cursor: Option<String>,
+    /// Resume from the cursor in this file, and save it there after each batch; created if missing
+    #[arg(long, value_name = "FILE", value_parser = home::parser())]
+    cursor_file: Option<PathBuf>,
+    /// Print the cursor after each batch
+    #[arg(long)]
+    print_cursor: bool,
+    /// Exit when nothing more is pending
+    #[arg(long)]
+    once: bool,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+impl Watch {
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        if !matches!(self.client.format(), Format::Table | Format::Jsonl) {
+            let text = "the output of watch has no end; use -o table or -o jsonl";
+            return Err(Failure::Usage(String::from(text)));
+        }
+        let client = self.client.client()?;
+        let prefix = self.prefix.as_ref().map(|it| argument::bytes(it, self.base64)).transpose()?;
+        let mut feed = client.changes().prefix(prefix.unwrap_or_default());
+        if self.snapshot {
+            feed = feed.with_snapshot();
+        }
+        let mut saved = self.first_cursor()?;
+        if let Some(cursor) = &saved {
+            feed = feed.from_cursor(cursor);
+        }
+        let mut out = BufWriter::new(io::stdout().lock());
+        // A wrong address is an error; a cluster that has answered once is waited for.
+        let (mut has_started, mut is_failing) = (false, false);
+        loop {
+            let (batch, answer) = match client.next_changes(&mut feed)? {
+                Ok(found) => found,
+                Err(failure) if !has_started => return Err(failure),
+                Err(failure) => {
+                    if !std::mem::replace(&mut is_failing, true) {
+                        logging::warning(&format!("{failure} Retrying."));
+                    }
+                    client.pause(RETRY_PAUSE);
+                    continue;
+                }
+            };
+            (has_started, is_failing) = (true, false);
+            let has_moved = saved.as_ref() != Some(&batch.cursor);
+            self.print(&mut out, (&batch, &answer), has_moved).map_err(Failure::output)?;
+            if let Some(file) = self.cursor_file.as_ref().filter(|_| has_moved) {
+                save(file, &batch.cursor).map_err(|error| {
+                    Failure::Failed(format!(
+                        "cannot save the cursor in {}: {error}",
+                        file.display()
+                    ))
+                })?;
+            }
+            if self.once && batch.is_caught_up {
+                return Ok(());
+            }
+            saved = Some(batch.cursor);
+        }
+    }
+
+    fn first_cursor(&self) -> Result<Option<String>, Failure> {
+        let Some(file) = &self.cursor_file else { return Ok(self.cursor.clone()) };
+        match text_file::read(file) {
+            Ok(cursor) if cursor.trim().is_empty() => Err(Failure::Usage(format!(
+                "{} holds no cursor; delete it to start again",
+                file.display()
+            ))),
+            Ok(cursor) => Ok(Some(cursor.trim().to_owned())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(Failure::Usage(format!("{}: {error}", file.display()))),
+        }
+    }
+
+    fn print(
+        &self,
+        out: &mut impl Write,
+        (batch, answer): (&ChangeBatch, &Answer),
+        has_moved: bool,
+    ) -> io::Result<()> {
+        let is_json = self.client.format() == Format::Jsonl;
+        if is_json {
+            let is_base64 = answer.text("encoding").as_deref() == Some("base64");
+            let end = if is_base64 { r#","encoding":"base64"}"# } else { "}" };
+            for event in answer.list("events").unwrap_or_default() {
+                writeln!(out, "{}{end}", event.get().strip_suffix('}').unwrap_or_default())?;
+            }
+        } else {
+            batch.changes.iter().try_for_each(|change| writeln!(out, "{}", line(change)))?;
+        }
+        let ChangeBatch { cursor, is_caught_up, .. } = batch;
+        if self.print_cursor && has_moved && is_json {
+            let cursor = text::json_string(cursor);
+            writeln!(out, r#"{{"event":"cursor","cursor":{cursor},"caught_up":{is_caught_up}}}"#)?;
+        } else if self.print_cursor && has_moved {
+            writeln!(out, "cursor  {cursor}")?;
+        }
+        out.flush()
+    }
+}
+
+/// A change in the text format.
+fn line(change: &Change) -> String {
+    match change {
+        Change::Set { key, value, expires_ms, .. } => {
+            let value = match value {
+                None => String::from("(a large collection; read it with `peerage get`)"),
+                Some(value) if value.value_type == ValueType::String => {
+                    text::printable_cut(&value.bytes, VALUE_COLUMNS)
+                }
+                Some(value) => {
+                    let shown = text::printable_cut(&value.bytes, VALUE_COLUMNS);
+                    format!("({}) {shown}", value.value_type.name())
+                }
+            };
+            let expiry = expires_ms.map(|at_ms| format!("  (expires {})", text::utc(at_ms)));
+            format!("set     {}  {value}{}", text::printable(key), expiry.unwrap_or_default())
+        }
+        Change::Delete { key, .. } => format!("delete  {}", text::printable(key)),
+        Change::Reset { slots } => {
+            let ranges: Vec<_> =
+                slots.iter().map(|it| format!("{}-{}", it.start(), it.end())).collect();
+            format!("reset   slots {}", ranges.join(","))
+        }
+    }
+}
+
+/// Replaces the file atomically, so that a crash leaves the old cursor or the new one.
+fn save(file: &Path, cursor: &str) -> io::Result<()> {
+    let temporary = file.with_added_extension("new");
+    let mut new = fs::File::create(&temporary)?;
+    writeln!(new, "{cursor}")?;
+    new.sync_data()?;
+    fs::rename(temporary, file)
+}

@@ -1,0 +1,239 @@
+//! The change feed over HTTP: one long poll, or with `Accept: text/event-stream` a stream of them.
+
+use std::convert::Infallible;
+use std::fmt::Write as _;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use axum::Extension;
+use axum::body::{Body, HttpBody};
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
+use axum::http::{HeaderMap, HeaderName};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use hyper::body::Frame;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::parameters::{Encoding, NoFields, Parameters};
+use crate::api::{Fault, Role};
+use crate::server::http::buffers::transfer_time;
+use crate::server::http::caller::Caller;
+use crate::server::http::connection::Allowance;
+use crate::server::http::problem::Problem;
+use crate::server::shared::Stage;
+
+const EVENT_STREAM: &str = "text/event-stream";
+const TAKES_TEXT: &str = "a string takes any text";
+/// How long each poll of a stream waits, which is also the interval of its keep-alive comments.
+const STREAM_WAIT_MS: u32 = 10_000;
+/// The longest body of a POST, in bytes. Nearly all of it is the cursor.
+const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+#[derive(Clone, Serialize, Deserialize, IntoParams, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ChangeOptions {
+    /// The default is `default`.
+    bucket: Option<String>,
+    /// Only keys that begin with this.
+    prefix: Option<String>,
+    /// The cursor of the previous batch. Without one the feed starts now.
+    cursor: Option<String>,
+    /// Without a cursor, begin with every key that exists.
+    snapshot: Option<bool>,
+    /// The most events of a batch; the default is 1000.
+    limit: Option<u32>,
+    /// How long to wait for an event, 0 (the default) to 30000. A stream ignores it.
+    wait_ms: Option<u32>,
+    encoding: Option<Encoding>,
+}
+
+/// Apply the events in order, and store the cursor with them.
+#[derive(Serialize, Deserialize, ToSchema)]
+struct ChangeBatch {
+    events: Vec<ChangeEvent>,
+    /// Resumes after these events, on any node.
+    cursor: String,
+    /// Whether nothing is known to be pending.
+    caught_up: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<Encoding>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+struct ChangeEvent {
+    /// `set`, `delete` or `reset`.
+    event: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    /// The Redis slot of the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slot: Option<u16>,
+    #[serde(flatten)]
+    state: KeyState,
+    /// Every concurrent value, if there are several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    siblings: Option<Vec<KeyState>>,
+    /// Of a `reset`: the first and last slot of each range whose keys are sent again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slots: Option<Vec<Vec<u16>>>,
+    /// Only in a stream, where each event has its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<Encoding>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+struct KeyState {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<String>,
+    /// `hash`, `set`, `list`, `zset` or `stream` if the value is the JSON text of one.
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    kind: Option<String>,
+    /// The elements of a large collection. Its value is `null`; read it from `/v1/part`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    length: Option<u64>,
+    /// The size of such a collection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<u64>,
+    /// When the value expires, in milliseconds since the Unix epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_ms: Option<u64>,
+}
+
+/// Follow the changes of a bucket
+#[utoipa::path(get, path = "/v1/changes", tag = "buckets", security(("token" = ["read"])),
+    params(ChangeOptions, ("Last-Event-ID" = Option<String>, Header, nullable = false,
+        description = "A cursor, which takes the place of the parameter")),
+    responses((status = 200, description = "One batch, or server-sent events if they are accepted",
+        content((ChangeBatch = "application/json"), (String = "text/event-stream")))))]
+pub(super) async fn changes(
+    caller: Caller,
+    Extension(allowance): Extension<Allowance>,
+    headers: HeaderMap,
+    Parameters(options): Parameters<ChangeOptions>,
+) -> Result<Response, Problem> {
+    respond(Feed { caller, options, allowance }, &headers).await
+}
+
+/// Follow the changes of a bucket, from a cursor of any length
+#[utoipa::path(post, path = "/v1/changes", operation_id = "postChanges", tag = "buckets",
+    security(("token" = ["read"])), request_body = ChangeOptions,
+    responses((status = 200, description = "One batch, or server-sent events if they are accepted",
+        content((ChangeBatch = "application/json"), (String = "text/event-stream")))))]
+pub(super) async fn post_changes(
+    caller: Caller,
+    Extension(allowance): Extension<Allowance>,
+    headers: HeaderMap,
+    Parameters(NoFields {}): Parameters<NoFields>,
+    body: Body,
+) -> Result<Response, Problem> {
+    caller.require(Role::Read)?;
+    let too_large = |_| Problem::bad_request(format!("the body is above {BODY_BYTES_MAX} bytes"));
+    let body = caller.app.read_body(body, BODY_BYTES_MAX, too_large).await?;
+    let options = serde_json::from_slice(&body)
+        .map_err(|error| Problem::bad_request(format!("the body has no valid options: {error}")))?;
+    respond(Feed { caller, options, allowance }, &headers).await
+}
+
+async fn respond(mut feed: Feed, headers: &HeaderMap) -> Result<Response, Problem> {
+    if let Some(id) = headers.get("last-event-id").filter(|id| !id.is_empty()) {
+        feed.options.cursor = Some(String::from_utf8_lossy(id.as_bytes()).into_owned());
+    }
+    let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok());
+    if !accepted.any(|types| types.contains(EVENT_STREAM)) {
+        let json = serde_json::to_vec(&feed.poll().await?).expect("a batch is JSON");
+        let json = feed.caller.app.buffers.hold(json.into())?;
+        return Ok(([(CONTENT_TYPE, "application/json")], json).into_response());
+    }
+    // The first batch does not wait, so that a refusal becomes the status of the response.
+    feed.options.wait_ms = None;
+    let first = feed.next_events(true).await?;
+    let stream = EventStream(Some(Box::pin(async { (first, Some(feed)) })));
+    // The second header keeps nginx from holding events back.
+    let buffering = HeaderName::from_static("x-accel-buffering");
+    Ok(([(CONTENT_TYPE, EVENT_STREAM), (buffering, "no")], Body::new(stream)).into_response())
+}
+
+/// One consumer's position in the feed.
+struct Feed {
+    caller: Caller,
+    options: ChangeOptions,
+    allowance: Allowance,
+}
+
+/// The text to send next, and the feed unless the stream ends with it.
+type Step = Pin<Box<dyn Future<Output = (Bytes, Option<Feed>)> + Send>>;
+
+/// The body of a stream. It asks for a batch only when the connection has room for it, so a client
+/// that does not read holds one batch, until its connection times out.
+struct EventStream(Option<Step>);
+
+impl Feed {
+    async fn poll(&mut self) -> Result<ChangeBatch, Problem> {
+        self.options.snapshot.take_if(|_| self.options.cursor.is_some());
+        loop {
+            let batch = tokio::select! {
+                batch = self.caller.run("CHANGES", &self.options) => batch?,
+                () = self.caller.app.stage_reached(Stage::Draining) => {
+                    return Err(Fault::ShuttingDown.into());
+                }
+            };
+            // A poll may outlast its token. It is then repeated with what the token allows now.
+            if !self.caller.reload_tokens() {
+                return Ok(batch);
+            }
+        }
+    }
+
+    /// The next batch as server-sent events. The last one carries the cursor as its id.
+    async fn next_events(&mut self, was_behind: bool) -> Result<Bytes, Problem> {
+        let ChangeBatch { events, cursor, caught_up, encoding } = self.poll().await?;
+        let mut text = String::new();
+        for event in events {
+            let json = serde_json::to_string(&ChangeEvent { encoding, ..event });
+            writeln!(text, "data: {}\n", json.expect("an event is JSON")).expect(TAKES_TEXT);
+        }
+        if text.is_empty() && !was_behind && self.options.cursor.as_ref() == Some(&cursor) {
+            text.push_str(":\n\n");
+        } else {
+            let data = format!(r#"{{"event":"cursor","caught_up":{caught_up}}}"#);
+            writeln!(text, "id: {cursor}\ndata: {data}\n").expect(TAKES_TEXT);
+        }
+        self.options.cursor = Some(cursor);
+        self.options.wait_ms = caught_up.then_some(STREAM_WAIT_MS);
+        self.caller.app.buffers.hold(text.into())
+    }
+
+    async fn step(mut self) -> (Bytes, Option<Self>) {
+        self.allowance.set(None);
+        match self.next_events(self.options.wait_ms.is_none()).await {
+            Ok(text) => (text, Some(self)),
+            Err(problem) => {
+                self.allowance.set(Some(self.caller.app.unread_time));
+                let mut error = serde_json::json!({ "event": "error" });
+                error["problem"] = problem.into_json();
+                (format!("data: {error}\n\n").into(), None)
+            }
+        }
+    }
+}
+
+impl HttpBody for EventStream {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let Some(step) = &mut self.0 else { return Poll::Ready(None) };
+        let (text, feed) = ready!(step.as_mut().poll(context));
+        self.0 = feed.map(|feed| {
+            let time = feed.caller.app.unread_time + transfer_time(text.len() as u64);
+            feed.allowance.set(Some(time));
+            Box::pin(feed.step()) as Step
+        });
+        Poll::Ready(Some(Ok(Frame::data(text))))
+    }
+}
