@@ -269,8 +269,8 @@ class FrontEnds(Case):
                     state[event["key"]] = event.get("value")
             return state
 
-        client.bulk_set({"watch:1": "a", "watch:2": "b", "unwatched": "c"})
-        self.assertEqual(watch(self.nodes[0]), {"watch:1": "a", "watch:2": "b"})
+        client.bulk_set({"watch:1": "a", "watch:2": b"\xff", "unwatched": "c"})
+        self.assertEqual(watch(self.nodes[0]), {"watch:1": "a", "d2F0Y2g6Mg==": "/w=="})
         state.clear()
         client.delete("watch:1")
         wait_for("the delete", lambda: "watch:1" in watch(self.nodes[1]))

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use serde_json::Value;
 
 use super::argument;
 use crate::cli::client::ClientFlags;
@@ -71,8 +72,7 @@ impl Watch {
         if self.snapshot {
             feed = feed.with_snapshot();
         }
-        let mut saved = self.first_cursor()?;
-        if let Some(cursor) = &saved {
+        if let Some(cursor) = self.first_cursor()? {
             feed = feed.from_cursor(cursor);
         }
         let mut out = BufWriter::new(io::stdout().lock());
@@ -91,9 +91,8 @@ impl Watch {
                 }
             };
             (has_started, is_failing) = (true, false);
-            let has_moved = saved.as_ref() != Some(&batch.cursor);
-            self.print(&mut out, (&batch, &answer), has_moved).map_err(Failure::output)?;
-            if let Some(file) = self.cursor_file.as_ref().filter(|_| has_moved) {
+            self.print(&mut out, &batch, &answer).map_err(Failure::output)?;
+            if let Some(file) = &self.cursor_file {
                 save(file, &batch.cursor).map_err(|error| {
                     Failure::Failed(format!(
                         "cannot save the cursor in {}: {error}",
@@ -104,7 +103,6 @@ impl Watch {
             if self.once && batch.is_caught_up {
                 return Ok(());
             }
-            saved = Some(batch.cursor);
         }
     }
 
@@ -121,31 +119,53 @@ impl Watch {
         }
     }
 
-    fn print(
-        &self,
-        out: &mut impl Write,
-        (batch, answer): (&ChangeBatch, &Answer),
-        has_moved: bool,
-    ) -> io::Result<()> {
+    fn print(&self, out: &mut impl Write, batch: &ChangeBatch, answer: &Answer) -> io::Result<()> {
         let is_json = self.client.format() == Format::Jsonl;
         if is_json {
             let is_base64 = answer.text("encoding").as_deref() == Some("base64");
-            let end = if is_base64 { r#","encoding":"base64"}"# } else { "}" };
             for event in answer.list("events").unwrap_or_default() {
-                writeln!(out, "{}{end}", event.get().strip_suffix('}').unwrap_or_default())?;
+                if is_base64 {
+                    writeln!(out, "{}", as_text_if_possible(serde_json::from_str(event.get())?))?;
+                } else {
+                    writeln!(out, "{}", event.get())?;
+                }
             }
         } else {
             batch.changes.iter().try_for_each(|change| writeln!(out, "{}", line(change)))?;
         }
         let ChangeBatch { cursor, is_caught_up, .. } = batch;
-        if self.print_cursor && has_moved && is_json {
+        if self.print_cursor && is_json {
             let cursor = text::json_string(cursor);
             writeln!(out, r#"{{"event":"cursor","cursor":{cursor},"caught_up":{is_caught_up}}}"#)?;
-        } else if self.print_cursor && has_moved {
+        } else if self.print_cursor {
             writeln!(out, "cursor  {cursor}")?;
         }
         out.flush()
     }
+}
+
+/// An event of a reply in base64. One binary key must not hide the text of the others.
+fn as_text_if_possible(mut event: Value) -> Value {
+    let mut decoded = event.clone();
+    if decode(&mut decoded).is_some() {
+        return decoded;
+    }
+    event["encoding"] = "base64".into();
+    event
+}
+
+/// Decodes the key and the values of an event or a sibling; `None` if one is not UTF-8.
+fn decode(object: &mut Value) -> Option<()> {
+    for (name, field) in object.as_object_mut()? {
+        match (name.as_str(), field) {
+            ("key" | "value", Value::String(encoded)) => {
+                *encoded = String::from_utf8(text::from_base64(encoded).ok()?).ok()?;
+            }
+            ("siblings", Value::Array(siblings)) => siblings.iter_mut().try_for_each(decode)?,
+            _ => {}
+        }
+    }
+    Some(())
 }
 
 /// A change in the text format.

@@ -25,7 +25,7 @@ use crate::server::shared::Stage;
 
 const EVENT_STREAM: &str = "text/event-stream";
 const TAKES_TEXT: &str = "a string takes any text";
-/// How long each poll of a stream waits, which is also the interval of its keep-alive comments.
+/// How long each poll of a stream waits, and so how often an idle one is sent a cursor.
 const STREAM_WAIT_MS: u32 = 10_000;
 /// The longest body of a POST, in bytes. Nearly all of it is the cursor.
 const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -148,7 +148,7 @@ async fn respond(mut feed: Feed, headers: &HeaderMap) -> Result<Response, Proble
     }
     // The first batch does not wait, so that a refusal becomes the status of the response.
     feed.options.wait_ms = None;
-    let first = feed.next_events(true).await?;
+    let first = feed.next_events().await?;
     let stream = EventStream(Some(Box::pin(async { (first, Some(feed)) })));
     // The second header keeps nginx from holding events back.
     let buffering = HeaderName::from_static("x-accel-buffering");
@@ -187,19 +187,15 @@ impl Feed {
     }
 
     /// The next batch as server-sent events. The last one carries the cursor as its id.
-    async fn next_events(&mut self, was_behind: bool) -> Result<Bytes, Problem> {
+    async fn next_events(&mut self) -> Result<Bytes, Problem> {
         let ChangeBatch { events, cursor, caught_up, encoding } = self.poll().await?;
         let mut text = String::new();
         for event in events {
             let json = serde_json::to_string(&ChangeEvent { encoding, ..event });
             writeln!(text, "data: {}\n", json.expect("an event is JSON")).expect(TAKES_TEXT);
         }
-        if text.is_empty() && !was_behind && self.options.cursor.as_ref() == Some(&cursor) {
-            text.push_str(":\n\n");
-        } else {
-            let data = format!(r#"{{"event":"cursor","caught_up":{caught_up}}}"#);
-            writeln!(text, "id: {cursor}\ndata: {data}\n").expect(TAKES_TEXT);
-        }
+        let data = format!(r#"{{"event":"cursor","caught_up":{caught_up}}}"#);
+        writeln!(text, "id: {cursor}\ndata: {data}\n").expect(TAKES_TEXT);
         self.options.cursor = Some(cursor);
         self.options.wait_ms = caught_up.then_some(STREAM_WAIT_MS);
         self.caller.app.buffers.hold(text.into())
@@ -207,7 +203,7 @@ impl Feed {
 
     async fn step(mut self) -> (Bytes, Option<Self>) {
         self.allowance.set(None);
-        match self.next_events(self.options.wait_ms.is_none()).await {
+        match self.next_events().await {
             Ok(text) => (text, Some(self)),
             Err(problem) => {
                 self.allowance.set(Some(self.caller.app.unread_time));
