@@ -20,6 +20,7 @@ mod placed_bucket;
 mod request_id;
 pub(crate) mod scope;
 pub(crate) mod search;
+pub(crate) mod search_fields;
 mod session;
 pub(crate) mod transaction;
 mod verify;

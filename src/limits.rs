@@ -429,6 +429,22 @@ pub const SEARCH_HITS_MAX: usize = 1_000;
 pub const QUERY_BYTES_MAX: usize = 4 * 1024;
 /// Deepest nesting of brackets in a query.
 pub const QUERY_DEPTH_MAX: usize = 32;
+/// Most conditions on fields in a query.
+pub(crate) const QUERY_CONDITIONS_MAX: usize = 64;
+/// Deepest nesting of objects and arrays whose contents are indexed as fields.
+pub(crate) const FIELD_DEPTH_MAX: usize = 16;
+/// Most field names of one value that are indexed.
+pub(crate) const FIELD_NAMES_MAX: usize = 256;
+/// Most values of all fields of one value that are indexed.
+pub(crate) const FIELD_VALUES_MAX: usize = 4_096;
+/// Longest path of a field, in bytes.
+pub(crate) const FIELD_PATH_BYTES_MAX: usize = 255;
+/// Bytes at the start of a string by which it is sorted and compared in ranges.
+pub(crate) const FIELD_TEXT_BYTES_MAX: usize = 128;
+/// Most fields in one list: those that a bucket searches or embeds, or that a search counts.
+pub(crate) const FIELD_LIST_MAX: usize = 32;
+/// Most values of a field whose counts one node reports to the coordinator.
+pub(crate) const COUNTED_VALUES_MAX: usize = 10_000;
 /// Bytes at the start of a value that are indexed.
 pub const INDEXED_BYTES_MAX: usize = 1024 * 1024;
 /// Bytes at the beginning of a paged collection from which that text is taken.

@@ -164,6 +164,7 @@ pub const NAMES: &[&str] = &[
     "a secondary stood for election after a failure",
     // Search.
     "a search was answered",
+    "a search looked up its fields",
     "a search dropped a candidate that was deleted",
     "a search gave up on a silent node",
     "a partial search left a partition out",

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::search_fields::{Counts, FieldChange, Refinement};
 use super::{BucketChange, Fault};
 use crate::causality::PartitionClock;
 use crate::hash::{BucketId, Key, PartitionId};
@@ -66,6 +67,8 @@ pub struct Search {
     /// client has asked coordinates its search, so they are never encoded.
     #[serde(skip)]
     pub(crate) prefixes: Vec<Bytes>,
+    #[serde(skip)]
+    pub(crate) refinement: Refinement,
 }
 
 /// What a [`Search`] asks for.
@@ -153,6 +156,11 @@ pub(crate) struct Hits {
     pub(crate) skipped: u64,
     /// In a search by meaning: values that have no vector yet.
     pub(crate) unembedded: Option<u64>,
+    /// Where the next page begins, if there may be one. Like a fallback, it is never encoded.
+    #[serde(skip)]
+    pub(crate) cursor: Option<String>,
+    #[serde(skip)]
+    pub(crate) counts: Vec<Counts>,
 }
 
 /// A match, with the value that a read returned during the search.
@@ -225,6 +233,8 @@ pub(crate) struct IndexChange {
 pub(crate) struct Definition {
     pub(crate) bucket: BucketChange,
     pub(crate) index: IndexChange,
+    #[serde(skip)]
+    pub(crate) fields: FieldChange,
     /// Whether all its keys are to lie in one partition. A change is never sent to another node.
     #[serde(skip)]
     pub(crate) single_partition: Option<bool>,
@@ -340,6 +350,11 @@ impl Goal {
 }
 
 impl Definition {
+    /// Whether it names a search setting.
+    pub(crate) fn names_index(&self) -> bool {
+        self.index != IndexChange::default() || self.fields != FieldChange::default()
+    }
+
     /// Whether it names something that may need the steps of [`Step`].
     pub(crate) fn may_close_bucket(&self) -> bool {
         self.removes || self.single_partition.or(self.convergent).or(self.evict).is_some()
@@ -351,6 +366,7 @@ impl From<BucketChange> for Definition {
         Self {
             bucket,
             index: IndexChange::default(),
+            fields: FieldChange::default(),
             single_partition: None,
             convergent: None,
             evict: None,
@@ -364,8 +380,17 @@ impl Search {
     /// The request that changes a bucket.
     pub(crate) fn defining(definition: Definition) -> Self {
         let (bucket, goal) = (BucketId::named(&definition.bucket.name), Goal::Define(definition));
-        let (seen, prefixes) = (BTreeMap::new(), Vec::new());
-        Self { bucket, goal, limit: 0, fresh: false, allow_partial: false, seen, prefixes }
+        let (seen, prefixes, refinement) = Default::default();
+        Self {
+            bucket,
+            goal,
+            limit: 0,
+            fresh: false,
+            allow_partial: false,
+            seen,
+            prefixes,
+            refinement,
+        }
     }
 
     /// The bucket that must exist for it.

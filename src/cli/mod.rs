@@ -139,7 +139,8 @@ enum Command {
 
 /// Runs the command line of this process and returns its exit code.
 pub fn main() -> ExitCode {
-    let args: Vec<OsString> = std::env::args_os().collect();
+    let mut args: Vec<OsString> = std::env::args_os().collect();
+    search::protect_conditions(&mut args);
     if let Some(refusal) = unsupported::refusal(&args) {
         return refusal.report();
     }

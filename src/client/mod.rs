@@ -70,7 +70,7 @@ pub use error::{Error, Reason, Refused, Unknown};
 pub use id::new_request_id;
 pub use request::{Context, Deleted, Request, Siblings, Written};
 pub use scan::{Page, Record, Scan};
-pub use search::{Hit, Hits};
+pub use search::{Hit, Hits, ValueCount};
 pub use tls::Tls;
 pub use typed::{TypedSiblings, TypedValue};
 

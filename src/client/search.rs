@@ -1,4 +1,6 @@
-//! Search by words and by meaning (docs/search.md).
+//! Search by words, by fields and by meaning (docs/search.md).
+
+use std::collections::BTreeMap;
 
 use super::{Answer, Call, Client, Request};
 
@@ -18,6 +20,20 @@ pub struct Hits {
     pub missing: Vec<u16>,
     /// Mistakes in the query that were tolerated.
     pub warnings: Vec<String>,
+    /// What [`Request::after`] takes to get the next page; `None` on the last one.
+    pub cursor: Option<String>,
+    /// For each field of [`Request::count_by`], its values with the most frequent first.
+    pub counts: BTreeMap<String, Vec<ValueCount>>,
+}
+
+/// A value of a field, and the number of matches that have it.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
+#[non_exhaustive]
+pub struct ValueCount {
+    /// The value, as text.
+    pub value: String,
+    /// The number of matches.
+    pub count: u64,
 }
 
 /// A value that matches a search.
@@ -38,7 +54,7 @@ pub struct Hit {
 
 impl Client {
     /// Finds values that contain all words of the query. It may also use `OR`, `NOT`, brackets,
-    /// `"phrases"` and `prefix*`.
+    /// `"phrases"`, `prefix*` and conditions on fields like `city:London size:>9`.
     ///
     /// ```no_run
     /// # use peerage::client::Client;
@@ -100,6 +116,26 @@ impl Request<'_, Hits> {
         self.with(|call| call.json("allow_partial", "true"))
     }
 
+    /// Keeps only the values that match this query too, such as `section:games size:>1000`.
+    pub fn filter(self, query: &str) -> Self {
+        self.with(|call| call.text("filter", query))
+    }
+
+    /// Sorts the hits by a field, or by `_key`, instead of by score. `-size` is descending.
+    pub fn sort(self, field: &str) -> Self {
+        self.with(|call| call.text("sort", field))
+    }
+
+    /// Continues the same search after the page that had this [`Hits::cursor`].
+    pub fn after(self, cursor: &str) -> Self {
+        self.with(|call| call.text("cursor", cursor))
+    }
+
+    /// Counts the matches for each value of these fields, in [`Hits::counts`].
+    pub fn count_by(self, fields: &[&str]) -> Self {
+        self.with(|call| call.json("count_by", &serde_json::json!(fields).to_string()))
+    }
+
     /// In a search by meaning: the lowest cosine that counts as a match, from -1 to 1.
     pub fn threshold(self, cosine: f64) -> Self {
         // As text if it is not finite: JSON has no such number, and the node says what is wrong.
@@ -134,6 +170,8 @@ impl Answer {
             unembedded: self.number("unembedded").unwrap_or(0),
             missing: self.parsed("missing").unwrap_or_default(),
             warnings: self.parsed("warnings").unwrap_or_default(),
+            cursor: self.text("cursor"),
+            counts: self.parsed("counts").unwrap_or_default(),
         })
     }
 

@@ -13,7 +13,7 @@ use unicode_normalization::char::is_combining_mark;
 
 use crate::api::search::{LANGUAGES, Language};
 use crate::hash::Fingerprint;
-use crate::limits::{INDEXED_BYTES_MAX, WORD_BYTES_MAX};
+use crate::limits::WORD_BYTES_MAX;
 
 /// In the order of [`LANGUAGES`].
 const STEMMERS: [tokenizer::Language; LANGUAGES.len()] = {
@@ -45,13 +45,8 @@ const STEMMERS: [tokenizer::Language; LANGUAGES.len()] = {
 pub(crate) struct Word {
     /// Its bytes in the text.
     pub(crate) range: Range<usize>,
-    /// Its folded form: never empty, and without spaces or punctuation.
+    /// Its folded form: never empty, and without spaces or punctuation, except as in `c++`.
     pub(crate) text: String,
-}
-
-/// The part of a value that is indexed; `None` if the value is not UTF-8.
-pub(crate) fn indexed_text(value: &[u8]) -> Option<&str> {
-    std::str::from_utf8(value).ok().map(|text| truncated(text, INDEXED_BYTES_MAX))
 }
 
 /// The longest beginning of `text` that has at most `bytes_max` bytes.
@@ -76,16 +71,41 @@ pub(crate) fn words(text: &str) -> impl Iterator<Item = Word> + '_ {
             is_mark(next) || !is_alone && next.is_alphanumeric() && !is_unspaced(next)
         };
         while characters.next_if(continues).is_some() {}
-        Some(start..characters.peek().map_or(text.len(), |&(end, _)| end))
+        let end = characters.peek().map_or(text.len(), |&(end, _)| end);
+        Some(start..end + suffix_bytes(&text[start..end], &text[end..]))
     });
     let words = ranges.map(|range| Word { text: fold(&text[range.clone()]), range });
     words.filter(|word| !word.text.is_empty())
 }
 
-/// The stem of a folded word; `None` if the language has no stemmer.
-pub(crate) fn stem(language: Language, word: &str) -> Option<String> {
-    let stem = filtered(Stemmer::new(STEMMERS[language.index()?]), word);
-    Some(if stem.is_empty() { word.to_owned() } else { stem })
+/// The folded stems of a word of `text`: none without a language, and at most two.
+///
+/// Stemmers need the accents of an ending, so the first is that of the word as it is written. The
+/// second is that of the folded word, which a query without accents has too.
+pub(crate) fn stems(language: Language, text: &str, word: &Word) -> Vec<String> {
+    let Some(index) = language.index() else { return Vec::new() };
+    let stem = |form: &str| filtered(Stemmer::new(STEMMERS[index]), form);
+    let (written, mut stems) = (&text[word.range.clone()], Vec::new());
+    if !written.is_ascii() {
+        let lower: String = written.nfkc().flat_map(char::to_lowercase).collect();
+        // The lower case of the Turkish dotted I has a second dot.
+        stems.push(fold(&stem(truncated(&lower.replace("i\u{307}", "i"), WORD_BYTES_MAX))));
+    }
+    stems.push(stem(&word.text));
+    stems.retain(|stem| !stem.is_empty());
+    stems.dedup();
+    if stems.is_empty() { vec![word.text.clone()] } else { stems }
+}
+
+/// The length of the `++` or `#` that makes a single letter a name, like C++ and F#.
+fn suffix_bytes(word: &str, rest: &str) -> usize {
+    match word.as_bytes() {
+        [letter] if letter.is_ascii_alphabetic() => {}
+        _ => return 0,
+    }
+    let is_plus = rest.strip_prefix("++").is_some_and(|it| !it.starts_with(char::is_alphabetic));
+    let is_sharp = rest.strip_prefix('#').is_some_and(|it| !it.starts_with(char::is_alphanumeric));
+    2 * usize::from(is_plus) + usize::from(is_sharp)
 }
 
 /// Whether a character belongs to a script without spaces: Thai, Lao, Burmese, Khmer, Chinese or

@@ -2,12 +2,16 @@
 
 use rand::seq::IndexedRandom;
 
-use super::query::{Analyzed, parse};
+use super::query::{Analyzed, parse_with};
 use super::snippet::snippet;
+use super::tests::{record, schema_of};
 use crate::api::search::{Language, Syntax, TextQuery};
 use crate::fuzz::{self, mutate};
 
-const SAMPLES: [&str; 4] = [
+const SAMPLES: [&str; 7] = [
+    "a:>=1.5e3 -b.c:(x OR \"y z\") d:[2024-03 TO *} a:1..9 b:*",
+    "a:!=-7 OR d:<2024-02-29T10:30:05.25+01:00 b.c:=x*",
+    r#"{"a":[1,-2.5e3,"x\u00e9"],"b":{"c":"y z"},"d":"2024-02-29 10:30Z"}"#,
     "(quick OR \"brown fox\") AND NOT dog* -cat",
     "NOT (a (b OR -c)) \"open",
     "Caf\u{e9} e\u{301} \u{6771}\u{4eac}* \u{130}\u{df}\u{fb01} \u{ff76}\u{ff9e}",
@@ -18,18 +22,20 @@ const SAMPLES: [&str; 4] = [
 fn a_damaged_query_is_parsed_or_refused() {
     let languages: Vec<Language> = Language::all().collect();
     let (mut random, rounds) = fuzz::start(500, 50_000);
-    let mut parsed = 0;
+    let (mut parsed, schema) = (0, schema_of(&[SAMPLES[2]]));
     for _ in 0..rounds {
         let [query, text] =
             [(); 2].map(|()| String::from_utf8_lossy(&mutate(&mut random, &SAMPLES)).into_owned());
         let syntax = *[Syntax::All, Syntax::Any].choose(&mut random).unwrap();
         let language = *languages.choose(&mut random).unwrap();
-        let Ok((query, _)) = parse(&TextQuery { syntax, text: query }, language) else { continue };
+        let query = TextQuery { syntax, text: query };
+        let Ok((query, _)) = parse_with(&query, language, Some(&schema)) else { continue };
         parsed += 1;
-        query.matches(&Analyzed::new(&text, language));
-        let snippet = snippet(&text, Some(&query), language);
+        let record = record(&text);
+        query.matches(&Analyzed::of(&record, language));
+        let snippet = snippet(&record, Some(&query), language);
         let length = snippet.text.chars().count();
-        assert!(text.contains(&snippet.text), "{text:?}");
+        assert!(record.text.contains(&snippet.text), "{text:?}");
         assert!(snippet.highlights.iter().all(|&(start, end)| start < end && end <= length));
     }
     assert!(parsed > rounds / 4, "only {parsed} queries were parsed");

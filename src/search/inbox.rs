@@ -5,6 +5,7 @@
 //! are fresh: those wait for every change that was queued before them.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -13,6 +14,7 @@ use crate::api::collection::paged::Head;
 use crate::api::collection::searchable;
 use crate::api::convergent::entries::merged;
 use crate::api::search::IndexSettings;
+use crate::api::search_fields::FieldChoice;
 use crate::causality::{Dots, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{INDEX_REQUESTS_MAX, INDEX_SLICE_BYTES};
@@ -39,6 +41,7 @@ pub(crate) enum Feed {
     Open {
         slot: Slot,
         settings: IndexSettings,
+        choice: Arc<FieldChoice>,
         /// The slot has no keys.
         is_empty: bool,
         /// Nothing was written to the partition since the node started.

@@ -9,6 +9,7 @@
 //! texts of each page, and a fresh search for those of the changes before it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -19,8 +20,9 @@ use super::protocol::{
     Asker, Clocks, Findings, IndexAnswer, IndexRead, IndexRequest, PageRequest, Refusal, Scope,
     Task,
 };
-use super::{query, snippet};
+use super::snippet;
 use crate::api::search::{Embedder, IndexKind, IndexSettings};
+use crate::api::search_fields::FieldChoice;
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{
     INDEX_COLLECTION_DELAY_MS, INDEX_COLLECTIONS_MAX, INDEX_COMMIT_CHANGES, INDEX_COMMIT_MS,
@@ -41,7 +43,7 @@ pub(crate) trait TextIndex {
     fn replace(
         &mut self,
         partition: PartitionId,
-        settings: IndexSettings,
+        settings: (IndexSettings, &FieldChoice),
         document: &Document,
     ) -> Result<(), String>;
 
@@ -55,6 +57,9 @@ pub(crate) trait TextIndex {
 
     /// Whether its vectors come from the model with this fingerprint.
     fn has_model(&self, model: u64) -> bool;
+
+    /// Whether the disk was full when it last failed to write.
+    fn lacks_space(&self) -> bool;
 
     fn read(&mut self, scope: &Scope, task: &Task) -> Result<Findings, String>;
 }
@@ -71,7 +76,7 @@ pub(crate) enum Outgoing {
     Embed(Asker, Embedder, String),
 }
 
-/// The slots that were current at an orderly stop, with the digests of their clocks.
+/// The slots that were current at an orderly stop, with digests of their clocks and fields.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Checkpoint(Vec<(Slot, (IndexSettings, u64))>);
 
@@ -81,6 +86,8 @@ pub(crate) struct Indexer<I> {
     index: I,
     clocks: Clocks,
     slots: BTreeMap<Slot, (IndexSettings, State)>,
+    /// For each slot.
+    choices: BTreeMap<Slot, Arc<FieldChoice>>,
     /// Slots that are behind, by the time at which their walk may begin.
     behind: BTreeSet<(Mono, Slot)>,
     walks: BTreeMap<Slot, Walk>,
@@ -135,6 +142,7 @@ impl<I: TextIndex> Indexer<I> {
             index,
             clocks: Clocks::new(),
             slots: BTreeMap::new(),
+            choices: BTreeMap::new(),
             behind: BTreeSet::new(),
             walks: BTreeMap::new(),
             next_serial: 0,
@@ -188,8 +196,8 @@ impl<I: TextIndex> Indexer<I> {
         let mut current = Vec::new();
         for (&slot, &(settings, state)) in &self.slots {
             let is_current = state == State::Current && !self.outdated.has_slot(slot);
-            match self.clocks.get(&slot.0).filter(|_| is_current) {
-                Some(clock) => current.push((slot, (settings, clock.digest()))),
+            match self.digest(slot).filter(|_| is_current) {
+                Some(digest) => current.push((slot, (settings, digest))),
                 None => stale.push(slot),
             }
         }
@@ -227,6 +235,11 @@ impl<I: TextIndex> Indexer<I> {
         &mut self.index
     }
 
+    /// Identifies the events that a slot holds, and the fields that are chosen for it.
+    fn digest(&self, slot: Slot) -> Option<u64> {
+        Some(self.clocks.get(&slot.0)?.digest() ^ self.choices.get(&slot)?.digest())
+    }
+
     fn check(&mut self, now: Mono, result: Result<(), String>) {
         if let Err(error) = result {
             self.fail(now, error);
@@ -236,8 +249,9 @@ impl<I: TextIndex> Indexer<I> {
     fn on_feed(&mut self, now: Mono, feed: Feed) -> Result<(), String> {
         match feed {
             Feed::Clock(partition, clock) => drop(self.clocks.insert(partition, clock)),
-            Feed::Open { slot, settings, is_empty, is_untouched } => {
-                let digest = self.clocks.get(&slot.0).map(|clock| (settings, clock.digest()));
+            Feed::Open { slot, settings, choice, is_empty, is_untouched } => {
+                self.choices.insert(slot, choice);
+                let digest = self.digest(slot).map(|digest| (settings, digest));
                 let saved = self.saved.remove(&slot);
                 let until = self.saved_until.unwrap_or(now.plus_ms(SAVED_KEPT_MS));
                 self.saved_until = (!self.saved.is_empty()).then_some(until);
@@ -323,6 +337,7 @@ impl<I: TextIndex> Indexer<I> {
     fn close(&mut self, now: Mono, slot: Slot) -> Result<(), String> {
         self.set_state(slot, State::Current);
         self.slots.remove(&slot);
+        self.choices.remove(&slot);
         self.outdated.forget(slot);
         if self.slots_of(slot.0).is_empty() {
             self.clocks.remove(&slot.0);
@@ -391,18 +406,19 @@ impl<I: TextIndex> Indexer<I> {
                 let held = HeldRead { asker, deadline, read: *read, refused: Vec::new(), serial };
                 return self.read(now, held, out);
             }
-            IndexRequest::ReadWithin(mut read, prefixes) => {
-                read.scope.prefixes = prefixes;
+            IndexRequest::ReadWithin(mut read, rest) => {
+                (read.scope.prefixes, read.scope.selection) = *rest;
                 let request = IndexRequest::Read(read);
                 return self.on_ask(now, Ask { asker, deadline, request }, out);
             }
             IndexRequest::Embed(embedder, text) => {
                 return out.push(Outgoing::Embed(asker, embedder, text));
             }
-            IndexRequest::Describe { query, language, candidates } => {
-                let query = query.and_then(|query| query::parse(&query, language).ok());
-                let query = query.as_ref().map(|(query, _)| query);
-                let describe = |current| snippet::describe(current, query, language);
+            IndexRequest::Describe { query, language, candidates, selection } => {
+                let query = query.and_then(|query| selection.parse(&query, language).ok());
+                let filter = selection.filter(language).ok().flatten();
+                let queries = (query.as_ref(), filter.as_ref());
+                let describe = |it| snippet::describe(it, queries, (language, &selection.choice));
                 IndexAnswer::Described(candidates.iter().map(describe).collect())
             }
             IndexRequest::Rebuild => {
@@ -439,8 +455,7 @@ impl<I: TextIndex> Indexer<I> {
             refused.extend(read.scope.partitions.iter().map(|&id| (id, Refusal::Indexing)));
             Findings::default()
         });
-        let answer = IndexAnswer::Read { refused, findings: Box::new(findings) };
-        out.push(Outgoing::Answer(asker, answer));
+        out.push(Outgoing::Answer(asker, IndexAnswer::read(refused, findings)));
     }
 
     fn find(&mut self, read: &IndexRead) -> Result<Findings, String> {
@@ -455,8 +470,10 @@ impl<I: TextIndex> Indexer<I> {
 
     fn refusal(&self, read: &IndexRead, partition: PartitionId) -> Option<Refusal> {
         let current = (read.scope.settings, State::Current);
-        if self.slots.get(&(partition, read.scope.bucket)) != Some(&current) {
-            return Some(Refusal::Indexing);
+        let (slot, selection) = ((partition, read.scope.bucket), &read.scope.selection);
+        if self.slots.get(&slot) != Some(&current) || *self.choices[&slot] != selection.choice {
+            let is_full = selection.schema.is_some() && self.index.lacks_space();
+            return Some(if is_full { Refusal::DiskFull } else { Refusal::Indexing });
         }
         if let Some(wanted) = read.wanted.get(&partition)
             && self.clocks.get(&partition).is_none_or(|clock| clock.lacks(wanted) > 0)
@@ -497,7 +514,8 @@ impl<I: TextIndex> Indexer<I> {
             None | Some((_, State::Behind(_))) => Ok(()),
             Some(&(settings, State::Walking | State::Current)) => {
                 self.note_change(now);
-                self.index.replace(id, settings, document)
+                let choice = &self.choices[&(id, document.key.bucket)];
+                self.index.replace(id, (settings, choice), document)
             }
         }
     }

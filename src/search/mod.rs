@@ -12,12 +12,18 @@
 
 pub(crate) mod analyzer;
 mod collections;
+pub(crate) mod cursor;
+pub(crate) mod fields;
 #[cfg(test)]
 mod fuzz;
 mod inbox;
 mod indexer;
+mod lexer;
+pub(crate) mod plan;
 pub(crate) mod protocol;
 pub(crate) mod query;
+mod question;
+pub(crate) mod selection;
 pub(crate) mod snippet;
 #[cfg(test)]
 mod tests;

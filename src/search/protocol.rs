@@ -1,11 +1,12 @@
 //! What a search coordinator asks of the index of a node, and what the index answers.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::selection::{Details, Selection};
 use crate::api::search::{Embedder, IndexSettings, Language, Score, Snippet, TextQuery};
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -34,10 +35,12 @@ pub(crate) enum IndexRequest {
         query: Option<TextQuery>,
         language: Language,
         candidates: Vec<Current>,
+        #[serde(skip)]
+        selection: Box<Selection>,
     },
     Rebuild,
-    /// A read with the prefixes of its scope. Sent only at feature level 3.
-    ReadWithin(Box<IndexRead>, Vec<Bytes>),
+    /// A read with the prefixes and the selection of its scope. Sent only at feature level 3.
+    ReadWithin(Box<IndexRead>, Box<(Vec<Bytes>, Selection)>),
 }
 
 /// The answer to the [`IndexRequest`] in the same position.
@@ -54,6 +57,11 @@ pub(crate) enum IndexAnswer {
     /// For each candidate; `None` = it is not a hit.
     Described(Vec<Vec<Description>>),
     Rebuilding,
+    /// As `Read`, with the details of the findings. Sent only at feature level 3.
+    ReadInDetail {
+        refused: Vec<(PartitionId, Refusal)>,
+        findings: Box<(Findings, Details)>,
+    },
 }
 
 /// A task over some partitions of one bucket.
@@ -80,6 +88,9 @@ pub(crate) struct Scope {
     /// frozen, so they travel in [`IndexRequest::ReadWithin`].
     #[serde(skip)]
     pub(crate) prefixes: Vec<Bytes>,
+    /// It travels with the prefixes.
+    #[serde(skip)]
+    pub(crate) selection: Selection,
 }
 
 /// What an index does with the documents of a scope.
@@ -96,6 +107,8 @@ pub(crate) enum Task {
     },
     /// Lists the first `limit` words that begin with `prefix` and sort after `after`.
     Terms { prefix: String, after: String, limit: usize },
+    /// Finds out which of these names are fields. Sent only at feature level 3.
+    Fields(BTreeSet<String>),
 }
 
 /// Why a node did not search a partition.
@@ -109,6 +122,8 @@ pub(crate) enum Refusal {
     Model,
     /// Noted by the coordinator: the node did not answer in time.
     Silent,
+    /// It cannot build its index for lack of disk space. Sent only at feature level 3.
+    DiskFull,
 }
 
 /// A unit vector, and the fingerprint of the model that made it.
@@ -128,6 +143,9 @@ pub(crate) struct Findings {
     pub(crate) skipped: u64,
     /// Texts that have no vector yet.
     pub(crate) unembedded: u64,
+    /// They travel in [`IndexAnswer::ReadInDetail`].
+    #[serde(skip)]
+    pub(crate) details: Details,
 }
 
 /// Counts over live documents.
@@ -181,8 +199,24 @@ pub(crate) struct PageRequest {
 impl From<IndexRead> for IndexRequest {
     fn from(mut read: IndexRead) -> Self {
         let prefixes = std::mem::take(&mut read.scope.prefixes);
-        let read = Box::new(read);
-        if prefixes.is_empty() { Self::Read(read) } else { Self::ReadWithin(read, prefixes) }
+        let selection = std::mem::take(&mut read.scope.selection);
+        if prefixes.is_empty() && selection == Selection::default() {
+            Self::Read(Box::new(read))
+        } else {
+            Self::ReadWithin(Box::new(read), Box::new((prefixes, selection)))
+        }
+    }
+}
+
+impl IndexAnswer {
+    /// The answer to a read. Only a request of feature level 3 has findings with details.
+    pub(crate) fn read(refused: Vec<(PartitionId, Refusal)>, mut findings: Findings) -> Self {
+        let details = std::mem::take(&mut findings.details);
+        if details == Details::default() {
+            Self::Read { refused, findings: Box::new(findings) }
+        } else {
+            Self::ReadInDetail { refused, findings: Box::new((findings, details)) }
+        }
     }
 }
 
@@ -202,6 +236,7 @@ impl Findings {
         }
         add(&mut self.skipped, other.skipped);
         add(&mut self.unembedded, other.unembedded);
+        self.details.add(other.details);
     }
 }
 

@@ -1,4 +1,5 @@
-//! The query language: words, `"phrases"`, `prefix*`, `AND`, `OR`, `NOT` or `-`, and brackets.
+//! The query language: words, `"phrases"`, `prefix*`, `AND`, `OR`, `NOT` or `-`, brackets, and
+//! conditions like `size:>9`.
 //!
 //! NOT binds tightest and OR loosest. A mistake with an obvious reading, such as an unclosed
 //! bracket, gives a warning; any other gives an error. Length and depth are bounded before the
@@ -8,15 +9,24 @@
 use std::ops::Range;
 use std::vec;
 
-use super::analyzer::{Word, is_unspaced, stem, words};
+use super::analyzer::{Word, is_unspaced, stems, words};
+use super::fields::condition::Condition;
+use super::fields::{Part, Record, Schema};
+use super::lexer::{Token, lex};
 use crate::api::search::{Language, Syntax, TextQuery};
 use crate::limits::{QUERY_BYTES_MAX, QUERY_DEPTH_MAX};
+
+/// The query that matches every value.
+pub(super) const EVERYTHING: &str = "*";
+pub(super) const UNCLOSED: &str = "a quotation mark is not closed";
 
 /// A parsed query. Its words are folded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Query {
     Leaf(Leaf),
-    /// Matches if all of `include` do and none of `exclude` does. `include` is never empty.
+    /// A condition on the field with this path. It adds nothing to the score.
+    Field(String, Condition),
+    /// Matches if all of `include` do and none of `exclude` does.
     All {
         include: Vec<Self>,
         exclude: Vec<Self>,
@@ -35,23 +45,15 @@ pub(crate) enum Leaf {
     Prefix(String),
 }
 
-/// A text, ready to be matched without an index.
-#[derive(Debug)]
+/// A value, ready to be matched without an index.
+#[derive(Debug, Default)]
 pub(crate) struct Analyzed {
     pub(crate) words: Vec<Word>,
-    /// One for each word; empty without a language.
-    stems: Vec<String>,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum Token {
-    Open,
-    Close,
-    And,
-    Or,
-    Not,
-    /// `None` = it has no words, only punctuation.
-    Operand(Option<Query>),
+    /// For each word.
+    pub(crate) stems: Vec<Vec<String>>,
+    /// For each word, the start of the string that it is in.
+    pub(crate) pieces: Vec<usize>,
+    parts: Vec<(Part, Self)>,
 }
 
 struct Parser {
@@ -68,22 +70,34 @@ struct Conjunction {
     exclude: Vec<Query>,
 }
 
-/// Parses a query, and returns it with warnings about mistakes that were tolerated.
-pub(crate) fn parse(query: &TextQuery, language: Language) -> Result<(Query, Vec<String>), String> {
+/// Parses a query that may have conditions on the fields of `schema`, and returns it with warnings
+/// about mistakes that were tolerated. Below feature level 3 there is no schema, and nothing is
+/// accepted that older nodes would refuse.
+pub(crate) fn parse_with(
+    query: &TextQuery,
+    language: Language,
+    schema: Option<&Schema>,
+) -> Result<(Query, Vec<String>), String> {
     let text = query.text.as_str();
     if text.len() > QUERY_BYTES_MAX {
         return Err(format!("the query has {} bytes, the limit is {QUERY_BYTES_MAX}", text.len()));
     }
-    let mut warnings = Vec::new();
-    let parsed = match query.syntax {
-        Syntax::Phrase => phrase(folded(text)),
-        Syntax::Prefix => prefix(text),
+    let (parsed, mut warnings) = match query.syntax {
+        Syntax::Phrase => (phrase(folded(text)), Vec::new()),
+        Syntax::Prefix => (prefix(text), Vec::new()),
+        Syntax::All | Syntax::Any if schema.is_some() && text.trim() == EVERYTHING => {
+            (Some(Query::all(Vec::new(), Vec::new())), Vec::new())
+        }
         Syntax::All | Syntax::Any => {
-            let tokens = tokenize(text, language, &mut warnings).into_iter();
-            let mut parser = Parser { tokens, is_any: query.syntax == Syntax::Any, warnings };
-            let parsed = parser.group(0)?;
-            warnings = parser.warnings;
-            parsed
+            let lexed = lex(text, language, schema.unwrap_or(&Schema::new()))?;
+            let unknown = lexed.unknown.iter().map(|name| unknown_field(name, schema.is_some()));
+            let unknown: Vec<String> = unknown.collect();
+            let tokens: Vec<Token> = lexed.tokens.into_iter().map(|(token, _)| token).collect();
+            let (tokens, is_any) = (tokens.into_iter(), query.syntax == Syntax::Any);
+            let mut parser = Parser { tokens, is_any, warnings: lexed.warnings };
+            let parsed =
+                parser.group(0).map_err(|error| [&[error], &unknown[..]].concat().join("; "))?;
+            (parsed, [parser.warnings, unknown].concat())
         }
     };
     warnings.sort();
@@ -91,62 +105,48 @@ pub(crate) fn parse(query: &TextQuery, language: Language) -> Result<(Query, Vec
     parsed.map(|query| (query, warnings)).ok_or_else(|| "the query has no words".to_owned())
 }
 
-fn tokenize(mut rest: &str, language: Language, warnings: &mut Vec<String>) -> Vec<Token> {
-    let ends_word = |character: char| character.is_whitespace() || "()\"".contains(character);
-    let mut tokens = Vec::new();
-    loop {
-        rest = rest.trim_start();
-        let Some(first) = rest.chars().next() else { return tokens };
-        let after = &rest[first.len_utf8()..];
-        let (token, next) = match first {
-            '(' => (Token::Open, after),
-            ')' => (Token::Close, after),
-            '-' if after
-                .starts_with(|next: char| next.is_alphanumeric() || "(\"".contains(next)) =>
-            {
-                (Token::Not, after)
-            }
-            '"' => {
-                let (quoted, next) = after.split_once('"').unwrap_or_else(|| {
-                    warnings.push("a quotation mark is not closed".to_owned());
-                    (after, "")
-                });
-                (Token::Operand(phrase(folded(quoted))), next)
-            }
-            _ => {
-                let (word, next) = rest.split_at(rest.find(ends_word).unwrap_or(rest.len()));
-                let token = match word {
-                    "AND" => Token::And,
-                    "OR" => Token::Or,
-                    "NOT" => Token::Not,
-                    _ if word.ends_with('*') => Token::Operand(prefix(word)),
-                    _ => Token::Operand(term(word, language)),
-                };
-                (token, next)
-            }
-        };
-        tokens.push(token);
-        rest = next;
+/// The warning about a condition that was not read as one.
+pub(super) fn unknown_field(name: &str, has_level_3: bool) -> String {
+    if has_level_3 {
+        format!("no value has a field {name}, so `{name}:` was searched as words")
+    } else {
+        format!("`{name}:` was searched as words; fields need `peerage cluster upgrade`")
     }
 }
 
-fn folded(text: &str) -> Vec<String> {
+pub(super) fn ends_word(character: char) -> bool {
+    character.is_whitespace() || "()\"".contains(character)
+}
+
+/// Splits a text at the quotation mark that closes it.
+pub(super) fn quoted<'a>(text: &'a str, warnings: &mut Vec<String>) -> (&'a str, &'a str) {
+    text.split_once('"').unwrap_or_else(|| {
+        warnings.push(UNCLOSED.to_owned());
+        (text, "")
+    })
+}
+
+pub(super) fn folded(text: &str) -> Vec<String> {
     words(text).map(|word| word.text).collect()
 }
 
-fn phrase(words: Vec<String>) -> Option<Query> {
+pub(super) fn phrase(words: Vec<String>) -> Option<Query> {
     (!words.is_empty()).then_some(Query::Leaf(Leaf::Phrase(words)))
 }
 
 /// An unquoted operand. One that splits into several words, like `e-mail`, is a phrase.
-fn term(text: &str, language: Language) -> Option<Query> {
-    let words = folded(text);
-    let stem = if let [word] = words.as_slice() { stem(language, word) } else { None };
-    stem.map(|stem| Query::Leaf(Leaf::Stem(stem))).or_else(|| phrase(words))
+pub(super) fn term(text: &str, language: Language) -> Option<Query> {
+    let words: Vec<Word> = words(text).collect();
+    let stems =
+        if let [word] = words.as_slice() { stems(language, text, word) } else { Vec::new() };
+    if stems.is_empty() {
+        return phrase(words.into_iter().map(|word| word.text).collect());
+    }
+    Some(Query::any(stems.into_iter().map(|stem| Query::Leaf(Leaf::Stem(stem))).collect()))
 }
 
 /// The last word is a prefix, and any words before it are a phrase.
-fn prefix(text: &str) -> Option<Query> {
+pub(super) fn prefix(text: &str) -> Option<Query> {
     let mut words = folded(text);
     let Some(last) = words.pop_if(|last| !last.starts_with(is_unspaced)) else {
         return phrase(words);
@@ -162,8 +162,8 @@ impl Parser {
             return Err(format!("the query nests more than {QUERY_DEPTH_MAX} levels of brackets"));
         }
         let mut alternatives = vec![Conjunction::default()];
-        // What a bare NOT excludes from all alternatives, where adjacent operands are alternatives.
-        let mut excluded = Vec::new();
+        // Where adjacent operands are alternatives, a bare NOT or condition applies to them all.
+        let mut common = Conjunction::default();
         let (mut operator, mut is_negated, mut has_operand) = (None, false, false);
         loop {
             let operand = match self.tokens.next() {
@@ -191,20 +191,25 @@ impl Parser {
             let Some(operand) = operand else { continue };
             has_operand = true;
             let operator = operator.take();
-            if self.is_any && operator.is_none() && is_excluded {
-                excluded.push(operand);
+            let is_joined = matches!(self.tokens.as_slice(), [Token::And | Token::Or, ..]);
+            let is_condition = operand.is_filter();
+            if self.is_any
+                && operator.is_none()
+                && if is_condition { !is_joined } else { is_excluded }
+            {
+                common.push(operand, is_excluded);
                 continue;
             }
             if operator.map_or(self.is_any, |operator| operator == Token::Or) {
                 alternatives.push(Conjunction::default());
             }
             let last = alternatives.last_mut().expect("there is always an alternative");
-            if is_excluded { &mut last.exclude } else { &mut last.include }.push(operand);
+            last.push(operand, is_excluded);
         }
         if operator.is_some() || is_negated {
             self.warn(DANGLING);
         }
-        join(alternatives, excluded)
+        join(alternatives, common)
     }
 
     fn warn(&mut self, warning: &str) {
@@ -214,27 +219,35 @@ impl Parser {
 
 const DANGLING: &str = "an AND, OR or NOT lacks a word and was ignored";
 
-fn join(alternatives: Vec<Conjunction>, excluded: Vec<Query>) -> Result<Option<Query>, String> {
-    let only_not = || "NOT needs something to exclude from, as in `cat NOT dog`".to_owned();
+fn join(alternatives: Vec<Conjunction>, mut common: Conjunction) -> Result<Option<Query>, String> {
     let mut any = Vec::new();
-    for Conjunction { include, exclude } in alternatives {
-        match (include.is_empty(), exclude.is_empty()) {
-            (true, true) => {}
-            (true, false) => return Err(only_not()),
-            (false, _) => any.push(Query::all(include, exclude)),
+    for alternative in alternatives {
+        any.extend(alternative.into_query()?);
+    }
+    if !any.is_empty() {
+        common.include.insert(0, Query::any(any));
+    }
+    common.into_query()
+}
+
+impl Conjunction {
+    fn push(&mut self, operand: Query, is_excluded: bool) {
+        if is_excluded { &mut self.exclude } else { &mut self.include }.push(operand);
+    }
+
+    fn into_query(self) -> Result<Option<Query>, String> {
+        if self.include.is_empty() && self.exclude.is_empty() {
+            Ok(None)
+        } else if self.include.is_empty() && !self.exclude.iter().any(Query::is_filter) {
+            Err("NOT needs something to exclude from, as in `cat NOT dog`".to_owned())
+        } else {
+            Ok(Some(Query::all(self.include, self.exclude)))
         }
     }
-    let any = match any.len() {
-        0 if excluded.is_empty() => return Ok(None),
-        0 => return Err(only_not()),
-        1 => any.remove(0),
-        _ => Query::Any(any),
-    };
-    Ok(Some(Query::all(vec![any], excluded)))
 }
 
 impl Query {
-    fn all(mut include: Vec<Self>, exclude: Vec<Self>) -> Self {
+    pub(super) fn all(mut include: Vec<Self>, exclude: Vec<Self>) -> Self {
         if include.len() == 1 && exclude.is_empty() {
             include.remove(0)
         } else {
@@ -242,10 +255,25 @@ impl Query {
         }
     }
 
+    pub(super) fn any(mut parts: Vec<Self>) -> Self {
+        if parts.len() == 1 { parts.remove(0) } else { Self::Any(parts) }
+    }
+
+    /// Whether it has nothing but conditions on fields.
+    pub(crate) fn is_filter(&self) -> bool {
+        match self {
+            Self::Leaf(_) => false,
+            Self::Field(..) => true,
+            Self::All { include, exclude } => include.iter().chain(exclude).all(Self::is_filter),
+            Self::Any(parts) => parts.iter().all(Self::is_filter),
+        }
+    }
+
     /// The leaves that count towards the score: all but those that are excluded.
     pub(crate) fn scored_leaves(&self) -> Vec<&Leaf> {
         match self {
             Self::Leaf(leaf) => vec![leaf],
+            Self::Field(..) => Vec::new(),
             Self::All { include: parts, .. } | Self::Any(parts) => {
                 parts.iter().flat_map(Self::scored_leaves).collect()
             }
@@ -255,6 +283,13 @@ impl Query {
     pub(crate) fn matches(&self, text: &Analyzed) -> bool {
         match self {
             Self::Leaf(leaf) => leaf.occurrences(text).next().is_some(),
+            Self::Field(path, condition) => {
+                let mut parts = text.parts.iter().filter(|(part, _)| part.path == *path);
+                parts.any(|(part, words)| match condition {
+                    Condition::Words(leaf) => leaf.occurrences(words).next().is_some(),
+                    Condition::Within(span) => span.contains(&part.value),
+                })
+            }
             Self::All { include, exclude } => {
                 include.iter().all(|part| part.matches(text))
                     && !exclude.iter().any(|part| part.matches(text))
@@ -273,8 +308,11 @@ impl Leaf {
         let length = if let Self::Phrase(phrase) = self { phrase.len() } else { 1 };
         let windows = text.words.windows(length).enumerate();
         let found = windows.filter(move |(at, window)| match self {
-            Self::Stem(stem) => text.stems.get(*at) == Some(stem),
-            Self::Phrase(phrase) => window.iter().map(|word| &word.text).eq(phrase),
+            Self::Stem(stem) => text.stems[*at].contains(stem),
+            Self::Phrase(phrase) => {
+                window.iter().map(|word| &word.text).eq(phrase)
+                    && text.pieces[*at] == text.pieces[at + length - 1]
+            }
             Self::Prefix(prefix) => window[0].text.starts_with(prefix),
         });
         found.map(move |(_, window)| window[0].range.start..window[length - 1].range.end)
@@ -282,9 +320,43 @@ impl Leaf {
 }
 
 impl Analyzed {
-    pub(crate) fn new(text: &str, language: Language) -> Self {
-        let words: Vec<Word> = words(text).collect();
-        let stems = words.iter().filter_map(|word| stem(language, &word.text)).collect();
-        Self { words, stems }
+    /// The words of a record, without its fields.
+    pub(crate) fn words_of(record: &Record, language: Language) -> Self {
+        let mut analyzed = Self::default();
+        for piece in &record.pieces {
+            analyzed.add_piece(&record.text, piece.clone(), language);
+        }
+        analyzed
+    }
+
+    /// The words and the fields of a record.
+    pub(crate) fn of(record: &Record, language: Language) -> Self {
+        let analyze = |part: &Part| (part.clone(), Self::of_part(part, language));
+        Self {
+            parts: record.parts.iter().map(analyze).collect(),
+            ..Self::words_of(record, language)
+        }
+    }
+
+    /// The words of one value of a field.
+    pub(crate) fn of_part(part: &Part, language: Language) -> Self {
+        let mut analyzed = Self::default();
+        if let Some(spelling) = part.spelling() {
+            analyzed.words.push(Word { range: 0..spelling.len(), text: spelling.to_owned() });
+            analyzed.stems.push(Vec::new());
+            analyzed.pieces.push(0);
+        } else {
+            analyzed.add_piece(&part.text, 0..part.text.len(), language);
+        }
+        analyzed
+    }
+
+    fn add_piece(&mut self, text: &str, piece: Range<usize>, language: Language) {
+        for mut word in words(&text[piece.clone()]) {
+            word.range = piece.start + word.range.start..piece.start + word.range.end;
+            self.stems.push(stems(language, text, &word));
+            self.pieces.push(piece.start);
+            self.words.push(word);
+        }
     }
 }

@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 
-use super::analyzer::{indexed_text, text_hash};
+use super::fields::Record;
 use super::protocol::{Current, Description};
 use super::query::{Analyzed, Query};
 use crate::api::search::{Language, Snippet};
+use crate::api::search_fields::FieldChoice;
 
 /// The length of a snippet, in bytes.
 const SNIPPET_BYTES: usize = 200;
@@ -16,22 +17,27 @@ const LEAD_BYTES: usize = 40;
 /// the query too, so that a key which changes all the time is still found.
 pub(crate) fn describe(
     current: &Current,
-    query: Option<&Query>,
-    language: Language,
+    (query, filter): (Option<&Query>, Option<&Query>),
+    (language, choice): (Language, &FieldChoice),
 ) -> Vec<Description> {
-    let texts = current.values.iter().enumerate();
-    let (indexed, others): (Vec<_>, Vec<_>) = texts
-        .filter_map(|(sibling, value)| Some((sibling, indexed_text(value)?)))
-        .partition(|(_, text)| text_hash(text) == current.text_hash);
-    let matches = |text| query.is_some_and(|query| query.matches(&Analyzed::new(text, language)));
-    let hits = indexed.into_iter().chain(others.into_iter().filter(|(_, text)| matches(text)));
-    hits.map(|(sibling, text)| Description { sibling, snippet: snippet(text, query, language) })
+    let values = current.values.iter().enumerate();
+    let (indexed, others): (Vec<_>, Vec<_>) = values
+        .filter_map(|(sibling, value)| Some((sibling, Record::new(value, choice)?)))
+        .partition(|(_, record)| record.hash == current.text_hash);
+    let matches = |(_, record): &(usize, Record)| {
+        query.is_some_and(|query| {
+            let analyzed = Analyzed::of(record, language);
+            query.matches(&analyzed) && filter.is_none_or(|filter| filter.matches(&analyzed))
+        })
+    };
+    let hits = indexed.into_iter().chain(others.into_iter().filter(matches));
+    hits.map(|(sibling, it)| Description { sibling, snippet: snippet(&it, query, language) })
         .collect()
 }
 
-/// The part of `text` with the most matches, or its beginning if there are none.
-pub(super) fn snippet(text: &str, query: Option<&Query>, language: Language) -> Snippet {
-    let analyzed = Analyzed::new(text, language);
+/// The part of a record's text with the most matches, or its beginning if there are none.
+pub(super) fn snippet(record: &Record, query: Option<&Query>, language: Language) -> Snippet {
+    let (text, analyzed) = (record.text.as_str(), Analyzed::words_of(record, language));
     let leaves = query.map(Query::scored_leaves).unwrap_or_default();
     let matches = merged(leaves.iter().flat_map(|leaf| leaf.occurrences(&analyzed)).collect());
     let density = |&first: &usize| {

@@ -3,11 +3,14 @@
 use proptest::prelude::*;
 
 use super::analyzer::words;
+use super::fields::{Record, Schema};
 use super::protocol::{Asker, IndexAnswer, IndexRead, IndexRequest, Refusal, Scope, Task};
-use super::query::{Analyzed, parse};
+use super::query::{Analyzed, Query, parse_with};
+use super::selection::Selection;
 use super::snippet::snippet;
 use super::*;
 use crate::api::search::{IndexSettings, Language, Syntax, TextQuery};
+use crate::api::search_fields::FieldChoice;
 use crate::causality::{Dots, NodeId};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::sim::search::NaiveIndex;
@@ -21,9 +24,25 @@ fn query(syntax: Syntax, text: &str) -> TextQuery {
     TextQuery { syntax, text: text.to_owned() }
 }
 
+pub(super) fn record(value: &str) -> Record {
+    Record::new(value.as_bytes(), &FieldChoice::default()).unwrap()
+}
+
+pub(super) fn schema_of(values: &[&str]) -> Schema {
+    let mut schema = Schema::new();
+    for part in values.iter().flat_map(|value| record(value).parts) {
+        schema.entry(part.path.clone()).or_default().insert(part.kind());
+    }
+    schema
+}
+
+fn parse(query: &TextQuery, language: Language) -> Result<(Query, Vec<String>), String> {
+    parse_with(query, language, None)
+}
+
 fn finds(name: &str, query: &TextQuery, text: &str) -> bool {
     let (query, _) = parse(query, language(name)).unwrap();
-    query.matches(&Analyzed::new(text, language(name)))
+    query.matches(&Analyzed::of(&record(text), language(name)))
 }
 
 #[test]
@@ -47,6 +66,10 @@ fn words_are_stemmed_by_the_language_and_phrases_are_not() {
     assert!(!finds("english", &all("\"running\""), "He runs"));
     assert!(finds("german", &all("Haus"), "Die H\u{e4}user"));
     assert!(finds("french", &all("cheval"), "les chevaux"));
+    let informations = "informa\u{e7}\u{f5}es";
+    assert!(finds("portuguese", &all("informa\u{e7}\u{e3}o"), informations));
+    assert!(finds("portuguese", &all("informacoes"), informations));
+    assert!(finds("portuguese", &all(informations), "INFORMACOES"));
     let (book, books) =
         ("\u{43a}\u{43d}\u{438}\u{433}\u{430}", "\u{41a}\u{43d}\u{438}\u{433}\u{438}");
     assert!(finds("russian", &all(book), books));
@@ -119,7 +142,7 @@ fn a_snippet_shows_the_densest_matches() {
         "end ".repeat(90)
     );
     let (query, _) = parse(&query(Syntax::All, "fox dog"), language("english")).unwrap();
-    let snippet = snippet(&text, Some(&query), language("english"));
+    let snippet = snippet(&record(&text), Some(&query), language("english"));
     let marked =
         |&(start, end): &(usize, usize)| snippet.text.chars().take(end).skip(start).collect();
     assert_eq!(snippet.highlights.iter().map(marked).collect::<Vec<String>>(), ["Foxes", "dog"]);
@@ -133,8 +156,9 @@ proptest! {
         text in "([ab\u{e9}\u{6771}\u{301} ]|a{150}|\\PC){0,200}",
     ) {
         let parsed = parse(&query(Syntax::Any, &query_text), language("english")).ok();
-        let snippet = snippet(&text, parsed.as_ref().map(|it| &it.0), language("english"));
-        prop_assert!(text.contains(&snippet.text));
+        let record = record(&text);
+        let snippet = snippet(&record, parsed.as_ref().map(|it| &it.0), language("english"));
+        prop_assert!(record.text.contains(&snippet.text));
         let length = snippet.text.chars().count();
         prop_assert!(snippet.highlights.iter().all(|&(start, end)| start < end && end <= length));
     }
@@ -153,8 +177,8 @@ impl Rig {
     fn walking(queue_bytes: usize) -> (Self, protocol::PageRequest) {
         let indexer = Indexer::new(NaiveIndex::default(), Checkpoint::default());
         let mut rig = Self { inbox: Inbox::new(queue_bytes), indexer };
-        let settings = IndexSettings::default();
-        rig.feed(Feed::Open { slot: SLOT, settings, is_empty: false, is_untouched: true });
+        let (settings, choice) = Default::default();
+        rig.feed(Feed::Open { slot: SLOT, settings, choice, is_empty: false, is_untouched: true });
         let request = rig.page_request();
         (rig, request)
     }
@@ -196,6 +220,7 @@ impl Rig {
             partitions: vec![SLOT.0],
             unix_ms: 0,
             prefixes: Vec::new(),
+            selection: Selection::default(),
         };
         let task = Task::Terms { prefix: String::new(), after: String::new(), limit: 9 };
         let read = IndexRead { scope, task, fresh: true, wanted: protocol::Clocks::new() };

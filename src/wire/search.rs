@@ -5,12 +5,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::api::Fault;
 use crate::api::search::{Goal, Score, Search, Subject, Syntax, TextQuery};
+use crate::api::search_fields::{Refinement, Sort, field_list};
 use crate::causality::SessionToken;
 use crate::hash::BucketId;
 use crate::limits::{SEARCH_HITS_DEFAULT, SEARCH_HITS_MAX};
 
 /// The state of a node's index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent conditions")]
 pub(crate) struct IndexStatus {
     /// The partitions to index, each counted once for every bucket that has an index.
     pub(crate) partitions: usize,
@@ -26,13 +28,16 @@ pub(crate) struct IndexStatus {
     pub(crate) memory_bytes: usize,
     pub(crate) has_failed: bool,
     pub(crate) lacks_model: bool,
+    /// Values of which some fields are not indexed.
+    pub(crate) beyond_limits: usize,
+    pub(crate) lacks_space: bool,
 }
 
 /// An [`IndexStatus`] that one thread sets and others read. A reading may mix two moments.
 #[derive(Debug, Default)]
 pub(crate) struct IndexGauges([AtomicUsize; NAMES.len()]);
 
-const NAMES: [&str; 9] = [
+const NAMES: [&str; 11] = [
     "partitions",
     "partitions_current",
     "values",
@@ -42,6 +47,8 @@ const NAMES: [&str; 9] = [
     "memory_bytes",
     "failed",
     "model_missing",
+    "beyond_limits",
+    "disk_full",
 ];
 
 impl IndexGauges {
@@ -56,6 +63,8 @@ impl IndexGauges {
             status.memory_bytes,
             usize::from(status.has_failed),
             usize::from(status.lacks_model),
+            status.beyond_limits,
+            usize::from(status.lacks_space),
         ];
         for (gauge, figure) in self.0.iter().zip(figures) {
             gauge.store(figure, Ordering::Relaxed);
@@ -69,9 +78,12 @@ impl IndexGauges {
 
     /// What an operator should know about the index.
     pub(super) fn notes(&self) -> Vec<String> {
-        let [partitions, current, values, _, unembedded, _, _, failed, model_missing] = self.load();
+        let [partitions, current, values, _, unembedded, _, _, failed, model_missing, _, full] =
+            self.load();
         let mut notes = Vec::new();
-        if failed > 0 {
+        if full > 0 {
+            notes.push("the search index cannot be built, because the disk is full".to_owned());
+        } else if failed > 0 {
             notes.push("the search index failed and is being rebuilt; the log says why".to_owned());
         }
         if current < partitions {
@@ -116,7 +128,30 @@ pub(super) fn search(
         allow_partial: false,
         seen,
         prefixes: Vec::new(),
+        refinement: Refinement::default(),
     })
+}
+
+/// The options of a search by field, as a client wrote them. An empty one counts as not given.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Options {
+    pub(super) filter: String,
+    pub(super) sort: String,
+    pub(super) cursor: String,
+    pub(super) count_by: Vec<String>,
+}
+
+impl Options {
+    pub(super) fn checked(self) -> Result<Refinement, Fault> {
+        let given = |text: String| Some(text).filter(|text| !text.trim().is_empty());
+        Ok(Refinement {
+            filter: given(self.filter),
+            sort: given(self.sort).as_deref().map(Sort::parse).transpose()?,
+            // A scan begins with the cursor 0.
+            cursor: given(self.cursor).filter(|cursor| cursor != "0"),
+            counted: field_list("count_by", self.count_by)?,
+        })
+    }
 }
 
 /// The goal of a query in the named mode.

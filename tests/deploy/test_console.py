@@ -334,6 +334,22 @@ class Console(Case):
         self.find("#values a").click()
         self.see("pre", "a quick fox jumps")
 
+    def test_it_searches_sorts_and_counts_by_field(self):
+        for size in range(25):
+            self.first.put(f"box:{size}", f'{{"weight":{size},"color":"red"}}')
+        ready = "/v1/search?filter=weight:>0&sort=-weight&count_by=color&fresh=true"
+        wait_for("the index", lambda: self.first.get(ready).status == 200)
+        self.open()
+        self.search("weight:>=2")
+        self.see("#values", "20 of 23 values")
+        self.find("#sort").send_keys("-weight")
+        self.find("#count_by").send_keys("color", Keys.ENTER)
+        self.see(".counts", "color: red (23)")
+        self.shoot("fields")
+        self.find("#more-hits").click()
+        wait_for("the next page", lambda: len(self.texts("#values a")) > 20)
+        self.assertEqual(self.texts("#values a"), [f"box:{size}" for size in range(24, 1, -1)])
+
     def test_it_lists_changes_as_they_happen(self):
         self.open("changes?bucket=default&prefix=live:")
         self.see("#changes", "Waiting for changes.")

@@ -28,7 +28,8 @@ fn fill(node: &Node) -> Vec<Value> {
         json!({"cmd": "BUCKET_CREATE", "bucket": "carts", "view": "siblings", "level": "strict"}),
         json!({"cmd": "BUCKET_SET", "bucket": "carts", "prefix": "cart/", "merge": "union"}),
         json!({"cmd": "BUCKET_CREATE", "bucket": "locks", "linearizable": true}),
-        json!({"cmd": "BUCKET_CREATE", "bucket": "notes", "search": "text", "language": "english"}),
+        json!({"cmd": "BUCKET_CREATE", "bucket": "notes", "search": "text", "language": "english",
+            "search_fields": ["title", "body"]}),
         json!({"cmd": "BUCKET_CREATE", "bucket": "empty", "r": 1, "w": 1}),
     ] {
         call(node, &change);

@@ -8,6 +8,7 @@ mod commands;
 #[path = "../common/mod.rs"]
 mod common;
 mod cranfield;
+mod fields;
 mod meaning;
 mod recovery;
 

@@ -229,7 +229,7 @@ const CRATES: &[(&str, &[&str])] = &[
             SHELLS,
         ],
     ),
-    ("serde_json", &["redis", "wire", SHELLS]),
+    ("serde_json", &["redis", "search", "wire", SHELLS]),
     ("sha2", &["hash", "causality", "cluster", "shard", "store", "wire", SHELLS]),
     ("smallvec", &["turn", "causality", "api", "cluster", "shard", "store", "wire"]),
     ("socket2", &["server"]),

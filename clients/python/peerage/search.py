@@ -1,9 +1,11 @@
-"""Search by words and by meaning: the methods that the clients inherit, and their results."""
+"""Search by words, fields and meaning: the methods that the clients inherit, and their results."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import warnings
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from types import MappingProxyType
 from typing import Generic
 
 from .results import T
@@ -38,6 +40,10 @@ class Hits(list[Hit[T]]):
     missing: tuple[int, ...] = ()
     #: Mistakes in the query that were tolerated.
     warnings: tuple[str, ...] = ()
+    #: Pass it to the same search to get the next page; None on the last page.
+    cursor: str | None = None
+    #: For each field of ``count_by``, the number of matches by value, the most frequent first.
+    counts: Mapping[str, dict[str, int]] = MappingProxyType({})
 
 
 class SearchMethods(Generic[T]):
@@ -45,22 +51,58 @@ class SearchMethods(Generic[T]):
 
     All searches take ``limit`` (1 to 1,000), ``fresh`` (also find what was written a moment ago)
     and ``allow_partial`` (leave out partitions that cannot be searched, instead of failing).
+
+    Some also take ``filter`` (a query that every hit must match too), ``sort`` (a field or
+    ``_key``; ``-size`` is descending), ``cursor`` (from the previous page) and ``count_by`` (the
+    fields whose values are counted).
     """
 
     def search(
         self,
-        query: str,
+        query: str = "",
         limit: int = 10,
         *,
         mode: str = "text",
         fresh: bool = False,
         allow_partial: bool = False,
+        filter: str | None = None,
+        sort: str | None = None,
+        cursor: str | None = None,
+        count_by: Sequence[str] = (),
     ) -> Hits[T]:
         """Values with all words of ``query``, which may use OR, NOT, "phrases" and prefix*.
 
+        JSON values and hashes are also found by their fields, as in ``city:London age:>=30``.
+
         :param mode: ``text``, ``any`` (one word is enough) or ``hybrid`` (words and meaning).
         """
-        return self._find("SEARCH", limit, fresh, allow_partial, query=query, mode=mode)
+        more = _refinement(filter, sort, cursor, count_by)
+        return self._find("SEARCH", limit, fresh, allow_partial, query=query, mode=mode, **more)
+
+    def search_all(
+        self,
+        query: str = "*",
+        *,
+        mode: str = "text",
+        filter: str | None = None,
+        sort: str | None = None,
+        fresh: bool = False,
+        page_size: int = 1000,
+    ) -> Iterator[Hit[T]]:
+        """All hits of a search, page by page. Warnings about the query go to ``warnings.warn``."""
+        if mode == "hybrid":
+            raise ValueError("a hybrid search has only one page")
+        cursor = None
+        while True:
+            hits = self.search(
+                query, page_size, mode=mode, fresh=fresh, filter=filter, sort=sort, cursor=cursor
+            )
+            for warning in hits.warnings if cursor is None else ():
+                warnings.warn(warning, stacklevel=2)
+            cursor = hits.cursor
+            yield from hits
+            if cursor is None:
+                return
 
     def search_phrase(
         self, phrase: str, limit: int = 10, *, fresh: bool = False, allow_partial: bool = False
@@ -82,10 +124,15 @@ class SearchMethods(Generic[T]):
         *,
         fresh: bool = False,
         allow_partial: bool = False,
+        filter: str | None = None,
+        sort: str | None = None,
+        cursor: str | None = None,
+        count_by: Sequence[str] = (),
     ) -> Hits[T]:
         """The values closest in meaning to ``query``, with a cosine of at least ``threshold``."""
+        more = _refinement(filter, sort, cursor, count_by)
         return self._find(
-            "SEARCH_SEMANTIC", limit, fresh, allow_partial, query=query, threshold=threshold
+            "SEARCH_SEMANTIC", limit, fresh, allow_partial, query=query, threshold=threshold, **more
         )
 
     def find_similar(
@@ -96,11 +143,14 @@ class SearchMethods(Generic[T]):
         *,
         fresh: bool = False,
         allow_partial: bool = False,
+        filter: str | None = None,
+        sort: str | None = None,
+        cursor: str | None = None,
+        count_by: Sequence[str] = (),
     ) -> Hits[T]:
         """The values closest in meaning to the value of ``key``; none if that is absent."""
-        return self._find(
-            "FIND_SIMILAR", limit, fresh, allow_partial, key=to_bytes(key), threshold=threshold
-        )
+        more = {"key": to_bytes(key), **_refinement(filter, sort, cursor, count_by)}
+        return self._find("FIND_SIMILAR", limit, fresh, allow_partial, threshold=threshold, **more)
 
     def term_frequency(self, term: str, *, fresh: bool = False) -> int:
         """The number of values that contain exactly this word."""
@@ -137,6 +187,11 @@ class SearchMethods(Generic[T]):
         hits.unembedded = reply.fields.get("unembedded", 0)
         hits.missing = tuple(reply.fields.get("missing", ()))
         hits.warnings = tuple(reply.fields.get("warnings", ()))
+        hits.cursor = reply.fields.get("cursor")
+        hits.counts = {
+            field: {it["value"]: it["count"] for it in values}
+            for field, values in reply.fields.get("counts", {}).items()
+        }
         return hits
 
     def _hit(self, reply: Reply, raw: object) -> Hit[T]:
@@ -155,3 +210,10 @@ class SearchMethods(Generic[T]):
 
     def _decode(self, data: bytes) -> T:
         raise NotImplementedError("KVClient and KVBytesClient decode keys and values")
+
+
+def _refinement(
+    query: str | None, sort: str | None, cursor: str | None, count_by: Sequence[str]
+) -> dict[str, object]:
+    fields = [count_by] if isinstance(count_by, str) else list(count_by)
+    return {"filter": query, "sort": sort, "cursor": cursor, "count_by": fields or None}

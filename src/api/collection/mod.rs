@@ -25,6 +25,7 @@ pub(crate) use trees::{Pair, Tree, Trees};
 
 use crate::causality::Entry;
 use crate::encoding::{put_varint, varint};
+use crate::limits::INDEXED_BYTES_MAX;
 
 /// The type of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,9 +161,9 @@ pub fn shown(entry: &Entry) -> Bytes {
     text.into()
 }
 
-/// The text that search indexes: a string itself, the values of a hash or stream, or the members of
-/// another collection, one on each line. Those that are not UTF-8 are left out. A paged collection
-/// has a text only as an excerpt.
+/// The text that search indexes: a string itself, a hash as a JSON object, or the values of a
+/// stream or the members of another collection, one on each line. Those that are not UTF-8 are left
+/// out. A paged collection has a text only as an excerpt.
 pub(crate) fn searchable(entry: &Entry) -> Bytes {
     searchable_of(Kind::of(entry), &entry.payload)
 }
@@ -171,12 +172,31 @@ fn searchable_of(kind: Kind, payload: &Bytes) -> Bytes {
     match kind {
         _ if let Some(head) = Head::decode(kind, payload) => head.text_in(payload),
         Kind::String => payload.clone(),
-        Kind::Hash => lines(members(kind, payload).map(|(_, value)| value)),
+        Kind::Hash => searchable_hash(payload).0,
         Kind::List => lines(list::elements(&Trees::decode(payload))),
         Kind::SortedSet => lines(sorted_set::names(&Trees::decode(payload))),
         Kind::Stream => lines(stream::values(&Trees::decode(payload))),
         Kind::Set => lines(members(kind, payload).map(|(name, _)| name)),
     }
+}
+
+/// The JSON object with the first `INDEXED_BYTES_MAX` bytes of the values of an inline hash, and
+/// whether it has that many.
+fn searchable_hash(payload: &[u8]) -> (Bytes, bool) {
+    let (mut text, mut room) = (vec![b'{'], INDEXED_BYTES_MAX);
+    for (name, value) in members(Kind::Hash, payload) {
+        let Ok(value) = str::from_utf8(value) else { continue };
+        if room == 0 {
+            break;
+        }
+        text.extend((text.len() > 1).then_some(b','));
+        put_quoted(&mut text, String::from_utf8_lossy(name).as_bytes());
+        text.push(b':');
+        put_quoted(&mut text, &value.as_bytes()[..value.floor_char_boundary(room)]);
+        room = room.saturating_sub(value.len() + 1);
+    }
+    text.push(b'}');
+    (text.into(), room == 0)
 }
 
 /// The number of fields, members or elements; `None` for a string.
@@ -266,7 +286,7 @@ mod tests {
             shown(&hash),
             &b"{\"a\":\"one \\\"1\\\"\\u0009\",\"b\":\"\xff\",\"c\":\"two\"}"[..]
         );
-        assert_eq!(searchable(&hash), "one \"1\"\t\ntwo");
+        assert_eq!(searchable(&hash), r#"{"a":"one \"1\"\u0009","c":"two"}"#);
         let set = entry(Kind::Set, &[(b"y", b""), (b"x", b"")]);
         assert_eq!((shown(&set), searchable(&set)), (r#"["x","y"]"#.into(), "x\ny".into()));
     }

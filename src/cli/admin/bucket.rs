@@ -112,6 +112,13 @@ struct PolicyFlags {
     /// sentence]
     #[arg(long, value_parser = Embedder::ALL.map(Embedder::name))]
     embedder: Option<String>,
+    /// The fields of JSON values and hashes whose words are searched, separated by commas; '' means
+    /// all [default: all]
+    #[arg(long, value_name = "FIELDS")]
+    search_fields: Option<String>,
+    /// The fields that are embedded, in this order; '' means those that are searched
+    #[arg(long, value_name = "FIELDS")]
+    embed_fields: Option<String>,
 }
 
 /// Values of `--view`.
@@ -173,8 +180,13 @@ impl PolicyFlags {
         let call =
             self.level.iter().fold(call, |call, level| call.consistency(level.on_the_wire()));
         let call = view.iter().fold(call, |call, view| call.text("view", view.name()));
-        let words =
-            [("search", &self.search), ("language", &self.language), ("embedder", &self.embedder)];
+        let words = [
+            ("search", &self.search),
+            ("language", &self.language),
+            ("embedder", &self.embedder),
+            ("search_fields", &self.search_fields),
+            ("embed_fields", &self.embed_fields),
+        ];
         let words = words.into_iter().filter_map(|(name, word)| Some((name, word.as_ref()?)));
         let call = words.fold(call, |call, (name, word)| call.text(name, word));
         let switches = [
@@ -209,6 +221,8 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
         "single_partition",
         "convergent",
         "evict",
+        "search_fields",
+        "embed_fields",
     ];
     let mut printer = Printer::new(format, columns, io::stdout().lock());
     let buckets = answer.objects("buckets");
@@ -219,6 +233,11 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
         // Tables show "-" for a setting inherited from the level or the nodes.
         let nothing = if format == Format::Table { Cell::Text("-".into()) } else { Cell::Nothing };
         let number = |name: &str| bucket.number(name).map_or(nothing.clone(), Cell::Number);
+        let names = |name: &str| {
+            let list = bucket.raw(name).and_then(|raw| serde_json::from_str(raw.get()).ok());
+            let list = list.filter(|list: &Vec<String>| !list.is_empty());
+            list.map_or(nothing.clone(), |list| Cell::Text(list.join(",")))
+        };
         let row = [
             text("name"),
             text("level"),
@@ -233,6 +252,8 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
             Cell::Bool(bucket.claim("single_partition")),
             Cell::Bool(bucket.claim("convergent")),
             Cell::Bool(bucket.claim("evict")),
+            names("search_fields"),
+            names("embed_fields"),
         ];
         printer.row(&row).map_err(Failure::output)?;
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::retry;
 use crate::cli::client::Client;
@@ -38,6 +39,10 @@ pub(super) struct Settings {
     pub(super) convergent: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) evict: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) search_fields: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) embed_fields: Vec<String>,
 }
 
 /// A merge rule.
@@ -98,7 +103,7 @@ impl Settings {
     }
 
     /// Every setting but the rules, with its name. The pattern makes a new one fail to compile.
-    fn named(&self) -> [(&'static str, String); 12] {
+    fn named(&self) -> [(&'static str, String); 14] {
         let Self {
             level,
             r,
@@ -113,6 +118,8 @@ impl Settings {
             single_partition,
             convergent,
             evict,
+            search_fields,
+            embed_fields,
         } = self;
         let number = |it: &Option<u64>| it.map_or(String::from("unset"), |it| it.to_string());
         [
@@ -128,6 +135,8 @@ impl Settings {
             ("single_partition", single_partition.to_string()),
             ("convergent", convergent.to_string()),
             ("evict", evict.to_string()),
+            ("search_fields", format!("{search_fields:?}")),
+            ("embed_fields", format!("{embed_fields:?}")),
         ]
     }
 
@@ -150,6 +159,14 @@ impl Settings {
         if self.has_index() || now.is_some_and(Self::has_index) {
             policy = policy.text("search", &self.search).text("language", &self.language);
             policy = policy.text("embedder", &self.embedder);
+        }
+        for (name, new, old) in [
+            ("search_fields", &self.search_fields, now.map(|now| &now.search_fields)),
+            ("embed_fields", &self.embed_fields, now.map(|now| &now.embed_fields)),
+        ] {
+            if old.map_or(!new.is_empty(), |old| old != new) {
+                policy = policy.json(name, &json!(new).to_string());
+            }
         }
         if self.single_partition != now.is_some_and(|now| now.single_partition) {
             policy = policy.json("single_partition", &self.single_partition.to_string());

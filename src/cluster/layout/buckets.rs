@@ -2,7 +2,9 @@
 //! next layout, and retries whenever another proposal wins, until it is committed or the client
 //! times out.
 
+use super::eviction::needs_upgrade;
 use crate::api::search::{Definition, IndexChange};
+use crate::api::search_fields::FieldChoice;
 use crate::api::{BucketChange, Fault, Mode};
 use crate::cluster::{Context, Layout};
 use crate::hash::BucketId;
@@ -50,6 +52,11 @@ impl Layout {
         self.extension.linearizable.contains(&bucket) || self.is_single_partition(bucket)
     }
 
+    /// The fields of a bucket that are searched and embedded.
+    pub(crate) fn field_choice(&self, bucket: BucketId) -> FieldChoice {
+        self.extension.fields.get(&bucket).cloned().unwrap_or_default()
+    }
+
     /// Applies a bucket change, and returns whether anything changed. After an error nothing has.
     pub(crate) fn change_bucket(&mut self, change: &BucketChange) -> Result<bool, Fault> {
         let id = BucketId::named(&change.name);
@@ -79,7 +86,7 @@ impl Layout {
     /// it changed anything. A refused one changes nothing.
     pub(super) fn change_settings(
         &mut self,
-        Definition { bucket, index, .. }: &Definition,
+        Definition { bucket, index, fields, .. }: &Definition,
     ) -> Result<bool, Fault> {
         if *index != IndexChange::default() && !self.has_level_2() {
             let text =
@@ -88,7 +95,12 @@ impl Layout {
         }
         let mut indexes = self.extension.indexes.clone();
         let id = BucketId::named(&bucket.name);
-        let has_new_index = indexes.change(id, *index)?;
+        let choice = self.field_choice(id).after(fields);
+        let has_new_fields = choice != self.field_choice(id);
+        if has_new_fields && !self.has_level_3() {
+            return Err(Fault::BadBucket { text: needs_upgrade("a choice of fields") });
+        }
+        let has_new_index = indexes.change(id, *index)? || has_new_fields;
         if has_new_index && bucket.creates && self.buckets.has(id) {
             let text = format!(
                 "the bucket {} exists already, with other search settings; \
@@ -99,6 +111,8 @@ impl Layout {
         }
         let has_new_policy = self.change_bucket(bucket)?;
         self.extension.indexes = indexes;
+        self.extension.fields.insert(id, choice);
+        self.extension.fields.retain(|_, choice| *choice != FieldChoice::default());
         Ok(has_new_index || has_new_policy)
     }
 }

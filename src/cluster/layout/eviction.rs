@@ -77,11 +77,12 @@ impl Layout {
         }
         self.extension.linearizable.remove(&id);
         self.extension.indexes.remove(id);
+        self.extension.fields.remove(&id);
         self.buckets.remove(id);
         Ok(true)
     }
 }
 
-fn needs_upgrade(what: &str) -> String {
+pub(super) fn needs_upgrade(what: &str) -> String {
     format!("{what} needs feature level 3; upgrade every node, then run `peerage cluster upgrade`")
 }

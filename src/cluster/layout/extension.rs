@@ -2,9 +2,9 @@
 //!
 //! A level-1 layout is encoded exactly as the first release encoded it, so its hash never changes.
 //! A layout of level 2 or 3 is the same bytes followed by the [`Extension`]. At level 3 its
-//! `partitioning`, its `sites` and the sites' part of the ring state follow that.
+//! `partitioning`, its `sites`, the sites' part of the ring state and its `fields` follow that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +12,7 @@ use super::partitioning::Partitioning;
 use super::sites::Site;
 use crate::api::Mode;
 use crate::api::search::Indexes;
+use crate::api::search_fields::FieldChoice;
 use crate::causality::NodeId;
 use crate::cluster::ring::RingState;
 use crate::hash::BucketId;
@@ -47,4 +48,7 @@ pub struct Extension {
     /// Empty below level 3 and without sites. The layout encodes it, after `partitioning`.
     #[serde(skip)]
     pub(crate) sites: Vec<Site>,
+    /// The buckets that name the fields to search or embed. Empty below level 3.
+    #[serde(skip)]
+    pub(crate) fields: BTreeMap<BucketId, FieldChoice>,
 }

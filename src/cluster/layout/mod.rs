@@ -283,7 +283,7 @@ impl fmt::Display for ClusterId {
 
 impl Serialize for Layout {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let count = 1 + usize::from(self.has_level_2()) + 3 * usize::from(self.has_level_3());
+        let count = 1 + usize::from(self.has_level_2()) + 4 * usize::from(self.has_level_3());
         let mut parts = serializer.serialize_tuple(count)?;
         parts.serialize_element(&LayoutForm::from(self))?;
         if self.has_level_2() {
@@ -293,6 +293,7 @@ impl Serialize for Layout {
             parts.serialize_element(&self.extension.partitioning)?;
             parts.serialize_element(&self.extension.sites)?;
             parts.serialize_element(&self.extension.ring.sites)?;
+            parts.serialize_element(&self.extension.fields)?;
         }
         parts.end()
     }
@@ -300,7 +301,7 @@ impl Serialize for Layout {
 
 impl<'de> Deserialize<'de> for Layout {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(5, LayoutVisitor)
+        deserializer.deserialize_tuple(6, LayoutVisitor)
     }
 }
 
@@ -328,6 +329,7 @@ impl<'de> Visitor<'de> for LayoutVisitor {
             layout.extension.partitioning = parts.next_element()?.ok_or_else(truncated)?;
             layout.extension.sites = parts.next_element()?.ok_or_else(truncated)?;
             layout.extension.ring.sites = parts.next_element()?.ok_or_else(truncated)?;
+            layout.extension.fields = parts.next_element()?.ok_or_else(truncated)?;
             layout.check_sites().map_err(A::Error::custom)?;
         }
         layout.extension.ring.check(&layout).map_err(A::Error::custom)?;

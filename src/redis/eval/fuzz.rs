@@ -107,7 +107,8 @@ fn a_damaged_collection_is_read_as_some_collection() {
             let encoded = encode(entry.payload.clone());
             assert!(entry.payload.starts_with(&encoded));
             assert_eq!(encode(encoded.clone()), encoded);
-            assert!(collection::searchable(&entry).len() <= entry.payload.len());
+            // A hash becomes JSON, in which a byte may take six.
+            assert!(collection::searchable(&entry).len() <= 6 * entry.payload.len() + 2);
             let shown = collection::shown(&entry);
             if let Ok(text) = str::from_utf8(&shown) {
                 assert!(serde_json::from_str::<serde_json::Value>(text).is_ok(), "{text}");

@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use tantivy::HasLen;
@@ -25,7 +26,12 @@ pub(super) struct Folder {
     path: PathBuf,
     /// Holds tantivy's lock files, so that none survives a crash.
     locks: RamDirectory,
+    space: Space,
 }
+
+/// Remembers that a write found the disk full, because tantivy loses the errors of its threads.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Space(Arc<AtomicBool>);
 
 /// A finished file, which must not change any more.
 #[derive(Debug)]
@@ -35,11 +41,28 @@ struct Sealed {
     modified: SystemTime,
 }
 
-struct Unsynced(File);
+struct Unsynced(File, Space);
+
+impl Space {
+    pub(super) fn is_lacking(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn forget(&self) {
+        self.0.store(false, Ordering::Relaxed);
+    }
+
+    pub(super) fn watch<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        result.inspect_err(|error| {
+            let is_full = matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+            self.0.store(is_full, Ordering::Relaxed);
+        })
+    }
+}
 
 impl Folder {
-    pub(super) fn new(path: &Path) -> Self {
-        Self { path: path.to_owned(), locks: RamDirectory::create() }
+    pub(super) fn new(path: &Path, space: &Space) -> Self {
+        Self { path: path.to_owned(), locks: RamDirectory::create(), space: space.clone() }
     }
 }
 
@@ -69,8 +92,8 @@ impl Directory for Folder {
     }
 
     fn open_write(&self, path: &Path) -> Result<WritePtr, OpenWriteError> {
-        match File::create_new(self.path.join(path)) {
-            Ok(file) => Ok(BufWriter::new(Box::new(Unsynced(file)))),
+        match self.space.watch(File::create_new(self.path.join(path))) {
+            Ok(file) => Ok(BufWriter::new(Box::new(Unsynced(file, self.space.clone())))),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                 Err(OpenWriteError::FileAlreadyExists(path.to_owned()))
             }
@@ -85,7 +108,7 @@ impl Directory for Folder {
     fn atomic_write(&self, path: &Path, data: &[u8]) -> io::Result<()> {
         let path = self.path.join(path);
         let draft = path.with_added_extension("new");
-        fs::write(&draft, data)?;
+        self.space.watch(fs::write(&draft, data))?;
         fs::rename(draft, path)
     }
 
@@ -124,7 +147,7 @@ impl HasLen for Sealed {
 
 impl Write for Unsynced {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write(bytes)
+        self.1.watch(self.0.write(bytes))
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -12,24 +12,29 @@ use tantivy::schema::{
 };
 use tantivy::{Index, IndexReader, IndexWriter, ReloadPolicy, Searcher, TantivyDocument, Term};
 
-use super::directory::Folder;
+use super::columns::{COLUMNS, FieldId, KEYS, column_name};
+use super::directory::{Folder, Space};
 use super::ranking::Reading;
 use super::segment::Segment;
 use super::vectors::Vectors;
 use crate::api::search::{IndexKind, IndexSettings};
+use crate::api::search_fields::FieldChoice;
 use crate::hash::{BucketId, Fingerprint, Key, PartitionId};
 use crate::limits::{EMBEDDED_BYTES_MAX, INDEX_WRITER_BYTES};
-use crate::search::analyzer::{indexed_text, stem, text_hash, truncated, words};
+use crate::search::analyzer::{text_hash, truncated, words};
+use crate::search::fields::Record;
 use crate::search::protocol::{Findings, Scope, Task};
+use crate::search::query::Analyzed;
 use crate::search::{Checkpoint, Document, Slot, TextIndex};
 
 /// Changes whenever the schema or the analysis of text does, so that older indexes are rebuilt.
-const FORMAT: &str = "2";
+const FORMAT: &str = "3";
 
 /// The index of a node. It takes no memory and no files until something is indexed.
 pub(super) struct Engine {
     folder: PathBuf,
     open: Option<Open>,
+    pub(super) space: Space,
     /// The vectors, once the model has been loaded.
     pub(super) vectors: Option<Vectors>,
 }
@@ -46,7 +51,7 @@ pub(super) struct Open {
 }
 
 /// The schema. [`Segment`] describes the fast fields.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Fields {
     /// The token and mark of the key, to delete its documents.
     id: Field,
@@ -54,6 +59,13 @@ pub(super) struct Fields {
     pub(super) words: Field,
     /// Their stems, if the bucket has a language.
     pub(super) stems: Field,
+    /// The words and the stems of each field of the value.
+    pub(super) field_words: Field,
+    pub(super) field_stems: Field,
+    /// Its fields, each with the kinds of its values.
+    pub(super) kinds: Field,
+    /// The values of its fields.
+    values: [Field; COLUMNS],
     /// The name of the key. It is indexed for the searches that are limited to prefixes.
     pub(super) key: Field,
     /// In a semantic bucket: the beginning of the text, kept so that it can be embedded later.
@@ -64,13 +76,16 @@ pub(super) struct Fields {
     length: Field,
     hash: Field,
     embedder: Field,
+    embedded: Field,
+    exceeds: Field,
 }
 
 impl Engine {
     /// Opens the index in `folder`, with what it holds if the node stopped in order and the files
     /// are intact. Otherwise the index is emptied.
     pub(super) fn start(folder: &Path) -> (Self, Checkpoint) {
-        let mut engine = Self { folder: folder.to_owned(), open: None, vectors: None };
+        let mut engine =
+            Self { folder: folder.to_owned(), open: None, space: Space::default(), vectors: None };
         let saved = fs::read_to_string(folder.join("checkpoint"));
         // From now on the files change. If it stays, its checksum will not match them.
         let _ = fs::remove_file(folder.join("checkpoint"));
@@ -117,7 +132,8 @@ impl Engine {
         if checksum != self.checksum(body)? {
             return Err("its checkpoint does not match its files".to_owned());
         }
-        let index = Index::open(Folder::new(&self.folder.join("text"))).map_err(text)?;
+        let index =
+            Index::open(Folder::new(&self.folder.join("text"), &self.space)).map_err(text)?;
         if let Some(file) = index.validate_checksum().map_err(text)?.iter().min() {
             return Err(format!("{} has a wrong checksum", file.display()));
         }
@@ -141,10 +157,11 @@ impl Engine {
             let path = self.folder.join("text");
             // Left over if it could not be removed before.
             remove(&path);
-            fs::create_dir_all(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+            let created = self.space.watch(fs::create_dir_all(&path));
+            created.map_err(|error| format!("{}: {error}", path.display()))?;
             let settings = tantivy::IndexSettings::default();
-            let index =
-                Index::create(Folder::new(&path), Fields::new().0, settings).map_err(text)?;
+            let index = Index::create(Folder::new(&path, &self.space), Fields::new().0, settings)
+                .map_err(text)?;
             self.open = Some(Open::new(&index).map_err(text)?);
         }
         Ok(self.open.as_mut().expect("it was just opened"))
@@ -155,14 +172,14 @@ impl TextIndex for Engine {
     fn replace(
         &mut self,
         partition: PartitionId,
-        settings: IndexSettings,
+        (settings, choice): (IndexSettings, &FieldChoice),
         document: &Document,
     ) -> Result<(), String> {
         let Open { fields, writer, .. } = self.opened()?;
         let Document { key, values, .. } = document;
         writer.delete_term(Term::from_field_bytes(fields.id, &id_of(key)));
         for (value, expiry_ms) in values {
-            let mut document = fields.document(key, settings, indexed_text(value));
+            let mut document = fields.document(key, settings, Record::new(value, choice).as_ref());
             document.add_u64(fields.slot, slot_number((partition, key.bucket)));
             document.add_u64(fields.expiry, *expiry_ms);
             writer.add_document(document).map_err(text)?;
@@ -189,6 +206,10 @@ impl TextIndex for Engine {
 
     fn has_model(&self, model: u64) -> bool {
         self.vectors.as_ref().is_some_and(|vectors| vectors.model() == model)
+    }
+
+    fn lacks_space(&self) -> bool {
+        self.space.is_lacking()
     }
 
     fn read(&mut self, scope: &Scope, task: &Task) -> Result<Findings, String> {
@@ -221,7 +242,7 @@ impl Open {
             let known = old.iter().position(|segment| segment.is(reader));
             self.segments.push(match known {
                 Some(position) => old.swap_remove(position).with_deletes_of(reader),
-                None => Segment::new(reader, self.fields)?,
+                None => Segment::new(reader, &self.fields)?,
             });
         }
         Ok(())
@@ -239,7 +260,12 @@ impl Fields {
             id: schema.add_bytes_field("id", INDEXED),
             words: schema.add_text_field("words", terms(IndexRecordOption::WithFreqsAndPositions)),
             stems: schema.add_text_field("stems", terms(IndexRecordOption::WithFreqs)),
-            key: schema.add_bytes_field("key", INDEXED | STORED),
+            field_words: schema
+                .add_text_field("field_words", terms(IndexRecordOption::WithFreqsAndPositions)),
+            field_stems: schema.add_text_field("field_stems", terms(IndexRecordOption::Basic)),
+            kinds: schema.add_bytes_field("kinds", INDEXED),
+            values: std::array::from_fn(|at| schema.add_bytes_field(&column_name(at), FAST)),
+            key: schema.add_bytes_field(KEYS, INDEXED | STORED | FAST),
             text: schema.add_text_field("text", STORED),
             slot: schema.add_u64_field("slot", INDEXED | FAST),
             token: schema.add_u64_field("token", FAST),
@@ -247,37 +273,72 @@ impl Fields {
             length: schema.add_u64_field("length", FAST),
             hash: schema.add_u64_field("hash", FAST),
             embedder: schema.add_u64_field("embedder", FAST),
+            embedded: schema.add_u64_field("embedded", FAST),
+            exceeds: schema.add_u64_field("exceeds", FAST),
         };
         (schema.build(), fields)
     }
 
-    /// The document of one value, but for its slot and expiry; `text` is `None` if it is not UTF-8.
-    fn document(self, key: &Key, settings: IndexSettings, text: Option<&str>) -> TantivyDocument {
-        let (word_start, stem_start) = (word_term(key.bucket, ""), stem_term(key.bucket, ""));
-        let (mut word_terms, mut stem_terms, mut length) = (String::new(), String::new(), 0);
-        for word in words(text.unwrap_or_default()) {
-            length += 1;
-            word_terms.extend([&word_start, &word.text, " "]);
-            if let Some(stem) = stem(settings.language, &word.text) {
-                stem_terms.extend([&stem_start, &stem, " "]);
-            }
-        }
-        let mut document =
-            TantivyDocument::with_capacity(2 * word_terms.len() + key.bytes.len() + 128);
+    /// The document of one value, but for its slot and expiry; without a record it is not UTF-8.
+    fn document(
+        &self,
+        key: &Key,
+        settings: IndexSettings,
+        record: Option<&Record>,
+    ) -> TantivyDocument {
+        let mut document = TantivyDocument::new();
         document.add_bytes(self.id, &id_of(key));
         document.add_bytes(self.key, &key.bytes);
-        document.add_text(self.words, word_terms);
-        document.add_text(self.stems, stem_terms);
         document.add_u64(self.token, key.token.0);
-        document.add_u64(self.length, text.map_or(0, |_| length + 1));
-        document.add_u64(self.hash, text.map_or(0, text_hash));
-        let embedded = text.filter(|_| settings.kind == IndexKind::Semantic && length > 0);
+        let (mut length, mut embedded) = (0, None);
+        if let Some(record) = record {
+            let analyzed = Analyzed::words_of(record, settings.language);
+            let starts = [word_term(key.bucket, ""), stem_term(key.bucket, "")];
+            add_words(&mut document, [self.words, self.stems], [&starts[0], &starts[1]], &analyzed);
+            self.add_parts(&mut document, key.bucket, settings, record);
+            length = analyzed.words.len() as u64 + 1;
+            let is_embedded = |text: &&str| words(text).next().is_some();
+            embedded = Some(record.embedded())
+                .filter(|text| settings.kind == IndexKind::Semantic && is_embedded(text));
+        }
+        document.add_u64(self.length, length);
+        document.add_u64(self.hash, record.map_or(0, |record| record.hash));
+        document.add_u64(self.exceeds, record.is_some_and(|it| it.exceeds_limits).into());
         document.add_u64(self.embedder, embedded.map_or(0, |_| 1 + settings.embedder as u64));
+        document.add_u64(self.embedded, embedded.map_or(0, text_hash));
         if let Some(text) = embedded {
             document.add_text(self.text, truncated(text, EMBEDDED_BYTES_MAX));
         }
         document
     }
+
+    fn add_parts(
+        &self,
+        document: &mut TantivyDocument,
+        bucket: BucketId,
+        settings: IndexSettings,
+        record: &Record,
+    ) {
+        for part in &record.parts {
+            let id = FieldId::new(bucket, &part.path);
+            document.add_bytes(self.kinds, &id.value(&[part.kind() as u8]));
+            document.add_bytes(self.values[id.column()], &id.value(&part.value));
+            let (start, analyzed) = (id.term(""), Analyzed::of_part(part, settings.language));
+            add_words(document, [self.field_words, self.field_stems], [&start; 2], &analyzed);
+        }
+    }
+}
+
+/// Adds words and their stems, each after the start of its term. tantivy leaves a gap between the
+/// texts of a field, so no phrase matches across two pieces.
+fn add_words(document: &mut TantivyDocument, to: [Field; 2], starts: [&str; 2], text: &Analyzed) {
+    let mut words = text.words.iter();
+    for piece in text.pieces.chunk_by(|a, b| a == b) {
+        let terms = words.by_ref().take(piece.len()).flat_map(|word| [starts[0], &word.text, " "]);
+        document.add_text(to[0], terms.collect::<String>());
+    }
+    let stems = text.stems.iter().flatten().flat_map(|stem| [starts[1], stem, " "]);
+    document.add_text(to[1], stems.collect::<String>());
 }
 
 /// The term of a folded word in the field `words`.

@@ -9,9 +9,12 @@
 //!
 //! All of it is derived from the store, so none of it is synced, and any of it may be deleted.
 
+mod collector;
+mod columns;
 mod directory;
 mod embedder;
 mod engine;
+mod filter;
 #[cfg(feature = "semantic")]
 mod model;
 #[cfg(not(feature = "semantic"))]

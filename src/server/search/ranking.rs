@@ -1,23 +1,28 @@
 //! Runs the task of a search over the visible documents of the last commit.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tantivy::query::EnableScoring;
 use tantivy::schema::{IndexRecordOption, Value};
-use tantivy::{DocAddress, DocId, DocSet, TERMINATED, TantivyDocument, TantivyError};
+use tantivy::{DocAddress, DocSet, TERMINATED, TantivyDocument, TantivyError, Term};
 
+use super::collector::Collector;
+use super::columns::FieldId;
 use super::engine::{Open, word_term};
+use super::filter::{Matcher, combine};
 use super::scoring::{self, ClusterStatistics};
 use super::segment::{Segment, Visible};
 use super::to_score;
 use super::vectors::{Vector, Vectors};
 use crate::api::search::{Score, TextQuery};
-use crate::hash::{Key, Token};
+use crate::hash::Key;
+use crate::search::fields::scalar::Kind;
 use crate::search::protocol::{Candidate, Findings, Ranking, Scope, Statistics, Task};
-use crate::search::query::{self, Query};
+use crate::search::query::Query;
+use crate::search::selection::{Details, Tally};
 
 /// The index as one scope sees it.
 pub(super) struct Reading<'a> {
@@ -25,13 +30,6 @@ pub(super) struct Reading<'a> {
     scope: &'a Scope,
     /// For each segment.
     visible: Vec<Arc<Visible>>,
-}
-
-/// The best documents so far, by score and then by token, with the worst on top.
-struct Best {
-    heap: BinaryHeap<(Reverse<Score>, Token, DocAddress)>,
-    depth: usize,
-    total: u64,
 }
 
 impl<'a> Reading<'a> {
@@ -49,19 +47,48 @@ impl<'a> Reading<'a> {
             Task::Terms { prefix, after, limit } => {
                 findings.statistics.terms = self.terms(prefix, after, *limit)?;
             }
+            Task::Fields(names) => findings.details = self.fields(names)?,
             Task::Rank { text, meaning, depth } => {
+                let filter = self.scope.selection.filter(self.scope.settings.language);
+                let allowed =
+                    self.allowed(filter.map_err(TantivyError::InvalidArgument)?.as_ref())?;
                 if let Some((query, statistics)) = text {
-                    findings.by_text = self.rank_by_text(query, statistics, *depth)?;
+                    let mut found = self.collectors(*depth)?;
+                    self.match_text(&self.parse(query)?, statistics, &allowed, &mut found)?;
+                    findings.by_text = self.ranking(&found, *depth, &mut findings.details)?;
                 }
                 if let Some(((embedding, threshold), vectors)) = meaning.as_ref().zip(vectors) {
-                    let query = Vector::quantized(&embedding.vector);
-                    let mut best = Best::new(*depth);
-                    findings.unembedded = self.scan_vectors(vectors, &query, *threshold, &mut best);
-                    findings.by_meaning = self.ranking(best)?;
+                    let query = (&Vector::quantized(&embedding.vector), *threshold);
+                    let mut found = self.collectors(*depth)?;
+                    findings.unembedded = self.scan_vectors(vectors, query, &allowed, &mut found);
+                    findings.by_meaning = self.ranking(&found, *depth, &mut findings.details)?;
                 }
             }
         }
         Ok(findings)
+    }
+
+    /// The kinds of values that visible documents have in these fields.
+    fn fields(&self, names: &BTreeSet<String>) -> tantivy::Result<Details> {
+        let beyond_limits = self.visible.iter().map(|visible| visible.beyond_limits).sum();
+        let mut details = Details { beyond_limits, ..Details::default() };
+        for (name, kind) in names.iter().flat_map(|name| Kind::ALL.map(|kind| (name, kind))) {
+            let term = FieldId::new(self.scope.bucket, name).value(&[kind as u8]);
+            let term = Term::from_field_bytes(self.open.fields.kinds, &term);
+            for (_, segment, visible) in self.segments() {
+                let index = segment.reader.inverted_index(term.field())?;
+                let postings = index.read_postings(&term, IndexRecordOption::Basic)?;
+                let Some(mut postings) = postings else { continue };
+                while postings.doc() != TERMINATED && !visible.contains(postings.doc()) {
+                    postings.advance();
+                }
+                if postings.doc() != TERMINATED {
+                    details.schema.entry(name.clone()).or_default().insert(kind);
+                    break;
+                }
+            }
+        }
+        Ok(details)
     }
 
     fn count(&self, query: &TextQuery) -> tantivy::Result<Statistics> {
@@ -71,7 +98,7 @@ impl<'a> Reading<'a> {
             terms: BTreeMap::new(),
         };
         let query = self.parse(query)?;
-        let terms = |leaf| scoring::terms(self.open.fields, self.scope.bucket, leaf);
+        let terms = |leaf| scoring::terms(&self.open.fields, self.scope.bucket, leaf);
         for term in query.scored_leaves().into_iter().flat_map(terms) {
             let name = scoring::name(&term);
             if statistics.terms.contains_key(&name) {
@@ -93,43 +120,70 @@ impl<'a> Reading<'a> {
         Ok(statistics)
     }
 
-    fn rank_by_text(
+    /// For each of [`Reading::segments`], its visible documents that pass the filter.
+    fn allowed(&self, filter: Option<&Query>) -> tantivy::Result<Vec<Cow<'_, [bool]>>> {
+        let mut allowed = Vec::new();
+        for (_, segment, visible) in self.segments() {
+            let mut documents = Cow::Borrowed(&visible.documents[..]);
+            if let Some(filter) = filter {
+                combine(documents.to_mut(), &self.matches(segment, filter)?, |a, b| a & b);
+            }
+            allowed.push(documents);
+        }
+        Ok(allowed)
+    }
+
+    fn matches(&self, segment: &Segment, query: &Query) -> tantivy::Result<Vec<bool>> {
+        Matcher { open: self.open, segment, bucket: self.scope.bucket }.matches(query)
+    }
+
+    fn collectors(&self, depth: usize) -> tantivy::Result<Vec<Collector<'_>>> {
+        self.segments().map(|(_, segment, _)| Collector::new(segment, self.scope, depth)).collect()
+    }
+
+    fn match_text(
         &self,
-        query: &TextQuery,
+        query: &Query,
         statistics: &Statistics,
-        depth: usize,
-    ) -> tantivy::Result<Ranking> {
-        let query = scoring::translate(self.open.fields, self.scope.bucket, &self.parse(query)?);
+        allowed: &[Cow<'_, [bool]>],
+        found: &mut [Collector<'_>],
+    ) -> tantivy::Result<()> {
         let statistics = ClusterStatistics(statistics);
         let scoring =
             EnableScoring::enabled_from_statistics_provider(&statistics, &self.open.searcher);
-        let weight = query.weight(scoring)?;
-        let mut best = Best::new(depth);
-        for (number, segment, visible) in self.segments() {
-            weight.for_each(&segment.reader, &mut |doc, score| {
-                if visible.contains(doc) {
-                    best.offer(to_score(score), segment, DocAddress::new(number, doc));
+        for (((_, segment, _), allowed), found) in self.segments().zip(allowed).zip(found) {
+            let matching = |query: &Query| {
+                let mut matches = self.matches(segment, query)?;
+                combine(&mut matches, allowed, |a, b| a & b);
+                Ok((0..).zip(matches).filter(|it| it.1).map(|(doc, _)| doc).collect::<Vec<_>>())
+            };
+            if query.scored_leaves().is_empty() {
+                matching(query)?.into_iter().for_each(|doc| found.offer(doc, 0));
+                continue;
+            }
+            let query = scoring::translate(&self.open.fields, self.scope.bucket, query, &matching)?;
+            query.weight(scoring)?.for_each(&segment.reader, &mut |doc, score| {
+                if allowed[doc as usize] {
+                    found.offer(doc, to_score(score));
                 }
             })?;
         }
-        self.ranking(best)
+        Ok(())
     }
 
     /// Offers every document whose cosine reaches the threshold. Returns how many have no vector.
     fn scan_vectors(
         &self,
         vectors: &Vectors,
-        query: &Vector,
-        threshold: Score,
-        best: &mut Best,
+        (query, threshold): (&Vector, Score),
+        allowed: &[Cow<'_, [bool]>],
+        found: &mut [Collector<'_>],
     ) -> u64 {
         let mut unembedded = 0;
-        for (number, segment, visible) in self.segments() {
-            for doc in (0..segment.reader.max_doc()).filter(|&doc| visible.contains(doc)) {
+        for (((_, segment, _), allowed), found) in self.segments().zip(allowed).zip(found) {
+            for doc in (0..segment.reader.max_doc()).filter(|&doc| allowed[doc as usize]) {
                 match segment.vector_id(doc).map(|id| vectors.cosine(id, query)) {
-                    Some(Some(score)) if score >= threshold => {
-                        best.offer(score, segment, DocAddress::new(number, doc));
-                    }
+                    Some(Some(score)) if score >= threshold => found.offer(doc, score),
                     Some(None) => unembedded += 1,
                     Some(Some(_)) | None => {}
                 }
@@ -172,24 +226,42 @@ impl<'a> Reading<'a> {
         Ok(terms.into_iter().take(limit).collect())
     }
 
-    /// Looks up the keys of the best documents.
-    fn ranking(&self, best: Best) -> tantivy::Result<Ranking> {
-        let candidate = |(Reverse(score), token, address): (Reverse<Score>, Token, DocAddress)| {
+    /// Merges the matches of the segments, and looks up the keys of the first `depth`. The counts,
+    /// and the candidates of a sorted search, replace those in `details`.
+    fn ranking(
+        &self,
+        found: &[Collector<'_>],
+        depth: usize,
+        details: &mut Details,
+    ) -> tantivy::Result<Ranking> {
+        let selection = &self.scope.selection;
+        let (mut first, mut tallies) = (Vec::new(), vec![Tally::new(); selection.counted.len()]);
+        for ((number, ..), found) in self.segments().zip(found) {
+            found.add_counts(&mut tallies)?;
+            let own = found.first()?.into_iter();
+            first.extend(own.map(|(at, doc, score)| (at, DocAddress::new(number, doc), score)));
+        }
+        for (field, tally) in selection.counted.iter().zip(tallies) {
+            details.set_counts(field, tally);
+        }
+        first.sort_unstable();
+        let mut candidates = Vec::new();
+        for ((place, token), address, score) in first.into_iter().take(depth) {
             let stored: TantivyDocument = self.open.searcher.doc(address)?;
             let key = stored.get_first(self.open.fields.key).and_then(|key| key.as_bytes());
             let key =
                 Key::at(token, self.scope.bucket, Bytes::copy_from_slice(key.unwrap_or_default()));
             let segment = &self.open.segments[address.segment_ord as usize];
-            Ok(Candidate { key, score, text_hash: segment.hashes.get_val(address.doc_id) })
-        };
-        let candidates = best.heap.into_sorted_vec().into_iter().map(candidate);
-        Ok(Ranking { best: candidates.collect::<tantivy::Result<_>>()?, total: best.total })
+            let text_hash = segment.hashes.get_val(address.doc_id);
+            candidates.push((place, Candidate { key, score, text_hash }));
+        }
+        Ok(selection.ranking(candidates, found.iter().map(|it| it.total).sum(), details))
     }
 
     /// The coordinator has parsed the same text, so this fails only if its version differs.
     fn parse(&self, query: &TextQuery) -> tantivy::Result<Query> {
-        let parsed = query::parse(query, self.scope.settings.language);
-        parsed.map(|(query, _)| query).map_err(TantivyError::InvalidArgument)
+        let parsed = self.scope.selection.parse(query, self.scope.settings.language);
+        parsed.map_err(TantivyError::InvalidArgument)
     }
 
     /// The segments that have visible documents, with their numbers.
@@ -197,24 +269,5 @@ impl<'a> Reading<'a> {
         let all = (0..).zip(&self.open.segments).zip(&self.visible);
         let all = all.map(|((number, segment), visible)| (number, segment, &**visible));
         all.filter(|(.., visible)| visible.count > 0)
-    }
-}
-
-impl Best {
-    fn new(depth: usize) -> Self {
-        Self { heap: BinaryHeap::new(), depth, total: 0 }
-    }
-
-    fn offer(&mut self, score: Score, segment: &Segment, address: DocAddress) {
-        self.total += 1;
-        let entry = |doc: DocId| (Reverse(score), Token(segment.tokens.get_val(doc)), address);
-        if self.heap.len() < self.depth {
-            self.heap.push(entry(address.doc_id));
-        } else if let Some(mut worst) = self.heap.peek_mut()
-            && Reverse(score) <= worst.0
-            && entry(address.doc_id) < *worst
-        {
-            *worst = entry(address.doc_id);
-        }
     }
 }

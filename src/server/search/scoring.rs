@@ -6,6 +6,7 @@
 //! multiple of 2^-14: such sums are exact up to 1,024.
 
 use std::io;
+use std::sync::Arc;
 
 use tantivy::postings::Postings;
 use tantivy::query::{
@@ -15,6 +16,7 @@ use tantivy::query::{
 use tantivy::schema::{Field, IndexRecordOption};
 use tantivy::{DocId, DocSet, Score, SegmentReader, TERMINATED, TantivyError, Term};
 
+use super::columns::FieldId;
 use super::engine::{Fields, stem_term, word_term};
 use crate::hash::BucketId;
 use crate::search::protocol::Statistics;
@@ -24,11 +26,21 @@ use crate::search::query::{Leaf, Query};
 const STEPS: Score = 16_384.0;
 
 /// The terms of a leaf in the index of a bucket. A prefix is one term that ends in `*`.
-pub(super) fn terms(fields: Fields, bucket: BucketId, leaf: &Leaf) -> Vec<Term> {
-    let word = |word: &String| Term::from_field_text(fields.words, &word_term(bucket, word));
+pub(super) fn terms(fields: &Fields, bucket: BucketId, leaf: &Leaf) -> Vec<Term> {
+    let word = |word: &str| Term::from_field_text(fields.words, &word_term(bucket, word));
+    leaf_terms(leaf, word, |stem| Term::from_field_text(fields.stems, &stem_term(bucket, stem)))
+}
+
+/// The same for a leaf that looks at one field.
+pub(super) fn field_terms(fields: &Fields, id: FieldId, leaf: &Leaf) -> Vec<Term> {
+    let word = |word: &str| Term::from_field_text(fields.field_words, &id.term(word));
+    leaf_terms(leaf, word, |stem| Term::from_field_text(fields.field_stems, &id.term(stem)))
+}
+
+fn leaf_terms(leaf: &Leaf, word: impl Fn(&str) -> Term, stem: impl Fn(&str) -> Term) -> Vec<Term> {
     match leaf {
-        Leaf::Stem(stem) => vec![Term::from_field_text(fields.stems, &stem_term(bucket, stem))],
-        Leaf::Phrase(words) => words.iter().map(word).collect(),
+        Leaf::Stem(text) => vec![stem(text)],
+        Leaf::Phrase(words) => words.iter().map(|text| word(text)).collect(),
         Leaf::Prefix(prefix) => vec![word(&format!("{prefix}*"))],
     }
 }
@@ -38,19 +50,31 @@ pub(super) fn name(term: &Term) -> String {
     String::from_utf8_lossy(term.serialized_value_bytes()).into_owned()
 }
 
-pub(super) fn translate(fields: Fields, bucket: BucketId, query: &Query) -> Box<dyn TantivyQuery> {
-    let clauses = |occur: Occur, parts: &[Query]| -> Vec<(Occur, Box<dyn TantivyQuery>)> {
-        parts.iter().map(|part| (occur, translate(fields, bucket, part))).collect()
+/// The query for one segment, in which `matching` finds the documents of the unscored parts.
+pub(super) fn translate(
+    fields: &Fields,
+    bucket: BucketId,
+    query: &Query,
+    matching: &impl Fn(&Query) -> tantivy::Result<Vec<DocId>>,
+) -> tantivy::Result<Box<dyn TantivyQuery>> {
+    let clauses = |occur: Occur, parts: &[Query]| -> tantivy::Result<Vec<_>> {
+        parts.iter().map(|part| Ok((occur, translate(fields, bucket, part, matching)?))).collect()
     };
-    match query {
+    let is_scored = !query.scored_leaves().is_empty();
+    Ok(match query {
         Query::Leaf(leaf) => Box::new(LeafQuery(terms(fields, bucket, leaf))),
-        Query::Any(parts) => Box::new(BooleanQuery::new(clauses(Occur::Should, parts))),
-        Query::All { include, exclude } => {
-            let mut all = clauses(Occur::Must, include);
-            all.extend(clauses(Occur::MustNot, exclude));
+        Query::Any(parts) if is_scored => {
+            Box::new(BooleanQuery::new(clauses(Occur::Should, parts)?))
+        }
+        Query::All { include, exclude } if is_scored => {
+            let mut all = clauses(Occur::Must, include)?;
+            all.extend(clauses(Occur::MustNot, exclude)?);
             Box::new(BooleanQuery::new(all))
         }
-    }
+        Query::Field(..) | Query::Any(_) | Query::All { .. } => {
+            Box::new(Unscored(matching(query)?.into_iter().map(|doc| (doc, 0.0)).collect()))
+        }
+    })
 }
 
 /// The documents of a segment that contain a term, in order, each with its number of occurrences.
@@ -109,11 +133,22 @@ impl Bm25StatisticsProvider for ClusterStatistics<'_> {
 
 /// The [`terms`] of one leaf.
 #[derive(Clone, Debug)]
-struct LeafQuery(Vec<Term>);
+pub(super) struct LeafQuery(pub(super) Vec<Term>);
+
+/// The documents of one segment that match conditions.
+#[derive(Clone, Debug)]
+struct Unscored(Arc<[(DocId, Score)]>);
 
 enum LeafWeight {
     Words(Box<dyn Weight>),
     Prefix(Term, Bm25Weight),
+    Unscored(Unscored),
+}
+
+impl TantivyQuery for Unscored {
+    fn weight(&self, _scoring: EnableScoring<'_>) -> tantivy::Result<Box<dyn Weight>> {
+        Ok(Box::new(LeafWeight::Unscored(self.clone())))
+    }
 }
 
 impl TantivyQuery for LeafQuery {
@@ -143,6 +178,7 @@ impl Weight for LeafWeight {
     fn scorer(&self, reader: &SegmentReader, boost: Score) -> tantivy::Result<Box<dyn Scorer>> {
         match self {
             Self::Words(weight) => Ok(Box::new(Rounded(weight.scorer(reader, boost)?))),
+            Self::Unscored(found) => Ok(Box::new(Listed { scores: Arc::clone(&found.0), at: 0 })),
             Self::Prefix(term, bm25) => {
                 let norms = reader.get_fieldnorms_reader(term.field())?;
                 let score = |(doc, count)| (doc, round(bm25.score(norms.fieldnorm_id(doc), count)));
@@ -190,7 +226,7 @@ impl Scorer for Rounded {
 
 /// A scorer over scores that were computed in advance.
 struct Listed {
-    scores: Vec<(DocId, Score)>,
+    scores: Arc<[(DocId, Score)]>,
     at: usize,
 }
 

@@ -8,6 +8,7 @@ use tantivy::columnar::ColumnValues;
 use tantivy::schema::{Field, IndexRecordOption};
 use tantivy::{DocId, DocSet, SegmentReader, TERMINATED};
 
+use super::columns::Columns;
 use super::engine::{Fields, slot_number};
 use super::vectors::VectorId;
 use crate::api::search::Embedder;
@@ -30,12 +31,19 @@ pub(super) struct Segment {
     /// The number of words plus one; 0 = the value is not UTF-8.
     lengths: Column,
     pub(super) hashes: Column,
+    /// The hashes of the texts that are embedded.
+    embedded: Column,
+    /// 1 = some of its fields are not indexed.
+    exceeds: Column,
+    pub(super) columns: Columns,
     /// 0 = the value gets no vector; else one plus the number of its embedder.
     embedders: Column,
     /// Documents that may still lack their vector.
     pub(super) unembedded: Vec<DocId>,
     /// The live documents that are not UTF-8.
     binary: Vec<DocId>,
+    /// The live documents with fields beyond the limits.
+    pub(super) beyond_limits: Vec<DocId>,
     cache: Vec<Arc<Visible>>,
     loaded_bytes: usize,
 }
@@ -47,17 +55,18 @@ pub(super) struct Visible {
     prefixes: Vec<Bytes>,
     /// The times at which the same documents have expired, in Unix milliseconds.
     valid: std::ops::Range<u64>,
-    documents: Vec<bool>,
+    pub(super) documents: Vec<bool>,
     pub(super) count: u64,
     pub(super) words: u64,
     pub(super) skipped: u64,
+    pub(super) beyond_limits: u64,
 }
 
 impl Segment {
-    pub(super) fn new(reader: &SegmentReader, fields: Fields) -> tantivy::Result<Self> {
+    pub(super) fn new(reader: &SegmentReader, fields: &Fields) -> tantivy::Result<Self> {
         let column = |name| reader.fast_fields().u64(name).map(|it| it.first_or_default_col(0));
         let (lengths, embedders) = (column("length")?, column("embedder")?);
-        let mut terms = 0;
+        let (exceeds, mut terms) = (column("exceeds")?, 0);
         for field in [fields.words, fields.stems] {
             terms += reader.inverted_index(field)?.terms().num_terms();
         }
@@ -70,6 +79,13 @@ impl Segment {
             hashes: column("hash")?,
             unembedded: reader.doc_ids_alive().filter(|&doc| embedders.get_val(doc) != 0).collect(),
             binary: reader.doc_ids_alive().filter(|&doc| lengths.get_val(doc) == 0).collect(),
+            beyond_limits: reader
+                .doc_ids_alive()
+                .filter(|&doc| exceeds.get_val(doc) != 0)
+                .collect(),
+            embedded: column("embedded")?,
+            exceeds,
+            columns: Columns::default(),
             lengths,
             embedders,
             cache: Vec::new(),
@@ -87,13 +103,15 @@ impl Segment {
         if self.reader.num_docs() != reader.num_docs() {
             self.reader = reader.clone();
             self.binary.retain(|&doc| !reader.is_deleted(doc));
+            self.beyond_limits.retain(|&doc| !reader.is_deleted(doc));
             self.cache.clear();
         }
         self
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.loaded_bytes + size_of::<DocId>() * (self.unembedded.capacity() + self.binary.len())
+        let listed = self.unembedded.capacity() + self.binary.len() + self.beyond_limits.len();
+        self.loaded_bytes + self.columns.memory_bytes() + size_of::<DocId>() * listed
     }
 
     /// The number of live values that are not UTF-8.
@@ -104,7 +122,7 @@ impl Segment {
     /// The vector of a document, if it gets one.
     pub(super) fn vector_id(&self, doc: DocId) -> Option<VectorId> {
         let number = usize::try_from(self.embedders.get_val(doc)).ok()?.checked_sub(1)?;
-        Some(VectorId::new(*Embedder::ALL.get(number)?, self.hashes.get_val(doc)))
+        Some(VectorId::new(*Embedder::ALL.get(number)?, self.embedded.get_val(doc)))
     }
 
     /// O(documents), unless the scope was seen recently and no document has expired since.
@@ -161,6 +179,7 @@ impl Segment {
             count: 0,
             words: 0,
             skipped: 0,
+            beyond_limits: 0,
         };
         let may_expire = self.expiries.max_value() != 0;
         for doc in 0..self.reader.max_doc() {
@@ -183,6 +202,7 @@ impl Segment {
                     visible.documents[doc as usize] = true;
                     visible.count += 1;
                     visible.words += words;
+                    visible.beyond_limits += self.exceeds.get_val(doc);
                 }
                 None => visible.skipped += 1,
             }

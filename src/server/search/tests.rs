@@ -9,9 +9,11 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::engine::Engine;
 use super::vectors::{Vector, VectorId, Vectors};
 use crate::api::search::{Embedder, IndexKind, IndexSettings, Language, Syntax, TextQuery};
+use crate::api::search_fields::{FieldChoice, Sort};
 use crate::hash::{BucketId, Key, PartitionId};
-use crate::search::protocol::{Findings, Ranking, Scope, Task};
-use crate::search::query::parse;
+use crate::search::protocol::{Findings, Ranking, Scope, Statistics, Task};
+use crate::search::query::parse_with;
+use crate::search::selection::Selection;
 use crate::search::{Document, TextIndex};
 use crate::sim::search::NaiveIndex;
 
@@ -24,7 +26,8 @@ fn settings() -> IndexSettings {
 
 fn scope(partitions: impl IntoIterator<Item = u16>, unix_ms: u64) -> Scope {
     let partitions = partitions.into_iter().map(PartitionId).collect();
-    Scope { bucket: BucketId(0), settings: settings(), partitions, unix_ms, prefixes: Vec::new() }
+    let (prefixes, selection) = (Vec::new(), Selection::default());
+    Scope { bucket: BucketId(0), settings: settings(), partitions, unix_ms, prefixes, selection }
 }
 
 /// Counts and then ranks over these scopes, as a coordinator would.
@@ -74,15 +77,15 @@ fn tantivy_finds_what_a_scan_finds_and_scores_do_not_depend_on_the_cover() {
     for round in 0..12 {
         for _ in 0..50 {
             let (partition, document) = random_document(&mut random);
-            engine.replace(partition, settings(), &document).unwrap();
-            naive.replace(partition, settings(), &document).unwrap();
+            engine.replace(partition, (settings(), &FieldChoice::default()), &document).unwrap();
+            naive.replace(partition, (settings(), &FieldChoice::default()), &document).unwrap();
         }
         let slot = (PartitionId(round % 8), BucketId(0));
         engine.clear(slot).and_then(|()| engine.commit()).unwrap();
         naive.clear(slot).and_then(|()| naive.commit()).unwrap();
         for _ in 0..30 {
             let (query, now) = (random_query(&mut random), [9, 10, 25][random.random_range(0..3)]);
-            if parse(&query, settings().language).is_err() {
+            if parse_with(&query, settings().language, None).is_err() {
                 continue;
             }
             let found = search(&mut engine, &[scope(0..4, now)], &query);
@@ -112,6 +115,72 @@ fn tantivy_finds_what_a_scan_finds_and_scores_do_not_depend_on_the_cover() {
     assert!(hits > 1_000, "{hits}");
 }
 
+fn random_record(random: &mut Xoshiro256PlusPlus) -> (PartitionId, Document) {
+    let scalars =
+        ["-3", "0", "2.5", "\"7\"", "10", "\"2024-03-01\"", "\"cat runs\"", "\"Cats\"", "{}"];
+    let (partition, mut document) = random_document(random);
+    document.values.truncate(1);
+    for (value, _) in &mut document.values {
+        let mut list = || {
+            let items = (0..random.random_range(0..3)).map(|_| scalars[random.random_range(0..9)]);
+            items.collect::<Vec<_>>().join(",")
+        };
+        *value = format!(r#"{{"a":[{}],"b":{{"c":[{}]}}}}"#, list(), list()).into();
+    }
+    (partition, document)
+}
+
+#[test]
+fn tantivy_filters_sorts_pages_and_counts_as_a_scan_does() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut engine, _) = Engine::start(folder.path());
+    let (mut naive, mut random) = (NaiveIndex::default(), Xoshiro256PlusPlus::seed_from_u64(2));
+    let queries = "*,a:>0,a:!=7,b.c:-3..7,a:cat,-b.c:*,a:=Cats OR run,b.c:2024,cat -a:10,a:ru*,\
+                   b.c:\"cat runs\",\"runs cats\",a:1*,b:* (a:<3 OR b.c:>=D)";
+    let queries: Vec<&str> = queries.split(',').collect();
+    let (choice, mut pages) = (FieldChoice::default(), 0);
+    for _ in 0..10 {
+        for _ in 0..40 {
+            let (partition, document) = random_record(&mut random);
+            engine.replace(partition, (settings(), &choice), &document).unwrap();
+            naive.replace(partition, (settings(), &choice), &document).unwrap();
+        }
+        engine.commit().and_then(|()| naive.commit()).unwrap();
+        let mut both = |scope: &Scope, task: &Task| {
+            let [found, scanned] = [engine.read(scope, task), naive.read(scope, task)].map(|it| {
+                let mut findings = it.unwrap();
+                findings.details.sorted.iter_mut().for_each(|(_, it)| it.score = 0);
+                findings
+            });
+            assert_eq!(found, scanned, "{task:?} {scope:?}");
+            found.details
+        };
+        let names = Task::Fields(["a", "b", "b.c", "d"].map(String::from).into());
+        both(&Scope { prefixes: vec!["11".into()], ..scope(0..3, 15) }, &names);
+        let schema = Some(both(&scope(0..3, 15), &names).schema);
+        for text in &queries {
+            let sort = ["a", "-a", "-b.c", "_key", "-_key", "d"][random.random_range(0..6)];
+            let filter = random.random_bool(0.3).then(|| queries[random.random_range(0..14)]);
+            let mut scope = scope(0..3, 15);
+            scope.selection = Selection {
+                schema: schema.clone(),
+                filters: filter.into_iter().map(String::from).collect(),
+                sort: Sort::parse(sort).ok(),
+                counted: vec!["a".into(), "b.c".into()],
+                ..Selection::default()
+            };
+            let query = TextQuery { syntax: Syntax::All, text: (*text).to_owned() };
+            let text = Some((query, Statistics::default()));
+            let task = Task::Rank { text, meaning: None, depth: 9 };
+            while let Some((place, last)) = both(&scope, &task).sorted.pop() {
+                scope.selection.after = Some((place, last.key.token));
+                pages += 1;
+            }
+        }
+    }
+    assert!(pages > 150, "{pages}");
+}
+
 #[test]
 fn a_score_is_bm25_over_the_live_documents() {
     let folder = tempfile::tempdir().unwrap();
@@ -121,7 +190,7 @@ fn a_score_is_bm25_over_the_live_documents() {
     {
         let document =
             Document { key: Key::plain(key), values: vec![(text.into(), 0)], has_head: false };
-        engine.replace(PartitionId(0), settings(), &document).unwrap();
+        engine.replace(PartitionId(0), (settings(), &FieldChoice::default()), &document).unwrap();
     }
     engine.commit().unwrap();
     // One of three documents has the word, twice in three words; the mean length is two.

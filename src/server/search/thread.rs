@@ -306,6 +306,9 @@ impl IndexThread<'_> {
         let is_pending =
             queued_bytes > 0 || self.indexer.has_uncommitted() || self.indexer.awaits_texts();
         let engine = self.indexer.index();
+        if current == partitions && !is_pending {
+            engine.space.forget();
+        }
         let memory_bytes = engine.memory_bytes() + self.model_bytes + queued_bytes;
         self.shared.index.memory_bytes.store(memory_bytes, Ordering::Relaxed);
         let segments = || engine.segments().iter();
@@ -322,6 +325,8 @@ impl IndexThread<'_> {
             memory_bytes,
             has_failed,
             lacks_model,
+            beyond_limits: segments().map(|segment| segment.beyond_limits.len()).sum(),
+            lacks_space: engine.space.is_lacking(),
         });
     }
 

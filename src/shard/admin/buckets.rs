@@ -2,7 +2,7 @@
 //! once it appears in the layout.
 
 use super::partitioning::PartitioningOp;
-use crate::api::search::{Definition, IndexChange};
+use crate::api::search::Definition;
 use crate::api::{Fault, Op, Reply, Request};
 use crate::hash::BucketId;
 use crate::shard::dispatch::Operation;
@@ -61,10 +61,10 @@ impl DefineOp {
             cx.answer(origin, Seq(0), Reply::Defined { epoch });
             return Ok(());
         }
-        if change.index == IndexChange::default() {
-            cx.out.changes.push((change.bucket.clone(), left_ms));
-        } else {
+        if change.names_index() {
             cx.partitions.feed.definitions.push((change.clone(), left_ms));
+        } else {
+            cx.out.changes.push((change.bucket.clone(), left_ms));
         }
         let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
         let id: OperationId = cx.operations.open();

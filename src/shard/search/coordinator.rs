@@ -1,12 +1,14 @@
 //! The coordinator of a search. It runs the steps that its request needs, in this order:
 //!
-//! 1. Read the key whose value is the subject, and have this node embed the subject.
-//! 2. For a fresh search, learn which writes must be seen (`freshness`).
-//! 3. Count: sum the BM25 statistics over a cover of the ring (`cover`).
-//! 4. Rank with those sums, so that scores do not depend on where the data lies.
-//! 5. Check the best candidates with ordinary reads, at the level of the request (`hits`). The
+//! 1. For a fresh search, learn which writes must be seen (`freshness`).
+//! 2. Ask a cover of the ring (`cover`) which names in the search are fields, and make the plan.
+//! 3. Read the key whose value is the subject, and have this node embed the subject. Without step
+//!    2 this comes first, so that a missing model is reported at once.
+//! 4. Count: sum the BM25 statistics over a cover.
+//! 5. Rank with those sums, so that scores do not depend on where the data lies.
+//! 6. Check the best candidates with ordinary reads, at the level of the request (`hits`). The
 //!    members of a paged collection take a second read, from the leader of its partition.
-//! 6. Have this node's index match the values that were read, and cut snippets from them.
+//! 7. Have this node's index match the values that were read, and cut snippets from them.
 
 use std::collections::BTreeSet;
 
@@ -17,22 +19,24 @@ use super::{Envelope, SearchOperation};
 use crate::api::collection::paged::Head;
 use crate::api::collection::searchable;
 use crate::api::search::{
-    Goal, IndexKind, IndexSettings, Results, SCORE_ONE, Search, Searched, Subject, Syntax,
-    TextQuery,
+    Goal, Hits, IndexKind, IndexSettings, Results, SCORE_ONE, Search, Searched, Subject,
 };
+use crate::api::search_fields::Refinement;
 use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::causality::{Entry, NodeId, SessionPart};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
-use crate::limits::{EMBEDDED_BYTES_MAX, REPLICA_TIMEOUT_MS};
+use crate::limits::{DATABASES, EMBEDDED_BYTES_MAX, REPLICA_TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::redis::needs_level;
-use crate::search::analyzer::{indexed_text, truncated, words};
+use crate::search::analyzer::{truncated, words};
+use crate::search::fields::{Record, Schema};
+use crate::search::plan::{Plan, field_names};
 use crate::search::protocol::{
     Candidate, Embedding, Findings, IndexAnswer, IndexRead, IndexRequest, Scope, Statistics, Task,
 };
-use crate::search::query;
+use crate::search::selection::Details;
 use crate::shard::admin::buckets::DefineOp;
 use crate::shard::consensus::routing;
 use crate::shard::coordinator::{left_ms, overloaded};
@@ -57,8 +61,11 @@ pub(in crate::shard) struct SearchOp {
     /// The client's request, as a template for reads.
     read: Request,
     settings: IndexSettings,
-    query: Option<TextQuery>,
-    warnings: Vec<String>,
+    /// The names that have yet to be looked up as fields.
+    names: BTreeSet<String>,
+    plan: Plan,
+    /// Whether the cover has yet to learn which writes must be seen.
+    needs_clocks: bool,
     timing: Timing,
     unix_ms: u64,
     /// The index of the last request that was sent. All requests for clocks share index 0.
@@ -99,9 +106,10 @@ impl SearchOp {
         }
         let layout = cx.view.require_layout()?;
         let (settings, partitions) = (settings_for(layout, &search)?, layout.partitions);
-        let query = text_query(&search.goal);
-        let parsed = query.as_ref().map(|query| query::parse(query, settings.language));
-        let parsed = parsed.transpose().map_err(|text| Fault::BadRequest { text })?;
+        let has_fields = layout.has_level_3();
+        let mut plan = Plan::default();
+        plan.selection.schema = has_fields.then(Schema::new);
+        plan.selection.choice = layout.field_choice(search.bucket);
         let (now, timeout_ms) = (cx.now.mono, u64::from(request.left_ms));
         let timing = Timing {
             deadline: now.plus_ms(timeout_ms),
@@ -123,10 +131,11 @@ impl SearchOp {
             origin: Origin::Client(ticket),
             read: Request { op: Op::Count { bucket: search.bucket }, context: false, ..request },
             checker: Checker::new(search.limit, excluded),
+            names: if has_fields { field_names(&search) } else { BTreeSet::new() },
+            needs_clocks: search.fresh,
             search: *search,
             settings,
-            query,
-            warnings: parsed.map(|(_, warnings)| warnings).unwrap_or_default(),
+            plan,
             timing,
             unix_ms: cx.now.unix_ms,
             last_index: 0,
@@ -137,7 +146,11 @@ impl SearchOp {
             statistics: Statistics::default(),
             is_deeper: false,
         });
-        operation.start(cx)?;
+        if operation.names.is_empty() {
+            operation.start(cx, has_fields.then(Details::default))?;
+        } else {
+            operation.begin_rounds(cx.view)?;
+        }
         let operation = operation.advance(cx);
         cx.wait(id, operation);
         Ok(())
@@ -167,6 +180,11 @@ impl SearchOp {
             (Phase::Scatter(_, sum), IndexAnswer::Read { refused, findings }) => {
                 if self.cover.on_answer(Responder { request_index, from }, &refused) {
                     sum.add(*findings);
+                }
+            }
+            (Phase::Scatter(_, sum), IndexAnswer::ReadInDetail { refused, findings }) => {
+                if self.cover.on_answer(Responder { request_index, from }, &refused) {
+                    sum.add(Findings { details: findings.1, ..findings.0 });
                 }
             }
             (Phase::Local, IndexAnswer::Embedded(embedding)) if is_awaited => {
@@ -237,7 +255,7 @@ impl SearchOp {
             (Ok(()), Phase::Done(results)) => {
                 let results = std::mem::replace(results, Results::NoKey);
                 let (missing, warnings) =
-                    (self.cover.missing(), std::mem::take(&mut self.warnings));
+                    (self.cover.missing(), std::mem::take(&mut self.plan.warnings));
                 Reply::Searched(Box::new(Searched { results, missing, warnings }))
             }
             (Ok(()), _) => return Some(Operation::Search(SearchOperation::Search(self))),
@@ -279,27 +297,31 @@ impl SearchOp {
                     if !self.cover.is_complete() {
                         return Ok(());
                     }
-                    self.on_gathered();
+                    self.on_gathered(cx)?;
                 }
             }
         }
     }
 
-    fn start<T: Table>(&mut self, cx: &mut Context<'_, T>) -> Result<(), Fault> {
-        match self.search.goal.clone() {
-            Goal::Text(_) | Goal::TermFrequency(_) | Goal::Terms { .. } => {
-                return self.begin_rounds(cx.view);
-            }
-            Goal::Hybrid(text)
-            | Goal::Meaning { subject: Subject::Text(text), .. }
-            | Goal::Embedding(Subject::Text(text)) => self.embed(cx, &text),
-            Goal::Meaning { subject: Subject::Key(key), .. }
-            | Goal::Embedding(Subject::Key(key)) => {
-                self.last_index += 1;
-                return self.read_key(cx, self.last_index, key);
-            }
-            Goal::Rebuild => self.ask_here(cx, IndexRequest::Rebuild),
-            Goal::Define(_) => unreachable!("the control plane changes buckets"),
+    /// Makes the plan, and takes its first step. `found` is `None` below feature level 3.
+    fn start<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        found: Option<Details>,
+    ) -> Result<(), Fault> {
+        let settings = (self.settings.language, self.plan.selection.choice.clone());
+        let plan = Plan::new(&self.search, settings, found);
+        self.plan = plan.map_err(|text| Fault::BadRequest { text })?;
+        if let Some(text) = self.plan.question.take() {
+            self.embed(cx, &text);
+        } else if let Some(key) = self.search.goal.subject_key().cloned() {
+            self.last_index += 1;
+            self.phase = Phase::Local;
+            return self.read_key(cx, self.last_index, key);
+        } else if self.search.goal == Goal::Rebuild {
+            self.ask_here(cx, IndexRequest::Rebuild);
+        } else {
+            return self.begin_rounds(cx.view);
         }
         Ok(())
     }
@@ -326,9 +348,9 @@ impl SearchOp {
         cx: &mut Context<'_, T>,
         value: Option<&Entry>,
     ) -> Result<(), Fault> {
-        match value.map(searchable).as_ref().map(|text| indexed_text(text)) {
+        match value.map(|entry| Record::new(&searchable(entry), &self.plan.selection.choice)) {
             None => self.phase = Phase::Done(Results::NoKey),
-            Some(Some(text)) => self.embed(cx, text),
+            Some(Some(record)) => self.embed(cx, record.embedded()),
             Some(None) => {
                 let text = "the value of the key is not UTF-8, so it has no embedding".to_owned();
                 return Err(Fault::BadRequest { text });
@@ -360,7 +382,7 @@ impl SearchOp {
     }
 
     fn begin_rounds(&mut self, view: &ShardView) -> Result<(), Fault> {
-        if self.search.fresh {
+        if std::mem::take(&mut self.needs_clocks) {
             self.phase = Phase::Clocks(Freshness::new(view, &self.cover, &self.read)?);
         } else {
             self.scatter(self.first_task());
@@ -369,13 +391,16 @@ impl SearchOp {
     }
 
     fn first_task(&self) -> Task {
-        match (&self.search.goal, &self.query) {
+        match (&self.search.goal, &self.plan.query) {
+            _ if !self.names.is_empty() => Task::Fields(self.names.clone()),
             (Goal::Terms { prefix, after }, _) => {
                 let prefix = words(prefix).map(|word| word.text).collect();
                 // One more than the limit tells whether another page follows.
                 Task::Terms { prefix, after: after.clone(), limit: self.search.limit + 1 }
             }
-            (Goal::Text(_) | Goal::Hybrid(_), Some(query)) => Task::Count(query.clone()),
+            (Goal::Text(_) | Goal::Hybrid(_), Some(query)) if self.plan.is_scored => {
+                Task::Count(query.clone())
+            }
             (_, _) => self.rank_task(),
         }
     }
@@ -389,14 +414,14 @@ impl SearchOp {
             Order::Hybrid(_) => (2 * self.search.limit).max(HYBRID_DEPTH),
         };
         Task::Rank {
-            text: self.query.clone().map(|query| (query, self.statistics.clone())),
+            text: self.plan.query.clone().map(|query| (query, self.statistics.clone())),
             meaning: self.embedding.clone().map(|it| (it, threshold.unwrap_or(-2 * SCORE_ONE))),
             depth: if self.is_deeper { depth.max(HYBRID_DEPTH) * DEEPER } else { depth },
         }
     }
 
     fn order(&self) -> Order {
-        match (&self.embedding, &self.query) {
+        match (&self.embedding, &self.plan.query) {
             (None, _) => Order::Text,
             (Some(_), None) => Order::Meaning,
             (Some(_), Some(_)) => Order::Hybrid(self.settings.embedder),
@@ -415,8 +440,9 @@ impl SearchOp {
         let (bucket, settings, unix_ms) = (self.search.bucket, self.settings, self.unix_ms);
         for assignment in self.cover.assign(cx.view, cx.now.mono, &mut self.last_index)? {
             let (partitions, prefixes) = (assignment.partitions, self.search.prefixes.clone());
+            let selection = self.plan.selection.clone();
             let read = IndexRead {
-                scope: Scope { bucket, settings, partitions, unix_ms, prefixes },
+                scope: Scope { bucket, settings, partitions, unix_ms, prefixes, selection },
                 task: task.clone(),
                 fresh: is_fresh && assignment.is_new,
                 wanted: assignment.wanted,
@@ -427,12 +453,17 @@ impl SearchOp {
     }
 
     /// Every partition has been searched in this round, or is left out.
-    fn on_gathered(&mut self) {
+    fn on_gathered<T: Table>(&mut self, cx: &mut Context<'_, T>) -> Result<(), Fault> {
         let Phase::Scatter(task, findings) = std::mem::replace(&mut self.phase, Phase::Check)
         else {
             unreachable!("a round is under way");
         };
         match task {
+            Task::Fields(_) => {
+                sometimes!("a search looked up its fields");
+                self.names.clear();
+                return self.start(cx, Some(findings.details));
+            }
             Task::Count(_) => {
                 self.statistics = findings.statistics;
                 self.scatter(self.rank_task());
@@ -448,14 +479,16 @@ impl SearchOp {
             }
             Task::Rank { depth, .. } => self.checker.rank(*findings, depth, self.order()),
         }
+        Ok(())
     }
 
     /// No read is under way: describes what was read, reads on, ranks again or finishes.
     fn check<T: Table>(&mut self, cx: &mut Context<'_, T>) -> Result<(), Fault> {
         let candidates = self.checker.to_describe();
         if !candidates.is_empty() {
-            let (query, language) = (self.query.clone(), self.settings.language);
-            self.ask_here(cx, IndexRequest::Describe { query, language, candidates });
+            let (query, language) = (self.plan.query.clone(), self.settings.language);
+            let selection = Box::new(self.plan.selection.clone());
+            self.ask_here(cx, IndexRequest::Describe { query, language, candidates, selection });
             return Ok(());
         }
         let reads = self.checker.next_reads(&mut self.last_index);
@@ -464,7 +497,10 @@ impl SearchOp {
             self.scatter(self.rank_task());
         } else if reads.is_empty() {
             sometimes!("a search was answered");
-            self.phase = Phase::Done(Results::Hits(self.checker.finish()));
+            let cursor = self.checker.end_of_page().and_then(|end| self.plan.cursor(&end));
+            let (hits, details) = self.checker.finish();
+            let counts = self.plan.counts(details);
+            self.phase = Phase::Done(Results::Hits(Hits { cursor, counts, ..hits }));
         }
         for (request_index, key) in reads {
             if let Err(fault) = self.read_key(cx, request_index, key.clone()) {
@@ -554,24 +590,13 @@ impl SearchOp {
     }
 }
 
-/// The query by words, if the goal has one.
-fn text_query(goal: &Goal) -> Option<TextQuery> {
-    match goal {
-        Goal::Text(query) => Some(query.clone()),
-        Goal::Hybrid(text) => Some(TextQuery { syntax: Syntax::Any, text: text.clone() }),
-        Goal::TermFrequency(text) => Some(TextQuery { syntax: Syntax::Phrase, text: text.clone() }),
-        Goal::Meaning { .. }
-        | Goal::Terms { .. }
-        | Goal::Embedding(_)
-        | Goal::Rebuild
-        | Goal::Define(_) => None,
-    }
-}
-
 /// The settings of the bucket, or a refusal that names the command that makes the search possible.
 fn settings_for(layout: &Layout, search: &Search) -> Result<IndexSettings, Fault> {
     if !search.prefixes.is_empty() && !layout.has_level_3() {
         return Err(needs_level(String::from("a search of a user with key prefixes"), 3));
+    }
+    if search.refinement != Refinement::default() && !layout.has_level_3() {
+        return Err(needs_level(String::from("a search with a filter, sort, cursor or counts"), 3));
     }
     let settings = layout.extension.indexes.of(search.bucket);
     let needed = match search.goal {
@@ -582,7 +607,8 @@ fn settings_for(layout: &Layout, search: &Search) -> Result<IndexSettings, Fault
     if settings.kind == needed || settings.kind == IndexKind::Semantic {
         return Ok(settings);
     }
-    let mut names = layout.buckets.by_name().into_keys();
+    let databases = (1..DATABASES).map(|number| format!("db{number}"));
+    let mut names = layout.buckets.by_name().into_keys().chain(databases);
     let name = names.find(|name| BucketId::named(name) == search.bucket);
     let (name, kind) = (name.as_deref().unwrap_or(DEFAULT_BUCKET), needed.name());
     let upgrade = if layout.has_level_2() { "" } else { "`peerage cluster upgrade` and then " };

@@ -222,6 +222,7 @@ impl Cover {
                 Refusal::Indexing => {
                     "is still building its index (`peerage status` shows progress)"
                 }
+                Refusal::DiskFull => "is still building its index, because its disk is full",
                 Refusal::Stale => "lacks writes that the search must see",
                 Refusal::Model => {
                     "lacks the embedding model (run `peerage model fetch` with its --model-dir)"

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::SearchOperation;
 use super::texts::{self, TextRead};
 use crate::api::search::{Definition, IndexSettings};
+use crate::api::search_fields::FieldChoice;
 use crate::causality::{Object, PartitionClock};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -33,7 +34,7 @@ pub(in crate::shard) struct IndexFeed {
     /// The layout of the last update.
     layout: Option<Arc<Layout>>,
     /// The buckets that have an index.
-    buckets: BTreeMap<BucketId, IndexSettings>,
+    buckets: BTreeMap<BucketId, (IndexSettings, Arc<FieldChoice>)>,
     /// The partitions that are fed; none if no bucket has an index.
     partitions: BTreeSet<PartitionId>,
     /// Changes of the put that is being made.
@@ -109,7 +110,8 @@ impl IndexFeed {
 /// partitions that are ready. O(partitions) if some bucket has an index.
 pub(in crate::shard) fn update<T: Table>(cx: &mut Context<'_, T>) {
     let Some((layout, me)) = cx.view.layout().zip(cx.view.me()) else { return };
-    let buckets: BTreeMap<_, _> = layout.extension.indexes.enabled().collect();
+    let with_choice = |(id, settings)| (id, (settings, Arc::new(layout.field_choice(id))));
+    let buckets: BTreeMap<_, _> = layout.extension.indexes.enabled().map(with_choice).collect();
     let old = &cx.partitions.feed;
     // A future replica is fed while it receives its copy, so that it can search once it serves.
     let ids = (0..layout.partitions).map(PartitionId).take_while(|_| !buckets.is_empty());
@@ -124,14 +126,15 @@ pub(in crate::shard) fn update<T: Table>(cx: &mut Context<'_, T>) {
         if !was_fed {
             updates.push((newest, Feed::Clock(id, partition.clock().clone())));
         }
-        for (&bucket, &settings) in &buckets {
-            if !was_fed || old.buckets.get(&bucket) != Some(&settings) {
+        for (&bucket, indexing) in &buckets {
+            if !was_fed || old.buckets.get(&bucket) != Some(indexing) {
                 // A corrupt record is not counted, and may be of any bucket that existed.
                 let is_new = old.layout.as_ref().is_some_and(|old| !old.buckets.exists(bucket));
                 let is_empty = cx.table.count(id, bucket) == 0
                     && (is_new || !has_records(cx.table, id.tokens(layout.partitions)));
                 let is_untouched = newest == Seq(0);
-                let open = Feed::Open { slot: (id, bucket), settings, is_empty, is_untouched };
+                let (slot, (settings, choice)) = ((id, bucket), indexing.clone());
+                let open = Feed::Open { slot, settings, choice, is_empty, is_untouched };
                 updates.push((newest, open));
             }
         }

@@ -13,6 +13,7 @@ use crate::hash::Key;
 use crate::limits::{ANSWER_BYTES_MAX, HIT_COLLECTION_BYTES_MAX, INDEXED_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::search::protocol::{Candidate, Current, Description, Findings, Ranking};
+use crate::search::selection::{Details, Place, Position};
 
 /// The most candidates that are read at once.
 const READS_MAX: usize = 128;
@@ -32,17 +33,19 @@ pub(super) struct Checker {
     /// A key that is never a hit.
     excluded: Option<Key>,
     /// The candidates that have not been read yet, best first.
-    queue: VecDeque<Candidate>,
+    queue: VecDeque<(Place, Candidate)>,
     /// Whether the indexes have matches beyond the queue.
     has_more: bool,
-    /// The keys that were taken from the queue.
-    examined: BTreeSet<Key>,
+    /// The keys that were taken from the queue, with their places.
+    examined: BTreeMap<Key, Place>,
     /// The candidates that are being read, by request index.
     reading: BTreeMap<usize, Candidate>,
     /// The candidates that have been read and wait for their snippets, with their live values.
     read: Vec<(Candidate, Vec<Entry>)>,
     bytes: usize,
     result: Hits,
+    /// Those of the last ranking.
+    details: Details,
 }
 
 impl Checker {
@@ -52,22 +55,23 @@ impl Checker {
 
     /// Takes the candidates of a round in which each node returned its best `depth`.
     pub(super) fn rank(&mut self, findings: Findings, depth: usize, order: Order) {
-        let Findings { mut by_text, mut by_meaning, skipped, unembedded, .. } = findings;
+        let Findings { by_text, by_meaning, skipped, unembedded, mut details, .. } = findings;
         let total = by_text.total.max(by_meaning.total);
-        self.has_more = total > count(depth);
-        by_text.truncate(depth);
-        by_meaning.truncate(depth);
-        let best = match order {
-            Order::Text => by_text.best,
-            Order::Meaning => by_meaning.best,
-            Order::Hybrid(embedder) => fused(by_text, by_meaning, embedder),
-        };
-        let listed = best.len();
+        let mut sorted = std::mem::take(&mut details.sorted);
+        let found = sorted.len().max(by_text.best.len()).max(by_meaning.best.len());
+        // On later pages, the total includes the matches of the earlier ones.
+        self.has_more = total > count(depth) && found >= depth;
+        self.details = details;
+        sorted.sort_by(|(a, left), (b, right)| (a, &left.key).cmp(&(b, &right.key)));
+        sorted.truncate(depth);
+        let scored = |it: Candidate| (Place::Score(Reverse(it.score)), it);
+        sorted.extend(by_score([by_text, by_meaning], depth, order).into_iter().map(scored));
+        let listed = sorted.len();
         let mut keys: BTreeSet<Key> = self.excluded.iter().cloned().collect();
-        self.queue = best.into_iter().filter(|it| keys.insert(it.key.clone())).collect();
+        self.queue = sorted.into_iter().filter(|(_, it)| keys.insert(it.key.clone())).collect();
         // The index counts siblings, and the excluded key.
         self.result.total = total.saturating_sub(count(listed - self.queue.len()));
-        self.queue.retain(|candidate| !self.examined.contains(&candidate.key));
+        self.queue.retain(|(_, candidate)| !self.examined.contains_key(&candidate.key));
         self.result.skipped = skipped;
         self.result.unembedded = (order != Order::Text).then_some(unembedded);
     }
@@ -81,10 +85,10 @@ impl Checker {
     /// hits, or no more candidates.
     pub(super) fn next_reads(&mut self, next_index: &mut usize) -> Vec<(usize, Key)> {
         let wanted = (self.limit - self.result.hits.len()).min(READS_MAX).min(self.queue.len());
-        let reads = self.queue.drain(..wanted).map(|candidate| {
+        let reads = self.queue.drain(..wanted).map(|(place, candidate)| {
             *next_index += 1;
             let key = candidate.key.clone();
-            self.examined.insert(key.clone());
+            self.examined.insert(key.clone(), place);
             self.reading.insert(*next_index, candidate);
             (*next_index, key)
         });
@@ -153,12 +157,31 @@ impl Checker {
         }
     }
 
-    pub(super) fn finish(&mut self) -> Hits {
+    /// Where this page ends, if another one may follow.
+    pub(super) fn end_of_page(&self) -> Option<Position> {
+        let positions = self.examined.iter().map(|(key, place)| (place.clone(), key.token));
+        positions.max().filter(|_| self.has_more || !self.queue.is_empty())
+    }
+
+    pub(super) fn finish(&mut self) -> (Hits, Details) {
         let mut result = std::mem::take(&mut self.result);
         let rejected = count(self.examined.len() - result.hits.len());
         result.total = result.total.saturating_sub(rejected).max(count(result.hits.len()));
-        result.hits.sort_by(|a, b| (Reverse(a.score), &a.key).cmp(&(Reverse(b.score), &b.key)));
-        result
+        result.hits.sort_by_cached_key(|hit| (self.examined.get(&hit.key), hit.key.clone()));
+        (result, std::mem::take(&mut self.details))
+    }
+}
+
+/// The best candidates of the rankings by text and by meaning.
+fn by_score(mut rankings: [Ranking; 2], depth: usize, order: Order) -> Vec<Candidate> {
+    for ranking in &mut rankings {
+        ranking.truncate(depth);
+    }
+    let [by_text, by_meaning] = rankings;
+    match order {
+        Order::Text => by_text.best,
+        Order::Meaning => by_meaning.best,
+        Order::Hybrid(embedder) => fused(by_text, by_meaning, embedder),
     }
 }
 

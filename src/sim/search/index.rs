@@ -1,14 +1,23 @@
 //! A [`TextIndex`] that scans a map. Its scores depend on the statistics that it is given, as those
 //! of BM25 do, and its vectors are hashes of words.
+//!
+//! The other oracles need the plain values that the random clients write, like `w17`. So this index
+//! gives such a value the fields `n`, here 17, and `odd`.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::api::search::{IndexSettings, Score, TextQuery};
+use crate::api::search_fields::{FieldChoice, Sort};
 use crate::hash::{Key, PartitionId};
-use crate::search::analyzer::{indexed_text, text_hash, words};
+use crate::search::analyzer::{text_hash, words};
+use crate::search::fields::Record;
 use crate::search::protocol::{Candidate, Embedding, Findings, Ranking, Scope, Statistics, Task};
-use crate::search::query::{self, Analyzed, Leaf, Query};
+use crate::search::query::{Analyzed, Leaf, Query};
+use crate::search::selection::{Details, Place, Selection, Tally};
 use crate::search::{Document, Slot, TextIndex};
 
 /// The fingerprint of the one model that all simulated nodes have.
@@ -35,7 +44,7 @@ struct Value {
 #[derive(Debug)]
 struct Text {
     analyzed: Analyzed,
-    hash: u64,
+    record: Record,
     vector: Vec<Score>,
 }
 
@@ -49,21 +58,36 @@ pub(super) fn embed(text: &str) -> Embedding {
     Embedding { model: MODEL, vector }
 }
 
+/// The number in a value of a random client.
+pub(super) fn number_in(value: &[u8]) -> Option<u64> {
+    let digits = value.strip_prefix(b"w")?.split(|byte| !byte.is_ascii_digit()).next()?;
+    str::from_utf8(digits).ok()?.parse().ok()
+}
+
+fn record(value: &[u8], choice: &FieldChoice) -> Option<Record> {
+    let mut record = Record::new(value, choice)?;
+    if let Some(n) = number_in(value) {
+        let fields = format!(r#"{{"n":{n},"odd":{}}}"#, n % 2 == 1);
+        record.parts = Record::new(fields.as_bytes(), choice)?.parts;
+    }
+    Some(record)
+}
+
 impl TextIndex for NaiveIndex {
     fn replace(
         &mut self,
         partition: PartitionId,
-        settings: IndexSettings,
+        (settings, choice): (IndexSettings, &FieldChoice),
         document: &Document,
     ) -> Result<(), String> {
-        let analyze = |text| Text {
-            analyzed: Analyzed::new(text, settings.language),
-            hash: text_hash(text),
-            vector: embed(text).vector,
+        let analyze = |record: Record| Text {
+            analyzed: Analyzed::of(&record, settings.language),
+            vector: embed(record.embedded()).vector,
+            record,
         };
         let values = document.values.iter();
         let values = values
-            .map(|(value, at)| Value { text: indexed_text(value).map(analyze), expiry_ms: *at });
+            .map(|(value, at)| Value { text: record(value, choice).map(analyze), expiry_ms: *at });
         self.pending.insert(document.key.clone(), (partition, values.collect()));
         Ok(())
     }
@@ -91,6 +115,10 @@ impl TextIndex for NaiveIndex {
         model == MODEL
     }
 
+    fn lacks_space(&self) -> bool {
+        false
+    }
+
     fn read(&mut self, scope: &Scope, task: &Task) -> Result<Findings, String> {
         let (mut findings, mut texts) = (Findings::default(), Vec::new());
         for (key, (partition, values)) in &self.committed {
@@ -107,7 +135,8 @@ impl TextIndex for NaiveIndex {
                 texts.extend(value.text.iter().map(|text| (key, text)));
             }
         }
-        let parse = |query: &TextQuery| query::parse(query, scope.settings.language).map(|it| it.0);
+        let (selection, language) = (&scope.selection, scope.settings.language);
+        let parse = |query: &TextQuery| selection.parse(query, language);
         match task {
             Task::Count(query) => findings.statistics = count(&texts, &parse(query)?),
             Task::Terms { prefix, after, limit } => {
@@ -115,10 +144,23 @@ impl TextIndex for NaiveIndex {
                 terms.retain(|term, _| term.starts_with(prefix) && term > after);
                 findings.statistics.terms = terms.into_iter().take(*limit).collect();
             }
+            Task::Fields(names) => {
+                for (_, Text { record, .. }) in &texts {
+                    findings.details.beyond_limits += u64::from(record.exceeds_limits);
+                    for part in record.parts.iter().filter(|part| names.contains(&part.path)) {
+                        let kinds = findings.details.schema.entry(part.path.clone()).or_default();
+                        kinds.insert(part.kind());
+                    }
+                }
+            }
             Task::Rank { text, meaning, depth } => {
+                let filter = selection.filter(language)?;
+                texts.retain(|(_, text)| filter.iter().all(|it| it.matches(&text.analyzed)));
+                let (wanted, details) = ((selection, *depth), &mut findings.details);
                 if let Some((query, statistics)) = text {
                     let query = parse(query)?;
-                    findings.by_text = rank(&texts, *depth, |text| score(text, &query, statistics));
+                    let score = |text: &Text| score(text, &query, statistics);
+                    findings.by_text = rank(&texts, wanted, details, score);
                 }
                 if let Some((embedding, threshold)) = meaning {
                     let dot = |text: &Text| {
@@ -126,7 +168,7 @@ impl TextIndex for NaiveIndex {
                     };
                     let score =
                         |text: &Text| Some(dot(text)).filter(|score: &Score| score >= threshold);
-                    findings.by_meaning = rank(&texts, *depth, score);
+                    findings.by_meaning = rank(&texts, wanted, details, score);
                 }
             }
         }
@@ -172,12 +214,37 @@ fn occurs(leaf: &Leaf, text: &Text) -> bool {
     leaf.occurrences(&text.analyzed).next().is_some()
 }
 
-fn rank(texts: &[(&Key, &Text)], depth: usize, score: impl Fn(&Text) -> Option<Score>) -> Ranking {
-    let candidate = |&(key, text): &(&Key, &Text)| {
-        Some(Candidate { score: score(text)?, key: key.clone(), text_hash: text.hash })
-    };
-    let best: Vec<Candidate> = texts.iter().filter_map(candidate).collect();
-    let mut ranking = Ranking { total: best.len() as u64, best };
-    ranking.truncate(depth);
-    ranking
+fn rank(
+    texts: &[(&Key, &Text)],
+    (selection, depth): (&Selection, usize),
+    details: &mut Details,
+    score: impl Fn(&Text) -> Option<Score>,
+) -> Ranking {
+    let mut found = Vec::new();
+    let mut tallies = vec![Tally::new(); selection.counted.len()];
+    for &(key, text @ Text { record, .. }) in texts {
+        let Some(score) = score(text) else { continue };
+        for (field, tally) in selection.counted.iter().zip(&mut tallies) {
+            for value in record.scalars(field).collect::<BTreeSet<_>>() {
+                *tally.entry(Bytes::copy_from_slice(value)).or_default() += 1;
+            }
+        }
+        let place = match &selection.sort {
+            None => Place::Score(Reverse(score)),
+            Some(sort @ Sort { field: None, .. }) => Place::of(sort, Some(&key.bytes)),
+            Some(sort @ Sort { field: Some(it), .. }) => {
+                Place::of(sort, record.sort_value(it, sort))
+            }
+        };
+        found.push((place, Candidate { score, key: key.clone(), text_hash: record.hash }));
+    }
+    for (field, tally) in selection.counted.iter().zip(tallies) {
+        details.set_counts(field, tally);
+    }
+    let position = |(place, it): &(Place, Candidate)| (place.clone(), it.key.token);
+    let total = found.len() as u64;
+    found.retain(|it| selection.after.as_ref().is_none_or(|after| position(it) > *after));
+    found.sort_by_key(position);
+    found.truncate(depth);
+    selection.ranking(found, total, details)
 }

@@ -3,20 +3,23 @@
 //! A hit is a read of its key, so it must pass the oracles of reads: it is never a value that a GET
 //! at the same level must not show. A complete search for everything, if it is fresh or in a
 //! session, is also a read of each key that it leaves out. F1: no partition is searched twice. F2:
-//! at rest, every node answers as one index over a scan of the data would.
+//! at rest, every node answers as one index over a scan of the data would. F3: hits pass the
+//! conditions of their query, and come in its order.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::Deserialize;
 
-use super::index::NaiveIndex;
+use super::index::{NaiveIndex, number_in};
 use super::searcher::has_index;
 use crate::api::Level;
 use crate::api::search::{IndexSettings, Syntax, TextQuery};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::SEARCH_HITS_MAX;
 use crate::search::protocol::{Findings, Scope, Task};
+use crate::search::selection::Selection;
 use crate::search::{Document, TextIndex};
 use crate::sim::clients::io::Io;
 use crate::sim::oracle::{Reader, Witnessed};
@@ -24,6 +27,7 @@ use crate::sim::world::{Place, World};
 
 const F1: &str = "F1 a search covers each partition once";
 const F2: &str = "F2 a search matches a scan when idle";
+const F3: &str = "F3 hits pass their conditions and are in order";
 /// The time in which a cluster at rest must answer a search, and the time between two checks.
 const REST_US: u64 = 40_000_000;
 const POLL_US: u64 = 50_000;
@@ -47,6 +51,11 @@ pub(super) enum Shape {
     Some,
     /// Every value that the random clients write matches.
     Everything,
+    /// The values whose field `n` is above a number, sorted by it.
+    Sorted {
+        above: u64,
+        is_descending: bool,
+    },
 }
 
 /// The fields of a reply to a search.
@@ -58,6 +67,9 @@ pub(in crate::sim) struct Found {
     total: u64,
     terms: Vec<Term>,
     missing: Vec<PartitionId>,
+    cursor: Option<String>,
+    counts: BTreeMap<String, Vec<Count>>,
+    warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -66,6 +78,11 @@ struct Hit {
     value: String,
     score: f64,
     siblings: Option<u64>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct Count {
+    count: u64,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -86,6 +103,7 @@ impl Probe {
         if !found.ok {
             return None;
         }
+        self.check_order(io, &found);
         if io.env.has_primary() {
             self.check_ordered_hits(io, &found);
         } else {
@@ -93,6 +111,22 @@ impl Probe {
             check_terms(io, &found);
         }
         Some(found)
+    }
+
+    fn check_order(&self, io: &mut Io<'_>, found: &Found) {
+        let Shape::Sorted { above, is_descending } = self.shape else { return };
+        // Before the first write there is no such field, and the condition is read as words.
+        if !found.warnings.is_empty() {
+            return;
+        }
+        let mut numbers: Vec<_> =
+            found.hits.iter().map(|it| number_in(it.value.as_bytes())).collect();
+        if is_descending {
+            numbers.reverse();
+        }
+        if !numbers.is_sorted() || numbers.iter().any(|&number| number <= Some(above)) {
+            io.truth.violate(F3, format!("a search for n:>{above} finds {numbers:?}"));
+        }
     }
 
     /// With a primary, the linearizability oracle takes the reads that a search amounts to.
@@ -230,6 +264,53 @@ pub(in crate::sim) fn search_at_rest(world: &mut World) {
         if listed != terms {
             world.truth.violate(F2, format!("n{} lists {listed:?}, not {terms:?}", place + 1));
         }
+        if world.hosts[place].layout().is_some_and(|layout| layout.has_level_3()) {
+            page_at_rest(world, (client, place), &values);
+        }
+    }
+}
+
+/// Pages through the values that have an odd number, from the highest down.
+fn page_at_rest(world: &mut World, (client, place): (usize, Place), values: &Values) {
+    let mut expected = Vec::new();
+    for (key, siblings) in values {
+        let distinct: BTreeSet<&Bytes> = siblings.iter().collect();
+        let odd = distinct.into_iter().filter_map(|it| number_in(it)).filter(|it| it % 2 == 1);
+        expected.extend(odd.map(|number| (Reverse(number), key)));
+    }
+    if expected.is_empty() {
+        return;
+    }
+    expected.sort();
+    let (matches, limit) = (expected.len() as u64, 1 + expected.len() / 3);
+    let search = format!(
+        r#""cmd":"SEARCH","query":"odd:true","sort":"-n","count_by":"odd","limit":{limit}"#
+    );
+    let (mut listed, mut cursor) = (Vec::new(), String::new());
+    // Each page but the last has a match.
+    for _ in 0..=matches {
+        let fields = format!(r#"{search},"cursor":"{cursor}""#);
+        let Some(found) = search_until_answered(world, client, place, &fields) else { return };
+        listed.extend(found.hits.iter().map(|hit| hit.key.as_bytes().escape_ascii().to_string()));
+        let counted: u64 = found.counts.values().flatten().map(|it| it.count).sum();
+        if counted != matches {
+            world.truth.violate(F2, format!("n{} counts {counted}, not {matches}", place + 1));
+        }
+        let Some(next) = found.cursor else { break };
+        cursor = next;
+    }
+    // The siblings of a key may lie on different pages.
+    let distinct = |mut keys: Vec<String>| {
+        let mut seen = BTreeSet::new();
+        keys.retain(|key| seen.insert(key.clone()));
+        keys
+    };
+    let expected = expected.iter().map(|(_, key)| key.bytes.escape_ascii().to_string());
+    let (listed, expected) = (distinct(listed), distinct(expected.collect()));
+    if listed != expected {
+        world
+            .truth
+            .violate(F2, format!("n{} pages through {listed:?}, not {expected:?}", place + 1));
     }
 }
 
@@ -280,6 +361,7 @@ fn scan(values: &Values, task: &Task) -> Findings {
         partitions,
         unix_ms: 0,
         prefixes: Vec::new(),
+        selection: Selection::default(),
     };
     let mut run = || {
         for (key, values) in values {
@@ -289,7 +371,7 @@ fn scan(values: &Values, task: &Task) -> Findings {
                 values: values.into_iter().collect(),
                 has_head: false,
             };
-            index.replace(PartitionId(0), settings, &document)?;
+            index.replace(PartitionId(0), (settings, &scope.selection.choice), &document)?;
         }
         index.commit().and_then(|()| index.read(&scope, task))
     };

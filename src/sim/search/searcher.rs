@@ -40,18 +40,30 @@ impl Searcher {
             (0, _) => {
                 let language = ["none", "english"][rng.random_range(0..2)];
                 let set = r#""cmd":"BUCKET_SET","bucket":"default","search":"semantic""#;
+                // Plain values are searched whatever is chosen, but the index is built again.
+                let has_fields = io.hosts[place].layout().is_some_and(|it| it.has_level_3());
+                let chosen =
+                    if has_fields && rng.random() { r#","search_fields":"n""# } else { "" };
                 return probe.send(
                     io,
                     clients,
                     place,
-                    &format!(r#"{set},"language":"{language}""#),
+                    &format!(r#"{set},"language":"{language}"{chosen}"#),
                 );
             }
             (1, _) => return probe.send(io, clients, place, r#""cmd":"INDEX_REBUILD""#),
             (2..10, Some(key)) => format!(r#""cmd":"FIND_SIMILAR","key":{key},"limit":3"#),
             (10..20, _) => format!(r#""cmd":"SEARCH","mode":"hybrid","query":"{words}""#),
             (20..30, _) => format!(r#""cmd":"SEARCH","query":"{words}","limit":2"#),
-            (30..50, _) => r#""cmd":"TERMS""#.to_owned(),
+            (30..45, _) => r#""cmd":"TERMS""#.to_owned(),
+            (45..60, _) => {
+                let (above, is_descending) = (rng.random_range(0..=io.truth.writes), rng.random());
+                probe.shape = Shape::Sorted { above, is_descending };
+                let mode =
+                    [r#""mode":"semantic","query":"w1"#, r#""query":"w*"#][rng.random_range(0..2)];
+                let sort = if is_descending { "-n" } else { "n" };
+                format!(r#""cmd":"SEARCH",{mode} n:>{above}","sort":"{sort}","count_by":"odd""#)
+            }
             _ => {
                 probe.shape = Shape::Everything;
                 r#""cmd":"SEARCH_PREFIX","prefix":"w","limit":1000"#.to_owned()

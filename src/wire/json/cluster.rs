@@ -214,6 +214,7 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>, scope: Option<&
             .filter(|(prefix, _)| scope.is_none_or(|own| own.overlaps(prefix.as_bytes())))
             .map(|(prefix, merge)| json!({ "prefix": prefix, "merge": merge.name() }));
         let id = BucketId::named(&name);
+        let fields = layout.map(|it| it.field_choice(id)).unwrap_or_default();
         let is_linearizable = layout.is_some_and(|it| it.extension.linearizable.contains(&id));
         json!({
             "name": name,
@@ -227,6 +228,8 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>, scope: Option<&
             "search": index.kind.name(),
             "language": index.language.name(),
             "embedder": index.embedder.name(),
+            "search_fields": fields.searched,
+            "embed_fields": fields.embedded,
             "single_partition": layout.is_some_and(|it| it.is_single_partition(id)),
             "convergent": layout.is_some_and(|it| it.is_convergent(id)),
             "evict": layout.is_some_and(|it| it.evicts(id)),

@@ -81,6 +81,11 @@ pub(super) enum Field {
     Search,
     Language,
     Embedder,
+    Filter,
+    Sort,
+    CountBy,
+    SearchFields,
+    EmbedFields,
     Contents,
     Summarize,
     Upload,
@@ -91,7 +96,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 65] = [
+const FIELDS: [(Field, &str); 70] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -150,6 +155,11 @@ const FIELDS: [(Field, &str); 65] = [
     (Field::Search, "search"),
     (Field::Language, "language"),
     (Field::Embedder, "embedder"),
+    (Field::Filter, "filter"),
+    (Field::Sort, "sort"),
+    (Field::CountBy, "count_by"),
+    (Field::SearchFields, "search_fields"),
+    (Field::EmbedFields, "embed_fields"),
     (Field::Contents, "contents"),
     (Field::Summarize, "summarize"),
     (Field::Upload, "upload"),
@@ -174,6 +184,15 @@ impl<'a> Fields<'a> {
     /// The characters of a string field.
     pub(super) fn text(&self, field: Field) -> Result<Option<Cow<'a, str>>, Fault> {
         self.typed::<Text<'a>>(field, "a string").map(|text| text.map(|text| text.0))
+    }
+
+    /// A list of strings, or one string in which commas separate them.
+    pub(super) fn names(&self, field: Field) -> Result<Option<Vec<String>>, Fault> {
+        let Ok(Some(text)) = self.text(field) else {
+            return self.typed(field, "a list of strings");
+        };
+        let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
+        Ok(Some(names.map(str::to_owned).collect()))
     }
 
     /// A flag; missing = false.

@@ -14,7 +14,7 @@ use super::fields::{self, Field, Fields, bad};
 use super::reply::{Answer, Body};
 use super::{search, text, top};
 use crate::api::scope::forbidden;
-use crate::api::search::{Definition, IndexChange, SEARCH_COMMANDS, Search};
+use crate::api::search::{Definition, SEARCH_COMMANDS, Search};
 use crate::api::{
     Attempt, BatchKind, BucketChange, Concurrent, ENDS, Expiry, Fault, Item, Merge, OnlyIf, Op,
     Request, Role, Scan, Session, VERIFIED_MAX, WriteContext, chosen_timeout_ms,
@@ -518,6 +518,7 @@ impl<'a> Parser<'a> {
         bucket.set_numbers(numbers);
         self.change_layout(Definition {
             index: search::index_change(self.fields)?,
+            fields: search::field_change(self.fields)?,
             single_partition: self.fields.switch(Field::SinglePartition)?,
             convergent: self.fields.switch(Field::Convergent)?,
             evict: self.fields.switch(Field::Evict)?,
@@ -533,7 +534,7 @@ impl<'a> Parser<'a> {
     }
 
     fn change_layout(&self, definition: Definition) -> Result<Call, Fault> {
-        let is_plain = definition.index == IndexChange::default() && !definition.may_close_bucket();
+        let is_plain = !definition.names_index() && !definition.may_close_bucket();
         let mut request = Request::new(if is_plain {
             Op::Define(Box::new(definition.bucket))
         } else {

@@ -10,6 +10,7 @@ use crate::api::Fault;
 use crate::api::search::{
     Embedder, Goal, Hit, Hits, IndexChange, IndexKind, Language, Results, Search, Searched, Subject,
 };
+use crate::api::search_fields::{Counts, FieldChange, Refinement, field_list};
 use crate::causality::SessionToken;
 use crate::hash::{BucketId, Key};
 use crate::limits::QUERY_BYTES_MAX;
@@ -31,10 +32,15 @@ pub(super) fn parse(
         _ => Err(bad(format!("prefix and after have at most {QUERY_BYTES_MAX} bytes"))),
     };
     let threshold = fields.raw(Field::Threshold).map(search::threshold).transpose()?;
+    let has_hits = command.starts_with("SEARCH") || command == "FIND_SIMILAR";
+    let refinement = if has_hits { refinement(fields)? } else { Refinement::default() };
     let goal = match (command, key) {
         ("SEARCH", _) => {
             let mode = fields.text(Field::Mode)?.unwrap_or("text".into());
-            search::goal(&mode, required(Field::Query, "query")?, threshold)?
+            let is_optional = refinement != Refinement::default();
+            let is_left_out = is_optional && fields.raw(Field::Query).is_none();
+            let query = if is_left_out { String::new() } else { required(Field::Query, "query")? };
+            search::goal(&mode, query, threshold)?
         }
         ("SEARCH_PHRASE", _) => {
             search::goal("phrase", required(Field::Phrase, "phrase")?, threshold)?
@@ -64,7 +70,29 @@ pub(super) fn parse(
     Ok(Search {
         fresh: fields.flag(Field::Fresh)?,
         allow_partial: fields.flag(Field::AllowPartial)?,
+        refinement,
         ..search::search(bucket, goal, fields.count(Field::Limit)?, session)?
+    })
+}
+
+fn refinement(fields: &Fields<'_>) -> Result<Refinement, Fault> {
+    let text = |field| fields.text(field).map(|text| text.unwrap_or_default().into_owned());
+    let is_start = fields.raw(Field::Cursor) == Some("0");
+    let options = search::Options {
+        filter: text(Field::Filter)?,
+        sort: text(Field::Sort)?,
+        cursor: if is_start { String::new() } else { text(Field::Cursor)? },
+        count_by: fields.names(Field::CountBy)?.unwrap_or_default(),
+    };
+    options.checked()
+}
+
+/// The fields to search and to embed that a `BUCKET_CREATE` or `BUCKET_SET` names.
+pub(super) fn field_change(fields: &Fields<'_>) -> Result<FieldChange, Fault> {
+    let list = |field, what| fields.names(field)?.map(|names| field_list(what, names)).transpose();
+    Ok(FieldChange {
+        searched: list(Field::SearchFields, "search_fields")?,
+        embedded: list(Field::EmbedFields, "embed_fields")?,
     })
 }
 
@@ -94,7 +122,7 @@ fn choice<T: Copy>(
 pub(super) fn put(out: &mut BytesMut, searched: &Searched, base64: bool) {
     raw(out, r#"{"ok":true"#);
     match &searched.results {
-        Results::Hits(Hits { hits, total, skipped, unembedded }) => {
+        Results::Hits(Hits { hits, total, skipped, unembedded, cursor, counts }) => {
             list(out, "hits", hits, |out, hit| put_hit(out, hit, base64));
             raw(out, &format!(r#","total":{total}"#));
             if *skipped > 0 {
@@ -103,6 +131,10 @@ pub(super) fn put(out: &mut BytesMut, searched: &Searched, base64: bool) {
             if let Some(unembedded) = unembedded {
                 raw(out, &format!(r#","unembedded":{unembedded}"#));
             }
+            if let Some(cursor) = cursor {
+                raw(out, &format!(r#","cursor":"{cursor}""#));
+            }
+            put_counts(out, counts);
         }
         Results::Frequency(count) => raw(out, &format!(r#","count":{count}"#)),
         Results::Terms(terms, more) => {
@@ -124,6 +156,20 @@ pub(super) fn put(out: &mut BytesMut, searched: &Searched, base64: bool) {
     }
     if !searched.warnings.is_empty() {
         list(out, "warnings", &searched.warnings, |out, warning| put_string(out, warning));
+    }
+}
+
+fn put_counts(out: &mut BytesMut, counts: &[Counts]) {
+    for (index, Counts { field, values }) in counts.iter().enumerate() {
+        raw(out, if index == 0 { r#","counts":{"# } else { "," });
+        put_string(out, field);
+        raw(out, ":[");
+        for (index, (value, count)) in values.iter().enumerate() {
+            raw(out, if index == 0 { r#"{"value":"# } else { r#",{"value":"# });
+            put_string(out, value);
+            raw(out, &format!(r#","count":{count}}}"#));
+        }
+        raw(out, if index + 1 == counts.len() { "]}" } else { "]" });
     }
 }
 

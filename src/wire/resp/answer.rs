@@ -84,7 +84,9 @@ pub(super) enum Body {
     Previous,
     Explained,
     Verified,
-    Searched,
+    Searched {
+        shows_cursor: bool,
+    },
     Conflicts,
     /// The outcome of an earlier write.
     Outcome,
@@ -262,7 +264,9 @@ fn one(
         (Body::Explained, Reply::Explained(explained)) => {
             own::put_explained(writer, explained, call::Contents::default());
         }
-        (Body::Searched, Reply::Searched(searched)) => search::put(writer, searched),
+        (Body::Searched { shows_cursor }, Reply::Searched(searched)) => {
+            search::put(writer, searched, shows_cursor);
+        }
         (Body::Verified, Reply::Verified(verified)) => own::put_verified(writer, verified),
         (Body::Outcome, Reply::Outcome(settled)) => {
             writer.bulk(settled.known.name().as_bytes());

@@ -1,9 +1,11 @@
-//! `KV.SEARCH query [MODE mode] [LIMIT count] [THRESHOLD cosine] [LEVEL level] [FRESH] [PARTIAL]`.
+//! `KV.SEARCH query [MODE mode] [LIMIT count] [THRESHOLD cosine] [LEVEL level] [FRESH] [PARTIAL]
+//! [FILTER query] [SORTBY field [ASC|DESC]] [CURSOR cursor] [COUNTBY field]...`.
 
 use super::answer::Body;
 use super::plan::request;
 use super::writer::Writer;
 use crate::api::search::{Goal, Results, Search, Searched, Subject};
+use crate::api::search_fields::Counts;
 use crate::api::{Fault, Op, Request, Session};
 use crate::redis::{Arguments, Refusal, not_an_integer, syntax_error};
 use crate::wire::check::{self, length};
@@ -19,11 +21,11 @@ pub(super) fn plan(
 ) -> Result<(Request, Body), Refusal> {
     let (mut mode, mut limit, mut threshold, mut level) = ("text".to_owned(), None, None, None);
     let (mut fresh, mut allow_partial) = (false, false);
+    let mut options = search::Options::default();
     let mut indexes = 2..arguments.len();
     while let Some(name) = indexes.next() {
-        let mut value = || {
-            indexes.next().map(|at| arguments.shown(at, OPTION_BYTES_MAX)).ok_or_else(syntax_error)
-        };
+        let mut next = || indexes.next().ok_or_else(syntax_error);
+        let mut value = || next().map(|at| arguments.shown(at, OPTION_BYTES_MAX));
         match arguments.shown(name, OPTION_BYTES_MAX).to_ascii_lowercase().as_str() {
             "fresh" => fresh = true,
             "partial" => allow_partial = true,
@@ -31,31 +33,46 @@ pub(super) fn plan(
             "limit" => limit = Some(value()?.parse().map_err(|_not_a_number| not_an_integer())?),
             "threshold" => threshold = Some(search::threshold(&value()?)?),
             "level" => level = Some(check::level(&value()?)?),
+            "filter" => options.filter = text(arguments.at(next()?))?,
+            "sortby" => options.sort = text(arguments.at(next()?))?,
+            "asc" if is_ascending(&options.sort) => {}
+            "desc" if is_ascending(&options.sort) => options.sort.insert(0, '-'),
+            "cursor" => options.cursor = text(arguments.at(next()?))?,
+            "countby" => options.count_by.push(text(arguments.at(next()?))?),
             _ => return Err(syntax_error()),
         }
     }
     let goal = if mode.eq_ignore_ascii_case("similar") {
         Goal::Meaning { subject: Subject::Key(arguments.key(1)?), threshold }
     } else {
-        let text = String::from_utf8(arguments.at(1).to_vec());
-        let text =
-            text.map_err(|_bytes| Fault::BadRequest { text: "the query is not UTF-8".into() })?;
-        search::goal(&mode, text, threshold)?
+        search::goal(&mode, text(arguments.at(1))?, threshold)?
     };
     let defaults =
         search::search(arguments.bucket.id(), goal, limit, session.witnessed.as_deref())?;
-    let mut request =
-        request(Op::Search(Box::new(Search { fresh, allow_partial, ..defaults })), session);
+    // RESP2 clients may read the map by position, so only the newer options make it longer.
+    let shows_cursor = options != search::Options::default();
+    let search = Search { fresh, allow_partial, refinement: options.checked()?, ..defaults };
+    let mut request = request(Op::Search(Box::new(search)), session);
     if let Some(level) = level {
         request.set_consistency(level);
     }
-    Ok((request, Body::Searched))
+    Ok((request, Body::Searched { shows_cursor }))
+}
+
+fn text(bytes: &[u8]) -> Result<String, Fault> {
+    let text = String::from_utf8(bytes.to_vec());
+    text.map_err(|_bytes| Fault::BadRequest { text: "the query is not UTF-8".into() })
+}
+
+fn is_ascending(sort: &str) -> bool {
+    !sort.is_empty() && !sort.starts_with('-')
 }
 
 /// A map with the fields of the newline-JSON reply, or null if the key to compare with is absent.
-pub(super) fn put(writer: &mut Writer<'_>, searched: &Searched) {
+pub(super) fn put(writer: &mut Writer<'_>, searched: &Searched, shows_cursor: bool) {
     let Results::Hits(found) = &searched.results else { return writer.null() };
-    writer.map(6);
+    let cursor = found.cursor.as_ref().filter(|_| shows_cursor);
+    writer.map(6 + usize::from(cursor.is_some()) + usize::from(!found.counts.is_empty()));
     let counts = [("total", found.total), ("skipped", found.skipped)];
     for (name, count) in counts.into_iter().chain([("unembedded", found.unembedded.unwrap_or(0))]) {
         writer.bulk(name.as_bytes());
@@ -92,6 +109,23 @@ pub(super) fn put(writer: &mut Writer<'_>, searched: &Searched) {
             writer.array(2);
             writer.number(length(start));
             writer.number(length(end));
+        }
+    }
+    if let Some(cursor) = cursor {
+        writer.bulk(b"cursor");
+        writer.bulk(cursor.as_bytes());
+    }
+    if !found.counts.is_empty() {
+        writer.bulk(b"counts");
+        writer.map(found.counts.len());
+    }
+    for Counts { field, values } in &found.counts {
+        writer.bulk(field.as_bytes());
+        writer.array(values.len());
+        for (value, count) in values {
+            writer.array(2);
+            writer.bulk(value.as_bytes());
+            writer.number(*count);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::array;
 use bytes::Bytes;
 
 use super::{Head, Miss, PageSource, Paged};
-use crate::api::collection::{Tree, searchable_of};
+use crate::api::collection::{Kind, Tree, searchable_hash, searchable_of};
 use crate::limits::{INDEXED_BYTES_MAX, INDEXED_PAGES_BYTES_MAX};
 
 /// The tree that has the text, in every kind of collection.
@@ -22,15 +22,24 @@ impl Paged {
         for bytes in [INDEXED_BYTES_MAX + INDEXED_BYTES_MAX / 4, INDEXED_PAGES_BYTES_MAX] {
             let count = self.rank_after_bytes(source, TEXT, (0, bytes))?;
             let ranks = array::from_fn(|tree| if tree == TEXT.0 { 0..count } else { 0..0 });
-            text = searchable_of(self.kind, &self.inline_part(source, ranks)?);
-            if text.len() >= INDEXED_BYTES_MAX || count == self.len(TEXT) {
+            let is_enough;
+            (text, is_enough) = beginning(self.kind, &self.inline_part(source, ranks)?);
+            if is_enough || count == self.len(TEXT) {
                 break;
             }
         }
-        let text = str::from_utf8(&text).expect("the text of a collection is UTF-8");
-        let text = &text[..text.floor_char_boundary(INDEXED_BYTES_MAX)];
-        Ok([&self.head.encode(), text.as_bytes()].concat().into())
+        Ok([&self.head.encode(), &text[..]].concat().into())
     }
+}
+
+/// The indexed text of an inline collection, and whether further members would add nothing to it.
+fn beginning(kind: Kind, payload: &Bytes) -> (Bytes, bool) {
+    if kind == Kind::Hash {
+        return searchable_hash(payload);
+    }
+    let all = searchable_of(kind, payload);
+    let text = str::from_utf8(&all).expect("the text of a collection is UTF-8");
+    (all.slice(..text.floor_char_boundary(INDEXED_BYTES_MAX)), all.len() >= INDEXED_BYTES_MAX)
 }
 
 impl Head {
@@ -43,8 +52,8 @@ impl Head {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::collection::encode_members;
     use crate::api::collection::paged::tests::Pages;
-    use crate::api::collection::{Kind, encode_members};
 
     #[test]
     fn an_excerpt_has_the_beginning_of_the_text_however_long_the_names_are() {
@@ -55,8 +64,7 @@ mod tests {
             let head = pages.store(Paged::open(Kind::Hash, inline, 2_048).into_new());
             assert!(searchable_of(Kind::Hash, &head).is_empty());
             let excerpt = Paged::open(Kind::Hash, head, 2_048).excerpt(&mut pages.source());
-            let expected = &text[..text.len().min(INDEXED_BYTES_MAX)];
-            assert!(searchable_of(Kind::Hash, &excerpt.unwrap()) == expected, "{fields} fields");
+            assert!(searchable_of(Kind::Hash, &excerpt.unwrap()) == text, "{fields} fields");
         }
     }
 }

@@ -9,6 +9,11 @@ const PREVIEW_CHARACTERS = 120;
 /** A glob may have to pass many keys before it finds one. */
 const LISTED = { summarize: true, encoding: "base64", timeout_ms: 10000 };
 
+const COUNTS_SHOWN = 30;
+/** The last two need a semantic index. */
+const MODES = [["text", "All words"], ["any", "Any word"], ["semantic", "Meaning"],
+  ["hybrid", "Words and meaning"]];
+
 const link = (bucket, key) =>
   h("a", { class: "key", href: keyLink(bucket, atob(key)) }, keyName(atob(key)));
 
@@ -27,7 +32,8 @@ export async function keysPage(root, visit) {
   const order = isGlob ? "that match this glob" : "that begin with it";
   // A glob such as user:* is meant for keys, unless the bucket has an index.
   const searchesValues = query !== "" && (isIndexed || !isGlob);
-  const cards = [searchesValues && card("Values", "by their words", values),
+  const cards = [searchesValues && card("Values", "by their words, or by fields as in size:>9",
+    isIndexed && searchOptions(visit), values),
     card("Keys", query ? order : "in the order of the ring", keys, query !== ""
       && h("p", {}, h("a", { href: keyLink(bucket, bytesOf(query)) }, "Open this key")))];
   show(root,
@@ -36,7 +42,7 @@ export async function keysPage(root, visit) {
       mayWrite && h("button", { id: "create", onclick: () => createKey(root, visit) }, "New key")),
     databases, isGlob || !isIndexed ? cards.reverse() : cards);
   await Promise.all([
-    searchesValues && searchValues(values, bucket, query, isIndexed),
+    searchesValues && searchValues(values, visit, query),
     paged(keys, ["Key", "Type", "Value"], "No keys.", async (cursor, limit) => {
       const page =
         await get("v1/scan", { bucket, ...filter, cursor, limit, values: true, ...LISTED });
@@ -75,24 +81,60 @@ async function listDatabases(element, bucket) {
   }
 }
 
-async function searchValues(element, bucket, query, isIndexed) {
+/** The choice of mode, order and counted field. They are part of the page's address. */
+function searchOptions({ bucket, parameters, isSemantic }) {
+  const onsubmit = (event) => {
+    event.preventDefault();
+    const chosen = [...new FormData(event.target)].filter(([, value]) => value !== "");
+    const search = [["bucket", bucket], ["q", parameters.get("q")], ...chosen];
+    location.hash = `#/keys?${new URLSearchParams(search)}`;
+  };
+  const mode = h("select", { id: "mode", name: "mode", "aria-label": "Search by",
+    onchange: (event) => event.target.form.requestSubmit() },
+  MODES.slice(0, isSemantic ? MODES.length : 2).map(([value, text]) =>
+    h("option", { value }, text)));
+  mode.value = parameters.get("mode") ?? "text";
+  const input = (name, placeholder) => h("input", { id: name, name, placeholder,
+    "aria-label": placeholder, value: parameters.get(name) ?? "", spellcheck: "false" });
+  return h("form", { class: "actions", onsubmit }, mode, input("sort", "Sort by: size or -size"),
+    input("count_by", "Count by field"), h("button", {}, "Apply"));
+}
+
+async function searchValues(element, { bucket, parameters, isIndexed }, query) {
   if (!isIndexed) {
     return show(element, empty(["This bucket has no search index. Create one with ",
       h("code", {}, `peerage bucket set ${bucket} --search text`), "."]));
   }
-  if (!/[\p{L}\p{N}]/u.test(query)) return show(element, empty("The query has no words."));
-  try {
-    const found = await get("v1/search",
-      { bucket, query, limit: 20, fresh: true, allow_partial: true, encoding: "base64" });
-    const rows = found.hits.map((hit) => [link(bucket, hit.key), highlighted(hit)]);
-    show(element,
-      found.partial && notice("warn", "Some partitions could not be searched."),
-      found.warnings.map((warning) => notice("warn", warning)),
-      rows.length === 0 ? empty("No value matches.") : table(["Key", "Match"], rows),
-      found.total > rows.length && empty(`The best of ${counted(found.total, "value")}.`));
-  } catch (error) {
-    show(element, notice("warn", error.message));
-  }
+  if (!/[\p{L}\p{N}]|^\*$/u.test(query)) return show(element, empty("The query has no words."));
+  const options = ["mode", "sort", "count_by"].filter((name) => parameters.has(name))
+    .map((name) => [name, parameters.get(name)]);
+  const rows = [];
+  const load = async (more) => {
+    try {
+      const found = await get("v1/search", { bucket, query, ...Object.fromEntries(options), ...more,
+        limit: 20, fresh: true, allow_partial: true, encoding: "base64" });
+      rows.push(...found.hits.map((hit) => [link(bucket, hit.key), highlighted(hit)]));
+      const { cursor, counts = {}, unembedded } = found;
+      show(element,
+        found.partial && notice("warn", "Some partitions could not be searched."),
+        unembedded > 0 && notice("warn", `${counted(unembedded, "value")} not embedded yet.`),
+        found.warnings.map((warning) => notice("warn", warning)),
+        Object.entries(counts).map(([field, values]) => h("p", { class: "counts" },
+          h("b", {}, `${field}: `),
+          values.slice(0, COUNTS_SHOWN).map((it) => `${it.value} (${it.count})`).join(", "),
+          values.length > COUNTS_SHOWN && ", ...")),
+        rows.length === 0 ? empty("No value matches.") : table(["Key", "Match"], rows),
+        found.total > rows.length && empty(`${rows.length} of ${counted(found.total, "value")}.`),
+        cursor !== undefined
+          && h("button", { id: "more-hits", onclick: (event) => {
+            event.target.disabled = true;
+            load({ cursor });
+          } }, "More"));
+    } catch (error) {
+      show(element, notice("warn", error.message));
+    }
+  };
+  await load({});
 }
 
 function highlighted({ snippet, highlights }) {

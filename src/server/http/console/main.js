@@ -55,7 +55,7 @@ async function route() {
     if (name === "keys") queryBox.value = parameters.get("q") ?? "";
     const { search = "off", convergent } = buckets.find((it) => it.name === bucket) ?? {};
     const visit = { bucket, parameters, isIndexed: search !== "off", isOrdered: !convergent,
-      mayWrite: role !== "read", restart: route };
+      isSemantic: search === "semantic", mayWrite: role !== "read", restart: route };
     await (PAGES.get(name) ?? overviewPage)(root, visit);
   } catch (error) {
     if (error.status === 401 || error.status === 429) return signIn(root, error.message);

@@ -1,5 +1,7 @@
 //! The routes over many keys of a bucket: batches, scans, searches and conflicts; its policy.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::body::Body;
 use axum::extract::Path;
@@ -122,9 +124,18 @@ struct Record {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct SearchOptions {
-    /// Words, "phrases", prefix*, OR, NOT and brackets. The parameter may be called `q`.
+    /// Words, "phrases", prefix*, OR, NOT, brackets, and conditions like `size:>9`. The parameter
+    /// may be called `q`. It is required unless there is a `filter`, `sort` or `count_by`.
     #[serde(alias = "q")]
-    query: String,
+    query: Option<String>,
+    /// A query that every hit must match too.
+    filter: Option<String>,
+    /// A field or `_key`; a leading `-` makes the order descending. The default is by score.
+    sort: Option<String>,
+    /// From the previous page of the same search.
+    cursor: Option<String>,
+    /// The fields whose values are counted, separated by commas.
+    count_by: Option<String>,
     /// The default is `default`. It must have a search index.
     bucket: Option<String>,
     /// `text` (the default), `any`, `phrase`, `prefix`, `semantic` or `hybrid`.
@@ -148,6 +159,15 @@ pub(super) struct SearchResults {
     hits: Vec<Hit>,
     /// The number of values that match.
     total: u64,
+    /// Gets the next page. The last page has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cursor: Option<String>,
+    /// For each field of `count_by`, its values with the most frequent first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    counts: Option<BTreeMap<String, Vec<ValueCount>>>,
+    /// In a search by meaning: the values that have no vector yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unembedded: Option<u64>,
     /// Whether some partitions were not searched.
     #[serde(default)]
     partial: bool,
@@ -156,6 +176,13 @@ pub(super) struct SearchResults {
     warnings: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     encoding: Option<Encoding>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+struct ValueCount {
+    value: String,
+    /// The number of matches with this value.
+    count: u64,
 }
 
 #[derive(Serialize, Deserialize, ToSchema)]
@@ -240,6 +267,10 @@ struct Bucket {
     evict: bool,
     /// `off`, `text` or `semantic`.
     search: String,
+    /// The fields whose words are searched; empty = all.
+    search_fields: Vec<String>,
+    /// The fields that are embedded; empty = those that are searched.
+    embed_fields: Vec<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -280,6 +311,10 @@ struct PolicyChange {
     evict: Option<bool>,
     /// `off`, `text` or `semantic`.
     search: Option<String>,
+    /// The fields whose words are searched; empty = all.
+    search_fields: Option<Vec<String>>,
+    /// The fields that are embedded; empty = those that are searched.
+    embed_fields: Option<Vec<String>>,
 }
 
 /// Write several keys: all of them, or none
@@ -313,7 +348,7 @@ pub(super) async fn scan(
     caller.run("SCAN", options).await.map(Json)
 }
 
-/// Find values by their words or their meaning
+/// Find values by their words, their fields or their meaning
 #[utoipa::path(get, path = "/v1/search", tag = "buckets", security(("token" = ["read"])),
     params(SearchOptions),
     responses((status = 200, description = "The best hits", body = SearchResults)))]

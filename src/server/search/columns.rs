@@ -1,0 +1,138 @@
+//! The values of fields, in tantivy's columns.
+//!
+//! Clients choose the names of fields, so a column for each name would have no bound. Instead a
+//! hash of the name picks one of a fixed number of columns, and each value there begins with that
+//! hash. A column numbers its distinct values in ascending order, so a field, and every range of
+//! its values, is a range of such ordinals.
+
+use std::cell::RefCell;
+use std::ops::Range;
+
+use tantivy::columnar::{BytesColumn, ColumnType, TermOrdHit};
+use tantivy::{DocId, SegmentReader};
+
+use crate::hash::{BucketId, Fingerprint};
+use crate::search::fields::scalar::{self, Span};
+
+/// The number of columns that the fields share.
+pub(super) const COLUMNS: usize = 64;
+/// The most columns of a segment that stay in memory.
+const LOADED_MAX: usize = 16;
+/// The name of the column of keys.
+pub(super) const KEYS: &str = "key";
+
+/// Stands for the path of a field in one bucket.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FieldId(u64);
+
+/// The columns of a segment that were used last, the most recent first, with their sizes in bytes.
+#[derive(Default)]
+pub(super) struct Columns(RefCell<Vec<(String, BytesColumn, usize)>>);
+
+/// The keys, or the numbers, dates and texts of one field, in one segment.
+pub(super) struct Values {
+    column: BytesColumn,
+    prefix: Vec<u8>,
+    pub(super) ordinals: Range<u64>,
+}
+
+impl FieldId {
+    pub(super) fn new(bucket: BucketId, path: &str) -> Self {
+        let mut hash = Fingerprint::default();
+        hash.add(&bucket.0.to_be_bytes());
+        hash.add(path.as_bytes());
+        Self(hash.finish())
+    }
+
+    pub(super) fn column(self) -> usize {
+        usize::from(self.0.to_be_bytes()[0]) % COLUMNS
+    }
+
+    /// A value as its column holds it.
+    pub(super) fn value(self, value: &[u8]) -> Vec<u8> {
+        [&self.0.to_be_bytes(), value].concat()
+    }
+
+    /// The term of a word or stem of this field.
+    pub(super) fn term(self, word: &str) -> String {
+        format!("{:x}:{word}", self.0)
+    }
+}
+
+pub(super) fn column_name(number: usize) -> String {
+    format!("values{number}")
+}
+
+impl Columns {
+    pub(super) fn field(&self, reader: &SegmentReader, id: FieldId) -> tantivy::Result<Values> {
+        let column = self.load(reader, column_name(id.column()))?;
+        let mut values = Values { column, prefix: id.value(&[]), ordinals: 0..0 };
+        values.ordinals = values.within(&scalar::scalars())?;
+        Ok(values)
+    }
+
+    pub(super) fn keys(&self, reader: &SegmentReader) -> tantivy::Result<Values> {
+        let column = self.load(reader, KEYS.to_owned())?;
+        Ok(Values { ordinals: 0..column.num_terms() as u64, column, prefix: Vec::new() })
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.0.borrow().iter().map(|(.., bytes)| bytes).sum()
+    }
+
+    fn load(&self, reader: &SegmentReader, name: String) -> tantivy::Result<BytesColumn> {
+        let mut loaded = self.0.borrow_mut();
+        let entry = if let Some(at) = loaded.iter().position(|(known, ..)| *known == name) {
+            loaded.remove(at)
+        } else {
+            let handle = reader.fast_fields().dynamic_column_handle(&name, ColumnType::Bytes)?;
+            let bytes = handle.map_or(0, |handle| handle.num_bytes().get_bytes());
+            let column = reader.fast_fields().bytes(&name)?;
+            let column = column.unwrap_or_else(|| BytesColumn::empty(reader.max_doc()));
+            (name, column, usize::try_from(bytes).unwrap_or(0))
+        };
+        loaded.truncate(LOADED_MAX - 1);
+        loaded.insert(0, entry);
+        Ok(loaded[0].1.clone())
+    }
+}
+
+impl Values {
+    /// The ordinals of a document's values. One may be repeated.
+    pub(super) fn of(&self, doc: DocId) -> impl Iterator<Item = u64> + '_ {
+        self.column.term_ords(doc).filter(|ordinal| self.ordinals.contains(ordinal))
+    }
+
+    /// The documents that have a value in a span. O(values of the column).
+    pub(super) fn documents(&self, span: &Span) -> tantivy::Result<Vec<DocId>> {
+        let (Range { start, end }, mut found) = (self.within(span)?, Vec::new());
+        if start < end {
+            let all = 0..self.column.num_rows();
+            self.column.ords().get_docids_for_value_range(start..=end - 1, all, &mut found);
+        }
+        Ok(found)
+    }
+
+    /// The first ordinal whose value is not below this one, and whether the two are equal.
+    pub(super) fn find(&self, value: &[u8]) -> tantivy::Result<(u64, bool)> {
+        Ok(match self.column.dictionary().term_ord_or_next([&self.prefix, value].concat())? {
+            TermOrdHit::Exact(ordinal) => (ordinal, true),
+            TermOrdHit::Next(ordinal) => (ordinal.min(self.column.num_terms() as u64), false),
+        })
+    }
+
+    /// Visits the values of ascending ordinals.
+    pub(super) fn read(
+        &self,
+        ordinals: &[u64],
+        mut visit: impl FnMut(&[u8]),
+    ) -> tantivy::Result<()> {
+        let visit = |value: &[u8]| visit(&value[self.prefix.len()..]);
+        self.column.dictionary().sorted_ords_to_term_cb(ordinals, visit)?;
+        Ok(())
+    }
+
+    fn within(&self, span: &Span) -> tantivy::Result<Range<u64>> {
+        Ok(self.find(&span.start)?.0..self.find(&span.end)?.0)
+    }
+}

@@ -1,0 +1,71 @@
+//! Finds the documents of a segment that match a query, without scores.
+
+use tantivy::Term;
+use tantivy::query::{EnableScoring, Query as _};
+
+use super::columns::FieldId;
+use super::engine::Open;
+use super::scoring::{self, LeafQuery};
+use super::segment::Segment;
+use crate::hash::BucketId;
+use crate::search::fields::condition::Condition;
+use crate::search::query::Query;
+
+/// Matches queries in one bucket of one segment.
+pub(super) struct Matcher<'a> {
+    pub(super) open: &'a Open,
+    pub(super) segment: &'a Segment,
+    pub(super) bucket: BucketId,
+}
+
+impl Matcher<'_> {
+    /// For each document, whether it matches. Those that are deleted or foreign may match too.
+    pub(super) fn matches(&self, query: &Query) -> tantivy::Result<Vec<bool>> {
+        let (reader, fields) = (&self.segment.reader, &self.open.fields);
+        let mut found = vec![matches!(query, Query::All { .. }); reader.max_doc() as usize];
+        match query {
+            Query::Leaf(leaf) => {
+                self.mark(scoring::terms(fields, self.bucket, leaf), &mut found)?;
+            }
+            Query::Field(path, Condition::Words(leaf)) => {
+                let id = FieldId::new(self.bucket, path);
+                self.mark(scoring::field_terms(fields, id, leaf), &mut found)?;
+            }
+            Query::Field(path, Condition::Within(span)) => {
+                let values = self.segment.columns.field(reader, FieldId::new(self.bucket, path))?;
+                for doc in values.documents(span)? {
+                    found[doc as usize] = true;
+                }
+            }
+            Query::All { include, exclude } => {
+                for part in include {
+                    combine(&mut found, &self.matches(part)?, |all, one| all & one);
+                }
+                for part in exclude {
+                    combine(&mut found, &self.matches(part)?, |all, one| all && !one);
+                }
+            }
+            Query::Any(parts) => {
+                for part in parts {
+                    combine(&mut found, &self.matches(part)?, |any, one| any | one);
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    fn mark(&self, terms: Vec<Term>, found: &mut [bool]) -> tantivy::Result<()> {
+        let scoring = EnableScoring::disabled_from_searcher(&self.open.searcher);
+        LeafQuery(terms).weight(scoring)?.for_each_no_score(&self.segment.reader, &mut |docs| {
+            for &doc in docs {
+                found[doc as usize] = true;
+            }
+        })
+    }
+}
+
+pub(super) fn combine(into: &mut [bool], other: &[bool], operation: impl Fn(bool, bool) -> bool) {
+    for (own, &other) in into.iter_mut().zip(other) {
+        *own = operation(*own, other);
+    }
+}
