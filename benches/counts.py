@@ -1,0 +1,163 @@
+#!/usr/bin/env python3
+"""Counts the instructions, allocations and system calls of one SET, GET and HSET.
+
+    benches/counts.py BINARY...
+
+Each binary runs as one durable node with one shard under Valgrind's Callgrind. A single connection
+sends fixed requests and waits for their replies, so batches have the same size on every machine,
+and the counts do not depend on its speed or its other work. Instructions are those of all threads
+in user space. Two costs that exist only under Valgrind are left out: the SHA-256 of a key, which it
+forces into software, and reading the clock, which it turns into a system call. With --profiles,
+Callgrind's files are kept for callgrind_annotate.
+"""
+
+import argparse
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+VALUE = b"v" * 100
+REPLY_BYTES = {"SET": len(b"+OK\r\n"), "GET": len(b"$100\r\n\r\n" + VALUE), "HSET": len(b":0\r\n")}
+ALLOCATORS = ("mi_malloc", "mi_zalloc", "mi_realloc")
+COST_LINE = re.compile(r"[0-9+*-]")
+LEFT_OUT = ("sha2::sha256::soft", "clock_gettime")
+TIMEOUT_SECONDS = 120
+
+
+class Counts(NamedTuple):
+    instructions: int
+    allocations: int
+    system_calls: int
+
+
+def request(command: str, number: int) -> bytes:
+    arguments = {
+        "SET": [b"SET", b"key:%012d" % number, VALUE],
+        "GET": [b"GET", b"key:%012d" % number],
+        "HSET": [b"HSET", b"hash:%011d" % number, b"field", VALUE],
+    }[command]
+    return b"*%d\r\n" % len(arguments) + b"".join(
+        b"$%d\r\n%s\r\n" % (len(argument), argument) for argument in arguments
+    )
+
+
+def send(connection: socket.socket, command: str, keys: int, pipeline: int) -> None:
+    """Sends the command once for each key."""
+    with connection.makefile("rb") as replies:
+        for first in range(0, keys, pipeline):
+            numbers = range(first, min(first + pipeline, keys))
+            connection.sendall(b"".join(request(command, number) for number in numbers))
+            for _ in numbers:
+                reply = replies.read(REPLY_BYTES[command])
+                if reply.startswith(b"-") or not reply.endswith(b"\r\n"):
+                    sys.exit(f"{command} failed: {reply + replies.readline()!r}")
+
+
+def connect(port: int, node: subprocess.Popen[bytes]) -> socket.socket:
+    """Waits until the node accepts a write."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while node.poll() is None and time.monotonic() < deadline:
+        try:
+            connection = socket.create_connection(("127.0.0.1", port), TIMEOUT_SECONDS)
+            connection.sendall(request("SET", 0))
+            if connection.recv(1024) == b"+OK\r\n":
+                return connection
+            connection.close()
+        except OSError:
+            pass
+        time.sleep(0.2)
+    sys.exit("the node did not start")
+
+
+@contextmanager
+def running_node(binary: str, directory: Path) -> Iterator[tuple[int, socket.socket]]:
+    """Yields the process id of a node under Callgrind, and a connection to it."""
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    callgrind = ["valgrind", "--tool=callgrind", "--collect-systime=yes", "--compress-strings=no"]
+    callgrind += ["--quiet", f"--callgrind-out-file={directory}/profile"]
+    serve = [binary, "serve", "--port", str(port), "--shards", "1"]
+    serve += ["--data-dir", f"{directory}/data"]
+    quiet = subprocess.DEVNULL
+    with subprocess.Popen(callgrind + serve, stdout=quiet, stderr=quiet) as node:
+        try:
+            with connect(port, node) as connection:
+                yield node.pid, connection
+        finally:
+            node.kill()
+
+
+def control(pid: int, action: str) -> None:
+    subprocess.run(["callgrind_control", action, str(pid)], check=True, capture_output=True)
+
+
+def read_profile(path: Path) -> Counts:
+    """Adds up a profile. An allocation is a call into the allocator from outside it."""
+    instructions, allocations, system_calls = 0, 0, 0
+    caller, callee, previous = "", "", ""
+    for line in path.read_text(errors="replace").splitlines():
+        name, _, value = line.partition("=")
+        if name == "fn":
+            caller = value
+        elif name == "cfn":
+            callee = value
+        elif name == "calls" and callee.startswith(ALLOCATORS):
+            allocations += 0 if caller.startswith(("mi_", "_mi_")) else int(value.split()[0])
+        elif COST_LINE.match(line) and previous != "calls" and not caller.startswith(LEFT_OUT):
+            # A position, then the counts, without trailing zeros. The line after "calls" is
+            # skipped, because it repeats the costs of the callee.
+            _, executed, called, *_ = [*line.split(), "0", "0"]
+            instructions += int(executed)
+            system_calls += int(called)
+        previous = name
+    return Counts(instructions, allocations, system_calls)
+
+
+def measure(binary: str, keys: int, profiles: Path | None) -> None:
+    with tempfile.TemporaryDirectory() as name, running_node(binary, Path(name)) as started:
+        pid, connection = started
+        for command in REPLY_BYTES:
+            # The first pass creates the keys and fills the caches.
+            send(connection, command, keys, 16)
+            for pipeline in (1, 16):
+                control(pid, "--zero")
+                send(connection, command, keys, pipeline)
+                control(pid, "--dump")
+                (profile,) = Path(name).glob("profile.*")
+                instructions, allocations, calls = (it / keys for it in read_profile(profile))
+                print(
+                    f"| {binary} | {command} | {pipeline} | {instructions:,.0f} "
+                    f"| {allocations:.1f} | {calls:.2f} |",
+                    flush=True,
+                )
+                if profiles:
+                    shutil.copy(profile, profiles / f"{Path(binary).name}-{command}-{pipeline}")
+                profile.unlink()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("binaries", nargs="+", metavar="BINARY")
+    parser.add_argument("--keys", type=int, default=8000, help="requests per measurement")
+    parser.add_argument("--profiles", type=Path, help="a directory for Callgrind's files")
+    options = parser.parse_args()
+    if not shutil.which("callgrind_control"):
+        sys.exit("Valgrind is not installed")
+    print("| binary | command | pipeline | instructions | allocations | system calls |")
+    print("| --- | --- | --- | --- | --- | --- |")
+    for binary in options.binaries:
+        measure(binary, options.keys, options.profiles)
+
+
+if __name__ == "__main__":
+    main()
