@@ -157,6 +157,7 @@ pub const NAMES: &[&str] = &[
     "the outcome of a write through the log was unknown",
     "a coordinator's retry through the log returned the first result",
     "the leader of a log read a key a second time",
+    "the leader of a log read from a bare majority",
     "a replica requested a ballot for a pending log entry",
     "a stopping node handed a log over",
     "a full node handed a log over",

@@ -19,7 +19,9 @@ use super::message::{Message, Nack, Route};
 use super::partition::owned::Partitions;
 use super::redis::TurnBudget;
 use super::wrong_clock::Clocks;
-use super::{Counters, Late, MemoryBudget, Origin, Output, Seq, ShardId, ShardView, Table};
+use super::{
+    Counters, Late, MemoryBudget, Origin, Output, ReplicaSet, Seq, ShardId, ShardView, Table,
+};
 use crate::api::{Fault, Reply, RequestId};
 use crate::causality::NodeId;
 use crate::hash::{Key, Token};
@@ -197,11 +199,14 @@ impl<T: Table> Context<'_, T> {
 
     /// Like `place`, and counts the request if a client asked a node that is not a replica of the
     /// key.
+    #[inline]
     pub(super) fn place_for(&mut self, origin: Origin, key: &Key) -> Result<KeyPlacement, Fault> {
-        let place = self.view.place(key)?;
-        let is_held = self.view.me().is_some_and(|me| place.replica_set.contains(&me));
+        let layout = self.view.require_layout()?;
+        let partition = key.token.partition(layout.partitions);
+        let replicas = layout.replica_set(partition);
+        let is_held = self.view.me().is_some_and(|me| replicas.contains(&me));
         *self.non_replica_requests += u64::from(!is_held && matches!(origin, Origin::Client(_)));
-        Ok(place)
+        Ok(KeyPlacement { partition, replica_set: ReplicaSet::new(replicas) })
     }
 
     /// Generates an id for a request whose client gave none.

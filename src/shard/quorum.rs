@@ -216,12 +216,18 @@ impl<'a> Quorum<'a> {
 
     /// The replicas for which `has` holds; in a joint quorum, of the set that has fewer.
     pub(super) fn count(self, has: impl Fn(NodeId) -> bool) -> usize {
+        if self.is_flat() {
+            return self.replicas.iter().filter(|&&node| has(node)).count();
+        }
         let count = |set: Self| set.members().filter(|&node| has(node)).count();
         self.sets().map(count).min().unwrap_or(0)
     }
 
     /// How many more nodes it needs besides those for which `has` holds.
     pub(super) fn missing(self, has: impl Fn(NodeId) -> bool) -> usize {
+        if self.is_flat() {
+            return self.size.saturating_sub(self.count(has));
+        }
         let lacks =
             |set: Self| set.size.saturating_sub(set.members().filter(|&it| has(it)).count());
         let missing = |set: Self| match set.scope {
@@ -261,6 +267,9 @@ impl<'a> Quorum<'a> {
 
     /// Fails if too few replicas are reachable, and names those that are not.
     pub(super) fn check_reachable(self, view: &ShardView) -> Result<(), Fault> {
+        if self.is_reachable(view) {
+            return Ok(());
+        }
         let Some(set) = self.sets().find(|set| !set.is_reachable(view)) else { return Ok(()) };
         let group = set.groups().find(|group| !group.is_reachable(view)).unwrap_or(set);
         Err(group.unavailable(view, group.count(|node| view.reaches(node))))
@@ -295,6 +304,11 @@ impl<'a> Quorum<'a> {
     pub(super) fn binds_jointly(self) -> bool {
         let is_leaving = |view: &ShardView| self.demand.is_write && view.is_losing_replicas();
         self.has_members() || matches!(self.scope, Scope::Site(view, _) if is_leaving(view))
+    }
+
+    /// Whether it has one replica set and ignores sites, as nearly every quorum does.
+    fn is_flat(self) -> bool {
+        matches!(self.scope, Scope::All) && self.joint.is_none()
     }
 
     /// The quorum in each of its replica sets.

@@ -17,13 +17,15 @@ pub(super) struct ReplicaSet {
 pub(super) const REPLICA_SET_MAX: usize = limits::REPLICA_SET_MAX as usize;
 
 impl ReplicaSet {
+    #[inline]
     pub(super) fn new(nodes: &[NodeId]) -> Self {
         assert!(
             nodes.len() <= REPLICA_SET_MAX,
             "a replica set has at most {REPLICA_SET_MAX} nodes"
         );
-        let node = |index: usize| nodes.get(index).copied().unwrap_or_default();
-        Self { nodes: std::array::from_fn(node), len: nodes.len() }
+        let mut set = Self { nodes: [NodeId::default(); REPLICA_SET_MAX], len: nodes.len() };
+        set.nodes[..nodes.len()].copy_from_slice(nodes);
+        set
     }
 
     /// Whether both have the same nodes, in whatever order.

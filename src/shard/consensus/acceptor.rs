@@ -27,6 +27,9 @@ use crate::time::{Hlc, Mono};
 /// The bucket of acceptor records. No client can name it, and replicas never compare it.
 pub(crate) const ACCEPTOR_BUCKET: BucketId = BucketId(u32::MAX - 16);
 
+/// What a typical record takes besides its keys and values, in bytes.
+const RECORD_OVERHEAD_BYTES: usize = 320;
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Acceptor {
     promised: Ballot,
@@ -137,7 +140,9 @@ impl Acceptor {
 
     /// Writes the record. Everything that this replica sends afterwards waits for the sync.
     pub(super) fn store<T: Table>(&self, env: &mut Env<'_, '_, T>) {
-        let payload = postcard::to_stdvec(self).expect("a record can be encoded into memory");
+        let bytes = RECORD_OVERHEAD_BYTES + self.vote.as_ref().map_or(0, |(_, it)| it.bytes());
+        let payload = postcard::to_extend(self, Vec::with_capacity(bytes))
+            .expect("a record can be encoded into memory");
         // The entry needs a dot, but it is no event: no clock gains it.
         let entry = Entry::register(Dot { actor: Actor(0), seq: 1 }, Hlc(0), payload.into());
         let object = Object { entries: vec![entry], ctx: VersionVector::new() };

@@ -100,7 +100,7 @@ impl Election {
         if now >= self.next_poll {
             self.next_poll = now.plus_ms(JITTER_MS + env.round_trip_ms());
             self.supporters = BTreeSet::from([env.me]);
-            for &node in quorums.current.iter() {
+            for &node in quorums.current {
                 if node != env.me && env.cx.view.reaches(node) {
                     env.send(node, Body::Poll { position });
                 }

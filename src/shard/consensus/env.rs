@@ -28,7 +28,7 @@ pub(super) struct Env<'a, 'b, T> {
     pub(super) other_recent_bytes: usize,
     pub(super) page_bytes: usize,
     pub(super) partition: PartitionId,
-    pub(super) quorums: Quorums,
+    pub(super) quorums: Quorums<'b>,
     pub(super) me: NodeId,
     /// Set when something waits for a record from the disk, or for a locked key.
     pub(super) is_stalled: bool,
@@ -62,7 +62,7 @@ impl<T: Table> Env<'_, '_, T> {
     }
 
     pub(super) fn reaches_majority(&self) -> bool {
-        Quorum::majority(&self.quorums.current).is_reachable(self.cx.view)
+        Quorum::majority(self.quorums.current).is_reachable(self.cx.view)
     }
 
     /// The first and the last token of the partition.

@@ -12,7 +12,7 @@ use super::env::Env;
 use super::follower::Follower;
 use super::last_vote::{self, LastVote};
 use super::leader::{Caller, Leader, POLL_MS, Resign, Waiter};
-use super::message::{Append, Ballot, Body, Done, Phase, Task, VoterStatus};
+use super::message::{Append, Ballot, Body, Done, Envelope, Phase, Task, VoterStatus};
 use super::quorums::Quorums;
 use super::results::ResultCache;
 use crate::api::{Lag, Replication};
@@ -42,10 +42,10 @@ const READY_CHECK_MS: u64 = 250;
 #[derive(Debug, Default)]
 pub(super) struct ConsensusLog {
     /// Messages with their senders and times of arrival.
-    inbox: VecDeque<(NodeId, Mono, Body)>,
+    inbox: VecDeque<(NodeId, Mono, Box<Envelope>)>,
     /// `None` until the acceptor record is read.
     replica: Option<Replica>,
-    leader: Option<Leader>,
+    leader: Option<Box<Leader>>,
     /// Whether a message ever came. Otherwise it need not stay in memory.
     pub(super) is_used: bool,
     /// The partition was seen being rebuilt, so the acceptor record cannot be trusted.
@@ -83,10 +83,10 @@ pub(super) struct Replica {
 
 impl ConsensusLog {
     /// Queues a message for the next [`ConsensusLog::advance`]. If too many wait, it is dropped.
-    pub(super) fn receive(&mut self, from: NodeId, now: Mono, body: Body) {
+    pub(super) fn receive(&mut self, from: NodeId, now: Mono, envelope: Box<Envelope>) {
         self.is_used = true;
         if self.inbox.len() < LOG_QUEUE_REQUESTS_MAX {
-            self.inbox.push_back((from, now, body));
+            self.inbox.push_back((from, now, envelope));
         }
     }
 
@@ -102,8 +102,8 @@ impl ConsensusLog {
         if std::mem::take(&mut self.is_damaged) {
             replica.acceptor.store(env);
         }
-        while let Some((from, at, body)) = self.inbox.pop_front() {
-            replica.on_message(env, &mut self.leader, (from, at), body);
+        while let Some((from, at, envelope)) = self.inbox.pop_front() {
+            replica.on_message(env, &mut self.leader, (from, at), envelope.body);
         }
         replica.follower.advance(env, &mut replica.acceptor);
         let has_primary = env.quorums.has_primary;
@@ -147,7 +147,7 @@ impl ConsensusLog {
 
     /// Whether it has a leader that is finishing its entry in order to step down.
     pub(super) fn is_handing_off(&self) -> bool {
-        self.leader.as_ref().is_some_and(Leader::is_leaving)
+        self.leader.as_deref().is_some_and(Leader::is_leaving)
     }
 
     /// Whether no request and no entry is under way here. `clock` is that of the partition.
@@ -158,13 +158,13 @@ impl ConsensusLog {
         };
         self.inbox.is_empty()
             && self.replica.as_ref().is_some_and(is_applied)
-            && self.leader.as_ref().is_none_or(Leader::is_quiet)
+            && self.leader.as_deref().is_none_or(Leader::is_quiet)
     }
 
     /// Whether an entry that was proposed or accepted here has unapplied writes to a bucket.
     pub(super) fn writes_to(&self, bucket: BucketId, clock: &PartitionClock) -> bool {
         let vote = self.replica.as_ref().and_then(|it| it.acceptor.vote()).map(|(_, it)| &**it);
-        let entries = vote.into_iter().chain(self.leader.as_ref().and_then(Leader::newest_entry));
+        let entries = vote.into_iter().chain(self.leader.as_deref().and_then(Leader::newest_entry));
         let mut items = entries.flat_map(|entry| &entry.items);
         items.any(|it| it.key.bucket == bucket && !it.dots.iter().all(|&dot| clock.contains(dot)))
     }
@@ -178,7 +178,7 @@ impl ConsensusLog {
 
     /// Whether this replica lacks its vote or the fate of its entry, or a ring change waits for the
     /// handover.
-    pub(super) fn needs_ballot(&self, quorums: &Quorums) -> bool {
+    pub(super) fn needs_ballot(&self, quorums: &Quorums<'_>) -> bool {
         self.replica.as_ref().is_some_and(|replica| replica.needs_ballot(quorums))
     }
 
@@ -199,8 +199,8 @@ impl ConsensusLog {
 
     /// This node is no replica any more: its callers must ask elsewhere.
     pub(super) fn close(self) -> Vec<(Caller, Done)> {
-        let submitted = self.inbox.into_iter().filter_map(|(node, deadline, body)| {
-            let Body::Submit { call, .. } = body else { return None };
+        let submitted = self.inbox.into_iter().filter_map(|(node, deadline, envelope)| {
+            let Body::Submit { call, .. } = envelope.body else { return None };
             Some((Caller { node, call, deadline }, Done::Elsewhere(None)))
         });
         self.leader
@@ -247,7 +247,11 @@ impl Replica {
     }
 
     /// Lets this replica's leader work. Returns it, unless it has stepped down.
-    fn lead<T: Table>(&mut self, env: &mut Env<'_, '_, T>, mut leader: Leader) -> Option<Leader> {
+    fn lead<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        mut leader: Box<Leader>,
+    ) -> Option<Box<Leader>> {
         let mut handoff = leader.hand_off(env);
         if handoff.is_none() {
             if let Err(Resign(next)) = leader.advance(env, self) {
@@ -283,7 +287,7 @@ impl Replica {
     fn on_message<T: Table>(
         &mut self,
         env: &mut Env<'_, '_, T>,
-        leader: &mut Option<Leader>,
+        leader: &mut Option<Box<Leader>>,
         (from, at): (NodeId, Mono),
         body: Body,
     ) {
@@ -341,7 +345,7 @@ impl Replica {
     fn on_submit<T: Table>(
         &mut self,
         env: &mut Env<'_, '_, T>,
-        leader: &mut Option<Leader>,
+        leader: &mut Option<Box<Leader>>,
         waiter: Waiter,
         avoid: &[NodeId],
     ) {
@@ -362,7 +366,7 @@ impl Replica {
             let declines = env.unfit().is_some() && env.quorums.count(is_candidate) > 0;
             let is_possible = waiter.job.task == Task::Barrier || env.reaches_majority();
             if self.may_lead(env) && is_possible && !declines {
-                *leader = Some(Leader::new(env, self));
+                *leader = Some(Box::new(Leader::new(env, self)));
             }
         }
         if let Some(leader) = leader {
@@ -417,7 +421,7 @@ impl Replica {
     }
 
     /// Keeps the results in memory, so that a failover need not read them, and watches the primary.
-    fn act_as_secondary<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<Leader> {
+    fn act_as_secondary<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<Box<Leader>> {
         let decided = self.follower.latest().filter(|latest| latest.phase == Phase::Decided);
         if let Some(head) = decided.map(|latest| latest.head).or(self.follower.learned())
             && env.owned().is_ready()
@@ -428,7 +432,7 @@ impl Replica {
         let (position, is_first) = (self.position(env), self.highest == Ballot::default());
         (self.may_lead(env) && self.election.is_won(env, position, is_first)).then(|| {
             sometimes!("a secondary stood for election after a failure", !is_first);
-            Leader::new(env, self)
+            Box::new(Leader::new(env, self))
         })
     }
 
@@ -439,7 +443,7 @@ impl Replica {
         env.position().max(accepted.unwrap_or_default())
     }
 
-    fn needs_ballot(&self, quorums: &Quorums) -> bool {
+    fn needs_ballot(&self, quorums: &Quorums<'_>) -> bool {
         let awaits_handover = quorums.target.is_some() && self.handed_over != quorums.joint_epoch();
         self.acceptor.ticket().is_some() || awaits_handover || self.last_vote == LastVote::Pending
     }

@@ -42,6 +42,7 @@ mod results;
 #[cfg(test)]
 mod tests;
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
@@ -157,26 +158,28 @@ impl Consensus {
         cx: &mut Context<'_, T>,
         forwards: &mut Forwards,
         from: NodeId,
-        Envelope { partition, body }: Envelope,
+        envelope: Box<Envelope>,
     ) {
-        if let Body::Done { call, result } = body {
+        let partition = envelope.partition;
+        if let Body::Done { call, result } = envelope.body {
             return client::on_answer(cx, from, call, result);
         }
-        if body == Body::AskRingEpoch {
+        if matches!(envelope.body, Body::AskRingEpoch) {
             let body = Body::RingEpoch(cx.view.ring_epoch());
             return send_to_log(cx, from, Envelope { partition, body });
         }
-        if let Body::Submit { call, .. } = body {
+        let is_replica = log_quorums(cx, partition).is_some();
+        if let Body::Submit { call, .. } = envelope.body {
             if Some(from) != cx.view.me() && !forwards.is_news(from, call) {
                 return;
             }
-            if log_quorums(cx, partition).is_none() {
+            if !is_replica {
                 let body = Body::Done { call, result: Done::Elsewhere(None) };
                 return send_to_log(cx, from, Envelope { partition, body });
             }
         }
-        if log_quorums(cx, partition).is_some() {
-            self.wake(partition).receive(from, cx.now.mono, body);
+        if is_replica {
+            self.wake(partition).receive(from, cx.now.mono, envelope);
         }
     }
 
@@ -185,7 +188,7 @@ impl Consensus {
             && at <= cx.now.mono
         {
             self.timers.pop_first();
-            self.due.insert(partition);
+            self.wake(partition).wake = None;
         }
         client::on_timer(cx);
         collector::on_timer(cx);
@@ -245,14 +248,15 @@ impl Consensus {
         anti_entropy: &mut AntiEntropy,
         partition: PartitionId,
     ) {
-        let Some(mut log) = self.logs.remove(&partition) else { return };
-        if let Some(at) = log.wake.take() {
-            self.timers.remove(&(at, partition));
-        }
+        let Entry::Occupied(mut slot) = self.logs.entry(partition) else { return };
+        let log = slot.get_mut();
         self.result_bytes -= log.result_bytes();
         self.recent_bytes -= log.recent_bytes();
         let Some((quorums, me)) = log_quorums(cx, partition).zip(cx.view.me()) else {
-            for (caller, result) in log.close() {
+            if let Some(at) = log.wake {
+                self.timers.remove(&(at, partition));
+            }
+            for (caller, result) in slot.remove().close() {
                 let body = Body::Done { call: caller.call, result };
                 send_to_log(cx, caller.node, Envelope { partition, body });
             }
@@ -278,14 +282,21 @@ impl Consensus {
         if poll.is_some() {
             self.stalled.insert(partition);
         }
-        self.publish_replication(replication);
-        log.wake = wake.into_iter().chain(poll).min();
-        if log.is_used || log.wake.is_some() {
-            self.timers.extend(log.wake.map(|at| (at, partition)));
+        let wake = wake.into_iter().chain(poll).min();
+        let scheduled = mem::replace(&mut log.wake, wake);
+        if scheduled != wake {
+            if let Some(at) = scheduled {
+                self.timers.remove(&(at, partition));
+            }
+            self.timers.extend(wake.map(|at| (at, partition)));
+        }
+        if log.is_used || wake.is_some() {
             self.result_bytes += log.result_bytes();
             self.recent_bytes += log.recent_bytes();
-            self.logs.insert(partition, log);
+        } else {
+            slot.remove();
         }
+        self.publish_replication(replication);
     }
 
     fn publish_replication(&mut self, replication: Option<Replication>) {
@@ -295,7 +306,7 @@ impl Consensus {
 }
 
 /// The quorums of a partition's log, if this shard is one of its replicas.
-fn log_quorums<T: Table>(cx: &Context<'_, T>, partition: PartitionId) -> Option<Quorums> {
+fn log_quorums<'a, T: Table>(cx: &Context<'a, T>, partition: PartitionId) -> Option<Quorums<'a>> {
     cx.view.layout().filter(|layout| layout.has_level_2())?;
     let (quorums, me) = (Quorums::of(cx.view, partition)?, cx.view.me()?);
     let is_member = quorums.members().any(|node| node == me);

@@ -12,39 +12,36 @@
 use super::copies::Copies;
 use super::message::Ballot;
 use crate::causality::NodeId;
+use crate::cluster::Layout;
 use crate::cluster::ring::Stage;
 use crate::hash::PartitionId;
-use crate::shard::{Quorum, ReplicaSet, ShardView};
+use crate::shard::{Quorum, ShardView};
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Quorums {
+pub(super) struct Quorums<'a> {
+    layout: &'a Layout,
+    partition: PartitionId,
     pub(super) partitions: u16,
     pub(super) has_primary: bool,
     ring_epoch: u64,
-    /// The ring epoch in which a majority was last removed by force.
-    majority_lost_in: u64,
     /// The replica set that serves reads, and that may lead.
-    pub(super) current: ReplicaSet,
-    promises: usize,
+    pub(super) current: &'a [NodeId],
     /// The replica set that data is being copied to.
-    pub(super) target: Option<ReplicaSet>,
+    pub(super) target: Option<&'a [NodeId]>,
 }
 
-impl Quorums {
+impl<'a> Quorums<'a> {
     /// `None` if the layout has no such partition.
-    pub(super) fn of(view: &ShardView, partition: PartitionId) -> Option<Self> {
+    pub(super) fn of(view: &'a ShardView, partition: PartitionId) -> Option<Self> {
         let layout = view.layout()?;
         Some(Self {
+            layout,
+            partition,
             partitions: layout.partitions,
             has_primary: view.has_primary(),
             ring_epoch: layout.ring_epoch().into(),
-            majority_lost_in: layout.majority_lost_in(partition).into(),
-            current: view.replica_set(partition)?,
-            promises: layout.log_promises(partition),
-            target: view
-                .joint_replicas(partition)
-                .filter(|_| layout.stage() == Some(Stage::Joint))
-                .map(ReplicaSet::new),
+            current: layout.table.get(usize::from(partition.0))?,
+            target: view.joint_replicas(partition).filter(|_| layout.stage() == Some(Stage::Joint)),
         })
     }
 
@@ -60,13 +57,13 @@ impl Quorums {
     /// Whether replicas that were removed by force may have decided later entries than those of
     /// this ballot, unknown to all survivors.
     pub(super) fn precedes_loss(&self, ballot: Ballot) -> bool {
-        ballot.epoch < 2 * self.majority_lost_in
+        ballot.epoch < 2 * u64::from(self.layout.majority_lost_in(self.partition))
     }
 
     /// Every replica, each once.
-    pub(super) fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let target = self.target.iter().flat_map(|target| target.iter());
-        self.current.iter().chain(target.filter(|node| !self.current.contains(node))).copied()
+    pub(super) fn members(&self) -> impl Iterator<Item = NodeId> + use<'a> {
+        let (current, target) = (self.current, self.target.unwrap_or_default());
+        current.iter().chain(target.iter().filter(move |node| !current.contains(node))).copied()
     }
 
     /// Whether there is no other copy to learn from.
@@ -75,26 +72,26 @@ impl Quorums {
     }
 
     pub(super) fn majority(&self) -> usize {
-        Quorum::majority(&self.current).size()
+        Quorum::majority(self.current).size()
     }
 
     /// The number of promises that meets every majority. For an even number of replicas it is less
     /// than a majority, so one of two replicas can give the other its vote back.
     pub(super) fn promises(&self) -> usize {
-        self.promises
+        self.layout.log_promises(self.partition)
     }
 
     /// The number of current replicas for which `holds` is true.
     pub(super) fn count(&self, holds: impl Fn(NodeId) -> bool) -> usize {
-        Quorum::majority(&self.current).count(holds)
+        Quorum::majority(self.current).count(holds)
     }
 
     /// Whether the replicas for which `holds` is true can decide an entry in this ballot.
     pub(super) fn is_quorum(&self, ballot: Ballot, holds: impl Fn(NodeId) -> bool) -> bool {
         let is_joint = ballot.epoch == self.joint_epoch();
-        let target = self.target.as_deref().filter(|_| is_joint);
+        let target = self.target.filter(|_| is_joint);
         is_joint == target.is_some()
-            && Quorum::majority(&self.current).joint_with(target).is_met(holds)
+            && Quorum::majority(self.current).joint_with(target).is_met(holds)
     }
 
     /// Whether the replicas for which `holds` is true suffice for the level of a request from
@@ -106,14 +103,14 @@ impl Quorums {
         (caller, copies): (NodeId, Copies),
         holds: impl Fn(NodeId) -> bool,
     ) -> bool {
-        let target = self.target.as_deref().filter(|_| ballot.epoch == self.joint_epoch());
-        let quorum = copies.by_site(view, caller, &self.current);
+        let target = self.target.filter(|_| ballot.epoch == self.joint_epoch());
+        let quorum = copies.by_site(view, caller, self.current);
         quorum.is_none_or(|quorum| quorum.joint_with(target).is_met(holds))
     }
 
     /// Whether the ring changes, and `holds` is true for a majority of the new replica set.
     pub(super) fn is_target_majority(&self, holds: impl Fn(NodeId) -> bool) -> bool {
-        self.target.is_some_and(|target| Quorum::majority(&target).is_met(holds))
+        self.target.is_some_and(|target| Quorum::majority(target).is_met(holds))
     }
 
     /// The same, and also for a majority in each of its sites.
@@ -123,7 +120,7 @@ impl Quorums {
         holds: impl Fn(NodeId) -> bool,
     ) -> bool {
         self.target.is_some_and(|target| {
-            Quorum::majority(&target).is_met(&holds) && Quorum::each(view, &target).is_met(&holds)
+            Quorum::majority(target).is_met(&holds) && Quorum::each(view, target).is_met(&holds)
         })
     }
 }

@@ -184,7 +184,7 @@ impl Features {
             }
             Message::Release { batch, .. } => self.locks.on_release(cx, from, batch),
             Message::Consensus(envelope) => {
-                self.consensus.on_message(cx, &mut self.forwards, from, *envelope);
+                self.consensus.on_message(cx, &mut self.forwards, from, envelope);
             }
             Message::Page { .. } => self.pages.begin(cx, from, message, false),
             Message::Count { call, partition, bucket } => {

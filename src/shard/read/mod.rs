@@ -84,7 +84,7 @@ pub(super) struct ReadOp {
 struct Completed<'k> {
     origin: Origin,
     key: &'k Key,
-    place: KeyPlacement,
+    place: &'k KeyPlacement,
     deadline: Mono,
     depends_on: Seq,
     /// Whether the client wants the context token.
@@ -124,14 +124,14 @@ pub(super) fn begin<T: Table>(
     request: &Request,
 ) -> Result<(), Fault> {
     let place = cx.place_for(origin, key_of(request))?;
-    begin_at(cx, origin, place, request, None)
+    begin_at(cx, origin, &place, request, None)
 }
 
 /// Reads a request's key, either to reply with it or as the first step of a write.
 pub(super) fn begin_at<T: Table>(
     cx: &mut Context<'_, T>,
     origin: Origin,
-    place: KeyPlacement,
+    place: &KeyPlacement,
     request: &Request,
     pending_write: Option<PendingWrite>,
 ) -> Result<(), Fault> {
@@ -175,7 +175,7 @@ pub(super) fn begin_at<T: Table>(
         id: cx.operations.open(),
         origin,
         key: key.clone(),
-        place,
+        place: *place,
         consistency: Demand::of_read(request),
         context: request.context,
         durable_on,
@@ -550,8 +550,15 @@ impl ReadOp {
             unsettled,
             ..
         } = self;
-        let completed =
-            Completed { origin, key: &key, place, deadline, depends_on, context, unsettled };
+        let completed = Completed {
+            origin,
+            key: &key,
+            place: &place,
+            deadline,
+            depends_on,
+            context,
+            unsettled,
+        };
         completed.show(cx, object, pending_write);
     }
 
@@ -595,7 +602,7 @@ impl Completed<'_> {
     ) {
         let Self { origin, key, place, deadline, depends_on, context, unsettled } = self;
         if let Some(pending_write) = pending_write {
-            return pending_write.on_found(cx, Routing { origin, place }, deadline, object);
+            return pending_write.on_found(cx, Routing { origin, place: *place }, deadline, object);
         }
         let merge = if object.entries.len() > 1 { cx.view.merge_rule(key) } else { None };
         // A reader that sees a merged value needs the context, so that its write replaces all

@@ -152,7 +152,7 @@ pub(super) fn begin_pre_read<T: Table>(
             if may_fail { pre_read_ms(cx.view, request, &place)? } else { request.left_ms };
         pending_write.spare_ms = request.left_ms - left_ms;
         let get = Request { left_ms, ..request.clone() };
-        return read::begin_at(cx, origin, place, &get, Some(pending_write))
+        return read::begin_at(cx, origin, &place, &get, Some(pending_write))
             .map(|()| Admission::Asking);
     }
     if !makes_others_wait(request) {
@@ -160,12 +160,12 @@ pub(super) fn begin_pre_read<T: Table>(
         pending_write.spare_ms = request.left_ms - left_ms;
         let get = Request::new(Op::Get { key: parts(&request.op).0.clone() });
         let get = majority_for(request).applied_to(Request { left_ms, ..get });
-        return read::begin_at(cx, origin, place, &get, Some(pending_write))
+        return read::begin_at(cx, origin, &place, &get, Some(pending_write))
             .map(|()| Admission::Asking);
     }
     let token = pending_write.token();
     cx.queues.block_clients(origin, token);
-    let asked = read::begin_at(cx, origin, place, request, Some(pending_write));
+    let asked = read::begin_at(cx, origin, &place, request, Some(pending_write));
     if asked.is_err() {
         cx.queues.unblock_clients(origin, token);
     }
@@ -180,7 +180,7 @@ pub(in crate::shard) fn read_for_batch<T: Table>(
 ) -> Result<(), Fault> {
     let place = cx.view.place(get.op.key().expect("the request has a key"))?;
     let pending_write = PendingWrite::new(cx.view, get);
-    read::begin_at(cx, origin, place, get, Some(pending_write))
+    read::begin_at(cx, origin, &place, get, Some(pending_write))
 }
 
 /// How long a best-effort pre-read waits for a majority. A write that cannot be acknowledged

@@ -170,13 +170,13 @@ impl Submission {
         self.job.task.is_write() && (self.is_uncertain || !self.open.is_empty())
     }
 
-    fn quorums(&self, view: &ShardView) -> Quorums {
+    fn quorums<'a>(&self, view: &'a ShardView) -> Quorums<'a> {
         let quorums = Quorums::of(view, self.partition);
         quorums.expect("a request was placed by a layout")
     }
 
     /// Whether the client is to be sent to the primary, unless that is this node.
-    fn redirects<T: Table>(&self, cx: &Context<'_, T>, quorums: &Quorums) -> bool {
+    fn redirects<T: Table>(&self, cx: &Context<'_, T>, quorums: &Quorums<'_>) -> bool {
         cx.log_client.redirects
             && quorums.has_primary
             && self.job.task.is_write()
@@ -186,7 +186,7 @@ impl Submission {
     fn attempt<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) {
         let (now, quorums) = (cx.now.mono, self.quorums(cx.view));
         let is_nudge = matches!(self.continuation, Continuation::Nothing);
-        let quorum = if is_nudge { Quorum::one } else { Quorum::majority }(&quorums.current);
+        let quorum = if is_nudge { Quorum::one } else { Quorum::majority }(quorums.current);
         if let Err(fault) = quorum.check_reachable(cx.view) {
             return self.on_refusal(cx, without_level_advice(fault));
         }
@@ -232,7 +232,7 @@ impl Submission {
     }
 
     /// The replica to ask. At least one can be reached.
-    fn choose<T: Table>(&mut self, cx: &Context<'_, T>, quorums: &Quorums) -> NodeId {
+    fn choose<T: Table>(&mut self, cx: &Context<'_, T>, quorums: &Quorums<'_>) -> NodeId {
         let me = cx.view.me().filter(|_| quorums.has_primary);
         let leader = cx.log_client.leaders.get(&self.partition).copied();
         let is_usable = |node: &NodeId| quorums.current.contains(node) && cx.view.reaches(*node);
@@ -366,7 +366,7 @@ impl Submission {
             && !quorums.has_primary
             && !matches!(self.continuation, Continuation::Nothing)
             && !planted(ExtraBug::LogSlotLeftPending)
-            && Quorum::majority(&quorums.current).is_reachable(cx.view)
+            && Quorum::majority(quorums.current).is_reachable(cx.view)
         {
             cx.log_client.nudges.request_after_silence(self.partition);
         }

@@ -125,7 +125,7 @@ impl Leader {
         if is_due {
             self.next_broadcast = Some(env.now().plus_ms(POLL_MS + env.round_trip_ms()));
             let quorums = env.quorums;
-            for &node in quorums.current.iter() {
+            for &node in quorums.current {
                 if !campaign.promises.contains_key(&node) && env.cx.view.reaches(node) {
                     env.send(node, Body::Prepare { ballot: self.ballot });
                 }

@@ -9,6 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::{Leader, Waiter};
 use crate::api::transaction::Listing;
 use crate::causality::{Dot, Entry, NodeId, Object, merge};
@@ -18,7 +20,7 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::Table;
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::message::{Done, ReadSet};
+use crate::shard::consensus::message::{Done, ReadSet, Task};
 use crate::time::Mono;
 
 /// How long a round waits for a site that only some of its requests need, in milliseconds. It
@@ -78,8 +80,35 @@ impl Leader {
         &mut self,
         env: &Env<'_, '_, T>,
         snapshot: &Snapshot,
+        waiters: &[Waiter],
     ) -> MajorityRead {
+        let needs_only_majority = |Waiter { job, .. }: &Waiter| {
+            matches!(job.task, Task::Run(_)) && job.copies.number() <= env.quorums.majority()
+        };
+        let has_news = self.next_broadcast.is_some_and(|due| due <= env.now());
+        let is_simple = env.quorums.target.is_none() && !env.cx.view.has_sites();
+        if is_simple && !has_news && waiters.iter().all(needs_only_majority) {
+            self.skip_slowest(env);
+        }
         self.ask(env.now(), snapshot.objects.iter(), Some(env.me))
+    }
+
+    /// Sends the next broadcast only to the majority that answered the last one first, if it did.
+    /// Should one of them fail to answer, the poll that follows asks the others.
+    fn skip_slowest<T: Table>(&mut self, env: &Env<'_, '_, T>) {
+        let others = env.quorums.current.iter().copied().filter(|&node| node != env.me);
+        let is_responsive = |&node: &NodeId| {
+            self.member(node).confirmed == self.serial && env.cx.view.reaches(node)
+        };
+        let mut fastest: SmallVec<[NodeId; 4]> = others.clone().filter(is_responsive).collect();
+        fastest.sort_by_key(|&node| self.member(node).heard);
+        let Some(asked) = fastest.get(..env.quorums.majority() - 1) else { return };
+        for node in others.filter(|node| !asked.contains(node)) {
+            if let Some(member) = self.members.get_mut(&node) {
+                sometimes!("the leader of a log read from a bare majority");
+                member.skipped = self.serial + 1;
+            }
+        }
     }
 
     /// Merges the answers once they suffice. Returns whether the snapshot is complete. A request

@@ -122,6 +122,8 @@ struct Member {
     /// The headroom of its disk; `None` if it is ample.
     headroom: Option<usize>,
     heard: Option<Mono>,
+    /// The last broadcast that it was not sent, because the read in it had enough other replicas.
+    skipped: u64,
     /// When the current entry or read may be sent to it again.
     resend: Mono,
 }
@@ -402,7 +404,7 @@ impl Leader {
             };
             let quorums = env.quorums;
             for node in quorums.members() {
-                if env.cx.view.reaches(node) {
+                if env.cx.view.reaches(node) && self.member(node).skipped != self.serial {
                     let append = self.append_for(env, node, &entry, append.clone());
                     env.send(node, Body::Append(append));
                 }
@@ -416,12 +418,12 @@ impl Leader {
         }
     }
 
-    /// Whether every replica has applied the newest entry and answered the last broadcast.
+    /// Whether every replica has applied the newest entry, and owes no answer to the last broadcast.
     fn is_applied_by_all<T: Table>(&self, env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
-        env.quorums
-            .members()
-            .map(|node| self.member(node))
-            .all(|member| member.confirmed == self.serial && member.applied >= entry.head.last.seq)
+        env.quorums.members().map(|node| self.member(node)).all(|member| {
+            member.confirmed.max(member.skipped) == self.serial
+                && member.applied >= entry.head.last.seq
+        })
     }
 
     /// Adds the entry or the read that a replica has not answered, unless it was just sent.

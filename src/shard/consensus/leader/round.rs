@@ -99,7 +99,8 @@ impl Leader {
                     round.hlc = Some(env.cx.timestamp());
                     let is_current = env.quorums.has_primary
                         || env.cx.view.are_single_partition(round.snapshot.objects.keys());
-                    round.read = (!is_current).then(|| self.begin_read(env, &round.snapshot));
+                    round.read = (!is_current)
+                        .then(|| self.begin_read(env, &round.snapshot, &round.waiters));
                 }
                 Gathered::Waiting if env.cx.turn_budget.is_spent(env.now()) => {
                     self.next_sweep = self.next_sweep.min(env.now().plus_ms(1));

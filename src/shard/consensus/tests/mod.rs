@@ -92,6 +92,23 @@ fn a_leader_stops_polling_once_every_replica_has_applied_its_entry() {
     assert!(wake.is_none_or(|at| at > world.now.mono.plus_ms(POLL_MS)), "{wake:?}");
 }
 
+#[test]
+fn a_read_asks_a_bare_majority_and_the_others_when_one_of_them_is_silent() {
+    let read = || Request::new(Op::Conditional(Box::new(Command::Get { key: counter() })));
+    for silent in [1, 2] {
+        let mut world = upgraded_world(1);
+        let before = world.sent["log append"];
+        assert!(matches!(world.call(0, read()), Reply::Read(_)));
+        pass(&mut world, 4 * POLL_MS);
+        assert_eq!(world.sent["log append"] - before, 1);
+
+        world.cut.insert((0, silent));
+        let ticket = world.ask(0, 0, increment());
+        pass(&mut world, 2 * POLL_MS);
+        assert_eq!(count(&world.replies[&ticket]), 2, "node {silent} is silent");
+    }
+}
+
 /// A campaign outlasts the patience of coordinators, which then ask other replicas to lead.
 #[test]
 fn leaders_on_slow_disks_do_not_outbid_each_other_for_ever() {
