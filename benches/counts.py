@@ -4,11 +4,11 @@
     benches/counts.py BINARY...
 
 Each binary runs as one durable node with one shard under Valgrind's Callgrind. A single connection
-sends fixed requests and waits for their replies, so batches have the same size on every machine,
-and the counts do not depend on its speed or its other work. Instructions are those of all threads
-in user space. Two costs that exist only under Valgrind are left out: the SHA-256 of a key, which it
-forces into software, and reading the clock, which it turns into a system call. With --profiles,
-Callgrind's files are kept for callgrind_annotate.
+sends fixed requests and waits for their replies, so batches have the same size on every machine.
+Only the work of timers, which grows on a slow or busy one, varies between runs. Instructions are
+those of all threads in user space. Two costs that exist only under Valgrind are left out: the
+SHA-256 of a key, which it forces into software, and reading the clock, which it turns into a system
+call. With --profiles, Callgrind's files are kept for callgrind_annotate.
 """
 
 import argparse
