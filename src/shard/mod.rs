@@ -484,6 +484,11 @@ impl Shard {
         self.features.consensus.page_bytes = bytes;
     }
 
+    /// Sets the size of the change feed's journal, so that a few writes overflow it.
+    pub(crate) fn set_journal_bytes(&mut self, bytes: Option<usize>) {
+        self.shared.partitions.journal.bytes_max = bytes;
+    }
+
     /// Makes the shard evict as soon as it has more than so many evictable keys.
     pub(crate) fn set_evictable_keys_max(&mut self, keys: Option<u64>) {
         self.features.evictor.keys_max = keys;

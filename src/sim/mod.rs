@@ -26,6 +26,7 @@ mod aliases;
 pub mod application;
 mod cache;
 mod clients;
+mod consumers;
 mod convergent;
 mod faults;
 #[cfg(test)]

@@ -16,7 +16,7 @@ use super::oracle::{GroundTruth, Violation, converged, liveness, pages, quorums,
 use super::scenario::{Action, Answered, Expectation, Scenario, Step};
 use super::trace::Trace;
 use super::world::{POLL_US, Place, Process, SETTLING_US, SimEvent, Tally, World};
-use super::{cache, convergent, faults, ordered, races, search, transactions};
+use super::{cache, consumers, convergent, faults, ordered, races, search, transactions};
 use crate::hash::Key;
 use crate::marks::{self, Marks};
 use crate::planted;
@@ -257,6 +257,7 @@ fn check_final_state(world: &mut World) {
     world.wait(|world| world.hosts.is_one_cluster(&all));
     scans::check_at_rest(world);
     search::search_at_rest(world);
+    consumers::check_at_rest(world);
 }
 
 /// Compares the final values with the scenario's expectations.

@@ -7,6 +7,7 @@
 use std::vec;
 
 use super::call::Replies;
+use crate::api::changes::ChangeBatch;
 use crate::api::collection::paged::Head;
 use crate::api::collection::{self, Kind};
 use crate::api::{Command, Fault, Op, Read, Reply, Request, Transaction};
@@ -94,7 +95,8 @@ impl PageReads {
     /// For replies whose values are shown.
     pub(super) fn of_values(mut replies: Replies, shown: Shown<'_>) -> Self {
         let (mut commands, mut positions, mut total) = (Vec::new(), Vec::new(), 0);
-        if let Replies::One(reply) = &mut replies {
+        let is_feed = replies.as_slice().iter().any(is_batch);
+        if let (Replies::One(reply), false) = (&mut replies, is_feed) {
             shorten_page(reply, shown);
         }
         let mut refusal = None;
@@ -102,6 +104,10 @@ impl PageReads {
             let Some((kind, bytes)) = shown.paged(siblings) else { continue };
             let Some(key) = key.or(shown.keys.get(position)) else { continue };
             total += bytes;
+            // The cursor of the change feed covers all its keys, so the rest keep their heads.
+            if is_feed && total > WHOLE_COLLECTION_BYTES_MAX {
+                break;
+            }
             if total > ANSWER_BYTES_MAX {
                 refusal = Some(Fault::collection_too_large(kind, total));
             }
@@ -150,12 +156,20 @@ impl PageReads {
                 list.items.get_mut(position).expect("a position is that of a key").1 = new.siblings;
             }
             (Reply::Fault(_), _) => {}
+            // The change feed goes on without a leader, and shows the head.
+            (first, _) if is_batch(first) => {}
             (first, fault) => *first = fault,
         }
-        if let (0, [Reply::Page(page)]) = (self.missing, self.replies.as_mut_slice()) {
+        if let (0, [Reply::Page(page)]) = (self.missing, self.replies.as_mut_slice())
+            && !ChangeBatch::is_in(page)
+        {
             page.items.retain(|(_, read)| read.as_ref().is_none_or(|it| !it.siblings.is_empty()));
         }
     }
+}
+
+fn is_batch(reply: &Reply) -> bool {
+    matches!(reply, Reply::Page(page) if ChangeBatch::is_in(page))
 }
 
 /// The siblings of each key in a reply, with the key if the reply names it.

@@ -22,6 +22,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "bit_rot_in_a_sealed_segment",
     "blocked_consumers",
     "bridge_partition",
+    "change_feed",
     "clock_ten_minutes_ahead",
     "clock_two_hours_ahead",
     "cloned_node",

@@ -22,7 +22,7 @@ use oracle::History;
 
 /// The evictable keys that a shard keeps.
 pub(super) const KEYS_PER_SHARD: u64 = 3;
-const BUCKET: &str = "cache";
+pub(super) const BUCKET: &str = "cache";
 const KEYS_PER_CLIENT: usize = 6;
 /// Time limit for the last reads.
 const FINAL_READ_US: u64 = 60_000_000;

@@ -2,7 +2,7 @@
 //!
 //! Connections are numbered in this order: scripted clients, random clients, the searcher, racers,
 //! their partitioner, probers, the publisher and its subscribers, uploads, mergers, cachers,
-//! transactions, pipelines, and the checker clients.
+//! consumers, transactions, pipelines, and the checker clients.
 
 mod contexts;
 mod expiry;
@@ -17,6 +17,7 @@ use std::ops::Range;
 
 use super::application::{Next, Question};
 use super::cache::Cachers;
+use super::consumers::Consumers;
 use super::convergent::Mergers;
 use super::oracle::availability::Probers;
 use super::pipelines::{self, PipelineClient};
@@ -36,7 +37,7 @@ use workload::Workload;
 
 /// Number of checker clients, which send only the requests of the final checks.
 const CHECKERS: usize = 4;
-/// Period of the timer of racers, probers, subscribers, uploads, mergers and cachers.
+/// Period of the timer of racers, probers, subscribers, uploads, mergers, cachers and consumers.
 const TICK_US: u64 = 100_000;
 
 #[derive(Debug)]
@@ -46,7 +47,7 @@ pub(super) struct Clients {
     /// The random clients' keys by index, so that their tokens are computed only once.
     keys: Vec<Key>,
 
-    /// The connections of the clients that share a timer: those from racers to cachers.
+    /// The connections of the clients that share a timer: those from racers to consumers.
     timed: Range<usize>,
     pub(super) races: Races,
     pub(super) probers: Probers,
@@ -54,6 +55,7 @@ pub(super) struct Clients {
     pub(super) uploads: Uploads,
     pub(super) mergers: Mergers,
     pub(super) cachers: Cachers,
+    pub(super) consumers: Consumers,
     pub(super) transactions: Transactions,
     pub(super) pipelines: Vec<PipelineClient>,
 }
@@ -71,7 +73,8 @@ impl Clients {
             after(&pubsub, usize::from(options.log.transactions > 0) * uploads::CONNECTIONS);
         let mergers = after(&uploads, if env.has_primary() { 0 } else { extras.mergers.into() });
         let cachers = after(&mergers, extras.cachers.into());
-        let transactions = after(&cachers, options.log.transactions.into());
+        let consumers = after(&cachers, extras.consumers.into());
+        let transactions = after(&consumers, options.log.transactions.into());
         let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
         let client = |index| {
             let mut client =
@@ -85,13 +88,14 @@ impl Clients {
             json: (0..piped.end + CHECKERS).map(client).collect(),
             keys: (0..options.keys).map(workload::key).collect(),
 
-            timed: racers.start..cachers.end,
+            timed: racers.start..consumers.end,
             races: Races::new(racers, partitioner.last(), &env.rng),
             probers: Probers::new(probers),
             pubsub: PubSub::new(pubsub),
             uploads: Uploads::new(uploads),
             mergers: Mergers::new(mergers, &env.rng),
             cachers: Cachers::new(cachers, &env.rng),
+            consumers: Consumers::new(consumers, &env.rng),
             transactions: Transactions::new(transactions, &env.rng),
             pipelines: piped.step_by(pipelines::CONNECTIONS).enumerate().map(pipeline).collect(),
         }
@@ -144,6 +148,8 @@ impl Clients {
             self.mergers.advance(io, client - self.mergers.connections.start);
         } else if self.cachers.connections.contains(&client) {
             self.cachers.advance(io, client - self.cachers.connections.start);
+        } else if self.consumers.connections.contains(&client) {
+            self.consumers.advance(io, client - self.consumers.connections.start);
         } else if self.pubsub.connections.contains(&client) {
             self.pubsub.check(io);
         } else if self.json[client].draws && self.json[client].is_idle() {
@@ -181,6 +187,7 @@ impl Clients {
             self.probers.end();
             self.mergers.end();
             self.cachers.end();
+            self.consumers.end();
             self.pubsub.end(io);
             return self.timed.clone().for_each(|client| io.hang_up(client));
         }
@@ -190,6 +197,7 @@ impl Clients {
         self.uploads.tick(io);
         self.mergers.tick(io);
         self.cachers.tick(io);
+        self.consumers.tick(io);
         io.env.schedule(TICK_US, SimEvent::Tick);
     }
 
@@ -199,6 +207,7 @@ impl Clients {
             || self.transactions.receive(client, bytes)
             || self.uploads.receive(client, bytes)
             || self.races.receive_policy_reply(client)
+            || self.consumers.receive(io, client, bytes)
             || io.receive_resp(client, bytes)
     }
 

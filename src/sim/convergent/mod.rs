@@ -24,7 +24,7 @@ use crate::shard::Record;
 use oracle::{Call, Fate, History, Scope};
 use workload::{Action, Subject, Workload};
 
-const BUCKET: &str = "merging";
+pub(super) const BUCKET: &str = "merging";
 /// Attempts of a write that has a request id.
 const ATTEMPTS: u8 = 4;
 /// Time limit for the last reads.

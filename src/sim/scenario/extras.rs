@@ -19,6 +19,10 @@ pub(crate) struct Extras {
     pub(crate) mergers: u8,
     /// Redis clients that fill and read an evicting bucket.
     pub(crate) cachers: u8,
+    /// Clients that keep a copy of a bucket by following the change feed.
+    pub(crate) consumers: u8,
+    /// The size of each shard's journal for that feed; 0 means the usual one.
+    pub(crate) journal_bytes: usize,
     /// Redis clients that check that a healthy majority serves writes through the log.
     pub(crate) probers: u8,
     /// Redis clients that subscribe to the messages of one more.

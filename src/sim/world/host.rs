@@ -270,6 +270,7 @@ impl Host {
             bytes_per_s: config.sync_bytes_per_s,
         };
         let page_bytes = Some(options.log.extras.page_bytes).filter(|&bytes| bytes > 0);
+        let journal_bytes = Some(options.log.extras.journal_bytes).filter(|&bytes| bytes > 0);
         let evictable_keys_max = (options.log.extras.cachers > 0).then_some(KEYS_PER_SHARD);
         let has_primary = options.log.mode == Mode::PrimarySecondary;
         let has_keyspace_events = options.log.extras.subscribers > 0;
@@ -287,6 +288,7 @@ impl Host {
             sync,
             page_bytes,
             evictable_keys_max,
+            journal_bytes,
             has_keyspace_events,
             config,
             options,

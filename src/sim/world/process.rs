@@ -48,6 +48,8 @@ pub(in crate::sim) struct Setup {
     /// The size of the pages of collections, if it is not the usual one.
     pub(in crate::sim) page_bytes: Option<usize>,
     pub(in crate::sim) evictable_keys_max: Option<u64>,
+    /// The size of the journal of the change feed, if it is not the usual one.
+    pub(in crate::sim) journal_bytes: Option<usize>,
     pub(in crate::sim) has_keyspace_events: bool,
     pub(in crate::sim) config: Config,
     pub(in crate::sim) options: cluster::Options,
@@ -590,6 +592,7 @@ impl Process {
             if setup.has_keyspace_events {
                 shard.set_keyspace_events("KEA".parse().expect("these letters are valid"));
             }
+            shard.set_journal_bytes(setup.journal_bytes);
             shard.set_evictable_keys_max(setup.evictable_keys_max);
             Lane::new(Worker::new(shard, recovered.store).observed())
         });

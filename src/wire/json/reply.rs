@@ -131,7 +131,7 @@ impl Answer {
             (std::slice::from_ref(key), matches!(self.body, Body::Siblings { .. }))
         } else if let Body::Values { keys } = &self.body {
             (&keys[..], false)
-        } else if matches!(self.body, Body::PageWithSiblings | Body::Conflicts) {
+        } else if matches!(self.body, Body::PageWithSiblings | Body::Conflicts | Body::Changes) {
             (&[][..], true)
         } else {
             (matches!(self.body, Body::Page { values: true }).then_some(&[][..])?, false)

@@ -630,9 +630,10 @@ impl<'a> Parser<'a> {
 
     fn answer(&self, body: Body) -> Result<call::Answer, Fault> {
         let debug = self.fields.flag(Field::Debug)?;
+        let is_feed = matches!(body, Body::Changes);
         let mut answer = Answer::new(body, self.base64, debug).in_session(self.witnessed.clone());
         // An older client may have a field of this name, with any value.
-        if self.fields.raw(Field::Summarize) == Some("true") && answer.may_summarize() {
+        if is_feed || self.fields.raw(Field::Summarize) == Some("true") && answer.may_summarize() {
             answer.whole_bytes_max = self.value_bytes_max.min(SUMMARY_THRESHOLD_BYTES);
         }
         Ok(call::Answer::Json(Box::new(answer)))

@@ -66,6 +66,9 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("cluster", "segment_bytes", (16 * 1024, 1 << 30), |o| Slot::Long(&mut o.segment_bytes)),
     setting("cluster", "cache_bytes", ANY, |o| Slot::Size(&mut o.cache_bytes)),
     setting("cluster", "page_bytes", (0, 65_536), |o| Slot::Size(&mut o.log.extras.page_bytes)),
+    setting("cluster", "journal_bytes", (0, 65_536), |o| {
+        Slot::Size(&mut o.log.extras.journal_bytes)
+    }),
     setting("cluster", "dot_log_entries", ANY, |o| Slot::Size(&mut o.dots_named)),
     setting("cluster", "range_keys", (1, limits::PAGE_KEYS_MAX as u64), |o| {
         Slot::Short(&mut o.range_keys)
@@ -108,6 +111,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "racers", (0, 8), |o| Slot::Byte(&mut o.log.extras.racers)),
     setting("random", "mergers", (0, 8), |o| Slot::Byte(&mut o.log.extras.mergers)),
     setting("random", "cachers", (0, 8), |o| Slot::Byte(&mut o.log.extras.cachers)),
+    setting("random", "consumers", (0, 8), |o| Slot::Byte(&mut o.log.extras.consumers)),
     setting("random", "single_partition", ANY, |o| Slot::Flag(&mut o.log.extras.single_partition)),
     setting("random", "probers", (0, 100), |o| Slot::Byte(&mut o.log.extras.probers)),
     setting("random", "subscribers", (0, 100), |o| Slot::Byte(&mut o.log.extras.subscribers)),
