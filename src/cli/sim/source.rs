@@ -42,6 +42,9 @@ pub(super) struct SourceFlags {
     /// Add Redis clients of an evicting bucket to every run
     #[arg(long)]
     evict: bool,
+    /// Add consumers of the change feed to every run
+    #[arg(long)]
+    feed: bool,
     /// Spread every random scenario over two or three sites [default: as drawn from the seed]
     #[arg(long, conflicts_with_all = ["file", "mode"])]
     sites: bool,
@@ -62,6 +65,7 @@ pub(super) struct Source {
     adds_races: bool,
     adds_mergers: bool,
     adds_cachers: bool,
+    adds_consumers: bool,
     adds_sites: bool,
 }
 
@@ -98,6 +102,9 @@ impl SourceFlags {
         if self.evict {
             words = format!("{words} --evict");
         }
+        if self.feed {
+            words = format!("{words} --feed");
+        }
         if self.races {
             words = format!("{words} --races");
         }
@@ -117,6 +124,7 @@ impl SourceFlags {
             adds_races: self.races,
             adds_mergers: self.convergent,
             adds_cachers: self.evict,
+            adds_consumers: self.feed,
             adds_sites: self.sites,
         })
     }
@@ -154,6 +162,9 @@ impl Source {
         }
         if self.adds_cachers {
             scenario.options.log.extras.cachers = 3;
+        }
+        if self.adds_consumers {
+            scenario.options.log.extras.consumers = 3;
         }
         if self.adds_races {
             scenario.options.log.extras.racers = 3;
