@@ -27,7 +27,7 @@ const RETRY_US: u64 = 2_000_000;
 #[derive(Debug)]
 pub(super) struct Consumers {
     pub(super) connections: Range<usize>,
-    consumers: Vec<Consumer>,
+    each: Vec<Consumer>,
     random: Xoshiro256PlusPlus,
 }
 
@@ -47,15 +47,15 @@ struct Consumer {
 
 impl Consumers {
     pub(super) fn new(connections: Range<usize>, rng: &SimRng) -> Self {
-        let consumers = connections.clone().map(|_| Consumer::default()).collect();
-        Self { connections, consumers, random: rng.at(Family::Wire, 0, 0, 29) }
+        let each = connections.clone().map(|_| Consumer::default()).collect();
+        Self { connections, each, random: rng.at(Family::Wire, 0, 0, 29) }
     }
 
     /// Starts a request of every consumer that is neither waiting nor pausing.
     pub(super) fn tick(&mut self, io: &mut Io<'_>) {
-        for index in 0..self.consumers.len() {
-            let (client, count) = (self.connections.start + index, self.consumers.len());
-            let (consumer, random) = (&mut self.consumers[index], &mut self.random);
+        for index in 0..self.each.len() {
+            let (client, count) = (self.connections.start + index, self.each.len());
+            let (consumer, random) = (&mut self.each[index], &mut self.random);
             if consumer.sent_us.is_some_and(|sent_us| io.keeps_waiting(client, sent_us)) {
                 continue;
             }
@@ -85,7 +85,7 @@ impl Consumers {
 
     /// The replies that are under way are lost.
     pub(super) fn end(&mut self) {
-        self.consumers.iter_mut().for_each(|it| (it.sent_us, it.reply) = (None, None));
+        self.each.iter_mut().for_each(|it| (it.sent_us, it.reply) = (None, None));
     }
 
     /// Takes the bytes that a node writes to a connection, if that is a consumer's.
@@ -93,11 +93,11 @@ impl Consumers {
         if !self.connections.contains(&client) {
             return false;
         }
-        let consumer = &mut self.consumers[client - self.connections.start];
+        let consumer = &mut self.each[client - self.connections.start];
         match serde_json::from_slice(bytes) {
             Ok(reply) => consumer.reply = consumer.sent_us.map(|_| reply),
             Err(error) => {
-                io.truth.violate(WELL_FORMED, format!("{error}: {}", bytes.escape_ascii()))
+                io.truth.violate(WELL_FORMED, format!("{error}: {}", bytes.escape_ascii()));
             }
         }
         if io.env.elapsed_us() < io.env.options.duration_us {
@@ -108,7 +108,7 @@ impl Consumers {
 
     /// Applies the reply of a consumer, unless it crashes before it has stored it.
     pub(super) fn advance(&mut self, io: &mut Io<'_>, index: usize) {
-        let consumer = &mut self.consumers[index];
+        let consumer = &mut self.each[index];
         let Some(reply) = consumer.reply.take() else { return };
         consumer.sent_us = None;
         if !self.random.random_ratio(1, 20) {
@@ -161,12 +161,11 @@ pub(super) fn check_at_rest(world: &mut World) {
     if world.hosts.iter().any(|host| host.is_rebuilding) {
         return;
     }
-    for index in 0..world.clients.consumers.consumers.len() {
+    for index in 0..world.clients.consumers.each.len() {
         let end_us = world.env.now_us + CATCH_UP_US;
         while let Err(text) = compare(world, index, end_us) {
             if world.env.now_us >= end_us {
-                world.truth.violate(INVARIANT, format!("consumer {index}: {text}"));
-                break;
+                return world.truth.violate(INVARIANT, format!("consumer {index}: {text}"));
             }
             world.run_until(world.env.now_us + RETRY_US);
         }
@@ -175,11 +174,11 @@ pub(super) fn check_at_rest(world: &mut World) {
 
 fn compare(world: &mut World, index: usize, end_us: u64) -> Result<(), String> {
     loop {
-        let consumer = &mut world.clients.consumers.consumers[index];
+        let consumer = &mut world.clients.consumers.each[index];
         consumer.bucket = consumer.bucket.or(Some("default"));
         let request = consumer.request(1_000, 0);
         let reply = call(world, index, &request)?;
-        world.with_clients(|clients, io| clients.consumers.consumers[index].apply(io, &reply));
+        world.with_clients(|clients, io| clients.consumers.each[index].apply(io, &reply));
         if reply["caught_up"] == true {
             break;
         } else if world.env.now_us >= end_us {
@@ -187,7 +186,7 @@ fn compare(world: &mut World, index: usize, end_us: u64) -> Result<(), String> {
         }
     }
     let stored = scan(world, index)?;
-    let copy = &world.clients.consumers.consumers[index].copy;
+    let copy = &world.clients.consumers.each[index].copy;
     // A clock that was ahead has reported values as expired that are now visible again.
     let has_jumps = world.env.tally.clock_jumps > 0;
     let is_excused = |state: &Value| has_jumps && state.to_string().contains("expires_ms");
@@ -202,7 +201,7 @@ fn compare(world: &mut World, index: usize, end_us: u64) -> Result<(), String> {
 
 /// The keys of a consumer's bucket, from all replicas.
 fn scan(world: &mut World, index: usize) -> Result<BTreeMap<String, Value>, String> {
-    let bucket = world.clients.consumers.consumers[index].bucket;
+    let bucket = world.clients.consumers.each[index].bucket;
     let mut request = json!({"cmd": "SCAN", "bucket": bucket, "values": true, "siblings": true,
         "level": "all", "encoding": "base64"});
     let mut stored = BTreeMap::new();
@@ -213,7 +212,7 @@ fn scan(world: &mut World, index: usize) -> Result<BTreeMap<String, Value>, Stri
         request["cursor"] = page["cursor"].clone();
     }
     // While its leader is away, the feed gives only the size of a paged collection.
-    let copy = &world.clients.consumers.consumers[index].copy;
+    let copy = &world.clients.consumers.each[index].copy;
     for (key, state) in &mut stored {
         if let Some((_, head)) = copy.get(key).filter(|(_, held)| is_head_of(held, state)) {
             state.clone_from(head);
@@ -222,7 +221,7 @@ fn scan(world: &mut World, index: usize) -> Result<BTreeMap<String, Value>, Stri
     Ok(stored)
 }
 
-/// Whether an event gives the type, the expiry and the size of a collection that a scan shows whole.
+/// Whether an event gives the type, expiry and size of a collection that a scan shows whole.
 fn is_head_of(event: &Value, whole: &Value) -> bool {
     use base64::Engine as _;
     let text =
@@ -242,12 +241,12 @@ fn call(world: &mut World, index: usize, request: &Value) -> Result<Value, Strin
     world.with_clients(|clients, io| {
         let via = clients.consumers.random.random_range(0..io.hosts.len());
         if io.connect(client, Some(via)) {
-            clients.consumers.consumers[index].send(io, client, request);
+            clients.consumers.each[index].send(io, client, request);
         }
     });
     loop {
         world.run_until(world.env.now_us + POLL_US);
-        if let Some(reply) = world.clients.consumers.consumers[index].reply.take() {
+        if let Some(reply) = world.clients.consumers.each[index].reply.take() {
             return if reply["ok"] == true { Ok(reply) } else { Err(reply.to_string()) };
         }
         if !world.with_clients(|_, io| io.keeps_waiting(client, sent_us)) {
