@@ -418,7 +418,7 @@ impl Leader {
         }
     }
 
-    /// Whether every replica has applied the newest entry, and owes no answer to the last broadcast.
+    /// Whether every replica has applied the newest entry and answered what it was last sent.
     fn is_applied_by_all<T: Table>(&self, env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
         env.quorums.members().map(|node| self.member(node)).all(|member| {
             member.confirmed.max(member.skipped) == self.serial
