@@ -430,6 +430,8 @@ class Access(Case):
         own = {f"cart:{it}": "red " * it + f"apple pie{it}" for it in range(1, 9)}
         own[OWN + "pear"] = "green pear"
         foreign = {f"car{it}": "red apple pies, secret" for it in ("", "s", "t", "t;", "u")}
+        own["cart:box"] = '{"size":1,"color":"red"}'
+        foreign["carbox"] = '{"size":2,"color":"gold","pin":7}'
         for bucket, values in [("db3", own | foreign), ("alone", own)]:
             for key, value in values.items():
                 self.assertTrue(self.root.json("SET", bucket=bucket, key=key, value=value)["ok"])
@@ -438,13 +440,16 @@ class Access(Case):
         def search(client, bucket, cmd, fields):
             def attempt():
                 reply = client.json(cmd, bucket=bucket, fresh=True, **fields)
-                return reply["ok"] and reply
+                # A cursor belongs to its bucket.
+                return reply["ok"] and reply | {"cursor": "cursor" in reply}
 
             return wait_for("the index", attempt)
 
         for number, (cmd, fields) in enumerate([
             ("SEARCH", {"query": "red apple", "limit": 3}),
             ("SEARCH", {"query": "pear OR secret"}),
+            ("SEARCH", {"query": "size:>0", "sort": "-size", "count_by": ["color", "pin"]}),
+            ("SEARCH", {"query": "pin:*"}),
             ("SEARCH_PHRASE", {"phrase": "red apple"}),
             ("SEARCH_PREFIX", {"prefix": "pie"}),
             ("TERM_FREQUENCY", {"term": "apple"}),

@@ -337,7 +337,7 @@ class Console(Case):
     def test_it_searches_sorts_and_counts_by_field(self):
         for size in range(25):
             self.first.put(f"box:{size}", f'{{"weight":{size},"color":"red"}}')
-        ready = "/v1/search?filter=weight:>0&sort=-weight&count_by=color&fresh=true"
+        ready = "/v1/search?filter=weight:%3E0&sort=-weight&count_by=color&fresh=true"
         wait_for("the index", lambda: self.first.get(ready).status == 200)
         self.open()
         self.search("weight:>=2")
