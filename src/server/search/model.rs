@@ -1,4 +1,4 @@
-//! A BERT sentence model with mean pooling, run on the CPU by candle.
+//! A BERT sentence model with mean pooling, run on the CPU.
 //!
 //! The `word` embedder averages the model's vectors of single tokens, each computed on first use.
 //! Source of its weights: smooth inverse frequency (Arora et al., ICLR 2017), with the frequency of
@@ -6,11 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use candle_core::{DType, Device, Tensor};
-use candle_nn::VarBuilder;
-use candle_transformers::models::bert::{BertModel, Config};
+use ndarray::{ArrayView2, Axis};
 use tokenizers::{Tokenizer, TruncationParams};
 
+use super::bert::{Bert, Config};
 use super::engine::text;
 use crate::api::search::Embedder;
 
@@ -22,7 +21,7 @@ const FIRST_RANKED_TOKEN: u32 = 999;
 const SMOOTHING: f32 = 1e-4;
 
 pub(super) struct Model {
-    bert: BertModel,
+    bert: Bert,
     config: Config,
     tokenizer: Tokenizer,
     weights_bytes: usize,
@@ -38,10 +37,8 @@ impl Model {
         let max_length = TOKENS_MAX.min(config.max_position_embeddings);
         let truncation = TruncationParams { max_length, ..TruncationParams::default() };
         tokenizer.with_padding(None).with_truncation(Some(truncation)).map_err(text)?;
-        let tensors = VarBuilder::from_slice_safetensors(&weights, DType::F32, &Device::Cpu);
-        let bert = tensors.and_then(|tensors| BertModel::load(tensors, &config)).map_err(text)?;
         Ok(Self {
-            bert,
+            bert: Bert::load(config, &weights)?,
             config,
             tokenizer,
             weights_bytes: weights.len(),
@@ -62,21 +59,21 @@ impl Model {
         let encoding = self.tokenizer.encode_fast(input, true).map_err(text)?;
         let ids = encoding.get_ids();
         let vector = match embedder {
-            Embedder::Sentence => self.pooled(ids, ids.len()).map(|rows| rows.concat()),
-            Embedder::Word => self.sum_of_tokens(ids),
+            Embedder::Sentence => self.pooled(ids, ids.len())?.concat(),
+            Embedder::Word => self.sum_of_tokens(ids)?,
         };
-        let vector = vector.map_err(text)?;
         let length = vector.iter().map(|number| number * number).sum::<f32>().sqrt();
         Ok(vector.iter().map(|number| number / length.max(f32::MIN_POSITIVE)).collect())
     }
 
     /// The mean of the model's output for each run of `length` tokens.
-    fn pooled(&self, ids: &[u32], length: usize) -> candle_core::Result<Vec<Vec<f32>>> {
-        let ids = Tensor::from_slice(ids, (ids.len() / length.max(1), length), &Device::Cpu)?;
-        self.bert.forward(&ids, &ids.zeros_like()?, None)?.mean(1)?.to_vec2()
+    fn pooled(&self, ids: &[u32], length: usize) -> Result<Vec<Vec<f32>>, String> {
+        let mean = |run: ArrayView2<'_, f32>| run.mean_axis(Axis(0)).expect("a run has tokens");
+        let output = self.bert.encode(ids, length)?;
+        Ok(output.axis_chunks_iter(Axis(0), length).map(|run| mean(run).to_vec()).collect())
     }
 
-    fn sum_of_tokens(&mut self, ids: &[u32]) -> candle_core::Result<Vec<f32>> {
+    fn sum_of_tokens(&mut self, ids: &[u32]) -> Result<Vec<f32>, String> {
         let mut sum = vec![0.0; self.dimensions()];
         let [start, tokens @ .., end] = ids else { return Ok(sum) };
         let mut new = tokens.to_vec();
