@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Builds the production binary, target/dist/peerage, with the `production` profile and
 # profile-guided optimisation: an instrumented build counts branches under load, and a second build
-# uses the counts. This is several times slower than `cargo build --release`; docs/benchmarks.md
-# gives the gain. Needs python3 and `rustup component add llvm-tools`.
+# uses the counts. This is several times slower than `cargo build --release`; benches/figures.sh
+# can measure the gain. Needs python3 and `rustup component add llvm-tools`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
