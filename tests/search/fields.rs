@@ -130,13 +130,11 @@ fn redis_clients_and_the_command_line_search_by_field() {
     assert!(matches!(node.resp().say("KV.SEARCH * DESC"), common::Value::Error(_)));
 
     assert!(run(&node, &["search", "-city:*", "-o", "table"]).starts_with("dee "));
-    let all = run(&node, &["search", "--sort", "-age", "--all", "--limit", "1", "-o", "csv"]);
-    let listed: Vec<&str> =
-        all.lines().filter_map(|line| line.split_once(',')).map(|it| it.0).collect();
-    let listed: Vec<&str> = listed.into_iter().filter(|key| key.len() <= 3).collect();
-    assert_eq!(listed, ["key", "dee", "cy", "ada", "bob"], "{all}");
+    let all = run(&node, &["search", "--sort", "-age", "--all", "--limit", "1", "-o", "jsonl"]);
+    let key = |line| serde_json::from_str::<Value>(line).unwrap()["key"].take();
+    assert_eq!(all.lines().map(key).collect::<Vec<_>>(), ["dee", "cy", "ada", "bob"], "{all}");
     let counts = run(&node, &["search", "--count-by", "city", "-o", "csv"]);
-    assert_eq!(counts.lines().skip(1).collect::<Vec<_>>(), ["city,London,2", "city,Paris,1"]);
+    assert_eq!(counts.lines().skip(1).collect::<Vec<_>>(), ["city,London,2,", "city,Paris,1,"]);
     let mistyped = cli(&["search", "soup", "-cty:x", "--addr", &node.addr()]);
     assert!(printed(&mistyped).contains("warning: no value has a field cty"));
 }
