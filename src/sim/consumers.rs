@@ -190,9 +190,14 @@ fn compare(world: &mut World, index: usize, end_us: u64) -> Result<(), String> {
     // A clock that was ahead has reported values as expired that are now visible again.
     let has_jumps = world.env.tally.clock_jumps > 0;
     let is_excused = |state: &Value| has_jumps && state.to_string().contains("expires_ms");
+    // A replica whose clock is behind still serves a value that has expired for the others.
+    let clocks = world.hosts.iter().map(|host| host.clock.unix_ms(world.env.now_us));
+    let slowest_ms = clocks.min();
+    let is_still_served = |state: &Value| state["expires_ms"].as_u64() > slowest_ms;
     for key in stored.keys().chain(copy.keys()) {
         let (held, stored) = (copy.get(key).map(|(_, state)| state), stored.get(key));
-        if held != stored && !stored.is_some_and(is_excused) {
+        let is_allowed = stored.map_or_else(|| held.is_some_and(is_still_served), is_excused);
+        if held != stored && !is_allowed {
             return Err(format!("it holds {} and the store {}", json!(held), json!(stored)));
         }
     }

@@ -304,7 +304,11 @@ impl PollOp {
             let mut objects = objects.remove(&id).unwrap_or_default();
             objects.append(&mut served.page);
             let seen = (!objects.is_empty()).then(|| owned.clock().clone());
-            let position = served.into_position(self.end, cut, seen);
+            let mut position = served.into_position(self.end, cut, seen);
+            if !objects.is_empty() {
+                // A faster clock may have settled the time at which these values will expire.
+                position.bookmark.settled_ms = position.bookmark.settled_ms.min(cx.now.unix_ms);
+            }
             let items = objects.into_iter().map(|it| item(cx, id, it)).collect();
             let has_more = has_more || position.scan.is_some();
             outcomes.push((id, Ok(Progress { items, position, has_more })));
