@@ -171,6 +171,7 @@ impl World {
         let host = &mut self.hosts[place];
         host.disk = disk;
         self.truth.ledger.replace(place, host.node, &host.disk);
+        self.puts.on_disk_replaced(&self.truth, place);
         self.start(place);
     }
 }

@@ -153,6 +153,13 @@ impl WriteObserver {
         }
     }
 
+    /// A restored backup may hold events that were new to the disk that it replaces.
+    pub(in crate::sim) fn on_disk_replaced(&mut self, truth: &GroundTruth, place: Place) {
+        for (_, put) in self.undurable.iter_mut().filter(|(id, _)| id.0 == place) {
+            put.dots.retain(|&event| !truth.ledger.has_held(place, event));
+        }
+    }
+
     /// Checks after log replay that each unsynced batch of earlier processes survived entirely or
     /// not at all.
     pub(in crate::sim) fn on_recovered(
