@@ -241,6 +241,7 @@ pub(in crate::shard::tests) fn kind(message: &Message) -> &'static str {
         Message::Read { .. } => "read",
         Message::ClockSummary { .. } => "clock",
         Message::Search(_) => "search",
+        Message::Consensus(envelope) => envelope.name(),
         Message::CompareKeys { .. } => "compare keys",
         Message::Page { .. } => "page",
         _ => "other",
