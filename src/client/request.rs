@@ -134,6 +134,11 @@ impl<'a, T> Request<'a, T> {
         Self { call: option(self.call), ..self }
     }
 
+    /// Replaces the function that reads the reply.
+    pub(super) fn read_with(self, read: fn(&Answer) -> Result<T, String>) -> Self {
+        Self { read, ..self }
+    }
+
     pub(super) fn map_call(self, change: impl FnOnce(Call) -> Call) -> Self {
         Self { call: change(self.call), ..self }
     }

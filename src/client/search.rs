@@ -118,12 +118,12 @@ impl Request<'_, Hits> {
 
     /// Keeps only the values that match this query too, such as `section:games size:>1000`.
     pub fn filter(self, query: &str) -> Self {
-        self.with(|call| call.text("filter", query))
+        self.refined(query.trim().is_empty(), |call| call.text("filter", query))
     }
 
     /// Sorts the hits by a field, or by `_key`, instead of by score. `-size` is descending.
     pub fn sort(self, field: &str) -> Self {
-        self.with(|call| call.text("sort", field))
+        self.refined(field.is_empty(), |call| call.text("sort", field))
     }
 
     /// Continues the same search after the page that had this [`Hits::cursor`].
@@ -133,7 +133,8 @@ impl Request<'_, Hits> {
 
     /// Counts the matches for each value of these fields, in [`Hits::counts`].
     pub fn count_by(self, fields: &[&str]) -> Self {
-        self.with(|call| call.json("count_by", &serde_json::json!(fields).to_string()))
+        let list = serde_json::json!(fields).to_string();
+        self.refined(fields.is_empty(), |call| call.json("count_by", &list))
     }
 
     /// In a search by meaning: the lowest cosine that counts as a match, from -1 to 1.
@@ -142,6 +143,11 @@ impl Request<'_, Hits> {
         let number = serde_json::Number::from_f64(cosine);
         let json = number.map_or_else(|| format!("\"{cosine}\""), |number| number.to_string());
         self.with(|call| call.json("threshold", &json))
+    }
+
+    /// Adds an option that the reply must confirm, unless it is empty.
+    fn refined(self, is_empty: bool, option: impl FnOnce(Call) -> Call) -> Self {
+        if is_empty { self } else { self.with(option).read_with(Answer::refined_hits) }
     }
 }
 
@@ -173,6 +179,15 @@ impl Answer {
             cursor: self.text("cursor"),
             counts: self.parsed("counts").unwrap_or_default(),
         })
+    }
+
+    /// The same for a search with options that an older node would ignore.
+    pub(crate) fn refined_hits(&self) -> Result<Hits, String> {
+        if self.claim("refined") || self.is_not_found() {
+            self.hits()
+        } else {
+            Err("the node ignores filters, sorting and counts; upgrade it".to_owned())
+        }
     }
 
     fn parsed<T: serde::de::DeserializeOwned>(&self, name: &str) -> Option<T> {

@@ -11,8 +11,8 @@ use std::vec;
 
 use super::analyzer::{Word, is_unspaced, stems, words};
 use super::fields::condition::Condition;
-use super::fields::{Part, Record, Schema};
-use super::lexer::{Token, lex};
+use super::fields::{Kinds, Part, Record, Schema};
+use super::lexer::{Lexed, Token, lex};
 use crate::api::search::{Language, Syntax, TextQuery};
 use crate::limits::{QUERY_BYTES_MAX, QUERY_DEPTH_MAX};
 
@@ -92,12 +92,18 @@ pub(crate) fn parse_with(
             let lexed = lex(text, language, schema.unwrap_or(&Schema::new()))?;
             let unknown = lexed.unknown.iter().map(|name| unknown_field(name, schema.is_some()));
             let unknown: Vec<String> = unknown.collect();
-            let tokens: Vec<Token> = lexed.tokens.into_iter().map(|(token, _)| token).collect();
-            let (tokens, is_any) = (tokens.into_iter(), query.syntax == Syntax::Any);
-            let mut parser = Parser { tokens, is_any, warnings: lexed.warnings };
-            let parsed =
-                parser.group(0).map_err(|error| [&[error], &unknown[..]].concat().join("; "))?;
-            (parsed, [parser.warnings, unknown].concat())
+            let (is_any, absent) = (query.syntax == Syntax::Any, lexed.unknown.clone());
+            match (Parser::read(lexed, is_any), schema) {
+                (Ok((parsed, warnings)), _) => (parsed, [warnings, unknown].concat()),
+                // As words, `-deleted:*` has no meaning to keep. So it stays a condition when the
+                // last value with that field has gone.
+                (Err(_), Some(schema)) if !absent.is_empty() => {
+                    let mut schema = schema.clone();
+                    schema.extend(absent.iter().map(|name| (name.clone(), Kinds::default())));
+                    Parser::read(lex(text, language, &schema)?, is_any)?
+                }
+                (Err(error), _) => return Err([&[error], &unknown[..]].concat().join("; ")),
+            }
         }
     };
     warnings.sort();
@@ -156,6 +162,13 @@ pub(super) fn prefix(text: &str) -> Option<Query> {
 }
 
 impl Parser {
+    /// The query of some tokens, and all warnings.
+    fn read(lexed: Lexed, is_any: bool) -> Result<(Option<Query>, Vec<String>), String> {
+        let tokens: Vec<Token> = lexed.tokens.into_iter().map(|(token, _)| token).collect();
+        let mut parser = Self { tokens: tokens.into_iter(), is_any, warnings: lexed.warnings };
+        Ok((parser.group(0)?, parser.warnings))
+    }
+
     /// Reads up to the bracket that closes this depth. `None` = there were no words.
     fn group(&mut self, depth: usize) -> Result<Option<Query>, String> {
         if depth > QUERY_DEPTH_MAX {

@@ -133,6 +133,8 @@ fn redis_clients_and_the_command_line_search_by_field() {
     let all = run(&node, &["search", "--sort", "-age", "--all", "--limit", "1", "-o", "jsonl"]);
     let key = |line| serde_json::from_str::<Value>(line).unwrap()["key"].take();
     assert_eq!(all.lines().map(key).collect::<Vec<_>>(), ["dee", "cy", "ada", "bob"], "{all}");
+    let all = run(&node, &["search", "-deleted:*", "--all", "--limit", "1", "-o", "jsonl"]);
+    assert_eq!(all.lines().map(key).collect::<Vec<_>>(), ["ada", "bob", "cy", "dee"], "{all}");
     let counts = run(&node, &["search", "--count-by", "city", "-o", "csv"]);
     assert_eq!(counts.lines().skip(1).collect::<Vec<_>>(), ["city,London,2,", "city,Paris,1,"]);
     let mistyped = cli(&["search", "soup", "-cty:x", "--addr", &node.addr()]);

@@ -8,8 +8,12 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Generic
 
+from .errors import RefusedError
 from .results import T
 from .wire import Data, Reply, to_bytes
+
+#: An older node would ignore these, so the reply must confirm them.
+_CONFIRMED_OPTIONS = ("filter", "sort", "count_by")
 
 
 @dataclass(frozen=True)
@@ -89,9 +93,15 @@ class SearchMethods(Generic[T]):
         fresh: bool = False,
         page_size: int = 1000,
     ) -> Iterator[Hit[T]]:
-        """All hits of a search, page by page. Warnings about the query go to ``warnings.warn``."""
+        """All hits of a search, page by page. Warnings about the query go to ``warnings.warn``.
+
+        Without ``sort``, a search by words lists them by key, because scores change with every
+        write and pages by score could miss hits.
+        """
         if mode == "hybrid":
             raise ValueError("a hybrid search has only one page")
+        if not sort and mode != "semantic":
+            sort = "_key"
         cursor = None
         while True:
             hits = self.search(
@@ -181,6 +191,10 @@ class SearchMethods(Generic[T]):
         hits: Hits[T] = Hits()
         if reply.found_nothing:
             return hits
+        is_refined = any(str(fields.get(name) or "").strip() for name in _CONFIRMED_OPTIONS)
+        if is_refined and not reply.fields.get("refined"):
+            happened = f"{command}: the node ignores filters, sorting and counts; upgrade it"
+            raise RefusedError(happened, "not_supported", address=reply.address)
         hits.extend(self._hit(reply, raw) for raw in reply.take("hits", list))
         hits.total = reply.take("total", int)
         hits.skipped = reply.fields.get("skipped", 0)

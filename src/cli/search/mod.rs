@@ -60,7 +60,7 @@ pub(crate) struct Search {
     /// Count the matches for each value of these fields; only a table then shows the hits too
     #[arg(long, value_name = "FIELDS", value_delimiter = ',')]
     count_by: Vec<String>,
-    /// Print all hits, in pages of --limit [default: 1000]
+    /// Print all hits, in pages of --limit [default: 1000]; by key, unless sorted or by meaning
     #[arg(long)]
     all: bool,
     /// Continue after a page; a sorted search prints its cursor
@@ -112,7 +112,8 @@ impl Search {
             if answer.is_not_found() {
                 return Err(Failure::Failed(format!("there is no key {}", self.query.join(" "))));
             }
-            answer.hits().map_err(Failure::unreadable)
+            let hits = if self.is_refined() { answer.refined_hits() } else { answer.hits() };
+            hits.map_err(Failure::unreadable)
         };
         let mut found = page(self.cursor.as_ref())?;
         let format = self.client.format();
@@ -144,6 +145,18 @@ impl Search {
         Ok(())
     }
 
+    /// The order to ask for. Scores change with every write, so pages by score could miss hits.
+    fn order(&self) -> Option<&str> {
+        let is_by_meaning = matches!(self.mode, Mode::Semantic | Mode::Similar);
+        let by_key = (self.all && self.cursor.is_none() && !is_by_meaning).then_some("_key");
+        self.sort.as_deref().map(str::trim_start).or(by_key)
+    }
+
+    fn is_refined(&self) -> bool {
+        let options = [self.filter.as_deref(), self.order()];
+        options.into_iter().flatten().any(|it| !it.trim().is_empty()) || !self.count_by.is_empty()
+    }
+
     fn call(&self) -> Call {
         let query = self.query.join(" ");
         let mode = self.mode.to_possible_value().expect("no mode is hidden");
@@ -155,7 +168,7 @@ impl Search {
         let default = if self.all { SEARCH_HITS_MAX } else { SEARCH_HITS_DEFAULT };
         let call = call.number("limit", self.limit.map_or(default as u64, u64::from));
         let call = self.filter.iter().fold(call, |call, it| call.text("filter", it));
-        let call = self.sort.iter().fold(call, |call, it| call.text("sort", it.trim_start()));
+        let call = self.order().iter().fold(call, |call, it| call.text("sort", it));
         let call = call.json("count_by", &serde_json::json!(self.count_by).to_string());
         let call = call.json("fresh", &self.fresh.to_string());
         let call = call.json("allow_partial", &self.allow_partial.to_string());

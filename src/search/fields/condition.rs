@@ -43,7 +43,9 @@ impl Reader<'_> {
             let written = text.split_whitespace().next().unwrap_or_default();
             format!("in the condition `{}:{written}`, {problem}", self.field)
         })?;
-        if !self.can_match(&query) {
+        if self.kinds == Kinds::default() {
+            self.warnings.push(format!("no value has a field {}", self.field));
+        } else if !self.can_match(&query) {
             let (field, written) = (self.field, &text[..text.len() - rest.len()]);
             let names = ["nested fields", "numbers", "dates", "text"];
             let held = Kind::ALL.into_iter().zip(names).filter(|&(kind, _)| self.kinds.has(kind));

@@ -22,6 +22,7 @@ pub(super) enum Event<'a> {
 
 /// The events of an object, an array or a string; `None` if the text is anything else.
 pub(super) fn events(text: &str) -> Option<impl Iterator<Item = Event<'_>>> {
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     text.trim_ascii_start().starts_with(['{', '[', '"']).then_some(())?;
     serde_json::from_str::<IgnoredAny>(text).ok()?;
     let mut rest = text;

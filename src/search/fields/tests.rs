@@ -64,12 +64,18 @@ fn a_mistyped_condition_gives_an_error_or_a_warning() {
         ("city:>5", " warning: `city:>5` matches nothing, as city has only text"),
         ("of:c", "3 warning: no value has a field of"),
         ("york -cty:x", "01 warning: no value has a field cty"),
-        ("-cty:*", "error: NOT needs something to exclude from, as in `cat NOT dog`; no value has"),
+        ("-cty:*", "0123 warning: no value has a field cty"),
+        ("-cty:true", "0123 warning: no value has a field cty"),
         (&"size:9 ".repeat(QUERY_CONDITIONS_MAX + 1), "error: the query has more than 64"),
     ] {
         let outcome = outcome(Syntax::All, query);
         assert!(outcome.starts_with(expected), "{query}: {outcome}");
     }
+}
+
+#[test]
+fn a_byte_order_mark_does_not_hide_the_fields() {
+    assert!(schema_of(&["\u{feff}{\"n\":77}"]).contains_key("n"));
 }
 
 #[test]

@@ -28,7 +28,7 @@ use crate::search::query::Analyzed;
 use crate::search::{Checkpoint, Document, Slot, TextIndex};
 
 /// Changes whenever the schema or the analysis of text does, so that older indexes are rebuilt.
-const FORMAT: &str = "3";
+const FORMAT: u8 = 3;
 
 /// The index of a node. It takes no memory and no files until something is indexed.
 pub(super) struct Engine {
@@ -90,7 +90,8 @@ impl Engine {
         // From now on the files change. If it stays, its checksum will not match them.
         let _ = fs::remove_file(folder.join("checkpoint"));
         match saved.map(|saved| super::guarded(|| engine.resume(&saved))) {
-            Ok(Ok(checkpoint)) => return (engine, checkpoint),
+            Ok(Ok(Some(checkpoint))) => return (engine, checkpoint),
+            Ok(Ok(None)) => tracing::info!("the search index has an older format and is rebuilt"),
             Ok(Err(error)) => tracing::warn!("the search index is damaged and is rebuilt: {error}"),
             Err(_not_stopped_in_order) => {}
         }
@@ -103,7 +104,7 @@ impl Engine {
         let Some(open) = self.open.take() else { return Ok(()) };
         open.writer.wait_merging_threads().map_err(text)?;
         let body = serde_json::to_string(checkpoint).map_err(text)?;
-        let saved = format!("{}\n{body}", self.checksum(&body)?);
+        let saved = format!("{}\n{body}", self.checksum(FORMAT, &body)?);
         fs::write(self.folder.join("checkpoint"), saved).map_err(text)
     }
 
@@ -127,9 +128,13 @@ impl Engine {
         writer + segments + self.vectors.as_ref().map_or(0, Vectors::memory_bytes)
     }
 
-    fn resume(&mut self, saved: &str) -> Result<Checkpoint, String> {
+    /// `None` if the index is intact, but has an older format.
+    fn resume(&mut self, saved: &str) -> Result<Option<Checkpoint>, String> {
         let (checksum, body) = saved.split_once('\n').unwrap_or_default();
-        if checksum != self.checksum(body)? {
+        if checksum != self.checksum(FORMAT, body)? {
+            if (1..FORMAT).any(|older| self.checksum(older, body).is_ok_and(|it| it == checksum)) {
+                return Ok(None);
+            }
             return Err("its checkpoint does not match its files".to_owned());
         }
         let index =
@@ -138,13 +143,13 @@ impl Engine {
             return Err(format!("{} has a wrong checksum", file.display()));
         }
         self.open = Some(Open::new(&index).map_err(text)?);
-        serde_json::from_str(body).map_err(text)
+        serde_json::from_str(body).map(Some).map_err(text)
     }
 
     /// Covers the checkpoint, and the two files of tantivy that have no checksum of their own.
-    fn checksum(&self, body: &str) -> Result<String, String> {
+    fn checksum(&self, format: u8, body: &str) -> Result<String, String> {
         let mut sum = Fingerprint::default();
-        sum.add(FORMAT.as_bytes());
+        sum.add(format.to_string().as_bytes());
         sum.add(body.as_bytes());
         for name in ["text/meta.json", "text/.managed.json"] {
             sum.add(&fs::read(self.folder.join(name)).map_err(|error| format!("{name}: {error}"))?);

@@ -111,7 +111,10 @@ pub(super) enum Body {
     /// Those of this scope, or all.
     Buckets(Option<Arc<AccessScope>>),
     Defined,
-    Searched,
+    Searched {
+        /// Whether the reply confirms options that older nodes ignore.
+        is_refined: bool,
+    },
 }
 
 impl Answer {
@@ -242,7 +245,7 @@ impl Writer<'_> {
             | Body::Ttl
             | Body::Updated(_)
             | Body::Defined
-            | Body::Searched
+            | Body::Searched { .. }
             | Body::End { .. } => unreachable!("these commands ask a shard"),
         }
     }
@@ -306,7 +309,7 @@ impl Writer<'_> {
             (Body::Explain, Reply::Explained(explained)) => {
                 self.explained(&explained, Contents::default());
             }
-            (Body::Searched, Reply::Searched(searched)) => self.searched(&searched),
+            (Body::Searched { is_refined }, Reply::Searched(it)) => self.searched(&it, is_refined),
             (Body::Verified { contents }, Reply::Verified(it)) => self.verified(&it, contents),
             (Body::Conflicts, Reply::Conflicts(conflicts)) => self.conflicts(&conflicts, facts),
             (Body::Outcome, Reply::Outcome(settled)) => self.settled(&settled),
@@ -351,12 +354,15 @@ impl Writer<'_> {
         self.close();
     }
 
-    fn searched(&mut self, searched: &Searched) {
+    fn searched(&mut self, searched: &Searched, is_refined: bool) {
         if searched.results == Results::NoKey {
             return self.not_found();
         }
         self.base64 |= !searched.hits().iter().all(|hit| is_text(&hit.key.bytes));
         search::put(self.out, searched, self.base64);
+        if is_refined {
+            self.raw(r#","refined":true"#);
+        }
         self.close();
     }
 

@@ -15,6 +15,7 @@ use super::reply::{Answer, Body};
 use super::{search, text, top};
 use crate::api::scope::forbidden;
 use crate::api::search::{Definition, SEARCH_COMMANDS, Search};
+use crate::api::search_fields::Refinement;
 use crate::api::{
     Attempt, BatchKind, BucketChange, Concurrent, ENDS, Expiry, Fault, Item, Merge, OnlyIf, Op,
     Request, Role, Scan, Session, VERIFIED_MAX, WriteContext, chosen_timeout_ms,
@@ -469,8 +470,9 @@ impl<'a> Parser<'a> {
     fn search(&self, command: &str) -> Result<Call, Fault> {
         let subject = (self.bucket, self.key()?);
         let search = search::parse(command, self.fields, subject, self.witnessed.as_deref())?;
+        let is_refined = search.refinement != Refinement::default();
         let request = self.request(Op::Search(Box::new(search)))?;
-        Ok(Call::one(request, self.answer(Body::Searched)?))
+        Ok(Call::one(request, self.answer(Body::Searched { is_refined })?))
     }
 
     fn explain(&self) -> Result<Call, Fault> {
