@@ -422,7 +422,7 @@ class Console(Case):
         self.see("#databases", "1 key")
         self.shoot("limited")
         self.assertEqual(self.texts("#bucket option"), ["db3"])
-        self.assertEqual(self.texts("nav a:not([hidden])"), ["Keys", "Conflicts"])
+        self.assertEqual(self.texts("nav a:not([hidden])"), ["Keys", "Conflicts", "Changes"])
         self.search("v")
         self.see("#values", "shop:1")
         self.assertEqual(self.texts("a.key"), ["shop:1"])
