@@ -26,7 +26,7 @@ use crate::time::Mono;
 
 /// The least time between two rounds of a consumer that has caught up and is willing to wait, in
 /// milliseconds. A round costs about as much for one event as for hundreds.
-const PACE_MS: u64 = 25;
+const PACE_MS: u64 = 50;
 /// Set in the request index of a poll that resets its partitions; the other bits are the round.
 const RESETS: usize = 1;
 
