@@ -4,7 +4,7 @@
 //! the ordinal of its value. Only the first few are turned into places that other segments share.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 
 use bytes::Bytes;
 use tantivy::DocId;
@@ -107,19 +107,29 @@ impl<'a> Collector<'a> {
 
     /// The first matches, in any order.
     pub(super) fn first(&self) -> tantivy::Result<Vec<(Position, DocId, Score)>> {
+        let places = self.places()?;
         let found = |&(rank, token, doc, score): &(u64, Token, DocId, Score)| {
-            let mut place = Place::Last;
-            match &self.sort {
-                None => place = Place::Score(Reverse(score)),
-                Some(_) if rank == LAST => {}
-                Some((sort, values)) => {
-                    let ordinal = directed(sort, rank) / 2;
-                    values.read(&[ordinal], |value| place = Place::of(sort, Some(value)))?;
-                }
-            }
-            Ok(((place, token), doc, score))
+            let place = match &self.sort {
+                None => Place::Score(Reverse(score)),
+                Some(_) => places.get(&rank).cloned().unwrap_or(Place::Last),
+            };
+            ((place, token), doc, score)
         };
-        self.first.iter().map(found).collect()
+        Ok(self.first.iter().map(found).collect())
+    }
+
+    /// The places of the first matches of a sorted search, by rank. They are read in one pass.
+    fn places(&self) -> tantivy::Result<BTreeMap<u64, Place>> {
+        let mut places = BTreeMap::new();
+        let Some((sort, values)) = &self.sort else { return Ok(places) };
+        let ranks = self.first.iter().map(|it| it.0).filter(|&rank| rank != LAST);
+        let ranks: BTreeMap<u64, u64> = ranks.map(|it| (directed(sort, it) / 2, it)).collect();
+        let (ordinals, ranks): (Vec<u64>, Vec<u64>) = ranks.into_iter().unzip();
+        let mut ranks = ranks.into_iter();
+        values.read(&ordinals, |value| {
+            places.extend(ranks.next().map(|rank| (rank, Place::of(sort, Some(value)))));
+        })?;
+        Ok(places)
     }
 
     fn rank_of(&self, place: &Place) -> tantivy::Result<u64> {

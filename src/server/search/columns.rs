@@ -7,9 +7,10 @@
 
 use std::cell::RefCell;
 use std::ops::Range;
+use std::sync::Arc;
 
 use tantivy::columnar::{BytesColumn, ColumnType, TermOrdHit};
-use tantivy::{DocId, SegmentReader};
+use tantivy::{DocId, SegmentReader, TantivyError};
 
 use crate::hash::{BucketId, Fingerprint};
 use crate::search::fields::scalar::{self, Span};
@@ -27,11 +28,20 @@ pub(super) struct FieldId(u64);
 
 /// The columns of a segment that were used last, the most recent first, with their sizes in bytes.
 #[derive(Default)]
-pub(super) struct Columns(RefCell<Vec<(String, BytesColumn, usize)>>);
+pub(super) struct Columns(RefCell<Vec<(String, Arc<Column>, usize)>>);
+
+/// A column with its ordinals unpacked, because queries scan them and tantivy's encoding is several
+/// times slower to read.
+struct Column {
+    packed: BytesColumn,
+    /// Where the ordinals of each document begin, and where the last ones end.
+    starts: Vec<u32>,
+    ordinals: Vec<u32>,
+}
 
 /// The keys, or the numbers, dates and texts of one field, in one segment.
 pub(super) struct Values {
-    column: BytesColumn,
+    column: Arc<Column>,
     prefix: Vec<u8>,
     pub(super) ordinals: Range<u64>,
 }
@@ -73,14 +83,14 @@ impl Columns {
 
     pub(super) fn keys(&self, reader: &SegmentReader) -> tantivy::Result<Values> {
         let column = self.load(reader, KEYS.to_owned())?;
-        Ok(Values { ordinals: 0..column.num_terms() as u64, column, prefix: Vec::new() })
+        Ok(Values { ordinals: 0..column.packed.num_terms() as u64, column, prefix: Vec::new() })
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
         self.0.borrow().iter().map(|(.., bytes)| bytes).sum()
     }
 
-    fn load(&self, reader: &SegmentReader, name: String) -> tantivy::Result<BytesColumn> {
+    fn load(&self, reader: &SegmentReader, name: String) -> tantivy::Result<Arc<Column>> {
         let mut loaded = self.0.borrow_mut();
         let entry = if let Some(at) = loaded.iter().position(|(known, ..)| *known == name) {
             loaded.remove(at)
@@ -89,36 +99,72 @@ impl Columns {
             let bytes = handle.map_or(0, |handle| handle.num_bytes().get_bytes());
             let column = reader.fast_fields().bytes(&name)?;
             let column = column.unwrap_or_else(|| BytesColumn::empty(reader.max_doc()));
-            (name, column, usize::try_from(bytes).unwrap_or(0))
+            let column = Column::unpack(column)?;
+            let unpacked = size_of_val(&column.starts[..]) + size_of_val(&column.ordinals[..]);
+            (name, Arc::new(column), usize::try_from(bytes).unwrap_or(0) + unpacked)
         };
         loaded.truncate(LOADED_MAX - 1);
         loaded.insert(0, entry);
-        Ok(loaded[0].1.clone())
+        Ok(Arc::clone(&loaded[0].1))
+    }
+}
+
+impl Column {
+    fn unpack(packed: BytesColumn) -> tantivy::Result<Self> {
+        let narrow = |number: u64| {
+            u32::try_from(number).map_err(|error| TantivyError::InternalError(error.to_string()))
+        };
+        let (mut starts, mut ordinals) = (vec![0], Vec::new());
+        starts.reserve_exact(packed.num_rows() as usize);
+        for doc in 0..packed.num_rows() {
+            for ordinal in packed.term_ords(doc) {
+                ordinals.push(narrow(ordinal)?);
+            }
+            starts.push(narrow(ordinals.len() as u64)?);
+        }
+        ordinals.shrink_to_fit();
+        Ok(Self { packed, starts, ordinals })
+    }
+
+    fn of(&self, doc: usize) -> impl Iterator<Item = u64> + '_ {
+        let own = self.starts[doc] as usize..self.starts[doc + 1] as usize;
+        self.ordinals[own].iter().copied().map(u64::from)
     }
 }
 
 impl Values {
     /// The ordinals of a document's values. One may be repeated.
     pub(super) fn of(&self, doc: DocId) -> impl Iterator<Item = u64> + '_ {
-        self.column.term_ords(doc).filter(|ordinal| self.ordinals.contains(ordinal))
+        self.column.of(doc as usize).filter(|ordinal| self.ordinals.contains(ordinal))
     }
 
-    /// The documents that have a value in a span. O(values of the column).
-    pub(super) fn documents(&self, span: &Span) -> tantivy::Result<Vec<DocId>> {
-        let (Range { start, end }, mut found) = (self.within(span)?, Vec::new());
-        if start < end {
-            let all = 0..self.column.num_rows();
-            self.column.ords().get_docids_for_value_range(start..=end - 1, all, &mut found);
+    /// Sets for each document whether it has a value in a span. O(values of the column).
+    pub(super) fn mark(&self, span: &Span, found: &mut [bool]) -> tantivy::Result<()> {
+        let Range { start, end } = self.within(span)?;
+        let length = end.saturating_sub(start);
+        // Without a branch on the outcome, which would be unpredictable.
+        let add = |any: bool, ordinal: u64| any | (ordinal.wrapping_sub(start) < length);
+        for (doc, found) in found.iter_mut().enumerate() {
+            *found = self.column.of(doc).fold(false, add);
         }
-        Ok(found)
+        Ok(())
     }
 
     /// The first ordinal whose value is not below this one, and whether the two are equal.
     pub(super) fn find(&self, value: &[u8]) -> tantivy::Result<(u64, bool)> {
-        Ok(match self.column.dictionary().term_ord_or_next([&self.prefix, value].concat())? {
-            TermOrdHit::Exact(ordinal) => (ordinal, true),
-            TermOrdHit::Next(ordinal) => (ordinal.min(self.column.num_terms() as u64), false),
-        })
+        Ok(
+            match self
+                .column
+                .packed
+                .dictionary()
+                .term_ord_or_next([&self.prefix, value].concat())?
+            {
+                TermOrdHit::Exact(ordinal) => (ordinal, true),
+                TermOrdHit::Next(ordinal) => {
+                    (ordinal.min(self.column.packed.num_terms() as u64), false)
+                }
+            },
+        )
     }
 
     /// Visits the values of ascending ordinals.
@@ -128,7 +174,7 @@ impl Values {
         mut visit: impl FnMut(&[u8]),
     ) -> tantivy::Result<()> {
         let visit = |value: &[u8]| visit(&value[self.prefix.len()..]);
-        self.column.dictionary().sorted_ords_to_term_cb(ordinals, visit)?;
+        self.column.packed.dictionary().sorted_ords_to_term_cb(ordinals, visit)?;
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! Finds the documents of a segment that match a query, without scores.
 
-use tantivy::Term;
 use tantivy::query::{EnableScoring, Query as _};
+use tantivy::{DocId, Term};
 
 use super::columns::FieldId;
 use super::engine::Open;
@@ -33,9 +33,7 @@ impl Matcher<'_> {
             }
             Query::Field(path, Condition::Within(span)) => {
                 let values = self.segment.columns.field(reader, FieldId::new(self.bucket, path))?;
-                for doc in values.documents(span)? {
-                    found[doc as usize] = true;
-                }
+                values.mark(span, &mut found)?;
             }
             Query::All { include, exclude } => {
                 for part in include {
@@ -62,6 +60,18 @@ impl Matcher<'_> {
             }
         })
     }
+}
+
+/// The documents that are marked.
+pub(super) fn marked(marks: &[bool]) -> Vec<DocId> {
+    // Every document is written, and only the marked ones are kept, to avoid a branch.
+    let (mut documents, mut count) = (vec![0; marks.len()], 0);
+    for (doc, &is_marked) in (0..).zip(marks) {
+        documents[count] = doc;
+        count += usize::from(is_marked);
+    }
+    documents.truncate(count);
+    documents
 }
 
 pub(super) fn combine(into: &mut [bool], other: &[bool], operation: impl Fn(bool, bool) -> bool) {

@@ -12,7 +12,7 @@ use tantivy::{DocAddress, DocSet, TERMINATED, TantivyDocument, TantivyError, Ter
 use super::collector::Collector;
 use super::columns::FieldId;
 use super::engine::{Open, word_term};
-use super::filter::{Matcher, combine};
+use super::filter::{Matcher, combine, marked};
 use super::scoring::{self, ClusterStatistics};
 use super::segment::{Segment, Visible};
 use super::to_score;
@@ -155,7 +155,7 @@ impl<'a> Reading<'a> {
             let matching = |query: &Query| {
                 let mut matches = self.matches(segment, query)?;
                 combine(&mut matches, allowed, |a, b| a & b);
-                Ok((0..).zip(matches).filter(|it| it.1).map(|(doc, _)| doc).collect::<Vec<_>>())
+                Ok(marked(&matches))
             };
             if query.scored_leaves().is_empty() {
                 matching(query)?.into_iter().for_each(|doc| found.offer(doc, 0));
