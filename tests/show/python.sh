@@ -73,6 +73,8 @@ assert printed.getvalue().splitlines() == expected, (printed.getvalue(), expecte
 assert len(expected) > 10
 print(f"  {len(blocks)} blocks print the {len(expected)} lines that they promise")
 PY
+"$PEERAGE" bucket set default --search text --addr "127.0.0.1:${ports[0]}"
+for port in "${ports[@]}"; do "$PEERAGE" index wait --addr "127.0.0.1:$port" >/dev/null; done
 "$python" "$work/page.py" "$root/clients/python/README.md" "${ports[@]}" || fail "the README"
 
 echo "== contexts, levels, bytes, a scan"
