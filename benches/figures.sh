@@ -4,7 +4,7 @@
 #   benches/figures.sh BINARY [SECTION ...]      default all sections; --list names them
 #
 # Run it on an idle machine. It first builds the load generator and fetches the other servers and
-# the embedding model, and then measures for at most LIMIT seconds (default 720). Sections that
+# the embedding model, and then measures for at most LIMIT seconds (default 840). Sections that
 # fail or run out of time are named at the end, and the exit code is then 1.
 set -euo pipefail
 
@@ -18,7 +18,7 @@ hashes    REQUESTS=60000 tests/show/collections.sh
 queues    DURATION=2 tests/show/queue_speed.sh throughput bytes wake-up bullmq
 feed      WRITES=1000 ROUNDS=3 REQUESTS=50000 tests/show/feed_speed.sh
 search    VALUES=100000 tests/show/search.sh
-fields    tests/show/search_fields_speed.sh 300000
+fields    tests/show/search_fields_speed.sh
 sites     RUN_SECONDS=2 tests/show/sites/figures.py latency visibility bytes
 memory    tests/show/memory.sh
 tls       ROUNDS=3 REQUESTS=40000 tests/show/tls_cost.sh
@@ -61,7 +61,7 @@ SECONDS=0
 missing=()
 for name in "$@"; do
     command=$(command_of "$name")
-    left=$((${LIMIT:-720} - SECONDS))
+    left=$((${LIMIT:-840} - SECONDS))
     printf '\n## %s (at %d s): %s\n' "$name" "$SECONDS" "$command"
     if [ "$left" -gt 0 ]; then
         timeout --kill-after 5 "$left" bash -c "$command" </dev/null &
