@@ -6,15 +6,16 @@ use std::time::Duration;
 use std::{fs, io};
 
 use clap::{Args, ValueEnum};
+use peerage_client as client;
+use peerage_client::{Answer, Call, ChangesExt, ClientExt, Error, Kind, Reason, Refused};
+use peerage_core::api;
+use peerage_core::config::Config;
 use tokio::runtime::Runtime;
 
 use super::failure::Failure;
 use super::output::Format;
 use super::serve;
 use super::settings::{home, text_file, units};
-use crate::api;
-use crate::client::{self, Answer, Call, Error, Kind, Reason, Refused};
-use crate::config::Config;
 
 /// Connection and output flags.
 #[derive(Args, Clone, Debug)]

@@ -3,9 +3,8 @@
 use std::io;
 use std::process::ExitCode;
 
+use peerage_server::logging;
 use thiserror::Error;
-
-use crate::server::logging;
 
 /// Why a command did not succeed. The text says what happened, whether anything was applied, and
 /// what to do next.

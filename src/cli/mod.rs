@@ -26,8 +26,8 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use peerage_server::logging::{self, LogFormat};
 
-use crate::server::logging::{self, LogFormat};
 use failure::Failure;
 
 /// The command line of `peerage`.

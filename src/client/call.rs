@@ -5,9 +5,10 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use peerage_core::api::search::SEARCH_COMMANDS;
+use peerage_core::api::{Consistency, Level, RequestId, Session, SessionExt};
+
 use super::json;
-use crate::api::search::SEARCH_COMMANDS;
-use crate::api::{Consistency, Level, RequestId, Session};
 
 /// A request: a command name and its fields.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,10 +16,10 @@ const WAIT: Duration = Duration::from_secs(5);
 /// order, and store its cursor with them.
 ///
 /// ```no_run
-/// use peerage::client::Change;
+/// use peerage_client::Change;
 ///
-/// # async fn example() -> Result<(), peerage::client::Error> {
-/// let client = peerage::client::Client::new(["127.0.0.1:6379", "127.0.0.1:6380"]);
+/// # async fn example() -> Result<(), peerage_client::Error> {
+/// let client = peerage_client::Client::new(["127.0.0.1:6379", "127.0.0.1:6380"]);
 /// let mut feed = client.changes().prefix("user:").with_snapshot();
 /// loop {
 ///     for change in feed.next().await?.changes {
@@ -157,9 +157,14 @@ impl Changes {
     pub async fn next(&mut self) -> Result<ChangeBatch, Error> {
         Ok(self.next_with_answer().await?.0)
     }
+}
 
+#[easy_ext::ext(ChangesExt)]
+#[doc(hidden)]
+#[allow(async_fn_in_trait, reason = "no caller is generic")]
+pub impl Changes {
     /// The same, and the reply as it was sent.
-    pub(crate) async fn next_with_answer(&mut self) -> Result<(ChangeBatch, Answer), Error> {
+    async fn next_with_answer(&mut self) -> Result<(ChangeBatch, Answer), Error> {
         let mut call = Call::read("CHANGES").bytes(&[("prefix", &self.prefix)]);
         call = match &self.cursor {
             Some(cursor) => call.text("cursor", cursor),
@@ -184,7 +189,8 @@ impl Changes {
 }
 
 /// Whether the same request may succeed later.
-pub(crate) fn is_temporary(error: &Error) -> bool {
+#[doc(hidden)]
+pub fn is_temporary(error: &Error) -> bool {
     matches!(error, Error::Refused(refused) if !refused.is_final)
         || error.code() == Some("timed_out")
 }

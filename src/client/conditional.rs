@@ -63,7 +63,7 @@ impl Request<'_, Written> {
     ///
     /// ```no_run
     /// # use std::time::Duration;
-    /// # use peerage::client::{Client, Error};
+    /// # use peerage_client::{Client, Error};
     /// # async fn example(mut client: Client) -> Result<(), Error> {
     /// match client.set("lock", "me").if_absent().ttl(Duration::from_secs(30)).await {
     ///     Ok(lock) => drop(client.delete("lock").if_match(&lock.context).await?),

@@ -6,6 +6,7 @@
 use std::io;
 use std::time::Duration;
 
+use peerage_core::limits;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -13,8 +14,7 @@ use tokio::time::timeout;
 use super::answer::Answer;
 use super::error::Reason;
 use super::{Tls, json};
-use crate::limits;
-use crate::tls::Io;
+use crate::tls::common::Io;
 
 /// Connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,10 +3,9 @@
 use std::io;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use peerage_core::api::RequestId;
 use rand::TryRng as _;
 use rand::rngs::SysRng;
-
-use crate::api::RequestId;
 
 /// A new, unique request id: a version 7 UUID, which starts with a timestamp (RFC 9562).
 ///

@@ -6,12 +6,12 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde_json::value::RawValue;
 
 /// Base64 with padding (RFC 4648 section 4), as the protocol uses it.
-pub(crate) fn base64(bytes: &[u8]) -> String {
+pub fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
 /// Decodes base64.
-pub(crate) fn from_base64(text: &str) -> Result<Vec<u8>, String> {
+pub fn from_base64(text: &str) -> Result<Vec<u8>, String> {
     STANDARD.decode(text).map_err(|error| format!("not base64 ({error})"))
 }
 
@@ -26,12 +26,12 @@ pub(crate) fn from_base64_url(text: &str) -> Result<Vec<u8>, String> {
 }
 
 /// `text` as a JSON string, with its quotes.
-pub(crate) fn json_string(text: &str) -> String {
+pub fn json_string(text: &str) -> String {
     serde_json::to_string(text).expect("a string is always valid JSON")
 }
 
 /// Removes the white space between the tokens of valid JSON; strings and numbers are unchanged.
-pub(crate) fn compact(json: &str) -> String {
+pub fn compact(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
     let mut quoted = false;
     let mut escaped = false;
@@ -51,7 +51,7 @@ pub(crate) fn compact(json: &str) -> String {
 
 /// The bytes of a JSON value used as a key or value: a string's text, or else the compact JSON
 /// text. `None` for `null`, which counts as missing.
-pub(crate) fn bytes_of(value: &RawValue) -> Result<Option<Vec<u8>>, String> {
+pub fn bytes_of(value: &RawValue) -> Result<Option<Vec<u8>>, String> {
     let json = value.get().trim();
     if json == "null" {
         return Ok(None);

@@ -165,7 +165,7 @@ impl<'a, T> Request<'a, T> {
     /// (without `first_try`), and [`Client::outcome`] can report whether it was applied.
     ///
     /// ```no_run
-    /// # use peerage::client::{Client, Error, new_request_id};
+    /// # use peerage_client::{Client, Error, new_request_id};
     /// # async fn example(mut client: Client) -> Result<(), Box<dyn std::error::Error>> {
     /// let id = new_request_id()?;
     /// match client.set("order:7", "paid").id(id).first_try().await {

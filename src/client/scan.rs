@@ -2,16 +2,17 @@
 
 use std::collections::VecDeque;
 
+use peerage_core::limits;
+
 use super::request::unreadable;
 use super::{Answer, Call, Client, Consistency, Error, Kind, Level};
-use crate::limits;
 
 /// A scan over the keys of the whole cluster. A key that exists from the first page to the last is
 /// returned exactly once, even if nodes fail or return meanwhile.
 ///
 /// ```no_run
-/// # async fn example() -> Result<(), peerage::client::Error> {
-/// # let mut client = peerage::client::Client::new(["127.0.0.1:6379"]);
+/// # async fn example() -> Result<(), peerage_client::Error> {
+/// # let mut client = peerage_client::Client::new(["127.0.0.1:6379"]);
 /// let mut users = client.scan().prefix("user:").with_values();
 /// while let Some(user) = users.next().await? {
 ///     println!("{:?} {:?}", user.key, user.value);

@@ -57,8 +57,8 @@ impl Client {
     /// `"phrases"`, `prefix*` and conditions on fields like `city:London size:>9`.
     ///
     /// ```no_run
-    /// # use peerage::client::Client;
-    /// # async fn example(mut client: Client) -> Result<(), peerage::client::Error> {
+    /// # use peerage_client::Client;
+    /// # async fn example(mut client: Client) -> Result<(), peerage_client::Error> {
     /// for hit in client.search("fox NOT dog").limit(5).fresh().await?.hits {
     ///     println!("{:.2} {}", hit.score, hit.snippet);
     /// }
@@ -181,16 +181,20 @@ impl Answer {
         })
     }
 
+    fn parsed<T: serde::de::DeserializeOwned>(&self, name: &str) -> Option<T> {
+        serde_json::from_str(self.raw(name)?.get()).ok()
+    }
+}
+
+#[easy_ext::ext(AnswerExt)]
+#[doc(hidden)]
+pub impl Answer {
     /// The same for a search with options that an older node would ignore.
-    pub(crate) fn refined_hits(&self) -> Result<Hits, String> {
+    fn refined_hits(&self) -> Result<Hits, String> {
         if self.claim("refined") || self.is_not_found() {
             self.hits()
         } else {
             Err("the node ignores filters, sorting and counts; upgrade it".to_owned())
         }
-    }
-
-    fn parsed<T: serde::de::DeserializeOwned>(&self, name: &str) -> Option<T> {
-        serde_json::from_str(self.raw(name)?.get()).ok()
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! [`Client::get`] returns a collection as JSON text, and [`Client::set`] always stores a string.
 
+use peerage_core::api::collection::KindExt;
+
 use super::{Answer, Call, Client, Context, Request, ValueType, Written};
 
 /// A value and its type.
@@ -44,7 +46,7 @@ impl Client {
     /// [`Request::if_match`] instead of [`Request::after`].
     ///
     /// ```no_run
-    /// # use peerage::client::{Client, Error};
+    /// # use peerage_client::{Client, Error};
     /// # async fn example(mut client: Client) -> Result<(), Error> {
     /// if let Some(value) = client.get_typed("user:1").await? {
     ///     client.set_typed("user:1:copy", &value).await?;

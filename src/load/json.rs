@@ -1,8 +1,9 @@
 //! The load generator's newline-JSON driver. It encodes requests like the client and classifies
 //! replies by their prefix.
 
+use peerage_client::Call;
+
 use super::{Operation, Outcome, Wire};
-use crate::client::Call;
 
 /// The newline-JSON protocol driver.
 #[derive(Clone, Copy, Debug, Default)]

@@ -2,8 +2,9 @@
 
 use std::net::IpAddr;
 
+use peerage_core::config::Config;
+
 use super::StartError;
-use crate::config::Config;
 
 /// Whether a node is reachable from other machines, and which authentication it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

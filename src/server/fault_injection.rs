@@ -5,10 +5,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use peerage_core::store::{DiskDone, DiskOp, FileName};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
-
-use crate::store::{DiskDone, DiskOp, FileName};
 
 /// One write in this many triggers a fault.
 const ONE_IN: u32 = 100;

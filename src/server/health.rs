@@ -7,14 +7,16 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use peerage_core::cluster::LayoutExt;
+use peerage_core::limits::{DISK_STALLED_MS, MEMORY_WARNING_PERCENT, SHARD_STUCK_MS, SWEEP_MS};
+use peerage_core::shard::ShardId;
+use peerage_core::time::Mono;
+use peerage_core::wire::{Condition, Conditions, GaugesExt, peer};
 use tokio::time::{Duration, sleep};
 
 use super::os::process;
 use super::shared::Shared;
-use crate::limits::{DISK_STALLED_MS, MEMORY_WARNING_PERCENT, SHARD_STUCK_MS, SWEEP_MS};
-use crate::shard::ShardId;
-use crate::time::Mono;
-use crate::wire::{Condition, Conditions, peer};
+use crate::log_target::log;
 
 /// A shard that has refused values is out of memory while it is this full, in thousandths. Below
 /// that, only writes that wait for the disk can make it refuse, and only for a moment.
@@ -121,7 +123,7 @@ pub(super) fn review(shared: &Shared) {
     let fill = health.fill_per_mille() / 10;
     gauges.set_memory(shared.memory.clients() as u64, shared.memory.stores() as u64, fill);
     if fill >= MEMORY_WARNING_PERCENT && !*has_warned {
-        tracing::warn!(
+        log!(WARN,
             node = %shared.name,
             "{fill} % of the memory for keys is in use; new values are refused at 100 %"
         );
@@ -134,10 +136,10 @@ pub(super) fn review(shared: &Shared) {
     let before = gauges.set_conditions(now);
     for condition in now.iter().filter(|&condition| !before.has(condition)) {
         let (what, advice) = (condition.describe("this node"), condition.advice());
-        tracing::warn!(node = %shared.name, condition = condition.name(), "{what}; {advice}");
+        log!(WARN, node = %shared.name, condition = condition.name(), "{what}; {advice}");
     }
     for condition in before.iter().filter(|&condition| !now.has(condition)) {
-        tracing::info!(node = %shared.name, "{}", condition.recovery());
+        log!(INFO, node = %shared.name, "{}", condition.recovery());
     }
 }
 

@@ -10,10 +10,11 @@ use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use peerage_core::limits::OUTPUT_LINES_MAX;
 use serde::{Deserialize, Serialize};
 use tracing_subscriber::EnvFilter;
 
-use crate::limits::OUTPUT_LINES_MAX;
+use crate::log_target::log;
 
 /// How long a process that is about to exit waits for each stream.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,7 +24,7 @@ static OUTPUT: OnceLock<Output> = OnceLock::new();
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum LogFormat {
+pub enum LogFormat {
     /// For people.
     #[default]
     Text,
@@ -55,7 +56,7 @@ struct Counts {
 
 /// Sends log lines and panic messages to stderr, at `level` unless `PEERAGE_LOG` says otherwise.
 /// Only the first call has an effect.
-pub(crate) fn install(level: &str, format: LogFormat) -> io::Result<()> {
+pub fn install(level: &str, format: LogFormat) -> io::Result<()> {
     let stdout = Stream::start("stdout", io::stdout())?;
     let stderr = Stream::start("stderr", io::stderr())?;
     if OUTPUT.set(Output { format, stdout, stderr: stderr.clone() }).is_err() {
@@ -85,26 +86,26 @@ pub(crate) fn install(level: &str, format: LogFormat) -> io::Result<()> {
 
 /// Prints a status line on stdout. In the JSON format it is a log line instead, because log
 /// collectors merge the two streams.
-pub(crate) fn status(line: &str) {
+pub fn status(line: &str) {
     match OUTPUT.get() {
-        Some(Output { format: LogFormat::Json, .. }) => tracing::info!("{line}"),
+        Some(Output { format: LogFormat::Json, .. }) => log!(INFO, "{line}"),
         Some(output) => output.stdout.push(format!("{line}\n").into_bytes()),
         None => drop(writeln!(io::stdout(), "{line}")),
     }
 }
 
 /// Prints a warning on stderr, whether or not logging is installed.
-pub(crate) fn warning(text: &str) {
+pub fn warning(text: &str) {
     match OUTPUT.get() {
-        Some(Output { format: LogFormat::Json, .. }) => tracing::warn!("{text}"),
+        Some(Output { format: LogFormat::Json, .. }) => log!(WARN, "{text}"),
         Some(_) | None => plain(text),
     }
 }
 
 /// Prints an error on stderr, whether or not logging is installed.
-pub(crate) fn error(text: &str) {
+pub fn error(text: &str) {
     match OUTPUT.get() {
-        Some(Output { format: LogFormat::Json, .. }) => tracing::error!("{text}"),
+        Some(Output { format: LogFormat::Json, .. }) => log!(ERROR, "{text}"),
         Some(_) | None => plain(text),
     }
 }
@@ -119,7 +120,7 @@ fn plain(text: &str) {
 }
 
 /// Waits briefly for the queued lines. Call it before the process exits.
-pub(crate) fn flush() {
+pub fn flush() {
     if let Some(output) = OUTPUT.get() {
         output.stdout.drain(FLUSH_TIMEOUT);
         output.stderr.drain(FLUSH_TIMEOUT);
@@ -186,7 +187,7 @@ fn copy(queue: &Receiver<Vec<u8>>, mut out: impl Write, counts: &Counts) {
         let dropped = counts.dropped.load(Ordering::Relaxed);
         if is_written && dropped > reported {
             let count = dropped - std::mem::replace(&mut reported, dropped);
-            tracing::warn!("log lines dropped while the output was blocked or closed: {count}");
+            log!(WARN, "log lines dropped while the output was blocked or closed: {count}");
         }
         counts.finish(is_written);
     }

@@ -7,10 +7,14 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use peerage_core::config::Config;
+use peerage_core::limits::{
+    DOT_LOG_ENTRIES_MAX, MEMORY_BYTES_MIN, MEMORY_PERCENT, SEGMENT_BYTES_FIRST,
+};
+use peerage_core::shard::ShardId;
+
 use super::os::cgroup;
-use crate::config::Config;
-use crate::limits::{DOT_LOG_ENTRIES_MAX, MEMORY_BYTES_MIN, MEMORY_PERCENT, SEGMENT_BYTES_FIRST};
-use crate::shard::ShardId;
+use crate::log_target::log;
 
 /// The assumed memory size if the system does not report one, in bytes.
 const UNKNOWN_BYTES: u64 = 1024 * 1024 * 1024;
@@ -58,7 +62,7 @@ pub(crate) fn release_to_os() {
 
 /// Makes the allocator hold little beyond what is in use, if the budget is small. Its defaults,
 /// huge pages and keeping free memory for a second, are faster but cost a hundred megabytes.
-pub(crate) fn tune_allocator(config: &Config) {
+pub fn tune_allocator(config: &Config) {
     /// mimalloc's option `purge_delay`, which its bindings do not name.
     const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
     if Budget::of(config).total >= SMALL_BYTES {
@@ -81,7 +85,8 @@ pub(crate) fn tune_allocator(config: &Config) {
 pub(crate) fn warn_if_over_limit(config: &Config) {
     let (budget, limit) = (Budget::of(config).total as u64, available(Path::new("/")));
     if budget >= limit {
-        tracing::warn!(
+        log!(
+            WARN,
             "the memory budget of {budget} bytes does not fit the {limit} bytes of this machine or \
              cgroup; the system may kill the node"
         );
@@ -200,7 +205,7 @@ mod tests {
     fn only_a_small_budget_shrinks_segments_and_dot_logs() {
         let sizes = |mib: usize| {
             let budget = Budget::divided(mib << 20, usize::MAX);
-            (budget.segment_bytes(crate::limits::SEGMENT_BYTES) >> 20, budget.dots_named())
+            (budget.segment_bytes(peerage_core::limits::SEGMENT_BYTES) >> 20, budget.dots_named())
         };
         assert_eq!([64, 512].map(sizes), [(8, DOT_LOG_ENTRIES_MAX / 8), (64, DOT_LOG_ENTRIES_MAX)]);
     }

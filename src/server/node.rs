@@ -11,6 +11,18 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use peerage_core::api::{Mode, Replication, Tokens};
+use peerage_core::causality::NodeId;
+use peerage_core::cluster::{
+    Cluster, ClusterExt, GOSSIP_MS_DEFAULT, Phase, RollbackStatus, SITE_DEFAULT, Secret, Settings,
+    View, check_site_name, qualified_zone, split_zone,
+};
+use peerage_core::config::Config;
+use peerage_core::limits;
+use peerage_core::shard::{self, HintBytes, Shard, ShardConfig, ShardId, SyncConfig};
+use peerage_core::store::{Recovered, RecoveredShard, WalConfig, WalError, WalStatus};
+use peerage_core::turn::Worker;
+use peerage_core::wire::{Facts, GaugesExt, Readiness};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use thiserror::Error;
@@ -25,38 +37,23 @@ use super::exposure::{Exposure, advertised_host, is_host_name};
 use super::extras::Extras;
 use super::fault_injection::Injection;
 use super::health::Health;
-use super::http;
 use super::memory::{Budget, Memory};
 use super::metrics::Metrics;
 use super::os::clock::Clock;
 use super::os::fd_limit;
-use super::panic;
 use super::peer::link_control::LinkControl;
 use super::peer::links::Peers;
 use super::peer::seeds;
 use super::search::{self, IndexQueue};
 use super::shared::{Security, Shared, Stage, Stats};
-use super::threads;
-use super::threads::control;
 use super::threads::control::Sockets;
 use super::threads::mailbox::Mailbox;
-use super::threads::readers;
 use super::threads::readers::{READERS, Readers};
-use super::threads::wal;
 use super::threads::wal::{OpenWal, WalQueue};
+use super::threads::{self, control, readers, wal};
 use super::tls::Tls;
-use crate::api::{Mode, Replication, Tokens};
-use crate::causality::NodeId;
-use crate::cluster::{
-    Cluster, GOSSIP_MS_DEFAULT, Phase, RollbackStatus, SITE_DEFAULT, Secret, Settings, View,
-    check_site_name, qualified_zone, split_zone,
-};
-use crate::config::Config;
-use crate::limits;
-use crate::shard::{self, HintBytes, Shard, ShardConfig, ShardId, SyncConfig};
-use crate::store::{Recovered, RecoveredShard, WalConfig, WalError, WalStatus};
-use crate::turn::Worker;
-use crate::wire::{Facts, Readiness};
+use super::{http, panic};
+use crate::log_target::log;
 
 /// Startup options that a node may share with other nodes in its process.
 #[derive(Clone, Debug, Default)]
@@ -169,57 +166,6 @@ impl Node {
         Self::start_with(config, options, &Extras::default())
     }
 
-    /// As [`Node::start`], with further settings.
-    pub(crate) fn start_with(
-        config: Config,
-        options: NodeOptions,
-        extras: &Extras,
-    ) -> Result<Self, StartError> {
-        check_settings(&config, &options, extras)?;
-        super::memory::warn_if_over_limit(&config);
-        let clock = Clock::start();
-        let addresses = Addresses::bind(&config, extras, clock)?;
-        let directory = Directory::open(
-            &config.data_dir,
-            config.node_id.as_deref(),
-            &addresses.advertised(addresses.client_port),
-        )?;
-        let name = directory.identity.name.clone();
-        let shards = shard_count(&config);
-        let mut wal = open_wal(&config, &directory, shards, clock)?;
-        let recovered = wal.take_recovered();
-        let zone = qualified_zone(extras.site.as_deref().unwrap_or(SITE_DEFAULT), &config.zone);
-        let config = Config { zone, ..config };
-        let cluster =
-            control_plane(&config, &name, &directory, &addresses, shards, &recovered, clock)?;
-        let mut cluster = cluster.with_options(extras.cluster.clone());
-        for name in config.seeds.iter().filter(|seed| seeds::is_name(seed)) {
-            cluster.set_seed_addresses(name, Vec::new());
-        }
-        let shared = share(config, options, name, &directory, &addresses, shards, clock);
-        shared.stats.gauges.slow_log.configure(|settings| *settings = extras.slow_log);
-        shared.stats.gauges.keyspace_events.get_or_init(|| extras.keyspace_events);
-        if extras.cluster.mode == Some(Mode::PrimarySecondary) {
-            shared.stats.gauges.set_replication(Some(Replication::default()));
-        }
-        let mut node = Self {
-            shared: Arc::new(shared),
-            threads: Vec::new(),
-            announced: None,
-            http: addresses.http,
-            _directory: directory,
-        };
-        node.start_wal(wal)?;
-        node.start_shards(recovered, extras)?;
-        node.start_index(extras)?;
-        node.start_control(cluster, addresses.sockets)?;
-        if let Some(http) = &node.http {
-            http.attach(Arc::clone(&node.shared));
-        }
-        super::memory::release_to_os();
-        Ok(node)
-    }
-
     /// The address for clients (newline-JSON and RESP).
     pub fn client_addr(&self) -> SocketAddr {
         self.shared.client_addr
@@ -228,12 +174,6 @@ impl Node {
     /// The address for other nodes.
     pub fn cluster_addr(&self) -> SocketAddr {
         self.shared.cluster_addr
-    }
-
-    /// The URL of the console, if the node serves HTTP.
-    pub(crate) fn http_url(&self) -> Option<String> {
-        let scheme = if self.shared.security.tls.is_some() { "https" } else { "http" };
-        Some(format!("{scheme}://{}/", self.http.as_ref()?.addr))
     }
 
     /// The node's name, unique in the cluster.
@@ -254,29 +194,6 @@ impl Node {
     /// Subscribes to changes of the cluster view.
     pub fn views(&self) -> watch::Receiver<Arc<View>> {
         self.shared.view.subscribe()
-    }
-
-    /// Whether the node is the primary of a primary-secondary cluster.
-    pub(crate) fn is_primary(&self) -> bool {
-        self.shared.stats.gauges.replication().is_some_and(|it| it.primary == Some(self.id()))
-    }
-
-    /// Why the node cannot serve quorum requests now, leaving aside replicas that are rebuilding.
-    pub(crate) fn obstacle(&self) -> Option<String> {
-        Readiness::of(&self.view(), &self.shared.stats.gauges, None).obstacle
-    }
-
-    /// Replaces the accepted client tokens, if the node requires any. Connections whose token is
-    /// gone must authenticate again.
-    pub(crate) fn replace_tokens(&self, tokens: Tokens) {
-        if let Some(current) = &self.shared.security.tokens {
-            *current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(tokens);
-        }
-    }
-
-    /// Reads the TLS files again, for new connections. `None` if the node has no certificate.
-    pub(crate) fn reload_certificates(&self) -> Option<Result<(), String>> {
-        self.shared.security.tls.as_deref().map(Tls::reload)
     }
 
     /// The failure that stopped the node; `None` while it runs.
@@ -423,6 +340,88 @@ impl Node {
     }
 }
 
+#[easy_ext::ext(NodeExt)]
+pub impl Node {
+    /// As [`Node::start`], with further settings.
+    fn start_with(
+        config: Config,
+        options: NodeOptions,
+        extras: &Extras,
+    ) -> Result<Node, StartError> {
+        check_settings(&config, &options, extras)?;
+        super::memory::warn_if_over_limit(&config);
+        let clock = Clock::start();
+        let addresses = Addresses::bind(&config, extras, clock)?;
+        let directory = Directory::open(
+            &config.data_dir,
+            config.node_id.as_deref(),
+            &addresses.advertised(addresses.client_port),
+        )?;
+        let name = directory.identity.name.clone();
+        let shards = shard_count(&config);
+        let mut wal = open_wal(&config, &directory, shards, clock)?;
+        let recovered = wal.take_recovered();
+        let zone = qualified_zone(extras.site.as_deref().unwrap_or(SITE_DEFAULT), &config.zone);
+        let config = Config { zone, ..config };
+        let cluster =
+            control_plane(&config, &name, &directory, &addresses, shards, &recovered, clock)?;
+        let mut cluster = cluster.with_options(extras.cluster.clone());
+        for name in config.seeds.iter().filter(|seed| seeds::is_name(seed)) {
+            cluster.set_seed_addresses(name, Vec::new());
+        }
+        let shared = share(config, options, name, &directory, &addresses, shards, clock);
+        shared.stats.gauges.configure(extras.slow_log, extras.keyspace_events);
+        if extras.cluster.mode == Some(Mode::PrimarySecondary) {
+            shared.stats.gauges.set_replication(Some(Replication::default()));
+        }
+        let mut node = Self {
+            shared: Arc::new(shared),
+            threads: Vec::new(),
+            announced: None,
+            http: addresses.http,
+            _directory: directory,
+        };
+        node.start_wal(wal)?;
+        node.start_shards(recovered, extras)?;
+        node.start_index(extras)?;
+        node.start_control(cluster, addresses.sockets)?;
+        if let Some(http) = &node.http {
+            http.attach(Arc::clone(&node.shared));
+        }
+        super::memory::release_to_os();
+        Ok(node)
+    }
+
+    /// The URL of the console, if the node serves HTTP.
+    fn http_url(&self) -> Option<String> {
+        let scheme = if self.shared.security.tls.is_some() { "https" } else { "http" };
+        Some(format!("{scheme}://{}/", self.http.as_ref()?.addr))
+    }
+
+    /// Whether the node is the primary of a primary-secondary cluster.
+    fn is_primary(&self) -> bool {
+        self.shared.stats.gauges.replication().is_some_and(|it| it.primary == Some(self.id()))
+    }
+
+    /// Why the node cannot serve quorum requests now, leaving aside replicas that are rebuilding.
+    fn obstacle(&self) -> Option<String> {
+        Readiness::of(&self.view(), &self.shared.stats.gauges, None).obstacle
+    }
+
+    /// Replaces the accepted client tokens, if the node requires any. Connections whose token is
+    /// gone must authenticate again.
+    fn replace_tokens(&self, tokens: Tokens) {
+        if let Some(current) = &self.shared.security.tokens {
+            *current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(tokens);
+        }
+    }
+
+    /// Reads the TLS files again, for new connections. `None` if the node has no certificate.
+    fn reload_certificates(&self) -> Option<Result<(), String>> {
+        self.shared.security.tls.as_deref().map(Tls::reload)
+    }
+}
+
 impl Drop for Node {
     fn drop(&mut self) {
         self.shared.advance(Stage::Ended);
@@ -451,7 +450,7 @@ const NAME_BYTES_MAX: usize = 64;
 const CLUSTER_PORT_OFFSET: u16 = 1_000;
 
 /// Everything that a start checks before it opens a port or its data directory.
-pub(crate) fn check_settings(
+pub fn check_settings(
     config: &Config,
     options: &NodeOptions,
     extras: &Extras,
@@ -485,12 +484,12 @@ fn check_site(config: &Config, extras: &Extras) -> Result<(), String> {
 }
 
 /// The number of shard threads that a node with these settings runs.
-pub(crate) fn shard_count(config: &Config) -> u16 {
+pub fn shard_count(config: &Config) -> u16 {
     config.shards.unwrap_or_else(shards_default)
 }
 
 /// The memory budget of a node with these settings, in bytes.
-pub(crate) fn memory_budget(config: &Config) -> usize {
+pub fn memory_budget(config: &Config) -> usize {
     Budget::of(config).total
 }
 
@@ -673,7 +672,7 @@ fn control_plane(
     clock: Clock,
 ) -> Result<Cluster, StartError> {
     for region in &recovered.damage.regions {
-        tracing::warn!(node = name, "corruption in the log: {region}");
+        log!(WARN, node = name, "corruption in the log: {region}");
     }
     if !recovered.damage.slots.is_empty() {
         let text = format!(

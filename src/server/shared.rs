@@ -3,6 +3,15 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use peerage_core::api::{Replication, Tokens};
+use peerage_core::cluster::{LayoutRingExt, Secret, View};
+use peerage_core::config::Config;
+use peerage_core::shard::message::Route;
+use peerage_core::shard::{Divergence, Message, ShardId};
+use peerage_core::store::WalStatus;
+use peerage_core::time::Now;
+use peerage_core::wire::stats::Histogram;
+use peerage_core::wire::{Facts, Gauges, GaugesExt};
 use tokio::sync::watch;
 
 use super::client::admission::Admission;
@@ -24,15 +33,7 @@ use super::threads::wal::WalQueue;
 use super::tls::Tls;
 use super::usage::OwnUsage;
 use super::{Failure, LinkControl};
-use crate::api::{Replication, Tokens};
-use crate::cluster::{Secret, View};
-use crate::config::Config;
-use crate::shard::message::Route;
-use crate::shard::{Divergence, Message, ShardId};
-use crate::store::WalStatus;
-use crate::time::Now;
-use crate::wire::stats::Histogram;
-use crate::wire::{Facts, Gauges};
+use crate::log_target::log;
 
 /// The node's lifecycle stage, which only moves forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -169,9 +170,9 @@ impl Shared {
         let view = Arc::clone(&self.view.borrow());
         if let Some(role) = primary.and_then(|node| view.layout.as_ref()?.roles.get(&node)) {
             self.stats.elections.increment();
-            tracing::info!(node = %self.name, "{} is the primary in term {term}", role.name);
+            log!(INFO, node = %self.name, "{} is the primary in term {term}", role.name);
         } else {
-            tracing::info!(node = %self.name, "there is no primary; an election needs a majority");
+            log!(INFO, node = %self.name, "there is no primary; an election needs a majority");
         }
     }
 
@@ -227,7 +228,7 @@ impl Shared {
     /// failure is kept.
     pub(crate) fn fail(&self, failure: Failure) {
         if failure.exit_code != 0 {
-            tracing::error!(node = %self.name, "{}", failure.text);
+            log!(ERROR, node = %self.name, "{}", failure.text);
         }
         // Stop first, so that any observer of the failure finds the node already stopped.
         self.advance(Stage::Ended);

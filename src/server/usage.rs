@@ -7,18 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use peerage_core::api::transaction::{Broadcast, Notice, Scope};
+use peerage_core::api::{BroadcastExt, Command, Op, Request, databases};
+use peerage_core::causality::NodeId;
+use peerage_core::cluster::LayoutExt;
+use peerage_core::hash::BucketId;
+use peerage_core::redis::Evaluated;
+use peerage_core::wire::GaugesExt;
+use peerage_core::wire::peer::{Usage, UsageFrame, encode_usage};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Duration, Instant, sleep, timeout, timeout_at};
 
 use super::peer::links::Link;
 use super::shared::Shared;
 use super::threads::shard::Mail;
-use crate::api::transaction::{Broadcast, Notice, Scope};
-use crate::api::{Command, Op, Request, databases};
-use crate::causality::NodeId;
-use crate::hash::BucketId;
-use crate::redis::Evaluated;
-use crate::wire::peer::{Usage, UsageFrame, encode_usage};
 
 /// The pause after a measurement, which bounds the work of the control thread.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -154,7 +156,7 @@ async fn stored(
     buckets: impl IntoIterator<Item = BucketId>,
 ) -> Option<Vec<i64>> {
     let notices = buckets.into_iter().map(Notice::CountKeys).collect();
-    let command = Command::Broadcast(Broadcast { scope, notices });
+    let command = Command::Broadcast(Broadcast::of(scope, notices));
     let request = Box::new(Request::new(Op::Conditional(Box::new(command))));
     let (sender, receiver) = oneshot::channel();
     shared.shards.first()?.post(Mail::Local(request, sender), 0);

@@ -1,11 +1,11 @@
 //! Released names of public methods that now have standard names.
 
 use bytes::Bytes;
+use peerage_core::hash::{Key, PartitionId};
 
 use super::application::{Question, Trial};
 use super::oracle::{History, Reader, Scan, WriteId};
 use super::{Outcome, Scenario, SimDisk, WriteTarget};
-use crate::hash::{Key, PartitionId};
 
 impl Question {
     #[doc(hidden)]

@@ -23,6 +23,7 @@
 //! [`try_once`] with [`Options::swarm`] of that seed replays the same history.
 //!
 //! ```
+//! # mod peerage { pub use peerage_sim as sim; }
 //! use peerage::sim::application::{Answer, Application, Draws, End, Next, Question, first_failure};
 //!
 //! /// Each client writes one key of its own, once, and remembers whether that was acknowledged.
@@ -79,14 +80,14 @@ use std::fmt;
 use std::ops::Range;
 
 use bytes::Bytes;
+use peerage_core::api::Level;
+use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::run::{Outcome, run_with};
 use super::scenario::options::Options;
 use super::scenario::{Context, Request, Scenario};
-use crate::api::Level;
-use crate::hash::Key;
 
 /// Separates an application's value from the suffix that makes it unique.
 const MARK: char = '~';

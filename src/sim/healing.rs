@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use peerage_core::api::Level;
+use peerage_core::causality::Dot;
+use peerage_core::hash::Key;
+use peerage_core::shard::RelayExt;
 
 use super::scenario::options::Options;
 use super::scenario::{Context, Operation, Request, Scenario};
 use super::world::World;
-use crate::api::Level;
-use crate::causality::Dot;
-use crate::hash::Key;
 use crate::is_full;
 
 /// Clients on each side; each has one request in flight.

@@ -8,6 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use peerage_core::hash::Key;
+use peerage_core::marks::{self, Marks};
+use peerage_core::planted;
 
 use super::application::Driver;
 use super::clients::{Clients, SCENARIO, scans};
@@ -17,9 +20,7 @@ use super::scenario::{Action, Answered, Expectation, Scenario, Step};
 use super::trace::Trace;
 use super::world::{POLL_US, Place, Process, SETTLING_US, SimEvent, Tally, World};
 use super::{cache, consumers, convergent, faults, ordered, races, search, transactions};
-use crate::hash::Key;
-use crate::marks::{self, Marks};
-use crate::planted;
+use crate::OptionsExt;
 
 /// Time limit for other nodes to complete the logged batches of failed coordinators.
 const FINISHING_US: u64 = 60_000_000;

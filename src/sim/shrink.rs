@@ -14,6 +14,8 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
+use peerage_core::api::Level;
+use peerage_core::hash::Key;
 
 use super::faults::Fault;
 use super::oracle::Violation;
@@ -23,8 +25,6 @@ use super::scenario::{Action, Context, Operation, Request, Scenario, Step};
 use super::world::Place;
 use super::world::disk::DiskFaults;
 use super::world::network::NetworkFaults;
-use crate::api::Level;
-use crate::hash::Key;
 
 /// Run time after the last step, in microseconds.
 const TAIL_US: u64 = 1_000_000;
@@ -554,7 +554,7 @@ fn within(step: Step, nodes: usize) -> Option<Step> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::scenario::Expectation;
+    use crate::scenario::Expectation;
 
     fn set(at_us: u64, name: &str, number: usize) -> Step {
         let key = Key::plain(name.to_owned());

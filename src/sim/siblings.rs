@@ -5,6 +5,11 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use peerage_core::api::Level;
+use peerage_core::causality::decode_context;
+use peerage_core::hash::Key;
+use peerage_core::limits::LOSERS_MAX;
+use peerage_core::shard::RelayExt;
 
 use super::application::{Answer, Application, Draws, Driver, End, Next, Question, try_once};
 use super::run::run_phases;
@@ -12,11 +17,7 @@ use super::scenario::options::Options;
 use super::scenario::{Context, Operation, Request, Scenario};
 use super::world::World;
 use super::world::network::NetworkFaults;
-use crate::api::Level;
-use crate::causality::decode_context;
-use crate::hash::Key;
 use crate::is_full;
-use crate::limits::LOSERS_MAX;
 
 const COUNTER: &str = "counter";
 const WRITERS: usize = 10;

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use peerage_core::planted::{AnyBug, Bug};
 use serde::{Deserialize, Serialize};
-
 use sha2::{Digest as _, Sha256};
 
 use super::{Options, Scenario, run};
-use crate::planted::{AnyBug, Bug};
+use crate::OptionsExt;
 
 /// The invariant name reported when an assertion in the core detects a bug.
 pub const ASSERTION: &str = "an assertion of the core";
@@ -82,7 +82,7 @@ pub fn measure(bug: Bug, seeds: Range<u64>, enough: u64) -> Measured {
 }
 
 /// [`measure`] for a bug of either list.
-pub(crate) fn measure_any(bug: AnyBug, seeds: Range<u64>, enough: u64) -> Measured {
+pub fn measure_any(bug: AnyBug, seeds: Range<u64>, enough: u64) -> Measured {
     let mut measured = Measured::default();
     for seed in seeds {
         if measured.found >= enough {

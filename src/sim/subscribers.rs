@@ -209,8 +209,8 @@ impl PubSub {
 
 #[cfg(test)]
 mod tests {
-    use crate::sim::run::run_phases;
-    use crate::sim::{Scenario, World};
+    use crate::run::run_phases;
+    use crate::{Scenario, World};
 
     #[test]
     fn subscribers_of_a_healthy_cluster_get_the_messages() {

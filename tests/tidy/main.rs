@@ -10,6 +10,7 @@ mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::process::Command;
 
 use rules::{
     ascii, columns, crates_in_place, finished, header, layering, no_casts, no_escape, no_floats,
@@ -29,37 +30,37 @@ const RULES: &[Rule] = &[
     Rule {
         name: "a module imports only what its layer allows",
         check: layering,
-        bad: ("src/shard/mod.rs", "use crate::{api::Reply, server::Worker};"),
+        bad: ("src/core/shard/mod.rs", "use crate::{api::Reply, server::Worker};"),
     },
     Rule {
         name: "a path does not climb out of its module by super",
         check: no_escape,
-        bad: ("src/shard/mod.rs", "use super::server::Worker;"),
+        bad: ("src/core/shard/mod.rs", "use super::server::Worker;"),
     },
     Rule {
         name: "a crate is named only where the table allows it",
         check: crates_in_place,
-        bad: ("src/shard/mod.rs", "fn f() { tokio::spawn(g()); }"),
+        bad: ("src/core/shard/mod.rs", "fn f() { tokio::spawn(g()); }"),
     },
     Rule {
         name: "the core has no clock, chance, socket, file, thread or future",
         check: purity,
-        bad: ("src/causality/dot.rs", "fn f() -> Instant { Instant::now() }"),
+        bad: ("src/core/causality/dot.rs", "fn f() -> Instant { Instant::now() }"),
     },
     Rule {
         name: "the core is the same in every build, but for planted bugs",
         check: one_build,
-        bad: ("src/shard/mod.rs", "#[cfg(feature = \"planted-bugs\")]\nfn f() {}"),
+        bad: ("src/core/shard/mod.rs", "#[cfg(feature = \"planted-bugs\")]\nfn f() {}"),
     },
     Rule {
         name: "the core decides without floating point",
         check: no_floats,
-        bad: ("src/cluster/membership/links.rs", "fn f(a: f64) -> bool { a > 0.5 }"),
+        bad: ("src/core/cluster/membership/links.rs", "fn f(a: f64) -> bool { a > 0.5 }"),
     },
     Rule {
         name: "bytes from outside are converted without `as`",
         check: no_casts,
-        bad: ("src/wire/resp.rs", "fn f(a: u64) -> usize { a as usize }"),
+        bad: ("src/core/wire/resp.rs", "fn f(a: u64) -> usize { a as usize }"),
     },
     Rule {
         name: "lines have at most 100 columns",
@@ -133,7 +134,12 @@ fn every_rule_passes_a_good_file() {
                 /// Its `unsafe` and \"todo\" stand in comments.\n\
                 pub fn f(key: &Key) -> u64 {\n    let text = \"tokio::spawn(a as usize)\";\n    \
                 u64::try_from(text.len()).expect(\"a length fits\")\n}\n";
-    for path in ["src/causality/a.rs", "src/shard/a.rs", "src/store/a.rs", "src/wire/a.rs"] {
+    for path in [
+        "src/core/causality/a.rs",
+        "src/core/shard/a.rs",
+        "src/core/store/a.rs",
+        "src/core/wire/a.rs",
+    ] {
         for rule in RULES {
             let complaints = (rule.check)(&File::new(path, text));
             assert!(complaints.is_empty(), "{path}: {}: {complaints:?}", rule.name);
@@ -163,16 +169,31 @@ fn paths_are_read_out_of_nested_imports() {
 fn every_dependency_has_its_reason() {
     let manifest = read("Cargo.toml");
     let document = read("docs/dependencies.md");
-    let direct: BTreeSet<String> = ["dependencies", "dev-dependencies"]
-        .iter()
-        .flat_map(|at| table_names(&manifest, at))
-        .collect();
+    let mut direct = BTreeSet::from_iter(table_names(&manifest, "workspace.dependencies"));
+    direct.retain(|name| !name.starts_with("peerage-"));
     let missing: Vec<_> =
         direct.iter().filter(|name| !document.contains(&format!("| `{name}` |"))).collect();
     assert!(missing.is_empty(), "docs/dependencies.md gives no reason for {missing:?}");
     let documented = document.lines().filter_map(|line| line.strip_prefix("| `"));
     for name in documented.filter_map(|line| line.split('`').next()) {
         assert!(direct.contains(name), "docs/dependencies.md lists {name}, which is not used");
+    }
+}
+
+#[test]
+fn the_core_and_the_client_do_not_depend_on_the_libraries_of_the_server() {
+    for (package, needed, forbidden) in [
+        ("peerage-core", "mlua", ["tokio", "axum", "tantivy"]),
+        ("peerage-sim", "mlua", ["tokio", "axum", "tantivy"]),
+        ("peerage-client", "tokio", ["mlua", "axum", "tantivy"]),
+    ] {
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.args(["tree", "--locked", "--edges=normal", "--prefix=none", "--package", package]);
+        let output = cargo.current_dir(root()).output().unwrap();
+        let tree = String::from_utf8(output.stdout).unwrap();
+        let has = |name: &str| tree.lines().any(|line| line.starts_with(&format!("{name} v")));
+        assert!(has(needed), "{package}: {}", String::from_utf8_lossy(&output.stderr));
+        assert_eq!(forbidden.into_iter().find(|name| has(name)), None, "{package}");
     }
 }
 
@@ -185,7 +206,7 @@ fn a_manifest_is_read_as_cargo_reads_it() {
 
 #[test]
 fn every_limit_is_used_and_explained() {
-    let limits = constants(&read("src/limits.rs"));
+    let limits = constants(&read("src/core/limits.rs"));
     assert!(limits.len() > 30, "the scan found {} limits", limits.len());
     let operations = manual();
     let files = tree();
@@ -205,7 +226,7 @@ fn every_limit_is_used_and_explained() {
 #[test]
 fn every_setting_and_every_module_is_documented() {
     let operations = manual();
-    let config = read("src/config.rs");
+    let config = read("src/core/config.rs");
     let fields =
         config.split("pub struct Config {").nth(1).and_then(|rest| rest.split("\n}").next());
     let settings = fields.expect("config.rs declares Config").lines().filter_map(field_name);
@@ -219,7 +240,7 @@ fn every_setting_and_every_module_is_documented() {
 
 #[test]
 fn every_coverage_point_is_used_exactly_once() {
-    let marks = read("src/marks.rs");
+    let marks = read("src/core/marks.rs");
     let table = marks.split("NAMES: &[&str] = &[").nth(1).and_then(|rest| rest.split("];").next());
     let names = table.expect("marks.rs has a table of names").lines();
     let names: BTreeSet<&str> = names.filter_map(|line| line.split('"').nth(1)).collect();
@@ -240,7 +261,7 @@ fn every_coverage_point_is_used_exactly_once() {
 
 #[test]
 fn every_fault_code_is_documented() {
-    let faults = read("src/api/fault.rs");
+    let faults = read("src/core/api/fault.rs");
     let codes: Vec<_> = faults
         .lines()
         .filter(|line| line.trim_start().starts_with("Self::") && line.contains("=> \""))
@@ -254,13 +275,18 @@ fn every_fault_code_is_documented() {
 
 #[test]
 fn every_planted_bug_is_in_the_core_and_none_in_the_default_build() {
-    let text = read("src/planted.rs");
+    let text = read("src/core/planted.rs");
     let never = "#[cfg(not(feature = \"planted-bugs\"))]\n#[inline]\n\
                  pub(crate) const fn planted(_bug: impl Into<AnyBug> + Copy) -> bool {\n    \
                  false\n}";
     assert!(text.contains(never), "without the feature planted() is a constant false");
-    let manifest = read("Cargo.toml");
-    let enables = |line: &&str| line.contains("\"planted-bugs\"") && !line.starts_with("required");
+    let folders = ["", "src/client/", "src/core/", "src/server/", "src/sim/"];
+    let manifest = folders.map(|folder| read(&format!("{folder}Cargo.toml"))).concat();
+    let enables = |line: &&str| {
+        line.contains("planted-bugs\"")
+            && !line.starts_with("required")
+            && !line.starts_with("planted-bugs =")
+    };
     assert_eq!(manifest.lines().find(enables), None, "no other feature enables planted bugs");
     let lists = text.split("\nbugs! {").skip(1).filter_map(|rest| rest.split("\n}").next());
     let rows = lists.flat_map(str::lines);

@@ -40,7 +40,6 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("causality", &["prefetch", "limits", "planted", "hash", "time"]),
     ("api", &["limits", "hash", "time", "causality"]),
     ("config", VALUES),
-    ("tls", &[]),
     ("cluster", &["limits", "planted", SOMETIMES, "hash", "time", "causality", "api", "seq"]),
     (
         "shard",
@@ -116,7 +115,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &[
             ANY_BELOW_SHELL,
             "prefetch",
-            "tls",
+            "client::tls",
             "redis",
             "search",
             "turn",
@@ -143,7 +142,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "config",
         ],
     ),
-    ("client", &[ANY_BELOW_SHELL, "wire", "tls"]),
+    ("client", &[ANY_BELOW_SHELL]),
     ("load", &["client"]),
     (
         "cli",
@@ -155,7 +154,6 @@ const LAYERS: &[(&str, &[&str])] = &[
             "cluster",
             "client",
             "load",
-            "tls",
             "server",
             "sim",
             "config",
@@ -193,9 +191,10 @@ const CRATES: &[(&str, &[&str])] = &[
     ("ndarray", &["server"]),
     ("rayon", &["server"]),
     ("safetensors", &["server"]),
-    ("rustls", &["tls", SHELLS]),
+    ("rustls", &[SHELLS]),
     ("rustls-native-certs", &["cli"]),
-    ("tantivy", &["search", "server"]),
+    ("tantivy", &["server"]),
+    ("frostem", &["search"]),
     ("tokenizers", &["server"]),
     ("unicode-normalization", &["search"]),
     ("ureq", &["cli"]),
@@ -239,7 +238,7 @@ const CRATES: &[(&str, &[&str])] = &[
         "thiserror",
         &["hash", "causality", "api", "config", "cluster", "shard", "store", "wire", SHELLS],
     ),
-    ("tokio", &["tls", SHELLS]),
+    ("tokio", &[SHELLS]),
     ("toml", &["config", "cli", "server", "sim"]),
     ("tracing", &[SHELLS]),
     ("tracing-subscriber", &["cli", "server"]),
@@ -249,7 +248,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("csv", &["cli"]),
     ("encoding_rs", &["cli"]),
     ("flate2", &["cli"]),
-    ("humantime", &["tls", "config", "cli", "server"]),
+    ("humantime", &["client", "config", "cli", "server"]),
     ("hyper", &["server"]),
     ("hyper-util", &["server"]),
     ("lz4_flex", &["wire"]),
@@ -268,9 +267,9 @@ const SHELLS: &str = "shells";
 /// view into the Lua interpreter, and Linux system calls that no library wraps.
 const UNSAFE_FILES: &[&str] = &[
     "src/main.rs",
-    "src/redis/script/vm/frame.rs",
-    "src/redis/script/vm/hook.rs",
-    "src/redis/script/vm/objects.rs",
+    "src/core/redis/script/vm/frame.rs",
+    "src/core/redis/script/vm/hook.rs",
+    "src/core/redis/script/vm/objects.rs",
     "src/server/memory.rs",
     "src/server/os/sched.rs",
     "src/server/os/rcv_lowat.rs",
@@ -282,7 +281,7 @@ const LINE_COLUMNS_MAX: usize = 100;
 pub(crate) fn layering(file: &File) -> Vec<String> {
     let module = file.module();
     let Some((_, allowed)) = LAYERS.iter().find(|(name, _)| *name == module) else {
-        let known = module.is_empty() || module == "main";
+        let known = ["", "main", "released"].contains(&module.as_str());
         return if known { vec![] } else { vec![format!("{module} stands in no layer")] };
     };
     let values = if allowed.contains(&ANY_BELOW_SHELL) { VALUES } else { &[] };
@@ -298,12 +297,23 @@ pub(crate) fn layering(file: &File) -> Vec<String> {
         prefixes.dedup();
         prefixes.iter().any(|prefix| path == prefix || path.starts_with(&format!("{prefix}::")))
     };
-    let paths = paths_after(&file.shipped, "crate");
+    let mut paths = paths_after(&file.shipped, "peerage_core");
+    if !file.is_in_shell_crate() {
+        paths.extend(paths_after(&file.shipped, "crate"));
+    }
+    for name in ["server", "sim", "client"] {
+        let inside = paths_after(&file.shipped, &format!("peerage_{name}"));
+        paths.extend(inside.iter().map(|path| format!("{name}::{path}")));
+    }
     paths.into_iter().filter(|path| !fits(path)).map(|path| format!("imports {path}")).collect()
 }
 
 pub(crate) fn no_escape(file: &File) -> Vec<String> {
     let Some(rest) = file.path.strip_prefix("src/") else { return vec![] };
+    if file.is_in_shell_crate() {
+        return vec![];
+    }
+    let rest = rest.strip_prefix("core/").unwrap_or(rest);
     let depth = rest.trim_end_matches("/mod.rs").split('/').count();
     let climb = "super::".repeat(depth);
     let climbs =
@@ -316,7 +326,7 @@ pub(crate) fn crates_in_place(file: &File) -> Vec<String> {
     if module.is_empty() || module == "main" {
         return vec![];
     }
-    let shell = ["server", "sim", "client", "load", "cli"].contains(&module.as_str());
+    let shell = ["server", "sim", "client", "load", "cli", "released"].contains(&module.as_str());
     let mut complaints = Vec::new();
     for &(name, places) in CRATES {
         let ident = name.replace('-', "_");
@@ -342,15 +352,16 @@ pub(crate) fn purity(file: &File) -> Vec<String> {
     let hashed = ["HashMap", "HashSet"].iter().find(|word| has_word(&file.shipped, word));
     // The gauges are written by the server's threads for the codecs to print; nothing is decided by
     // them.
-    found.retain(|word| file.path != "src/wire/gauges.rs" || **word != "Mutex");
+    found.retain(|word| file.path != "src/core/wire/gauges.rs" || **word != "Mutex");
     // The same holds for the slow log and the samples, which are part of the gauges.
-    found.retain(|word| !file.path.starts_with("src/wire/diagnostics/") || **word != "Mutex");
+    found.retain(|word| !file.path.starts_with("src/core/wire/diagnostics/") || **word != "Mutex");
     found.extend(hashed.filter(|_| !file.shipped.contains("Hasher")));
     found.into_iter().map(|word| format!("names {word}")).collect()
 }
 
-/// The core must compile to the same code in every build. The exceptions are test code and the one
-/// file that knows the `planted-bugs` feature. The shell may depend on the target OS.
+/// The core must compile to the same code in every build. The exceptions are test code, the one
+/// file that knows the `planted-bugs` feature, and the lists of the modules that the client leaves
+/// out. The shell may depend on the target OS.
 pub(crate) fn one_build(file: &File) -> Vec<String> {
     if !file.path.starts_with("src/") {
         return vec![];
@@ -364,9 +375,12 @@ pub(crate) fn one_build(file: &File) -> Vec<String> {
         let system = condition.trim_start_matches("not(").starts_with("target_os = ");
         let semantic = ["feature = \"semantic\"", "not(feature = \"semantic\""];
         let switches = ["src/server/search/mod.rs", "src/cli/search/mod.rs"];
+        let node = ["feature = \"node\"", "not(feature = \"node\""];
+        let lists = ["src/core/lib.rs", "src/core/legacy/mod.rs"];
         let allowed = condition == "test"
+            || lists.contains(&file.path.as_str()) && node.contains(&condition)
             || switches.contains(&file.path.as_str()) && semantic.contains(&condition)
-            || file.path == "src/planted.rs" && planted.contains(&condition)
+            || file.path == "src/core/planted.rs" && planted.contains(&condition)
             || file.path.starts_with("src/server/") && system;
         if !allowed {
             complaints.push(format!("is compiled otherwise under {condition}"));
@@ -378,11 +392,11 @@ pub(crate) fn one_build(file: &File) -> Vec<String> {
 pub(crate) fn no_floats(file: &File) -> Vec<String> {
     // Redis defines these numbers as floats. One node runs a command, so no two nodes must agree.
     let exempt = [
-        "src/redis/script/",
-        "src/redis/merge.rs",
-        "src/redis/numbers/double.rs",
-        "src/redis/eval/hyperloglog/estimate.rs",
-        "src/api/collection/score.rs",
+        "src/core/redis/script/",
+        "src/core/redis/merge.rs",
+        "src/core/redis/numbers/double.rs",
+        "src/core/redis/eval/hyperloglog/estimate.rs",
+        "src/core/api/collection/score.rs",
     ];
     let is_exempt = exempt.iter().any(|path| file.path.starts_with(path));
     let decides = file.is_pure() && file.module() != "wire" && !is_exempt;

@@ -34,10 +34,17 @@ impl File {
         has_extension(&self.path, "rs")
     }
 
-    /// The top-level module under `src`, which is the unit of layering. Empty outside `src`.
+    /// The unit of layering: a top-level module of the core or of the root package, or one of the
+    /// other crates. Empty outside `src`.
     pub(crate) fn module(&self) -> String {
         let Some(rest) = self.path.strip_prefix("src/") else { return String::new() };
+        let rest = rest.strip_prefix("core/").unwrap_or(rest);
         rest.split('/').next().unwrap_or_default().trim_end_matches(".rs").to_owned()
+    }
+
+    /// Whether it belongs to a crate that is a single unit of layering.
+    pub(crate) fn is_in_shell_crate(&self) -> bool {
+        ["server", "sim", "client"].contains(&self.module().as_str())
     }
 
     pub(crate) fn is_pure(&self) -> bool {

@@ -3,16 +3,16 @@
 use std::io;
 
 use clap::{Args, Subcommand, ValueEnum};
+use peerage_client::{Answer, Call};
+use peerage_core::api::Concurrent;
+use peerage_core::api::search::{Embedder, IndexKind, Language};
+use peerage_core::limits;
 
 use super::bucket_removal::Removal;
-use crate::api::Concurrent;
-use crate::api::search::{Embedder, IndexKind, Language};
 use crate::cli::client::{ClientFlags, Level};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::cli::settings::units;
-use crate::client::{Answer, Call};
-use crate::limits;
 
 /// Arguments of `bucket`.
 #[derive(Args, Debug)]

@@ -1,13 +1,13 @@
 //! `bucket remove`: removes a bucket, after deleting its keys if that is asked for.
 
 use clap::Args;
+use peerage_client::Call;
+use peerage_core::api::Level;
+use peerage_core::limits::{CHANGE_TIMEOUT_MS, EXPIRED_KEPT_MS, EXPIRY_CHECK_MS};
 
 use super::bucket::print_change;
-use crate::api::Level;
 use crate::cli::client::ClientFlags;
 use crate::cli::failure::Failure;
-use crate::client::Call;
-use crate::limits::{CHANGE_TIMEOUT_MS, EXPIRED_KEPT_MS, EXPIRY_CHECK_MS};
 
 /// Keys of one page; far fewer than may wait for the disk at a shard.
 const PAGE_KEYS: u64 = 256;

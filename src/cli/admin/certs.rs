@@ -8,6 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use peerage_client::tls::common::{certificates, server_name};
+use peerage_core::api::is_bucket_name as is_file_name;
+use peerage_core::encoding::Hex;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
@@ -16,11 +19,8 @@ use rustls::pki_types::UnixTime;
 use x509_parser::extensions::GeneralName;
 
 use super::secret::{print, random, read_private};
-use crate::api::is_bucket_name as is_file_name;
 use crate::cli::failure::Failure;
 use crate::cli::settings::home;
-use crate::encoding::Hex;
-use crate::tls::{certificates, server_name};
 
 const DAY: Duration = Duration::from_hours(24);
 /// The lifetime of a CA, in days.

@@ -3,14 +3,14 @@
 use std::io;
 
 use clap::{Args, Subcommand, ValueEnum};
+use peerage_client::Call;
+use peerage_core::api::Merge;
+use peerage_core::hash::DEFAULT_BUCKET;
+use peerage_core::limits;
 
-use crate::api::Merge;
 use crate::cli::client::ClientFlags;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Printer};
-use crate::client::Call;
-use crate::hash::DEFAULT_BUCKET;
-use crate::limits;
 
 /// Arguments of `policy`.
 #[derive(Args, Debug)]

@@ -7,14 +7,14 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use peerage_core::cluster::{SECRET_BYTES, Secret};
+use peerage_core::config::Config;
+use peerage_server::logging;
 use rand::TryRng;
 use rand::rngs::SysRng;
 
 use crate::cli::failure::Failure;
 use crate::cli::settings::text_file;
-use crate::cluster::{SECRET_BYTES, Secret};
-use crate::config::Config;
-use crate::server::logging;
 
 /// Environment variable that holds the secret itself.
 pub(in crate::cli) const VARIABLE: &str = "PEERAGE_CLUSTER_SECRET";

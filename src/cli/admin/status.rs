@@ -4,16 +4,16 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 
 use clap::Args;
+use peerage_client::{Answer, Call};
+use peerage_core::api::Mode;
 use serde_json::value::RawValue;
 
 use super::cluster::progress::RingState;
-use crate::api::Mode;
 use crate::cli::client::{Client, ClientFlags};
 use crate::cli::data::argument;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::{self, counted};
 use crate::cli::output::{Cell, Format, Printer};
-use crate::client::{Answer, Call};
 
 /// The columns of `status`. The first exists only with sites, and the last three only in
 /// primary-secondary mode.

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::{Args, Subcommand, ValueEnum};
+use peerage_core::api::scope::AccessScope;
+use peerage_core::api::{Grant, Role, Tokens, TokensExt, is_name};
+use peerage_core::config::Config;
 
 use super::secret::{print, random};
-use crate::api::scope::AccessScope;
-use crate::api::{Grant, Role, Tokens, is_name};
 use crate::cli::failure::Failure;
 use crate::cli::settings::{home, text_file};
-use crate::config::Config;
 
 /// Environment variable that holds the token for the data commands.
 pub(in crate::cli) const VARIABLE: &str = "PEERAGE_TOKEN";

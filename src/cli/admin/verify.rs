@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use clap::Args;
+use peerage_client::{Answer, Call};
+use peerage_core::hash::SLOTS;
 use serde_json::json;
 
 use crate::cli::client::{Client, ClientFlags};
@@ -11,8 +13,6 @@ use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
-use crate::client::{Answer, Call};
-use crate::hash::SLOTS;
 
 /// Partitions per request.
 const PAGE: u64 = 64;

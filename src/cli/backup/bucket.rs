@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use peerage_client::Call;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::retry;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
-use crate::client::Call;
 
 /// The payload of a `Bucket` frame.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,6 +6,8 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use peerage_client::Call;
+use peerage_core::limits::PAGE_KEYS_MAX;
 
 use super::bucket::{self, Bucket};
 use super::file::{FrameWriter, Kind};
@@ -19,8 +21,6 @@ use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text;
 use crate::cli::settings::home;
-use crate::client::Call;
-use crate::limits::PAGE_KEYS_MAX;
 
 /// Arguments of `backup create`.
 #[derive(Args, Debug)]

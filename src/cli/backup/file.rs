@@ -12,10 +12,9 @@
 
 use std::io::{self, Read, Write};
 
+use peerage_core::limits::FRAME_BYTES_MAX;
 use ring::digest::{Context, Digest, SHA256, digest};
 use thiserror::Error;
-
-use crate::limits::FRAME_BYTES_MAX;
 
 /// The first bytes of every backup. The digit is the version of the format.
 const SIGNATURE: &[u8; 17] = b"PEERAGE-BACKUP 1\n";

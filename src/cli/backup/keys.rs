@@ -5,11 +5,13 @@
 //! its type (empty for a string), its expiry time (0 for none) and its value.
 //! A `Part` frame has the number of its part, the number of all parts, and one record.
 
+use peerage_core::api::collection;
+use peerage_core::api::collection::KindExt;
+use peerage_core::encoding::{put_varint, varint};
+
 use super::file::Kind;
-use crate::api::collection;
 use crate::cli::data::pages::{Stored, Version};
 use crate::cli::data::parts::Part;
-use crate::encoding::{put_varint, varint};
 
 /// The kind of frame for these records.
 pub(super) fn frame_kind(records: &[Stored]) -> Kind {

@@ -3,11 +3,11 @@
 //! A write at `local` may be on a majority of one site and nowhere else. Only a read at `each` or
 //! `all` is sure to find it, so `each` is the default, and a weaker choice gets a warning.
 
+use peerage_client::Call;
 use serde::Deserialize;
 
 use crate::cli::client::{Client, Level, ReadLevel};
 use crate::cli::failure::Failure;
-use crate::client::Call;
 
 /// The part of STATUS that lists the sites. Older nodes have none.
 #[derive(Debug, Deserialize)]

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use peerage_client::Call;
+use peerage_core::api::Mode;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::bucket::{self, Bucket, Settings};
 use super::retry;
 use super::verify::{Contents, Counts};
-use crate::api::Mode;
 use crate::cli::client::{Client, Level, ReadLevel, WriteLevel};
 use crate::cli::data::parts::Limits;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
-use crate::client::Call;
 
 /// The default timeout of each request, in milliseconds. A page or a batch is a lot of work.
 pub(super) const TIMEOUT_MS: u32 = 10_000;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use peerage_client::{Answer, Call, Error};
+
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
-use crate::client::{Answer, Call, Error};
 
 /// Attempts in a row that may fail: about a minute with the pauses below.
 const ATTEMPTS_MAX: u32 = 36;

@@ -5,12 +5,12 @@ use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use peerage_core::api::is_bucket_name;
 use serde::{Deserialize, Serialize};
 
 use super::bucket::Bucket;
 use super::file::{Damage, FrameReader, Kind};
 use super::keys;
-use crate::api::is_bucket_name;
 use crate::cli::data::pages::Stored;
 use crate::cli::data::parts::Part;
 use crate::cli::failure::Failure;

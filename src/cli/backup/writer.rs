@@ -13,18 +13,18 @@
 use std::fmt::Write as _;
 
 use bytes::Bytes;
+use peerage_client::{Answer, Call, Error};
+use peerage_core::api::collection::KindExt;
+use peerage_core::api::{PlacedBucket, collection};
+use peerage_core::hash::{BucketId, PartitionId};
 
 use super::plan::{Plan, Target};
 use super::retry;
-use crate::api::PlacedBucket;
-use crate::api::collection;
 use crate::cli::client::Client;
 use crate::cli::data::pages::{Stored, Version};
 use crate::cli::data::parts::{Part, Upload};
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
-use crate::client::{Answer, Call, Error};
-use crate::hash::{BucketId, PartitionId};
 
 /// Most bytes of one batch, unless the nodes' limit on values is lower.
 const BATCH_BYTES_MAX: usize = 256 * 1024;

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
+use peerage_client::{Answer, Call, Client, Error, Level};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -20,7 +21,6 @@ use super::nodes::{NodeFlags, Nodes};
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::{Cell, Format, Printer};
-use crate::client::{Answer, Call, Client, Error, Level};
 
 /// Keys, or batches, per writer.
 const NAMES_PER_WRITER: usize = 100;

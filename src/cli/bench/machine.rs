@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::client::{Call, Client};
+use peerage_client::{Call, Client};
 
 /// Name-value pairs that describe the environment.
 pub(crate) type Facts = Vec<(&'static str, String)>;

@@ -6,12 +6,12 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use clap::Args;
+use peerage_client::{Client, Level};
 use tokio::time::{interval, timeout};
 
 use super::TICK;
 use crate::cli::failure::Failure;
 use crate::cli::scratch::{Directory, ports};
-use crate::client::{Client, Level};
 
 /// Timeout for the nodes to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(30);

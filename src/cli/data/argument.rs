@@ -5,10 +5,11 @@ use std::io::{Cursor, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-use crate::api::{Expiry, TTL_WORDS};
+use peerage_core::api::{Expiry, TTL_WORDS};
+use peerage_core::limits;
+
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
-use crate::limits;
 
 /// The bytes of an argument, decoded from base64 if requested.
 pub(crate) fn bytes(argument: &OsStr, base64: bool) -> Result<Vec<u8>, Failure> {

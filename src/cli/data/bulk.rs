@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use clap::Args;
+use peerage_client::Call;
+use peerage_core::hash::DEFAULT_BUCKET;
+use peerage_core::limits;
 
 use super::json_lines;
 use super::json_lines::{Line, Schema, Values};
@@ -13,9 +16,6 @@ use crate::cli::failure::Failure;
 use crate::cli::import::input::Input;
 use crate::cli::output::text::{self, counted};
 use crate::cli::output::{Cell, Printer};
-use crate::client::Call;
-use crate::hash::DEFAULT_BUCKET;
-use crate::limits;
 
 /// Arguments of `bulk`.
 #[derive(Args, Debug)]

@@ -4,13 +4,13 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 
 use clap::Args;
+use peerage_client::{Answer, Call};
 
 use super::argument;
 use super::request_id::IdFlag;
 use crate::cli::client::{ClientFlags, WriteLevel};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Format, Printer};
-use crate::client::{Answer, Call};
 
 /// Arguments of `incr`.
 #[derive(Args, Debug)]

@@ -6,12 +6,15 @@ use std::io::{self, BufWriter, IsTerminal, Write};
 use std::path::Path;
 
 use clap::Args;
+use peerage_client::Call;
+use peerage_core::api::collection::KindExt;
+use peerage_core::api::{Level, collection};
+use peerage_core::hash::DEFAULT_BUCKET;
+use peerage_core::limits;
 
 use super::json_lines::{PART_VALUE, Record, Values};
 use super::pages::{self, Filter, FullPage, Large, Stored, Version};
 use super::parts::{self, Part};
-use crate::api::Level;
-use crate::api::collection;
 use crate::cli::backup::level;
 use crate::cli::client::{Client, ClientFlags, ReadLevel};
 use crate::cli::failure::Failure;
@@ -19,9 +22,6 @@ use crate::cli::import::TYPE_COLUMN;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text::{self, counted};
 use crate::cli::output::{Cell, Format, Printer};
-use crate::client::Call;
-use crate::hash::DEFAULT_BUCKET;
-use crate::limits;
 
 /// Arguments of `export`.
 #[derive(Args, Debug)]
@@ -225,7 +225,7 @@ impl<W: Write> Out<W> {
     ) -> io::Result<Result<(), String>> {
         let Version { kind, value, .. } = version;
         match self {
-            Self::Lines(out, values) => match (Record { key: key.into(), value }).line(*values) {
+            Self::Lines(out, values) => match values.line(&Record { key: key.into(), value }) {
                 Ok(line) => writeln!(out, "{}", with_part(with_type(line, kind), part)).map(Ok),
                 Err(why) => Ok(Err(why)),
             },

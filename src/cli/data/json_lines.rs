@@ -17,17 +17,17 @@ use std::fmt;
 use std::io::{BufRead, Read};
 use std::time::Duration;
 
+use peerage_client::Item;
+pub(crate) use peerage_client::Record;
+use peerage_core::api::collection::{Kind, KindExt};
+use peerage_core::api::{Expiry, TTL_WORDS, is_bucket_name};
+use peerage_core::limits;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::parts::Part;
-use crate::api::collection::Kind;
-use crate::api::{Expiry, TTL_WORDS, is_bucket_name};
 use crate::cli::output::text;
-use crate::client::Item;
-pub(crate) use crate::client::Record;
-use crate::limits;
 
 /// Maximum line length: the largest value that any node accepts, with each byte escaped as six.
 pub(crate) const LINE_BYTES_MAX: usize = 6 * limits::VALUE_BYTES_CEILING + 64 * 1024;
@@ -276,24 +276,24 @@ impl<'de> Visitor<'de> for Fields<'de> {
     }
 }
 
-impl Record {
-    /// Formats the record as a line without a newline. Fails if JSON is required and the value is
+impl Values {
+    /// Formats a record as a line without a newline. Fails if JSON is required and the value is
     /// not JSON.
-    pub(crate) fn line(&self, values: Values) -> Result<String, String> {
-        let (key, value) = (std::str::from_utf8(&self.key), std::str::from_utf8(&self.value));
+    pub(crate) fn line(self, record: &Record) -> Result<String, String> {
+        let (key, value) = (std::str::from_utf8(&record.key), std::str::from_utf8(&record.value));
         let (Ok(key), Ok(value)) = (key, value) else {
             return Ok(format!(
                 "{{\"key\":\"{}\",\"value\":\"{}\",\"encoding\":\"base64\"}}",
-                text::base64(&self.key),
-                text::base64(&self.value)
+                text::base64(&record.key),
+                text::base64(&record.value)
             ));
         };
-        let value = match values {
-            Values::Text => text::json_string(value),
-            Values::Json => {
+        let value = match self {
+            Self::Text => text::json_string(value),
+            Self::Json => {
                 let raw: Result<&RawValue, _> = serde_json::from_str(value);
                 let raw = raw.map_err(|error| {
-                    let key = text::printable_cut(self.key.as_slice(), 60);
+                    let key = text::printable_cut(record.key.as_slice(), 60);
                     format!("the value of {key} is not JSON ({error})")
                 })?;
                 text::compact(raw.get())
@@ -368,7 +368,7 @@ mod tests {
             "{\"key\":\"\u{e9}\",\"value\":\"\u{1f980}\"}",
         ] {
             let record = parse(line, Values::Json).unwrap();
-            assert_eq!(record.line(Values::Json).unwrap(), line);
+            assert_eq!(Values::Json.line(&record).unwrap(), line);
         }
     }
 
@@ -383,7 +383,7 @@ mod tests {
             (b"k", b"\xc3\x28"),
         ] {
             let before = record(key, value);
-            let line = before.line(Values::Text).unwrap();
+            let line = Values::Text.line(&before).unwrap();
             assert!(!line.contains('\n'));
             assert_eq!(parse(&line, Values::Text).unwrap(), before, "{line}");
         }
@@ -397,9 +397,9 @@ mod tests {
 
     #[test]
     fn a_value_that_is_not_json_cannot_be_exported_as_json() {
-        let why = record(b"k", b"plain words").line(Values::Json).unwrap_err();
+        let why = Values::Json.line(&record(b"k", b"plain words")).unwrap_err();
         assert!(why.starts_with("the value of k is not JSON"), "{why}");
-        let binary = record(b"k", b"\xff").line(Values::Json).unwrap();
+        let binary = Values::Json.line(&record(b"k", b"\xff")).unwrap();
         assert_eq!(binary, r#"{"key":"aw==","value":"/w==","encoding":"base64"}"#);
         assert_eq!(parse(&binary, Values::Json), Ok(record(b"k", b"\xff")));
     }

@@ -5,18 +5,18 @@ use std::io::{self, IsTerminal, Read, Write};
 use std::path::PathBuf;
 
 use clap::Args;
+use peerage_client::{Answer, Call};
+use peerage_core::api::collection;
+use peerage_core::api::collection::KindExt;
+use peerage_core::limits;
 
 use super::argument;
 use super::conditional::{DelCondition, SetCondition, show_previous};
 use super::parts::{self, Limits, Part, Upload};
 use super::request_id::IdFlag;
-use crate::api::collection;
 use crate::cli::client::{Client, ClientFlags, ReadLevel, WriteLevel};
 use crate::cli::failure::Failure;
-use crate::cli::output::text;
-use crate::cli::output::{Cell, Format, Printer};
-use crate::client::{Answer, Call};
-use crate::limits;
+use crate::cli::output::{Cell, Format, Printer, text};
 
 /// Arguments of `get`.
 #[derive(Args, Debug)]

@@ -4,15 +4,14 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 
 use clap::Args;
+use peerage_client::{Answer, Call};
+use peerage_core::api::RequestId;
 
 use super::argument;
 use super::request_id::parse;
-use crate::api::RequestId;
 use crate::cli::client::ClientFlags;
 use crate::cli::failure::Failure;
-use crate::cli::output::text;
-use crate::cli::output::{Cell, Printer};
-use crate::client::{Answer, Call};
+use crate::cli::output::{Cell, Printer, text};
 
 /// Arguments of `outcome`.
 #[derive(Args, Debug)]

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use clap::Args;
+use peerage_client::{Answer, Call};
 use serde::Deserialize;
 
 use super::argument;
 use crate::cli::client::{Client, ReadLevel};
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
-use crate::client::{Answer, Call};
 
 /// The number of Redis databases, of which the first is the bucket `default`.
 const DATABASES: u8 = 16;

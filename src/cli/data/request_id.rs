@@ -1,10 +1,10 @@
 //! Request ids (idempotency keys) of writes: given by `--request-id`, or generated.
 
 use clap::Args;
+use peerage_client::{Call, new_request_id};
+use peerage_core::api::RequestId;
 
-use crate::api::RequestId;
 use crate::cli::failure::Failure;
-use crate::client::{Call, new_request_id};
 
 /// The `--request-id` flag.
 #[derive(Args, Debug)]

@@ -3,6 +3,7 @@
 use std::io;
 
 use clap::Args;
+use peerage_core::limits;
 
 use super::pages::{self, Content, Filter, Large};
 use super::parts::{self, Part};
@@ -10,7 +11,6 @@ use crate::cli::client::{ClientFlags, ReadLevel};
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
-use crate::limits;
 
 /// Arguments of `scan`.
 #[derive(Args, Debug)]

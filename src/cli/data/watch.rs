@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use peerage_client::{Answer, Change, ChangeBatch, ValueType};
+use peerage_server::logging;
 use serde_json::Value;
 
 use super::argument;
@@ -14,8 +16,6 @@ use crate::cli::client::ClientFlags;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, text};
 use crate::cli::settings::{home, text_file};
-use crate::client::{Answer, Change, ChangeBatch, ValueType};
-use crate::server::logging;
 
 /// The pause after a round in which no node could answer.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -186,11 +186,12 @@ fn line(change: &Change) -> String {
             format!("set     {}  {value}{}", text::printable(key), expiry.unwrap_or_default())
         }
         Change::Delete { key, .. } => format!("delete  {}", text::printable(key)),
-        Change::Reset { slots } => {
+        Change::Reset { slots, .. } => {
             let ranges: Vec<_> =
                 slots.iter().map(|it| format!("{}-{}", it.start(), it.end())).collect();
             format!("reset   slots {}", ranges.join(","))
         }
+        _ => unreachable!("the client of this build has no other kind of change"),
     }
 }
 

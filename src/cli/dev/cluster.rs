@@ -1,24 +1,23 @@
 //! An in-process cluster whose nodes can be started, killed, partitioned and restarted by number.
 
 use std::fmt::Write;
-
 use std::time::Duration;
 
+use peerage_client as client;
+use peerage_core::api::Mode;
+use peerage_core::config::Config;
+use peerage_core::hash::DEFAULT_BUCKET;
+use peerage_core::limits::{REPLICAS_MAX, TIMEOUT_MS_MAX};
+use peerage_server::{Extras, LinkControl, LinkControlExt, Node, NodeExt, NodeOptions};
 use tokio::runtime::Runtime;
 
 use super::Dev;
 use super::sites::Sites;
-use crate::api::Mode;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::scratch::{Directory, ports, spare_port};
 use crate::cli::serve::mode_settings::{ModeWord, too_many_members};
 use crate::cli::serve::{start_failure, status_line};
-use crate::client;
-use crate::config::Config;
-use crate::hash::DEFAULT_BUCKET;
-use crate::limits::{REPLICAS_MAX, TIMEOUT_MS_MAX};
-use crate::server::{Extras, LinkControl, Node, NodeOptions};
 
 /// Log segment size: small, because several nodes share a laptop's disk.
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
@@ -474,7 +473,7 @@ fn node_status(node: &Node) -> String {
     let role = match view.layout.as_ref().map(|layout| layout.mode()) {
         Some(Mode::PrimarySecondary) if node.is_primary() => "primary; ",
         Some(Mode::PrimarySecondary) => "secondary; ",
-        Some(Mode::Masterless) | None => "",
+        Some(_) | None => "",
     };
     let line = status_line(&view);
     match line.strip_prefix("ready: ").zip(node.obstacle()) {

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, IsTerminal, Write as _};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use peerage_client::Call;
 use rustyline::DefaultEditor;
 use rustyline::error::ReadlineError;
 
@@ -16,7 +17,6 @@ use crate::cli::admin::status;
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
 use crate::cli::{search, serve};
-use crate::client::Call;
 
 const PROMPT: &str = "dev> ";
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use peerage_client::Call;
 use tokio::time::Instant;
 
 use super::cluster::{Cluster, name};
@@ -9,7 +10,6 @@ use crate::cli::admin::cluster::progress::RingState;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
 use crate::cli::serve;
-use crate::client::Call;
 
 /// Longest wait for a change. It goes on after that.
 const DONE_WITHIN: Duration = Duration::from_mins(2);

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use peerage_core::cluster::check_site_name;
+
 use super::NODES_MAX;
 use crate::cli::settings::units;
-use crate::cluster::check_site_name;
 
 /// Longest one-way delay. With more, a round trip would exceed the default timeout of a read.
 const LATENCY_MS_MAX: u64 = 400;

@@ -2,11 +2,12 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use peerage_core::api::collection::Kind;
+use peerage_core::hash::DEFAULT_BUCKET;
+
 use super::rdb::Value;
-use crate::api::collection::Kind;
 use crate::cli::data::json_lines::{Line, Record};
 use crate::cli::output::text::{counted, printable_cut};
-use crate::hash::DEFAULT_BUCKET;
 
 /// The user's choice. By default every database goes to the database with the same number.
 #[derive(Clone, Debug, Default)]

@@ -25,8 +25,8 @@ use std::io;
 
 use clap::Args;
 use encoding_rs::Encoding;
-
-pub(super) use table::TYPE_COLUMN;
+use peerage_client::Call;
+use peerage_core::hash::DEFAULT_BUCKET;
 
 use super::client::{Client, ClientFlags, WriteLevel};
 use super::data::json_lines::{Column, Schema, Values};
@@ -35,8 +35,6 @@ use super::failure::Failure;
 use super::output::progress::Progress;
 use super::output::text::counted;
 use super::output::{Cell, Printer};
-use crate::client::Call;
-use crate::hash::DEFAULT_BUCKET;
 use databases::Databases;
 use file::{File, Opened};
 use input::Input;
@@ -46,6 +44,7 @@ use remote::{Redis, TlsFlags, Url};
 use sink::Sink;
 use source::{Entry, Options};
 use table::Quotes;
+pub(super) use table::TYPE_COLUMN;
 
 /// Arguments of `import`.
 #[derive(Args, Debug)]

@@ -1,10 +1,11 @@
 //! Imports the lines of a collection that comes in parts.
 
+use peerage_client::Call;
+
 use crate::cli::client::Client;
 use crate::cli::data::json_lines::Line;
 use crate::cli::data::parts::{Limits, Part, Upload};
 use crate::cli::failure::Failure;
-use crate::client::Call;
 
 /// A collection of which more parts must follow.
 #[derive(Debug)]

@@ -10,15 +10,17 @@ use std::sync::{Condvar, Mutex, MutexGuard, OnceLock};
 use std::thread;
 use std::time::Duration;
 
+use peerage_client::{Answer, Call, Error};
+use peerage_core::api::collection;
+use peerage_core::api::collection::KindExt;
+use peerage_core::hash;
+
 use super::databases::about;
 use super::parts::{self, Unfinished};
-use crate::api::collection;
 use crate::cli::client::{Client, WriteLevel};
 use crate::cli::data::json_lines::Line;
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
-use crate::client::{Answer, Call, Error};
-use crate::hash;
 
 /// Pipeline depth: the maximum number of writes per chunk.
 const CHUNK_RECORDS_MAX: usize = 256;

@@ -2,8 +2,8 @@
 //! fields.
 
 use clap::ValueEnum;
+use peerage_core::api::collection::{Kind, put_quoted};
 
-use crate::api::collection::{Kind, put_quoted};
 use crate::cli::data::json_lines::{Fields, Line, Record, Schema};
 use crate::cli::output::text;
 

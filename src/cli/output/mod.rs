@@ -13,8 +13,7 @@ use std::io::{self, IsTerminal, Write};
 
 use clap::ValueEnum;
 use comfy_table::{Cell as TableCell, ContentArrangement, Table, presets};
-
-use crate::server::logging;
+use peerage_server::logging;
 
 /// Values of `--output`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

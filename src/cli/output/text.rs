@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write};
 
-pub(crate) use crate::client::json::{base64, bytes_of, compact, from_base64, json_string};
+pub(crate) use peerage_client::json::{base64, bytes_of, compact, from_base64, json_string};
 
 /// A count followed by its noun, in the singular or plural: "1 key", "2 keys".
 pub(crate) fn counted(count: impl Display, noun: &str) -> String {

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use indicatif::HumanDuration;
+use peerage_client::{Answer, Call};
 
 use crate::cli::client::{Client, ClientFlags};
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::{Cell, Printer};
-use crate::client::{Answer, Call};
 
 /// The time between two looks at a node's progress.
 const POLL: Duration = Duration::from_millis(200);

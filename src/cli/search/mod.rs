@@ -14,12 +14,12 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
 
 use clap::{Args, ValueEnum};
+use peerage_client::{AnswerExt, Call, Hit, Hits};
+use peerage_core::limits::{SEARCH_HITS_DEFAULT, SEARCH_HITS_MAX};
 
 use super::client::{ClientFlags, ReadLevel};
 use super::failure::Failure;
 use super::output::{Cell, Format, Printer, text};
-use crate::client::{Call, Hit, Hits};
-use crate::limits::{SEARCH_HITS_DEFAULT, SEARCH_HITS_MAX};
 
 /// The default timeout, in milliseconds. A node may have to load its model first.
 const TIMEOUT_MS: u32 = 10_000;

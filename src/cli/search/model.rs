@@ -4,11 +4,11 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use peerage_server::{Extras, default_model_dir};
 use serde::Deserialize;
 
 use crate::cli::failure::Failure;
 use crate::cli::settings::home;
-use crate::server::{Extras, default_model_dir};
 
 /// The setting of `serve` that names the model. Given as a flag, as a variable or in the file.
 #[derive(Args, Clone, Debug, Default, Deserialize)]

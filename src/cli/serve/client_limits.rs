@@ -1,9 +1,9 @@
 //! Client limits: connection counts, timeouts and buffer memory.
 
 use clap::Args;
+use peerage_core::config::Config;
 
 use crate::cli::settings::units;
-use crate::config::Config;
 
 /// Client limits given as flags or environment variables.
 #[derive(Args, Clone, Debug, Default)]

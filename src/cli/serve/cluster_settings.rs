@@ -4,12 +4,12 @@ use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use clap::Args;
+use peerage_core::cluster::{LayoutSitesExt, RoleExt, View, check_site_name};
+use peerage_core::limits::NODES_MAX;
+use peerage_server::Extras;
 use serde::Deserialize;
 
 use crate::cli::failure::Failure;
-use crate::cluster::{View, check_site_name};
-use crate::limits::NODES_MAX;
-use crate::server::Extras;
 
 /// How a node finds its place in a cluster. Given as flags, as variables or in the file.
 #[derive(Args, Clone, Debug, Default, Deserialize)]

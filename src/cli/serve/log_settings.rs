@@ -1,9 +1,8 @@
 //! The setting of `serve` for its log lines.
 
 use clap::{Args, ValueEnum};
+use peerage_server::logging::LogFormat;
 use serde::Deserialize;
-
-use crate::server::logging::LogFormat;
 
 /// The name of the setting in the file.
 pub(crate) const KEY: &str = "log_format";

@@ -15,18 +15,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use peerage_core::api::Mode;
+use peerage_core::cluster::message::CODE_REMOVED;
+use peerage_core::cluster::{LayoutAdviceExt, LayoutSitesExt, Phase, View};
+use peerage_core::config::{Config, Durability};
+use peerage_server as server;
+use peerage_server::{Extras, Node, NodeExt, NodeOptions, StartError, logging};
 use tokio::runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::failure::Failure;
-use crate::api::Mode;
-use crate::cluster::message::CODE_REMOVED;
-use crate::cluster::{Phase, View};
-use crate::config::{Config, Durability};
-use crate::server::logging;
-use crate::server::{self, Extras, Node, NodeOptions, StartError};
 use cluster_settings::Requested;
 use reload::Reloader;
 use settings::{Loaded, Settings};

@@ -9,14 +9,14 @@ use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
+use peerage_core::api::Mode;
+use peerage_core::config::Config;
+use peerage_core::limits::REPLICAS_MAX;
+use peerage_server::{Extras, may_belong_to};
 use serde::Deserialize;
 
 use super::cluster_settings::Requested;
-use crate::api::Mode;
 use crate::cli::failure::Failure;
-use crate::config::Config;
-use crate::limits::REPLICAS_MAX;
-use crate::server::{Extras, may_belong_to};
 
 /// Given as flags, as variables or in the file.
 #[derive(Args, Clone, Debug, Default, Deserialize)]

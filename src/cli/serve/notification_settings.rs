@@ -1,9 +1,8 @@
 //! The setting of `serve` for keyspace notifications. It has the name that it has in Redis.
 
 use clap::Args;
+use peerage_server::{EventFlags, Extras};
 use serde::Deserialize;
-
-use crate::server::{EventFlags, Extras};
 
 /// Given as a flag, as a variable or in the file.
 #[derive(Args, Clone, Debug, Default, Deserialize)]

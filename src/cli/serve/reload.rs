@@ -2,12 +2,12 @@
 //!
 //! A file that cannot be used changes nothing: the node logs why and keeps what it has.
 
+use peerage_core::config::Config;
+use peerage_server::{Node, NodeExt};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::cli::admin::token;
 use crate::cli::failure::Failure;
-use crate::config::Config;
-use crate::server::Node;
 
 /// The SIGHUP handler.
 pub(super) struct Reloader {

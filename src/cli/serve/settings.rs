@@ -5,6 +5,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
+use peerage_core::cluster::split_zone;
+use peerage_core::config::{Config, Durability};
+use peerage_core::limits;
+use peerage_server::Extras;
+use peerage_server::logging::LogFormat;
 
 use super::client_limits::ClientSettings;
 use super::cluster_settings::{ClusterSettings, Requested};
@@ -17,11 +22,6 @@ use super::tls_settings::TlsSettings;
 use crate::cli::failure::Failure;
 use crate::cli::search::model::SearchSettings;
 use crate::cli::settings::{home, text_file, units};
-use crate::cluster::split_zone;
-use crate::config::{Config, Durability};
-use crate::limits;
-use crate::server::Extras;
-use crate::server::logging::LogFormat;
 
 /// Settings given as flags or environment variables.
 #[derive(Args, Clone, Debug, Default)]

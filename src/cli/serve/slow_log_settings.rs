@@ -1,9 +1,8 @@
 //! The settings of `serve` for its slow log. They have the names that they have in Redis.
 
 use clap::Args;
+use peerage_server::Extras;
 use serde::Deserialize;
-
-use crate::server::Extras;
 
 /// Given as flags, as variables or in the file.
 #[derive(Args, Clone, Debug, Default, Deserialize)]

@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use peerage_server::{TlsMode, TlsOptions};
 use serde::Deserialize;
-
-use crate::server::{TlsMode, TlsOptions};
 
 /// Given as flags, as variables or in the file.
 #[derive(Args, Clone, Debug, Default, Deserialize)]

@@ -3,14 +3,15 @@
 use std::fmt::Write as _;
 
 use clap::{Args, Subcommand};
+use peerage_core::api::Mode;
+use peerage_server as server;
+use peerage_server::default_model_dir;
 use serde_json::{Map, Value, json};
 
-use crate::api::Mode;
 use crate::cli::admin::secret::print;
 use crate::cli::failure::Failure;
 use crate::cli::serve::settings::{Loaded, Settings};
 use crate::cli::serve::{credentials, log_settings};
-use crate::server::{self, default_model_dir};
 
 /// Arguments of `config`.
 #[derive(Args, Debug)]

@@ -5,9 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytesize::ByteSize;
+use peerage_core::limits::TIMEOUT_MS_MAX;
 use toml::{Spanned, Value};
-
-use crate::limits::TIMEOUT_MS_MAX;
 
 /// Parses a size into bytes. `kB`, `MB` and `GB` are powers of 1,000, `KiB`, `MiB` and `GiB` of
 /// 1,024.

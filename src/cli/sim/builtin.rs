@@ -3,10 +3,10 @@
 use std::io;
 
 use clap::Args;
+use peerage_sim::Scenario;
 
 use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Format, Printer};
-use crate::sim::Scenario;
 
 macro_rules! scenarios {
     ($($name:literal,)*) => {

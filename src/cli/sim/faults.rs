@@ -3,11 +3,11 @@
 use std::io;
 
 use clap::Args;
+use peerage_core::planted::AnyBug;
+use peerage_sim::{Area, CATALOGUE, Context, Kind};
 
 use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Format, Printer};
-use crate::planted::AnyBug;
-use crate::sim::{Area, CATALOGUE, Context, Kind};
 
 /// Arguments of `sim list-faults`.
 #[derive(Args, Debug)]

@@ -1,6 +1,6 @@
 //! `sim`: deterministic cluster simulations, from scenario files or random seeds.
 //!
-//! The simulation itself is in [`crate::sim`]; this module handles files, threads and output. Exit
+//! The simulation itself is in [`peerage_sim`]; this module handles files, threads and output. Exit
 //! codes: 0 all invariants held, 1 one was violated, 2 nothing could be run.
 
 mod builtin;

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use peerage_sim::{Lane, Outcome, TraceEvent};
 
 use super::run::print;
 use super::source::{self, SourceFlags};
 use super::verdict;
 use crate::cli::failure::Failure;
-use crate::sim::{Lane, Outcome, TraceEvent};
 
 /// Arguments of `sim replay`.
 #[derive(Args, Debug)]

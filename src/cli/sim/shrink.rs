@@ -7,6 +7,8 @@ use std::sync::atomic::Ordering;
 
 use clap::Args;
 use indicatif::HumanCount;
+use peerage_sim as sim;
+use peerage_sim::{Scenario, Shrunk};
 
 use super::many;
 use super::run::print;
@@ -14,7 +16,6 @@ use super::source::{self, Source, SourceFlags};
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text::counted;
-use crate::sim::{self, Scenario, Shrunk};
 
 /// Default directory for minimised scenarios.
 const REGRESSIONS: &str = "simulations/regressions";

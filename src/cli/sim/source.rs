@@ -5,12 +5,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use peerage_core::api::Mode;
+use peerage_core::planted::{self, AnyBug};
+use peerage_sim as sim;
+use peerage_sim::{OptionsDrawExt, OptionsExt, Outcome, Scenario, ScenarioExt};
 
 use super::builtin;
-use crate::api::Mode;
 use crate::cli::failure::Failure;
-use crate::planted::{self, AnyBug};
-use crate::sim::{self, Outcome, Scenario};
 
 /// Flags that select the scenario.
 #[derive(Args, Debug)]
@@ -158,16 +159,16 @@ impl Source {
             scenario.options.log.transactions = 3;
         }
         if self.adds_mergers {
-            scenario.options.log.extras.mergers = 3;
+            scenario.options.extras_mut().mergers = 3;
         }
         if self.adds_cachers {
-            scenario.options.log.extras.cachers = 3;
+            scenario.options.extras_mut().cachers = 3;
         }
         if self.adds_consumers {
-            scenario.options.log.extras.consumers = 3;
+            scenario.options.extras_mut().consumers = 3;
         }
         if self.adds_races {
-            scenario.options.log.extras.racers = 3;
+            scenario.options.extras_mut().racers = 3;
         }
         if let Some(bug) = self.planted {
             scenario.options.plant(bug);

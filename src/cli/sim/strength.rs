@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use clap::Args;
+use peerage_core::planted::{AVAILABLE, AnyBug};
+use peerage_sim::strength::{self, Measured};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
-use crate::planted::{AVAILABLE, AnyBug};
-use crate::sim::strength::{self, Measured};
 
 /// Seeds that a bug runs between checkpoints.
 const SEEDS_AT_ONCE: u64 = 5;
@@ -232,7 +232,7 @@ fn bug(name: &str) -> Result<AnyBug, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::planted::Bug;
+    use peerage_core::planted::Bug;
 
     const TORN_FILL: AnyBug = AnyBug::Public(Bug::TornFill);
     const ACK_BEFORE_SYNC: AnyBug = AnyBug::Public(Bug::AckBeforeSync);

@@ -5,13 +5,13 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use indicatif::{HumanCount, HumanDuration};
+use peerage_core::marks::Marks;
+use peerage_sim::{Action, Tally};
 use serde_json::json;
 
 use super::source::{Ending, Source};
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
-use crate::marks::Marks;
-use crate::sim::{Action, Tally};
 
 /// From this many seeds on, an unreached coverage point is worth reporting unasked.
 const LONG_RUN_SEEDS: u64 = 1_000;

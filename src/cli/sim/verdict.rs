@@ -5,12 +5,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use indicatif::HumanCount;
+use peerage_sim::{Outcome, Scenario, report};
 use serde_json::json;
 
 use super::source::Source;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
-use crate::sim::{Outcome, Scenario, report};
 
 /// Maximum number of violations to show; later ones usually follow from the first.
 const SHOWN_MAX: usize = 5;

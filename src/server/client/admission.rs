@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
+use peerage_core::config::Config;
+use peerage_core::limits::{CONNECTIONS_PER_ADDRESS_MAX, CONNECTIONS_RESERVED};
+
 use super::per_address::Origin;
-use crate::config::Config;
-use crate::limits::{CONNECTIONS_PER_ADDRESS_MAX, CONNECTIONS_RESERVED};
-use crate::server::os::fd_limit;
+use crate::log_target::log;
+use crate::os::fd_limit;
 
 /// The connection limits.
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +62,8 @@ impl Bounds {
         let left = shares.clients(shards).unwrap_or(0).saturating_sub(http_connections);
         let connections_max = config.connections_max.min(left);
         if connections_max < config.connections_max {
-            tracing::warn!(
+            log!(
+                WARN,
                 "the limit of {} open files allows {connections_max} clients instead of {}",
                 shares.limit,
                 config.connections_max

@@ -12,11 +12,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
+use peerage_core::api::Request;
+use peerage_core::limits::{PRESSURE_READ_BYTES, PRESSURE_STALL_MS, SWEEP_MS, WRITE_TIMEOUT_MS};
+use peerage_core::time::Mono;
+
 use super::socket::ClientSocket;
-use crate::api::Request;
-use crate::limits::{PRESSURE_READ_BYTES, PRESSURE_STALL_MS, SWEEP_MS, WRITE_TIMEOUT_MS};
-use crate::server::threads::shard::Shell;
-use crate::time::Mono;
+use crate::threads::shard::Shell;
 
 /// A write in flight counts as this many times its size: the request, and its copies for the log
 /// and the replicas, which live shorter.
@@ -40,7 +41,7 @@ pub(super) struct InFlight {
 
 /// The connections of one thread that wait to send the rest of a large request.
 #[derive(Debug, Default)]
-pub(in crate::server) struct WaitQueue {
+pub(crate) struct WaitQueue {
     /// The slot of the connection that has the right of way.
     first: Cell<Option<u32>>,
     waiting: RefCell<Vec<u32>>,

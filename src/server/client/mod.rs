@@ -26,17 +26,19 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Buf as _;
-
-use crate::api::{Fault, Reply, Request, Tokens};
-use crate::cluster::View;
-use crate::limits::{
+use peerage_core::api::{Fault, Reply, Request, Tokens};
+use peerage_core::cluster::View;
+use peerage_core::limits::{
     BLOCKED_INPUT_BYTES_MAX, CONNECTION_REPLY_BYTES_MAX, CONNECTION_REQUESTS_MAX,
     PRESSURE_READ_BYTES, SUBSCRIBER_BYTES_MAX, UNAUTHENTICATED_REPLY_BYTES_MAX,
 };
-use crate::redis::pubsub::{Change, Delivery};
-use crate::time::Mono;
-use crate::wire::stats::RequestCounters;
-use crate::wire::{self, ClientInfo, ClientsCall, ControlCall, Facts, Pipeline, RequestSlot};
+use peerage_core::redis::pubsub::{Change, Delivery};
+use peerage_core::time::Mono;
+use peerage_core::wire::stats::RequestCounters;
+use peerage_core::wire::{
+    self, ClientInfo, ClientsCall, ControlCall, Facts, Pipeline, RequestSlot,
+};
+
 use buffer::Buffer;
 use large_writes::InFlight;
 use timeouts::Activity;

@@ -8,8 +8,10 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use crate::limits::{AUTH_FAILURES_MAX, AUTH_FAILURES_MS};
-use crate::time::Mono;
+use peerage_core::limits::{AUTH_FAILURES_MAX, AUTH_FAILURES_MS};
+use peerage_core::time::Mono;
+
+use crate::log_target::log;
 
 /// A source address: an IPv4 address or an IPv6 /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,7 +79,7 @@ impl Failures {
         let before = failed.count;
         failed.count = failed.count.saturating_add(count);
         if before < AUTH_FAILURES_MAX && failed.count >= AUTH_FAILURES_MAX {
-            tracing::warn!(addr = %origin.0, "too many failed AUTH attempts; refusing AUTH for a \
+            log!(WARN, addr = %origin.0, "too many failed AUTH attempts; refusing AUTH for a \
                                               minute");
             // The lockout starts at the last failure.
             failed.since = now;

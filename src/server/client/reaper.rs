@@ -8,13 +8,13 @@
 use std::cmp::Reverse;
 use std::rc::Rc;
 
+use peerage_core::limits::{PRESSURE_READ_BYTES, SWEEP_MS};
+use peerage_core::time::Mono;
 use tokio::time::{Duration, sleep};
 
 use super::socket::ClientSocket;
 use super::timeouts::{Overdue, Timeouts};
-use crate::limits::{PRESSURE_READ_BYTES, SWEEP_MS};
-use crate::server::threads::shard::Shell;
-use crate::time::Mono;
+use crate::threads::shard::Shell;
 
 /// The sweep pauses after this many microseconds of work, because a client that was just answered
 /// may be waiting for the same CPU.
@@ -25,7 +25,7 @@ const REST: Duration = Duration::from_millis(1);
 const EVICTED: &str = "the node needs the memory of this incomplete request; nothing was applied";
 
 /// Sweeps a shard's connections periodically, forever.
-pub(in crate::server) async fn sweep(shell: Rc<Shell>) {
+pub(crate) async fn sweep(shell: Rc<Shell>) {
     let clock = shell.shared.clock;
     let timeouts = Timeouts::of(&shell.shared.config);
     loop {

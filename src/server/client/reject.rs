@@ -6,14 +6,14 @@
 
 use std::rc::Rc;
 
+use peerage_core::limits::REFUSAL_MS;
+use peerage_core::wire;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Duration, timeout};
 
 use super::admission::Rejection;
-use crate::limits::REFUSAL_MS;
-use crate::server::os::fd_limit;
-use crate::wire;
+use crate::os::fd_limit;
 
 /// The read size in bytes. The first bytes identify the protocol.
 const PART_BYTES: usize = 512;
@@ -22,11 +22,11 @@ const PARTS_MAX: usize = 64;
 
 /// Counts the rejections in progress.
 #[derive(Clone, Debug, Default)]
-pub(in crate::server) struct Rejections(Rc<()>);
+pub(crate) struct Rejections(Rc<()>);
 
 impl Rejections {
     /// A task that rejects the client; `None` if too many rejections are in progress.
-    pub(in crate::server) fn refusal(
+    pub(crate) fn refusal(
         &self,
         stream: TcpStream,
         reason: Rejection,

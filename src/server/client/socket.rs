@@ -13,6 +13,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
+use peerage_core::api::Reply;
+use peerage_core::limits::PRESSURE_READ_BYTES;
+use peerage_core::redis::pubsub::Change;
+use peerage_core::time::{Mono, Now};
+use peerage_core::turn::Worker;
+use peerage_core::wire::{self, ClientsCall, ClientsFound, ControlAnswer, ControlCall, GaugesExt};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -23,22 +29,17 @@ use super::large_writes::QueueEntry;
 use super::timeouts::TimeoutState;
 use super::transport::Transport;
 use super::{Client, Interest};
-use crate::api::Reply;
-use crate::limits::PRESSURE_READ_BYTES;
-use crate::redis::pubsub::Change;
-use crate::server::os::rcv_lowat::LowWaterMark;
-use crate::server::panic;
-use crate::server::shared::Stage;
-use crate::server::threads::control::ControlMail;
-use crate::server::threads::handoff::Source;
-use crate::server::threads::local::LOCAL_SLOT;
-use crate::server::threads::shard::Shell;
-use crate::time::{Mono, Now};
-use crate::turn::Worker;
-use crate::wire::{self, ClientsCall, ClientsFound, ControlAnswer, ControlCall};
+use crate::log_target::log;
+use crate::os::rcv_lowat::LowWaterMark;
+use crate::panic;
+use crate::shared::Stage;
+use crate::threads::control::ControlMail;
+use crate::threads::handoff::Source;
+use crate::threads::local::LOCAL_SLOT;
+use crate::threads::shard::Shell;
 
 /// Bytes that one read of a socket takes at most.
-pub(in crate::server) const READ_BYTES: usize = 64 * 1024;
+pub(crate) const READ_BYTES: usize = 64 * 1024;
 
 /// The number of reply buffers written to one connection before it yields to others.
 const SETTLE_ROUNDS: u32 = 4;
@@ -48,7 +49,7 @@ const SETTLE_ROUNDS: u32 = 4;
 const EARLY_TURN_INPUTS: usize = 64;
 
 /// A client's socket and connection state.
-pub(in crate::server) struct ClientSocket {
+pub(crate) struct ClientSocket {
     pub(super) connection: u64,
     pub(super) opened: Mono,
     /// The client's address and the node's; `None` if the client had gone before they were read.
@@ -57,36 +58,36 @@ pub(in crate::server) struct ClientSocket {
     pub(super) writer: OwnedWriteHalf,
     /// `None` if the node has no certificate.
     transport: Option<RefCell<Transport>>,
-    pub(in crate::server) client: RefCell<Client>,
+    pub(crate) client: RefCell<Client>,
     interest: Cell<Interest>,
     /// The timeout state.
-    pub(in crate::server) watch: RefCell<TimeoutState>,
+    pub(crate) watch: RefCell<TimeoutState>,
     /// The memory held, as counted in the thread's total.
-    pub(in crate::server) kept: Cell<usize>,
+    pub(crate) kept: Cell<usize>,
     /// Reading is paused because of memory pressure.
-    pub(in crate::server) is_held_back: Cell<bool>,
+    pub(crate) is_held_back: Cell<bool>,
     pub(super) place: QueueEntry,
     low_water: LowWaterMark,
     /// The connection must close: its socket failed or it timed out.
-    pub(in crate::server) broken: Cell<bool>,
+    pub(crate) broken: Cell<bool>,
     /// The connection is already queued in `stalled` or `touched`.
-    pub(in crate::server) listed: Cell<bool>,
+    pub(crate) listed: Cell<bool>,
     /// The requests that other shards are working on.
-    pub(in crate::server) handed_off: Cell<u32>,
+    pub(crate) handed_off: Cell<u32>,
     /// Set while finished replies wait for those requests: when they are written anyway.
-    pub(in crate::server) gathers_until: Cell<Option<Mono>>,
+    pub(crate) gathers_until: Cell<Option<Mono>>,
     /// The answer that the control plane owes, until the connection's task takes it to wait for it.
     control_answer: Cell<Option<oneshot::Receiver<ControlAnswer>>>,
     /// The same for the result of a [survey](super::survey).
     survey_result: Cell<Option<oneshot::Receiver<ClientsFound>>>,
     /// It is counted among the blocked clients.
     is_blocked: Cell<bool>,
-    pub(in crate::server) wakeup: Notify,
+    pub(crate) wakeup: Notify,
 }
 
 impl Shell {
     /// Gives a new connection a slab slot and a task.
-    pub(in crate::server) fn accept(
+    pub(crate) fn accept(
         self: &Rc<Self>,
         stream: std::net::TcpStream,
         connection: u64,
@@ -95,7 +96,7 @@ impl Shell {
         let stream = match TcpStream::from_std(stream) {
             Ok(stream) => stream,
             Err(error) => {
-                tracing::warn!(%error, "a client disconnected while being handed to a shard");
+                log!(WARN, %error, "a client disconnected while being handed to a shard");
                 self.release_permit(permit);
                 return;
             }
@@ -142,7 +143,7 @@ impl Shell {
         self.shared.load(self.id).fetch_sub(1, Ordering::Relaxed);
     }
 
-    pub(in crate::server) fn reply(
+    pub(crate) fn reply(
         &self,
         Source { slot, number, .. }: Source,
         reply: Box<Reply>,
@@ -174,7 +175,7 @@ impl Shell {
 
     /// Whether client buffers are under memory pressure: above half of their budget. The other half
     /// is for replies in flight.
-    pub(in crate::server) fn is_under_pressure(&self) -> bool {
+    pub(crate) fn is_under_pressure(&self) -> bool {
         self.would_exceed(self.shared.memory.budget.clients / 2, 0)
     }
 
@@ -190,7 +191,7 @@ impl Shell {
     }
 
     /// Publishes the memory held by this thread's clients, and returns the total of all threads.
-    pub(in crate::server) fn publish_client_memory(&self) -> usize {
+    pub(crate) fn publish_client_memory(&self) -> usize {
         self.shared.memory.set_clients(self.id, self.kept.get());
         self.shared.memory.clients()
     }
@@ -202,17 +203,17 @@ impl Shell {
     }
 
     /// Removes a closing client's memory from the accounting.
-    pub(in crate::server) fn release_client_memory(&self, socket: &ClientSocket) {
+    pub(crate) fn release_client_memory(&self, socket: &ClientSocket) {
         self.kept.set(self.kept.get() - socket.kept.take());
     }
 
     /// The number of slab slots, including free ones.
-    pub(in crate::server) fn slots(&self) -> u32 {
+    pub(crate) fn slots(&self) -> u32 {
         self.slots.borrow().count()
     }
 
     /// The client in a slab slot.
-    pub(in crate::server) fn socket(&self, slot: u32) -> Option<Rc<ClientSocket>> {
+    pub(crate) fn socket(&self, slot: u32) -> Option<Rc<ClientSocket>> {
         self.slots.borrow().socket(slot)
     }
 
@@ -231,7 +232,7 @@ impl Shell {
         }
     }
 
-    pub(in crate::server) fn settle_all(&self, now: Now, slots: impl IntoIterator<Item = u32>) {
+    pub(crate) fn settle_all(&self, now: Now, slots: impl IntoIterator<Item = u32>) {
         for slot in slots {
             let Some(socket) = self.socket(slot) else { continue };
             socket.listed.set(false);
@@ -244,7 +245,7 @@ impl Shell {
     }
 
     /// Resumes connections that were waiting for inbox space or had yielded.
-    pub(in crate::server) fn resume(&self, now: Now) {
+    pub(crate) fn resume(&self, now: Now) {
         if self.has_room() {
             let stalled = self.stalled.take();
             self.settle_all(now, stalled);
@@ -252,7 +253,7 @@ impl Shell {
     }
 
     /// Advances a connection as far as possible, and flushes its output to the socket.
-    pub(in crate::server) fn settle(&self, now: Now, slot: u32, socket: &ClientSocket) {
+    pub(crate) fn settle(&self, now: Now, slot: u32, socket: &ClientSocket) {
         self.settle_rounds(now, slot, socket);
         self.record_subscriptions(slot, socket.client.borrow_mut().take_subscription_changes());
         if let Some(request) =
@@ -427,7 +428,7 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
 }
 
 /// Stops reading from clients once the node starts draining, and ends their blocking commands.
-pub(in crate::server) async fn drain(shell: Rc<Shell>) {
+pub(crate) async fn drain(shell: Rc<Shell>) {
     shell.shared.stage_reached(Stage::Draining).await;
     for slot in 0..shell.slots() {
         let Some(socket) = shell.socket(slot) else { continue };
@@ -467,7 +468,7 @@ impl ClientSocket {
     }
 
     /// Raises the socket's low-water mark to the bytes needed for progress.
-    pub(in crate::server) fn raise_low_water(&self) {
+    pub(crate) fn raise_low_water(&self) {
         // With TLS, some of those bytes may already wait in an incomplete record.
         if self.transport.as_ref().is_none_or(|transport| transport.borrow().is_plain()) {
             self.low_water
@@ -476,7 +477,7 @@ impl ClientSocket {
     }
 
     /// Resets the low-water mark so that buffered bytes are read. Returns whether it was raised.
-    pub(in crate::server) fn reset_low_water(&self) -> bool {
+    pub(crate) fn reset_low_water(&self) -> bool {
         self.low_water.is_raised() && self.low_water.end(self.writer.as_ref()).is_ok()
     }
 }

@@ -3,10 +3,12 @@
 //! A publisher never waits for a subscriber. One that falls too far behind is disconnected, so that
 //! it knows that it has missed messages.
 
+use peerage_core::redis::pubsub::{Change, Delivery, Subscriber};
+use peerage_core::turn::Worker;
+
 use super::socket::ClientSocket;
-use crate::redis::pubsub::{Change, Delivery, Subscriber};
-use crate::server::threads::shard::Shell;
-use crate::turn::Worker;
+use crate::log_target::log;
+use crate::threads::shard::Shell;
 
 impl Shell {
     /// Records the subscriptions that a connection has just confirmed or ended.
@@ -19,18 +21,14 @@ impl Shell {
 
     /// Tells the shard of them. This runs before every step, so a confirmed subscription gets every
     /// later message, and a reused slot none of its predecessor's.
-    pub(in crate::server) fn pass_subscriptions(&self, worker: &mut Worker) {
+    pub(crate) fn pass_subscriptions(&self, worker: &mut Worker) {
         for (subscriber, change) in self.subscriptions.take() {
             worker.change_subscription(subscriber, change);
         }
     }
 
     /// Queues published messages, and lists their subscribers in `touched`.
-    pub(in crate::server) fn deliver_messages(
-        &self,
-        deliveries: &[Delivery],
-        touched: &mut Vec<u32>,
-    ) {
+    pub(crate) fn deliver_messages(&self, deliveries: &[Delivery], touched: &mut Vec<u32>) {
         for delivery in deliveries {
             for &Subscriber(slot) in &delivery.subscribers {
                 let Some(socket) = self.socket(slot).filter(|it| !it.broken.get()) else {
@@ -48,7 +46,7 @@ impl Shell {
         if is_queued {
             return self.update_client_memory(socket);
         }
-        tracing::warn!(
+        log!(WARN,
             node = %self.shared.name,
             "disconnected a subscriber, because too many messages were waiting to be read"
         );

@@ -7,12 +7,12 @@ use std::mem;
 use std::os::fd::AsRawFd;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use peerage_core::time::Mono;
+use peerage_core::wire::{ClientAction, ClientInfo, ClientQuery, ClientsFound};
 use tokio::sync::oneshot;
 
 use super::socket::ClientSocket;
-use crate::server::threads::shard::{Mail, Shell};
-use crate::time::Mono;
-use crate::wire::{ClientAction, ClientInfo, ClientQuery, ClientsFound};
+use crate::threads::shard::{Mail, Shell};
 
 /// A query on its way through the threads.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl Shell {
     }
 
     /// Runs a query on the connections of this thread.
-    pub(in crate::server) fn on_survey(&self, survey: &Survey) {
+    pub(crate) fn on_survey(&self, survey: &Survey) {
         let (now, mut ours) = (self.shared.clock.mono(), ClientsFound::default());
         for slot in 0..self.slots() {
             let Some(socket) = self.socket(slot).filter(|it| !it.broken.get()) else { continue };

@@ -2,13 +2,14 @@
 
 use std::sync::atomic::AtomicU64;
 
+use peerage_core::api::{Op, Page, Read};
+use peerage_core::causality::{Actor, Dot, Entry, NodeId, PartitionClock, VersionVector};
+use peerage_core::cluster::{Phase, RollbackStatus, View};
+use peerage_core::config::Config;
+use peerage_core::hash::{Key, Token};
+use peerage_core::time::{Hlc, Now};
+
 use super::*;
-use crate::api::{Op, Page, Read};
-use crate::causality::{Actor, Dot, Entry, NodeId, PartitionClock, VersionVector};
-use crate::cluster::{Phase, RollbackStatus, View};
-use crate::config::Config;
-use crate::hash::{Key, Token};
-use crate::time::{Hlc, Now};
 
 /// A client connection and a fake shell whose inbox accepts `room` requests.
 struct Harness {

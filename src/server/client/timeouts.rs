@@ -5,13 +5,13 @@
 //! link, but a trickle of bytes cannot hold a connection open. A connection that is idle between
 //! requests never times out.
 
-use crate::config::Config;
-use crate::limits::{PRESSURE_STALL_MS, SLOW_BYTES_PER_MS};
-use crate::time::Mono;
+use peerage_core::config::Config;
+use peerage_core::limits::{PRESSURE_STALL_MS, SLOW_BYTES_PER_MS};
+use peerage_core::time::Mono;
 
 /// The client timeouts, in milliseconds.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::server) struct Timeouts {
+pub(crate) struct Timeouts {
     /// From connecting until the first request starts.
     first_request: u64,
     /// From connecting until authentication, if a token is required.
@@ -24,24 +24,24 @@ pub(in crate::server) struct Timeouts {
 
 /// A snapshot of a connection's activity.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::server) struct Activity {
+pub(crate) struct Activity {
     /// The client is authenticated, or does not need to be.
-    pub(in crate::server) is_authenticated: bool,
+    pub(crate) is_authenticated: bool,
     /// Complete requests received.
-    pub(in crate::server) calls: u64,
+    pub(crate) calls: u64,
     /// Part of a request has arrived, and the rest is awaited.
-    pub(in crate::server) is_partial: bool,
+    pub(crate) is_partial: bool,
     /// Total bytes received.
-    pub(in crate::server) received_bytes: u64,
+    pub(crate) received_bytes: u64,
     /// Replies are waiting to be sent.
-    pub(in crate::server) is_unread: bool,
+    pub(crate) is_unread: bool,
     /// Total bytes accepted by the kernel for sending.
-    pub(in crate::server) sent_bytes: u64,
+    pub(crate) sent_bytes: u64,
 }
 
 /// The timeout that a connection exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::server) enum Overdue {
+pub(crate) enum Overdue {
     /// No first request arrived.
     FirstRequest,
     /// The client did not authenticate.
@@ -54,7 +54,7 @@ pub(in crate::server) enum Overdue {
 
 /// A connection's timeout state between sweeps.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::server) struct TimeoutState {
+pub(crate) struct TimeoutState {
     opened: Mono,
     calls: u64,
     /// When the current partial request was first seen.
@@ -71,7 +71,7 @@ struct Since {
 }
 
 impl Timeouts {
-    pub(in crate::server) fn of(config: &Config) -> Self {
+    pub(crate) fn of(config: &Config) -> Self {
         Self {
             first_request: config.first_request_ms,
             auth: config.auth_ms,
@@ -83,7 +83,7 @@ impl Timeouts {
 
 impl Overdue {
     /// The error message for the client, if it can be sent.
-    pub(in crate::server) fn text(self) -> &'static str {
+    pub(crate) fn text(self) -> &'static str {
         match self {
             Self::FirstRequest => "timed out waiting for the first request; reconnect",
             Self::Token => "timed out waiting for authentication; reconnect and send AUTH first",
@@ -95,12 +95,12 @@ impl Overdue {
 
 impl TimeoutState {
     /// The state of a connection opened at `now`.
-    pub(in crate::server) fn new(now: Mono) -> Self {
+    pub(crate) fn new(now: Mono) -> Self {
         Self { opened: now, calls: 0, partial: None, unread: None }
     }
 
     /// Updates the state from a sample, and returns the timeout that was exceeded, if any.
-    pub(in crate::server) fn check_timeouts(
+    pub(crate) fn check_timeouts(
         &mut self,
         now: Mono,
         activity: Activity,
@@ -137,7 +137,7 @@ impl TimeoutState {
     }
 
     /// Whether the connection has been stalled long enough to be closed under memory pressure.
-    pub(in crate::server) fn is_stalled(&self, now: Mono) -> bool {
+    pub(crate) fn is_stalled(&self, now: Mono) -> bool {
         [self.partial, self.unread]
             .into_iter()
             .flatten()

@@ -8,12 +8,13 @@
 use std::io::{self, BufRead, IoSlice, Write};
 use std::sync::Arc;
 
+use peerage_client::tls::common as tls;
+use peerage_core::wire;
 use rustls::ServerConnection;
 use tokio::net::TcpStream;
 
 use super::Client;
-use crate::server::tls::{Tls, TlsMode, is_handshake};
-use crate::{tls, wire};
+use crate::tls::{Tls, TlsMode, is_handshake};
 
 /// The most reply bytes that are encrypted ahead of the socket.
 const SEALED_BYTES_MAX: usize = 48 * 1024;

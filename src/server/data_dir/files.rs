@@ -15,12 +15,12 @@ use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use peerage_core::store::{DiskDone, DiskError, DiskOp, FileName, WalError};
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 
 use super::handles::{Handles, Purpose};
-use crate::server::os::fd_limit;
-use crate::store::{DiskDone, DiskError, DiskOp, FileName, WalError};
+use crate::os::fd_limit;
 
 /// The result of a disk operation.
 pub(crate) type DiskResult = Result<DiskDone, DiskError>;
@@ -90,7 +90,7 @@ impl Files {
     }
 
     /// Sets the urgency of the file being created, in percent; 100 = needed now.
-    pub(in crate::server) fn need(&self, percent: u8) {
+    pub(crate) fn need(&self, percent: u8) {
         *self.need.percent.lock().unwrap_or_else(PoisonError::into_inner) = percent;
         self.need.changed.notify_all();
     }

@@ -6,9 +6,8 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use peerage_core::store::FileName;
 use rustix::io::Errno;
-
-use crate::store::FileName;
 
 /// What a file is opened for. Reading needs no permission to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

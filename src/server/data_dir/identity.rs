@@ -16,12 +16,11 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use peerage_core::causality::NodeId;
 use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
-
-use crate::causality::NodeId;
 
 /// Format of the file that this version writes, and the newest that it reads.
 const FORMAT: u32 = 1;

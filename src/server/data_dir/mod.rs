@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use rustix::io::Errno;
 use thiserror::Error;
 
+use crate::log_target::log;
 use identity::{Identity, IdentityError};
 
 /// Owner-only permissions, because the directory holds the private key.
@@ -127,7 +128,7 @@ impl Directory {
         let lock = lock(path, name.unwrap_or(otherwise))?;
         if let Err(error) = std::fs::set_permissions(path, Permissions::from_mode(MODE)) {
             // A volume often belongs to another user. What the node puts there is private anyway.
-            tracing::warn!("cannot restrict {} to this user: {error}", path.display());
+            log!(WARN, "cannot restrict {} to this user: {error}", path.display());
             make(&path.join("index"))?;
         }
         let wal = path.join("log");
@@ -229,7 +230,7 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> DirectoryError {
 }
 
 /// Whether a directory holds the node of this name, or an identity that cannot be read.
-pub(crate) fn may_belong_to(path: &Path, name: &str) -> bool {
+pub fn may_belong_to(path: &Path, name: &str) -> bool {
     let identity = Identity::read(&path.join("identity"));
     identity.map_or(true, |found| found.is_some_and(|it| it.name == name))
 }

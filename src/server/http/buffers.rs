@@ -9,15 +9,15 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
 use bytes::Bytes;
+use peerage_core::api::Fault;
+use peerage_core::config::Config;
+use peerage_core::limits::{HTTP_BUFFER_BYTES_MAX, SLOW_BYTES_PER_MS};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout_at;
 
 use super::App;
 use super::problem::Problem;
-use crate::api::Fault;
-use crate::config::Config;
-use crate::limits::{HTTP_BUFFER_BYTES_MAX, SLOW_BYTES_PER_MS};
-use crate::server::memory::Budget;
+use crate::memory::Budget;
 
 /// A batch's body may be this many times the largest value, like a line of newline-JSON.
 pub(super) const BATCH_VALUES: usize = 8;

@@ -13,6 +13,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use peerage_core::limits::HTTP_HEAD_BYTES_MAX;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -20,13 +21,12 @@ use tokio::time::timeout;
 
 use super::buffers::transfer_time;
 use super::{App, routes};
-use crate::limits::HTTP_HEAD_BYTES_MAX;
-use crate::server::client::admission::Permit;
-use crate::server::client::per_address::Origin;
-use crate::server::os::notsent_lowat;
-use crate::server::shared::Stage;
-use crate::server::threads::control;
-use crate::server::tls::{Stream, TlsMode, begins_handshake};
+use crate::client::admission::Permit;
+use crate::client::per_address::Origin;
+use crate::os::notsent_lowat;
+use crate::shared::Stage;
+use crate::threads::control;
+use crate::tls::{Stream, TlsMode, begins_handshake};
 
 /// How long a closing connection goes on discarding a request, in all and while nothing arrives.
 /// Source: nginx's `lingering_time` and `lingering_timeout`.

@@ -15,12 +15,12 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use peerage_core::limits::PRESSURE_READ_BYTES;
 
 use super::App;
 use super::connection::Remote;
 use super::problem::Problem;
-use crate::limits::PRESSURE_READ_BYTES;
-use crate::server::tls::TlsMode;
+use crate::tls::TlsMode;
 
 /// Set on every response that does not set them itself.
 const HEADERS: [(&str, &str); 5] = [

@@ -20,6 +20,8 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use peerage_core::config::Config;
+use peerage_core::limits::HTTP_CONNECTIONS_PER_ADDRESS_MAX;
 use tokio::net::TcpSocket;
 use tokio::sync::{Mutex, watch};
 
@@ -28,8 +30,6 @@ use super::client::admission::{Admission, Bounds};
 use super::os::clock::Clock;
 use super::shared::{Shared, Stage};
 use super::tls::Tls;
-use crate::config::Config;
-use crate::limits::HTTP_CONNECTIONS_PER_ADDRESS_MAX;
 use buffers::Buffers;
 use caller::Backend;
 use problem::Problem;

@@ -4,10 +4,9 @@ use axum::Json;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use peerage_core::api::{Denial, Fault};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-
-use crate::api::{Denial, Fault};
 
 pub(super) const MEDIA_TYPE: &str = "application/problem+json";
 

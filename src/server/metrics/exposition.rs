@@ -3,12 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
+use peerage_core::wire::stats::Distribution;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-
-use crate::wire::stats::Distribution;
 
 /// The labels of one sample.
 pub(super) type Labels = Vec<(&'static str, String)>;

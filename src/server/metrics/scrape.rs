@@ -7,18 +7,18 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
+use peerage_core::cluster::ring::Status;
+use peerage_core::cluster::{LayoutSitesExt, SITE_DEFAULT, View};
+use peerage_core::shard::Divergence;
+use peerage_core::wire::stats::{Answered, Distribution};
+use peerage_core::wire::{Condition, GaugesExt, Readiness, SiteReport};
 use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
 
 use super::ShardMetrics;
 use super::exposition::{Exposition, Labels, Sample};
-use crate::cluster::ring::Status;
-use crate::cluster::{SITE_DEFAULT, View};
-use crate::server::logging;
-use crate::server::os::process::resident_bytes;
-use crate::server::shared::{Shared, Stage};
-use crate::shard::Divergence;
-use crate::wire::stats::{Answered, Distribution};
-use crate::wire::{Condition, Readiness, SiteReport};
+use crate::logging;
+use crate::os::process::resident_bytes;
+use crate::shared::{Shared, Stage};
 
 /// The error codes that alert rules watch. They start at 0, so that their first increase shows.
 const WATCHED_CODES: [&str; 7] = [
@@ -32,7 +32,7 @@ const WATCHED_CODES: [&str; 7] = [
 ];
 
 /// The node's metrics as text. It reads the file system, so it may block.
-pub(in crate::server) fn scrape(shared: &Shared, ring: Option<&Status>, http: u64) -> String {
+pub(crate) fn scrape(shared: &Shared, ring: Option<&Status>, http: u64) -> String {
     let view = shared.view.borrow().clone();
     let mut out = Exposition::default();
     process(&mut out, shared);
@@ -274,7 +274,7 @@ fn ring_changes(out: &mut Exposition, shared: &Shared, ring: Option<&Status>) {
 }
 
 fn search(out: &mut Exposition, shared: &Shared) {
-    let figures: BTreeMap<&str, usize> = shared.stats.gauges.index.figures().collect();
+    let figures: BTreeMap<&str, usize> = shared.stats.gauges.search_index().figures().collect();
     let figure = |name: &str| figures.get(name).copied().unwrap_or(0);
     let backlog = shared.index.backlog();
     out.gauge("peerage_index_lag_changes", "Changes that wait for the search index.", backlog);

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use crate::api::Reply;
-use crate::turn::Worker;
-use crate::wire::stats::Tally;
+use peerage_core::api::Reply;
+use peerage_core::turn::Worker;
+use peerage_core::wire::stats::Tally;
 
 /// Written only by its shard's thread, and aligned so that no two share a cache line.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ pub(crate) struct ShardMetrics {
 
 impl ShardMetrics {
     /// Publishes the core's counters.
-    pub(in crate::server) fn publish(&self, worker: &Worker) {
+    pub(crate) fn publish(&self, worker: &Worker) {
         let counters = worker.counters();
         self.corrupt_records.store(worker.corrupt_records(), Ordering::Relaxed);
         self.read_repairs.store(counters.read_repairs, Ordering::Relaxed);
@@ -35,7 +35,7 @@ impl ShardMetrics {
     }
 
     /// Counts what is notable about a reply to a client.
-    pub(in crate::server) fn on_reply(&self, reply: &Reply) {
+    pub(crate) fn on_reply(&self, reply: &Reply) {
         if matches!(reply, Reply::Read(read) if read.siblings.len() > 1) {
             self.sibling_reads.add(1);
         } else if matches!(reply, Reply::Written(written) if written.siblings > 1) {

@@ -34,7 +34,7 @@ const VERSIONS: [Version; 2] = [
 ];
 
 /// The lowest limit in bytes, if there is one. `root` is the root directory.
-pub(in crate::server) fn memory_limit(root: &Path) -> Option<u64> {
+pub(crate) fn memory_limit(root: &Path) -> Option<u64> {
     let text = |path: &Path| std::fs::read_to_string(root.join(path)).unwrap_or_default();
     let groups = text(Path::new("proc/self/cgroup"));
     let mounts = text(Path::new("proc/self/mountinfo"));

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use crate::time::{Mono, Now};
+use peerage_core::time::{Mono, Now};
 
 /// The clocks of one process. Cheap to copy; all copies agree.
 #[derive(Clone, Copy, Debug)]

@@ -5,9 +5,8 @@
 
 use std::sync::OnceLock;
 
+use peerage_core::limits::{CONNECTIONS_RESERVED, PENDING_HANDSHAKES_MAX, REFUSALS_MAX};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
-use crate::limits::{CONNECTIONS_RESERVED, PENDING_HANDSHAKES_MAX, REFUSALS_MAX};
 
 /// The most segments that stay open; further ones are opened on demand.
 const SEGMENTS_MAX: usize = 256;
@@ -22,20 +21,20 @@ const CLIENTS_MIN: usize = 8;
 
 /// The shares of the limit, each in descriptors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::server) struct Shares {
+pub(crate) struct Shares {
     /// The limit itself.
-    pub(in crate::server) limit: usize,
+    pub(crate) limit: usize,
     /// Open segments.
-    pub(in crate::server) segments: usize,
+    pub(crate) segments: usize,
     /// Connections to the cluster port that have not finished the handshake.
-    pub(in crate::server) handshakes: usize,
+    pub(crate) handshakes: usize,
     /// Clients that are being told that there is no room.
-    pub(in crate::server) refusals: usize,
+    pub(crate) refusals: usize,
     links: usize,
 }
 
 /// The shares of this process. The first call raises the limit.
-pub(in crate::server) fn shares() -> Shares {
+pub(crate) fn shares() -> Shares {
     static SHARES: OnceLock<Shares> = OnceLock::new();
     *SHARES.get_or_init(|| {
         let limit = raise().and_then(|limit| usize::try_from(limit).ok());
@@ -68,7 +67,7 @@ impl Shares {
     }
 
     /// The descriptors that are left for clients; `None` if they are too few to serve.
-    pub(in crate::server) fn clients(self, shards: u16) -> Option<usize> {
+    pub(crate) fn clients(self, shards: u16) -> Option<usize> {
         let own = FIXED + PER_SHARD * usize::from(shards) + CONNECTIONS_RESERVED;
         let shared = self.segments + self.handshakes + self.refusals + self.links;
         self.limit.checked_sub(own + shared).filter(|&left| left >= CLIENTS_MIN)

@@ -8,17 +8,17 @@
 use std::io;
 use std::net::TcpStream;
 
-use crate::limits::UNSENT_BYTES_MAX;
+use peerage_core::limits::UNSENT_BYTES_MAX;
 
 /// Limits the unsent bytes that the kernel accepts for this socket.
 #[cfg(target_os = "linux")]
-pub(in crate::server) fn bound(stream: &TcpStream) -> io::Result<()> {
+pub(crate) fn bound(stream: &TcpStream) -> io::Result<()> {
     socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
 }
 
 /// Other systems have no equivalent socket option.
 #[cfg(not(target_os = "linux"))]
-pub(in crate::server) fn bound(_: &TcpStream) -> io::Result<()> {
+pub(crate) fn bound(_: &TcpStream) -> io::Result<()> {
     const _: u32 = UNSENT_BYTES_MAX;
     Ok(())
 }

@@ -1,16 +1,16 @@
 //! The memory and the CPU time of this process, where the system has `/proc`. Source: proc(5).
 
-use crate::wire::Process;
+use peerage_core::wire::Process;
 
 /// The unit of CPU times in `/proc`, which is the same on all common architectures.
 const TICK_MS: u64 = 10;
 
-pub(in crate::server) fn sample() -> Process {
+pub(crate) fn sample() -> Process {
     Process { id: Some(std::process::id()), resident_bytes: resident_bytes(), cpu_ms: cpu_ms() }
 }
 
 /// The resident set size.
-pub(in crate::server) fn resident_bytes() -> Option<u64> {
+pub(crate) fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? * 1_024)

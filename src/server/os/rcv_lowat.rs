@@ -15,13 +15,13 @@ const LOW_WATER_BYTES_MAX: usize = 32 * 1024;
 
 /// Whether a socket's low-water mark is raised.
 #[derive(Debug, Default)]
-pub(in crate::server) struct LowWaterMark {
+pub(crate) struct LowWaterMark {
     gathers: Cell<bool>,
 }
 
 impl LowWaterMark {
     /// Raises the low-water mark if no progress is possible until `awaited_bytes` more arrive.
-    pub(in crate::server) fn raise_low_water(&self, stream: &TcpStream, awaited_bytes: usize) {
+    pub(crate) fn raise_low_water(&self, stream: &TcpStream, awaited_bytes: usize) {
         if awaited_bytes > 1 && !self.gathers.get() {
             // If the call fails, every byte still wakes the shard.
             self.gathers.set(wake_at(stream, awaited_bytes.min(LOW_WATER_BYTES_MAX)).is_ok());
@@ -29,12 +29,12 @@ impl LowWaterMark {
     }
 
     /// Whether the mark is raised.
-    pub(in crate::server) fn is_raised(&self) -> bool {
+    pub(crate) fn is_raised(&self) -> bool {
         self.gathers.get()
     }
 
     /// Resets the mark to one byte.
-    pub(in crate::server) fn end(&self, stream: &TcpStream) -> io::Result<()> {
+    pub(crate) fn end(&self, stream: &TcpStream) -> io::Result<()> {
         if self.gathers.take() { wake_at(stream, 1) } else { Ok(()) }
     }
 }

@@ -11,7 +11,7 @@ const SLICE_NS: u64 = 500_000;
 
 /// Requests a short time slice for this thread. A failure is ignored.
 #[cfg(target_os = "linux")]
-pub(in crate::server) fn shorten() {
+pub(crate) fn shorten() {
     if is_filtered(&std::fs::read_to_string("/proc/self/status").unwrap_or_default()) {
         return;
     }
@@ -36,7 +36,7 @@ fn is_filtered(status: &str) -> bool {
 
 /// Other systems have no such call.
 #[cfg(not(target_os = "linux"))]
-pub(in crate::server) fn shorten() {}
+pub(crate) fn shorten() {}
 
 #[cfg(target_os = "linux")]
 const THIS_THREAD: libc::pid_t = 0;

@@ -7,14 +7,16 @@
 use std::fmt;
 
 use bytes::BytesMut;
+use peerage_client::tls::common::Io;
+use peerage_core::cluster::{
+    AuthError, AuthMessage, Claim, Exchange, Nonce, Refusal, SECRET_BYTES,
+};
+use peerage_core::wire::peer::{self, Entry, Frame};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::cluster::{AuthError, AuthMessage, Claim, Exchange, Nonce, Refusal, SECRET_BYTES};
-use crate::server::threads::control::Control;
-use crate::tls::Io;
-use crate::wire::peer::{self, Entry, Frame};
+use crate::threads::control::Control;
 
 /// The other side has not proven that it holds the secret.
 const CODE_NO_PROOF: &str = "no_proof";
@@ -22,18 +24,18 @@ const CODE_NO_PROOF: &str = "no_proof";
 const CODE_NO_SECRET: &str = "no_secret";
 
 /// A connection that is not authenticated yet.
-pub(in crate::server) struct AuthStream<'a> {
-    pub(in crate::server) control: &'a Control,
-    pub(in crate::server) stream: &'a mut dyn Io,
-    pub(in crate::server) received: &'a mut BytesMut,
+pub(crate) struct AuthStream<'a> {
+    pub(crate) control: &'a Control,
+    pub(crate) stream: &'a mut dyn Io,
+    pub(crate) received: &'a mut BytesMut,
 }
 
 /// Why authentication failed.
 #[derive(Debug)]
-pub(in crate::server) struct Closed {
+pub(crate) struct Closed {
     reason: String,
     /// The refusal to report once to this node's operator.
-    pub(in crate::server) refusal: Option<Refusal>,
+    pub(crate) refusal: Option<Refusal>,
 }
 
 impl fmt::Display for Closed {
@@ -43,9 +45,7 @@ impl fmt::Display for Closed {
 }
 
 /// Authenticates an outgoing connection. Returns the peer's claim, or `None` if there is no secret.
-pub(in crate::server) async fn prove_dialled(
-    door: &mut AuthStream<'_>,
-) -> Result<Option<Claim>, Closed> {
+pub(crate) async fn prove_dialled(door: &mut AuthStream<'_>) -> Result<Option<Claim>, Closed> {
     let Some(secret) = door.control.shared.security.secret.clone() else { return Ok(None) };
     let nonce = nonce().map_err(Closed::disconnected)?;
     let (exchange, first) = Exchange::dial(secret, door.control.claim(), nonce);
@@ -54,9 +54,7 @@ pub(in crate::server) async fn prove_dialled(
 }
 
 /// Authenticates an incoming connection. Returns the peer's claim, or `None` if there is no secret.
-pub(in crate::server) async fn prove_answering(
-    door: &mut AuthStream<'_>,
-) -> Result<Option<Claim>, Closed> {
+pub(crate) async fn prove_answering(door: &mut AuthStream<'_>) -> Result<Option<Claim>, Closed> {
     let Some(secret) = door.control.shared.security.secret.clone() else { return Ok(None) };
     let nonce = nonce().map_err(Closed::disconnected)?;
     let exchange = Exchange::answer(secret, door.control.claim(), nonce);
@@ -81,7 +79,7 @@ fn no_proof() -> Refusal {
 }
 
 /// The refusal that a node without a secret sends to one that has a secret.
-pub(in crate::server) fn no_secret() -> Refusal {
+pub(crate) fn no_secret() -> Refusal {
     let text = "this node was started without a cluster secret; give it the secret that the other \
                 nodes use";
     Refusal { code: String::from(CODE_NO_SECRET), text: String::from(text) }

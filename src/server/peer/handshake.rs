@@ -18,6 +18,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use peerage_core::causality::NodeId;
+use peerage_core::cluster::{Hello, Input, Refusal, split_zone};
+use peerage_core::wire::GaugesExt;
+use peerage_core::wire::peer::{self, Frame, FrameError, Greeting, Link as Lane};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -25,13 +29,11 @@ use tokio::time::timeout;
 use super::auth::AuthStream;
 use super::links::{self, Link, LinkSocket, PeerLinks};
 use super::{auth, locations, transport};
-use crate::causality::NodeId;
-use crate::cluster::{Hello, Input, Refusal, split_zone};
-use crate::server::panic;
-use crate::server::threads::control::Control;
-use crate::server::threads::shard::Mail;
-use crate::server::tls::Stream;
-use crate::wire::peer::{self, Frame, FrameError, Greeting, Link as Lane};
+use crate::log_target::log;
+use crate::panic;
+use crate::threads::control::Control;
+use crate::threads::shard::Mail;
+use crate::tls::Stream;
 
 /// The handshake timeout.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -60,7 +62,7 @@ enum Registration {
 }
 
 /// Dials a control link to `addr`, and returns the id of the node that answered.
-pub(in crate::server) async fn dial(control: &Rc<Control>, addr: &str) -> Result<NodeId, String> {
+pub(crate) async fn dial(control: &Rc<Control>, addr: &str) -> Result<NodeId, String> {
     let met = connect_and_handshake(control, addr, Lane::Control).await?;
     let (node, hello, protocol) = (met.hello.node, met.hello.clone(), met.protocol);
     match register(control, met) {
@@ -83,7 +85,7 @@ pub(in crate::server) async fn dial(control: &Rc<Control>, addr: &str) -> Result
 }
 
 /// Runs the handshake on an incoming connection.
-pub(in crate::server) async fn answer(control: Rc<Control>, stream: TcpStream) {
+pub(crate) async fn answer(control: Rc<Control>, stream: TcpStream) {
     let handshake = async {
         let mut stream = transport::accept(control.shared.security.tls.as_deref(), stream).await?;
         listen(&control, &mut stream).await.map(|has_handshaken| (has_handshaken, stream))
@@ -92,7 +94,7 @@ pub(in crate::server) async fn answer(control: Rc<Control>, stream: TcpStream) {
     let ((hello, protocol, lane, received), stream) = match has_handshaken {
         Ok(Ok(has_handshaken)) => has_handshaken,
         Ok(Err(reason)) => {
-            tracing::debug!(node = %control.shared.name, reason, "handshake with a peer failed");
+            log!(DEBUG, node = %control.shared.name, reason, "handshake with a peer failed");
             return;
         }
         Err(_) => return,
@@ -329,7 +331,7 @@ fn register(control: &Rc<Control>, met: PeerConnection) -> Registration {
     let seat = LinkSocket { link: Arc::clone(&link), stream, received };
     match lane {
         Lane::Control => {
-            tracing::info!(node = %control.shared.name, peer = %hello.name, "peer link is up");
+            log!(INFO, node = %control.shared.name, peer = %hello.name, "peer link is up");
             let task = links::serve(Arc::clone(&control.shared), seat);
             panic::spawn(&control.shared, "a control link", task);
         }
@@ -399,7 +401,7 @@ mod tests {
             client_addr: String::new(),
             cluster: None,
             layout_epoch: 0,
-            layout_hash: crate::cluster::LayoutHash::default(),
+            layout_hash: peerage_core::cluster::LayoutHash::default(),
             partitions: 16,
             replicas: 3,
         };

@@ -30,11 +30,6 @@ impl LinkControl {
         self.groups.send_replace(Groups::default());
     }
 
-    /// Delays everything between nodes of different sites, on the links that come up from now on.
-    pub(crate) fn set_latency(&self, sites: &[Vec<String>], one_way: Duration) {
-        self.latency.send_replace((Groups::new(sites), one_way));
-    }
-
     /// The one-way delay between two nodes.
     pub(crate) fn delay(&self, one: &str, other: &str) -> Duration {
         let (sites, one_way) = &*self.latency.borrow();
@@ -44,6 +39,14 @@ impl LinkControl {
     /// Subscribes to changes of the partition.
     pub(crate) fn watch(&self) -> watch::Receiver<Groups> {
         self.groups.subscribe()
+    }
+}
+
+#[easy_ext::ext(LinkControlExt)]
+pub impl LinkControl {
+    /// Delays everything between nodes of different sites, on the links that come up from now on.
+    fn set_latency(&self, sites: &[Vec<String>], one_way: Duration) {
+        self.latency.send_replace((Groups::new(sites), one_way));
     }
 }
 
@@ -65,6 +68,7 @@ impl Groups {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use peerage_core::shard::RelayExt;
 
     #[test]
     fn only_nodes_of_one_group_can_talk_until_it_is_healed() {

@@ -12,23 +12,24 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf, Bytes, BytesMut};
+use peerage_core::causality::NodeId;
+use peerage_core::cluster::Hello;
+use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX, LINK_QUEUE_BYTES_MAX};
+use peerage_core::shard::{Message, ShardId};
+use peerage_core::wire::SiteTraffic;
+use peerage_core::wire::peer::{self, Frame};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::time::{Duration, timeout};
 
 use super::delay::Delayed;
-use crate::causality::NodeId;
-use crate::cluster::Hello;
-use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX, LINK_QUEUE_BYTES_MAX};
-use crate::server::metrics::Metrics;
-use crate::server::shared::Shared;
-use crate::server::threads::control::ControlMail;
-use crate::server::threads::shard::Mail;
-use crate::server::tls::{Detached, Stream};
-use crate::server::usage::PeerUsage;
-use crate::shard::{Message, ShardId};
-use crate::wire::SiteTraffic;
-use crate::wire::peer::{self, Frame};
+use crate::log_target::log;
+use crate::metrics::Metrics;
+use crate::shared::Shared;
+use crate::threads::control::ControlMail;
+use crate::threads::shard::Mail;
+use crate::tls::{Detached, Stream};
+use crate::usage::PeerUsage;
 
 /// The minimum weight of a message in an inbox, so that the byte limit also bounds the message
 /// count.
@@ -110,7 +111,7 @@ impl Outgoing {
         match peer::encode(&Frame::Shard(message), bytes) {
             Ok(()) => *count += 1,
             // Request limits should keep every message below the frame limit.
-            Err(error) => tracing::error!(%error, "a message was dropped"),
+            Err(error) => log!(ERROR, %error, "a message was dropped"),
         }
     }
 }
@@ -380,7 +381,7 @@ async fn read(
 struct FramesByThread<'a> {
     shared: &'a Shared,
     link: &'a Link,
-    control: Vec<crate::cluster::Message>,
+    control: Vec<peerage_core::cluster::Message>,
     shards: Vec<(Vec<(NodeId, Message)>, usize)>,
 }
 
@@ -506,7 +507,7 @@ mod tests {
             client_addr: String::new(),
             cluster: None,
             layout_epoch: 0,
-            layout_hash: crate::cluster::LayoutHash::default(),
+            layout_hash: peerage_core::cluster::LayoutHash::default(),
             partitions: 16,
             replicas: 3,
         };

@@ -13,18 +13,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use peerage_core::causality::NodeId;
+use peerage_core::cluster::LayoutExt;
+use peerage_core::limits::{NODES_MAX, SWEEP_MS};
+use peerage_core::wire::peer::{self, Location};
 use tokio::time::sleep;
 
 use super::handshake;
 use super::links::Link;
 use super::seeds::is_name;
-use crate::causality::NodeId;
-use crate::limits::{NODES_MAX, SWEEP_MS};
-use crate::server::panic;
-use crate::server::shared::Shared;
-use crate::server::threads::control::Control;
-use crate::server::tls::Stream;
-use crate::wire::peer::{self, Location};
+use crate::panic;
+use crate::shared::Shared;
+use crate::threads::control::Control;
+use crate::tls::Stream;
 
 /// The pause before each dial of a location. Usually the name has worked by then.
 const DIAL_PAUSE: Duration = Duration::from_millis(500);
@@ -33,7 +34,7 @@ const DIALS_MAX: usize = 20;
 
 /// The locations that are being dialled.
 #[derive(Debug, Default)]
-pub(in crate::server) struct Dialling(RefCell<BTreeSet<(NodeId, SocketAddr)>>);
+pub(crate) struct Dialling(RefCell<BTreeSet<(NodeId, SocketAddr)>>);
 
 /// Where the other end of a connection can dial this node. `None` if the advertised address needs
 /// no lookup, or if its port shows that others reach the node through address translation.
@@ -47,7 +48,7 @@ pub(super) fn own(control: &Control, stream: &Stream) -> Option<SocketAddr> {
 }
 
 /// Sends every location once over each link to a member, for as long as the node runs.
-pub(in crate::server) async fn announce(shared: Arc<Shared>) {
+pub(crate) async fn announce(shared: Arc<Shared>) {
     // The links that have been told all locations, and those whose own has been passed on.
     let (mut told, mut passed_on) = (BTreeSet::new(), BTreeSet::new());
     loop {
@@ -84,7 +85,7 @@ fn links_to_members(shared: &Shared) -> Vec<Arc<Link>> {
 }
 
 /// Starts to dial the nodes that a peer has located and to which this node has no link.
-pub(in crate::server) fn on_located(control: &Rc<Control>, located: Vec<(NodeId, SocketAddr)>) {
+pub(crate) fn on_located(control: &Rc<Control>, located: Vec<(NodeId, SocketAddr)>) {
     let (shared, mut dialling) = (&control.shared, control.dialling.0.borrow_mut());
     for (node, addr) in located {
         let is_missing = node != shared.identity.node && shared.peers.control(node).is_none();

@@ -9,3 +9,5 @@ pub(super) mod locations;
 pub(super) mod pending;
 pub(super) mod seeds;
 mod transport;
+
+pub use link_control::LinkControlExt;

@@ -10,12 +10,12 @@ use std::rc::Rc;
 
 use tokio::sync::Notify;
 
-use crate::server::client::per_address::Origin;
-use crate::server::os::fd_limit;
+use crate::client::per_address::Origin;
+use crate::os::fd_limit;
 
 /// The pending connections, numbered in order of arrival.
 #[derive(Debug, Default)]
-pub(in crate::server) struct PendingPeers {
+pub(crate) struct PendingPeers {
     places: RefCell<BTreeMap<u64, Permit>>,
     next: Cell<u64>,
 }
@@ -28,7 +28,7 @@ struct Permit {
 
 /// The permit of a pending connection, released on drop.
 #[derive(Debug)]
-pub(in crate::server) struct PendingPermit {
+pub(crate) struct PendingPermit {
     strangers: Rc<PendingPeers>,
     number: u64,
     evicted: Rc<Notify>,
@@ -36,7 +36,7 @@ pub(in crate::server) struct PendingPermit {
 
 impl PendingPeers {
     /// Admits a connection. Also returns whether another one was evicted to make room.
-    pub(in crate::server) fn enter(self: &Rc<Self>, origin: Origin) -> (PendingPermit, bool) {
+    pub(crate) fn enter(self: &Rc<Self>, origin: Origin) -> (PendingPermit, bool) {
         let mut places = self.places.borrow_mut();
         let is_full = places.len() >= fd_limit::shares().handshakes;
         if is_full {
@@ -55,7 +55,7 @@ impl PendingPeers {
 
 impl PendingPermit {
     /// Waits until this connection is evicted.
-    pub(in crate::server) async fn evicted(&self) {
+    pub(crate) async fn evicted(&self) {
         self.evicted.notified().await;
     }
 }

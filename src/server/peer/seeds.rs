@@ -6,13 +6,13 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use peerage_core::cluster::{Cluster, ClusterExt};
+use peerage_core::limits::NODES_MAX;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::Cluster;
-use crate::limits::NODES_MAX;
-use crate::server::threads::control::Control;
+use crate::threads::control::Control;
 
 /// Time between two lookups of a name while the node belongs to no cluster.
 const LOOKUP_INTERVAL_UNJOINED: Duration = Duration::from_millis(250);
@@ -24,13 +24,13 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const ANSWER_BYTES_MAX: u64 = 16 * 1024;
 
 /// Whether a seed is a host name and not an address.
-pub(in crate::server) fn is_name(seed: &str) -> bool {
+pub(crate) fn is_name(seed: &str) -> bool {
     seed.parse::<SocketAddr>().is_err()
 }
 
 /// Tells the control plane what a name resolves to, for as long as the node runs. After a failed
 /// lookup the last addresses stay.
-pub(in crate::server) async fn resolve(control: Rc<Control>, name: String) {
+pub(crate) async fn resolve(control: Rc<Control>, name: String) {
     loop {
         if let Ok(found) = lookup_host(&name).await {
             let addrs: BTreeSet<String> = found.take(NODES_MAX).map(|at| at.to_string()).collect();
@@ -42,7 +42,7 @@ pub(in crate::server) async fn resolve(control: Rc<Control>, name: String) {
 }
 
 /// Sends one client request to each seed that accepts connections but completes no handshake.
-pub(in crate::server) async fn find_client_ports(control: Rc<Control>) {
+pub(crate) async fn find_client_ports(control: Rc<Control>) {
     let mut probed = BTreeSet::new();
     loop {
         sleep(PROBE_INTERVAL).await;

@@ -4,15 +4,15 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use peerage_client::tls::common::{explain_handshake, is_protocol_mismatch};
+use peerage_core::cluster::Refusal;
+use peerage_core::wire::peer::{self, Frame};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use crate::cluster::Refusal;
-use crate::server::tls::{Stream, Tls, TlsMode, begins_handshake};
-use crate::tls::{explain_handshake, is_protocol_mismatch};
-use crate::wire::peer::{self, Frame};
+use crate::tls::{Stream, Tls, TlsMode, begins_handshake};
 
 /// The TCP connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,15 +7,15 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use bytes::Bytes;
+use peerage_core::api::search::Score;
+use peerage_core::api::search_fields::Sort;
+use peerage_core::hash::Token;
+use peerage_core::search::protocol::Scope;
+use peerage_core::search::selection::{Place, Position, Tally};
 use tantivy::DocId;
 
 use super::columns::{FieldId, Values};
 use super::segment::Segment;
-use crate::api::search::Score;
-use crate::api::search_fields::Sort;
-use crate::hash::Token;
-use crate::search::protocol::Scope;
-use crate::search::selection::{Place, Position, Tally};
 
 /// The rank of a match that lacks the field.
 const LAST: u64 = u64::MAX;

@@ -9,11 +9,10 @@ use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::Arc;
 
+use peerage_core::hash::{BucketId, Fingerprint};
+use peerage_core::search::fields::scalar::{self, Span};
 use tantivy::columnar::{BytesColumn, ColumnType, TermOrdHit};
 use tantivy::{DocId, SegmentReader, TantivyError};
-
-use crate::hash::{BucketId, Fingerprint};
-use crate::search::fields::scalar::{self, Span};
 
 /// The number of columns that the fields share.
 pub(super) const COLUMNS: usize = 64;

@@ -7,15 +7,17 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, TryRecvError};
 
+use peerage_core::api::search::Embedder;
+use peerage_core::hash::Fingerprint;
+use peerage_core::search::protocol::{Asker, Embedding, IndexAnswer};
+use peerage_core::shard::{SearchMessage, SearchMessageExt};
+
 use super::model::Model;
 use super::thread::{IndexQueue, post};
 use super::vectors::{Vector, VectorId};
 use super::{guarded, to_score};
-use crate::api::search::Embedder;
-use crate::hash::Fingerprint;
-use crate::search::protocol::{Asker, Embedding, IndexAnswer};
-use crate::server::shared::Shared;
-use crate::shard::SearchMessage;
+use crate::log_target::log;
+use crate::shared::Shared;
 
 /// The files of a model.
 const MODEL_FILES: [&str; 3] = ["config.json", "tokenizer.json", "model.safetensors"];
@@ -50,7 +52,7 @@ struct Worker<'a> {
 }
 
 /// Where `peerage model fetch` puts the model, and where nodes look without `model_dir`.
-pub(crate) fn default_model_dir() -> PathBuf {
+pub fn default_model_dir() -> PathBuf {
     let folder = |name| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
     let cache = folder("XDG_CACHE_HOME").or_else(|| Some(folder("HOME")?.join(".cache")));
     cache.unwrap_or_default().join("peerage/models/all-MiniLM-L6-v2")
@@ -102,7 +104,7 @@ impl Worker<'_> {
     fn vector(&mut self, id: VectorId, text: &str) -> Vector {
         let vector = self.embed(id.embedder(), text).map(|embedding| embedding.vector);
         Vector::quantized(&vector.unwrap_or_else(|error| {
-            tracing::warn!("a value cannot be found by meaning: {error}");
+            log!(WARN, "a value cannot be found by meaning: {error}");
             vec![0; self.model.as_ref().map_or(0, |(model, _)| model.dimensions())]
         }))
     }

@@ -6,6 +6,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use peerage_core::api::search::{IndexKind, IndexSettings};
+use peerage_core::api::search_fields::FieldChoice;
+use peerage_core::hash::{BucketId, Fingerprint, Key, PartitionId};
+use peerage_core::limits::{EMBEDDED_BYTES_MAX, INDEX_WRITER_BYTES};
+use peerage_core::search::analyzer::{text_hash, truncated, words};
+use peerage_core::search::fields::Record;
+use peerage_core::search::protocol::{Findings, Scope, Task};
+use peerage_core::search::query::Analyzed;
+use peerage_core::search::{Checkpoint, Document, Slot, TextIndex};
 use tantivy::indexer::IndexWriterOptions;
 use tantivy::schema::{
     FAST, Field, INDEXED, IndexRecordOption, STORED, Schema, TextFieldIndexing, TextOptions,
@@ -17,15 +26,7 @@ use super::directory::{Folder, Space};
 use super::ranking::Reading;
 use super::segment::Segment;
 use super::vectors::Vectors;
-use crate::api::search::{IndexKind, IndexSettings};
-use crate::api::search_fields::FieldChoice;
-use crate::hash::{BucketId, Fingerprint, Key, PartitionId};
-use crate::limits::{EMBEDDED_BYTES_MAX, INDEX_WRITER_BYTES};
-use crate::search::analyzer::{text_hash, truncated, words};
-use crate::search::fields::Record;
-use crate::search::protocol::{Findings, Scope, Task};
-use crate::search::query::Analyzed;
-use crate::search::{Checkpoint, Document, Slot, TextIndex};
+use crate::log_target::log;
 
 /// Changes whenever the schema or the analysis of text does, so that older indexes are rebuilt.
 const FORMAT: u8 = 3;
@@ -91,8 +92,8 @@ impl Engine {
         let _ = fs::remove_file(folder.join("checkpoint"));
         match saved.map(|saved| super::guarded(|| engine.resume(&saved))) {
             Ok(Ok(Some(checkpoint))) => return (engine, checkpoint),
-            Ok(Ok(None)) => tracing::info!("the search index has an older format and is rebuilt"),
-            Ok(Err(error)) => tracing::warn!("the search index is damaged and is rebuilt: {error}"),
+            Ok(Ok(None)) => log!(INFO, "the search index has an older format and is rebuilt"),
+            Ok(Err(error)) => log!(WARN, "the search index is damaged and is rebuilt: {error}"),
             Err(_not_stopped_in_order) => {}
         }
         engine.reset();

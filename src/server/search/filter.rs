@@ -1,5 +1,8 @@
 //! Finds the documents of a segment that match a query, without scores.
 
+use peerage_core::hash::BucketId;
+use peerage_core::search::fields::condition::Condition;
+use peerage_core::search::query::Query;
 use tantivy::query::{EnableScoring, Query as _};
 use tantivy::{DocId, Term};
 
@@ -7,9 +10,6 @@ use super::columns::FieldId;
 use super::engine::Open;
 use super::scoring::{self, LeafQuery};
 use super::segment::Segment;
-use crate::hash::BucketId;
-use crate::search::fields::condition::Condition;
-use crate::search::query::Query;
 
 /// Matches queries in one bucket of one segment.
 pub(super) struct Matcher<'a> {

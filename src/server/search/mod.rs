@@ -32,12 +32,12 @@ mod vectors;
 #[cfg(feature = "semantic")]
 mod weights;
 
-pub(crate) use embedder::default_model_dir;
+pub use embedder::default_model_dir;
 pub(super) use thread::{IndexQueue, run};
 
 /// Rounds a float to a score in millionths.
 #[expect(clippy::cast_possible_truncation, reason = "scores are far below the limit")]
-fn to_score(number: f32) -> crate::api::search::Score {
+fn to_score(number: f32) -> peerage_core::api::search::Score {
     (f64::from(number) * 1e6).round() as i64
 }
 

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 
 use ndarray::{ArrayView2, Axis};
+use peerage_core::api::search::Embedder;
 use tokenizers::{Tokenizer, TruncationParams};
 
 use super::bert::{Bert, Config};
 use super::engine::text;
-use crate::api::search::Embedder;
 
 /// The model reads this many tokens of a text at most, as it did in training.
 const TOKENS_MAX: usize = 256;

@@ -1,6 +1,6 @@
 //! Stands in for the embedding model in a build without the feature `semantic`.
 
-use crate::api::search::Embedder;
+use peerage_core::api::search::Embedder;
 
 /// A model that can never be loaded.
 pub(super) enum Model {}

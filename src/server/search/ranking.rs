@@ -5,6 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use peerage_core::api::search::{Score, TextQuery};
+use peerage_core::hash::Key;
+use peerage_core::search::fields::scalar::Kind;
+use peerage_core::search::protocol::{Candidate, Findings, Ranking, Scope, Statistics, Task};
+use peerage_core::search::query::Query;
+use peerage_core::search::selection::{Details, Tally};
 use tantivy::query::EnableScoring;
 use tantivy::schema::{IndexRecordOption, Value};
 use tantivy::{DocAddress, DocSet, TERMINATED, TantivyDocument, TantivyError, Term};
@@ -17,12 +23,6 @@ use super::scoring::{self, ClusterStatistics};
 use super::segment::{Segment, Visible};
 use super::to_score;
 use super::vectors::{Vector, Vectors};
-use crate::api::search::{Score, TextQuery};
-use crate::hash::Key;
-use crate::search::fields::scalar::Kind;
-use crate::search::protocol::{Candidate, Findings, Ranking, Scope, Statistics, Task};
-use crate::search::query::Query;
-use crate::search::selection::{Details, Tally};
 
 /// The index as one scope sees it.
 pub(super) struct Reading<'a> {

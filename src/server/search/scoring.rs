@@ -8,6 +8,9 @@
 use std::io;
 use std::sync::Arc;
 
+use peerage_core::hash::BucketId;
+use peerage_core::search::protocol::Statistics;
+use peerage_core::search::query::{Leaf, Query};
 use tantivy::postings::Postings;
 use tantivy::query::{
     Bm25StatisticsProvider, Bm25Weight, BooleanQuery, EnableScoring, Explanation, Occur,
@@ -18,9 +21,6 @@ use tantivy::{DocId, DocSet, Score, SegmentReader, TERMINATED, TantivyError, Ter
 
 use super::columns::FieldId;
 use super::engine::{Fields, stem_term, word_term};
-use crate::hash::BucketId;
-use crate::search::protocol::Statistics;
-use crate::search::query::{Leaf, Query};
 
 /// The reciprocal of the step to which the score of a leaf is rounded.
 const STEPS: Score = 16_384.0;

@@ -4,6 +4,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use peerage_core::api::search::Embedder;
+use peerage_core::hash::{BucketId, PartitionId};
+use peerage_core::search::protocol::Scope;
 use tantivy::columnar::ColumnValues;
 use tantivy::schema::{Field, IndexRecordOption};
 use tantivy::{DocId, DocSet, SegmentReader, TERMINATED};
@@ -11,9 +14,6 @@ use tantivy::{DocId, DocSet, SegmentReader, TERMINATED};
 use super::columns::Columns;
 use super::engine::{Fields, slot_number};
 use super::vectors::VectorId;
-use crate::api::search::Embedder;
-use crate::hash::{BucketId, PartitionId};
-use crate::search::protocol::Scope;
 
 /// The number of scopes whose visible documents are remembered: coordinators choose different ones.
 const SCOPES_CACHED: usize = 4;

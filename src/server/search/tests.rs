@@ -3,19 +3,20 @@
 
 use std::collections::BTreeSet;
 
+use peerage_core::api::AccessExt;
+use peerage_core::api::search::{Embedder, IndexKind, IndexSettings, Language, Syntax, TextQuery};
+use peerage_core::api::search_fields::{FieldChoice, Sort};
+use peerage_core::hash::{BucketId, Key, PartitionId};
+use peerage_core::search::naive::NaiveIndex;
+use peerage_core::search::protocol::{Findings, Ranking, Scope, Statistics, Task};
+use peerage_core::search::query::parse_with;
+use peerage_core::search::selection::Selection;
+use peerage_core::search::{Document, TextIndex};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::engine::Engine;
 use super::vectors::{Vector, VectorId, Vectors};
-use crate::api::search::{Embedder, IndexKind, IndexSettings, Language, Syntax, TextQuery};
-use crate::api::search_fields::{FieldChoice, Sort};
-use crate::hash::{BucketId, Key, PartitionId};
-use crate::search::protocol::{Findings, Ranking, Scope, Statistics, Task};
-use crate::search::query::parse_with;
-use crate::search::selection::Selection;
-use crate::search::{Document, TextIndex};
-use crate::sim::search::NaiveIndex;
 
 const WORDS: [&str; 8] = ["run", "runs", "Running", "rung", "cat", "cats", "\u{6771}", "\u{4eac}"];
 
@@ -230,4 +231,30 @@ fn a_sweep_drops_only_unused_vectors() {
     vectors.extend(ids.map(|id| (id, Vector::quantized(&[1]))).into());
     vectors.sweep([ids[1], ids[1]].into_iter());
     assert_eq!(ids.map(|id| Vectors::open(folder.path(), 7, 1).contains(id)), [false, true, false]);
+}
+
+/// Stored indexes hold words that tantivy has folded, so queries must be folded in the same way.
+#[test]
+fn every_letter_and_number_is_folded_as_tantivy_folds_it() {
+    use tantivy::tokenizer::{
+        AsciiFoldingFilter, RawTokenizer, TokenFilter, TokenStream, Tokenizer,
+    };
+    use unicode_normalization::UnicodeNormalization;
+
+    let mut tokenizer = AsciiFoldingFilter.transform(RawTokenizer::default());
+    let mut by_tantivy =
+        |word: &str| tokenizer.token_stream(word).next().unwrap().text.to_ascii_lowercase();
+    let mut changed = 0;
+    for character in (char::MIN..=char::MAX).filter(|it| it.is_alphanumeric()) {
+        let text = character.to_string();
+        let Some(word) = peerage_core::search::analyzer::words(&text).next() else { continue };
+        assert_eq!(word.text, by_tantivy(&word.text), "{character} is not folded completely");
+        let is_normalised = text.nfkd().flat_map(char::to_lowercase).eq([character]);
+        // The final sigma has a rule of its own.
+        if is_normalised && character != '\u{3c2}' {
+            assert_eq!(word.text, by_tantivy(&text), "{character}");
+            changed += usize::from(word.text != text);
+        }
+    }
+    assert!(changed > 250, "only {changed} characters were folded");
 }

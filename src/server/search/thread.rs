@@ -11,6 +11,12 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use peerage_core::limits::INDEX_QUEUE_BYTES_MAX;
+use peerage_core::search::protocol::IndexAnswer;
+use peerage_core::search::{Inbox, Indexer, Job, Outgoing, Work};
+use peerage_core::shard::{Message, SearchMessage, SearchMessageExt};
+use peerage_core::time::Mono;
+use peerage_core::wire::{GaugesExt, IndexStatus};
 use tantivy::schema::Value;
 use tantivy::{DocAddress, TantivyDocument};
 
@@ -19,15 +25,10 @@ use super::engine::{Engine, text};
 use super::guarded;
 use super::segment::Segment;
 use super::vectors::{VectorId, Vectors};
-use crate::limits::INDEX_QUEUE_BYTES_MAX;
-use crate::search::protocol::IndexAnswer;
-use crate::search::{Inbox, Indexer, Job, Outgoing, Work};
-use crate::server::memory::Budget;
-use crate::server::shared::Shared;
-use crate::server::threads::shard::Mail;
-use crate::shard::{Message, SearchMessage};
-use crate::time::Mono;
-use crate::wire::IndexStatus;
+use crate::log_target::log;
+use crate::memory::Budget;
+use crate::shared::Shared;
+use crate::threads::shard::Mail;
 
 /// The most texts that wait for the embedder.
 const EMBEDDING_MAX: usize = 2_048;
@@ -157,7 +158,7 @@ pub(crate) fn run(shared: &Arc<Shared>, folder: &Path, model_dir: PathBuf) {
     if shared.index.is_stopping_in_order.load(Ordering::SeqCst)
         && let Err(error) = guarded(|| thread.save())
     {
-        tracing::warn!("the search index will be rebuilt at the next start: {error}");
+        log!(WARN, "the search index will be rebuilt at the next start: {error}");
     }
     if let Some((requests, embedder)) = thread.embedder {
         drop(requests);
@@ -298,7 +299,7 @@ impl IndexThread<'_> {
         let (has_failed, lacks_model) = (error.is_some(), self.model_error.is_some());
         let error = error.or_else(|| self.model_error.clone());
         if let Some(error) = error.as_ref().filter(|_| error != self.logged_error) {
-            tracing::warn!(node = %self.shared.name, "search index: {error}");
+            log!(WARN, node = %self.shared.name, "search index: {error}");
         }
         self.logged_error = error;
         let (current, partitions) = self.indexer.progress();
@@ -315,7 +316,7 @@ impl IndexThread<'_> {
         let skipped: usize = segments().map(Segment::skipped).sum();
         let documents: usize = segments().map(|segment| segment.reader.num_docs() as usize).sum();
         let waiting: usize = segments().map(|segment| segment.unembedded.len()).sum();
-        self.shared.stats.gauges.index.set(IndexStatus {
+        self.shared.stats.gauges.search_index().set(IndexStatus {
             partitions,
             current,
             values: documents - skipped,

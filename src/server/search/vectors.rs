@@ -11,9 +11,11 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
+use peerage_core::api::search::{Embedder, Score};
+use peerage_core::hash::Fingerprint;
+
 use super::to_score;
-use crate::api::search::{Embedder, Score};
-use crate::hash::Fingerprint;
+use crate::log_target::log;
 
 /// Names the vector of a text under one embedder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -151,7 +153,7 @@ impl Vectors {
     }
 
     fn keep(&mut self, file: io::Result<File>) {
-        let warn = |error| tracing::warn!("cannot write {}: {error}", self.path.display());
+        let warn = |error| log!(WARN, "cannot write {}: {error}", self.path.display());
         self.file = file.map_err(warn).ok();
     }
 }

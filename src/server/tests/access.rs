@@ -1,11 +1,12 @@
 //! Tests of peer and client authentication, and of the errors for refused connections.
 
-use super::*;
-use crate::api::{Grant, Role, Tokens};
 use std::sync::Arc;
 
-use crate::cluster::{AuthMessage, Nonce, Secret};
-use crate::limits::PENDING_HANDSHAKES_MAX;
+use peerage_core::api::{Grant, Role, Tokens};
+use peerage_core::cluster::{AuthMessage, Nonce, Secret};
+use peerage_core::limits::PENDING_HANDSHAKES_MAX;
+
+use super::*;
 
 fn secret(byte: u8) -> Secret {
     Secret::new([byte; 32])
@@ -133,7 +134,7 @@ fn an_unauthenticated_peer_learns_nothing_about_the_node() {
     assert_eq!(heard.code, "no_proof");
     // An early hello and a wrong proof after a challenge both get the same error.
     let mut handshake = BytesMut::new();
-    peer::encode(&Frame::Cluster(crate::cluster::Message::Leaving), &mut handshake).unwrap();
+    peer::encode(&Frame::Cluster(peerage_core::cluster::Message::Leaving), &mut handshake).unwrap();
     assert_eq!(told(&node, &handshake), refusal);
     let mut challenge = BytesMut::new();
     peer::encode_entry(&AuthMessage::Challenge(Nonce([9; 32])), &mut challenge);

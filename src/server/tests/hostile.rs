@@ -1,10 +1,14 @@
 //! Tests of slow, silent and greedy clients, and of their effect on other clients.
 
+use std::sync::Arc;
+
+use peerage_core::api::{Grant, Role, Tokens};
+use peerage_core::limits::{
+    CLIENT_BYTES_MIN, CONNECTIONS_RESERVED, SWEEP_MS, VALUE_BYTES_MAX_DEFAULT,
+};
+
 use super::access::wait_for;
 use super::*;
-use crate::api::{Grant, Role, Tokens};
-use crate::limits::{CLIENT_BYTES_MIN, CONNECTIONS_RESERVED, SWEEP_MS, VALUE_BYTES_MAX_DEFAULT};
-use std::sync::Arc;
 
 /// Long enough for a node to notice, and short for a test.
 const SOON_MS: u64 = 300;
@@ -171,7 +175,7 @@ fn requests_nearly_as_large_as_the_memory_of_all_clients_get_through() {
         let node = node(folder.path(), |base| Config {
             client_bytes_max: CLIENT_BYTES_MIN,
             shards: Some(shards),
-            durability: crate::config::Durability::Os,
+            durability: peerage_core::config::Durability::Os,
             ..base
         });
         let addr = node.client_addr();
@@ -193,7 +197,7 @@ fn a_request_larger_than_the_memory_of_all_clients_is_refused_and_its_connection
     let folder = tempfile::tempdir().unwrap();
     let node = node(folder.path(), |base| Config {
         client_bytes_max: CLIENT_BYTES_MIN,
-        value_bytes_max: crate::limits::VALUE_BYTES_CEILING,
+        value_bytes_max: peerage_core::limits::VALUE_BYTES_CEILING,
         ..base
     });
     let mut client = LineClient::to(node.client_addr());

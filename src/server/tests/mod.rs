@@ -9,11 +9,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use peerage_core::cluster::{Hello, LayoutHash, Phase, View};
+use peerage_core::config::Config;
+use peerage_core::shard::RelayExt;
+use peerage_core::wire::peer::{self, Frame, Greeting};
 
 use super::*;
-use crate::cluster::{Hello, LayoutHash, Phase, View};
-use crate::config::Config;
-use crate::wire::peer::{self, Frame, Greeting};
 
 /// The timeout for every wait in these tests; only a failure reaches it.
 const TIMEOUTS: Duration = Duration::from_secs(20);
@@ -273,7 +274,7 @@ fn an_invalid_handshake_closes_only_its_link() {
     let node = start(&folder.path().join("n1"), vec![], &LinkControl::default());
     wait_until(&node, "birth", is_ready);
     let mut frame = BytesMut::new();
-    peer::encode(&Frame::Cluster(crate::cluster::Message::Leaving), &mut frame).unwrap();
+    peer::encode(&Frame::Cluster(peerage_core::cluster::Message::Leaving), &mut frame).unwrap();
     let mut damaged = frame.clone();
     let last = damaged.len() - 1;
     damaged[last] ^= 1;

@@ -13,6 +13,19 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
 use bytes::BytesMut;
+use peerage_core::api::BucketChange;
+use peerage_core::api::search::Definition;
+use peerage_core::causality::NodeId;
+use peerage_core::cluster::message::CODE_REMOVED;
+use peerage_core::cluster::{
+    Claim, Cluster, ClusterExt, Hello, Input, LayoutRingExt, Message, Output, Phase, Severity,
+};
+use peerage_core::hash::PartitionId;
+use peerage_core::limits::KEEPALIVE_MS;
+use peerage_core::shard::{Seq, ShardId};
+use peerage_core::turn::HeldBack;
+use peerage_core::wire::peer::{self, Frame};
+use peerage_core::wire::{ControlRequest, GaugesExt};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use socket2::{SockRef, TcpKeepalive};
@@ -23,27 +36,16 @@ use tokio::time::{Duration, interval, sleep};
 
 use super::operator::{AnswerSender, PendingCommands};
 use super::shard::Mail;
-use crate::api::BucketChange;
-use crate::api::search::Definition;
-use crate::causality::NodeId;
-use crate::cluster::message::CODE_REMOVED;
-use crate::cluster::{Claim, Cluster, Hello, Input, Message, Output, Phase, Severity};
-use crate::hash::PartitionId;
-use crate::limits::KEEPALIVE_MS;
-use crate::server::client::per_address::Origin;
-use crate::server::client::reject::Rejections;
-use crate::server::os::notsent_lowat;
-use crate::server::peer::links::{Link, Peers};
-use crate::server::peer::pending::PendingPeers;
-use crate::server::peer::{handshake, locations, seeds};
-use crate::server::shared::{Shared, Stage};
-use crate::server::tls::{Tls, renewal};
-use crate::server::{Failure, StartError};
-use crate::server::{health, logging, panic, usage};
-use crate::shard::{Seq, ShardId};
-use crate::turn::HeldBack;
-use crate::wire::ControlRequest;
-use crate::wire::peer::{self, Frame};
+use crate::client::per_address::Origin;
+use crate::client::reject::Rejections;
+use crate::log_target::log;
+use crate::os::notsent_lowat;
+use crate::peer::links::{Link, Peers};
+use crate::peer::pending::PendingPeers;
+use crate::peer::{handshake, locations, seeds};
+use crate::shared::{Shared, Stage};
+use crate::tls::{Tls, renewal};
+use crate::{Failure, StartError, health, logging, panic, usage};
 
 /// The listen backlog.
 const BACKLOG: u32 = 1_024;
@@ -91,7 +93,7 @@ pub(crate) enum ControlMail {
     /// A client asks for the state of the ring, or for a change of it.
     Operator(ControlRequest, AnswerSender),
     /// A shard reports its progress in ring changes and rebuilds.
-    Report(crate::cluster::ring::ShardReport),
+    Report(peerage_core::cluster::ring::ShardReport),
 }
 
 /// The node's sockets, bound but not listening yet.
@@ -102,19 +104,19 @@ pub(crate) struct Sockets {
 }
 
 /// The state of the control thread; its tasks share it.
-pub(in crate::server) struct Control {
-    pub(in crate::server) shared: Arc<Shared>,
+pub(crate) struct Control {
+    pub(crate) shared: Arc<Shared>,
     cluster: RefCell<Cluster>,
     output: RefCell<Output>,
     commands: RefCell<PendingCommands>,
     held: RefCell<HeldBack<(NodeId, Message)>>,
     durable: Cell<Seq>,
     dials: RefCell<BTreeMap<String, JoinHandle<()>>>,
-    pub(in crate::server) dialling: locations::Dialling,
+    pub(crate) dialling: locations::Dialling,
     random: RefCell<Xoshiro256PlusPlus>,
     links_made: Cell<u64>,
     /// Notified when a link is added or removed.
-    pub(in crate::server) links_changed: Notify,
+    pub(crate) links_changed: Notify,
     /// Notified when a step may have changed the deadline.
     stepped: Notify,
 }
@@ -279,12 +281,12 @@ async fn warn_each_minute(shared: Arc<Shared>) {
         minutes.tick().await;
         let tls = shared.security.tls.as_deref().inspect(|tls| tls.forget_failures());
         for warning in shared.security.exposure.warnings(tls.is_some_and(Tls::is_required)) {
-            tracing::warn!(node = %shared.name, "{warning}");
+            log!(WARN, node = %shared.name, "{warning}");
         }
         let strangers = shared.stats.metrics.strangers.count();
         if strangers > announced {
             let count = strangers - announced;
-            tracing::warn!(
+            log!(WARN,
                 node = %shared.name,
                 "connections to the cluster port that failed authentication: {count}"
             );
@@ -293,7 +295,7 @@ async fn warn_each_minute(shared: Arc<Shared>) {
         let evicted = shared.stats.metrics.strangers_pushed_out.count();
         if evicted > told_pushed_out {
             let count = evicted - told_pushed_out;
-            tracing::warn!(
+            log!(WARN,
                 node = %shared.name,
                 "unauthenticated connections to the cluster port closed because too many were \
                  pending: {count}"
@@ -364,7 +366,7 @@ async fn accept_peers(control: Rc<Control>, listener: TcpListener) {
 }
 
 /// Waits for a connection, through any errors.
-pub(in crate::server) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
             Ok((stream, addr)) => {
@@ -374,7 +376,7 @@ pub(in crate::server) async fn accept(listener: &TcpListener) -> (TcpStream, Soc
             }
             Err(error) if is_connection_error(&error) => {}
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
+                log!(WARN, %error, "cannot accept a connection");
                 sleep(Duration::from_millis(ACCEPT_PAUSE_MS)).await;
             }
         }
@@ -391,7 +393,7 @@ fn is_connection_error(error: &io::Error) -> bool {
 
 impl Control {
     /// Steps the control plane and carries out its output.
-    pub(in crate::server) fn step(self: &Rc<Self>, input: Input) {
+    pub(crate) fn step(self: &Rc<Self>, input: Input) {
         let mut output = self.output.borrow_mut();
         let now = self.shared.clock.now();
         self.cluster.borrow_mut().step(now, input, &mut output);
@@ -405,8 +407,8 @@ impl Control {
         self.send(ready);
         for (severity, text) in output.notices.drain(..) {
             match severity {
-                Severity::Info => tracing::info!(node = %self.shared.name, "{text}"),
-                Severity::Warning => tracing::warn!(node = %self.shared.name, "{text}"),
+                Severity::Info => log!(INFO, node = %self.shared.name, "{text}"),
+                Severity::Warning => log!(WARN, node = %self.shared.name, "{text}"),
             }
         }
         for node in output.reset.drain(..) {
@@ -481,54 +483,49 @@ impl Control {
     }
 
     /// Tells the control plane something that is no input, and lets it draw the conclusions.
-    pub(in crate::server) fn update(self: &Rc<Self>, tell: impl FnOnce(&mut Cluster)) {
+    pub(crate) fn update(self: &Rc<Self>, tell: impl FnOnce(&mut Cluster)) {
         tell(&mut self.cluster.borrow_mut());
         self.step(Input::Tick);
     }
 
     /// Asks the control plane something.
-    pub(in crate::server) fn inspect<T>(&self, ask: impl FnOnce(&Cluster) -> T) -> T {
+    pub(crate) fn inspect<T>(&self, ask: impl FnOnce(&Cluster) -> T) -> T {
         ask(&self.cluster.borrow())
     }
 
     /// A handshake has succeeded, in this version of the peer protocol.
-    pub(in crate::server) fn on_link_up(
-        self: &Rc<Self>,
-        hello: Hello,
-        protocol: u8,
-        dialed: Option<String>,
-    ) {
+    pub(crate) fn on_link_up(self: &Rc<Self>, hello: Hello, protocol: u8, dialed: Option<String>) {
         self.cluster.borrow_mut().set_peer_protocol(hello.node, protocol);
         self.step(Input::LinkUp { hello, dialed });
     }
 
     /// This node's handshake message.
-    pub(in crate::server) fn hello(&self) -> Hello {
+    pub(crate) fn hello(&self) -> Hello {
         self.cluster.borrow().hello()
     }
 
     /// Whether this node may start a handshake now.
-    pub(in crate::server) fn may_send_hello(&self) -> bool {
+    pub(crate) fn may_send_hello(&self) -> bool {
         self.cluster.borrow().may_send_hello()
     }
 
     /// The identity that this node claims during authentication.
-    pub(in crate::server) fn claim(&self) -> Claim {
+    pub(crate) fn claim(&self) -> Claim {
         let hello = self.hello();
         Claim { node: hello.node, cluster: hello.cluster }
     }
 
     /// Whether the control plane admits the peer that sent `hello`.
-    pub(in crate::server) fn admit(
+    pub(crate) fn admit(
         &self,
         hello: &Hello,
         protocol: u8,
-    ) -> Result<(), crate::cluster::Refusal> {
+    ) -> Result<(), peerage_core::cluster::Refusal> {
         self.cluster.borrow().admit_version(hello, protocol)
     }
 
     /// The number of a new link.
-    pub(in crate::server) fn next_link(&self) -> u64 {
+    pub(crate) fn next_link(&self) -> u64 {
         self.links_made.replace(self.links_made.get() + 1)
     }
 
@@ -549,7 +546,7 @@ impl Control {
                     link.is_some_and(|link| link.push(bytes.freeze()))
                 }
                 Err(error) => {
-                    tracing::error!(%error, "a control plane message was dropped");
+                    log!(ERROR, %error, "a control plane message was dropped");
                     false
                 }
             };
@@ -563,7 +560,7 @@ impl Control {
         let was_control = self.shared.peers.remove(link);
         self.links_changed.notify_waiters();
         if was_control {
-            tracing::info!(
+            log!(INFO,
                 node = %self.shared.name, peer = %link.name, reason, "peer link is down"
             );
             self.step(Input::LinkDown { node: link.node });
@@ -619,12 +616,12 @@ impl Control {
     }
 
     /// Waits until a link is closed.
-    pub(in crate::server) async fn until_closed(&self, link: &Link) {
+    pub(crate) async fn until_closed(&self, link: &Link) {
         self.until_links(|_| link.is_closed()).await;
     }
 
     /// The pause before the first redial.
-    pub(in crate::server) async fn pause_briefly(&self) {
+    pub(crate) async fn pause_briefly(&self) {
         self.pause(REDIAL_MS_MIN).await;
     }
 

@@ -11,11 +11,12 @@ use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
 
+use peerage_core::api::{Reply, Request};
+use peerage_core::prefetch;
+use peerage_core::shard::{Input, ShardId, Ticket};
+use peerage_core::time::Mono;
+
 use super::shard::{Mail, Shell};
-use crate::api::{Reply, Request};
-use crate::prefetch;
-use crate::shard::{Input, ShardId, Ticket};
-use crate::time::Mono;
 
 /// How long finished replies wait for later ones of their connection that another shard is working
 /// on, so that one system call writes them all, in milliseconds.
@@ -26,7 +27,7 @@ pub(super) const SLOT_BITS: u32 = 26;
 
 /// What a shard thread has yet to send to each of the others.
 #[derive(Debug)]
-pub(in crate::server) struct Handoffs {
+pub(crate) struct Handoffs {
     requests: RefCell<Vec<Vec<Input>>>,
     replies: RefCell<Vec<Replies>>,
     /// The slots of connections whose replies are being gathered, each with its deadline.
@@ -39,17 +40,17 @@ pub(crate) type Replies = Vec<(Ticket, Box<Reply>)>;
 
 /// Where a request came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::server) struct Source {
+pub(crate) struct Source {
     /// The shard thread that serves the connection.
-    pub(in crate::server) shard: ShardId,
+    pub(crate) shard: ShardId,
     /// The connection's slot there.
-    pub(in crate::server) slot: u32,
+    pub(crate) slot: u32,
     /// The request's number within that slot.
-    pub(in crate::server) number: u32,
+    pub(crate) number: u32,
 }
 
 impl Source {
-    pub(in crate::server) fn of(Ticket(bits): Ticket) -> Self {
+    pub(crate) fn of(Ticket(bits): Ticket) -> Self {
         let field = |shift: u32, width: u32| {
             u32::try_from(bits >> shift & ((1 << width) - 1)).expect("a field has at most 32 bits")
         };
@@ -58,7 +59,7 @@ impl Source {
         Self { shard: ShardId(shard), slot, number }
     }
 
-    pub(in crate::server) fn ticket(self) -> Ticket {
+    pub(crate) fn ticket(self) -> Ticket {
         let Self { shard, slot, number } = self;
         assert!(slot >> SLOT_BITS == 0, "a thread has fewer than 67 million connections");
         Ticket((u64::from(shard.0) << SLOT_BITS | u64::from(slot)) << u32::BITS | u64::from(number))
@@ -66,7 +67,7 @@ impl Source {
 }
 
 impl Handoffs {
-    pub(in crate::server) fn new(shards: usize) -> Self {
+    pub(crate) fn new(shards: usize) -> Self {
         Self {
             requests: RefCell::new((0..shards).map(|_| Vec::new()).collect()),
             replies: RefCell::new((0..shards).map(|_| Vec::new()).collect()),
@@ -76,19 +77,19 @@ impl Handoffs {
     }
 
     /// Queues a request for another shard. Returns whether it is the first for that shard.
-    pub(in crate::server) fn add_request(&self, shard: usize, input: Input) -> bool {
+    pub(crate) fn add_request(&self, shard: usize, input: Input) -> bool {
         let requests = &mut self.requests.borrow_mut()[shard];
         requests.push(input);
         requests.len() == 1
     }
 
     /// Queues a reply for the shard that serves its connection.
-    pub(in crate::server) fn add_reply(&self, shard: ShardId, ticket: Ticket, reply: Box<Reply>) {
+    pub(crate) fn add_reply(&self, shard: ShardId, ticket: Ticket, reply: Box<Reply>) {
         self.replies.borrow_mut()[usize::from(shard.0)].push((ticket, reply));
     }
 
     /// When the replies that have been gathered longest must be written.
-    pub(in crate::server) fn deadline(&self) -> Option<Mono> {
+    pub(crate) fn deadline(&self) -> Option<Mono> {
         self.gathering.borrow().front().map(|&(deadline, _)| deadline)
     }
 }
@@ -96,7 +97,7 @@ impl Handoffs {
 impl Shell {
     /// The other shard that should coordinate a request: the one that holds this node's replica of
     /// its key. A ring of one partition is left alone, or one shard would do all the work.
-    pub(in crate::server) fn other_owner(&self, request: &Request) -> Option<usize> {
+    pub(crate) fn other_owner(&self, request: &Request) -> Option<usize> {
         let shards = self.shared.shards.len();
         let key = request.op.key().filter(|_| shards > 1)?;
         let view = self.view.borrow();
@@ -108,7 +109,7 @@ impl Shell {
     }
 
     /// Has the shard that holds a connection's blocked request, if there is one, answer it now.
-    pub(in crate::server) fn end_wait(&self, slot: u32, number: Option<u32>) {
+    pub(crate) fn end_wait(&self, slot: u32, number: Option<u32>) {
         if let Some(number) = number {
             let ticket = Source { shard: self.id, slot, number }.ticket();
             self.handoffs.ended_waits.borrow_mut().push(ticket);
@@ -117,7 +118,7 @@ impl Shell {
     }
 
     /// Sends the queued requests and replies. The end of a wait never overtakes its request.
-    pub(in crate::server) fn hand_off(&self) {
+    pub(crate) fn hand_off(&self) {
         let ended_waits = self.handoffs.ended_waits.take();
         let Handoffs { requests, replies, .. } = &self.handoffs;
         let (mut requests, mut replies) = (requests.borrow_mut(), replies.borrow_mut());
@@ -136,7 +137,7 @@ impl Shell {
     }
 
     /// Records that another shard has answered these requests.
-    pub(in crate::server) fn on_handed_back(&self, replies: &Replies) {
+    pub(crate) fn on_handed_back(&self, replies: &Replies) {
         prefetch_replies(replies);
         for socket in replies.iter().filter_map(|(it, _)| self.socket(Source::of(*it).slot)) {
             // The reply may be for an earlier connection in this slot.
@@ -146,7 +147,7 @@ impl Shell {
 
     /// Takes out of `slots`, the connections with new replies, those that expect more from other
     /// shards, and adds those that have waited long enough.
-    pub(in crate::server) fn gather_replies(&self, now: Mono, slots: &mut Vec<u32>) {
+    pub(crate) fn gather_replies(&self, now: Mono, slots: &mut Vec<u32>) {
         if self.shared.shards.len() == 1 {
             return;
         }
@@ -179,7 +180,7 @@ impl Shell {
 }
 
 /// Fetches requests from the CPU cache of the core that made them, all at the same time.
-pub(in crate::server) fn prefetch_requests(inputs: &[Input]) {
+pub(crate) fn prefetch_requests(inputs: &[Input]) {
     for input in inputs {
         if let Input::Client { request, .. } = input {
             prefetch::fetch(&**request);
@@ -208,7 +209,7 @@ fn take_batch<T>(batch: &mut Vec<T>) -> Option<Vec<T>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::SHARDS_MAX;
+    use peerage_core::limits::SHARDS_MAX;
 
     #[test]
     fn a_ticket_names_its_shard_slot_and_request() {

@@ -8,7 +8,7 @@
 
 use std::cell::Cell;
 
-use crate::time::Mono;
+use peerage_core::time::Mono;
 
 /// How long a read disables inline fsync, in milliseconds.
 const READS_EXPECTED_MS: u64 = 100;
@@ -19,29 +19,29 @@ const SYNC_US_MAX: u64 = 1_000;
 
 /// A shard's state for this decision.
 #[derive(Debug, Default)]
-pub(in crate::server) struct InlineFsync {
+pub(crate) struct InlineFsync {
     reads_expected_until: Cell<Mono>,
 }
 
 /// The other inputs to the decision.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::server) struct Conditions {
+pub(crate) struct Conditions {
     /// The number of other shards on this node, plus other nodes.
-    pub(in crate::server) others: usize,
+    pub(crate) others: usize,
     /// Bytes of the batch.
-    pub(in crate::server) bytes: usize,
+    pub(crate) bytes: usize,
     /// The duration of the last WAL fsync, in microseconds.
-    pub(in crate::server) sync_us: u64,
+    pub(crate) sync_us: u64,
 }
 
 impl InlineFsync {
     /// Records a request that is not a write.
-    pub(in crate::server) fn on_read(&self, now: Mono) {
+    pub(crate) fn on_read(&self, now: Mono) {
         self.reads_expected_until.set(now.plus_ms(READS_EXPECTED_MS));
     }
 
     /// Whether the shard may fsync this batch inline.
-    pub(in crate::server) fn allows(&self, now: Mono, occasion: Conditions) -> bool {
+    pub(crate) fn allows(&self, now: Mono, occasion: Conditions) -> bool {
         occasion.others == 0
             && occasion.bytes <= BATCH_BYTES_MAX
             && occasion.sync_us <= SYNC_US_MAX

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use peerage_core::api::Reply;
 use tokio::sync::oneshot;
 
 use super::handoff::SLOT_BITS;
-use crate::api::Reply;
 
 /// The slot in the tickets of such requests. No client connection has it.
-pub(in crate::server) const LOCAL_SLOT: u32 = (1 << SLOT_BITS) - 1;
+pub(crate) const LOCAL_SLOT: u32 = (1 << SLOT_BITS) - 1;
 
 /// Where a reply goes. A sender that has gone away does not receive it.
 pub(crate) type ReplySender = oneshot::Sender<Box<Reply>>;
 
 /// The requests that wait for their reply, by the number in their ticket.
 #[derive(Debug, Default)]
-pub(in crate::server) struct LocalRequests {
+pub(crate) struct LocalRequests {
     waiting: BTreeMap<u32, ReplySender>,
     last: u32,
 }
@@ -28,7 +28,7 @@ impl LocalRequests {
         self.last
     }
 
-    pub(in crate::server) fn answer(&mut self, number: u32, reply: Box<Reply>) {
+    pub(crate) fn answer(&mut self, number: u32, reply: Box<Reply>) {
         if let Some(sender) = self.waiting.remove(&number) {
             let _ = sender.send(reply);
         }

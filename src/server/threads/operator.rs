@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use peerage_core::cluster::Cluster;
+use peerage_core::wire::{ControlAnswer, ControlRequest};
 use tokio::sync::oneshot;
-
-use crate::cluster::Cluster;
-use crate::wire::{ControlAnswer, ControlRequest};
 
 /// Where the answer to a request goes. A client that has gone away does not receive it.
 pub(crate) type AnswerSender = oneshot::Sender<ControlAnswer>;

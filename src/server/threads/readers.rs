@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
+use peerage_core::shard::ShardId;
+use peerage_core::store::{DiskDone, DiskOp, ReadRequest};
 
 use super::shard::Mail;
-use crate::server::data_dir::files::{DiskResult, Files};
-use crate::server::shared::Shared;
-use crate::shard::ShardId;
-use crate::store::{DiskDone, DiskOp, ReadRequest};
+use crate::data_dir::files::{DiskResult, Files};
+use crate::shared::Shared;
 
 /// Reader threads of a node. They sleep unless records are cold; two keep a disk busy while one of
 /// them waits.
@@ -126,7 +126,7 @@ pub(crate) fn run(shared: &Arc<Shared>, files: &Files) {
 }
 
 /// Bytes that a completed read holds.
-pub(in crate::server) fn bytes_of(result: &DiskResult) -> usize {
+pub(crate) fn bytes_of(result: &DiskResult) -> usize {
     match result {
         Ok(DiskDone::Bytes(bytes)) => bytes.len(),
         Ok(DiskDone::Files(_) | DiskDone::Space { .. } | DiskDone::Done) | Err(_) => 0,
@@ -136,7 +136,7 @@ pub(in crate::server) fn bytes_of(result: &DiskResult) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::{FileName, ReadId};
+    use peerage_core::store::{FileName, ReadId};
 
     #[test]
     fn reads_pause_until_a_shard_takes_its_results() {

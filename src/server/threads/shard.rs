@@ -15,6 +15,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use peerage_core::api::Request;
+use peerage_core::causality::NodeId;
+use peerage_core::cluster::{RoundTrips, View};
+use peerage_core::hash::PartitionId;
+use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX, TURN_INPUTS_MAX};
+use peerage_core::redis::pubsub::{Change, Subscriber};
+use peerage_core::shard::{Divergence, HintsHeld, Input, Message, ShardId, Ticket};
+use peerage_core::store::{DiskDone, ReadId, ReadRequest, WalNotification};
+use peerage_core::time::{ClockCheck, ClockRange, Mono, Now};
+use peerage_core::turn::{Turn, Worker};
+use peerage_core::wire::GaugesExt;
+use peerage_core::wire::stats::RequestCounters;
 use tokio::sync::mpsc;
 use tokio::task::{LocalSet, yield_now};
 
@@ -23,29 +35,18 @@ use super::handoff::{Handoffs, Replies, Source, prefetch_requests};
 use super::inline_fsync::{Conditions, InlineFsync};
 use super::local::{LOCAL_SLOT, LocalRequests, ReplySender};
 use super::readers::bytes_of;
-use crate::api::Request;
-use crate::causality::NodeId;
-use crate::cluster::{RoundTrips, View};
-use crate::hash::PartitionId;
-use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX, TURN_INPUTS_MAX};
-use crate::redis::pubsub::{Change, Subscriber};
-use crate::server::client::admission::Permit;
-use crate::server::client::large_writes::WaitQueue;
-use crate::server::client::reaper::sweep;
-use crate::server::client::slab::Slab;
-use crate::server::client::socket::{ClientSocket, READ_BYTES, drain};
-use crate::server::client::survey::Survey;
-use crate::server::data_dir::files::DiskResult;
-use crate::server::os::sched;
-use crate::server::peer::links;
-use crate::server::peer::links::LinkSocket as LinkSeat;
-use crate::server::shared::{Shared, Stage};
-use crate::server::{health, panic};
-use crate::shard::{Divergence, HintsHeld, Input, Message, ShardId, Ticket};
-use crate::store::{DiskDone, ReadId, ReadRequest, WalNotification};
-use crate::time::{ClockCheck, ClockRange, Mono, Now};
-use crate::turn::{Turn, Worker};
-use crate::wire::stats::RequestCounters;
+use crate::client::admission::Permit;
+use crate::client::large_writes::WaitQueue;
+use crate::client::reaper::sweep;
+use crate::client::slab::Slab;
+use crate::client::socket::{ClientSocket, READ_BYTES, drain};
+use crate::client::survey::Survey;
+use crate::data_dir::files::DiskResult;
+use crate::os::sched;
+use crate::peer::links;
+use crate::peer::links::LinkSocket as LinkSeat;
+use crate::shared::{Shared, Stage};
+use crate::{health, panic};
 
 /// A message from another thread to a shard thread.
 #[derive(Debug)]
@@ -85,35 +86,35 @@ pub(crate) enum Mail {
 }
 
 /// The thread's I/O state, which is everything except the worker.
-pub(in crate::server) struct Shell {
-    pub(in crate::server) shared: Arc<Shared>,
-    pub(in crate::server) id: ShardId,
+pub(crate) struct Shell {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) id: ShardId,
     shard_state: RefCell<ShardState>,
-    pub(in crate::server) view: RefCell<Arc<View>>,
-    pub(in crate::server) inbox: RefCell<VecDeque<Input>>,
+    pub(crate) view: RefCell<Arc<View>>,
+    pub(crate) inbox: RefCell<VecDeque<Input>>,
     inbox_bytes: Cell<usize>,
-    pub(in crate::server) slots: RefCell<Slab>,
+    pub(crate) slots: RefCell<Slab>,
     /// Connections that can make progress, and are waiting for inbox space or have yielded.
-    pub(in crate::server) stalled: RefCell<Vec<u32>>,
+    pub(crate) stalled: RefCell<Vec<u32>>,
     /// Connections with replies from this turn; kept to reuse the allocation.
     touched: RefCell<Vec<u32>>,
     /// See [`Mail::EndWaits`]. They are passed on after the turn's step, which starts the requests.
     ended_waits: RefCell<BTreeSet<Ticket>>,
     /// Changes of subscriptions that the shard does not know yet.
-    pub(in crate::server) subscriptions: RefCell<Vec<(Subscriber, Change)>>,
-    pub(in crate::server) scratch: RefCell<Box<[u8]>>,
+    pub(crate) subscriptions: RefCell<Vec<(Subscriber, Change)>>,
+    pub(crate) scratch: RefCell<Box<[u8]>>,
     /// The memory held by this thread's clients. `kept_part` is the thread's share of the pressure
     /// threshold, which is half of the node's client budget.
-    pub(in crate::server) kept: Cell<usize>,
-    pub(in crate::server) kept_part: usize,
-    pub(in crate::server) line: WaitQueue,
+    pub(crate) kept: Cell<usize>,
+    pub(crate) kept_part: usize,
+    pub(crate) line: WaitQueue,
     inline_fsync: InlineFsync,
     /// See [`Mail::Stop`].
     stopping: RefCell<Option<mpsc::Sender<()>>>,
-    pub(in crate::server) local: RefCell<LocalRequests>,
-    pub(in crate::server) handoffs: Handoffs,
+    pub(crate) local: RefCell<LocalRequests>,
+    pub(crate) handoffs: Handoffs,
     /// The commands that this thread has answered.
-    pub(in crate::server) requests: Arc<RequestCounters>,
+    pub(crate) requests: Arc<RequestCounters>,
 }
 
 /// The thread's worker, its reusable buffers, and the gauges last published.
@@ -127,7 +128,7 @@ struct ShardState {
 }
 
 /// When the next turn is due.
-pub(in crate::server) enum Due {
+pub(crate) enum Due {
     Now,
     /// At this deadline, if any, or when a message arrives.
     At(Option<Mono>),
@@ -209,7 +210,7 @@ impl ShardState {
 
 impl Shell {
     /// Runs one turn of the worker on the queued inputs, and delivers its output.
-    pub(in crate::server) fn turn(
+    pub(crate) fn turn(
         self: &Rc<Self>,
         step: impl FnOnce(&mut Worker, Now, &mut VecDeque<Input>, &mut Turn),
     ) -> Due {
@@ -372,12 +373,12 @@ impl Shell {
         !self.inbox.borrow().is_empty() || !self.stalled.borrow().is_empty()
     }
 
-    pub(in crate::server) fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.inbox.borrow().len() < INBOX_INPUTS_MAX && self.inbox_bytes.get() < INBOX_BYTES_MAX
     }
 
     /// Puts a request into the inbox, or hands it off; returns whether there is room for another.
-    pub(in crate::server) fn submit(
+    pub(crate) fn submit(
         &self,
         now: Mono,
         (socket, slot): (&ClientSocket, u32),

@@ -21,16 +21,18 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use peerage_core::cluster::ControlRecord;
+use peerage_core::config::Durability;
+use peerage_core::hash::PartitionId;
+use peerage_core::shard::{Seq, ShardId};
+use peerage_core::store::{DiskOp, Event, IoId, Recovered, Wal, WalBatch, WalConfig, WalError};
+
 use super::wal_driver::{WalDisk, WalDriver};
-use crate::cluster::ControlRecord;
-use crate::config::Durability;
-use crate::hash::PartitionId;
-use crate::server::data_dir::files::{DiskResult, Files};
-use crate::server::fault_injection::Injection;
-use crate::server::os::clock::Clock;
-use crate::server::shared::Shared;
-use crate::shard::{Seq, ShardId};
-use crate::store::{DiskOp, Event, IoId, Recovered, Wal, WalBatch, WalConfig, WalError};
+use crate::data_dir::files::{DiskResult, Files};
+use crate::fault_injection::Injection;
+use crate::log_target::log;
+use crate::os::clock::Clock;
+use crate::shared::Shared;
 
 /// The next group starts at this percentage of the largest recent group. It is below 100 because
 /// clients may have left, and a steady stream must not make groups keep growing.
@@ -76,7 +78,7 @@ struct Expected {
 }
 
 #[derive(Debug)]
-pub(in crate::server) enum WalMessage {
+pub(crate) enum WalMessage {
     Batch(ShardId, WalBatch),
     Control(Vec<(Seq, ControlRecord)>),
     Done(IoId, DiskResult),
@@ -143,7 +145,7 @@ impl WalQueue {
     }
 
     /// Records the duration of an fsync.
-    pub(in crate::server) fn record_sync(&self, took_us: u64) {
+    pub(crate) fn record_sync(&self, took_us: u64) {
         self.sync_us.store(took_us, Ordering::Relaxed);
     }
 
@@ -252,7 +254,7 @@ impl OpenWal {
             for event in wal.take_events() {
                 match event {
                     Event::Recovered(found) => recovered = Some(found),
-                    Event::Notice(text) => tracing::info!("{text}"),
+                    Event::Notice(text) => log!(INFO, "{text}"),
                     Event::Fatal(error) => return Err(error),
                     Event::Note { .. } | Event::ControlDurable { .. } | Event::Stored { .. } => {
                         unreachable!("a WAL reports nothing before recovery")
@@ -324,7 +326,7 @@ pub(crate) fn run_maintenance(
         let before = injection.skipped();
         let instead = injection.instead(&op, &shared.debug_writes);
         if let Some(file) = injection.skipped().filter(|_| before != injection.skipped()) {
-            tracing::warn!(node = %shared.name, "{file} is left empty by debug fault injection");
+            log!(WARN, node = %shared.name, "{file} is left empty by debug fault injection");
         }
         let result = instead.map_or_else(|| files.perform(op), Ok);
         if shared.stop_if_unreadable(files) {

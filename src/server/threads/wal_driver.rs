@@ -12,17 +12,19 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
+use peerage_core::config::Durability;
+use peerage_core::shard::ShardId;
+use peerage_core::store::{Disk, DiskOp, Event, FileName, IoId, Wal, WalBatch, WalExt};
+use peerage_core::time::Mono;
+
 use super::control::ControlMail;
 use super::shard::Mail;
 use super::wal::WalMessage;
-use crate::config::Durability;
-use crate::server::Failure;
-use crate::server::data_dir::files::{DiskResult, Files};
-use crate::server::os::clock::Clock;
-use crate::server::shared::Shared;
-use crate::shard::ShardId;
-use crate::store::{Disk, DiskOp, Event, FileName, IoId, Wal, WalBatch};
-use crate::time::Mono;
+use crate::Failure;
+use crate::data_dir::files::{DiskResult, Files};
+use crate::log_target::log;
+use crate::os::clock::Clock;
+use crate::shared::Shared;
 
 /// The status refresh interval while the WAL is busy, in milliseconds. The status is a sum over all
 /// segments, so it is not recomputed for every group.
@@ -30,9 +32,9 @@ const STATUS_MS: u64 = 20;
 
 /// The disk of the WAL.
 #[derive(Debug)]
-pub(in crate::server) struct WalDisk {
+pub(crate) struct WalDisk {
     files: Files,
-    pub(in crate::server) done: VecDeque<(IoId, DiskResult)>,
+    pub(crate) done: VecDeque<(IoId, DiskResult)>,
     /// The queue of the maintenance I/O thread; `None` = run all operations immediately.
     elsewhere: Option<Sender<(IoId, DiskOp)>>,
     /// Due fsyncs, deferred until a thread that may block drives the WAL.
@@ -41,7 +43,7 @@ pub(in crate::server) struct WalDisk {
 
 /// The WAL and its disk, which one thread at a time drives.
 #[derive(Debug)]
-pub(in crate::server) struct WalDriver {
+pub(crate) struct WalDriver {
     wal: Wal,
     disk: WalDisk,
     /// Waiters to signal once the WAL is idle and fsynced.
@@ -56,11 +58,11 @@ pub(in crate::server) struct WalDriver {
 
 impl WalDisk {
     /// A disk that runs every operation immediately.
-    pub(in crate::server) fn new(files: Files) -> Self {
+    pub(crate) fn new(files: Files) -> Self {
         Self { files, done: VecDeque::new(), elsewhere: None, syncs: Vec::new() }
     }
 
-    pub(in crate::server) fn files(&self) -> Files {
+    pub(crate) fn files(&self) -> Files {
         self.files.clone()
     }
 
@@ -107,11 +109,7 @@ impl Disk for WalDisk {
 
 impl WalDriver {
     /// Wraps a recovered WAL; `elsewhere` feeds the maintenance I/O thread.
-    pub(in crate::server) fn new(
-        wal: Wal,
-        mut disk: WalDisk,
-        elsewhere: Sender<(IoId, DiskOp)>,
-    ) -> Self {
+    pub(crate) fn new(wal: Wal, mut disk: WalDisk, elsewhere: Sender<(IoId, DiskOp)>) -> Self {
         disk.elsewhere = Some(elsewhere);
         let (finishing, next_timer, status_due) = (Vec::new(), None, Mono::default());
         Self { wal, disk, finishing, next_timer, status_due, need_percent: 100 }
@@ -119,11 +117,7 @@ impl WalDriver {
 
     /// Hands the queued messages to the WAL in order, and runs all ready operations, including
     /// fsyncs. Returns false after a fatal error.
-    pub(in crate::server) fn drive(
-        &mut self,
-        shared: &Shared,
-        queued: &mut Vec<WalMessage>,
-    ) -> bool {
+    pub(crate) fn drive(&mut self, shared: &Shared, queued: &mut Vec<WalMessage>) -> bool {
         self.disk.sync(shared);
         for item in queued.drain(..) {
             match item {
@@ -149,12 +143,7 @@ impl WalDriver {
 
     /// Writes a shard's batch on the shard's thread. Returns whether the WAL thread must be woken
     /// for new work.
-    pub(in crate::server) fn drive_for(
-        &mut self,
-        shared: &Shared,
-        shard: ShardId,
-        batch: WalBatch,
-    ) -> bool {
+    pub(crate) fn drive_for(&mut self, shared: &Shared, shard: ShardId, batch: WalBatch) -> bool {
         self.wal.submit(shard, batch);
         // The result can be ignored: a fatal error stops all threads.
         self.advance(shared, shared.config.durability == Durability::Always);
@@ -168,14 +157,14 @@ impl WalDriver {
     }
 
     /// How long the WAL thread may sleep; `None` = until it is woken.
-    pub(in crate::server) fn max_wait(&mut self, clock: Clock) -> Option<Duration> {
+    pub(crate) fn max_wait(&mut self, clock: Clock) -> Option<Duration> {
         self.next_timer = self.wal.deadline();
         self.next_timer.map(|at| Duration::from_micros(at.0.saturating_sub(clock.mono().0)))
     }
 
     /// Called when the WAL thread exits: lifts the throttle, so a file being created finishes at
     /// once.
-    pub(in crate::server) fn leave(self) {
+    pub(crate) fn leave(self) {
         self.disk.files.need(100);
     }
 
@@ -234,7 +223,7 @@ fn deliver(shared: &Shared, wal: &mut Wal) -> bool {
                 shared.control.post(ControlMail::Durable(upto), 0);
             }
             Event::Stored { lsn } => shared.control.post(ControlMail::Stored(lsn), 0),
-            Event::Notice(text) => tracing::info!(node = %shared.name, "{text}"),
+            Event::Notice(text) => log!(INFO, node = %shared.name, "{text}"),
             Event::Fatal(error) => {
                 let text = format!("fatal log error: {error}");
                 shared.fail(Failure { text, exit_code: 1 });

@@ -5,6 +5,8 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use peerage_client::tls::common as tls;
+use peerage_client::tls::common::{explain, provider};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::pki_types::pem::PemObject;
@@ -17,8 +19,6 @@ use rustls::{
 };
 use sha2::{Digest as _, Sha256};
 use x509_parser::certificate::X509Certificate;
-
-use crate::tls::{self, explain, provider};
 
 const VERSIONS: &str = "the provider supports the default versions";
 

@@ -16,13 +16,14 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use peerage_client::tls::common as tls;
 use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::metrics::Counter;
-use crate::tls;
+use crate::log_target::log;
 use credentials::{Contents, Credentials, Files};
 use stream::Movable;
 pub(super) use stream::{Detached, Stream};
@@ -33,7 +34,7 @@ const REASONS_MAX: usize = 32;
 /// Whether a node with a certificate also accepts plaintext.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum TlsMode {
+pub enum TlsMode {
     Optional,
     #[default]
     Required,
@@ -41,13 +42,13 @@ pub(crate) enum TlsMode {
 
 /// The TLS settings of a node, as they were given.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TlsOptions {
-    pub(crate) cert_file: Option<PathBuf>,
-    pub(crate) key_file: Option<PathBuf>,
-    pub(crate) ca_file: Option<PathBuf>,
-    pub(crate) mode: Option<TlsMode>,
+pub struct TlsOptions {
+    pub cert_file: Option<PathBuf>,
+    pub key_file: Option<PathBuf>,
+    pub ca_file: Option<PathBuf>,
+    pub mode: Option<TlsMode>,
     /// The mode of the client and HTTP ports, if it differs.
-    pub(crate) client_mode: Option<TlsMode>,
+    pub client_mode: Option<TlsMode>,
 }
 
 /// The TLS state of a node that has a certificate.
@@ -159,7 +160,7 @@ impl Tls {
         self.failures.increment();
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         if logged.len() < REASONS_MAX && logged.insert(reason.to_owned()) {
-            tracing::warn!("TLS handshake with {other} failed: {reason}");
+            log!(WARN, "TLS handshake with {other} failed: {reason}");
         }
     }
 

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::Tls;
 use super::credentials::Digest;
+use crate::log_target::log;
 
 /// Time between two reads of the files.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,7 +26,7 @@ struct Watch {
 }
 
 /// Keeps the credentials of the node `name` equal to its files, for as long as the node runs.
-pub(in crate::server) async fn watch(tls: Arc<Tls>, name: String) {
+pub(crate) async fn watch(tls: Arc<Tls>, name: String) {
     let mut watch = Watch::default();
     loop {
         sleep(POLL_INTERVAL).await;
@@ -57,10 +58,10 @@ impl Watch {
         }
         // Unusable files are tried at every poll, because a certificate may become valid later.
         match contents.and_then(|contents| tls.install(&contents)) {
-            Ok(()) => tracing::info!(node = name, "certificates reloaded: their files changed"),
+            Ok(()) => log!(INFO, node = name, "certificates reloaded: their files changed"),
             Err(why) if self.logged.as_ref() == Some(&why) => {}
             Err(why) => {
-                tracing::warn!(node = name, "the old certificates stay: {why}");
+                log!(WARN, node = name, "the old certificates stay: {why}");
                 self.logged = Some(why);
             }
         }

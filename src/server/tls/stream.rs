@@ -7,13 +7,13 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use peerage_client::tls::common as tls;
+use peerage_client::tls::common::Io;
 use rustls::client::verify_server_name;
 use rustls::server::ParsedCertificate;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
-
-use crate::tls::{self, Io};
 
 /// The read buffer below TLS. Without it, rustls would make a system call for every 4 KiB.
 const READ_BYTES: usize = 32 * 1024;
@@ -22,7 +22,7 @@ type Encrypted = Box<TlsStream<BufReader<Movable>>>;
 
 /// An open connection on the current runtime.
 #[derive(Debug)]
-pub(in crate::server) enum Stream {
+pub(crate) enum Stream {
     Plain(TcpStream),
     Tls(Encrypted),
 }
@@ -36,17 +36,17 @@ pub(crate) struct Detached {
 
 /// The socket below TLS, which is taken out while the connection moves.
 #[derive(Debug)]
-pub(in crate::server) struct Movable(Option<TcpStream>);
+pub(crate) struct Movable(Option<TcpStream>);
 
 impl Stream {
-    pub(in crate::server) fn io(&mut self) -> &mut dyn Io {
+    pub(crate) fn io(&mut self) -> &mut dyn Io {
         match self {
             Self::Plain(stream) => stream,
             Self::Tls(stream) => &mut **stream,
         }
     }
 
-    pub(in crate::server) fn local_addr(&self) -> io::Result<SocketAddr> {
+    pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Plain(socket) => socket.local_addr(),
             Self::Tls(stream) => {
@@ -57,7 +57,7 @@ impl Stream {
     }
 
     /// Checks that the other side's certificate, if this is TLS, is valid for the host of `addr`.
-    pub(in crate::server) fn is_of(&self, addr: &str) -> Result<(), String> {
+    pub(crate) fn is_of(&self, addr: &str) -> Result<(), String> {
         let Self::Tls(stream) = self else { return Ok(()) };
         let name = tls::server_name(tls::host_of(addr))?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
@@ -68,7 +68,7 @@ impl Stream {
             .map_err(|error| tls::explain(&error))
     }
 
-    pub(in crate::server) fn detach(self) -> io::Result<Detached> {
+    pub(crate) fn detach(self) -> io::Result<Detached> {
         let (socket, tls) = match self {
             Self::Plain(socket) => (socket, None),
             Self::Tls(mut stream) => {
@@ -82,7 +82,7 @@ impl Stream {
 
 impl Detached {
     /// Registers the connection with the current runtime.
-    pub(in crate::server) fn attach(self) -> io::Result<Stream> {
+    pub(crate) fn attach(self) -> io::Result<Stream> {
         let socket = TcpStream::from_std(self.socket)?;
         let Some(mut stream) = self.tls else { return Ok(Stream::Plain(socket)) };
         stream.get_mut().0.get_mut().0 = Some(socket);

@@ -8,6 +8,8 @@ mod oracle;
 
 use std::ops::Range;
 
+use peerage_core::hash::{BucketId, Key};
+use peerage_core::shard::Record;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
@@ -16,8 +18,6 @@ use super::convergent::create_bucket_with;
 use super::resp::replies::Reply;
 use super::resp::{Poll, words};
 use super::world::{Family, SimRng, World};
-use crate::hash::{BucketId, Key};
-use crate::shard::Record;
 use oracle::History;
 
 /// The evictable keys that a shard keeps.

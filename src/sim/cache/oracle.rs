@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::causality::Dot;
-use crate::hash::PartitionId;
-use crate::shard::Record;
+use peerage_core::causality::Dot;
+use peerage_core::hash::PartitionId;
+use peerage_core::shard::Record;
 
 pub(super) const INVARIANT: &str = "Y1 an eviction reveals no older value";
 

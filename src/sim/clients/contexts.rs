@@ -2,26 +2,26 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use peerage_core::causality::{Actor, NodeId, VersionVector, decode_context, encode_context};
+use peerage_core::hash::Key;
 
 use super::Client;
 use super::io::Io;
-use crate::causality::{Actor, NodeId, VersionVector, decode_context, encode_context};
-use crate::hash::Key;
-use crate::sim::oracle::{Claim, Seen};
-use crate::sim::scenario::{Context, Forgery};
+use crate::oracle::{Claim, Seen};
+use crate::scenario::{Context, Forgery};
 
 /// A counter value that no node reaches during a run.
 const FUTURE: u64 = 1 << 40;
 
 /// The causal context of a write.
 #[derive(Debug)]
-pub(in crate::sim) struct Claimed {
+pub(crate) struct Claimed {
     /// The request's JSON field; empty if the request has no context.
-    pub(in crate::sim) field: String,
+    pub(crate) field: String,
     /// The values that the write may supersede.
-    pub(in crate::sim) claim: Claim,
+    pub(crate) claim: Claim,
     /// Whether the token is invalid for this key, so that the write must be refused.
-    pub(in crate::sim) is_foreign: bool,
+    pub(crate) is_foreign: bool,
 }
 
 impl Claimed {

@@ -1,8 +1,9 @@
 //! TTL fields and EXPIRE/PERSIST requests of the simulated clients.
 
+use peerage_core::hash::Key;
+
 use super::io::Io;
-use crate::hash::Key;
-use crate::sim::oracle::{Claim, WriteId};
+use crate::oracle::{Claim, WriteId};
 
 /// Begins an EXPIRE or PERSIST, and returns the write and its request fields. It always has a
 /// request id, because it has no unique value by which the oracle could identify it.
@@ -28,7 +29,7 @@ pub(super) fn expire(
 }
 
 /// The `ttl` request field; empty for no expiry.
-pub(in crate::sim) fn ttl(ttl_us: u64) -> String {
+pub(crate) fn ttl(ttl_us: u64) -> String {
     let ms = ttl_us.div_ceil(1_000);
     if ms == 0 { String::new() } else { format!(",\"ttl\":{}.{:03}", ms / 1_000, ms % 1_000) }
 }

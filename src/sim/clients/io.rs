@@ -3,54 +3,54 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use peerage_core::api::RequestId;
+use peerage_core::hash::Key;
 
-use crate::api::RequestId;
-use crate::hash::Key;
-use crate::sim::application::{Answer, Driver};
-use crate::sim::oracle::GroundTruth;
-use crate::sim::resp::Inbox;
-use crate::sim::world::clock::UNIX_MS_START;
-use crate::sim::world::{Env, Hosts, Place, SimEvent};
+use crate::application::{Answer, Driver};
+use crate::oracle::GroundTruth;
+use crate::resp::Inbox;
+use crate::world::clock::UNIX_MS_START;
+use crate::world::{Env, Hosts, Place, SimEvent};
 
-pub(in crate::sim) struct Io<'a> {
-    pub(in crate::sim) env: &'a mut Env,
+pub(crate) struct Io<'a> {
+    pub(crate) env: &'a mut Env,
     /// Clients only read the hosts, except that [`Io::hang_up`] closes a connection.
-    pub(in crate::sim) hosts: &'a mut Hosts,
+    pub(crate) hosts: &'a mut Hosts,
     /// The connection of each client.
-    pub(in crate::sim) connections: &'a mut [Connection],
-    pub(in crate::sim) truth: &'a mut GroundTruth,
-    pub(in crate::sim) driver: &'a mut Option<Driver>,
+    pub(crate) connections: &'a mut [Connection],
+    pub(crate) truth: &'a mut GroundTruth,
+    pub(crate) driver: &'a mut Option<Driver>,
 }
 
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Connection {
+pub(crate) struct Connection {
     /// The connected node and the incarnation of its process.
-    pub(in crate::sim) peer: Option<(Place, u64)>,
+    pub(crate) peer: Option<(Place, u64)>,
     /// Connection number; data in flight on an earlier connection is dropped.
-    pub(in crate::sim) serial: u64,
+    pub(crate) serial: u64,
     /// The node's wall clock when it sent the last reply, in milliseconds since the Unix epoch.
-    pub(in crate::sim) reply_ms: u64,
+    pub(crate) reply_ms: u64,
     /// The value of the last plain read of each key on this connection.
     pub(super) shown: BTreeMap<Key, Bytes>,
     /// The RESP replies that have arrived, for a client that uses [`Io::send_resp`].
-    pub(in crate::sim) inbox: Option<Inbox>,
+    pub(crate) inbox: Option<Inbox>,
     /// The limit that nodes apply to this connection in place of their own.
-    pub(in crate::sim) value_bytes_max: Option<usize>,
+    pub(crate) value_bytes_max: Option<usize>,
 }
 
 impl Io<'_> {
     /// The node to which a client is connected.
-    pub(in crate::sim) fn node(&self, client: usize) -> Option<Place> {
+    pub(crate) fn node(&self, client: usize) -> Option<Place> {
         let (place, pid) = self.connections[client].peer?;
         self.hosts.is_alive(place, pid).then_some(place)
     }
 
-    pub(in crate::sim) fn is_connected(&self, client: usize) -> bool {
+    pub(crate) fn is_connected(&self, client: usize) -> bool {
         self.node(client).is_some()
     }
 
     /// Connects a client to `via` unless it already is. Returns `false` if the node is not serving.
-    pub(in crate::sim) fn connect(&mut self, client: usize, via: Option<Place>) -> bool {
+    pub(crate) fn connect(&mut self, client: usize, via: Option<Place>) -> bool {
         let connected = self.node(client);
         let place = via.or(connected).unwrap_or_default();
         if connected != Some(place) {
@@ -63,12 +63,12 @@ impl Io<'_> {
     }
 
     /// Connects a client to the node after `place`.
-    pub(in crate::sim) fn connect_after(&mut self, client: usize, place: Place) -> bool {
+    pub(crate) fn connect_after(&mut self, client: usize, place: Place) -> bool {
         self.connect(client, Some((place + 1) % self.hosts.len()))
     }
 
     /// Moves `place` on until a node accepts the connection, using up one attempt for each node.
-    pub(in crate::sim) fn connect_for_retry(
+    pub(crate) fn connect_for_retry(
         &mut self,
         client: usize,
         left: &mut u8,
@@ -83,7 +83,7 @@ impl Io<'_> {
         false
     }
 
-    pub(in crate::sim) fn hang_up(&mut self, client: usize) {
+    pub(crate) fn hang_up(&mut self, client: usize) {
         self.connections[client].serial += 1;
         if let Some((place, _)) = self.connections[client].peer.take()
             && let Some(process) = &mut self.hosts[place].process
@@ -95,19 +95,19 @@ impl Io<'_> {
     }
 
     /// Sends bytes on a client's connection, which must be open.
-    pub(in crate::sim) fn send(&mut self, client: usize, bytes: Bytes) {
+    pub(crate) fn send(&mut self, client: usize, bytes: Bytes) {
         let Connection { peer, serial, .. } = self.connections[client];
         let (place, pid) = peer.expect("a client connects first");
         let arrival = SimEvent::ToNode { place, pid, client, serial, bytes };
         self.env.schedule(self.env.wire_us(client), arrival);
     }
 
-    pub(in crate::sim) fn note_time(&mut self) {
+    pub(crate) fn note_time(&mut self) {
         self.truth.note_time(self.hosts, self.env.now_us);
     }
 
     /// The request id of a client's next write, if retries are enabled.
-    pub(in crate::sim) fn id_of_write(&self, client: usize) -> Option<RequestId> {
+    pub(crate) fn id_of_write(&self, client: usize) -> Option<RequestId> {
         let is_once = self.env.options.tries < 2 || self.is_driven(client);
         (!is_once).then(|| self.new_request_id(client))
     }
@@ -124,7 +124,7 @@ impl Io<'_> {
     }
 
     /// Passes a client's reply to the application.
-    pub(in crate::sim) fn tell_driver(&mut self, client: usize, answer: impl FnOnce() -> Answer) {
+    pub(crate) fn tell_driver(&mut self, client: usize, answer: impl FnOnce() -> Answer) {
         if let Some(driver) = self.driver.as_mut().filter(|_| client < self.env.options.clients) {
             driver.0.answered(client, answer());
         }

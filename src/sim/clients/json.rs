@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use peerage_core::api::Consistency;
+use peerage_core::hash::{Key, PartitionId};
 use rand::RngExt as _;
 use serde::Deserialize;
 
@@ -16,62 +18,60 @@ use super::io::Io;
 use super::retries::{Attempts, SentWrite, asks_for_previous, check_doubles};
 use super::scans::{Query, Replica};
 use super::sessions::Session;
-use crate::api::Consistency;
-use crate::hash::{Key, PartitionId};
-use crate::sim::application;
-use crate::sim::faults::ClientFault;
-use crate::sim::oracle::sites::SITE_IS_LIVE;
-use crate::sim::oracle::{
+use crate::application;
+use crate::faults::ClientFault;
+use crate::oracle::sites::SITE_IS_LIVE;
+use crate::oracle::{
     Acks, Claim, Fate, Reach, Read, Seen, WriteId, durable_output, liveness, quorums,
 };
-use crate::sim::ordered::OrderedClient;
-use crate::sim::scenario::{Answered, Operation, Request};
-use crate::sim::search::{Found, Searcher};
-use crate::sim::trace::{Lane, payload};
-use crate::sim::world::{Env, SimEvent};
+use crate::ordered::OrderedClient;
+use crate::scenario::{Answered, Operation, Request};
+use crate::search::{Found, Searcher};
+use crate::trace::{Lane, payload};
+use crate::world::{Env, SimEvent};
 
 /// Client timeout, after which the outcome counts as unknown.
-pub(in crate::sim) const CLIENT_TIMEOUT_US: u64 = 6_000_000;
+pub(crate) const CLIENT_TIMEOUT_US: u64 = 6_000_000;
 
 /// The invariant that is reported when a reply differs from a step's `expect`.
-pub(in crate::sim) const SCENARIO: &str = "the scenario expects";
+pub(crate) const SCENARIO: &str = "the scenario expects";
 
 /// A request that is ready to be sent: its bookkeeping and its JSON line.
-pub(in crate::sim) type Prepared = (Kind, String);
+pub(crate) type Prepared = (Kind, String);
 /// The expected reply, and the invariant to report if it differs.
-pub(in crate::sim) type Expected = (Answered, &'static str);
+pub(crate) type Expected = (Answered, &'static str);
 
 /// One client.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Client {
+pub(crate) struct Client {
     /// The number of its connection.
-    pub(in crate::sim) index: usize,
+    pub(crate) index: usize,
     pending: Option<Pending>,
     /// Operations queued behind the pending one.
     waiting: VecDeque<Operation>,
     operations: u64,
-    pub(in crate::sim) contexts: BTreeMap<Key, CachedContext>,
+    pub(crate) contexts: BTreeMap<Key, CachedContext>,
     /// The key whose context token the client just received; cleared by its next operation.
-    pub(in crate::sim) just_read: Option<Key>,
+    pub(crate) just_read: Option<Key>,
     /// A fault to inject into the next request.
-    pub(in crate::sim) next_fault: Option<ClientFault>,
+    pub(crate) next_fault: Option<ClientFault>,
     /// Whether the client is still generating random operations.
-    pub(in crate::sim) draws: bool,
+    pub(crate) draws: bool,
     /// The write that is being retried.
     attempts: Option<Attempts>,
-    pub(in crate::sim) session: Session,
-    pub(in crate::sim) ordered: OrderedClient,
+    pub(crate) session: Session,
+    pub(crate) ordered: OrderedClient,
     /// Set if this is the client that searches.
-    pub(in crate::sim) searcher: Option<Searcher>,
+    pub(crate) searcher: Option<Searcher>,
     /// The reply to its last search, if that succeeded.
-    pub(in crate::sim) last_search: Option<Found>,
+    pub(crate) last_search: Option<Found>,
 }
 
 /// A client's context token for a key, and the events that it stands for.
 #[derive(Clone, Debug)]
-pub(in crate::sim) struct CachedContext {
-    pub(in crate::sim) token: String,
-    pub(in crate::sim) seen: Seen,
+pub(crate) struct CachedContext {
+    pub(crate) token: String,
+    pub(crate) seen: Seen,
 }
 
 #[derive(Clone, Debug)]
@@ -90,7 +90,7 @@ struct Pending {
 }
 
 #[derive(Clone, Debug)]
-pub(in crate::sim) enum Kind {
+pub(crate) enum Kind {
     Read {
         key: Key,
         siblings: bool,
@@ -127,48 +127,48 @@ pub(in crate::sim) enum Kind {
 
 /// The union of the fields of all replies.
 #[derive(Debug, Deserialize)]
-pub(in crate::sim) struct Answer {
-    pub(in crate::sim) ok: bool,
+pub(crate) struct Answer {
+    pub(crate) ok: bool,
     #[serde(default)]
     changed: Option<bool>,
     #[serde(default)]
-    pub(in crate::sim) value: Option<String>,
+    pub(crate) value: Option<String>,
     #[serde(default)]
-    pub(in crate::sim) values: Vec<String>,
+    pub(crate) values: Vec<String>,
     #[serde(default)]
     previous: Option<String>,
     #[serde(default)]
     context: Option<String>,
     #[serde(default)]
-    pub(in crate::sim) session: Option<String>,
+    pub(crate) session: Option<String>,
     #[serde(default)]
     outcome: Option<String>,
     #[serde(default)]
-    pub(in crate::sim) code: Option<String>,
+    pub(crate) code: Option<String>,
     #[serde(default)]
     acks: Option<Acks>,
     #[serde(default)]
-    pub(in crate::sim) keys: Vec<String>,
+    pub(crate) keys: Vec<String>,
     #[serde(default)]
-    pub(in crate::sim) cursor: Option<String>,
+    pub(crate) cursor: Option<String>,
     #[serde(default)]
-    pub(in crate::sim) count: Option<u64>,
+    pub(crate) count: Option<u64>,
     #[serde(default)]
-    pub(in crate::sim) replicas: Vec<Replica>,
+    pub(crate) replicas: Vec<Replica>,
 }
 
 impl Client {
-    pub(in crate::sim) fn new(index: usize, draws: bool, has_session: bool) -> Self {
+    pub(crate) fn new(index: usize, draws: bool, has_session: bool) -> Self {
         Self { index, draws, session: Session::new(has_session), ..Self::default() }
     }
 
     /// Whether the client has no pending or queued operation.
-    pub(in crate::sim) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.pending.is_none() && self.waiting.is_empty()
     }
 
     /// Begins an operation, or queues it behind the pending one.
-    pub(in crate::sim) fn submit(&mut self, io: &mut Io<'_>, operation: Operation) {
+    pub(crate) fn submit(&mut self, io: &mut Io<'_>, operation: Operation) {
         if self.pending.is_some() {
             self.waiting.push_back(operation);
         } else {
@@ -177,7 +177,7 @@ impl Client {
     }
 
     /// Schedules the next operation after a random think time.
-    pub(in crate::sim) fn think(&self, env: &mut Env) {
+    pub(crate) fn think(&self, env: &mut Env) {
         let delay = match self.searcher {
             Some(searcher) => searcher.pause_us(env),
             None => env.rng.client.random_range(1..=env.options.pause_us()),
@@ -186,18 +186,13 @@ impl Client {
     }
 
     /// Begins an operation on an idle client. An unexpected reply violates `invariant`.
-    pub(in crate::sim) fn begin(
-        &mut self,
-        io: &mut Io<'_>,
-        operation: Operation,
-        invariant: &'static str,
-    ) {
+    pub(crate) fn begin(&mut self, io: &mut Io<'_>, operation: Operation, invariant: &'static str) {
         let level = io.env.options.consistency(&operation);
         self.begin_at(io, operation, level, invariant);
     }
 
     /// The same at this level, in place of that of the operation.
-    pub(in crate::sim) fn begin_at(
+    pub(crate) fn begin_at(
         &mut self,
         io: &mut Io<'_>,
         operation: Operation,
@@ -315,7 +310,7 @@ impl Client {
     }
 
     /// Sends the final read of a key, at level `all`; its history is checked against the reply.
-    pub(in crate::sim) fn send_final_read(&mut self, io: &mut Io<'_>, key: Key) {
+    pub(crate) fn send_final_read(&mut self, io: &mut Io<'_>, key: Key) {
         let place = io.env.rng.checker.random_range(0..io.hosts.len());
         if io.connect(self.index, Some(place)) {
             if io.truth.ordered.is_ordered(&key) {
@@ -329,7 +324,7 @@ impl Client {
         }
     }
 
-    pub(in crate::sim) fn ask(
+    pub(crate) fn ask(
         &mut self,
         io: &mut Io<'_>,
         (kind, line): Prepared,
@@ -375,7 +370,7 @@ impl Client {
     }
 
     /// Starts the next operation of a client that has become idle.
-    pub(in crate::sim) fn rest(&mut self, io: &mut Io<'_>) {
+    pub(crate) fn rest(&mut self, io: &mut Io<'_>) {
         if let Some(operation) = self.waiting.pop_front() {
             self.begin(io, operation, SCENARIO);
         } else if self.draws {
@@ -384,7 +379,7 @@ impl Client {
     }
 
     /// Handles a node's reply to a client.
-    pub(in crate::sim) fn on_answer(&mut self, io: &mut Io<'_>, bytes: &[u8]) {
+    pub(crate) fn on_answer(&mut self, io: &mut Io<'_>, bytes: &[u8]) {
         let client = self.index;
         let Some(pending) = self.pending.take() else {
             let text = format!("client {client} got a reply without a request");
@@ -505,7 +500,7 @@ impl Client {
     }
 
     /// Handles a client timeout, which is a violation unless the node died or was paused meanwhile.
-    pub(in crate::sim) fn on_timeout(&mut self, io: &mut Io<'_>, operation: u64) {
+    pub(crate) fn on_timeout(&mut self, io: &mut Io<'_>, operation: u64) {
         let Some(pending) = self.pending.take_if(|it| it.number == operation) else { return };
         self.on_no_reply(io, &pending);
         if let Some(place) = io.node(self.index)
@@ -523,7 +518,7 @@ impl Client {
     }
 
     /// Handles the death of the connected process.
-    pub(in crate::sim) fn on_disconnect(&mut self, io: &mut Io<'_>) {
+    pub(crate) fn on_disconnect(&mut self, io: &mut Io<'_>) {
         let Some(pending) = self.pending.take() else { return };
         let cause = io.env.trace.cause();
         self.on_no_reply(io, &pending);
@@ -552,7 +547,7 @@ impl Client {
     }
 }
 
-pub(in crate::sim) fn bulk(
+pub(crate) fn bulk(
     io: &mut Io<'_>,
     client: usize,
     items: &[(Key, Bytes)],
@@ -631,7 +626,7 @@ impl Answer {
         self.acks.is_none_or(|acks| acks.fallback == 0)
     }
 
-    pub(in crate::sim) fn fate(&self) -> Fate {
+    pub(crate) fn fate(&self) -> Fate {
         // An EXPIRE that changed nothing did not write.
         let is_done = self.ok && self.changed != Some(false);
         match (is_done, self.outcome.as_deref() == Some("unknown")) {
@@ -676,7 +671,7 @@ impl Answer {
 
 impl Kind {
     /// The bookkeeping and JSON line of a SCAN, COUNT or EXPLAIN.
-    pub(in crate::sim) fn query(query: Query) -> Prepared {
+    pub(crate) fn query(query: Query) -> Prepared {
         let line = query.line();
         (Self::Query(query), line)
     }
@@ -702,7 +697,7 @@ impl Kind {
     }
 
     /// The request's key; for a batch, the first.
-    pub(in crate::sim) fn key(&self) -> Key {
+    pub(crate) fn key(&self) -> Key {
         match self {
             Self::Read { key, .. }
             | Self::Write { key, .. }
@@ -719,7 +714,7 @@ impl Kind {
     }
 
     /// The writes that the request contains.
-    pub(in crate::sim) fn writes(&self) -> &[WriteId] {
+    pub(crate) fn writes(&self) -> &[WriteId] {
         match self {
             Self::Write { id, .. } => std::slice::from_ref(id),
             Self::Bulk { ids, .. } => ids,
@@ -734,6 +729,6 @@ impl Kind {
 }
 
 /// Encodes bytes as a JSON string. Scenario keys and values are text.
-pub(in crate::sim) fn quoted(bytes: &Bytes) -> String {
+pub(crate) fn quoted(bytes: &Bytes) -> String {
     serde_json::to_string(&String::from_utf8_lossy(bytes)).expect("a string serialises to JSON")
 }

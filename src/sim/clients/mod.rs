@@ -15,6 +15,8 @@ pub(super) mod workload;
 
 use std::ops::Range;
 
+use peerage_core::hash::Key;
+
 use super::application::{Next, Question};
 use super::cache::Cachers;
 use super::consumers::Consumers;
@@ -28,7 +30,6 @@ use super::subscribers::PubSub;
 use super::transactions::Transactions;
 use super::transactions::uploads::{self, Uploads};
 use super::world::{Env, Place, SimEvent};
-use crate::hash::Key;
 use io::Io;
 pub(super) use json::{
     Answer, CLIENT_TIMEOUT_US, Client, Expected, Kind, Prepared, SCENARIO, quoted,

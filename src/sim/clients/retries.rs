@@ -9,21 +9,21 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use peerage_core::api::{Consistency, RequestId};
+use peerage_core::hash::Key;
 
 use super::io::Io;
 use super::json::bulk;
 use super::workload::key_of_write;
 use super::{Kind, Prepared, quoted};
-use crate::api::{Consistency, RequestId};
-use crate::hash::Key;
-use crate::sim::oracle::{Claim, Fate, GroundTruth, WriteId};
+use crate::oracle::{Claim, Fate, GroundTruth, WriteId};
 
 /// The invariant that a false outcome violates.
 const TRUE: &str = "O2 OUTCOME is correct";
 
 /// A write that is sent more than once.
 #[derive(Clone, Debug)]
-pub(in crate::sim) struct Attempts {
+pub(crate) struct Attempts {
     id: RequestId,
     /// Fingerprint of the request; it decides whether and how the id is reused.
     mark: u64,
@@ -39,12 +39,12 @@ pub(in crate::sim) struct Attempts {
 
 /// A write whose attempts have all finished.
 #[derive(Clone, Debug)]
-pub(in crate::sim) struct SentWrite {
+pub(crate) struct SentWrite {
     /// The write's key; for a batch, the first.
-    pub(in crate::sim) key: Key,
-    pub(in crate::sim) ids: Vec<WriteId>,
+    pub(crate) key: Key,
+    pub(crate) ids: Vec<WriteId>,
     /// The request line, for resending.
-    pub(in crate::sim) request_line: String,
+    pub(crate) request_line: String,
 }
 
 impl Attempts {
@@ -181,6 +181,6 @@ fn again(first: WriteId, at: u64) -> Bytes {
 
 /// The request field that asks for the previous value. Every fourth write has it, chosen by write
 /// number so that a recorded run replays identically.
-pub(in crate::sim) fn asks_for_previous(id: WriteId) -> &'static str {
+pub(crate) fn asks_for_previous(id: WriteId) -> &'static str {
     if id.0.is_multiple_of(4) { ",\"previous\":true" } else { "" }
 }

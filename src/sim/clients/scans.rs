@@ -3,17 +3,17 @@
 
 use std::collections::BTreeSet;
 
+use peerage_core::api::Consistency;
+use peerage_core::hash::Key;
 use serde::Deserialize;
 
 use super::io::Io;
 use super::{Answer, Kind, quoted};
-use crate::api::Consistency;
-use crate::hash::Key;
-use crate::sim::oracle::{GroundTruth, Reach, Scan};
-use crate::sim::ordered::bucket_of;
-use crate::sim::scenario::Answered;
-use crate::sim::search::Probe;
-use crate::sim::world::{Hosts, World};
+use crate::oracle::{GroundTruth, Reach, Scan};
+use crate::ordered::bucket_of;
+use crate::scenario::Answered;
+use crate::search::Probe;
+use crate::world::{Hosts, World};
 
 /// Number of keys to explain in the quiescent cluster.
 const EXPLAINED: usize = 3;
@@ -25,7 +25,7 @@ const COUNTED: &str = "C1 counts and scans are exact when idle";
 
 /// A SCAN, COUNT or EXPLAIN in progress.
 #[derive(Clone, Debug)]
-pub(in crate::sim) enum Query {
+pub(crate) enum Query {
     /// A full scan; each page is requested from the next node.
     Scan {
         /// Maximum keys per page.
@@ -56,7 +56,7 @@ pub(in crate::sim) enum Query {
 
 /// One replica's entry in an EXPLAIN reply.
 #[derive(Debug, Deserialize)]
-pub(in crate::sim) struct Replica {
+pub(crate) struct Replica {
     name: String,
     state: String,
     #[serde(default)]
@@ -70,13 +70,13 @@ struct Version {
 
 impl Query {
     /// A scan that begins now.
-    pub(in crate::sim) fn scan(limit: u32, level: Consistency, now_us: u64) -> Self {
+    pub(crate) fn scan(limit: u32, level: Consistency, now_us: u64) -> Self {
         let (cursor, scan) = (String::from("0"), Scan::new(now_us, level != Consistency::One));
         Self::Scan { limit, level, cursor, scan, exactly: None }
     }
 
     /// The request line; for a scan, that of its next page.
-    pub(in crate::sim) fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         match self {
             Self::Scan { limit, level, cursor, .. } => format!(
                 "{{\"cmd\":\"SCAN\",\"cursor\":\"{cursor}\",\"limit\":{limit},\"level\":\"{}\"}}\n",
@@ -197,7 +197,7 @@ fn check_explained(
 
 /// Runs COUNT, EXPLAIN and SCAN once the cluster is quiescent and every key has been read, so
 /// that all replicas are up to date.
-pub(in crate::sim) fn check_at_rest(world: &mut World) {
+pub(crate) fn check_at_rest(world: &mut World) {
     let is_rebuilding = world.hosts.iter().any(|host| host.is_rebuilding);
     // A value could expire between two of the checks and make them disagree.
     if is_rebuilding || world.truth.history.has_ttls() || world.env.has_primary() {
@@ -235,9 +235,9 @@ pub(in crate::sim) fn check_at_rest(world: &mut World) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::clients::Clients;
-    use crate::sim::scenario::Scenario;
-    use crate::sim::scenario::options::Options;
+    use crate::clients::Clients;
+    use crate::scenario::Scenario;
+    use crate::scenario::options::Options;
 
     /// The invariants that are violated if, in a cluster under load, a request gets this reply.
     fn broken(query: impl FnOnce(&World) -> (Query, String)) -> Vec<&'static str> {

@@ -6,15 +6,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use peerage_core::hash::Key;
 
 use super::io::Io;
 use super::{Answer, Kind, Prepared};
-use crate::hash::Key;
-use crate::sim::oracle::Witnessed;
+use crate::oracle::Witnessed;
 
 /// A client's session token, and what the session has seen of each key.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Session {
+pub(crate) struct Session {
     /// Checker clients use no session: a value that they saw may survive only on a replica that
     /// cannot serve it yet.
     pub(super) is_enabled: bool,
@@ -70,7 +70,7 @@ impl Session {
     }
 
     /// The token, and what it stands for.
-    pub(in crate::sim) fn snapshot(&self) -> (String, BTreeMap<Key, Witnessed>) {
+    pub(crate) fn snapshot(&self) -> (String, BTreeMap<Key, Witnessed>) {
         (self.token.clone(), self.keys.clone())
     }
 }

@@ -6,24 +6,24 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use peerage_core::api::Level;
+use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use crate::api::Level;
-use crate::hash::Key;
-use crate::sim::scenario::{Context, Forgery, ONLY_IF, Request};
-use crate::sim::world::{Env, Place};
-use crate::sim::{Options, Verb};
+use crate::scenario::{Context, Forgery, ONLY_IF, Request};
+use crate::world::{Env, Place};
+use crate::{Options, Verb};
 
 /// With `moves_on`, the active window covers one key in this many.
 const MOVES: usize = 6;
 /// Maximum size of a random value: larger than the largest disk page.
-pub(in crate::sim) const VALUE_BYTES_MAX: usize = 9_000;
+pub(crate) const VALUE_BYTES_MAX: usize = 9_000;
 
 /// Draws one operation.
-pub(in crate::sim) struct Workload<'a> {
-    pub(in crate::sim) rng: &'a mut Xoshiro256PlusPlus,
-    pub(in crate::sim) options: &'a Options,
+pub(crate) struct Workload<'a> {
+    pub(crate) rng: &'a mut Xoshiro256PlusPlus,
+    pub(crate) options: &'a Options,
     keys: &'a [Key],
     /// Number of writes so far.
     writes: u64,
@@ -135,7 +135,7 @@ impl<'a> Workload<'a> {
     }
 
     /// The value of the write whose number is `ahead` past the last one.
-    pub(in crate::sim) fn draw_value(&mut self, ahead: u64) -> Bytes {
+    pub(crate) fn draw_value(&mut self, ahead: u64) -> Bytes {
         let mut value = format!("w{}", self.writes + ahead);
         let large = self.options.large;
         if large > 0 && self.rng.random_range(0..1_000) < large {
@@ -146,7 +146,7 @@ impl<'a> Workload<'a> {
     }
 
     /// The TTL of the next value; 0 means no expiry.
-    pub(in crate::sim) fn draw_ttl(&mut self) -> u64 {
+    pub(crate) fn draw_ttl(&mut self) -> u64 {
         let (ends, longest_us) = (self.options.ends, self.options.ttl_us);
         if ends == 0 || self.rng.random_range(0..100_u8) >= ends {
             return 0;
@@ -196,13 +196,13 @@ impl<'a> Workload<'a> {
 }
 
 /// Maps a number to one of `keys` keys, without using randomness.
-pub(in crate::sim) fn key_of_write(number: u64, keys: usize) -> Key {
+pub(crate) fn key_of_write(number: u64, keys: usize) -> Key {
     let keys = u64::try_from(keys.max(2)).expect("a count fits 64 bits");
     key(usize::try_from(number % keys).expect("less than a count"))
 }
 
 /// A third of the keys share a hash tag, so that single-partition batches occur too.
-pub(in crate::sim) fn key(number: usize) -> Key {
+pub(crate) fn key(number: usize) -> Key {
     Key::plain(if number.is_multiple_of(3) {
         format!("{{t}}{number}")
     } else {

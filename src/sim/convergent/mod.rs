@@ -10,6 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
+use peerage_core::api::RequestId;
+use peerage_core::causality::Dot;
+use peerage_core::hash::{BucketId, Key, PartitionId};
+use peerage_core::shard::Record;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
@@ -17,10 +21,6 @@ use super::clients::io::Io;
 use super::resp::{Poll, Words, words};
 use super::world::clock::UNIX_MS_START;
 use super::world::{Family, Host, Place, SimRng, World};
-use crate::api::RequestId;
-use crate::causality::Dot;
-use crate::hash::{BucketId, Key, PartitionId};
-use crate::shard::Record;
 use oracle::{Call, Fate, History, Scope};
 use workload::{Action, Subject, Workload};
 

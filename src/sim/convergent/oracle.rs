@@ -9,7 +9,7 @@
 //! at `local` in one site. The final read must see every acknowledged write.
 
 use super::workload::{Action, Shown, Subject};
-use crate::sim::resp::replies::Reply;
+use crate::resp::replies::Reply;
 
 const EXACT: &str = "X1 a convergent counter is exact";
 const MEMBERS: &str = "X2 a convergent set or hash has the right members";

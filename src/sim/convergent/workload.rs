@@ -8,7 +8,7 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::oracle::Scope;
-use crate::sim::resp::replies::Reply;
+use crate::resp::replies::Reply;
 
 /// Writes after which a key is left alone. The amounts of so many increments fit 64 bits.
 const WRITES_MAX: u64 = 30;

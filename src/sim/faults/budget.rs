@@ -15,29 +15,30 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use crate::sim::oracle::ledger::Ledger;
-use crate::sim::scenario::sites::Sites;
-use crate::sim::world::Place;
-use crate::store::FileName;
-use crate::store::inspect::{Inspected, InspectedKind, InspectedSegment};
+use peerage_core::store::FileName;
+use peerage_core::store::inspect::{Inspected, InspectedKind, InspectedSegment};
+
+use crate::oracle::ledger::Ledger;
+use crate::scenario::sites::Sites;
+use crate::world::Place;
 
 /// Tracks the corruption injected so far, to decide what else is allowed.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Budget {
-    pub(in crate::sim) sites: Sites,
+pub(crate) struct Budget {
+    pub(crate) sites: Sites,
     /// Nodes whose disks have lost data or silently dropped a write.
-    pub(in crate::sim) damaged: BTreeSet<Place>,
+    pub(crate) damaged: BTreeSet<Place>,
     /// Nodes whose log has not been replayed since it was corrupted.
     unread: BTreeSet<Place>,
     /// The site that was destroyed, until it is removed. Meanwhile no other disk is damaged.
-    pub(in crate::sim) lost_site: Option<usize>,
+    pub(crate) lost_site: Option<usize>,
     /// Number of faults skipped because they would have voided the guarantees.
-    pub(in crate::sim) spared: u64,
+    pub(crate) spared: u64,
 }
 
 impl Budget {
     /// Whether a node's disk may be corrupted at all, given the replication factor of its site.
-    pub(in crate::sim) fn may_damage(&self, place: Place, replicas: usize) -> bool {
+    pub(crate) fn may_damage(&self, place: Place, replicas: usize) -> bool {
         let minority = replicas.saturating_sub(1) / 2;
         self.lost_site.is_none()
             && (self.damaged.contains(&place) && minority > 0
@@ -45,17 +46,17 @@ impl Budget {
     }
 
     /// The number of damaged disks in the site of a node.
-    pub(in crate::sim) fn damaged_beside(&self, place: Place) -> usize {
+    pub(crate) fn damaged_beside(&self, place: Place) -> usize {
         self.damaged.iter().filter(|&&other| self.sites.of(other) == self.sites.of(place)).count()
     }
 
     /// Records that a node has replayed its whole log, and so has detected any corruption.
-    pub(in crate::sim) fn read(&mut self, place: Place) {
+    pub(crate) fn read(&mut self, place: Place) {
         self.unread.remove(&place);
     }
 
     /// Whether these bytes of a file may be corrupted; if so, charges them to the budget.
-    pub(in crate::sim) fn takes(
+    pub(crate) fn takes(
         &mut self,
         ledger: &Ledger,
         place: Place,

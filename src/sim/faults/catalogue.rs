@@ -7,8 +7,8 @@ use super::{
     BadWrite, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, LinkFault, NodeFault,
     RotTarget,
 };
-use crate::sim::world::Place;
-use crate::sim::world::disk::Unsynced;
+use crate::world::Place;
+use crate::world::disk::Unsynced;
 
 /// One fault of [`CATALOGUE`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,17 +2,17 @@
 
 use std::collections::VecDeque;
 
+use peerage_core::store::FileName;
+use peerage_core::store::inspect::{Inspected, InspectedSegment};
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom as _;
 
 use super::planner::Plan;
 use super::{Fault, Planner};
-use crate::sim::world::disk::SECTOR_BYTES;
-use crate::sim::world::disk_events::Disks;
-use crate::sim::world::{Family, Place, SimEvent};
-use crate::store::FileName;
-use crate::store::inspect::{Inspected, InspectedSegment};
+use crate::world::disk::SECTOR_BYTES;
+use crate::world::disk_events::Disks;
+use crate::world::{Family, Place, SimEvent};
 
 /// Maximum attempts to find a bit that the fault budget allows to flip.
 const DRAWS_MAX: u32 = 20;
@@ -112,28 +112,28 @@ pub enum RotTarget {
 
 /// The active and pending faults of a disk.
 #[derive(Clone, Debug, Default)]
-pub(in crate::sim) struct ActiveDiskFaults {
-    pub(in crate::sim) full_until_us: u64,
+pub(crate) struct ActiveDiskFaults {
+    pub(crate) full_until_us: u64,
     slow_until_us: u64,
     slow_us: u64,
     /// When the last operation from the previous slow period completes.
     was_slow_until_us: u64,
-    pub(in crate::sim) stuck_until_us: u64,
+    pub(crate) stuck_until_us: u64,
     /// The fault for the next write that the budget allows.
-    pub(in crate::sim) astray: Option<BadWrite>,
+    pub(crate) astray: Option<BadWrite>,
     /// Pending crashes, in order.
     deaths: VecDeque<Death>,
 }
 
 impl ActiveDiskFaults {
     /// When the last operation that began while the disk was slow or stuck completes.
-    pub(in crate::sim) fn settled_us(&self, now_us: u64) -> u64 {
+    pub(crate) fn settled_us(&self, now_us: u64) -> u64 {
         let slowest_us = self.slow_until_us.min(now_us) + self.slow_us;
         self.stuck_until_us.max(slowest_us).max(self.was_slow_until_us)
     }
 
     /// Maximum latency of an operation, if the disk is slow now.
-    pub(in crate::sim) fn slow_us(&self, now_us: u64) -> Option<u64> {
+    pub(crate) fn slow_us(&self, now_us: u64) -> Option<u64> {
         (self.slow_until_us > now_us).then_some(self.slow_us)
     }
 }
@@ -175,7 +175,7 @@ impl Disks<'_> {
     }
 
     /// Counts a directory operation on `file`, which may trigger a pending crash.
-    pub(in crate::sim) fn on_directory_change(&mut self, place: Place, file: FileName) {
+    pub(crate) fn on_directory_change(&mut self, place: Place, file: FileName) {
         let deaths = &mut self.hosts[place].disk_faults.deaths;
         let counts = |death: &&mut Death| match death.of {
             DirectoryOps::Any => true,
@@ -299,7 +299,7 @@ impl Disks<'_> {
     }
 
     /// Whether these bytes may be corrupted; if so, charges them to the fault budget.
-    pub(in crate::sim) fn may_damage(
+    pub(crate) fn may_damage(
         &mut self,
         place: Place,
         file: FileName,

@@ -15,8 +15,14 @@ mod sites;
 #[cfg(test)]
 mod tests;
 
+use peerage_core::store::FileName;
+
 pub use self::ring::RingStep;
 pub(super) use self::ring::finish_ring_changes;
+use super::trace::payload;
+use super::world::clock::WallClock;
+use super::world::disk::Unsynced;
+use super::world::{Family, Place, World};
 pub use catalogue::{Area, CATALOGUE, Kind, Part, Shape};
 pub use client::ClientFault;
 pub(super) use disk::ActiveDiskFaults;
@@ -26,12 +32,6 @@ pub(super) use operator::Operator;
 pub(super) use planner::Planner;
 pub use process::NodeFault;
 pub(super) use sickness::Stopping;
-
-use super::trace::payload;
-use super::world::clock::WallClock;
-use super::world::disk::Unsynced;
-use super::world::{Family, Place, World};
-use crate::store::FileName;
 
 /// A fault, or the recovery from one.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use rand::seq::SliceRandom as _;
 
 use super::planner::Plan;
 use super::{Fault, Planner};
-use crate::sim::world::{Env, Place};
+use crate::world::{Env, Place};
 
 /// A fault on the link from one node to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

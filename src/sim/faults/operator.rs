@@ -5,18 +5,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use peerage_core::cluster::ring::Command;
+use peerage_core::cluster::{Layout, LayoutRingExt};
+use peerage_core::limits::REPLICAS_MAX;
 use rand::seq::IndexedRandom as _;
 use sha2::{Digest as _, Sha256};
 
 use super::RingStep;
-use crate::cluster::Layout;
-use crate::cluster::ring::Command;
-use crate::limits::REPLICAS_MAX;
-use crate::sim::oracle::GroundTruth;
-use crate::sim::world::{Env, Family, Hosts, Place, Process, SimDisk};
+use crate::oracle::GroundTruth;
+use crate::world::{Env, Family, Hosts, Place, Process, SimDisk};
 
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Operator {
+pub(crate) struct Operator {
     /// Hosts whose node is no longer a member.
     pub(super) removed: BTreeSet<Place>,
     /// Hosts that are to join again once they are removed.
@@ -28,7 +28,7 @@ pub(in crate::sim) struct Operator {
 }
 
 impl Operator {
-    pub(in crate::sim) fn is_removed(&self, place: Place) -> bool {
+    pub(crate) fn is_removed(&self, place: Place) -> bool {
         self.removed.contains(&place)
     }
 

@@ -8,20 +8,20 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom as _;
 
 use super::{Fault, NodeFault, RingStep};
-use crate::sim::Options;
-use crate::sim::scenario::{Action, Scenario, Step};
-use crate::sim::world::disk::Unsynced;
-use crate::sim::world::{Family, Place, SimRng};
+use crate::Options;
+use crate::scenario::{Action, Scenario, Step};
+use crate::world::disk::Unsynced;
+use crate::world::{Family, Place, SimRng};
 
 /// Time that bootstrap takes once all nodes are running.
 const BOOTSTRAP_US: u64 = 1_300_000;
 
 /// Faults, each with its delay in microseconds.
-pub(in crate::sim) type Plan = Vec<(u64, Fault)>;
+pub(crate) type Plan = Vec<(u64, Fault)>;
 /// Generates the events of one fault.
 type Draw<'a> = fn(&mut Planner<'a>) -> Plan;
 
-pub(in crate::sim) struct Planner<'a> {
+pub(crate) struct Planner<'a> {
     pub(super) options: &'a Options,
     pub(super) named_clients: usize,
     pub(super) streams: &'a SimRng,
@@ -30,14 +30,14 @@ pub(in crate::sim) struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    pub(in crate::sim) fn new(scenario: &'a Scenario, streams: &'a SimRng) -> Self {
+    pub(crate) fn new(scenario: &'a Scenario, streams: &'a SimRng) -> Self {
         let (options, named_clients) = (&scenario.options, scenario.clients.len());
         Self { options, named_clients, streams, rng: streams.stream("birth") }
     }
 
     /// Starts the founders, and crashes and restarts some while Paxos promises are being made. Each
     /// crash comes after all nodes have been up for about as long as bootstrap takes.
-    pub(in crate::sim) fn first_starts(&self) -> Plan {
+    pub(crate) fn first_starts(&self) -> Plan {
         let founders = self.options.founders();
         let delay = |place| self.streams.at(Family::Process, place, 0, 0).random_range(0..100_000);
         let mut plan: Plan = (0..founders).map(|it| (delay(it), Fault::Start(it))).collect();
@@ -55,7 +55,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Crashes, power losses and network partitions during bootstrap.
-    pub(in crate::sim) fn draw_bootstrap_faults(mut self) -> Plan {
+    pub(crate) fn draw_bootstrap_faults(mut self) -> Plan {
         let (mut plan, span_us) = (Plan::new(), self.options.birth_trouble_us);
         for _ in 0..self.rng.random_range(1..6_u8) {
             let at_us = self.rng.random_range(0..span_us);
@@ -71,7 +71,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Starts the newcomers while the workload runs, unless one of `steps` says when they join.
-    pub(in crate::sim) fn newcomer_starts(&self, steps: &[Step]) -> Plan {
+    pub(crate) fn newcomer_starts(&self, steps: &[Step]) -> Plan {
         let has_no_step = |&place: &Place| {
             let join = Action::Fault(Fault::Node(place, NodeFault::Ring(RingStep::Join)));
             steps.iter().all(|step| step.action != join)
@@ -87,7 +87,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Generates the faults of the workload, sorted by time.
-    pub(in crate::sim) fn draw_faults(&mut self) -> Vec<Step> {
+    pub(crate) fn draw_faults(&mut self) -> Vec<Step> {
         let (options, span_us) = (self.options, self.options.duration_us);
         let mut steps = Vec::new();
         let families: [(&str, u64, Draw<'a>); 21] = [

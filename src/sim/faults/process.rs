@@ -1,15 +1,15 @@
 //! Process faults, clock faults and operator actions.
 
+use peerage_core::api::BucketChange;
+use peerage_core::cluster;
+use peerage_core::cluster::message::Extent;
+use peerage_core::limits::CHANGE_TIMEOUT_MS;
 use rand::RngExt as _;
 
 use super::planner::Plan;
 use super::{DiskFault, Fault, Planner, RingStep};
-use crate::api::BucketChange;
-use crate::cluster;
-use crate::cluster::message::Extent;
-use crate::limits::CHANGE_TIMEOUT_MS;
-use crate::sim::oracle::GroundTruth;
-use crate::sim::world::{Env, Host, Hosts, Place, Process, SimDisk, World};
+use crate::oracle::GroundTruth;
+use crate::world::{Env, Host, Hosts, Place, Process, SimDisk, World};
 
 /// A fault of one node, or an operator action on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,12 +94,7 @@ impl World {
     }
 
     /// Asks a node to create a bucket, with a timeout of ten seconds.
-    pub(in crate::sim) fn create_bucket(
-        &mut self,
-        place: Place,
-        name: String,
-        linearizable: Option<bool>,
-    ) {
+    pub(crate) fn create_bucket(&mut self, place: Place, name: String, linearizable: Option<bool>) {
         let change = BucketChange { name, creates: true, linearizable, ..BucketChange::default() };
         self.control(place, cluster::Input::Change { change, left_ms: CHANGE_TIMEOUT_MS });
     }
@@ -133,7 +128,7 @@ impl World {
 
     /// Ends a clone that some node could take for its original. Must be called after every event,
     /// because processes also stop and links also break without a new fault.
-    pub(in crate::sim) fn end_undetectable_clone(&mut self) {
+    pub(crate) fn end_undetectable_clone(&mut self) {
         let Some(place) = self.hosts.clone_place() else { return };
         let of = self.hosts.places.get(&self.hosts[place].node);
         if !of.is_some_and(|&of| is_original_reached(&self.hosts, place, of)) {

@@ -4,14 +4,14 @@
 //! After the faults every change must finish, and then all such hosts join, so the final checks
 //! always see a cluster of every host.
 
+use peerage_core::cluster::message::CODE_REMOVED;
+use peerage_core::cluster::ring::{CODE_UNKNOWN_MEMBER, Command};
 use rand::RngExt as _;
 
 use super::planner::Plan;
 use super::{Fault, NodeFault, Part, Planner, operator, sites};
-use crate::cluster::message::CODE_REMOVED;
-use crate::cluster::ring::{CODE_UNKNOWN_MEMBER, Command};
-use crate::sim::oracle::{liveness, ring_watch};
-use crate::sim::world::{Place, Process, SimEvent, World};
+use crate::oracle::{liveness, ring_watch};
+use crate::world::{Place, Process, SimEvent, World};
 
 /// Time limit for the ring changes that are under way when all faults are healed, without the
 /// time that tiny comparison ranges add to each host's copy.
@@ -83,7 +83,7 @@ impl RingStep {
         })
     }
 
-    pub(in crate::sim) fn describe(self) -> String {
+    pub(crate) fn describe(self) -> String {
         match self {
             Self::Join => String::from("joins the cluster"),
             Self::Remove => String::from("is to be removed"),
@@ -159,7 +159,7 @@ impl World {
     }
 
     /// Handles the end of a process. Returns whether its node was removed, and so stays down.
-    pub(in crate::sim) fn on_removal(&mut self, place: Place, why: &str) -> bool {
+    pub(crate) fn on_removal(&mut self, place: Place, why: &str) -> bool {
         ring_watch::observe(&mut self.truth, &self.hosts, place);
         // The member that it was to replace is gone, so the operator drops the flag, as advised.
         self.hosts[place].replaces &= !why.starts_with(CODE_UNKNOWN_MEMBER);
@@ -176,7 +176,7 @@ impl World {
 }
 
 /// Heals everything and lets the ring changes finish, and then the removed hosts join again.
-pub(in crate::sim) fn finish_ring_changes(world: &mut World) {
+pub(crate) fn finish_ring_changes(world: &mut World) {
     if !world.operator.has_commands && world.env.options.newcomers == 0 {
         return;
     }

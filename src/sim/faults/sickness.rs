@@ -1,12 +1,12 @@
 //! Faults that a healthy majority must get by without noticing for long: a graceful stop, full
 //! memory, and long spells of the other faults of a single node.
 
+use peerage_core::api::Mode;
 use rand::RngExt as _;
 
 use super::planner::Plan;
 use super::{DiskFault, Fault, NodeFault, Planner, RingStep};
-use crate::api::Mode;
-use crate::sim::world::{Place, Process, SimEvent, World};
+use crate::world::{Place, Process, SimEvent, World};
 
 /// The longest time that a stopping node takes to hand over.
 const HANDOVER_US: u64 = 1_000_000;
@@ -15,7 +15,7 @@ const POLL_US: u64 = 10_000;
 
 /// The stages of a graceful stop.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::sim) enum Stopping {
+pub(crate) enum Stopping {
     /// Until this time at most.
     HandingOver(u64),
     Leaving,
@@ -29,7 +29,7 @@ impl World {
         self.env.schedule(POLL_US, SimEvent::Stopping { place, pid, stage });
     }
 
-    pub(in crate::sim) fn on_stopping(&mut self, place: Place, pid: u64, stage: Stopping) {
+    pub(crate) fn on_stopping(&mut self, place: Place, pid: u64, stage: Stopping) {
         let process =
             self.hosts[place].process.as_ref().filter(|_| self.hosts.is_alive(place, pid));
         let Some(process) = process else { return };
@@ -40,7 +40,7 @@ impl World {
                 stage
             }
             Stopping::HandingOver(_) => {
-                self.control(place, crate::cluster::Input::Stop);
+                self.control(place, peerage_core::cluster::Input::Stop);
                 Stopping::Leaving
             }
             Stopping::Leaving => return self.stop(place),

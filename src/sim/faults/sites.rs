@@ -3,18 +3,19 @@
 //! A lost site takes with it what no other site has stored. That is excused, unless a majority of
 //! another site was promised to have it.
 
+use peerage_core::cluster::LayoutRingExt;
+use peerage_core::hash::PartitionId;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
 use super::planner::Plan;
 use super::{Fault, NodeFault, Planner, RingStep};
-use crate::hash::PartitionId;
-use crate::sim::Options;
-use crate::sim::oracle::sites::in_site;
-use crate::sim::oracle::{GroundTruth, WriteId};
-use crate::sim::scenario::{Action, Step};
-use crate::sim::world::disk::Unsynced;
-use crate::sim::world::{Place, World};
+use crate::Options;
+use crate::oracle::sites::in_site;
+use crate::oracle::{GroundTruth, WriteId};
+use crate::scenario::{Action, Step};
+use crate::world::disk::Unsynced;
+use crate::world::{Place, World};
 
 /// When the operator gives a new site its replicas, counted from the start of its last node. The
 /// later attempts do nothing if an earlier one has succeeded.

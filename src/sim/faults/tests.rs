@@ -1,17 +1,19 @@
 //! Tests that each fault has its documented effect, in a small cluster without random faults.
 
+use peerage_core::api::Level;
+use peerage_core::hash::Key;
+use peerage_core::shard::RelayExt;
+use peerage_core::store::{DiskOp, FileName};
+
 use super::{
     BadWrite, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, LinkFault, NodeFault,
     Planner, RotTarget,
 };
-use crate::api::Level;
-use crate::hash::Key;
-use crate::sim::clients::Clients;
-use crate::sim::oracle::recovery;
-use crate::sim::scenario::options::Options;
-use crate::sim::scenario::{Context, Forgery, Operation, Request, Scenario};
-use crate::sim::world::{Family, Place, SimEvent, World};
-use crate::store::{DiskOp, FileName};
+use crate::clients::Clients;
+use crate::oracle::recovery;
+use crate::scenario::options::Options;
+use crate::scenario::{Context, Forgery, Operation, Request, Scenario};
+use crate::world::{Family, Place, SimEvent, World};
 
 /// A three-node cluster that has been under load for a while.
 fn world() -> World {
@@ -29,7 +31,7 @@ fn bytes_of(world: &World, place: Place) -> Vec<u8> {
 }
 
 fn shards(world: &World, place: Place) -> usize {
-    world.hosts[place].process.as_ref().map_or(0, crate::sim::world::process::Process::shards)
+    world.hosts[place].process.as_ref().map_or(0, crate::world::process::Process::shards)
 }
 
 #[test]
@@ -235,7 +237,7 @@ fn healing_restarts_a_corrupt_node_which_must_converge_too() {
     for (file, offset, length) in world.truth.ledger.all(0) {
         world.truth.ledger.note_corruption(0, file, &(offset..offset + length));
     }
-    crate::sim::oracle::converged::check_converged(&mut world);
+    crate::oracle::converged::check_converged(&mut world);
     let found = world.truth.history.violations();
     assert!(found.iter().any(|found| found.invariant.starts_with("C1")), "{found:?}");
 }

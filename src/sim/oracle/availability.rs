@@ -9,17 +9,17 @@
 
 use std::ops::Range;
 
+use peerage_core::causality::NodeId;
+use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
 use super::sites::in_site;
-use crate::causality::NodeId;
-use crate::hash::Key;
-use crate::sim::clients::io::Io;
-use crate::sim::resp::replies::Reply;
-use crate::sim::resp::{Poll, Words, words};
-use crate::sim::world::health::Condition;
-use crate::sim::world::{Family, Place};
+use crate::clients::io::Io;
+use crate::resp::replies::Reply;
+use crate::resp::{Poll, Words, words};
+use crate::world::health::Condition;
+use crate::world::{Family, Place};
 
 const AVAILABLE: &str = "V2 a healthy majority serves the log";
 /// Time for a failure to be detected, for a request that it caught to time out, and for two more.
@@ -28,8 +28,8 @@ const BOUND_US: u64 = 8_000_000;
 const KEYS: u32 = 16;
 
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Probers {
-    pub(in crate::sim) connections: Range<usize>,
+pub(crate) struct Probers {
+    pub(crate) connections: Range<usize>,
     probes: Vec<Option<Probe>>,
     /// Probes that succeeded while some node was sick.
     served_beside_sickness: u64,
@@ -46,16 +46,16 @@ struct Probe {
 }
 
 impl Probers {
-    pub(in crate::sim) fn new(connections: Range<usize>) -> Self {
+    pub(crate) fn new(connections: Range<usize>) -> Self {
         Self { probes: connections.clone().map(|_| None).collect(), connections, ..Self::default() }
     }
 
-    pub(in crate::sim) fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.probes.fill_with(|| None);
     }
 
     /// Takes the reply of a prober, if it has one.
-    pub(in crate::sim) fn check(&mut self, io: &mut Io<'_>, index: usize) {
+    pub(crate) fn check(&mut self, io: &mut Io<'_>, index: usize) {
         let Some(mut probe) = self.probes[index].take() else { return };
         if probe.is_waiting {
             let error = match io.poll_resp(self.connections.start + index) {
@@ -77,7 +77,7 @@ impl Probers {
         self.probes[index] = Some(probe);
     }
 
-    pub(in crate::sim) fn tick(&mut self, io: &mut Io<'_>) {
+    pub(crate) fn tick(&mut self, io: &mut Io<'_>) {
         for (index, client) in self.connections.clone().enumerate() {
             self.check(io, index);
             let probe = self.probes[index].take().filter(|probe| probe.is_promised(io));
@@ -153,8 +153,8 @@ fn is_majority_healthy(io: &Io<'_>, replicas: &[NodeId]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::sim::run::run_phases;
-    use crate::sim::{Scenario, World};
+    use crate::run::run_phases;
+    use crate::{Scenario, World};
 
     #[test]
     fn probes_continue_with_a_dead_minority_and_pause_with_a_dead_majority() {

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use peerage_core::causality::Dot;
+use peerage_core::hash::Key;
 
 use super::{GroundTruth, liveness};
-use crate::causality::Dot;
-use crate::hash::Key;
-use crate::sim::clients::SCENARIO;
-use crate::sim::scenario::Expectation;
-use crate::sim::world::{Hosts, Place, World};
+use crate::clients::SCENARIO;
+use crate::scenario::Expectation;
+use crate::world::{Hosts, Place, World};
 
 /// Time limit for convergence after the last fault.
 const HEALING_US: u64 = 30_000_000;
@@ -21,7 +21,7 @@ const POLL_US: u64 = 1_000_000;
 
 /// Excuses events held only by replicas that are being rebuilt, since no read can return them
 /// until the rebuild ends. A write of level `one` may be among them.
-pub(in crate::sim) fn excuse_rebuilding(truth: &mut GroundTruth, hosts: &Hosts) {
+pub(crate) fn excuse_rebuilding(truth: &mut GroundTruth, hosts: &Hosts) {
     let places = 0..hosts.len();
     let (rebuilding, ready): (Vec<Place>, Vec<Place>) =
         places.partition(|&place| hosts[place].is_rebuilding);
@@ -35,7 +35,7 @@ pub(in crate::sim) fn excuse_rebuilding(truth: &mut GroundTruth, hosts: &Hosts) 
 }
 
 /// Waits for convergence within the scenario's time limit, if it sets one.
-pub(in crate::sim) fn await_expected_convergence(world: &mut World, healed_us: u64) {
+pub(crate) fn await_expected_convergence(world: &mut World, healed_us: u64) {
     for expectation in world.scenario.expects.clone() {
         let Expectation::Converged(within_us) = expectation else { continue };
         let differences = differences_until(world, healed_us + within_us);
@@ -44,7 +44,7 @@ pub(in crate::sim) fn await_expected_convergence(world: &mut World, healed_us: u
 }
 
 /// Waits for the replicas to converge without any reads.
-pub(in crate::sim) fn await_convergence(world: &mut World) {
+pub(crate) fn await_convergence(world: &mut World) {
     // A replica that lost its clock does not know what its siblings superseded. With a
     // replication factor of up to three it hears from all others before it counts again. With
     // more, those that it did not hear from find out only when the key is read.
@@ -77,7 +77,7 @@ fn differences_until(world: &mut World, end_us: u64) -> Vec<(Key, String)> {
 }
 
 /// Compares the disks of each key's replica set.
-pub(in crate::sim) fn check_converged(world: &mut World) {
+pub(crate) fn check_converged(world: &mut World) {
     let differences = differences(world, true);
     report_all(world, "C1 replicas that were read are equal", differences);
 }

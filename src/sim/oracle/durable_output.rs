@@ -4,17 +4,17 @@
 //! Durability is read from the simulated disks. The sequence numbers by which nodes hold back
 //! output are under test, so the oracle does not use them.
 
+use peerage_core::causality::{Dot, Object, PartitionClock};
+use peerage_core::hash::{Key, PartitionId};
 use serde::Deserialize;
 
 use super::sites::in_site;
 use super::{GroundTruth, Reach, WriteId};
-use crate::causality::{Dot, Object, PartitionClock};
-use crate::hash::{Key, PartitionId};
-use crate::sim::world::{Hosts, Place};
+use crate::world::{Hosts, Place};
 
 /// A claim that an outgoing message makes about its sender's state.
 #[derive(Clone, Debug)]
-pub(in crate::sim) enum Statement {
+pub(crate) enum Statement {
     /// The sender knows these events and this object of a key.
     Knows {
         partition: PartitionId,
@@ -36,18 +36,18 @@ pub(in crate::sim) enum Statement {
 
 /// The number of durable copies that a write's reply reports.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
-pub(in crate::sim) struct Acks {
+pub(crate) struct Acks {
     /// Copies on home replicas.
-    pub(in crate::sim) home: usize,
+    pub(crate) home: usize,
     /// Hints on fallback nodes.
-    pub(in crate::sim) fallback: usize,
+    pub(crate) fallback: usize,
 }
 
 const O1: &str = "O1 nothing is sent before it is durable";
 
 impl Statement {
     /// Checks a claim of a message that is about to leave a node.
-    pub(in crate::sim) fn check(&self, truth: &mut GroundTruth, hosts: &Hosts, place: Place) {
+    pub(crate) fn check(&self, truth: &mut GroundTruth, hosts: &Hosts, place: Place) {
         match self {
             Self::Knows { partition, key, dots, object, holds } => {
                 let actor = if *holds { None } else { hosts[place].actor() };
@@ -128,7 +128,7 @@ fn check_values(
 
 /// Checks that an acknowledged write is on as many home replicas and fallback nodes as
 /// reported.
-pub(in crate::sim) fn check_acknowledged(
+pub(crate) fn check_acknowledged(
     truth: &mut GroundTruth,
     hosts: &Hosts,
     key: &Key,
@@ -185,7 +185,7 @@ pub(in crate::sim) fn check_acknowledged(
 }
 
 /// Checks that a write at `local` or `each` is on a majority of the replicas of each of its sites.
-pub(in crate::sim) fn check_acknowledged_in_sites(
+pub(crate) fn check_acknowledged_in_sites(
     truth: &mut GroundTruth,
     id: WriteId,
     (reach, first_epoch): (Reach, u32),

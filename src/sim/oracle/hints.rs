@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use peerage_core::api::Cause;
+use peerage_core::causality::Dot;
+use peerage_core::cluster::LayoutRingExt;
+use peerage_core::hash::Key;
+use peerage_core::shard::message::ReplicaItem;
+use peerage_core::shard::{HINT_BUCKET, Record, hinted};
+
 use super::GroundTruth;
-use crate::api::Cause;
-use crate::causality::Dot;
-use crate::hash::Key;
-use crate::shard::message::ReplicaItem;
-use crate::shard::{HINT_BUCKET, Record, hinted};
-use crate::sim::world::{Hosts, Place};
+use crate::world::{Hosts, Place};
 
 /// The latest contents of each hint, by node and hint key.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Hints(
+pub(crate) struct Hints(
     BTreeMap<(Place, Key), ReplicaItem>,
     /// The events of the keys that have no causal history, in the order in which they were minted.
     BTreeMap<Key, Vec<Dot>>,
@@ -20,7 +22,7 @@ pub(in crate::sim) struct Hints(
 
 impl Hints {
     /// Drops the hints of a node whose disk is gone.
-    pub(in crate::sim) fn forget(&mut self, place: Place) {
+    pub(crate) fn forget(&mut self, place: Place) {
         self.0.retain(|(other, _), _| *other != place);
     }
 
@@ -74,12 +76,13 @@ impl Hints {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use peerage_core::shard::RelayExt;
 
     use super::*;
-    use crate::causality::{Actor, Dots, Object};
-    use crate::sim::scenario::Scenario;
-    use crate::sim::scenario::options::Options;
-    use crate::sim::world::World;
+    use crate::scenario::Scenario;
+    use crate::scenario::options::Options;
+    use crate::world::World;
+    use peerage_core::causality::{Actor, Dots, Object};
 
     /// A hint whose context covers two events of `k` and which lists `named` as its dots.
     fn item(named: &[Dot]) -> ReplicaItem {

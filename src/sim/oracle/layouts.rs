@@ -6,15 +6,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use peerage_core::cluster::ring::Stage;
+use peerage_core::cluster::{Layout, LayoutRingExt};
+use peerage_core::hash::PartitionId;
+
 use super::GroundTruth;
-use crate::cluster::Layout;
-use crate::cluster::ring::Stage;
-use crate::hash::PartitionId;
-use crate::sim::world::{Hosts, Place};
+use crate::world::{Hosts, Place};
 
 /// The layouts observed so far.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Layouts {
+pub(crate) struct Layouts {
     by_epoch: BTreeMap<u64, Arc<Layout>>,
     /// The last layout of each node that passed the check.
     last: BTreeMap<Place, Arc<Layout>>,
@@ -22,7 +23,7 @@ pub(in crate::sim) struct Layouts {
 
 impl Layouts {
     /// Compares the nodes' current layouts with each other and with earlier ones.
-    pub(in crate::sim) fn sample(&mut self, hosts: &Hosts, truth: &mut GroundTruth) {
+    pub(crate) fn sample(&mut self, hosts: &Hosts, truth: &mut GroundTruth) {
         let known = self.by_epoch.len();
         for (place, host) in hosts.iter().enumerate() {
             if let Some(text) = host.layout().and_then(|layout| self.broken(place, layout)) {
@@ -66,7 +67,8 @@ fn incomplete_replicas(
     layout: &Layout,
     hosts: &Hosts,
 ) -> impl Iterator<Item = (Place, PartitionId)> {
-    let partitions = layout.partition_ids().filter(|_| layout.stage() == Some(Stage::Joint));
+    let partitions =
+        (0..layout.partitions).map(PartitionId).filter(|_| layout.stage() == Some(Stage::Joint));
     partitions.flat_map(move |id| {
         let target = layout.joint_replica_set(id).unwrap_or_default().iter();
         let gaining = target.filter(move |node| !layout.replica_set(id).contains(node));
@@ -80,7 +82,7 @@ fn leaving_replicas(
     newest: &Layout,
     hosts: &Hosts,
 ) -> impl Iterator<Item = (Place, PartitionId)> {
-    newest.partition_ids().flat_map(move |id| {
+    (0..newest.partitions).map(PartitionId).flat_map(move |id| {
         let joint = newest.joint_replica_set(id).filter(|_| newest.stage() == Some(Stage::Joint));
         let target = joint.unwrap_or_else(|| newest.replica_set(id));
         let leaving = earlier.holders(id).into_iter().filter(move |node| !target.contains(node));
@@ -93,8 +95,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::api::BucketChange;
-    use crate::cluster::ClusterId;
+    use peerage_core::api::BucketChange;
+    use peerage_core::cluster::ClusterId;
 
     #[test]
     fn conflicting_layouts_and_a_lost_bucket_are_violations() {

@@ -9,25 +9,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-
-use crate::hash::Key;
+use peerage_core::hash::Key;
 
 /// States that one search may visit. A history that needs more counts as a violation.
 const STATES_MAX: usize = 2_000_000;
 
 /// One operation of a client, with all its attempts.
 #[derive(Clone, Debug)]
-pub(in crate::sim) struct Call {
-    pub(in crate::sim) began_us: u64,
+pub(crate) struct Call {
+    pub(crate) began_us: u64,
     /// When its result came, and the result for each of its steps. `None` = unknown.
-    pub(in crate::sim) ended: Option<(u64, Vec<Observed>)>,
+    pub(crate) ended: Option<(u64, Vec<Observed>)>,
     /// What it does to each key, atomically.
-    pub(in crate::sim) steps: Vec<(Key, Action)>,
+    pub(crate) steps: Vec<(Key, Action)>,
 }
 
 /// What an operation does to one key. An expiry is the earliest time at which the value may expire.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::sim) enum Action {
+pub(crate) enum Action {
     Read,
     /// Stores the value, or deletes the key, if the guard holds.
     Write {
@@ -44,7 +43,7 @@ pub(in crate::sim) enum Action {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::sim) enum Guard {
+pub(crate) enum Guard {
     Always,
     /// The key holds this value, or none.
     Holds(Option<Bytes>),
@@ -52,15 +51,15 @@ pub(in crate::sim) enum Guard {
 
 /// What a result says. Each part is `None` where it says nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::sim) struct Observed {
+pub(crate) struct Observed {
     /// Whether it wrote.
-    pub(in crate::sim) wrote: Option<bool>,
+    pub(crate) wrote: Option<bool>,
     /// Whether there was a value before.
-    pub(in crate::sim) existed: Option<bool>,
+    pub(crate) existed: Option<bool>,
     /// The value before; after an increment, the new value.
-    pub(in crate::sim) value: Option<Bytes>,
+    pub(crate) value: Option<Bytes>,
     /// Whether the value before had an expiry.
-    pub(in crate::sim) had_expiry: Option<bool>,
+    pub(crate) had_expiry: Option<bool>,
 }
 
 /// A value with its expiry, or nothing.
@@ -91,7 +90,7 @@ struct Search<'a> {
 
 /// The keys whose calls have no valid order, each with a description. If `clocks_agree` is false,
 /// any operation may take a value with an expiry for expired, and the next one may see it again.
-pub(in crate::sim) fn check(calls: &[Call], clocks_agree: bool) -> Vec<(Key, String)> {
+pub(crate) fn check(calls: &[Call], clocks_agree: bool) -> Vec<(Key, String)> {
     let mut groups: Vec<(BTreeSet<&Key>, Vec<&Call>)> = Vec::new();
     for call in calls {
         let mut keys: BTreeSet<&Key> = call.steps.iter().map(|(key, _)| key).collect();

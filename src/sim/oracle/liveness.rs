@@ -4,17 +4,17 @@
 
 use std::collections::BTreeMap;
 
+use peerage_core::api::Consistency;
+use peerage_core::hash::{Key, PartitionId};
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
 use super::GroundTruth;
 use super::sites::SITE_IS_LIVE;
-use crate::api::Consistency;
-use crate::hash::{Key, PartitionId};
-use crate::sim::clients::{Answer, CLIENT_TIMEOUT_US, Client, Kind};
-use crate::sim::scenario::{Answered, Context, Operation, Request};
-use crate::sim::world::{Env, Hosts, POLL_US, Place, World};
-use crate::sim::{Conditional, Verb};
+use crate::clients::{Answer, CLIENT_TIMEOUT_US, Client, Kind};
+use crate::scenario::{Answered, Context, Operation, Request};
+use crate::world::{Env, Hosts, POLL_US, Place, World};
+use crate::{Conditional, Verb};
 
 /// Time allowed for failure detection and reconnection.
 const DETECTION_US: u64 = 3_000_000;
@@ -24,17 +24,16 @@ const CORE_ANSWERS_US: u64 = 20_000_000;
 /// Number of fresh keys written to check that the core accepts writes.
 const PROBES: usize = 8;
 /// At this disk latency or more, a request may time out in a healthy cluster.
-pub(in crate::sim) const SLOW_DISK_US: u64 = 100_000;
+pub(crate) const SLOW_DISK_US: u64 = 100_000;
 /// The error codes of such a timeout; `damaged` if only corrupt replicas answered in time.
-pub(in crate::sim) const LATE: [&str; 4] =
-    ["unavailable", "timed_out", "outcome_unknown", "damaged"];
+pub(crate) const LATE: [&str; 4] = ["unavailable", "timed_out", "outcome_unknown", "damaged"];
 /// The invariant that an unresponsive core violates.
 const MAJORITY_IS_LIVE: &str = "V1 a healed majority is live";
 
 /// Checker requests to retry after a timeout or a retryable error. If every disk operation takes
 /// 100 ms, an occasional timeout is acceptable, but the core must answer eventually.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct CheckerRetries {
+pub(crate) struct CheckerRetries {
     until_us: u64,
     requests: Vec<Request>,
 }
@@ -42,7 +41,7 @@ pub(in crate::sim) struct CheckerRetries {
 impl CheckerRetries {
     /// Whether a checker client asks again after a log did not answer in time. An election or a
     /// catch-up may be under way, but it must end before the deadline.
-    pub(in crate::sim) fn takes(
+    pub(crate) fn takes(
         &mut self,
         now_us: u64,
         invariant: &str,
@@ -58,7 +57,7 @@ impl CheckerRetries {
 
 /// Heals a majority of the nodes, stops the rest, and requires replies for every key for which
 /// the core has a quorum. In some runs the core is the whole cluster.
-pub(in crate::sim) fn check_liveness(world: &mut World) {
+pub(crate) fn check_liveness(world: &mut World) {
     let nodes = world.hosts.len();
     // A node that has not joined yet may know only nodes that would stay down.
     let has_a_core = world.env.options.core_first && world.env.options.newcomers == 0;
@@ -126,7 +125,7 @@ pub(super) fn require_replies(
 /// The time that small ranges add to a key comparison of the largest partition. A replica that is
 /// behind cannot vote before that ends, and each range waits for a round trip and two operations
 /// of the disks. With the range size of a real node this is zero.
-pub(in crate::sim) fn comparison_us(world: &World, core: &[Place]) -> u64 {
+pub(crate) fn comparison_us(world: &World, core: &[Place]) -> u64 {
     let mut records = BTreeMap::<(Place, PartitionId), u64>::new();
     for &place in core {
         for record in world.truth.ledger.current(place) {
@@ -168,7 +167,7 @@ pub(super) fn probe(truth: &GroundTruth, key: Key) -> Request {
 
 /// Queues a retry of a checker request that timed out on slow disks, if time remains. Returns
 /// whether it did.
-pub(in crate::sim) fn retry_if_slow_disk(
+pub(crate) fn retry_if_slow_disk(
     env: &Env,
     truth: &mut GroundTruth,
     invariant: &str,
@@ -216,8 +215,8 @@ fn named(places: &[Place]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::scenario::Scenario;
-    use crate::sim::scenario::options::Options;
+    use crate::scenario::Scenario;
+    use crate::scenario::options::Options;
 
     #[test]
     fn a_majority_that_cannot_form_is_one_violation_and_keeps_no_node_down() {

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use peerage_core::api::collection::Kind;
+use peerage_core::api::collection::paged::{Head, PageId, children};
+use peerage_core::hash::{Key, PartitionId};
+use peerage_core::shard::PAGE_BUCKET;
 
-use crate::api::collection::Kind;
-use crate::api::collection::paged::{Head, PageId, children};
-use crate::hash::{Key, PartitionId};
-use crate::shard::PAGE_BUCKET;
-use crate::sim::world::{Place, World};
+use crate::world::{Place, World};
 
 const NO_PAGE_LOST: &str = "G1 no page is lost";
 const NO_PAGE_LEAKED: &str = "G2 no page is leaked";
@@ -29,7 +29,7 @@ struct Stored {
 }
 
 /// Waits until the pages are exactly those that are needed.
-pub(in crate::sim) fn await_collection(world: &mut World) {
+pub(crate) fn await_collection(world: &mut World) {
     let end_us = world.env.now_us + COLLECTING_US;
     while let Some((invariant, text)) = (0..world.hosts.len()).find_map(|it| defect(world, it)) {
         if world.env.now_us >= end_us {

@@ -6,32 +6,28 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::message::Ballot;
-use crate::sim::world::Place;
+use peerage_core::cluster::message::Ballot;
+
+use crate::world::Place;
 
 /// The highest promise that each node has sent: the Paxos instance and the ballot.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Promises(BTreeMap<Place, (u64, Ballot)>);
+pub(crate) struct Promises(BTreeMap<Place, (u64, Ballot)>);
 
 impl Promises {
     /// Records a promise that a node has sent.
-    pub(in crate::sim) fn told(&mut self, place: Place, decision: u64, ballot: Ballot) {
+    pub(crate) fn told(&mut self, place: Place, decision: u64, ballot: Ballot) {
         let highest = self.0.entry(place).or_default();
         *highest = (*highest).max((decision, ballot));
     }
 
     /// Forgets the promises of a node whose disk was replaced.
-    pub(in crate::sim) fn forget(&mut self, place: Place) {
+    pub(crate) fn forget(&mut self, place: Place) {
         self.0.remove(&place);
     }
 
     /// Checks the promise that a restarted node has recovered, and describes any violation.
-    pub(in crate::sim) fn broken(
-        &self,
-        place: Place,
-        decision: u64,
-        ballot: Ballot,
-    ) -> Option<String> {
+    pub(crate) fn broken(&self, place: Place, decision: u64, ballot: Ballot) -> Option<String> {
         let told = self.0.get(&place).copied().unwrap_or_default();
         (told > (decision, ballot)).then(|| {
             format!(

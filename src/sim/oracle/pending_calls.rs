@@ -3,19 +3,20 @@
 
 use std::collections::BTreeMap;
 
+use peerage_core::api::Reply;
+use peerage_core::causality::{ActorExt, Dot, NodeId, Object};
+use peerage_core::hash::{Key, PartitionId};
+use peerage_core::shard::message::{CallId, Payload, ReadAnswer, Relay, ReplicaItem, RingMessage};
+use peerage_core::shard::{Message, RelayExt};
+
 use super::Statement;
-use crate::api::Reply;
-use crate::causality::{Dot, NodeId, Object};
-use crate::hash::{Key, PartitionId};
-use crate::shard::Message;
-use crate::shard::message::{CallId, Payload, ReadAnswer, Relay, ReplicaItem, RingMessage};
 
 /// Maximum number of tracked requests; beyond it, unanswered ones are evicted.
 const QUESTIONS_MAX: usize = 4_096;
 
 /// The peer requests that a node has received and not answered yet.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct PendingCalls(BTreeMap<(NodeId, CallId), Question>);
+pub(crate) struct PendingCalls(BTreeMap<(NodeId, CallId), Question>);
 
 #[derive(Debug)]
 enum Question {
@@ -28,7 +29,7 @@ enum Question {
 
 impl PendingCalls {
     /// Records an incoming message if it is a request.
-    pub(in crate::sim) fn note(&mut self, from: NodeId, message: &Message) {
+    pub(crate) fn note(&mut self, from: NodeId, message: &Message) {
         let (call, question) = match message.unfenced().1 {
             Message::Read { call, partition, key, full_up_to, .. } => {
                 (call, Question::Read(*partition, key.clone(), *full_up_to > 0))
@@ -75,7 +76,7 @@ impl PendingCalls {
     }
 
     /// Records an incoming message if it is a relayed write that the node `me` must acknowledge.
-    pub(in crate::sim) fn note_relay(&mut self, me: NodeId, from: NodeId, message: &Message) {
+    pub(crate) fn note_relay(&mut self, me: NodeId, from: NodeId, message: &Message) {
         if let Message::Ring(RingMessage::Relay(relay)) = message.unfenced().1
             && let Some(asker) = relay.awaited_from(me, from)
         {
@@ -94,7 +95,7 @@ impl PendingCalls {
     }
 
     /// The claims that an outgoing message makes about its sender.
-    pub(in crate::sim) fn statements(&mut self, to: NodeId, message: Message) -> Vec<Statement> {
+    pub(crate) fn statements(&mut self, to: NodeId, message: Message) -> Vec<Statement> {
         match message {
             Message::Replicate { partition, items, .. } => {
                 items.into_iter().map(|item| knows(partition, item)).collect()
@@ -131,7 +132,7 @@ impl PendingCalls {
             },
             Message::Ring(RingMessage::Fenced { message, .. }) => self.statements(to, *message),
             // A node that only passes a write on claims nothing.
-            Message::Ring(RingMessage::Relay(relay)) if relay.origin.is_none() => {
+            Message::Ring(RingMessage::Relay(relay)) if relay.origin().is_none() => {
                 relayed_items(&relay).into_iter().map(|(home, item)| knows(home, item)).collect()
             }
             Message::Ring(RingMessage::Clock { partition, clock })
@@ -165,8 +166,10 @@ impl PendingCalls {
 }
 
 fn relayed_items(relay: &Relay) -> Vec<(PartitionId, ReplicaItem)> {
-    match &relay.payload {
-        Payload::Items(items, _) => items.iter().map(|it| (relay.partition, it.clone())).collect(),
+    match relay.payload() {
+        Payload::Items(items, _) => {
+            items.iter().map(|it| (relay.partition(), it.clone())).collect()
+        }
         Payload::Batch(items) => items.clone(),
     }
 }

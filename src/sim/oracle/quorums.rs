@@ -9,12 +9,13 @@
 //!
 //! Invariant R1 is here too: in the end no node stores keys that it does not own.
 
+use peerage_core::causality::{Dot, NodeId};
+use peerage_core::cluster::{Layout, LayoutRingExt};
+use peerage_core::hash::{Key, PartitionId};
+
 use super::sites::in_site;
 use super::{GroundTruth, WriteId};
-use crate::causality::{Dot, NodeId};
-use crate::cluster::Layout;
-use crate::hash::{Key, PartitionId};
-use crate::sim::world::{Hosts, Place, World};
+use crate::world::{Hosts, Place, World};
 
 const MEET: &str = "Q2 read and write quorums intersect";
 /// The most recent ring epochs that are tried as a coordinator's.
@@ -23,7 +24,7 @@ const EPOCHS: usize = 7;
 const PURGE_US: u64 = 20_000_000;
 
 /// Checks every acknowledged quorum write.
-pub(in crate::sim) fn audit_all_reads(truth: &mut GroundTruth, hosts: &Hosts) {
+pub(crate) fn audit_all_reads(truth: &mut GroundTruth, hosts: &Hosts) {
     let mut writes = truth.history.quorum_writes();
     let stale = writes.find_map(|id| stale_read(truth, hosts, id));
     drop(writes);
@@ -31,7 +32,7 @@ pub(in crate::sim) fn audit_all_reads(truth: &mut GroundTruth, hosts: &Hosts) {
 }
 
 /// Checks a write that was just acknowledged.
-pub(in crate::sim) fn audit_reads_of(truth: &mut GroundTruth, hosts: &Hosts, id: WriteId) {
+pub(crate) fn audit_reads_of(truth: &mut GroundTruth, hosts: &Hosts, id: WriteId) {
     if truth.ring.has_changed() {
         let stale = stale_read(truth, hosts, id);
         report_stale(truth, stale);
@@ -47,7 +48,7 @@ fn report_stale(truth: &mut GroundTruth, stale: Option<(Key, String)>) {
 
 /// A shard has rebuilt its data. From now on it counts like any other, so it must have every write
 /// that a majority of its site acknowledged. Without sites, the clients' reads check that.
-pub(in crate::sim) fn on_rebuilt(truth: &mut GroundTruth, hosts: &Hosts, place: Place, shard: u16) {
+pub(crate) fn on_rebuilt(truth: &mut GroundTruth, hosts: &Hosts, place: Place, shard: u16) {
     if !truth.sites.is_empty() {
         truth.ring.rebuilt.insert((place, hosts[place].pid, shard));
         audit_all_reads(truth, hosts);
@@ -117,7 +118,7 @@ fn readable_without<'a>(
 
 /// Waits for old owners to delete their copies. A copy rightly stays if it holds an event that
 /// the owners have lost, so runs with such losses are not checked.
-pub(in crate::sim) fn await_purges(world: &mut World) {
+pub(crate) fn await_purges(world: &mut World) {
     let may_stay = world.truth.ring.has_losses || !world.truth.budget.damaged.is_empty();
     if world.truth.ring.has_changed()
         && !may_stay

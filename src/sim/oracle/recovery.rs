@@ -7,15 +7,16 @@
 
 use std::collections::BTreeMap;
 
+use peerage_core::causality::PartitionClock;
+use peerage_core::cluster::message::CODE_IDENTITY_CLONED;
+use peerage_core::hash::PartitionId;
+use peerage_core::store::{Damage, DiskError};
+
 use super::GroundTruth;
-use crate::causality::PartitionClock;
-use crate::cluster::message::CODE_IDENTITY_CLONED;
-use crate::hash::PartitionId;
-use crate::sim::world::{Hosts, Place};
-use crate::store::{Damage, DiskError};
+use crate::world::{Hosts, Place};
 
 /// Checks the result of a process's log replay.
-pub(in crate::sim) fn check_replay(
+pub(crate) fn check_replay(
     truth: &mut GroundTruth,
     hosts: &Hosts,
     place: Place,
@@ -41,13 +42,13 @@ pub(in crate::sim) fn check_replay(
 }
 
 /// Reports a process that is still running after it handled a failed write or fsync.
-pub(in crate::sim) fn report_survivor(truth: &mut GroundTruth, place: Place, what: &str) {
+pub(crate) fn report_survivor(truth: &mut GroundTruth, place: Place, what: &str) {
     let text = format!("n{} kept running after {what} failed", place + 1);
     truth.violate("W4 a failed write or fsync stops the process", text);
 }
 
 /// Checks the reason for which a process stopped itself.
-pub(in crate::sim) fn check_exit(truth: &mut GroundTruth, hosts: &Hosts, place: Place, why: &str) {
+pub(crate) fn check_exit(truth: &mut GroundTruth, hosts: &Hosts, place: Place, why: &str) {
     if why.starts_with(CODE_IDENTITY_CLONED) && hosts[place].original.is_none() {
         let text = format!("n{} is no clone, but ended: {why}", place + 1);
         truth.violate("I1 a clone never stops its original", text);

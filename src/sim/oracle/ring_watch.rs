@@ -3,43 +3,44 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use peerage_core::causality::NodeId;
+use peerage_core::cluster::{Layout, LayoutRingExt, LayoutSitesExt};
+use peerage_core::hash::PartitionId;
+
 use super::sites::in_site;
 use super::{GroundTruth, quorums};
-use crate::causality::NodeId;
-use crate::cluster::Layout;
-use crate::hash::PartitionId;
-use crate::sim::scenario::sites::SITES_MAX;
-use crate::sim::world::{Hosts, Place};
+use crate::scenario::sites::SITES_MAX;
+use crate::world::{Hosts, Place};
 
 #[derive(Debug, Default)]
-pub(in crate::sim) struct RingWatch {
+pub(crate) struct RingWatch {
     /// The number of copies of a key in each site of the first layout.
     pub(super) founding_copies: [usize; SITES_MAX],
     /// Whether each site has replicas in the newest layout, or is getting some.
-    pub(in crate::sim) stocked_sites: [bool; SITES_MAX],
+    pub(crate) stocked_sites: [bool; SITES_MAX],
     /// The shards that have rebuilt their data, by node, process incarnation and shard.
     pub(super) rebuilt: BTreeSet<(Place, u64, u16)>,
     /// The newest layout that any node has.
-    pub(in crate::sim) newest: Option<Arc<Layout>>,
+    pub(crate) newest: Option<Arc<Layout>>,
     /// A layout of every ring epoch.
     pub(super) by_epoch: BTreeMap<u32, Arc<Layout>>,
     /// The sum of the ring epochs of each node's shards, when it was last looked at.
     pub(super) epochs: BTreeMap<Place, u64>,
     /// The lowest ring epoch in which each member may still count a quorum.
-    pub(in crate::sim) oldest_epochs: BTreeMap<Place, u32>,
+    pub(crate) oldest_epochs: BTreeMap<Place, u32>,
     /// Hosts that a command may still remove.
-    pub(in crate::sim) departing: BTreeSet<Place>,
+    pub(crate) departing: BTreeSet<Place>,
     /// Members that were removed as dead, or forced out, so that they could hand nothing over.
-    pub(in crate::sim) given_up: BTreeSet<NodeId>,
+    pub(crate) given_up: BTreeSet<NodeId>,
     /// Whether anything was ever lost that way.
-    pub(in crate::sim) has_losses: bool,
+    pub(crate) has_losses: bool,
     /// The replication factors that were asked for, each after its site.
-    pub(in crate::sim) factors: BTreeSet<(usize, u8)>,
+    pub(crate) factors: BTreeSet<(usize, u8)>,
 }
 
 impl RingWatch {
     /// Whether any table has changed in this run.
-    pub(in crate::sim) fn has_changed(&self) -> bool {
+    pub(crate) fn has_changed(&self) -> bool {
         self.by_epoch.last_key_value().is_some_and(|(&epoch, _)| epoch > 0)
     }
 }
@@ -48,7 +49,7 @@ impl GroundTruth {
     /// The fewest copies that a key has in the site of the node at `beside`, or may have by any
     /// command so far, if `without` is removed too. Disks are only damaged, and nodes only lost,
     /// in a minority of that.
-    pub(in crate::sim) fn fewest_copies(
+    pub(crate) fn fewest_copies(
         &self,
         hosts: &Hosts,
         beside: Place,
@@ -62,8 +63,8 @@ impl GroundTruth {
         let stays = |place: &Place| !ring.departing.contains(place) && without != Some(*place);
         let staying = (0..hosts.len()).filter(|&place| sites.of(place) == site).filter(stays);
         let owners = staying.filter(|&place| layout.owned_by(hosts[place].node) > 0);
-        let sets = layout
-            .partition_ids()
+        let sets = (0..layout.partitions)
+            .map(PartitionId)
             .flat_map(|id| [Some(layout.replica_set(id)), layout.joint_replica_set(id)]);
         let factors = ring.factors.iter().filter(|it| it.0 == site).map(|it| usize::from(it.1));
         let lost: Vec<NodeId> = hosts.lost_members(layout).collect();
@@ -91,7 +92,7 @@ impl GroundTruth {
 }
 
 /// Notes a node's layout, and audits all reads when one of its shards has a new ring epoch.
-pub(in crate::sim) fn observe(truth: &mut GroundTruth, hosts: &Hosts, place: Place) {
+pub(crate) fn observe(truth: &mut GroundTruth, hosts: &Hosts, place: Place) {
     let Some(process) = &hosts[place].process else { return };
     let Some(layout) = hosts[place].layout() else { return };
     if truth.ring.newest.as_ref().is_none_or(|newest| newest.epoch < layout.epoch) {

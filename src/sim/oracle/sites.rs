@@ -4,21 +4,22 @@
 //! The random clients' requests are judged whenever their site has been healthy for a while. In
 //! the end all sites are cut apart, and each is asked at once, before it can have noticed the cut.
 
-use super::{GroundTruth, liveness};
-use crate::api::Consistency;
-use crate::causality::NodeId;
-use crate::cluster::Layout;
-use crate::hash::Key;
-use crate::sim::scenario::sites::Sites;
-use crate::sim::scenario::{Context, Request};
-use crate::sim::world::{Place, World};
+use peerage_core::api::Consistency;
+use peerage_core::causality::NodeId;
+use peerage_core::cluster::{Layout, RoleExt};
+use peerage_core::hash::Key;
 
-pub(in crate::sim) const SITE_IS_LIVE: &str = "V3 a healthy site serves local requests";
+use super::{GroundTruth, liveness};
+use crate::scenario::sites::Sites;
+use crate::scenario::{Context, Request};
+use crate::world::{Place, World};
+
+pub(crate) const SITE_IS_LIVE: &str = "V3 a healthy site serves local requests";
 /// Stored keys that each site reads, and new keys that every site writes.
 const KEYS: usize = 6;
 
 /// Those of `nodes` that are in a site of the run. Without sites, all of them.
-pub(in crate::sim) fn in_site(
+pub(crate) fn in_site(
     sites: &Sites,
     layout: &Layout,
     nodes: &[NodeId],
@@ -32,7 +33,7 @@ pub(in crate::sim) fn in_site(
 
 /// Cuts a healed cluster into its sites, and requires each to answer. They all write the same
 /// keys, so the final checks also see whether concurrent writes of different sites are kept.
-pub(in crate::sim) fn check_cut_off_sites(world: &mut World) {
+pub(crate) fn check_cut_off_sites(world: &mut World) {
     let sites = *world.env.options.sites();
     if sites.len() < 2 || world.env.has_primary() {
         return;

@@ -3,45 +3,45 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use peerage_core::hash::{Key, PartitionId};
 
 use super::ledger::{Event, Ledger};
 use super::liveness::CheckerRetries;
 use super::ring_watch::RingWatch;
 use super::{Claim, History, WriteId};
-use crate::hash::{Key, PartitionId};
-use crate::sim::faults::budget::Budget;
-use crate::sim::ordered::Ordered;
-use crate::sim::scenario::sites::Sites;
-use crate::sim::world::health::Health;
-use crate::sim::world::{Env, Hosts, Place};
+use crate::faults::budget::Budget;
+use crate::ordered::Ordered;
+use crate::scenario::sites::Sites;
+use crate::world::health::Health;
+use crate::world::{Env, Hosts, Place};
 
 #[derive(Debug, Default)]
-pub(in crate::sim) struct GroundTruth {
+pub(crate) struct GroundTruth {
     partitions: u16,
-    pub(in crate::sim) sites: Sites,
+    pub(crate) sites: Sites,
     /// The causal history of every key, and the violations found so far.
-    pub(in crate::sim) history: History,
+    pub(crate) history: History,
     /// The history of the keys that a log orders.
-    pub(in crate::sim) ordered: Ordered,
+    pub(crate) ordered: Ordered,
     /// The contents of the disks.
-    pub(in crate::sim) ledger: Ledger,
+    pub(crate) ledger: Ledger,
     /// The corruption injected so far, and its limits.
-    pub(in crate::sim) budget: Budget,
-    pub(in crate::sim) ring: RingWatch,
-    pub(in crate::sim) health: Health,
-    pub(in crate::sim) retries: CheckerRetries,
+    pub(crate) budget: Budget,
+    pub(crate) ring: RingWatch,
+    pub(crate) health: Health,
+    pub(crate) retries: CheckerRetries,
     /// Number of writes that clients have begun.
-    pub(in crate::sim) writes: u64,
+    pub(crate) writes: u64,
     /// The write that each value belongs to.
-    pub(in crate::sim) values: BTreeMap<(Key, Bytes), WriteId>,
+    pub(crate) values: BTreeMap<(Key, Bytes), WriteId>,
     /// The batches that clients sent, for the atomicity check.
-    pub(in crate::sim) batches: Vec<Vec<WriteId>>,
+    pub(crate) batches: Vec<Vec<WriteId>>,
     /// The results of the final reads.
-    pub(in crate::sim) final_values: BTreeMap<Key, Vec<Bytes>>,
+    pub(crate) final_values: BTreeMap<Key, Vec<Bytes>>,
 }
 
 impl GroundTruth {
-    pub(in crate::sim) fn new(env: &Env) -> Self {
+    pub(crate) fn new(env: &Env) -> Self {
         let mut truth = Self { partitions: env.options.partitions, ..Self::default() };
         let sites = *env.options.sites();
         (truth.sites, truth.budget.sites) = (sites, sites);
@@ -54,17 +54,17 @@ impl GroundTruth {
         truth
     }
 
-    pub(in crate::sim) fn partition(&self, key: &Key) -> PartitionId {
+    pub(crate) fn partition(&self, key: &Key) -> PartitionId {
         key.token.partition(self.partitions)
     }
 
     /// Reports a violation that concerns no particular key.
-    pub(in crate::sim) fn violate(&mut self, invariant: &'static str, text: String) {
+    pub(crate) fn violate(&mut self, invariant: &'static str, text: String) {
         self.history.violate(invariant, &Key::plain(""), text);
     }
 
     /// Numbers a client's write; one without a value is a delete.
-    pub(in crate::sim) fn begin_write(
+    pub(crate) fn begin_write(
         &mut self,
         key: &Key,
         value: Option<&Bytes>,
@@ -79,13 +79,13 @@ impl GroundTruth {
 
     /// Passes the most advanced wall clock to the history. Clocks only advance, except through
     /// faults, which call this before they change a clock.
-    pub(in crate::sim) fn note_time(&mut self, hosts: &Hosts, now_us: u64) {
+    pub(crate) fn note_time(&mut self, hosts: &Hosts, now_us: u64) {
         let clocks = hosts.iter().map(|host| host.clock.unix_ms(now_us));
         self.history.note_time(clocks.max().unwrap_or_default());
     }
 
     /// Whether a node's disk has held an event, or a disk falsely acknowledged it.
-    pub(in crate::sim) fn is_on_disk(&self, place: Place, event: Event) -> bool {
+    pub(crate) fn is_on_disk(&self, place: Place, event: Event) -> bool {
         self.ledger.has_held(place, event)
             || self.ledger.had_stored(place, event)
             || self.history.is_lost(event)
@@ -93,7 +93,7 @@ impl GroundTruth {
 
     /// Records that a node lost data. Its clocks now have gaps that were not there when object
     /// contexts were stripped against them, so it may accept superseded values again.
-    pub(in crate::sim) fn forget(&mut self, place: Place) {
+    pub(crate) fn forget(&mut self, place: Place) {
         self.history.forgot(place);
         self.ledger.forget_dropped(place);
     }

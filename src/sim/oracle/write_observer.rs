@@ -2,30 +2,31 @@
 
 use std::collections::BTreeMap;
 
+use peerage_core::api::Cause;
+use peerage_core::causality::{Dot, PartitionClock};
+use peerage_core::hash::{Key, PartitionId};
+use peerage_core::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX};
+use peerage_core::shard::{Batch, Record, Seq};
+use peerage_core::store::Damage;
+
 use super::hints::Hints;
 use super::{GroundTruth, Mint};
-use crate::api::Cause;
-use crate::causality::{Dot, PartitionClock};
-use crate::hash::{Key, PartitionId};
-use crate::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX};
-use crate::shard::{Batch, Record, Seq};
-use crate::sim::clients::workload::VALUE_BYTES_MAX;
-use crate::sim::ordered;
-use crate::sim::trace::payload::{Details, Facts};
-use crate::sim::trace::{EventId, Lane, payload};
-use crate::sim::world::process::Effect;
-use crate::sim::world::{Env, Host, Hosts, Place, Process};
-use crate::store::Damage;
+use crate::clients::workload::VALUE_BYTES_MAX;
+use crate::ordered;
+use crate::trace::payload::{Details, Facts};
+use crate::trace::{EventId, Lane, payload};
+use crate::world::process::Effect;
+use crate::world::{Env, Host, Hosts, Place, Process};
 
 /// Identifies a put: node, process incarnation, shard and sequence number.
-pub(in crate::sim) type PutId = (Place, u64, u16, Seq);
+pub(crate) type PutId = (Place, u64, u16, Seq);
 
 #[derive(Debug, Default)]
-pub(in crate::sim) struct WriteObserver {
+pub(crate) struct WriteObserver {
     undurable: BTreeMap<PutId, Undurable>,
-    pub(in crate::sim) hints: Hints,
+    pub(crate) hints: Hints,
     /// When a record with retry markers was last put.
-    pub(in crate::sim) last_marker_us: Option<u64>,
+    pub(crate) last_marker_us: Option<u64>,
 }
 
 /// A put that is not yet known to be durable.
@@ -43,7 +44,7 @@ struct Undurable {
 
 impl Effect {
     /// Whether the effect only reports a node's state to the oracles.
-    pub(in crate::sim) fn is_report(&self) -> bool {
+    pub(crate) fn is_report(&self) -> bool {
         let is_of_log = matches!(
             self,
             Self::Put(..) | Self::Durable(..) | Self::Recovered(..) | Self::Rebuilt(_)
@@ -54,7 +55,7 @@ impl Effect {
 
 impl WriteObserver {
     /// Records a put in the history: the event that it minted, and those it stores once durable.
-    pub(in crate::sim) fn on_put(
+    pub(crate) fn on_put(
         &mut self,
         env: &mut Env,
         hosts: &Hosts,
@@ -131,12 +132,7 @@ impl WriteObserver {
     }
 
     /// Handles the report that all puts of a shard up to `last` are durable.
-    pub(in crate::sim) fn on_durable(
-        &mut self,
-        env: &mut Env,
-        truth: &mut GroundTruth,
-        last: PutId,
-    ) {
+    pub(crate) fn on_durable(&mut self, env: &mut Env, truth: &mut GroundTruth, last: PutId) {
         let (place, pid, shard, _) = last;
         let first = (place, pid, shard, Seq(0));
         let done: Vec<_> = self.undurable.range(first..=last).map(|(put, _)| *put).collect();
@@ -154,7 +150,7 @@ impl WriteObserver {
     }
 
     /// A restored backup may hold events that were new to the disk that it replaces.
-    pub(in crate::sim) fn on_disk_replaced(&mut self, truth: &GroundTruth, place: Place) {
+    pub(crate) fn on_disk_replaced(&mut self, truth: &GroundTruth, place: Place) {
         for (_, put) in self.undurable.iter_mut().filter(|(id, _)| id.0 == place) {
             put.dots.retain(|&event| !truth.ledger.has_held(place, event));
         }
@@ -162,7 +158,7 @@ impl WriteObserver {
 
     /// Checks after log replay that each unsynced batch of earlier processes survived entirely or
     /// not at all.
-    pub(in crate::sim) fn on_recovered(
+    pub(crate) fn on_recovered(
         &mut self,
         truth: &mut GroundTruth,
         (place, pid): (Place, u64),
@@ -201,7 +197,7 @@ impl WriteObserver {
     }
 
     /// Drops the puts and hints of a host that becomes a new node.
-    pub(in crate::sim) fn forget(&mut self, place: Place) {
+    pub(crate) fn forget(&mut self, place: Place) {
         self.hints.forget(place);
         self.undurable.retain(|(other, ..), _| *other != place);
     }
@@ -258,11 +254,11 @@ fn is_at_the_cap(record: &Record) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causality::Actor;
-    use crate::causality::{Dots, Object};
-    use crate::sim::scenario::Scenario;
-    use crate::sim::scenario::options::Options;
-    use crate::sim::world::World;
+    use crate::scenario::Scenario;
+    use crate::scenario::options::Options;
+    use crate::world::World;
+    use peerage_core::causality::Actor;
+    use peerage_core::causality::{Dots, Object};
 
     /// A node that was rebuilt after data loss received one of its own events, which was still on
     /// disk, together with a new one. It crashed before the put was durable and recovered only the

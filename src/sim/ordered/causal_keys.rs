@@ -5,13 +5,14 @@
 
 use std::rc::Rc;
 
+use peerage_core::causality::{ActorExt, Dot};
+use peerage_core::hash::{Key, PartitionId};
+use peerage_core::shard::{AcceptedEntry, Record};
+
 use super::{Ordered, Values};
-use crate::causality::Dot;
-use crate::hash::{Key, PartitionId};
-use crate::shard::{AcceptedEntry, Record};
-use crate::sim::oracle::{History, Mint};
-use crate::sim::pipelines::is_pipeline_key;
-use crate::sim::world::Place;
+use crate::oracle::{History, Mint};
+use crate::pipelines::is_pipeline_key;
+use crate::world::Place;
 
 impl Ordered {
     /// Remembers a slot that a replica has accepted.

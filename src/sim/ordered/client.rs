@@ -6,24 +6,24 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use peerage_core::api::{Consistency, RequestId};
+use peerage_core::hash::Key;
 use serde_json::{Value, json};
 
 use super::{Conditional, L1, LINEARIZABLE, Ordered, Verb, bucket_of};
-use crate::api::{Consistency, RequestId};
-use crate::hash::Key;
-use crate::sim::application;
-use crate::sim::clients::io::Io;
-use crate::sim::clients::{Expected, Kind, Prepared};
-use crate::sim::oracle::linearizability::{Action, Call, Guard, Observed};
-use crate::sim::oracle::{Fate, History};
-use crate::sim::scenario::{Answered, Request};
+use crate::application;
+use crate::clients::io::Io;
+use crate::clients::{Expected, Kind, Prepared};
+use crate::oracle::linearizability::{Action, Call, Guard, Observed};
+use crate::oracle::{Fate, History};
+use crate::scenario::{Answered, Request};
 
 /// Error codes that are results: the request was evaluated, and it wrote nothing.
 const RESULTS: [&str; 3] = ["not_found", "condition_failed", "not_a_number"];
 
 /// What one client knows about ordered keys.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct OrderedClient {
+pub(crate) struct OrderedClient {
     running: Option<Running>,
     /// The context token of the last read of each key, with the value read.
     tokens: BTreeMap<Key, (String, Option<Bytes>)>,
@@ -146,7 +146,7 @@ impl Running {
 
 impl OrderedClient {
     /// A connected client begins an operation on ordered keys.
-    pub(in crate::sim) fn begin(
+    pub(crate) fn begin(
         &mut self,
         io: &mut Io<'_>,
         client: usize,
@@ -184,7 +184,7 @@ impl OrderedClient {
     }
 
     /// A connected client reads an ordered key for the last time.
-    pub(in crate::sim) fn begin_final_read(
+    pub(crate) fn begin_final_read(
         &mut self,
         io: &mut Io<'_>,
         client: usize,
@@ -197,7 +197,7 @@ impl OrderedClient {
     }
 
     /// Takes in the answer to an attempt.
-    pub(in crate::sim) fn on_answer(
+    pub(crate) fn on_answer(
         &mut self,
         io: &mut Io<'_>,
         client: usize,
@@ -240,12 +240,7 @@ impl OrderedClient {
     }
 
     /// Handles the end of an attempt, if there is one. Returns what the client sends next.
-    pub(in crate::sim) fn retry(
-        &mut self,
-        io: &mut Io<'_>,
-        client: usize,
-        fate: Fate,
-    ) -> Option<Prepared> {
+    pub(crate) fn retry(&mut self, io: &mut Io<'_>, client: usize, fate: Fate) -> Option<Prepared> {
         let running = self.running.as_mut()?;
         let is_work = running.purpose == Purpose::Work;
         running.is_open |= fate == Fate::Open && is_work;
@@ -268,7 +263,7 @@ impl OrderedClient {
     }
 
     /// Adds the operation that is under way, if any, to the history.
-    pub(in crate::sim) fn finish(&mut self, ordered: &mut Ordered) {
+    pub(crate) fn finish(&mut self, ordered: &mut Ordered) {
         ordered.calls.extend(self.running.take().into_iter().flat_map(Running::into_calls));
     }
 

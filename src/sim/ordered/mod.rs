@@ -17,6 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use peerage_core::api::STAGING_BUCKET;
+use peerage_core::causality::{ActorExt, Dot};
+use peerage_core::hash::Key;
+use peerage_core::shard::{ACCEPTOR_BUCKET, AcceptedEntry, PAGE_BUCKET, RESULT_BUCKET, Record};
 
 use super::oracle::ledger::Event;
 use super::oracle::linearizability::{self, Action, Call, Observed};
@@ -24,14 +28,8 @@ use super::oracle::write_observer::PutId;
 use super::oracle::{GroundTruth, History, WriteId};
 use super::scenario::{self, Request};
 use super::world::{Host, Place, World};
-use crate::api::STAGING_BUCKET;
-use crate::causality::Dot;
-use crate::hash::Key;
-use crate::shard::{ACCEPTOR_BUCKET, AcceptedEntry, PAGE_BUCKET, RESULT_BUCKET, Record};
-
-pub use request::{Conditional, LogOptions, Verb};
-
 pub(super) use client::OrderedClient;
+pub use request::{Conditional, LogOptions, Verb};
 
 /// The buckets of ordered keys in masterless mode. A key's name begins with that of its bucket.
 const ORDINARY: &str = "log";

@@ -1,10 +1,10 @@
 //! The requests and the options that scenarios have for the log.
 
 use bytes::Bytes;
+use peerage_core::api::Mode;
+use peerage_core::hash::Key;
 
-use crate::api::Mode;
-use crate::hash::Key;
-use crate::sim::scenario::extras::Extras;
+use crate::scenario::extras::Extras;
 
 /// How a simulated cluster uses the Paxos log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,15 +3,15 @@
 //! Outside primary-secondary mode and linearizable buckets it draws only what is promised to be
 //! linearizable there: no plain SET, and a plain DELETE only of a lock.
 
+use peerage_core::api::{Level, Mode};
+use peerage_core::hash::Key;
+use peerage_core::limits::REPLICAS_MAX;
 use rand::RngExt as _;
 
 use super::{Conditional, LINEARIZABLE, LogOptions, ORDINARY, Verb};
-use crate::api::{Level, Mode};
-use crate::hash::Key;
-use crate::limits::REPLICAS_MAX;
-use crate::sim::Options;
-use crate::sim::clients::workload::Workload;
-use crate::sim::scenario::{Context, Request};
+use crate::Options;
+use crate::clients::workload::Workload;
+use crate::scenario::{Context, Request};
 
 impl Options {
     /// The random run of a seed in this mode. With a primary it has two to five nodes. In
@@ -28,7 +28,7 @@ impl Options {
     }
 
     /// With a primary there is one partition, and every member holds it.
-    pub(in crate::sim) fn fit_to_mode(&mut self) {
+    pub(crate) fn fit_to_mode(&mut self) {
         if self.log.mode == Mode::PrimarySecondary {
             let replicas = u8::try_from(self.founders()).unwrap_or(u8::MAX).min(REPLICAS_MAX);
             (self.partitions, self.replicas) = (1, replicas);
@@ -38,7 +38,7 @@ impl Options {
 
 impl Workload<'_> {
     /// The next operation of a random client, if it is to be on an ordered key.
-    pub(in crate::sim) fn draw_ordered(&mut self) -> Option<(Request, Level)> {
+    pub(crate) fn draw_ordered(&mut self) -> Option<(Request, Level)> {
         let has_primary = self.options.log.mode == Mode::PrimarySecondary;
         let share = self.options.log.conditional;
         if !has_primary && (share == 0 || self.draw_below(100) >= share) {

@@ -16,6 +16,7 @@ mod model;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
@@ -23,14 +24,13 @@ use super::clients::io::Io;
 use super::oracle::GroundTruth;
 use super::resp::replies::{self, Reply};
 use super::world::{Env, Family, SimEvent, SimRng};
-use crate::hash::Key;
 use model::{BRIEF_TTL_MS, Command, Model};
 
 const IN_ORDER: &str = "N1 a pipeline is answered like a sequence of commands";
 const REFUSED_BEHIND_UNKNOWN: &str = "N2 nothing overtakes a write of unknown outcome";
 
 /// Connections of each client.
-pub(in crate::sim) const CONNECTIONS: usize = 2;
+pub(crate) const CONNECTIONS: usize = 2;
 /// Keys of each client at a time.
 const KEYS: usize = 3;
 /// Most commands of a pipeline.
@@ -40,9 +40,9 @@ const POLL_US: u64 = (BRIEF_TTL_MS + 10) * 1_000;
 
 /// One client that sends pipelines.
 #[derive(Debug)]
-pub(in crate::sim) struct PipelineClient {
+pub(crate) struct PipelineClient {
     /// The index of its first connection among the clients of the world.
-    pub(in crate::sim) first: usize,
+    pub(crate) first: usize,
     /// Its index among these clients.
     index: usize,
     random: Xoshiro256PlusPlus,
@@ -68,7 +68,7 @@ struct Sent {
 }
 
 impl PipelineClient {
-    pub(in crate::sim) fn new(index: usize, first: usize, rng: &SimRng) -> Self {
+    pub(crate) fn new(index: usize, first: usize, rng: &SimRng) -> Self {
         Self {
             first,
             index,
@@ -83,17 +83,17 @@ impl PipelineClient {
     }
 
     /// Schedules the next poll.
-    pub(in crate::sim) fn schedule_poll(&self, env: &mut Env) {
+    pub(crate) fn schedule_poll(&self, env: &mut Env) {
         env.schedule(POLL_US, SimEvent::Client { client: self.first });
     }
 
     /// Takes the bytes that a node writes to `connection`, if a pipeline waits for them there.
-    pub(in crate::sim) fn receive(&mut self, connection: usize, bytes: &[u8]) -> bool {
+    pub(crate) fn receive(&mut self, connection: usize, bytes: &[u8]) -> bool {
         let sent = self.sent.as_mut().filter(|sent| sent.connection == connection);
         sent.map(|sent| sent.replies.extend(replies::parse(bytes))).is_some()
     }
 
-    pub(in crate::sim) fn poll(&mut self, io: &mut Io<'_>) {
+    pub(crate) fn poll(&mut self, io: &mut Io<'_>) {
         if io.env.elapsed_us() >= io.env.options.duration_us {
             return self.hang_up(io);
         }
@@ -205,7 +205,7 @@ impl PipelineClient {
 }
 
 /// Whether a key has the form of those in [`PipelineClient::draw`].
-pub(in crate::sim) fn is_pipeline_key(key: &Key) -> bool {
+pub(crate) fn is_pipeline_key(key: &Key) -> bool {
     !key.bucket.is_internal() && matches!(key.bytes[..], [b'p', b'1'..=b'9', ..])
 }
 
@@ -221,10 +221,10 @@ fn is_excused(io: &Io<'_>, keys: &[&String]) -> bool {
 #[cfg(test)]
 mod tests {
 
-    use crate::sim::run::run_phases;
-    use crate::sim::scenario::Scenario;
-    use crate::sim::scenario::options::Options;
-    use crate::sim::world::World;
+    use crate::run::run_phases;
+    use crate::scenario::Scenario;
+    use crate::scenario::options::Options;
+    use crate::world::World;
 
     #[test]
     fn without_faults_every_reply_matches_the_model() {

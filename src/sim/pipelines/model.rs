@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use crate::sim::resp::replies::Reply;
+use crate::resp::replies::Reply;
 
 /// A TTL that outlasts every run, in seconds.
 const LONG_TTL_S: u64 = 1_000_000;

@@ -17,6 +17,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
+use peerage_core::causality::{Actor, ActorExt};
+use peerage_core::hash::Key;
+use peerage_core::shard::Record;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
@@ -25,9 +28,6 @@ use super::clients::io::Io;
 use super::resp::Poll;
 use super::resp::replies::Reply;
 use super::world::{Family, SimEvent, SimRng, World};
-use crate::causality::Actor;
-use crate::hash::Key;
-use crate::shard::Record;
 use checker::{Call, Outcome, Role};
 use model::{Command, WRONG_TYPE};
 use partitioner::Partitioner;
@@ -369,8 +369,8 @@ fn finish_last_reads(world: &mut World) {
 
 #[cfg(test)]
 mod tests {
-    use crate::sim::run::run_phases;
-    use crate::sim::{Scenario, World};
+    use crate::run::run_phases;
+    use crate::{Scenario, World};
 
     /// With a primary the log orders everything, so this tests the model against the server.
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::sim::resp::replies::Reply;
+use crate::resp::replies::Reply;
 
 /// A command on one key. Each value, field and member is a number that nothing else has, and a TTL
 /// is in milliseconds.

@@ -1,12 +1,13 @@
 //! An operator that sets and removes the single-partition policy of the racers' databases, just
 //! before and while they are first written. A key that such a change strands violates K1.
 
+use peerage_core::cluster::ExtensionExt;
+use peerage_core::hash::BucketId;
 use rand::RngExt as _;
 
 use super::workload::RaceKey;
-use crate::hash::BucketId;
-use crate::sim::clients::io::Io;
-use crate::sim::world::Family;
+use crate::clients::io::Io;
+use crate::world::Family;
 
 #[derive(Debug)]
 pub(super) struct Partitioner {
@@ -28,8 +29,8 @@ impl Partitioner {
         let via = random.random_range(0..io.hosts.len());
         let Some(layout) = io.hosts[via].layout() else { return };
         let name = |round| format!("db{}", RaceKey { round, is_second: false }.database());
-        let closed = &layout.extension.partitioning.closed;
-        let mut names = (0..crate::limits::DATABASES as u64).map(name);
+        let closed = &layout.extension.partitioning().closed;
+        let mut names = (0..peerage_core::limits::DATABASES as u64).map(name);
         let unfinished = names.find(|name| closed.contains(&BucketId::named(name)));
         let next = round.map(|round| name(round + random.random_range(0..3)));
         let Some(name) = unfinished.or(next) else { return };

@@ -1,11 +1,11 @@
 //! What racers send: single commands, transactions and scripts on the keys of one round.
 
+use peerage_core::limits::DATABASES;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::model::Command;
-use crate::limits::DATABASES;
-use crate::sim::resp::{Words, words};
+use crate::resp::{Words, words};
 
 /// A TTL that outlasts every run, in milliseconds.
 const LONG_TTL_MS: u64 = 1_000_000_000;

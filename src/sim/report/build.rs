@@ -2,6 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use peerage_core::causality::Dot;
+use peerage_core::hash::Key;
+
 use super::names::Names;
 use super::select::{Focus, keys_of, select};
 use super::story::{
@@ -9,12 +12,10 @@ use super::story::{
     VersionState,
 };
 use super::words::{cut_in_words, fault_in_words, options_in_words, tally_in_words};
-use crate::causality::Dot;
-use crate::hash::Key;
-use crate::sim::faults::Fault;
-use crate::sim::run::Outcome;
-use crate::sim::trace::payload::{Facts, Parcel, Told};
-use crate::sim::trace::{self, EventId, TraceEvent};
+use crate::faults::Fault;
+use crate::run::Outcome;
+use crate::trace::payload::{Facts, Parcel, Told};
+use crate::trace::{self, EventId, TraceEvent};
 
 /// The lane for network events and violations.
 const WORLD: usize = 0;
@@ -93,12 +94,11 @@ impl Builder<'_> {
         clients.sort_unstable();
         clients.dedup();
         let options = &scenario.options;
-        let piping = usize::from(options.pipelines) * crate::sim::pipelines::CONNECTIONS;
+        let piping = usize::from(options.pipelines) * crate::pipelines::CONNECTIONS;
         let asking = scenario.clients.len()
             + options.clients
             + piping
-            + usize::from(options.log.transactions > 0)
-                * crate::sim::transactions::uploads::CONNECTIONS
+            + usize::from(options.log.transactions > 0) * crate::transactions::uploads::CONNECTIONS
             + usize::from(options.log.transactions);
         for client in clients {
             self.lanes.insert(trace::Lane::Client(client), lanes.len());

@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::causality::{Actor, Dot};
-use crate::sim::trace::payload::Facts;
-use crate::sim::trace::{Lane, TraceEvent};
-use crate::sim::world::Place;
+use peerage_core::causality::{Actor, Dot};
+
+use crate::trace::payload::Facts;
+use crate::trace::{Lane, TraceEvent};
+use crate::world::Place;
 
 /// Short names of actors.
 #[derive(Clone, Debug, Default)]

@@ -6,14 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use peerage_core::causality::Dot;
+use peerage_core::hash::Key;
+use peerage_core::shard::message::CallId;
+
 use super::names::Names;
-use crate::causality::Dot;
-use crate::hash::Key;
-use crate::shard::message::CallId;
-use crate::sim::run::Outcome;
-use crate::sim::trace::payload::Facts;
-use crate::sim::trace::{EventId, Lane, TraceEvent};
-use crate::sim::world::Place;
+use crate::run::Outcome;
+use crate::trace::payload::Facts;
+use crate::trace::{EventId, Lane, TraceEvent};
+use crate::world::Place;
 
 /// The subject of a report.
 #[derive(Clone, Debug)]

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use peerage_core::api::Level;
+use peerage_core::hash::Key;
 use serde_json::Value;
 
 use super::*;
-use crate::api::Level;
-use crate::hash::Key;
-use crate::sim::{
+use crate::{
     Action, Context, Expectation, Fault, Operation, Options, Request, Scenario, Step, run,
 };
 
@@ -124,7 +124,7 @@ fn the_last_reply_causally_follows_earlier_requests() {
     let outcome = broken();
     let trace = &outcome.trace;
     let found = trace.events().iter().rposition(|event| event.kind == "answer");
-    let past = trace.causal_past(crate::sim::EventId(found.expect("clients were answered")));
+    let past = trace.causal_past(crate::EventId(found.expect("clients were answered")));
     let asked = past.iter().filter(|id| trace.events()[id.0].kind == "ask").count();
     assert!(asked >= 3, "the last answer has what was asked before in its past: {asked}");
 }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::sim::faults::{
+use crate::OptionsExt;
+use crate::faults::{
     BadWrite, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, LinkFault, NodeFault,
     RotTarget,
 };
-use crate::sim::run::Outcome;
-use crate::sim::scenario::options::Options;
+use crate::run::Outcome;
+use crate::scenario::options::Options;
 
 /// Maximum number of node pairs to list individually.
 const PAIRS_MAX: usize = 4;

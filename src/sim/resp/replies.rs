@@ -1,7 +1,7 @@
 //! Reads nested RESP2 replies. No value of these clients contains a line end.
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::sim) enum Reply {
+pub(crate) enum Reply {
     Null,
     /// A string or a number.
     Text(String),
@@ -11,7 +11,7 @@ pub(in crate::sim) enum Reply {
 }
 
 /// All replies in `bytes`. A node writes only whole replies.
-pub(in crate::sim) fn parse(bytes: &[u8]) -> Vec<Reply> {
+pub(crate) fn parse(bytes: &[u8]) -> Vec<Reply> {
     let text = String::from_utf8_lossy(bytes);
     let mut lines = text.split_terminator("\r\n");
     std::iter::from_fn(|| next(&mut lines)).collect()
@@ -31,12 +31,12 @@ fn next<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Option<Reply> {
 
 impl Reply {
     /// The elements of an array; otherwise none.
-    pub(in crate::sim) fn items(&self) -> &[Self] {
+    pub(crate) fn items(&self) -> &[Self] {
         if let Self::Array(items) = self { items } else { &[] }
     }
 
     /// The number that it holds; null is 0.
-    pub(in crate::sim) fn number(&self) -> Option<u64> {
+    pub(crate) fn number(&self) -> Option<u64> {
         match self {
             Self::Null => Some(0),
             Self::Text(text) => text.parse().ok(),

@@ -3,24 +3,25 @@
 //! [`Options`] is public and exhaustive, so it cannot gain fields. It reaches these through
 //! `log.extras`.
 
+use peerage_core::planted::{AnyBug, ExtraBug};
+
 use super::options::Options;
 use super::sites::{IndexSet, Sites};
-use crate::planted::{AnyBug, ExtraBug};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Extras {
+pub struct Extras {
     /// The planted bug, if `Options::planted` cannot name it.
     planted: Option<ExtraBug>,
     /// Redis clients that race plain and log writes on the same keys.
-    pub(crate) racers: u8,
+    pub racers: u8,
     /// Whether an operator makes the racers' databases single partitions.
     pub(crate) single_partition: bool,
     /// Redis clients that write the counters, sets and hashes of a convergent bucket.
-    pub(crate) mergers: u8,
+    pub mergers: u8,
     /// Redis clients that fill and read an evicting bucket.
-    pub(crate) cachers: u8,
+    pub cachers: u8,
     /// Clients that keep a copy of a bucket by following the change feed.
-    pub(crate) consumers: u8,
+    pub consumers: u8,
     /// The size of each shard's journal for that feed; 0 means the usual one.
     pub(crate) journal_bytes: usize,
     /// Redis clients that check that a healthy majority serves writes through the log.
@@ -44,14 +45,19 @@ pub(crate) struct Extras {
     pub(crate) site_change_every_us: u64,
 }
 
-impl Options {
+#[easy_ext::ext(OptionsExt)]
+pub impl Options {
+    fn extras_mut(&mut self) -> &mut Extras {
+        &mut self.log.extras
+    }
+
     /// The planted bug.
-    pub(crate) fn bug(&self) -> Option<AnyBug> {
+    fn bug(&self) -> Option<AnyBug> {
         self.planted.map(AnyBug::Public).or(self.log.extras.planted.map(AnyBug::Extra))
     }
 
     /// Plants this bug in place of any other.
-    pub(crate) fn plant(&mut self, bug: AnyBug) {
+    fn plant(&mut self, bug: AnyBug) {
         (self.planted, self.log.extras.planted) = match bug {
             AnyBug::Public(bug) => (Some(bug), None),
             AnyBug::Extra(bug) => (None, Some(bug)),

@@ -13,13 +13,15 @@ pub(super) mod sites;
 use std::fmt;
 
 use bytes::Bytes;
+use peerage_core::api::Level;
+use peerage_core::hash::{Fingerprint, Key};
 
 use super::Conditional;
 use super::faults::Fault;
 use super::world::Place;
-use crate::api::Level;
-use crate::hash::{Fingerprint, Key};
+pub use extras::OptionsExt;
 use options::Options;
+pub use random::{OptionsDrawExt, ScenarioExt};
 
 /// The complete input of a run: equal scenarios produce identical runs, event by event.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,16 +3,16 @@
 //! Swarm testing: each fault family is disabled in about half of the seeds, so that a bug that one
 //! family masks shows up in another run. Source: Groce et al., "Swarm Testing", ISSTA 2012.
 
+use peerage_core::cluster::GOSSIP_MS_DEFAULT;
+use peerage_core::limits::{DOT_LOG_ENTRIES_MAX, HINT_BYTES_DEFAULT};
+use peerage_core::planted::Bug;
+use peerage_core::shard::SyncConfig;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::cluster::GOSSIP_MS_DEFAULT;
-use crate::limits::{DOT_LOG_ENTRIES_MAX, HINT_BYTES_DEFAULT};
-use crate::planted::Bug;
-use crate::shard::SyncConfig;
-use crate::sim::LogOptions;
-use crate::sim::world::disk::DiskFaults;
-use crate::sim::world::network::NetworkFaults;
+use crate::LogOptions;
+use crate::world::disk::DiskFaults;
+use crate::world::network::NetworkFaults;
 
 /// The parameters of a run. Times are in virtual microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -200,17 +200,17 @@ impl Options {
     }
 
     /// Maximum think time of a client between two operations.
-    pub(in crate::sim) fn pause_us(&self) -> u64 {
+    pub(crate) fn pause_us(&self) -> u64 {
         (2_000_000 * self.clients as u64 / self.ops_per_s.max(1)).max(2)
     }
 
     /// Number of founding nodes, at least one.
-    pub(in crate::sim) fn founders(&self) -> usize {
+    pub(crate) fn founders(&self) -> usize {
         self.nodes.saturating_sub(self.newcomers).max(1)
     }
 
     /// The same options without random clients or random faults.
-    pub(in crate::sim) fn without_draws(mut self) -> Self {
+    pub(crate) fn without_draws(mut self) -> Self {
         let extras = &mut self.log.extras;
         (extras.stop_every_us, extras.sickness_every_us) = (0, 0);
         (extras.site_cut_every_us, extras.site_change_every_us) = (0, 0);

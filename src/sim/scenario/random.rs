@@ -3,13 +3,13 @@
 //! A seed draws a few features and not all. That keeps it cheap, and keeps one workload from hiding
 //! the bugs of another. Each further workload replaces a part of the plain clients' load.
 
+use peerage_core::api::Mode;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::Scenario;
 use super::options::Options;
-use crate::api::Mode;
-use crate::sim::world::Place;
+use crate::world::Place;
 
 /// Tells this random stream from the others of a seed.
 const STREAM: u64 = 0x6665_6174_7572_6573;
@@ -33,10 +33,11 @@ const SITE_SIZES: [&[usize]; 10] = [
     &[3, 3, 3],
 ];
 
-impl Scenario {
+#[easy_ext::ext(ScenarioExt)]
+pub impl Scenario {
     /// The random scenario of a seed, in this mode or else in one that it draws. `is_conditional`
     /// puts most operations of a masterless run on keys of the log.
-    pub(crate) fn random_in(seed: u64, mode: Option<Mode>, is_conditional: bool) -> Self {
+    fn random_in(seed: u64, mode: Option<Mode>, is_conditional: bool) -> Self {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed ^ STREAM);
         let drawn = if rng.random_ratio(1, 6) { Mode::PrimarySecondary } else { Mode::Masterless };
         let mode = mode.unwrap_or(drawn);
@@ -70,40 +71,6 @@ impl Options {
         (log.extras.probers, log.extras.sickness_every_us) = (2, 10_000_000);
         let segment_bytes = 16 * 1024;
         Self { nodes, shards, log, segment_bytes, ops_per_s: 30, ..Self::calm(self.seed) }
-    }
-
-    /// Spreads a masterless cluster over two or three sites, unless it has sites already.
-    pub(crate) fn draw_sites(&mut self) {
-        if !self.sites().is_empty() {
-            return;
-        }
-        let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ SITES_STREAM);
-        let sizes = SITE_SIZES[rng.random_range(0..SITE_SIZES.len())];
-        // In some seeds only the sites have faults, so that the oracles of availability apply.
-        let has_other_faults = rng.random_ratio(3, 4);
-        if !has_other_faults {
-            self.drop_faults();
-        }
-        self.nodes = 0;
-        for (name, size) in ["eu", "us", "ap"].into_iter().zip(sizes) {
-            let places: Vec<Place> = (self.nodes..self.nodes + size).collect();
-            let latency_us = [1_000, 10_000, 40_000, 120_000][rng.random_range(0..4)];
-            self.log.extras.sites.push(name, &places, latency_us);
-            self.nodes += size;
-        }
-        // Either the last site is added under load, or it may gain a node.
-        let last = sizes[sizes.len() - 1];
-        self.newcomers = if rng.random_ratio(1, 4) { last } else { self.newcomers.min(last - 1) };
-        (self.replicas, self.shards) = (self.replicas.min(3), self.shards.min(2));
-        self.ops_per_s = (self.ops_per_s * 3).div_ceil(self.nodes as u64);
-        let extras = &mut self.log.extras;
-        extras.random_local_clients = u8::try_from(self.clients * 3 / 4).unwrap_or(u8::MAX);
-        if !has_other_faults || rng.random() {
-            extras.site_cut_every_us = rng.random_range(4_000_000..=12_000_000);
-        }
-        if rng.random() {
-            extras.site_change_every_us = rng.random_range(6_000_000..=14_000_000);
-        }
     }
 
     /// Keeps the workloads, and drops every fault.
@@ -146,6 +113,43 @@ impl Options {
         ];
         let shares = 1 + workloads.iter().filter(|&&clients| clients > 0).count() as u64;
         self.ops_per_s = self.ops_per_s.div_ceil(shares);
+    }
+}
+
+#[easy_ext::ext(OptionsDrawExt)]
+pub impl Options {
+    /// Spreads a masterless cluster over two or three sites, unless it has sites already.
+    fn draw_sites(&mut self) {
+        if !self.sites().is_empty() {
+            return;
+        }
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ SITES_STREAM);
+        let sizes = SITE_SIZES[rng.random_range(0..SITE_SIZES.len())];
+        // In some seeds only the sites have faults, so that the oracles of availability apply.
+        let has_other_faults = rng.random_ratio(3, 4);
+        if !has_other_faults {
+            self.drop_faults();
+        }
+        self.nodes = 0;
+        for (name, size) in ["eu", "us", "ap"].into_iter().zip(sizes) {
+            let places: Vec<Place> = (self.nodes..self.nodes + size).collect();
+            let latency_us = [1_000, 10_000, 40_000, 120_000][rng.random_range(0..4)];
+            self.log.extras.sites.push(name, &places, latency_us);
+            self.nodes += size;
+        }
+        // Either the last site is added under load, or it may gain a node.
+        let last = sizes[sizes.len() - 1];
+        self.newcomers = if rng.random_ratio(1, 4) { last } else { self.newcomers.min(last - 1) };
+        (self.replicas, self.shards) = (self.replicas.min(3), self.shards.min(2));
+        self.ops_per_s = (self.ops_per_s * 3).div_ceil(self.nodes as u64);
+        let extras = &mut self.log.extras;
+        extras.random_local_clients = u8::try_from(self.clients * 3 / 4).unwrap_or(u8::MAX);
+        if !has_other_faults || rng.random() {
+            extras.site_cut_every_us = rng.random_range(4_000_000..=12_000_000);
+        }
+        if rng.random() {
+            extras.site_change_every_us = rng.random_range(6_000_000..=14_000_000);
+        }
     }
 }
 

@@ -3,16 +3,17 @@
 //! The released [`Operation`] has a [`Level`], which can name neither. So some clients are *local
 //! clients*: for them `Sloppy` stands for `local`, and `Strict` for `each`.
 
+use peerage_core::api::{Consistency, Level};
+
 use super::options::Options;
 use super::{Operation, Request};
-use crate::api::{Consistency, Level};
-use crate::sim::ordered::bucket_of;
-use crate::sim::world::Place;
+use crate::ordered::bucket_of;
+use crate::world::Place;
 
 /// Most sites of a run.
-pub(in crate::sim) const SITES_MAX: usize = 4;
+pub(crate) const SITES_MAX: usize = 4;
 /// Longest name of a site, in bytes.
-pub(in crate::sim) const NAME_BYTES_MAX: usize = 16;
+pub(crate) const NAME_BYTES_MAX: usize = 16;
 
 /// The sites of a run, indexed in the order of their definition. Without any, every node counts as
 /// being in site 0. They are stored inline, because the released `LogOptions` is `Copy`.
@@ -37,7 +38,7 @@ pub(crate) struct IndexSet(u128);
 
 impl Sites {
     /// Adds a site.
-    pub(in crate::sim) fn push(&mut self, name: &str, places: &[Place], latency_us: u64) {
+    pub(crate) fn push(&mut self, name: &str, places: &[Place], latency_us: u64) {
         let site = &mut self.all[self.count];
         site.name[..name.len()].copy_from_slice(name.as_bytes());
         (site.name_bytes, site.latency_us) = (name.len(), latency_us);
@@ -45,50 +46,50 @@ impl Sites {
         self.count += 1;
     }
 
-    pub(in crate::sim) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.count
     }
 
-    pub(in crate::sim) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
     }
 
     /// The site of a node.
-    pub(in crate::sim) fn of(&self, place: Place) -> usize {
+    pub(crate) fn of(&self, place: Place) -> usize {
         self.all[..self.count].iter().position(|site| site.nodes.contains(place)).unwrap_or(0)
     }
 
-    pub(in crate::sim) fn name(&self, site: usize) -> &str {
+    pub(crate) fn name(&self, site: usize) -> &str {
         let Site { name, name_bytes, .. } = &self.all[site];
         std::str::from_utf8(&name[..*name_bytes]).expect("it was copied from a string")
     }
 
-    pub(in crate::sim) fn named(&self, name: &str) -> Option<usize> {
+    pub(crate) fn named(&self, name: &str) -> Option<usize> {
         (0..self.count).find(|&site| self.name(site) == name)
     }
 
     /// The nodes of a site, in order.
-    pub(in crate::sim) fn places(&self, site: usize) -> Vec<Place> {
+    pub(crate) fn places(&self, site: usize) -> Vec<Place> {
         self.all[site].nodes.iter().collect()
     }
 
-    pub(in crate::sim) fn latency_us(&self, site: usize) -> u64 {
+    pub(crate) fn latency_us(&self, site: usize) -> u64 {
         self.all[site].latency_us
     }
 
     /// The one-way delay between the two sites that are furthest apart.
-    pub(in crate::sim) fn latency_max_us(&self) -> u64 {
+    pub(crate) fn latency_max_us(&self) -> u64 {
         self.all.iter().map(|site| site.latency_us).max().unwrap_or(0)
     }
 
     /// The delay that the distance between two nodes adds to a message.
-    pub(in crate::sim) fn delay_us(&self, from: Place, to: Place) -> u64 {
+    pub(crate) fn delay_us(&self, from: Place, to: Place) -> u64 {
         let (from, to) = (self.of(from), self.of(to));
         if from == to { 0 } else { self.latency_us(from).max(self.latency_us(to)) }
     }
 
     /// The sites of a cluster that has only the first `nodes` nodes.
-    pub(in crate::sim) fn within(&self, nodes: usize) -> Self {
+    pub(crate) fn within(&self, nodes: usize) -> Self {
         let mut sites = Self::default();
         for site in 0..self.count {
             let mut places = self.places(site);
@@ -102,11 +103,11 @@ impl Sites {
 }
 
 impl IndexSet {
-    pub(in crate::sim) fn contains(self, index: usize) -> bool {
+    pub(crate) fn contains(self, index: usize) -> bool {
         index < 128 && self.0 >> index & 1 == 1
     }
 
-    pub(in crate::sim) fn insert(&mut self, index: usize) {
+    pub(crate) fn insert(&mut self, index: usize) {
         if index < 128 {
             self.0 |= 1 << index;
         }
@@ -126,13 +127,13 @@ impl FromIterator<usize> for IndexSet {
 }
 
 impl Options {
-    pub(in crate::sim) fn sites(&self) -> &Sites {
+    pub(crate) fn sites(&self) -> &Sites {
         &self.log.extras.sites
     }
 
     /// The level that an operation is sent with. Keys of the log keep `strict`, which reads
     /// through it.
-    pub(in crate::sim) fn consistency(&self, operation: &Operation) -> Consistency {
+    pub(crate) fn consistency(&self, operation: &Operation) -> Consistency {
         let Operation { client, request, level, .. } = operation;
         let is_local = self.log.extras.local_clients.contains(*client);
         let uses_log = || {
@@ -149,7 +150,7 @@ impl Options {
     }
 
     /// Adds the random local clients, which follow the `scripted` ones, to the set of all.
-    pub(in crate::sim) fn list_local_clients(&mut self, scripted: usize) {
+    pub(crate) fn list_local_clients(&mut self, scripted: usize) {
         let extras = &mut self.log.extras;
         for client in 0..self.clients.min(extras.random_local_clients.into()) {
             extras.local_clients.insert(scripted + client);
@@ -157,20 +158,18 @@ impl Options {
     }
 
     /// The level of a step that names none.
-    pub(in crate::sim) fn default_consistency(&self) -> Consistency {
+    pub(crate) fn default_consistency(&self) -> Consistency {
         if self.sites().is_empty() { Consistency::default() } else { Consistency::Local }
     }
 }
 
 /// The level that stands for `consistency` in an [`Operation`].
-pub(in crate::sim) fn level_for(consistency: Consistency) -> Level {
-    match consistency {
-        Consistency::Local => Level::Sloppy,
-        Consistency::Each => Level::Strict,
-        Consistency::One
-        | Consistency::Sloppy
-        | Consistency::Quorum
-        | Consistency::Strict
-        | Consistency::All => consistency.level(),
+pub(crate) fn level_for(consistency: Consistency) -> Level {
+    if consistency == Consistency::Local {
+        Level::Sloppy
+    } else if consistency == Consistency::Each {
+        Level::Strict
+    } else {
+        consistency.level()
     }
 }

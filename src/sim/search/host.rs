@@ -1,21 +1,20 @@
 //! The index thread of a simulated node: it works late, sometimes stalls, may have a tiny queue,
 //! and may fail once in its life.
 
+use peerage_core::search::naive::{NaiveIndex, embed};
+use peerage_core::search::protocol::IndexAnswer;
+use peerage_core::search::{Checkpoint, Inbox, Indexer, Job, Outgoing};
+use peerage_core::shard::{Message, SearchMessage, SearchMessageExt};
+use peerage_core::time::Mono;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
-
-use super::index::{NaiveIndex, embed};
-use crate::search::protocol::IndexAnswer;
-use crate::search::{Checkpoint, Inbox, Indexer, Job, Outgoing};
-use crate::shard::{Message, SearchMessage};
-use crate::time::Mono;
 
 /// One step in this many is delayed by a stall.
 const STALLS_ONE_IN: u32 = 150;
 
 /// The index of one process.
 #[derive(Debug)]
-pub(in crate::sim) struct IndexHost {
+pub(crate) struct IndexHost {
     inbox: Inbox,
     indexer: Indexer<NaiveIndex>,
     random: Xoshiro256PlusPlus,
@@ -24,7 +23,7 @@ pub(in crate::sim) struct IndexHost {
 }
 
 impl IndexHost {
-    pub(in crate::sim) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let inbox = Inbox::new([2_000, 20_000, 1 << 20][random.random_range(0..3)]);
         let mut indexer = Indexer::new(NaiveIndex::default(), Checkpoint::default());
@@ -32,19 +31,19 @@ impl IndexHost {
         Self { inbox, indexer, random, works_at: None }
     }
 
-    pub(in crate::sim) fn push(&mut self, now: Mono, jobs: Vec<Job>) {
+    pub(crate) fn push(&mut self, now: Mono, jobs: Vec<Job>) {
         for job in jobs {
             self.inbox.push(job);
         }
         self.plan(now);
     }
 
-    pub(in crate::sim) fn deadline(&self) -> Option<Mono> {
+    pub(crate) fn deadline(&self) -> Option<Mono> {
         self.works_at.or_else(|| self.indexer.deadline())
     }
 
     /// Works if that is due, and returns the messages for the shards of this node.
-    pub(in crate::sim) fn on_wake(&mut self, now: Mono) -> Vec<Message> {
+    pub(crate) fn on_wake(&mut self, now: Mono) -> Vec<Message> {
         if self.deadline().is_none_or(|deadline| deadline > now) {
             return Vec::new();
         }

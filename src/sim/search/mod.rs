@@ -2,12 +2,9 @@
 //! scanned map stands in for tantivy and the model, and one extra client searches all the time.
 
 mod host;
-mod index;
 mod oracle;
 mod searcher;
 
 pub(super) use host::IndexHost;
-#[cfg(test)]
-pub(crate) use index::NaiveIndex;
 pub(super) use oracle::{Found, Probe, search_at_rest};
 pub(super) use searcher::Searcher;

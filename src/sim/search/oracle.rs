@@ -10,20 +10,21 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use peerage_core::api::Level;
+use peerage_core::api::search::{IndexSettings, Syntax, TextQuery};
+use peerage_core::cluster::LayoutExt;
+use peerage_core::hash::{BucketId, Key, PartitionId};
+use peerage_core::limits::SEARCH_HITS_MAX;
+use peerage_core::search::naive::{NaiveIndex, number_in};
+use peerage_core::search::protocol::{Findings, Scope, Task};
+use peerage_core::search::selection::Selection;
+use peerage_core::search::{Document, TextIndex};
 use serde::Deserialize;
 
-use super::index::{NaiveIndex, number_in};
 use super::searcher::has_index;
-use crate::api::Level;
-use crate::api::search::{IndexSettings, Syntax, TextQuery};
-use crate::hash::{BucketId, Key, PartitionId};
-use crate::limits::SEARCH_HITS_MAX;
-use crate::search::protocol::{Findings, Scope, Task};
-use crate::search::selection::Selection;
-use crate::search::{Document, TextIndex};
-use crate::sim::clients::io::Io;
-use crate::sim::oracle::{Reader, Witnessed};
-use crate::sim::world::{Place, World};
+use crate::clients::io::Io;
+use crate::oracle::{Reader, Witnessed};
+use crate::world::{Place, World};
 
 const F1: &str = "F1 a search covers each partition once";
 const F2: &str = "F2 a search matches a scan when idle";
@@ -37,7 +38,7 @@ type Values = BTreeMap<Key, Vec<Bytes>>;
 
 /// A search that has been sent.
 #[derive(Clone, Debug)]
-pub(in crate::sim) struct Probe {
+pub(crate) struct Probe {
     pub(super) client: usize,
     reader: Reader,
     pub(super) shape: Shape,
@@ -61,7 +62,7 @@ pub(super) enum Shape {
 /// The fields of a reply to a search.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(in crate::sim) struct Found {
+pub(crate) struct Found {
     ok: bool,
     hits: Vec<Hit>,
     total: u64,
@@ -98,7 +99,7 @@ impl Probe {
     }
 
     /// Checks the reply to a search, and returns it if the search succeeded.
-    pub(in crate::sim) fn check(mut self, io: &mut Io<'_>, reply: &[u8]) -> Option<Found> {
+    pub(crate) fn check(mut self, io: &mut Io<'_>, reply: &[u8]) -> Option<Found> {
         let found: Found = serde_json::from_slice(reply).expect("it was parsed as an answer");
         if !found.ok {
             return None;
@@ -225,7 +226,7 @@ fn check_terms(io: &mut Io<'_>, found: &Found) {
 }
 
 /// Compares the searches of every node with one index over the final values.
-pub(in crate::sim) fn search_at_rest(world: &mut World) {
+pub(crate) fn search_at_rest(world: &mut World) {
     let is_rebuilding = world.hosts.iter().any(|host| host.is_rebuilding);
     let Some(client) = world.clients.json.iter().position(|it| it.searcher.is_some()) else {
         return;

@@ -1,32 +1,33 @@
 //! The client that turns search on and then searches, through every node and at every level.
 
+use peerage_core::api::Level;
+use peerage_core::api::search::IndexKind;
+use peerage_core::cluster::{ExtensionExt, LayoutExt};
+use peerage_core::hash::{BucketId, Key};
 use rand::RngExt as _;
 
 use super::oracle::{Probe, Shape};
-use crate::api::Level;
-use crate::api::search::IndexKind;
-use crate::hash::{BucketId, Key};
-use crate::sim::clients::io::Io;
-use crate::sim::clients::scans::Query;
-use crate::sim::clients::{Client, Kind, quoted};
-use crate::sim::world::{Env, Family, Host, Place};
+use crate::clients::io::Io;
+use crate::clients::scans::Query;
+use crate::clients::{Client, Kind, quoted};
+use crate::world::{Env, Family, Host, Place};
 
 /// The longest pause between two searches.
 const PAUSE_US: u64 = 400_000;
 
 #[derive(Clone, Copy, Debug)]
-pub(in crate::sim) struct Searcher {
+pub(crate) struct Searcher {
     /// The last of the random clients.
-    pub(in crate::sim) client: usize,
+    pub(crate) client: usize,
 }
 
 impl Searcher {
-    pub(in crate::sim) fn pause_us(self, env: &Env) -> u64 {
+    pub(crate) fn pause_us(self, env: &Env) -> u64 {
         env.rng_now(Family::Wire, self.client, 1).random_range(1..=PAUSE_US)
     }
 
     /// Sends the searcher's next request.
-    pub(in crate::sim) fn search(self, io: &mut Io<'_>, clients: &mut [Client], keys: &[Key]) {
+    pub(crate) fn search(self, io: &mut Io<'_>, clients: &mut [Client], keys: &[Key]) {
         let client = self.client;
         let mut rng = io.env.rng_now(Family::Wire, client, 2);
         let place = rng.random_range(0..io.hosts.len());
@@ -100,6 +101,6 @@ impl Probe {
 
 /// Whether this node knows that the default bucket has an index.
 pub(super) fn has_index(host: &Host) -> bool {
-    let indexes = host.layout().map(|layout| &layout.extension.indexes);
+    let indexes = host.layout().map(|layout| layout.extension.indexes());
     indexes.is_some_and(|indexes| indexes.of(BucketId::default()).kind != IndexKind::Off)
 }

@@ -16,8 +16,9 @@ pub(super) mod payload;
 use std::collections::BTreeSet;
 use std::fmt;
 
+use peerage_core::hash::Key;
+
 use super::world::Place;
-use crate::hash::Key;
 use payload::{Details, Facts};
 
 /// Number of events between hash checkpoints.

@@ -6,35 +6,35 @@
 use std::fmt::Write as _;
 
 use bytes::{Bytes, BytesMut};
+use peerage_core::api::Op;
+use peerage_core::causality::{Dot, Object};
+use peerage_core::hash::Key;
+use peerage_core::shard::message::{CallId, HoldWork, Message, ReadAnswer};
+use peerage_core::shard::{EnvelopeExt, Record};
+use peerage_core::wire::peer::{self, Frame};
 use serde_json::Value;
 
 use super::EventId;
-use crate::api::Op;
-use crate::causality::{Dot, Object};
-use crate::hash::Key;
-use crate::shard::Record;
-use crate::shard::message::{CallId, HoldWork, Message, ReadAnswer};
-use crate::sim::faults::Fault;
-use crate::sim::world::Place;
-use crate::wire::peer::{self, Frame};
+use crate::faults::Fault;
+use crate::world::Place;
 
 /// Reports truncate values longer than this.
 const TEXT_BYTES_MAX: usize = 60;
 
 /// The details of a kept event.
 #[derive(Clone, Debug, Default)]
-pub(in crate::sim) struct Details {
+pub(crate) struct Details {
     /// A human-readable description.
-    pub(in crate::sim) text: String,
+    pub(crate) text: String,
     /// The keys involved.
-    pub(in crate::sim) keys: Vec<Key>,
+    pub(crate) keys: Vec<Key>,
     /// Structured details.
-    pub(in crate::sim) facts: Facts,
+    pub(crate) facts: Facts,
 }
 
 impl Details {
     /// Details that consist only of text.
-    pub(in crate::sim) fn text(text: impl Into<String>) -> Self {
+    pub(crate) fn text(text: impl Into<String>) -> Self {
         Self { text: text.into(), ..Self::default() }
     }
 }
@@ -130,7 +130,7 @@ pub struct Parcel {
 }
 
 /// Describes a request that a client sends, from its JSON line.
-pub(in crate::sim) fn asked(line: &[u8], place: Place, verdict: bool) -> Details {
+pub(crate) fn asked(line: &[u8], place: Place, verdict: bool) -> Details {
     let question: Value = serde_json::from_slice(line).unwrap_or_default();
     let text_of = |value: &Value, field: &str| value[field].as_str().map(str::to_owned);
     let mut text = text_of(&question, "cmd").unwrap_or_default();
@@ -157,12 +157,12 @@ pub(in crate::sim) fn asked(line: &[u8], place: Place, verdict: bool) -> Details
 }
 
 /// Describes a request that a node receives.
-pub(in crate::sim) fn heard(line: &[u8], client: usize) -> Details {
+pub(crate) fn heard(line: &[u8], client: usize) -> Details {
     Details { facts: Facts::Heard { client }, ..asked(line, 0, false) }
 }
 
 /// Describes a reply. Its keys are taken from the request later.
-pub(in crate::sim) fn answered(bytes: &[u8], client: usize) -> Details {
+pub(crate) fn answered(bytes: &[u8], client: usize) -> Details {
     let answer: Value = serde_json::from_slice(bytes).unwrap_or_default();
     let outcome = match (answer["ok"].as_bool(), answer["outcome"].as_str()) {
         (Some(true), _) => Told::Ok,
@@ -185,13 +185,13 @@ pub(in crate::sim) fn answered(bytes: &[u8], client: usize) -> Details {
 }
 
 /// Describes a request that gets no reply.
-pub(in crate::sim) fn silence(client: usize) -> Details {
+pub(crate) fn silence(client: usize) -> Details {
     let facts = Facts::Answered { client, outcome: Told::Unknown, values: Vec::new() };
     Details { facts, ..Details::text("no answer") }
 }
 
 /// Describes an outgoing frame.
-pub(in crate::sim) fn sent(bytes: &[u8], to: Place, copies: usize, cut: bool) -> Details {
+pub(crate) fn sent(bytes: &[u8], to: Place, copies: usize, cut: bool) -> Details {
     let parcel = match peer::decode(&mut BytesMut::from(bytes)) {
         Ok(Some(Frame::Shard(message))) => Some(message),
         Ok(
@@ -207,7 +207,7 @@ pub(in crate::sim) fn sent(bytes: &[u8], to: Place, copies: usize, cut: bool) ->
 }
 
 /// Describes a put.
-pub(in crate::sim) fn put(record: &Record, minted: Option<Dot>) -> Details {
+pub(crate) fn put(record: &Record, minted: Option<Dot>) -> Details {
     let held: Vec<(Dot, Bytes)> = entries(&record.object).collect();
     let values: Vec<String> =
         held.iter().map(|(dot, value)| format!("{dot}={}", value.escape_ascii())).collect();
@@ -244,7 +244,7 @@ fn short(value: &str) -> String {
 }
 
 /// Describes a fault.
-pub(in crate::sim) fn fault(fault: &Fault) -> Details {
+pub(crate) fn fault(fault: &Fault) -> Details {
     Details { facts: Facts::Fault(fault.clone()), ..Details::text(format!("{fault:?}")) }
 }
 

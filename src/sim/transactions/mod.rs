@@ -12,6 +12,7 @@ mod workload;
 
 use std::ops::Range;
 
+use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
@@ -19,7 +20,6 @@ use super::clients::io::Io;
 use super::resp::TIMEOUT_US;
 use super::resp::replies::{self, Reply};
 use super::world::{Env, Family, SimEvent, SimRng, World};
-use crate::hash::Key;
 use oracle::{COMMITS, Facts};
 use workload::{LAST_WRITES, Next, Operation};
 
@@ -33,7 +33,7 @@ const FINAL_READ_US: u64 = 60_000_000;
 
 /// The clients, and what they were told.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Transactions {
+pub(crate) struct Transactions {
     clients: Vec<Client>,
     facts: Facts,
     /// The last reads that have not succeeded yet.
@@ -58,7 +58,7 @@ struct Sent {
 }
 
 impl Transactions {
-    pub(in crate::sim) fn new(connections: Range<usize>, rng: &SimRng) -> Self {
+    pub(crate) fn new(connections: Range<usize>, rng: &SimRng) -> Self {
         let client = |(index, connection)| Client {
             connection,
             random: rng.at(Family::Wire, index, 0, 2),
@@ -67,24 +67,24 @@ impl Transactions {
         Self { clients: connections.enumerate().map(client).collect(), ..Self::default() }
     }
 
-    pub(in crate::sim) fn start(&self, env: &mut Env) {
+    pub(crate) fn start(&self, env: &mut Env) {
         for client in &self.clients {
             env.schedule(POLL_US, SimEvent::Client { client: client.connection });
         }
     }
 
     /// The client that has this connection.
-    pub(in crate::sim) fn index_of(&self, connection: usize) -> Option<usize> {
+    pub(crate) fn index_of(&self, connection: usize) -> Option<usize> {
         self.clients.iter().position(|client| client.connection == connection)
     }
 
     /// Takes the bytes that a node writes to a connection, if one of these clients awaits them.
-    pub(in crate::sim) fn receive(&mut self, connection: usize, bytes: &[u8]) -> bool {
+    pub(crate) fn receive(&mut self, connection: usize, bytes: &[u8]) -> bool {
         let sent = self.index_of(connection).and_then(|index| self.clients[index].sent.as_mut());
         sent.map(|sent| sent.replies.extend(replies::parse(bytes))).is_some()
     }
 
-    pub(in crate::sim) fn poll(&mut self, io: &mut Io<'_>, index: usize) {
+    pub(crate) fn poll(&mut self, io: &mut Io<'_>, index: usize) {
         if io.env.elapsed_us() >= io.env.options.duration_us {
             // The outcome of what is under way stays unknown.
             return self.hang_up(io, index);
@@ -146,13 +146,13 @@ impl Transactions {
     }
 
     /// Writes whose clients were told that they took effect.
-    pub(in crate::sim) fn acknowledged(&self) -> usize {
+    pub(crate) fn acknowledged(&self) -> usize {
         self.facts.acknowledged()
     }
 }
 
 /// Reads everything once more on the healed cluster, and judges the whole history.
-pub(in crate::sim) fn check_final_state(world: &mut World) {
+pub(crate) fn check_final_state(world: &mut World) {
     if world.clients.transactions.clients.is_empty() {
         return;
     }

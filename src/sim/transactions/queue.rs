@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::oracle::Fate;
-use crate::sim::resp::replies::Reply;
+use crate::resp::replies::Reply;
 
 pub(super) const NO_JOB_LOST: &str = "M5 every job is queued or taken once";
 

@@ -8,20 +8,20 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use peerage_core::api::RequestId;
+use peerage_core::api::collection::{Kind, KindExt};
 use rand::RngExt as _;
 use serde_json::{Value, json};
 
 use super::FINAL_READ_US;
-use crate::api::RequestId;
-use crate::api::collection::Kind;
-use crate::sim::clients::io::Io;
-use crate::sim::world::clock::UNIX_MS_START;
-use crate::sim::world::{Family, POLL_US, World};
+use crate::clients::io::Io;
+use crate::world::clock::UNIX_MS_START;
+use crate::world::{Family, POLL_US, World};
 
 const WHOLE: &str = "M7 a read in parts shows one whole upload";
 const COMPLETES: &str = "M8 uploads and reads in parts complete";
 
-pub(in crate::sim) const CONNECTIONS: usize = 2;
+pub(crate) const CONNECTIONS: usize = 2;
 const KEY: &str = "log:uploaded";
 /// The limit that nodes apply to these connections, so that a dozen elements are several parts.
 const VALUE_BYTES_MAX: usize = 40;
@@ -33,7 +33,7 @@ const PAUSE_US: u64 = 6_000_000;
 
 /// The client, and what it was told.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Uploads {
+pub(crate) struct Uploads {
     /// The writer and the reader; none in a run without this client.
     links: Vec<Link>,
     upload: Option<Upload>,
@@ -76,19 +76,19 @@ struct Read {
 }
 
 impl Uploads {
-    pub(in crate::sim) fn new(connections: Range<usize>) -> Self {
+    pub(crate) fn new(connections: Range<usize>) -> Self {
         let link = |client| Link { client, sent_us: None, received: Vec::new() };
         Self { links: connections.map(link).collect(), ..Self::default() }
     }
 
     /// Takes the bytes that a node writes to a connection, if it is one of these.
-    pub(in crate::sim) fn receive(&mut self, client: usize, bytes: &[u8]) -> bool {
+    pub(crate) fn receive(&mut self, client: usize, bytes: &[u8]) -> bool {
         let link = self.links.iter_mut().find(|link| link.client == client);
         link.map(|link| link.received.extend(bytes)).is_some()
     }
 
     /// Looks at the replies, and sends what follows them.
-    pub(in crate::sim) fn tick(&mut self, io: &mut Io<'_>) {
+    pub(crate) fn tick(&mut self, io: &mut Io<'_>) {
         if self.links.is_empty() {
             return;
         }

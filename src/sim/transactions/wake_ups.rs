@@ -7,14 +7,14 @@
 //! consumer may need longer than that for its pages, so the shards are asked who is still asleep.
 //! On disks so slow that any request may time out, the pop of a woken consumer may too.
 
+use peerage_core::limits::BLOCKED_RENEWAL_MS;
 use rand::RngExt as _;
 
 use super::FINAL_READ_US;
-use crate::limits::BLOCKED_RENEWAL_MS;
-use crate::sim::oracle::liveness::SLOW_DISK_US;
-use crate::sim::resp::replies::Reply;
-use crate::sim::resp::{Poll, TIMEOUT_US, words};
-use crate::sim::world::{POLL_US, Place, Process, World};
+use crate::oracle::liveness::SLOW_DISK_US;
+use crate::resp::replies::Reply;
+use crate::resp::{Poll, TIMEOUT_US, words};
+use crate::world::{POLL_US, Place, Process, World};
 
 const WOKEN: &str = "M6 a push wakes blocked consumers";
 

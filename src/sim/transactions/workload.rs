@@ -7,7 +7,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::oracle::{ATOMIC, Collection, Facts, Fate, Member, NOTHING_LOST, Snapshot};
 use super::queue::{self, NO_JOB_LOST};
-use crate::sim::resp::replies::Reply;
+use crate::resp::replies::Reply;
 
 const COLLECTIONS: [Collection; 4] =
     [Collection::Group(0), Collection::Group(1), Collection::Hash, Collection::Set];

@@ -2,13 +2,13 @@
 //! separate and always correct.
 
 /// Unix time at which every simulation begins, in milliseconds: 2026-01-01T00:00:00Z.
-pub(in crate::sim) const UNIX_MS_START: u64 = 1_767_225_600_000;
+pub(crate) const UNIX_MS_START: u64 = 1_767_225_600_000;
 
 /// A wall clock.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::sim) struct WallClock {
+pub(crate) struct WallClock {
     /// Offset from true time, in milliseconds.
-    pub(in crate::sim) skew_ms: i64,
+    pub(crate) skew_ms: i64,
     /// Start time and rate of the drift, in parts per million.
     drift: (u64, i64),
     /// Start and end time of a freeze.
@@ -17,18 +17,18 @@ pub(in crate::sim) struct WallClock {
 
 impl WallClock {
     /// Sets the drift from now on, in parts per million.
-    pub(in crate::sim) fn drift(&mut self, now_us: u64, ppm: i64) {
+    pub(crate) fn drift(&mut self, now_us: u64, ppm: i64) {
         self.skew_ms += self.gained_ms(now_us);
         self.drift = (now_us, ppm);
     }
 
     /// Freezes the clock for `span_us`.
-    pub(in crate::sim) fn freeze(&mut self, now_us: u64, span_us: u64) {
+    pub(crate) fn freeze(&mut self, now_us: u64, span_us: u64) {
         self.frozen = Some((now_us, now_us + span_us));
     }
 
     /// The clock's reading, in milliseconds since the Unix epoch.
-    pub(in crate::sim) fn unix_ms(&self, now_us: u64) -> u64 {
+    pub(crate) fn unix_ms(&self, now_us: u64) -> u64 {
         let seen_us = match self.frozen {
             Some((from_us, until_us)) if now_us < until_us => from_us.min(now_us),
             Some(_) | None => now_us,

@@ -17,11 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
+use peerage_core::store::{DiskDone, DiskError, DiskOp, FileName};
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::network::strikes;
-use crate::store::{DiskDone, DiskError, DiskOp, FileName};
 
 /// The sector size: the unit that a disk writes atomically.
 pub const SECTOR_BYTES: usize = 512;
@@ -87,7 +87,7 @@ pub struct SimDisk {
     /// Loses or misdirects the next write, which is still acknowledged.
     astray: Option<WriteTarget>,
     /// Reads that failed or returned a flipped bit, since the counter was last reset.
-    pub(in crate::sim) misreads: u64,
+    pub(crate) misreads: u64,
 }
 
 /// The destination of a lost or misdirected write.

@@ -3,14 +3,14 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use peerage_core::store::{DiskDone, DiskError, DiskOp, FileName};
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::disk::{SECTOR_BYTES, WriteTarget};
 use super::{Env, Family, Hosts, Place};
-use crate::sim::faults::BadWrite;
-use crate::sim::oracle::GroundTruth;
-use crate::store::{DiskDone, DiskError, DiskOp, FileName};
+use crate::faults::BadWrite;
+use crate::oracle::GroundTruth;
 
 /// The effect of an operation on a disk's files, as the ledger sees it.
 enum Change {
@@ -39,10 +39,10 @@ impl Change {
 }
 
 /// The disks of all hosts, borrowed for one operation or fault.
-pub(in crate::sim) struct Disks<'a> {
-    pub(in crate::sim) env: &'a mut Env,
-    pub(in crate::sim) hosts: &'a mut Hosts,
-    pub(in crate::sim) truth: &'a mut GroundTruth,
+pub(crate) struct Disks<'a> {
+    pub(crate) env: &'a mut Env,
+    pub(crate) hosts: &'a mut Hosts,
+    pub(crate) truth: &'a mut GroundTruth,
 }
 
 impl Disks<'_> {
@@ -55,7 +55,7 @@ impl Disks<'_> {
     }
 
     /// Performs a disk operation and updates the ledger.
-    pub(in crate::sim) fn perform(
+    pub(crate) fn perform(
         &mut self,
         place: Place,
         op: DiskOp,

@@ -8,7 +8,7 @@ use std::collections::BinaryHeap;
 
 /// A queue of events.
 #[derive(Debug)]
-pub(in crate::sim) struct EventQueue<T> {
+pub(crate) struct EventQueue<T> {
     order: BinaryHeap<Reverse<u128>>,
     slots: Vec<Option<T>>,
     free: Vec<u32>,
@@ -23,7 +23,7 @@ impl<T> Default for EventQueue<T> {
 
 impl<T> EventQueue<T> {
     /// Schedules an event.
-    pub(in crate::sim) fn plan(&mut self, at_us: u64, event: T) {
+    pub(crate) fn plan(&mut self, at_us: u64, event: T) {
         self.planned = self.planned.checked_add(1).expect("no run has 2^32 events");
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
@@ -36,7 +36,7 @@ impl<T> EventQueue<T> {
     }
 
     /// Pops the next event and its time, if it is due by `until_us`.
-    pub(in crate::sim) fn take_due(&mut self, until_us: u64) -> Option<(u64, T)> {
+    pub(crate) fn take_due(&mut self, until_us: u64) -> Option<(u64, T)> {
         let Reverse(next) = *self.order.peek()?;
         let at_us = u64::try_from(next >> 64).expect("half of 128 bits is 64 bits");
         if at_us > until_us {

@@ -1,10 +1,12 @@
 //! The true health of the cluster, for the oracles whose promises depend on it.
 
+use peerage_core::cluster::LayoutRingExt;
+
 use super::clock::UNIX_MS_START;
 use super::{Env, Hosts, Place, Process};
-use crate::sim::oracle::GroundTruth;
-use crate::sim::oracle::liveness::SLOW_DISK_US;
-use crate::sim::scenario::sites::SITES_MAX;
+use crate::oracle::GroundTruth;
+use crate::oracle::liveness::SLOW_DISK_US;
+use crate::scenario::sites::SITES_MAX;
 
 /// A clock that is further off may be found suspect, in milliseconds.
 const CLOCK_ERROR_MS_MAX: u64 = 20_000;
@@ -13,7 +15,7 @@ const RECOVERY_US: u64 = 5_000_000;
 
 /// The condition of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::sim) enum Condition {
+pub(crate) enum Condition {
     Healthy,
     /// It is dead, paused or stopping, its disk is full or stuck, or its memory is full. A healthy
     /// majority must get by without it.
@@ -24,46 +26,46 @@ pub(in crate::sim) enum Condition {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Health {
+pub(crate) struct Health {
     /// The process incarnation and the condition of each node, at the last sample.
     nodes: Vec<(u64, Condition)>,
     ring_epoch: u32,
     /// The first sample that equalled the last.
-    pub(in crate::sim) steady_since_us: u64,
+    pub(crate) steady_since_us: u64,
     /// The first and last sample of each period in which all nodes were healthy.
     calm_periods: Vec<(u64, u64)>,
     /// For each site whose nodes and inner links are all healthy: since when, and the sum of its
     /// process incarnations.
     healthy_sites: [Option<(u64, u64)>; SITES_MAX],
     /// An upper bound on the error of any wall clock so far.
-    pub(in crate::sim) clock_error_us: u64,
+    pub(crate) clock_error_us: u64,
 }
 
 impl Health {
-    pub(in crate::sim) fn of(&self, place: Place) -> Condition {
+    pub(crate) fn of(&self, place: Place) -> Condition {
         self.nodes[place].1
     }
 
-    pub(in crate::sim) fn add_clock_error(&mut self, error_us: u64) {
+    pub(crate) fn add_clock_error(&mut self, error_us: u64) {
         self.clock_error_us = self.clock_error_us.saturating_add(error_us);
     }
 
-    pub(in crate::sim) fn is_degraded(&self) -> bool {
+    pub(crate) fn is_degraded(&self) -> bool {
         self.nodes.iter().any(|(_, condition)| *condition == Condition::Degraded)
     }
 
     /// Whether all nodes have been healthy from this time until the last sample.
-    pub(in crate::sim) fn is_calm_since(&self, at_us: u64) -> bool {
+    pub(crate) fn is_calm_since(&self, at_us: u64) -> bool {
         self.steady_since_us <= at_us && self.nodes.iter().all(|it| it.1 == Condition::Healthy)
     }
 
     /// Whether a site had recovered from its last fault by this time, and is still healthy.
-    pub(in crate::sim) fn is_site_healthy_since(&self, site: usize, at_us: u64) -> bool {
+    pub(crate) fn is_site_healthy_since(&self, site: usize, at_us: u64) -> bool {
         self.healthy_sites[site].is_some_and(|(since_us, _)| since_us + RECOVERY_US <= at_us)
     }
 
     /// The earliest time at which all nodes had been healthy for `span_us`, counted from `from_us`.
-    pub(in crate::sim) fn after_calm(&self, from_us: u64, span_us: u64) -> Option<u64> {
+    pub(crate) fn after_calm(&self, from_us: u64, span_us: u64) -> Option<u64> {
         self.calm_periods.iter().find_map(|&(first_us, last_us)| {
             Some(first_us.max(from_us) + span_us).filter(|&at_us| at_us <= last_us)
         })
@@ -72,7 +74,7 @@ impl Health {
 
 impl GroundTruth {
     /// Must be called after each fault, and often enough to see faults end.
-    pub(in crate::sim) fn sample_health(&mut self, env: &Env, hosts: &Hosts) {
+    pub(crate) fn sample_health(&mut self, env: &Env, hosts: &Hosts) {
         self.sample_sites(env, hosts);
         let is_reliable = env.network.is_reliable(env.now_us, None);
         let condition =
@@ -90,7 +92,7 @@ impl GroundTruth {
     }
 
     /// Samples the health of each site by itself.
-    pub(in crate::sim) fn sample_sites(&mut self, env: &Env, hosts: &Hosts) {
+    pub(crate) fn sample_sites(&mut self, env: &Env, hosts: &Hosts) {
         for site in 0..self.sites.len() {
             let places = self.sites.places(site);
             let is_healthy = env.network.is_reliable(env.now_us, Some(site))

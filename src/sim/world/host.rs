@@ -4,23 +4,23 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+use peerage_core::api::Mode;
+use peerage_core::causality::{Actor, NodeId};
+use peerage_core::cluster::message::Extent;
+use peerage_core::cluster::{self, Layout, Settings, View};
+use peerage_core::config::{Config, Durability};
+use peerage_core::hash::BucketId;
+use peerage_core::shard::SyncConfig;
+use peerage_core::store::{DiskOp, IoId, LogConfig};
+use peerage_core::time::{Mono, Now};
 use sha2::{Digest as _, Sha256};
 
 use super::clock::WallClock;
 use super::process::{Setup, Shards};
 use super::{Env, Place, Process, SimDisk, SimEvent};
-use crate::api::Mode;
-use crate::causality::{Actor, NodeId};
-use crate::cluster::message::Extent;
-use crate::cluster::{self, Layout, Settings, View};
-use crate::config::{Config, Durability};
-use crate::hash::BucketId;
-use crate::shard::SyncConfig;
-use crate::sim::cache::KEYS_PER_SHARD;
-use crate::sim::faults::ActiveDiskFaults;
-use crate::sim::scenario::options::Options;
-use crate::store::{DiskOp, IoId, LogConfig};
-use crate::time::{Mono, Now};
+use crate::cache::KEYS_PER_SHARD;
+use crate::faults::ActiveDiskFaults;
+use crate::scenario::options::Options;
 
 /// Scrub interval in milliseconds, short enough for several rounds per run.
 const SCRUB_MS: u64 = 5_000;
@@ -33,50 +33,50 @@ const DOUBLINGS_MAX: u32 = 3;
 
 /// All hosts, indexed by place.
 #[derive(Debug)]
-pub(in crate::sim) struct Hosts {
+pub(crate) struct Hosts {
     all: Vec<Host>,
     /// The host of each node. A clone is not listed.
-    pub(in crate::sim) places: BTreeMap<NodeId, Place>,
+    pub(crate) places: BTreeMap<NodeId, Place>,
 }
 
 /// A host: the state that outlives restarts, and the current process.
 #[derive(Debug)]
-pub(in crate::sim) struct Host {
-    pub(in crate::sim) process: Option<Process>,
+pub(crate) struct Host {
+    pub(crate) process: Option<Process>,
     /// Incarnation number of the current or last process.
-    pub(in crate::sim) pid: u64,
+    pub(crate) pid: u64,
     /// The first incarnation that had the present identity.
-    pub(in crate::sim) first_pid: u64,
+    pub(crate) first_pid: u64,
     /// Whether the node asks to replace the member of its name.
-    pub(in crate::sim) replaces: bool,
-    pub(in crate::sim) disk: SimDisk,
+    pub(crate) replaces: bool,
+    pub(crate) disk: SimDisk,
     /// Disk operations of the log that have not completed yet.
-    pub(in crate::sim) in_flight: Vec<(IoId, DiskOp)>,
-    pub(in crate::sim) disk_faults: ActiveDiskFaults,
-    pub(in crate::sim) settings: Settings,
+    pub(crate) in_flight: Vec<(IoId, DiskOp)>,
+    pub(crate) disk_faults: ActiveDiskFaults,
+    pub(crate) settings: Settings,
     /// The node id: the digest of its key.
-    pub(in crate::sim) node: NodeId,
-    pub(in crate::sim) clock: WallClock,
+    pub(crate) node: NodeId,
+    pub(crate) clock: WallClock,
     /// End time and factor of a slowdown.
-    pub(in crate::sim) slow: (u64, u64),
+    pub(crate) slow: (u64, u64),
     /// Shard count of the next process.
-    pub(in crate::sim) shards: u16,
+    pub(crate) shards: u16,
     /// A backup of the data directory, and its extent.
-    pub(in crate::sim) backup: Option<(SimDisk, Extent)>,
+    pub(crate) backup: Option<(SimDisk, Extent)>,
     /// The host's own identity and data directory, set aside while it runs as a clone.
-    pub(in crate::sim) original: Option<([u8; 32], SimDisk)>,
+    pub(crate) original: Option<([u8; 32], SimDisk)>,
     /// Start time of the current process, and the number of consecutive short-lived processes.
-    pub(in crate::sim) started: (u64, u32),
-    pub(in crate::sim) paused_until_us: u64,
+    pub(crate) started: (u64, u32),
+    pub(crate) paused_until_us: u64,
 
-    pub(in crate::sim) turns: Shards,
-    pub(in crate::sim) wakes_at: Option<u64>,
+    pub(crate) turns: Shards,
+    pub(crate) wakes_at: Option<u64>,
     /// Whether the liveness check keeps the node down.
-    pub(in crate::sim) is_kept_down: bool,
+    pub(crate) is_kept_down: bool,
     /// Whether the process has lost unidentified data, and so does not count towards read quorums.
-    pub(in crate::sim) is_rebuilding: bool,
+    pub(crate) is_rebuilding: bool,
     /// Why the last process stopped itself.
-    pub(in crate::sim) ended: Option<String>,
+    pub(crate) ended: Option<String>,
 }
 
 impl Deref for Hosts {
@@ -100,27 +100,27 @@ impl Hosts {
     }
 
     /// Whether incarnation `pid` of the process at `place` is running.
-    pub(in crate::sim) fn is_alive(&self, place: Place, pid: u64) -> bool {
+    pub(crate) fn is_alive(&self, place: Place, pid: u64) -> bool {
         self[place].process.is_some() && self[place].pid == pid
     }
 
     /// The host that runs as a clone, if there is one.
-    pub(in crate::sim) fn clone_place(&self) -> Option<Place> {
+    pub(crate) fn clone_place(&self) -> Option<Place> {
         self.iter().position(|host| host.original.is_some())
     }
 
     /// The running processes.
-    pub(in crate::sim) fn processes(&self) -> impl Iterator<Item = &Process> {
+    pub(crate) fn processes(&self) -> impl Iterator<Item = &Process> {
         self.iter().filter_map(|host| host.process.as_ref())
     }
 
     /// Describes the state of every node, for error messages.
-    pub(in crate::sim) fn states(&self) -> String {
+    pub(crate) fn states(&self) -> String {
         self.iter().map(Host::state).collect::<Vec<_>>().join("; ")
     }
 
     /// Whether these nodes are members of one cluster that lists all, and reach one another.
-    pub(in crate::sim) fn is_one_cluster(&self, places: &[Place]) -> bool {
+    pub(crate) fn is_one_cluster(&self, places: &[Place]) -> bool {
         places.iter().all(|&place| {
             let Some(view) = self[place].view() else { return false };
             view.layout.as_ref().is_some_and(|layout| layout.roles.len() >= places.len())
@@ -130,7 +130,7 @@ impl Hosts {
     }
 
     /// Members of the layout whose hosts have become other nodes.
-    pub(in crate::sim) fn lost_members<'a>(
+    pub(crate) fn lost_members<'a>(
         &'a self,
         layout: &'a Layout,
     ) -> impl Iterator<Item = NodeId> + 'a {
@@ -138,7 +138,7 @@ impl Hosts {
     }
 
     /// Schedules a timer for the next deadline of a process.
-    pub(in crate::sim) fn plan_wake(&mut self, env: &mut Env, place: Place) {
+    pub(crate) fn plan_wake(&mut self, env: &mut Env, place: Place) {
         let Host { process, turns, wakes_at, pid, .. } = &mut self[place];
         let Some(deadline) = process.as_ref().and_then(|it| it.deadline(*turns)) else { return };
         let due_us = deadline.0.max(env.now_us + 1);
@@ -203,20 +203,20 @@ impl Host {
         }
     }
 
-    pub(in crate::sim) fn view(&self) -> Option<&Arc<View>> {
+    pub(crate) fn view(&self) -> Option<&Arc<View>> {
         self.process.as_ref()?.view()
     }
 
-    pub(in crate::sim) fn layout(&self) -> Option<&Arc<Layout>> {
+    pub(crate) fn layout(&self) -> Option<&Arc<Layout>> {
         self.view()?.layout.as_ref()
     }
 
-    pub(in crate::sim) fn has_bucket(&self, name: &str) -> bool {
+    pub(crate) fn has_bucket(&self, name: &str) -> bool {
         self.layout().is_some_and(|layout| layout.buckets.has(BucketId::named(name)))
     }
 
     /// The actor under which the node currently mints dots.
-    pub(in crate::sim) fn actor(&self) -> Option<Actor> {
+    pub(crate) fn actor(&self) -> Option<Actor> {
         self.view()?.actor
     }
 
@@ -243,7 +243,7 @@ impl Host {
         format!("{}: process {}, {seen} {ended}", self.settings.name, self.pid)
     }
 
-    pub(in crate::sim) fn setup(&self, options: &Options, seed: u64) -> Setup {
+    pub(crate) fn setup(&self, options: &Options, seed: u64) -> Setup {
         let config = Config {
             node_id: Some(self.settings.name.clone()),
             partitions: options.partitions,
@@ -274,12 +274,10 @@ impl Host {
         let evictable_keys_max = (options.log.extras.cachers > 0).then_some(KEYS_PER_SHARD);
         let has_primary = options.log.mode == Mode::PrimarySecondary;
         let has_keyspace_events = options.log.extras.subscribers > 0;
-        let options = cluster::Options {
-            replace: self.replaces,
-            mode: has_primary.then_some(Mode::PrimarySecondary),
-            prefers_primary: has_primary && settings.name == "n1",
-            ..cluster::Options::default()
-        };
+        let mut options = cluster::Options::default();
+        options.replace = self.replaces;
+        options.mode = has_primary.then_some(Mode::PrimarySecondary);
+        options.prefers_primary = has_primary && settings.name == "n1";
         Setup {
             settings,
             log,

@@ -7,17 +7,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
+use peerage_core::causality::NodeId;
+use peerage_core::cluster::message::CODE_STARTING;
+use peerage_core::cluster::{self, Hello, Secret};
+use peerage_core::wire::peer::{self, Frame};
 use rand::RngExt as _;
 
 use super::network::Copies;
 use super::process::place_of;
 use super::{Env, Family, Hosts, Place, Process, SimEvent, World, peer_auth};
-use crate::causality::NodeId;
-use crate::cluster::message::CODE_STARTING;
-use crate::cluster::{self, Hello, Secret};
-use crate::sim::trace::payload::{Details, Facts};
-use crate::sim::trace::{Lane, payload};
-use crate::wire::peer::{self, Frame};
+use crate::trace::payload::{Details, Facts};
+use crate::trace::{Lane, payload};
 
 /// Interval between connection attempts.
 const REDIAL_US: u64 = 100_000;
@@ -28,7 +28,7 @@ const NONCE: u64 = 0x0a0c_e000_0000_0000;
 
 /// The peer connections of all hosts, indexed by place.
 #[derive(Debug)]
-pub(in crate::sim) struct Links {
+pub(crate) struct Links {
     /// The open links, by peer.
     open: Vec<BTreeMap<Place, Link>>,
     /// The addresses that the process keeps dialling.
@@ -37,9 +37,9 @@ pub(in crate::sim) struct Links {
 
 /// One end of a link.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::sim) struct Link {
+pub(crate) struct Link {
     /// The incarnation of the process at the other end.
-    pub(in crate::sim) pid: u64,
+    pub(crate) pid: u64,
     /// The epoch in the peer's handshake.
     generation: u32,
     /// When the link was established at this end.
@@ -51,14 +51,14 @@ pub(in crate::sim) struct Link {
 impl Link {
     /// Whether a reset from incarnation `pid`, sent at `sent_us`, refers to this link rather than
     /// an earlier one.
-    pub(in crate::sim) fn matches_reset(&self, pid: u64, sent_us: u64) -> bool {
+    pub(crate) fn matches_reset(&self, pid: u64, sent_us: u64) -> bool {
         self.pid == pid && self.since_us <= sent_us
     }
 }
 
 /// A handshake message.
 #[derive(Clone, Debug)]
-pub(in crate::sim) enum Step {
+pub(crate) enum Step {
     /// The dialler identifies itself.
     Hello(String, Bytes),
     /// The dialled node identifies itself or refuses.
@@ -214,7 +214,7 @@ impl World {
         }
     }
 
-    pub(in crate::sim) fn unlink(&mut self, place: Place, from: Place) {
+    pub(crate) fn unlink(&mut self, place: Place, from: Place) {
         if self.links.open[place].remove(&from).is_some() {
             let node = self.hosts[from].node;
             self.env.note(place, "link down", &from.to_le_bytes());
@@ -375,9 +375,9 @@ fn starting() -> cluster::Refusal {
 
 #[cfg(test)]
 mod tests {
-    use crate::sim::scenario::Scenario;
-    use crate::sim::scenario::options::Options;
-    use crate::sim::world::World;
+    use crate::scenario::Scenario;
+    use crate::scenario::options::Options;
+    use crate::world::World;
 
     /// Frames must not overtake the handshake that completes their link. Otherwise the receiver
     /// resets the unknown link, the reset closes the next link, and links keep flapping.

@@ -1,15 +1,18 @@
 //! Drives a simulated process's log as the log thread does in production: on new input and at its
 //! deadline, and never in between.
 
+use peerage_core::cluster::ControlRecord;
+use peerage_core::shard::{Seq, ShardId};
+use peerage_core::store::{
+    Disk, DiskDone, DiskError, DiskOp, Event, IoId, Log, LogBatch, LogConfig,
+};
+use peerage_core::time::{Mono, Now};
+
 use super::process::Effect;
-use crate::cluster::ControlRecord;
-use crate::shard::{Seq, ShardId};
-use crate::store::{Disk, DiskDone, DiskError, DiskOp, Event, IoId, Log, LogBatch, LogConfig};
-use crate::time::{Mono, Now};
 
 /// A log, and whether it has pending work.
 #[derive(Debug)]
-pub(in crate::sim) struct LogDriver {
+pub(crate) struct LogDriver {
     log: Log,
     /// Whether input has arrived since the last `pump`.
     has_news: bool,
@@ -27,32 +30,27 @@ impl Disk for Port<'_> {
 
 impl LogDriver {
     /// A log that starts by recovering from its disk.
-    pub(in crate::sim) fn new(config: LogConfig) -> Self {
+    pub(crate) fn new(config: LogConfig) -> Self {
         Self { log: Log::new(config), has_news: true, due: None }
     }
 
-    pub(in crate::sim) fn on_io(
-        &mut self,
-        now: Now,
-        id: IoId,
-        result: Result<DiskDone, DiskError>,
-    ) {
+    pub(crate) fn on_io(&mut self, now: Now, id: IoId, result: Result<DiskDone, DiskError>) {
         self.has_news = true;
         self.log.on_io(now, id, result);
     }
 
-    pub(in crate::sim) fn hand(&mut self, shard: ShardId, batch: LogBatch) {
+    pub(crate) fn hand(&mut self, shard: ShardId, batch: LogBatch) {
         self.has_news = true;
         self.log.hand(shard, batch);
     }
 
-    pub(in crate::sim) fn hand_control(&mut self, seq: Seq, record: ControlRecord) {
+    pub(crate) fn hand_control(&mut self, seq: Seq, record: ControlRecord) {
         self.has_news = true;
         self.log.hand_control(seq, record);
     }
 
     /// Lets the log start any work that is ready, and returns its events.
-    pub(in crate::sim) fn pump(&mut self, now: Now, out: &mut Vec<Effect>) -> Vec<Event> {
+    pub(crate) fn pump(&mut self, now: Now, out: &mut Vec<Effect>) -> Vec<Event> {
         let is_due = self.due.is_some_and(|due| due <= now.mono);
         if !is_due && !std::mem::take(&mut self.has_news) {
             return Vec::new();
@@ -64,7 +62,7 @@ impl LogDriver {
     }
 
     /// The log's next deadline.
-    pub(in crate::sim) fn deadline(&self) -> Option<Mono> {
+    pub(crate) fn deadline(&self) -> Option<Mono> {
         self.due
     }
 }

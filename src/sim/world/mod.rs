@@ -19,6 +19,9 @@ pub(super) mod process;
 mod rng;
 
 use bytes::Bytes;
+use peerage_core::cluster;
+use peerage_core::store::{DiskError, DiskOp, IoId, ReadId};
+use peerage_core::time::Now;
 use rand::RngExt as _;
 
 use super::application::Driver;
@@ -30,18 +33,14 @@ use super::oracle::{Fate, GroundTruth, Layouts, Promises, quorums, recovery, rin
 use super::scenario::{Operation, Scenario};
 use super::trace::payload::{Details, Facts};
 use super::trace::{Lane, payload};
-use crate::cluster;
-use crate::store::{DiskError, DiskOp, IoId, ReadId};
-use crate::time::Now;
-use disk_events::Disks;
-use links::{Links, Step};
-use process::{Effect, Shards};
-
 pub(super) use disk::SimDisk;
+use disk_events::Disks;
 pub(super) use env::Env;
 pub(super) use host::{Host, Hosts};
+use links::{Links, Step};
 pub(super) use network::Place;
 pub(super) use process::Process;
+use process::{Effect, Shards};
 pub(super) use rng::{Family, SimRng};
 
 /// Maximum delay before a shard's turn; inputs that arrive meanwhile share that turn.

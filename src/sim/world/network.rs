@@ -10,7 +10,7 @@ use std::ops::Deref;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use crate::sim::scenario::sites::Sites;
+use crate::scenario::sites::Sites;
 
 /// The index of a simulated node, from 0.
 pub type Place = usize;
@@ -86,7 +86,7 @@ pub struct Network {
     /// The behaviour of links that are not cut.
     pub faults: NetworkFaults,
     /// The sites, whose distance adds to every delay.
-    pub(in crate::sim) sites: Sites,
+    pub(crate) sites: Sites,
     /// The directed links that are cut.
     cut: BTreeSet<(Place, Place)>,
     /// Clogged links: the release time and the number of held messages.
@@ -159,7 +159,7 @@ impl Network {
 
     /// Whether every message arrives intact, after no more than the usual delay: within this site,
     /// or else anywhere.
-    pub(in crate::sim) fn is_reliable(&self, now_us: u64, site: Option<usize>) -> bool {
+    pub(crate) fn is_reliable(&self, now_us: u64, site: Option<usize>) -> bool {
         let matters = |&(from, to): &(Place, Place)| {
             site.is_none_or(|site| self.sites.of(from) == site && self.sites.of(to) == site)
         };
@@ -245,12 +245,13 @@ impl Deref for Copies {
 
 /// Returns `true` with a probability of `per_million` in a million. Consumes no randomness if that
 /// is 0.
-pub(in crate::sim) fn strikes(rng: &mut Xoshiro256PlusPlus, per_million: u32) -> bool {
+pub(crate) fn strikes(rng: &mut Xoshiro256PlusPlus, per_million: u32) -> bool {
     per_million > 0 && rng.random_range(0..1_000_000_u32) < per_million
 }
 
 #[cfg(test)]
 mod tests {
+    use peerage_core::shard::RelayExt;
     use rand::SeedableRng as _;
 
     use super::*;

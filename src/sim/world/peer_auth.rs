@@ -5,18 +5,17 @@
 //! that was never made, which the network has already decided.
 
 use bytes::BytesMut;
+use peerage_core::cluster::{Claim, Exchange, Hello, Next, Nonce, Said, Secret};
+use peerage_core::wire::peer::{self, Entry};
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
-
-use crate::cluster::{Claim, Exchange, Hello, Next, Nonce, Said, Secret};
-use crate::wire::peer::{self, Entry};
 
 /// Runs mutual authentication between the dialler and the answerer.
 ///
 /// # Panics
 ///
 /// When nodes of one cluster reject or misidentify each other.
-pub(in crate::sim) fn pass(
+pub(crate) fn pass(
     secret: &Secret,
     dialler: &Hello,
     answerer: &Hello,

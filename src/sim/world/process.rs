@@ -8,56 +8,56 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bytes::{Bytes, BytesMut};
+use peerage_core::causality::{NodeId, PartitionClock};
+use peerage_core::cluster::message::{Ballot, CODE_STARTING, Extent};
+use peerage_core::cluster::ring::Command;
+use peerage_core::cluster::{self, Cluster, ClusterExt, Hello, Recall, Settings, View};
+use peerage_core::config::Config;
+use peerage_core::hash::PartitionId;
+use peerage_core::limits::{CHANGE_TIMEOUT_MS, TURN_INPUTS_MAX};
+use peerage_core::redis::pubsub::{Change, Subscriber};
+use peerage_core::shard::message::Route;
+use peerage_core::shard::{
+    Batch, HintBytes, Input, Message, Seq, Shard, ShardConfig, ShardId, SyncConfig, Ticket,
+};
+use peerage_core::store::{
+    Damage, DiskDone, DiskError, DiskOp, Event, IoId, LogConfig, ReadId, ReadRequest,
+};
+use peerage_core::time::{Mono, Now};
+use peerage_core::turn::{HeldBack, Turn, Worker};
+use peerage_core::wire::peer::{self, Frame, Greeting, Link};
+use peerage_core::wire::{Connection, Facts, Gauges, Pipeline, RequestSlot};
 
 use super::Place;
 use super::log_driver::LogDriver;
-use crate::causality::{NodeId, PartitionClock};
-use crate::cluster::message::{Ballot, CODE_STARTING, Extent};
-use crate::cluster::ring::Command;
-use crate::cluster::{self, Cluster, Hello, Recall, Settings, View};
-use crate::config::Config;
-use crate::hash::PartitionId;
-use crate::limits::{CHANGE_TIMEOUT_MS, TURN_INPUTS_MAX};
-use crate::redis::pubsub::{Change, Subscriber};
-use crate::shard::message::Route;
-use crate::shard::{
-    Batch, HintBytes, Input, Message, Seq, Shard, ShardConfig, ShardId, SyncConfig, Ticket,
-};
-use crate::sim::oracle::Statement;
-use crate::sim::oracle::pending_calls::PendingCalls;
-use crate::sim::search::IndexHost;
-use crate::store::{
-    Damage, DiskDone, DiskError, DiskOp, Event, IoId, LogConfig, ReadId, ReadRequest,
-};
-use crate::time::{Mono, Now};
-use crate::turn::{HeldBack, Turn, Worker};
-use crate::wire::peer::{self, Frame, Greeting, Link};
-use crate::wire::{Connection, Facts, Gauges, Pipeline, RequestSlot};
+use crate::oracle::Statement;
+use crate::oracle::pending_calls::PendingCalls;
+use crate::search::IndexHost;
 
 /// Buffer size for a handshake message; a dialler builds several per second.
 const GREETING_BYTES: usize = 512;
 
 /// The startup configuration of a process.
 #[derive(Clone, Debug)]
-pub(in crate::sim) struct Setup {
-    pub(in crate::sim) settings: Settings,
-    pub(in crate::sim) log: LogConfig,
-    pub(in crate::sim) shards: u16,
-    pub(in crate::sim) seed: u64,
-    pub(in crate::sim) sync: SyncConfig,
+pub(crate) struct Setup {
+    pub(crate) settings: Settings,
+    pub(crate) log: LogConfig,
+    pub(crate) shards: u16,
+    pub(crate) seed: u64,
+    pub(crate) sync: SyncConfig,
     /// The size of the pages of collections, if it is not the usual one.
-    pub(in crate::sim) page_bytes: Option<usize>,
-    pub(in crate::sim) evictable_keys_max: Option<u64>,
+    pub(crate) page_bytes: Option<usize>,
+    pub(crate) evictable_keys_max: Option<u64>,
     /// The size of the journal of the change feed, if it is not the usual one.
-    pub(in crate::sim) journal_bytes: Option<usize>,
-    pub(in crate::sim) has_keyspace_events: bool,
-    pub(in crate::sim) config: Config,
-    pub(in crate::sim) options: cluster::Options,
+    pub(crate) journal_bytes: Option<usize>,
+    pub(crate) has_keyspace_events: bool,
+    pub(crate) config: Config,
+    pub(crate) options: cluster::Options,
 }
 
 /// An action that a process requests from the world, or a report to the oracles.
 #[derive(Debug)]
-pub(in crate::sim) enum Effect {
+pub(crate) enum Effect {
     /// A disk operation of the log.
     Disk(IoId, DiskOp),
     /// A disk read of an uncached record, for a shard.
@@ -94,11 +94,11 @@ pub(in crate::sim) enum Effect {
 
 /// A bit set of a node's shards, of which there are at most 64.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::sim) struct Shards(u64);
+pub(crate) struct Shards(u64);
 
 /// One process incarnation of a node.
 #[derive(Debug)]
-pub(in crate::sim) struct Process {
+pub(crate) struct Process {
     log: LogDriver,
     setup: Setup,
     running: Option<Running>,
@@ -157,13 +157,13 @@ struct ClientConnection {
 
 impl Shards {
     /// Adds a shard, and returns whether it was absent.
-    pub(in crate::sim) fn insert(&mut self, shard: u16) -> bool {
+    pub(crate) fn insert(&mut self, shard: u16) -> bool {
         let is_new = !self.contains(shard);
         self.0 |= 1 << shard;
         is_new
     }
 
-    pub(in crate::sim) fn remove(&mut self, shard: u16) {
+    pub(crate) fn remove(&mut self, shard: u16) {
         self.0 &= !(1 << shard);
     }
 
@@ -174,25 +174,25 @@ impl Shards {
 
 impl Process {
     /// The number of hints that the node holds.
-    pub(in crate::sim) fn hints(&self) -> u64 {
+    pub(crate) fn hints(&self) -> u64 {
         let lanes = self.running.iter().flat_map(|running| &running.lanes);
         lanes.flat_map(|lane| lane.worker.hints()).map(|(_, held)| held.hints).sum()
     }
 
     /// Logged batches that are not known to be done.
-    pub(in crate::sim) fn logged_batches(&self) -> usize {
+    pub(crate) fn logged_batches(&self) -> usize {
         let lanes = self.running.iter().flat_map(|running| &running.lanes);
         lanes.map(|lane| lane.worker.logged_batches()).sum()
     }
 
     /// The blocked clients that wait for a wake-up.
-    pub(in crate::sim) fn sleeping_clients(&self) -> usize {
+    pub(crate) fn sleeping_clients(&self) -> usize {
         let lanes = self.running.iter().flat_map(|running| &running.lanes);
         lanes.map(|lane| lane.worker.sleeping_clients()).sum()
     }
 
     /// Starts a process, which begins by recovering its log.
-    pub(in crate::sim) fn start(setup: Setup, now: Now, out: &mut Vec<Effect>) -> Self {
+    pub(crate) fn start(setup: Setup, now: Now, out: &mut Vec<Effect>) -> Self {
         let log = LogDriver::new(setup.log.clone());
         let mut process = Self {
             log,
@@ -207,7 +207,7 @@ impl Process {
     }
 
     /// Handles the completion of a disk operation of the log.
-    pub(in crate::sim) fn on_disk(
+    pub(crate) fn on_disk(
         &mut self,
         now: Now,
         id: IoId,
@@ -219,7 +219,7 @@ impl Process {
     }
 
     /// Handles the completed read of an uncached record.
-    pub(in crate::sim) fn on_read(
+    pub(crate) fn on_read(
         &mut self,
         shard: u16,
         id: ReadId,
@@ -232,7 +232,7 @@ impl Process {
     }
 
     /// Handles a timer.
-    pub(in crate::sim) fn on_wake(&mut self, now: Now, out: &mut Vec<Effect>) {
+    pub(crate) fn on_wake(&mut self, now: Now, out: &mut Vec<Effect>) {
         if let Some(running) = &mut self.running {
             if running.control_due.is_some_and(|deadline| deadline <= now.mono) {
                 running.control(now, cluster::Input::Tick, &mut self.log, out);
@@ -251,7 +251,7 @@ impl Process {
 
     /// The process's next deadline. Shards in `turns` already have a turn scheduled and are
     /// ignored.
-    pub(in crate::sim) fn deadline(&self, turns: Shards) -> Option<Mono> {
+    pub(crate) fn deadline(&self, turns: Shards) -> Option<Mono> {
         // This runs after every event, so compare plain numbers rather than options.
         const NEVER: Mono = Mono(u64::MAX);
         let mut due = self.log.deadline().unwrap_or(NEVER);
@@ -268,7 +268,7 @@ impl Process {
     }
 
     /// One turn of a shard.
-    pub(in crate::sim) fn on_turn(&mut self, now: Now, shard: u16, out: &mut Vec<Effect>) {
+    pub(crate) fn on_turn(&mut self, now: Now, shard: u16, out: &mut Vec<Effect>) {
         let Some(running) = &mut self.running else { return };
         let lane = &mut running.lanes[usize::from(shard)];
         let turn = &mut self.turn;
@@ -315,7 +315,7 @@ impl Process {
     }
 
     /// The node's handshake frame.
-    pub(in crate::sim) fn greeting(&self) -> Option<Bytes> {
+    pub(crate) fn greeting(&self) -> Option<Bytes> {
         let cluster = &self.running.as_ref()?.cluster;
         let hello = cluster.may_send_hello().then(|| cluster.hello())?;
         let room = &mut BytesMut::with_capacity(GREETING_BYTES);
@@ -323,7 +323,7 @@ impl Process {
     }
 
     /// Accepts a peer's handshake, or returns the reason for refusing it.
-    pub(in crate::sim) fn admit(
+    pub(crate) fn admit(
         &mut self,
         now: Now,
         hello: &Hello,
@@ -344,12 +344,7 @@ impl Process {
     }
 
     /// Passes an input, such as a link change, to the control plane.
-    pub(in crate::sim) fn on_control(
-        &mut self,
-        now: Now,
-        input: cluster::Input,
-        out: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn on_control(&mut self, now: Now, input: cluster::Input, out: &mut Vec<Effect>) {
         if let Some(running) = &mut self.running {
             running.control(now, input, &mut self.log, out);
             self.drive(now, out);
@@ -357,7 +352,7 @@ impl Process {
     }
 
     /// Passes an operator's command to the control plane.
-    pub(in crate::sim) fn on_command(&mut self, now: Now, command: Command, out: &mut Vec<Effect>) {
+    pub(crate) fn on_command(&mut self, now: Now, command: Command, out: &mut Vec<Effect>) {
         if let Some(running) = &mut self.running {
             running.cluster.take_outcomes();
             running.cluster.submit(0, command, CHANGE_TIMEOUT_MS);
@@ -366,33 +361,33 @@ impl Process {
     }
 
     /// What a command would do; `None` if it would be refused.
-    pub(in crate::sim) fn plan(&self, command: &Command) -> Option<cluster::ring::Plan> {
+    pub(crate) fn plan(&self, command: &Command) -> Option<cluster::ring::Plan> {
         self.running.as_ref()?.cluster.plan(command).ok()
     }
 
     /// Whether a command has no outcome yet.
-    pub(in crate::sim) fn has_commands(&self) -> bool {
+    pub(crate) fn has_commands(&self) -> bool {
         self.running.as_ref().is_some_and(|running| running.cluster.has_commands())
     }
 
-    pub(in crate::sim) fn ring_status(&self) -> Option<cluster::ring::Status> {
+    pub(crate) fn ring_status(&self) -> Option<cluster::ring::Status> {
         self.running.as_ref()?.cluster.ring_status()
     }
 
     /// The sum of the ring epochs of all shards.
-    pub(in crate::sim) fn ring_epochs(&self) -> u64 {
+    pub(crate) fn ring_epochs(&self) -> u64 {
         let lanes = self.running.iter().flat_map(|running| &running.lanes);
         lanes.map(|lane| u64::from(lane.worker.shard().ring_epoch())).sum()
     }
 
     /// The lowest ring epoch of any shard.
-    pub(in crate::sim) fn oldest_ring_epoch(&self) -> u32 {
+    pub(crate) fn oldest_ring_epoch(&self) -> u32 {
         let lanes = self.running.iter().flat_map(|running| &running.lanes);
         lanes.map(|lane| lane.worker.shard().ring_epoch()).min().unwrap_or(0)
     }
 
     /// The ring epoch and the clock of a replica that would answer a read.
-    pub(in crate::sim) fn ready_replica(&self, id: PartitionId) -> Option<(u32, &PartitionClock)> {
+    pub(crate) fn ready_replica(&self, id: PartitionId) -> Option<(u32, &PartitionClock)> {
         let lanes = &self.running.as_ref()?.lanes;
         let shard = lanes[usize::from(id.0) % lanes.len()].worker.shard();
         Some((shard.ring_epoch(), shard.ready_clock(id)?))
@@ -400,7 +395,7 @@ impl Process {
 
     /// Handles bytes from a peer. Returns `false` if they are no valid frame, which closes the
     /// link.
-    pub(in crate::sim) fn on_frame(
+    pub(crate) fn on_frame(
         &mut self,
         now: Now,
         from: NodeId,
@@ -423,7 +418,7 @@ impl Process {
     }
 
     /// Handles bytes from a client. Replies follow as effects, in order.
-    pub(in crate::sim) fn on_client(
+    pub(crate) fn on_client(
         &mut self,
         now: Now,
         client: usize,
@@ -450,7 +445,7 @@ impl Process {
     }
 
     /// Handles a client disconnect.
-    pub(in crate::sim) fn on_hangup(&mut self, client: usize) {
+    pub(crate) fn on_hangup(&mut self, client: usize) {
         if let Some(running) = &mut self.running {
             running.connections.remove(&client);
             running.change_subscription(client, Change::Leave);
@@ -458,18 +453,18 @@ impl Process {
     }
 
     /// Begins a graceful stop.
-    pub(in crate::sim) fn begin_stop(&mut self, out: &mut Vec<Effect>) {
+    pub(crate) fn begin_stop(&mut self, out: &mut Vec<Effect>) {
         self.is_stopping = true;
         self.with_workers(out, Worker::begin_stop);
     }
 
     /// Whether a stopping process has handed everything over.
-    pub(in crate::sim) fn is_ready_to_stop(&self) -> bool {
+    pub(crate) fn is_ready_to_stop(&self) -> bool {
         self.running.iter().flat_map(|it| &it.lanes).all(|lane| lane.worker.is_ready_to_stop())
     }
 
     /// Takes the memory budget of a running process away, or gives it back.
-    pub(in crate::sim) fn set_memory_full(&mut self, is_full: bool, out: &mut Vec<Effect>) {
+    pub(crate) fn set_memory_full(&mut self, is_full: bool, out: &mut Vec<Effect>) {
         self.is_memory_full = is_full;
         self.with_workers(out, |worker| {
             worker.set_memory_budget(if is_full { 0 } else { usize::MAX });
@@ -477,7 +472,7 @@ impl Process {
     }
 
     /// Whether the process is stopping or out of memory.
-    pub(in crate::sim) fn is_impaired(&self) -> bool {
+    pub(crate) fn is_impaired(&self) -> bool {
         self.is_stopping || self.is_memory_full
     }
 
@@ -489,27 +484,27 @@ impl Process {
     }
 
     /// Whether the log has reported this process's epoch, its first record, as durable.
-    pub(in crate::sim) fn is_epoch_durable(&self) -> bool {
+    pub(crate) fn is_epoch_durable(&self) -> bool {
         self.running.as_ref().is_some_and(|running| running.control_durable > Seq(0))
     }
 
     /// The largest extent of `node`'s disk that this node has durably recorded.
-    pub(in crate::sim) fn remembers(&self, node: NodeId) -> Extent {
+    pub(crate) fn remembers(&self, node: NodeId) -> Extent {
         self.running.as_ref().map_or_else(Extent::default, |it| it.cluster.remembers(node))
     }
 
     /// The extent of this node's disk: how much it holds.
-    pub(in crate::sim) fn extent(&self) -> Extent {
+    pub(crate) fn extent(&self) -> Extent {
         self.running.as_ref().map_or_else(Extent::default, |it| it.cluster.extent())
     }
 
     #[cfg(test)]
-    pub(in crate::sim) fn shards(&self) -> usize {
+    pub(crate) fn shards(&self) -> usize {
         usize::from(self.setup.shards)
     }
 
     /// The cluster as this node sees it.
-    pub(in crate::sim) fn view(&self) -> Option<&Arc<View>> {
+    pub(crate) fn view(&self) -> Option<&Arc<View>> {
         self.running.as_ref()?.view.as_ref()
     }
 
@@ -552,7 +547,7 @@ impl Process {
         }
     }
 
-    fn run(&mut self, now: Now, found: crate::store::Recovered, out: &mut Vec<Effect>) {
+    fn run(&mut self, now: Now, found: peerage_core::store::Recovered, out: &mut Vec<Effect>) {
         let setup = &self.setup;
         if !found.damage.slots.is_empty() {
             let text = String::from("what this node promised its cluster is damaged");
@@ -576,7 +571,7 @@ impl Process {
                 shards: setup.shards,
                 seed: setup.seed ^ u64::from(shard),
                 sync: setup.sync,
-                recovered: crate::shard::Recovered {
+                recovered: peerage_core::shard::Recovered {
                     clocks: recovered.clocks,
                     rebuilding,
                     hlc: found.hlc,
@@ -761,7 +756,7 @@ impl Running {
         &mut self,
         now: Now,
         ticket: Ticket,
-        reply: Box<crate::api::Reply>,
+        reply: Box<peerage_core::api::Reply>,
         setup: &Setup,
         out: &mut Vec<Effect>,
     ) {
@@ -843,6 +838,6 @@ fn unticket(ticket: Ticket) -> (usize, u64, u32) {
 }
 
 /// The index of the host at a simulated address.
-pub(in crate::sim) fn place_of(addr: &str) -> Option<Place> {
+pub(crate) fn place_of(addr: &str) -> Option<Place> {
     addr.strip_prefix('n')?.split(':').next()?.parse::<usize>().ok()?.checked_sub(1)
 }

@@ -11,19 +11,19 @@ use sha2::{Digest as _, Sha256};
 
 /// All random streams of a run.
 #[derive(Debug)]
-pub(in crate::sim) struct SimRng {
+pub(crate) struct SimRng {
     seed: u64,
     keys: [u64; 5],
     /// The stream for the random workload.
-    pub(in crate::sim) client: Xoshiro256PlusPlus,
+    pub(crate) client: Xoshiro256PlusPlus,
 
     /// The stream from which the final checks pick nodes.
-    pub(in crate::sim) checker: Xoshiro256PlusPlus,
+    pub(crate) checker: Xoshiro256PlusPlus,
 }
 
 /// A domain of keyed randomness.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::sim) enum Family {
+pub(crate) enum Family {
     /// Delay and loss of a message between nodes.
     Network,
     /// Latency and failure of a disk operation.
@@ -38,7 +38,7 @@ pub(in crate::sim) enum Family {
 
 impl SimRng {
     /// Derives all streams from a seed.
-    pub(in crate::sim) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         let key = |name| {
             let first = digest(seed, name).first_chunk().copied();
             u64::from_le_bytes(first.expect("a digest has 32 bytes"))
@@ -54,12 +54,12 @@ impl SimRng {
     }
 
     /// The stream of one kind of fault, so that disabling one kind does not change the others.
-    pub(in crate::sim) fn stream(&self, kind: &str) -> Xoshiro256PlusPlus {
+    pub(crate) fn stream(&self, kind: &str) -> Xoshiro256PlusPlus {
         Xoshiro256PlusPlus::from_seed(digest(self.seed, kind))
     }
 
     /// A generator keyed by domain, node or client index, time, and the discriminator `what`.
-    pub(in crate::sim) fn at(
+    pub(crate) fn at(
         &self,
         family: Family,
         place: usize,

@@ -7,12 +7,12 @@ mod wait;
 use std::io::{self, BufRead, Write};
 
 use clap::{Args, Subcommand};
+use peerage_client::Call;
+use peerage_core::limits;
 
 use crate::cli::client::ClientFlags;
 use crate::cli::failure::Failure;
 use crate::cli::output::Format;
-use crate::client::Call;
-use crate::limits;
 
 /// Arguments of `cluster`.
 #[derive(Args, Debug)]

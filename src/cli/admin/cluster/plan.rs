@@ -3,14 +3,14 @@
 use std::io::{self, Write};
 
 use indicatif::HumanBytes;
+use peerage_client::Answer;
+use peerage_core::cluster::ring::SitePlan;
 use serde::Deserialize;
 
 use super::progress::counted_copies;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
-use crate::client::Answer;
-use crate::cluster::ring::SitePlan;
 
 /// The `plan` of a reply.
 #[derive(Debug, Deserialize)]

@@ -1,12 +1,12 @@
 //! The state of the ring in a STATUS reply, put into words for `status`, `cluster wait` and `dev`.
 
+use peerage_client::Answer;
+use peerage_core::api::Mode;
+use peerage_core::cluster::ring::SiteStatus;
 use serde::Deserialize;
 
-use crate::api::Mode;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
-use crate::client::Answer;
-use crate::cluster::ring::SiteStatus;
 
 /// The fields of a STATUS reply that describe the ring.
 #[derive(Debug, Default, Deserialize)]

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Args;
+use peerage_client::{Answer, Call};
 use tokio::time::Instant;
 
 use super::progress::RingState;
@@ -12,7 +13,6 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Format;
 use crate::cli::output::text::counted;
 use crate::cli::serve;
-use crate::client::{Answer, Call};
 
 /// Time between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

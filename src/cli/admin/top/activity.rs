@@ -6,12 +6,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use peerage_client::{Answer, Call};
+
 use super::{Ranking, TIMEOUT_MS};
 use crate::cli::client::{Client, ClientFlags};
 use crate::cli::failure::Failure;
 use crate::cli::output::Cell;
 use crate::cli::output::text::{counted, printable};
-use crate::client::{Answer, Call};
 
 #[derive(Debug, Default)]
 pub(super) struct Activity {

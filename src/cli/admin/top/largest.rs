@@ -5,16 +5,16 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use peerage_client::{Answer, Call};
+use peerage_core::api::Consistency;
 use tokio::time::Instant;
 
 use super::Ranking;
-use crate::api::Consistency;
 use crate::cli::client::Client;
 use crate::cli::data::pages::databases;
 use crate::cli::failure::Failure;
 use crate::cli::output::Cell;
 use crate::cli::output::text::counted;
-use crate::client::{Answer, Call};
 
 #[derive(Debug)]
 pub(super) struct Scan {

@@ -7,15 +7,16 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 
+use peerage_client::{Call, new_request_id};
+use peerage_core::api::collection::Kind;
+use peerage_core::limits::WHOLE_COLLECTION_BYTES_MAX;
+
 use super::Part;
-use crate::api::collection::Kind;
 use crate::cli::backup::retry;
 use crate::cli::client::Client;
 use crate::cli::data::pages::Version;
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
-use crate::client::{Call, new_request_id};
-use crate::limits::WHOLE_COLLECTION_BYTES_MAX;
 
 /// The reads of one collection that may have to start again.
 const ATTEMPTS_MAX: u32 = 10;

@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use peerage_client::{Answer, Call, new_request_id};
+use peerage_core::api::RequestId;
+use peerage_core::api::collection::{Kind, KindExt};
+use peerage_core::hash::DEFAULT_BUCKET;
+use peerage_core::limits::COLLECTION_PART_BYTES;
+
 use super::split::Splitter;
-use crate::api::RequestId;
-use crate::api::collection::Kind;
 use crate::cli::backup::retry;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
-use crate::client::{Answer, Call, new_request_id};
-use crate::hash::DEFAULT_BUCKET;
-use crate::limits::COLLECTION_PART_BYTES;
 
 /// The stored form of a collection can be so many times as long as its JSON text.
 const STORED_GROWTH: usize = 4;

@@ -13,14 +13,14 @@ mod value;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufRead, Read};
 
-pub(super) use value::Value;
+use peerage_core::limits::IMPORTED_COLLECTION_BYTES_MAX;
 
 use super::databases::{Databases, Key, unix_ms};
 use super::source::{Entry, Source};
 use crate::cli::data::json_lines::Line;
 use crate::cli::output::text::{counted, printable_cut};
-use crate::limits::IMPORTED_COLLECTION_BYTES_MAX;
 use reader::{Reader, corrupt};
+pub(super) use value::Value;
 
 /// The bytes that begin the records other than keys.
 const SLOT_INFO: u8 = 244;

@@ -5,7 +5,7 @@
 
 use std::io::{self, Read};
 
-use crate::limits::VALUE_BYTES_CEILING;
+use peerage_core::limits::VALUE_BYTES_CEILING;
 
 /// The Jones polynomial of Redis's CRC-64, with its bits reversed.
 const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;

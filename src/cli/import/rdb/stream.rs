@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
+use peerage_core::api::collection::stream::Id;
+
 use super::packed::{Packed, Packing, unpack};
 use super::reader::{Reader, corrupt};
 use super::text::Text;
-use crate::api::collection::stream::Id;
 
 /// The first encodings with the counters of Redis 7.0, the activity of consumers (7.2), the ids of
 /// idempotent producers (8.6), and pending entries without a consumer (8.8).

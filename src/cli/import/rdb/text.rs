@@ -1,6 +1,6 @@
 //! Builds the JSON text in which a node takes a whole collection.
 
-use crate::api::collection::put_quoted;
+use peerage_core::api::collection::put_quoted;
 
 /// The text of one collection. Beyond its bound it is dropped, and takes nothing more.
 #[derive(Debug)]

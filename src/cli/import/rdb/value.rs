@@ -2,13 +2,14 @@
 
 use std::io::{self, Read};
 
+use peerage_core::api::collection::{Kind, Score};
+use peerage_core::limits::{IMPORTED_COLLECTION_BYTES_MAX, VALUE_BYTES_CEILING};
+
 use super::packed::{Packing, unpack};
 use super::reader::{Reader, corrupt};
 use super::stream;
 use super::text::Text;
-use crate::api::collection::{Kind, Score};
 use crate::cli::output::text::counted;
-use crate::limits::{IMPORTED_COLLECTION_BYTES_MAX, VALUE_BYTES_CEILING};
 
 /// The characters of a module type's name, six bits to each.
 const MODULE_ALPHABET: &[u8; 64] =

@@ -5,9 +5,8 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
+use peerage_client::tls::common as tls;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
-
-use crate::tls;
 
 /// The timeout for connecting, and for each read and write.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -6,12 +6,12 @@
 use std::collections::VecDeque;
 use std::io;
 
+use peerage_client::Answer;
 use serde_json::value::RawValue;
 
 use super::{Connection, about, unexpected};
 use crate::cli::data::json_lines::{LINE_BYTES_MAX, Line, Schema, Values};
 use crate::cli::import::source::{Entry, Source};
-use crate::client::Answer;
 
 /// Longest reply to KEYS, which lists every key, in bytes.
 const KEYS_BYTES_MAX: usize = 256 * 1024 * 1024;

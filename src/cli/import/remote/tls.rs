@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use peerage_client::tls::common as tls;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::cli::failure::Failure;
 use crate::cli::settings::home;
-use crate::tls;
 
 /// The flags for `rediss://`.
 #[derive(Args, Debug, Default)]

@@ -9,15 +9,14 @@ use std::rc::Rc;
 
 use clap::ValueEnum;
 use csv::{ByteRecord, Reader, ReaderBuilder, Terminator};
-
-pub(super) use layout::Layout;
+use peerage_core::api::collection::{Kind, KindExt};
 
 use super::input::{Input, Meter};
 use super::record;
 use super::source::{Entry, Source};
-use crate::api::collection::Kind;
 use crate::cli::data::json_lines::{Line, Record, Values};
 use crate::cli::output::text::{self, counted};
+pub(super) use layout::Layout;
 use strict::Strict;
 
 /// The column in which `export` names the type of a collection.

@@ -5,7 +5,7 @@
 
 use std::io::{self, Read};
 
-use crate::limits::VALUE_BYTES_CEILING;
+use peerage_core::limits::VALUE_BYTES_CEILING;
 
 /// Longest row in bytes: the largest value with every byte a doubled quote, and other fields.
 const ROW_BYTES_MAX: usize = 2 * VALUE_BYTES_CEILING + 1024 * 1024;

@@ -7,6 +7,9 @@ use axum::body::Body;
 use axum::extract::Path;
 use axum::extract::rejection::PathRejection;
 use axum::http::StatusCode;
+use peerage_core::api::Role;
+use peerage_core::hash::BucketId;
+use peerage_core::limits::{DATABASES, HTTP_BUFFER_BYTES_MAX};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -14,13 +17,10 @@ use serde_json::{Number, json};
 use utoipa::{IntoParams, ToSchema};
 
 use super::parameters::{Encoding, Level, NoFields, Parameters};
-use crate::api::Role;
-use crate::hash::BucketId;
-use crate::limits::{DATABASES, HTTP_BUFFER_BYTES_MAX};
-use crate::server::http::buffers::BATCH_VALUES;
-use crate::server::http::caller::Caller;
-use crate::server::http::problem::Problem;
-use crate::server::usage;
+use crate::http::buffers::BATCH_VALUES;
+use crate::http::caller::Caller;
+use crate::http::problem::Problem;
+use crate::usage;
 
 /// The longest body of a policy change, in bytes.
 const POLICY_BYTES_MAX: usize = 4_096;

@@ -12,16 +12,16 @@ use axum::http::{HeaderMap, HeaderName};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use hyper::body::Frame;
+use peerage_core::api::{Fault, Role};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::parameters::{Encoding, NoFields, Parameters};
-use crate::api::{Fault, Role};
-use crate::server::http::buffers::transfer_time;
-use crate::server::http::caller::Caller;
-use crate::server::http::connection::Allowance;
-use crate::server::http::problem::Problem;
-use crate::server::shared::Stage;
+use crate::http::buffers::transfer_time;
+use crate::http::caller::Caller;
+use crate::http::connection::Allowance;
+use crate::http::problem::Problem;
+use crate::shared::Stage;
 
 const EVENT_STREAM: &str = "text/event-stream";
 const TAKES_TEXT: &str = "a string takes any text";

@@ -1,15 +1,15 @@
 //! The routes that describe the cluster, and the caller's access to it.
 
 use axum::Json;
+use peerage_core::api::Role;
+use peerage_core::wire::peer;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::parameters::{NoFields, Parameters};
-use crate::api::Role;
-use crate::server::http::caller::Caller;
-use crate::server::http::problem::Problem;
-use crate::server::usage;
-use crate::wire::peer;
+use crate::http::caller::Caller;
+use crate::http::problem::Problem;
+use crate::usage;
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]

@@ -6,7 +6,7 @@ use axum::Router;
 use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::routing::get;
 
-use crate::server::http::App;
+use crate::http::App;
 
 /// The page may load and call only this node. Trusted types make the browser refuse to parse any
 /// string as HTML, so a mistake in a script cannot turn a key into markup.

@@ -6,17 +6,17 @@ use axum::Json;
 use axum::body::Body;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use peerage_core::api::Role;
+use peerage_core::limits::HTTP_BUFFER_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
 use super::keys::KeyPath;
 use super::parameters::{Encoding, Parameters};
-use crate::api::Role;
-use crate::limits::HTTP_BUFFER_BYTES_MAX;
-use crate::server::http::buffers::BATCH_VALUES;
-use crate::server::http::caller::Caller;
-use crate::server::http::problem::Problem;
+use crate::http::buffers::BATCH_VALUES;
+use crate::http::caller::Caller;
+use crate::http::problem::Problem;
 
 /// Runs the command in `ARGV[3]` if the one in `ARGV[1]` reads `ARGV[2]` from its element.
 const CHECKED: &str = "\

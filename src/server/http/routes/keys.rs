@@ -14,16 +14,16 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use peerage_core::api::collection::{Kind, KindExt};
+use peerage_core::api::{Fault, Role, TTL_WORDS};
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value, json};
 use utoipa::{IntoParams, ToSchema};
 
 use super::parameters::{Encoding, Level, Parameters};
-use crate::api::collection::Kind;
-use crate::api::{Fault, Role, TTL_WORDS};
-use crate::server::http::caller::Caller;
-use crate::server::http::problem::Problem;
+use crate::http::caller::Caller;
+use crate::http::problem::Problem;
 
 /// The bucket and the key in a path.
 #[derive(Debug, IntoParams)]

@@ -6,18 +6,18 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
+use peerage_core::api::{Fault, Role};
+use peerage_core::cluster::ring::Status;
+use peerage_core::cluster::{RollbackStatus, View};
+use peerage_core::wire::{Condition, Readiness};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::parameters::Parameters;
-use crate::api::{Fault, Role};
-use crate::cluster::ring::Status;
-use crate::cluster::{RollbackStatus, View};
-use crate::server::http::App;
-use crate::server::http::caller::Caller;
-use crate::server::http::problem::Problem;
-use crate::server::metrics::scrape;
-use crate::wire::{Condition, Readiness};
+use crate::http::App;
+use crate::http::caller::Caller;
+use crate::http::problem::Problem;
+use crate::metrics::scrape;
 
 #[derive(Serialize, ToSchema)]
 pub(super) struct Probe {

@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::server::http::problem::Problem;
+use crate::http::problem::Problem;
 
 /// The query string. Its types refuse unknown parameters, so that a misspelt one is not ignored.
 pub(super) struct Parameters<T>(pub(super) T);

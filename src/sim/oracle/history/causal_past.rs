@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use peerage_core::causality::{Dot, VersionVector};
+use peerage_core::hash::{Key, PartitionId};
+
 use super::{Claim, Dots, Facts, Fate, History, Mint, Minted, Seen};
-use crate::causality::{Dot, VersionVector};
-use crate::hash::{Key, PartitionId};
 
 impl History {
     /// The superseded events together with their causal pasts.

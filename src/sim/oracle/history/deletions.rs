@@ -9,11 +9,11 @@
 //! documented there, excuses a value that was attempted twice; such keys are counted.
 
 use bytes::Bytes;
+use peerage_core::causality::{Dot, Entry, Object};
+use peerage_core::hash::{Key, PartitionId};
+use peerage_core::limits::RETRY_MARKERS_MAX;
 
 use super::{Claim, Dots, Facts, History, Read};
-use crate::causality::{Dot, Entry, Object};
-use crate::hash::{Key, PartitionId};
-use crate::limits::RETRY_MARKERS_MAX;
 
 const GONE: &str = "T2 deleted values stay deleted";
 
@@ -48,7 +48,7 @@ impl History {
     }
 
     /// Records an object that a replica has put, with any retry markers.
-    pub(in crate::sim) fn put(&mut self, key: &Key, object: &Object) {
+    pub(crate) fn put(&mut self, key: &Key, object: &Object) {
         let Some(facts) = self.keys.get_mut(key) else { return };
         facts.was_crowded |= object.ctx.notes().count() >= RETRY_MARKERS_MAX;
         object.ctx.notes().for_each(|note| facts.notes.raise_to(note));

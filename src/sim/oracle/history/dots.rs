@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::causality::Dot;
+use peerage_core::causality::Dot;
 
 /// A set of events.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -117,7 +117,7 @@ impl fmt::Debug for Dots {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causality::Actor;
+    use peerage_core::causality::Actor;
 
     fn dots(numbers: &[u64]) -> Dots {
         numbers.iter().map(|&seq| Dot { actor: Actor(seq % 2), seq }).collect()

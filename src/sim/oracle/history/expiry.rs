@@ -6,11 +6,11 @@
 //! it was written by then, the value counts as deleted, along with everything that it superseded.
 
 use bytes::Bytes;
+use peerage_core::api::RequestId;
+use peerage_core::causality::{Dot, Entry, EntryExt};
+use peerage_core::hash::{Key, PartitionId};
 
 use super::{Dots, Event, History, Read, Reader};
-use crate::api::RequestId;
-use crate::causality::{Dot, Entry};
-use crate::hash::{Key, PartitionId};
 
 const E1: &str = "E1 no expired value is returned";
 
@@ -27,7 +27,7 @@ impl History {
     }
 
     /// Whether any value was written with a TTL.
-    pub(in crate::sim) fn has_ttls(&self) -> bool {
+    pub(crate) fn has_ttls(&self) -> bool {
         !self.ends.is_empty() || self.keys.values().any(|facts| !facts.over.is_empty())
     }
 
@@ -112,7 +112,7 @@ impl History {
     }
 
     /// Whether an event has expired by any node's clock.
-    pub(in crate::sim) fn is_expired(&self, key: &Key, dot: Dot) -> bool {
+    pub(crate) fn is_expired(&self, key: &Key, dot: Dot) -> bool {
         self.keys.get(key).is_some_and(|facts| facts.over.contains(&dot))
     }
 
@@ -131,7 +131,7 @@ impl History {
     }
 
     /// [`History::check_unexpired`] for a read at any level.
-    pub(in crate::sim) fn check_expiry(
+    pub(crate) fn check_expiry(
         &mut self,
         partition: PartitionId,
         key: &Key,
@@ -181,8 +181,8 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::E1;
-    use crate::causality::Actor;
-    use crate::sim::oracle::history::*;
+    use crate::oracle::history::*;
+    use peerage_core::causality::Actor;
 
     const HOME: PartitionId = PartitionId(0);
 

@@ -1,18 +1,14 @@
 //! Forged context tokens: the values that they cover cannot be protected.
 
+use peerage_core::causality::Dot;
+use peerage_core::hash::{Key, PartitionId};
+
 use super::{Facts, History};
-use crate::causality::Dot;
-use crate::hash::{Key, PartitionId};
 
 impl History {
     /// Whether a forged token for the key covers this event. The event is dropped on replicas that
     /// got the token first and stays on those that got the event first, until a read merges both.
-    pub(in crate::sim) fn is_forged_away(
-        &self,
-        partition: PartitionId,
-        key: &Key,
-        dot: Dot,
-    ) -> bool {
+    pub(crate) fn is_forged_away(&self, partition: PartitionId, key: &Key, dot: Dot) -> bool {
         self.keys.get(key).is_some_and(|facts| self.is_forfeit(partition, facts, dot))
     }
 

@@ -1,13 +1,14 @@
 //! Excused violations: a disk acknowledged an event without storing it, so no node could detect the
 //! loss.
 
+use peerage_core::hash::{Key, PartitionId};
+
 use super::{Dots, Event, History};
-use crate::hash::{Key, PartitionId};
-use crate::sim::world::Place;
+use crate::world::Place;
 
 impl History {
     /// Records that a node's disk acknowledged these events without storing them.
-    pub(in crate::sim) fn note_lost(&mut self, place: Place, events: Vec<Event>) {
+    pub(crate) fn note_lost(&mut self, place: Place, events: Vec<Event>) {
         for event in &events {
             if let Some(event) = self.events.get_mut(event) {
                 event.copied.remove(&place);
@@ -17,7 +18,7 @@ impl History {
     }
 
     /// Whether a disk acknowledged this event without storing it.
-    pub(in crate::sim) fn is_lost(&self, event: Event) -> bool {
+    pub(crate) fn is_lost(&self, event: Event) -> bool {
         self.unstored.contains(&event)
     }
 

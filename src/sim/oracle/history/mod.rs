@@ -23,23 +23,22 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 
-use dots::Dots;
-pub(in crate::sim) use reach::{Reach, Read};
-pub use scans::Scan;
-pub use sessions::Witnessed;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::Bytes;
+use peerage_core::api::RequestId;
+use peerage_core::causality::{Dot, Entry, VersionVector};
+use peerage_core::hash::{Key, PartitionId};
+use peerage_core::shard::BATCH_LOG_BUCKET;
 
-use crate::api::RequestId;
-use crate::causality::{Dot, Entry, VersionVector};
-use crate::hash::{Key, PartitionId};
-use crate::shard::BATCH_LOG_BUCKET;
-use crate::sim::scenario::sites::SITES_MAX;
-use crate::sim::world::Place;
+use crate::scenario::sites::SITES_MAX;
+use crate::world::Place;
 use causal_past::join_shown;
+use dots::Dots;
+pub(crate) use reach::{Reach, Read};
+pub use scans::Scan;
+pub use sessions::Witnessed;
 
 /// Identifies a client write; all attempts of a write share one id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -126,10 +125,10 @@ pub struct History {
     /// The most advanced wall clock of any node.
     unix_ms: u64,
     /// The highest time that any wall clock has shown.
-    pub(in crate::sim) highest_unix_ms: u64,
+    pub(crate) highest_unix_ms: u64,
     /// Whether every replica set has one member, so that batches are isolated from the first read
     /// on.
-    pub(in crate::sim) has_single_replicas: bool,
+    pub(crate) has_single_replicas: bool,
     /// Writes with a request id, under which they may be retried.
     named: BTreeMap<WriteId, RequestId>,
     /// Writes that only change an expiry, by request id, since their value does not identify them.
@@ -404,24 +403,19 @@ impl History {
     /// Records that a node was removed, so it cannot make up for what others forget later. The
     /// removal excuses nothing by itself: an event that only this node held stays known, because
     /// the node had to hand it over.
-    pub(in crate::sim) fn retire(&mut self, place: Place) {
+    pub(crate) fn retire(&mut self, place: Place) {
         for event in self.events.values_mut().filter(|event| event.holders.len() > 1) {
             event.holders.remove(&place);
         }
     }
 
     /// The events that a write produced.
-    pub(in crate::sim) fn dots_of(&self, id: WriteId) -> impl Iterator<Item = Dot> + '_ {
+    pub(crate) fn dots_of(&self, id: WriteId) -> impl Iterator<Item = Dot> + '_ {
         self.writes.get(&id).into_iter().flat_map(|write| write.dots.iter().copied())
     }
 
     /// Whether this event is known to have written something other than `value`.
-    pub(in crate::sim) fn is_other_value(
-        &self,
-        partition: PartitionId,
-        dot: Dot,
-        value: &Bytes,
-    ) -> bool {
+    pub(crate) fn is_other_value(&self, partition: PartitionId, dot: Dot, value: &Bytes) -> bool {
         let event = self.events.get(&(partition, dot));
         event.is_some_and(|event| event.value.as_ref() != Some(value))
     }
@@ -456,12 +450,12 @@ impl History {
     }
 
     /// Whether a client has begun a write of this key.
-    pub(in crate::sim) fn has_key(&self, key: &Key) -> bool {
+    pub(crate) fn has_key(&self, key: &Key) -> bool {
         self.keys.contains_key(key)
     }
 
     /// Every event of a key.
-    pub(in crate::sim) fn events_of(&self, key: &Key) -> Vec<Dot> {
+    pub(crate) fn events_of(&self, key: &Key) -> Vec<Dot> {
         self.keys.get(key).map(|facts| facts.dots.iter().copied().collect()).unwrap_or_default()
     }
 
@@ -485,7 +479,7 @@ impl History {
     }
 
     /// [`History::shown`] for a read at any level.
-    pub(in crate::sim) fn check_read(
+    pub(crate) fn check_read(
         &mut self,
         partition: PartitionId,
         key: &Key,

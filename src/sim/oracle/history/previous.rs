@@ -1,9 +1,9 @@
 //! Checks the previous value that an acknowledged write returns.
 
 use bytes::Bytes;
+use peerage_core::hash::{Key, PartitionId};
 
 use super::{History, WriteId};
-use crate::hash::{Key, PartitionId};
 
 impl History {
     /// Checks that `value`, which a write returned as its previous value, is in its causal past. A

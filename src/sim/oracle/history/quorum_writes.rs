@@ -1,23 +1,24 @@
 //! The writes that every quorum read must see: those that a quorum of home replicas acknowledged.
 
+use peerage_core::causality::Dot;
+use peerage_core::hash::{Key, PartitionId};
+
 use super::{History, Minted, Reach, WriteId};
-use crate::causality::Dot;
-use crate::hash::{Key, PartitionId};
 
 impl History {
-    pub(in crate::sim) fn quorum_writes(&self) -> impl Iterator<Item = WriteId> + '_ {
+    pub(crate) fn quorum_writes(&self) -> impl Iterator<Item = WriteId> + '_ {
         self.writes.iter().filter(|(_, it)| it.reach() != Reach::default()).map(|(&id, _)| id)
     }
 
     /// The key of a write, and the majorities that must see it, if there are any.
-    pub(in crate::sim) fn quorums_of(&self, id: WriteId) -> Option<(&Key, Reach)> {
+    pub(crate) fn quorums_of(&self, id: WriteId) -> Option<(&Key, Reach)> {
         let write = self.writes.get(&id)?;
         Some((&write.key, write.reach())).filter(|(_, reach)| *reach != Reach::default())
     }
 
     /// The deletes that other attempts of this event's request became, because their leaders'
     /// clocks were past its expiry. The quorum may have acknowledged one of them instead.
-    pub(in crate::sim) fn expired_attempts(&self, partition: PartitionId, dot: Dot) -> Vec<Dot> {
+    pub(crate) fn expired_attempts(&self, partition: PartitionId, dot: Dot) -> Vec<Dot> {
         let expiring = |it: &&Minted| it.expiry_ms != 0 && it.request.is_some();
         let Some(event) = self.events.get(&(partition, dot)).filter(expiring) else {
             return Vec::new();
@@ -30,7 +31,7 @@ impl History {
     }
 
     /// Whether an event belongs to such a write.
-    pub(in crate::sim) fn is_at_quorum(&self, partition: PartitionId, dot: Dot) -> bool {
+    pub(crate) fn is_at_quorum(&self, partition: PartitionId, dot: Dot) -> bool {
         let write = self.events.get(&(partition, dot)).and_then(|event| event.write);
         write.is_some_and(|id| self.quorums_of(id).is_some())
     }

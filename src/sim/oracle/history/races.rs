@@ -1,13 +1,14 @@
 //! Races that the documentation allows between writes that a client sent one after the other.
 
+use peerage_core::causality::Dot;
+use peerage_core::hash::Key;
+
 use super::{History, Minted};
-use crate::causality::Dot;
-use crate::hash::Key;
 
 impl History {
     /// Whether a key has two concurrent versions of which the later one may be hidden or may
     /// return: both are attempts of one write, or the later one has the lower timestamp.
-    pub(in crate::sim) fn has_race(&self, key: &Key) -> bool {
+    pub(crate) fn has_race(&self, key: &Key) -> bool {
         let Some(facts) = self.keys.get(key) else { return false };
         let event = |dot: &Dot| Some((*dot, self.events.get(&(facts.home?, *dot))?));
         let versions: Vec<(Dot, &Minted)> = facts.entries.keys().filter_map(event).collect();

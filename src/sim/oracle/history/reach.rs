@@ -2,30 +2,31 @@
 //!
 //! A majority in every site is also a majority of all replicas. The reverse is not true.
 
+use peerage_core::api::Consistency;
+
 use super::{Event, History, Reader, Write, WriteId};
-use crate::api::Consistency;
-use crate::sim::scenario::sites::{SITES_MAX, Sites};
-use crate::sim::world::Place;
+use crate::scenario::sites::{SITES_MAX, Sites};
+use crate::world::Place;
 
 /// The sets of replicas of which a request involves a majority.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::sim) struct Reach {
+pub(crate) struct Reach {
     /// All replicas together.
-    pub(in crate::sim) cluster: bool,
+    pub(crate) cluster: bool,
     /// The replicas of each site.
-    pub(in crate::sim) sites: [bool; SITES_MAX],
+    pub(crate) sites: [bool; SITES_MAX],
 }
 
 /// A read, as far as it matters for what it must return.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::sim) struct Read {
-    pub(in crate::sim) began_us: u64,
-    pub(in crate::sim) reach: Reach,
+pub(crate) struct Read {
+    pub(crate) began_us: u64,
+    pub(crate) reach: Reach,
 }
 
 impl Reach {
     /// The reach of a request at this level through the node at `via`.
-    pub(in crate::sim) fn of(level: Consistency, sites: &Sites, via: Place) -> Self {
+    pub(crate) fn of(level: Consistency, sites: &Sites, via: Place) -> Self {
         let in_sites = |is_reached: &dyn Fn(usize) -> bool| std::array::from_fn(is_reached);
         match level {
             Consistency::Local if !sites.is_empty() => {
@@ -40,20 +41,21 @@ impl Reach {
             | Consistency::Quorum
             | Consistency::Strict
             | Consistency::All => Self::cluster_if(true),
+            _ => unreachable!("the oracle has no rule for the level {}", level.name()),
         }
     }
 
-    pub(in crate::sim) fn cluster_if(cluster: bool) -> Self {
+    pub(crate) fn cluster_if(cluster: bool) -> Self {
         Self { cluster, ..Self::default() }
     }
 
     /// What both requests reach.
-    pub(in crate::sim) fn and(self, other: Self) -> Self {
+    pub(crate) fn and(self, other: Self) -> Self {
         let sites = std::array::from_fn(|site| self.sites[site] && other.sites[site]);
         Self { cluster: self.cluster && other.cluster, sites }
     }
 
-    pub(in crate::sim) fn each_site(self) -> impl Iterator<Item = usize> {
+    pub(crate) fn each_site(self) -> impl Iterator<Item = usize> {
         (0..SITES_MAX).filter(move |&site| self.sites[site])
     }
 }
@@ -86,14 +88,14 @@ impl Write {
 
 impl History {
     /// Records that a client sends an attempt of a write.
-    pub(in crate::sim) fn attempted(&mut self, id: WriteId, reach: Reach) {
+    pub(crate) fn attempted(&mut self, id: WriteId, reach: Reach) {
         if let Some(write) = self.writes.get_mut(&id) {
             write.attempted = Some(write.attempted.map_or(reach, |before| before.and(reach)));
         }
     }
 
     /// Records that a majority in each of the sites of `reach` has acknowledged a write.
-    pub(in crate::sim) fn acknowledged_in_sites(&mut self, id: WriteId, reach: Reach) {
+    pub(crate) fn acknowledged_in_sites(&mut self, id: WriteId, reach: Reach) {
         let Some(write) = self.writes.get_mut(&id) else { return };
         for site in reach.each_site() {
             write.in_site_since_us[site].get_or_insert(self.now_us);
@@ -101,25 +103,25 @@ impl History {
     }
 
     /// What all attempts of a write have reached.
-    pub(in crate::sim) fn attempts_of(&self, id: WriteId) -> Reach {
+    pub(crate) fn attempts_of(&self, id: WriteId) -> Reach {
         self.writes.get(&id).and_then(|write| write.attempted).unwrap_or_default()
     }
 
     /// Whether an event is the only one of a write that a majority of some site must have.
-    pub(in crate::sim) fn is_in_some_site(&self, event: Event) -> bool {
+    pub(crate) fn is_in_some_site(&self, event: Event) -> bool {
         let write = self.events.get(&event).and_then(|event| self.writes.get(&event.write?));
         write.is_some_and(|it| it.dots.len() == 1 && it.reach().each_site().next().is_some())
     }
 
     /// A site begins to get replicas. They must copy every write that any majority has.
-    pub(in crate::sim) fn on_site_added(&mut self, site: usize) {
+    pub(crate) fn on_site_added(&mut self, site: usize) {
         for write in self.writes.values_mut().filter(|it| it.reach() != Reach::default()) {
             write.in_site_since_us[site] = Some(self.now_us);
         }
     }
 
     /// A site has no replicas any more, so no read is owed what only its majority had.
-    pub(in crate::sim) fn on_site_gone(&mut self, site: usize) {
+    pub(crate) fn on_site_gone(&mut self, site: usize) {
         self.writes.values_mut().for_each(|write| write.in_site_since_us[site] = None);
     }
 }
@@ -127,8 +129,8 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hash::Key;
-    use crate::sim::oracle::{Claim, Fate};
+    use crate::oracle::{Claim, Fate};
+    use peerage_core::hash::Key;
 
     #[test]
     fn a_read_is_owed_the_writes_whose_quorums_it_meets() {

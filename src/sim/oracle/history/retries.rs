@@ -5,16 +5,17 @@
 //! has been used for meanwhile. Two coordinators may each execute the request, and reads then
 //! return one of the two results (docs/protocols.md, "Request ids").
 
+use peerage_core::api::RequestId;
+use peerage_core::causality::Dot;
+use peerage_core::hash::{Key, PartitionId};
+
 use super::{History, Mint, WriteId};
-use crate::api::RequestId;
-use crate::causality::Dot;
-use crate::hash::{Key, PartitionId};
 
 const ONCE: &str = "A1 a leader applies a request once";
 
 impl History {
     /// Records that these writes form one request with this id.
-    pub(in crate::sim) fn named(&mut self, ids: &[WriteId], request: RequestId) {
+    pub(crate) fn named(&mut self, ids: &[WriteId], request: RequestId) {
         self.named.extend(ids.iter().map(|id| (*id, request)));
         if ids.len() > 1 {
             self.owed.extend(ids);
@@ -22,7 +23,7 @@ impl History {
     }
 
     /// Records that this write, with this request id, only changes the expiry of the current value.
-    pub(in crate::sim) fn keeps_value(&mut self, key: &Key, id: WriteId, request: RequestId) {
+    pub(crate) fn keeps_value(&mut self, key: &Key, id: WriteId, request: RequestId) {
         self.renewals.insert((key.clone(), request), id);
         self.named.insert(id, request);
     }
@@ -72,12 +73,7 @@ impl History {
     }
 
     /// An event and all events that have it in their causal past.
-    pub(in crate::sim) fn descendants(
-        &self,
-        partition: PartitionId,
-        key: &Key,
-        dot: Dot,
-    ) -> Vec<Dot> {
+    pub(crate) fn descendants(&self, partition: PartitionId, key: &Key, dot: Dot) -> Vec<Dot> {
         let knows = |other: &Dot| {
             let event = self.events.get(&(partition, *other));
             *other == dot || event.is_some_and(|event| event.knew_a_copy(dot))
@@ -86,7 +82,7 @@ impl History {
     }
 
     /// Records that a put removed these values from its replica.
-    pub(in crate::sim) fn were_removed(&mut self, partition: PartitionId, dots: &[Dot]) {
+    pub(crate) fn were_removed(&mut self, partition: PartitionId, dots: &[Dot]) {
         for &dot in dots {
             if let Some(event) = self.events.get_mut(&(partition, dot)) {
                 event.is_removed = true;
@@ -96,12 +92,7 @@ impl History {
 
     /// The empty events that answered retries of the request behind `dot` after its value had been
     /// removed. Such a retry writes nothing, and reports the copies of its empty event.
-    pub(in crate::sim) fn empty_retries(
-        &self,
-        partition: PartitionId,
-        key: &Key,
-        dot: Dot,
-    ) -> Vec<Dot> {
+    pub(crate) fn empty_retries(&self, partition: PartitionId, key: &Key, dot: Dot) -> Vec<Dot> {
         let first = self.events.get(&(partition, dot)).filter(|event| event.is_removed);
         let Some(request) = first.and_then(|event| event.request) else { return Vec::new() };
         let is_retry = |other: &Dot| {
@@ -112,7 +103,7 @@ impl History {
     }
 
     /// Whether a disk acknowledged an event of this write without storing it.
-    pub(in crate::sim) fn is_write_lost(&self, id: WriteId) -> bool {
+    pub(crate) fn is_write_lost(&self, id: WriteId) -> bool {
         self.dots_of(id).any(|dot| self.unstored.iter().any(|(_, other)| *other == dot))
     }
 }
@@ -122,9 +113,9 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::causality::{Actor, NodeTag};
-    use crate::hash::PartitionId;
-    use crate::sim::oracle::{Claim, Violation};
+    use crate::oracle::{Claim, Violation};
+    use peerage_core::causality::{Actor, NodeTag};
+    use peerage_core::hash::PartitionId;
 
     /// The violations if a coordinator executes a write again after a restart, depending on whether
     /// it `stored` the first attempt and whether it `forgot` data.

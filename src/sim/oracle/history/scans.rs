@@ -6,9 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use peerage_core::causality::Dot;
+use peerage_core::hash::{Key, PartitionId};
+
 use super::{Dots, Facts, History, Reach, Read, Reader, WriteId};
-use crate::causality::Dot;
-use crate::hash::{Key, PartitionId};
 
 /// A full scan, as its client sees it.
 #[derive(Clone, Debug)]
@@ -25,7 +26,7 @@ impl Scan {
     }
 
     /// Records what the request for a page reaches. All pages of a scan reach the same.
-    pub(in crate::sim) fn set_reach(&mut self, reach: Reach) {
+    pub(crate) fn set_reach(&mut self, reach: Reach) {
         self.read.reach = reach;
     }
 

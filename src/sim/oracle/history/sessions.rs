@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use peerage_core::causality::Dot;
+use peerage_core::hash::{Key, PartitionId};
 
 use super::{Dots, History, WriteId};
-use crate::causality::Dot;
-use crate::hash::{Key, PartitionId};
 
 const S1: &str = "S1 session reads are monotonic";
 
@@ -21,7 +21,7 @@ pub struct Witnessed {
 
 impl Witnessed {
     /// Records an acknowledged write of this client, which produced one of these events.
-    pub(in crate::sim) fn note_written(&mut self, dots: &Dots) {
+    pub(crate) fn note_written(&mut self, dots: &Dots) {
         // With several attempts, it is unknown which one was acknowledged.
         if dots.len() == 1 {
             self.seen.extend(dots);
@@ -31,13 +31,13 @@ impl Witnessed {
 
 impl History {
     /// The key of a write and the events that it produced.
-    pub(in crate::sim) fn write(&self, id: WriteId) -> Option<(Key, Dots)> {
+    pub(crate) fn write(&self, id: WriteId) -> Option<(Key, Dots)> {
         self.writes.get(&id).map(|write| (write.key.clone(), write.dots.clone()))
     }
 
     /// Checks and records a session's read of a key: all siblings if `has_all`, else only the
     /// winner.
-    pub(in crate::sim) fn witness_read(
+    pub(crate) fn witness_read(
         &mut self,
         partition: PartitionId,
         key: &Key,
@@ -107,8 +107,8 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causality::Actor;
-    use crate::sim::oracle::history::{Claim, Mint, Seen};
+    use crate::oracle::history::{Claim, Mint, Seen};
+    use peerage_core::causality::Actor;
 
     const HOME: PartitionId = PartitionId(0);
 

@@ -1,8 +1,9 @@
 //! Tests that the history checker reports each violation, and gives no false positives.
 
+use peerage_core::causality::{Actor, Object};
+use peerage_core::time::Hlc;
+
 use super::*;
-use crate::causality::{Actor, Object};
-use crate::time::Hlc;
 
 const HOME: PartitionId = PartitionId(0);
 

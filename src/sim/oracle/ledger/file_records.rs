@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use peerage_core::causality::{Dot, PartitionClock};
+use peerage_core::hash::{Key, PartitionId};
+use peerage_core::shard::message::ReplicaItem;
+use peerage_core::shard::{Record, hinted};
+use peerage_core::store::inspect::{Inspected, InspectedKind, InspectedSegment};
+
 use super::Event;
-use crate::causality::{Dot, PartitionClock};
-use crate::hash::{Key, PartitionId};
-use crate::shard::message::ReplicaItem;
-use crate::shard::{Record, hinted};
-use crate::store::inspect::{Inspected, InspectedKind, InspectedSegment};
 
 /// A record may end in this many zeros, so parse this far past the last non-zero byte.
 const ZEROS_MAX: usize = 1_024;

@@ -11,24 +11,23 @@ mod file_records;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use crate::world::{Place, SimDisk};
 use bytes::Bytes;
-
-use crate::causality::{Actor, Dot, NodeId};
-use crate::hash::{Key, PartitionId};
-#[cfg(test)]
-use crate::shard::message::ReplicaItem;
-use crate::shard::{ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, Record, hinted};
-use crate::sim::world::{Place, SimDisk};
-use crate::store::FileName;
-use crate::store::inspect::{Inspected, InspectedKind, InspectedSegment};
 use file_records::{Clocks, Kept, SegmentFile};
+use peerage_core::causality::{Actor, Dot, NodeId};
+use peerage_core::hash::{Key, PartitionId};
+#[cfg(test)]
+use peerage_core::shard::message::ReplicaItem;
+use peerage_core::shard::{ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, Record, hinted};
+use peerage_core::store::FileName;
+use peerage_core::store::inspect::{Inspected, InspectedKind, InspectedSegment};
 
 /// An event: dots are minted per partition.
-pub(in crate::sim) type Event = (PartitionId, Dot);
+pub(crate) type Event = (PartitionId, Dot);
 
 /// The contents of all disks.
 #[derive(Debug, Default)]
-pub(in crate::sim) struct Ledger {
+pub(crate) struct Ledger {
     segment_files: BTreeMap<(Place, FileName), SegmentFile>,
     /// Events that a disk has held at any time.
     held: BTreeMap<Place, BTreeSet<Event>>,
@@ -50,7 +49,7 @@ pub(in crate::sim) struct Ledger {
 
 impl Ledger {
     /// Records a put, whose events are in memory only until they are synced.
-    pub(in crate::sim) fn put(&mut self, place: Place, record: &Record) {
+    pub(crate) fn put(&mut self, place: Place, record: &Record) {
         let held = self.held.entry(place).or_default();
         let in_memory = self.in_memory.entry(place).or_default();
         for &dot in &record.dots {
@@ -61,93 +60,87 @@ impl Ledger {
     }
 
     /// Records that a process put a dot of its own actor. Returns whether it skipped one.
-    pub(in crate::sim) fn skips_a_dot(&mut self, pid: u64, (partition, dot): Event) -> bool {
+    pub(crate) fn skips_a_dot(&mut self, pid: u64, (partition, dot): Event) -> bool {
         let highest = self.minted.entry((pid, partition, dot.actor)).or_insert(dot.seq);
         let before = std::mem::replace(highest, dot.seq.max(*highest));
         dot.seq > before + 1
     }
 
     /// Records that the removal of these expired events is durable on a node.
-    pub(in crate::sim) fn dropped(&mut self, place: Place, events: Vec<Event>) {
+    pub(crate) fn dropped(&mut self, place: Place, events: Vec<Event>) {
         if !events.is_empty() {
             self.dropped.entry(place).or_default().extend(events);
         }
     }
 
     /// Whether a node has durably removed an event because it expired.
-    pub(in crate::sim) fn has_dropped(&self, place: Place, event: Event) -> bool {
+    pub(crate) fn has_dropped(&self, place: Place, event: Event) -> bool {
         self.dropped.get(&place).is_some_and(|dropped| dropped.contains(&event))
     }
 
     /// Forgets a node's removals after corruption, which may have erased them.
-    pub(in crate::sim) fn forget_dropped(&mut self, place: Place) {
+    pub(crate) fn forget_dropped(&mut self, place: Place) {
         self.dropped.remove(&place);
     }
 
     /// Forgets the in-memory events of a process that has died.
-    pub(in crate::sim) fn forget_memory(&mut self, place: Place) {
+    pub(crate) fn forget_memory(&mut self, place: Place) {
         self.in_memory.remove(&place);
     }
 
     /// The key of an event that a node has in its memory only.
-    pub(in crate::sim) fn in_memory(&self, place: Place, event: Event) -> Option<&Key> {
+    pub(crate) fn in_memory(&self, place: Place, event: Event) -> Option<&Key> {
         self.in_memory.get(&place)?.get(&event)
     }
 
     /// Every event that a node has in its memory only.
-    pub(in crate::sim) fn all_in_memory(&self, place: Place) -> impl Iterator<Item = &Event> {
+    pub(crate) fn all_in_memory(&self, place: Place) -> impl Iterator<Item = &Event> {
         self.in_memory.get(&place).into_iter().flat_map(BTreeMap::keys)
     }
 
     /// Whether an event is new to a node: neither on its disk nor in its memory.
-    pub(in crate::sim) fn is_new(&self, place: Place, event: Event) -> bool {
+    pub(crate) fn is_new(&self, place: Place, event: Event) -> bool {
         !self.has_held(place, event) && self.in_memory(place, event).is_none()
     }
 
     /// Marks an event as held by a disk, without a record.
     #[cfg(test)]
-    pub(in crate::sim) fn hold(&mut self, place: Place, event: Event) {
+    pub(crate) fn hold(&mut self, place: Place, event: Event) {
         self.held.entry(place).or_default().insert(event);
     }
 
     /// Whether a node's disk has ever held an event, or a clock that covers it.
-    pub(in crate::sim) fn has_held(&self, place: Place, event: Event) -> bool {
+    pub(crate) fn has_held(&self, place: Place, event: Event) -> bool {
         let clock = self.clocks.get(&place).and_then(|clocks| clocks.get(&event.0));
         self.held.get(&place).is_some_and(|held| held.contains(&event))
             || clock.is_some_and(|clock| clock.contains(event.1))
     }
 
     /// Whether a node's disk has ever held an event of a key as a hint.
-    pub(in crate::sim) fn has_kept(&self, place: Place, key: &Key, dot: Dot) -> bool {
+    pub(crate) fn has_kept(&self, place: Place, key: &Key, dot: Dot) -> bool {
         let known = self.kept.get(&place).and_then(|kept| kept.get(key));
         known.is_some_and(|known| known.values().any(|known| known.contains(&dot)))
     }
 
     /// Like `has_kept`, but only for the hint with the key `name`.
-    pub(in crate::sim) fn has_kept_as(
-        &self,
-        place: Place,
-        key: &Key,
-        name: &Key,
-        dot: Dot,
-    ) -> bool {
+    pub(crate) fn has_kept_as(&self, place: Place, key: &Key, name: &Key, dot: Dot) -> bool {
         let known = self.kept.get(&place).and_then(|kept| kept.get(key)?.get(name));
         known.is_some_and(|known| known.contains(&dot))
     }
 
     /// Marks a hint as held by a node's disk.
     #[cfg(test)]
-    pub(in crate::sim) fn keep(&mut self, place: Place, name: &Key, item: &ReplicaItem) {
+    pub(crate) fn keep(&mut self, place: Place, name: &Key, item: &ReplicaItem) {
         file_records::note_kept(self.kept.entry(place).or_default(), name, item);
     }
 
     /// Every event that the disk of a node has held at any time.
-    pub(in crate::sim) fn held(&self, place: Place) -> impl Iterator<Item = &Event> {
+    pub(crate) fn held(&self, place: Place) -> impl Iterator<Item = &Event> {
         self.held.get(&place).into_iter().flatten()
     }
 
     /// Records a write to a file, which invalidates the records from that offset on.
-    pub(in crate::sim) fn on_write(&mut self, place: Place, file: FileName, bytes: &Range<u64>) {
+    pub(crate) fn on_write(&mut self, place: Place, file: FileName, bytes: &Range<u64>) {
         if let Some(segment_file) = self.segment_files.get_mut(&(place, file)) {
             segment_file.cut(bytes.start);
             segment_file.written = segment_file.written.max(bytes.end);
@@ -156,7 +149,7 @@ impl Ledger {
 
     /// Records an fsync. Returns the events that are newly on the disk, each with whether its value
     /// is there too.
-    pub(in crate::sim) fn on_sync(
+    pub(crate) fn on_sync(
         &mut self,
         place: Place,
         node: NodeId,
@@ -205,21 +198,21 @@ impl Ledger {
     }
 
     /// Records a file rename.
-    pub(in crate::sim) fn on_rename(&mut self, place: Place, from: FileName, to: FileName) {
+    pub(crate) fn on_rename(&mut self, place: Place, from: FileName, to: FileName) {
         if let Some(segment_file) = self.segment_files.remove(&(place, from)) {
             self.segment_files.insert((place, to), segment_file);
         }
     }
 
     /// Records a file removal.
-    pub(in crate::sim) fn on_remove(&mut self, place: Place, file: FileName) {
+    pub(crate) fn on_remove(&mut self, place: Place, file: FileName) {
         self.segment_files.remove(&(place, file));
     }
 
     /// The events that a write to a file would store. `None` if its contents are unknown, or if
     /// losing it would lose more than those events. That is so if this disk has the only copy of a
     /// value that the record carries over or supersedes: only the newest record of a key counts.
-    pub(in crate::sim) fn events_of(
+    pub(crate) fn events_of(
         &self,
         place: Place,
         places: usize,
@@ -248,7 +241,7 @@ impl Ledger {
     /// The events that recovery will discard as a torn tail, rather than report as corrupt, if
     /// these bytes are corrupted. They are those of the final commit groups that no later record
     /// proves synced. `None` if something essential would be lost with them.
-    pub(in crate::sim) fn torn_by(
+    pub(crate) fn torn_by(
         &self,
         place: Place,
         file: FileName,
@@ -279,7 +272,7 @@ impl Ledger {
     }
 
     /// Records that a disk acknowledged these events without storing them, which is undetectable.
-    pub(in crate::sim) fn note_false_ack(&mut self, place: Place, events: &[Event]) {
+    pub(crate) fn note_false_ack(&mut self, place: Place, events: &[Event]) {
         if let Some(in_memory) = self.in_memory.get_mut(&place) {
             in_memory.retain(|event, _| !events.contains(event));
         }
@@ -287,12 +280,7 @@ impl Ledger {
 
     /// Records corruption of these bytes. The affected records no longer count as copies, and the
     /// node is responsible only for the hints that remain.
-    pub(in crate::sim) fn note_corruption(
-        &mut self,
-        place: Place,
-        file: FileName,
-        bytes: &Range<u64>,
-    ) {
+    pub(crate) fn note_corruption(&mut self, place: Place, file: FileName, bytes: &Range<u64>) {
         if let Some(segment_file) = self.segment_files.get_mut(&(place, file)) {
             for found in segment_file.records.extract_if(.., |record| record.touches(bytes)) {
                 if let InspectedKind::Key(record) = found.contents {
@@ -310,7 +298,7 @@ impl Ledger {
 
     /// Rereads a disk after a power loss. Unsynced data that happened to survive counts once it is
     /// synced.
-    pub(in crate::sim) fn rescan(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
+    pub(crate) fn rescan(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
         let past: Vec<FileName> = self.segment_files_of(place).map(|(file, _)| file).collect();
         for file in past {
             self.segment_files.remove(&(place, file));
@@ -332,13 +320,13 @@ impl Ledger {
     }
 
     /// Rereads a disk that has lost files; the node is responsible only for the hints that remain.
-    pub(in crate::sim) fn after_loss(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
+    pub(crate) fn after_loss(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
         self.kept.remove(&place);
         self.rescan(place, node, disk);
     }
 
     /// Records that a node's disk was replaced, so the old disk's contents no longer count.
-    pub(in crate::sim) fn replace(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
+    pub(crate) fn replace(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
         self.clocks.remove(&place);
         self.corrupted.remove(&place);
         self.dropped.remove(&place);
@@ -357,17 +345,17 @@ impl Ledger {
     }
 
     /// Records that a node was removed, so that its disk no longer counts as a copy of anything.
-    pub(in crate::sim) fn retire(&mut self, place: Place) {
+    pub(crate) fn retire(&mut self, place: Place) {
         self.replace(place, NodeId::default(), &SimDisk::default());
     }
 
     /// Whether a node has stored an event on a disk that was replaced since.
-    pub(in crate::sim) fn had_stored(&self, place: Place, event: Event) -> bool {
+    pub(crate) fn had_stored(&self, place: Place, event: Event) -> bool {
         self.replaced.get(&place).is_some_and(|events| events.contains(&event))
     }
 
     /// The events that no other disk holds.
-    pub(in crate::sim) fn held_alone(&self, place: Place, places: usize) -> Vec<Event> {
+    pub(crate) fn held_alone(&self, place: Place, places: usize) -> Vec<Event> {
         let others = || (0..places).filter(|&other| other != place);
         let is_alone = |event: &&Event| others().all(|other| !self.has_held(other, **event));
         self.held(place).filter(is_alone).copied().collect()
@@ -375,12 +363,12 @@ impl Ledger {
 
     /// Whether a byte lies within a file's complete commit groups. Later bytes are still being
     /// written, so the effect of losing them is not known yet.
-    pub(in crate::sim) fn is_settled(&self, place: Place, file: FileName, byte: u64) -> bool {
+    pub(crate) fn is_settled(&self, place: Place, file: FileName, byte: u64) -> bool {
         self.segment_files.get(&(place, file)).is_none_or(|segment_file| byte < segment_file.end)
     }
 
     /// The records that overlap `bytes` of a file; `None` if the file's contents are unknown.
-    pub(in crate::sim) fn touched(
+    pub(crate) fn touched(
         &self,
         place: Place,
         file: FileName,
@@ -392,7 +380,7 @@ impl Ledger {
     }
 
     /// Every record on the disk of a node: file, offset, length.
-    pub(in crate::sim) fn all(&self, place: Place) -> Vec<(FileName, u64, u64)> {
+    pub(crate) fn all(&self, place: Place) -> Vec<(FileName, u64, u64)> {
         self.segment_files_of(place)
             .flat_map(|(file, segment_file)| {
                 segment_file.records.iter().map(move |found| (file, found.offset, found.length))
@@ -401,7 +389,7 @@ impl Ledger {
     }
 
     /// The records of the last commit group that a node appended: file, offset, length.
-    pub(in crate::sim) fn all_last(&self, place: Place) -> Vec<(FileName, u64, u64)> {
+    pub(crate) fn all_last(&self, place: Place) -> Vec<(FileName, u64, u64)> {
         let Some((file, segment_file)) = self.newest_of(place) else { return Vec::new() };
         let last = segment_file.records.iter().map(|record| record.group).max();
         let records = segment_file.records.iter().filter(|record| Some(record.group) == last);
@@ -409,7 +397,7 @@ impl Ledger {
     }
 
     /// The newest record of every key on the disk of a node: file, offset, length.
-    pub(in crate::sim) fn all_newest(&self, place: Place) -> Vec<(FileName, u64, u64)> {
+    pub(crate) fn all_newest(&self, place: Place) -> Vec<(FileName, u64, u64)> {
         let mut newest: BTreeMap<&Key, (u64, (FileName, u64, u64))> = BTreeMap::new();
         for (file, segment_file) in self.segment_files_of(place) {
             for found in &segment_file.records {
@@ -424,7 +412,7 @@ impl Ledger {
     }
 
     /// Whether the same disk holds a record of `key` that is newer than `lsn`.
-    pub(in crate::sim) fn is_replaced(&self, place: Place, lsn: u64, key: &Key) -> bool {
+    pub(crate) fn is_replaced(&self, place: Place, lsn: u64, key: &Key) -> bool {
         self.segment_files_of(place).flat_map(|(_, segment_file)| &segment_file.records).any(
             |found| {
                 found.lsn > lsn
@@ -445,12 +433,12 @@ impl Ledger {
     }
 
     /// The newest record of each key on the disk of a node.
-    pub(in crate::sim) fn newest(&self, place: Place) -> BTreeMap<&Key, &Record> {
+    pub(crate) fn newest(&self, place: Place) -> BTreeMap<&Key, &Record> {
         self.newest_with_lsns(place).into_iter().map(|(key, (_, record))| (key, record)).collect()
     }
 
     /// The same, without the records that a corrupt one has replaced. A node never serves those.
-    pub(in crate::sim) fn current(&self, place: Place) -> impl Iterator<Item = &Record> {
+    pub(crate) fn current(&self, place: Place) -> impl Iterator<Item = &Record> {
         let corrupted = self.corrupted.get(&place);
         self.newest_with_lsns(place).into_iter().filter_map(move |(key, (lsn, record))| {
             (corrupted.and_then(|keys| keys.get(key)) <= Some(&lsn)).then_some(record)
@@ -474,12 +462,7 @@ impl Ledger {
 
     /// Whether disks other than that of `place` hold all of this record's siblings and events.
     /// Events matter because a delete has no value.
-    pub(in crate::sim) fn has_other_copy(
-        &self,
-        place: Place,
-        places: usize,
-        record: &Record,
-    ) -> bool {
+    pub(crate) fn has_other_copy(&self, place: Place, places: usize, record: &Record) -> bool {
         self.others_have_held(place, places, record)
             && self.have_other_copies(place, places, &record.key, record.object.dots())
     }
@@ -511,7 +494,7 @@ impl Ledger {
     }
 
     /// The siblings of each key on a node's disk, by dot.
-    pub(in crate::sim) fn siblings(&self, place: Place) -> BTreeMap<Key, BTreeMap<Dot, Bytes>> {
+    pub(crate) fn siblings(&self, place: Place) -> BTreeMap<Key, BTreeMap<Dot, Bytes>> {
         let newest = self.newest(place).into_iter();
         newest
             .map(|(key, record)| {
@@ -567,13 +550,13 @@ fn events_in<'a>(records: impl Iterator<Item = &'a Inspected>) -> Option<Vec<Eve
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Cause;
-    use crate::causality::{Actor, Dots, Entry, Object};
-    use crate::sim::clients::Clients;
-    use crate::sim::scenario::Scenario;
-    use crate::sim::scenario::options::Options;
-    use crate::sim::world::World;
-    use crate::time::Hlc;
+    use crate::clients::Clients;
+    use crate::scenario::Scenario;
+    use crate::scenario::options::Options;
+    use crate::world::World;
+    use peerage_core::api::Cause;
+    use peerage_core::causality::{Actor, Dots, Entry, Object};
+    use peerage_core::time::Hlc;
 
     /// A disk may silently lose a value or a batch's completion, but not a batch log.
     #[test]

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use peerage_core::api::{Consistency, Mode};
+use peerage_core::hash::Key;
 
 use super::fields::Parser;
-use crate::api::{Consistency, Mode};
-use crate::hash::Key;
-use crate::sim::Options;
-use crate::sim::ordered::bucket_of;
-use crate::sim::scenario::{Action, Answered, Expectation, Operation, Request, Step};
+use crate::Options;
+use crate::ordered::bucket_of;
+use crate::scenario::{Action, Answered, Expectation, Operation, Request, Step};
 
 /// A write step of the file.
 struct Write {
@@ -60,19 +60,12 @@ pub(super) fn find_local_clients(
     let local = asked.clone().filter(|(_, operation, level)| *level != operation.level.into());
     options.log.extras.local_clients = local.map(|(_, operation, _)| operation.client).collect();
     for (at, _, level) in asked.filter(|(_, it, level)| options.consistency(it) != *level) {
-        let text = match level {
-            Consistency::Local | Consistency::Each => {
-                "`local` and `each` are for the first 128 clients, and `each` is not for a key \
-                 that a log orders"
-            }
-            Consistency::One
-            | Consistency::Sloppy
-            | Consistency::Quorum
-            | Consistency::Strict
-            | Consistency::All => {
-                "a client that uses `local` or `each` cannot use `sloppy` or `strict` too; give \
-                 this step to another client"
-            }
+        let text = if matches!(level, Consistency::Local | Consistency::Each) {
+            "`local` and `each` are for the first 128 clients, and `each` is not for a key \
+             that a log orders"
+        } else {
+            "a client that uses `local` or `each` cannot use `sloppy` or `strict` too; give \
+             this step to another client"
         };
         parser.error(at, text);
     }

@@ -5,8 +5,7 @@ use std::cell::RefCell;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::ParseError;
-use super::literals;
+use super::{ParseError, literals};
 
 /// A value with its position in the text.
 pub(super) type Value<'t> = Spanned<DeValue<'t>>;

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use peerage_core::api::Mode;
+use peerage_core::limits;
+
 use super::fields::{Fields, Parser, Value};
 use super::literals;
 use super::literals::TIME_US_MAX;
-use crate::api::Mode;
-use crate::limits;
-use crate::sim::Options;
+use crate::Options;
 
 /// One setting.
 pub(super) struct Setting {

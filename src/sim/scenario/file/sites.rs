@@ -3,8 +3,8 @@
 use super::fields::{Fields, Parser, Value};
 use super::literals::{quoted, time_text};
 use super::{steps, write};
-use crate::sim::Place;
-use crate::sim::scenario::sites::{NAME_BYTES_MAX, SITES_MAX, Sites};
+use crate::Place;
+use crate::scenario::sites::{NAME_BYTES_MAX, SITES_MAX, Sites};
 
 /// The longest one-way delay between sites.
 const LATENCY_US_MAX: u64 = 1_000_000;

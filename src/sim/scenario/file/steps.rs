@@ -3,21 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use peerage_core::api::Consistency;
+use peerage_core::hash::Key;
+use peerage_core::planted::AnyBug;
 use toml::de::{DeTable, DeValue};
 
-use super::check;
 use super::fields::{Fields, Parser, Value};
-use super::literals;
 use super::literals::TIME_US_MAX;
-use super::{settings, sites};
-use crate::api::Consistency;
-use crate::hash::Key;
-use crate::planted::AnyBug;
-use crate::sim::scenario::sites::{Sites, level_for};
-use crate::sim::scenario::{
+use super::{check, literals, settings, sites};
+use crate::scenario::sites::{Sites, level_for};
+use crate::scenario::{
     Action, Answered, Context, Expectation, ONLY_IF, Operation, Request, Scenario, Step,
 };
-use crate::sim::{CATALOGUE, Conditional, Fault, Kind, Options, Part, Place, Shape, Verb};
+use crate::{CATALOGUE, Conditional, Fault, Kind, Options, OptionsExt, Part, Place, Shape, Verb};
 
 /// The kinds of client request.
 const QUESTIONS: [&str; 8] = ["get", "set", "delete", "expire", "bulk", "scan", "count", "explain"];

@@ -3,19 +3,20 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use peerage_core::api::Level;
+use peerage_core::hash::Key;
+use peerage_core::planted::AnyBug;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::literals::TIME_US_MAX;
 use super::settings;
-use crate::api::Level;
-use crate::hash::Key;
-use crate::planted::AnyBug;
-use crate::sim::scenario::{
-    Action, Answered, Context, Expectation, ONLY_IF, Operation, Request, Step,
+use crate::scenario::{Action, Answered, Context, Expectation, ONLY_IF, Operation, Request, Step};
+use crate::{
+    ClientFault, Fault, NodeFault, Options, OptionsDrawExt, OptionsExt, Place, Scenario,
+    ScenarioExt, Unsynced, run,
 };
-use crate::sim::{ClientFault, Fault, NodeFault, Options, Place, Scenario, Unsynced, run};
 
 const NODES: usize = 5;
 const CLIENTS: usize = 3;
@@ -393,7 +394,7 @@ fn every_node_is_in_exactly_one_well_named_site() {
 
 #[test]
 fn a_recorded_run_with_sites_replays_from_its_file() {
-    let mut drawn = Scenario::random_in(5, Some(crate::api::Mode::Masterless), false);
+    let mut drawn = Scenario::random_in(5, Some(peerage_core::api::Mode::Masterless), false);
     drawn.options.draw_sites();
     drawn.options.duration_us = 2_000_000;
     let drawn = run(drawn, false);

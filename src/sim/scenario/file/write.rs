@@ -3,15 +3,13 @@
 use std::fmt::Write as _;
 
 use bytes::Bytes;
+use peerage_core::hash::Key;
 
 use super::literals::{jump_text, quoted, time_text};
 use super::steps::PAGE_KEYS;
 use super::{settings, sites};
-use crate::hash::Key;
-use crate::sim::scenario::{
-    Action, Answered, Context, Expectation, Operation, Request, Scenario, Step,
-};
-use crate::sim::{Conditional, Fault, Kind, Part, Place, Verb};
+use crate::scenario::{Action, Answered, Context, Expectation, Operation, Request, Scenario, Step};
+use crate::{Conditional, Fault, Kind, OptionsExt, Part, Place, Verb};
 
 /// A value with at least this many trailing periods is written with `size` instead.
 const DOTS_MIN: usize = 40;

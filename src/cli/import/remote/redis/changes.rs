@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use peerage_core::limits::FOLLOWED_KEYS_BYTES_MAX;
+
 use crate::cli::import::databases::Key;
-use crate::limits::FOLLOWED_KEYS_BYTES_MAX;
 
 /// The memory that a name takes besides its bytes.
 const KEY_OVERHEAD_BYTES: usize = 64;

@@ -5,16 +5,17 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::time::Duration;
 
+use peerage_core::api::EXPIRY_MS_MAX;
+use peerage_core::api::collection::Kind;
+use peerage_core::limits::{KEY_BYTES_MAX, NODES_MAX, VALUE_BYTES_CEILING};
+
 use super::server::{Head, Reply, Server, not_redis, put_command};
 use super::{PAGE_KEYS, Redis, announced};
-use crate::api::EXPIRY_MS_MAX;
-use crate::api::collection::Kind;
 use crate::cli::data::json_lines::Line;
 use crate::cli::import::databases::{Key, unix_ms};
 use crate::cli::import::rdb::Value;
 use crate::cli::import::remote::unexpected;
 use crate::cli::import::sink::Sink;
-use crate::limits::{KEY_BYTES_MAX, NODES_MAX, VALUE_BYTES_CEILING};
 
 /// Collections that are read at a time. They may be far larger than strings.
 const DUMPS_MAX: usize = 128;

@@ -11,6 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, process, thread};
 
+use peerage_client::Call;
+use peerage_core::limits::PAGE_KEYS_MAX;
+
 use super::changes::{Batch, Changes, State};
 use super::fetch::fingerprint;
 use super::replica::{Context, Replica};
@@ -23,8 +26,6 @@ use crate::cli::import::sink::Sink;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text::counted;
 use crate::cli::serve::{self, StopSignals};
-use crate::client::Call;
-use crate::limits::PAGE_KEYS_MAX;
 
 /// The pause between two batches, in which the writes of a hot key add up to one.
 const BATCH_PAUSE: Duration = Duration::from_millis(50);

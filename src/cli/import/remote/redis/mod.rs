@@ -13,11 +13,11 @@ mod server;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-pub(super) use server::Login;
+use peerage_client::tls::common::host_of;
 
 use crate::cli::import::databases::Databases;
 use crate::cli::import::sink::Sink;
-use crate::tls::host_of;
+pub(super) use server::Login;
 use server::{Reply, Server, not_redis};
 
 /// Keys that are read at a time. The server buffers their values until they are read.

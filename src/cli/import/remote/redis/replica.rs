@@ -7,6 +7,8 @@
 use std::io::{self, BufRead, Read};
 use std::time::Duration;
 
+use peerage_core::limits::KEY_BYTES_MAX;
+
 use super::changes::{Change, Changes};
 use super::command_keys::CommandKeys;
 use super::server::{Head, Server, not_redis, parse};
@@ -15,7 +17,6 @@ use crate::cli::import::rdb::END_MARK_BYTES;
 use crate::cli::import::remote::connection::{closed, silent};
 use crate::cli::import::remote::unexpected;
 use crate::cli::output::progress::Progress;
-use crate::limits::KEY_BYTES_MAX;
 
 /// The longest wait for input before other duties are seen to.
 const POLL_PERIOD: Duration = Duration::from_millis(50);

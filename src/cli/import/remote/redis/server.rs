@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use peerage_core::limits::VALUE_BYTES_CEILING;
 use rustls::ClientConfig;
 
 use crate::cli::import::remote::connection::Connection;
 use crate::cli::import::remote::unexpected;
-use crate::limits::VALUE_BYTES_CEILING;
 
 /// Longest line of a reply, in bytes.
 const LINE_BYTES_MAX: usize = 64 * 1024;

@@ -1,0 +1,296 @@
+//! Collections: how they are stored, and how they are shown outside the Redis protocol.
+//!
+//! The entry of a collection has the tag of its [`Kind`]. Only the log of a partition stores one,
+//! so it needs no merge rule. A small collection is inline. The payload of a hash or set then lists
+//! the members in ascending order, each as a varint length and its bytes; in a hash the field's
+//! value follows in the same form. The other kinds are made of `Trees`. The payload of a large
+//! collection is the head of its pages, and a read that shows it puts the inline form in its place.
+
+pub(crate) mod list;
+pub mod paged;
+pub(crate) mod parts;
+mod score;
+pub(crate) mod sorted_set;
+pub mod stream;
+mod trees;
+
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, Bytes};
+use serde::{Deserialize, Serialize};
+
+use paged::Head;
+pub use score::Score;
+pub(crate) use trees::{Pair, Tree, Trees};
+
+use crate::causality::Entry;
+use crate::encoding::{put_varint, varint};
+use crate::limits::INDEXED_BYTES_MAX;
+
+/// The type of a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Kind {
+    /// Bytes.
+    String,
+    /// Fields with a value each.
+    Hash,
+    /// Distinct members.
+    Set,
+    /// A sequence of elements.
+    List,
+    /// Distinct members, ordered by their scores.
+    SortedSet,
+    /// Entries with ascending ids, and the state of their consumer groups.
+    Stream,
+}
+
+impl Kind {
+    const ALL: [Self; 6] =
+        [Self::String, Self::Hash, Self::Set, Self::List, Self::SortedSet, Self::Stream];
+
+    /// The type of a stored value.
+    pub fn of(entry: &Entry) -> Self {
+        Self::ALL.into_iter().find(|kind| kind.tag() == entry.tag).unwrap_or(Self::String)
+    }
+
+    /// The name that `TYPE` returns.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Hash => "hash",
+            Self::Set => "set",
+            Self::List => "list",
+            Self::SortedSet => "zset",
+            Self::Stream => "stream",
+        }
+    }
+
+    /// Parses a name, ignoring case.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(name))
+    }
+
+    /// The Redis command that reads a part of such a value.
+    pub(crate) fn ranged_command(self) -> &'static str {
+        match self {
+            Self::String => "GETRANGE",
+            Self::Hash => "HSCAN",
+            Self::Set => "SSCAN",
+            Self::List => "LRANGE and a short range",
+            Self::SortedSet => "ZSCAN, or ZRANGE and a short range",
+            Self::Stream => "XRANGE and COUNT",
+        }
+    }
+
+    /// The [`Entry::tag`] of such a value.
+    pub(crate) fn tag(self) -> u8 {
+        match self {
+            Self::String => 0,
+            Self::Hash => 1,
+            Self::Set => 2,
+            Self::List => 3,
+            Self::SortedSet => 4,
+            Self::Stream => 5,
+        }
+    }
+}
+
+#[easy_ext::ext(KindExt)]
+pub impl Kind {
+    /// Every type but the string.
+    fn collections() -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().filter(|&kind| kind != Self::String)
+    }
+
+    /// The field of a request or an exported line that names such a type. Clients may use `type`
+    /// with other words than `hash` and `set` for purposes of their own.
+    fn field_for(name: &str) -> &'static str {
+        if Self::from_name(name).is_some_and(|kind| kind.feature_level() > 2) {
+            "collection"
+        } else {
+            "type"
+        }
+    }
+
+    /// The feature level from which every node can store such a value.
+    fn feature_level(self) -> u32 {
+        match self {
+            Self::String => 1,
+            Self::Hash | Self::Set => 2,
+            Self::List | Self::SortedSet | Self::Stream => 3,
+        }
+    }
+}
+
+/// The inline form of a hash or set. The members of a set have empty values.
+pub(crate) fn encode_members(kind: Kind, members: &BTreeMap<Bytes, Bytes>) -> Bytes {
+    let mut payload = Vec::new();
+    for (name, value) in members {
+        put_part(&mut payload, name);
+        if kind == Kind::Hash {
+            put_part(&mut payload, value);
+        }
+    }
+    payload.into()
+}
+
+/// A value as protocols other than RESP show it: a string as it is, a hash, sorted set or stream as
+/// a JSON object, and a set or list as a JSON array. Bytes that are not UTF-8 stay as they are, so
+/// nothing is lost. The head of a paged collection, which has none of its members, is `null`.
+pub fn shown(entry: &Entry) -> Bytes {
+    let kind = Kind::of(entry);
+    let (open, close) = match kind {
+        _ if Head::of(entry).is_some() => return Bytes::from_static(b"null"),
+        Kind::String => return entry.payload.clone(),
+        Kind::Hash => (b'{', b'}'),
+        Kind::List => return list::shown(&Trees::decode(&entry.payload)),
+        Kind::SortedSet => return sorted_set::shown(&Trees::decode(&entry.payload)),
+        Kind::Stream => return stream::shown(&Trees::decode(&entry.payload)),
+        Kind::Set => (b'[', b']'),
+    };
+    let mut text = vec![open];
+    for (name, value) in members(kind, &entry.payload) {
+        if text.len() > 1 {
+            text.push(b',');
+        }
+        put_quoted(&mut text, name);
+        if kind == Kind::Hash {
+            text.push(b':');
+            put_quoted(&mut text, value);
+        }
+    }
+    text.push(close);
+    text.into()
+}
+
+/// The text that search indexes: a string itself, a hash as a JSON object, or the values of a
+/// stream or the members of another collection, one on each line. Those that are not UTF-8 are left
+/// out. A paged collection has a text only as an excerpt.
+pub(crate) fn searchable(entry: &Entry) -> Bytes {
+    searchable_of(Kind::of(entry), &entry.payload)
+}
+
+fn searchable_of(kind: Kind, payload: &Bytes) -> Bytes {
+    match kind {
+        _ if let Some(head) = Head::decode(kind, payload) => head.text_in(payload),
+        Kind::String => payload.clone(),
+        Kind::Hash => searchable_hash(payload).0,
+        Kind::List => lines(list::elements(&Trees::decode(payload))),
+        Kind::SortedSet => lines(sorted_set::names(&Trees::decode(payload))),
+        Kind::Stream => lines(stream::values(&Trees::decode(payload))),
+        Kind::Set => lines(members(kind, payload).map(|(name, _)| name)),
+    }
+}
+
+/// The JSON object with the first `INDEXED_BYTES_MAX` bytes of the values of an inline hash, and
+/// whether it has that many.
+fn searchable_hash(payload: &[u8]) -> (Bytes, bool) {
+    let (mut text, mut room) = (vec![b'{'], INDEXED_BYTES_MAX);
+    for (name, value) in members(Kind::Hash, payload) {
+        let Ok(value) = str::from_utf8(value) else { continue };
+        if room == 0 {
+            break;
+        }
+        text.extend((text.len() > 1).then_some(b','));
+        put_quoted(&mut text, String::from_utf8_lossy(name).as_bytes());
+        text.push(b':');
+        put_quoted(&mut text, &value.as_bytes()[..value.floor_char_boundary(room)]);
+        room = room.saturating_sub(value.len() + 1);
+    }
+    text.push(b'}');
+    (text.into(), room == 0)
+}
+
+/// The number of fields, members or elements; `None` for a string.
+pub(crate) fn length(entry: &Entry) -> Option<usize> {
+    let (kind, payload) = (Kind::of(entry), &entry.payload);
+    match kind {
+        _ if let Some(head) = Head::of(entry) => Some(head.lengths[0]),
+        Kind::String => None,
+        Kind::List => Some(Trees::decode(payload).len(list::ELEMENTS)),
+        Kind::SortedSet => Some(Trees::decode(payload).len(sorted_set::BY_NAME)),
+        Kind::Stream => Some(Trees::decode(payload).len(stream::ENTRIES)),
+        Kind::Hash | Kind::Set => Some(members(kind, payload).count()),
+    }
+}
+
+/// The size of a value, with all its pages.
+pub(crate) fn bytes(kind: Kind, payload: &[u8]) -> usize {
+    Head::decode(kind, payload).map_or(payload.len(), |head| head.inline_bytes(kind))
+}
+
+fn lines<'a>(parts: impl Iterator<Item = &'a [u8]>) -> Bytes {
+    parts.filter_map(|part| str::from_utf8(part).ok()).collect::<Vec<_>>().join("\n").into()
+}
+
+/// Appends a JSON string.
+pub fn put_quoted(text: &mut Vec<u8>, bytes: &[u8]) {
+    text.push(b'"');
+    for &byte in bytes {
+        match byte {
+            b'"' | b'\\' => text.extend([b'\\', byte]),
+            b'\n' => text.extend(b"\\n"),
+            ..b' ' => text.extend(format!("\\u{byte:04x}").bytes()),
+            _ => text.push(byte),
+        }
+    }
+    text.push(b'"');
+}
+
+/// The names and values in the inline form of a hash or set.
+pub(crate) fn members(kind: Kind, mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    std::iter::from_fn(move || {
+        let name = take_part(&mut rest)?;
+        Some((name, if kind == Kind::Hash { take_part(&mut rest)? } else { &[] }))
+    })
+}
+
+fn take_part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (length, start) = varint(rest)?;
+    let (part, after) = rest.get(start..)?.split_at_checked(usize::try_from(length).ok()?)?;
+    *rest = after;
+    Some(part)
+}
+
+fn put_part(payload: &mut impl BufMut, part: &[u8]) {
+    put_varint(payload, part.len() as u64);
+    payload.put_slice(part);
+}
+
+fn part_bytes(part: &[u8]) -> usize {
+    part.len().max(1).ilog2() as usize / 7 + 1 + part.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::causality::Dot;
+    use crate::time::Hlc;
+
+    fn entry(kind: Kind, members: &[(&'static [u8], &'static [u8])]) -> Entry {
+        let members = members.iter().map(|&(name, value)| (name.into(), value.into())).collect();
+        let payload = encode_members(kind, &members);
+        Entry { tag: kind.tag(), ..Entry::register(Dot::default(), Hlc(0), payload) }
+    }
+
+    #[test]
+    fn the_stored_form_is_fixed() {
+        let hash = entry(Kind::Hash, &[(b"b", b""), (b"a", b"xy")]);
+        assert_eq!((hash.tag, &hash.payload[..]), (1, &b"\x01a\x02xy\x01b\x00"[..]));
+        let set = entry(Kind::Set, &[(b"b", b""), (b"", b"")]);
+        assert_eq!((set.tag, &set.payload[..]), (2, &b"\x00\x01b"[..]));
+    }
+
+    #[test]
+    fn a_collection_is_shown_as_json_and_searched_by_its_values() {
+        let hash = entry(Kind::Hash, &[(b"a", b"one \"1\"\t"), (b"b", b"\xff"), (b"c", b"two")]);
+        assert_eq!(
+            shown(&hash),
+            &b"{\"a\":\"one \\\"1\\\"\\u0009\",\"b\":\"\xff\",\"c\":\"two\"}"[..]
+        );
+        assert_eq!(searchable(&hash), r#"{"a":"one \"1\"\u0009","c":"two"}"#);
+        let set = entry(Kind::Set, &[(b"y", b""), (b"x", b"")]);
+        assert_eq!((shown(&set), searchable(&set)), (r#"["x","y"]"#.into(), "x\ny".into()));
+    }
+}

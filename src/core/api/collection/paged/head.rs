@@ -1,0 +1,114 @@
+//! The head of a paged collection, which is the value of its key, and the names of its pages.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::api::collection::Kind;
+use crate::api::collection::trees::TREES_MAX;
+use crate::causality::{Dot, Entry};
+
+/// Starts the payload of a head. No inline payload starts so, because varints are the shortest.
+const MARKER: [u8; 2] = [0x80, 0x00];
+
+/// Names the pages of one collection for its whole life, also across RENAME.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Generation(u64, u64);
+
+/// Names a page within its partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PageId {
+    pub(crate) generation: Generation,
+    pub(crate) number: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Head {
+    pub generation: Generation,
+    /// Counts the writes. A page has the version of the last write that changed it.
+    pub(super) version: u32,
+    /// The bytes of all pairs.
+    pub(super) bytes: usize,
+    /// The number of pairs in each tree.
+    pub(crate) lengths: [usize; TREES_MAX],
+    pub(crate) changes: Changes,
+}
+
+/// How the ranks in the first tree have moved, so that a reader can resume by rank.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Changes {
+    pub(crate) added: u64,
+    pub(crate) removed: u64,
+    /// The pairs removed at the front, less those added there.
+    pub(crate) front: i64,
+    /// The pairs that were added or removed at neither end.
+    pub(crate) in_middle: u64,
+}
+
+impl Generation {
+    /// For a user's collection that gets its first pages with this write.
+    pub(crate) fn of_key(dot: Dot) -> Self {
+        Self(dot.actor.0, dot.seq << 1)
+    }
+
+    /// The same for the directory of a partition.
+    pub(crate) fn of_directory(dot: Dot) -> Self {
+        Self(dot.actor.0, dot.seq << 1 | 1)
+    }
+
+    /// The page that holds the roots.
+    pub fn anchor(self) -> PageId {
+        PageId { generation: self, number: 0 }
+    }
+}
+
+impl PageId {
+    /// The value of a partition's directory. No collection has this generation.
+    pub const DIRECTORY: Self = Self { generation: Generation(0, 0), number: u64::MAX };
+
+    /// Bytes that are ordered as the ids are.
+    pub(crate) fn encode(self) -> Bytes {
+        let Self { generation: Generation(actor, seq), number } = self;
+        [actor, seq, number].map(u64::to_be_bytes).concat().into()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (&[actor, seq, number], []) = bytes.as_chunks() else { return None };
+        let [actor, seq, number] = [actor, seq, number].map(u64::from_be_bytes);
+        Some(Self { generation: Generation(actor, seq), number })
+    }
+}
+
+impl Head {
+    /// The head that a version of a key holds, if that is a paged collection.
+    pub fn of(entry: &Entry) -> Option<Self> {
+        Self::decode(Kind::of(entry), &entry.payload)
+    }
+
+    pub fn decode(kind: Kind, payload: &[u8]) -> Option<Self> {
+        let rest = payload.strip_prefix(&MARKER).filter(|_| kind != Kind::String)?;
+        postcard::from_bytes(rest).ok()
+    }
+
+    /// About the length of the inline form, in which a set leaves out its empty values.
+    pub(crate) fn inline_bytes(&self, kind: Kind) -> usize {
+        self.bytes.saturating_sub(if kind == Kind::Set { self.lengths[0] } else { 0 })
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        postcard::to_extend(self, MARKER.to_vec()).expect("it is encoded into memory").into()
+    }
+}
+
+impl Changes {
+    pub(super) fn on_insert(&mut self, is_first: bool, is_last: bool) {
+        self.added += 1;
+        self.front -= i64::from(is_first && !is_last);
+        self.in_middle += u64::from(!is_first && !is_last);
+    }
+
+    pub(super) fn on_removal(&mut self, count: usize, is_first: bool, is_last: bool) {
+        self.removed += count as u64;
+        self.front = self.front.saturating_add_unsigned(if is_first { count as u64 } else { 0 });
+        self.in_middle += if is_first || is_last { 0 } else { count as u64 };
+    }
+}

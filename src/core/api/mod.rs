@@ -1,0 +1,635 @@
+//! The protocol-independent request API: requests, replies and errors.
+//!
+//! A protocol decodes bytes into a [`Request`] and encodes a [`Reply`]; it makes no decisions. A
+//! request has one of three outcomes: OK, REFUSED (never applied, now or later) or UNKNOWN (may
+//! have been applied; read the key before writing it again).
+
+mod access;
+mod bucket;
+mod cause;
+pub(crate) mod changes;
+pub mod collection;
+mod conditional;
+mod consistency;
+pub(crate) mod convergent;
+mod expiry;
+mod fault;
+mod merge;
+mod parts;
+mod placed_bucket;
+mod request_id;
+pub mod scope;
+pub mod search;
+pub mod search_fields;
+mod session;
+pub mod transaction;
+mod verify;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+pub use access::{
+    Access, AccessExt, BadTokens, Denial, Grant, Role, TOKEN_BYTES, Tokens, TokensExt, is_name,
+};
+pub use bucket::{
+    BUCKET_NAME_BYTES_MAX, Bucket, BucketChange, Buckets, Concurrent, Policy, databases,
+    is_bucket_name,
+};
+pub use cause::{Cause, Fate, Version};
+pub use changes::Changes;
+pub use conditional::{Command, Condition, Lag, Mode, Rejection, Replication};
+pub use consistency::Consistency;
+pub use convergent::ConvergentWrite;
+pub use expiry::{ENDS, EXPIRY_MS_MAX, Expiry, OnlyIf, TTL_WORDS};
+pub use fault::{Fault, Outcome};
+pub use merge::Merge;
+pub use parts::{Download, STAGING_BUCKET, Upload};
+pub use placed_bucket::PlacedBucket;
+pub use request_id::{Attempt, RequestId, SEVERAL_KEYS, may_have_more_keys, print_of_part};
+pub use search::{Search, Searched};
+pub use session::{IN_SESSION, Session, SessionExt};
+pub use transaction::{Broadcast, BroadcastExt, Transaction};
+pub use verify::{Compared, Standing, VERIFIED_MAX, Verified};
+
+use crate::causality::{Dot, Entry, NodeId, PartitionClock, SessionPart, VersionVector};
+use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::time::Hlc;
+
+/// Consistency level: how many replicas must take part, relative to the size of the replica set.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(rename_all = "lowercase")]
+pub enum Level {
+    /// One replica.
+    One,
+    /// Sloppy quorum. Like `quorum`, but a write also succeeds if at least one replica has it and
+    /// fallback nodes store hints for the replicas that did not acknowledge.
+    #[default]
+    Sloppy,
+    /// A majority of the replica set.
+    Quorum,
+    /// Like `quorum`, and a read makes its result durable on a majority before it replies.
+    Strict,
+    /// Every replica.
+    All,
+}
+
+/// One client operation with its options.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Request {
+    /// The operation.
+    pub op: Op,
+    /// The consistency level.
+    pub level: Level,
+    /// True if the client chose no level, so the bucket's policy applies. The shard that accepts
+    /// the request resolves this; it is not sent to other nodes.
+    pub by_policy: bool,
+    /// Overrides the level's read quorum. A value above the replica count fails with `bad_level`.
+    pub r: Option<u8>,
+    /// Overrides the level's write quorum. A value above the replica count fails with `bad_level`.
+    pub w: Option<u8>,
+    /// Remaining timeout in milliseconds. Every node that forwards the request reduces it.
+    pub left_ms: u32,
+    /// The client's idempotency key. If `None`, the coordinator generates one when needed.
+    pub request_id: Option<RequestId>,
+    /// Whether another attempt of this request may have been applied.
+    pub attempt: Attempt,
+    /// Whether the reply to a single-key write includes the replaced value (for [`Op::Expire`], the
+    /// current value). [`Op::Count`] then takes each partition's largest count, which may include
+    /// deleted keys. [`Op::Verify`] with `keys` then reports only contents that have diverged, and
+    /// its cursors are slots instead of partitions. [`Op::Scan`] then also lists the keys that have
+    /// expired and are not purged yet.
+    pub previous: bool,
+    /// Whether the reply includes the context token and vector clock. Building them costs as much
+    /// as the read, and plain commands need neither. Not sent to other nodes, which always build
+    /// them.
+    pub context: bool,
+    /// The client's session state, if it uses a session. A read must then reflect every event in
+    /// it, and a batch reports its dots.
+    pub session: Option<Box<SessionPart>>,
+}
+
+/// A client operation on a shard. Key and value sizes have already been checked against the limits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Op {
+    /// Reads the siblings of a key. Reply: [`Reply::Read`].
+    Get {
+        /// The key to read.
+        key: Key,
+    },
+    /// Writes a value. Reply: [`Reply::Written`].
+    Put {
+        /// The key to write.
+        key: Key,
+        /// The new value.
+        value: Bytes,
+        /// The causal context: the versions that this write supersedes.
+        context: WriteContext,
+        /// When the value expires.
+        expiry: Expiry,
+    },
+    /// Deletes the versions that the context covers. Reply: [`Reply::Written`].
+    Delete {
+        /// The key to delete.
+        key: Key,
+        /// The causal context: the versions that this delete removes.
+        context: WriteContext,
+    },
+    /// Writes several keys atomically; each write supersedes the versions that its leader holds.
+    /// Reply: [`Reply::BatchWritten`].
+    Batch {
+        /// The writes. Keys must be distinct.
+        items: Vec<Item>,
+        /// The origin of the batch and its isolation requirement.
+        kind: BatchKind,
+    },
+    /// Lists a page of keys in token order. Reply: [`Reply::Page`].
+    Scan(Scan),
+    /// Counts the live keys of a bucket. Reply: [`Reply::Count`].
+    Count {
+        /// The bucket to count.
+        bucket: BucketId,
+    },
+    /// Reports a key's placement and each replica's versions of it. Reply: [`Reply::Explained`].
+    Explain {
+        /// The key to inspect.
+        key: Key,
+    },
+    /// Asks whether the write with this request id was applied. Reply: [`Reply::Outcome`].
+    Outcome {
+        /// The request id of the write.
+        id: RequestId,
+        /// A key of that write.
+        key: Key,
+    },
+    /// Lists keys with more than one sibling, in token order. Reply: [`Reply::Conflicts`].
+    Conflicts {
+        /// The bucket to search.
+        bucket: BucketId,
+        /// The token at which to start.
+        cursor: Token,
+        /// Maximum number of keys to return.
+        limit: u32,
+    },
+    /// Changes the expiry of the current value by rewriting it over the versions that the leader
+    /// holds. Reply: [`Reply::Written`], or [`Reply::Unchanged`] if there is nothing to change.
+    Expire {
+        /// The key whose expiry changes.
+        key: Key,
+        /// The new expiry. A time in the past turns the write into a delete.
+        expiry: Expiry,
+        /// The condition on the current expiry.
+        only_if: OnlyIf,
+    },
+    /// Checks whether the replicas of consecutive partitions agree. Reply: [`Reply::Verified`].
+    Verify {
+        /// The first partition.
+        from: PartitionId,
+        /// Maximum number of partitions to report.
+        limit: u16,
+        /// Compare keys instead of clocks; this covers a single partition.
+        keys: bool,
+    },
+    /// Creates a bucket or changes its policy. Reply: [`Reply::Defined`].
+    Define(Box<BucketChange>),
+    /// A command that came with the log of each partition. Its variant names the reply.
+    Conditional(Box<Command>),
+    /// Searches a bucket, or manages its index. Reply: [`Reply::Searched`].
+    Search(Box<Search>),
+}
+
+/// One write in a batch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Item {
+    /// The key to write.
+    pub key: Key,
+    /// The new value.
+    pub value: Bytes,
+    /// When the value expires.
+    pub expiry: Expiry,
+}
+
+/// The causal context of a write, which determines the versions that it supersedes. See
+/// `docs/consistency.md`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WriteContext {
+    /// Every version that the leader holds.
+    #[default]
+    Known,
+    /// The version that this connection last read from the key.
+    Shown(Dot),
+    /// A context token from a read, not yet verified. An empty token supersedes nothing.
+    Token(Bytes),
+}
+
+/// The origin of a batch and its isolation requirement.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BatchKind {
+    /// A client batch. If no node replicates all its keys, it uses a batch log and is not isolated.
+    #[default]
+    Any,
+    /// A client batch that must be isolated, or else fails with `not_one_group`.
+    Isolated,
+    /// One replica group's part of a logged batch, sent by the batch's coordinator.
+    Part,
+    /// Part of a logged batch that another node replays for a failed coordinator. The batch was
+    /// logged at this time; newer values are not replaced.
+    Finish(Hlc),
+}
+
+/// The parameters for one page of a scan.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scan {
+    /// The bucket to scan.
+    pub bucket: BucketId,
+    /// The token at which to start; `Token(0)` is the start of the ring.
+    pub cursor: Token,
+    /// Maximum number of keys. A page exceeds it only to include all keys of its last token.
+    pub limit: u32,
+    /// Return only keys with this prefix.
+    pub prefix: Bytes,
+    /// Return only keys that match this Redis glob pattern; empty matches all.
+    pub pattern: Bytes,
+    /// Whether to return values too.
+    pub values: bool,
+}
+
+/// The reply to a [`Request`]. Every request gets exactly one, by its deadline.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reply {
+    /// Reply to [`Op::Get`].
+    Read(Read),
+    /// Reply to [`Op::Put`], [`Op::Delete`] and [`Op::Expire`].
+    Written(Written),
+    /// Reply to [`Op::Batch`].
+    BatchWritten {
+        /// Number of keys.
+        count: u32,
+        /// Whether the batch is isolated: a reader that saw one new value never sees an older value
+        /// of another of its keys.
+        isolated: bool,
+        /// The dots of the writes, if the request carried a session. All are listed, because a
+        /// replica may receive some of the writes without the others.
+        events: Vec<(PartitionId, Dot)>,
+    },
+    /// Reply to [`Op::Scan`].
+    Page(Page),
+    /// Reply to [`Op::Count`].
+    Count(u64),
+    /// Reply to [`Op::Explain`].
+    Explained(Explained),
+    /// Reply to [`Op::Conflicts`].
+    Conflicts(Conflicts),
+    /// Reply to [`Op::Outcome`].
+    Outcome(Settled),
+    /// The request failed. The fault says whether anything may have been applied.
+    Fault(Fault),
+    /// Reply to [`Op::Expire`] when the expiry did not change or the key does not exist.
+    Unchanged {
+        /// Whether the key has a value.
+        existed: bool,
+        /// The value, if requested.
+        shown: Option<Bytes>,
+    },
+    /// Reply to [`Op::Verify`].
+    Verified(Verified),
+    /// Reply to [`Op::Define`]: the change is in the layout as of this epoch.
+    Defined {
+        /// The layout epoch.
+        epoch: u64,
+    },
+    /// Reply to [`Op::Search`].
+    Searched(Box<Searched>),
+}
+
+/// The result of reading a key. An absent key has no siblings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Read {
+    /// The winner first (highest timestamp, then dot), then the losers in the same order.
+    pub siblings: Vec<Entry>,
+    /// The context token. A write that carries it supersedes all these siblings.
+    pub context: Bytes,
+    /// The plain vector clock, for display.
+    pub vector_clock: VersionVector,
+    /// For a reader with a session: the events of this partition that the session has now seen and
+    /// that some replica may still lack.
+    pub unsettled: PartitionClock,
+    /// The rule that merges the siblings into one value; `None` if there is no rule or only one
+    /// sibling.
+    pub merge: Option<Merge>,
+}
+
+impl Read {
+    /// A result with only these siblings (winner first), without context or clocks.
+    pub fn of(siblings: Vec<Entry>, merge: Option<Merge>) -> Self {
+        Self {
+            siblings,
+            context: Bytes::new(),
+            vector_clock: VersionVector::new(),
+            unsettled: PartitionClock::new(),
+            merge,
+        }
+    }
+}
+
+/// The result of a write.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Written {
+    /// The dot assigned to the write.
+    pub dot: Dot,
+    /// Whether the leader held a live value before the write.
+    pub existed: bool,
+    /// The context token that covers the write.
+    pub context: Bytes,
+    /// Number of replicas on which the write was durable at the time of the reply.
+    pub acks_home: u8,
+    /// Number of fallback nodes that had durably stored a hint by then.
+    pub acks_fallback: u8,
+    /// Number of siblings after the write.
+    pub siblings: u32,
+    /// If requested, the winner among the replaced values (for [`Op::Expire`], the current value).
+    pub previous: Option<Bytes>,
+}
+
+/// A page of keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Page {
+    /// Keys in token order, with their values if requested.
+    pub items: Vec<(Key, Option<Read>)>,
+    /// The cursor for the next page; `Token(0)` means the scan is complete.
+    pub next: Token,
+}
+
+/// A key's placement and its state on each replica.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Explained {
+    /// The inspected key.
+    pub key: Key,
+    /// The key's Redis hash slot.
+    pub slot: u16,
+    /// The key's partition.
+    pub partition: PartitionId,
+    /// The epoch of the layout used to find the replicas.
+    pub epoch: u64,
+    /// The replicas in preference order.
+    pub replicas: Vec<Replica>,
+}
+
+/// One replica's report on a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replica {
+    /// The node's id.
+    pub node: NodeId,
+    /// The node's name.
+    pub name: String,
+    /// The key's state there; `None` if the node timed out.
+    pub holds: Option<Holding>,
+}
+
+/// The state of a key at one replica.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Holding {
+    /// The record is corrupt, so this replica does not know the key's state.
+    Unknown,
+    /// The versions, winner first; none if the key is absent.
+    Versions {
+        /// Dot, timestamp and length of each sibling.
+        siblings: Vec<(Dot, Hlc, u64)>,
+        /// The plain vector clock, which covers both live and superseded versions.
+        vector_clock: VersionVector,
+        /// How the key's newest record reached this replica.
+        cause: Cause,
+    },
+}
+
+/// The outcome of an earlier write.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settled {
+    /// Whether the write was applied.
+    pub known: Known,
+    /// The evidence, or the reason why the outcome is unknown.
+    pub detail: String,
+}
+
+/// Whether a write was applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Known {
+    /// The write was applied.
+    Applied,
+    /// The write was not applied and never will be.
+    NotApplied,
+    /// The outcome cannot be determined.
+    Unknown,
+}
+
+/// Keys with more than one sibling.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Conflicts {
+    /// Each key with its siblings, the winner first.
+    pub items: Vec<(Key, Vec<Entry>)>,
+    /// The cursor for the next page; `Token(0)` means the scan is complete.
+    pub next: Token,
+}
+
+/// Whether the timeout of a new request is a default, which grows with the distance between sites.
+pub(crate) fn is_default_timeout(ms: u32) -> bool {
+    ms == crate::limits::READ_TIMEOUT_MS || ms == crate::limits::WRITE_TIMEOUT_MS
+}
+
+/// The timeout of a request whose client has asked for `ms`. It must not grow, and the released
+/// [`Request`] has no field to say so. So it is a millisecond short if it equals a default.
+pub(crate) fn chosen_timeout_ms(ms: u32) -> u32 {
+    ms - u32::from(is_default_timeout(ms))
+}
+
+impl Request {
+    /// A request for `op` with the default consistency level and timeout.
+    pub fn new(op: Op) -> Self {
+        let left_ms = if op.is_write() {
+            crate::limits::WRITE_TIMEOUT_MS
+        } else if matches!(op, Op::Search(_)) {
+            crate::limits::SEARCH_TIMEOUT_MS
+        } else {
+            crate::limits::READ_TIMEOUT_MS
+        };
+        Self {
+            op,
+            level: Level::default(),
+            by_policy: false,
+            r: None,
+            w: None,
+            left_ms,
+            request_id: None,
+            attempt: Attempt::First,
+            previous: false,
+            context: true,
+            session: None,
+        }
+    }
+
+    /// Whether the request returns the value that it replaces. Only one leader may execute such a
+    /// request: a second one would return the state that the first left behind.
+    pub fn takes(&self) -> bool {
+        self.previous && !matches!(self.op, Op::Expire { .. })
+    }
+}
+
+impl Op {
+    /// The key of a single-key operation.
+    pub fn key(&self) -> Option<&Key> {
+        match self {
+            Self::Get { key }
+            | Self::Put { key, .. }
+            | Self::Delete { key, .. }
+            | Self::Expire { key, .. }
+            | Self::Outcome { key, .. }
+            | Self::Explain { key } => Some(key),
+            Self::Conditional(command) => command.key(),
+            Self::Batch { .. }
+            | Self::Scan(_)
+            | Self::Count { .. }
+            | Self::Verify { .. }
+            | Self::Search(_)
+            | Self::Define(_)
+            | Self::Conflicts { .. } => None,
+        }
+    }
+
+    /// The bucket whose keys the operation accesses, if any.
+    pub fn bucket(&self) -> Option<BucketId> {
+        match self {
+            Self::Get { key }
+            | Self::Put { key, .. }
+            | Self::Delete { key, .. }
+            | Self::Expire { key, .. }
+            | Self::Outcome { key, .. }
+            | Self::Explain { key } => Some(key.bucket),
+            Self::Batch { items, .. } => items.first().map(|item| item.key.bucket),
+            Self::Conditional(command) => command.bucket(),
+            Self::Scan(scan) => Some(scan.bucket),
+            Self::Search(search) => search.bucket(),
+            Self::Count { bucket } | Self::Conflicts { bucket, .. } => Some(*bucket),
+            Self::Verify { .. } | Self::Define(_) => None,
+        }
+    }
+
+    /// Total size of the keys and values, in bytes.
+    pub fn bytes(&self) -> usize {
+        if let Self::Batch { items, .. } = self {
+            return items.iter().map(Item::bytes).sum();
+        }
+        if let Self::Conditional(command) = self {
+            return command.bytes();
+        }
+        let value = if let Self::Put { value, .. } = self { value.len() } else { 0 };
+        value + self.key().map_or(0, |key| key.bytes.len())
+    }
+
+    /// Whether the operation may modify data.
+    pub fn is_write(&self) -> bool {
+        match self {
+            Self::Put { .. }
+            | Self::Delete { .. }
+            | Self::Expire { .. }
+            | Self::Batch { .. }
+            | Self::Define(_) => true,
+            Self::Conditional(command) => command.is_write(),
+            Self::Get { .. }
+            | Self::Scan(_)
+            | Self::Count { .. }
+            | Self::Explain { .. }
+            | Self::Verify { .. }
+            | Self::Search(_)
+            | Self::Outcome { .. }
+            | Self::Conflicts { .. } => false,
+        }
+    }
+
+    /// The expiry of the written value. For a batch, the expiry that all items share, or else
+    /// never.
+    pub fn expiry(&self) -> Expiry {
+        match self {
+            Self::Put { expiry, .. } | Self::Expire { expiry, .. } => *expiry,
+            Self::Batch { items, .. } => {
+                let first = items.first().map_or(Expiry::Never, |item| item.expiry);
+                let is_common = items.iter().all(|item| item.expiry == first);
+                if is_common { first } else { Expiry::Never }
+            }
+            Self::Get { .. }
+            | Self::Delete { .. }
+            | Self::Scan(_)
+            | Self::Count { .. }
+            | Self::Explain { .. }
+            | Self::Verify { .. }
+            | Self::Search(_)
+            | Self::Outcome { .. }
+            | Self::Define(_)
+            | Self::Conditional(_)
+            | Self::Conflicts { .. } => Expiry::Never,
+        }
+    }
+}
+
+impl Item {
+    /// An item that never expires.
+    pub fn new(key: Key, value: impl Into<Bytes>) -> Self {
+        Self { key, value: value.into(), expiry: Expiry::Never }
+    }
+
+    /// Bytes of key and value.
+    pub fn bytes(&self) -> usize {
+        self.key.bytes.len() + self.value.len()
+    }
+}
+
+impl BatchKind {
+    /// Whether this is part of a logged batch, which must eventually be applied.
+    pub fn is_owed(self) -> bool {
+        match self {
+            Self::Any | Self::Isolated => false,
+            Self::Part | Self::Finish(_) => true,
+        }
+    }
+}
+
+impl Known {
+    /// The name reported to clients.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Applied => "applied",
+            Self::NotApplied => "not_applied",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+impl Level {
+    /// Every level, the weakest first.
+    pub const ALL: [Self; 5] = [Self::One, Self::Sloppy, Self::Quorum, Self::Strict, Self::All];
+
+    /// Number of replicas that must take part, out of a replica set of `row` nodes.
+    pub fn required(self, row: usize) -> usize {
+        match self {
+            Self::One => 1,
+            Self::Sloppy | Self::Quorum | Self::Strict => row / 2 + 1,
+            Self::All => row,
+        }
+    }
+
+    /// The name that clients use.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::One => "one",
+            Self::Sloppy => "sloppy",
+            Self::Quorum => "quorum",
+            Self::Strict => "strict",
+            Self::All => "all",
+        }
+    }
+
+    /// Parses a level name, ignoring case.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name))
+    }
+}

@@ -1,0 +1,259 @@
+//! Transactions and broadcasts: the requests behind MULTI, scripts, hashes, sets and PUBLISH.
+//!
+//! Both are answered with an encoded `redis::Evaluated`: in `Written::previous` if keys were
+//! written, and otherwise in `Unchanged::shown`.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::collection::Kind;
+use super::scope::{AccessScope, forbidden};
+use super::{Fault, PlacedBucket, Read};
+use crate::causality::{ActorExt, Dot};
+use crate::hash::{BucketId, Key};
+use crate::time::Hlc;
+
+/// The first word of the statement that carries a scope. No command has this name.
+const SCOPE_WORD: &[u8] = b"(scope)";
+
+/// Redis commands that run as one unit: a MULTI block, a script, or one command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
+pub struct Transaction {
+    pub(crate) bucket: PlacedBucket,
+    pub(crate) statements: Vec<Statement>,
+    /// The keys that it names or watches, each once and in ascending order.
+    pub(crate) keys: Vec<Key>,
+    /// The watched keys, each with the [versions](watched_versions) that it must still have.
+    pub(crate) watched: Vec<(Key, Vec<Dot>)>,
+    /// Whether it is a MULTI block, whose result is an array.
+    pub(crate) is_block: bool,
+    pub(crate) impact: Impact,
+    pub(crate) has_publish: bool,
+    /// Whether it may use keys that it does not name: it has a script, or it lists keys.
+    pub(crate) has_script: bool,
+    /// The longest value that it may store.
+    pub(crate) value_bytes_max: u64,
+    /// Set for a single command that waits if it finds nothing. It is not sent to other nodes.
+    #[serde(skip)]
+    pub(crate) wait: Option<Wait>,
+    /// Set by the leader of the log: whether a run has asked for the keys of its bucket, and those
+    /// keys for the current run.
+    #[serde(skip)]
+    pub(crate) needs_listing: bool,
+    #[serde(skip)]
+    pub(crate) listing: Option<Arc<Listing>>,
+}
+
+/// Every key of a single-partition bucket, with its type and its expiry time.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Listing {
+    pub(crate) bucket: PlacedBucket,
+    pub(crate) keys: BTreeMap<Key, (Kind, u64)>,
+}
+
+/// How long a blocking command waits, and since when.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Wait {
+    /// 0 = without end.
+    pub(crate) timeout_ms: u64,
+    /// Set by the first attempt: the node's monotonic time in microseconds, and the client's place.
+    pub(crate) began: Option<(u64, Arrival)>,
+}
+
+/// When a client began to wait. It orders the clients of all nodes, and is unique on its own node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Arrival {
+    pub(crate) time: Hlc,
+    /// Tells apart clients with the same timestamp, since each shard has its own clock.
+    pub(crate) serial: u64,
+}
+
+impl Arrival {
+    pub(crate) const FIRST: Self = Self { time: Hlc(0), serial: 0 };
+    pub(crate) const LAST: Self = Self { time: Hlc(u64::MAX), serial: u64::MAX };
+}
+
+/// One command of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Statement {
+    /// Its words, one after the other.
+    pub(crate) frame: Bytes,
+    /// The range of each word in `frame`.
+    pub(crate) marks: Vec<Range<usize>>,
+    /// The source of the script that an EVALSHA names, if the coordinator has it.
+    pub(crate) script: Option<Bytes>,
+}
+
+/// The most that a transaction may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Impact {
+    Reads,
+    /// It is allowed on a full disk.
+    Removes,
+    Adds,
+}
+
+/// Notices for many shards. Each shard answers each notice with a number or a set of names, and
+/// the result is an array of the sums and unions. Nothing is stored, and nothing is sent twice.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Broadcast {
+    pub(crate) scope: Scope,
+    pub(crate) notices: Vec<Notice>,
+}
+
+#[easy_ext::ext(BroadcastExt)]
+pub impl Broadcast {
+    fn of(scope: Scope, notices: Vec<Notice>) -> Self {
+        Self { scope, notices }
+    }
+}
+
+/// The shards that a broadcast reaches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Scope {
+    Shard,
+    Node,
+    Cluster,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Notice {
+    /// Delivers a message. Answer: the subscriptions that it matched.
+    Publish {
+        channel: Bytes,
+        message: Bytes,
+    },
+    /// Answer: the subscribers of this channel.
+    CountSubscribers(Bytes),
+    /// Caches a script.
+    LoadScript(Bytes),
+    /// Answer: 1 if the script with this digest is cached.
+    HasScript(Bytes),
+    FlushScripts,
+    /// Answer: the keys of this bucket that the shard stores.
+    CountKeys(BucketId),
+    /// Answer: the subscribed channels that match a pattern, if there is one. Needs level 3.
+    ListChannels(Option<Bytes>),
+    /// Answer: the subscribed patterns. Needs feature level 3.
+    ListPatterns,
+    /// Asks whether a bucket is empty in the layout of this epoch. It is the only notice of its
+    /// broadcast, and has several answers (`shard/admin/census.rs`). From feature level 3 on.
+    Census {
+        bucket: BucketId,
+        epoch: u64,
+    },
+    /// Answer: the keys of this bucket that have a TTL. It is never sent to another node.
+    CountKeysWithTtl(BucketId),
+    /// Delivers a keyspace notification to those who may read the key that it is about. It needs
+    /// feature level 3.
+    KeyEvent {
+        about: (BucketId, Bytes),
+        channel: Bytes,
+        message: Bytes,
+    },
+}
+
+impl Transaction {
+    pub(crate) fn may_publish(&self) -> bool {
+        self.has_publish || self.has_script
+    }
+
+    /// Limits its scripts to a scope, which needs feature level 3. The encoding of the fields is
+    /// frozen, so the scope is a last statement. A leader that does not know it aborts.
+    pub(crate) fn set_scope(&mut self, scope: &AccessScope) {
+        let encoded = postcard::to_stdvec(scope).expect("it is encoded into memory");
+        self.statements.push(Statement::new([SCOPE_WORD, &encoded].into_iter()));
+    }
+
+    /// Its scope, if it has one.
+    pub(crate) fn scope(&self) -> Result<Option<AccessScope>, Fault> {
+        let unreadable = |_error| forbidden("run a script on a leader that cannot read its scope");
+        self.encoded_scope().map(postcard::from_bytes).transpose().map_err(unreadable)
+    }
+
+    pub(crate) fn has_scope(&self) -> bool {
+        self.encoded_scope().is_some()
+    }
+
+    /// Its statements without the scope.
+    pub(crate) fn commands(&self) -> &[Statement] {
+        &self.statements[..self.statements.len() - usize::from(self.has_scope())]
+    }
+
+    fn encoded_scope(&self) -> Option<&[u8]> {
+        self.statements.last()?.frame.strip_prefix(SCOPE_WORD)
+    }
+
+    /// Bytes of its commands and scripts.
+    pub(crate) fn bytes(&self) -> usize {
+        let bytes = |it: &Statement| it.frame.len() + it.script.as_ref().map_or(0, Bytes::len);
+        self.statements.iter().map(bytes).sum()
+    }
+
+    /// Whether its keys lie in more than one partition of a ring.
+    pub(crate) fn spans(&self, partitions: u16) -> bool {
+        let partition = |key: &Key| key.token.partition(partitions);
+        self.keys.first().map(partition) != self.keys.last().map(partition)
+    }
+}
+
+/// What a transaction carries of a key that WATCH has read: the dots of its versions, or if it has
+/// none, the zero dot and then the position of the partition's log.
+pub(crate) fn watched_versions(read: &Read) -> Vec<Dot> {
+    if !read.siblings.is_empty() {
+        return read.siblings.iter().map(|entry| entry.dot).collect();
+    }
+    let dots = read.vector_clock.iter().map(|(actor, seq)| Dot { actor, seq });
+    vec![Dot::default(), dots.filter(|dot| dot.actor.is_log()).max().unwrap_or_default()]
+}
+
+/// The position of the log at which a watched key was absent, if it was.
+pub(crate) fn absent_at(versions: &[Dot]) -> Option<Dot> {
+    let [first, position] = versions else { return None };
+    (*first == Dot::default()).then_some(*position)
+}
+
+impl Statement {
+    /// Copies the words of a command, so that it keeps no larger buffer alive.
+    pub(crate) fn new(words: impl Iterator<Item = impl AsRef<[u8]>> + Clone) -> Self {
+        let bytes = words.clone().map(|word| word.as_ref().len()).sum();
+        let (mut frame, mut marks) = (Vec::with_capacity(bytes), Vec::new());
+        for word in words {
+            let start = frame.len();
+            frame.extend_from_slice(word.as_ref());
+            marks.push(start..frame.len());
+        }
+        Self { frame: frame.into(), marks, script: None }
+    }
+}
+
+impl Broadcast {
+    /// Bytes of its messages and scripts.
+    pub(crate) fn bytes(&self) -> usize {
+        let bytes = |notice: &Notice| match notice {
+            Notice::Publish { channel, message } | Notice::KeyEvent { channel, message, .. } => {
+                channel.len() + message.len()
+            }
+            Notice::CountSubscribers(bytes)
+            | Notice::LoadScript(bytes)
+            | Notice::HasScript(bytes) => bytes.len(),
+            Notice::ListChannels(pattern) => pattern.as_ref().map_or(0, Bytes::len),
+            Notice::FlushScripts
+            | Notice::CountKeys(_)
+            | Notice::CountKeysWithTtl(_)
+            | Notice::ListPatterns
+            | Notice::Census { .. } => 0,
+        };
+        self.notices.iter().map(bytes).sum()
+    }
+
+    /// Whether it changes the cached scripts, so that later commands must wait for it.
+    pub(crate) fn changes_scripts(&self) -> bool {
+        self.notices.iter().any(|it| matches!(it, Notice::LoadScript(_) | Notice::FlushScripts))
+    }
+}

@@ -1,0 +1,24 @@
+//! Timestamps for values that the log writes beside plain writes.
+//!
+//! Such a value must lose against every plain write that is still under way. So it is timestamped
+//! before the oldest write that can still be acknowledged, unless the version that it replaces is
+//! newer. The counter of the timestamp says so, and reports show the true time.
+
+use super::Dot;
+use crate::causality::ActorExt;
+use crate::limits::TIMEOUT_MS_MAX;
+use crate::time::Hlc;
+
+/// The counter of a backdated timestamp.
+const BACKDATED: u64 = 0xfff0;
+
+/// The earliest timestamp for a value that the log writes at `now`.
+pub(crate) fn backdated(now: Hlc) -> Hlc {
+    Hlc(Hlc::from_unix_ms(now.unix_ms().saturating_sub(TIMEOUT_MS_MAX.into())).0 | BACKDATED)
+}
+
+/// When a version was written, in milliseconds since the Unix epoch.
+pub(crate) fn written_ms(dot: Dot, hlc: Hlc) -> u64 {
+    let is_backdated = dot.actor.is_log() && hlc.0 & 0xffff == BACKDATED;
+    hlc.unix_ms() + if is_backdated { TIMEOUT_MS_MAX.into() } else { 0 }
+}

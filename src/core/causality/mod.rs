@@ -1,0 +1,24 @@
+//! Causality tracking: dots, partition clocks and objects with siblings. All are pure values.
+//!
+//! Dots are minted per (partition, actor). Each replica keeps one clock per partition. Each key
+//! keeps its siblings and only the part of its causal context that the partition clock does not
+//! already cover. Source: Goncalves, Almeida, Baquero, Fonte, "DottedDB: Anti-Entropy without
+//! Merkle Trees, Deletes without Tombstones", SRDS 2017, scoped to a partition instead of a node.
+
+#![warn(clippy::indexing_slicing, clippy::as_conversions)]
+
+mod backdating;
+mod clock;
+mod context;
+mod dot;
+mod object;
+mod retry;
+mod session;
+
+pub(crate) use backdating::{backdated, written_ms};
+pub use clock::PartitionClock;
+pub use context::{ContextError, decode_context, encode_context};
+pub use dot::{Actor, ActorExt, Dot, Dots, NodeId, NodeTag, VersionVector};
+pub(crate) use object::PART_TAG_MIN;
+pub use object::{Entry, EntryExt, Object, Put, fill, fill_from_siblings, merge, put, strip};
+pub use session::{Ring, SessionPart, SessionToken};

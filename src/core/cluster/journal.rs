@@ -1,0 +1,188 @@
+//! The control plane's persistent state: its slots in the WAL, and which records are durable.
+//!
+//! Every record is a complete state that replaces the previous record of its slot. Each body starts
+//! with a format number. Invariant: a message that depends on a record carries its [`Seq`] and is
+//! sent only once that record is durable.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::membership::gossip::Moved;
+use super::membership::rollback::RebuildState;
+use super::message::{Ballot, NodePosition, Refusal};
+use super::{ClusterId, ControlRecord, Layout, Output};
+use crate::causality::NodeId;
+use crate::cluster::LayoutExt;
+use crate::seq::Seq;
+
+/// Number of layouts that a node retains. A node that missed more changes skips the gap. Smaller in
+/// tests, so that they reach the limit.
+pub(crate) const CHAIN_LINKS_MAX: u64 = if cfg!(test) { 4 } else { 32 };
+
+pub(crate) const FORMAT: u8 = 2;
+const SLOT_EPOCH: u8 = 0;
+const SLOT_ACCEPTOR: u8 = 1;
+const SLOT_JOIN_TARGET: u8 = 2;
+const SLOT_REBUILD: u8 = 3;
+const SLOT_PEER_POSITIONS: u8 = 4;
+/// Comes before the first record that holds a level-3 layout. It makes the WAL move to format 4.
+pub(crate) const SLOT_LOG_FORMAT_4: u8 = 13;
+/// Written only from feature level 2 on.
+const SLOT_MOVED: u8 = 14;
+/// Comes before the first record that holds a level-2 layout. It makes the WAL move to format 3.
+pub(crate) const SLOT_LOG_FORMAT: u8 = 15;
+/// The layout of epoch e is stored in slot `SLOT_CHAIN + e % CHAIN_LINKS_MAX`.
+const SLOT_CHAIN: u8 = 16;
+
+/// A Paxos acceptor's promised ballot and accepted value for one epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AcceptorRecord {
+    pub(crate) instance: u64,
+    pub(crate) promised: Ballot,
+    pub(crate) accepted: Option<(Ballot, Arc<Layout>)>,
+}
+
+/// The control-plane state recovered from the WAL at startup.
+#[derive(Debug, Default)]
+pub(crate) struct Recovered {
+    pub(crate) epoch: Option<u32>,
+    pub(crate) acceptor: Option<AcceptorRecord>,
+    pub(crate) join_target: Option<ClusterId>,
+    pub(crate) rebuild: RebuildState,
+    /// The last known WAL positions of the other members.
+    pub(crate) peer_positions: BTreeMap<NodeId, NodePosition>,
+    pub(crate) moved: Moved,
+    /// Ascending by epoch, without gaps, the newest last.
+    pub(crate) chain: Vec<Arc<Layout>>,
+}
+
+/// Numbers records and knows which are durable.
+#[derive(Debug, Default)]
+pub(crate) struct Journal {
+    newest: Seq,
+    durable: Seq,
+    /// The highest feature level whose log format this process has announced.
+    announced_level: u32,
+}
+
+impl Journal {
+    pub(crate) fn newest(&self) -> Seq {
+        self.newest
+    }
+
+    pub(crate) fn is_durable(&self, seq: Seq) -> bool {
+        seq <= self.durable
+    }
+
+    pub(crate) fn on_durable(&mut self, upto: Seq) {
+        self.durable = self.durable.max(upto.min(self.newest));
+    }
+
+    pub(crate) fn store_epoch(&mut self, epoch: u32, out: &mut Output) -> Seq {
+        self.write(SLOT_EPOCH, &epoch, out)
+    }
+
+    pub(crate) fn store_acceptor(&mut self, state: &AcceptorRecord, out: &mut Output) -> Seq {
+        if let Some((_, layout)) = &state.accepted {
+            self.raise_format_for(layout, out);
+        }
+        self.write(SLOT_ACCEPTOR, state, out)
+    }
+
+    pub(crate) fn store_join_target(&mut self, cluster: ClusterId, out: &mut Output) -> Seq {
+        self.write(SLOT_JOIN_TARGET, &cluster, out)
+    }
+
+    pub(crate) fn store_rebuild_state(&mut self, rebuild: RebuildState, out: &mut Output) -> Seq {
+        self.write(SLOT_REBUILD, &rebuild, out)
+    }
+
+    pub(crate) fn store_peer_positions(
+        &mut self,
+        peer_positions: &BTreeMap<NodeId, NodePosition>,
+        out: &mut Output,
+    ) -> Seq {
+        self.write(SLOT_PEER_POSITIONS, peer_positions, out)
+    }
+
+    pub(crate) fn store_moved(&mut self, moved: &Moved, out: &mut Output) -> Seq {
+        self.write(SLOT_MOVED, moved, out)
+    }
+
+    pub(crate) fn store_layout(&mut self, layout: &Layout, out: &mut Output) -> Seq {
+        self.raise_format_for(layout, out);
+        let place = u8::try_from(layout.epoch % CHAIN_LINKS_MAX).expect("a remainder of 32");
+        self.write(SLOT_CHAIN + place, layout, out)
+    }
+
+    fn raise_format_for(&mut self, layout: &Layout, out: &mut Output) {
+        if layout.has_level_2() && layout.feature_level > self.announced_level {
+            self.announced_level = layout.feature_level;
+            let slot = if layout.has_level_3() { SLOT_LOG_FORMAT_4 } else { SLOT_LOG_FORMAT };
+            self.write(slot, &(), out);
+        }
+    }
+
+    fn write<T: Serialize>(&mut self, slot: u8, state: &T, out: &mut Output) -> Seq {
+        let body = postcard::to_extend(state, vec![FORMAT]).expect("memory takes every record");
+        self.newest = Seq(self.newest.0 + 1);
+        out.records.push((self.newest, ControlRecord { slot, body: Bytes::from(body) }));
+        self.newest
+    }
+}
+
+impl Recovered {
+    /// Reads the newest record of each slot.
+    pub(crate) fn read(slots: &BTreeMap<u8, Bytes>) -> Result<Self, Refusal> {
+        let mut recovered = Self::default();
+        for (&slot, body) in slots {
+            match slot {
+                SLOT_EPOCH => recovered.epoch = Some(decode(slot, body)?),
+                SLOT_ACCEPTOR => recovered.acceptor = Some(decode(slot, body)?),
+                SLOT_JOIN_TARGET => recovered.join_target = Some(decode(slot, body)?),
+                SLOT_REBUILD => recovered.rebuild = decode(slot, body)?,
+                SLOT_PEER_POSITIONS => recovered.peer_positions = decode(slot, body)?,
+                SLOT_MOVED => recovered.moved = decode(slot, body)?,
+                SLOT_LOG_FORMAT | SLOT_LOG_FORMAT_4 => decode::<()>(slot, body)?,
+                SLOT_CHAIN.. => recovered.chain.push(Arc::new(decode(slot, body)?)),
+                _ => return Err(newer(slot)),
+            }
+        }
+        recovered.chain.sort_by_key(|layout| layout.epoch);
+        // Links from before a skipped gap may remain; keep only the run that ends at the newest.
+        let run = recovered.chain.windows(2).rposition(|pair| pair[0].epoch + 1 != pair[1].epoch);
+        if let Some(gap) = run {
+            recovered.chain.drain(..=gap);
+        }
+        Ok(recovered)
+    }
+}
+
+fn decode<T: DeserializeOwned>(slot: u8, body: &[u8]) -> Result<T, Refusal> {
+    match body {
+        [FORMAT, rest @ ..] => postcard::from_bytes(rest).map_err(|error| {
+            Refusal::new(
+                "control_record_damaged",
+                format!(
+                    "cannot read the cluster metadata in the log (slot {slot}): {error}; restore \
+                     the data directory from a backup, or empty it and start with --replace"
+                ),
+            )
+        }),
+        _ => Err(newer(slot)),
+    }
+}
+
+fn newer(slot: u8) -> Refusal {
+    Refusal::new(
+        "newer_format",
+        format!(
+            "the log has cluster metadata (slot {slot}) that this version cannot read; run the \
+             version that wrote it"
+        ),
+    )
+}

@@ -1,0 +1,118 @@
+//! Commits bucket changes to the layout. The member that a client asked proposes the change as the
+//! next layout, and retries whenever another proposal wins, until it is committed or the client
+//! times out.
+
+use super::eviction::needs_upgrade;
+use crate::api::search::{Definition, IndexChange};
+use crate::api::search_fields::FieldChoice;
+use crate::api::{BucketChange, Fault, Mode};
+use crate::cluster::{Context, Layout, LayoutExt};
+use crate::hash::BucketId;
+use crate::time::Mono;
+
+/// Pending bucket changes, each with its client's deadline.
+#[derive(Debug, Default)]
+pub(crate) struct BucketChanges(Vec<(Definition, Mono)>);
+
+impl BucketChanges {
+    pub(crate) fn push(&mut self, definition: Definition, until: Mono) {
+        self.0.push((definition, until));
+    }
+
+    /// The layout to propose for the changes that are not in the current one yet.
+    pub(crate) fn on_tick(&mut self, cx: &Context) -> Option<Layout> {
+        if self.0.is_empty() {
+            return None;
+        }
+        self.0.retain(|(_, until)| cx.now.mono < *until);
+        let next = cx.chain.layout()?.with_bucket_changes(self.0.iter().map(|(change, _)| change));
+        if next.is_none() {
+            // The remaining changes are invalid, and the clients' shards have already refused them.
+            self.0.clear();
+        }
+        next
+    }
+
+    /// The next timer. `next_attempt` is when this node may propose, or `None` if it must wait for
+    /// another event.
+    pub(crate) fn deadline(&self, next_attempt: Option<Mono>) -> Option<Mono> {
+        let first = self.0.iter().map(|(_, until)| *until).min()?;
+        Some(next_attempt.map_or(first, |next| next.min(first)))
+    }
+}
+
+impl Layout {
+    /// The mode of the cluster.
+    pub fn mode(&self) -> Mode {
+        self.extension.mode
+    }
+
+    /// Whether every read and write of a bucket goes through the log of its partition.
+    pub fn is_linearizable(&self, bucket: BucketId) -> bool {
+        self.extension.linearizable.contains(&bucket) || self.is_single_partition(bucket)
+    }
+
+    /// The fields of a bucket that are searched and embedded.
+    pub(crate) fn field_choice(&self, bucket: BucketId) -> FieldChoice {
+        self.extension.fields.get(&bucket).cloned().unwrap_or_default()
+    }
+
+    /// Applies a bucket change, and returns whether anything changed. After an error nothing has.
+    pub(crate) fn change_bucket(&mut self, change: &BucketChange) -> Result<bool, Fault> {
+        let id = BucketId::named(&change.name);
+        let was = self.extension.linearizable.contains(&id);
+        let wanted = change.linearizable.unwrap_or(was && !change.creates);
+        if wanted && !self.has_level_2() {
+            let text = String::from("a linearizable bucket needs `peerage cluster upgrade` first");
+            return Err(Fault::BadBucket { text });
+        }
+        if change.creates && wanted != was && self.buckets.has(id) {
+            let text = format!(
+                "the bucket {} exists already, with another policy; `bucket set` changes that",
+                change.name
+            );
+            return Err(Fault::BadBucket { text });
+        }
+        let has_changed = self.buckets.change(change, self.replicas)?;
+        if wanted {
+            self.extension.linearizable.insert(id);
+        } else {
+            self.extension.linearizable.remove(&id);
+        }
+        Ok(has_changed || wanted != was)
+    }
+
+    /// Applies all of a bucket change but `single_partition` and `convergent`, and returns whether
+    /// it changed anything. A refused one changes nothing.
+    pub(super) fn change_settings(
+        &mut self,
+        Definition { bucket, index, fields, .. }: &Definition,
+    ) -> Result<bool, Fault> {
+        if *index != IndexChange::default() && !self.has_level_2() {
+            let text =
+                "search needs feature level 2; run `peerage cluster upgrade` first".to_owned();
+            return Err(Fault::BadBucket { text });
+        }
+        let mut indexes = self.extension.indexes.clone();
+        let id = BucketId::named(&bucket.name);
+        let choice = self.field_choice(id).after(fields);
+        let has_new_fields = choice != self.field_choice(id);
+        if has_new_fields && !self.has_level_3() {
+            return Err(Fault::BadBucket { text: needs_upgrade("a choice of fields") });
+        }
+        let has_new_index = indexes.change(id, *index)? || has_new_fields;
+        if has_new_index && bucket.creates && self.buckets.has(id) {
+            let text = format!(
+                "the bucket {} exists already, with other search settings; \
+                 `bucket set` changes them",
+                bucket.name
+            );
+            return Err(Fault::BadBucket { text });
+        }
+        let has_new_policy = self.change_bucket(bucket)?;
+        self.extension.indexes = indexes;
+        self.extension.fields.insert(id, choice);
+        self.extension.fields.retain(|_, choice| *choice != FieldChoice::default());
+        Ok(has_new_index || has_new_policy)
+    }
+}

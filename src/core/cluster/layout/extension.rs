@@ -1,0 +1,65 @@
+//! Feature levels, and the part of a layout that exists from level 2 on.
+//!
+//! A level-1 layout is encoded exactly as the first release encoded it, so its hash never changes.
+//! A layout of level 2 or 3 is the same bytes followed by the [`Extension`]. At level 3 its
+//! `partitioning`, its `sites`, the sites' part of the ring state and its `fields` follow that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::partitioning::Partitioning;
+use super::sites::Site;
+use crate::api::Mode;
+use crate::api::search::Indexes;
+use crate::api::search_fields::FieldChoice;
+use crate::causality::NodeId;
+use crate::cluster::ring::RingState;
+use crate::hash::BucketId;
+
+/// The feature level of the first release: a fixed ring, and no [`Extension`].
+pub const LEVEL_1: u32 = 1;
+/// The feature level that adds the [`Extension`], and with it ring changes.
+pub const LEVEL_2: u32 = 2;
+/// The feature level that adds shard messages, records and single-partition buckets.
+pub(crate) const LEVEL_3: u32 = 3;
+/// The newest level that this version reads. New clusters start at it.
+pub const LEVEL_MAX: u32 = LEVEL_3;
+
+/// The fields of a layout that exist from feature level 2 on. A level-1 layout has the default.
+///
+/// The encoding is positional: once a level is released, its fields and their order are frozen.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Extension {
+    /// The running ring change and those that are queued.
+    pub(crate) ring: RingState,
+    pub(crate) mode: Mode,
+    /// The node that gets a head start in the first election: the one that was started with
+    /// `--primary`, or else the one that proposed a bootstrap from a peer list.
+    pub(crate) first_primary: Option<NodeId>,
+    /// The buckets whose reads and writes all go through the log.
+    pub(crate) linearizable: BTreeSet<BucketId>,
+    /// The search settings of the buckets.
+    pub(crate) indexes: Indexes,
+    /// Empty below level 3. The layout encodes it, after the other fields.
+    #[serde(skip)]
+    pub(crate) partitioning: Partitioning,
+    /// Empty below level 3 and without sites. The layout encodes it, after `partitioning`.
+    #[serde(skip)]
+    pub(crate) sites: Vec<Site>,
+    /// The buckets that name the fields to search or embed. Empty below level 3.
+    #[serde(skip)]
+    pub(crate) fields: BTreeMap<BucketId, FieldChoice>,
+}
+
+#[easy_ext::ext(ExtensionExt)]
+pub impl Extension {
+    fn indexes(&self) -> &Indexes {
+        &self.indexes
+    }
+
+    fn partitioning(&self) -> &Partitioning {
+        &self.partitioning
+    }
+}

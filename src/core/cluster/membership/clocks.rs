@@ -1,0 +1,333 @@
+//! Compares this node's wall clock with those of the other members.
+//!
+//! Every two seconds a node asks its peers for their time, and dates each answer at the middle of
+//! the round trip, as in Cristian's algorithm. It keeps a clock as its *origin*: wall-clock time
+//! minus local monotonic time. An origin does not depend on the local wall clock, so a jump of that
+//! clock is judged at once, against what the others reported before.
+//!
+//! A node is *suspect* if a majority of the members agree with one another and all differ from it
+//! by more than [`CLOCK_SKEW_MS_MAX`]. The shards are given the range of origins that are not
+//! suspect, and check their own reading of the clock against it at every step.
+
+use std::collections::BTreeMap;
+
+use super::round_trips::{RoundTrips, Samples};
+use crate::causality::NodeId;
+use crate::cluster::{Context, Message, Severity};
+use crate::limits::{CLOCK_SKEW_MS_MAX, CLOCK_WARNING_MS};
+use crate::time::{ClockCheck, ClockRange, Mono, Now};
+
+/// Time between two questions to a member, in milliseconds.
+const INTERVAL_MS: u64 = 2_000;
+/// Time between two rounds of questions and verdicts, in milliseconds.
+const ROUND_MS: u64 = 250;
+/// Most members that one round asks.
+const REQUESTS_MAX: usize = 25;
+/// Age at which a reading no longer counts, in milliseconds. It is also how long a node that has
+/// just started waits for a verdict.
+const READING_MS_MAX: u64 = 30_000;
+/// The shards are told of a change of the range once it exceeds this many milliseconds.
+const CHANGE_MS_MIN: u64 = 1_000;
+
+/// What a node knows about the clocks of its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClockReport {
+    /// Whether a majority of the members contradicts this node's clock.
+    pub is_suspect: bool,
+    /// How far this node's clock is ahead of the median of all known clocks, in milliseconds.
+    pub skew_ms: i64,
+    /// How far each member's clock is ahead of this node's, in milliseconds.
+    pub(crate) offsets: BTreeMap<NodeId, i64>,
+    /// The round-trip times to the members of other sites.
+    pub(crate) round_trips: RoundTrips,
+    /// Warnings for the operator.
+    pub(crate) notes: Vec<String>,
+}
+
+/// The state of the comparison.
+#[derive(Debug)]
+pub(crate) struct Clocks {
+    started: Mono,
+    next_round: Mono,
+    peers: BTreeMap<NodeId, Peer>,
+    /// The check that the shards have, and whether the shell has yet to pass it on.
+    check: ClockCheck,
+    has_new_check: bool,
+    report: ClockReport,
+    has_report: bool,
+    /// The least origin that the fastest clock in this round's answers can have, in microseconds.
+    fastest_us: Option<i64>,
+    /// The clocks of the last round, until the shell has passed them on.
+    new_range: Option<ClockRange>,
+    /// Changed round-trip times, until the shell has passed them on.
+    new_round_trips: Option<RoundTrips>,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    /// When it was last asked; only the answer to that question counts.
+    asked: Option<Mono>,
+    /// The origin of its clock in milliseconds, and when it was read.
+    reading: Option<(i64, Mono)>,
+    round_trip: Samples,
+    /// Whether the log has a warning about it that still holds.
+    is_off: bool,
+}
+
+impl Clocks {
+    pub(crate) fn new(now: Mono) -> Self {
+        Self {
+            started: now,
+            next_round: now,
+            peers: BTreeMap::new(),
+            check: ClockCheck::Pending,
+            has_new_check: true,
+            report: ClockReport::default(),
+            has_report: false,
+            fastest_us: None,
+            new_range: None,
+            new_round_trips: None,
+        }
+    }
+
+    /// Makes the next step run a round, because a link or an answer is new.
+    pub(crate) fn hurry(&mut self, now: Mono) {
+        self.next_round = now;
+    }
+
+    pub(crate) fn on_answer(&mut self, from: NodeId, asked: Mono, unix_ms: u64, now: Mono) {
+        let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.asked == Some(asked)) else {
+            return;
+        };
+        peer.round_trip.add(now.ms_since(asked));
+        let read_us = i64::try_from(unix_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
+        self.fastest_us = self.fastest_us.max(Some(read_us.saturating_sub_unsigned(now.0)));
+        // A slow answer says little about when the clock was read.
+        if now.ms_since(asked) > INTERVAL_MS {
+            return;
+        }
+        let origin = Now { mono: Mono(asked.0.midpoint(now.0)), unix_ms }.origin_ms();
+        let before = peer.reading.replace((origin, now));
+        if before.is_none_or(|(known, _)| known.abs_diff(origin) > CHANGE_MS_MIN) {
+            self.hurry(now);
+        }
+    }
+
+    /// The check for the shards, if it has changed. Pass it on before the view of the same step.
+    pub(crate) fn take_check(&mut self) -> Option<ClockCheck> {
+        std::mem::take(&mut self.has_new_check).then_some(self.check)
+    }
+
+    /// The other members' clocks for the shards, if there are new readings.
+    pub(crate) fn take_range(&mut self) -> Option<ClockRange> {
+        self.new_range.take()
+    }
+
+    /// The round-trip times for the shards, if they have changed.
+    pub(crate) fn take_round_trips(&mut self) -> Option<RoundTrips> {
+        self.new_round_trips.take()
+    }
+
+    /// The report of the last round, if it has not been taken.
+    pub(crate) fn take_report(&mut self) -> Option<ClockReport> {
+        std::mem::take(&mut self.has_report).then(|| self.report.clone())
+    }
+
+    pub(crate) fn deadline(&self, cx: &Context) -> Option<Mono> {
+        (cx.member_count() > 1).then_some(self.next_round)
+    }
+
+    /// Runs a round if one is due: asks members for their time, and judges this node's clock.
+    pub(crate) fn on_tick(&mut self, cx: &mut Context) {
+        let now = cx.now.mono;
+        let Some(link) = cx.chain.newest() else { return };
+        let roles = &link.layout.roles;
+        // A node that is left alone has no deadline for another round.
+        let is_left_alone = roles.len() == 1 && !self.peers.is_empty();
+        if now < self.next_round && !is_left_alone {
+            return;
+        }
+        self.next_round = now.plus_ms(ROUND_MS);
+        self.peers.retain(|node, _| roles.contains_key(node));
+        if link.layout.has_level_2() {
+            let mut requests = 0;
+            for &node in roles.keys().filter(|&&node| node != cx.me && cx.links.reaches(node)) {
+                let peer = self.peers.entry(node).or_default();
+                let is_due = peer.asked.is_none_or(|at| now.ms_since(at) >= INTERVAL_MS);
+                if is_due && requests < REQUESTS_MAX {
+                    requests += 1;
+                    peer.asked = Some(now);
+                    cx.out.send_now(node, Message::ClockQuestion { asked: now });
+                }
+            }
+        }
+        let origins = self.origins(cx);
+        let slowest_ms = origins.values().min().copied();
+        self.new_range =
+            self.fastest_us.take().map(|fastest_us| ClockRange { fastest_us, slowest_ms });
+        self.update_check(cx, &origins);
+        self.update_round_trips(cx);
+        self.update_report(cx, &origins);
+    }
+
+    fn update_round_trips(&mut self, cx: &mut Context) {
+        let Some(layout) = cx.chain.layout() else { return };
+        let is_far = |node| !layout.same_site(cx.me, node) && cx.links.reaches(node);
+        let far = self.peers.iter().filter(|(node, _)| is_far(**node));
+        let round_trips: RoundTrips =
+            far.map(|(&node, peer)| (node, peer.round_trip.estimate_ms())).collect();
+        if round_trips != *cx.links.round_trips() {
+            self.new_round_trips = Some(round_trips.clone());
+            cx.links.set_round_trips(round_trips);
+        }
+    }
+
+    /// The origins of the clocks that count. Suspicion outlasts a network partition, so a suspect
+    /// node also counts old readings.
+    fn origins(&self, cx: &Context) -> BTreeMap<NodeId, i64> {
+        let counts = |node: NodeId, at: Mono| {
+            self.report.is_suspect
+                || cx.links.reaches(node) && cx.now.mono.ms_since(at) <= READING_MS_MAX
+        };
+        let readings = self.peers.iter().filter_map(|(&node, it)| Some((node, it.reading?)));
+        readings
+            .filter(|&(node, (_, at))| counts(node, at))
+            .map(|(node, it)| (node, it.0))
+            .collect()
+    }
+
+    fn update_check(&mut self, cx: &Context, origins: &BTreeMap<NodeId, i64>) {
+        let (members, own) = (cx.member_count(), cx.now.origin_ms());
+        let majority = members / 2 + 1;
+        let mut origins: Vec<i64> = origins.values().copied().collect();
+        origins.sort_unstable();
+        let agreeing = origins.iter().filter(|it| it.abs_diff(own) <= CLOCK_SKEW_MS_MAX).count();
+        let may_be_judged = members > majority
+            && cx.is_at_level_2()
+            && agreeing + 1 < majority
+            && cx.now.mono.ms_since(self.started) < READING_MS_MAX;
+        let unjudged = if may_be_judged { ClockCheck::Pending } else { ClockCheck::Unjudged };
+        let check = trusted_range(&origins, majority).unwrap_or(unjudged);
+        let is_same = match (self.check, check) {
+            (ClockCheck::Between(old_low, old_high), ClockCheck::Between(low, high)) => {
+                old_low.abs_diff(low).max(old_high.abs_diff(high)) <= CHANGE_MS_MIN
+            }
+            (old, new) => old == new,
+        };
+        if !is_same {
+            (self.check, self.has_new_check) = (check, true);
+        }
+    }
+
+    /// Updates the report, and logs what has changed.
+    fn update_report(&mut self, cx: &mut Context, origins: &BTreeMap<NodeId, i64>) {
+        let Some(link) = cx.chain.newest() else { return };
+        let own = cx.now.origin_ms();
+        let offsets: BTreeMap<NodeId, i64> =
+            origins.iter().map(|(&node, origin)| (node, origin.saturating_sub(own))).collect();
+        let mut all: Vec<i64> = offsets.values().copied().chain([0]).collect();
+        all.sort_unstable();
+        let skew_ms = all[all.len() / 2].midpoint(all[(all.len() - 1) / 2]).saturating_neg();
+        let is_suspect = self.check.is_suspect(cx.now);
+        let mut notes = Vec::new();
+        if is_suspect {
+            notes.push(format!(
+                "this node's clock is {} the majority's; until it is corrected, the node purges \
+                 nothing and leaves writes with a TTL to other replicas",
+                distance(skew_ms)
+            ));
+        }
+        match (self.report.is_suspect, notes.first()) {
+            (false, Some(note)) => cx.out.warn(note.clone()),
+            (true, None) => cx.out.info("the clock is trusted again"),
+            (false, None) | (true, Some(_)) => {}
+        }
+        for (node, &offset) in offsets.iter().filter(|_| !is_suspect) {
+            let peer = self.peers.get_mut(node).expect("an offset comes from a peer");
+            let name = &link.layout.roles[node].name;
+            // A lower threshold for ending a warning keeps it from flapping.
+            let limit_ms = if peer.is_off { CLOCK_WARNING_MS / 2 } else { CLOCK_WARNING_MS };
+            let was_off = std::mem::replace(&mut peer.is_off, offset.unsigned_abs() > limit_ms);
+            if peer.is_off {
+                let note = format!("the clock of {name} is {} this node's", distance(offset));
+                cx.out.notices.extend((!was_off).then(|| (Severity::Warning, note.clone())));
+                notes.push(note);
+            } else if was_off {
+                cx.out.info(format!("the clock of {name} agrees again"));
+            }
+        }
+        self.report = ClockReport {
+            is_suspect,
+            skew_ms,
+            offsets,
+            round_trips: cx.links.round_trips().clone(),
+            notes,
+        };
+        self.has_report = true;
+    }
+}
+
+/// The origins that no agreeing majority contradicts; `None` if there is no such majority.
+/// `origins` are those of the other members, sorted.
+fn trusted_range(origins: &[i64], majority: usize) -> Option<ClockCheck> {
+    let groups = origins.windows(majority).map(|group| (group[0], group[majority - 1]));
+    let agreeing = groups.filter(|(first, last)| first.abs_diff(*last) <= CLOCK_SKEW_MS_MAX);
+    let (low, high) = agreeing.reduce(|one, other| (one.0.max(other.0), one.1.min(other.1)))?;
+    Some(ClockCheck::Between(
+        low.saturating_sub_unsigned(CLOCK_SKEW_MS_MAX),
+        high.saturating_add_unsigned(CLOCK_SKEW_MS_MAX),
+    ))
+}
+
+/// An offset in words, such as "90 s ahead of".
+fn distance(offset_ms: i64) -> String {
+    let seconds = offset_ms.unsigned_abs().saturating_add(500) / 1_000;
+    format!("{seconds} s {}", if offset_ms < 0 { "behind" } else { "ahead of" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The rule, by trying every subset of the other members.
+    fn is_contradicted(own: i64, others: &[i64], majority: usize) -> bool {
+        (0..1_u32 << others.len()).any(|subset| {
+            let group = others.iter().enumerate().filter(|(index, _)| subset >> index & 1 == 1);
+            let group: Vec<i64> = group.map(|(_, &origin)| origin).collect();
+            let is_near = |one: i64, other: i64| one.abs_diff(other) <= CLOCK_SKEW_MS_MAX;
+            group.len() >= majority
+                && group.iter().all(|&one| group.iter().all(|&other| is_near(one, other)))
+                && !group.iter().any(|&one| is_near(one, own))
+        })
+    }
+
+    #[test]
+    fn a_node_is_suspect_exactly_if_an_agreeing_majority_contradicts_it() {
+        const OWN: i64 = 1_000_000;
+        let offsets = [-120_000, -50_001, -50_000, 0, 30_000, 50_001, 80_000, 100_002];
+        let now = Now { mono: Mono(0), unix_ms: OWN.unsigned_abs() };
+        for (members, answers) in [(2, 1), (3, 1), (3, 2), (4, 3), (5, 3), (5, 4)] {
+            for number in 0..offsets.len().pow(answers) {
+                let pick = |place| OWN + offsets[number / offsets.len().pow(place) % offsets.len()];
+                let mut others: Vec<i64> = (0..answers).map(pick).collect();
+                others.sort_unstable();
+                let majority = members / 2 + 1;
+                let check = trusted_range(&others, majority).unwrap_or_default();
+                let expected = is_contradicted(OWN, &others, majority);
+                assert_eq!(check.is_suspect(now), expected, "{members}: {others:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_prompt_answer_to_the_last_question_is_a_reading() {
+        let (node, asked) = (NodeId([1; 16]), Mono(0).plus_ms(1_000));
+        let mut clocks = Clocks::new(Mono(0));
+        clocks.peers.entry(node).or_default().asked = Some(asked);
+        clocks.on_answer(node, Mono(0), 9_000, asked);
+        clocks.on_answer(node, asked, 9_000, asked.plus_ms(INTERVAL_MS + 1));
+        assert_eq!(clocks.peers[&node].reading, None);
+        clocks.on_answer(node, asked, 9_000, asked.plus_ms(200));
+        assert_eq!(clocks.peers[&node].reading, Some((7_900, asked.plus_ms(200))));
+    }
+}

@@ -1,0 +1,439 @@
+//! Rollback detection: finds out whether this node's disk was wiped or restored from an
+//! older backup. The disk itself cannot show that, but the other members can. Each node reports how
+//! far its WAL has grown, and at every handshake a peer replies with the last position that it
+//! knew.
+//!
+//! After a start, the node runs this check until enough members have answered.
+//! Meanwhile it mints no dots, counts towards no read and does not vote. If a peer knew a later
+//! position, the node takes a new epoch and rebuilds its partitions from the other replicas. It
+//! votes again only after a ballot of its own has recovered any Paxos promises that it lost
+//! (`Proposal::recover`). If a peer reports that the node is already running elsewhere, the check
+//! stays open: this process may be a clone, and whatever it stored would be lost with it.
+//!
+//! Invariant: a [`WalPosition`] reported to peers is durable on that disk, unless the disk was
+//! replaced. The hazard is described in Riak's issue `riak_kv` 679; the remedy is ours.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use rand::RngExt;
+use serde::{Deserialize, Serialize};
+
+use super::identity;
+use crate::causality::NodeId;
+use crate::cluster::layout::paxos::Proposal;
+use crate::cluster::message::{CODE_IDENTITY_IN_USE, CODE_MEMORY_LOST, NodePosition, WalPosition};
+use crate::cluster::{Context, LayoutSitesExt, Message, Refusal, RollbackStatus};
+use crate::marks::sometimes;
+use crate::planted::{Bug, ExtraBug, planted};
+use crate::time::Mono;
+
+/// How long a starting node waits for silent members, in milliseconds. They may be gone for good,
+/// and most disks have lost nothing.
+const CHECK_MS: u64 = 2_000;
+/// How many epochs to skip when it is unknown which ones were used. The first peer to answer may
+/// have missed this node's latest starts, and a clone of the disk may be skipping epochs in the
+/// same second.
+const EPOCHS_AHEAD: RangeInclusive<u32> = 1 << 10..=1 << 16;
+/// Minimum interval between reports of this node's WAL position, in milliseconds.
+const REPORT_INTERVAL_MS: u64 = 1_000;
+/// Minimum interval between writes of the peers' WAL positions to disk, in milliseconds.
+const STORE_INTERVAL_MS: u64 = 5_000;
+/// Minimum growth of a peer's WAL before its position is persisted again. Persisting writes a
+/// record too, so idle nodes would otherwise keep each other writing forever.
+const STORE_RECORDS_MIN: u64 = 16;
+
+/// The persistent state of recovery from a rollback.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RebuildState {
+    /// The epoch in which the node last restarted after data loss; 0 if it never did.
+    pub(crate) since: u32,
+    /// The node's partitions are still being rebuilt.
+    pub(crate) is_rebuilding: bool,
+    /// The node has lost its Paxos promises and may not vote.
+    pub(crate) has_no_vote: bool,
+}
+
+/// The state of rollback detection, for this node and on behalf of its peers. A method that takes
+/// `&mut Context` may switch the node to a new epoch.
+#[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a separate reason to wait")]
+pub(crate) struct RollbackDetector {
+    rebuild: RebuildState,
+    /// The WAL position at startup, and now.
+    at_start: WalPosition,
+    current: WalPosition,
+    /// The deadline of the startup check; `None` once the check is over.
+    until: Option<Mono>,
+    /// A member reports that this node runs elsewhere, so draw no conclusion before `until`.
+    is_disputed: bool,
+    /// A member has a newer layout: nothing is concluded before it is here, or before `until`.
+    is_catching_up: bool,
+    /// This node is the only member, and one of its seeds has not answered.
+    awaits_seed: bool,
+    answered: BTreeSet<NodeId>,
+    /// The furthest position that any peer remembered for this node.
+    remembered: NodePosition,
+    /// The other members' known positions; `stored` holds those that were persisted.
+    peers: BTreeMap<NodeId, NodePosition>,
+    stored: BTreeMap<NodeId, NodePosition>,
+    /// A peer's position has changed enough to be persisted.
+    must_store: bool,
+    next_store: Mono,
+    reported: WalPosition,
+    next_report: Mono,
+    /// Shards that have reported all their partitions rebuilt.
+    rebuilt_shards: BTreeSet<u16>,
+}
+
+impl NodePosition {
+    fn raise_to(&mut self, other: Self) {
+        self.generation = self.generation.max(other.generation);
+        self.extent = self.extent.max(other.extent);
+    }
+}
+
+impl RollbackDetector {
+    /// The state at startup, for a WAL whose newest record has the number `records`.
+    pub(crate) fn new(
+        rebuild: RebuildState,
+        records: u64,
+        peers: BTreeMap<NodeId, NodePosition>,
+        now: Mono,
+    ) -> Self {
+        let at_start = WalPosition { since: rebuild.since, records };
+        Self {
+            rebuild,
+            at_start,
+            current: at_start,
+            until: Some(now.plus_ms(CHECK_MS)),
+            is_disputed: false,
+            is_catching_up: false,
+            awaits_seed: false,
+            answered: BTreeSet::new(),
+            remembered: NodePosition::default(),
+            stored: peers.clone(),
+            peers,
+            must_store: false,
+            next_store: now,
+            reported: WalPosition::default(),
+            next_report: now,
+            rebuilt_shards: BTreeSet::new(),
+        }
+    }
+
+    /// The status published to the shards.
+    pub(crate) fn status(&self) -> RollbackStatus {
+        match self.rebuild {
+            RebuildState { is_rebuilding: true, since, .. } => RollbackStatus::Lost { since },
+            RebuildState { .. } if self.until.is_some() => RollbackStatus::Asking,
+            RebuildState { .. } => RollbackStatus::Whole,
+        }
+    }
+
+    /// Whether this node may vote in Paxos.
+    pub(crate) fn may_vote(&self) -> bool {
+        self.until.is_none() && !self.rebuild.has_no_vote
+    }
+
+    /// Extends a running check to `until`, because a member reports that this node runs elsewhere.
+    pub(crate) fn dispute(&mut self, until: Mono) {
+        if let Some(before) = self.until {
+            self.until = Some(before.max(until));
+            self.is_disputed = true;
+        }
+    }
+
+    /// Whether the startup check is still running.
+    pub(crate) fn is_checking(&self) -> bool {
+        self.until.is_some()
+    }
+
+    pub(crate) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
+        self.peers.retain(|&node, _| keeps(node));
+    }
+
+    /// Whether a peer remembers a later WAL position than this disk has.
+    fn is_rolled_back(&self, generation: u32) -> bool {
+        // A position reported by this process may exceed the one found at startup.
+        let mine =
+            if self.remembered.generation == generation { self.current } else { self.at_start };
+        self.remembered.extent > mine
+    }
+
+    /// Records another member's position.
+    fn record_peer(&mut self, node: NodeId, reported: NodePosition) {
+        let now = self.peers.entry(node).or_default();
+        now.raise_to(reported);
+        let before = self.stored.get(&node).copied().unwrap_or_default();
+        let gained = now.extent.records.saturating_sub(before.extent.records);
+        let is_new_epoch =
+            (now.generation, now.extent.since) != (before.generation, before.extent.since);
+        self.must_store |= is_new_epoch || gained >= STORE_RECORDS_MIN;
+    }
+
+    /// After a handshake, sends a member its last known position and this node's own.
+    pub(crate) fn on_link_up(&mut self, cx: &mut Context, node: NodeId, generation: u32) {
+        if !cx.chain.lists(node) || !cx.chain.lists(cx.me) {
+            return;
+        }
+        let known = self.peers.get(&node).copied().unwrap_or_default();
+        cx.out.send_now(node, Message::Remembers(known));
+        self.record_peer(node, NodePosition { generation, extent: WalPosition::default() });
+        if self.until.is_none() {
+            cx.out.send_now(node, Message::Holds(self.own_position(cx)));
+        }
+    }
+
+    /// Records a member's report of its WAL position.
+    pub(crate) fn on_peer_position(&mut self, cx: &Context, from: NodeId, reported: NodePosition) {
+        if cx.chain.lists(from) {
+            self.record_peer(from, reported);
+        }
+    }
+
+    /// The furthest WAL position of another node that this node has persisted.
+    pub(crate) fn peer_wal_position(&self, node: NodeId) -> WalPosition {
+        let stored = self.stored.get(&node);
+        stored.map_or_else(WalPosition::default, |stored| stored.extent)
+    }
+
+    /// This node's durable WAL position.
+    pub(crate) fn wal_position(&self) -> WalPosition {
+        self.current
+    }
+
+    /// The position that this node reports to its peers.
+    fn own_position(&self, cx: &Context) -> NodePosition {
+        NodePosition { generation: cx.generation, extent: self.reported }
+    }
+
+    /// Handles a member's report of the position that it remembered for this node at the handshake.
+    pub(crate) fn on_own_position(
+        &mut self,
+        cx: &mut Context,
+        from: NodeId,
+        reported: NodePosition,
+    ) {
+        self.remembered.raise_to(reported);
+        self.answered.insert(from);
+        self.check(cx);
+    }
+
+    /// Records that the WAL is durable up to this record number.
+    pub(crate) fn on_stored(&mut self, records: u64) {
+        self.current.records = self.current.records.max(records);
+    }
+
+    /// Records that a shard has rebuilt all its partitions after the loss in epoch `since`.
+    pub(crate) fn on_rebuilt(&mut self, cx: &mut Context, shard: u16, since: u32) {
+        let rebuild = self.rebuild;
+        if since != rebuild.since || !rebuild.is_rebuilding {
+            return;
+        }
+        self.rebuilt_shards.insert(shard);
+        if self.rebuilt_shards.len() == usize::from(cx.settings.shards) {
+            let text =
+                "rebuild complete: this node has recovered its lost data from the other members";
+            cx.out.info(text);
+            self.rebuild.is_rebuilding = false;
+            cx.journal.store_rebuild_state(self.rebuild, &mut cx.out);
+            cx.changed = true;
+        }
+    }
+
+    /// Decides from the peers' reports whether the disk was rolled back. Requires a layout.
+    pub(crate) fn check(&mut self, cx: &mut Context) {
+        // A disk from a backup may have missed ring changes. The verdict waits for the current
+        // layout, so that a rebuild covers the partitions that this node owns today.
+        let own = cx.chain.durable(&cx.journal).map_or(0, |link| link.layout.epoch);
+        let is_behind = cx
+            .links
+            .iter()
+            .any(|(node, peer)| cx.chain.lists(node) && peer.hello.layout_epoch > own);
+        self.is_catching_up = is_behind && self.is_checking();
+        if !self.is_catching_up {
+            self.conclude(cx);
+        }
+    }
+
+    /// Keeps the check of an only member open while a seed is silent. No member can tell it that
+    /// its directory is a copy, but the original may be at that address.
+    pub(crate) fn await_seed(&mut self, cx: &mut Context, is_silent: bool) {
+        if std::mem::replace(&mut self.awaits_seed, is_silent) && !is_silent {
+            self.check(cx);
+        }
+    }
+
+    /// Gives the verdict that waited for a layout to become durable.
+    pub(crate) fn on_durable(&mut self, cx: &mut Context) {
+        if self.is_catching_up {
+            self.check(cx);
+        }
+    }
+
+    fn conclude(&mut self, cx: &mut Context) {
+        let Some(link) = cx.chain.newest().filter(|_| !self.is_disputed) else { return };
+        let is_rolled_back = self.is_rolled_back(cx.generation);
+        let is_behind = self.remembered.generation > cx.generation;
+        let is_checking = self.until.is_some();
+        if (is_rolled_back || is_behind) && planted(Bug::ZombieIncarnation) {
+            return self.end_check(cx);
+        }
+        if is_checking && (is_rolled_back || is_behind) {
+            return self.begin_rebuild(cx);
+        }
+        if is_behind {
+            // Only a clone of this disk can have started later, and the reported position may be
+            // the clone's.
+            let text = "a copy of this node's data directory has run elsewhere, and the members \
+                        consider that copy newer; restart this node to supersede it";
+            return cx.warn_once(&Refusal::new(CODE_IDENTITY_IN_USE, text));
+        }
+        if is_rolled_back {
+            sometimes!("a rollback was detected after the startup check");
+            let text = "this node's data directory is older than what the other members know of \
+                        it, and they were unreachable at startup; restart the node to rebuild it \
+                        from them";
+            return cx.refuse(Refusal::new(CODE_MEMORY_LOST, text));
+        }
+        let peers = link.layout.roles.len().saturating_sub(1);
+        // Enough members to intersect every majority, so one knows of anything that a majority
+        // stored.
+        let enough = link.layout.roles.len() - link.layout.roles.len() / 2;
+        let answered = &self.answered;
+        let waits = cx
+            .links
+            .iter()
+            .any(|(node, _)| link.layout.roles.contains_key(&node) && !answered.contains(&node));
+        // While a site is cut off, only its own members learn how far this node has come.
+        let site = link.layout.members_of(link.layout.site_of(cx.me));
+        let enough_nearby = site.len().saturating_sub(1).min(site.len() - site.len() / 2);
+        let has_nearby = !link.layout.has_sites()
+            || site.iter().filter(|node| answered.contains(node)).count() >= enough_nearby
+            || planted(ExtraBug::RollbackCheckedByOtherSite);
+        if answered.len() >= peers.min(enough) && has_nearby && !waits && !self.awaits_seed {
+            self.end_check(cx);
+        }
+    }
+
+    fn end_check(&mut self, cx: &mut Context) {
+        cx.changed |= self.until.take().is_some();
+    }
+
+    /// Restarts after partial or total data loss, under a new epoch, so that nothing this node does
+    /// can be mistaken for its earlier actions.
+    fn begin_rebuild(&mut self, cx: &mut Context) {
+        sometimes!("a rollback was detected at startup");
+        self.begin_epoch(cx);
+        let has_no_vote = !planted(Bug::VoteForgotten);
+        let rebuild = RebuildState { since: cx.generation, is_rebuilding: true, has_no_vote };
+        self.rebuild = rebuild;
+        self.rebuilt_shards.clear();
+        let records = self.current.records;
+        self.at_start = WalPosition { since: rebuild.since, records };
+        self.current = self.at_start;
+        cx.journal.store_rebuild_state(rebuild, &mut cx.out);
+        let text = "this node's data directory is older than what the other members know of it: \
+                    it was wiped or restored from a backup. Rebuilding from the other members; \
+                    until that finishes, this node serves none of its data and does not vote";
+        cx.out.warn(text);
+        self.end_check(cx);
+    }
+
+    /// Switches to an unused epoch. Links are reset, because peers learn the epoch from the
+    /// handshake and trust the latest one.
+    fn begin_epoch(&mut self, cx: &mut Context) {
+        sometimes!("a node switched to a new epoch");
+        let ahead = cx.rng.random_range(EPOCHS_AHEAD);
+        let last = cx.generation.max(self.remembered.generation);
+        cx.generation = identity::next_epoch(Some(last + ahead - 1), cx.now.unix_ms);
+        cx.generation_seq = Some(cx.journal.store_epoch(cx.generation, &mut cx.out));
+        self.reported = WalPosition::default();
+        cx.out.reset.extend(cx.links.iter().map(|(node, _)| node));
+        cx.changed = true;
+    }
+
+    /// Runs the timers: ends an unanswered startup check, reports this node's position, and
+    /// persists the peers' positions.
+    pub(crate) fn on_tick(&mut self, cx: &mut Context) {
+        let now = cx.now.mono;
+        if cx.chain.newest().is_none() {
+            return;
+        }
+        let is_timed_out = self.until.is_some_and(|until| now >= until);
+        if is_timed_out && std::mem::take(&mut self.is_disputed) {
+            // The member that reported a clone has since connected to this node, or is gone.
+            self.check(cx);
+        }
+        if is_timed_out && std::mem::take(&mut self.is_catching_up) {
+            self.conclude(cx);
+        }
+        if is_timed_out && self.is_checking() {
+            sometimes!("the rollback check timed out");
+            if self.answered.is_empty() {
+                // A clone of this disk may have started in the same second without anyone noticing.
+                self.begin_epoch(cx);
+            }
+            self.end_check(cx);
+        }
+        if self.until.is_none() && now >= self.next_report && self.reported != self.current {
+            self.next_report = now.plus_ms(REPORT_INTERVAL_MS);
+            self.reported = self.current;
+            for (node, _) in cx.links.iter().filter(|&(node, _)| cx.chain.lists(node)) {
+                cx.out.send_now(node, Message::Holds(self.own_position(cx)));
+            }
+        }
+        if now >= self.next_store && std::mem::take(&mut self.must_store) {
+            self.next_store = now.plus_ms(STORE_INTERVAL_MS);
+            self.stored.clone_from(&self.peers);
+            cx.journal.store_peer_positions(&self.stored, &mut cx.out);
+        }
+    }
+
+    /// Judges a node that has just received its first layouts. `has_consented` says whether it
+    /// remembers that it accepted the bootstrap or asked to join.
+    pub(crate) fn on_first_layout(&mut self, cx: &mut Context, has_consented: bool) {
+        let is_rolled_back = !has_consented || self.is_rolled_back(cx.generation);
+        if is_rolled_back && !planted(Bug::ZombieIncarnation) {
+            self.begin_rebuild(cx);
+        } else {
+            self.skip_check();
+        }
+    }
+
+    /// Ends the startup check of a node that has just bootstrapped or joined. No peer can know a
+    /// later state of it.
+    pub(crate) fn skip_check(&mut self) {
+        self.until = None;
+    }
+
+    /// When the next timer is due. `next_ballot` is when this node may start a ballot.
+    pub(crate) fn deadline(&self, cx: &Context, next_ballot: Option<Mono>) -> Option<Mono> {
+        cx.chain.newest()?;
+        let report =
+            (self.until.is_none() && self.reported != self.current).then_some(self.next_report);
+        let store = self.must_store.then_some(self.next_store);
+        let vote = next_ballot.filter(|_| self.can_recover_vote(cx));
+        [self.until, report, store, vote].into_iter().flatten().min()
+    }
+
+    /// Whether this node has lost its vote and can reach enough voters to recover it.
+    pub(crate) fn can_recover_vote(&self, cx: &Context) -> bool {
+        // Called at every step, so test the common case first.
+        if !self.rebuild.has_no_vote || self.until.is_some() {
+            return false;
+        }
+        let Some(layout) = cx.chain.layout() else { return false };
+        let voters = &layout.voters;
+        let reached = voters.iter().filter(|&&node| cx.links.reaches(node)).count();
+        reached >= Proposal::needed_to_recover(voters.len())
+    }
+
+    /// Records that the acceptor state has been restored.
+    pub(crate) fn on_vote_recovered(&mut self, cx: &mut Context) {
+        sometimes!("a rolled-back node recovered its vote");
+        self.rebuild.has_no_vote = false;
+        cx.journal.store_rebuild_state(self.rebuild, &mut cx.out);
+    }
+}

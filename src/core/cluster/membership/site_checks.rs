@@ -1,0 +1,101 @@
+//! Whether a node may found, join or stay in a cluster with the site that it was started with.
+
+use std::collections::BTreeSet;
+
+use crate::api::Mode;
+use crate::causality::NodeId;
+use crate::cluster::message::{CODE_BAD_SITE, CODE_SITE_DIFFERS};
+use crate::cluster::ring::{CODE_CHANGE_RUNNING, CODE_NOT_UPGRADED};
+use crate::cluster::{
+    Context, LEVEL_3, Layout, LayoutExt, LayoutSitesExt, Refusal, Role, RoleExt, SITE_DEFAULT,
+    split_zone,
+};
+use crate::limits::{REPLICA_SET_MAX, SITES_MAX};
+
+const NEEDS_MASTERLESS: &str = "sites exist only in masterless mode; start without --site";
+
+/// Stops a member that was started in another site than the one that it joined in.
+pub(crate) fn check_own_site(cx: &mut Context) {
+    let Some(role) = cx.chain.layout().and_then(|layout| layout.roles.get(&cx.me)) else { return };
+    let (name, joined, given) = (&role.name, role.site(), split_zone(&cx.settings.zone).0);
+    if joined != given && cx.refused.is_none() {
+        let text = format!(
+            "{name} joined in site {joined}, but was started in site {given}, and a node cannot \
+             change its site. Start it with --site {joined}; to move it, run `peerage cluster \
+             remove {name}` and let it join again with an empty data directory"
+        );
+        cx.refuse(Refusal::new(CODE_SITE_DIFFERS, text));
+    }
+}
+
+/// Why these nodes, all linked to this one, cannot form a cluster in their sites.
+pub(crate) fn bootstrap_conflict(cx: &Context, nodes: &BTreeSet<NodeId>) -> Option<String> {
+    let zone = |node| cx.links.peer(node).map_or(&cx.settings.zone, |peer| &peer.hello.zone);
+    let sites: BTreeSet<&str> = nodes.iter().map(|&node| split_zone(zone(node)).0).collect();
+    let levels = nodes.iter().filter_map(|&node| cx.highest_level_of(node));
+    let (count, replicas) = (sites.len(), cx.settings.replicas);
+    if sites.iter().all(|&site| site == SITE_DEFAULT) {
+        None
+    } else if cx.options.mode == Some(Mode::PrimarySecondary) {
+        Some(format!("cannot bootstrap: {NEEDS_MASTERLESS}"))
+    } else if levels.fold(cx.options.bootstrap_level, u32::min) < LEVEL_3 {
+        Some(String::from(
+            "cannot bootstrap: sites need feature level 3; run this release on every node, or \
+             start all of them without --site",
+        ))
+    } else {
+        (count * usize::from(replicas) > usize::from(REPLICA_SET_MAX)).then(|| {
+            format!(
+                "cannot bootstrap: {count} sites with {replicas} replicas each exceed the limit of \
+                 {REPLICA_SET_MAX} replicas; restart the nodes with a lower --replicas"
+            )
+        })
+    }
+}
+
+/// The refusal of a node with a site by a cluster below feature level 3.
+pub(crate) fn needs_level_3(site: &str) -> Refusal {
+    let text = format!(
+        "this node is in site {site}, and sites need feature level 3; run this release on every \
+         member and then `peerage cluster upgrade`, or start this node without --site"
+    );
+    Refusal::new(CODE_NOT_UPGRADED, text)
+}
+
+/// Why a node may not join in its site. With `replaces`, it takes the place of its namesake.
+pub(crate) fn join_objection(layout: &Layout, role: &Role, replaces: bool) -> Option<Refusal> {
+    let (name, site) = (&role.name, role.site());
+    if site != SITE_DEFAULT && !layout.has_level_3() {
+        return Some(needs_level_3(site));
+    }
+    if site != SITE_DEFAULT && layout.mode() == Mode::PrimarySecondary {
+        return Some(Refusal::new(CODE_BAD_SITE, NEEDS_MASTERLESS));
+    }
+    if let Some(old) = layout.roles.values().find(|old| replaces && old.name == *name) {
+        return (old.site() != site).then(|| {
+            let text = format!(
+                "{name} is in site {0}, so a node of site {site} cannot replace it; start this \
+                 node with --site {0}",
+                old.site()
+            );
+            Refusal::new(CODE_SITE_DIFFERS, text)
+        });
+    }
+    let sites = layout.site_names();
+    match layout.site_named(site) {
+        Some(id) if layout.has_sites() && layout.is_site_leaving(id) => {
+            let text = format!(
+                "site {site} is being removed; start this node again after `peerage cluster wait`"
+            );
+            Some(Refusal::new(CODE_CHANGE_RUNNING, text))
+        }
+        None if layout.sites().count() >= SITES_MAX => {
+            let text = format!(
+                "the cluster has the maximum of {SITES_MAX} sites; start this node in one of them \
+                 with --site: {sites}"
+            );
+            Some(Refusal::new(CODE_BAD_SITE, text))
+        }
+        Some(_) | None => None,
+    }
+}

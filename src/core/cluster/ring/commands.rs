@@ -1,0 +1,407 @@
+//! Judges an operator's command: either the next layout with its plan, or a refusal that says why
+//! and what to do instead. Nothing here changes any state.
+
+use std::collections::BTreeSet;
+
+use super::state::{Departure, Stage};
+use super::{
+    CODE_BAD_REPLICAS, CODE_CANNOT_CANCEL, CODE_CHANGE_RUNNING, CODE_LAST_COPY, CODE_MEMBER_ALIVE,
+    CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NOT_UPGRADED, CODE_OLD_MEMBER,
+    CODE_UNKNOWN_MEMBER, Command, MemberPlan, Plan, RingView, SitePlan,
+};
+use crate::api::Mode;
+use crate::causality::NodeId;
+use crate::cluster::{
+    LEVEL_MAX, Layout, LayoutAdviceExt, LayoutExt, LayoutRingExt, LayoutSitesExt, Owners, Refusal,
+    RoleExt, SiteId,
+};
+use crate::limits::REPLICAS_MAX;
+
+/// A command that may be proposed.
+#[derive(Debug)]
+pub(crate) struct Prepared {
+    pub(super) layout: Layout,
+    pub(crate) plan: Plan,
+    /// For a forced removal without a majority: the surviving voters, all of whom must agree.
+    pub(super) forced_voters: Option<BTreeSet<NodeId>>,
+}
+
+impl RingView<'_> {
+    /// What a command would do now, or why it would be refused.
+    pub(crate) fn prepare(&self, command: &Command) -> Result<Prepared, Refusal> {
+        let Some(link) = self.cx.chain.newest().filter(|_| !self.is_starting) else {
+            let text = format!(
+                "{} is starting, or belongs to no cluster yet; wait a moment, or ask another node",
+                self.cx.name()
+            );
+            return Err(Refusal::new(CODE_NO_CLUSTER, text));
+        };
+        let now = &*link.layout;
+        if !now.has_level_2() && !matches!(command, Command::Upgrade { .. }) {
+            return Err(not_upgraded());
+        }
+        let mut next = now.successor();
+        let mut plan = match command {
+            Command::Upgrade { without } => self.upgrade(&mut next, without),
+            Command::Add(name) => self.add(&mut next, name),
+            Command::Remove(name) => self.remove(&mut next, name),
+            Command::SetReplicas(replicas) => set_replicas(&mut next, *replicas),
+            Command::Cancel => self.cancel(&mut next),
+            Command::ForceRemove(names) => self.force_remove(&mut next, names),
+            Command::SetSiteReplicas { site, replicas } => {
+                self.set_site_replicas(&mut next, site, *replicas)
+            }
+            Command::RemoveSite { site, force: false } => self.remove_site(&mut next, site),
+            Command::RemoveSite { site, force: true } => self.force_remove_site(&mut next, site),
+        }?;
+        let is_forced =
+            matches!(command, Command::ForceRemove(_) | Command::RemoveSite { force: true, .. });
+        let mut forced_voters = None;
+        match self.check_majority(now) {
+            Err(_) if is_forced => {
+                forced_voters = Some(self.surviving_voters(now, &next)?);
+            }
+            Err(refusal) if !plan.is_noop => return Err(refusal),
+            Ok(()) | Err(_) => {}
+        }
+        self.describe(now, &next, &mut plan);
+        Ok(Prepared { layout: next, plan, forced_voters })
+    }
+
+    fn upgrade(&self, next: &mut Layout, without: &[String]) -> Result<Plan, Refusal> {
+        let excepted = without.iter().map(|name| member(next, name));
+        let excepted = excepted.collect::<Result<BTreeSet<_>, _>>()?;
+        if next.has_level_3() {
+            return Ok(noop(format!("the cluster is at feature level {}", next.feature_level)));
+        }
+        for (&node, role) in &next.roles {
+            let name = &role.name;
+            let text = match self.cx.highest_level_of(node) {
+                Some(..LEVEL_MAX) => format!(
+                    "{name} runs an earlier release; restart it with this one, then run the \
+                     command again"
+                ),
+                None if !excepted.contains(&node) => format!(
+                    "{name} cannot be reached, so its version is unknown; start it, or run \
+                     `peerage cluster upgrade --without {name}` if it is gone for good"
+                ),
+                Some(_) | None => continue,
+            };
+            return Err(Refusal::new(CODE_OLD_MEMBER, text));
+        }
+        let had_fixed_ring = !next.has_level_2();
+        next.upgrade();
+        let mut plan = summary(format!("raise the feature level to {}", next.feature_level));
+        plan.warnings.push("earlier releases cannot run on this cluster afterwards".into());
+        for role in next.roles.values().filter(|role| had_fixed_ring && role.capacity == 0) {
+            let name = &role.name;
+            plan.warnings.push(format!("{name} owns nothing until `peerage cluster add {name}`"));
+        }
+        Ok(plan)
+    }
+
+    fn add(&self, next: &mut Layout, name: &str) -> Result<Plan, Refusal> {
+        let node = member(next, name)?;
+        if next.extension.ring.joining.contains(&node) {
+            return Ok(noop(format!("{name} is joining already")));
+        }
+        if next.roles[&node].capacity > 0 && !next.is_leaving(node) {
+            return Ok(noop(format!("{name} has its share already")));
+        }
+        if let Some(advice) = next.site_advice(next.site_of(node)) {
+            return Err(Refusal::new(CODE_BAD_REPLICAS, advice));
+        }
+        check_idle(next)?;
+        if !self.cx.is_up(node) {
+            let text = format!("{name} cannot be reached; start it, then run the command again");
+            return Err(Refusal::new(CODE_MEMBER_DOWN, text));
+        }
+        next.extension.ring.joining.insert(node);
+        Ok(summary(format!("give {name} its share of the data")))
+    }
+
+    /// A dead member may be removed during another change if that change is held up by it.
+    fn remove(&self, next: &mut Layout, name: &str) -> Result<Plan, Refusal> {
+        let node = member(next, name)?;
+        let is_dead = !self.cx.is_up(node);
+        if next.is_given_up(node) || next.is_leaving(node) && !is_dead {
+            return Ok(noop(format!("{name} is being removed already")));
+        }
+        let is_involved = |id| {
+            next.joint_replica_set(id).is_some() && next.holds(node, id)
+                || next.must_receive(node, id)
+        };
+        let holds_up = next.stage() != Some(Stage::Joint)
+            || next.is_leaving(node)
+            || next.partition_ids().any(is_involved);
+        if !(is_dead && holds_up) {
+            check_idle(next)?;
+        }
+        let stays = |other: NodeId| other != node && !next.is_leaving(other);
+        let owns = |other: NodeId| {
+            next.roles[&other].capacity > 0 || next.extension.ring.joining.contains(&other)
+        };
+        if !next.roles.keys().any(|&other| stays(other) && owns(other)) && !is_dead {
+            let text = format!(
+                "{name} holds the last copy of the data; let another node join first, with \
+                 `peerage serve --seed` or `peerage cluster add`"
+            );
+            return Err(Refusal::new(CODE_LAST_COPY, text));
+        }
+        if !is_dead {
+            next.check_site_keeps_an_owner(node)?;
+        }
+        let mut plan = summary(format!("move the data of {name} to the others, then remove it"));
+        if is_dead {
+            check_copies(next, node, |it| self.cx.is_up(it))?;
+            plan.summary = format!("rebuild the data of {name} from the others, then remove it");
+            plan.warnings.push(format!(
+                "{name} cannot be reached and counts as dead: writes that only it acknowledged, \
+                 at level one, are lost"
+            ));
+        }
+        next.queue_departure(node, Departure { is_dead, successor: None }, self.cx.now.unix_ms);
+        Ok(plan)
+    }
+
+    fn cancel(&self, next: &mut Layout) -> Result<Plan, Refusal> {
+        let (intents, joining) = (next.intents(|_| true), next.extension.ring.joining.clone());
+        next.cancel(self.cx.now.unix_ms);
+        let kept = next.intents(|_| true);
+        let dropped: Vec<String> = intents.into_iter().filter(|it| !kept.contains(it)).collect();
+        if !dropped.is_empty() {
+            let mut plan = summary(format!("cancel: {}", dropped.join(", ")));
+            for node in joining.difference(&next.extension.ring.joining) {
+                let name = &next.roles[node].name;
+                let text = format!("{name} owns nothing until `peerage cluster add {name}`");
+                let text = next.site_advice(next.site_of(*node)).unwrap_or(text);
+                if !plan.warnings.contains(&text) {
+                    plan.warnings.push(text);
+                }
+            }
+            if next.stage().is_some() {
+                plan.warnings.push("the running change is too far along, and goes on".into());
+            }
+            return Ok(plan);
+        }
+        let text = if next.stage() == Some(Stage::Moved) {
+            "the new owners already serve reads; let the change finish (`peerage cluster wait`), \
+             then undo it with another command"
+        } else {
+            "no change that can be cancelled is running or queued"
+        };
+        Err(Refusal::new(CODE_CANNOT_CANCEL, text))
+    }
+
+    fn force_remove(&self, next: &mut Layout, names: &[String]) -> Result<Plan, Refusal> {
+        let lost = names.iter().map(|name| member(next, name));
+        let lost = lost.collect::<Result<BTreeSet<_>, _>>()?;
+        if lost.is_empty() {
+            return Err(Refusal::new(CODE_UNKNOWN_MEMBER, "name the members that are gone"));
+        }
+        if let Some(node) = lost.iter().find(|&&node| self.cx.is_up(node)) {
+            let name = &next.roles[node].name;
+            let text = format!("{name} is alive; remove it with `peerage cluster remove {name}`");
+            return Err(Refusal::new(CODE_MEMBER_ALIVE, text));
+        }
+        let names = next.names(&lost);
+        let mut plan = summary(format!("remove {names} at once, then restore the replica sets"));
+        self.count_losses(next, &lost, &mut plan);
+        plan.warnings.push(format!(
+            "writes that only {names} acknowledged are lost; never start {names} again with the \
+             old data directory"
+        ));
+        next.force_out(&lost, self.cx.now.unix_ms);
+        Ok(plan)
+    }
+
+    /// Refuses what too few voters could decide.
+    pub(super) fn check_majority(&self, layout: &Layout) -> Result<(), Refusal> {
+        let down: Vec<NodeId> =
+            layout.voters.iter().copied().filter(|&n| !self.cx.is_up(n)).collect();
+        let (voters, needed) = (layout.voters.len(), layout.voters.len() / 2 + 1);
+        if voters - down.len() >= needed {
+            return Ok(());
+        }
+        let names: Vec<&str> = down.iter().map(|node| layout.roles[node].name.as_str()).collect();
+        let mut text = format!(
+            "{needed} of the {voters} voters must agree, and {} cannot be reached; bring them back",
+            names.join(", ")
+        );
+        if layout.has_level_2() {
+            let is_one_site = down.iter().all(|&node| layout.same_site(node, down[0]));
+            let command = match self.dead_site_of(layout, down[0]).filter(|_| is_one_site) {
+                Some(site) => format!("peerage cluster remove-site {site} --force"),
+                None => format!("peerage cluster force-remove {}", names.join(" ")),
+            };
+            text = format!("{text}, or run `{command}` if they are gone for good");
+        }
+        Err(Refusal::new(CODE_NO_MAJORITY, text))
+    }
+
+    /// The voters that a forced removal keeps. One that is silent may know of a later layout.
+    fn surviving_voters(&self, now: &Layout, next: &Layout) -> Result<BTreeSet<NodeId>, Refusal> {
+        let voters = now.voters.iter().copied().filter(|node| next.roles.contains_key(node));
+        let voters: BTreeSet<NodeId> = voters.collect();
+        let silent = now.names(voters.iter().filter(|&&node| !self.cx.is_up(node)));
+        if silent.is_empty() {
+            return Ok(voters);
+        }
+        let text = format!(
+            "without a majority every remaining voter must agree, and {silent} cannot be reached; \
+             bring them back, or name them too in `peerage cluster force-remove`"
+        );
+        Err(Refusal::new(CODE_MEMBER_DOWN, text))
+    }
+
+    /// Fills in what moves where once everything that `next` has queued is done.
+    fn describe(&self, now: &Layout, next: &Layout, plan: &mut Plan) {
+        let after = next.final_table();
+        let count = |count: usize| u16::try_from(count).unwrap_or(u16::MAX);
+        for (node, role) in &now.roles {
+            let sets = || next.table.iter().zip(&after).filter(|(_, set)| set.contains(node));
+            plan.members.push(MemberPlan {
+                name: role.name.clone(),
+                zone: role.zone_in_site().to_owned(),
+                site: role.site().to_owned(),
+                before: count(now.owned_by(*node)),
+                after: count(sets().count()),
+                receives: count(sets().filter(|(before, _)| !before.contains(node)).count()),
+            });
+        }
+        plan.members.sort_by(|one, other| one.name.cmp(&other.name));
+        plan.partitions = now.partitions;
+        plan.moves = plan.members.iter().map(|member| u32::from(member.receives)).sum();
+        (plan.copies, plan.zones) = now.fewest_copies(after.iter().map(|set| set.to_vec()));
+        for site in now.sites() {
+            describe_site(now, next, &after, site, plan);
+        }
+        let absent = next.names(&self.absent_owners(next));
+        if next.is_changing() && next.stage().is_none() && !absent.is_empty() {
+            plan.warnings.push(format!("no data moves until {absent} is back or removed"));
+        }
+    }
+}
+
+/// Adds what becomes of a site of `now`, given the table `after` everything that `next` has queued.
+fn describe_site(now: &Layout, next: &Layout, after: &[Owners], site: SiteId, plan: &mut Plan) {
+    let name = now.site_name(site);
+    let staying =
+        next.site_named(name).filter(|&it| !next.has_sites() || !next.is_site_leaving(it));
+    let wanted = staying.map_or(0, |site| next.wanted_replicas(site));
+    let copies = after.iter().map(|set| now.in_site(set, site).len()).min().unwrap_or(0);
+    if copies < usize::from(wanted) {
+        let whose = if now.has_sites() { format!(" of site {name}") } else { String::new() };
+        plan.warnings.push(format!(
+            "the replication factor{whose} is {wanted}, but there are only owners for {copies} of \
+             those copies"
+        ));
+    }
+    if now.names_sites() {
+        let (name, before) = (name.to_owned(), now.site_replicas(site));
+        plan.sites.push(SitePlan { name, before, after: wanted });
+    }
+}
+
+fn set_replicas(next: &mut Layout, replicas: u8) -> Result<Plan, Refusal> {
+    check_factor(next, replicas)?;
+    if next.has_sites() {
+        let text = format!(
+            "each site has its own replication factor; name one of {} with --site",
+            next.site_names()
+        );
+        return Err(Refusal::new(CODE_BAD_REPLICAS, text));
+    }
+    let site = SiteId::default();
+    if next.wanted_replicas(site) == replicas {
+        return Ok(noop(format!("the replication factor is {replicas} already")));
+    }
+    check_idle(next)?;
+    check_policies(next, replicas)?;
+    next.queue_replicas(site, replicas);
+    Ok(summary(format!("change the replication factor from {} to {replicas}", next.replicas)))
+}
+
+/// Refuses a replication factor that no site of this cluster can have.
+pub(super) fn check_factor(layout: &Layout, replicas: u8) -> Result<(), Refusal> {
+    if layout.mode() == Mode::PrimarySecondary {
+        let text = "in primary-secondary mode every member holds all data; add or remove a member";
+        return Err(Refusal::new(CODE_BAD_REPLICAS, text));
+    }
+    if !(1..=REPLICAS_MAX).contains(&replicas) {
+        let text = format!("the replication factor must be from 1 to {REPLICAS_MAX}");
+        return Err(Refusal::new(CODE_BAD_REPLICAS, text));
+    }
+    Ok(())
+}
+
+/// Refuses replica sets of this size if the policy of a bucket needs larger ones.
+pub(super) fn check_policies(layout: &Layout, replicas: u8) -> Result<(), Refusal> {
+    for (name, bucket) in layout.buckets.by_name() {
+        let most = bucket.policy.numbers().into_iter().flatten().max();
+        if let Some(needed) = most.filter(|&it| it > replicas) {
+            let text = format!(
+                "bucket {name} asks for {needed} replicas; lower its r and w with `peerage \
+                 bucket set` first"
+            );
+            return Err(Refusal::new(CODE_BAD_REPLICAS, text));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses to give up a dead member that some partition cannot be rebuilt without.
+pub(super) fn check_copies(
+    layout: &Layout,
+    node: NodeId,
+    is_up: impl Fn(NodeId) -> bool,
+) -> Result<(), Refusal> {
+    let endangered = layout.endangered(&BTreeSet::from([node]), is_up);
+    if endangered == 0 {
+        return Ok(());
+    }
+    let name = &layout.roles[&node].name;
+    let text = format!(
+        "without {name}, {endangered} partitions have no copy left, or too few to be sure of every \
+         acknowledged write; bring it back, or accept the loss with `peerage cluster force-remove \
+         {name}`"
+    );
+    Err(Refusal::new(CODE_LAST_COPY, text))
+}
+
+pub(super) fn check_idle(layout: &Layout) -> Result<(), Refusal> {
+    if !layout.is_changing() {
+        return Ok(());
+    }
+    let text = format!(
+        "another change is under way ({}); wait for it with `peerage cluster wait`, or abandon it \
+         with `peerage cluster cancel`",
+        layout.intents(|_| true).join(", ")
+    );
+    Err(Refusal::new(CODE_CHANGE_RUNNING, text))
+}
+
+pub(super) fn member(layout: &Layout, name: &str) -> Result<NodeId, Refusal> {
+    let found = layout.roles.iter().find(|(_, role)| role.name == name);
+    found.map(|(&node, _)| node).ok_or_else(|| {
+        let members = layout.names(layout.roles.keys());
+        let text = format!("no member is named {name}; the members are {members}");
+        Refusal::new(CODE_UNKNOWN_MEMBER, text)
+    })
+}
+
+pub(super) fn not_upgraded() -> Refusal {
+    Refusal::new(
+        CODE_NOT_UPGRADED,
+        "this cluster still has the format of the previous release, whose ring is fixed; run this \
+         release on every node, then `peerage cluster upgrade`",
+    )
+}
+
+pub(super) fn summary(summary: String) -> Plan {
+    Plan { summary, ..Plan::default() }
+}
+
+pub(super) fn noop(summary: String) -> Plan {
+    Plan { summary, is_noop: true, ..Plan::default() }
+}

@@ -1,0 +1,132 @@
+//! What each member reports of its part in a ring change, and of the replicas that it rebuilds.
+//!
+//! Shards report to their control plane once the puts behind a report are durable. The control
+//! plane adds the reports of all its shards up and spreads the sum by gossip.
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{Layout, LayoutExt};
+use crate::hash::PartitionId;
+use crate::limits::PARTITIONS_MAX;
+
+/// A member's progress, as gossip carries it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Report {
+    /// The ring epoch that every shard of the member has reached.
+    pub(super) epoch: u32,
+    /// Partitions that it has yet to receive or hand over in that epoch.
+    pub(super) pending: u16,
+    /// What keeps it from doing its part.
+    pub(super) obstacle: Obstacle,
+    /// Partitions that it no longer owns and has not deleted yet.
+    pub(super) leftover: u16,
+    /// A bit for each partition that it is rebuilding; empty if there is none.
+    rebuilding: Vec<u8>,
+}
+
+/// What keeps a member from doing its part in a ring change. The first two variants are encoded
+/// like the `bool` of feature level 2, and the others are sent only from level 3 on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Obstacle {
+    #[default]
+    None,
+    /// It is leaving and still holds hints. This hides the others, because it delays the next link.
+    HoldsHints,
+    DiskFull,
+    MemoryFull,
+}
+
+/// One shard's progress. The fields are those of [`Report`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShardReport {
+    pub(crate) shard: u16,
+    pub(crate) epoch: u32,
+    pub(crate) pending: u16,
+    pub(crate) obstacle: Obstacle,
+    pub(crate) leftover: u16,
+    pub(crate) rebuilding: Vec<PartitionId>,
+}
+
+impl Report {
+    /// The sum over all shards of a node; `None` while they are at different ring epochs.
+    pub(super) fn sum<'a>(shards: impl Iterator<Item = &'a ShardReport>) -> Option<Self> {
+        let mut sum: Option<Self> = None;
+        for shard in shards {
+            let sum = sum.get_or_insert_with(|| Self { epoch: shard.epoch, ..Self::default() });
+            if sum.epoch != shard.epoch {
+                return None;
+            }
+            sum.pending += shard.pending;
+            if sum.obstacle == Obstacle::None || shard.obstacle == Obstacle::HoldsHints {
+                sum.obstacle = shard.obstacle;
+            }
+            sum.leftover += shard.leftover;
+            for id in &shard.rebuilding {
+                let byte = usize::from(id.0 / 8);
+                sum.rebuilding.resize(sum.rebuilding.len().max(byte + 1), 0);
+                sum.rebuilding[byte] |= 1 << (id.0 % 8);
+            }
+        }
+        sum
+    }
+
+    /// Whether the member has done all that its ring epoch asks of it.
+    pub(super) fn is_ready(&self) -> bool {
+        self.pending == 0 && self.obstacle != Obstacle::HoldsHints
+    }
+
+    /// The report as every member of this layout can read it.
+    pub(in crate::cluster) fn readable_in(&self, layout: &Layout) -> Self {
+        let is_known = layout.has_level_3() || self.obstacle == Obstacle::HoldsHints;
+        Self { obstacle: if is_known { self.obstacle } else { Obstacle::None }, ..self.clone() }
+    }
+
+    pub(super) fn is_rebuilding(&self, id: PartitionId) -> bool {
+        self.rebuilding.get(usize::from(id.0 / 8)).is_some_and(|byte| byte & 1 << (id.0 % 8) != 0)
+    }
+
+    pub(super) fn rebuilding(&self) -> u16 {
+        let count: u32 = self.rebuilding.iter().map(|byte| byte.count_ones()).sum();
+        u16::try_from(count).unwrap_or(u16::MAX)
+    }
+
+    /// Its encoded size, about.
+    pub(in crate::cluster) fn bytes(&self) -> usize {
+        16 + self.rebuilding.len()
+    }
+
+    /// Whether a report from another node can be true.
+    pub(in crate::cluster) fn is_valid(&self) -> bool {
+        self.rebuilding.len() <= usize::from(PARTITIONS_MAX / 8)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::causality::NodeId;
+    use crate::cluster::{ClusterId, Role};
+
+    #[test]
+    fn below_level_3_a_report_has_the_encoding_of_the_second_release() {
+        let text = String::new;
+        let role = Role {
+            name: text(),
+            public_key: [0; 32],
+            zone: text(),
+            capacity: 1,
+            cluster_addr: text(),
+            client_addr: text(),
+        };
+        let layout = Layout::bootstrap(ClusterId([1; 16]), 1, 1, [(NodeId([1; 16]), role)].into());
+        let layout = layout.at_level(2);
+        for obstacle in [Obstacle::None, Obstacle::HoldsHints, Obstacle::DiskFull] {
+            let report =
+                Report { epoch: 300, pending: 2, obstacle, leftover: 4, rebuilding: vec![5] };
+            let bytes = postcard::to_extend(&report.readable_in(&layout), Vec::new()).unwrap();
+            let read: (u32, u16, bool, u16, Vec<u8>) = postcard::from_bytes(&bytes).unwrap();
+            assert_eq!(read, (300, 2, obstacle == Obstacle::HoldsHints, 4, vec![5]));
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Describes the ring for operators, from the layout and from what the members report.
+
+use std::collections::BTreeSet;
+
+use super::state::Stage;
+use super::{ChangeStatus, MemberStatus, Obstacle, Report, RingView, Status};
+use crate::causality::NodeId;
+use crate::cluster::{Layout, LayoutAdviceExt, LayoutRingExt, LayoutSitesExt, RoleExt};
+
+/// How long a member may take to report on a new phase before it is named, in milliseconds.
+const CONFIRM_MS: u64 = 10_000;
+
+impl RingView<'_> {
+    /// The ring as this node sees it; `None` before it is a member. O(partitions * members).
+    pub(crate) fn status(&self) -> Option<Status> {
+        let layout = self.cx.chain.layout()?;
+        let complete = layout.partition_ids().map(|id| {
+            let replicas = layout.replica_set(id).iter().copied();
+            replicas.filter(|&node| self.is_complete(node, id)).collect()
+        });
+        let (copies, zones) = layout.fewest_copies(complete);
+        let mut members: Vec<MemberStatus> =
+            layout.roles.keys().map(|&node| self.member_status(layout, node)).collect();
+        members.sort_by(|one, other| one.name.cmp(&other.name));
+        // At feature level 1 the other members send no reports.
+        let reports =
+            |node: NodeId| node == self.cx.me || layout.has_level_2() && self.cx.is_up(node);
+        let is_whole = |it: &Report| it.epoch == layout.ring_epoch() && it.rebuilding() == 0;
+        let mut reporting = layout.roles.keys().copied().filter(|&node| reports(node));
+        let is_whole = reporting.all(|node| self.report_of(node).is_some_and(is_whole));
+        let owners = members.iter().filter(|member| member.partitions > 0).count();
+        Some(Status {
+            feature_level: layout.feature_level,
+            replicas: layout.replicas,
+            copies,
+            zones,
+            owners: u16::try_from(owners).unwrap_or(u16::MAX),
+            change: self.change_status(layout),
+            queued: layout.intents(|is_running| !is_running),
+            waits_for: self.waits_for(layout),
+            members,
+            is_settled: is_whole && !layout.is_changing(),
+            sites: self.site_statuses(layout),
+        })
+    }
+
+    fn member_status(&self, layout: &Layout, node: NodeId) -> MemberStatus {
+        let (ring, role) = (&layout.extension.ring, &layout.roles[&node]);
+        let state = if layout.is_leaving(node) {
+            "leaving"
+        } else if ring.change.as_ref().is_some_and(|change| change.joins.contains(&node)) {
+            "joining"
+        } else if ring.joining.contains(&node) {
+            "queued"
+        } else if role.capacity > 0 && (layout.has_level_2() || layout.owned_by(node) > 0) {
+            "owner"
+        } else {
+            "standby"
+        };
+        let report = self.report_of(node);
+        MemberStatus {
+            name: role.name.clone(),
+            zone: role.zone_in_site().to_owned(),
+            site: role.site().to_owned(),
+            state: state.to_owned(),
+            is_voter: layout.voters.contains(&node),
+            partitions: u16::try_from(layout.owned_by(node)).unwrap_or(u16::MAX),
+            rebuilding: report.map_or(0, Report::rebuilding),
+            leftover: report.map_or(0, |report| report.leftover),
+        }
+    }
+
+    fn change_status(&self, layout: &Layout) -> Option<ChangeStatus> {
+        let phase = match layout.stage()? {
+            Stage::Joint => "copying",
+            Stage::Moved => "handing over",
+        };
+        let (mut done, mut total) = (0, 0);
+        for &node in layout.roles.keys().filter(|&&node| !layout.is_given_up(node)) {
+            let has_work = |id| layout.must_receive(node, id) || layout.must_hand_over(node, id);
+            let work: u32 = layout.partition_ids().map(|id| u32::from(has_work(id))).sum();
+            let report = self.report_of(node).filter(|it| it.epoch == layout.ring_epoch());
+            done += report.map_or(0, |report| work.saturating_sub(report.pending.into()));
+            total += work;
+        }
+        let what = layout.intents(|is_running| is_running).join(", ");
+        Some(ChangeStatus { what, phase: phase.to_owned(), done, total })
+    }
+
+    /// What keeps the running or queued changes from making progress.
+    fn waits_for(&self, layout: &Layout) -> Vec<String> {
+        if !layout.is_changing() {
+            return Vec::new();
+        }
+        if let Err(refusal) = self.check_majority(layout) {
+            return vec![refusal.text];
+        }
+        let awaited = layout.awaited(|node| self.report_of(node));
+        let mut needed = awaited.clone();
+        if layout.stage().is_none() {
+            needed.extend(self.absent_owners(layout));
+            needed.extend(&layout.extension.ring.joining);
+        }
+        let mut involved = awaited.clone();
+        // An awaited node may itself wait for replicas to copy from or to hand over to.
+        for id in layout.partition_ids().filter(|&id| layout.joint_replica_set(id).is_some()) {
+            let replica_set = layout.replica_set(id);
+            let is_open = layout.holders(id).iter().any(|node| awaited.contains(node));
+            if is_open && layout.stage() == Some(Stage::Moved) {
+                involved.extend(replica_set);
+            }
+            for group in layout.majority_groups(replica_set, true).iter().filter(|_| is_open) {
+                if group.iter().filter(|&&node| self.cx.is_up(node)).count() <= group.len() / 2 {
+                    needed.extend(group);
+                }
+            }
+        }
+        needed.retain(|&node| !self.cx.is_up(node) && !layout.is_given_up(node));
+        let absent = needed.iter().map(|node| {
+            let name = &layout.roles[node].name;
+            let command = match self.dead_site_of(layout, *node) {
+                Some(site) => format!("remove-site {site} --force` if its site"),
+                None => format!("remove {name}` if it"),
+            };
+            format!(
+                "{name} cannot be reached; start it, or run `peerage cluster {command} is gone for \
+                 good"
+            )
+        });
+        involved.retain(|&node| self.cx.is_up(node));
+        absent.chain(involved.iter().filter_map(|&node| self.obstacle_of(layout, node))).collect()
+    }
+
+    /// The name of a member's site, if no member of that site can be reached.
+    pub(super) fn dead_site_of<'a>(&self, layout: &'a Layout, node: NodeId) -> Option<&'a str> {
+        let site = layout.site_of(node);
+        let is_dead = layout.members_of(site).into_iter().all(|member| !self.cx.is_up(member));
+        is_dead.then(|| layout.site_name(site))
+    }
+
+    /// Why a member that answers cannot do its part in the running change.
+    fn obstacle_of(&self, layout: &Layout, node: NodeId) -> Option<String> {
+        let name = &layout.roles[&node].name;
+        let Some(report) = self.report_of(node).filter(|it| it.epoch == layout.ring_epoch()) else {
+            let is_late = self.cx.now.unix_ms > layout.ring_changed_unix_ms() + CONFIRM_MS;
+            return is_late.then(|| {
+                format!(
+                    "{name} has not confirmed this phase of the change; unless it is starting, its \
+                     disk may be full or stalled: see its log"
+                )
+            });
+        };
+        let way_out = if layout.stage() == Some(Stage::Joint) {
+            ", or run `peerage cluster cancel`"
+        } else {
+            ""
+        };
+        match report.obstacle {
+            Obstacle::None => None,
+            Obstacle::HoldsHints => Some(format!(
+                "{name} holds hints; it delivers them once all of their replicas are up"
+            )),
+            Obstacle::DiskFull => {
+                Some(format!("{name} has a full disk; free space on it{way_out}"))
+            }
+            Obstacle::MemoryFull => Some(format!(
+                "{name} has used up its memory budget; restart it with a larger \
+                 --memory-bytes{way_out}"
+            )),
+        }
+    }
+}
+
+impl Layout {
+    /// What a member that owns nothing is waiting for.
+    pub(in crate::cluster) fn why_without_partitions(&self, node: NodeId) -> String {
+        if self.is_leaving(node) {
+            String::from("it is being removed")
+        } else if self.extension.ring.joining.contains(&node) {
+            String::from("it is joining")
+        } else {
+            let advice = self.site_advice(self.site_of(node));
+            advice.unwrap_or_else(|| String::from("owns data after `peerage cluster add`"))
+        }
+    }
+
+    /// What is running or queued, in words. `wanted` is told whether each item is running.
+    pub(super) fn intents(&self, wanted: impl Fn(bool) -> bool) -> Vec<String> {
+        let ring = &self.extension.ring;
+        let change = ring.change.as_ref();
+        let name = |node: &NodeId| &self.roles[node].name;
+        let mut items = Vec::new();
+        for node in &ring.joining {
+            let is_running = change.is_some_and(|change| change.joins.contains(node));
+            items.push((is_running, format!("{} joins", name(node))));
+        }
+        for node in ring.leaving.keys() {
+            let is_running = change.is_some_and(|change| change.leaves.contains(node));
+            items.push((is_running, format!("{} leaves", name(node))));
+        }
+        if let Some(replicas) = ring.replicas {
+            let is_running = change.is_some_and(|change| change.replicas == replicas);
+            let site = self.resize().filter(|_| self.has_sites()).map(|it| self.site_name(it.0));
+            let whose = site.map_or_else(String::new, |site| format!(" of site {site}"));
+            items.push((is_running, format!("the replication factor{whose} becomes {replicas}")));
+        }
+        let is_unnamed = change.is_some() && items.iter().all(|(is_running, _)| !is_running);
+        if ring.is_short || is_unnamed {
+            let what = if self.is_reconciling() { "reconciled" } else { "resized" };
+            items.push((change.is_some(), format!("the replica sets are {what}")));
+        }
+        items.sort();
+        items.into_iter().filter(|(is_running, _)| wanted(*is_running)).map(|it| it.1).collect()
+    }
+
+    /// The names of some members, sorted and joined by commas.
+    pub(super) fn names<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+        let mut names: Vec<&str> = nodes.into_iter().map(|it| &*self.roles[it].name).collect();
+        names.sort_unstable();
+        names.join(", ")
+    }
+
+    /// The fewest members, and the fewest zones, that any of these sets has.
+    pub(super) fn fewest_copies(&self, sets: impl Iterator<Item = Vec<NodeId>>) -> (u8, u8) {
+        let byte = |count: usize| u8::try_from(count).unwrap_or(u8::MAX);
+        sets.fold((u8::MAX, u8::MAX), |(copies, zones), set| {
+            let spanned: BTreeSet<&str> = set.iter().map(|it| &*self.roles[it].zone).collect();
+            (copies.min(byte(set.len())), zones.min(byte(spanned.len())))
+        })
+    }
+}

@@ -1,0 +1,50 @@
+//! What this node knows of the members, as far as ring changes depend on it.
+
+use super::Report;
+use crate::causality::NodeId;
+use crate::cluster::membership::detector::FailureDetector;
+use crate::cluster::membership::gossip::Gossip;
+use crate::cluster::membership::rollback::RollbackDetector;
+use crate::cluster::{Context, Health, Layout, LayoutRingExt};
+use crate::hash::PartitionId;
+
+/// A read-only view of the members, which judges commands and describes the ring.
+pub(crate) struct RingView<'a> {
+    pub(crate) cx: &'a Context,
+    gossip: &'a Gossip,
+    detector: &'a FailureDetector,
+    /// A member that has just started has no links yet, and would take all others for dead.
+    pub(super) is_starting: bool,
+}
+
+impl<'a> RingView<'a> {
+    pub(crate) fn new(
+        cx: &'a Context,
+        gossip: &'a Gossip,
+        detector: &'a FailureDetector,
+        rollback: &RollbackDetector,
+    ) -> Self {
+        let is_starting = cx.chain.newest().is_some() && rollback.is_checking();
+        Self { cx, gossip, detector, is_starting }
+    }
+
+    pub(super) fn report_of(&self, node: NodeId) -> Option<&Report> {
+        self.gossip.report_of(self.cx, node)
+    }
+
+    /// Whether a replica answers, and is not rebuilding the partition.
+    pub(super) fn is_complete(&self, node: NodeId, id: PartitionId) -> bool {
+        self.cx.is_up(node) && !self.report_of(node).is_some_and(|it| it.is_rebuilding(id))
+    }
+
+    pub(super) fn health(&self, node: NodeId) -> Health {
+        self.detector.health(self.cx, &self.gossip.facts, node)
+    }
+
+    /// The owners that do not answer and are not given up. No change begins while there are any:
+    /// it could not finish, and until then every write would need two quorums.
+    pub(super) fn absent_owners(&self, layout: &Layout) -> Vec<NodeId> {
+        let owners = layout.roles.iter().filter(|(_, role)| role.capacity > 0).map(|(&it, _)| it);
+        owners.filter(|&node| !self.cx.is_up(node) && !layout.is_given_up(node)).collect()
+    }
+}

@@ -1,0 +1,150 @@
+//! What a shell asks of the control plane, and tells it, between steps.
+
+use super::membership::versions::check_protocol;
+use super::message::{Ballot, WalPosition};
+use super::ring::{Command, Plan, RingView, ShardReport, Status};
+use super::{ClockReport, Cluster, Hello, Refusal};
+use crate::api::search::Definition;
+use crate::causality::NodeId;
+use crate::time::{ClockCheck, ClockRange, Mono};
+
+impl Cluster {
+    /// The current hello, which this node sends first on every link.
+    pub fn hello(&self) -> Hello {
+        self.cx.hello()
+    }
+
+    /// Whether this node may send its hello, which requires its epoch to be durable.
+    pub fn may_send_hello(&self) -> bool {
+        self.cx.may_send_hello()
+    }
+
+    #[doc(hidden)]
+    pub fn may_greet(&self) -> bool {
+        self.may_send_hello()
+    }
+
+    /// Checks whether to accept the node that sent `hello`. On refusal, the peer is told why and
+    /// the link is closed.
+    pub fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
+        self.handshakes.admit(&self.cx, hello)
+    }
+
+    /// What a command would do now, or why it would be refused. O(partitions * owners).
+    pub fn plan(&self, command: &Command) -> Result<Plan, Refusal> {
+        self.ring_view().prepare(command).map(|prepared| prepared.plan)
+    }
+
+    /// Starts to carry out a command, for at most `left_ms` milliseconds. Its outcome is returned
+    /// under `id` by [`Cluster::take_outcomes`] after a later step.
+    pub fn submit(&mut self, id: u64, command: Command, left_ms: u32) {
+        self.ring.submit(&self.cx, id, command, left_ms);
+    }
+
+    /// The outcomes of commands since the last call. `Ok` means that the command was decided; the
+    /// data moves afterwards.
+    pub fn take_outcomes(&mut self) -> Vec<(u64, Result<Plan, Refusal>)> {
+        self.ring.take_outcomes()
+    }
+
+    /// The ring as this node sees it; `None` before it is a member. O(partitions * members).
+    pub fn ring_status(&self) -> Option<Status> {
+        self.ring_view().status()
+    }
+
+    fn ring_view(&self) -> RingView<'_> {
+        RingView::new(&self.cx, &self.gossip, &self.detector, &self.rollback)
+    }
+
+    /// The acceptor's current epoch and promised ballot. For observers.
+    pub fn promised(&self) -> (u64, Ballot) {
+        (self.consensus.acceptor().instance, self.consensus.acceptor().promised)
+    }
+
+    /// This node's durable WAL position. For observers.
+    pub fn wal_position(&self) -> WalPosition {
+        self.rollback.wal_position()
+    }
+
+    #[doc(hidden)]
+    pub fn extent(&self) -> WalPosition {
+        self.wal_position()
+    }
+
+    /// The furthest WAL position of another node that this node has persisted. For observers.
+    pub fn peer_wal_position(&self, node: NodeId) -> WalPosition {
+        self.rollback.peer_wal_position(node)
+    }
+
+    #[doc(hidden)]
+    pub fn remembers(&self, node: NodeId) -> WalPosition {
+        self.peer_wal_position(node)
+    }
+}
+
+#[easy_ext::ext(ClusterExt)]
+pub impl Cluster {
+    /// As [`Cluster::admit`], for a link that would use this version of the peer protocol.
+    fn admit_version(&self, hello: &Hello, protocol: u8) -> Result<(), Refusal> {
+        self.admit(hello)?;
+        check_protocol(&self.cx, hello, protocol)
+    }
+
+    /// Records the protocol version of a link, just before its `LinkUp`. Without this call a peer
+    /// counts as current.
+    fn set_peer_protocol(&mut self, node: NodeId, protocol: u8) {
+        self.cx.old_peers.on_protocol(node, protocol);
+    }
+
+    /// Says that a seed is a host name, and what it resolves to now. Takes effect at the next step.
+    fn set_seed_addresses(&mut self, name: &str, addrs: Vec<String>) {
+        self.bootstrap.seeds.set_addresses(&mut self.cx, name, addrs);
+    }
+
+    /// Says that a seed address is the client port of a node, whose cluster port may be known.
+    fn on_seed_is_client_port(&mut self, addr: &str, cluster_port: Option<u64>) {
+        self.bootstrap.seeds.on_client_port(&mut self.cx, addr, cluster_port);
+    }
+
+    /// The seed addresses at which no node has answered.
+    fn silent_seeds(&self) -> Vec<String> {
+        self.bootstrap.seeds.silent(&self.cx)
+    }
+
+    /// Queues a bucket change that may have search settings. The next step proposes it.
+    fn define(&mut self, definition: Definition, until: Mono) {
+        self.buckets.push(definition, until);
+    }
+
+    /// Whether a command has no outcome yet.
+    fn has_commands(&self) -> bool {
+        self.ring.has_commands()
+    }
+
+    /// Takes in a shard's report, which must be durable. A step must follow.
+    fn on_shard_report(&mut self, report: ShardReport) {
+        if let Some(sum) = self.ring.on_shard_report(report, self.cx.settings.shards) {
+            self.gossip.own_report = Some(sum);
+        }
+    }
+
+    /// The check for the shards, if it has changed. Pass it on before the view of the same step.
+    fn take_clock_check(&mut self) -> Option<ClockCheck> {
+        self.clocks.take_check()
+    }
+
+    /// The other members' clocks for the shards, if there are new readings.
+    fn take_clock_range(&mut self) -> Option<ClockRange> {
+        self.clocks.take_range()
+    }
+
+    /// The round-trip times to other sites for the shards, if they have changed.
+    fn take_round_trips(&mut self) -> Option<super::RoundTrips> {
+        self.clocks.take_round_trips()
+    }
+
+    /// The report of the last round, if it has not been taken.
+    fn take_clock_report(&mut self) -> Option<ClockReport> {
+        self.clocks.take_report()
+    }
+}

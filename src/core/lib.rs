@@ -1,0 +1,42 @@
+//! The pure core of Peerage: no clock, global randomness, socket, file or thread. The server and
+//! the simulator are two shells around it. ARCHITECTURE.md is the map.
+//!
+//! This crate has no stable interface. Programs use the crate `peerage`, which exports the released
+//! items.
+//!
+//! Without the feature `node` it has only the value types, which is all that the client needs.
+
+#![allow(missing_docs, reason = "most items are public only for the other crates of Peerage")]
+#![cfg_attr(not(feature = "node"), allow(unused, reason = "only a node uses these items"))]
+
+pub mod api;
+pub mod causality;
+pub mod encoding;
+#[cfg(test)]
+mod fuzz;
+pub mod hash;
+pub mod limits;
+pub mod planted;
+pub mod prefetch;
+pub mod time;
+
+#[cfg(feature = "node")]
+pub mod cluster;
+#[cfg(feature = "node")]
+pub mod config;
+#[cfg(feature = "node")]
+pub mod marks;
+#[cfg(feature = "node")]
+pub mod redis;
+#[cfg(feature = "node")]
+pub mod search;
+#[cfg(feature = "node")]
+mod seq;
+#[cfg(feature = "node")]
+pub mod shard;
+#[cfg(feature = "node")]
+pub mod store;
+#[cfg(feature = "node")]
+pub mod turn;
+#[cfg(feature = "node")]
+pub mod wire;

@@ -1,0 +1,460 @@
+//! Planted bugs: mutation testing that measures whether the simulator finds real mistakes.
+//!
+//! Each bug is written as `if planted(Bug::...)` or `if planted(ExtraBug::...)` at the line where a
+//! programmer would make it. In the default build `planted` is a constant false, so the core's
+//! machine code is unaffected. With the Cargo feature `planted-bugs`, a simulated run can enable
+//! one bug. This is the only file whose code depends on a feature, which `tests/tidy` enforces.
+//!
+//! Source: the idea of mutation testing; bugs taken from the literature cite their source.
+
+/// Declares a list of bugs with their names.
+macro_rules! bugs {
+    (
+        $(#[doc = $doc:literal])+ $vis:vis enum $list:ident;
+        $($(#[doc = $about:literal])+ $bug:ident = $name:literal,)*
+    ) => {
+        $(#[doc = $doc])+
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        $vis enum $list {
+            $($(#[doc = $about])+ $bug,)*
+        }
+
+        impl $list {
+            /// Every bug of this list.
+            $vis const ALL: &[Self] = &[$(Self::$bug),*];
+
+            /// The bug's name on the command line and in scenario files.
+            $vis const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$bug => $name,)*
+                }
+            }
+
+            /// A description of the bug, and the oracles that should detect it.
+            $vis const fn about(self) -> &'static str {
+                match self {
+                    $(Self::$bug => concat!($($about),+),)*
+                }
+            }
+        }
+    };
+}
+
+bugs! {
+    /// A bug that can be planted. This list is public and exhaustive, so it never grows.
+    pub enum Bug;
+
+    /// Objects are filled with each actor's highest event in the clock, ignoring gaps, so a write
+    /// still in flight counts as seen and is dropped on arrival. D1.
+    FillBeyondBase = "fill-beyond-base",
+    /// Only the sibling with the latest timestamp is kept, as in last-writer-wins stores that rely
+    /// on the wall clock. D1 and Q1.
+    LastWriterWins = "last-writer-wins",
+    /// A write replaces all siblings at its coordinator, ignoring the client's context, so a
+    /// concurrent write is lost. D2.
+    ContextIgnored = "context-ignored",
+    /// A read fills an object with a newer clock than it was read under, so it claims to have seen
+    /// an intervening write, and read repair removes that write from all replicas. D1.
+    TornFill = "torn-fill",
+    /// A replica merges an incoming object with its stored one without filling from the clock, so a
+    /// superseded value is treated as new. T1.
+    ReceiveWithoutFill = "receive-without-fill",
+    /// A replica overwrites its object with an incoming one instead of merging them. D1.
+    ReplicaOverwrites = "replica-overwrites",
+    /// Read repair overwrites a replica's object, although a write may have arrived since the
+    /// replica was read. D1.
+    ReadRepairDowngrades = "read-repair-downgrades",
+    /// A coordinator acknowledges with one replica fewer than the consistency level requires. Q1.
+    QuorumOneShort = "quorum-one-short",
+    /// A read does not check that its replicas cover the client's session, so a client that writes
+    /// through one node and reads through another sees a stale value. S1.
+    SessionIgnored = "session-ignored",
+    /// A coordinator counts fallback nodes that hold a hint as members of the replica set, and
+    /// reports them so to the client. O1.
+    SloppyCountedAsHome = "sloppy-counted-as-home",
+    /// A node acknowledges a hint before the hint is durable. O1.
+    HintNotDurable = "hint-not-durable",
+    /// A hint is deleted when it is sent to its replica, instead of when the replica has it. H1.
+    HintDeletedWhenSent = "hint-deleted-when-sent",
+    /// A delete covers only the values at its coordinator, not those of a majority, so a value that
+    /// has not reached the coordinator survives. T2.
+    DeletedUnheard = "deleted-unheard",
+    /// A retry leaves no retry marker on its key, so an attempt on a partitioned replica survives
+    /// the deletion of the other attempt. T2.
+    RetryNotNoted = "retry-not-noted",
+    /// A coordinator does not deduplicate requests, so a retry writes again. A1.
+    RetryMakesASibling = "retry-makes-a-sibling",
+    /// A coordinator that times out waiting for replicas reports that nothing was applied, although
+    /// it wrote the value locally. V1. Seen in Aerospike by Jepsen, 2018.
+    RefusedButApplied = "refused-but-applied",
+    /// A replica that lost a record still trusts its clock for that key, so it treats the repair
+    /// that it receives as already deleted. D1. A bug that this store once had.
+    HealedByClock = "healed-by-clock",
+    /// A replica with unidentified data loss keeps answering for its keys as usual. D1, Q1.
+    RebuildingAnswers = "rebuilding-answers",
+    /// The coordinator of a write treats a corrupt record as absent. D1.
+    DamageTakenForAbsent = "damage-taken-for-absent",
+    /// In a key comparison, a replica adopts the peer's clock first and then skips the keys, so the
+    /// writes it missed count as deleted. D1, C1.
+    ClockBeforeData = "clock-before-data",
+    /// Anti-entropy does not send deletes, because they carry no value. T1, C1.
+    DeletesNotSent = "deletes-not-sent",
+    /// In a key comparison, a replica claims the peer's knowledge of all keys before merging them,
+    /// so it treats the values it then receives as deleted. D1, C1.
+    ComparedTooEarly = "compared-too-early",
+    /// A key comparison ignores the context that a key has beyond all clocks, so a delete on one
+    /// side of a network partition, of a value read on the other, is lost. T1, C1.
+    ResidueNotCompared = "residue-not-compared",
+    /// Startup drops retired actors from the clocks, so a deleted value is resurrected when a
+    /// replica that still has it returns. T1.
+    SealedActorDropped = "sealed-actor-dropped",
+    /// Reads return expired values. E1.
+    ExpiredShown = "expired-shown",
+    /// A replica that receives a value with a TTL does not check its clock for an earlier purge, so
+    /// read repair resurrects the value. E2 and T1.
+    ExpiryResurrected = "expiry-resurrected",
+    /// Client replies do not wait until the puts they depend on are durable. O1, D1 and Q1.
+    ReplyBeforeDurable = "reply-before-durable",
+    /// A node keeps one actor forever and resumes its counter from the log, so lost dots are reused
+    /// for other writes. D3. Source: Riak, issue `riak_kv` 679, 2013.
+    CounterResumed = "counter-resumed",
+    /// A node keeps one actor forever and skips its counter far ahead at every start, so its next
+    /// context covers lost writes that other replicas hold. D1. Source: the first fix proposed for
+    /// the issue above.
+    ActorKept = "actor-kept",
+    /// A node issues dots before its new epoch is durable, so after a crash the next start may
+    /// reuse the epoch. D3.
+    EpochNotDurable = "epoch-not-durable",
+    /// A node whose disk was rolled back or wiped carries on as usual, so its responses count
+    /// although it lost acknowledged writes. Q1, D1.
+    ZombieIncarnation = "zombie-incarnation",
+    /// A node accepts a handshake with the identity of a peer that is still linked, so a clone of a
+    /// live node takes its place.
+    CopyAdmitted = "copy-admitted",
+    /// A Paxos acceptor that has forgotten its promises votes at once. Two layouts of one epoch may
+    /// be decided.
+    VoteForgotten = "vote-forgotten",
+    /// A Paxos acceptor promises without making the promise durable. P1.
+    PromiseNotDurable = "promise-not-durable",
+    /// The parts of a cross-shard batch are logged as they arrive, not in one commit group. B1.
+    BulkHalfApplied = "bulk-half-applied",
+    /// No node replays a batch whose coordinator died, so only some replica sets get their part.
+    /// B1.
+    BatchLeftHalf = "batch-left-half",
+    /// The batch log is deleted when the parts are sent, instead of when they are written. B1.
+    BatchLogForgotten = "batch-log-forgotten",
+    /// A batch proceeds when only one node may have its batch log. Recovery hears from the other
+    /// nodes that it is done, and deletes the log with half of the batch unwritten. B1.
+    BatchLogOfOne = "batch-log-of-one",
+    /// A part of a logged batch is refused if another request used its id, although the other parts
+    /// are written. B1.
+    OwedPartRefused = "owed-part-refused",
+    /// A replica remembers only the first of two requests with one id, so a logged batch's part
+    /// with a reused id is applied every time it arrives. A1, T1.
+    OwedPartForgotten = "owed-part-forgotten",
+    /// A commit group is reported durable when it is written, before the fsync. W1, D1.
+    AckBeforeSync = "ack-before-sync",
+    /// A failed fsync is retried and its success trusted, although the pages were dropped. W1.
+    /// Source: "fsyncgate", 2018.
+    SyncRetried = "sync-retried",
+    /// A file is renamed without an fsync of the directory. W6.
+    DirectoryNotSynced = "directory-not-synced",
+    /// A record's checksum does not cover its header: length, LSN and token. W3.
+    CrcNotOverLength = "crc-not-over-length",
+    /// A gap in the log is treated as a torn tail, although a later record proves an fsync. W3, D1.
+    DamageTakenForTornTail = "damage-taken-for-torn-tail",
+    /// The newest segment's sidecar is written before the segment is durable, and recovery trusts
+    /// it, so after a power loss the sidecar is ahead of the log. D1, O1.
+    CheckpointNewerThanLog = "checkpoint-newer-than-log",
+    /// A compaction enters MANIFEST before the records it relies on are proved durable. Corruption
+    /// in them then passes for a torn tail, and the older versions are gone too. D1.
+    CompactionNotProved = "compaction-not-proved",
+    /// Recovery removes unlisted files before MANIFEST is known to be durable. A power loss
+    /// restores the older MANIFEST, whose files are gone. D1.
+    StraysRemovedFirst = "strays-removed-first",
+    /// One failed verification counts as corruption, even after a transient read error, so the only
+    /// copy of a write is replaced from other replicas. D1.
+    DamageReadOnce = "damage-read-once",
+    /// A compaction drops its first live record: an off-by-one error. D1.
+    CompactionDropsLive = "compaction-drops-live",
+    /// A replica whose disk is full drops a replicated write but acknowledges it. D1 and Q1.
+    DiskFullAcknowledged = "disk-full-acknowledged",
+    /// A write with a TTL supersedes only the value that its connection was shown, or what its
+    /// coordinator holds: the overwritten value reappears when the new one expires. N1.
+    OverwrittenReturns = "overwritten-returns",
+    /// The pipelined commands of a connection all start at once, also where their keys overlap. N1.
+    PipelineUnordered = "pipeline-unordered",
+    /// A new leader of a log continues after what its clock has, although a slot may have reached
+    /// it only in part. L1, L2.
+    LogContinuedFromClock = "log-continued-from-clock",
+    /// A new leader of a log ignores the slot that the promises report. L1, L2.
+    LogSlotNotRecovered = "log-slot-not-recovered",
+    /// A new leader of a log serves requests before it has the earlier slots. L1.
+    LogLeadsWithoutCatchUp = "log-leads-without-catch-up",
+    /// The leader of a log applies a slot when it proposes it. L1, L2.
+    LogAppliedBeforeDecided = "log-applied-before-decided",
+    /// A replica accepts a slot although it lacks earlier ones, so that a majority may not hold
+    /// them. L3.
+    LogAcceptWithGap = "log-accept-with-gap",
+    /// A replica forgets its promise to the leader of a log when it restarts. L1, L2.
+    LogPromiseVolatile = "log-promise-volatile",
+    /// A replica that lost its disk goes on voting in the log. L1, L2.
+    LogVoteAfterLoss = "log-vote-after-loss",
+    /// A primary answers reads without asking whether it still is the primary. L1.
+    LogBallotNotConfirmed = "log-ballot-not-confirmed",
+    /// A conditional write is evaluated on its leader's copy alone, which may lack a plain write.
+    /// L1.
+    LogWithoutMajorityRead = "log-without-majority-read",
+    /// A conditional write is acknowledged before a majority has applied it, so that a plain delete
+    /// can miss it. L1.
+    LogReplyBeforeApplied = "log-reply-before-applied",
+    /// A failed condition reports a state that only a minority holds. L1.
+    LogReadNotWrittenBack = "log-read-not-written-back",
+    /// The log evaluates a retry again instead of returning the first result. L1.
+    LogResultForgotten = "log-result-forgotten",
+    /// A shard handles messages from a later ring epoch, so a coordinator that missed a ring change
+    /// still completes quorums of the old replicas. Q2.
+    NoFence = "no-fence",
+    /// A new owner serves reads without having copied its partition. Q2.
+    UnsyncedReplicaRead = "unsynced-replica-read",
+    /// A new owner copies from one old owner fewer than meet every majority. Q2.
+    OneSourceTooFew = "one-source-too-few",
+    /// An old owner deletes a partition when the change begins, while it still serves reads. Q1.
+    DroppedTooEarly = "dropped-too-early",
+    /// A search checks its hits on one replica, whatever its level: it shows a value that a
+    /// majority knows to be deleted or replaced. Q1, T2, S1.
+    HitCheckedOnOneReplica = "hit-checked-on-one-replica",
+    /// An index answers a fresh search without committing what it has been fed. Q1, S1.
+    FreshSearchUncommitted = "fresh-search-uncommitted",
+    /// A replica searches a partition although it lacks writes that the search must see. Q1, S1.
+    SearchIgnoresClocks = "search-ignores-clocks",
+    /// A search adds the late answer of a node whose partitions it has given to another. F1.
+    SearchCountsTwice = "search-counts-twice",
+    /// A full index queue drops changes without having their partition walked again. F2.
+    IndexOverflowForgotten = "index-overflow-forgotten",
+}
+
+bugs! {
+    /// A bug that is not part of the public API. Add new bugs here.
+    pub enum ExtraBug;
+
+    /// The journal of the change feed drops its oldest entries without noting that, so a slow
+    /// consumer misses changes and gets no reset. CF1.
+    FeedGap = "feed-gap",
+    /// When a site's replication factor falls, its remaining owners copy only if the whole replica
+    /// set tolerates fewer failures, so a write at `local` ends up on a minority of the site. Q2.
+    ShrunkSiteNotCopied = "shrunk-site-not-copied",
+    /// A ring change settles when half of an old replica set know of the move, although none of
+    /// them is in the site whose owners changed. Q1.
+    MoveConfirmedByOtherSite = "move-confirmed-by-other-site",
+    /// A dead member is given up although its site keeps too few replicas to copy from. D1.
+    SiteMajorityGivenUp = "site-majority-given-up",
+    /// The plan of a forced removal does not count the partitions that lose a majority in one site.
+    SiteLossNotCounted = "site-loss-not-counted",
+    /// After a site is forced out, the survivors do not copy from one another. Q2.
+    SurvivorsNotReconciled = "survivors-not-reconciled",
+    /// After a majority was forced out, the log reuses the dots that only that majority knew. L2.
+    LogContinuesAfterLoss = "log-continues-after-loss",
+    /// A site that is being removed still acknowledges writes at `local` by itself. Q1.
+    LeavingSiteWritesAlone = "leaving-site-writes-alone",
+    /// A restored node ends its rollback check when only other sites have answered. Q1.
+    RollbackCheckedByOtherSite = "rollback-checked-by-other-site",
+    /// The leader of a log keeps the lead although its disk is full or stalled. V2.
+    LogLeaderNeverYields = "log-leader-never-yields",
+    /// A new leader does not look for the result of a coordinator's first attempt. L1.
+    LogRetryAppliedTwice = "log-retry-applied-twice",
+    /// Recovery discards the last commit group for one flipped bit, and a vote with it. L1 and L2.
+    RotTakenForTornTail = "rot-taken-for-torn-tail",
+    /// DEL and EXPIRE take the plain path, and are not ordered with conditional writes. K1.
+    DeleteBypassesLog = "delete-bypasses-log",
+    /// A write of the log is timestamped now, and hides a plain write that it did not see. K1.
+    LogWriteTakesOwnTimestamp = "log-write-takes-own-timestamp",
+    /// The leader of a log trusts answers that were given at different moments. K1.
+    LogReadsOnce = "log-reads-once",
+    /// The leader of a log replies while the old replica set can still serve a stale read. Q2.
+    LogIgnoresFormerReplicas = "log-ignores-former-replicas",
+    /// RENAME does not tell the directory of pages, so the collector takes them for garbage. G1.
+    RenameKeepsPageOwner = "rename-keeps-page-owner",
+    /// The collector of pages deletes no leaves. G2.
+    CollectorSkipsLeaves = "collector-skips-leaves",
+    /// A key that a script did not declare is taken to be absent. M1.
+    ScriptKeyNotRead = "script-key-not-read",
+    /// A value from the log reappears when the plain write that hid it expires. K1.
+    LogLoserOutlivesExpiry = "log-loser-outlives-expiry",
+    /// A slot whose leader failed waits for the next write of its partition. K1.
+    LogSlotLeftPending = "log-slot-left-pending",
+    /// A plain write is timestamped by its leader's own wall clock, however slow. K1.
+    SetTrustsOwnClock = "set-trusts-own-clock",
+    /// A write does not wake the clients that are blocked on its key. M6.
+    WriteWakesNobody = "write-wakes-nobody",
+    /// Only the gateways of two sites repair each other, even if they cannot. C1.
+    OnlyGatewaysRepair = "only-gateways-repair",
+    /// A write waits until its deadline for replicas that its relay cannot reach. V2.
+    RelayNeverBypassed = "relay-never-bypassed",
+    /// The acknowledgement of a relay counts for the replicas that it passes the write on to. O1.
+    RelayVouchesForSite = "relay-vouches-for-site",
+    /// Level `each` counts its answers without regard to their sites. Q2.
+    EachIgnoresSites = "each-ignores-sites",
+    /// The read before a write at `local` asks a majority of all replicas. V3.
+    PreReadLeavesSite = "pre-read-leaves-site",
+    /// DEL and EXPIRE at `local` go through the log, which needs the other sites. V3.
+    LocalDeleteUsesLog = "local-delete-uses-log",
+    /// A site replays another site's batch without asking whether it was completed.
+    BatchReplayedAbroad = "batch-replayed-abroad",
+    /// The leader of a log reads a majority that misses the coordinator's site. L1.
+    LogReadSkipsSite = "log-read-skips-site",
+    /// The leader of a log replies before the coordinator's site has applied the write. L1.
+    LogReplySkipsSite = "log-reply-skips-site",
+    /// A partition is copied from a majority that misses a site's writes at `local`. Q2.
+    CopyIgnoresSites = "copy-ignores-sites",
+    /// The leader of an increment folds the shares of all nodes into its own, so two leaders count
+    /// them twice. X1.
+    CounterTakesAllShares = "counter-takes-all-shares",
+    /// After a restart, a node replaces its share of a counter without going on from it. X1.
+    RestartForgetsShare = "restart-forgets-share",
+    /// The retry of a convergent write is applied without fencing the other replicas. X1.
+    ConvergentRetryNotFenced = "convergent-retry-not-fenced",
+    /// The coordinator of a convergent write fails over from a silent leader. X1.
+    ConvergentWriteFailsOver = "convergent-write-fails-over",
+    /// A convergent write acts on its leader's copy alone, so a removal misses an add. X2.
+    ConvergentWriteReadsNothing = "convergent-write-reads-nothing",
+    /// Adding a member that exists makes no new entry, so a concurrent removal wins. X2.
+    AddKeepsOldDot = "add-keeps-old-dot",
+    /// A read shows a member before its quorum holds it, so the next removal misses it. X2.
+    MemberShownBeforeRepair = "member-shown-before-repair",
+    /// An eviction deletes only the versions that its own replica has. Y1.
+    EvictionAsksOneReplica = "eviction-asks-one-replica",
+}
+
+/// A bug of either list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AnyBug {
+    Public(Bug),
+    Extra(ExtraBug),
+}
+
+impl Bug {
+    /// The bug of this name.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|bug| bug.name() == name)
+    }
+}
+
+impl AnyBug {
+    pub fn all() -> impl Iterator<Item = Self> {
+        let public = Bug::ALL.iter().copied().map(Self::Public);
+        public.chain(ExtraBug::ALL.iter().copied().map(Self::Extra))
+    }
+
+    pub fn names() -> Vec<&'static str> {
+        Self::all().map(Self::name).collect()
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::all().find(|bug| bug.name() == name)
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Public(bug) => bug.name(),
+            Self::Extra(bug) => bug.name(),
+        }
+    }
+
+    pub fn about(self) -> &'static str {
+        match self {
+            Self::Public(bug) => bug.about(),
+            Self::Extra(bug) => bug.about(),
+        }
+    }
+}
+
+impl From<Bug> for AnyBug {
+    fn from(bug: Bug) -> Self {
+        Self::Public(bug)
+    }
+}
+
+impl From<ExtraBug> for AnyBug {
+    fn from(bug: ExtraBug) -> Self {
+        Self::Extra(bug)
+    }
+}
+
+/// Whether bugs can be planted in this build.
+pub const AVAILABLE: bool = cfg!(feature = "planted-bugs");
+
+/// Whether `bug` is enabled on this thread.
+#[cfg(not(feature = "planted-bugs"))]
+#[inline]
+pub(crate) const fn planted(_bug: impl Into<AnyBug> + Copy) -> bool {
+    false
+}
+
+/// Whether `bug` is enabled on this thread.
+#[cfg(feature = "planted-bugs")]
+pub(crate) fn planted(bug: impl Into<AnyBug> + Copy) -> bool {
+    active::holds(bug.into())
+}
+
+/// Runs `act` with a bug planted in this thread, or with none.
+///
+/// # Panics
+/// When a bug is named in a build that cannot plant it: the run would prove nothing.
+pub fn with<T>(bug: Option<AnyBug>, act: impl FnOnce() -> T) -> T {
+    assert!(AVAILABLE || bug.is_none(), "this build has no planted bugs; see AVAILABLE");
+    #[cfg(feature = "planted-bugs")]
+    let _guard = active::plant(bug);
+    act()
+}
+
+/// The bug planted on this thread.
+#[cfg(feature = "planted-bugs")]
+mod active {
+    use std::cell::Cell;
+
+    use crate::planted::AnyBug;
+
+    thread_local! {
+        static PLANTED: Cell<Option<AnyBug>> = const { Cell::new(None) };
+    }
+
+    /// Removes the bug on drop, even if the run panics.
+    pub(super) struct Guard(Option<AnyBug>);
+
+    pub(super) fn plant(bug: Option<AnyBug>) -> Guard {
+        Guard(PLANTED.replace(bug))
+    }
+
+    pub(super) fn holds(bug: AnyBug) -> bool {
+        PLANTED.get() == Some(bug)
+    }
+
+    impl Drop for Guard {
+        fn drop(&mut self) {
+            PLANTED.set(self.0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_unique_and_round_trip() {
+        for bug in AnyBug::all() {
+            assert_eq!(AnyBug::from_name(bug.name()), Some(bug));
+            assert!(bug.about().trim().ends_with('.'), "{} is described", bug.name());
+        }
+        assert_eq!(Bug::from_name("none"), None);
+    }
+
+    #[test]
+    fn a_bug_is_planted_only_during_its_run() {
+        let bug = Bug::TornFill;
+        let planted_inside = with(AVAILABLE.then_some(bug.into()), || planted(bug));
+        assert_eq!(planted_inside, AVAILABLE);
+        assert!(!planted(bug));
+    }
+}

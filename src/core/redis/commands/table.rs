@@ -1,0 +1,185 @@
+//! Joins the rows of all families into one sorted table, at compile time.
+
+use super::refused::REFUSED;
+use super::{Command, Group, Route, control};
+use crate::redis::eval::{
+    bits, hashes, hyperloglog, inspection, keys, lists, sets, sorted_sets, streams, strings,
+};
+use crate::redis::script;
+
+/// The served commands, by the documentation groups of Redis.
+const FAMILIES: &[(&str, &[Command])] = &[
+    ("string", strings::COMMANDS),
+    ("bitmap", bits::COMMANDS),
+    ("hyperloglog", hyperloglog::COMMANDS),
+    ("hash", hashes::COMMANDS),
+    ("list", lists::COMMANDS),
+    ("list", lists::BLOCKING),
+    ("set", sets::COMMANDS),
+    ("sorted-set", sorted_sets::COMMANDS),
+    ("sorted-set", sorted_sets::BLOCKING),
+    ("stream", streams::COMMANDS),
+    ("generic", keys::COMMANDS),
+    ("generic", inspection::COMMANDS),
+    ("generic", control::KEYSPACE),
+    ("scripting", script::COMMANDS),
+    ("transactions", control::TRANSACTIONS),
+    ("pubsub", control::PUBSUB),
+    ("connection", control::CONNECTION),
+    ("server", control::SERVER),
+];
+
+pub(super) const COUNT: usize = count(FAMILIES) + count(REFUSED);
+
+/// Length of the longest name.
+const NAME_BYTES_MAX: usize = 20;
+
+/// Every command, sorted by name.
+pub(crate) static TABLE: [Command; COUNT] = {
+    let mut table = [FAMILIES[0].1[0]; COUNT];
+    let mut length = 0;
+    while length < COUNT {
+        let (command, mut index) = (unsorted(length), length);
+        while index > 0 && precedes(command.name.as_bytes(), table[index - 1].name.as_bytes()) {
+            table[index] = table[index - 1];
+            index -= 1;
+        }
+        table[index] = command;
+        length += 1;
+    }
+    table
+};
+
+/// The command of this name, in any case.
+pub(crate) fn find(name: &[u8]) -> Option<&'static Command> {
+    let mut lower = [0; NAME_BYTES_MAX];
+    let lower = lower.get_mut(..name.len())?;
+    lower.copy_from_slice(name);
+    lower.make_ascii_lowercase();
+    let lower: &[u8] = lower;
+    let index = TABLE.binary_search_by(|command| command.name.as_bytes().cmp(lower)).ok()?;
+    TABLE.get(index)
+}
+
+const fn count<A, B>(lists: &[(A, &[B])]) -> usize {
+    if let [(_, first), rest @ ..] = lists { first.len() + count(rest) } else { 0 }
+}
+
+/// The row at `index`, counting the served commands first.
+const fn unsorted(index: usize) -> Command {
+    if let Some(index) = index.checked_sub(count(FAMILIES)) {
+        let (verdict, name) = nth(REFUSED, index);
+        return Command::new(name, 0, Route::Refused(verdict)).group(Group::Refused);
+    }
+    let (topic, command) = nth(FAMILIES, index);
+    Command { topic, ..command }
+}
+
+/// The item at `index` of all lists, with the label of its list.
+const fn nth<A: Copy, B: Copy>(lists: &[(A, &[B])], index: usize) -> (A, B) {
+    let [(label, first), rest @ ..] = lists else { panic!("the index is below the count") };
+    if index < first.len() { (*label, first[index]) } else { nth(rest, index - first.len()) }
+}
+
+const fn precedes(left: &[u8], right: &[u8]) -> bool {
+    match (left, right) {
+        ([a, left @ ..], [b, right @ ..]) if *a == *b => precedes(left, right),
+        ([a, ..], [b, ..]) => *a < *b,
+        (_, right) => !right.is_empty(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::transaction::Statement;
+    use crate::hash::BucketId;
+    use crate::redis::Arguments;
+    use crate::redis::commands::{Control, Verdict};
+
+    #[test]
+    fn the_table_is_sorted_and_every_name_is_found_in_any_case() {
+        assert!(TABLE.is_sorted_by(|left, right| left.name < right.name));
+        let longest = TABLE.iter().map(|command| command.name.len()).max();
+        assert_eq!(longest, Some(NAME_BYTES_MAX));
+        for command in &TABLE {
+            let found = find(command.name.to_ascii_uppercase().as_bytes()).unwrap();
+            assert_eq!(found.name, command.name);
+        }
+        assert!(find(b"nonsense").is_none());
+        assert!(find(b"").is_none());
+        assert!(find(&[b'a'; 1_000]).is_none());
+    }
+
+    #[test]
+    fn the_documentation_names_every_command_and_every_reason() {
+        let document = include_str!("../../../../docs/protocols.md");
+        for command in &TABLE {
+            let name = format!("`{}`", command.name.to_ascii_uppercase());
+            assert!(document.contains(&name), "{name}");
+            if let Route::Refused(Verdict::Later(why) | Verdict::Never(why)) = command.route {
+                let row = document.lines().find(|line| {
+                    line.starts_with('|') && line.contains(&name) && line.contains(why)
+                });
+                assert!(row.is_some(), "{name}: {why}");
+            }
+        }
+    }
+
+    #[test]
+    fn every_refusal_says_why_and_every_served_command_what_it_does() {
+        for command in &TABLE {
+            if let Route::Refused(Verdict::Later(why) | Verdict::Never(why)) = command.route {
+                assert!(why.len() > 15, "{}", command.name);
+                continue;
+            }
+            assert_ne!(command.arity, 0, "{}", command.name);
+            assert!(!command.summary.is_empty(), "{}", command.name);
+            let keyless = [Control::Flushall, Control::Flushdb, Control::Publish];
+            let is_keyless = keyless.into_iter().any(|control| command.is(control));
+            let has_keys = command.keys.2 > 0
+                || command.key_count_at.is_some()
+                || command.key_finder.is_some();
+            assert!(has_keys || is_keyless || !command.group.is_write(), "{}", command.name);
+        }
+    }
+
+    #[test]
+    fn keys_are_found_before_a_timeout_and_on_both_sides_of_their_count() {
+        for (line, keys, is_movable) in [
+            ("BLPOP a b 0", &[1, 2][..], false),
+            ("BLMPOP 0 2 a b LEFT", &[3, 4], true),
+            ("ZUNIONSTORE d 2 a b WEIGHTS 1 2", &[1, 3, 4], true),
+            ("ZUNIONSTORE d 3 a b", &[1], true),
+        ] {
+            let statement = Statement::new(line.split(' '));
+            let arguments = Arguments::of(&statement, BucketId::default());
+            let command = find(arguments.at(0)).unwrap();
+            assert_eq!(command.key_indexes(arguments).collect::<Vec<_>>(), keys, "{line}");
+            assert_eq!(command.has_movable_keys(), is_movable, "{line}");
+        }
+    }
+
+    #[test]
+    fn usage_and_arity_say_the_same() {
+        let check = |name: &str, names: i8, arity: i8, usage: &str| {
+            let needed = usage.split(' ').filter(|word| !word.is_empty());
+            let mut depth = 0_usize;
+            let mut least = names;
+            for word in needed {
+                least += i8::from(depth == 0 && !word.starts_with('['));
+                depth += word.matches('[').count();
+                depth -= word.matches(']').count();
+            }
+            assert_eq!(depth, 0, "{name}: {usage}");
+            let open = usage.contains('[');
+            assert_eq!(arity, if open { -least } else { least }, "{name}: {usage}");
+        };
+        for command in TABLE.iter().filter(|command| command.is_served()) {
+            check(command.name, 1, command.arity, command.usage);
+            for sub in command.subcommands {
+                check(&format!("{} {}", command.name, sub.name), 2, sub.arity, sub.usage);
+            }
+        }
+    }
+}

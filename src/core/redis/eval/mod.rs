@@ -1,0 +1,190 @@
+//! The evaluator: runs commands on a [`Keyspace`], the keys of one transaction in memory.
+//!
+//! A command that fails as it would in Redis has an error as its result, and the others still run.
+//! A command that passes a limit ends the whole transaction, and the caller drops the keyspace.
+//! So does a command that needs keys or pages which were not loaded; the caller loads them and runs
+//! the transaction again.
+
+pub(super) mod bits;
+mod collections;
+mod cursor;
+#[cfg(test)]
+mod fuzz;
+pub(super) mod hashes;
+pub(super) mod hyperloglog;
+pub(super) mod inspection;
+mod journal;
+pub(super) mod keyless;
+pub(super) mod keys;
+mod keyspace;
+pub(super) mod listing;
+pub(super) mod lists;
+mod meter;
+mod ranks;
+mod scans;
+pub(super) mod sets;
+pub(super) mod sorted_sets;
+mod stored;
+pub(crate) mod streams;
+pub(super) mod strings;
+#[cfg(test)]
+mod tests;
+pub(crate) mod typed;
+pub(crate) mod upload;
+
+use bytes::Bytes;
+
+use super::commands::{self, Command};
+use super::{Arguments, Refusal, Value, aborted, blocking, needs_upgrade};
+use crate::api::collection::Kind;
+use crate::api::collection::paged::Miss;
+use crate::api::transaction::{Impact, Transaction};
+use crate::api::{Fault, Read, Rejection};
+use crate::hash::Key;
+use crate::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX};
+use crate::time::Now;
+use cursor::Cursor;
+pub(crate) use keyspace::{Environment, Keyspace};
+pub(crate) use meter::Meter;
+pub(crate) use stored::{Effect, Stored};
+
+/// The steps that a command costs, besides those for its bytes.
+const COMMAND_STEPS: u64 = 100;
+
+pub(super) type Outcome = Result<Value, Refusal>;
+/// Runs a command whose number of arguments has been checked.
+pub(super) type Handler = fn(&mut Keyspace<'_>, Arguments<'_>) -> Outcome;
+
+/// Why a transaction has no result. Its changes must be dropped.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Stop {
+    Aborted(Fault),
+    /// It needs the first of these keys, and probably the others too.
+    Missing(Vec<Key>),
+    /// It needs the listing of its bucket.
+    Unlisted,
+    /// It needs pages that are not in memory.
+    Cold,
+}
+
+impl From<Miss> for Stop {
+    fn from(miss: Miss) -> Self {
+        match miss {
+            Miss::Damaged => Self::Aborted(Fault::Damaged { damaged: 1 }),
+            Miss::Cold | Miss::Limit => Self::Cold,
+        }
+    }
+}
+
+impl From<Fault> for Stop {
+    fn from(fault: Fault) -> Self {
+        Self::Aborted(fault)
+    }
+}
+
+/// Runs the commands of a transaction, and returns its result.
+pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Result<Value, Stop> {
+    keyspace.listed.listing.clone_from(&transaction.listing);
+    keyspace.scope = transaction.scope()?;
+    let result = run_statements(keyspace, transaction);
+    match keyspace.take_stop() {
+        Some(Stop::Missing(mut keys)) => {
+            listing::guess_more(keyspace, &mut keys);
+            // A key outside the scope is never loaded, so every use of one ends here.
+            if let Some(scope) = &keyspace.scope {
+                scope.check_key(&keys[0])?;
+                keys.retain(|key| scope.has_key(key));
+            }
+            Err(Stop::Missing(keys))
+        }
+        Some(stop) => Err(stop),
+        None if keyspace.listed.is_missed => Err(Stop::Unlisted),
+        None => Ok(result?),
+    }
+}
+
+/// Runs a transaction without writes or scripts on one read for each of its keys, in their order.
+pub(crate) fn run_on_reads(
+    transaction: &Transaction,
+    reads: &[&Read],
+    now: Now,
+) -> Result<Value, Stop> {
+    let environment = Environment::new(transaction, now.unix_ms, now.mono.0, u32::MAX);
+    let values = reads.iter().map(|read| Stored::of(&read.siblings, read.merge));
+    let mut keyspace = Keyspace::new(environment, transaction.keys.iter().zip(values));
+    run(&mut keyspace, transaction)
+}
+
+fn run_statements(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Result<Value, Fault> {
+    // The result of a write may be stored for retries.
+    let most = if transaction.impact == Impact::Reads { ANSWER_BYTES_MAX } else { BATCH_BYTES_MAX };
+    let (mut results, mut bytes) = (Vec::with_capacity(transaction.statements.len()), 0);
+    for statement in transaction.commands() {
+        let arguments = Arguments::of(statement, transaction.bucket);
+        let command = commands::find(arguments.at(0)).ok_or_else(|| unknown(arguments))?;
+        keyspace.cached_script.clone_from(&statement.script);
+        let mut result =
+            run_command(keyspace, command, arguments).map_err(|it| with_advice(it, command))?;
+        if transaction.wait.is_some() && matches!(result, Value::Null | Value::NullArray) {
+            result = blocking::blocked(keyspace, arguments);
+        }
+        bytes += result.bytes();
+        if bytes > most {
+            let fault = aborted(format!("the reply would be longer than {most} bytes"));
+            return Err(with_advice(fault, command));
+        }
+        results.push(result);
+    }
+    keyspace.check_size()?;
+    Ok(if transaction.is_block {
+        Value::Array(results)
+    } else {
+        results.pop().unwrap_or(Value::Null)
+    })
+}
+
+/// Runs one command. Its number of arguments has been checked.
+pub(super) fn run_command(
+    keyspace: &mut Keyspace<'_>,
+    command: &Command,
+    arguments: Arguments<'_>,
+) -> Result<Value, Fault> {
+    let handler = command.handler_in(arguments.bucket).ok_or_else(|| unknown(arguments))?;
+    if command.feature_level > keyspace.feature_level() {
+        return Err(needs_upgrade(command));
+    }
+    let meter = keyspace.meter();
+    meter.spend(COMMAND_STEPS + 8 * arguments.len() as u64)?;
+    let result = match handler(keyspace, arguments) {
+        Ok(value) => value,
+        Err(refusal) => Value::Error(refusal.into_line()?),
+    };
+    keyspace.end_command(command.name, Some(arguments));
+    meter.spend_on(arguments.frame.len() + 4 * result.bytes())?;
+    Ok(result)
+}
+
+/// Adds to the fault of a command on a collection how to do less at a time.
+fn with_advice(fault: Fault, command: &Command) -> Fault {
+    let families = [
+        (hashes::COMMANDS, Kind::Hash),
+        (sets::COMMANDS, Kind::Set),
+        (lists::COMMANDS, Kind::List),
+        (sorted_sets::COMMANDS, Kind::SortedSet),
+        (streams::COMMANDS, Kind::Stream),
+    ];
+    let family = families.iter().find(|(rows, _)| rows.iter().any(|row| row.name == command.name));
+    if let (Some((_, kind)), Fault::Rejected(Rejection::Aborted { reason })) = (family, &fault) {
+        return aborted(format!("{reason}; work in parts, with {}", kind.ranged_command()));
+    }
+    fault
+}
+
+/// The coordinator has accepted a command that this node has no handler for.
+fn unknown(arguments: Arguments<'_>) -> Fault {
+    aborted(format!("the leader of the partition does not know '{}'", arguments.shown(0, 32)))
+}
+
+fn decimal(number: impl Into<i128>) -> Bytes {
+    number.into().to_string().into()
+}

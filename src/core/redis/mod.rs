@@ -1,0 +1,136 @@
+//! The semantics of Redis commands, without the protocol and without the cluster.
+//!
+//! The codec uses this module to parse commands, and the leader of a partition's log uses it to run
+//! them. Replies and error messages are those of Redis 7. docs/redis.md lists the differences.
+//!
+//! | where | what |
+//! | --- | --- |
+//! | `commands/` | the table of all commands |
+//! | `arguments`, `options`, `glob`, `numbers/` | parsing |
+//! | `transaction` | collecting commands into a transaction |
+//! | `eval/` | running commands on keys in memory |
+//! | `blocking` | what the blocking commands wait for |
+//! | `script/` | running Lua |
+//! | `merge` | the merge rules, by which siblings are shown as one value |
+//! | `value`, `pubsub`, `notifications` | results; subscriptions and messages; keyspace events |
+
+mod arguments;
+pub(crate) mod blocking;
+pub(crate) mod commands;
+pub(crate) mod eval;
+mod glob;
+pub(crate) mod merge;
+pub mod notifications;
+pub(crate) mod numbers;
+pub(crate) mod options;
+pub mod pubsub;
+pub(crate) mod script;
+pub(crate) mod transaction;
+mod value;
+
+pub(crate) use arguments::Arguments;
+pub(crate) use glob::Glob;
+pub use value::Evaluated;
+pub(crate) use value::{Type, Value};
+
+use crate::api::{Fault, Rejection};
+
+/// Why a command is answered with an error.
+#[derive(Debug)]
+pub(crate) enum Refusal {
+    /// In a transaction, this ends the whole of it, and nothing is applied.
+    Fault(Fault),
+    /// The whole error line, its first word being the kind of error. In a transaction it is the
+    /// result of one command, and the others still run.
+    Text(String),
+    /// The same, for an error that has a code in the other protocols.
+    Rejected(Rejection),
+}
+
+impl Refusal {
+    /// The error line; the fault if it ends a transaction.
+    pub(crate) fn into_line(self) -> Result<String, Fault> {
+        match self {
+            Self::Fault(fault) => Err(fault),
+            Self::Text(line) => Ok(line),
+            Self::Rejected(rejection) => Ok(rejection_line(&rejection)),
+        }
+    }
+
+    fn into_fault(self) -> Fault {
+        match self {
+            Self::Fault(fault) => fault,
+            Self::Text(text) => Fault::BadRequest { text },
+            Self::Rejected(rejection) => rejection.into(),
+        }
+    }
+}
+
+impl From<Fault> for Refusal {
+    fn from(fault: Fault) -> Self {
+        Self::Fault(fault)
+    }
+}
+
+impl From<Rejection> for Refusal {
+    fn from(rejection: Rejection) -> Self {
+        Self::Rejected(rejection)
+    }
+}
+
+/// The error line for a rejection, with the first word that Redis clients know it by.
+pub(crate) fn rejection_line(rejection: &Rejection) -> String {
+    match rejection {
+        Rejection::NotPrimary { primary, client_addr } => format!(
+            "READONLY You can't write against a read only replica. The primary is {primary} at \
+             {client_addr}"
+        ),
+        Rejection::WrongType => format!("WRONGTYPE {rejection}"),
+        Rejection::OutOfScope { .. } => format!("NOPERM {rejection}"),
+        Rejection::SeveralPartitions => format!("CROSSSLOT {rejection}"),
+        Rejection::NotAnInteger
+        | Rejection::Overflow
+        | Rejection::NotAFloat
+        | Rejection::NotFinite
+        | Rejection::Aborted { .. } => format!("ERR {rejection}"),
+    }
+}
+
+/// An error of the kind `ERR`.
+pub(crate) fn error(text: &str) -> Refusal {
+    Refusal::Text(format!("ERR {text}"))
+}
+
+pub(crate) fn wrong_number(name: &str) -> Refusal {
+    error(&format!("wrong number of arguments for '{name}' command"))
+}
+
+pub(crate) fn syntax_error() -> Refusal {
+    error("syntax error")
+}
+
+pub(crate) fn bad_cursor() -> Refusal {
+    error("invalid cursor: use 0 or the cursor returned by the previous page")
+}
+
+pub(crate) fn not_an_integer() -> Refusal {
+    Rejection::NotAnInteger.into()
+}
+
+/// The refusal of a command that an older member may not know.
+fn needs_upgrade(command: &commands::Command) -> Fault {
+    needs_level(command.name.to_ascii_uppercase(), command.feature_level)
+}
+
+/// The refusal of something that needs a higher feature level than the cluster has.
+pub(crate) fn needs_level(what: String, level: u32) -> Fault {
+    let instead = format!(
+        "it needs feature level {level}; upgrade every node, then run `peerage cluster upgrade`"
+    );
+    Fault::NotSupported { what, instead }
+}
+
+/// The fault that ends a transaction for this reason.
+pub(crate) fn aborted(reason: String) -> Fault {
+    Rejection::Aborted { reason }.into()
+}

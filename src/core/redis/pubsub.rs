@@ -1,0 +1,68 @@
+//! What passes between a subscriber's connection and its shard.
+
+use bytes::Bytes;
+
+use crate::api::scope::AccessScope;
+use crate::hash::BucketId;
+
+/// What a connection can subscribe to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Topic {
+    Channel(Bytes),
+    /// All channels that match a glob pattern.
+    Pattern(Bytes),
+}
+
+/// A change to the subscriptions of one connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    Subscribe(Topic),
+    Unsubscribe(Topic),
+    /// The connection was reset or closed.
+    Leave,
+}
+
+/// Names a connection among those of its shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Subscriber(pub u32);
+
+/// A message for the subscribers of one topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Delivery {
+    pub subscribers: Vec<Subscriber>,
+    /// The pattern that matched, if they did not subscribe to the channel itself.
+    pub(crate) pattern: Option<Bytes>,
+    pub(crate) channel: Bytes,
+    pub message: Bytes,
+    /// The bucket and the key, if it is a keyspace notification.
+    pub(crate) about: Option<(BucketId, Bytes)>,
+}
+
+impl Delivery {
+    /// Whether a limited token may receive it. A keyspace notification goes by its key.
+    pub(crate) fn is_in(&self, scope: &AccessScope) -> bool {
+        match &self.about {
+            Some((bucket, key)) => scope.has_name(*bucket, key),
+            None => scope.has_channel(&self.channel),
+        }
+    }
+}
+
+impl Topic {
+    pub(crate) fn name(&self) -> &Bytes {
+        let (Self::Channel(name) | Self::Pattern(name)) = self;
+        name
+    }
+
+    pub(crate) fn is_pattern(&self) -> bool {
+        matches!(self, Self::Pattern(_))
+    }
+
+    /// About the memory that a subscription takes. A pattern is compiled into a table.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Channel(name) => 128 + name.len(),
+            Self::Pattern(name) => 8 * 1024 + 32 * name.len(),
+        }
+    }
+}

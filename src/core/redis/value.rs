@@ -1,0 +1,183 @@
+//! The result of a command, independent of the version of the protocol.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::api::transaction::{Statement, Wait};
+use crate::api::{Reply, Written};
+use crate::causality::Dot;
+use crate::hash::PartitionId;
+
+/// The bytes that an element of a reply counts as, besides its own.
+const ELEMENT_BYTES: usize = 16;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Value {
+    Null,
+    /// The result of an EXEC whose watched keys have changed.
+    NullArray,
+    Integer(i64),
+    Bulk(Bytes),
+    Simple(String),
+    /// The whole error line.
+    Error(String),
+    Array(Vec<Self>),
+    Set(Vec<Self>),
+    Map(Vec<(Self, Self)>),
+    /// An array of pairs in RESP3, and a flat array in RESP2.
+    Pairs(Vec<(Self, Self)>),
+    /// The receivers of the published message with this index, which are counted after the commit.
+    Receivers(usize),
+    /// A type that only RESP3 has, with the value that RESP2 shows instead. It needs feature
+    /// level 3 to be stored or sent to a peer.
+    Typed(Type, Box<Self>),
+    /// A map in RESP3, and an array of pairs in RESP2. It needs feature level 3, as do the commands
+    /// that return it.
+    NestedMap(Vec<(Self, Self)>),
+    /// A blocking command has found nothing yet, and is to run again in this form. It is shown as
+    /// a null array if its client does not wait any longer.
+    Blocked(Box<Statement>, Wait),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Type {
+    Boolean,
+    Double,
+    BigNumber,
+    /// Text with a format such as `txt`.
+    Verbatim([u8; 3]),
+}
+
+/// What a transaction or a broadcast returns.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Evaluated {
+    pub(crate) value: Value,
+    /// The channels and messages that the coordinator is still to publish.
+    pub(crate) published: Vec<(Bytes, Bytes)>,
+    /// The dots of the writes, for the client's session.
+    pub(crate) events: Vec<(PartitionId, Dot)>,
+}
+
+impl Value {
+    pub(crate) fn ok() -> Self {
+        Self::Simple(String::from("OK"))
+    }
+
+    pub(crate) fn count(count: usize) -> Self {
+        Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
+    }
+
+    pub(crate) fn flag(is_set: bool) -> Self {
+        Self::Integer(is_set.into())
+    }
+
+    pub(crate) fn bulk(bytes: &Bytes) -> Self {
+        Self::Bulk(bytes.clone())
+    }
+
+    pub(crate) fn optional(bytes: Option<&Bytes>) -> Self {
+        bytes.map_or(Self::Null, Self::bulk)
+    }
+
+    pub(crate) fn typed(kind: Type, plain: Self) -> Self {
+        Self::Typed(kind, Box::new(plain))
+    }
+
+    /// Replaces the types that only RESP3 has, which nodes below feature level 3 cannot decode.
+    pub(crate) fn remove_types(&mut self) {
+        match self {
+            Self::Typed(_, plain) => *self = std::mem::replace(plain, Self::Null),
+            Self::Array(items) | Self::Set(items) => items.iter_mut().for_each(Self::remove_types),
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::NestedMap(pairs) => {
+                pairs
+                    .iter_mut()
+                    .flat_map(|(name, value)| [name, value])
+                    .for_each(Self::remove_types);
+            }
+            Self::Null
+            | Self::NullArray
+            | Self::Blocked(..)
+            | Self::Integer(_)
+            | Self::Receivers(_)
+            | Self::Bulk(_)
+            | Self::Simple(_)
+            | Self::Error(_) => {}
+        }
+    }
+
+    /// About the bytes that it takes in a reply.
+    pub(crate) fn bytes(&self) -> usize {
+        let own = match self {
+            Self::Null | Self::NullArray | Self::Integer(_) | Self::Receivers(_) => 0,
+            Self::Bulk(bytes) => bytes.len(),
+            Self::Blocked(statement, _) => statement.frame.len(),
+            Self::Typed(_, plain) => plain.bytes(),
+            Self::Simple(text) | Self::Error(text) => text.len(),
+            Self::Array(items) | Self::Set(items) => items.iter().map(Self::bytes).sum(),
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::NestedMap(pairs) => {
+                pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum()
+            }
+        };
+        ELEMENT_BYTES + own
+    }
+}
+
+impl Evaluated {
+    /// A result without writes or messages.
+    pub(crate) fn of(value: Value) -> Self {
+        Self { value, published: Vec::new(), events: Vec::new() }
+    }
+
+    /// The result in a reply; `None` if the reply is a fault.
+    pub fn in_reply(reply: &Reply) -> Option<Self> {
+        let (Reply::Written(Written { previous: Some(bytes), .. })
+        | Reply::Unchanged { shown: Some(bytes), .. }) = reply
+        else {
+            return None;
+        };
+        postcard::from_bytes(bytes).ok()
+    }
+
+    /// The form in which a reply carries it.
+    pub(crate) fn encode(&self) -> Bytes {
+        postcard::to_stdvec(self).expect("a result can be encoded into memory").into()
+    }
+
+    /// The reply that carries it, which is a `Written` if there are events.
+    pub(crate) fn into_reply(self) -> Reply {
+        let result = Some(self.encode());
+        match self.events.last() {
+            None => Reply::Unchanged { existed: false, shown: result },
+            Some(&(_, dot)) => Reply::Written(Written {
+                dot,
+                existed: false,
+                context: Bytes::new(),
+                acks_home: 0,
+                acks_fallback: 0,
+                siblings: 0,
+                previous: result,
+            }),
+        }
+    }
+
+    /// What a broadcast returned for each notice.
+    pub(crate) fn answers(self) -> Vec<Value> {
+        if let Value::Array(answers) = self.value { answers } else { Vec::new() }
+    }
+
+    /// The sums that a broadcast returned, one for each notice.
+    pub fn sums(&self) -> Vec<i64> {
+        let Value::Array(items) = &self.value else { return Vec::new() };
+        items.iter().map(|item| if let Value::Integer(sum) = item { *sum } else { 0 }).collect()
+    }
+
+    /// Fills in the receivers of the published messages, as far as they are known.
+    pub(crate) fn count_receivers(&mut self, receivers: &[i64]) {
+        let Value::Array(results) = &mut self.value else { return };
+        for result in results {
+            if let Value::Receivers(index) = result {
+                *result = Value::Integer(receivers.get(*index).copied().unwrap_or(0));
+            }
+        }
+    }
+}

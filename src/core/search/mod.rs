@@ -1,0 +1,34 @@
+//! The pure part of search: words, queries, and the state of a node's index.
+//!
+//! ```text
+//! shards --Job--> Inbox --> Indexer --> TextIndex (tantivy; a scanned map in the simulator)
+//!    ^                         |
+//!    +--------Outgoing---------+
+//! ```
+//!
+//! Shards feed every durable change into the [`Inbox`] before they tell anybody about it, and
+//! requests of search coordinators (`shard::search`) join the same queue. The index is derived
+//! data: it may lag or be discarded, because coordinators check every hit against the store.
+
+pub mod analyzer;
+mod collections;
+pub(crate) mod cursor;
+pub mod fields;
+#[cfg(test)]
+mod fuzz;
+mod inbox;
+mod indexer;
+mod lexer;
+pub mod naive;
+pub(crate) mod plan;
+pub mod protocol;
+pub mod query;
+mod question;
+pub mod selection;
+pub(crate) mod snippet;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use inbox::{Ask, Feed};
+pub use inbox::{Document, Inbox, Job, Slot, Work};
+pub use indexer::{Checkpoint, Indexer, Outgoing, TextIndex};

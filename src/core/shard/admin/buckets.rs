@@ -1,0 +1,102 @@
+//! Bucket creation and policy changes. The shard passes the change to the control plane and replies
+//! once it appears in the layout.
+
+use super::partitioning::PartitioningOp;
+use crate::api::search::Definition;
+use crate::api::{Fault, Op, Reply, Request};
+use crate::cluster::LayoutExt;
+use crate::hash::BucketId;
+use crate::shard::dispatch::Operation;
+use crate::shard::dispatch::operations::OperationId;
+use crate::shard::{Context, Origin, Seq, ShardView, Table, Ticket};
+use crate::time::Mono;
+
+/// A bucket change that is waiting to appear in the layout.
+#[derive(Debug)]
+pub(in crate::shard) struct DefineOp {
+    origin: Origin,
+    change: Definition,
+    deadline: Mono,
+}
+
+/// The layout's epoch if it already contains the change; an error if the change is invalid.
+fn defined_epoch(view: &ShardView, change: &Definition) -> Result<Option<u64>, Fault> {
+    let layout = view.require_layout()?;
+    let is_missing = layout.clone().define(change)?;
+    Ok((!is_missing).then_some(layout.epoch))
+}
+
+impl DefineOp {
+    /// Starts creating a bucket or changing its policy.
+    pub(in crate::shard) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
+        ticket: Ticket,
+        request: Request,
+    ) -> Result<(), Fault> {
+        let Op::Define(change) = request.op else { unreachable!("it defines a bucket") };
+        Self::start(cx, ticket, (*change).into(), request.left_ms)
+    }
+
+    /// The same for a change that may have search settings.
+    pub(in crate::shard) fn start<T: Table>(
+        cx: &mut Context<'_, T>,
+        ticket: Ticket,
+        mut change: Definition,
+        left_ms: u32,
+    ) -> Result<(), Fault> {
+        // Older nodes would take the reserved values of `local` and `each` for numbers.
+        if let Some(consistency) = change.bucket.consistency()
+            && !cx.view.require_layout()?.has_level_3()
+        {
+            change.bucket.set_consistency(consistency.level().into());
+        }
+        let origin = Origin::Client(ticket);
+        let bucket = BucketId::named(&change.bucket.name);
+        if change.removes && !cx.view.require_layout()?.buckets.exists(bucket) {
+            return Err(Fault::NoBucket);
+        }
+        if change.may_close_bucket() {
+            return PartitioningOp::begin(cx, origin, change, left_ms);
+        }
+        if let Some(epoch) = defined_epoch(cx.view, &change)? {
+            cx.answer(origin, Seq(0), Reply::Defined { epoch });
+            return Ok(());
+        }
+        if change.names_index() {
+            cx.partitions.feed.definitions.push((change.clone(), left_ms));
+        } else {
+            cx.out.changes.push((change.bucket.clone(), left_ms));
+        }
+        let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
+        let id: OperationId = cx.operations.open();
+        let operation = Box::new(Self { origin, change, deadline });
+        cx.wait(id, Some(Operation::Define(operation)));
+        Ok(())
+    }
+
+    pub(in crate::shard) fn wake(&self) -> Mono {
+        self.deadline
+    }
+
+    /// Checks whether the new view contains the change.
+    pub(in crate::shard) fn on_view_change<T: Table>(
+        self: Box<Self>,
+        cx: &mut Context<'_, T>,
+    ) -> Option<Box<Self>> {
+        let reply = match defined_epoch(cx.view, &self.change) {
+            Ok(None) => return Some(self),
+            Ok(Some(epoch)) => Reply::Defined { epoch },
+            // A conflicting change was committed first.
+            Err(fault) => Reply::Fault(fault),
+        };
+        cx.answer(self.origin, Seq(0), reply);
+        None
+    }
+
+    /// Handles the timeout. A Paxos ballot may still be in flight, so the outcome is unknown.
+    pub(in crate::shard) fn on_timer<T: Table>(self, cx: &mut Context<'_, T>) {
+        let why = "too few voters agreed";
+        let request_id = cx.new_request_id();
+        cx.fail(self.origin, Fault::bucket_change_timed_out(request_id, why));
+    }
+}

@@ -1,0 +1,334 @@
+//! The keys that the commands of one entry read and write, in memory.
+//!
+//! Commands run one after the other and see each other's writes. Each write takes the next dot of
+//! the log and replaces every version that was read. Nothing here touches the store: the writes
+//! become the items of an entry, and count only once that entry is decided.
+//!
+//! Where plain writes share a key with the log, a write of the log is ordered directly after the
+//! version that it read, and so takes that version's timestamp. A plain write that the log missed
+//! then wins or loses against it exactly as it would have against that version. Source: the
+//! carstamps of Burke et al., "Gryff: Unifying Consensus and Shared Registers", NSDI 2020.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use super::Deletions;
+use crate::api::Fault;
+use crate::api::collection::{self, Kind};
+use crate::causality::{Dot, Entry, Object, VersionVector, backdated};
+use crate::cluster::{Layout, LayoutExt};
+use crate::hash::{Key, PartitionId, fold};
+use crate::limits::COLLECTION_PAGE_BYTES;
+use crate::planted::{ExtraBug, planted};
+use crate::redis::eval::{Effect, Environment, Keyspace, Stored};
+use crate::redis::notifications::KeyEvent;
+use crate::shard::consensus::pages::Pages;
+use crate::shard::message::ReplicaItem;
+use crate::time::Hlc;
+
+/// What one command does to its keys.
+pub(super) type Effects = SmallVec<[(Key, Effect); 1]>;
+
+/// What a write needs more of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Growth {
+    None,
+    /// It stores a value again, under a key that is in memory already.
+    Disk,
+    DiskAndMemory,
+}
+
+/// What an entry may store.
+#[derive(Debug, Default)]
+pub(in crate::shard::consensus) struct Room {
+    /// Why new values are refused now, if they are.
+    pub(in crate::shard::consensus) refusal: Option<Fault>,
+    /// The most bytes of values and pages, if a disk is nearly full.
+    pub(in crate::shard::consensus) bytes_max: Option<usize>,
+}
+
+#[derive(Debug)]
+pub(in crate::shard::consensus) struct Workspace {
+    pub(super) partition: PartitionId,
+    /// For the feature level and the merge rules.
+    pub(in crate::shard::consensus) layout: Option<Arc<Layout>>,
+    /// The leader's wall clock, by which values expire.
+    pub(super) unix_ms: u64,
+    hlc: Hlc,
+    /// The time from which values are backdated.
+    pub(in crate::shard::consensus) common_time: Hlc,
+    /// The last dot that was given out.
+    last: Dot,
+    /// What was read of each key, with its full context, and the writes since.
+    objects: BTreeMap<Key, Object>,
+    /// The dots of the writes of each key.
+    written: BTreeMap<Key, Vec<Dot>>,
+    /// The pages of collections that commands wrote.
+    pub(in crate::shard::consensus) pages: Pages,
+    pub(in crate::shard::consensus) page_bytes: usize,
+    /// Bytes of the values that commands wrote, and of the results of transactions.
+    pub(super) bytes: usize,
+    /// The work of transactions.
+    pub(in crate::shard::consensus) steps: u64,
+    adds: bool,
+    pub(in crate::shard::consensus) room: Room,
+    /// Whether the keys of the current command are ordered with plain writes.
+    pub(in crate::shard::consensus) meets_plain_writes: bool,
+    pub(in crate::shard::consensus) deletions: Deletions,
+    /// The keyspace events of the current command; `None` if they are not wanted.
+    pub(in crate::shard::consensus) key_events: Option<Vec<KeyEvent>>,
+}
+
+impl Workspace {
+    /// A workspace whose first write comes after the dot `last`.
+    pub(in crate::shard::consensus) fn new(
+        partition: PartitionId,
+        (unix_ms, hlc): (u64, Hlc),
+        last: Dot,
+        objects: BTreeMap<Key, Object>,
+    ) -> Self {
+        Self {
+            partition,
+            layout: None,
+            unix_ms,
+            hlc,
+            common_time: hlc,
+            last,
+            objects,
+            written: BTreeMap::new(),
+            pages: Pages::new(),
+            page_bytes: COLLECTION_PAGE_BYTES,
+            bytes: 0,
+            steps: 0,
+            adds: false,
+            room: Room::default(),
+            meets_plain_writes: false,
+            deletions: Deletions::default(),
+            key_events: None,
+        }
+    }
+
+    pub(in crate::shard::consensus) fn last(&self) -> Dot {
+        self.last
+    }
+
+    pub(in crate::shard::consensus) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether a command stored a value.
+    pub(in crate::shard::consensus) fn adds(&self) -> bool {
+        self.adds
+    }
+
+    pub(in crate::shard::consensus) fn insert(&mut self, key: Key, object: Object) {
+        self.objects.insert(key, object);
+    }
+
+    pub(super) fn object(&self, key: &Key) -> &Object {
+        self.objects.get(key).expect("the keys of a command are read before it runs")
+    }
+
+    /// The value of a key: the winner among the versions that have not expired.
+    pub(super) fn value(&self, key: &Key) -> Option<&Entry> {
+        self.object(key).live_winner(self.unix_ms)
+    }
+
+    pub(in crate::shard::consensus) fn is_written(&self, key: &Key) -> bool {
+        self.written.contains_key(key)
+    }
+
+    /// The number of elements that blocked clients can take from a key.
+    pub(in crate::shard::consensus) fn poppable(&self, key: &Key) -> usize {
+        let value =
+            self.value(key).filter(|it| matches!(Kind::of(it), Kind::List | Kind::SortedSet));
+        value.and_then(collection::length).unwrap_or(0)
+    }
+
+    /// The environment of the next command.
+    pub(super) fn environment(&self) -> Environment {
+        Environment {
+            unix_ms: self.unix_ms,
+            seed: fold(self.hlc.0, self.steps),
+            feature_level: self.layout.as_ref().map_or(u32::MAX, |layout| layout.feature_level),
+            value_bytes_max: u64::MAX,
+            page_bytes: self
+                .layout
+                .as_deref()
+                .is_none_or(Layout::has_level_3)
+                .then_some(self.page_bytes),
+            spent_steps: 0,
+        }
+    }
+
+    /// Copies keys for one command. With `merges`, it sees siblings as their merge rule shows them.
+    pub(super) fn load<'a, 'k>(
+        &self,
+        environment: Environment,
+        keys: impl Iterator<Item = &'a Key>,
+        merges: bool,
+    ) -> Keyspace<'k> {
+        let stored = |key: &Key| {
+            let object = self.object(key);
+            let layout = self.layout.as_ref().filter(|_| merges && object.entries.len() > 1);
+            let Some(rule) = layout.and_then(|layout| layout.buckets.rule(key)) else {
+                return Stored::of(self.value(key).as_slice(), None);
+            };
+            let mut object = object.clone();
+            object.hide_expired(self.unix_ms);
+            Stored::of(&object.shown(), Some(rule))
+        };
+        Keyspace::new(environment, keys.map(|key| (key, stored(key))))
+            .with_events(self.key_events.is_some())
+    }
+
+    /// Keeps the keyspace events of a command that has been committed.
+    pub(super) fn add_key_events(&mut self, events: Vec<KeyEvent>) {
+        if let Some(all) = &mut self.key_events {
+            all.extend(events);
+        }
+    }
+
+    /// Writes what a command has changed, unless there is no room. Returns the dots of the writes.
+    pub(super) fn commit(&mut self, effects: Effects) -> Result<Vec<(PartitionId, Dot)>, Fault> {
+        self.check_room(&effects)?;
+        Ok(self.apply_all(effects))
+    }
+
+    pub(super) fn check_room(&self, effects: &Effects) -> Result<(), Fault> {
+        if let Some(bytes_max) = self.room.bytes_max {
+            let bytes: usize = effects.iter().map(|(key, it)| self.disk_bytes(key, it)).sum();
+            if bytes > bytes_max.saturating_sub(self.bytes) {
+                return Err(Fault::DiskFull);
+            }
+        }
+        let Some(fault) = &self.room.refusal else { return Ok(()) };
+        let lacking = if *fault == Fault::DiskFull { Growth::Disk } else { Growth::DiskAndMemory };
+        let fits = effects.iter().all(|(key, effect)| self.growth(key, effect) < lacking);
+        if fits { Ok(()) } else { Err(fault.clone()) }
+    }
+
+    /// The bytes that an effect takes from the headroom. Deletes have their own part of the
+    /// reserve, and a removal from an inline collection counts as one.
+    fn disk_bytes(&self, key: &Key, effect: &Effect) -> usize {
+        match effect {
+            Effect::StoreInPages { collection, .. } => collection.written_bytes(),
+            Effect::Store { payload, .. } if self.growth(key, effect) > Growth::None => {
+                payload.len()
+            }
+            Effect::Store { .. } | Effect::Delete => 0,
+        }
+    }
+
+    /// The room that an effect needs. Removing members from a collection counts as a delete.
+    fn growth(&self, key: &Key, effect: &Effect) -> Growth {
+        let (kind, bytes) = match effect {
+            Effect::Delete => return Growth::None,
+            Effect::Store { keeps_value: true, .. } => return Growth::Disk,
+            Effect::Store { kind, payload, .. } => (*kind, collection::bytes(*kind, payload)),
+            Effect::StoreInPages { collection, .. } => (collection.kind(), collection.bytes()),
+        };
+        let is_shrunk =
+            |old: &Entry| Kind::of(old) == kind && bytes < collection::bytes(kind, &old.payload);
+        if kind != Kind::String && self.value(key).is_some_and(is_shrunk) {
+            Growth::None
+        } else {
+            Growth::DiskAndMemory
+        }
+    }
+
+    /// Gives each effect the next dot.
+    pub(super) fn apply_all(&mut self, effects: Effects) -> Vec<(PartitionId, Dot)> {
+        effects
+            .into_iter()
+            .map(|(key, effect)| (self.partition, self.apply(&key, effect)))
+            .collect()
+    }
+
+    fn apply(&mut self, key: &Key, effect: Effect) -> Dot {
+        match (effect, self.value(key)) {
+            (Effect::Delete, _) => self.replace(key, None),
+            (Effect::StoreInPages { .. }, _) => unreachable!("its pages are written first"),
+            // The value keeps its timestamp, so that a concurrent plain write wins over it.
+            (Effect::Store { keeps_value: true, payload, expiry_ms, .. }, Some(old)) => {
+                let (rid, path) = (old.mark(), Bytes::new());
+                self.set_entry(key, Entry { expiry_ms, rid, path, payload, ..old.clone() })
+            }
+            (Effect::Store { kind, payload, expiry_ms, .. }, _) => {
+                self.set(key, kind, payload, expiry_ms)
+            }
+        }
+    }
+
+    /// Stores a value. An `expiry_ms` of 0 means none; one in the past deletes the key.
+    fn set(&mut self, key: &Key, kind: Kind, payload: Bytes, expiry_ms: u64) -> Dot {
+        let mut hlc = self.hlc;
+        if self.meets_plain_writes && !planted(ExtraBug::LogWriteTakesOwnTimestamp) {
+            let oldest = backdated(self.common_time);
+            let object = self.objects.get_mut(key).expect("a key is read before it is written");
+            hlc = object.winner().map_or(oldest, |read| read.hlc.max(oldest));
+            // Another attempt of what was read must not come back on top of this write.
+            object.delete_attempts(|_| true, &VersionVector::new());
+        }
+        let entry = Entry::register(Dot::default(), hlc, payload);
+        self.set_entry(key, Entry { expiry_ms, tag: kind.tag(), ..entry })
+    }
+
+    /// Stores an entry under the next dot.
+    fn set_entry(&mut self, key: &Key, entry: Entry) -> Dot {
+        let entry = Some(entry).filter(|entry| !entry.is_expired(self.unix_ms));
+        self.adds |= entry.is_some();
+        self.bytes += key.bytes.len() + entry.as_ref().map_or(0, |entry| entry.payload.len());
+        self.replace(key, entry)
+    }
+
+    /// Writes or deletes a key of the log's own, which a full disk takes too.
+    pub(in crate::shard::consensus) fn write_internal(&mut self, key: &Key, value: Option<Bytes>) {
+        let entry = value.map(|payload| Entry::register(Dot::default(), self.hlc, payload));
+        self.replace(key, entry);
+    }
+
+    /// Makes permanent what commands saw of a key that none of them wrote: versions that are not
+    /// on a majority yet are written back, and expired ones are deleted, so that a later leader
+    /// with another majority or a slower clock cannot see an older state.
+    pub(in crate::shard::consensus) fn settle(&mut self, key: &Key, is_on_majority: bool) {
+        let unix_ms = self.unix_ms;
+        let has_expired = self.object(key).entries.iter().any(|entry| entry.is_expired(unix_ms));
+        if (has_expired || !is_on_majority) && !self.written.contains_key(key) {
+            self.next_dot(key).1.hide_expired(unix_ms);
+        }
+    }
+
+    /// One item for each key that was written.
+    pub(in crate::shard::consensus) fn into_items(mut self) -> Vec<ReplicaItem> {
+        let item = |(key, dots)| {
+            let object = self.objects.remove(&key).expect("what was written is in the workspace");
+            ReplicaItem { key, object, dots, stamp: None }
+        };
+        self.written.into_iter().map(item).collect()
+    }
+
+    fn replace(&mut self, key: &Key, entry: Option<Entry>) -> Dot {
+        if entry.is_none() && !key.bucket.is_internal() && self.value(key).is_some() {
+            self.deletions.record(Dot { seq: self.last.seq + 1, ..self.last }, key.token);
+        }
+        let (dot, object) = self.next_dot(key);
+        if entry.is_none() {
+            object.delete_attempts(|_| true, &VersionVector::new());
+        }
+        object.entries = entry.map(|entry| Entry { dot, ..entry }).into_iter().collect();
+        dot
+    }
+
+    /// Gives the next dot to a key.
+    fn next_dot(&mut self, key: &Key) -> (Dot, &mut Object) {
+        self.last.seq += 1;
+        self.written.entry(key.clone()).or_default().push(self.last);
+        let object = self.objects.get_mut(key).expect("a key is read before it is written");
+        object.ctx.raise_to(self.last);
+        (self.last, object)
+    }
+}

@@ -1,0 +1,175 @@
+//! What a consensus log can touch during one step: messages, local reads, and applying entries.
+
+use super::message::{Body, Envelope, LogEntry};
+use super::quorums::Quorums;
+use crate::causality::{Actor, Dot, NodeId, Object};
+use crate::cluster::{Layout, LayoutExt};
+use crate::hash::{Key, PartitionId, Token};
+use crate::shard::anti_entropy::AntiEntropy;
+use crate::shard::consensus::fitness::Fitness;
+use crate::shard::message::{Message, ReadAnswer, ReplicaItem};
+use crate::shard::partition::Partition;
+use crate::shard::replica::Local;
+use crate::shard::{Context, Lookup, Quorum, Records, Seq, Table, replica};
+use crate::time::Mono;
+
+/// Records that one pass asks the disk for.
+pub(super) const COLD_READS_MAX: usize = 32;
+
+/// The surroundings of the log of one partition, of which this shard is a replica.
+pub(super) struct Env<'a, 'b, T> {
+    pub(super) cx: &'a mut Context<'b, T>,
+    /// Sends other replicas the decided writes that they lack.
+    pub(super) anti_entropy: &'a mut AntiEntropy,
+    pub(super) fitness: &'a mut Fitness,
+    /// Bytes of the result records that the shard's other logs keep in memory.
+    pub(super) other_result_bytes: usize,
+    /// The same for the results that exist only in memory.
+    pub(super) other_recent_bytes: usize,
+    pub(super) page_bytes: usize,
+    pub(super) partition: PartitionId,
+    pub(super) quorums: Quorums<'b>,
+    pub(super) me: NodeId,
+    /// Set when something waits for a record from the disk, or for a locked key.
+    pub(super) is_stalled: bool,
+}
+
+/// The result of a local read.
+pub(super) enum Fetch<V> {
+    Found(V),
+    /// The record is on its way from the disk, or a batch has locked the key.
+    Waiting,
+    Corrupt,
+}
+
+impl<T: Table> Env<'_, '_, T> {
+    pub(super) fn now(&self) -> Mono {
+        self.cx.now.mono
+    }
+
+    /// The time to allow for a round trip to the farthest replica, in milliseconds; 0 within one
+    /// site.
+    pub(super) fn round_trip_ms(&self) -> u64 {
+        self.cx.latency.round_trips.farthest_ms(self.quorums.members())
+    }
+
+    pub(super) fn owned(&self) -> &Partition {
+        self.cx.partitions.owned(self.partition).expect("a log runs at a replica")
+    }
+
+    pub(super) fn has_level_3(&self) -> bool {
+        self.cx.view.layout().is_some_and(Layout::has_level_3)
+    }
+
+    pub(super) fn reaches_majority(&self) -> bool {
+        Quorum::majority(self.quorums.current).is_reachable(self.cx.view)
+    }
+
+    /// The first and the last token of the partition.
+    pub(super) fn tokens(&self) -> (Token, Token) {
+        self.partition.tokens(self.quorums.partitions)
+    }
+
+    /// Whether every dot of the log up to this one is applied here.
+    pub(super) fn has_applied(&self, upto: Dot) -> bool {
+        self.owned().clock().base_of(upto.actor) >= upto.seq
+    }
+
+    /// The newest actor of the log that this replica knows, and how far it has applied it.
+    pub(super) fn position(&self) -> Dot {
+        let clock = self.owned().clock();
+        let actor = clock.newest_log_actor().unwrap_or(Actor(0));
+        Dot { actor, seq: clock.base_of(actor) }
+    }
+
+    /// Sends at once.
+    pub(super) fn send(&mut self, to: NodeId, body: Body) {
+        self.send_after(Seq(0), to, body);
+    }
+
+    /// Sends once everything that was put in this partition is durable.
+    pub(super) fn send_durably(&mut self, to: NodeId, body: Body) {
+        self.send_after(self.owned().newest(), to, body);
+    }
+
+    pub(super) fn send_after(&mut self, depends_on: Seq, to: NodeId, body: Body) {
+        let envelope = Box::new(Envelope { partition: self.partition, body });
+        self.cx.send(depends_on, to, Message::Consensus(envelope));
+    }
+
+    /// Reads a key with its full context. Without `needs_value` the payloads are left out, which
+    /// usually saves the read from disk.
+    pub(super) fn fetch(&mut self, key: &Key, needs_value: bool) -> Fetch<Object> {
+        let full_up_to = if needs_value { u32::MAX } else { 0 };
+        match replica::read_local(self.cx, self.partition, key, full_up_to, true) {
+            Local::Answer(ReadAnswer::Object(object), _) => Fetch::Found(object),
+            Local::Answer(..) => Fetch::Corrupt,
+            Local::Blocked => {
+                self.is_stalled = true;
+                Fetch::Waiting
+            }
+        }
+    }
+
+    /// Merges a decided entry into the store, as one put unless records must come from disk first.
+    /// Returns whether that is finished. A key with a corrupt record is left to anti-entropy.
+    pub(super) fn apply(&mut self, entry: &LogEntry) -> bool {
+        let (mut records, mut waiting) = (Records::new(), 0);
+        for item in &entry.items {
+            if item.dots.iter().all(|&dot| self.owned().clock().contains(dot)) {
+                continue;
+            }
+            match self.stored(item) {
+                Fetch::Found(stored) => {
+                    if let Some(entry) = item.object.winner() {
+                        self.cx.clocks.hybrid.observe(entry.hlc, self.cx.now);
+                    }
+
+                    let record = replica::absorb(self.cx, self.partition, stored, item.clone());
+                    records.extend(record.map(Box::new));
+                }
+                Fetch::Waiting => waiting += 1,
+                Fetch::Corrupt => {}
+            }
+            if waiting == COLD_READS_MAX {
+                break;
+            }
+        }
+        if !records.is_empty() {
+            self.cx.partitions.store(self.cx.table, records, None);
+        }
+        self.is_stalled |= waiting > 0;
+        waiting == 0
+    }
+
+    /// The stored object that an item is merged with; `None` if the item replaces a corrupt one.
+    fn stored(&mut self, item: &ReplicaItem) -> Fetch<Option<Object>> {
+        let key = &item.key;
+        if self.cx.queues.parked.blocks(key.token) {
+            return Fetch::Waiting;
+        }
+        if let Some(dot) = self.cx.table.plain_event(key)
+            && item.object.supersedes(dot)
+        {
+            return Fetch::Found(Some(Object::of_event(dot)));
+        }
+        match self.cx.table.get(key).0 {
+            Lookup::Found(object) => Fetch::Found(Some(object)),
+            Lookup::Absent => Fetch::Found(Some(Object::default())),
+            Lookup::Cold => {
+                self.cx.queues.parked.await_record(key.token);
+                Fetch::Waiting
+            }
+            Lookup::Unknown if self.quorums.is_single() => Fetch::Found(None),
+            Lookup::Unknown
+                if self.owned().is_ready() && self.owned().clock().is_within(&item.object.ctx) =>
+            {
+                Fetch::Found(None)
+            }
+            Lookup::Unknown => {
+                self.cx.repairs.add_corrupt(self.cx.now.mono, key.token, Some(key));
+                Fetch::Corrupt
+            }
+        }
+    }
+}

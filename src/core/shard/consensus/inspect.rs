@@ -1,0 +1,40 @@
+//! What the simulator's oracles may know about an acceptor record.
+
+use std::sync::Arc;
+
+use super::acceptor::Acceptor;
+use super::message::Ballot;
+use super::results;
+use crate::api::RequestId;
+use crate::causality::Dot;
+use crate::shard::Record;
+use crate::shard::message::ReplicaItem;
+
+/// An entry that a replica has accepted.
+#[derive(Clone, Debug)]
+pub struct AcceptedEntry {
+    ballot: Ballot,
+    /// The last dot of the earlier entries.
+    pub before: Dot,
+    pub items: Vec<ReplicaItem>,
+    /// The request behind each dot, where the entry records it.
+    pub requests: Vec<(Dot, RequestId)>,
+}
+
+impl AcceptedEntry {
+    /// The entry in an acceptor record, unless it has no writes or has dropped them.
+    pub fn of(record: &Record) -> Option<Self> {
+        let acceptor: Acceptor =
+            postcard::from_bytes(&record.object.entries.first()?.payload).ok()?;
+        let (ballot, entry) =
+            acceptor.vote().cloned().filter(|(_, entry)| !entry.items.is_empty())?;
+        let entry = Arc::unwrap_or_clone(entry);
+        let requests = entry.items.iter().flat_map(results::requests_in).collect();
+        Some(Self { ballot, before: entry.head.before, items: entry.items, requests })
+    }
+
+    /// Of two entries with the same dots, only the one with the higher ballot can be decided.
+    pub fn outbids(&self, other: &Self) -> bool {
+        self.ballot > other.ballot
+    }
+}

@@ -1,0 +1,328 @@
+//! Runs the requests of a round in order, and turns their writes and results into an entry.
+
+use std::collections::BTreeSet;
+
+use super::Waiter;
+use super::blocked::BlockedClients;
+use super::majority_read::Snapshot;
+use crate::api::transaction::Wait;
+use crate::api::{Command, Fault, Reply, Transaction};
+use crate::causality::{ActorExt, NodeId, Object, merge};
+use crate::hash::Key;
+use crate::limits::{LOG_SLOT_BYTES, TURN_STEPS};
+use crate::marks::sometimes;
+use crate::planted::{Bug, ExtraBug, planted};
+use crate::redis::eval::{Environment, Stop};
+use crate::redis::notifications::KeyEvent;
+use crate::redis::transaction::add_missing_keys;
+use crate::redis::{Evaluated, Value};
+use crate::shard::Table;
+use crate::shard::consensus::commands::{self, Deletions, Room, Sweep, Workspace};
+use crate::shard::consensus::env::{Env, Fetch};
+use crate::shard::consensus::log::Replica;
+use crate::shard::consensus::message::{EntryId, Head, LogEntry, Task, payload_bytes};
+use crate::shard::consensus::pages::{ColdPages, Pages};
+use crate::shard::consensus::results::{RoundResults, has_written};
+use crate::time::Hlc;
+
+/// The steps that a script is charged for each further round, which bounds their number.
+const ROUND_STEPS: u64 = 10_000;
+
+pub(super) struct Evaluation<'a> {
+    workspace: Workspace,
+    /// The last decided entry.
+    head: Head,
+    /// What was read, without the objects, which are in the workspace.
+    snapshot: Snapshot,
+    results: RoundResults<'a>,
+    /// The keys that commands have looked at.
+    seen: BTreeSet<Key>,
+    /// The bytes of the keys that were read after the round began; `None` if there are none.
+    late_bytes: Option<usize>,
+}
+
+impl<'a> Evaluation<'a> {
+    pub(super) fn new<T: Table>(
+        env: &Env<'_, '_, T>,
+        replica: &'a Replica,
+        (head, hlc): (Head, Hlc),
+        mut snapshot: Snapshot,
+        (room, deletions): (Room, Deletions),
+    ) -> Self {
+        let (time, objects) = ((env.cx.now.unix_ms, hlc), std::mem::take(&mut snapshot.objects));
+        let mut workspace = Workspace::new(env.partition, time, head.last, objects);
+        (workspace.room, workspace.deletions) = (room, deletions);
+        workspace.layout = env.cx.view.get().and_then(|view| view.layout.clone());
+        workspace.page_bytes = env.page_bytes;
+        workspace.key_events = env.cx.partitions.notifier.is_on().then(Vec::new);
+        workspace.common_time = env.cx.clocks.write.common_time(hlc, env.now());
+        let (recent, position) = (&replica.follower.recent, (head, env.cx.now.unix_ms));
+        let results = RoundResults::new(&replica.results, recent, position, env.has_level_3());
+        Self { workspace, head, snapshot, results, seen: BTreeSet::new(), late_bytes: None }
+    }
+
+    /// Whether the entry and the turn have room for another request.
+    pub(super) fn takes_more(&self) -> bool {
+        self.workspace.bytes() < LOG_SLOT_BYTES && self.steps() < TURN_STEPS
+    }
+
+    /// The work of its transactions so far.
+    pub(super) fn steps(&self) -> u64 {
+        self.workspace.steps
+    }
+
+    /// The leader's deletes, with those of this round.
+    pub(super) fn take_deletions(&mut self) -> Deletions {
+        std::mem::take(&mut self.workspace.deletions)
+    }
+
+    /// The keyspace events of the request that has just run.
+    pub(super) fn take_key_events(&mut self) -> Vec<KeyEvent> {
+        self.workspace.key_events.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// The pages that it has written.
+    pub(super) fn pages(&self) -> &Pages {
+        &self.workspace.pages
+    }
+
+    /// Whether it has read keys that the answers of the replicas do not cover.
+    pub(super) fn has_read_late(&self) -> bool {
+        self.late_bytes.is_some()
+    }
+
+    /// Evaluates one request. An error refuses this attempt only, and is not remembered. `None` =
+    /// it has gained keys that the next round must read, or waits for pages.
+    pub(super) fn run<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        Waiter { job, environment, caller, pages, .. }: &mut Waiter,
+        corrupt: &BTreeSet<Key>,
+        blocked: &mut BlockedClients,
+    ) -> Result<Option<Reply>, Fault> {
+        let listing = self.snapshot.listing.take();
+        if let Some(reply) = self.results.replay(job)
+            && !planted(Bug::LogResultForgotten)
+        {
+            wake_if_blocked(blocked, (caller.node, &job.task), &reply);
+            return Ok(Some(reply));
+        }
+        let (command, registration) = match &mut job.task {
+            Task::Run(command) => (command, None),
+            Task::RunOrRegister(command, registration) => (command, Some(&**registration)),
+            Task::Outcome { key, id } => {
+                return Ok(Some(Reply::Outcome(self.results.outcome((*id, key.token)))));
+            }
+            Task::Sweep(sweep) => return Ok(self.sweep(env, (sweep, pages), corrupt)),
+            Task::Barrier => return Ok(Some(Reply::Count(0))),
+        };
+        env.cx.view.check_command_placement(command)?;
+        let is_blind = commands::is_blind(command, job.previous);
+        if !is_blind && command.keys().any(|key| corrupt.contains(key)) {
+            return Err(Fault::Damaged { damaged: 1 });
+        }
+        let mut reply = if let Command::Transaction(transaction) = command {
+            transaction.listing = listing.filter(|it| it.bucket == transaction.bucket);
+            transaction.wait = registration.map(|_| Wait::default());
+            let Some(reply) = self.run_transaction(env, transaction, (environment, pages)) else {
+                return Ok(None);
+            };
+            reply
+        } else if let Some(result) = self.run_on_pages(env, command, pages) {
+            match result {
+                Ok(reply) => reply,
+                Err(Stop::Aborted(fault)) => Reply::Fault(fault),
+                Err(Stop::Cold | Stop::Missing(_) | Stop::Unlisted) => return Ok(None),
+            }
+        } else {
+            self.workspace.meets_plain_writes =
+                command.keys().all(|key| env.cx.view.orders_writes(key));
+            commands::run(&mut self.workspace, command, job.previous)
+        };
+        if let Reply::Fault(fault @ (Fault::DiskFull | Fault::OutOfMemory)) = reply {
+            return Err(fault);
+        }
+        if matches!(reply, Reply::Fault(Fault::Damaged { .. })) {
+            // The page may be that of a later leader, so the ballot must be confirmed once more.
+            self.late_bytes.get_or_insert(0);
+            return Ok(Some(reply));
+        }
+        if let Some(registration) = registration.filter(|_| is_blocked(&reply)) {
+            blocked.register(caller.node, registration, env.now());
+        } else if !blocked.is_empty() && has_written(&reply) {
+            for key in command.keys().filter(|key| self.workspace.is_written(key)) {
+                blocked.on_write(key.token, self.workspace.poppable(key), env.now());
+            }
+        }
+        if !is_blind {
+            self.seen.extend(command.keys().cloned());
+        }
+        if !job.has_session
+            && let Reply::BatchWritten { events, .. } = &mut reply
+        {
+            *events = Vec::new();
+        }
+        self.results.remember(job, &reply);
+        Ok(Some(reply))
+    }
+
+    /// Runs a command that is no transaction, if it may need pages.
+    fn run_on_pages<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        command: &Command,
+        pages: &mut ColdPages,
+    ) -> Option<Result<Reply, Stop>> {
+        let workspace = &mut self.workspace;
+        if let Command::GetContents { key } | Command::GetSearchable { key } = command {
+            let is_for_search = matches!(command, Command::GetSearchable { .. });
+            let store = &mut |id| pages.read(env, id);
+            Some(commands::read_contents(workspace, store, key, is_for_search))
+        } else if let Command::GetPart(download) = command {
+            Some(commands::read_part(workspace, &mut |id| pages.read(env, id), download))
+        } else if let Command::SetPart(upload) = command {
+            workspace.meets_plain_writes = env.cx.view.orders_writes(&upload.key);
+            Some(commands::write_part(workspace, &mut |id| pages.read(env, id), upload))
+        } else {
+            None
+        }
+    }
+
+    /// Runs a transaction, and again with the keys that it has missed while they can be read here.
+    fn run_transaction<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        transaction: &mut Transaction,
+        (environment, pages): (&mut Option<Environment>, &mut ColdPages),
+    ) -> Option<Reply> {
+        loop {
+            self.workspace.meets_plain_writes =
+                transaction.keys.iter().all(|key| env.cx.view.orders_writes(key));
+            let store = &mut |id| pages.read(env, id);
+            let added = match commands::run_transaction(
+                &mut self.workspace,
+                store,
+                transaction,
+                environment,
+            ) {
+                Ok(reply) => return Some(reply),
+                Err(Stop::Cold) => {
+                    // Waiting for the disk is not the script's work, and takes time.
+                    *environment = None;
+                    return None;
+                }
+                Err(Stop::Aborted(fault)) => Err(fault),
+                Err(Stop::Unlisted) => {
+                    transaction.needs_listing = true;
+                    return None;
+                }
+                Err(Stop::Missing(keys)) => {
+                    add_missing_keys(transaction, keys, env.quorums.partitions)
+                }
+            };
+            let added = match added {
+                Ok(added) => added,
+                Err(fault) => return Some(Reply::Fault(fault)),
+            };
+            if planted(ExtraBug::ScriptKeyNotRead) {
+                for key in added {
+                    self.workspace.insert(key, Object::default());
+                }
+            } else if !self.takes_more() || !self.read_late(env, added) {
+                sometimes!("a script waited for the next round to read its keys");
+                environment.as_mut()?.spent_steps += ROUND_STEPS;
+                return None;
+            }
+        }
+    }
+
+    /// Runs a request of the collector. A key that it saw without a head must stay so.
+    fn sweep<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        (sweep, pages): (&mut Sweep, &mut ColdPages),
+        corrupt: &BTreeSet<Key>,
+    ) -> Option<Reply> {
+        let store = &mut |id| pages.read(env, id);
+        let swept = sweep.run(&mut self.workspace, store, |key| corrupt.contains(key)).ok()??;
+        if swept.found_garbage {
+            self.seen.extend(sweep.keys.iter().filter(|key| !corrupt.contains(key)).cloned());
+        }
+        Some(swept.into_reply())
+    }
+
+    /// Adds keys to the round, if this replica alone knows their values and has them in memory.
+    fn read_late<T: Table>(&mut self, env: &mut Env<'_, '_, T>, keys: Vec<Key>) -> bool {
+        let is_current = env.quorums.has_primary || env.cx.view.are_single_partition(keys.iter());
+        if !is_current && !env.quorums.is_single() {
+            return false;
+        }
+        let bytes = self.late_bytes.get_or_insert(0);
+        for key in keys {
+            if self.workspace.is_written(&key) {
+                continue;
+            }
+            let Fetch::Found(object) = env.fetch(&key, true) else { return false };
+            *bytes += payload_bytes(&object);
+            if *bytes > LOG_SLOT_BYTES {
+                return false;
+            }
+            self.workspace.insert(key, object);
+        }
+        sometimes!("a script ran again at once with the keys that it had missed");
+        true
+    }
+
+    /// The entry of the round. `None` = nothing was written.
+    pub(super) fn into_entry<T: Table>(
+        self,
+        env: &Env<'_, '_, T>,
+        id: EntryId,
+    ) -> Option<LogEntry> {
+        let Self { mut workspace, head, snapshot, results, seen, .. } = self;
+        for key in &seen {
+            workspace.settle(key, !snapshot.unsettled.contains(key));
+        }
+        if !workspace.pages.is_empty() {
+            // Only logs write pages, so their dots supersede the old record without reading it.
+            let mut ctx = env.owned().clock().bases();
+            ctx.retain(|actor, _| actor.is_log());
+            for (id, page) in std::mem::take(&mut workspace.pages) {
+                let key = env.page_key(id);
+                workspace.insert(key.clone(), Object { entries: Vec::new(), ctx: ctx.clone() });
+                workspace.write_internal(&key, page);
+            }
+        }
+        if workspace.last() == head.last && results.is_empty() {
+            return None;
+        }
+        let (window, carrier) = results.write(env, &mut workspace);
+        let (before, last, adds) = (head.last, workspace.last(), workspace.adds());
+        let mut items = workspace.into_items();
+        for item in &mut items {
+            if let Some(later) = snapshot.later.get(&item.key) {
+                item.object = merge(&item.object, later);
+            }
+        }
+        items.extend(carrier);
+        Some(LogEntry {
+            head: Head { id, parent: Some(head.id), before, last, window },
+            items,
+            adds,
+        })
+    }
+}
+
+/// Wakes a client whose result is replayed, because its keys may have been written since.
+fn wake_if_blocked(blocked: &mut BlockedClients, (node, task): (NodeId, &Task), reply: &Reply) {
+    if let Task::RunOrRegister(_, registration) = task
+        && is_blocked(reply)
+    {
+        blocked.wake_now(node, registration);
+    }
+}
+
+/// Whether a blocking command has found nothing.
+fn is_blocked(reply: &Reply) -> bool {
+    matches!(Evaluated::in_reply(reply).map(|it| it.value), Some(Value::Blocked(..)))
+}

@@ -1,0 +1,349 @@
+//! The values of the log protocol, and the messages that carry them.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::commands::Sweep;
+use super::copies::Copies;
+use crate::api::transaction::Arrival;
+use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
+use crate::causality::{Dot, NodeId, Object, PartitionClock};
+use crate::hash::{Key, PartitionId, Token};
+use crate::shard::message::{CallId, ReplicaItem, Route};
+
+/// A Paxos ballot. Ballots are ordered field by field.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Ballot {
+    /// The quorums that it uses (see `quorums.rs`). A leader with an outdated ring cannot outbid
+    /// one with a newer ring.
+    pub(super) epoch: u64,
+    /// The term.
+    pub(super) round: u64,
+    pub(super) node: NodeId,
+    /// The actor epoch of the node's process, so that a restart never reuses a ballot.
+    pub(super) incarnation: u32,
+}
+
+/// The identity of a proposed value. It stays the same when a later leader proposes it again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct EntryId {
+    /// The ballot in which it was first proposed.
+    pub(super) ballot: Ballot,
+    /// Its position in the log.
+    pub(super) index: u64,
+}
+
+/// The description of an entry, without its writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Head {
+    pub(super) id: EntryId,
+    /// The entry before it, which was decided before this one was proposed.
+    pub(super) parent: Option<EntryId>,
+    /// The last dot of the earlier entries; its number is 0 if they have none.
+    pub(super) before: Dot,
+    /// The last dot of this entry; equal to `before` if the entry is empty.
+    pub(super) last: Dot,
+    pub(super) window: Window,
+}
+
+/// The result records that exist once an entry is applied (see `results.rs`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Window {
+    /// The number of the oldest record.
+    pub(super) oldest: u64,
+    /// The number that the next record gets.
+    pub(super) next: u64,
+    /// Results of request ids made up to this Unix time, in milliseconds, may have been dropped.
+    pub(super) forgotten_ms: u64,
+    /// The time of the newest request id that was ever recorded.
+    pub(super) newest_ms: u64,
+}
+
+/// One entry of the log: a batch of writes with consecutive dots.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct LogEntry {
+    pub(super) head: Head,
+    /// One item for each key that it writes, and perhaps one for its results (`recent.rs`).
+    pub(super) items: Vec<ReplicaItem>,
+    /// Whether it stores new values, which a full disk refuses.
+    pub(super) adds: bool,
+}
+
+/// An accepted entry, and the ballot in which it was accepted.
+pub(super) type Vote = (Ballot, Arc<LogEntry>);
+
+/// Keys to read, each with the dots of the values that the leader holds already.
+pub(super) type ReadSet = Arc<Vec<(Key, Vec<Dot>)>>;
+
+/// A message of the log of one partition. Only this module looks inside.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Envelope {
+    pub(super) partition: PartitionId,
+    pub(super) body: Body,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Body {
+    /// Coordinator to replica: a request for the leader.
+    Submit { call: CallId, left_ms: u32, avoid: Vec<NodeId>, job: Job },
+    /// The answer to a `Submit`.
+    Done { call: CallId, result: Done },
+    /// A pre-vote: would the receiver support an election? `position` is how far the sender is.
+    Poll { position: Dot },
+    /// It would.
+    Support,
+    /// Paxos phase 1a.
+    Prepare { ballot: Ballot },
+    /// Paxos phase 1b. The promise of a replica that lost its record is not `is_trusted`.
+    Promise { ballot: Ballot, vote: Option<Vote>, is_trusted: bool },
+    /// Paxos phase 2a; also the commit notice, the heartbeat and the majority read.
+    Append(Append),
+    /// The answer to an `Append`.
+    Progress(Progress),
+    /// The answer to a `Prepare` or an `Append` whose ballot is too low.
+    Outbid { by: Ballot },
+    /// A new leader asks for the decided writes that it lacks.
+    CatchUp { clock: PartitionClock },
+    /// The leader of this ballot has stepped down in favour of `successor`. Sent from feature
+    /// level 3 on.
+    HandOff { ballot: Ballot, successor: NodeId },
+    /// A `Progress` of a replica whose disk has only so many bytes of headroom. Sent from feature
+    /// level 3 on.
+    ProgressWithHeadroom(Progress, usize),
+    /// A leader asks a former replica for its ring epoch. Sent from feature level 3 on.
+    AskRingEpoch,
+    /// The answer to an `AskRingEpoch`.
+    RingEpoch(u32),
+}
+
+/// A request as the leader sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Job {
+    pub(super) task: Task,
+    /// The id under which its result is remembered.
+    pub(super) id: Option<RequestId>,
+    /// Whether an earlier attempt may have been applied.
+    pub(super) is_retry: bool,
+    /// Whether the reply shows the old value.
+    pub(super) previous: bool,
+    /// Whether the client carries a session, which needs to know what the reply depends on.
+    pub(super) has_session: bool,
+    pub(super) copies: Copies,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Task {
+    Run(Command),
+    /// Looks up the result of a request id, and fences the id if it has none.
+    Outcome {
+        key: Key,
+        id: RequestId,
+    },
+    /// Does nothing, but waits as any other request does.
+    Barrier,
+    /// Runs a blocking command, and registers its client if it finds nothing. Sent from feature
+    /// level 3 on.
+    RunOrRegister(Command, Box<Registration>),
+    /// Looks for pages that no key owns, or deletes some. Sent from feature level 3 on.
+    Sweep(Sweep),
+}
+
+/// What a leader needs to wake a blocked client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::shard) struct Registration {
+    /// Where the coordinator expects the wake-up.
+    pub(in crate::shard) call: CallId,
+    /// When the client began to wait.
+    pub(in crate::shard) since: Arrival,
+    /// How long the registration is of use, in milliseconds.
+    pub(in crate::shard) lease_ms: u32,
+    pub(in crate::shard) tokens: Vec<Token>,
+    /// Whether it reads a stream, and so is woken by every write.
+    pub(in crate::shard) is_reader: bool,
+    /// Whether it is served in the order of `since` when several clients are woken.
+    pub(in crate::shard) is_ordered: bool,
+}
+
+/// What became of one attempt at a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Done {
+    /// The final result, which holds for every attempt.
+    Reply(Box<Reply>),
+    /// This attempt was not applied.
+    Refused(Fault),
+    /// This attempt was not applied, and another node should be asked: this one, if known.
+    Elsewhere(Option<NodeId>),
+    /// This attempt was proposed, and may yet be decided.
+    Unknown,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Append {
+    pub(super) ballot: Ballot,
+    /// Counts the leader's broadcasts. An answer confirms the ballot as of this broadcast.
+    pub(super) serial: u64,
+    /// The newest entry.
+    pub(super) head: Head,
+    pub(super) phase: Phase,
+    /// Its writes, if the receiver is to accept it.
+    pub(super) entry: Option<Arc<LogEntry>>,
+    /// Whether to accept on a full disk, because no quorum has room.
+    pub(super) must_accept: bool,
+    /// The tickets of replicas without a vote that were known before this ballot began.
+    pub(super) readmitted: Vec<u64>,
+    /// Whether a majority of the new replica set of a ring change holds the log.
+    pub(super) is_handed_over: bool,
+    /// A majority read, with the serial at which it began.
+    pub(super) read: Option<(u64, ReadSet)>,
+    /// Set in heartbeats.
+    pub(super) lags: Option<Vec<Lag>>,
+}
+
+/// How far the leader is with its newest entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Phase {
+    /// It is the first entry of the ballot, and not decided yet.
+    Establishing,
+    /// It is a later entry, and not decided yet.
+    Proposed,
+    Decided,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Progress {
+    pub(super) ballot: Ballot,
+    pub(super) serial: u64,
+    pub(super) status: VoterStatus,
+    /// The index of the newest entry accepted in this ballot.
+    pub(super) accepted: Option<u64>,
+    /// Every dot of the log up to this number is applied and durable.
+    pub(super) applied: u64,
+    pub(super) is_full: bool,
+    /// Set if the replica lacks decided writes, so that the leader sends them.
+    pub(super) clock: Option<PartitionClock>,
+    /// The answer to a read: one object for each key, without the values that the leader holds.
+    pub(super) objects: Option<(u64, Vec<Object>)>,
+}
+
+/// Whether a replica's answers count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum VoterStatus {
+    Voter,
+    /// It lost its acceptor record. A ballot that begins after this ticket was seen readmits it.
+    Lost {
+        ticket: u64,
+    },
+    /// It is starting or being rebuilt.
+    #[default]
+    NotReady,
+}
+
+impl Envelope {
+    /// The shard that it is for.
+    pub(in crate::shard) fn route(&self) -> Route {
+        if let Body::Done { call, .. } = &self.body {
+            Route::Shard(call.shard())
+        } else {
+            Route::Partition(self.partition)
+        }
+    }
+}
+
+#[easy_ext::ext(EnvelopeExt)]
+pub impl Envelope {
+    /// The kind of message, for traces.
+    fn name(&self) -> &'static str {
+        match self.body {
+            Body::Submit { .. } => "log request",
+            Body::Done { .. } => "log reply",
+            Body::Poll { .. } => "pre-vote",
+            Body::Support => "support",
+            Body::Prepare { .. } => "log prepare",
+            Body::Promise { .. } => "log promise",
+            Body::Append(_) => "log append",
+            Body::Progress(_) | Body::ProgressWithHeadroom(..) => "log progress",
+            Body::Outbid { .. } => "outbid",
+            Body::CatchUp { .. } => "log catch-up",
+            Body::HandOff { .. } => "log handoff",
+            Body::AskRingEpoch => "log epoch request",
+            Body::RingEpoch(_) => "log epoch",
+        }
+    }
+}
+
+impl Append {
+    /// The last dot that is known to be decided.
+    pub(super) fn decided(&self) -> Dot {
+        if self.phase == Phase::Decided { self.head.last } else { self.head.before }
+    }
+}
+
+impl LogEntry {
+    /// A replica writes an entry twice: as its vote, and when it applies it.
+    pub(super) const WRITES: usize = 2;
+
+    /// Whether a replica can store it within so many bytes of headroom.
+    pub(super) fn fits(&self, headroom: usize) -> bool {
+        Self::WRITES * self.bytes() <= headroom
+    }
+
+    /// The same decided entry without its writes. It counts them among those of the earlier
+    /// entries, so a leader that recovers it, and every replica that accepts it, must have applied
+    /// them.
+    pub(super) fn without_values(&self) -> Self {
+        Self { head: Head { before: self.head.last, ..self.head }, items: Vec::new(), adds: false }
+    }
+
+    /// Bytes of its keys and values.
+    pub(super) fn bytes(&self) -> usize {
+        self.items.iter().map(|item| item.key.bytes.len() + payload_bytes(&item.object)).sum()
+    }
+}
+
+impl Job {
+    /// Whether its id was made by a node, and so is not sent again after the request's deadline.
+    pub(super) fn has_node_id(&self) -> bool {
+        self.id.is_some_and(|id| !id.is_given())
+    }
+}
+
+impl Task {
+    pub(super) fn has_script(&self) -> bool {
+        matches!(self.command(), Some(Command::Transaction(it)) if it.has_script)
+    }
+
+    pub(super) fn command(&self) -> Option<&Command> {
+        if let Self::Run(command) | Self::RunOrRegister(command, _) = self {
+            Some(command)
+        } else {
+            None
+        }
+    }
+
+    /// The keys that are read before it is evaluated.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+        let owners = if let Self::Sweep(sweep) = self { &sweep.keys[..] } else { &[] };
+        self.command().into_iter().flat_map(Command::keys).chain(owners)
+    }
+
+    pub(super) fn is_write(&self) -> bool {
+        self.command().is_some_and(Command::is_write)
+    }
+}
+
+/// What a reply says of each key that was read, in order.
+pub(super) fn reads(reply: &mut Reply) -> Vec<&mut Read> {
+    if let Reply::Read(read) = reply {
+        vec![read]
+    } else if let Reply::Page(page) = reply {
+        page.items.iter_mut().filter_map(|(_, read)| read.as_mut()).collect()
+    } else {
+        Vec::new()
+    }
+}
+
+/// Bytes of the values of an object.
+pub(super) fn payload_bytes(object: &Object) -> usize {
+    object.entries.iter().map(|entry| entry.payload.len()).sum()
+}

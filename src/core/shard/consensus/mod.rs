@@ -1,0 +1,317 @@
+//! A Paxos log per partition, for conditional writes and for primary-secondary mode.
+//!
+//! The replicas of a partition decide a sequence of entries. An entry is a batch of writes whose
+//! dots belong to a reserved actor and are numbered consecutively. Only decided entries enter the
+//! store, through the ordinary merge. So the store never needs an undo, and anti-entropy is both
+//! the catch-up and the snapshot transfer. docs/conditional-writes.md describes the protocol.
+//!
+//! | where | what |
+//! | --- | --- |
+//! | `client/` | the coordinator: which requests use the log, and finding the leader |
+//! | `leader/` | winning a ballot, reading and evaluating requests, holding replies back |
+//! | `commands/` | what each command does, as a pure function of the keys that it reads |
+//! | `acceptor`, `follower`, `last_vote` | what every replica does |
+//! | `election`, `fitness` | failover; when a node should not lead |
+//! | `pages`, `collector` | the pages of collections; when their garbage is collected |
+//! | `quorums`, `copies` | ring changes; the levels `local` and `each` |
+//! | `results`, `recent` | retries by clients; retries by coordinators |
+//!
+//! Messages are queued as they arrive and handled at the end of the turn, so that the requests of
+//! one turn share an entry. Source: Lamport, "Paxos Made Simple", 2001; the pre-vote is from
+//! Ongaro, "Consensus: Bridging Theory and Practice", 2014.
+
+mod acceptor;
+mod client;
+mod collector;
+mod commands;
+mod copies;
+mod election;
+mod env;
+mod fitness;
+mod follower;
+mod inspect;
+mod last_vote;
+mod leader;
+mod log;
+mod message;
+mod nudges;
+mod pages;
+mod quorums;
+mod recent;
+mod results;
+#[cfg(test)]
+mod tests;
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+
+use super::anti_entropy::AntiEntropy;
+use super::dedup::forwards::Forwards;
+use super::{Context, Message, Seq, Table};
+use crate::api::Replication;
+use crate::causality::NodeId;
+use crate::cluster::Layout;
+use crate::hash::{BucketId, PartitionId, Token};
+use crate::limits::COLLECTION_PAGE_BYTES;
+use crate::time::Mono;
+pub use acceptor::ACCEPTOR_BUCKET;
+pub(super) use client::{LogClient, routing};
+use env::Env;
+use fitness::Fitness;
+pub use inspect::AcceptedEntry;
+use leader::POLL_MS;
+use log::ConsensusLog;
+pub(super) use message::Registration;
+use message::{Body, Done};
+pub use message::{Envelope, EnvelopeExt};
+pub use pages::PAGE_BUCKET;
+pub(super) use pages::page_key;
+use quorums::Quorums;
+pub use results::RESULT_BUCKET;
+
+/// The consensus logs of which one shard is a replica.
+#[derive(Debug, Default)]
+pub(super) struct Consensus {
+    logs: BTreeMap<PartitionId, Box<ConsensusLog>>,
+
+    /// Logs that have something to do in this turn.
+    due: BTreeSet<PartitionId>,
+    /// Logs that wait for a record from the disk.
+    stalled: BTreeSet<PartitionId>,
+    timers: BTreeSet<(Mono, PartitionId)>,
+    /// Whether the stored acceptor records were looked at since the start.
+    has_started: bool,
+    /// Tokens of corrupt records, until the layout says whether they are acceptor records.
+    damaged: Vec<Token>,
+    /// Bytes of the result records in memory, without those of the log that is running.
+    result_bytes: usize,
+    /// The same for the results that exist only in memory.
+    recent_bytes: usize,
+    fitness: Fitness,
+    /// The size of the pages of collections, if it is not the usual one.
+    pub(super) page_bytes: Option<usize>,
+    pub(super) replication: Option<Replication>,
+    pub(super) has_replication_news: bool,
+}
+
+impl Consensus {
+    pub(super) fn deadline(&self) -> Option<Mono> {
+        self.timers.first().map(|&(at, _)| at)
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    /// The memory of the results that are kept for retries, in bytes.
+    pub(super) fn result_bytes(&self) -> usize {
+        self.result_bytes
+    }
+
+    /// Takes the next log that has something to do in this turn.
+    pub(super) fn take_due(&mut self) -> Option<PartitionId> {
+        self.due.pop_first()
+    }
+
+    /// Makes every log that is led here look for a successor.
+    pub(super) fn begin_stop(&mut self) {
+        self.fitness.is_stopping = true;
+        self.due.extend(self.logs.keys());
+    }
+
+    pub(super) fn is_ready_to_stop(&self) -> bool {
+        self.due.is_empty() && !self.logs.values().any(|log| log.is_handing_off())
+    }
+
+    /// Whether some log has an entry with writes to a bucket that are not applied here. It is
+    /// nudged, because an entry whose leader has gone stays undecided until another one leads.
+    pub(super) fn finish_writes_to<T: Table>(
+        &self,
+        cx: &mut Context<'_, T>,
+        bucket: BucketId,
+    ) -> bool {
+        let mut has_writes = false;
+        for (&id, log) in &self.logs {
+            if cx.partitions.owned(id).is_some_and(|owned| log.writes_to(bucket, owned.clock())) {
+                cx.log_client.nudges.request_after_silence(id);
+                has_writes = true;
+            }
+        }
+        has_writes
+    }
+
+    /// A record has come from the disk.
+    pub(super) fn on_fetched(&mut self) {
+        self.due.append(&mut self.stalled);
+    }
+
+    /// The log of a partition, which runs in this turn.
+    fn wake(&mut self, partition: PartitionId) -> &mut ConsensusLog {
+        self.due.insert(partition);
+        self.logs.entry(partition).or_default()
+    }
+
+    pub(super) fn on_message<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        forwards: &mut Forwards,
+        from: NodeId,
+        envelope: Box<Envelope>,
+    ) {
+        let partition = envelope.partition;
+        if let Body::Done { call, result } = envelope.body {
+            return client::on_answer(cx, from, call, result);
+        }
+        if matches!(envelope.body, Body::AskRingEpoch) {
+            let body = Body::RingEpoch(cx.view.ring_epoch());
+            return send_to_log(cx, from, Envelope { partition, body });
+        }
+        let is_replica = log_quorums(cx, partition).is_some();
+        if let Body::Submit { call, .. } = envelope.body {
+            if Some(from) != cx.view.me() && !forwards.is_news(from, call) {
+                return;
+            }
+            if !is_replica {
+                let body = Body::Done { call, result: Done::Elsewhere(None) };
+                return send_to_log(cx, from, Envelope { partition, body });
+            }
+        }
+        if is_replica {
+            self.wake(partition).receive(from, cx.now.mono, envelope);
+        }
+    }
+
+    pub(super) fn on_timer<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        while let Some(&(at, partition)) = self.timers.first()
+            && at <= cx.now.mono
+        {
+            self.timers.pop_first();
+            self.wake(partition).wake = None;
+        }
+        client::on_timer(cx);
+        collector::on_timer(cx);
+    }
+
+    /// There is a new view: partitions may have come or gone, and leaders may be unreachable.
+    pub(super) fn on_view<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        if !cx.view.layout().is_some_and(Layout::has_level_2) {
+            return;
+        }
+        let has_started = mem::replace(&mut self.has_started, true);
+        let owned: Vec<_> = cx.partitions.iter().map(|it| (it.id(), it.is_rebuilding())).collect();
+        for (partition, is_rebuilding) in owned {
+            let Some(quorums) = log_quorums(cx, partition) else { continue };
+            // A stored record may say that this replica must ask for its vote.
+            let is_unread = !has_started && cx.table.count(partition, ACCEPTOR_BUCKET) > 0;
+            if is_rebuilding || is_unread || quorums.has_primary || quorums.target.is_some() {
+                self.wake(partition).has_lost_data |= is_rebuilding;
+            }
+        }
+        let logs = self.logs.keys().copied();
+        let gone: Vec<_> = logs.filter(|&it| log_quorums(cx, it).is_none()).collect();
+        self.due.extend(gone);
+        for token in mem::take(&mut self.damaged) {
+            self.on_corruption(cx, token);
+        }
+        cx.log_client.collector.on_news();
+        client::on_view(cx);
+    }
+
+    /// A record is corrupt. An acceptor record is written again, or the replica loses its vote.
+    pub(super) fn on_corruption<T: Table>(&mut self, cx: &Context<'_, T>, token: Token) {
+        let Some(layout) = cx.view.layout() else { return self.damaged.push(token) };
+        let partition = token.partition(layout.partitions);
+        if partition.tokens(layout.partitions).0 == token && log_quorums(cx, partition).is_some() {
+            self.wake(partition).is_damaged = true;
+        }
+    }
+
+    /// Whether a ring change must wait, because the new replica set does not hold the log yet.
+    pub(super) fn awaits_handover<T: Table>(
+        &self,
+        cx: &Context<'_, T>,
+        partition: PartitionId,
+    ) -> bool {
+        let joint = log_quorums(cx, partition).filter(|quorums| quorums.target.is_some());
+        joint.is_some_and(|quorums| {
+            let log = self.logs.get(&partition);
+            !log.is_some_and(|log| log.is_handed_over(quorums.joint_epoch()))
+        })
+    }
+
+    /// Lets a log handle its messages and do what is due.
+    pub(super) fn run<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        anti_entropy: &mut AntiEntropy,
+        partition: PartitionId,
+    ) {
+        let Entry::Occupied(mut slot) = self.logs.entry(partition) else { return };
+        let log = slot.get_mut();
+        self.result_bytes -= log.result_bytes();
+        self.recent_bytes -= log.recent_bytes();
+        let Some((quorums, me)) = log_quorums(cx, partition).zip(cx.view.me()) else {
+            if let Some(at) = log.wake {
+                self.timers.remove(&(at, partition));
+            }
+            for (caller, result) in slot.remove().close() {
+                let body = Body::Done { call: caller.call, result };
+                send_to_log(cx, caller.node, Envelope { partition, body });
+            }
+            return self.publish_replication(None);
+        };
+        cx.log_client.collector.on_news();
+        let mut env = Env {
+            cx,
+            anti_entropy,
+            fitness: &mut self.fitness,
+            other_result_bytes: self.result_bytes,
+            other_recent_bytes: self.recent_bytes,
+            page_bytes: self.page_bytes.unwrap_or(COLLECTION_PAGE_BYTES),
+            partition,
+            quorums,
+            me,
+            is_stalled: false,
+        };
+        let wake = log.advance(&mut env);
+        let replication = quorums.has_primary.then(|| log.replication(&env));
+        // A locked key is released without a word, so a stalled log also polls.
+        let poll = env.is_stalled.then(|| env.now().plus_ms(POLL_MS));
+        if poll.is_some() {
+            self.stalled.insert(partition);
+        }
+        let wake = wake.into_iter().chain(poll).min();
+        let scheduled = mem::replace(&mut log.wake, wake);
+        if scheduled != wake {
+            if let Some(at) = scheduled {
+                self.timers.remove(&(at, partition));
+            }
+            self.timers.extend(wake.map(|at| (at, partition)));
+        }
+        if log.is_used || wake.is_some() {
+            self.result_bytes += log.result_bytes();
+            self.recent_bytes += log.recent_bytes();
+        } else {
+            slot.remove();
+        }
+        self.publish_replication(replication);
+    }
+
+    fn publish_replication(&mut self, replication: Option<Replication>) {
+        self.has_replication_news |= self.replication != replication;
+        self.replication = replication;
+    }
+}
+
+/// The quorums of a partition's log, if this shard is one of its replicas.
+fn log_quorums<'a, T: Table>(cx: &Context<'a, T>, partition: PartitionId) -> Option<Quorums<'a>> {
+    cx.view.layout().filter(|layout| layout.has_level_2())?;
+    let (quorums, me) = (Quorums::of(cx.view, partition)?, cx.view.me()?);
+    let is_member = quorums.members().any(|node| node == me);
+    (is_member && cx.partitions.owned(partition).is_some()).then_some(quorums)
+}
+
+fn send_to_log<T: Table>(cx: &mut Context<'_, T>, to: NodeId, it: Envelope) {
+    cx.send(Seq(0), to, Message::Consensus(Box::new(it)));
+}

@@ -1,0 +1,139 @@
+//! The records that hold the pages of collections. Only the log writes them, and only its leader
+//! reads them for requests, from its own store. Every replica reads them for its search index.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::env::{COLD_READS_MAX, Env, Fetch};
+use crate::api::collection::paged::{Miss, PageId};
+use crate::hash::{BucketId, Key, Token};
+use crate::shard::Table;
+
+/// The bucket of pages. It is replicated, and no client can name it.
+pub const PAGE_BUCKET: BucketId = BucketId(u32::MAX - 18);
+
+/// The most that a leader keeps of the pages that its requests have loaded.
+const KEPT_BYTES_MAX: usize = 32 * 1024;
+
+/// Pages by their ids; `None` is one that does not exist.
+pub(super) type Pages = BTreeMap<PageId, Option<Bytes>>;
+
+/// The pages that one request has found cold. It keeps them, so that it cannot miss them again.
+#[derive(Debug, Default)]
+pub(super) struct ColdPages {
+    wanted: BTreeSet<PageId>,
+    loaded: Pages,
+    /// The bytes that were loaded.
+    pub(super) bytes: usize,
+    /// Whether it waits for the repair of a corrupt page.
+    pub(super) awaits_repair: bool,
+}
+
+impl ColdPages {
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.wanted.is_empty()
+    }
+
+    /// Reads a page for a run, and notes it if it is cold.
+    pub(super) fn read<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        id: PageId,
+    ) -> Result<Option<Bytes>, Miss> {
+        if let Some(page) = self.loaded.get(&id) {
+            return Ok(page.clone());
+        }
+        let may_read = self.wanted.len() < COLD_READS_MAX;
+        match if may_read { env.fetch_page(id) } else { Fetch::Waiting } {
+            Fetch::Found(page) => Ok(page),
+            Fetch::Corrupt if env.quorums.is_single() => Err(Miss::Damaged),
+            Fetch::Corrupt | Fetch::Waiting => {
+                self.wanted.insert(id);
+                Err(Miss::Cold)
+            }
+        }
+    }
+
+    /// Takes the wanted pages that are in memory now. `reads` counts those that are on their way.
+    pub(super) fn load<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        reads: &mut usize,
+        bytes_max: usize,
+    ) {
+        let mut done = Vec::new();
+        self.awaits_repair = false;
+        for &id in &self.wanted {
+            if *reads == COLD_READS_MAX || self.bytes > bytes_max {
+                break;
+            }
+            match env.fetch_page(id) {
+                Fetch::Found(page) => {
+                    self.bytes += page.as_ref().map_or(0, Bytes::len);
+                    self.loaded.insert(id, page);
+                    done.push(id);
+                }
+                Fetch::Corrupt if env.quorums.is_single() => done.push(id),
+                Fetch::Corrupt => (self.awaits_repair, env.is_stalled) = (true, true),
+                Fetch::Waiting => *reads += 1,
+            }
+        }
+        for id in &done {
+            self.wanted.remove(id);
+        }
+    }
+
+    /// Keeps a few pages that a request has loaded. Once they are too many, it starts again.
+    pub(super) fn keep(&mut self, request: &Self) {
+        if (1..=KEPT_BYTES_MAX).contains(&request.bytes) {
+            self.share(request);
+            if self.bytes > KEPT_BYTES_MAX {
+                *self = Self::default();
+            }
+        }
+    }
+
+    /// Takes the pages that another has loaded.
+    pub(super) fn share(&mut self, other: &Self) {
+        for (id, page) in &other.loaded {
+            self.wanted.remove(id);
+            if self.loaded.insert(*id, page.clone()).is_none() {
+                self.bytes += size_of::<PageId>() + page.as_ref().map_or(0, Bytes::len);
+            }
+        }
+    }
+
+    /// Takes the pages that an entry writes, because the store has them only later.
+    pub(super) fn on_written(&mut self, written: &Pages) {
+        if self.wanted.is_empty() && self.loaded.is_empty() {
+            return;
+        }
+        for (id, page) in written {
+            if self.wanted.remove(id) || self.loaded.contains_key(id) {
+                self.loaded.insert(*id, page.clone());
+            }
+        }
+    }
+}
+
+/// Pages are spread over the tokens of their partition, but for the first one.
+pub(in crate::shard) fn page_key((first, last): (Token, Token), id: PageId) -> Key {
+    let key = Key::new(PAGE_BUCKET, id.encode());
+    Key { token: Token(first.0 + 1 + key.token.0 % (last.0 - first.0)), ..key }
+}
+
+impl<T: Table> Env<'_, '_, T> {
+    pub(super) fn page_key(&self, id: PageId) -> Key {
+        page_key(self.tokens(), id)
+    }
+
+    fn fetch_page(&mut self, id: PageId) -> Fetch<Option<Bytes>> {
+        match self.fetch(&self.page_key(id), true) {
+            // The entries are ordered by their dots, and so as the log wrote them.
+            Fetch::Found(mut object) => Fetch::Found(object.entries.pop().map(|it| it.payload)),
+            Fetch::Waiting => Fetch::Waiting,
+            Fetch::Corrupt => Fetch::Corrupt,
+        }
+    }
+}

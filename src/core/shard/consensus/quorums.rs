@@ -1,0 +1,126 @@
+//! Which replicas count for the log of a partition, also while the ring changes.
+//!
+//! Promises come from the current replica set alone. While data is copied to a new replica set, the
+//! log first goes on in the current one, so that it does not wait for the copy. Once a majority of
+//! the new set is ready, the leader takes a *joint* ballot, whose entries need a majority of both
+//! sets. When the new majority has accepted and applied such an entry, the log is *handed over*,
+//! and only then may the ring change go on and make the new set the current one.
+//!
+//! The epoch of a ballot is twice the ring epoch, plus one if the ballot is joint. So each of these
+//! stages outbids all leaders of the stages before it.
+
+use super::copies::Copies;
+use super::message::Ballot;
+use crate::causality::NodeId;
+use crate::cluster::ring::Stage;
+use crate::cluster::{Layout, LayoutRingExt};
+use crate::hash::PartitionId;
+use crate::shard::{Quorum, ShardView};
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Quorums<'a> {
+    layout: &'a Layout,
+    partition: PartitionId,
+    pub(super) partitions: u16,
+    pub(super) has_primary: bool,
+    ring_epoch: u64,
+    /// The replica set that serves reads, and that may lead.
+    pub(super) current: &'a [NodeId],
+    /// The replica set that data is being copied to.
+    pub(super) target: Option<&'a [NodeId]>,
+}
+
+impl<'a> Quorums<'a> {
+    /// `None` if the layout has no such partition.
+    pub(super) fn of(view: &'a ShardView, partition: PartitionId) -> Option<Self> {
+        let layout = view.layout()?;
+        Some(Self {
+            layout,
+            partition,
+            partitions: layout.partitions,
+            has_primary: view.has_primary(),
+            ring_epoch: layout.ring_epoch().into(),
+            current: layout.table.get(usize::from(partition.0))?,
+            target: view.joint_replicas(partition).filter(|_| layout.stage() == Some(Stage::Joint)),
+        })
+    }
+
+    /// The epoch of a ballot of the current ring that is not joint.
+    pub(super) fn lowest_epoch(&self) -> u64 {
+        2 * self.ring_epoch
+    }
+
+    pub(super) fn joint_epoch(&self) -> u64 {
+        self.lowest_epoch() + 1
+    }
+
+    /// Whether replicas that were removed by force may have decided later entries than those of
+    /// this ballot, unknown to all survivors.
+    pub(super) fn precedes_loss(&self, ballot: Ballot) -> bool {
+        ballot.epoch < 2 * u64::from(self.layout.majority_lost_in(self.partition))
+    }
+
+    /// Every replica, each once.
+    pub(super) fn members(&self) -> impl Iterator<Item = NodeId> + use<'a> {
+        let (current, target) = (self.current, self.target.unwrap_or_default());
+        current.iter().chain(target.iter().filter(move |node| !current.contains(node))).copied()
+    }
+
+    /// Whether there is no other copy to learn from.
+    pub(super) fn is_single(&self) -> bool {
+        self.current.len() == 1
+    }
+
+    pub(super) fn majority(&self) -> usize {
+        Quorum::majority(self.current).size()
+    }
+
+    /// The number of promises that meets every majority. For an even number of replicas it is less
+    /// than a majority, so one of two replicas can give the other its vote back.
+    pub(super) fn promises(&self) -> usize {
+        self.layout.log_promises(self.partition)
+    }
+
+    /// The number of current replicas for which `holds` is true.
+    pub(super) fn count(&self, holds: impl Fn(NodeId) -> bool) -> usize {
+        Quorum::majority(self.current).count(holds)
+    }
+
+    /// Whether the replicas for which `holds` is true can decide an entry in this ballot.
+    pub(super) fn is_quorum(&self, ballot: Ballot, holds: impl Fn(NodeId) -> bool) -> bool {
+        let is_joint = ballot.epoch == self.joint_epoch();
+        let target = self.target.filter(|_| is_joint);
+        is_joint == target.is_some()
+            && Quorum::majority(self.current).joint_with(target).is_met(holds)
+    }
+
+    /// Whether the replicas for which `holds` is true suffice for the level of a request from
+    /// `caller`, if that counts them by site.
+    pub(super) fn covers_sites(
+        &self,
+        view: &ShardView,
+        ballot: Ballot,
+        (caller, copies): (NodeId, Copies),
+        holds: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let target = self.target.filter(|_| ballot.epoch == self.joint_epoch());
+        let quorum = copies.by_site(view, caller, self.current);
+        quorum.is_none_or(|quorum| quorum.joint_with(target).is_met(holds))
+    }
+
+    /// Whether the ring changes, and `holds` is true for a majority of the new replica set.
+    pub(super) fn is_target_majority(&self, holds: impl Fn(NodeId) -> bool) -> bool {
+        self.target.is_some_and(|target| Quorum::majority(target).is_met(holds))
+    }
+
+    /// The same, and also for a majority in each of its sites.
+    pub(super) fn covers_target_sites(
+        &self,
+        view: &ShardView,
+        holds: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        self.target.is_some_and(|target| {
+            Quorum::majority(target).is_met(&holds) && Quorum::each(view, target).is_met(&holds)
+        })
+    }
+}

@@ -1,0 +1,449 @@
+//! The results of requests with an id, so that a retry returns the first result.
+//!
+//! An entry stores the results of its requests as one more key, in an internal bucket. So results
+//! are decided together with their writes, and they reach a rebuilt or new replica as all data
+//! does. Records are numbered, and the head of each entry says which numbers exist. The leader
+//! deletes the oldest ones through the log, and records how new the ids in them were: a retry of an
+//! id that may have been dropped is answered as unknown.
+//!
+//! The id of a coordinator whose clock is far ahead does not count as the newest one, or every
+//! retry would be unknown until that time has come. Its result is a record. A corrupt record may
+//! have held any such id, so all retries of coordinators are unknown until the request in it must
+//! have timed out.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::commands::{self, Workspace};
+use super::env::{COLD_READS_MAX, Env, Fetch};
+use super::message::{Head, Job, Window};
+use super::recent::{self, RecentResults};
+use crate::api::{Command, Fault, Known, Reply, RequestId, Settled};
+use crate::causality::{Actor, Dot, Object};
+use crate::hash::{BucketId, Fingerprint, Key, Token, fold};
+use crate::limits::{LOG_RESULT_MS_MIN, REQUEST_MEMORY_MS, TIMEOUT_MS_MAX};
+use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
+use crate::shard::Table;
+use crate::shard::message::ReplicaItem;
+use crate::time::Mono;
+
+/// The bucket of result records. It is replicated, and no client can name it.
+pub const RESULT_BUCKET: BucketId = BucketId(u32::MAX - 17);
+
+/// The memory that a result takes besides its reply, in bytes.
+const RESULT_OVERHEAD_BYTES: usize = 200;
+/// Records that one entry deletes at most.
+const EVICTIONS_MAX: usize = 16;
+/// An id that leads the clock by more than this many milliseconds says nothing about time.
+const ID_LEAD_MS_MAX: u64 = 60_000;
+/// How long a coordinator may retry a write, in milliseconds.
+const RETRY_MS_MAX: u64 = TIMEOUT_MS_MAX as u64;
+
+/// A request id, and the token of the first key of its request.
+type ResultKey = (RequestId, Token);
+
+/// The results of one record, or of all.
+type Results = BTreeMap<ResultKey, StoredResult>;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct StoredResult {
+    kind: Kind,
+    /// Tells the request from another one under the same id.
+    fingerprint: u64,
+    /// The encoded reply.
+    reply: Bytes,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Kind {
+    Single,
+    /// One command deletes several keys under one id.
+    Delete,
+    Batch,
+    /// OUTCOME reported the id as not applied, so it never may be.
+    Fenced,
+}
+
+/// The result records of one partition, in memory.
+#[derive(Debug, Default)]
+pub(super) struct ResultCache {
+    actor: Actor,
+    /// The number of the first of `records`.
+    first: u64,
+    records: VecDeque<Cached>,
+    results: Results,
+    bytes: usize,
+    /// Ids up to this time may have been in a corrupt record.
+    gap_ms: u64,
+    /// When a corrupt record was found, as long as a coordinator may retry a write in it.
+    recent_gap: Option<Mono>,
+}
+
+#[derive(Debug)]
+struct Cached {
+    result_keys: Vec<ResultKey>,
+    bytes: usize,
+    /// When it was loaded. Its age is measured from there, so that no wall clock can shorten it.
+    since: Mono,
+}
+
+/// The results that one round looks up and adds.
+#[derive(Debug)]
+pub(super) struct RoundResults<'a> {
+    cache: &'a ResultCache,
+    recent: &'a RecentResults,
+    head: Head,
+    uses_recent: bool,
+    /// The leader's clock.
+    unix_ms: u64,
+    /// The results for the entry's record.
+    fresh: Results,
+    /// Those that only travel with the entry.
+    carried: recent::Replies,
+}
+
+impl ResultCache {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Brings the cache up to an entry that is applied here. Returns whether that is finished.
+    pub(super) fn load<T: Table>(&mut self, env: &mut Env<'_, '_, T>, head: &Head) -> bool {
+        let window = head.window;
+        if self.actor != head.last.actor || self.next_number() < window.oldest {
+            *self = Self { actor: head.last.actor, first: window.oldest, ..Self::default() };
+        }
+        self.recent_gap.take_if(|since| env.now().ms_since(*since) > RETRY_MS_MAX);
+        while self.first < window.oldest {
+            let cached = self.records.pop_front().expect("the cache reaches the oldest record");
+            for result_key in &cached.result_keys {
+                self.results.remove(result_key);
+            }
+            self.bytes -= cached.bytes;
+            self.first += 1;
+        }
+        while self.next_number() < window.next {
+            let found: Option<Results> = match env.fetch(&self.key(env, self.next_number()), true) {
+                Fetch::Found(object) => {
+                    object.winner().and_then(|entry| postcard::from_bytes(&entry.payload).ok())
+                }
+                Fetch::Corrupt => None,
+                Fetch::Waiting => {
+                    for number in (self.next_number() + 1..window.next).take(COLD_READS_MAX) {
+                        env.fetch(&self.key(env, number), true);
+                    }
+                    return false;
+                }
+            };
+            if found.is_none() {
+                self.gap_ms = window.newest_ms.max(env.cx.now.unix_ms);
+                self.recent_gap = Some(env.now());
+            }
+            self.push(found.unwrap_or_default(), env.now());
+        }
+        true
+    }
+
+    /// Adds the results of an entry to it, deletes old records, and returns the new window.
+    fn write<T: Table>(
+        &self,
+        env: &Env<'_, '_, T>,
+        workspace: &mut Workspace,
+        fresh: &Results,
+        mut window: Window,
+    ) -> Window {
+        let mut bytes = self.bytes;
+        let others = env.other_result_bytes;
+        let bytes_max = env.cx.memory.result_bytes();
+        let fair = bytes_max / usize::from(env.quorums.partitions);
+        let share = bytes_max.saturating_sub(others).max(fair);
+        for cached in self.records.iter().take(EVICTIONS_MAX) {
+            let age_ms = env.now().ms_since(cached.since);
+            let is_crowded = bytes > share && age_ms >= LOG_RESULT_MS_MIN;
+            if age_ms < REQUEST_MEMORY_MS && !is_crowded && bytes <= bytes_max {
+                break;
+            }
+            let may_be_retried = age_ms <= RETRY_MS_MAX;
+            // The next leader must find the corrupt record too.
+            if may_be_retried && cached.result_keys.is_empty() {
+                break;
+            }
+            let latest_ms = env.cx.now.unix_ms.saturating_add(ID_LEAD_MS_MAX);
+            let times = cached.result_keys.iter().filter_map(|&(id, _)| {
+                created_ms(id).filter(|&ms| ms <= latest_ms || may_be_retried && !id.is_given())
+            });
+            let times = times.chain([self.gap_ms]);
+            window.forgotten_ms = times.fold(window.forgotten_ms, u64::max);
+            write_record(workspace, &self.key(env, window.oldest), None);
+            window.oldest += 1;
+            bytes -= cached.bytes;
+        }
+        if !fresh.is_empty() {
+            let ids = fresh.keys().map(|(id, _)| *id);
+            let ids = ids.filter(|&id| !is_ahead(id, env.cx.now.unix_ms, ID_LEAD_MS_MAX));
+            let times = ids.filter_map(created_ms);
+            window.newest_ms = times.fold(window.newest_ms, u64::max);
+            write_record(workspace, &self.key(env, window.next), Some(encode(fresh)));
+            window.next += 1;
+        }
+        window
+    }
+
+    /// The number after the last record in the cache.
+    fn next_number(&self) -> u64 {
+        self.first + self.records.len() as u64
+    }
+
+    fn push(&mut self, results: Results, since: Mono) {
+        let sizes = results.values().map(|result| RESULT_OVERHEAD_BYTES + result.reply.len());
+        let bytes = RESULT_OVERHEAD_BYTES + sizes.sum::<usize>();
+        self.bytes += bytes;
+        self.records.push_back(Cached {
+            result_keys: results.keys().copied().collect(),
+            bytes,
+            since,
+        });
+        self.results.extend(results);
+    }
+
+    fn of_id<'a>(
+        &'a self,
+        fresh: &'a Results,
+        id: RequestId,
+    ) -> impl Iterator<Item = (Token, &'a StoredResult)> {
+        let result_keys = (id, Token(0))..=(id, Token::MAX);
+        let all = self.results.range(result_keys.clone()).chain(fresh.range(result_keys));
+        all.map(|((_, token), result)| (*token, result))
+    }
+
+    /// Records are spread over the tokens of their partition, but for the first one.
+    fn key<T: Table>(&self, env: &Env<'_, '_, T>, number: u64) -> Key {
+        let (first, last) = env.tokens();
+        let token = Token(first.0 + 1 + fold(self.actor.0, number) % (last.0 - first.0));
+        let bytes = [self.actor.0.to_be_bytes(), number.to_be_bytes()].concat();
+        Key::at(token, RESULT_BUCKET, bytes.into())
+    }
+}
+
+impl<'a> RoundResults<'a> {
+    /// The results of a round that follows the entry `head`. With `uses_recent`, those of a
+    /// coordinator's first attempts need no record.
+    pub(super) fn new(
+        cache: &'a ResultCache,
+        recent: &'a RecentResults,
+        (head, unix_ms): (Head, u64),
+        uses_recent: bool,
+    ) -> Self {
+        let (fresh, carried) = (Results::new(), Vec::new());
+        Self { cache, recent, head, uses_recent, unix_ms, fresh, carried }
+    }
+
+    /// Whether it needs no entry of its own.
+    pub(super) fn is_empty(&self) -> bool {
+        self.fresh.is_empty()
+    }
+
+    /// The reply that a write gets without being evaluated, because of its id.
+    pub(super) fn replay(&self, job: &Job) -> Option<Reply> {
+        let (id, command) = (job.id?, job.task.command()?);
+        let own = result_key(id, command).1;
+        for (token, other) in self.cache.of_id(&self.fresh, id) {
+            let is_same = match other.kind {
+                Kind::Fenced if command.keys().any(|key| key.token == token) => true,
+                Kind::Fenced => continue,
+                Kind::Delete if token != own && kind(command) == Kind::Delete => continue,
+                Kind::Single | Kind::Delete | Kind::Batch => {
+                    other.fingerprint == fingerprint(command)
+                }
+            };
+            sometimes!("a retry through the log returned the first result", is_same);
+            let reused = || Reply::Fault(Fault::RequestIdReused { request_id: id });
+            return Some(if is_same { decode(&other.reply, id) } else { reused() });
+        }
+        if !job.is_retry {
+            return None;
+        }
+        if let Some(reply) = self.in_memory(id) {
+            sometimes!("a coordinator's retry through the log returned the first result");
+            return Some(reply);
+        }
+        (self.may_have_dropped(id) == Some(true)).then(|| {
+            let detail = String::from("the results of requests as old as this one were dropped");
+            Reply::Fault(Fault::OutcomeUnknown { request_id: id, detail })
+        })
+    }
+
+    /// Answers OUTCOME. An id that was certainly never applied is fenced from now on.
+    pub(super) fn outcome(&mut self, result_key: ResultKey) -> Settled {
+        let (id, token) = result_key;
+        let is_meant = |(of, it): &(Token, &StoredResult)| *of == token || it.kind == Kind::Batch;
+        let recorded = self.cache.of_id(&self.fresh, id).find(is_meant);
+        let found = recorded.map(|(_, it)| decode(&it.reply, id)).or_else(|| self.in_memory(id));
+        let (known, detail) = match found {
+            Some(reply) if has_written(&reply) => (Known::Applied, "the log holds its result"),
+            Some(_) => (Known::NotApplied, "it changed nothing, and no retry of it will"),
+            None if self.may_have_dropped(id) == Some(false) => {
+                let reply = encode(&Reply::Fault(Fault::RequestIdRefused { request_id: id }));
+                self.fresh
+                    .insert(result_key, StoredResult { kind: Kind::Fenced, fingerprint: 0, reply });
+                (Known::NotApplied, "no replica knows of it, and none will take it any more")
+            }
+            None => (Known::Unknown, "no replica knows of it, but some may have forgotten it"),
+        };
+        Settled { known, detail: String::from(detail) }
+    }
+
+    /// Records the result of a write that was just evaluated, if it has an id.
+    pub(super) fn remember(&mut self, job: &Job, reply: &Reply) {
+        let (Some(id), Some(command)) = (job.id, job.task.command()) else { return };
+        if self.uses_recent && job.has_node_id() && !job.is_retry {
+            if !has_written(reply) {
+                return;
+            }
+            if !is_ahead(id, self.unix_ms, ID_LEAD_MS_MAX) {
+                return self.carried.push((id, encode(reply)));
+            }
+        }
+        // A coordinator acts on one reply only, so its retry gets the whole of it.
+        let for_retries = commands::reply_for_retries(command, reply).filter(|_| id.is_given());
+        let reply = encode(for_retries.as_ref().unwrap_or(reply));
+        let result = StoredResult { kind: kind(command), fingerprint: fingerprint(command), reply };
+        self.fresh.insert(result_key(id, command), result);
+    }
+
+    /// Writes the records of the entry. Returns its window, and the item for the other results.
+    pub(super) fn write<T: Table>(
+        self,
+        env: &Env<'_, '_, T>,
+        workspace: &mut Workspace,
+    ) -> (Window, Option<ReplicaItem>) {
+        let earlier = self.head.window;
+        let mut window = self.cache.write(env, workspace, &self.fresh, earlier);
+        let times = self.carried.iter().filter_map(|(id, _)| created_ms(*id));
+        window.newest_ms = times.fold(window.newest_ms, u64::max);
+        (window, (!self.carried.is_empty()).then(|| recent::item(earlier.newest_ms, &self.carried)))
+    }
+
+    /// The result of a coordinator's first attempt.
+    fn in_memory(&self, id: RequestId) -> Option<Reply> {
+        if id.is_given() || planted(ExtraBug::LogRetryAppliedTwice) {
+            return None;
+        }
+        let carried = self.carried.iter().find(|(other, _)| *other == id);
+        let reply = carried.map(|(_, reply)| reply.clone()).or_else(|| self.recent.find(id))?;
+        Some(decode(&reply, id))
+    }
+
+    /// Whether the result of an id may have been dropped. `None` if the id carries no time.
+    fn may_have_dropped(&self, id: RequestId) -> Option<bool> {
+        let in_memory = if id.is_given() { 0 } else { self.recent.forgotten_ms(&self.head) };
+        let recorded = self.head.window.forgotten_ms.max(self.cache.gap_ms);
+        // Half the limit, because the id has aged since its first attempt.
+        let is_uncounted = is_ahead(id, self.unix_ms, ID_LEAD_MS_MAX / 2);
+        let may_be_in_gap = !id.is_given() && self.cache.recent_gap.is_some();
+        let is_old = created_ms(id)? <= recorded.max(in_memory);
+        Some(is_old || may_be_in_gap || is_uncounted && recorded > 0)
+    }
+}
+
+/// Whether a coordinator made this id, by a clock that is more than `lead_ms` ahead of `unix_ms`.
+fn is_ahead(id: RequestId, unix_ms: u64, lead_ms: u64) -> bool {
+    id.unix_ms_of_node().is_some_and(|ms| ms > unix_ms.saturating_add(lead_ms))
+}
+
+/// The single writes that an item records, if it is a result record.
+pub(super) fn requests_in(item: &ReplicaItem) -> Vec<(Dot, RequestId)> {
+    let is_record = item.key.bucket == RESULT_BUCKET && !item.dots.is_empty();
+    let entry = item.object.entries.first().filter(|_| is_record);
+    let results: Option<Results> = entry.and_then(|it| postcard::from_bytes(&it.payload).ok());
+    let written = results.into_iter().flatten().filter_map(|((id, _), result)| {
+        let Reply::Written(written) = decode(&result.reply, id) else { return None };
+        Some((written.dot, id))
+    });
+    written.collect()
+}
+
+/// Whether a reply is that of a command which changed a key.
+pub(super) fn has_written(reply: &Reply) -> bool {
+    matches!(reply, Reply::Written(_) | Reply::BatchWritten { .. })
+}
+
+fn decode(reply: &[u8], request_id: RequestId) -> Reply {
+    postcard::from_bytes(reply).unwrap_or_else(|error| {
+        let detail = format!("its first result cannot be read: {error}");
+        Reply::Fault(Fault::OutcomeUnknown { request_id, detail })
+    })
+}
+
+/// Only the log writes these keys, so the new dot alone supersedes the old record.
+fn write_record(workspace: &mut Workspace, key: &Key, value: Option<Bytes>) {
+    workspace.insert(key.clone(), Object::default());
+    workspace.write_internal(key, value);
+}
+
+fn result_key(id: RequestId, command: &Command) -> ResultKey {
+    (id, command.keys().next().map_or(Token(0), |key| key.token))
+}
+
+fn kind(command: &Command) -> Kind {
+    if matches!(command, Command::Delete { .. }) {
+        Kind::Delete
+    } else if command.key().is_some() {
+        Kind::Single
+    } else {
+        Kind::Batch
+    }
+}
+
+/// What depends on the node or the connection that the attempt came through is left out: limits,
+/// cached scripts and watched versions.
+fn fingerprint(command: &Command) -> u64 {
+    let mut fingerprint = Fingerprint::default();
+    if let Command::Append { key, suffix, .. } = command {
+        fingerprint.add(&encode(key));
+        fingerprint.add(suffix);
+    } else if let Command::Transaction(transaction) = command {
+        fingerprint.add(&encode(&(transaction.bucket, transaction.is_block)));
+        for statement in &transaction.statements {
+            fingerprint.add(&encode(&(&statement.frame, &statement.marks)));
+        }
+    } else {
+        fingerprint.add(&encode(command));
+    }
+    fingerprint.finish()
+}
+
+pub(super) fn created_ms(id: RequestId) -> Option<u64> {
+    id.unix_ms().or_else(|| id.unix_ms_of_node())
+}
+
+pub(super) fn encode(value: &impl Serialize) -> Bytes {
+    postcard::to_stdvec(value).expect("a result can be encoded into memory").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shard::consensus::message::{Ballot, EntryId};
+
+    #[test]
+    fn a_corrupt_record_may_have_held_the_id_of_any_coordinator_whatever_its_clock() {
+        let (now_ms, recent) = (1_800_000_000_000, RecentResults::default());
+        let (id, dot) = (EntryId { ballot: Ballot::default(), index: 1 }, Dot::default());
+        let head = Head { id, parent: None, before: dot, last: dot, window: Window::default() };
+        let is_unknown = |recent_gap: Option<Mono>, id: RequestId| {
+            let cache = ResultCache { gap_ms: now_ms, recent_gap, ..ResultCache::default() };
+            RoundResults::new(&cache, &recent, (head, now_ms), true).may_have_dropped(id)
+        };
+        for lead_ms in [1, 10_000, 29_000, 3_600_000] {
+            let id = RequestId::of_node(now_ms + lead_ms, 7);
+            assert_eq!(is_unknown(Some(Mono::default()), id), Some(true), "{lead_ms} ms ahead");
+        }
+        let (of_node, of_client) = (RequestId::of_node, RequestId::of_time);
+        assert_eq!(is_unknown(None, of_node(now_ms + 1, 7)), Some(false));
+        assert_eq!(is_unknown(Some(Mono::default()), of_client(now_ms + 1, 7)), Some(false));
+    }
+}

@@ -1,0 +1,622 @@
+//! The data plane: one `Shard` per core, which owns partitions and serves requests for them.
+//!
+//! `step` is the whole interface. It never blocks, never fails, and reads no clock or global
+//! randomness. Its output may depend on puts that are not durable yet, so each reply and message
+//! names the newest put that it depends on, and the shell sends it only once that put is durable.
+//!
+//! Each folder is a feature. It owns its state, if it has any, and borrows the shared state as a
+//! `Context` (`context.rs`) and any other feature by name. `dispatch/` routes inputs to them.
+//!
+//! A handler reads everything that it needs before it changes anything. If a record is cold or a
+//! batch has locked a key, the input is parked unchanged and later reruns from the start.
+
+mod acks;
+mod admin;
+mod anti_entropy;
+mod batch;
+mod changes;
+mod consensus;
+mod context;
+mod convergent;
+mod coordinator;
+mod dedup;
+mod dispatch;
+mod eviction;
+mod hints;
+mod memory;
+pub mod message;
+mod notifications;
+mod ownership;
+mod partition;
+mod placement;
+mod quorum;
+mod read;
+mod redis;
+mod relay;
+mod replica;
+mod replica_set;
+mod ring;
+mod search;
+mod sites;
+mod table;
+#[cfg(test)]
+mod tests;
+mod view;
+mod write;
+mod wrong_clock;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::sync::Arc;
+
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
+use serde::{Deserialize, Serialize};
+
+use self::ring::Ring;
+use crate::api::search::Definition;
+use crate::api::{BucketChange, Fault, Op, Replication, Reply, Request, RequestId};
+use crate::causality::{NodeId, PartitionClock};
+use crate::cluster::ring::ShardReport;
+use crate::cluster::{RoundTrips, View};
+use crate::hash::{Key, PartitionId, Token};
+use crate::limits::{FORWARDED_DEDUP_MAX, REQUESTS_REMEMBERED, SHARDS_MAX};
+use crate::prefetch;
+use crate::redis::notifications::EventFlags;
+use crate::redis::pubsub::{Change, Delivery, Subscriber};
+use crate::search::Job;
+pub use crate::seq::Seq;
+use crate::time::{ClockCheck, ClockRange, Hlc, Mono, Now};
+use admin::bootstrap::Bootstrap;
+use anti_entropy::{AntiEntropy, RepairSchedule};
+pub use anti_entropy::{Divergence, SyncConfig};
+pub(crate) use anti_entropy::{SiteLag, SiteLags};
+use batch::locks::BatchLocks;
+pub use batch::log::BATCH_LOG_BUCKET;
+use batch::log::BatchLogs;
+pub use changes::ChangesMessage;
+pub use consensus::{
+    ACCEPTOR_BUCKET, AcceptedEntry, Envelope, EnvelopeExt, PAGE_BUCKET, RESULT_BUCKET,
+};
+use consensus::{Consensus, LogClient};
+use context::{Context, Shared};
+use dedup::forwards::Forwards;
+pub use dedup::requests::REFUSED_BUCKET;
+use dedup::requests::RequestTable;
+use dispatch::Features;
+use dispatch::latency::Latency;
+use dispatch::loopback::Loopback;
+use dispatch::operations::{Operations, Responder};
+use dispatch::parked::WaitQueues;
+use eviction::Evictor;
+use hints::Hints;
+pub use hints::{HINT_BUCKET, HintBytes, HintsHeld, hinted};
+pub(crate) use memory::{MemoryBudget, MemoryUse};
+use message::CallId;
+pub use message::Message;
+use notifications::Notifier;
+use ownership::Ownership;
+use partition::Partition;
+use partition::owned::Partitions;
+use quorum::{Demand, Quorum};
+use redis::{Redis, TurnBudget};
+pub use relay::RelayExt;
+use replica::range_read::Pages;
+use replica_set::{REPLICA_SET_MAX, ReplicaSet};
+pub use search::{SearchMessage, SearchMessageExt};
+pub use table::{
+    Batch, Group, HandMove, IndexEntry, Lookup, Pressure, Record, Records, Stamp, Table,
+};
+use view::ShardView;
+use wrong_clock::Clocks;
+
+/// Identifies one client request between shell and shard. Each ticket gets exactly one reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Ticket(pub u64);
+
+/// The index of a shard within its node, starting at 0.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct ShardId(pub u16);
+
+/// An event that drives a shard.
+#[derive(Clone, Debug)]
+pub enum Input {
+    /// The shard's deadline is due, or a job has work.
+    Tick,
+    /// A client request.
+    Client {
+        /// Identifies the request for its reply.
+        ticket: Ticket,
+        /// The request.
+        request: Box<Request>,
+    },
+    /// A message from another shard, on this node or another. It may be delayed, duplicated,
+    /// reordered, or sent before that node restarted.
+    Peer {
+        /// The sending node.
+        from: NodeId,
+        /// The message.
+        message: Message,
+    },
+    /// A `Cold` record of this token is now in memory, or is known to be corrupt.
+    Fetched {
+        /// The record's token.
+        token: Token,
+    },
+    /// Every put at or below this is on stable storage.
+    Durable {
+        /// The newest such put.
+        upto: Seq,
+    },
+    /// The control plane published a new view.
+    View(Arc<View>),
+    /// Another node gossiped the partition clock digests that its shards published
+    /// ([`Output::digests`]).
+    Digests {
+        /// The node that published the digests.
+        node: NodeId,
+        /// The digest of each partition.
+        digests: Arc<[(PartitionId, u64)]>,
+    },
+}
+
+impl Input {
+    /// For a single-key request or a replicated write, the key's token and whether it is a read.
+    pub fn key(&self) -> Option<(Token, bool)> {
+        match self {
+            Self::Client { request, .. } => {
+                let is_read = matches!(request.op, Op::Get { .. });
+                request.op.key().map(|key| (key.token, is_read))
+            }
+            Self::Peer { message, .. } => {
+                let Message::Replicate { items, .. } = message.unfenced().1 else { return None };
+                items.first().map(|item| (item.key.token, false))
+            }
+            Self::Tick
+            | Self::Fetched { .. }
+            | Self::Durable { .. }
+            | Self::View(_)
+            | Self::Digests { .. } => None,
+        }
+    }
+}
+
+/// The output of a shard. The caller owns it and drains it after every event-loop iteration.
+#[derive(Debug, Default)]
+pub struct Output {
+    /// Replies to clients, each with the put that must be durable before it is sent.
+    pub replies: Vec<(Seq, Ticket, Box<Reply>)>,
+    /// Timeout replies, to be sent instead if a reply's put is not durable by the deadline (the
+    /// disk may be stuck). In the same order as those replies.
+    pub late: Vec<(Ticket, Mono, Late)>,
+    /// Messages, each with the put that must be durable before it is sent. A message to this node
+    /// is for another of its shards; a shard's messages to itself never appear here.
+    pub messages: Vec<(Seq, NodeId, Message)>,
+    /// Partition clock digests to gossip, each with the put that must be durable first.
+    pub digests: Vec<(Seq, (PartitionId, u64))>,
+    /// The data losses (by epoch) from which all of this shard's partitions have been rebuilt, each
+    /// with the put that must be durable first.
+    pub rebuilt: Vec<(Seq, u32)>,
+    /// Bucket changes for the control plane to commit to the layout, each with its client's timeout
+    /// in milliseconds.
+    pub changes: Vec<(BucketChange, u32)>,
+}
+
+/// The timeout reply for a request whose put did not become durable in time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Late {
+    /// A read: nothing was changed.
+    TimedOut,
+    /// A write, which may yet become durable.
+    Unknown(RequestId),
+}
+
+/// The configuration and recovered state with which a shard starts.
+#[derive(Debug, Default)]
+pub struct ShardConfig {
+    /// The shard's index within its node.
+    pub shard: ShardId,
+    /// Number of shards of its node, 1 to 64.
+    pub shards: u16,
+    /// The seed of the shard's random number generator.
+    pub seed: u64,
+    /// The node's anti-entropy settings.
+    pub sync: SyncConfig,
+    /// The state recovered from the log.
+    pub recovered: Recovered,
+    /// The limit on hint size for the whole node, in bytes.
+    pub hint_bytes: HintBytes,
+}
+
+/// The state that a shard recovers from the log at startup.
+#[derive(Debug, Default)]
+pub struct Recovered {
+    /// The clock of every partition that had records, folded from their dots. Partitions of other
+    /// shards are ignored.
+    pub clocks: BTreeMap<PartitionId, PartitionClock>,
+    /// Whether records of unknown keys were lost, so that no partition may serve reads until it has
+    /// been rebuilt.
+    pub rebuilding: bool,
+    /// The highest timestamp of any record.
+    pub hlc: Hlc,
+    /// The idempotency records in the newest log records, oldest first.
+    pub stamps: Vec<(Token, Stamp)>,
+    /// Expiry times by token, in milliseconds since the Unix epoch.
+    pub expiring: Vec<(Token, u64)>,
+    /// Fenced request ids, as keys of [`REFUSED_BUCKET`].
+    pub refused: Vec<Key>,
+    /// Whether the log still holds every request id that was ever written to it.
+    pub is_complete: bool,
+}
+
+/// A shard's counters since startup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counters {
+    /// Losing siblings that writes dropped because they were too many or too old.
+    pub conflicts_dropped: u64,
+    /// Objects sent to replicas that a read found stale.
+    pub read_repairs: u64,
+    /// Keys that anti-entropy pushed to other replicas.
+    pub synced: u64,
+    /// Hedged reads: extra requests sent because a response was late.
+    pub hedges: u64,
+    /// Timestamps that were too far ahead of the wall clock to be adopted.
+    pub clock_skews: u64,
+    /// Expired values that were removed.
+    pub expired: u64,
+}
+
+/// The data plane of one core.
+#[derive(Debug)]
+pub struct Shard {
+    shared: Shared,
+    features: Features,
+}
+
+/// The recipient of a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    /// A client of this shard.
+    Client(Ticket),
+    /// The shard that forwarded the request.
+    Peer { node: NodeId, call: CallId },
+}
+
+impl Shard {
+    /// Creates a shard from its recovered state. It refuses all requests until the first view
+    /// arrives.
+    ///
+    /// # Panics
+    /// When the shard index or the shard count is out of range.
+    pub fn new(config: ShardConfig) -> Self {
+        let ShardConfig { shard, shards, seed, sync, mut recovered, hint_bytes } = config;
+        assert!(shards >= 1, "a node has at least one shard");
+        assert!(shards <= SHARDS_MAX, "a node has at most {SHARDS_MAX} shards");
+        let [lasting, forwarded] =
+            [REQUESTS_REMEMBERED, FORWARDED_DEDUP_MAX].map(|all| all / usize::from(shards));
+        let ring = Ring::new(&mut recovered);
+        let requests = RequestTable::new(lasting, forwarded, &mut recovered);
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut partitions = Partitions::new(shard.0, shards);
+        for (token, expiry_ms) in recovered.expiring {
+            partitions.expiring.schedule_expiry(token, expiry_ms);
+        }
+        let shared = Shared {
+            id: shard,
+            memory: MemoryBudget::default(),
+            view: ShardView::default(),
+            partitions,
+            clocks: Clocks::default(),
+            operations: Operations::new(shard, random.random()),
+            random,
+            log_client: LogClient::default(),
+            queues: WaitQueues::default(),
+            loopback: Loopback::default(),
+            latency: Latency::default(),
+            requests,
+            repairs: RepairSchedule::new(sync.bytes_per_s / u64::from(shards)),
+            turn_budget: TurnBudget::default(),
+            counters: Counters::default(),
+            non_replica_requests: 0,
+        };
+        let features = Features {
+            bootstrap: Bootstrap::default(),
+            ownership: Ownership::new(recovered.clocks, recovered.rebuilding),
+            forwards: Forwards::default(),
+            locks: BatchLocks::default(),
+            batch_logs: BatchLogs::default(),
+            pages: Pages::default(),
+            anti_entropy: AntiEntropy::new(sync),
+            hints: Hints::new(hint_bytes.0 / u64::from(shards)),
+            ring,
+            consensus: Consensus::default(),
+            redis: Redis::new(shards),
+            evictor: Evictor::default(),
+        };
+        Self { shared, features }
+    }
+
+    /// Prefetches the partition state needed for these upcoming accesses. The flag is true for
+    /// reads.
+    pub(crate) fn prefetch(&self, keys: &[(Token, bool)]) {
+        let Some(layout) = self.shared.view.layout() else { return };
+        let partition = |(token, _): &(Token, bool)| token.partition(layout.partitions);
+        for id in keys.iter().map(partition) {
+            self.shared.partitions.prefetch(id);
+            prefetch::fetch(layout.replica_set(id));
+        }
+        let written = keys.iter().filter(|(_, is_read)| !is_read).map(partition);
+        written
+            .filter_map(|id| self.shared.partitions.owned(id))
+            .for_each(|it| it.clock().prefetch());
+    }
+
+    /// Handles one input and appends the resulting output to `out`.
+    pub fn step<T: Table>(&mut self, now: Now, input: Input, table: &mut T, out: &mut Output) {
+        self.shared.clocks.advance(now);
+        let before =
+            if let Input::View(view) = &input { self.shared.view.replace(view) } else { None };
+        let mut cx = self.shared.context(now, table, out);
+        self.features.on_input(&mut cx, input, before.as_deref());
+        cx.wake_repairs_after_put();
+    }
+
+    /// When a `Tick` is due at the latest.
+    pub fn deadline(&self) -> Option<Mono> {
+        let due = [
+            self.features.bootstrap.deadline,
+            self.shared.operations.deadline(),
+            self.shared.queues.parked.deadline(),
+            self.shared.queues.behind.deadline(),
+            self.features.batch_logs.deadline(),
+            self.shared.partitions.expiring.deadline(),
+            self.shared.partitions.notifier.deadline(),
+            self.shared.repairs.deadline(),
+            self.features.hints.deadline(),
+            self.shared.partitions.feed.deadline(),
+            self.shared.partitions.journal.deadline(),
+            self.features.ring.deadline(),
+            self.features.consensus.deadline(),
+            self.shared.log_client.deadline(),
+            self.features.evictor.deadline(),
+        ];
+        due.into_iter().flatten().min()
+    }
+
+    /// Whether a background job has work for [`Shard::work`].
+    pub fn has_work(&self) -> bool {
+        self.features.pages.has_work()
+            || self.shared.partitions.notifier.has_work(self.shared.loopback.durable())
+            || self.features.consensus.has_work()
+            || self.shared.log_client.nudges.can_start()
+    }
+
+    /// Runs background jobs for at most `units` records.
+    pub fn work<T: Table>(&mut self, now: Now, table: &mut T, out: &mut Output, units: u32) {
+        let mut cx = self.shared.context(now, table, out);
+        self.features.work(&mut cx, units);
+        cx.wake_repairs_after_put();
+    }
+
+    /// The shard's counters since startup.
+    pub fn counters(&self) -> Counters {
+        self.shared.counters
+    }
+
+    /// Number of batch logs on this shard, for batches in progress or awaiting replay.
+    pub fn logged_batches(&self) -> usize {
+        self.features.batch_logs.len()
+    }
+
+    /// The number of blocked clients that wait for a wake-up, with no command under way.
+    pub(crate) fn sleeping_clients(&self) -> usize {
+        redis::sleeping_clients(&self.shared.operations)
+    }
+
+    /// The number of unfinished operations and jobs, and the number of parked inputs.
+    pub fn waiting(&self) -> (usize, usize) {
+        let jobs = self.features.pages.len() + self.features.locks.len();
+        (
+            self.shared.operations.len() + jobs,
+            self.shared.queues.parked.len() + self.shared.queues.behind.len(),
+        )
+    }
+
+    /// Returns and resets the number of client requests for keys that this node does not replicate.
+    pub fn take_non_replica_requests(&mut self) -> u64 {
+        mem::take(&mut self.shared.non_replica_requests)
+    }
+
+    #[doc(hidden)]
+    pub fn take_detours(&mut self) -> u64 {
+        self.take_non_replica_requests()
+    }
+
+    /// Lowers the shard's limits to fit a budget. Call it before the first step.
+    pub(crate) fn fit_memory(&mut self, budget: MemoryBudget) {
+        self.shared.memory = budget;
+
+        self.shared.requests.limit(budget.requests(1), budget.forwarded_requests());
+        self.features.redis.limit_scripts(budget.script_bytes());
+    }
+
+    /// The memory that the shard uses besides its table. O(members).
+    pub(crate) fn memory_use(&self) -> MemoryUse {
+        let remembered = self.shared.requests.memory_bytes()
+            + self.features.consensus.result_bytes()
+            + self.features.redis.script_bytes()
+            + self.shared.partitions.notifier.memory_bytes()
+            + self.shared.partitions.journal.memory_bytes()
+            + self.features.hints.memory_bytes();
+        MemoryUse { schedule: self.shared.partitions.expiring.memory_bytes(), remembered }
+    }
+
+    /// Takes what the control plane knows about this node's clock.
+    pub(crate) fn set_clock_check(&mut self, check: ClockCheck) {
+        self.shared.clocks.check = check;
+    }
+
+    /// Takes what the control plane has read of the other members' clocks (`write/clock.rs`).
+    pub(crate) fn report_clocks(&mut self, range: ClockRange) {
+        self.shared.clocks.write.report(range);
+    }
+
+    /// Takes the round-trip times to other sites, by which timeouts are extended.
+    pub(crate) fn set_round_trips(&mut self, round_trips: RoundTrips) {
+        self.shared.latency.round_trips = round_trips;
+    }
+
+    /// How far the other sites are behind this shard, if that has changed since the last call.
+    pub(crate) fn take_site_lags(&mut self) -> Option<SiteLags> {
+        self.features.anti_entropy.take_site_lags()
+    }
+
+    /// Selects the keyspace events that it publishes. Call it before the first step.
+    pub fn set_keyspace_events(&mut self, flags: EventFlags) {
+        let partitions = &mut self.shared.partitions;
+        partitions.notifier = Notifier::new(flags, partitions.expiring.expiries());
+    }
+
+    /// Sets the size of the pages of collections, so that small collections have deep trees.
+    pub fn set_page_bytes(&mut self, bytes: Option<usize>) {
+        self.features.consensus.page_bytes = bytes;
+    }
+
+    /// Sets the size of the change feed's journal, so that a few writes overflow it.
+    pub fn set_journal_bytes(&mut self, bytes: Option<usize>) {
+        self.shared.partitions.journal.bytes_max = bytes;
+    }
+
+    /// Makes the shard evict as soon as it has more than so many evictable keys.
+    pub fn set_evictable_keys_max(&mut self, keys: Option<u64>) {
+        self.features.evictor.keys_max = keys;
+    }
+
+    pub(crate) fn has_evicting_buckets(&self) -> bool {
+        self.shared.view.has_evicting_buckets()
+    }
+
+    /// The keys that this shard has evicted since startup.
+    pub(crate) fn evicted(&self) -> u64 {
+        self.features.evictor.evicted
+    }
+
+    /// Makes a secondary refuse writes with the name of the primary, instead of forwarding them.
+    pub fn set_redirect(&mut self, redirects: bool) {
+        self.shared.log_client.redirects = redirects;
+    }
+
+    /// Makes this shard hand the logs that it leads to other replicas, because its node is about to
+    /// stop. It serves requests as before.
+    pub(crate) fn begin_stop(&mut self) {
+        self.features.consensus.begin_stop();
+    }
+
+    /// After [`Shard::begin_stop`]: whether every log that can be handed over has been.
+    pub(crate) fn is_ready_to_stop(&self) -> bool {
+        self.features.consensus.is_ready_to_stop()
+    }
+
+    /// What this shard knows about the primary. `None` in masterless mode, on every shard but the
+    /// first, and on a node that holds no data.
+    pub fn replication(&self) -> Option<&Replication> {
+        self.features.consensus.replication.as_ref()
+    }
+
+    /// Whether [`Shard::replication`] has changed since the last call.
+    pub fn take_replication_changed(&mut self) -> bool {
+        mem::take(&mut self.features.consensus.has_replication_news)
+    }
+
+    #[doc(hidden)]
+    pub fn take_replication_news(&mut self) -> bool {
+        self.take_replication_changed()
+    }
+
+    /// Makes the blocked requests with these tickets reply at the next timer event, or as soon as
+    /// their attempt has ended.
+    pub(crate) fn end_waits(&mut self, tickets: &BTreeSet<Ticket>) {
+        if !tickets.is_empty() {
+            redis::end_waits(&mut self.shared.operations, tickets);
+            changes::end_waits(&mut self.shared.operations, tickets);
+        }
+    }
+
+    /// Changes the subscriptions of a connection.
+    pub(crate) fn change_subscription(&mut self, subscriber: Subscriber, change: Change) {
+        self.features.redis.subscriptions.change(subscriber, change);
+    }
+
+    /// Takes the messages for this shard's subscribers, in the order of their publication.
+    pub(crate) fn take_deliveries(&mut self) -> Vec<Delivery> {
+        self.features.redis.subscriptions.take_deliveries()
+    }
+
+    /// This shard's hint statistics for each target node.
+    pub fn hints(&self) -> impl Iterator<Item = (NodeId, HintsHeld)> + '_ {
+        self.features.hints.held()
+    }
+
+    /// The totals over all targets, if they changed since the last call.
+    pub fn take_hint_update(&mut self) -> Option<HintsHeld> {
+        self.features.hints.take_changed()
+    }
+
+    #[doc(hidden)]
+    pub fn take_hint_news(&mut self) -> Option<HintsHeld> {
+        self.take_hint_update()
+    }
+
+    /// The shard's progress if it has changed, and the put that must be durable before the control
+    /// plane hears of it.
+    pub(crate) fn take_report(&mut self) -> Option<(Seq, ShardReport)> {
+        self.features.ring.take_report()
+    }
+
+    /// The ring epoch of the current view.
+    pub fn ring_epoch(&self) -> u32 {
+        self.shared.view.ring_epoch()
+    }
+
+    /// The clock of a replica that answers reads, for the simulator's oracles.
+    pub fn ready_clock(&self, id: PartitionId) -> Option<&PartitionClock> {
+        self.shared.partitions.ready(id).map(Partition::clock)
+    }
+
+    /// How far the other replicas are behind this shard.
+    pub fn divergence(&self) -> Divergence {
+        self.features.anti_entropy.divergence
+    }
+
+    /// Makes requests wait until the node has a cluster, instead of being refused at once.
+    pub fn set_awaits_bootstrap(&mut self, awaits: bool) {
+        self.features.bootstrap.is_awaited = awaits;
+    }
+
+    /// Takes the jobs for the index whose puts are durable. The shell must queue them before it
+    /// delivers the messages and replies of the same turn: then every write that this node has
+    /// acknowledged is ahead of any later search.
+    pub(crate) fn take_index_jobs(&mut self, durable: Seq) -> Vec<Job> {
+        self.shared.partitions.feed.take(durable)
+    }
+
+    /// Takes the bucket changes with search settings, with their timeouts in milliseconds.
+    pub(crate) fn take_index_changes(&mut self) -> Vec<(Definition, u32)> {
+        mem::take(&mut self.shared.partitions.feed.definitions)
+    }
+}
+
+impl Late {
+    /// The fault to send to the client.
+    pub fn fault(self) -> Fault {
+        match self {
+            Self::TimedOut => Fault::TimedOut,
+            Self::Unknown(request_id) => {
+                let detail = String::from("the coordinator has not yet made it durable");
+                Fault::OutcomeUnknown { request_id, detail }
+            }
+        }
+    }
+}

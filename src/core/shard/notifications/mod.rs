@@ -1,0 +1,146 @@
+//! Keyspace notifications: publishes what happens to keys, to the subscribers of all nodes.
+//!
+//! Each event has one source. For a write that is the node that led it, at the moment when it is
+//! acknowledged: `plain.rs` names the events of plain writes, and `redis/eval/journal.rs` those of
+//! the log. For an expiry it is the first reachable replica (`expiry.rs`). Events then travel as a
+//! broadcast, one for each turn, and so arrive at most once.
+//!
+//! Invariants: an event leaves only when the put that it reports is durable. Keys of internal
+//! buckets have no events. With the setting off, nothing is kept or scheduled.
+
+mod expiry;
+pub(super) mod plain;
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use super::redis::{BroadcastOp, Redis};
+use super::{Context, Origin, Seq, Table};
+use crate::api::databases;
+use crate::api::transaction::{Broadcast, Notice, Scope};
+use crate::cluster::{Layout, LayoutExt};
+use crate::hash::{BucketId, Token};
+use crate::limits::{BROADCAST_TIMEOUT_MS, KEY_EVENTS_QUEUED_MAX};
+use crate::marks::sometimes;
+use crate::redis::notifications::{EventFlags, KeyEvent};
+use crate::time::Mono;
+use expiry::Expiries;
+pub(super) use expiry::on_fetched;
+
+/// The size from which a broadcast takes no further events, in bytes.
+const BROADCAST_BYTES: usize = 64 * 1024;
+
+/// The notifications of one shard.
+#[derive(Debug, Default)]
+pub(super) struct Notifier {
+    flags: EventFlags,
+    /// Events in their order, each with the put that must be durable first.
+    queue: VecDeque<(Seq, KeyEvent)>,
+    /// `None` unless `expired` is published.
+    pub(super) expiries: Option<Expiries>,
+}
+
+impl Notifier {
+    /// `expiring` has the tokens that were found with an expiry at startup.
+    pub(super) fn new(flags: EventFlags, expiring: impl Iterator<Item = (Token, u64)>) -> Self {
+        let expiries = (flags.is_on() && flags.has('x')).then(|| Expiries::new(expiring));
+        Self { flags, queue: VecDeque::new(), expiries }
+    }
+
+    #[inline]
+    pub(super) fn is_on(&self) -> bool {
+        self.flags.is_on()
+    }
+
+    pub(super) fn has_work(&self, durable: Seq) -> bool {
+        self.queue.front().is_some_and(|(seq, _)| *seq <= durable)
+            || self.expiries.as_ref().is_some_and(Expiries::has_work)
+    }
+
+    pub(super) fn deadline(&self) -> Option<Mono> {
+        self.expiries.as_ref()?.deadline()
+    }
+
+    /// The memory of its timers, in bytes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.expiries.as_ref().map_or(0, Expiries::memory_bytes)
+    }
+
+    fn push(&mut self, depends_on: Seq, event: KeyEvent) {
+        let is_wanted = self.flags.has(event.class) && !event.key.bucket.is_internal();
+        if is_wanted && self.queue.len() < KEY_EVENTS_QUEUED_MAX {
+            self.queue.push_back((depends_on, event));
+        }
+    }
+}
+
+/// Queues the events of a write that is being acknowledged.
+#[inline]
+pub(super) fn announce<T: Table>(cx: &mut Context<'_, T>, depends_on: Seq, events: Vec<KeyEvent>) {
+    if events.is_empty() {
+        return;
+    }
+    // If the write has replaced an expired value, `expired` comes first.
+    expiry::on_puts(cx);
+    for event in events {
+        cx.partitions.notifier.push(depends_on, event);
+    }
+}
+
+/// Looks for expired keys, and publishes the events whose puts are durable.
+#[inline]
+pub(super) fn run<T: Table>(cx: &mut Context<'_, T>, redis: &mut Redis) {
+    if !cx.partitions.notifier.is_on() {
+        return;
+    }
+    expiry::on_puts(cx);
+    expiry::on_timer(cx);
+    loop {
+        let broadcast = Broadcast { scope: Scope::Cluster, notices: take_notices(cx) };
+        let Some(node) = cx.view.me().filter(|_| !broadcast.notices.is_empty()) else { return };
+        sometimes!("keyspace events were published");
+        // Nothing waits for the answer, so its call belongs to no operation.
+        let id = cx.operations.open();
+        let origin = Origin::Peer { node, call: cx.operations.call(id, 0) };
+        BroadcastOp::begin(cx, redis, origin, &broadcast, BROADCAST_TIMEOUT_MS)
+            .expect("there are notices only with a layout at feature level 3");
+    }
+}
+
+/// Takes the next durable events from the queue, as the notices of one broadcast.
+fn take_notices<T: Table>(cx: &mut Context<'_, T>) -> Vec<Notice> {
+    let (notifier, durable) = (&mut cx.partitions.notifier, cx.loopback.durable());
+    let layout = cx.view.layout().filter(|layout| layout.has_level_3());
+    let (mut notices, mut bytes) = (Vec::new(), 0);
+    while bytes < BROADCAST_BYTES
+        && let Some((_, event)) = notifier.queue.pop_front_if(|(seq, _)| *seq <= durable)
+    {
+        let KeyEvent { key, name, .. } = event;
+        let Some(label) = layout.and_then(|layout| label(layout, key.bucket)) else { continue };
+        let name = Bytes::from_static(name.as_bytes());
+        for (letter, kind, subject, message) in
+            [('K', "keyspace", &key.bytes, &name), ('E', "keyevent", &name, &key.bytes)]
+        {
+            if notifier.flags.has(letter) {
+                let channel: Bytes =
+                    [format!("__{kind}@{label}__:").as_bytes(), subject].concat().into();
+                bytes += channel.len() + message.len() + key.bytes.len();
+                let (about, message) = ((key.bucket, key.bytes.clone()), message.clone());
+                notices.push(Notice::KeyEvent { about, channel, message });
+            }
+        }
+    }
+    notices
+}
+
+/// How channels name a bucket: by its number as a Redis database, or else by its name.
+fn label(layout: &Layout, bucket: BucketId) -> Option<String> {
+    if let Some(number) = databases().iter().position(|&id| id == bucket) {
+        return Some(number.to_string());
+    }
+    let name = layout.buckets.name_of(bucket)?;
+    // Otherwise a bucket that is named `1` would share the channels of database 1.
+    let is_number = name.bytes().all(|byte| byte.is_ascii_digit());
+    Some(if is_number { format!("={name}") } else { name.to_owned() })
+}

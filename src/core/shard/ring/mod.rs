@@ -1,0 +1,208 @@
+//! A shard's part in ring changes: it fences its messages, copies the partitions that it gains,
+//! hands over and deletes those that it loses, and reports its progress to the control plane.
+//!
+//! Everything here follows from the newest layout and from the log, so a restart resumes it.
+//! `docs/ring-changes.md` describes the protocol.
+
+pub(super) mod fence;
+mod handover;
+mod message;
+mod purge;
+
+pub(super) mod transfer;
+
+use std::collections::BTreeSet;
+
+use super::admin::verify_keys::listing;
+use super::anti_entropy::AntiEntropy;
+use super::batch::locks::BatchLocks;
+use super::consensus::Consensus;
+use super::hints::Hints;
+use super::ownership::Ownership;
+use super::partition::Partition;
+use super::replica::range_read::Pages;
+use super::{Context, Recovered, Seq, Table};
+use crate::causality::{NodeId, PartitionClock};
+use crate::cluster::ring::{Obstacle, ShardReport};
+use crate::cluster::{LayoutRingExt, RollbackStatus};
+use crate::hash::PartitionId;
+use crate::time::Mono;
+use fence::Fence;
+use handover::Handovers;
+pub use message::RingMessage;
+use purge::Purges;
+use transfer::Transfers;
+
+/// The shortest time between two rounds of the work below, in milliseconds.
+const ROUND_MS: u64 = 100;
+/// The time after which an unanswered request is sent again, in milliseconds.
+const RETRY_MS: u64 = 1_000;
+
+/// A shard's state of ring changes.
+#[derive(Debug, Default)]
+pub(super) struct Ring {
+    fence: Fence,
+    pub(super) transfers: Transfers,
+    handovers: Handovers,
+    purges: Purges,
+    last_round: Mono,
+    next_round: Option<Mono>,
+    /// The last report, and the put that it depends on.
+    reported: Option<(Seq, ShardReport)>,
+    has_new_report: bool,
+}
+
+impl Ring {
+    /// Takes the marks of finished transfers out of what the log held.
+    pub(super) fn new(recovered: &mut Recovered) -> Self {
+        Self { transfers: Transfers::new(recovered), ..Self::default() }
+    }
+
+    /// Asks for a round soon, because the shard's progress may have changed.
+    pub(super) fn touch(&mut self) {
+        self.next_round = Some(self.last_round.plus_ms(ROUND_MS));
+    }
+
+    /// The shard's progress if it has changed, and the put that must be durable before the control
+    /// plane hears of it.
+    pub(super) fn take_report(&mut self) -> Option<(Seq, ShardReport)> {
+        let is_new = std::mem::take(&mut self.has_new_report);
+        is_new.then(|| self.reported.clone()).flatten()
+    }
+
+    /// Whether a round is due. If so, it counts as begun.
+    pub(super) fn begin_round(&mut self, now: Mono) -> bool {
+        let is_due = self.next_round.take_if(|round| *round <= now).is_some();
+        if is_due {
+            self.last_round = now;
+        }
+        is_due
+    }
+
+    pub(super) fn deadline(&self) -> Option<Mono> {
+        self.next_round
+    }
+
+    /// Drops the progress of the last ring epoch.
+    pub(super) fn on_new_epoch<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        self.handovers = Handovers::default();
+        self.purges.restart();
+        self.restart_transfers(cx);
+    }
+
+    pub(super) fn on_message<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        pages: &mut Pages,
+        anti_entropy: &mut AntiEntropy,
+        from: NodeId,
+        message: RingMessage,
+    ) {
+        match message {
+            // The fence unwraps a message once, and no shard wraps one twice. The router
+            // handles a relay.
+            RingMessage::Fenced { .. } | RingMessage::Relay(_) => {}
+            RingMessage::Changes(message) => super::changes::on_message(cx, from, *message),
+            RingMessage::Used { tokens, .. } => super::eviction::uses::on_used(cx, tokens),
+            RingMessage::AskClock { partition } => handover::on_ask_clock(cx, from, partition),
+            RingMessage::Clock { partition, clock } => {
+                self.on_clock(cx, anti_entropy, from, partition, &clock);
+            }
+            RingMessage::AskRequests(page) => self.on_ask_requests(cx, from, page),
+            RingMessage::Requests(reply) => self.on_requests(cx, from, *reply),
+            RingMessage::AskDigests { call, partition, cursor } => {
+                pages.begin(cx, from, listing(call, partition, cursor), true);
+            }
+        }
+    }
+
+    /// Advances transfers, handovers and purges, and reports the progress.
+    pub(super) fn run_round<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        ownership: &Ownership,
+        locks: &BatchLocks,
+        hints: &Hints,
+        consensus: &Consensus,
+    ) {
+        let (now, is_settling) = (cx.now.mono, cx.partitions.is_settling);
+        let is_checking_rollback =
+            cx.view.get().is_none_or(|view| view.recall == RollbackStatus::Asking);
+        if !is_settling && !is_checking_rollback {
+            self.advance_transfers(cx);
+            self.advance_handovers(cx, locks);
+            self.advance_purges(cx, ownership);
+            self.report(cx, locks, hints, consensus);
+        }
+        let is_changing = cx.view.layout().is_some_and(|layout| layout.stage().is_some());
+        if is_changing || is_settling || self.fence.is_holding() || self.transfers.is_busy() {
+            self.touch();
+        } else if self.purges.len() > 0 && self.next_round.is_none() {
+            self.next_round = Some(now.plus_ms(RETRY_MS));
+        }
+    }
+
+    fn report<T: Table>(
+        &mut self,
+        cx: &Context<'_, T>,
+        locks: &BatchLocks,
+        hints: &Hints,
+        consensus: &Consensus,
+    ) {
+        let (Some(layout), Some(me)) = (cx.view.layout(), cx.view.me()) else { return };
+        let is_pending = |owned: &&Partition| {
+            let id = owned.id();
+            let is_done = if layout.must_receive(me, id) {
+                owned.is_ready() && self.transfers.is_done(id, layout.ring_epoch())
+            } else if layout.must_hand_over(me, id) {
+                self.handovers.is_done(id)
+            } else {
+                return layout.must_confirm_log(me, id) && consensus.awaits_handover(cx, id);
+            };
+            !is_done || blocks_ring_change(cx, locks, consensus, id)
+        };
+        let count = |count: usize| u16::try_from(count).expect("a ring has few partitions");
+        let rebuilding = cx.partitions.iter().filter(|owned| owned.is_rebuilding());
+        let obstacle = match layout.stage() {
+            _ if layout.is_leaving(me) && !hints.is_empty() => Obstacle::HoldsHints,
+            Some(_) if cx.table.is_full() => Obstacle::DiskFull,
+            Some(_) if cx.table.is_out_of_memory() => Obstacle::MemoryFull,
+            Some(_) | None => Obstacle::None,
+        };
+        let report = ShardReport {
+            shard: cx.id.0,
+            epoch: layout.ring_epoch(),
+            pending: count(cx.partitions.iter().filter(is_pending).count()),
+            obstacle,
+            leftover: count(self.purges.len()),
+            rebuilding: rebuilding.map(Partition::id).collect(),
+        };
+        let (before, last) = self.reported.as_ref().map(|(seq, it)| (*seq, it)).unzip();
+        if last != Some(&report) {
+            // Never an earlier put than before, so that reports cannot overtake one another.
+            let depends_on = cx.partitions.iter().map(Partition::newest).chain(before).max();
+            self.reported = Some((depends_on.unwrap_or_default(), report));
+            self.has_new_report = true;
+        }
+    }
+}
+
+/// Whether something on this shard keeps it from reporting that it has received or handed over
+/// a partition. Whoever makes this false again calls [`Ring::touch`].
+fn blocks_ring_change<T: Table>(
+    cx: &Context<'_, T>,
+    locks: &BatchLocks,
+    consensus: &Consensus,
+    partition: PartitionId,
+) -> bool {
+    locks.is_writing(partition) || consensus.awaits_handover(cx, partition)
+}
+
+/// The owners of a partition that were found to know all that this replica knew.
+#[derive(Debug)]
+struct Coverage {
+    goal: PartitionClock,
+    covered_by: BTreeSet<NodeId>,
+    /// When the other owners are asked for their clocks.
+    ask_at: Mono,
+}

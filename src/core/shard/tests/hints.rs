@@ -1,0 +1,198 @@
+//! Sloppy quorums and hinted handoff with five nodes and three replicas: where hints are stored,
+//! what the writer is told, and their delivery.
+
+use bytes::Bytes;
+
+use super::harness::world::{Faults, World, get, node_id, put};
+use crate::api::{Fault, Level, Op, Outcome, Reply, Request, WriteContext, Written};
+use crate::cluster::LayoutRingExt;
+use crate::hash::{Key, PartitionId};
+use crate::shard::{HINT_BUCKET, HintsHeld, Table};
+use crate::wire::GaugesExt;
+
+const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
+
+fn world(shards: u16, faults: Faults) -> World {
+    World::new(7, 5, shards, 3, 1, faults)
+}
+
+fn written(reply: Reply) -> Written {
+    let Reply::Written(written) = reply else { panic!("{reply:?}") };
+    written
+}
+
+fn held(world: &World, node: usize) -> HintsHeld {
+    let all = world.nodes[node].units.iter().flat_map(|unit| unit.shard.hints());
+    all.fold(HintsHeld::default(), |sum, (_, held)| sum.and(held))
+}
+
+fn hints(world: &World) -> u64 {
+    (0..5).map(|node| held(world, node).hints).sum()
+}
+
+fn value(world: &mut World, node: usize, key: &Key) -> Option<String> {
+    let object = world.table(node, key).holds(key);
+    object.winner().map(|entry| String::from_utf8_lossy(&entry.payload).into_owned())
+}
+
+/// Two of the three replicas are down, and every node knows it.
+fn with_one_replica(faults: Faults) -> World {
+    let mut world = world(1, faults);
+    for member in [1, 2] {
+        world.crash(member);
+    }
+    world.publish();
+    world
+}
+
+#[test]
+fn a_write_on_one_replica_is_hinted_for_another_and_delivered() {
+    let key = Key::plain("k");
+    for coordinator in [0, 4] {
+        let mut world = with_one_replica(FAULTS);
+        let reply = written(world.call(coordinator, put(&key, "v", WriteContext::Known)));
+        assert_eq!((reply.acks_home, reply.acks_fallback), (1, 1));
+        assert_eq!(hints(&world), 1);
+        world.heal();
+        let later = world.now.mono.plus_ms(5_000);
+        world.run_until(later);
+        assert_eq!(hints(&world), 0, "it was handed over");
+        for member in 0..3 {
+            assert_eq!(value(&mut world, member, &key).as_deref(), Some("v"), "member {member}");
+        }
+        let count =
+            |node: usize| world.nodes[node].units[0].table.count(PartitionId(0), HINT_BUCKET);
+        assert_eq!((count(3), count(4)), (0, 0), "nothing is left of it");
+    }
+}
+
+#[test]
+fn the_last_copy_arrives_though_its_leader_never_comes_back() {
+    let key = Key::plain("k");
+    let mut world = with_one_replica(FAULTS);
+    written(world.call(0, put(&key, "v", WriteContext::Known)));
+    let later = world.now.mono.plus_ms(3_000);
+    world.run_until(later);
+    world.crash(0);
+    world.restart(1);
+    world.restart(2);
+    let later = world.now.mono.plus_ms(10_000);
+    world.run_until(later);
+    for member in [1, 2] {
+        assert_eq!(value(&mut world, member, &key).as_deref(), Some("v"), "member {member}");
+    }
+}
+
+#[test]
+fn a_delete_is_hinted_too_and_hints_of_one_key_merge() {
+    let key = Key::plain("k");
+    let mut world = world(1, FAULTS);
+    written(world.call(0, put(&key, "v", WriteContext::Known)));
+    world.run();
+    for member in [1, 2] {
+        world.crash(member);
+    }
+    world.publish();
+    let mut token = Bytes::new();
+    for _ in 0..3 {
+        token = written(world.call(0, put(&key, "w", WriteContext::Known))).context;
+    }
+    // Without a token, the delete would need to read from a majority.
+    let op = Op::Delete { key: key.clone(), context: WriteContext::Token(token) };
+    written(world.call(0, Request::new(op)));
+    assert_eq!(hints(&world), 1);
+    world.crash(0);
+    world.restart(1);
+    world.restart(2);
+    let later = world.now.mono.plus_ms(10_000);
+    world.run_until(later);
+    let Reply::Read(read) = world.call(1, get(&key)) else { panic!("two of three answer") };
+    assert!(read.siblings.is_empty(), "{read:?}");
+    assert_eq!(hints(&world), 1, "one member lacks it still");
+    world.heal();
+    assert_eq!(hints(&world), 0);
+}
+
+#[test]
+fn hints_are_found_again_after_a_restart() {
+    let mut world = with_one_replica(Faults { cold: 100, ..FAULTS });
+    for number in 0..200 {
+        let key = Key::plain(format!("k{number}"));
+        let reply = written(world.call(0, put(&key, "v", WriteContext::Known)));
+        assert_eq!(reply.acks_fallback, 1);
+    }
+    let before = hints(&world);
+    assert_eq!(before, 200);
+    for keeper in [3, 4] {
+        world.crash(keeper);
+        world.restart(keeper);
+    }
+    let later = world.now.mono.plus_ms(1_000);
+    world.run_until(later);
+    assert_eq!(hints(&world), before);
+    world.crash(0);
+    world.restart(1);
+    let later = world.now.mono.plus_ms(20_000);
+    world.run_until(later);
+    for number in 0..200 {
+        let key = Key::plain(format!("k{number}"));
+        assert_eq!(value(&mut world, 1, &key).as_deref(), Some("v"));
+    }
+    world.heal();
+    assert_eq!(hints(&world), 0);
+}
+
+/// Random seed 9046: a handoff that timed out on its own disk was never retried.
+#[test]
+fn hints_delayed_by_a_slow_disk_are_delivered_later() {
+    let mut world = with_one_replica(FAULTS);
+    for number in 0..20 {
+        let key = Key::plain(format!("k{number}"));
+        written(world.call(0, put(&key, "v", WriteContext::Known)));
+    }
+    world.run();
+    for keeper in [3, 4] {
+        world.nodes[keeper].units[0].table.cold_percent = 100;
+    }
+    world.faults.sync_us = 60_000_000;
+    world.restart(1);
+    world.restart(2);
+    let later = world.now.mono.plus_ms(30_000);
+    world.run_until(later);
+    assert_ne!(hints(&world), 0, "some were too late");
+    world.faults.sync_us = FAULTS.sync_us;
+    let later = world.now.mono.plus_ms(60_000);
+    world.run_until(later);
+    assert_eq!(hints(&world), 0);
+}
+
+#[test]
+fn only_sloppy_writes_are_hinted_and_a_replica_must_lead() {
+    let key = Key::plain("k");
+    for level in [Level::Quorum, Level::Strict, Level::All] {
+        let mut world = with_one_replica(FAULTS);
+        let reply = world.call(0, Request { level, ..put(&key, "v", WriteContext::Known) });
+        assert!(matches!(reply, Reply::Fault(Fault::Unavailable { .. })), "{level:?}: {reply:?}");
+        assert_eq!(hints(&world), 0);
+    }
+    let mut world = with_one_replica(FAULTS);
+    world.crash(0);
+    world.publish();
+    let reply = world.call(4, put(&key, "v", WriteContext::Known));
+    let Reply::Fault(fault @ Fault::Unavailable { .. }) = reply else { panic!("{reply:?}") };
+    assert_eq!(fault.outcome(), Outcome::Refused);
+}
+
+#[test]
+fn a_silent_replica_gets_a_fallback_before_it_is_detected_as_down() {
+    let key = Key::plain("k");
+    let mut world = world(1, FAULTS);
+    for member in [1, 2] {
+        world.nodes[member].is_up = false;
+    }
+    let began = world.now.mono;
+    let reply = written(world.call(0, put(&key, "v", WriteContext::Known)));
+    assert_eq!((reply.acks_home, reply.acks_fallback), (1, 1));
+    assert!(world.now.mono.ms_since(began) < 300, "it took {:?}", world.now.mono);
+    assert_eq!(reply.dot.actor.tag(), node_id(0).tag());
+}

@@ -1,0 +1,207 @@
+//! Every combination of consistency level, reachable replicas and replica set size, against a
+//! counting oracle.
+
+use super::harness::world::{Faults, World, delete, get, node_id, put};
+use crate::api::{Expiry, Fault, Level, Op, Outcome, Reply, Request, WriteContext};
+use crate::cluster::LayoutRingExt;
+use crate::hash::Key;
+
+const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
+/// Up to five replicas, and one node that owns nothing.
+const NODES: usize = 6;
+const OUTSIDER: usize = 5;
+
+#[derive(Clone, Copy, Debug)]
+struct Case {
+    replica_set: usize,
+    /// Bit i is set where member i is down.
+    down: usize,
+    coordinator: usize,
+    /// Whether every node has detected the failures.
+    known: bool,
+    level: Level,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcomes {
+    Fine,
+    Refused,
+    Unknown,
+}
+
+impl Case {
+    fn up(self) -> usize {
+        (0..self.replica_set).filter(|member| self.down & (1 << member) == 0).count()
+    }
+
+    fn needed(self) -> usize {
+        match self.level {
+            Level::One => 1,
+            Level::Sloppy | Level::Quorum | Level::Strict => self.replica_set / 2 + 1,
+            Level::All => self.replica_set,
+        }
+    }
+
+    /// Fallback nodes stand in if at least one replica is up to coordinate.
+    fn write(self) -> Outcomes {
+        let others = NODES - self.replica_set;
+        let is_kept = self.level == Level::Sloppy && self.up() > 0;
+        if self.up() >= self.needed() || is_kept && self.up() + others >= self.needed() {
+            Outcomes::Fine
+        } else if self.known {
+            Outcomes::Refused
+        } else {
+            Outcomes::Unknown
+        }
+    }
+
+    /// A delete first reads from the replicas, so fallback nodes do not help.
+    fn delete(self) -> Outcomes {
+        if self.level == Level::One || self.replica_set == 1 || self.up() >= self.needed() {
+            self.write()
+        } else if self.known || self.coordinator != OUTSIDER {
+            Outcomes::Refused
+        } else {
+            Outcomes::Unknown
+        }
+    }
+
+    fn read(self) -> Outcomes {
+        if self.up() >= self.needed() { Outcomes::Fine } else { Outcomes::Refused }
+    }
+
+    fn world(self, key: &Key) -> World {
+        let mut world = World::new(1, NODES, 1, self.replica_set, 1, FAULTS);
+        let before = world.call(0, put(key, "before", WriteContext::Known));
+        assert!(matches!(before, Reply::Written(_)), "{before:?}");
+        world.run();
+        for member in (0..self.replica_set).filter(|member| self.down & (1 << member) != 0) {
+            world.nodes[member].is_up = false;
+        }
+        if self.known {
+            world.publish();
+        }
+        world
+    }
+}
+
+fn cases() -> impl Iterator<Item = Case> {
+    (1..=5_usize).flat_map(|replica_set| {
+        (0..1_usize << replica_set).flat_map(move |down| {
+            [0, OUTSIDER].into_iter().filter(move |node| down & (1 << node) == 0).flat_map(
+                move |coordinator| {
+                    [true, false].into_iter().flat_map(move |known| {
+                        Level::ALL
+                            .map(|level| Case { replica_set, down, coordinator, known, level })
+                            .into_iter()
+                    })
+                },
+            )
+        })
+    })
+}
+
+fn outcome(reply: &Reply) -> Outcomes {
+    match reply {
+        Reply::Fault(fault) if fault.outcome() == Outcome::Unknown => Outcomes::Unknown,
+        Reply::Fault(Fault::Unavailable { detail, .. }) => {
+            assert!(detail.contains('n'), "a refusal names who is missing: {detail}");
+            Outcomes::Refused
+        }
+        Reply::Fault(fault) => panic!("not a matter of levels: {fault}"),
+        _ => Outcomes::Fine,
+    }
+}
+
+#[test]
+fn every_level_is_met_exactly_when_enough_replicas_can_be_reached() {
+    let key = Key::plain("k");
+    for case in cases() {
+        let put = put(&key, "after", WriteContext::Known);
+        for (request, expected) in [(put, case.write()), (delete(&key), case.delete())] {
+            let mut world = case.world(&key);
+            let reply = world.call(case.coordinator, Request { level: case.level, ..request });
+            assert_eq!(outcome(&reply), expected, "{case:?}: {reply:?}");
+            // Bound the run: anti-entropy never stops polling a replica whose failure is
+            // undetected.
+            let later = world.now.mono.plus_ms(5_000);
+            world.run_until(later);
+            if expected == Outcomes::Refused {
+                for member in 0..case.replica_set {
+                    let held = world.table(member, &key).holds(&key);
+                    let value = held.winner().map(|entry| entry.payload.clone());
+                    assert_eq!(value.as_deref(), Some(&b"before"[..]), "{case:?} changed {member}");
+                }
+            }
+        }
+        let mut world = case.world(&key);
+        let reply = world.call(case.coordinator, Request { level: case.level, ..get(&key) });
+        assert_eq!(outcome(&reply), case.read(), "{case:?}: {reply:?}");
+        if let Reply::Read(read) = &reply {
+            assert_eq!(read.siblings.len(), 1, "{case:?}");
+        }
+    }
+}
+
+#[test]
+fn r_and_w_override_the_level_and_must_fit_the_replica_set() {
+    let key = Key::plain("k");
+    for replica_set in 1..=5_u8 {
+        for number in 0..=replica_set + 1 {
+            let mut world = World::new(2, NODES, 1, usize::from(replica_set), 1, FAULTS);
+            let w = Some(number);
+            let written = world.call(0, Request { w, ..put(&key, "v", WriteContext::Known) });
+            let read = world.call(0, Request { r: w, ..get(&key) });
+            if (1..=replica_set).contains(&number) {
+                let Reply::Written(written) = written else { panic!("w={number}: {written:?}") };
+                assert!(written.acks_home >= number, "{written:?}");
+                assert!(matches!(read, Reply::Read(_)), "r={number}: {read:?}");
+            } else {
+                for (which, reply) in [("w", written), ("r", read)] {
+                    let which = String::from(which);
+                    assert_eq!(
+                        reply,
+                        Reply::Fault(Fault::BadLevel { which, number, row: replica_set })
+                    );
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn the_first_reachable_replica_leads_where_the_coordinator_owns_nothing() {
+    let key = Key::plain("k");
+    let mut world = World::new(3, NODES, 1, 3, 1, FAULTS);
+    world.nodes[0].is_up = false;
+    let (value, context, expiry) = ("v".into(), WriteContext::Known, Expiry::Never);
+    let op = Op::Put { key: key.clone(), value, context, expiry };
+    let reply = world.call(OUTSIDER, Request::new(op));
+    let Reply::Written(written) = reply else { panic!("{reply:?}") };
+    assert_eq!(written.dot.actor.tag(), node_id(1).tag());
+}
+
+/// One replica has a delete, another never had the key, and the third still has the value. After a
+/// strict read has found nothing, no later one may find the value.
+#[test]
+fn a_key_that_a_strict_read_found_absent_stays_absent() {
+    let mut world = World::new(1, 3, 1, 3, 1, FAULTS);
+    (world.gossips, world.loses_syncs) = (false, true);
+    let key = Key::plain("k");
+    world.cut = [(0, 2), (1, 2)].into();
+    world.publish();
+    assert!(matches!(world.call(0, put(&key, "v", WriteContext::Known)), Reply::Written(_)));
+    world.run_until(world.now.mono.plus_ms(5));
+    world.cut = [(0, 1), (0, 2)].into();
+    let alone = Request { level: Level::One, ..delete(&key) };
+    assert!(matches!(world.call(0, alone), Reply::Written(_)));
+    world.run_until(world.now.mono.plus_ms(5));
+    let strict = Request { level: Level::Strict, ..get(&key) };
+    for cut in [(0, 1), (0, 2)] {
+        world.cut = [cut].into();
+        world.publish();
+        let Reply::Read(read) = world.call(2, strict.clone()) else { panic!("it was refused") };
+        assert_eq!(read.siblings, [], "without {cut:?}");
+        world.cut = [(1, 2)].into();
+    }
+}

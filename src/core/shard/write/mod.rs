@@ -1,0 +1,475 @@
+//! The write path for PUT and DELETE. One Ready replica, the write's *leader*, mints the dot and
+//! replicates the write; it is acknowledged when a quorum has it on stable storage. A leader acts
+//! for a single write and is not an elected primary.
+//!
+//! The coordinator acts as the leader if it can. Otherwise it forwards the write, and fails over to
+//! the next replica on a timeout. Once a leader may have minted a dot, a failure is no longer a
+//! refusal: the outcome is unknown, and the client must read the key before writing it again.
+
+pub(super) mod clock;
+pub(super) mod convergent;
+pub(super) mod forward;
+pub(super) mod lead;
+pub(super) mod pre_read;
+mod sending;
+pub(super) mod set_expiry;
+pub(super) mod sloppy_quorum;
+
+use bytes::Bytes;
+
+use super::acks::{Ack, Acks};
+use super::coordinator::{KeyPlacement, byte, left_ms, unavailable};
+use super::dispatch::operations::OperationId;
+use super::dispatch::parked::Waiting;
+use super::message::{Message, Nack, ReplicaItem};
+use super::notifications::{self, plain::Intent};
+use super::partition::{Minted, Write, WriteEffect};
+use super::{
+    Context, Demand, Late, Origin, Quorum, Responder, Seq, ShardView, Table, Ticket, relay,
+};
+use crate::api::{
+    Consistency, ConvergentWrite, Fault, Op, Reply, Request, RequestId, WriteContext, Written,
+};
+use crate::causality::{NodeId, Object, decode_context, encode_context};
+use crate::hash::{Key, PartitionId};
+use crate::marks::sometimes;
+use crate::planted::{Bug, ExtraBug, planted};
+use crate::redis::notifications::KeyEvent;
+use crate::shard::dispatch::Operation;
+use crate::time::Mono;
+use forward::ForwardOp;
+use pre_read::Asked;
+use sending::Sending;
+use sloppy_quorum::Fallbacks;
+
+/// A write at its leader, waiting for acknowledgements.
+#[derive(Debug)]
+pub(super) struct WriteOp {
+    id: OperationId,
+    origin: Origin,
+    request_id: RequestId,
+    partition: PartitionId,
+    consistency: Demand,
+    /// What the replicas merge. It is kept for those that a ring change may add.
+    item: Box<ReplicaItem>,
+    deadline: Mono,
+    depends_on: Seq,
+    written: Written,
+    /// The other replicas, by request index.
+    replicas: Acks,
+    /// Set if fallback nodes may store hints in place of replicas.
+    fallbacks: Option<Box<Fallbacks>>,
+    /// When it stops relying on the relays in other sites.
+    relays_overdue: Option<Mono>,
+    /// Published when the write is acknowledged.
+    key_events: Vec<KeyEvent>,
+}
+
+/// The quorum that a write must reach and the reply that its sender expects.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Goal {
+    pub(super) origin: Origin,
+    pub(super) place: KeyPlacement,
+    request_id: RequestId,
+    needed: usize,
+    consistency: Demand,
+    pub(super) left_ms: u32,
+    /// Whether the reply includes the replaced value.
+    pub(super) previous: bool,
+    /// Whether the reply includes the context token.
+    context: bool,
+}
+
+/// The versions of a key that a write meets at its leader.
+struct Versions {
+    object: Object,
+    /// The put that they depend on.
+    depends_on: Seq,
+}
+
+/// The result of trying to coordinate a write on this replica.
+pub(super) enum Admission {
+    /// The write is in progress or has been answered.
+    Done,
+    /// Other replicas are being queried first; nothing was changed.
+    Asking,
+    /// The key is blocked; nothing was changed.
+    Blocked,
+}
+
+/// Starts a client's write.
+pub(super) fn begin<T: Table>(
+    cx: &mut Context<'_, T>,
+    ticket: Ticket,
+    mut request: Box<Request>,
+) -> Result<(), Fault> {
+    let (key, _, context) = parts(&request.op);
+    let origin = Origin::Client(ticket);
+    let place = cx.place_for(origin, key)?;
+    let quorum = Quorum::of_write(cx.view, &request, &place.replica_set)?;
+    if let WriteContext::Token(token) = context {
+        decode(place.partition, token)?;
+    }
+    quorum.check_writable(cx.view, place.partition)?;
+    let mut refusal = None;
+    if cx.partitions.owned(place.partition).is_some() && cx.view.serves(place.partition) {
+        let token = key.token;
+        match lead::coordinate(cx, origin, place, &mut request, Asked::Nothing) {
+            Ok(Admission::Done | Admission::Asking) => return Ok(()),
+            Ok(Admission::Blocked) => {
+                cx.park(token, Waiting::Client { ticket, request });
+                return Ok(());
+            }
+            Err(fault) if !may_succeed_elsewhere(&fault) => return Err(fault),
+            Err(fault) => refusal = Some(fault),
+        }
+    }
+    let tried = if refusal.is_some() { cx.view.me() } else { None };
+    let mut left: Vec<NodeId> =
+        quorum.candidates(cx.view).filter(|&node| Some(node) != tried).collect();
+    cx.latency.demote_unresponsive(&mut left, cx.now.mono);
+    left.reverse();
+    match refusal {
+        Some(fault) if left.is_empty() => Err(convergent::final_fault(&request, fault)),
+        Some(_) | None => {
+            sometimes!("a replica that could not lead a write forwarded it", tried.is_some());
+            ForwardOp::begin(cx, origin, place, request, quorum.size(), left);
+            Ok(())
+        }
+    }
+}
+
+/// Parks a blocked write, or replies to a failed one.
+pub(super) fn park_or_fail<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    partition: PartitionId,
+    request: Box<Request>,
+    admission: Result<Admission, Fault>,
+) {
+    match admission {
+        Ok(Admission::Done | Admission::Asking) => {}
+        Ok(Admission::Blocked) => {
+            let token = parts(&request.op).0.token;
+            let waiting = match origin {
+                Origin::Client(ticket) => Waiting::Client { ticket, request },
+                Origin::Peer { node: from, call } => {
+                    let message = Message::Forward { call, partition, request };
+                    Waiting::Peer { from, message }
+                }
+            };
+            cx.park(token, waiting);
+        }
+        Err(fault) => cx.fail(origin, fault),
+    }
+}
+
+/// Applies a write locally and replicates it.
+fn apply<T: Table>(
+    cx: &mut Context<'_, T>,
+    goal: Goal,
+    write: Write,
+    stored: Object,
+    stored_at: Seq,
+) {
+    let token = write.key.token;
+    let intent = cx.partitions.notifier.is_on().then(|| Intent::of(&write));
+    let owned = cx.partitions.owned_mut(goal.place.partition);
+    let owned = owned.expect("a leader owns the partition");
+    let minted = owned.mint(stored, write, cx.now.unix_ms);
+    if let Some(stamp) = minted.stamp() {
+        cx.requests.insert(token, stamp, cx.now.mono);
+    }
+    let key_events = intent.map(|it| it.events(&minted, cx.now.unix_ms)).unwrap_or_default();
+    store_and_replicate(cx, goal, (minted, key_events), stored_at);
+}
+
+/// Stores a minted write, sends it to the other replicas, and replies once a quorum has it.
+fn store_and_replicate<T: Table>(
+    cx: &mut Context<'_, T>,
+    goal: Goal,
+    (minted, key_events): (Minted, Vec<KeyEvent>),
+    stored_at: Seq,
+) {
+    let Goal { origin, place, request_id, needed, consistency, left_ms, previous, context } = goal;
+    if previous && minted.is_repeated && minted.previous.is_none() {
+        if let WriteEffect::Change(record) = minted.effect {
+            // The clock has gained a dot, and without its record a restart would leave a gap.
+            cx.partitions.store(cx.table, [record].into(), None);
+        }
+        let detail = String::from(
+            "an earlier attempt was applied, and the value that it replaced is no longer known",
+        );
+        return cx.fail(origin, Fault::OutcomeUnknown { request_id, detail });
+    }
+    cx.counters.conflicts_dropped += u64::try_from(minted.dropped).unwrap_or(u64::MAX);
+    let token = || encode_context(place.partition, &minted.seen()).into();
+    let written = Written {
+        dot: minted.dot,
+        existed: minted.existed,
+        context: if context { token() } else { Bytes::new() },
+        acks_home: 1,
+        acks_fallback: 0,
+        siblings: u32::try_from(minted.siblings).unwrap_or(u32::MAX),
+        previous: minted.previous.filter(|_| previous),
+    };
+    let partition = place.partition;
+    let is_joint = cx.view.joint_replicas(partition).is_some();
+    let has_others = is_joint || place.replica_set.len() > 1;
+    let (depends_on, item) = match minted.effect {
+        WriteEffect::Change(record) => {
+            let owned = cx.partitions.owned(place.partition).expect("it minted this");
+            let item = has_others.then(|| owned.item(&record));
+            (cx.partitions.store(cx.table, [record].into(), None), item)
+        }
+        WriteEffect::Nothing(item, Some(marked)) if !cx.table.is_full() => {
+            (cx.partitions.store(cx.table, [marked].into(), None), Some(*item))
+        }
+        // On a full disk, leave the retry marker to the other replicas.
+        WriteEffect::Nothing(item, _) => (stored_at, Some(*item)),
+    };
+    let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
+    let id = cx.operations.open();
+    let replicas = if has_others { other_holders(cx.view, partition) } else { Acks::default() };
+    let item = match item {
+        Some(item) if needed > 1 || is_joint => Box::new(item),
+        item => {
+            if let Some(item) = item {
+                let item = &item;
+                Sending { id, partition, replicas: &replicas, item, depends_on, left_ms }
+                    .replicate(cx, false);
+            }
+            notifications::announce(cx, depends_on, key_events);
+            let reply = Reply::Written(written);
+            return cx.answer_by(origin, depends_on, reply, deadline, Late::Unknown(request_id));
+        }
+    };
+    let operation = WriteOp {
+        id,
+        origin,
+        request_id,
+        partition,
+        consistency,
+        item,
+        deadline,
+        depends_on,
+        written,
+        replicas,
+        fallbacks: None,
+        relays_overdue: None,
+        key_events,
+    };
+    operation.start(cx);
+}
+
+fn other_holders(view: &ShardView, partition: PartitionId) -> Acks {
+    let me = view.me();
+    Acks::awaiting(view.holders(partition).into_iter().filter(|&node| Some(node) != me))
+}
+
+impl WriteOp {
+    /// Sends the write to the other holders of its partition, and waits for them.
+    fn start<T: Table>(mut self, cx: &mut Context<'_, T>) {
+        let (id, now) = (self.id, cx.now.mono);
+        let awaits_relays = cx.view.has_sites() && !self.consistency.is_local();
+        self.sending(now).replicate(cx, awaits_relays);
+        self.relays_overdue =
+            awaits_relays.then(|| relay::overdue_at(cx, self.partition, self.deadline));
+        let may_fall_back = self.consistency.level == Consistency::Sloppy
+            && cx
+                .view
+                .layout()
+                .is_some_and(|layout| layout.roles.len() > self.replicas.0.len() + 1);
+        self.fallbacks = may_fall_back.then(|| {
+            Fallbacks::new(id, self.partition, (*self.item).clone(), self.replicas.0.len(), now)
+        });
+        // Do not wait for unreachable replicas if a fallback node can take their place.
+        let operation = if may_fall_back { self.on_view_change(cx) } else { self.advance(cx) };
+        cx.wait(id, operation.map(Operation::Write));
+    }
+
+    fn sending(&self, now: Mono) -> Sending<'_> {
+        let Self { id, partition, ref replicas, ref item, depends_on, deadline, .. } = *self;
+        Sending { id, partition, replicas, item, depends_on, left_ms: left_ms(now, deadline) }
+    }
+
+    /// Starts again if the partition has other holders now. Acknowledgements stay valid.
+    pub(super) fn on_ring_change<T: Table>(mut self, cx: &mut Context<'_, T>) {
+        let mut others = cx.view.holders(self.partition);
+        others.retain(|node| !cx.view.is_me(*node));
+        let is_asked = |node: &NodeId| self.replicas.0.iter().any(|(asked, _)| asked == node);
+        if others.len() == self.replicas.0.len() && others.iter().all(is_asked) {
+            return cx.wait(self.id, Some(Operation::Write(self)));
+        }
+        sometimes!("a write in flight went on with other replicas");
+        let is_durable = |node| self.replicas.is_in(node, &[Ack::Durable]);
+        let ack = |node| (node, if is_durable(node) { Ack::Durable } else { Ack::Waiting });
+        self.replicas = Acks(others.into_iter().map(ack).collect());
+        self.id = cx.operations.open();
+        self.start(cx);
+    }
+
+    /// The quorum by the current layout, so that it stays right through a ring change.
+    fn quorum<'a>(&self, view: &'a ShardView) -> Quorum<'a> {
+        let quorum = Quorum::new(view, self.consistency, view.replicas(self.partition));
+        quorum.joint_with(view.joint_replicas(self.partition))
+    }
+
+    /// How many more nodes the write needs, if this one and the members in these states count.
+    fn missing(&self, view: &ShardView, states: &[Ack]) -> usize {
+        self.quorum(view).missing(|node| view.is_me(node) || self.replicas.is_in(node, states))
+    }
+
+    /// The time of the next timer event.
+    pub(super) fn wake(&self) -> Mono {
+        let due = self.relays_overdue.unwrap_or(self.deadline);
+        self.fallbacks.as_ref().map_or(due, |nodes| nodes.wake().min(due))
+    }
+
+    /// Handles an acknowledgement or refusal from a replica or fallback node.
+    pub(super) fn on_ack<T: Table>(
+        mut self,
+        cx: &mut Context<'_, T>,
+        Responder { request_index, from }: Responder,
+        refusal: Option<Nack>,
+    ) -> Option<Self> {
+        if request_index >= self.replicas.0.len()
+            && let Some(fallbacks) = &mut self.fallbacks
+        {
+            fallbacks.on_ack(request_index, from, refusal);
+            return self.advance(cx);
+        }
+        let Some(ack) = self.replicas.get_mut(request_index, from) else { return Some(self) };
+        if !ack.record(refusal) {
+            sometimes!("a repeated acknowledgement counted once");
+            return Some(self);
+        }
+        if planted(ExtraBug::RelayVouchesForSite) && !cx.view.is_near(from) {
+            let site = self.replicas.0.iter_mut().filter(|(node, _)| !cx.view.is_near(*node));
+            site.for_each(|(_, ack)| *ack = Ack::Durable);
+        }
+        self.advance(cx)
+    }
+
+    /// Bypasses silent relays, turns to fallback nodes for silent replicas, or gives up at the
+    /// deadline. The write may still spread.
+    pub(super) fn on_timer<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
+        let now = cx.now.mono;
+        if now < self.deadline && self.relays_overdue.take_if(|due| *due <= now).is_some() {
+            sometimes!("a write bypassed a silent relay");
+            let view = cx.view;
+            let is_bypassed = |node| !view.is_near(node) && !planted(ExtraBug::RelayNeverBypassed);
+            self.sending(now).send_directly(cx, is_bypassed);
+            return Some(self);
+        }
+        if cx.now.mono < self.deadline
+            && let Some(fallbacks) = &mut self.fallbacks
+        {
+            fallbacks.on_timer(cx.now.mono);
+            return self.advance(cx);
+        }
+        sometimes!("a write was unknown at its deadline");
+        self.give_up(cx)
+    }
+
+    /// Stops waiting for nodes that became unreachable.
+    pub(super) fn on_view_change<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
+        self.replicas.on_view_change(cx.view);
+        if let Some(fallbacks) = &mut self.fallbacks {
+            fallbacks.acks.on_view_change(cx.view);
+        }
+        self.advance(cx)
+    }
+
+    fn advance<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
+        let hinted =
+            self.fallbacks.as_ref().map_or(0, |fallbacks| fallbacks.acks.count(Ack::Durable));
+        let missing = self.missing(cx.view, &[Ack::Durable]).saturating_sub(hinted);
+        let has_answer = self.replicas.0.iter().any(|(_, ack)| *ack != Ack::Waiting);
+        if missing == 0 || missing == 1 && has_answer && planted(Bug::QuorumOneShort) {
+            let has = |node| cx.view.is_me(node) || self.replicas.is_in(node, &[Ack::Durable]);
+            let home = self.quorum(cx.view).count(has);
+            let durable = home + hinted;
+            let is_all_home = planted(Bug::SloppyCountedAsHome);
+            sometimes!("a sloppy write was acknowledged with the help of hints", hinted > 0);
+            let (home, hinted) = if is_all_home { (durable, 0) } else { (home, hinted) };
+            (self.written.acks_home, self.written.acks_fallback) = (byte(home), byte(hinted));
+            notifications::announce(cx, self.depends_on, self.key_events);
+            let reply = Reply::Written(self.written);
+            let late = Late::Unknown(self.request_id);
+            cx.answer_by(self.origin, self.depends_on, reply, self.deadline, late);
+            return None;
+        }
+        let mut waiting = 0;
+        if let Some(fallbacks) = &mut self.fallbacks {
+            fallbacks.ask(cx, &self.replicas.0, missing, self.depends_on, self.deadline);
+            waiting += fallbacks.acks.count(Ack::Waiting);
+        }
+        if hinted + waiting < self.missing(cx.view, &[Ack::Durable, Ack::Waiting]) {
+            sometimes!("a write was unknown when too few replicas were left");
+            return self.give_up(cx);
+        }
+        Some(self)
+    }
+
+    fn give_up<T: Table>(mut self, cx: &mut Context<'_, T>) -> Option<Self> {
+        let quorum = self.quorum(cx.view);
+        let needed = 1 + self.missing(cx.view, &[]);
+        self.replicas.0.retain(|&(node, _)| quorum.includes(node));
+        let durable = if self.consistency.is_by_site() {
+            // Acknowledgements beyond the majority of a site make up for no other site.
+            (needed - 1).saturating_sub(self.missing(cx.view, &[Ack::Durable]))
+        } else {
+            self.replicas.count(Ack::Durable)
+        };
+        let mut problems = self.replicas.problems(cx.view);
+        if let Some(fallbacks) = &self.fallbacks {
+            problems.extend(fallbacks.acks.problems(cx.view));
+        }
+        let detail = format!(
+            "the coordinator wrote it, but too few other replicas acknowledged it ({durable} of \
+             {} required): {}",
+            needed - 1,
+            problems.join(", ")
+        );
+        let fault = if planted(Bug::RefusedButApplied) {
+            unavailable(needed, durable, &problems)
+        } else {
+            Fault::OutcomeUnknown { request_id: self.request_id, detail }
+        };
+        cx.fail(self.origin, fault);
+        None
+    }
+}
+
+/// The key, value and context of a write.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the caller matched a write of one key")]
+pub(super) fn parts(op: &Op) -> (&Key, Option<&Bytes>, &WriteContext) {
+    match op {
+        Op::Put { key, value, context, .. } => (key, Some(value), context),
+        Op::Delete { key, context } => (key, None, context),
+        Op::Expire { key, .. } => (key, None, &WriteContext::Known),
+        _ if let Some(write) = ConvergentWrite::of(op) => (&write.key, None, &WriteContext::Known),
+        _ => unreachable!("only writes of one key come here"),
+    }
+}
+
+fn decode(id: PartitionId, token: &[u8]) -> Result<crate::causality::VersionVector, Fault> {
+    decode_context(id, token).map_err(|error| Fault::BadContext { text: error.to_string() })
+}
+
+/// Whether another replica might accept a write that one refused with this fault. After a fenced id
+/// it may have applied the write and know its reply. After `Overloaded`, forwarding would only
+/// overload the next replica.
+pub(super) fn may_succeed_elsewhere(fault: &Fault) -> bool {
+    matches!(
+        fault,
+        Fault::Unavailable { .. }
+            | Fault::NoCluster { .. }
+            | Fault::DiskFull
+            | Fault::OutOfMemory
+            | Fault::Damaged { .. }
+            | Fault::RequestIdRefused { .. }
+            | Fault::ShuttingDown
+    )
+}

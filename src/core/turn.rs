@@ -1,0 +1,598 @@
+//! The turn: one event-loop iteration of a shard, identical in production and in simulation.
+//!
+//! A [`Worker`] is a shard and its half of the store. One turn steps some inputs, gives background
+//! jobs a slice of work, and produces output: the puts as one batch for the WAL, disk reads, and
+//! the replies and messages whose puts are durable. The others are held back, in order, until the
+//! WAL confirms their puts. Invariant: nothing that depends on a put is sent before that put is
+//! durable.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use smallvec::SmallVec;
+
+use crate::api::search::Definition;
+use crate::api::{BucketChange, Cause, Replication, Reply};
+use crate::causality::{Dot, NodeId, PartitionClock};
+use crate::cluster::RoundTrips;
+use crate::cluster::ring::ShardReport;
+use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
+use crate::redis::pubsub::{Change, Delivery, Subscriber};
+use crate::search::Job;
+use crate::shard::{
+    Batch, Counters, Divergence, HandMove, HintsHeld, IndexEntry, Input, Late, Lookup,
+    MemoryBudget, Message, Output, Pressure, Seq, Shard, SiteLags, Table, Ticket,
+};
+use crate::store::{DiskDone, DiskError, ReadId, ReadRequest, Store, WalBatch, WalNotification};
+use crate::time::{ClockCheck, ClockRange, Mono, Now};
+
+/// The records that a shard's background jobs process per turn: about half a millisecond, so that a
+/// long job does not delay requests.
+const TURN_UNITS: u32 = 512;
+
+/// A shard, its half of the store, and the output that is waiting for durability.
+#[derive(Debug)]
+pub struct Worker {
+    shard: Shard,
+    store: Store,
+    durable: Seq,
+    replies: HeldBack<HeldReply>,
+    /// A lower bound on the earliest deadline of the held replies.
+    earliest_deadline: Option<Mono>,
+    messages: HeldBack<(NodeId, Message)>,
+    digests: HeldBack<(PartitionId, u64)>,
+    rebuilt: HeldBack<u32>,
+    reports: HeldBack<ShardReport>,
+    /// Disk completions for the next turn. They are stepped first, because they unblock the most
+    /// work.
+    completed: VecDeque<Input>,
+    output: Output,
+    /// The puts recorded for an observer; `None` if there is no observer, as in production.
+    observer: Option<Vec<(Seq, Batch)>>,
+}
+
+/// A reply waiting for durability, with its deadline and the error to send if that passes.
+#[derive(Debug)]
+struct HeldReply {
+    ticket: Ticket,
+    reply: Box<Reply>,
+    late: Option<(Mono, Late)>,
+}
+
+/// The output of one event-loop iteration (turn). The caller owns and drains it.
+#[derive(Debug, Default)]
+pub struct Turn {
+    /// The puts of the turn, for the WAL.
+    pub batch: Option<WalBatch>,
+    /// Records to be read from the disk.
+    pub reads: Vec<ReadRequest>,
+    /// Messages that may be sent now. One addressed to this node is for another of its shards.
+    pub messages: Vec<(NodeId, Message)>,
+    /// Replies that may be sent now.
+    pub replies: Vec<(Ticket, Box<Reply>)>,
+    /// Partition digests that the control plane may gossip now.
+    pub digests: Vec<(PartitionId, u64)>,
+    /// The data losses from which all of the shard's partitions have now been rebuilt.
+    pub rebuilt: Vec<u32>,
+    /// Bucket changes for the control plane, each with its client's timeout in milliseconds.
+    pub changes: Vec<(BucketChange, u32)>,
+}
+
+/// Output that waits for puts to become durable, in the order of those puts.
+#[derive(Debug)]
+pub struct HeldBack<T>(VecDeque<(Seq, T)>);
+
+impl Worker {
+    /// A worker at the start of a process: everything that the store holds is durable.
+    pub fn new(mut shard: Shard, mut store: Store) -> Self {
+        shard.fit_memory(MemoryBudget(store.budget.max));
+        store.budget.shard = shard.memory_use();
+        Self {
+            shard,
+            store,
+            durable: Seq(0),
+            replies: HeldBack::default(),
+            earliest_deadline: None,
+            messages: HeldBack::default(),
+            digests: HeldBack::default(),
+            rebuilt: HeldBack::default(),
+            reports: HeldBack::default(),
+            completed: VecDeque::new(),
+            output: Output::default(),
+            observer: None,
+        }
+    }
+
+    /// Makes the worker record every put for [`Worker::take_observed`].
+    #[must_use]
+    pub fn observed(mut self) -> Self {
+        self.observer = Some(Vec::new());
+        self
+    }
+
+    /// The puts since the last call, if they are being recorded.
+    pub fn take_observed(&mut self) -> impl Iterator<Item = (Seq, Batch)> + use<> {
+        self.observer.as_mut().map(std::mem::take).unwrap_or_default().into_iter()
+    }
+
+    /// Logged batches that are not known to be done.
+    pub fn logged_batches(&self) -> usize {
+        self.shard.logged_batches()
+    }
+
+    /// The blocked clients that wait for a wake-up.
+    pub fn sleeping_clients(&self) -> usize {
+        self.shard.sleeping_clients()
+    }
+
+    /// The hints that this shard stores for each other node.
+    pub fn hints(&self) -> impl Iterator<Item = (NodeId, HintsHeld)> + '_ {
+        self.shard.hints()
+    }
+
+    /// What this shard knows about the primary, if that has changed since the last call. See
+    /// [`Shard::replication`].
+    pub fn take_replication_update(&mut self) -> Option<Option<Replication>> {
+        self.shard.take_replication_changed().then(|| self.shard.replication().cloned())
+    }
+
+    #[doc(hidden)]
+    pub fn take_replication_news(&mut self) -> Option<Option<Replication>> {
+        self.take_replication_update()
+    }
+
+    /// The total of this shard's hints, if it changed since the last call.
+    pub fn take_hint_update(&mut self) -> Option<HintsHeld> {
+        self.shard.take_hint_update()
+    }
+
+    #[doc(hidden)]
+    pub fn take_hint_news(&mut self) -> Option<HintsHeld> {
+        self.take_hint_update()
+    }
+
+    /// The shard's newest durable report for the control plane, if there is one since the last
+    /// call. Call it after every turn.
+    pub fn take_report(&mut self) -> Option<ShardReport> {
+        let new = self.shard.take_report();
+        let released = self.reports.due(self.durable).last();
+        new.and_then(|(seq, report)| self.reports.hold(seq, self.durable, report)).or(released)
+    }
+
+    /// The shard, for the simulator's oracles.
+    pub fn shard(&self) -> &Shard {
+        &self.shard
+    }
+
+    /// The number of client requests since the last call for keys of which this node is not a
+    /// replica.
+    pub fn take_non_replica_requests(&mut self) -> u64 {
+        self.shard.take_non_replica_requests()
+    }
+
+    #[doc(hidden)]
+    pub fn take_detours(&mut self) -> u64 {
+        self.take_non_replica_requests()
+    }
+
+    /// The shard's counters since it started.
+    pub fn counters(&self) -> Counters {
+        self.shard.counters()
+    }
+
+    /// The corrupt records that reads and the scrub have found since startup.
+    pub fn corrupt_records(&self) -> u64 {
+        self.store.corrupt_reads()
+    }
+
+    /// The losing values that writes led by this shard have dropped since it started.
+    pub fn conflicts_dropped(&self) -> u64 {
+        self.shard.counters().conflicts_dropped
+    }
+
+    /// The keys that this shard has evicted since it started.
+    pub fn evicted(&self) -> u64 {
+        self.shard.evicted()
+    }
+
+    /// Makes the blocked requests with these tickets reply in the next turn.
+    pub fn end_waits(&mut self, tickets: &BTreeSet<Ticket>) {
+        self.shard.end_waits(tickets);
+    }
+
+    /// Changes the subscriptions of a connection.
+    pub fn change_subscription(&mut self, subscriber: Subscriber, change: Change) {
+        self.shard.change_subscription(subscriber, change);
+    }
+
+    /// Takes the published messages for the shard's subscribers. Call it after every turn.
+    pub fn take_deliveries(&mut self) -> Vec<Delivery> {
+        self.shard.take_deliveries()
+    }
+
+    /// Takes what the search index must be given before this turn's messages and replies leave.
+    pub fn take_index_jobs(&mut self) -> Vec<Job> {
+        self.shard.take_index_jobs(self.durable)
+    }
+
+    /// Takes the bucket changes with search settings, for the control plane, with their timeouts.
+    pub fn take_index_changes(&mut self) -> Vec<(Definition, u32)> {
+        self.shard.take_index_changes()
+    }
+
+    /// Counts memory that the search index takes against the budget of this store.
+    pub fn set_index_memory(&mut self, bytes: usize) {
+        self.store.budget.search = bytes;
+    }
+
+    /// Counts memory that the WAL takes against the budget of this store.
+    pub fn set_log_memory(&mut self, bytes: usize) {
+        self.store.budget.wal = bytes;
+    }
+
+    /// The memory that the store cannot give up, in thousandths of its budget, and whether it
+    /// refuses new values for lack of memory.
+    pub fn memory_fill(&self) -> (usize, bool) {
+        let per_mille =
+            self.store.needed_bytes().saturating_mul(1_000) / self.store.budget.max.max(1);
+        (per_mille, self.store.is_out_of_memory())
+    }
+
+    /// Changes the memory budget of the store, as a fault of the simulator.
+    pub fn set_memory_budget(&mut self, bytes: usize) {
+        self.store.budget.max = bytes;
+    }
+
+    /// Tells the shard what the control plane knows about this node's clock.
+    pub fn set_clock_check(&mut self, check: ClockCheck) {
+        self.shard.set_clock_check(check);
+    }
+
+    /// See [`Shard::report_clocks`].
+    pub fn report_clocks(&mut self, range: ClockRange) {
+        self.shard.report_clocks(range);
+    }
+
+    /// See [`Shard::set_round_trips`].
+    pub fn set_round_trips(&mut self, round_trips: RoundTrips) {
+        self.shard.set_round_trips(round_trips);
+    }
+
+    /// See [`Shard::take_site_lags`].
+    pub fn take_site_lags(&mut self) -> Option<SiteLags> {
+        self.shard.take_site_lags()
+    }
+
+    /// See [`Shard::begin_stop`].
+    pub fn begin_stop(&mut self) {
+        self.shard.begin_stop();
+    }
+
+    /// See [`Shard::is_ready_to_stop`].
+    pub fn is_ready_to_stop(&self) -> bool {
+        self.shard.is_ready_to_stop()
+    }
+
+    /// The newest put that the WAL has confirmed as durable.
+    pub fn durable(&self) -> Seq {
+        self.durable
+    }
+
+    /// Handles a notification from the WAL.
+    pub fn on_notification(&mut self, note: WalNotification) {
+        if let Some(upto) = self.store.on_notification(note) {
+            assert!(upto >= self.durable, "what is durable stays durable");
+            self.durable = upto;
+            self.completed.push_back(Input::Durable { upto });
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn on_note(&mut self, note: WalNotification) {
+        self.on_notification(note);
+    }
+
+    /// Handles the result of a disk read.
+    pub fn on_read(&mut self, id: ReadId, result: Result<DiskDone, DiskError>) {
+        if let Some(token) = self.store.on_read(id, result) {
+            self.completed.push_back(Input::Fetched { token });
+        }
+    }
+
+    /// One turn: takes all of `inputs`, and appends to `turn`.
+    pub fn turn(&mut self, now: Now, inputs: &mut VecDeque<Input>, turn: &mut Turn) {
+        self.step_ahead(now, inputs, turn);
+        turn.batch = self.store.take_batch();
+    }
+
+    /// Steps inputs early, without taking the batch. A full turn must follow to hand the puts to
+    /// the WAL.
+    pub fn step_ahead(&mut self, now: Now, inputs: &mut VecDeque<Input>, turn: &mut Turn) {
+        if inputs.len() >= FORESEEN_MIN {
+            let keys: SmallVec<[_; AT_ONCE]> = inputs.iter().filter_map(Input::key).collect();
+            for keys in keys.chunks(AT_ONCE) {
+                self.shard.prefetch(keys);
+                self.store.prefetch(keys);
+            }
+        }
+        let due = self.shard.deadline().is_some_and(|deadline| deadline <= now.mono);
+        let tick = (due || self.store.has_found_corruption()).then_some(Input::Tick);
+        let inputs = self.completed.drain(..).chain(tick).chain(inputs.drain(..));
+        let (shard, output) = (&mut self.shard, &mut self.output);
+        match &mut self.observer {
+            None => run_steps(shard, now, inputs, &mut self.store, output),
+            Some(puts) => {
+                let mut table = Observed { store: &mut self.store, puts };
+                run_steps(shard, now, inputs, &mut table, output);
+            }
+        }
+        self.store.budget.shard = self.shard.memory_use();
+        self.store.evicts = self.shard.has_evicting_buckets();
+        turn.reads.append(&mut self.store.take_reads());
+        self.messages.release(self.durable, &mut turn.messages);
+        for (seq, node, message) in self.output.messages.drain(..) {
+            self.messages.add(seq, self.durable, (node, message), &mut turn.messages);
+        }
+        self.digests.release(self.durable, &mut turn.digests);
+        for (seq, digest) in self.output.digests.drain(..) {
+            self.digests.add(seq, self.durable, digest, &mut turn.digests);
+        }
+        self.rebuilt.release(self.durable, &mut turn.rebuilt);
+        for (seq, since) in self.output.rebuilt.drain(..) {
+            self.rebuilt.add(seq, self.durable, since, &mut turn.rebuilt);
+        }
+        turn.changes.append(&mut self.output.changes);
+        self.reply(now.mono, turn);
+    }
+
+    /// Releases the replies whose puts are durable, and fails those whose deadline has passed.
+    fn reply(&mut self, now: Mono, turn: &mut Turn) {
+        let durable = self.durable;
+        turn.replies.extend(self.replies.due(durable).map(HeldReply::kept));
+        let mut lates = self.output.late.drain(..).peekable();
+        for (seq, ticket, reply) in self.output.replies.drain(..) {
+            let late = lates.next_if(|(other, ..)| *other == ticket);
+            let late = late.map(|(_, at, late)| (at, late));
+            let seq = if planted(Bug::ReplyBeforeDurable) { Seq(0) } else { seq };
+            let held_reply = HeldReply { ticket, reply, late };
+            match self.replies.hold(seq, durable, held_reply) {
+                Some(held_reply) => turn.replies.push(held_reply.kept()),
+                None => {
+                    self.earliest_deadline =
+                        late.map(|(at, _)| at).into_iter().chain(self.earliest_deadline).min();
+                }
+            }
+        }
+        assert!(lates.next().is_none(), "what is said instead of a reply comes in its order");
+        drop(lates);
+        if self.earliest_deadline.is_some_and(|at| at <= now) {
+            self.time_out_replies(now, turn);
+        }
+        if self.replies.0.is_empty() {
+            self.earliest_deadline = None;
+        }
+    }
+
+    /// Replaces each overdue reply with its timeout error.
+    fn time_out_replies(&mut self, now: Mono, turn: &mut Turn) {
+        self.replies.0.retain(|(_, held_reply)| match held_reply.late {
+            Some((at, late)) if at <= now => {
+                turn.replies.push((held_reply.ticket, Box::new(Reply::Fault(late.fault()))));
+                false
+            }
+            Some(_) | None => true,
+        });
+        let left = self.replies.0.iter().filter_map(|(_, held_reply)| held_reply.late);
+        self.earliest_deadline = left.map(|(at, _)| at).min();
+    }
+
+    /// How far other replicas are behind those of this shard.
+    pub fn divergence(&self) -> Divergence {
+        self.shard.divergence()
+    }
+
+    /// The approximate memory used by the store, the shard and their part of the WAL, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.store.memory_bytes() + self.store.budget.beside_table()
+    }
+
+    /// When the next turn is due even if nothing happens.
+    pub fn deadline(&self) -> Option<Mono> {
+        self.shard.deadline().into_iter().chain(self.earliest_deadline).min()
+    }
+
+    /// Whether the next turn has something to do at once.
+    pub fn has_work(&self) -> bool {
+        !self.completed.is_empty() || self.store.has_found_corruption() || self.shard.has_work()
+    }
+}
+
+/// Steps every input, then does a slice of the jobs.
+fn run_steps<T: Table>(
+    shard: &mut Shard,
+    now: Now,
+    inputs: impl Iterator<Item = Input>,
+    table: &mut T,
+    output: &mut Output,
+) {
+    for input in inputs {
+        shard.step(now, input, table, output);
+    }
+    if shard.has_work() {
+        shard.work(now, table, output, TURN_UNITS);
+    }
+}
+
+/// A store wrapper that records every put.
+struct Observed<'a> {
+    store: &'a mut Store,
+    puts: &'a mut Vec<(Seq, Batch)>,
+}
+
+impl Table for Observed<'_> {
+    fn get(&mut self, key: &Key) -> (Lookup, Seq) {
+        self.store.get(key)
+    }
+
+    fn cause(&mut self, key: &Key) -> Cause {
+        self.store.cause(key)
+    }
+
+    fn plain_event(&mut self, key: &Key) -> Option<Dot> {
+        self.store.plain_event(key)
+    }
+
+    fn put(&mut self, batch: Batch) -> Seq {
+        let seq = self.store.put(batch.clone());
+        self.puts.push((seq, batch));
+        seq
+    }
+
+    fn adopt(&mut self, partition: PartitionId, clock: &PartitionClock) -> Seq {
+        self.store.adopt(partition, clock)
+    }
+
+    fn page(&mut self, from: Token, to: Token, max: usize, out: &mut Vec<IndexEntry>) {
+        self.store.page(from, to, max, out);
+    }
+
+    fn read(&mut self, entry: &IndexEntry) -> (Option<(Key, Lookup)>, Seq) {
+        self.store.read(entry)
+    }
+
+    fn take_damaged(&mut self) -> Vec<Token> {
+        self.store.take_damaged()
+    }
+
+    fn count(&self, partition: PartitionId, bucket: BucketId) -> u64 {
+        self.store.count(partition, bucket)
+    }
+
+    fn count_with_ttl(&self, partition: PartitionId, bucket: BucketId) -> u64 {
+        self.store.count_with_ttl(partition, bucket)
+    }
+
+    fn undurable_bytes(&self) -> usize {
+        self.store.undurable_bytes()
+    }
+
+    fn is_full(&self) -> bool {
+        self.store.is_full()
+    }
+
+    fn headroom(&self) -> Option<usize> {
+        self.store.headroom()
+    }
+
+    fn is_out_of_memory(&self) -> bool {
+        self.store.is_out_of_memory()
+    }
+
+    fn pressure(&self) -> Pressure {
+        self.store.pressure()
+    }
+
+    fn touch(&mut self, token: Token) {
+        self.store.touch(token);
+    }
+
+    fn move_hand(&mut self, tokens: (Token, Token), buckets: &[BucketId]) -> HandMove {
+        self.store.move_hand(tokens, buckets)
+    }
+}
+
+impl<T> Default for HeldBack<T> {
+    fn default() -> Self {
+        Self(VecDeque::new())
+    }
+}
+
+impl<T> HeldBack<T> {
+    /// Releases `thing` at once if its put is durable; otherwise queues it after others that wait
+    /// for the same put.
+    pub fn add(&mut self, seq: Seq, durable: Seq, thing: T, out: &mut Vec<T>) {
+        out.extend(self.hold(seq, durable, thing));
+    }
+
+    /// Releases everything whose put is durable.
+    pub fn release(&mut self, durable: Seq, out: &mut Vec<T>) {
+        if !self.0.is_empty() {
+            out.extend(self.due(durable));
+        }
+    }
+
+    /// Like [`HeldBack::add`], but returns the item; `None` = it was queued.
+    fn hold(&mut self, seq: Seq, durable: Seq, thing: T) -> Option<T> {
+        if seq <= durable {
+            return Some(thing);
+        }
+        sometimes!("a reply or message was held back until durable");
+        // Nearly always the newest put: then this is a push to the end.
+        let place = match self.0.back() {
+            Some((last, _)) if *last > seq => self.0.partition_point(|(other, _)| *other <= seq),
+            Some(_) | None => self.0.len(),
+        };
+        self.0.insert(place, (seq, thing));
+        None
+    }
+
+    /// Removes and returns everything whose put is durable.
+    fn due(&mut self, durable: Seq) -> impl Iterator<Item = T> + '_ {
+        let count = self.0.partition_point(|(seq, _)| *seq <= durable);
+        self.0.drain(..count).map(|(_, thing)| thing)
+    }
+}
+
+impl HeldReply {
+    /// The reply, ready to send.
+    fn kept(self) -> (Ticket, Box<Reply>) {
+        prefetch::fetch(&*self.reply);
+        (self.ticket, self.reply)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::Fault;
+
+    #[test]
+    fn nothing_leaves_before_its_put_is_durable_and_order_is_kept() {
+        let mut held = HeldBack::default();
+        let mut out = Vec::new();
+        for (seq, name) in [(5, "a"), (0, "b"), (7, "c"), (6, "d"), (3, "e"), (6, "f"), (7, "g")] {
+            held.add(Seq(seq), Seq(3), name, &mut out);
+        }
+        assert_eq!(out, ["b", "e"]);
+        out.clear();
+        held.release(Seq(4), &mut out);
+        assert!(out.is_empty());
+        held.release(Seq(6), &mut out);
+        assert_eq!(out, ["a", "d", "f"]);
+        out.clear();
+        held.release(Seq(9), &mut out);
+        assert_eq!(out, ["c", "g"]);
+    }
+
+    /// Regression: a stuck disk held a reply back indefinitely, although its request had a
+    /// deadline.
+    #[test]
+    fn a_reply_that_is_not_durable_by_its_deadline_is_a_fault_and_comes_once() {
+        let config = crate::shard::ShardConfig { shards: 1, ..Default::default() };
+        let mut worker = Worker::new(Shard::new(config), Store::default());
+        worker.output.replies.push((Seq(5), Ticket(1), Box::new(Reply::Count(7))));
+        worker.output.late.push((Ticket(1), Mono(100), Late::TimedOut));
+        let mut turn = Turn::default();
+        worker.reply(Mono(99), &mut turn);
+        assert!(turn.replies.is_empty());
+        assert_eq!(worker.deadline(), Some(Mono(100)));
+        worker.reply(Mono(100), &mut turn);
+        assert_eq!(turn.replies, [(Ticket(1), Box::new(Reply::Fault(Fault::TimedOut)))]);
+        worker.durable = Seq(5);
+        worker.reply(Mono(101), &mut turn);
+        assert_eq!(turn.replies.len(), 1);
+        assert_eq!(worker.deadline(), None);
+    }
+}

@@ -1,0 +1,113 @@
+//! What a node records about its clients' commands, so that an operator can find trouble: the slow
+//! log, and the samples behind `peerage top`. All protocols pass through the two hooks here.
+
+mod excerpt;
+mod sampler;
+mod slow_log;
+
+use core::net::SocketAddr;
+
+use bytes::Bytes;
+
+use super::{Call, Codec, Connection, Facts};
+use crate::api::Op;
+use crate::hash::{BucketId, Key};
+use crate::time::Mono;
+pub(super) use excerpt::Excerpt;
+use sampler::Sampler;
+pub(super) use sampler::span_ms;
+use slow_log::SlowCommand;
+pub(crate) use slow_log::SlowLog;
+pub use slow_log::SlowLogSettings;
+
+/// Samples of what the clients of a node have asked for lately.
+#[derive(Debug, Default)]
+pub(super) struct Activity {
+    pub(super) keys: Sampler<KeyUse>,
+    pub(super) clients: Sampler<Sender>,
+}
+
+/// One key of one command.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct KeyUse {
+    pub(super) bucket: BucketId,
+    pub(super) key: Bytes,
+    pub(super) is_write: bool,
+}
+
+/// The connection that has sent a command.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Sender {
+    pub(super) addr: Option<SocketAddr>,
+    pub(super) name: Bytes,
+    /// The name of its token.
+    pub(super) user: Option<String>,
+}
+
+impl Connection {
+    /// Sets the address under which its commands are recorded.
+    pub fn set_remote(&mut self, remote: Option<SocketAddr>) {
+        self.remote = remote;
+    }
+
+    /// Offers a call that was just decoded to the samples of the node.
+    pub(super) fn sample(&self, call: &Call, now: Mono) {
+        let Some(counters) = &self.counters else { return };
+        counters.activity.clients.offer(now, &counters.draws, || {
+            let user = self.session.access.grant().map(|grant| grant.name.clone());
+            let name = self.client_name();
+            let bytes = name.len() + user.as_ref().map_or(0, String::len);
+            (Sender { addr: self.remote, name, user }, bytes)
+        });
+        for_each_key(call, |key, op| {
+            counters.activity.keys.offer(now, &counters.draws, || {
+                // A slice would keep the buffer of the whole read alive.
+                let bytes = Bytes::copy_from_slice(&key.bytes);
+                (
+                    KeyUse { bucket: key.bucket, key: bytes, is_write: op.is_write() },
+                    key.bytes.len(),
+                )
+            });
+        });
+    }
+
+    /// Adds a command that was just answered to the slow log, if it took long enough.
+    pub(super) fn log_if_slow(&mut self, excerpt: Excerpt, decoded_at: Mono, facts: &Facts<'_>) {
+        let (log, now) = (&facts.gauges.slow_log, facts.now);
+        let duration_us = now.mono.0.saturating_sub(decoded_at.max(self.unblocked_at).0);
+        match excerpt {
+            Excerpt::Blocking => self.unblocked_at = now.mono,
+            Excerpt::Words(words) if log.is_slow(duration_us) => log.add(SlowCommand {
+                unix_s: now.unix_ms / 1_000,
+                duration_us,
+                words,
+                addr: self.remote,
+                name: self.client_name(),
+            }),
+            Excerpt::Words(_) | Excerpt::None => {}
+        }
+    }
+
+    fn client_name(&self) -> Bytes {
+        if let Codec::Resp(decoder) = &self.codec {
+            decoder.client_name().clone()
+        } else {
+            Bytes::new()
+        }
+    }
+}
+
+/// Visits the keys that a new call names, each with its operation.
+fn for_each_key(call: &Call, mut visit: impl FnMut(&Key, &Op)) {
+    for op in call.requests().iter().map(|request| &request.op) {
+        if let Op::Conditional(command) = op {
+            command.keys().filter(|key| !key.bucket.is_internal()).for_each(|key| visit(key, op));
+        } else if let Op::Batch { items, .. } = op {
+            for item in items {
+                visit(&item.key, op);
+            }
+        } else if let Some(key) = op.key() {
+            visit(key, op);
+        }
+    }
+}

@@ -1,0 +1,330 @@
+//! The JSON replies to INFO, STATUS, BUCKETS and RING.
+
+use std::collections::BTreeMap;
+
+use bytes::BytesMut;
+use serde_json::{Map, Value, json};
+
+use super::control;
+use crate::api::Bucket;
+use crate::api::scope::AccessScope;
+use crate::causality::NodeId;
+use crate::cluster::ring::Status;
+use crate::cluster::{ClockReport, Health, Layout, Phase};
+use crate::hash::BucketId;
+use crate::limits::MEMORY_WARNING_PERCENT;
+use crate::wire::health::ailments;
+use crate::wire::{Condition, Facts, GaugesExt, Readiness, SiteReport, replication};
+
+/// INFO: this node in one flat object.
+pub(super) fn put_info(out: &mut BytesMut, facts: &Facts<'_>) {
+    let view = facts.view;
+    let layout = view.layout.as_deref();
+    let uptime_ms = facts.now.unix_ms.saturating_sub(facts.started_unix_ms);
+    let reply = json!({
+        "ok": true,
+        "node_id": view.name,
+        "role": "peer",
+        "term": layout.map_or(0, |layout| layout.epoch),
+        "primary": null,
+        "host": facts.host,
+        "port": facts.port,
+        "cluster_port": facts.cluster_port,
+        "version": env!("CARGO_PKG_VERSION"),
+        "id": view.me.to_string(),
+        "cluster": layout.map(|layout| layout.cluster.to_string()),
+        "members": layout.map_or(0, |layout| layout.roles.len()),
+        "partitions_owned": layout.map_or(0, |layout| layout.owned_by(view.me)),
+        "shards": facts.shards,
+        "connections": facts.connections,
+        "value_bytes_max": facts.config.value_bytes_max,
+        "durability": facts.config.durability,
+        "uptime_seconds": uptime_ms / 1_000,
+        "memory": gauges(facts, "memory_"),
+        "storage": gauges(facts, "storage_"),
+    });
+    put(out, &replication::describe(reply, facts));
+}
+
+/// INFO for a limited token: what a client must know in order to write.
+pub(super) fn put_brief_info(out: &mut BytesMut, facts: &Facts<'_>) {
+    let reply = json!({
+        "ok": true,
+        "node_id": facts.view.name,
+        "version": env!("CARGO_PKG_VERSION"),
+        "value_bytes_max": facts.config.value_bytes_max,
+        "feature_level": facts.view.layout.as_ref().map(|layout| layout.feature_level),
+    });
+    put(out, &reply);
+}
+
+/// The gauges with the prefix `of`, which is stripped. INFO over RESP shows the same gauges.
+fn gauges(facts: &Facts<'_>, of: &str) -> Value {
+    let named = facts.gauges.figures().filter_map(|(name, figure)| {
+        Some((name.strip_prefix(of)?.to_owned(), Value::from(figure)))
+    });
+    Value::Object(named.collect())
+}
+
+/// Notes for the operator about the members' conditions, and this node's storage.
+fn storage_notes(facts: &Facts<'_>) -> Vec<String> {
+    let figures: BTreeMap<&str, u64> = facts.gauges.figures().collect();
+    let figure = |name: &str| figures.get(name).copied().unwrap_or(0);
+    let mut notes = Vec::new();
+    for (condition, clause) in ailments(facts.view, facts.gauges) {
+        notes.push(format!("{clause}; {}", condition.advice()));
+    }
+    let fill = figure("memory_fill_percent");
+    if fill >= MEMORY_WARNING_PERCENT && figure("memory_full") == 0 {
+        notes.push(format!("{fill} % of the memory for keys is in use on this node"));
+    }
+    let damaged = figure("storage_damaged_places");
+    if damaged > 0 {
+        notes.push(format!(
+            "corrupt regions found in this node's log: {damaged}; keys that could not be \
+             repaired are served by other replicas, if there are any"
+        ));
+    }
+    if figure("storage_compacting") > 0 {
+        let (files, live) = (figure("storage_file_bytes"), figure("storage_live_bytes"));
+        notes.push(format!("a compaction is in progress: {files} bytes in files, {live} live"));
+    }
+    notes
+}
+
+/// Hinted handoff statistics: stored hints and the delivery rate.
+fn hints(facts: &Facts<'_>) -> Value {
+    let held = facts.gauges.hints();
+    json!({
+        "held": held.hints,
+        "bytes": held.bytes,
+        "delivered": held.delivered,
+        "per_second": held.per_s,
+    })
+}
+
+/// A note for the operator, if any hints are stored.
+fn hint_note(facts: &Facts<'_>) -> Option<String> {
+    let held = facts.gauges.hints();
+    let pace = match held.per_s {
+        0 => String::from("waiting until they are reachable"),
+        per_s => format!("handing off {per_s} per second"),
+    };
+    let (count, bytes) = (held.hints, held.bytes);
+    (count > 0).then(|| format!("hints stored for other members: {count} ({bytes} bytes), {pace}"))
+}
+
+/// A note for the operator, if any losing value was dropped.
+fn dropped_note(facts: &Facts<'_>) -> Option<String> {
+    let count = facts.gauges.conflicts_dropped();
+    (count > 0).then(|| {
+        format!(
+            "concurrent values dropped by this node since startup: {count}; writes with a context, \
+             and buckets with the view siblings, drop none"
+        )
+    })
+}
+
+/// STATUS: the cluster as this node sees it.
+pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&Status>) {
+    let view = facts.view;
+    let (phase, detail) = match &view.phase {
+        Phase::Unborn(detail) => ("unborn", Some(detail.as_str())),
+        Phase::Member => ("member", None),
+        Phase::Refused(detail) => ("refused", Some(detail.as_str())),
+    };
+    let layout = view.layout.as_deref();
+    let owned = layout.map(|layout| layout.owned_by(view.me));
+    let mut notes = storage_notes(facts);
+    notes.extend(hint_note(facts));
+    notes.extend(facts.gauges.index.notes());
+    let search: Map<String, Value> =
+        facts.gauges.index.figures().map(|(name, figure)| (name.into(), figure.into())).collect();
+    notes.extend(dropped_note(facts));
+    let (clocks, lost_lines) = (facts.gauges.clocks(), facts.gauges.log_lines_dropped());
+    notes.extend(clocks.notes.iter().cloned());
+    if lost_lines > 0 {
+        notes.push(format!(
+            "log lines dropped because the output was blocked or closed: {lost_lines}"
+        ));
+    }
+    if owned == Some(0) {
+        notes.insert(0, control::owns_nothing(&view.name, ring));
+    }
+    let readiness = Readiness::of(view, facts.gauges, ring);
+    let mut status = json!({
+        "ok": true,
+        "node": view.name,
+        "id": view.me.to_string(),
+        "phase": phase,
+        "detail": detail,
+        "ready": readiness.is_ready(),
+        "health": readiness.state(),
+        "summary": readiness.summary,
+        "cluster": layout.map(|layout| layout.cluster.to_string()),
+        "epoch": layout.map_or(0, |layout| layout.epoch),
+        "partitions": layout.map(|layout| layout.partitions),
+        "replicas": layout.map(|layout| layout.replicas),
+        "mints": view.actor.map(|actor| actor.to_string()),
+        "memory": gauges(facts, "memory_"),
+        "storage": gauges(facts, "storage_"),
+        "divergence": gauges(facts, "sync_"),
+        "hints": hints(facts),
+        "search": search,
+        "conflicts_dropped": facts.gauges.conflicts_dropped(),
+        "log_lines_dropped": lost_lines,
+        "clock": {
+            "now_ms": facts.now.unix_ms,
+            "skew_ms": clocks.skew_ms,
+            "suspect": clocks.is_suspect,
+        },
+        "members": members(facts, &clocks),
+        "notes": notes,
+    });
+    if let Some(ring) = ring {
+        control::add_ring(&mut status, ring);
+        add_site_reports(&mut status, facts);
+    }
+    put(out, &replication::describe(status, facts));
+}
+
+/// Adds to each of the `sites` how far it lags behind this node, and the traffic to it.
+fn add_site_reports(status: &mut Value, facts: &Facts<'_>) {
+    let reports = SiteReport::all(facts.view, facts.gauges, facts.now.mono);
+    for site in status["sites"].as_array_mut().into_iter().flatten() {
+        let report = reports.iter().find(|report| site["name"] == report.name);
+        site["me"] = json!(report.is_none());
+        site["lag_writes"] = json!(report.map(|it| it.lag_writes));
+        site["lag_ms"] = json!(report.map(|it| it.lag_ms));
+        site["round_trip_ms"] = json!(report.and_then(|it| it.round_trip_ms));
+        site["sent_bytes"] = json!(report.map(|it| it.sent_bytes));
+    }
+}
+
+/// BUCKETS: every bucket of the scope, with its policy.
+pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>, scope: Option<&AccessScope>) {
+    let layout = facts.view.layout.as_deref();
+    let buckets = layout.map(|layout| layout.buckets.by_name()).unwrap_or_default();
+    let is_shown = |it: &Bucket| scope.is_none_or(|own| own.has_bucket(BucketId::named(&it.name)));
+    let buckets = buckets.into_values().filter(is_shown).map(|Bucket { name, policy, rules }| {
+        let index = layout.map(|it| it.extension.indexes.of(BucketId::named(&name)));
+        let index = index.unwrap_or_default();
+        let rules = rules
+            .into_iter()
+            .filter(|(prefix, _)| scope.is_none_or(|own| own.overlaps(prefix.as_bytes())))
+            .map(|(prefix, merge)| json!({ "prefix": prefix, "merge": merge.name() }));
+        let id = BucketId::named(&name);
+        let fields = layout.map(|it| it.field_choice(id)).unwrap_or_default();
+        let is_linearizable = layout.is_some_and(|it| it.extension.linearizable.contains(&id));
+        json!({
+            "name": name,
+            "linearizable": is_linearizable,
+            "level": policy.consistency().name(),
+            "r": policy.numbers()[0],
+            "w": policy.numbers()[1],
+            "view": policy.view.name(),
+            "value_bytes_max": policy.value_bytes_max,
+            "rules": rules.collect::<Vec<_>>(),
+            "search": index.kind.name(),
+            "language": index.language.name(),
+            "embedder": index.embedder.name(),
+            "search_fields": fields.searched,
+            "embed_fields": fields.embedded,
+            "single_partition": layout.is_some_and(|it| it.is_single_partition(id)),
+            "convergent": layout.is_some_and(|it| it.is_convergent(id)),
+            "evict": layout.is_some_and(|it| it.evicts(id)),
+        })
+    });
+    let buckets: Vec<Value> = buckets.collect();
+    let epoch = layout.map_or(0, |layout| layout.epoch);
+    put(out, &json!({ "ok": true, "epoch": epoch, "buckets": buckets }));
+}
+
+fn members(facts: &Facts<'_>, clocks: &ClockReport) -> Vec<Value> {
+    let view = facts.view;
+    let owned = |node: NodeId| view.layout.as_deref().map_or(0, |layout| layout.owned_by(node));
+    let reported = facts.gauges.member_conditions(view.me);
+    let conditions = |node: &NodeId| -> Vec<&str> {
+        reported.get(node).copied().unwrap_or_default().iter().map(Condition::name).collect()
+    };
+    let myself = json!({
+        "name": view.name,
+        "id": view.me.to_string(),
+        "client_addr": format!("{}:{}", facts.host, facts.port),
+        "cluster_addr": format!("{}:{}", facts.host, facts.cluster_port),
+        "reachable": true,
+        "health": Health::Alive.name(),
+        "conditions": conditions(&view.me),
+        "since_ms": facts.started_unix_ms,
+        "clock_offset_ms": 0,
+        "partitions": owned(view.me),
+        "me": true,
+    });
+    let others = view.members.iter().map(|(id, member)| {
+        json!({
+            "name": member.name,
+            "id": id.to_string(),
+            "client_addr": member.client_addr,
+            "cluster_addr": member.cluster_addr,
+            "reachable": member.reachable,
+            "health": member.health.name(),
+            "conditions": conditions(id),
+            "since_ms": member.since_unix_ms,
+            "clock_offset_ms": clocks.offsets.get(id),
+            "partitions": owned(*id),
+            "me": false,
+        })
+    });
+    std::iter::once(myself).chain(others).collect()
+}
+
+/// RING: partition ownership, merging adjacent partitions that have the same replica set.
+pub(super) fn put_ring(out: &mut BytesMut, facts: &Facts<'_>) {
+    let Some(layout) = facts.view.layout.as_deref() else {
+        return put(out, &json!({ "ok": true, "epoch": 0, "partitions": 0, "arcs": [] }));
+    };
+    let owners: Map<String, Value> = layout
+        .roles
+        .iter()
+        .map(|(id, role)| {
+            let share = json!({ "id": id.to_string(), "partitions": layout.owned_by(*id) });
+            (role.name.clone(), share)
+        })
+        .collect();
+    let reply = json!({
+        "ok": true,
+        "epoch": layout.epoch,
+        "partitions": layout.partitions,
+        "replicas": layout.replicas,
+        "owners": owners,
+        "arcs": arcs(layout),
+    });
+    put(out, &reply);
+}
+
+fn arcs(layout: &Layout) -> Vec<Value> {
+    let slots_each = usize::from(crate::hash::SLOTS) / layout.table.len().max(1);
+    let mut arcs = Vec::new();
+    let mut first = 0;
+    for row in layout.table.chunk_by(|left, right| left == right) {
+        let last = first + row.len() - 1;
+        let names: Vec<&str> = row.first().map_or_else(Vec::new, |owners| {
+            owners.iter().map(|owner| name_of(layout, *owner)).collect()
+        });
+        arcs.push(json!({
+            "partitions": [first, last],
+            "slots": [first * slots_each, (last + 1) * slots_each - 1],
+            "owners": names,
+        }));
+        first = last + 1;
+    }
+    arcs
+}
+
+fn name_of(layout: &Layout, node: NodeId) -> &str {
+    layout.roles.get(&node).map_or("?", |role| role.name.as_str())
+}
+
+pub(super) fn put(out: &mut BytesMut, object: &Value) {
+    out.extend_from_slice(object.to_string().as_bytes());
+}

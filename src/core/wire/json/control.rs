@@ -1,0 +1,253 @@
+//! Requests that the control plane answers: STATUS and the `CLUSTER_` commands.
+//!
+//! They need no shard, so their calls are ready at once. A shell that has a control plane takes the
+//! request from the oldest call, and encodes that call only when it has handed the answer back.
+
+use bytes::{Bytes, BytesMut};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::cluster::{put, put_status};
+use super::fields::bad;
+use crate::api::Fault;
+use crate::cluster::Refusal;
+use crate::cluster::ring::{CODE_NO_CLUSTER, CODE_UNDECIDED, Command, Plan, Status};
+use crate::limits::CHANGE_TIMEOUT_MS;
+use crate::wire::Facts;
+
+/// Commands that change the ring or the feature level. They need the admin role.
+pub(super) const COMMANDS: [&str; 7] = [
+    "CLUSTER_UPGRADE",
+    "CLUSTER_ADD",
+    "CLUSTER_REMOVE",
+    "CLUSTER_SET_REPLICAS",
+    "CLUSTER_CANCEL",
+    "CLUSTER_FORCE_REMOVE",
+    "CLUSTER_REMOVE_SITE",
+];
+
+/// What a client asks of the control plane.
+#[derive(Debug, PartialEq, Eq)]
+pub enum ControlRequest {
+    /// The state of the ring.
+    Status,
+    /// What the command would do.
+    Plan(Command),
+    /// To carry out the command within this many milliseconds.
+    Apply(Command, u32),
+}
+
+/// What the control plane answers.
+#[derive(Debug)]
+pub enum ControlAnswer {
+    /// `None` before the node is a member.
+    Status(Option<Status>),
+    /// The outcome of a dry run or of a command.
+    Plan(Result<Plan, Refusal>),
+}
+
+/// One request to the control plane, and its answer.
+#[derive(Debug)]
+pub struct ControlCall {
+    request: Option<ControlRequest>,
+    answer: Option<ControlAnswer>,
+    is_status: bool,
+    is_dry_run: bool,
+}
+
+/// The arguments of all commands. Unknown fields are ignored, as in every request.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Arguments {
+    node: Option<String>,
+    nodes: Option<Vec<String>>,
+    without: Option<Vec<String>>,
+    replicas: Option<u8>,
+    site: Option<String>,
+    force: Option<bool>,
+    dry_run: Option<bool>,
+}
+
+impl ControlCall {
+    pub(super) fn status() -> Self {
+        Self::new(ControlRequest::Status)
+    }
+
+    /// Parses a line whose command is one of [`COMMANDS`].
+    pub(super) fn parse(name: &str, line: &Bytes, timeout_ms: Option<u32>) -> Result<Self, Fault> {
+        let arguments: Arguments = serde_json::from_slice(line).map_err(|error| {
+            bad(format!(
+                "node and site are names, nodes and without are lists of names, replicas is a \
+                 number, and force and dry_run are true or false: {error}"
+            ))
+        })?;
+        let missing = |field: &str| bad(format!("Missing {field}"));
+        let command = match name {
+            "CLUSTER_UPGRADE" => {
+                Command::Upgrade { without: arguments.without.unwrap_or_default() }
+            }
+            "CLUSTER_ADD" => Command::Add(arguments.node.ok_or_else(|| missing("node"))?),
+            "CLUSTER_REMOVE" => Command::Remove(arguments.node.ok_or_else(|| missing("node"))?),
+            "CLUSTER_SET_REPLICAS" => {
+                let replicas = arguments.replicas.ok_or_else(|| missing("replicas"))?;
+                match arguments.site {
+                    Some(site) => Command::SetSiteReplicas { site, replicas },
+                    None => Command::SetReplicas(replicas),
+                }
+            }
+            "CLUSTER_REMOVE_SITE" => Command::RemoveSite {
+                site: arguments.site.ok_or_else(|| missing("site"))?,
+                force: arguments.force == Some(true),
+            },
+            "CLUSTER_CANCEL" => Command::Cancel,
+            "CLUSTER_FORCE_REMOVE" => {
+                Command::ForceRemove(arguments.nodes.ok_or_else(|| missing("nodes"))?)
+            }
+            _ => return Err(bad(format!("Unknown command: {name}"))),
+        };
+        Ok(Self::new(if arguments.dry_run == Some(true) {
+            ControlRequest::Plan(command)
+        } else {
+            ControlRequest::Apply(command, timeout_ms.unwrap_or(CHANGE_TIMEOUT_MS))
+        }))
+    }
+
+    fn new(request: ControlRequest) -> Self {
+        Self {
+            is_status: request == ControlRequest::Status,
+            is_dry_run: matches!(request, ControlRequest::Plan(_)),
+            request: Some(request),
+            answer: None,
+        }
+    }
+
+    /// The request, the first time it is asked for.
+    pub fn take_request(&mut self) -> Option<ControlRequest> {
+        self.request.take()
+    }
+
+    pub fn on_answer(&mut self, answer: ControlAnswer) {
+        self.answer = Some(answer);
+    }
+
+    pub(crate) fn is_answered(&self) -> bool {
+        self.answer.is_some()
+    }
+
+    /// Appends the reply. Without a control plane, STATUS shows only what the view holds.
+    pub(super) fn put(self, out: &mut BytesMut, facts: &Facts<'_>) {
+        match self.answer {
+            Some(ControlAnswer::Status(ring)) => put_status(out, facts, ring.as_ref()),
+            Some(ControlAnswer::Plan(Ok(plan))) => {
+                let is_applied = !self.is_dry_run && !plan.is_noop;
+                let plan = describe(&plan, facts);
+                put(out, &json!({ "ok": true, "applied": is_applied, "plan": plan }));
+            }
+            Some(ControlAnswer::Plan(Err(Refusal { code, text }))) => refuse(out, &code, &text),
+            None if self.is_status => put_status(out, facts, None),
+            None => refuse(out, CODE_NO_CLUSTER, "this connection has no control plane"),
+        }
+    }
+}
+
+fn refuse(out: &mut BytesMut, code: &str, text: &str) {
+    let outcome = if code == CODE_UNDECIDED { "unknown" } else { "refused" };
+    put(out, &json!({ "ok": false, "error": text, "code": code, "outcome": outcome }));
+}
+
+fn describe(plan: &Plan, facts: &Facts<'_>) -> Value {
+    // Partitions are about equally large, so this node's own are a fair sample.
+    let owned = facts.view.layout.as_ref().map_or(0, |layout| layout.owned_by(facts.view.me));
+    let live = facts.gauges.figures().find(|(name, _)| *name == "storage_live_bytes");
+    let bytes = |moves: u32| {
+        let all = live?.1.saturating_mul(u64::from(moves));
+        if moves == 0 { Some(0) } else { all.checked_div(u64::try_from(owned).ok()?) }
+    };
+    let members = plan.members.iter().map(|member| {
+        json!({
+            "name": member.name,
+            "site": member.site,
+            "zone": member.zone,
+            "before": member.before,
+            "after": member.after,
+            "receives": member.receives,
+        })
+    });
+    json!({
+        "summary": plan.summary,
+        "changes_nothing": plan.is_noop,
+        "partitions": plan.partitions,
+        "moves": plan.moves,
+        "bytes": bytes(plan.moves),
+        "copies": plan.copies,
+        "zones": plan.zones,
+        "members": members.collect::<Vec<_>>(),
+        "sites": plan.sites,
+        "partitions_lost": plan.partitions_lost,
+        "partitions_at_risk": plan.partitions_at_risk,
+        "warnings": plan.warnings,
+    })
+}
+
+/// Adds the state of the ring to a STATUS reply.
+pub(super) fn add_ring(status: &mut Value, ring: &Status) {
+    let change = ring.change.as_ref().map(|change| {
+        json!({
+            "what": change.what,
+            "phase": change.phase,
+            "done": change.done,
+            "total": change.total,
+        })
+    });
+    let more = json!({
+        "feature_level": ring.feature_level,
+        "copies": ring.copies,
+        "zones": ring.zones,
+        "owners": ring.owners,
+        "settled": ring.is_settled,
+        "change": change,
+        "queued": ring.queued,
+        "waits_for": ring.waits_for,
+        "sites": ring.sites,
+    });
+    extend(status, more);
+    for shown in status.get_mut("members").and_then(Value::as_array_mut).into_iter().flatten() {
+        let name = shown.get("name").and_then(Value::as_str);
+        if let Some(member) = ring.members.iter().find(|member| Some(&*member.name) == name) {
+            let more = json!({
+                "site": member.site,
+                "zone": member.zone,
+                "ring": member.state,
+                "voter": member.is_voter,
+                "rebuilding": member.rebuilding,
+                "leftover": member.leftover,
+            });
+            extend(shown, more);
+        }
+    }
+}
+
+fn extend(object: &mut Value, more: Value) {
+    if let (Some(object), Value::Object(more)) = (object.as_object_mut(), more) {
+        object.extend(more);
+    }
+}
+
+/// The note of a member that owns no partitions.
+pub(super) fn owns_nothing(name: &str, ring: Option<&Status>) -> String {
+    let me = ring.and_then(|ring| ring.members.iter().find(|member| member.name == name));
+    let site = ring.zip(me).and_then(|(ring, me)| ring.sites.iter().find(|it| it.name == me.site));
+    let next = match (ring, me) {
+        _ if site.is_some_and(|site| site.advice.is_some()) => {
+            String::from(", at any level but local, until its site has a replication factor")
+        }
+        (Some(ring), _) if ring.feature_level == 1 => format!(
+            "; to give it a share, run `peerage cluster upgrade` and `peerage cluster add {name}`"
+        ),
+        (_, Some(me)) if me.state == "standby" => {
+            format!("; to give it a share, run `peerage cluster add {name}`")
+        }
+        _ => String::new(),
+    };
+    format!("this member owns no partitions: it answers for every key through the owners{next}")
+}

@@ -1,0 +1,343 @@
+//! The pipeline of one connection: its calls from decoding to their answers, and the order in which
+//! they take effect.
+//!
+//! A call starts when every earlier call that conflicts with it has ended; all other calls run
+//! concurrently. `locks` derives the conflicts from the requests alone, so a new command is ordered
+//! without code of its own. The server and the simulator both drive this type.
+//!
+//! Invariants: answers leave in the order of the calls. The oldest call never waits for another, so
+//! a pipeline cannot deadlock. A write that ends with an unknown outcome may still be applied, so
+//! the conflicting calls that are queued behind it are refused instead of being started.
+
+mod locks;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+
+use super::call::{Call, reply_bytes};
+use super::{ClientsCall, ControlCall};
+use crate::api::{self, Fault, Outcome, Reply, Request};
+use crate::cluster::View;
+use crate::limits::BATCH_KEYS_MAX;
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use locks::{Footprint, LockTable, Mode};
+
+/// The calls of one connection that have not been answered yet.
+#[derive(Debug)]
+pub struct Pipeline {
+    /// The oldest first.
+    calls: VecDeque<Entry>,
+    /// The number of the oldest call.
+    first: u64,
+    /// Numbers of the calls that have started and have a request to submit, in ascending order.
+    runnable: VecDeque<u64>,
+    /// How many calls have not ended.
+    open: usize,
+    locks: LockTable,
+    /// Set while all open calls have this mode and cannot conflict: they take their locks only when
+    /// a call of another mode arrives. So lone commands and uniform pipelines pay for no locking.
+    unlocked: Option<Mode>,
+    /// The size of the ring, from the first script on. Until then no call locks a partition.
+    partitions: Option<u16>,
+    /// The sum of [`Entry::held_bytes`] and [`Entry::queued_bytes`].
+    held_bytes: usize,
+}
+
+/// Names one request of one call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestSlot {
+    /// The number of the call.
+    pub call: u64,
+    /// Which of its requests.
+    pub slot: u32,
+}
+
+#[derive(Debug)]
+struct Entry {
+    call: Call,
+    /// `None` = it has ended.
+    footprint: Option<Footprint>,
+    /// Locks that it still waits for.
+    awaited_locks: usize,
+    /// Whether it conflicts with an earlier write of unknown outcome.
+    is_refused: bool,
+    /// Whether one of its own writes has an unknown outcome.
+    is_unknown: bool,
+    /// Bytes that it keeps for its answer.
+    held_bytes: usize,
+    /// Bytes of its requests, while it waits for a lock.
+    queued_bytes: usize,
+}
+
+impl Pipeline {
+    /// An empty pipeline whose calls are numbered from `first`.
+    pub fn new(first: u64) -> Self {
+        Self {
+            calls: VecDeque::new(),
+            first,
+            runnable: VecDeque::new(),
+            open: 0,
+            locks: LockTable::default(),
+            unlocked: None,
+            partitions: None,
+            held_bytes: 0,
+        }
+    }
+
+    /// Appends a call that was decoded from `decoded_bytes` bytes, at a node with this `view`.
+    pub fn push(&mut self, call: Call, decoded_bytes: usize, view: &View) {
+        let number = self.next_number();
+        let (mut entry, layout) = (Entry::new(call), view.layout.as_deref());
+        if let Some(layout) = layout {
+            entry.call.refuse_oversized(layout);
+        }
+        if entry.call.is_ready() {
+            // It needs no shard, and its answer may repeat what was sent.
+            entry.held_bytes = decoded_bytes;
+        } else {
+            let has_primary = layout.is_some_and(|it| it.mode() == api::Mode::PrimarySecondary);
+            // Writes that wait for the leader of a log may be retried in any order.
+            let is_alone = layout.is_some_and(|layout| {
+                let bucket = || entry.call.requests().first()?.op.bucket();
+                layout.roles.len() == 1
+                    && !has_primary
+                    && !bucket().is_some_and(|bucket| layout.is_linearizable(bucket))
+            });
+            let footprint = if entry.call.is_exclusive() {
+                Footprint::everything()
+            } else {
+                Footprint::of(entry.call.requests(), is_alone)
+            };
+            let footprint = match self.partitions {
+                Some(partitions) => footprint.with_partitions(partitions),
+                // The calls before the first script have locked no partition, so it waits for all.
+                None if footprint.has_script() => {
+                    self.partitions = layout.map(|layout| layout.partitions);
+                    Footprint::everything()
+                }
+                None => footprint,
+            };
+            // So many requests take far more memory than the command that they came from.
+            if entry.call.requests().len() > BATCH_KEYS_MAX {
+                entry.held_bytes = size_of_val(entry.call.requests());
+            }
+            if let Some(layout) = layout {
+                entry.call.fit_to(layout);
+            }
+            entry.awaited_locks = self.lock(number, &footprint);
+            entry.footprint = Some(footprint);
+            self.open += 1;
+            if entry.awaited_locks == 0 {
+                self.runnable.push_back(number);
+            } else {
+                sometimes!("a pipelined command waited for an earlier one");
+                entry.queued_bytes = entry.call.requests().iter().map(|it| it.op.bytes()).sum();
+            }
+        }
+        self.held_bytes += entry.held_bytes + entry.queued_bytes;
+        self.calls.push_back(entry);
+    }
+
+    /// The next request that may be submitted, the oldest call's first. Ask again after each reply.
+    pub fn next_request(&mut self) -> Option<(RequestSlot, Box<Request>)> {
+        let number = *self.runnable.front()?;
+        let call = &mut self.entry(number).call;
+        let (slot, request) = call.next_request().expect("a runnable call has a request");
+        if !call.has_request() {
+            self.runnable.pop_front();
+        }
+        Some((RequestSlot { call: number, slot }, request))
+    }
+
+    /// Takes the reply to a request. One to a call before the first is ignored.
+    pub fn on_reply(&mut self, request: RequestSlot, reply: Box<Reply>) {
+        let RequestSlot { call: number, slot } = request;
+        if number < self.first {
+            return;
+        }
+        let entry = self.entry(number);
+        entry.is_unknown |= matches!(&*reply, Reply::Fault(it) if it.outcome() == Outcome::Unknown);
+        let had_request = entry.call.has_request();
+        let bytes = reply_bytes(&reply);
+        let kept_bytes = bytes - entry.call.on_reply(slot, reply);
+        entry.held_bytes += kept_bytes;
+        let (has_ended, has_request) = (entry.call.is_ready(), entry.call.has_request());
+        self.held_bytes += kept_bytes;
+        if has_ended {
+            self.end(number);
+        } else if has_request && !had_request {
+            // A walk asks for its next page, or a blocking command tries again.
+            self.make_runnable(number);
+        }
+    }
+
+    /// Makes a request the last attempt of its blocking command, so that nothing more is popped for
+    /// its client. Returns whether it belongs to a command that was waiting.
+    pub fn stop_waiting(&mut self, request: RequestSlot, with_error: bool) -> bool {
+        request.call >= self.first && self.entry(request.call).call.stop_waiting(with_error)
+    }
+
+    /// The name of the oldest call's command.
+    pub fn oldest_command(&self) -> Option<&'static str> {
+        self.calls.front().map(|entry| entry.call.command.name())
+    }
+
+    /// The oldest call's query on the connections of the node, if it has one.
+    pub fn oldest_clients_call(&mut self) -> Option<&mut ClientsCall> {
+        self.calls.front_mut()?.call.clients_mut()
+    }
+
+    /// Whether the oldest call is a blocking command that may still wait.
+    pub fn is_blocked(&self) -> bool {
+        self.calls.front().is_some_and(|entry| entry.call.is_blocking())
+    }
+
+    /// Takes out the oldest call, if its answer can be written.
+    pub fn pop_ready(&mut self) -> Option<Call> {
+        let entry = self.calls.pop_front_if(|entry| entry.call.is_ready())?;
+        self.first += 1;
+        self.held_bytes -= entry.held_bytes;
+        Some(entry.call)
+    }
+
+    /// Whether [`Pipeline::pop_ready`] has a call.
+    pub fn has_answer(&self) -> bool {
+        self.calls.front().is_some_and(|entry| entry.call.is_ready())
+    }
+
+    /// Whether the oldest call still needs an answer of the control plane or of other threads.
+    pub fn awaits_control(&self) -> bool {
+        self.calls.front().is_some_and(|entry| entry.call.awaits_control())
+    }
+
+    /// The oldest call's request for the control plane, if it has one.
+    pub fn oldest_control(&mut self) -> Option<&mut ControlCall> {
+        self.calls.front_mut()?.call.control_mut()
+    }
+
+    /// Whether [`Pipeline::next_request`] has a request.
+    pub fn has_request(&self) -> bool {
+        !self.runnable.is_empty()
+    }
+
+    /// Whether the next request belongs to the oldest call.
+    pub fn oldest_has_request(&self) -> bool {
+        self.runnable.front() == Some(&self.first)
+    }
+
+    /// Calls that have not been answered.
+    pub fn len(&self) -> usize {
+        self.calls.len()
+    }
+
+    /// Whether every call has been answered.
+    pub fn is_empty(&self) -> bool {
+        self.calls.is_empty()
+    }
+
+    /// The number that the next call will have.
+    pub fn next_number(&self) -> u64 {
+        self.first + u64::try_from(self.calls.len()).expect("a length fits 64 bits")
+    }
+
+    /// Bytes of the replies that wait for their turn, and of the requests that wait for a lock.
+    pub fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    fn entry(&mut self, number: u64) -> &mut Entry {
+        let index = usize::try_from(number - self.first).ok();
+        let entry = index.and_then(|index| self.calls.get_mut(index));
+        entry.expect("a call stays in its pipeline until it has ended")
+    }
+
+    /// Requests the locks of a new call. Returns how many of them it must wait for.
+    fn lock(&mut self, number: u64, footprint: &Footprint) -> usize {
+        let mode = footprint.mode();
+        let is_uniform = self.unlocked.is_some_and(|open| open.is_compatible(mode));
+        if self.open == 0 || is_uniform || planted(Bug::PipelineUnordered) {
+            self.unlocked = Some(mode);
+            return 0;
+        }
+        if self.unlocked.take().is_some() {
+            for (earlier, entry) in (self.first..).zip(&self.calls) {
+                let awaited = entry.footprint.as_ref().map(|it| self.locks.acquire(earlier, it));
+                assert_eq!(awaited.unwrap_or(0), 0, "calls without locks do not conflict");
+            }
+        }
+        self.locks.acquire(number, footprint)
+    }
+
+    /// A call has all its replies: starts or refuses the calls that waited for it.
+    fn end(&mut self, number: u64) {
+        let mut refused = Vec::new();
+        self.release(number, &mut refused);
+        while let Some(number) = refused.pop() {
+            sometimes!("a pipelined command was refused behind a write of unknown outcome");
+            let call = &mut self.entry(number).call;
+            while let Some((slot, _)) = call.next_request() {
+                call.on_reply(slot, Reply::Fault(behind_unknown_write()));
+            }
+            self.release(number, &mut refused);
+        }
+    }
+
+    /// Releases the locks of a call. Calls that get their last lock start, or join `refused`.
+    fn release(&mut self, number: u64, refused: &mut Vec<u64>) {
+        self.open -= 1;
+        let entry = self.entry(number);
+        let (footprint, is_unknown) = (entry.footprint.take(), entry.is_unknown);
+        let footprint = footprint.expect("a call ends once");
+        if self.unlocked.is_some() {
+            return;
+        }
+        if is_unknown {
+            for waiter in self.locks.conflicting_waiters(&footprint) {
+                self.entry(waiter).is_refused = true;
+            }
+        }
+        for granted in self.locks.release(&footprint) {
+            let entry = self.entry(granted);
+            entry.awaited_locks -= 1;
+            if entry.awaited_locks > 0 {
+                continue;
+            }
+            let (is_refused, bytes) = (entry.is_refused, std::mem::take(&mut entry.queued_bytes));
+            self.held_bytes -= bytes;
+            if is_refused {
+                refused.push(granted);
+            } else {
+                self.make_runnable(granted);
+            }
+        }
+    }
+
+    fn make_runnable(&mut self, number: u64) {
+        let index = self.runnable.partition_point(|&other| other < number);
+        self.runnable.insert(index, number);
+    }
+}
+
+impl Entry {
+    fn new(call: Call) -> Self {
+        Self {
+            call,
+            footprint: None,
+            awaited_locks: 0,
+            is_refused: false,
+            is_unknown: false,
+            held_bytes: 0,
+            queued_bytes: 0,
+        }
+    }
+}
+
+fn behind_unknown_write() -> Fault {
+    let detail = String::from(
+        "this command was not run, because it was queued behind a write to the same keys whose \
+         outcome is unknown; nothing of it was applied",
+    );
+    Fault::Unavailable { needed: 1, answered: 0, detail }
+}

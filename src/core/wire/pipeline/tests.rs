@@ -1,0 +1,193 @@
+//! Which commands of a connection run at the same time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+use crate::api::RequestId;
+use crate::cluster::{ClusterId, Layout, Phase, Recall, Role};
+use crate::hash::Key;
+use crate::shard::RelayExt;
+use crate::time::Mono;
+use crate::wire::Connection;
+use crate::wire::testing::{ME, VALUE_BYTES_MAX};
+
+/// A pipeline whose requests are answered by hand.
+struct Driver {
+    connection: Connection,
+    pipeline: Pipeline,
+    view: View,
+    in_flight: Vec<RequestSlot>,
+}
+
+impl Driver {
+    fn new() -> Self {
+        let view = View {
+            me: ME,
+            name: String::from("n1"),
+            actor: None,
+            phase: Phase::Member,
+            recall: Recall::Whole,
+            layout: None,
+            members: BTreeMap::new(),
+        };
+        let connection = Connection::new(VALUE_BYTES_MAX);
+        Self { connection, pipeline: Pipeline::new(0), view, in_flight: Vec::new() }
+    }
+
+    /// Sends commands that are separated by `|`.
+    fn send(&mut self, commands: &str) {
+        let mut bytes = BytesMut::from(format!("{}\n", commands.replace('|', "\n")).as_bytes());
+        while let Some(call) = self.connection.decode(Mono(0), &mut bytes) {
+            self.pipeline.push(call, 0, &self.view);
+        }
+    }
+
+    /// The calls that have requests in flight.
+    fn running(&mut self) -> Vec<u64> {
+        while let Some((slot, _)) = self.pipeline.next_request() {
+            self.in_flight.push(slot);
+        }
+        let mut calls: Vec<u64> = self.in_flight.iter().map(|slot| slot.call).collect();
+        calls.sort_unstable();
+        calls.dedup();
+        calls
+    }
+
+    /// Answers every request of a call.
+    fn end(&mut self, call: u64, fault: &Fault) {
+        for slot in self.in_flight.extract_if(.., |slot| slot.call == call) {
+            self.pipeline.on_reply(slot, Box::new(Reply::Fault(fault.clone())));
+        }
+    }
+
+    /// The calls that run together, when all that run are answered at once.
+    fn waves(mut self, commands: &str) -> Vec<Vec<u64>> {
+        self.send(commands);
+        let wave = || {
+            let running = self.running();
+            for &call in &running {
+                self.end(call, &Fault::TimedOut);
+            }
+            (!running.is_empty()).then_some(running)
+        };
+        std::iter::from_fn(wave).collect()
+    }
+}
+
+fn unknown() -> Fault {
+    Fault::OutcomeUnknown { request_id: RequestId(1), detail: String::new() }
+}
+
+#[test]
+fn only_commands_with_overlapping_keys_wait_for_one_another() {
+    let cases: [(&str, &[&[u64]]); 8] = [
+        ("SET a 1|SET b 1|GET c|DEL d", &[&[0, 1, 2, 3]]),
+        ("DEL a|MSET a 1|GET b", &[&[0, 2], &[1]]),
+        ("GET a|GET a|SET a 1|GET a|TTL a", &[&[0, 1], &[2], &[3, 4]]),
+        ("MSET a 1 b 1|MSET b 2 c 2|MGET c d|SET a 3", &[&[0], &[1, 3], &[2]]),
+        ("KEYS *|DBSIZE|GET a|DEL b|SET c 1|SCAN 0", &[&[0, 1, 2], &[3, 4], &[5]]),
+        ("SET a 1|SET a 2|PING|SET a 3", &[&[0], &[1], &[3]]),
+        (r#"{"cmd":"DELETE","key":"a"}|{"cmd":"GET","key":"a"}"#, &[&[0], &[1]]),
+        (r#"{"cmd":"BUCKET_CREATE","bucket":"b"}|{"cmd":"GET","key":"a"}"#, &[&[0], &[1]]),
+    ];
+    for (commands, expected) in cases {
+        assert_eq!(Driver::new().waves(commands), expected, "{commands}");
+    }
+}
+
+/// A driver at the only node of a cluster with four partitions.
+fn on_single_node() -> Driver {
+    let mut driver = Driver::new();
+    let role = Role {
+        name: String::from("n1"),
+        public_key: [1; 32],
+        zone: String::new(),
+        capacity: 100,
+        cluster_addr: String::new(),
+        client_addr: String::new(),
+    };
+    driver.view.layout =
+        Some(Arc::new(Layout::bootstrap(ClusterId([7; 16]), 4, 3, [(ME, role)].into())));
+    driver
+}
+
+#[test]
+fn a_script_is_ordered_with_every_command_on_its_partition() {
+    assert_ne!(Key::plain("{a}").token.partition(4), Key::plain("{b}").token.partition(4));
+    let first = "SET {b}1 v|EVAL s 1 {a}1|GET {b}2";
+    let later = "SET {a}2 v|GET {a}3|EVAL_RO s 1 {a}4|EVAL s 1 {c}1|GET {a}5";
+    let waves = on_single_node().waves(&format!("{first}|{later}").replace("EVAL", "EVALSHA"));
+    assert_eq!(waves, [vec![0], vec![1], vec![2, 3, 4, 6], vec![5], vec![7]]);
+}
+
+#[test]
+fn blind_writes_of_one_key_run_together_on_a_single_node() {
+    let waves = on_single_node().waves("SET a 1|SET a 2 EX 9|SET a 3 GET|SET a 4|SET a 5|GET a");
+    assert_eq!(waves, [vec![0, 1], vec![2], vec![3, 4], vec![5]]);
+}
+
+#[test]
+fn commands_behind_a_write_of_unknown_outcome_are_refused_where_they_overlap() {
+    let mut driver = Driver::new();
+    driver.send("SET a 1|MSET a 2 b 2|GET a|DBSIZE|SET b 3|SET c 3");
+    assert_eq!(driver.running(), [0]);
+    driver.end(0, &unknown());
+    assert_eq!(driver.running(), [4, 5]);
+    assert_eq!(std::iter::from_fn(|| driver.pipeline.pop_ready()).count(), 4);
+    // A client that has been told may try again.
+    driver.send("SET a 4");
+    assert_eq!(driver.running(), [4, 5, 6]);
+}
+
+/// Each command with the keys that it touches, one bit each, and whether it writes them.
+const COMMANDS: [(&str, u8, bool); 10] = [
+    ("GET a", 1, false),
+    ("GET b", 2, false),
+    ("MGET b c b", 6, false),
+    ("KEYS *", 7, false),
+    ("SET a 1", 1, true),
+    ("SET c 1", 4, true),
+    ("EXPIRE b 9", 2, true),
+    ("DEL a c a", 5, true),
+    ("MSET a 1 b 1", 3, true),
+    ("PING", 0, false),
+];
+
+#[test]
+fn a_command_runs_exactly_when_no_earlier_open_one_conflicts_with_it() {
+    for seed in 0..300 {
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut driver = Driver::new();
+        let mut open: BTreeMap<u64, (u8, bool)> = BTreeMap::new();
+        for round in 0.. {
+            if round < 60 && (open.is_empty() || random.random_bool(0.55)) {
+                let (command, keys, writes) = COMMANDS[random.random_range(0..COMMANDS.len())];
+                if keys != 0 {
+                    open.insert(driver.pipeline.next_number(), (keys, writes));
+                }
+                driver.send(command);
+            } else if open.is_empty() {
+                break;
+            } else {
+                let running = driver.running();
+                let call = running[random.random_range(0..running.len())];
+                driver.end(call, &Fault::TimedOut);
+                open.remove(&call);
+            }
+            let is_free = |&(&call, &(keys, writes)): &(&u64, &(u8, bool))| {
+                let mut earlier = open.range(..call).map(|(_, footprint)| footprint);
+                earlier.all(|&(others, wrote)| keys & others == 0 || !(writes || wrote))
+            };
+            let free: Vec<u64> = open.iter().filter(is_free).map(|(call, _)| *call).collect();
+            assert_eq!(driver.running(), free, "seed {seed}, round {round}");
+            while driver.pipeline.pop_ready().is_some() {}
+        }
+        assert!(driver.pipeline.is_empty(), "seed {seed}");
+        assert_eq!(driver.pipeline.held_bytes(), 0, "seed {seed}");
+    }
+}

@@ -1,0 +1,87 @@
+//! The deterministic simulator, in which time, network, disks and crashes all derive from one seed.
+//!
+//! It is the second shell around the pure core, and runs the production control plane, shards, log
+//! and codecs unchanged. A [`Scenario`] describes the cluster ([`Options`]), the faults and the
+//! client requests. [`run()`] executes it from cluster bootstrap to the final checks and returns an
+//! [`Outcome`]. The same scenario always produces the same run, event by event.
+//!
+//! ```
+//! # mod peerage { pub use peerage_sim as sim; }
+//! use peerage::sim::{self, Options, Scenario};
+//!
+//! let calm = Options { duration_us: 2_000_000, ..Options::calm(7) };
+//! let outcome = sim::run(Scenario::of("two calm seconds", calm), false);
+//! assert!(outcome.violations.is_empty());
+//! assert!(outcome.acknowledged > 0);
+//! ```
+//!
+//! [`Scenario::random`] generates a scenario from a seed, with each kind of fault enabled in about
+//! half of all seeds (swarm testing). [`Scenario::from_toml`] reads a scenario file
+//! (docs/simulations.md), and [`shrink()`] minimises a failing scenario. To test your own program,
+//! see [`application`].
+//!
+//! Times are virtual, in microseconds. Nodes are indexed from 0 (their "place") and are named n1,
+//! n2 and so on in output.
+//!
+//! This crate has no stable interface. Programs use the released items in `peerage::sim`.
+
+#![allow(missing_docs, reason = "some items are public only for the command line")]
+
+mod aliases;
+pub mod application;
+mod cache;
+mod clients;
+mod consumers;
+mod convergent;
+mod faults;
+#[cfg(test)]
+mod healing;
+pub mod oracle;
+mod ordered;
+mod pipelines;
+mod races;
+pub mod report;
+mod resp;
+mod run;
+mod scenario;
+mod search;
+mod shrink;
+#[cfg(test)]
+mod siblings;
+pub mod strength;
+mod subscribers;
+mod trace;
+mod transactions;
+mod world;
+
+pub use faults::{
+    Area, BadWrite, CATALOGUE, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, Kind,
+    LinkFault, NodeFault, Part, RingStep, RotTarget, Shape,
+};
+pub use ordered::{Conditional, LogOptions, Verb};
+pub use run::{Outcome, run};
+pub use scenario::file::ParseError;
+pub use scenario::options::Options;
+pub use scenario::{
+    Action, Answered, Context, Expectation, Forgery, ONLY_IF, Operation, OptionsDrawExt,
+    OptionsExt, Request, Scenario, ScenarioExt, Step,
+};
+pub use shrink::{Progress, Shrunk, shrink};
+pub use trace::payload::{Facts, Parcel, Told};
+pub use trace::{EventId, Lane, MARK_EVENTS, Trace, TraceEvent};
+pub use world::disk::{Damage, DiskFaults, SECTOR_BYTES, SimDisk, Unsynced, WriteTarget};
+pub use world::network::{Copy, Network, NetworkFaults, Place};
+pub use world::{Tally, World};
+
+// The released names of these types.
+#[doc(hidden)]
+pub use self::{
+    BadWrite as Astray, CrashKind as Dying, DirectoryOps as Names, ParseError as Complaint,
+    RotTarget as Rotting, WriteTarget as Instead,
+};
+
+/// Whether measuring tests run their long form.
+#[cfg(test)]
+fn is_full() -> bool {
+    std::env::var_os("PEERAGE_FULL").is_some_and(|value| value == "1")
+}
