@@ -49,8 +49,6 @@ pub struct Worker {
     /// work.
     completed: VecDeque<Input>,
     output: Output,
-    /// The puts recorded for an observer; `None` if there is no observer, as in production.
-    observer: Option<Vec<(Seq, Batch)>>,
 }
 
 /// A reply waiting for durability, with its deadline and the error to send if that passes.
@@ -101,20 +99,19 @@ impl Worker {
             reports: HeldBack::default(),
             completed: VecDeque::new(),
             output: Output::default(),
-            observer: None,
         }
     }
 
     /// Makes the worker record every put for [`Worker::take_observed`].
     #[must_use]
     pub fn observed(mut self) -> Self {
-        self.observer = Some(Vec::new());
+        self.store.observed = Some(Vec::new());
         self
     }
 
     /// The puts since the last call, if they are being recorded.
     pub fn take_observed(&mut self) -> impl Iterator<Item = (Seq, Batch)> + use<> {
-        self.observer.as_mut().map(std::mem::take).unwrap_or_default().into_iter()
+        self.store.observed.as_mut().map(std::mem::take).unwrap_or_default().into_iter()
     }
 
     /// Logged batches that are not known to be done.
@@ -320,13 +317,11 @@ impl Worker {
         let due = self.shard.deadline().is_some_and(|deadline| deadline <= now.mono);
         let tick = (due || self.store.has_found_corruption()).then_some(Input::Tick);
         let inputs = self.completed.drain(..).chain(tick).chain(inputs.drain(..));
-        let (shard, output) = (&mut self.shard, &mut self.output);
-        match &mut self.observer {
-            None => run_steps(shard, now, inputs, &mut self.store, output),
-            Some(puts) => {
-                let mut table = Observed { store: &mut self.store, puts };
-                run_steps(shard, now, inputs, &mut table, output);
-            }
+        for input in inputs {
+            self.shard.step(now, input, &mut self.store, &mut self.output);
+        }
+        if self.shard.has_work() {
+            self.shard.work(now, &mut self.store, &mut self.output, TURN_UNITS);
         }
         self.store.budget.shard = self.shard.memory_use();
         self.store.evicts = self.shard.has_evicting_buckets();
@@ -406,100 +401,6 @@ impl Worker {
     /// Whether the next turn has something to do at once.
     pub fn has_work(&self) -> bool {
         !self.completed.is_empty() || self.store.has_found_corruption() || self.shard.has_work()
-    }
-}
-
-/// Steps every input, then does a slice of the jobs.
-fn run_steps<T: Table>(
-    shard: &mut Shard,
-    now: Now,
-    inputs: impl Iterator<Item = Input>,
-    table: &mut T,
-    output: &mut Output,
-) {
-    for input in inputs {
-        shard.step(now, input, table, output);
-    }
-    if shard.has_work() {
-        shard.work(now, table, output, TURN_UNITS);
-    }
-}
-
-/// A store wrapper that records every put.
-struct Observed<'a> {
-    store: &'a mut Store,
-    puts: &'a mut Vec<(Seq, Batch)>,
-}
-
-impl Table for Observed<'_> {
-    fn get(&mut self, key: &Key) -> (Lookup, Seq) {
-        self.store.get(key)
-    }
-
-    fn cause(&mut self, key: &Key) -> Cause {
-        self.store.cause(key)
-    }
-
-    fn plain_event(&mut self, key: &Key) -> Option<Dot> {
-        self.store.plain_event(key)
-    }
-
-    fn put(&mut self, batch: Batch) -> Seq {
-        let seq = self.store.put(batch.clone());
-        self.puts.push((seq, batch));
-        seq
-    }
-
-    fn adopt(&mut self, partition: PartitionId, clock: &PartitionClock) -> Seq {
-        self.store.adopt(partition, clock)
-    }
-
-    fn page(&mut self, from: Token, to: Token, max: usize, out: &mut Vec<IndexEntry>) {
-        self.store.page(from, to, max, out);
-    }
-
-    fn read(&mut self, entry: &IndexEntry) -> (Option<(Key, Lookup)>, Seq) {
-        self.store.read(entry)
-    }
-
-    fn take_damaged(&mut self) -> Vec<Token> {
-        self.store.take_damaged()
-    }
-
-    fn count(&self, partition: PartitionId, bucket: BucketId) -> u64 {
-        self.store.count(partition, bucket)
-    }
-
-    fn count_with_ttl(&self, partition: PartitionId, bucket: BucketId) -> u64 {
-        self.store.count_with_ttl(partition, bucket)
-    }
-
-    fn undurable_bytes(&self) -> usize {
-        self.store.undurable_bytes()
-    }
-
-    fn is_full(&self) -> bool {
-        self.store.is_full()
-    }
-
-    fn headroom(&self) -> Option<usize> {
-        self.store.headroom()
-    }
-
-    fn is_out_of_memory(&self) -> bool {
-        self.store.is_out_of_memory()
-    }
-
-    fn pressure(&self) -> Pressure {
-        self.store.pressure()
-    }
-
-    fn touch(&mut self, token: Token) {
-        self.store.touch(token);
-    }
-
-    fn move_hand(&mut self, tokens: (Token, Token), buckets: &[BucketId]) -> HandMove {
-        self.store.move_hand(tokens, buckets)
     }
 }
 

@@ -97,6 +97,8 @@ pub struct Store {
     damaged_reads: u64,
     /// Tokens of corrupt records not yet reported to the shard.
     damaged: Vec<Token>,
+    /// A copy of each put, for the simulator's oracles; `None` in production.
+    pub(crate) observed: Option<Vec<(Seq, Batch)>>,
 }
 
 /// A batch's buffer sizes, used to preallocate the next batch. Consecutive turns are similar, and a
@@ -177,6 +179,7 @@ impl Store {
     pub(super) fn new(parts: TableParts) -> Self {
         let tail_bytes = tail_bytes(parts.cache_bytes);
         Self {
+            observed: None,
             index: parts.index,
             counts: parts.counts,
             ttl_counts: parts.ttl_counts,
@@ -647,6 +650,9 @@ impl Table for Store {
         assert!(!batch.records.is_empty(), "a batch holds a record");
         self.last_seq = Seq(self.last_seq.0 + 1);
         let seq = self.last_seq;
+        if let Some(observed) = &mut self.observed {
+            observed.push((seq, batch.clone()));
+        }
         if self.outgoing.puts.is_empty() {
             self.outgoing.bytes = self.tail.take_room(self.last_capacity.bytes);
             self.outgoing.puts.reserve(self.last_capacity.puts);
