@@ -15,6 +15,7 @@ pub mod encoding;
 #[cfg(test)]
 mod fuzz;
 pub mod hash;
+pub mod legacy;
 pub mod limits;
 pub mod planted;
 pub mod prefetch;

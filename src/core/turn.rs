@@ -11,19 +11,19 @@ use std::collections::{BTreeSet, VecDeque};
 use smallvec::SmallVec;
 
 use crate::api::search::Definition;
-use crate::api::{BucketChange, Cause, Replication, Reply};
-use crate::causality::{Dot, NodeId, PartitionClock};
+use crate::api::{BucketChange, Replication, Reply};
+use crate::causality::NodeId;
 use crate::cluster::RoundTrips;
 use crate::cluster::ring::ShardReport;
-use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
 use crate::redis::pubsub::{Change, Delivery, Subscriber};
 use crate::search::Job;
 use crate::shard::{
-    Batch, Counters, Divergence, HandMove, HintsHeld, IndexEntry, Input, Late, Lookup,
-    MemoryBudget, Message, Output, Pressure, Seq, Shard, SiteLags, Table, Ticket,
+    Batch, Counters, Divergence, HintsHeld, Input, Late, MemoryBudget, Message, Output, Seq, Shard,
+    SiteLags, Table, Ticket,
 };
 use crate::store::{DiskDone, DiskError, ReadId, ReadRequest, Store, WalBatch, WalNotification};
 use crate::time::{ClockCheck, ClockRange, Mono, Now};
@@ -135,19 +135,9 @@ impl Worker {
         self.shard.take_replication_changed().then(|| self.shard.replication().cloned())
     }
 
-    #[doc(hidden)]
-    pub fn take_replication_news(&mut self) -> Option<Option<Replication>> {
-        self.take_replication_update()
-    }
-
     /// The total of this shard's hints, if it changed since the last call.
     pub fn take_hint_update(&mut self) -> Option<HintsHeld> {
         self.shard.take_hint_update()
-    }
-
-    #[doc(hidden)]
-    pub fn take_hint_news(&mut self) -> Option<HintsHeld> {
-        self.take_hint_update()
     }
 
     /// The shard's newest durable report for the control plane, if there is one since the last
@@ -167,11 +157,6 @@ impl Worker {
     /// replica.
     pub fn take_non_replica_requests(&mut self) -> u64 {
         self.shard.take_non_replica_requests()
-    }
-
-    #[doc(hidden)]
-    pub fn take_detours(&mut self) -> u64 {
-        self.take_non_replica_requests()
     }
 
     /// The shard's counters since it started.
@@ -284,11 +269,6 @@ impl Worker {
             self.durable = upto;
             self.completed.push_back(Input::Durable { upto });
         }
-    }
-
-    #[doc(hidden)]
-    pub fn on_note(&mut self, note: WalNotification) {
-        self.on_notification(note);
     }
 
     /// Handles the result of a disk read.

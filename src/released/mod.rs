@@ -3,6 +3,7 @@
 //! Items are exported by name, so that what the inner crates make public for each other stays out.
 //! `tests/released/public_items.txt` lists the result.
 
+mod adapters;
 pub mod api;
 pub mod causality;
 pub mod client;

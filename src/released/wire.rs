@@ -1,8 +1,8 @@
 //! The codecs: bytes to requests, replies to bytes. Slices in, buffers out; nothing waits here.
 
-pub use peerage_core::wire::{
-    Call, Connection, Facts, Gauges, detach, reply_bytes, too_many_clients, too_many_of_address,
-};
+pub use peerage_core::wire::{Facts, Gauges, too_many_clients, too_many_of_address};
+
+pub use super::adapters::wire::{Call, Connection, detach, reply_bytes};
 
 /// The peer protocol's framing: length, checksum, a fixed header and a payload.
 pub mod peer {

@@ -17,6 +17,7 @@ pub(crate) const PURE: &[&str] = &[
     "time",
     "causality",
     "api",
+    "legacy",
     "cluster",
     "shard",
     "redis",
@@ -38,9 +39,23 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("hash", &["limits"]),
     ("time", &["limits"]),
     ("causality", &["prefetch", "limits", "planted", "hash", "time"]),
-    ("api", &["limits", "hash", "time", "causality"]),
+    ("api", &["limits", "hash", "time", "causality", "legacy::consistency"]),
+    ("legacy", &[ANY_BELOW_SHELL, "cluster", "shard"]),
     ("config", VALUES),
-    ("cluster", &["limits", "planted", SOMETIMES, "hash", "time", "causality", "api", "seq"]),
+    (
+        "cluster",
+        &[
+            "limits",
+            "planted",
+            SOMETIMES,
+            "hash",
+            "time",
+            "causality",
+            "api",
+            "seq",
+            "legacy::zone",
+        ],
+    ),
     (
         "shard",
         &[
@@ -53,6 +68,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "causality",
             "api",
             "seq",
+            "legacy",
             "cluster",
             "redis",
             "search",
@@ -107,6 +123,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "cluster",
             "redis",
             "shard",
+            "legacy",
             "config",
         ],
     ),
@@ -173,6 +190,7 @@ const CRATES: &[(&str, &[&str])] = &[
     (
         "bytes",
         &[
+            "legacy",
             "redis",
             "search",
             "encoding",
@@ -206,7 +224,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("indicatif", &["cli"]),
     ("itoa", &["wire"]),
     ("libc", &["server"]),
-    ("postcard", &["api", "redis", "cluster", "shard", "store", "wire"]),
+    ("postcard", &["legacy", "api", "redis", "cluster", "shard", "store", "wire"]),
     ("proptest", &[]),
     ("rand", &["redis", "cluster", "shard", "store", "turn", SHELLS]),
     ("ring", &["redis", "cluster", "server", "cli"]),
@@ -215,6 +233,7 @@ const CRATES: &[(&str, &[&str])] = &[
     (
         "serde",
         &[
+            "legacy",
             "redis",
             "search",
             "hash",

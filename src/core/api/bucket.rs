@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Consistency, Fault, Level, Merge, Op, Request};
 use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
+use crate::legacy;
 use crate::limits::{BUCKETS_MAX, DATABASES, KEY_BYTES_MAX, RULES_MAX, VALUE_BYTES_CEILING};
 
 /// Longest name of a bucket, in bytes.
@@ -230,7 +231,7 @@ impl Buckets {
     }
 
     /// Applies the bucket's policy to a request: fills in unset options and checks value sizes.
-    pub fn apply(&self, request: &mut Request) -> Result<(), Fault> {
+    pub(crate) fn apply_policy(&self, request: &mut Request) -> Result<(), Fault> {
         let by_policy = std::mem::take(&mut request.by_policy);
         let Some(bucket) = request.op.bucket().filter(|bucket| !bucket.is_internal()) else {
             return Ok(());
@@ -241,9 +242,9 @@ impl Buckets {
         }
         let policy = self.policy_in_effect(bucket);
         if by_policy && (entry.is_some() || policy != Policy::default()) {
-            request.level = policy.level;
-            request.r = request.r.or(policy.r);
-            request.w = request.w.or(policy.w);
+            let [r, w] = policy.numbers();
+            request.level = policy.consistency();
+            (request.r, request.w) = (request.r.or(r), request.w.or(w));
         }
         policy.check_values(&request.op)
     }
@@ -313,10 +314,12 @@ impl BucketChange {
         let bytes = self.value_bytes_max.map(|bytes| Some(bytes).filter(|&bytes| bytes > 0));
         let consistency = self.consistency().unwrap_or(policy.consistency());
         let ([r, w], [old_r, old_w]) = (self.numbers(), policy.numbers());
+        let (level, [r, w]) =
+            legacy::consistency::encode(consistency, [number(r, old_r), number(w, old_w)]);
         Policy {
-            level: consistency.level(),
-            r: consistency.encode(number(r, old_r)),
-            w: consistency.encode(number(w, old_w)),
+            level,
+            r,
+            w,
             view: self.view.unwrap_or(policy.view),
             value_bytes_max: bytes.unwrap_or(policy.value_bytes_max),
         }
@@ -412,12 +415,12 @@ mod tests {
         let key = Key::new(BucketId::named("strict"), "k".into());
         let read = Request::new(Op::Get { key: key.clone() });
         let mut open = Request { by_policy: true, ..read.clone() };
-        buckets.apply(&mut open).unwrap();
-        assert_eq!((open.level, open.r, open.by_policy), (Level::Strict, Some(2), false));
+        buckets.apply_policy(&mut open).unwrap();
+        assert_eq!((open.level, open.r, open.by_policy), (Consistency::Strict, Some(2), false));
         let mut named = Request { level: Level::One, ..read.clone() };
-        buckets.apply(&mut named).unwrap();
-        assert_eq!((named.level, named.r), (Level::One, None));
-        assert_eq!(Buckets::default().apply(&mut open), Err(Fault::NoBucket));
+        buckets.apply_policy(&mut named).unwrap();
+        assert_eq!((named.level, named.r), (Consistency::One, None));
+        assert_eq!(Buckets::default().apply_policy(&mut open), Err(Fault::NoBucket));
     }
 
     #[test]
@@ -435,7 +438,7 @@ mod tests {
         for (op, is_taken) in
             [(put("ab"), true), (put("abc"), false), (batch("ab"), true), (batch("abc"), false)]
         {
-            let done = buckets.apply(&mut Request::new(op));
+            let done = buckets.apply_policy(&mut Request::new(op));
             assert_eq!(done.is_ok(), is_taken, "{done:?}");
         }
     }

@@ -1,16 +1,10 @@
 //! The request of the change feed, and its reply.
-//!
-//! [`Reply`] is released and cannot grow, so a [`ChangeBatch`] travels as a page: its keys, and
-//! then one key of an internal bucket that holds the rest.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Command, Op, Page, Read, Reply};
-use crate::hash::{BucketId, Key, Token};
-
-/// Marks the last item of a page that is a batch. Nothing is stored in it.
-const TRAILER_BUCKET: BucketId = BucketId(u32::MAX - 31);
+use super::{Command, Op, Read};
+use crate::hash::{BucketId, Key};
 
 /// Asks which keys have changed since a cursor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +31,7 @@ pub(crate) struct KeyFilter {
 
 /// One reply of the feed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ChangeBatch {
+pub struct ChangeBatch {
     /// Inclusive slot ranges whose keys are sent again. They come before the items.
     pub(crate) resets: Vec<(u16, u16)>,
     /// Each changed key with its state, or `None` if it is gone.
@@ -60,27 +54,5 @@ impl KeyFilter {
         bucket == self.bucket
             && key.starts_with(&self.prefix)
             && (self.allowed.is_empty() || self.allowed.iter().any(|it| key.starts_with(it)))
-    }
-}
-
-impl ChangeBatch {
-    pub(crate) fn into_reply(self) -> Reply {
-        let Self { resets, mut items, cursor, is_caught_up } = self;
-        let rest = postcard::to_stdvec(&(resets, cursor, is_caught_up));
-        let bytes = rest.expect("it is encoded into memory").into();
-        items.push((Key { token: Token(0), bucket: TRAILER_BUCKET, bytes, mark: 0 }, None));
-        Reply::Page(Page { items, next: Token(0) })
-    }
-
-    /// Whether a page was made by [`ChangeBatch::into_reply`].
-    pub(crate) fn is_in(page: &Page) -> bool {
-        page.items.last().is_some_and(|(key, _)| key.bucket == TRAILER_BUCKET)
-    }
-
-    /// The reverse of [`ChangeBatch::into_reply`].
-    pub(crate) fn of_page(mut page: Page) -> Option<Self> {
-        let (trailer, _) = page.items.pop().filter(|(key, _)| key.bucket == TRAILER_BUCKET)?;
-        let (resets, cursor, is_caught_up) = postcard::from_bytes(&trailer.bytes).ok()?;
-        Some(Self { resets, items: page.items, cursor, is_caught_up })
     }
 }

@@ -17,12 +17,15 @@ mod fault;
 mod merge;
 mod parts;
 mod placed_bucket;
+mod reply;
+mod request;
 mod request_id;
 pub mod scope;
 pub mod search;
 pub mod search_fields;
 mod session;
 pub mod transaction;
+pub(crate) mod value;
 mod verify;
 
 use bytes::Bytes;
@@ -45,13 +48,16 @@ pub use fault::{Fault, Outcome};
 pub use merge::Merge;
 pub use parts::{Download, STAGING_BUCKET, Upload};
 pub use placed_bucket::PlacedBucket;
+pub use reply::Reply;
+pub(crate) use request::is_default_timeout;
+pub use request::{Request, Variation};
 pub use request_id::{Attempt, RequestId, SEVERAL_KEYS, may_have_more_keys, print_of_part};
 pub use search::{Search, Searched};
 pub use session::{IN_SESSION, Session, SessionExt};
 pub use transaction::{Broadcast, BroadcastExt, Transaction};
 pub use verify::{Compared, Standing, VERIFIED_MAX, Verified};
 
-use crate::causality::{Dot, Entry, NodeId, PartitionClock, SessionPart, VersionVector};
+use crate::causality::{Dot, Entry, NodeId, PartitionClock, VersionVector};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::time::Hlc;
 
@@ -73,41 +79,6 @@ pub enum Level {
     Strict,
     /// Every replica.
     All,
-}
-
-/// One client operation with its options.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Request {
-    /// The operation.
-    pub op: Op,
-    /// The consistency level.
-    pub level: Level,
-    /// True if the client chose no level, so the bucket's policy applies. The shard that accepts
-    /// the request resolves this; it is not sent to other nodes.
-    pub by_policy: bool,
-    /// Overrides the level's read quorum. A value above the replica count fails with `bad_level`.
-    pub r: Option<u8>,
-    /// Overrides the level's write quorum. A value above the replica count fails with `bad_level`.
-    pub w: Option<u8>,
-    /// Remaining timeout in milliseconds. Every node that forwards the request reduces it.
-    pub left_ms: u32,
-    /// The client's idempotency key. If `None`, the coordinator generates one when needed.
-    pub request_id: Option<RequestId>,
-    /// Whether another attempt of this request may have been applied.
-    pub attempt: Attempt,
-    /// Whether the reply to a single-key write includes the replaced value (for [`Op::Expire`], the
-    /// current value). [`Op::Count`] then takes each partition's largest count, which may include
-    /// deleted keys. [`Op::Verify`] with `keys` then reports only contents that have diverged, and
-    /// its cursors are slots instead of partitions. [`Op::Scan`] then also lists the keys that have
-    /// expired and are not purged yet.
-    pub previous: bool,
-    /// Whether the reply includes the context token and vector clock. Building them costs as much
-    /// as the read, and plain commands need neither. Not sent to other nodes, which always build
-    /// them.
-    pub context: bool,
-    /// The client's session state, if it uses a session. A read must then reflect every event in
-    /// it, and a batch reports its dots.
-    pub session: Option<Box<SessionPart>>,
 }
 
 /// A client operation on a shard. Key and value sizes have already been checked against the limits.
@@ -255,54 +226,6 @@ pub struct Scan {
     pub values: bool,
 }
 
-/// The reply to a [`Request`]. Every request gets exactly one, by its deadline.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reply {
-    /// Reply to [`Op::Get`].
-    Read(Read),
-    /// Reply to [`Op::Put`], [`Op::Delete`] and [`Op::Expire`].
-    Written(Written),
-    /// Reply to [`Op::Batch`].
-    BatchWritten {
-        /// Number of keys.
-        count: u32,
-        /// Whether the batch is isolated: a reader that saw one new value never sees an older value
-        /// of another of its keys.
-        isolated: bool,
-        /// The dots of the writes, if the request carried a session. All are listed, because a
-        /// replica may receive some of the writes without the others.
-        events: Vec<(PartitionId, Dot)>,
-    },
-    /// Reply to [`Op::Scan`].
-    Page(Page),
-    /// Reply to [`Op::Count`].
-    Count(u64),
-    /// Reply to [`Op::Explain`].
-    Explained(Explained),
-    /// Reply to [`Op::Conflicts`].
-    Conflicts(Conflicts),
-    /// Reply to [`Op::Outcome`].
-    Outcome(Settled),
-    /// The request failed. The fault says whether anything may have been applied.
-    Fault(Fault),
-    /// Reply to [`Op::Expire`] when the expiry did not change or the key does not exist.
-    Unchanged {
-        /// Whether the key has a value.
-        existed: bool,
-        /// The value, if requested.
-        shown: Option<Bytes>,
-    },
-    /// Reply to [`Op::Verify`].
-    Verified(Verified),
-    /// Reply to [`Op::Define`]: the change is in the layout as of this epoch.
-    Defined {
-        /// The layout epoch.
-        epoch: u64,
-    },
-    /// Reply to [`Op::Search`].
-    Searched(Box<Searched>),
-}
-
 /// The result of reading a key. An absent key has no siblings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Read {
@@ -430,49 +353,6 @@ pub struct Conflicts {
     pub items: Vec<(Key, Vec<Entry>)>,
     /// The cursor for the next page; `Token(0)` means the scan is complete.
     pub next: Token,
-}
-
-/// Whether the timeout of a new request is a default, which grows with the distance between sites.
-pub(crate) fn is_default_timeout(ms: u32) -> bool {
-    ms == crate::limits::READ_TIMEOUT_MS || ms == crate::limits::WRITE_TIMEOUT_MS
-}
-
-/// The timeout of a request whose client has asked for `ms`. It must not grow, and the released
-/// [`Request`] has no field to say so. So it is a millisecond short if it equals a default.
-pub(crate) fn chosen_timeout_ms(ms: u32) -> u32 {
-    ms - u32::from(is_default_timeout(ms))
-}
-
-impl Request {
-    /// A request for `op` with the default consistency level and timeout.
-    pub fn new(op: Op) -> Self {
-        let left_ms = if op.is_write() {
-            crate::limits::WRITE_TIMEOUT_MS
-        } else if matches!(op, Op::Search(_)) {
-            crate::limits::SEARCH_TIMEOUT_MS
-        } else {
-            crate::limits::READ_TIMEOUT_MS
-        };
-        Self {
-            op,
-            level: Level::default(),
-            by_policy: false,
-            r: None,
-            w: None,
-            left_ms,
-            request_id: None,
-            attempt: Attempt::First,
-            previous: false,
-            context: true,
-            session: None,
-        }
-    }
-
-    /// Whether the request returns the value that it replaces. Only one leader may execute such a
-    /// request: a second one would return the state that the first left behind.
-    pub fn takes(&self) -> bool {
-        self.previous && !matches!(self.op, Op::Expire { .. })
-    }
 }
 
 impl Op {

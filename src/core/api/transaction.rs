@@ -1,7 +1,6 @@
 //! Transactions and broadcasts: the requests behind MULTI, scripts, hashes, sets and PUBLISH.
 //!
-//! Both are answered with an encoded `redis::Evaluated`: in `Written::previous` if keys were
-//! written, and otherwise in `Unchanged::shown`.
+//! Both are answered with [`Reply::Evaluated`](super::Reply::Evaluated).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,17 +10,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::collection::Kind;
-use super::scope::{AccessScope, forbidden};
-use super::{Fault, PlacedBucket, Read};
+use super::scope::AccessScope;
+use super::{PlacedBucket, Read};
 use crate::causality::{ActorExt, Dot};
 use crate::hash::{BucketId, Key};
 use crate::time::Hlc;
 
-/// The first word of the statement that carries a scope. No command has this name.
-const SCOPE_WORD: &[u8] = b"(scope)";
-
 /// Redis commands that run as one unit: a MULTI block, a script, or one command.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Transaction {
     pub(crate) bucket: PlacedBucket,
@@ -38,14 +34,13 @@ pub struct Transaction {
     pub(crate) has_script: bool,
     /// The longest value that it may store.
     pub(crate) value_bytes_max: u64,
+    /// What its scripts are limited to. It needs feature level 3.
+    pub(crate) scope: Option<Box<AccessScope>>,
     /// Set for a single command that waits if it finds nothing. It is not sent to other nodes.
-    #[serde(skip)]
     pub(crate) wait: Option<Wait>,
     /// Set by the leader of the log: whether a run has asked for the keys of its bucket, and those
     /// keys for the current run.
-    #[serde(skip)]
     pub(crate) needs_listing: bool,
-    #[serde(skip)]
     pub(crate) listing: Option<Arc<Listing>>,
 }
 
@@ -161,32 +156,6 @@ pub enum Notice {
 impl Transaction {
     pub(crate) fn may_publish(&self) -> bool {
         self.has_publish || self.has_script
-    }
-
-    /// Limits its scripts to a scope, which needs feature level 3. The encoding of the fields is
-    /// frozen, so the scope is a last statement. A leader that does not know it aborts.
-    pub(crate) fn set_scope(&mut self, scope: &AccessScope) {
-        let encoded = postcard::to_stdvec(scope).expect("it is encoded into memory");
-        self.statements.push(Statement::new([SCOPE_WORD, &encoded].into_iter()));
-    }
-
-    /// Its scope, if it has one.
-    pub(crate) fn scope(&self) -> Result<Option<AccessScope>, Fault> {
-        let unreadable = |_error| forbidden("run a script on a leader that cannot read its scope");
-        self.encoded_scope().map(postcard::from_bytes).transpose().map_err(unreadable)
-    }
-
-    pub(crate) fn has_scope(&self) -> bool {
-        self.encoded_scope().is_some()
-    }
-
-    /// Its statements without the scope.
-    pub(crate) fn commands(&self) -> &[Statement] {
-        &self.statements[..self.statements.len() - usize::from(self.has_scope())]
-    }
-
-    fn encoded_scope(&self) -> Option<&[u8]> {
-        self.statements.last()?.frame.strip_prefix(SCOPE_WORD)
     }
 
     /// Bytes of its commands and scripts.

@@ -25,13 +25,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use crate::legacy::zone::{qualified_zone, split_zone};
 pub use bootstrap::intent::Intent;
 pub(crate) use journal::{SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4};
 pub(crate) use layout::extension::LEVEL_3;
 pub use layout::extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_MAX};
 pub use layout::placement::next as place;
 pub(crate) use layout::sites::SiteId;
-pub use layout::sites::{SITE_DEFAULT, check_site_name, qualified_zone, split_zone};
+pub use layout::sites::{SITE_DEFAULT, check_site_name};
 pub use layout::{
     CAPACITY_DEFAULT, ClusterId, ExtensionExt, Layout, LayoutExt, LayoutHash, LayoutSitesExt,
     Owners, Role, RoleExt,

@@ -26,12 +26,11 @@ pub(crate) mod options;
 pub mod pubsub;
 pub(crate) mod script;
 pub(crate) mod transaction;
-mod value;
 
+pub use crate::api::value::Evaluated;
+pub(crate) use crate::api::value::{Type, Value};
 pub(crate) use arguments::Arguments;
 pub(crate) use glob::Glob;
-pub use value::Evaluated;
-pub(crate) use value::{Type, Value};
 
 use crate::api::{Fault, Rejection};
 

@@ -106,6 +106,7 @@ impl Builder {
             has_publish: self.has_publish,
             has_script: self.has_script,
             value_bytes_max: value_bytes_max as u64,
+            scope: None,
             wait: None,
             needs_listing: false,
             listing: None,
@@ -149,7 +150,7 @@ pub(crate) fn is_unconditional(transaction: &Transaction) -> bool {
 
 /// Fails if the leader of a partition may not know one of the commands.
 pub(crate) fn check_feature_level(transaction: &Transaction, level: u32) -> Result<(), Fault> {
-    if level < 3 && transaction.has_scope() {
+    if level < 3 && transaction.scope.is_some() {
         return Err(needs_level(String::from("a script of a limited user"), 3));
     }
     let command = |statement| commands::find(Arguments::of(statement, transaction.bucket).at(0));

@@ -64,7 +64,7 @@ impl Features {
         }
         let settled = check_session(cx.view, &request).and_then(|()| match cx.view.layout() {
             Some(layout) => {
-                layout.buckets.apply(&mut request)?;
+                layout.buckets.apply_policy(&mut request)?;
                 cx.view.resolve_level(&mut request);
                 levels::raise_write(cx.view, &mut request);
                 check_database(cx.view, &request)

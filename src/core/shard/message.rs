@@ -1,11 +1,13 @@
 //! The data-plane messages between shards, used both across nodes and within one node.
+//!
+//! Between nodes they travel as [`crate::legacy::Message`].
 
 use serde::{Deserialize, Serialize};
 
 pub use super::relay::{Payload, Relay};
-pub use super::ring::RingMessage;
+pub use super::ring::{Requests, RequestsPage, RingMessage};
 use super::table::Stamp;
-use super::{Envelope, SearchMessage, ShardId};
+use super::{ChangesMessage, Envelope, SearchMessage, ShardId};
 use crate::api::{
     Attempt, BatchKind, Cause, Fault, Holding, Item, Reply, Request, RequestId, Scan,
 };
@@ -29,7 +31,7 @@ pub enum Route {
 }
 
 /// A request or response between shards.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     /// Asks a replica to coordinate a write, or a batch for one replica group.
     Forward {
@@ -289,10 +291,38 @@ pub enum Message {
     },
     /// A message of the Paxos log of a partition. Sent from feature level 2 on.
     Consensus(Box<Envelope>),
-    /// A message for ring changes, or any other one with its ring epoch.
+    /// A message for ring changes.
     Ring(RingMessage),
     /// A request to a search index, or its response. Sent only at feature level 2.
     Search(Box<SearchMessage>),
+    /// Any other message, with the ring epoch of the shard that sent it.
+    Fenced {
+        /// The ring epoch; never 0.
+        epoch: u32,
+        /// The message. On the wire it is a frame of its own kind with the epoch in the header.
+        message: Box<Self>,
+    },
+    /// Asks a replica for a page of its keys with a digest in place of each value, for VERIFY. The
+    /// response is a `PageReply`. Sent from feature level 3 on.
+    AskDigests {
+        /// The call id for the response.
+        call: CallId,
+        /// The partition.
+        partition: PartitionId,
+        /// Where the page begins.
+        cursor: Token,
+    },
+    /// Items for all holders in another site. Sent only in a cluster with sites.
+    Relay(Box<Relay>),
+    /// Keys of evicting buckets that were read. Sent from feature level 3 on.
+    Used {
+        /// The partition.
+        partition: PartitionId,
+        /// The tokens of the keys.
+        tokens: Vec<Token>,
+    },
+    /// A message of the change feed. Sent from feature level 3 on.
+    Changes(Box<ChangesMessage>),
 }
 
 /// One key in a `Replicate` message.
@@ -407,6 +437,21 @@ pub enum HoldWork {
 }
 
 impl Message {
+    /// The message with its sender's ring epoch. Epoch 0 needs no envelope.
+    #[inline]
+    pub(crate) fn fenced(self, epoch: u32) -> Self {
+        if epoch == 0 {
+            return self;
+        }
+        Self::Fenced { epoch, message: Box::new(self) }
+    }
+
+    /// The sender's ring epoch, and the message without its envelope.
+    #[inline]
+    pub fn unfenced(&self) -> (u32, &Self) {
+        if let Self::Fenced { epoch, message } = self { (*epoch, message) } else { (0, self) }
+    }
+
     /// Asks a replica to merge items that may not replace a corrupt record.
     pub(super) fn merge(
         call: CallId,
@@ -430,7 +475,7 @@ impl Message {
     }
 
     /// The remaining timeout in milliseconds, for requests that carry one.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others carry no timeout")]
     pub fn left_ms(&self) -> Option<u32> {
         match self {
             Self::Forward { request, .. } => Some(request.left_ms),
@@ -445,7 +490,7 @@ impl Message {
     }
 
     /// Updates the remaining timeout after a wait. Messages without a timeout are unchanged.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others carry no timeout")]
     pub fn set_left_ms(&mut self, left: u32) {
         match self {
             Self::Forward { request, .. } => request.left_ms = left,
@@ -474,6 +519,8 @@ impl Message {
             | Self::ClockSummary { partition, .. }
             | Self::CompareKeys { partition }
             | Self::Hint { partition, .. }
+            | Self::Used { partition, .. }
+            | Self::AskDigests { partition, .. }
             | Self::Hold { partition, .. }
             | Self::Apply { partition, .. }
             | Self::Release { partition, .. } => Route::Partition(*partition),
@@ -490,6 +537,9 @@ impl Message {
             | Self::Applied { call, .. } => Route::Shard(call.shard()),
             Self::Search(message) => message.route(),
             Self::Ring(message) => message.route(),
+            Self::Fenced { message, .. } => message.route(),
+            Self::Changes(message) => message.route(),
+            Self::Relay(relay) => Route::Partition(relay.partition),
         }
     }
 }

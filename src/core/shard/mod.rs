@@ -429,11 +429,6 @@ impl Shard {
         mem::take(&mut self.shared.non_replica_requests)
     }
 
-    #[doc(hidden)]
-    pub fn take_detours(&mut self) -> u64 {
-        self.take_non_replica_requests()
-    }
-
     /// Lowers the shard's limits to fit a budget. Call it before the first step.
     pub(crate) fn fit_memory(&mut self, budget: MemoryBudget) {
         self.shared.memory = budget;
@@ -530,11 +525,6 @@ impl Shard {
         mem::take(&mut self.features.consensus.has_replication_news)
     }
 
-    #[doc(hidden)]
-    pub fn take_replication_news(&mut self) -> bool {
-        self.take_replication_changed()
-    }
-
     /// Makes the blocked requests with these tickets reply at the next timer event, or as soon as
     /// their attempt has ended.
     pub(crate) fn end_waits(&mut self, tickets: &BTreeSet<Ticket>) {
@@ -562,11 +552,6 @@ impl Shard {
     /// The totals over all targets, if they changed since the last call.
     pub fn take_hint_update(&mut self) -> Option<HintsHeld> {
         self.features.hints.take_changed()
-    }
-
-    #[doc(hidden)]
-    pub fn take_hint_news(&mut self) -> Option<HintsHeld> {
-        self.take_hint_update()
     }
 
     /// The shard's progress if it has changed, and the put that must be durable before the control

@@ -59,7 +59,7 @@ impl Demand {
     }
 
     pub(super) fn of_read(request: &Request) -> Self {
-        let (level, number) = Consistency::decode(request.level, request.r);
+        let (level, number) = (request.level.with_number(request.r), request.r);
         let demand = Self { number, ..Self::at(level) };
         // `local` and `each` have no strict form that a request could name, and a replay needs one.
         let is_replay = || demand.is_by_site() && request.op.bucket() == Some(BATCH_LOG_BUCKET);
@@ -67,7 +67,7 @@ impl Demand {
     }
 
     pub(super) fn of_write(request: &Request) -> Self {
-        let (level, number) = Consistency::decode(request.level, request.w);
+        let (level, number) = (request.level.with_number(request.w), request.w);
         Self { number, is_write: true, ..Self::at(level) }
     }
 

@@ -8,7 +8,7 @@
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::message::{CallId, Message, ReplicaItem, RingMessage};
+use super::message::{CallId, Message, ReplicaItem};
 use super::{Context, Seq, ShardView, Table};
 use crate::api::Cause;
 use crate::causality::{NodeId, NodeTag};
@@ -53,7 +53,7 @@ impl Relay {
 
     /// Sends it to a holder in another site, which passes it on.
     pub(super) fn send<T: Table>(self, cx: &mut Context<'_, T>, depends_on: Seq, to: NodeId) {
-        cx.send(depends_on, to, Message::Ring(RingMessage::Relay(Box::new(self))));
+        cx.send(depends_on, to, Message::Relay(Box::new(self)));
     }
 
     /// Sends it once to each other site that holds the partition.

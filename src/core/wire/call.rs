@@ -20,8 +20,8 @@ use crate::api::collection::{self, Kind};
 use crate::api::convergent::entries::is_merged;
 use crate::api::scope::AccessScope;
 use crate::api::{
-    Access, AccessExt, Attempt, Command, Consistency, Explained, Fate, Fault, Level, Mode, Op,
-    Page, Read, Reply, Request, RequestId, Scan, Transaction,
+    Access, AccessExt, Attempt, Command, Consistency, Explained, Fate, Fault, Mode, Op, Page, Read,
+    Reply, Request, RequestId, Scan, Transaction,
 };
 use crate::causality::{ActorExt, Entry};
 use crate::cluster::Layout;
@@ -322,7 +322,7 @@ impl Call {
         let Work::Many(many) = &mut self.work else { return };
         let requests = many.requests.as_slice();
         let key = |request: &Request| {
-            let is_local = request.level == Level::One && !many.is_isolated();
+            let is_local = request.level == Consistency::One && !many.is_isolated();
             request.op.key().filter(|_| matches!(request.op, Op::Get { .. }) && !is_local).cloned()
         };
         let keys: Option<Vec<Key>> = requests.iter().map(key).collect();
@@ -595,11 +595,11 @@ impl Answer {
 
 /// The request that follows this reply to a blocking command, if it is still blocked.
 fn next_attempt(first: &Request, reply: &Reply) -> Option<Box<Request>> {
-    let Value::Blocked(statement, wait) = Evaluated::in_reply(reply)?.value else { return None };
+    let Value::Blocked(statement, wait) = &Evaluated::in_reply(reply)?.value else { return None };
     let mut request = Box::new(first.clone());
     let Op::Conditional(command) = &mut request.op else { return None };
     let Command::Transaction(transaction) = &mut **command else { return None };
-    (transaction.statements, transaction.wait) = (vec![*statement], Some(wait));
+    (transaction.statements, transaction.wait) = (vec![(**statement).clone()], Some(*wait));
     Some(request)
 }
 
@@ -698,6 +698,8 @@ fn hide_expired(reply: &mut Reply, unix_ms: u64) {
         Reply::Page(_)
         | Reply::Written(_)
         | Reply::Unchanged { .. }
+        | Reply::Evaluated { .. }
+        | Reply::Changes(_)
         | Reply::BatchWritten { .. }
         | Reply::Count(_)
         | Reply::Explained(_)
@@ -736,7 +738,7 @@ impl Many {
             return Err(reply);
         }
         let get = Request::new(Op::Get { key: explained.key.clone() });
-        let requests = vec![Request { level: Level::One, ..get }];
+        let requests = vec![Request { level: Consistency::One, ..get }];
         Ok(Box::new(Self { sent: 1, ..Self::new(requests, vec![Some(*reply), None], 1) }))
     }
 
@@ -848,6 +850,8 @@ impl Walk {
             Reply::Read(_)
             | Reply::Written(_)
             | Reply::Unchanged { .. }
+            | Reply::Evaluated { .. }
+            | Reply::Changes(_)
             | Reply::BatchWritten { .. }
             | Reply::Count(_)
             | Reply::Explained(_)
@@ -894,11 +898,15 @@ const DETACHED_BYTES_MAX: usize = 4 * 1024;
 /// Copies small values out of a reply that must wait for its client. Such a value is a slice of its
 /// whole turn's write buffer, which it would otherwise keep in memory.
 pub fn detach(reply: &mut Reply) {
-    let Reply::Read(read) = reply else { return };
-    for entry in &mut read.siblings {
-        if entry.payload.len() <= DETACHED_BYTES_MAX {
-            entry.payload = Bytes::copy_from_slice(&entry.payload);
+    fn copy(value: &mut Bytes) {
+        if value.len() <= DETACHED_BYTES_MAX {
+            *value = Bytes::copy_from_slice(value);
         }
+    }
+    if let Reply::Read(read) = reply {
+        read.siblings.iter_mut().for_each(|entry| copy(&mut entry.payload));
+    } else if let Reply::Evaluated { result, .. } = reply {
+        result.value.for_each_bulk(copy);
     }
 }
 
@@ -909,11 +917,9 @@ pub fn reply_bytes(reply: &Reply) -> usize {
             searched.hits().iter().map(|hit| hit.key.bytes.len() + hit.value.len()).sum()
         }
         Reply::Read(read) => read_bytes(read),
-        Reply::Page(page) => page
-            .items
-            .iter()
-            .map(|(key, read)| key.bytes.len() + read.as_ref().map_or(0, read_bytes))
-            .sum(),
+        Reply::Page(page) => items_bytes(&page.items),
+        Reply::Changes(batch) => items_bytes(&batch.items) + batch.cursor.len(),
+        Reply::Evaluated { result, .. } => result.value.bytes(),
         Reply::Conflicts(conflicts) => conflicts
             .items
             .iter()
@@ -930,6 +936,10 @@ pub fn reply_bytes(reply: &Reply) -> usize {
         | Reply::Outcome(_)
         | Reply::Fault(_) => 0,
     }
+}
+
+fn items_bytes(items: &[(Key, Option<Read>)]) -> usize {
+    items.iter().map(|(key, read)| key.bytes.len() + read.as_ref().map_or(0, read_bytes)).sum()
 }
 
 fn read_bytes(read: &Read) -> usize {

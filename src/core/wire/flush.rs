@@ -8,7 +8,7 @@ use std::vec;
 use bytes::Bytes;
 
 use super::call::Walked;
-use crate::api::{Op, Reply, Request, Scan, WriteContext};
+use crate::api::{Op, Reply, Request, Scan, Variation, WriteContext};
 use crate::hash::{BucketId, Token};
 
 /// Keys of one page; far fewer than may wait for the disk at a shard.
@@ -79,8 +79,11 @@ impl Flush {
         let (cursor, prefix, pattern) = (self.walked.next, Bytes::new(), Bytes::new());
         let scan = Scan { bucket, cursor, limit: PAGE_KEYS, prefix, pattern, values: false };
         // Expired keys are deleted too, or DBSIZE would count them until they are purged.
-        self.requests =
-            vec![Request { previous: true, ..self.request(Op::Scan(scan)) }].into_iter();
+        self.requests = vec![Request {
+            variation: Some(Variation::WithExpired),
+            ..self.request(Op::Scan(scan))
+        }]
+        .into_iter();
     }
 
     fn request(&self, op: Op) -> Request {

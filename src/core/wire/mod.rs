@@ -148,11 +148,6 @@ impl Connection {
         self.session.access.is_authenticated()
     }
 
-    #[doc(hidden)]
-    pub fn is_let_in(&self) -> bool {
-        self.is_authenticated()
-    }
-
     /// The number of failed authentication attempts since the last call.
     pub fn take_failures(&mut self) -> u32 {
         self.session.access.take_failures()

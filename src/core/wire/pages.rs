@@ -7,7 +7,6 @@
 use std::vec;
 
 use super::call::Replies;
-use crate::api::changes::ChangeBatch;
 use crate::api::collection::paged::Head;
 use crate::api::collection::{self, Kind};
 use crate::api::{Command, Fault, Op, Read, Reply, Request, Transaction};
@@ -95,8 +94,8 @@ impl PageReads {
     /// For replies whose values are shown.
     pub(super) fn of_values(mut replies: Replies, shown: Shown<'_>) -> Self {
         let (mut commands, mut positions, mut total) = (Vec::new(), Vec::new(), 0);
-        let is_feed = replies.as_slice().iter().any(is_batch);
-        if let (Replies::One(reply), false) = (&mut replies, is_feed) {
+        let is_feed = replies.as_slice().iter().any(|it| matches!(it, Reply::Changes(_)));
+        if let Replies::One(reply) = &mut replies {
             shorten_page(reply, shown);
         }
         let mut refusal = None;
@@ -148,28 +147,19 @@ impl PageReads {
         };
         match (first.expect("a position is that of a reply"), reply) {
             (Reply::Read(old), Reply::Read(new)) => replace(old, new),
-            (Reply::Page(page), Reply::Read(new)) => {
-                let old = page.items.get_mut(position).and_then(|(_, read)| read.as_mut());
-                replace(old.expect("a position is that of a read"), new);
-            }
+            (Reply::Page(page), Reply::Read(new)) => replace_item(&mut page.items, position, new),
+            (Reply::Changes(it), Reply::Read(new)) => replace_item(&mut it.items, position, new),
             (Reply::Conflicts(list), Reply::Read(new)) => {
                 list.items.get_mut(position).expect("a position is that of a key").1 = new.siblings;
             }
-            (Reply::Fault(_), _) => {}
             // The change feed goes on without a leader, and shows the head.
-            (first, _) if is_batch(first) => {}
+            (Reply::Changes(_) | Reply::Fault(_), _) => {}
             (first, fault) => *first = fault,
         }
-        if let (0, [Reply::Page(page)]) = (self.missing, self.replies.as_mut_slice())
-            && !ChangeBatch::is_in(page)
-        {
+        if let (0, [Reply::Page(page)]) = (self.missing, self.replies.as_mut_slice()) {
             page.items.retain(|(_, read)| read.as_ref().is_none_or(|it| !it.siblings.is_empty()));
         }
     }
-}
-
-fn is_batch(reply: &Reply) -> bool {
-    matches!(reply, Reply::Page(page) if ChangeBatch::is_in(page))
 }
 
 /// The siblings of each key in a reply, with the key if the reply names it.
@@ -179,6 +169,8 @@ fn items(reply: &Reply) -> smallvec::SmallVec<[(Option<&Key>, &[Entry]); 1]> {
     }
     if let Reply::Page(page) = reply {
         page.items.iter().map(|(key, read)| (Some(key), siblings(read.as_ref()))).collect()
+    } else if let Reply::Changes(batch) = reply {
+        batch.items.iter().map(|(key, read)| (Some(key), siblings(read.as_ref()))).collect()
     } else if let Reply::Conflicts(conflicts) = reply {
         conflicts.items.iter().map(|(key, siblings)| (Some(key), &siblings[..])).collect()
     } else {
@@ -201,6 +193,11 @@ fn shorten_page(reply: &mut Reply, shown: Shown<'_>) {
     {
         page.next = next.token.with_cluster_tag(page.next.cluster_tag());
     }
+}
+
+fn replace_item(items: &mut [(Key, Option<Read>)], position: usize, new: Read) {
+    let old = items.get_mut(position).and_then(|(_, read)| read.as_mut());
+    replace(old.expect("a position is that of a read"), new);
 }
 
 /// A session must remember the versions that the leader has shown.

@@ -4,7 +4,6 @@
 //! passes the call through [`Call::confine`](super::Call::confine), which uses this file. A request
 //! that is not recognised here is refused.
 
-use crate::api::changes::ChangeBatch;
 use crate::api::scope::{AccessScope, forbidden};
 use crate::api::search::Search;
 use crate::api::transaction::{Notice, Transaction};
@@ -43,13 +42,10 @@ pub(super) fn confine_scan(scan: &mut Scan, scope: &AccessScope) -> Result<(), F
     scope.check_bucket(scan.bucket)
 }
 
-/// Removes the keys outside the scope from a list of keys.
+/// Removes the keys outside the scope from a list of keys. Replicas filter the change feed.
 pub(super) fn filter(reply: &mut Reply, scope: &AccessScope) {
     if let Reply::Page(page) = reply {
-        // The replicas have filtered the change feed.
-        if !ChangeBatch::is_in(page) {
-            page.items.retain(|(key, _)| scope.has_key(key));
-        }
+        page.items.retain(|(key, _)| scope.has_key(key));
     } else if let Reply::Conflicts(conflicts) = reply {
         conflicts.items.retain(|(key, _)| scope.has_key(key));
     }
@@ -91,7 +87,7 @@ fn confine_transaction(transaction: &mut Transaction, scope: &AccessScope) -> Re
         {
             *key = transaction.bucket.key(scope.any_key_name());
         }
-        transaction.set_scope(scope);
+        transaction.scope = Some(Box::new(scope.clone()));
     }
     for statement in &transaction.statements {
         let arguments = Arguments::of(statement, transaction.bucket);

@@ -27,7 +27,7 @@ pub(super) fn record(session: &mut SessionToken, asked: &[Asked], replies: &Repl
             if asked.is_empty()
                 && let Some(result) = Evaluated::in_reply(reply)
             {
-                for (partition, dot) in result.events {
+                for &(partition, dot) in &result.events {
                     session.note(ring, partition, &only(dot));
                 }
             }
@@ -53,9 +53,13 @@ fn record_one(session: &mut SessionToken, (place, sent): &Asked, reply: &Reply, 
     let partition = place.partition(ring.partitions);
     match reply {
         Reply::Read(read) => session.settle(ring, partition, sent, &read.unsettled),
-        Reply::Written(written) => session.note(ring, partition, &only(written.dot)),
+        Reply::Written(written) | Reply::Evaluated { written: Some(written), .. } => {
+            session.note(ring, partition, &only(written.dot))
+        }
         Reply::BatchWritten { .. }
         | Reply::Unchanged { .. }
+        | Reply::Evaluated { written: None, .. }
+        | Reply::Changes(_)
         | Reply::Page(_)
         | Reply::Count(_)
         | Reply::Explained(_)

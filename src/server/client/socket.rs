@@ -159,7 +159,10 @@ impl Shell {
         // The expected reply size is already counted.
         let more = bytes.saturating_sub(client.expected_bytes());
         // Never refuse a write's reply: the write was applied, and the value it replaced is gone.
-        let is_read = !matches!(*reply, Reply::Written(_) | Reply::Unchanged { .. });
+        let is_read = !matches!(
+            *reply,
+            Reply::Written(_) | Reply::Unchanged { .. } | Reply::Evaluated { .. }
+        );
         if is_read && bytes > PRESSURE_READ_BYTES && self.is_full(more) {
             client.on_out_of_memory(number, bytes);
         } else {

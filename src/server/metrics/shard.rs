@@ -38,7 +38,7 @@ impl ShardMetrics {
     pub(crate) fn on_reply(&self, reply: &Reply) {
         if matches!(reply, Reply::Read(read) if read.siblings.len() > 1) {
             self.sibling_reads.add(1);
-        } else if matches!(reply, Reply::Written(written) if written.siblings > 1) {
+        } else if reply.written().is_some_and(|written| written.siblings > 1) {
             self.sibling_writes.add(1);
         } else if let Reply::Fault(fault) = reply {
             let mut faults = self.faults.lock().unwrap_or_else(PoisonError::into_inner);

@@ -108,7 +108,7 @@ impl Outgoing {
     /// Adds a message for `to`.
     pub(crate) fn add(&mut self, to: NodeId, message: Message) {
         let (bytes, count) = self.0.entry(to).or_default();
-        match peer::encode(&Frame::Shard(message), bytes) {
+        match peer::encode(&Frame::Shard(message.into()), bytes) {
             Ok(()) => *count += 1,
             // Request limits should keep every message below the frame limit.
             Err(error) => log!(ERROR, %error, "a message was dropped"),
@@ -459,6 +459,7 @@ impl<'a> FramesByThread<'a> {
         match frame {
             Frame::Cluster(message) => self.control.push(message),
             Frame::Shard(message) => {
+                let message = message.into();
                 let (queued, weight) = &mut self.shards[self.shared.shard_of(&message)];
                 queued.push((self.link.node, message));
                 *weight += bytes.max(MESSAGE_WEIGHT_MIN);

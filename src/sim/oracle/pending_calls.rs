@@ -70,6 +70,11 @@ impl PendingCalls {
             | Message::Applied { .. }
             | Message::Consensus(_)
             | Message::Ring(_)
+            | Message::Fenced { .. }
+            | Message::Relay(_)
+            | Message::AskDigests { .. }
+            | Message::Used { .. }
+            | Message::Changes(_)
             | Message::Release { .. } => return,
         };
         self.insert((from, *call), question);
@@ -77,7 +82,7 @@ impl PendingCalls {
 
     /// Records an incoming message if it is a relayed write that the node `me` must acknowledge.
     pub(crate) fn note_relay(&mut self, me: NodeId, from: NodeId, message: &Message) {
-        if let Message::Ring(RingMessage::Relay(relay)) = message.unfenced().1
+        if let Message::Relay(relay) = message.unfenced().1
             && let Some(asker) = relay.awaited_from(me, from)
         {
             let events =
@@ -130,9 +135,9 @@ impl PendingCalls {
                 }
                 (Some(_) | None, _) => Vec::new(),
             },
-            Message::Ring(RingMessage::Fenced { message, .. }) => self.statements(to, *message),
+            Message::Fenced { message, .. } => self.statements(to, *message),
             // A node that only passes a write on claims nothing.
-            Message::Ring(RingMessage::Relay(relay)) if relay.origin().is_none() => {
+            Message::Relay(relay) if relay.origin().is_none() => {
                 relayed_items(&relay).into_iter().map(|(home, item)| knows(home, item)).collect()
             }
             Message::Ring(RingMessage::Clock { partition, clock })
@@ -160,6 +165,10 @@ impl PendingCalls {
             | Message::Applied { .. }
             | Message::Consensus(_)
             | Message::Ring(_)
+            | Message::Relay(_)
+            | Message::AskDigests { .. }
+            | Message::Used { .. }
+            | Message::Changes(_)
             | Message::Release { .. } => Vec::new(),
         }
     }

@@ -200,7 +200,7 @@ pub(crate) fn sent(bytes: &[u8], to: Place, copies: usize, cut: bool) -> Details
         )
         | Err(_) => None,
     };
-    let (keys, parcel) = parcel.map(|message| open(&message)).unzip();
+    let (keys, parcel) = parcel.map(|message| open(&message.into())).unzip();
     let text = format!("{} to n{}", parcel.as_ref().map_or("control", |p: &Parcel| p.name), to + 1);
     let keys = keys.unwrap_or_default();
     Details { text, keys, facts: Facts::Sent { to, copies, cut, parcel } }
@@ -306,6 +306,11 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
         | Message::Apply { .. }
         | Message::Consensus(_)
         | Message::Ring(_)
+        | Message::Fenced { .. }
+        | Message::Relay(_)
+        | Message::AskDigests { .. }
+        | Message::Used { .. }
+        | Message::Changes(_)
         | Message::Release { .. } => {}
     }
     (keys, Parcel { name, call, answers, carries })
@@ -351,7 +356,12 @@ fn name_of(message: &Message) -> (&'static str, Option<CallId>, bool) {
         Message::Applied { call, .. } => ("applied", Some(*call), true),
         Message::Consensus(envelope) => (envelope.name(), None, false),
         Message::Release { .. } => ("release", None, false),
-        Message::Ring(_) => ("ring change", None, false),
+        Message::Ring(_)
+        | Message::Fenced { .. }
+        | Message::Relay(_)
+        | Message::AskDigests { .. }
+        | Message::Used { .. }
+        | Message::Changes(_) => ("ring change", None, false),
         Message::Search(_) => ("search", None, false),
         Message::CompareKeys { .. } => ("compare keys", None, false),
         Message::ClockSummary { wants_answer, .. } => ("clock", None, !wants_answer),

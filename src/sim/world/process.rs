@@ -410,7 +410,7 @@ impl Process {
                 self.drive(now, out);
                 true
             }
-            Ok(Some(Frame::Shard(message))) => running.deliver(from, message, out),
+            Ok(Some(Frame::Shard(message))) => running.deliver(from, message.into(), out),
             Ok(Some(Frame::Hello(_) | Frame::HelloAck(_) | Frame::Refusal(_)) | None) | Err(_) => {
                 false
             }
@@ -527,7 +527,7 @@ impl Process {
             Event::Note { shard, note } => {
                 let running = self.running.as_mut().expect("notes follow the recovery");
                 let lane = &mut running.lanes[usize::from(shard.0)];
-                lane.worker.on_note(note);
+                lane.worker.on_notification(note);
                 if lane.worker.durable() > lane.durable {
                     lane.durable = lane.worker.durable();
                     out.push(Effect::Durable(shard.0, lane.durable));
@@ -716,10 +716,10 @@ impl Running {
         if to == self.me {
             self.deliver(to, message, out);
         } else {
-            let frame = Frame::Shard(message);
+            let frame = Frame::Shard(message.into());
             let bytes = encode(&frame, &mut self.frame);
             if let Frame::Shard(message) = frame {
-                let statements = self.questions.statements(to, message);
+                let statements = self.questions.statements(to, message.into());
                 out.extend(statements.into_iter().map(|details| Effect::States(Box::new(details))));
             }
             out.push(Effect::Send(to, bytes));

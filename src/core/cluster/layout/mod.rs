@@ -32,10 +32,11 @@ use crate::cluster::LayoutRingExt;
 use crate::cluster::membership::identity::node_id;
 use crate::encoding::Hex;
 use crate::hash::{CURSOR_MARKS, PartitionId};
+pub use crate::legacy::zone::RoleExt;
 use crate::limits;
 pub use extension::ExtensionExt;
 use extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_MAX};
-pub use sites::{LayoutSitesExt, RoleExt};
+pub use sites::LayoutSitesExt;
 
 /// The default capacity of a member.
 pub const CAPACITY_DEFAULT: u32 = 100;

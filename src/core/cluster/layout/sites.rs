@@ -1,8 +1,5 @@
 //! Sites: groups of members that are far from each other, each with its own replication factor.
 //!
-//! A member's site is stored in its zone string, because [`Role`] and the handshake are frozen.
-//! A zone without a site belongs to the site `default`.
-//!
 //! Invariants: the list of sites is empty if every member is in the site `default`; otherwise it
 //! names exactly the sites of the members, in order, and their factors add up to
 //! [`Layout::replicas`].
@@ -11,16 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Layout, Owners, Role, placement};
+use super::{Layout, Owners, Role, RoleExt, placement};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::limits::{REPLICA_SET_MAX, REPLICAS_MAX, SITE_NAME_BYTES_MAX, SITES_MAX};
 
 /// The site of a node that was started without one.
 pub const SITE_DEFAULT: &str = "default";
-
-/// Separates the site from the zone: the ASCII unit separator.
-const SEPARATOR: char = '\u{1f}';
 
 /// A site's index. It is valid only within one layout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -44,16 +38,6 @@ pub(crate) struct Site {
     pub(crate) replicas: u8,
 }
 
-/// The zone string of a node in `zone` of `site`.
-pub fn qualified_zone(site: &str, zone: &str) -> String {
-    if site == SITE_DEFAULT { zone.to_owned() } else { format!("{site}{SEPARATOR}{zone}") }
-}
-
-/// The site and the zone that a zone string names.
-pub fn split_zone(qualified: &str) -> (&str, &str) {
-    qualified.split_once(SEPARATOR).unwrap_or((SITE_DEFAULT, qualified))
-}
-
 /// Checks the name of a site, and says what is wrong with it.
 pub fn check_site_name(name: &str) -> Result<(), String> {
     let is_fine = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
@@ -65,19 +49,6 @@ pub fn check_site_name(name: &str) -> Result<(), String> {
         "invalid site name {name:?}; use 1 to {SITE_NAME_BYTES_MAX} letters, digits, dots, \
          underscores and hyphens that begin with a letter or digit, such as eu-west"
     ))
-}
-
-#[easy_ext::ext(RoleExt)]
-pub impl Role {
-    /// The name of the member's site.
-    fn site(&self) -> &str {
-        split_zone(&self.zone).0
-    }
-
-    /// The member's zone within its site.
-    fn zone_in_site(&self) -> &str {
-        split_zone(&self.zone).1
-    }
 }
 
 impl Layout {

@@ -6,7 +6,7 @@ use crate::cluster::message::{
     CODE_BAD_HELLO, CODE_IDENTITY_CLONED, CODE_IDENTITY_IN_USE, CODE_OTHER_CLUSTER,
     CODE_SEED_IS_SELF, CODE_STARTING, CODE_STOPPING,
 };
-use crate::cluster::{Context, Hello, Refusal, Role, check_site_name, layout, node_id, split_zone};
+use crate::cluster::{Context, Hello, Refusal, Role, check_site_name, layout, node_id};
 use crate::planted::{Bug, planted};
 use crate::time::Mono;
 
@@ -164,7 +164,7 @@ fn check(hello: &Hello) -> Result<(), Refusal> {
         "the handshake has a name, zone or address longer than 255 bytes"
     } else if hello.name.is_empty() || hello.cluster_addr.is_empty() {
         "the handshake has no name or no address"
-    } else if check_site_name(split_zone(&hello.zone).0).is_err() {
+    } else if check_site_name(hello.site()).is_err() {
         "the handshake has an invalid site name"
     } else if !layout::ring_is_valid(hello.partitions, hello.replicas) {
         "the handshake has invalid ring settings"

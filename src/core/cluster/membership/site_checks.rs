@@ -8,7 +8,6 @@ use crate::cluster::message::{CODE_BAD_SITE, CODE_SITE_DIFFERS};
 use crate::cluster::ring::{CODE_CHANGE_RUNNING, CODE_NOT_UPGRADED};
 use crate::cluster::{
     Context, LEVEL_3, Layout, LayoutExt, LayoutSitesExt, Refusal, Role, RoleExt, SITE_DEFAULT,
-    split_zone,
 };
 use crate::limits::{REPLICA_SET_MAX, SITES_MAX};
 
@@ -17,7 +16,7 @@ const NEEDS_MASTERLESS: &str = "sites exist only in masterless mode; start witho
 /// Stops a member that was started in another site than the one that it joined in.
 pub(crate) fn check_own_site(cx: &mut Context) {
     let Some(role) = cx.chain.layout().and_then(|layout| layout.roles.get(&cx.me)) else { return };
-    let (name, joined, given) = (&role.name, role.site(), split_zone(&cx.settings.zone).0);
+    let (name, joined, given) = (&role.name, role.site(), cx.settings.site());
     if joined != given && cx.refused.is_none() {
         let text = format!(
             "{name} joined in site {joined}, but was started in site {given}, and a node cannot \
@@ -30,8 +29,8 @@ pub(crate) fn check_own_site(cx: &mut Context) {
 
 /// Why these nodes, all linked to this one, cannot form a cluster in their sites.
 pub(crate) fn bootstrap_conflict(cx: &Context, nodes: &BTreeSet<NodeId>) -> Option<String> {
-    let zone = |node| cx.links.peer(node).map_or(&cx.settings.zone, |peer| &peer.hello.zone);
-    let sites: BTreeSet<&str> = nodes.iter().map(|&node| split_zone(zone(node)).0).collect();
+    let site = |node| cx.links.peer(node).map_or(cx.settings.site(), |peer| peer.hello.site());
+    let sites: BTreeSet<&str> = nodes.iter().map(|&node| site(node)).collect();
     let levels = nodes.iter().filter_map(|&node| cx.highest_level_of(node));
     let (count, replicas) = (sites.len(), cx.settings.replicas);
     if sites.iter().all(|&site| site == SITE_DEFAULT) {

@@ -9,7 +9,7 @@ use crate::causality::NodeId;
 use crate::cluster::membership::site_checks::needs_level_3;
 use crate::cluster::{
     Context, Health, LEVEL_1, LEVEL_2, LEVEL_3, Layout, LayoutSitesExt, Message, Refusal, Role,
-    SITE_DEFAULT, split_zone,
+    SITE_DEFAULT,
 };
 
 /// How a node wants to join. See [`Options`](crate::cluster::Options).
@@ -30,7 +30,7 @@ impl Default for JoinOptions {
 pub(crate) fn join_request(cx: &Context, member: NodeId) -> Result<Message, Refusal> {
     let (auto_join, replace) = (cx.options.auto_join, cx.options.replace);
     let options = JoinOptions { auto_join, replace };
-    let (site, _) = split_zone(&cx.settings.zone);
+    let site = cx.settings.site();
     // An earlier release would take the site for a part of the zone.
     if site != SITE_DEFAULT && cx.highest_level_of(member).is_some_and(|level| level < LEVEL_3) {
         return Err(needs_level_3(site));

@@ -85,7 +85,7 @@ impl From<Fault> for Stop {
 /// Runs the commands of a transaction, and returns its result.
 pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Result<Value, Stop> {
     keyspace.listed.listing.clone_from(&transaction.listing);
-    keyspace.scope = transaction.scope()?;
+    keyspace.scope = transaction.scope.as_deref().cloned();
     let result = run_statements(keyspace, transaction);
     match keyspace.take_stop() {
         Some(Stop::Missing(mut keys)) => {
@@ -119,7 +119,7 @@ fn run_statements(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
     // The result of a write may be stored for retries.
     let most = if transaction.impact == Impact::Reads { ANSWER_BYTES_MAX } else { BATCH_BYTES_MAX };
     let (mut results, mut bytes) = (Vec::with_capacity(transaction.statements.len()), 0);
-    for statement in transaction.commands() {
+    for statement in &transaction.statements {
         let arguments = Arguments::of(statement, transaction.bucket);
         let command = commands::find(arguments.at(0)).ok_or_else(|| unknown(arguments))?;
         keyspace.cached_script.clone_from(&statement.script);

@@ -28,7 +28,7 @@ pub(super) struct Census {
 
 impl Census {
     pub(super) fn in_reply(reply: &Reply, layout: &Layout) -> Self {
-        let sums = Evaluated::in_reply(reply).map(|it| it.sums()).unwrap_or_default();
+        let sums = Evaluated::in_reply(reply).map(Evaluated::sums).unwrap_or_default();
         let [shares, writes, keys] = sums[..] else { return Self::default() };
         let members = i64::try_from(layout.roles.len()).expect("the members are bounded");
         let is_complete = shares == members * NODE_WEIGHT;

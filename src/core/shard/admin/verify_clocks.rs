@@ -6,7 +6,9 @@
 //! No quorum is needed: a replica that is unreachable or silent is reported as such.
 
 use super::verify_keys::{Depth, VerifyKeysOp};
-use crate::api::{Compared, Fault, Op, Reply, Request, Standing, VERIFIED_MAX, Verified};
+use crate::api::{
+    Compared, Fault, Op, Reply, Request, Standing, VERIFIED_MAX, Variation, Verified,
+};
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{PartitionId, SLOTS};
 use crate::shard::anti_entropy::AntiEntropy;
@@ -110,8 +112,18 @@ impl VerifyClocksOp {
         let partitions = cx.view.require_layout()?.partitions;
         let origin = Origin::Client(ticket);
         let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
-        let depth = if request.previous { Depth::Contents } else { Depth::Keys };
-        if from.0 >= if keys && request.previous { SLOTS } else { partitions } {
+        let depth = if request.variation == Some(Variation::Contents) {
+            Depth::Contents
+        } else {
+            Depth::Keys
+        };
+        if from.0
+            >= if keys && request.variation == Some(Variation::Contents) {
+                SLOTS
+            } else {
+                partitions
+            }
+        {
             cx.answer(origin, Seq(0), Reply::Verified(Verified::default()));
             return Ok(());
         }

@@ -18,7 +18,6 @@ use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{CallId, Message, PageOf};
 use crate::shard::replica::range_read::full_page;
-use crate::shard::ring::RingMessage;
 use crate::shard::{Context, Origin, REPLICA_SET_MAX, ReplicaSet, Responder, Seq, Table};
 use crate::time::{Hlc, Mono};
 
@@ -153,7 +152,7 @@ impl VerifyKeysOp {
         {
             let (call, partition) = (cx.operations.call(self.id, replica), self.partition);
             let message = if self.has_digests {
-                Message::Ring(RingMessage::AskDigests { call, partition, cursor })
+                Message::AskDigests { call, partition, cursor }
             } else {
                 listing(call, partition, cursor)
             };

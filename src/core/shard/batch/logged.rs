@@ -18,8 +18,8 @@ use bytes::Bytes;
 use super::check_duplicates;
 use super::log::{BatchLog, BatchLogs, COORDINATOR_MS_MAX, Deletion};
 use crate::api::{
-    Attempt, BatchKind, Expiry, Fault, Item, Level, Op, Outcome, Read, Reply, Request, RequestId,
-    WriteContext,
+    Attempt, BatchKind, Consistency, Expiry, Fault, Item, Op, Outcome, Read, Reply, Request,
+    RequestId, WriteContext,
 };
 use crate::causality::{Dot, NodeId};
 use crate::hash::{Key, PartitionId};
@@ -237,7 +237,7 @@ impl LoggedBatchOp {
         let request = operation.log_request(cx, Op::Get { key: log });
         let is_by_site = Demand::of_read(&request).is_by_site();
         let keeps_level = is_by_site || planted(Bug::BatchLogOfOne);
-        let level = if keeps_level { request.level } else { Level::Strict };
+        let level = if keeps_level { request.level } else { Consistency::Strict };
         let request = Request { level, ..request };
         let call = cx.operations.call(id, LOG_REQUEST);
         let node = cx.view.me().expect("a shard that holds a log knows its node");

@@ -6,7 +6,7 @@
 //! reads are best effort, and each ends with one `ReplicateAck` to the batch. A leader that is
 //! unsure of its timestamps (`write/clock.rs`) reads every key, as does one in a convergent bucket.
 
-use crate::api::{BatchKind, Expiry, Fault, Item, Level, Op, Request, RequestId};
+use crate::api::{BatchKind, Consistency, Expiry, Fault, Item, Op, Request, RequestId};
 use crate::hash::Key;
 use crate::limits::PRE_READ_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
@@ -46,7 +46,7 @@ impl PreReads {
         }
         let needs_read = |item: &&Item| {
             item.expiry != Expiry::Never && !cx.view.keeps_losers(&item.key)
-                || request.level != Level::One
+                || request.level != Consistency::One
                     && (cx.is_timestamp_uncertain(&item.key)
                         || cx.view.is_convergent(item.key.bucket))
         };

@@ -12,7 +12,7 @@ use super::cursor::{Cursor, Position};
 use super::watchers::RENEWAL_MS;
 use super::{ChangesOperation, Envelope, Poll, Progress, Refusal, Start, share};
 use crate::api::changes::ChangeBatch;
-use crate::api::{Changes, Fault};
+use crate::api::{Changes, Fault, Reply};
 use crate::causality::{Entry, NodeId};
 use crate::cluster::{ClusterId, LayoutExt};
 use crate::hash::{PartitionId, Token};
@@ -255,7 +255,7 @@ impl ChangesOp {
         };
         batch.cursor = cursor.encode(self.cluster, &self.request.filter);
         // No durability dependency: every shard, this one too, answers only with what is durable.
-        cx.answer(origin, Seq(0), batch.into_reply());
+        cx.answer(origin, Seq(0), Reply::Changes(Box::new(batch)));
         None
     }
 

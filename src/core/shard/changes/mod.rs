@@ -25,7 +25,7 @@ use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
 use super::dispatch::Operation;
-use super::message::{CallId, Message, RingMessage, Route};
+use super::message::{CallId, Message, Route};
 use super::{Context, Responder, Seq, ShardId, Table};
 use crate::api::Read;
 use crate::api::changes::KeyFilter;
@@ -122,7 +122,7 @@ impl ChangesMessage {
 
 impl From<Envelope> for Message {
     fn from(envelope: Envelope) -> Self {
-        Self::Ring(RingMessage::Changes(Box::new(ChangesMessage(envelope))))
+        Self::Changes(Box::new(ChangesMessage(envelope)))
     }
 }
 
@@ -196,7 +196,7 @@ impl ChangesOperation {
         message: Message,
     ) -> Option<Operation> {
         let operation = match (self, message) {
-            (Self::Request(operation), Message::Ring(RingMessage::Changes(message))) => {
+            (Self::Request(operation), Message::Changes(message)) => {
                 operation.on_message(cx, responder, message.0).map(Self::Request)
             }
             (Self::Poll(operation), message) if cx.view.is_me(responder.from) => {

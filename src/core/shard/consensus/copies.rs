@@ -7,25 +7,36 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Consistency, Level};
+use crate::api::Consistency;
 use crate::causality::NodeId;
+use crate::legacy::consistency::{EACH, LOCAL};
 use crate::shard::{Demand, Quorum, ShardView};
 
-/// The number of replicas that must have applied the log before the reply, with 0 for "a majority
-/// has accepted it". `local` and `each` are the reserved values that `w` has for them.
+/// The replicas that must have applied the log before the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub(super) struct Copies(pub(super) u8);
+#[serde(from = "u8", into = "u8")]
+pub(super) enum Copies {
+    /// So many, whatever their sites. With 0 it is enough that a majority has accepted the entry.
+    Any(u8),
+    Local,
+    Each,
+}
 
 impl Copies {
     /// What a request needs; `number` applies unless it counts replicas by site.
     pub(super) fn of(demand: Demand, number: u8) -> Self {
-        Self(demand.level.encode(None).unwrap_or(number))
+        if demand.is_local() {
+            Self::Local
+        } else if demand.level == Consistency::Each {
+            Self::Each
+        } else {
+            Self::Any(number)
+        }
     }
 
     /// The number of replicas, whatever their sites.
     pub(super) fn number(self) -> usize {
-        Consistency::decode(Level::Quorum, Some(self.0)).1.map_or(1, usize::from)
+        if let Self::Any(number) = self { number.into() } else { 1 }
     }
 
     /// The quorum by site that a request from `caller` needs, if any.
@@ -35,11 +46,30 @@ impl Copies {
         caller: NodeId,
         replicas: &'a [NodeId],
     ) -> Option<Quorum<'a>> {
-        let level = Consistency::decode(Level::Quorum, Some(self.0)).0;
-        if level == Consistency::Local {
-            Some(Quorum::near(view, caller, replicas))
-        } else {
-            (level == Consistency::Each).then(|| Quorum::each(view, replicas))
+        match self {
+            Self::Any(_) => None,
+            Self::Local => Some(Quorum::near(view, caller, replicas)),
+            Self::Each => Some(Quorum::each(view, replicas)),
+        }
+    }
+}
+
+impl From<u8> for Copies {
+    fn from(byte: u8) -> Self {
+        match byte {
+            LOCAL => Self::Local,
+            EACH => Self::Each,
+            number => Self::Any(number),
+        }
+    }
+}
+
+impl From<Copies> for u8 {
+    fn from(copies: Copies) -> Self {
+        match copies {
+            Copies::Any(number) => number,
+            Copies::Local => LOCAL,
+            Copies::Each => EACH,
         }
     }
 }

@@ -23,6 +23,7 @@ use super::recent::{self, RecentResults};
 use crate::api::{Command, Fault, Known, Reply, RequestId, Settled};
 use crate::causality::{Actor, Dot, Object};
 use crate::hash::{BucketId, Fingerprint, Key, Token, fold};
+use crate::legacy;
 use crate::limits::{LOG_RESULT_MS_MIN, REQUEST_MEMORY_MS, TIMEOUT_MS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
@@ -283,7 +284,7 @@ impl<'a> RoundResults<'a> {
         let recorded = self.cache.of_id(&self.fresh, id).find(is_meant);
         let found = recorded.map(|(_, it)| decode(&it.reply, id)).or_else(|| self.in_memory(id));
         let (known, detail) = match found {
-            Some(reply) if has_written(&reply) => (Known::Applied, "the log holds its result"),
+            Some(reply) if reply.has_written() => (Known::Applied, "the log holds its result"),
             Some(_) => (Known::NotApplied, "it changed nothing, and no retry of it will"),
             None if self.may_have_dropped(id) == Some(false) => {
                 let reply = encode(&Reply::Fault(Fault::RequestIdRefused { request_id: id }));
@@ -300,7 +301,7 @@ impl<'a> RoundResults<'a> {
     pub(super) fn remember(&mut self, job: &Job, reply: &Reply) {
         let (Some(id), Some(command)) = (job.id, job.task.command()) else { return };
         if self.uses_recent && job.has_node_id() && !job.is_retry {
-            if !has_written(reply) {
+            if !reply.has_written() {
                 return;
             }
             if !is_ahead(id, self.unix_ms, ID_LEAD_MS_MAX) {
@@ -366,11 +367,6 @@ pub(super) fn requests_in(item: &ReplicaItem) -> Vec<(Dot, RequestId)> {
     written.collect()
 }
 
-/// Whether a reply is that of a command which changed a key.
-pub(super) fn has_written(reply: &Reply) -> bool {
-    matches!(reply, Reply::Written(_) | Reply::BatchWritten { .. })
-}
-
 fn decode(reply: &[u8], request_id: RequestId) -> Reply {
     postcard::from_bytes(reply).unwrap_or_else(|error| {
         let detail = format!("its first result cannot be read: {error}");
@@ -407,7 +403,7 @@ fn fingerprint(command: &Command) -> u64 {
         fingerprint.add(suffix);
     } else if let Command::Transaction(transaction) = command {
         fingerprint.add(&encode(&(transaction.bucket, transaction.is_block)));
-        for statement in &transaction.statements {
+        for statement in &*legacy::transaction::statements(transaction) {
             fingerprint.add(&encode(&(&statement.frame, &statement.marks)));
         }
     } else {

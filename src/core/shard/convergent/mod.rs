@@ -103,7 +103,7 @@ fn write_of_transaction(transaction: &Transaction) -> Result<Option<ConvergentWr
     if transaction.keys.is_empty() && !transaction.has_script {
         return Ok(None);
     }
-    let ([statement], false) = (transaction.commands(), transaction.is_block) else {
+    let ([statement], false) = (&transaction.statements[..], transaction.is_block) else {
         return Err(needs_order("MULTI").into());
     };
     let arguments = Arguments::of(statement, transaction.bucket);

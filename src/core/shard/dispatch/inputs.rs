@@ -8,6 +8,7 @@ use crate::cluster::{Layout, RollbackStatus, View};
 use crate::hash::Token;
 use crate::marks::sometimes;
 use crate::shard::admin::bootstrap::Bootstrap;
+use crate::shard::admin::verify_keys::listing;
 use crate::shard::admin::{explain, verify_clocks};
 use crate::shard::anti_entropy::AntiEntropy;
 use crate::shard::batch::locks::{Address, BatchLocks};
@@ -19,9 +20,9 @@ use crate::shard::dedup::outcome;
 use crate::shard::dedup::outcome::Inquiry;
 use crate::shard::dispatch::parked;
 use crate::shard::dispatch::parked::{Queue, Waiting};
-use crate::shard::eviction::Evictor;
+use crate::shard::eviction::{Evictor, uses};
 use crate::shard::hints::{Hints, Offer};
-use crate::shard::message::{CallId, Message, Nack, Relay, RingMessage};
+use crate::shard::message::{CallId, Message, Nack, Relay};
 use crate::shard::ownership::Ownership;
 use crate::shard::partition::expiry;
 use crate::shard::read::count;
@@ -61,7 +62,8 @@ impl Features {
         match input {
             Input::Tick => self.on_tick(cx),
             Input::Client { ticket, mut request } => {
-                request.left_ms = cx.latency.request_timeout_ms(request.left_ms);
+                request.left_ms =
+                    cx.latency.request_timeout_ms(request.left_ms, request.is_timeout_chosen);
                 if let Some(request) = self.evictor.admit(cx, ticket, request) {
                     self.on_client(cx, ticket, request);
                 }
@@ -203,9 +205,14 @@ impl Features {
                 self.anti_entropy.on_clock_summary(cx, from, partition, clock, wants_answer);
             }
             ref it if let Some(call) = answered_call(it) => self.on_answer(cx, from, call, message),
-            Message::Ring(RingMessage::Relay(relay)) => self.on_relay(cx, from, *relay),
-            Message::Ring(message) => {
-                self.ring.on_message(cx, &mut self.pages, &mut self.anti_entropy, from, message);
+            Message::Relay(relay) => self.on_relay(cx, from, *relay),
+            // The fence unwraps a message once, and no shard wraps one twice.
+            Message::Fenced { .. } => {}
+            Message::Ring(it) => self.ring.on_message(cx, &mut self.anti_entropy, from, it),
+            Message::Changes(message) => changes::on_message(cx, from, *message),
+            Message::Used { tokens, .. } => uses::on_used(cx, tokens),
+            Message::AskDigests { call, partition, cursor } => {
+                self.pages.begin(cx, from, listing(call, partition, cursor), true);
             }
             Message::Search(message) => search::on_message(cx, from, *message),
             Message::CompareKeys { partition } => {
@@ -375,7 +382,7 @@ impl Features {
 fn answered_call(message: &Message) -> Option<CallId> {
     if let Message::Search(search) = message {
         search.answered_call()
-    } else if let Message::Ring(RingMessage::Changes(changes)) = message {
+    } else if let Message::Changes(changes) = message {
         changes.answered_call()
     } else {
         None

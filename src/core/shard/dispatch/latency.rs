@@ -77,10 +77,14 @@ impl Latency {
 
     /// The timeout of a client's new request, which grows with the distance if it is a default.
     #[inline]
-    pub(in crate::shard) fn request_timeout_ms(&self, ms: u32) -> u32 {
+    pub(in crate::shard) fn request_timeout_ms(&self, ms: u32, is_chosen: bool) -> u32 {
         let distance_ms = TIMEOUT_ROUND_TRIPS * self.round_trips.longest_ms();
         let distance_ms = u32::try_from(distance_ms).expect("round trips are bounded");
-        if is_default_timeout(ms) { ms.max(distance_ms.min(DISTANT_TIMEOUT_MS_MAX)) } else { ms }
+        if !is_chosen && is_default_timeout(ms) {
+            ms.max(distance_ms.min(DISTANT_TIMEOUT_MS_MAX))
+        } else {
+            ms
+        }
     }
 
     /// Records an overdue read. A response that never arrives yields no sample, so the time waited
@@ -234,15 +238,16 @@ mod tests {
 
     #[test]
     fn only_a_default_timeout_grows_with_the_distance() {
-        let chosen_ms = crate::api::chosen_timeout_ms(2_000);
+        let chosen_ms = 2_000;
         let timeouts = |round_trip_ms| {
             let round_trips = [(NodeId([1; 16]), round_trip_ms)].into_iter().collect();
             let latency = Latency { round_trips, ..Latency::default() };
-            [1_000, 2_000, 500, chosen_ms].map(|ms| latency.request_timeout_ms(ms))
+            [(1_000, false), (2_000, false), (500, true), (chosen_ms, true)]
+                .map(|(ms, is_chosen)| latency.request_timeout_ms(ms, is_chosen))
         };
-        assert_eq!(timeouts(80), [1_000, 2_000, 500, 1_999]);
-        assert_eq!(timeouts(120), [1_500, 2_000, 500, 1_999]);
-        assert_eq!(timeouts(500), [3_500, 3_500, 500, 1_999]);
+        assert_eq!(timeouts(80), [1_000, 2_000, 500, 2_000]);
+        assert_eq!(timeouts(120), [1_500, 2_000, 500, 2_000]);
+        assert_eq!(timeouts(500), [3_500, 3_500, 500, 2_000]);
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! without hints, and an eviction reads a majority. While it can it reads every replica, to find
 //! also the writes that were never acknowledged or are older than the policy.
 
-use crate::api::{Consistency, Level, Request};
+use crate::api::{Consistency, Request};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::shard::{Quorum, ShardView};
 
@@ -39,15 +39,11 @@ pub(in crate::shard) fn raise_write(view: &ShardView, request: &mut Request) {
         request.set_consistency(Consistency::Quorum);
     }
     let minority = 1..=view.replicas(PartitionId(0)).len() / 2;
-    if let [r, Some(w)] = request.numbers()
-        && minority.contains(&usize::from(w))
-    {
-        request.set_numbers([r, None]);
-    }
+    request.w.take_if(|w| minority.contains(&usize::from(*w)));
 }
 
 /// The level at which a key can be evicted now, if it can.
-pub(super) fn of_eviction(view: &ShardView, key: &Key, is_degraded: bool) -> Option<Level> {
+pub(super) fn of_eviction(view: &ShardView, key: &Key, is_degraded: bool) -> Option<Consistency> {
     in_partition(view, view.place(key).ok()?.partition, key.bucket, is_degraded)
 }
 
@@ -57,13 +53,13 @@ pub(super) fn in_partition(
     id: PartitionId,
     bucket: BucketId,
     is_degraded: bool,
-) -> Option<Level> {
+) -> Option<Consistency> {
     let is_closed = view.layout()?.extension.partitioning.closed.contains(&bucket);
     if !view.evicts(bucket) || is_closed || !view.serves(id) {
         return None;
     }
     if !is_degraded && view.holders(id).into_iter().all(|node| view.reaches(node)) {
-        return Some(Level::All);
+        return Some(Consistency::All);
     }
-    Quorum::majority(view.replicas(id)).is_reachable(view).then_some(Level::Quorum)
+    Quorum::majority(view.replicas(id)).is_reachable(view).then_some(Consistency::Quorum)
 }

@@ -23,7 +23,7 @@ use super::message::{CallId, Message};
 use super::{Context, IndexEntry, Lookup, Origin, Pressure, Seq, ShardView, Table, Ticket};
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Head;
-use crate::api::{Level, Op, Reply, Request, WriteContext};
+use crate::api::{Consistency, Op, Reply, Request, WriteContext};
 use crate::causality::Object;
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::{COLLECTION_PAGE_BYTES, EVICTIONS_MAX, WRITE_TIMEOUT_MS};
@@ -279,14 +279,15 @@ fn delete<T: Table>(
     cx: &mut Context<'_, T>,
     consensus: &Consensus,
     key: Key,
-    level: Level,
+    level: Consistency,
 ) -> (CallId, u32) {
     let partition = cx.view.place(&key).expect("its level came from the layout").partition;
-    let (id, left_ms) = (cx.operations.open(), cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS));
+    let (id, left_ms) =
+        (cx.operations.open(), cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS, false));
     let call = cx.operations.call(id, 0);
     let op = Op::Delete { key, context: WriteContext::Known };
     let is_alone = planted(ExtraBug::EvictionAsksOneReplica);
-    let level = if is_alone { Level::One } else { level };
+    let level = if is_alone { Consistency::One } else { level };
     let request = Request { level, left_ms, by_policy: false, ..Request::new(op) };
     if !is_alone && consensus.takes(cx, &request) {
         let node = cx.view.me().expect("a shard with a layout knows its node");

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::api::Op;
 use crate::hash::{Key, Token};
-use crate::shard::message::{Message, RingMessage};
+use crate::shard::message::Message;
 use crate::shard::{Context, Seq, Table};
 use crate::time::Mono;
 
@@ -65,8 +65,8 @@ impl Uses {
             let is_here = cx.partitions.owned(partition).is_some();
             for &node in view.replicas(partition) {
                 if view.reaches(node) && !(is_here && view.is_me(node)) {
-                    let message = RingMessage::Used { partition, tokens: tokens.to_vec() };
-                    cx.send(Seq(0), node, Message::Ring(message));
+                    let message = Message::Used { partition, tokens: tokens.to_vec() };
+                    cx.send(Seq(0), node, message);
                 }
             }
         }

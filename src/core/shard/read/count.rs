@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::api::{Fault, Op, Reply, Request};
+use crate::api::{Fault, Op, Reply, Request, Variation};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
 use crate::limits::REPLICA_TIMEOUT_MS;
@@ -95,7 +95,7 @@ impl CountOp {
             origin: Origin::Client(ticket),
             bucket,
             consistency: Demand::of_read(request),
-            is_upper_bound: request.previous,
+            is_upper_bound: request.variation == Some(Variation::UpperBound),
             deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
             next_ask: next_ask(cx, Demand::of_read(request)),
             silent: Vec::new(),

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use crate::api::{Conflicts, Fault, Op, Page, Read, Reply, Request, Scan};
+use crate::api::{Conflicts, Fault, Op, Page, Read, Reply, Request, Scan, Variation};
 use crate::causality::{Entry, NodeId, Object, VersionVector, merge};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX, PARTITIONS_MAX, REPLICA_TIMEOUT_MS};
@@ -129,7 +129,7 @@ impl ScanOp {
             origin: Origin::Client(ticket),
             cluster_tag,
             conflicts,
-            lists_expired: request.previous && !conflicts,
+            lists_expired: request.variation == Some(Variation::WithExpired) && !conflicts,
             consistency,
             limit,
             deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),

@@ -106,14 +106,14 @@ impl BlockingOp {
         if let Reply::Fault(fault) = reply {
             return self.on_fault(cx, fault);
         }
-        let Some(Value::Blocked(statement, _)) = Evaluated::in_reply(&reply).map(|it| it.value)
+        let Some(Value::Blocked(statement, _)) = Evaluated::in_reply(&reply).map(|it| &it.value)
         else {
             sometimes!("a blocked client was served", self.has_waited);
             cx.answer(self.origin, Seq(0), reply);
             return None;
         };
         if !self.is_split {
-            self.statement = *statement;
+            self.statement.clone_from(statement);
         }
         self.try_next_part(cx)
     }
@@ -155,7 +155,7 @@ impl BlockingOp {
             is_ordered,
         };
         let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
-        let left_ms = left_ms.min(cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS));
+        let left_ms = left_ms.min(cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS, false));
         let request = Request { op, left_ms, ..self.request.clone() };
         match routing::submit_blocking(cx, origin, request, registration) {
             Ok(()) => Some(self),

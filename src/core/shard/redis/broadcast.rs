@@ -15,6 +15,7 @@ use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::causality::NodeId;
 use crate::cluster::LayoutExt;
 use crate::hash::PartitionId;
+use crate::legacy;
 use crate::limits::{BROADCAST_TIMEOUT_MS, TOPIC_LIST_BYTES_MAX};
 use crate::redis::{Evaluated, Value, needs_level};
 use crate::shard::dispatch::Operation;
@@ -185,13 +186,14 @@ impl BroadcastOp {
         mut self,
         cx: &mut Context<'_, T>,
         (index, from): (usize, NodeId),
-        reply: &Reply,
+        mut reply: Reply,
     ) -> Option<Self> {
         if self.waiting.get(&index) == Some(&from) {
             self.waiting.remove(&index);
-            let theirs = Evaluated::in_reply(reply).map(Evaluated::answers).unwrap_or_default();
+            legacy::decode_result(&mut reply);
+            let theirs = Evaluated::in_reply(&reply).map(Evaluated::answers).unwrap_or_default();
             for (total, answer) in self.totals.iter_mut().zip(theirs) {
-                total.add(answer);
+                total.add(answer.clone());
             }
         }
         self.advance(cx)

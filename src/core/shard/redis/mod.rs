@@ -138,7 +138,7 @@ impl RedisOperation {
             }
             Self::Transaction(_) | Self::Blocking(_) => Some(self),
             Self::Broadcast(operation) => {
-                operation.on_reply(cx, (index, from), &reply).map(Self::Broadcast)
+                operation.on_reply(cx, (index, from), *reply).map(Self::Broadcast)
             }
         };
         operation.map(Operation::Redis)

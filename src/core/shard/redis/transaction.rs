@@ -196,15 +196,16 @@ impl TransactionOp {
                     Evaluated { events, ..std::mem::replace(result, Evaluated::of(Value::Null)) };
                 self.publish(cx, redis, result)
             }
+            (Stage::Committing(None), COMMIT, Reply::Evaluated { result, .. }) => {
+                self.publish(cx, redis, *result)
+            }
             (Stage::Committing(None), COMMIT, reply) => {
-                let Some(result) = Evaluated::in_reply(&reply) else {
-                    cx.answer(self.origin, Seq(0), reply);
-                    return None;
-                };
-                self.publish(cx, redis, result)
+                cx.answer(self.origin, Seq(0), reply);
+                None
             }
             (Stage::Publishing(result), BROADCAST, reply) => {
-                let receivers = Evaluated::in_reply(&reply).map(|it| it.sums()).unwrap_or_default();
+                let receivers =
+                    Evaluated::in_reply(&reply).map(Evaluated::sums).unwrap_or_default();
                 let mut result = std::mem::replace(result, Evaluated::of(Value::Null));
                 result.count_receivers(&receivers);
                 cx.answer(self.origin, Seq(0), result.into_reply());

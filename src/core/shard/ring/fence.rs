@@ -6,7 +6,7 @@
 //! outdated replicas once one of them has moved on. Requests from an earlier epoch are served: a
 //! merge is always safe, and the reply holds up their sender.
 
-use super::{Ring, RingMessage};
+use super::Ring;
 use crate::causality::NodeId;
 use crate::limits::{FENCED_MESSAGES_MAX, FENCED_WAIT_MS};
 use crate::marks::sometimes;
@@ -42,12 +42,11 @@ impl Ring {
         from: NodeId,
         message: Message,
     ) -> Option<Message> {
-        let (epoch, message) =
-            if let Message::Ring(RingMessage::Fenced { epoch, message }) = message {
-                (epoch, *message)
-            } else {
-                (0, message)
-            };
+        let (epoch, message) = if let Message::Fenced { epoch, message } = message {
+            (epoch, *message)
+        } else {
+            (0, message)
+        };
         let own = cx.view.ring_epoch();
         if epoch == own || planted(Bug::NoFence) {
             return Some(message);

@@ -1,27 +1,16 @@
 //! The messages that shards exchange for ring changes. They exist from feature level 2 on.
 
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use crate::api::RequestId;
 use crate::causality::PartitionClock;
 use crate::hash::{Key, PartitionId, Token};
-use crate::shard::message::{CallId, Message, Route};
-use crate::shard::relay::Relay;
-use crate::shard::{ChangesMessage, Stamp};
+use crate::shard::Stamp;
+use crate::shard::message::Route;
 
 /// A message for ring changes. Replies are routed by partition, like requests.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RingMessage {
-    /// Any other message, with the ring epoch of the shard that sent it.
-    Fenced {
-        /// The ring epoch; never 0.
-        epoch: u32,
-        /// The message. On the wire it is a frame of its own kind with the epoch in the header.
-        #[serde(deserialize_with = "never_nested")]
-        message: Box<Message>,
-    },
     /// Asks an owner for the clock of a partition.
     AskClock {
         /// The partition.
@@ -38,27 +27,6 @@ pub enum RingMessage {
     AskRequests(RequestsPage),
     /// The page.
     Requests(Box<Requests>),
-    /// Asks a replica for a page of its keys with a digest in place of each value, for VERIFY. The
-    /// response is a `PageReply`. Sent from feature level 3 on.
-    AskDigests {
-        /// The call id for the response.
-        call: CallId,
-        /// The partition.
-        partition: PartitionId,
-        /// Where the page begins.
-        cursor: Token,
-    },
-    /// Items for all holders in another site. Sent only in a cluster with sites.
-    Relay(Box<Relay>),
-    /// Keys of evicting buckets that were read. Sent from feature level 3 on.
-    Used {
-        /// The partition.
-        partition: PartitionId,
-        /// The tokens of the keys.
-        tokens: Vec<Token>,
-    },
-    /// A message of the change feed. Sent from feature level 3 on.
-    Changes(Box<ChangesMessage>),
 }
 
 /// The position of a remembered request: its key's token, its id and its fingerprint.
@@ -88,41 +56,11 @@ pub struct Requests {
 impl RingMessage {
     pub(in crate::shard) fn route(&self) -> Route {
         match self {
-            Self::Fenced { message, .. } => message.route(),
-            Self::AskClock { partition }
-            | Self::Clock { partition, .. }
-            | Self::Used { partition, .. }
-            | Self::AskDigests { partition, .. } => Route::Partition(*partition),
-            Self::Changes(message) => message.route(),
+            Self::AskClock { partition } | Self::Clock { partition, .. } => {
+                Route::Partition(*partition)
+            }
             Self::AskRequests(page) => Route::Partition(page.partition),
-            Self::Relay(relay) => Route::Partition(relay.partition),
             Self::Requests(reply) => Route::Partition(reply.page.partition),
         }
     }
-}
-
-impl Message {
-    /// The message with its sender's ring epoch. Epoch 0 needs no envelope.
-    #[inline]
-    pub(crate) fn fenced(self, epoch: u32) -> Self {
-        if epoch == 0 {
-            return self;
-        }
-        Self::Ring(RingMessage::Fenced { epoch, message: Box::new(self) })
-    }
-
-    /// The sender's ring epoch, and the message without its envelope.
-    #[inline]
-    pub fn unfenced(&self) -> (u32, &Self) {
-        if let Self::Ring(RingMessage::Fenced { epoch, message }) = self {
-            (*epoch, message)
-        } else {
-            (0, self)
-        }
-    }
-}
-
-/// Envelopes within a payload could nest without a bound.
-fn never_nested<'de, D: Deserializer<'de>>(_: D) -> Result<Box<Message>, D::Error> {
-    Err(D::Error::custom("a ring epoch belongs in the header of a frame"))
 }

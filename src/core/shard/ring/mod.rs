@@ -13,14 +13,12 @@ pub(super) mod transfer;
 
 use std::collections::BTreeSet;
 
-use super::admin::verify_keys::listing;
 use super::anti_entropy::AntiEntropy;
 use super::batch::locks::BatchLocks;
 use super::consensus::Consensus;
 use super::hints::Hints;
 use super::ownership::Ownership;
 use super::partition::Partition;
-use super::replica::range_read::Pages;
 use super::{Context, Recovered, Seq, Table};
 use crate::causality::{NodeId, PartitionClock};
 use crate::cluster::ring::{Obstacle, ShardReport};
@@ -29,7 +27,7 @@ use crate::hash::PartitionId;
 use crate::time::Mono;
 use fence::Fence;
 use handover::Handovers;
-pub use message::RingMessage;
+pub use message::{Requests, RequestsPage, RingMessage};
 use purge::Purges;
 use transfer::Transfers;
 
@@ -93,26 +91,17 @@ impl Ring {
     pub(super) fn on_message<T: Table>(
         &mut self,
         cx: &mut Context<'_, T>,
-        pages: &mut Pages,
         anti_entropy: &mut AntiEntropy,
         from: NodeId,
         message: RingMessage,
     ) {
         match message {
-            // The fence unwraps a message once, and no shard wraps one twice. The router
-            // handles a relay.
-            RingMessage::Fenced { .. } | RingMessage::Relay(_) => {}
-            RingMessage::Changes(message) => super::changes::on_message(cx, from, *message),
-            RingMessage::Used { tokens, .. } => super::eviction::uses::on_used(cx, tokens),
             RingMessage::AskClock { partition } => handover::on_ask_clock(cx, from, partition),
             RingMessage::Clock { partition, clock } => {
                 self.on_clock(cx, anti_entropy, from, partition, &clock);
             }
             RingMessage::AskRequests(page) => self.on_ask_requests(cx, from, page),
             RingMessage::Requests(reply) => self.on_requests(cx, from, *reply),
-            RingMessage::AskDigests { call, partition, cursor } => {
-                pages.begin(cx, from, listing(call, partition, cursor), true);
-            }
         }
     }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rand::RngExt;
 
 use super::harness::world::{Faults, World, get, node_id, put};
-use crate::api::{Attempt, BatchKind, Fault, Item, Level, Op, Reply, Request, WriteContext};
+use crate::api::{Attempt, BatchKind, Consistency, Fault, Item, Op, Reply, Request, WriteContext};
 use crate::hash::Key;
 use crate::limits::{BATCH_BYTES_MAX, BATCHES_BYTES_MAX};
 use crate::shard::message::{CallId, HoldWork};
@@ -320,7 +320,7 @@ fn a_batch_that_too_few_replicas_acknowledge_is_unknown_and_not_refused() {
     world.publish();
     let reply = world.call(0, batch(&keys, 3));
     assert!(matches!(reply, Reply::Fault(Fault::Unavailable { .. })), "{reply:?}");
-    let one = Request { level: Level::One, ..batch(&keys, 4) };
+    let one = Request { level: Consistency::One, ..batch(&keys, 4) };
     assert!(written(&world.call(0, one), 4));
     world.heal();
     world.check_converged(&keys);

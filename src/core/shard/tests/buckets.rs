@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::harness::world::{Faults, World, get, put};
 use crate::api::{
-    BucketChange, Concurrent, Fault, Level, Merge, Op, Read, Reply, Request, RequestId, Scan,
+    BucketChange, Concurrent, Consistency, Fault, Merge, Op, Read, Reply, Request, RequestId, Scan,
     WriteContext,
 };
 use crate::hash::{BucketId, Key, Token};
@@ -31,7 +31,7 @@ fn a_bucket_change_is_acknowledged_once_it_is_in_the_layout() {
     assert_eq!(world.call(1, get(&carts)), Reply::Fault(Fault::NoBucket));
     assert_eq!(define(&mut world, create("carts")), Reply::Defined { epoch: 2 });
     assert_eq!(define(&mut world, create("carts")), Reply::Defined { epoch: 2 });
-    let other = BucketChange { level: Some(Level::All), ..create("carts") };
+    let other = BucketChange { level: Some(Consistency::All), ..create("carts") };
     assert!(matches!(define(&mut world, other), Reply::Fault(Fault::BadBucket { .. })));
     assert!(matches!(world.call(1, get(&carts)), Reply::Read(_)));
 }

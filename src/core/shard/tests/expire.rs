@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::harness::world::{Faults, World, delete, expire, get, put};
 use crate::api::{
-    BucketChange, ENDS, Expiry, Fault, Level, Merge, OnlyIf, Op, Reply, Request, RequestId,
+    BucketChange, Consistency, ENDS, Expiry, Fault, Merge, OnlyIf, Op, Reply, Request, RequestId,
     WriteContext, Written,
 };
 use crate::causality::Entry;
@@ -183,7 +183,7 @@ fn a_delete_merges_the_contexts_of_the_replicas_that_it_read() {
         world.call(1, put(&key, "v", WriteContext::Known));
         settle(&mut world);
         world.cut = [(0, 1), (1, 2)].into();
-        world.call(1, Request { level: Level::One, ..delete(&key) });
+        world.call(1, Request { level: Consistency::One, ..delete(&key) });
         settle(&mut world);
         world.cut = [(0, 2), (1, 2)].into();
         world.publish();
@@ -239,7 +239,7 @@ fn expire_drops_no_sibling_of_a_key_with_a_merge_rule() {
 fn a_value_keeps_its_request_id_when_its_expiry_changes() {
     let mut world = World::new(1, 3, 1, 3, 1, CALM);
     let key = Key::plain("k");
-    let one = |request: Request| Request { level: Level::One, ..request };
+    let one = |request: Request| Request { level: Consistency::One, ..request };
     let write = one(with_id(9, put(&key, "v", WriteContext::Known)));
     world.cut.extend([(0, 1), (0, 2)]);
     world.publish();
@@ -249,7 +249,7 @@ fn a_value_keeps_its_request_id_when_its_expiry_changes() {
     settle(&mut world);
     world.cut.clear();
     world.publish();
-    let all = Request { level: Level::All, ..get(&key) };
+    let all = Request { level: Consistency::All, ..get(&key) };
     assert_eq!(siblings(world.call(2, all)).len(), 1);
 }
 
@@ -257,7 +257,7 @@ fn a_value_keeps_its_request_id_when_its_expiry_changes() {
 fn concurrent_expires_leave_one_value() {
     let mut world = World::new(1, 3, 1, 3, 1, CALM);
     let key = Key::plain("k");
-    let one = |request: Request| Request { level: Level::One, ..request };
+    let one = |request: Request| Request { level: Consistency::One, ..request };
     world.call(0, one(put(&key, "v", WriteContext::Known)));
     settle(&mut world);
     world.cut.extend([(0, 1), (0, 2)]);
@@ -267,7 +267,7 @@ fn concurrent_expires_leave_one_value() {
     }
     world.cut.clear();
     world.publish();
-    let all = Request { level: Level::All, ..get(&key) };
+    let all = Request { level: Consistency::All, ..get(&key) };
     assert_eq!(siblings(world.call(2, all)).len(), 1);
 }
 
@@ -278,7 +278,7 @@ fn a_persisted_value_is_not_hidden_by_its_earlier_expiry() {
     for expiries in [[HOUR, Expiry::Never], [Expiry::Never, HOUR]] {
         let mut world = World::new(1, 3, 1, 3, 1, CALM);
         let key = Key::plain("k");
-        let one = |request: Request| Request { level: Level::One, ..request };
+        let one = |request: Request| Request { level: Consistency::One, ..request };
         world.call(0, one(put(&key, "v", WriteContext::Known)));
         changed(world.call(0, one(expire(&key, DAY, ALWAYS))));
         settle(&mut world);
@@ -292,7 +292,7 @@ fn a_persisted_value_is_not_hidden_by_its_earlier_expiry() {
         // Expired values are not purged immediately.
         world.run_until(world.now.mono.plus_ms(3_601_000));
         assert_eq!(world.table(2, &key).holds(&key).entries.len(), 2);
-        let left = siblings(world.call(2, Request { level: Level::All, ..get(&key) }));
+        let left = siblings(world.call(2, Request { level: Consistency::All, ..get(&key) }));
         assert_eq!((left.len(), left[0].expiry_ms), (1, 0));
     }
 }
@@ -303,7 +303,7 @@ fn a_request_sent_after_an_expire_runs_after_it() {
     let mut world = World::new(1, 3, 1, 3, 1, CALM);
     let key = Key::plain("k");
     world.call(0, put(&key, "v", WriteContext::Known));
-    let one = |request: Request| Request { level: Level::One, ..request };
+    let one = |request: Request| Request { level: Consistency::One, ..request };
     let first = world.ask(0, 0, expire(&key, HOUR, ALWAYS));
     let seen = siblings(world.call(0, one(get(&key))));
     assert!(seen[0].expiry_ms > 0);
@@ -327,7 +327,7 @@ fn a_request_sent_after_a_failed_expire_still_runs() {
     settle(&mut world);
     world.cut.extend([(0, 1), (0, 2)]);
     let expiring = world.ask(0, 0, Request { left_ms: 50, ..expire(&key, HOUR, ALWAYS) });
-    let seen = siblings(world.call(0, Request { level: Level::One, ..get(&key) }));
+    let seen = siblings(world.call(0, Request { level: Consistency::One, ..get(&key) }));
     assert_eq!((&seen[0].payload, seen[0].expiry_ms), (&"v".into(), 0));
     assert!(matches!(world.replies[&expiring], Reply::Fault(_)));
 }
@@ -343,7 +343,9 @@ fn nodes_that_are_out_of_memory_change_expiries_and_delete() {
         }
         let refused = world.call(asked, put(&key, "w", WriteContext::Known));
         assert_eq!(refused, Reply::Fault(Fault::OutOfMemory));
-        changed(world.call(asked, Request { level: Level::All, ..expire(&key, HOUR, ALWAYS) }));
+        changed(
+            world.call(asked, Request { level: Consistency::All, ..expire(&key, HOUR, ALWAYS) }),
+        );
         assert_ne!(siblings(world.call(asked, get(&key)))[0].expiry_ms, 0);
         assert!(changed(world.call(asked, delete(&key))).existed);
         assert!(siblings(world.call(asked, get(&key))).is_empty());

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::harness::world::{Faults, World, get, node_id, put};
-use crate::api::{Fault, Level, Op, Outcome, Reply, Request, WriteContext, Written};
+use crate::api::{Consistency, Fault, Op, Outcome, Reply, Request, WriteContext, Written};
 use crate::cluster::LayoutRingExt;
 use crate::hash::{Key, PartitionId};
 use crate::shard::{HINT_BUCKET, HintsHeld, Table};
@@ -169,7 +169,7 @@ fn hints_delayed_by_a_slow_disk_are_delivered_later() {
 #[test]
 fn only_sloppy_writes_are_hinted_and_a_replica_must_lead() {
     let key = Key::plain("k");
-    for level in [Level::Quorum, Level::Strict, Level::All] {
+    for level in [Consistency::Quorum, Consistency::Strict, Consistency::All] {
         let mut world = with_one_replica(FAULTS);
         let reply = world.call(0, Request { level, ..put(&key, "v", WriteContext::Known) });
         assert!(matches!(reply, Reply::Fault(Fault::Unavailable { .. })), "{level:?}: {reply:?}");

@@ -5,7 +5,8 @@
 use super::harness::world::{World, delete, expire, get, put};
 use super::requests::{CALM, code, three_nodes, values, with_id, written};
 use crate::api::{
-    Attempt, BatchKind, Expiry, Item, Level, OnlyIf, Op, Reply, Request, RequestId, WriteContext,
+    Attempt, BatchKind, Consistency, Expiry, Item, OnlyIf, Op, Reply, Request, RequestId,
+    WriteContext,
 };
 use crate::causality::Object;
 use crate::hash::Key;
@@ -96,10 +97,10 @@ fn a_leftover_attempt_stays_deleted_after_other_writes_restarts_and_a_year() {
 fn the_context_of_a_retry_deletes_a_leftover_attempt_but_no_concurrent_write() {
     let (mut world, reply) = left_behind(set("v"));
     let beside = put(&key(), "beside", WriteContext::Token("".into()));
-    written(world.call(0, Request { level: Level::One, ..beside }));
+    written(world.call(0, Request { level: Consistency::One, ..beside }));
     let context = WriteContext::Token(written(reply).context);
     let deletion = Request::new(Op::Delete { key: key(), context });
-    written(world.call(0, Request { level: Level::One, ..deletion }));
+    written(world.call(0, Request { level: Consistency::One, ..deletion }));
     ends_with(&mut world, &["beside"]);
 }
 
@@ -112,7 +113,7 @@ fn a_leftover_attempt_may_come_from_a_failover_past_a_slow_leader() {
         .map(|other| (other.min(replica_set[1]), other.max(replica_set[1])))
         .into();
     world.faults.sync_us = 900_000;
-    let ticket = world.ask(outside, 0, Request { level: Level::Quorum, ..set("v") });
+    let ticket = world.ask(outside, 0, Request { level: Consistency::Quorum, ..set("v") });
     while held(&mut world, replica_set[1]).is_void() {
         assert!(world.step_once());
     }
@@ -166,7 +167,7 @@ fn a_retry_that_cannot_return_the_replaced_value_leaves_no_gap_in_the_clocks() {
 fn replicas_converge_when_one_has_dropped_the_retry_marker() {
     let mut world = three_nodes();
     world.call(1, forwarded(batch("v")));
-    written(world.call(2, Request { level: Level::All, ..delete(&key()) }));
+    written(world.call(2, Request { level: Consistency::All, ..delete(&key()) }));
     // Only the middle node reaches both others.
     world.cut = [(0, 2)].into();
     world.publish();
@@ -207,7 +208,7 @@ fn a_settled_retry_marker_is_renewed_when_the_expiry_changes() {
     let renewal = with_id(8, expire(&key(), Expiry::After(3_600_000), OnlyIf::default()));
     world.cut = [(0, 1), (0, 2)].into();
     world.publish();
-    written(world.call(0, Request { level: Level::One, ..renewal.clone() }));
+    written(world.call(0, Request { level: Consistency::One, ..renewal.clone() }));
     written(world.call(1, again(renewal)));
     written(world.call(2, delete(&key())));
     world.cut.clear();

@@ -2,9 +2,10 @@
 //! counting oracle.
 
 use super::harness::world::{Faults, World, delete, get, node_id, put};
-use crate::api::{Expiry, Fault, Level, Op, Outcome, Reply, Request, WriteContext};
+use crate::api::{Consistency, Expiry, Fault, Op, Outcome, Reply, Request, WriteContext};
 use crate::cluster::LayoutRingExt;
 use crate::hash::Key;
+use crate::shard::tests::LEVELS;
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
 /// Up to five replicas, and one node that owns nothing.
@@ -19,7 +20,7 @@ struct Case {
     coordinator: usize,
     /// Whether every node has detected the failures.
     known: bool,
-    level: Level,
+    level: Consistency,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,16 +37,18 @@ impl Case {
 
     fn needed(self) -> usize {
         match self.level {
-            Level::One => 1,
-            Level::Sloppy | Level::Quorum | Level::Strict => self.replica_set / 2 + 1,
-            Level::All => self.replica_set,
+            Consistency::One => 1,
+            Consistency::Sloppy | Consistency::Quorum | Consistency::Strict => {
+                self.replica_set / 2 + 1
+            }
+            Consistency::All => self.replica_set,
         }
     }
 
     /// Fallback nodes stand in if at least one replica is up to coordinate.
     fn write(self) -> Outcomes {
         let others = NODES - self.replica_set;
-        let is_kept = self.level == Level::Sloppy && self.up() > 0;
+        let is_kept = self.level == Consistency::Sloppy && self.up() > 0;
         if self.up() >= self.needed() || is_kept && self.up() + others >= self.needed() {
             Outcomes::Fine
         } else if self.known {
@@ -57,7 +60,7 @@ impl Case {
 
     /// A delete first reads from the replicas, so fallback nodes do not help.
     fn delete(self) -> Outcomes {
-        if self.level == Level::One || self.replica_set == 1 || self.up() >= self.needed() {
+        if self.level == Consistency::One || self.replica_set == 1 || self.up() >= self.needed() {
             self.write()
         } else if self.known || self.coordinator != OUTSIDER {
             Outcomes::Refused
@@ -91,7 +94,7 @@ fn cases() -> impl Iterator<Item = Case> {
             [0, OUTSIDER].into_iter().filter(move |node| down & (1 << node) == 0).flat_map(
                 move |coordinator| {
                     [true, false].into_iter().flat_map(move |known| {
-                        Level::ALL
+                        LEVELS
                             .map(|level| Case { replica_set, down, coordinator, known, level })
                             .into_iter()
                     })
@@ -193,10 +196,10 @@ fn a_key_that_a_strict_read_found_absent_stays_absent() {
     assert!(matches!(world.call(0, put(&key, "v", WriteContext::Known)), Reply::Written(_)));
     world.run_until(world.now.mono.plus_ms(5));
     world.cut = [(0, 1), (0, 2)].into();
-    let alone = Request { level: Level::One, ..delete(&key) };
+    let alone = Request { level: Consistency::One, ..delete(&key) };
     assert!(matches!(world.call(0, alone), Reply::Written(_)));
     world.run_until(world.now.mono.plus_ms(5));
-    let strict = Request { level: Level::Strict, ..get(&key) };
+    let strict = Request { level: Consistency::Strict, ..get(&key) };
     for cut in [(0, 1), (0, 2)] {
         world.cut = [cut].into();
         world.publish();

@@ -20,3 +20,8 @@ mod sessions;
 mod sites;
 mod sync;
 mod verify;
+
+use crate::api::Consistency::{self, All, One, Quorum, Sloppy, Strict};
+
+/// The levels that differ in a cluster without sites.
+const LEVELS: [Consistency; 5] = [One, Sloppy, Quorum, Strict, All];

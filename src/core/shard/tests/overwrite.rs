@@ -3,9 +3,10 @@
 use bytes::Bytes;
 
 use super::harness::world::{Faults, World, get, put};
-use crate::api::{BatchKind, Expiry, Item, Level, Op, Reply, Request, WriteContext, Written};
+use crate::api::{BatchKind, Consistency, Expiry, Item, Op, Reply, Request, WriteContext, Written};
 use crate::causality::Entry;
 use crate::hash::Key;
+use crate::shard::tests::LEVELS;
 use crate::time::Mono;
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
@@ -24,7 +25,7 @@ fn written(reply: Reply) -> Written {
 /// The siblings that all replicas together hold, the winner first.
 #[track_caller]
 fn siblings(world: &mut World, key: &Key) -> Vec<Entry> {
-    let reply = world.call(0, Request { level: Level::All, ..get(key) });
+    let reply = world.call(0, Request { level: Consistency::All, ..get(key) });
     let Reply::Read(read) = reply else { panic!("not read: {reply:?}") };
     read.siblings
 }
@@ -65,7 +66,7 @@ fn a_write_with_a_ttl_supersedes_a_value_that_its_connection_was_not_shown() {
 #[test]
 fn a_write_with_a_ttl_supersedes_what_its_coordinator_had_missed() {
     let key = Key::plain("k");
-    for level in Level::ALL {
+    for level in LEVELS {
         let mut world = with_a_stale_replica(&key);
         written(
             world.call(0, Request { level, ..expiring(&key, "new", WriteContext::Known, HOUR) }),
@@ -77,7 +78,7 @@ fn a_write_with_a_ttl_supersedes_what_its_coordinator_had_missed() {
 #[test]
 fn a_batch_with_a_ttl_supersedes_what_its_coordinator_had_missed() {
     let key = Key::plain("k");
-    for level in Level::ALL {
+    for level in LEVELS {
         let mut world = with_a_stale_replica(&key);
         // More keys than are read at a time.
         let others =
@@ -112,7 +113,7 @@ fn a_write_with_a_ttl_goes_ahead_without_a_majority_where_its_level_allows() {
             world.publish();
         }
         let request = expiring(&key, "new", WriteContext::Known, HOUR);
-        written(world.call(0, Request { level: Level::One, ..request.clone() }));
+        written(world.call(0, Request { level: Consistency::One, ..request.clone() }));
         let Reply::Fault(fault) = world.call(0, request) else { panic!("there is no majority") };
         assert_eq!(fault.code(), "unavailable");
     }

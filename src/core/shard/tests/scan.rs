@@ -7,11 +7,12 @@ use rand::RngExt;
 
 use super::harness::world::{Faults, World, delete, get, put};
 use crate::api::{
-    Fault, Holding, Level, Op, Page, Read, Replica, Reply, Request, Scan, WriteContext,
+    Consistency, Fault, Holding, Op, Page, Read, Replica, Reply, Request, Scan, WriteContext,
 };
 use crate::hash::{BucketId, CURSOR_MARKS, Key, Token};
 use crate::limits::{PAGE_BYTES_MAX, REPLICA_TIMEOUT_MS};
 use crate::shard::RelayExt;
+use crate::shard::tests::LEVELS;
 use crate::time::Mono;
 
 fn scan(cursor: Token, limit: u32) -> Scan {
@@ -19,7 +20,7 @@ fn scan(cursor: Token, limit: u32) -> Scan {
     Scan { bucket: BucketId::default(), cursor, limit, prefix, pattern, values: true }
 }
 
-fn page(world: &mut World, node: usize, level: Level, scan: Scan) -> Page {
+fn page(world: &mut World, node: usize, level: Consistency, scan: Scan) -> Page {
     let request = Request { level, left_ms: 5_000, ..Request::new(Op::Scan(scan)) };
     match world.call(node, request) {
         Reply::Page(page) => page,
@@ -33,7 +34,7 @@ fn winners(items: Vec<(Key, Option<Read>)>) -> impl Iterator<Item = (Key, Option
 }
 
 /// Every page of the ring, each through another node.
-fn walk(world: &mut World, level: Level, first: &Scan) -> (Vec<(Key, Option<Bytes>)>, usize) {
+fn walk(world: &mut World, level: Consistency, first: &Scan) -> (Vec<(Key, Option<Bytes>)>, usize) {
     let nodes = world.nodes.len();
     let (mut items, mut pages, mut cursor) = (Vec::new(), 0, Token(0));
     loop {
@@ -75,7 +76,9 @@ fn a_walk_through_all_nodes_finds_every_key_once_in_token_order() {
     {
         let mut world = World::new(1, nodes, shards, 3, partitions, faults(cold));
         let held = fill(&mut world, 150);
-        for (level, limit) in [(Level::One, 7), (Level::Quorum, 7), (Level::All, 1_000)] {
+        for (level, limit) in
+            [(Consistency::One, 7), (Consistency::Quorum, 7), (Consistency::All, 1_000)]
+        {
             let (items, pages) = walk(&mut world, level, &scan(Token(0), limit));
             let expected: Vec<(Key, Option<Bytes>)> =
                 held.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
@@ -83,7 +86,7 @@ fn a_walk_through_all_nodes_finds_every_key_once_in_token_order() {
             assert!(limit > 100 || pages >= 150 / 7, "a page has at most its limit");
         }
         let (names, _) =
-            walk(&mut world, Level::One, &Scan { values: false, ..scan(Token(0), 50) });
+            walk(&mut world, Consistency::One, &Scan { values: false, ..scan(Token(0), 50) });
         assert!(names.iter().all(|(_, value)| value.is_none()));
         assert_eq!(names.len(), 150);
         assert_eq!(
@@ -113,7 +116,7 @@ fn prefixes_and_patterns_filter_what_was_read() {
         let prefix = Bytes::from_static(prefix.as_bytes());
         let pattern = Bytes::from_static(pattern.as_bytes());
         let (items, _) =
-            walk(&mut world, Level::Quorum, &Scan { prefix, pattern, ..scan(Token(0), 10) });
+            walk(&mut world, Consistency::Quorum, &Scan { prefix, pattern, ..scan(Token(0), 10) });
         let found: Vec<Key> = items.into_iter().map(|(key, _)| key).collect();
         assert_eq!(found, expected);
     }
@@ -127,7 +130,7 @@ fn a_sparse_ring_takes_few_rounds() {
     let mut world = World::new(3, 3, 2, 3, 1_024, faults);
     let held = fill(&mut world, 5);
     let before = world.now.mono;
-    let found = page(&mut world, 0, Level::Quorum, scan(Token(0), 1_000));
+    let found = page(&mut world, 0, Consistency::Quorum, scan(Token(0), 1_000));
     assert_eq!(found.items.len(), held.len());
     assert_eq!(found.next, Token(0));
     // Querying 1,024 partitions one by one would take 1,024 round trips.
@@ -140,7 +143,7 @@ fn a_dense_ring_is_not_asked_for_more_than_a_page_needs() {
     let mut world = World::new(4, 2, 1, 2, 64, faults(0));
     fill(&mut world, 300);
     let before = world.sent.get("other").copied().unwrap_or_default();
-    let found = page(&mut world, 0, Level::One, scan(Token(0), 10));
+    let found = page(&mut world, 0, Consistency::One, scan(Token(0), 10));
     assert_eq!(found.items.len(), 10);
     let asked = world.sent.get("other").copied().unwrap_or_default() - before;
     assert!(asked <= 12, "{asked} messages for ten keys");
@@ -155,7 +158,7 @@ fn a_page_ends_at_its_bytes() {
         assert!(matches!(world.call(0, request), Reply::Written(_)));
     }
     world.run();
-    let (items, pages) = walk(&mut world, Level::One, &scan(Token(0), 1_000));
+    let (items, pages) = walk(&mut world, Consistency::One, &scan(Token(0), 1_000));
     assert_eq!(items.len(), 12);
     assert!(pages >= 3, "four mebibytes came in {pages} pages");
 }
@@ -177,7 +180,7 @@ fn the_copy_of_a_replica_that_missed_a_delete_is_not_shown_by_a_majority() {
     world.publish();
     let kept: Vec<Key> = kept.into_iter().map(|(_, key)| key.clone()).collect();
     for node in 0..3 {
-        for level in [Level::Quorum, Level::All] {
+        for level in [Consistency::Quorum, Consistency::All] {
             let found = page(&mut world, node, level, scan(Token(0), 1_000));
             let keys: Vec<Key> = found.items.into_iter().map(|(key, _)| key).collect();
             assert_eq!(keys, kept, "through node {node} at {level:?}");
@@ -185,10 +188,10 @@ fn the_copy_of_a_replica_that_missed_a_delete_is_not_shown_by_a_majority() {
         let count = world.call(node, Request::new(Op::Count { bucket: BucketId(0) }));
         assert_eq!(count, Reply::Count(u64::try_from(kept.len()).unwrap()));
     }
-    let stale = page(&mut world, 2, Level::One, scan(Token(0), 1_000));
+    let stale = page(&mut world, 2, Consistency::One, scan(Token(0), 1_000));
     assert_eq!(stale.items.len(), held.len(), "one member alone shows what it holds");
     let count = Request::new(Op::Count { bucket: BucketId(0) });
-    let bound = world.call(0, Request { level: Level::All, previous: true, ..count });
+    let bound = world.call(0, Request { level: Consistency::All, previous: true, ..count });
     assert_eq!(bound, Reply::Count(u64::try_from(held.len()).unwrap()), "any replica's key counts");
 }
 
@@ -214,7 +217,7 @@ fn keys_that_are_there_throughout_appear_once_while_others_come_and_go() {
                 world.ask(node, 0, request);
             }
             let node = world.random.random_range(0..3);
-            let page = page(&mut world, node, Level::Quorum, scan(cursor, 9));
+            let page = page(&mut world, node, Consistency::Quorum, scan(cursor, 9));
             found.extend(winners(page.items));
             cursor = page.next;
             pages += 1;
@@ -240,14 +243,14 @@ fn a_scan_goes_on_without_a_replica_and_says_when_too_few_are_left() {
     let held = fill(&mut world, 60);
     world.crash(1);
     // Before its failure is detected, a silent replica costs only a timeout.
-    let found = page(&mut world, 0, Level::Quorum, scan(Token(0), 1_000));
+    let found = page(&mut world, 0, Consistency::Quorum, scan(Token(0), 1_000));
     assert_eq!(found.items.len(), held.len());
     world.crash(2);
     world.publish();
     let request = Request::new(Op::Scan(scan(Token(0), 10)));
     let reply = world.call(0, request);
     assert!(matches!(reply, Reply::Fault(Fault::Unavailable { needed: 2, .. })), "{reply:?}");
-    let found = page(&mut world, 0, Level::One, scan(Token(0), 1_000));
+    let found = page(&mut world, 0, Consistency::One, scan(Token(0), 1_000));
     assert_eq!(found.items.len(), held.len());
     world.heal();
 }
@@ -259,7 +262,7 @@ fn a_silent_replica_costs_a_scan_only_one_timeout() {
     // The failure has not been detected yet.
     world.crash(1);
     let before = world.now.mono;
-    let found = page(&mut world, 0, Level::Quorum, scan(Token(0), 1_000));
+    let found = page(&mut world, 0, Consistency::Quorum, scan(Token(0), 1_000));
     assert_eq!((found.items.len(), found.next), (held.len(), Token(0)));
     let took = world.now.mono.ms_since(before);
     assert!(took < 2 * REPLICA_TIMEOUT_MS, "the scan took {took} ms");
@@ -276,11 +279,11 @@ fn a_scan_gets_a_corrupt_record_from_another_replica() {
     let held = fill(&mut world, 30);
     let key = held.keys().next().unwrap();
     world.table(0, key).damage(key);
-    for level in [Level::One, Level::Quorum] {
+    for level in [Consistency::One, Consistency::Quorum] {
         let found = page(&mut world, 0, level, scan(Token(0), 1_000));
         assert_eq!(found.items.len(), held.len(), "{level:?}");
     }
-    let all = Request { level: Level::All, ..Request::new(Op::Scan(scan(Token(0), 1_000))) };
+    let all = Request { level: Consistency::All, ..Request::new(Op::Scan(scan(Token(0), 1_000))) };
     let reply = world.call(0, all);
     let next = match &reply {
         Reply::Page(page) => page.next,
@@ -298,7 +301,7 @@ fn a_scan_also_bypasses_a_record_that_is_corrupted_again() {
     let key = held.keys().next().unwrap();
     for _ in 0..2 {
         world.table(0, key).damage(key);
-        let found = page(&mut world, 0, Level::Quorum, scan(Token(0), 1_000));
+        let found = page(&mut world, 0, Consistency::Quorum, scan(Token(0), 1_000));
         assert_eq!(found.items.len(), held.len());
         // Corruption is repaired in an anti-entropy round, and new writes start one.
         for other in held.keys().skip(1) {
@@ -423,7 +426,7 @@ fn random_scans_among_writes_and_crashes_are_answered_in_time() {
                 _ => put(&key, format!("{operation}"), WriteContext::Known),
             };
             request.left_ms = [5, 100, 1_000][world.random.random_range(0..3)];
-            request.level = Level::ALL[world.random.random_range(0..Level::ALL.len())];
+            request.level = LEVELS[world.random.random_range(0..LEVELS.len())];
             let shard = world.random.random_range(0..usize::from(shards));
             world.ask(node, shard, request);
             if world.random.random_range(0..3) > 0 {
@@ -450,8 +453,9 @@ fn random_scans_among_writes_and_crashes_are_answered_in_time() {
 fn a_cursor_of_another_cluster_is_refused_and_a_place_on_the_ring_is_not() {
     let mut world = World::new(8, 1, 1, 1, 4, faults(0));
     fill(&mut world, 30);
-    let first = page(&mut world, 0, Level::One, scan(Token(0), 10));
-    let rest = |world: &mut World, cursor| page(world, 0, Level::One, scan(cursor, 100)).items;
+    let first = page(&mut world, 0, Consistency::One, scan(Token(0), 10));
+    let rest =
+        |world: &mut World, cursor| page(world, 0, Consistency::One, scan(cursor, 100)).items;
     let known = rest(&mut world, first.next);
     assert_eq!(first.items.len() + known.len(), 30);
     assert_eq!(rest(&mut world, first.next.block()), known);
@@ -474,8 +478,8 @@ fn keys_whose_tokens_differ_in_their_last_bits_come_once_and_on_one_page() {
         world.call(0, put(&key(number), format!("value{number}"), WriteContext::Known));
     }
     world.run();
-    let first = page(&mut world, 1, Level::Quorum, scan(Token(0), 1));
-    let second = page(&mut world, 2, Level::Quorum, scan(first.next, 1));
+    let first = page(&mut world, 1, Consistency::Quorum, scan(Token(0), 1));
+    let second = page(&mut world, 2, Consistency::Quorum, scan(first.next, 1));
     assert_eq!((first.items.len(), second.items.len()), (4, 2));
     assert!(first.next > key(65_535).token);
 }

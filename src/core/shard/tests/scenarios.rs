@@ -4,7 +4,9 @@ use bytes::Bytes;
 
 use super::harness::table::MemoryTable;
 use super::harness::world::{Faults, World, delete, get, node_id, put};
-use crate::api::{Cause, Fault, Level, Read, Reply, Request, RequestId, WriteContext, Written};
+use crate::api::{
+    Cause, Consistency, Fault, Read, Reply, Request, RequestId, WriteContext, Written,
+};
 use crate::causality::{Actor, Object, VersionVector, encode_context};
 use crate::cluster::LayoutRingExt;
 use crate::hash::{Key, PartitionId};
@@ -174,13 +176,13 @@ fn a_corrupt_record_is_never_an_absence_and_a_quorum_read_repairs_it() {
     // Once repaired, the replica counts again, even on its own.
     world.nodes[1].is_up = false;
     world.nodes[2].is_up = false;
-    let alone = Request { level: Level::One, ..get(&key) };
+    let alone = Request { level: Consistency::One, ..get(&key) };
     assert_eq!(values(&read(world.call(0, alone))), [b"v"]);
 }
 
 #[test]
 fn a_read_that_cannot_do_without_a_corrupt_record_repairs_it_first() {
-    for (nodes, level) in [(2, Level::Quorum), (3, Level::All), (5, Level::All)] {
+    for (nodes, level) in [(2, Consistency::Quorum), (3, Consistency::All), (5, Consistency::All)] {
         for bytes in [10, 100_000] {
             let mut world = World::new(1, nodes, 1, nodes, 1, CALM);
             let key = Key::plain("k");
@@ -248,13 +250,13 @@ fn a_new_write_does_not_count_as_the_repair_of_a_corrupt_record() {
     world.call(0, put(&key, "v", WriteContext::Known));
     world.run();
     world.table(2, &key).damage(&key);
-    let blind = Request { level: Level::All, ..put(&key, "w", nothing_seen()) };
+    let blind = Request { level: Consistency::All, ..put(&key, "w", nothing_seen()) };
     assert_eq!(fault(world.call(0, blind)).code(), "outcome_unknown");
     // Member 3 still does not know about v, so it must not answer alone.
     world.nodes[0].is_up = false;
     world.nodes[1].is_up = false;
     world.publish();
-    let reply = world.call(2, Request { level: Level::One, ..get(&key) });
+    let reply = world.call(2, Request { level: Consistency::One, ..get(&key) });
     assert_eq!(fault(reply).code(), "damaged");
 }
 
@@ -308,12 +310,12 @@ fn surviving_values_of_a_rebuilding_replica_are_read() {
     world.cut.extend([(0, 1), (0, 2)]);
     world.publish();
     let context = WriteContext::Token(Bytes::new());
-    written(world.call(0, Request { level: Level::One, ..put(&key, "here", context) }));
+    written(world.call(0, Request { level: Consistency::One, ..put(&key, "here", context) }));
     world.run();
     world.restart_rebuilding(0);
     world.heal();
     for _ in 0..2 {
-        let reply = world.call(1, Request { level: Level::All, ..get(&key) });
+        let reply = world.call(1, Request { level: Consistency::All, ..get(&key) });
         assert_eq!(values(&read(reply)), [&b"here"[..], b"everywhere"]);
         world.run();
     }
@@ -333,10 +335,10 @@ fn surviving_values_are_not_replicated_without_their_context() {
     written(world.call(1, put(&key, "new", WriteContext::Known)));
     world.cut = [(0, 1), (1, 2)].into();
     world.restart_rebuilding(0);
-    read(world.call(0, Request { level: Level::One, ..get(&key) }));
+    read(world.call(0, Request { level: Consistency::One, ..get(&key) }));
     world.run_until(world.now.mono.plus_ms(100));
     world.heal();
-    let reply = world.call(2, Request { level: Level::One, ..get(&key) });
+    let reply = world.call(2, Request { level: Consistency::One, ..get(&key) });
     assert_eq!(values(&read(reply)), [b"new"]);
 }
 
@@ -513,7 +515,7 @@ fn a_stale_replica_is_repaired_by_a_read_whatever_the_length_of_the_value() {
         for reader in 0..3 {
             let (mut world, key) = stale(bytes);
             let fresh = vec![b'b'; bytes];
-            let all = Request { level: Level::All, ..get(&key) };
+            let all = Request { level: Consistency::All, ..get(&key) };
             assert_eq!(read(world.call(reader, all)).siblings[0].payload, fresh);
             world.run();
             for node in 0..3 {
@@ -529,7 +531,7 @@ fn a_stale_replica_is_repaired_by_a_read_whatever_the_length_of_the_value() {
 fn a_strict_read_shows_only_what_is_durable_on_a_majority() {
     let (mut world, key) = stale(10);
     let dot = world.table(0, &key).holds(&key).entries[0].dot;
-    let strict = Request { level: Level::Strict, ..get(&key) };
+    let strict = Request { level: Consistency::Strict, ..get(&key) };
     let shown = read(world.call(0, strict.clone()));
     assert_eq!(shown.siblings[0].dot, dot);
     let durable = (0..3).filter(|&node| world.is_durable_at(node, &key, dot)).count();

@@ -2,14 +2,14 @@
 //! answers.
 
 use super::harness::world::{Faults, World, delete, get, put};
-use crate::api::{Fault, Item, Level, Op, Reply, Request, WriteContext};
+use crate::api::{Consistency, Fault, Item, Op, Reply, Request, WriteContext};
 use crate::causality::{Dot, PartitionClock, SessionToken};
 use crate::hash::Key;
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
 
 fn one(request: Request) -> Request {
-    Request { level: Level::One, ..request }
+    Request { level: Consistency::One, ..request }
 }
 
 fn only(dot: Dot) -> PartitionClock {
@@ -174,7 +174,7 @@ fn a_session_records_the_surviving_values_of_a_rebuilding_replica() {
     world.restart_rebuilding(2);
     heal_network(&mut world);
     let read = after(&world, &PartitionClock::new(), get(&key));
-    let reply = world.call(0, Request { level: Level::All, ..read });
+    let reply = world.call(0, Request { level: Consistency::All, ..read });
     let Reply::Read(read) = reply else { panic!("not read: {reply:?}") };
     assert_eq!(read.siblings.len(), 2);
     assert!(read.unsettled.contains(dot_of(&written)));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::harness::world::{Faults, World, delete, put};
-use crate::api::{Cause, Compared, Fate, Holding, Level, Op, Reply, Request, WriteContext};
+use crate::api::{Cause, Compared, Consistency, Fate, Holding, Op, Reply, Request, WriteContext};
 use crate::causality::{Actor, Dot, Entry, NodeTag, Object};
 use crate::cluster::{LayoutRingExt, RollbackStatus, View};
 use crate::hash::{Key, PartitionId};
@@ -80,7 +80,7 @@ fn both_sides_of_a_network_partition_receive_each_others_writes() {
         let nothing = || WriteContext::Token(Bytes::new());
         world.call(0, put(key, "here", nothing()));
         let mut there = put(key, "there", nothing());
-        there.level = Level::One;
+        there.level = Consistency::One;
         world.call(2, there);
     });
     world.run();
@@ -135,7 +135,7 @@ fn a_key_comparison_spreads_a_delete_of_a_value_that_its_leader_lacked() {
     world.publish();
     for key in &keys {
         let mut there = put(key, "there", WriteContext::Known);
-        there.level = Level::One;
+        there.level = Consistency::One;
         let Reply::Written(written) = world.call(2, there) else { panic!("it is written") };
         let context = WriteContext::Token(written.context);
         world.call(0, Request::new(Op::Delete { key: key.clone(), context }));
@@ -169,7 +169,7 @@ fn a_write_from_before_a_data_loss_removes_a_value_on_all_replicas() {
     world.cut.extend([(0, 1), (0, 2)]);
     world.publish();
     let new = put(&key, "new", WriteContext::Known);
-    world.call(0, Request { level: Level::One, ..new });
+    world.call(0, Request { level: Consistency::One, ..new });
     world.run();
     let mut object = world.table(0, &key).holds(&key);
     object.ctx = dots.iter().copied().chain(object.dots()).collect();
@@ -299,7 +299,7 @@ fn a_refused_key_does_not_block_the_push_of_others() {
     world.crash(1);
     world.table(2, &damaged).damage(&damaged);
     let new = put(&damaged, "new", WriteContext::Known);
-    world.call(0, Request { level: Level::One, ..new });
+    world.call(0, Request { level: Consistency::One, ..new });
     world.run_until(world.now.mono.plus_ms(5_000));
     world.cut.clear();
     world.publish();
@@ -395,7 +395,7 @@ fn a_replica_compares_clocks_again_after_its_rollback_check() {
     world.cut.extend([(0, 1), (0, 2)]);
     world.publish();
     for (node, key) in keys.iter().enumerate() {
-        world.call(node, Request { level: Level::One, ..put(key, "v", WriteContext::Known) });
+        world.call(node, Request { level: Consistency::One, ..put(key, "v", WriteContext::Known) });
     }
     world.crash(0);
     world.cut.clear();
@@ -470,7 +470,7 @@ fn anti_entropy_stays_within_its_configured_rate() {
     world.publish();
     for key in &keys {
         let mut request = put(key, vec![7; 1_000], WriteContext::Known);
-        request.level = Level::One;
+        request.level = Consistency::One;
         world.call(0, request);
     }
     world.run();

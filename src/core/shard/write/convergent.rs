@@ -7,8 +7,6 @@
 //! at most once. Its coordinator never fails over from a silent leader. A client's retry is applied
 //! only after every other replica has fenced its id, and is UNKNOWN if one cannot.
 
-use bytes::Bytes;
-
 use super::lead::{self, Admitted};
 use super::pre_read::{self, Asked};
 use super::{Admission, Goal, Versions};
@@ -119,14 +117,15 @@ fn commit<T: Table>(
     if let Some(stamp) = minted.stamp() {
         cx.requests.insert(write.key.token, stamp, cx.now.mono);
     }
-    minted.previous = shown(&write.edit, result, (place.partition, minted.dot));
+    minted.previous = matches!(write.edit, Edit::Increment(_)).then(|| result.to_string().into());
+    let evaluated = evaluated(&write.edit, result, (place.partition, minted.dot));
     let request_id = request.request_id.unwrap_or_default();
     let (consistency, left_ms) = (Demand::of_write(request), request.left_ms);
     let (previous, context) = (true, request.context);
     let goal = Goal { origin, place, request_id, needed, consistency, left_ms, previous, context };
     let is_on = cx.partitions.notifier.is_on();
     let key_events = if is_on { of_convergent(write, &minted, result) } else { Vec::new() };
-    super::store_and_replicate(cx, goal, (minted, key_events), depends_on);
+    super::store_and_replicate(cx, goal, (minted, key_events), evaluated, depends_on);
     Ok(())
 }
 
@@ -141,15 +140,14 @@ fn repeated_result(edit: &Edit, held: &Object) -> Option<i64> {
     Some(i64::try_from(value).unwrap_or(if value < 0 { i64::MIN } else { i64::MAX }))
 }
 
-/// The result in the form of the command that the write was made from.
-fn shown(edit: &Edit, result: i64, event: (PartitionId, Dot)) -> Option<Bytes> {
+/// The result of the Redis command that the write was made from, if that travels as a transaction.
+fn evaluated(edit: &Edit, result: i64, event: (PartitionId, Dot)) -> Option<Box<Evaluated>> {
     let value = match edit {
-        Edit::Replace { .. } => return None,
-        Edit::Increment(_) => return Some(result.to_string().into()),
+        Edit::Replace { .. } | Edit::Increment(_) => return None,
         Edit::Insert { is_counted: false, .. } => Value::ok(),
         Edit::Insert { .. } | Edit::Remove { .. } | Edit::IncrementField(..) => {
             Value::Integer(result)
         }
     };
-    Some(Evaluated { events: vec![event], ..Evaluated::of(value) }.encode())
+    Some(Box::new(Evaluated { events: vec![event], ..Evaluated::of(value) }))
 }

@@ -9,6 +9,7 @@
 use super::{convergent, may_succeed_elsewhere};
 use crate::api::{Attempt, ConvergentWrite, Fault, Op, Outcome, Reply, Request};
 use crate::causality::NodeId;
+use crate::legacy;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::batch::log::BATCH_LOG_BUCKET;
@@ -80,19 +81,20 @@ impl ForwardOp {
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
         Responder { request_index, from }: Responder,
-        reply: Reply,
+        mut reply: Reply,
     ) -> Option<Box<Self>> {
         let asked = self.asked.get_mut(request_index).filter(|asked| asked.node == from);
         let Some(asked) = asked.filter(|asked| asked.answer.is_none()) else { return Some(self) };
         if !matches!(self.request.op, Op::Batch { .. }) {
             cx.latency.record_write(from, asked.sent, cx.now.mono);
         }
+        if matches!(&self.request.op, Op::Conditional(command) if legacy::has_result(command)) {
+            legacy::decode_result(&mut reply);
+        }
         match reply {
             // This leader was slow, and the next one may by now be partitioned away with its own
             // attempt.
-            Reply::Written(_) | Reply::BatchWritten { .. }
-                if asked.attempt != self.request.attempt =>
-            {
+            _ if reply.has_written() && asked.attempt != self.request.attempt => {
                 asked.answer = Some(reply);
                 if !self.is_waiting() {
                     return self.give_up(cx);
@@ -109,7 +111,7 @@ impl ForwardOp {
                 if self.is_waiting() { Some(self) } else { self.ask_next(cx) }
             }
             // This leader changed nothing, but an earlier one may have.
-            Reply::Unchanged { .. } => {
+            Reply::Unchanged { .. } | Reply::Evaluated { written: None, .. } => {
                 self.left.clear();
                 asked.answer = Some(reply);
                 if self.is_waiting() { Some(self) } else { self.give_up(cx) }
@@ -119,6 +121,8 @@ impl ForwardOp {
             | Reply::Written(_)
             | Reply::BatchWritten { .. }
             | Reply::Read(_)
+            | Reply::Evaluated { .. }
+            | Reply::Changes(_)
             | Reply::Page(_)
             | Reply::Count(_)
             | Reply::Explained(_)
@@ -244,8 +248,7 @@ impl ForwardOp {
             .map(|asked| cx.view.name(asked.node))
             .collect();
         let answers = self.asked.drain(..).filter_map(|asked| asked.answer);
-        let is_written = |it: &Reply| matches!(it, Reply::Written(_) | Reply::BatchWritten { .. });
-        let answer = answers.max_by_key(is_written);
+        let answer = answers.max_by_key(Reply::has_written);
         let reply = if !silent.is_empty() {
             sometimes!("a forwarded write got no answer in time");
             let detail = format!("the coordinator {} did not answer in time", silent.join(", "));

@@ -34,6 +34,7 @@ use crate::causality::{NodeId, Object, decode_context, encode_context};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
+use crate::redis::Evaluated;
 use crate::redis::notifications::KeyEvent;
 use crate::shard::dispatch::Operation;
 use crate::time::Mono;
@@ -55,6 +56,8 @@ pub(super) struct WriteOp {
     deadline: Mono,
     depends_on: Seq,
     written: Written,
+    /// The result of the Redis command that a convergent write was made from.
+    result: Option<Box<Evaluated>>,
     /// The other replicas, by request index.
     replicas: Acks,
     /// Set if fallback nodes may store hints in place of replicas.
@@ -181,7 +184,7 @@ fn apply<T: Table>(
         cx.requests.insert(token, stamp, cx.now.mono);
     }
     let key_events = intent.map(|it| it.events(&minted, cx.now.unix_ms)).unwrap_or_default();
-    store_and_replicate(cx, goal, (minted, key_events), stored_at);
+    store_and_replicate(cx, goal, (minted, key_events), None, stored_at);
 }
 
 /// Stores a minted write, sends it to the other replicas, and replies once a quorum has it.
@@ -189,10 +192,11 @@ fn store_and_replicate<T: Table>(
     cx: &mut Context<'_, T>,
     goal: Goal,
     (minted, key_events): (Minted, Vec<KeyEvent>),
+    result: Option<Box<Evaluated>>,
     stored_at: Seq,
 ) {
     let Goal { origin, place, request_id, needed, consistency, left_ms, previous, context } = goal;
-    if previous && minted.is_repeated && minted.previous.is_none() {
+    if previous && minted.is_repeated && minted.previous.is_none() && result.is_none() {
         if let WriteEffect::Change(record) = minted.effect {
             // The clock has gained a dot, and without its record a restart would leave a gap.
             cx.partitions.store(cx.table, [record].into(), None);
@@ -240,7 +244,7 @@ fn store_and_replicate<T: Table>(
                     .replicate(cx, false);
             }
             notifications::announce(cx, depends_on, key_events);
-            let reply = Reply::Written(written);
+            let reply = Reply::of_write(written, result);
             return cx.answer_by(origin, depends_on, reply, deadline, Late::Unknown(request_id));
         }
     };
@@ -254,6 +258,7 @@ fn store_and_replicate<T: Table>(
         deadline,
         depends_on,
         written,
+        result,
         replicas,
         fallbacks: None,
         relays_overdue: None,
@@ -395,7 +400,7 @@ impl WriteOp {
             let (home, hinted) = if is_all_home { (durable, 0) } else { (home, hinted) };
             (self.written.acks_home, self.written.acks_fallback) = (byte(home), byte(hinted));
             notifications::announce(cx, self.depends_on, self.key_events);
-            let reply = Reply::Written(self.written);
+            let reply = Reply::of_write(self.written, self.result);
             let late = Late::Unknown(self.request_id);
             cx.answer_by(self.origin, self.depends_on, reply, self.deadline, late);
             return None;

@@ -22,7 +22,7 @@
 use super::{Admission, Versions, lead, parts};
 use crate::api::convergent::Edit;
 use crate::api::{
-    Cause, ConvergentWrite, Expiry, Fault, Level, Op, Request, RequestId, WriteContext,
+    Cause, Consistency, ConvergentWrite, Expiry, Fault, Op, Request, RequestId, WriteContext,
 };
 use crate::causality::{Object, merge};
 use crate::hash::{Key, PartitionId, Token};
@@ -80,7 +80,8 @@ impl PreRead {
 /// Whether the pre-read of a write is best effort.
 fn is_best_effort(request: &Request, is_convergent: bool) -> bool {
     let edit = ConvergentWrite::of(&request.op).map(|write| &write.edit);
-    let may_fail = request.level == Level::Sloppy && !matches!(edit, Some(Edit::Remove { .. }));
+    let may_fail =
+        request.level == Consistency::Sloppy && !matches!(edit, Some(Edit::Remove { .. }));
     !makes_others_wait(request) && (may_fail || !is_convergent)
 }
 
@@ -188,7 +189,7 @@ pub(in crate::shard) fn read_for_batch<T: Table>(
 fn pre_read_ms(view: &ShardView, request: &Request, place: &KeyPlacement) -> Result<u32, Fault> {
     let replica_set = &place.replica_set;
 
-    let is_sloppy = request.level == Level::Sloppy && view.has_fallbacks(replica_set);
+    let is_sloppy = request.level == Consistency::Sloppy && view.has_fallbacks(replica_set);
     if !is_sloppy && Quorum::of_write(view, request, replica_set)?.is_majority() {
         return Ok(request.left_ms);
     }

@@ -301,7 +301,7 @@ impl Writer<'_> {
             }
             (Body::Count, Reply::Count(count)) => self.only("count", count),
             (Body::Page { values }, Reply::Page(page)) => self.page(&page, values),
-            (Body::Changes, Reply::Page(page)) => self.changes(page),
+            (Body::Changes, Reply::Changes(batch)) => self.changes(&batch),
             (Body::Sizes, Reply::Page(page)) => top::put_sizes(self.out, &page),
             (Body::PageWithSiblings, Reply::Page(page)) => self.page_with_siblings(&page),
             (Body::Explain, Reply::Explained(explained)) => {
@@ -417,6 +417,8 @@ impl Writer<'_> {
                 | Reply::Unchanged { .. }
                 | Reply::BatchWritten { .. }
                 | Reply::Page(_)
+                | Reply::Changes(_)
+                | Reply::Evaluated { .. }
                 | Reply::Count(_)
                 | Reply::Explained(_)
                 | Reply::Searched(_)

@@ -18,8 +18,7 @@ use crate::api::search::{Definition, SEARCH_COMMANDS, Search};
 use crate::api::search_fields::Refinement;
 use crate::api::{
     AccessExt, Attempt, BatchKind, BucketChange, Concurrent, ENDS, Expiry, Fault, Item, Merge,
-    OnlyIf, Op, Request, Role, Scan, Session, SessionExt, VERIFIED_MAX, WriteContext,
-    chosen_timeout_ms,
+    OnlyIf, Op, Request, Role, Scan, Session, SessionExt, VERIFIED_MAX, Variation, WriteContext,
 };
 use crate::causality::{SessionPart, SessionToken};
 use crate::hash::{BucketId, Key};
@@ -426,7 +425,8 @@ impl<'a> Parser<'a> {
         let is_filtered = !scan.prefix.is_empty() || self.session.access.has_prefixes();
         if !is_filtered && self.pattern()?.is_none() {
             let mut request = self.request(Op::Count { bucket: scan.bucket })?;
-            request.previous = self.fields.flag(Field::UpperBound)?;
+            request.variation =
+                self.fields.flag(Field::UpperBound)?.then_some(Variation::UpperBound);
             return Ok(Call::one(request, self.answer(Body::Count)?));
         }
         self.walk(None, Body::Count)
@@ -488,7 +488,7 @@ impl<'a> Parser<'a> {
         let contents = self.fields.flag(Field::Contents)?;
         let keys = self.fields.flag(Field::Keys)? || contents;
         let mut request = self.request(Op::Verify { from, limit, keys })?;
-        request.previous = contents;
+        request.variation = contents.then_some(Variation::Contents);
         if self.fields.timeout_ms()?.is_none() {
             request.left_ms = VERIFY_TIMEOUT_MS;
         }
@@ -543,7 +543,7 @@ impl<'a> Parser<'a> {
         } else {
             Op::Search(Box::new(Search::defining(definition)))
         });
-        request.left_ms = self.fields.timeout_ms()?.map_or(CHANGE_TIMEOUT_MS, chosen_timeout_ms);
+        request.set_timeout(self.fields.timeout_ms()?, CHANGE_TIMEOUT_MS);
         Ok(Call::one(request, self.answer(Body::Defined)?))
     }
 
@@ -611,8 +611,8 @@ impl<'a> Parser<'a> {
             Some(level) => request.set_consistency(level),
             None => request.by_policy = true,
         }
-        request.set_numbers(self.fields.numbers()?);
-        request.left_ms = self.fields.timeout_ms()?.map_or(request.left_ms, chosen_timeout_ms);
+        [request.r, request.w] = self.fields.numbers()?;
+        request.set_timeout(self.fields.timeout_ms()?, request.left_ms);
         request.request_id = self.fields.request_id()?;
         if request.request_id.is_some() && !self.fields.flag(Field::FirstTry)? {
             request.attempt = Attempt::Again;

@@ -1,7 +1,9 @@
 //! Tests of every command and error message of the newline-JSON protocol (docs/protocols.md).
 
 use crate::api::collection::Kind;
-use crate::api::{BucketChange, Concurrent, Fault, Level, Merge, Op, RequestId, WriteContext};
+use crate::api::{
+    BucketChange, Concurrent, Consistency, Fault, Merge, Op, RequestId, WriteContext,
+};
 use crate::hash::{BucketId, Key};
 use crate::limits::{
     ANSWER_BYTES_MAX, BATCH_KEYS_MAX, JSON_DEPTH_MAX, KEY_BYTES_MAX, KEYS_LIMIT_DEFAULT,
@@ -193,7 +195,7 @@ fn options_reach_the_request() {
          \"timeout_ms\":50,\"request_id\":\"{id}\",\"context\":\"Af8\",\"bucket\":\"default\"}}\n"
     ));
     let request = world.node().requests.pop().unwrap();
-    assert_eq!(request.level, Level::All);
+    assert_eq!(request.level, Consistency::All);
     assert_eq!((request.r, request.w, request.left_ms), (Some(1), Some(2), 50));
     assert_eq!(request.request_id, Some(RequestId(u128::from_str_radix(id, 16).unwrap())));
     let Op::Put { key, context, .. } = request.op else { panic!("it is a put") };
@@ -317,7 +319,7 @@ fn a_change_of_a_bucket_says_what_is_to_be_different() {
     let expected = BucketChange {
         linearizable: None,
         name: "b".into(),
-        level: Some(Level::All),
+        level: Some(Consistency::All),
         r: Some(0),
         view: Some(Concurrent::Siblings),
         ..BucketChange::default()
@@ -450,8 +452,9 @@ fn a_level_for_the_connection_holds_for_what_follows() {
     world.say(
         "{\"cmd\":\"GET\",\"key\":\"k\"}\n{\"cmd\":\"GET\",\"key\":\"k\",\"level\":\"one\"}\n",
     );
-    let levels: Vec<Level> = world.node().requests.iter().map(|request| request.level).collect();
-    assert_eq!(levels, [Level::Strict, Level::One]);
+    let levels: Vec<Consistency> =
+        world.node().requests.iter().map(|request| request.level).collect();
+    assert_eq!(levels, [Consistency::Strict, Consistency::One]);
 }
 
 #[test]

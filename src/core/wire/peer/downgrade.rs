@@ -11,7 +11,7 @@ use super::{Header, LINK_FRAME_BYTES_MAX, PREFIX_BYTES, kind, put_header, seal, 
 
 /// Variants of `cluster::Message` in version 1. Frozen.
 const CLUSTER_VARIANTS: u8 = 22;
-/// Variants of `shard::Message` in version 1. Frozen.
+/// Variants of `legacy::Message` in version 1. Frozen.
 const SHARD_VARIANTS: u8 = 25;
 
 /// Rewrites whole frames that this node encoded in an earlier `version`. Frames that version 1
@@ -61,6 +61,7 @@ mod tests {
         let files = [
             include_str!("../../../../tests/fixtures/e919b45/frames.txt"),
             include_str!("../../../../tests/fixtures/ba1197c/frames.txt"),
+            include_str!("../../../../tests/fixtures/afe88a1/frames.txt"),
         ];
         let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap();
         let hex = files[usize::from(version) - 1].lines().map(|it| it.split_once(' ').unwrap().1);
@@ -69,11 +70,14 @@ mod tests {
 
     #[test]
     fn frames_of_earlier_releases_are_read_and_written_byte_for_byte() {
-        for version in [1, 2] {
+        for version in [1, 2, 3] {
             let frames = recorded(version);
             assert!(frames.len() > 25);
             for bytes in frames {
-                let frame = decode(&mut BytesMut::from(&bytes[..])).unwrap().unwrap();
+                let mut frame = decode(&mut BytesMut::from(&bytes[..])).unwrap().unwrap();
+                if let Frame::Shard(message) = frame {
+                    frame = Frame::Shard(crate::shard::Message::from(message).into());
+                }
                 if let Frame::Hello(greeting) | Frame::HelloAck(greeting) = &frame {
                     assert_eq!(greeting.protocol_max, version);
                 }

@@ -14,7 +14,7 @@
 //! | 4 | remaining timeout in milliseconds; 0 if it does not apply |
 //! | n | payload |
 //!
-//! The value path ([`shard::Message`]s that carry keys and values) has a hand-written encoding, and
+//! The value path ([`legacy::Message`]s that carry keys and values) has a hand-written encoding, and
 //! its payloads decode as zero-copy slices of the received bytes. Everything else uses postcard.
 //! The first frame in each direction is a handshake with the node's range of protocol versions.
 //! Handshakes and refusals have the same layout in every version, so nodes without a common version
@@ -36,18 +36,17 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
 
 pub use crate::cluster::Refusal;
+use crate::limits::LINK_FRAME_BYTES_MAX;
+use crate::marks::sometimes;
+use crate::{cluster, legacy};
 pub use compression::{compress, is_compressed, take_compressed};
 pub use conditions::{encode_conditions, take_conditions};
 pub use downgrade::to_version;
 pub use entry::{Entry, decode_entry, encode_entry};
 pub use greeting::{Greeting, Link, PROTOCOL_MAX, PROTOCOL_MIN, agree};
 pub use locations::{Location, encode_locations, take_locations};
-pub use usage::{Usage, UsageFrame, encode_usage, take_usage};
-
-use crate::limits::LINK_FRAME_BYTES_MAX;
-use crate::marks::sometimes;
-use crate::{cluster, shard};
 use reader::Reader;
+pub use usage::{Usage, UsageFrame, encode_usage, take_usage};
 
 /// Bytes before the payload.
 const HEADER_BYTES: usize = 28;
@@ -73,7 +72,7 @@ pub enum Frame {
     /// A message between control planes.
     Cluster(cluster::Message),
     /// A message between shards.
-    Shard(shard::Message),
+    Shard(legacy::Message),
 }
 
 /// A frame decoding error. The link must be closed; no part of the frame was used.
@@ -268,7 +267,7 @@ fn parse(header: Header, payload: Bytes) -> Result<Frame, FrameError> {
     if header.flags != 0 || header.epoch != 0 && !may_have_epoch {
         return Err(malformed);
     }
-    let fenced = |message: shard::Message| Frame::Shard(message.fenced(header.epoch));
+    let fenced = |message: legacy::Message| Frame::Shard(message.fenced(header.epoch));
     let frame = match header.kind {
         kind::CLUSTER => take_postcard(&payload).map(Frame::Cluster),
         kind::SHARD => take_postcard(&payload).map(fenced),

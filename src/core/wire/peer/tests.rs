@@ -12,15 +12,16 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::api::{
-    Attempt, BatchKind, Cause, Expiry, Fault, Holding, Item, Level, OnlyIf, Op, Reply, Request,
-    RequestId, Scan, WriteContext, Written,
+    Attempt, BatchKind, Cause, Expiry, Fault, Holding, Item, Level, OnlyIf, Op, RequestId, Scan,
+    WriteContext, Written,
 };
 use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::cluster::message::Ballot;
 use crate::cluster::{ClusterId, Hello, Layout, Role, node_id};
 use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::legacy::{Message, Reply, Request};
 use crate::shard::message::{CallId, HoldWork, Nack, PageOf, ReadAnswer, ReplicaItem, Witness};
-use crate::shard::{Message, RelayExt, SearchMessageExt, Stamp};
+use crate::shard::{RelayExt, SearchMessageExt, Stamp};
 use crate::time::Hlc;
 
 fn encoded(frame: &Frame) -> BytesMut {

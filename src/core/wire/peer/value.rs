@@ -24,13 +24,13 @@ use bytes::{BufMut, BytesMut};
 use super::reader::{Reader, put_bytes, put_length, put_list, put_varint};
 use super::{Header, kind, take_postcard};
 use crate::api::{
-    Attempt, BatchKind, Cause, Expiry, Item, Level, OnlyIf, Op, Reply, Request, RequestId,
-    WriteContext, Written,
+    Attempt, BatchKind, Cause, Expiry, Item, Level, OnlyIf, Op, RequestId, WriteContext, Written,
 };
 use crate::causality::{Actor, Dot, Entry, Object, VersionVector};
 use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::legacy::{Message, Reply, Request};
+use crate::shard::Stamp;
 use crate::shard::message::{CallId, Nack, ReadAnswer, ReplicaItem};
-use crate::shard::{Message, Stamp};
 use crate::time::Hlc;
 
 const ENTRY_EXPIRY: u8 = 1;

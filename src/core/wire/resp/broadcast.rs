@@ -152,13 +152,13 @@ impl From<Sums> for Body {
 
 /// The sums in a reply; none if it is a fault.
 pub(super) fn of(reply: &Reply) -> Vec<i64> {
-    Evaluated::in_reply(reply).map(|result| result.sums()).unwrap_or_default()
+    Evaluated::in_reply(reply).map(Evaluated::sums).unwrap_or_default()
 }
 
 /// The names that the only notice of a broadcast has collected, or the error to reply.
 fn names(reply: &Reply) -> Result<Vec<Value>, Value> {
-    if let Some(Value::Set(names)) = Evaluated::in_reply(reply).and_then(|it| it.answers().pop()) {
-        return Ok(names);
+    if let Some(Value::Set(names)) = Evaluated::in_reply(reply).and_then(|it| it.answers().last()) {
+        return Ok(names.clone());
     }
     Err(Value::Error(format!(
         "ERR the subscribed names take more than {TOPIC_LIST_BYTES_MAX} bytes; use PUBSUB CHANNELS \

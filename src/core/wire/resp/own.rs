@@ -64,7 +64,7 @@ impl Options {
         if let Some(level) = self.level {
             request.set_consistency(level);
         }
-        request.set_numbers([self.r, self.w]);
+        (request.r, request.w) = (self.r, self.w);
         request
     }
 }
@@ -345,7 +345,7 @@ fn put_number(writer: &mut Writer<'_>, name: &str, number: u64) {
 
 #[cfg(test)]
 mod tests {
-    use crate::api::{Consistency, Level, Op, Request, WriteContext};
+    use crate::api::{Consistency, Op, Request, WriteContext};
     use crate::hash::BucketId;
     use crate::wire::testing::World;
 
@@ -364,7 +364,7 @@ mod tests {
         world.node().add_sibling("k", "b");
         let answer = say(&mut world, "KV.GET k LEVEL all");
         assert_eq!(answer, "*2\r\n$3\r\nAf4\r\n*2\r\n$1\r\nb\r\n$1\r\na\r\n");
-        assert_eq!(last(&mut world).level, Level::All);
+        assert_eq!(last(&mut world).level, Consistency::All);
         let answer = say(&mut world, "KV.PUT k c CONTEXT Af4 W 2");
         assert!(answer.starts_with("*8\r\n$7\r\ncontext\r\n$3\r\nAf8\r\n"), "{answer}");
         assert!(answer.ends_with("$4\r\nacks\r\n:2\r\n$8\r\nsiblings\r\n:1\r\n"), "{answer}");
@@ -406,7 +406,11 @@ mod tests {
         for (line, level) in lines {
             say(&mut world, line);
             let request = last(&mut world);
-            assert_eq!((request.consistency(), request.numbers()), (level, [None; 2]), "{line}");
+            assert_eq!(
+                (request.consistency(), [request.r, request.w]),
+                (level, [None; 2]),
+                "{line}"
+            );
         }
     }
 
@@ -416,9 +420,9 @@ mod tests {
         assert_eq!(say(&mut world, "KV.CONSISTENCY"), "$6\r\nsloppy\r\n");
         assert_eq!(say(&mut world, "KV.CONSISTENCY LEVEL Quorum"), "$6\r\nquorum\r\n");
         say(&mut world, "GET k");
-        assert_eq!(last(&mut world).level, Level::Quorum);
+        assert_eq!(last(&mut world).level, Consistency::Quorum);
         say(&mut world, "KV.GET k LEVEL one R 1");
-        assert_eq!((last(&mut world).level, last(&mut world).r), (Level::One, Some(1)));
+        assert_eq!((last(&mut world).level, last(&mut world).r), (Consistency::One, Some(1)));
     }
 
     /// Later commands on the connection must not go to the wrong bucket.

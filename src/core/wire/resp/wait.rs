@@ -5,7 +5,7 @@
 //! had when it was answered, which is a lower bound.
 
 use super::answer::Body;
-use crate::api::{Consistency, Reply};
+use crate::api::Consistency;
 use crate::cluster::Layout;
 use crate::hash::{BucketId, PartitionId};
 use crate::redis::{Arguments, Refusal, error};
@@ -38,11 +38,11 @@ impl Copies {
         layout: &Layout,
     ) {
         for reply in replies.as_slice() {
-            let copies = if let Reply::Written(written) = reply
+            let copies = if let Some(written) = reply.written()
                 && written.acks_home > 0
             {
                 usize::from(written.acks_home) + usize::from(written.acks_fallback)
-            } else if matches!(reply, Reply::Written(_) | Reply::BatchWritten { .. }) {
+            } else if reply.has_written() {
                 promised((level, bucket), layout)
             } else {
                 continue;

@@ -16,10 +16,10 @@ use super::collector::Collector;
 use super::copies::Copies;
 use super::message::{Body, Done, Envelope, Job, Task};
 use super::quorums::Quorums;
-use super::results::has_written;
 use crate::api::{Fault, Rejection, Reply};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
+use crate::legacy;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::consensus::log::REQUEST_ROUND_TRIPS;
@@ -228,7 +228,7 @@ impl Submission {
     /// of a coordinator's first attempt that wrote nothing, so a retry may still write.
     fn is_final(&self, attempt: u16, reply: &Reply) -> bool {
         let is_overtaken = self.first_retry.is_some_and(|retry| attempt < retry);
-        !is_overtaken || !self.job.has_node_id() || has_written(reply)
+        !is_overtaken || !self.job.has_node_id() || reply.has_written()
     }
 
     /// The replica to ask. At least one can be reached.
@@ -271,7 +271,10 @@ impl Submission {
             Done::Reply(reply) if !self.is_final(asked.0, &reply) && self.may_be_applied() => {
                 cx.log_client.wait(self);
             }
-            Done::Reply(reply) => {
+            Done::Reply(mut reply) => {
+                if self.job.task.command().is_some_and(legacy::has_result) {
+                    legacy::decode_result(&mut reply);
+                }
                 cx.log_client.set_leader(self.partition, asked.1);
                 self.continuation.finish(cx, &self.job, *reply);
             }
@@ -389,7 +392,7 @@ impl Submission {
 impl Job {
     /// A job that is no client's command.
     fn internal(task: Task, copies: u8) -> Self {
-        let copies = Copies(copies);
+        let copies = Copies::Any(copies);
         Self { task, id: None, is_retry: false, previous: false, has_session: false, copies }
     }
 }

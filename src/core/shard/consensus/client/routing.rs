@@ -15,8 +15,8 @@
 
 use crate::api::collection::KindExt;
 use crate::api::{
-    Attempt, Command, Condition, Consistency, Expiry, Fault, Known, Level, Op, Outcome, Rejection,
-    Reply, Request, RequestId, Settled, WriteContext,
+    Attempt, Command, Condition, Consistency, Expiry, Fault, Known, Op, Outcome, Rejection, Reply,
+    Request, RequestId, Settled, WriteContext,
 };
 use crate::causality::{PartitionClock, decode_context};
 use crate::cluster::{Layout, LayoutExt};
@@ -104,7 +104,7 @@ fn requires_log(view: &ShardView, request: &Request) -> bool {
     let is_linearizable = || request.op.bucket().is_some_and(|it| view.is_linearizable(it));
     match &request.op {
         Op::Conditional(_) => true,
-        Op::Get { .. } => has_primary && request.level != Level::One || is_linearizable(),
+        Op::Get { .. } => has_primary && request.level != Consistency::One || is_linearizable(),
         Op::Put { context, .. } | Op::Delete { context, .. } => {
             has_primary
                 || is_linearizable()
@@ -112,10 +112,10 @@ fn requires_log(view: &ShardView, request: &Request) -> bool {
         }
         Op::Expire { .. } | Op::Batch { .. } => has_primary || is_linearizable(),
         Op::Scan(_) | Op::Count { .. } | Op::Conflicts { .. } => {
-            has_primary && request.level != Level::One
+            has_primary && request.level != Consistency::One
         }
         Op::Outcome { .. } => has_primary,
-        Op::Search(search) => has_primary && search.fresh && request.level != Level::One,
+        Op::Search(search) => has_primary && search.fresh && request.level != Consistency::One,
         Op::Explain { .. } | Op::Verify { .. } | Op::Define(_) => false,
     }
 }
@@ -257,7 +257,7 @@ fn expiry_needs_log<T: Table>(cx: &Context<'_, T>, request: &Request) -> bool {
 /// Whether a write that depends on the old value needs a majority anyway. Otherwise it stays on
 /// the plain path. So does a write with a context token, which may leave siblings.
 fn prefers_log(view: &ShardView, request: &Request, context: &WriteContext) -> bool {
-    if request.level == Level::One
+    if request.level == Consistency::One
         || matches!(context, WriteContext::Token(_))
         || !view.layout().is_some_and(Layout::has_level_2)
     {
@@ -270,7 +270,7 @@ fn prefers_log(view: &ShardView, request: &Request, context: &WriteContext) -> b
     let majority = Quorum::majority(&replica_set);
     let is_majority =
         |number: Option<u8>| number.is_none_or(|it| usize::from(it) >= majority.size());
-    let [r, w] = request.numbers();
+    let (r, w) = (request.r, request.w);
     let reads_majority = matches!(request.op, Op::Delete { .. }) && is_majority(r);
     // At `local` the plain path would succeed, and two sites could take the same old value.
     let is_local = Demand::of_write(request).is_local();
@@ -280,7 +280,7 @@ fn prefers_log(view: &ShardView, request: &Request, context: &WriteContext) -> b
 /// Whether the plain path could still acknowledge a `SET ... GET` with the help of hints.
 fn may_fall_back(view: &ShardView, request: &Request) -> bool {
     let Op::Put { key, .. } = &request.op else { return false };
-    request.level == Level::Sloppy
+    request.level == Consistency::Sloppy
         && !view.has_primary()
         && !view.is_linearizable(key.bucket)
         && view.place(key).is_ok_and(|place| view.has_fallbacks(&place.replica_set))

@@ -60,5 +60,5 @@ pub(in crate::shard::consensus) fn run(
 
 /// The reply that a retry gets. It has no messages, because the first attempt may have sent them.
 pub(super) fn for_retries(reply: &Reply) -> Option<Reply> {
-    Some(Evaluated { published: Vec::new(), ..Evaluated::in_reply(reply)? }.into_reply())
+    Some(Evaluated { published: Vec::new(), ..Evaluated::in_reply(reply)?.clone() }.into_reply())
 }

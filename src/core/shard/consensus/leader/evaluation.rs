@@ -22,7 +22,7 @@ use crate::shard::consensus::env::{Env, Fetch};
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::message::{EntryId, Head, LogEntry, Task, payload_bytes};
 use crate::shard::consensus::pages::{ColdPages, Pages};
-use crate::shard::consensus::results::{RoundResults, has_written};
+use crate::shard::consensus::results::RoundResults;
 use crate::time::Hlc;
 
 /// The steps that a script is charged for each further round, which bounds their number.
@@ -149,7 +149,7 @@ impl<'a> Evaluation<'a> {
         }
         if let Some(registration) = registration.filter(|_| is_blocked(&reply)) {
             blocked.register(caller.node, registration, env.now());
-        } else if !blocked.is_empty() && has_written(&reply) {
+        } else if !blocked.is_empty() && reply.has_written() {
             for key in command.keys().filter(|key| self.workspace.is_written(key)) {
                 blocked.on_write(key.token, self.workspace.poppable(key), env.now());
             }
@@ -324,5 +324,5 @@ fn wake_if_blocked(blocked: &mut BlockedClients, (node, task): (NodeId, &Task), 
 
 /// Whether a blocking command has found nothing.
 fn is_blocked(reply: &Reply) -> bool {
-    matches!(Evaluated::in_reply(reply).map(|it| it.value), Some(Value::Blocked(..)))
+    matches!(Evaluated::in_reply(reply).map(|it| &it.value), Some(Value::Blocked(..)))
 }

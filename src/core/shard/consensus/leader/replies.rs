@@ -235,7 +235,9 @@ impl PendingReply {
         let Self { caller, mut reply, has_session, key_events, .. } = self;
         notifications::announce(env.cx, Seq(0), key_events);
         let mut depends_on = Seq(0);
-        if let Reply::Written(written) = &mut *reply {
+        if let Reply::Written(written) | Reply::Evaluated { written: Some(written), .. } =
+            &mut *reply
+        {
             written.acks_home = byte(copies.max(env.quorums.majority()));
         }
         if has_session {

@@ -2,7 +2,7 @@
 
 use super::oracle::Fate;
 use super::world::{World, node_id};
-use crate::api::{Consistency, Item, Level, Op, Outcome, Reply, Request};
+use crate::api::{Consistency, Item, Op, Outcome, Reply, Request};
 use crate::causality::{Actor, Dot, NodeId, Object};
 use crate::cluster::{LayoutRingExt, LayoutSitesExt};
 use crate::hash::{Key, PartitionId};
@@ -54,7 +54,7 @@ impl World {
         assert!(durable + kept >= needed, "{dot} is durable on {durable} of {needed} members");
         let keepers = (0..self.nodes.len()).filter(|&node| self.is_kept_at(node, key, dot)).count();
         assert!(keepers >= kept, "{dot} is kept by {keepers} of {kept} nodes");
-        assert!(kept == 0 || request.level == Level::Sloppy, "only a sloppy write is kept");
+        assert!(kept == 0 || request.level == Consistency::Sloppy, "only a sloppy write is kept");
     }
 
     /// O1: nothing leaves a node before the put that it depends on is durable.
@@ -180,8 +180,10 @@ impl World {
         for round in 0..2 {
             for key in keys {
                 for node in 0..self.nodes.len() {
-                    let get =
-                        Request { level: Level::All, ..Request::new(Op::Get { key: key.clone() }) };
+                    let get = Request {
+                        level: Consistency::All,
+                        ..Request::new(Op::Get { key: key.clone() })
+                    };
                     let reply = self.call(node, get);
                     let Reply::Read(read) = reply else { panic!("{reply:?} after healing") };
                     if round == 1 {
@@ -210,9 +212,9 @@ pub(in crate::shard::tests) fn required(
     number: Option<u8>,
     replicas: usize,
 ) -> usize {
-    let (level, number) = Consistency::decode(request.level, number);
+    let level = request.level;
     let is_by_site = matches!(level, Consistency::Local | Consistency::Each);
-    number.map_or(if is_by_site { 1 } else { request.level.required(replicas) }, usize::from)
+    number.map_or(if is_by_site { 1 } else { level.level().required(replicas) }, usize::from)
 }
 
 /// The dots that are durable where this item was acknowledged.

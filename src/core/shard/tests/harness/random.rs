@@ -7,11 +7,12 @@ use bytes::Bytes;
 use rand::RngExt;
 
 use super::world::{Faults, World, delete, get, put};
-use crate::api::{Level, Op, Reply, Request, WriteContext};
+use crate::api::{Consistency, Op, Reply, Request, WriteContext};
 use crate::causality::{Dot, decode_context};
 use crate::cluster::LayoutRingExt;
 use crate::hash::{Key, PartitionId};
 use crate::shard::Ticket;
+use crate::shard::tests::LEVELS;
 use crate::time::Mono;
 
 /// A client's state for one key: its token, the events that the token covers, and the version read.
@@ -118,7 +119,7 @@ fn request(world: &mut World, known: &Known, key: &Key, operation: usize) -> Req
         },
         _ => delete(key),
     };
-    let level = Level::ALL[world.random.random_range(0..Level::ALL.len())];
+    let level = LEVELS[world.random.random_range(0..LEVELS.len())];
     if world.random.random_range(0..3) == 0 {
         request.level = level;
     }

@@ -575,7 +575,7 @@ impl World {
             Message::Hint { call, item, .. } => {
                 self.replicates.insert((node_id(from), *call), vec![merged(item)]);
             }
-            Message::Ring(RingMessage::Relay(relay)) => {
+            Message::Relay(relay) => {
                 let merged: Vec<_> = match &relay.payload {
                     Payload::Items(items, _) => items.iter().map(merged).collect(),
                     Payload::Batch(items) => items.iter().map(|(_, item)| merged(item)).collect(),

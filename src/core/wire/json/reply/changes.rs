@@ -5,13 +5,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::siblings::Stored;
 use super::{Writer, is_text};
-use crate::api::Page;
 use crate::api::changes::ChangeBatch;
 use crate::wire::write::put_decimal;
 
 impl Writer<'_> {
-    pub(super) fn changes(&mut self, page: Page) {
-        let batch = ChangeBatch::of_page(page).expect("the feed answers with a batch");
+    pub(super) fn changes(&mut self, batch: &ChangeBatch) {
         let items = batch.items.iter().map(|(key, read)| (key, read.as_ref().and_then(Stored::of)));
         let items: Vec<_> = items.collect();
         self.base64 |= !items.iter().all(|(key, stored)| {

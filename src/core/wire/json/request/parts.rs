@@ -62,8 +62,7 @@ impl Parser<'_> {
 
     fn part_call(&self, command: Command, body: Body) -> Result<Call, Fault> {
         let mut request = self.request(Op::Conditional(Box::new(command)))?;
-        request.left_ms =
-            self.fields.timeout_ms()?.map_or(PAGE_READ_TIMEOUT_MS, crate::api::chosen_timeout_ms);
+        request.set_timeout(self.fields.timeout_ms()?, PAGE_READ_TIMEOUT_MS);
         Ok(Call::one(request, self.answer(body)?))
     }
 }

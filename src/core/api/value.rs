@@ -105,6 +105,32 @@ impl Value {
         }
     }
 
+    /// Visits each of its bulk strings.
+    pub(crate) fn for_each_bulk(&mut self, visit: fn(&mut Bytes)) {
+        match self {
+            Self::Bulk(bytes) => visit(bytes),
+            Self::Typed(_, plain) => plain.for_each_bulk(visit),
+            Self::Array(items) | Self::Set(items) => {
+                for item in items {
+                    item.for_each_bulk(visit);
+                }
+            }
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::NestedMap(pairs) => {
+                for (name, value) in pairs {
+                    name.for_each_bulk(visit);
+                    value.for_each_bulk(visit);
+                }
+            }
+            Self::Null
+            | Self::NullArray
+            | Self::Blocked(..)
+            | Self::Integer(_)
+            | Self::Receivers(_)
+            | Self::Simple(_)
+            | Self::Error(_) => {}
+        }
+    }
+
     /// About the bytes that it takes in a reply.
     pub(crate) fn bytes(&self) -> usize {
         let own = match self {
@@ -129,46 +155,35 @@ impl Evaluated {
     }
 
     /// The result in a reply; `None` if the reply is a fault.
-    pub fn in_reply(reply: &Reply) -> Option<Self> {
-        let (Reply::Written(Written { previous: Some(bytes), .. })
-        | Reply::Unchanged { shown: Some(bytes), .. }) = reply
-        else {
-            return None;
-        };
-        postcard::from_bytes(bytes).ok()
+    pub fn in_reply(reply: &Reply) -> Option<&Self> {
+        if let Reply::Evaluated { result, .. } = reply { Some(result) } else { None }
     }
 
-    /// The form in which a reply carries it.
-    pub(crate) fn encode(&self) -> Bytes {
-        postcard::to_stdvec(self).expect("a result can be encoded into memory").into()
-    }
-
-    /// The reply that carries it, which is a `Written` if there are events.
+    /// The reply that carries it, which is that of a write if there are events.
     pub(crate) fn into_reply(self) -> Reply {
-        let result = Some(self.encode());
-        match self.events.last() {
-            None => Reply::Unchanged { existed: false, shown: result },
-            Some(&(_, dot)) => Reply::Written(Written {
-                dot,
-                existed: false,
-                context: Bytes::new(),
-                acks_home: 0,
-                acks_fallback: 0,
-                siblings: 0,
-                previous: result,
-            }),
-        }
+        let written = self.events.last().map(|&(_, dot)| Written {
+            dot,
+            existed: false,
+            context: Bytes::new(),
+            acks_home: 0,
+            acks_fallback: 0,
+            siblings: 0,
+            previous: None,
+        });
+        Reply::Evaluated { result: Box::new(self), written }
     }
 
     /// What a broadcast returned for each notice.
-    pub(crate) fn answers(self) -> Vec<Value> {
-        if let Value::Array(answers) = self.value { answers } else { Vec::new() }
+    pub(crate) fn answers(&self) -> &[Value] {
+        if let Value::Array(answers) = &self.value { answers } else { &[] }
     }
 
     /// The sums that a broadcast returned, one for each notice.
     pub fn sums(&self) -> Vec<i64> {
-        let Value::Array(items) = &self.value else { return Vec::new() };
-        items.iter().map(|item| if let Value::Integer(sum) = item { *sum } else { 0 }).collect()
+        self.answers()
+            .iter()
+            .map(|item| if let Value::Integer(sum) = item { *sum } else { 0 })
+            .collect()
     }
 
     /// Fills in the receivers of the published messages, as far as they are known.

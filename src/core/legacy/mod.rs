@@ -1,0 +1,33 @@
+//! The released request, reply and message types, and their conversions to those of the core.
+//!
+//! They are the Rust interface of the releases and define the bytes of peer protocols 1 to 3, so
+//! they never change. Whatever was added after they froze is encoded in their old fields:
+//!
+//! | in the core | in the released types |
+//! | --- | --- |
+//! | the levels `local` and `each` | `quorum`, with reserved values of `r` and `w` |
+//! | a timeout that the client chose | a millisecond less, if it equals a default |
+//! | a variation of a count, scan or verification | the flag `previous` |
+//! | the result of Redis commands | bytes in place of the previous value |
+//! | a batch of the change feed | a page whose last key holds the cursor |
+//! | the scope of a script | a last statement |
+//! | a site | a prefix of the zone |
+//! | messages of relays, eviction and the feed | messages of ring changes |
+//!
+//! Only this module knows those encodings.
+
+pub(crate) mod consistency;
+#[cfg(feature = "node")]
+mod message;
+mod reply;
+mod request;
+#[cfg(test)]
+mod tests;
+pub(crate) mod transaction;
+#[cfg(feature = "node")]
+pub(crate) mod zone;
+
+#[cfg(feature = "node")]
+pub use message::{Message, RingMessage};
+pub use reply::{Reply, decode_result, has_result};
+pub use request::Request;

@@ -1,0 +1,80 @@
+//! The released encoding of a transaction. It has no field for a scope, which is therefore a last
+//! statement. A leader that does not know that statement aborts.
+
+use std::borrow::Cow;
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::api::transaction::{Impact, Statement};
+use crate::api::{PlacedBucket, Transaction};
+use crate::causality::Dot;
+use crate::hash::Key;
+
+/// The first word of the statement that carries a scope. No command has this name.
+const SCOPE_WORD: &[u8] = b"(scope)";
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Transaction")]
+struct Fields<'a> {
+    bucket: PlacedBucket,
+    statements: Cow<'a, [Statement]>,
+    keys: Cow<'a, [Key]>,
+    watched: Cow<'a, [(Key, Vec<Dot>)]>,
+    is_block: bool,
+    impact: Impact,
+    has_publish: bool,
+    has_script: bool,
+    value_bytes_max: u64,
+}
+
+/// The statements of a transaction as they are sent, and as its stored fingerprint covers them.
+pub(crate) fn statements(transaction: &Transaction) -> Cow<'_, [Statement]> {
+    let mut statements = Cow::from(&transaction.statements);
+    if let Some(scope) = &transaction.scope {
+        let encoded = postcard::to_stdvec(scope).expect("it is encoded into memory");
+        statements.to_mut().push(Statement::new([SCOPE_WORD, &encoded].into_iter()));
+    }
+    statements
+}
+
+impl Serialize for Transaction {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let fields = Fields {
+            bucket: self.bucket,
+            statements: statements(self),
+            keys: Cow::from(&self.keys),
+            watched: Cow::from(&self.watched),
+            is_block: self.is_block,
+            impact: self.impact,
+            has_publish: self.has_publish,
+            has_script: self.has_script,
+            value_bytes_max: self.value_bytes_max,
+        };
+        fields.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Transaction {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let fields = Fields::deserialize(deserializer)?;
+        let mut statements = fields.statements.into_owned();
+        let last = statements.pop_if(|it| it.frame.starts_with(SCOPE_WORD));
+        let scope = last.map(|it| postcard::from_bytes(&it.frame[SCOPE_WORD.len()..]));
+        Ok(Self {
+            bucket: fields.bucket,
+            statements,
+            keys: fields.keys.into_owned(),
+            watched: fields.watched.into_owned(),
+            is_block: fields.is_block,
+            impact: fields.impact,
+            has_publish: fields.has_publish,
+            has_script: fields.has_script,
+            value_bytes_max: fields.value_bytes_max,
+            scope: scope.transpose().map_err(D::Error::custom)?,
+            wait: None,
+            needs_listing: false,
+            listing: None,
+        })
+    }
+}
