@@ -201,7 +201,7 @@ impl Worker {
 
     /// Takes the bucket changes with search settings, for the control plane, with their timeouts.
     pub fn take_index_changes(&mut self) -> Vec<(Definition, u32)> {
-        self.shard.take_index_changes()
+        std::mem::take(&mut self.output.index_changes)
     }
 
     /// Counts memory that the search index takes against the budget of this store.

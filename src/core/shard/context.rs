@@ -2,12 +2,16 @@
 //!
 //! The context holds no feature. A function that takes only a context can read and write records,
 //! send messages, park inputs and start operations; whatever else it touches is in its signature.
+//!
+//! Requests for a log and changes for the observers are only queued here, and the router hands them
+//! to their features. The table of request ids and the repair schedule are shared like the records:
+//! every write path checks the first before it writes, and any read may add to the second.
 
 use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::anti_entropy::RepairSchedule;
-use super::consensus::LogClient;
+use super::consensus::Submitted;
 use super::coordinator::KeyPlacement;
 use super::dedup::requests::RequestTable;
 use super::dispatch::latency::Latency;
@@ -39,7 +43,7 @@ pub(super) struct Shared {
     pub(super) clocks: Clocks,
     pub(super) random: Xoshiro256PlusPlus,
     pub(super) operations: Operations,
-    pub(super) log_client: LogClient,
+    pub(super) submitted: Submitted,
     pub(super) queues: WaitQueues,
     pub(super) loopback: Loopback,
     pub(super) latency: Latency,
@@ -64,7 +68,7 @@ pub(super) struct Context<'a, T> {
     pub(super) clocks: &'a mut Clocks,
     pub(super) random: &'a mut Xoshiro256PlusPlus,
     pub(super) operations: &'a mut Operations,
-    pub(super) log_client: &'a mut LogClient,
+    pub(super) submitted: &'a mut Submitted,
     pub(super) queues: &'a mut WaitQueues,
     pub(super) loopback: &'a mut Loopback,
     pub(super) latency: &'a mut Latency,
@@ -83,7 +87,6 @@ impl Shared {
         table: &'a mut T,
         out: &'a mut Output,
     ) -> Context<'a, T> {
-        self.partitions.journal.now = now;
         Context {
             now,
             table,
@@ -95,7 +98,7 @@ impl Shared {
             clocks: &mut self.clocks,
             random: &mut self.random,
             operations: &mut self.operations,
-            log_client: &mut self.log_client,
+            submitted: &mut self.submitted,
             queues: &mut self.queues,
             loopback: &mut self.loopback,
             latency: &mut self.latency,

@@ -83,7 +83,9 @@ impl Features {
         let done = if is_for_redis(&request) {
             self.redis.begin(cx, Origin::Client(ticket), *request)
         } else if let Some(changes) = Changes::of(&request.op) {
-            ChangesOp::begin(cx, ticket, changes.clone(), request.left_ms)
+            self.observers.with(cx, |cx, it| {
+                ChangesOp::begin(cx, &mut it.journal, ticket, changes.clone(), request.left_ms)
+            })
         } else if ConvergentWrite::of(&request.op).is_some() {
             // A client may repeat the write under the id that an unknown outcome gives it.
             request.request_id = request.request_id.or_else(|| Some(cx.new_request_id()));
@@ -96,6 +98,7 @@ impl Features {
         if let Err(fault) = done {
             cx.fail(Origin::Client(ticket), fault);
         }
+        self.consensus.client.start_submitted(cx);
     }
 
     /// Starts a request that does not go through the log of a partition.
@@ -142,7 +145,7 @@ impl Features {
             Op::Conditional(command) if let Command::Broadcast(broadcast) = &**command => {
                 let (redis, left_ms) = (&mut self.redis, request.left_ms);
                 if let [Notice::Census { bucket, epoch }] = broadcast.notices[..] {
-                    let shard = (&self.consensus, &self.evictor, redis.shards);
+                    let shard = (&mut self.consensus, &self.evictor, redis.shards);
                     let sums = census::answer(cx, shard, (bucket, epoch));
                     BroadcastOp::begin_with_sums(cx, (redis, origin), broadcast, left_ms, sums)
                 } else {

@@ -78,7 +78,7 @@ pub use changes::ChangesMessage;
 pub use consensus::{
     ACCEPTOR_BUCKET, AcceptedEntry, Envelope, EnvelopeExt, PAGE_BUCKET, RESULT_BUCKET,
 };
-use consensus::{Consensus, LogClient};
+use consensus::{Consensus, Submitted};
 use context::{Context, Shared};
 use dedup::forwards::Forwards;
 pub use dedup::requests::REFUSED_BUCKET;
@@ -86,6 +86,7 @@ use dedup::requests::RequestTable;
 use dispatch::Features;
 use dispatch::latency::Latency;
 use dispatch::loopback::Loopback;
+use dispatch::observers::Observers;
 use dispatch::operations::{Operations, Responder};
 use dispatch::parked::WaitQueues;
 use eviction::Evictor;
@@ -202,6 +203,8 @@ pub struct Output {
     /// Bucket changes for the control plane to commit to the layout, each with its client's timeout
     /// in milliseconds.
     pub changes: Vec<(BucketChange, u32)>,
+    /// The same for changes with search settings.
+    pub index_changes: Vec<(Definition, u32)>,
 }
 
 /// The timeout reply for a request whose put did not become durable in time.
@@ -311,7 +314,7 @@ impl Shard {
             clocks: Clocks::default(),
             operations: Operations::new(shard, random.random()),
             random,
-            log_client: LogClient::default(),
+            submitted: Submitted::default(),
             queues: WaitQueues::default(),
             loopback: Loopback::default(),
             latency: Latency::default(),
@@ -334,6 +337,7 @@ impl Shard {
             consensus: Consensus::default(),
             redis: Redis::new(shards),
             evictor: Evictor::default(),
+            observers: Observers::new(),
         };
         Self { shared, features }
     }
@@ -372,14 +376,13 @@ impl Shard {
             self.shared.queues.behind.deadline(),
             self.features.batch_logs.deadline(),
             self.shared.partitions.expiring.deadline(),
-            self.shared.partitions.notifier.deadline(),
+            self.features.observers.notifier.deadline(),
             self.shared.repairs.deadline(),
             self.features.hints.deadline(),
-            self.shared.partitions.feed.deadline(),
-            self.shared.partitions.journal.deadline(),
+            self.features.observers.feed.deadline(),
+            self.features.observers.journal.deadline(),
             self.features.ring.deadline(),
             self.features.consensus.deadline(),
-            self.shared.log_client.deadline(),
             self.features.evictor.deadline(),
         ];
         due.into_iter().flatten().min()
@@ -388,9 +391,8 @@ impl Shard {
     /// Whether a background job has work for [`Shard::work`].
     pub fn has_work(&self) -> bool {
         self.features.pages.has_work()
-            || self.shared.partitions.notifier.has_work(self.shared.loopback.durable())
+            || self.features.observers.notifier.has_work(self.shared.loopback.durable())
             || self.features.consensus.has_work()
-            || self.shared.log_client.nudges.can_start()
     }
 
     /// Runs background jobs for at most `units` records.
@@ -442,8 +444,8 @@ impl Shard {
         let remembered = self.shared.requests.memory_bytes()
             + self.features.consensus.result_bytes()
             + self.features.redis.script_bytes()
-            + self.shared.partitions.notifier.memory_bytes()
-            + self.shared.partitions.journal.memory_bytes()
+            + self.features.observers.notifier.memory_bytes()
+            + self.features.observers.journal.memory_bytes()
             + self.features.hints.memory_bytes();
         MemoryUse { schedule: self.shared.partitions.expiring.memory_bytes(), remembered }
     }
@@ -470,8 +472,10 @@ impl Shard {
 
     /// Selects the keyspace events that it publishes. Call it before the first step.
     pub fn set_keyspace_events(&mut self, flags: EventFlags) {
-        let partitions = &mut self.shared.partitions;
-        partitions.notifier = Notifier::new(flags, partitions.expiring.expiries());
+        let (partitions, observers) = (&mut self.shared.partitions, &mut self.features.observers);
+        observers.notifier = Notifier::new(flags, partitions.expiring.expiries());
+        partitions.stream.wants_key_events = flags.is_on();
+        partitions.stream.wants_records = observers.wants_records();
     }
 
     /// Sets the size of the pages of collections, so that small collections have deep trees.
@@ -481,7 +485,7 @@ impl Shard {
 
     /// Sets the size of the change feed's journal, so that a few writes overflow it.
     pub fn set_journal_bytes(&mut self, bytes: Option<usize>) {
-        self.shared.partitions.journal.bytes_max = bytes;
+        self.features.observers.journal.bytes_max = bytes;
     }
 
     /// Makes the shard evict as soon as it has more than so many evictable keys.
@@ -500,7 +504,7 @@ impl Shard {
 
     /// Makes a secondary refuse writes with the name of the primary, instead of forwarding them.
     pub fn set_redirect(&mut self, redirects: bool) {
-        self.shared.log_client.redirects = redirects;
+        self.features.consensus.client.redirects = redirects;
     }
 
     /// Makes this shard hand the logs that it leads to other replicas, because its node is about to
@@ -584,12 +588,7 @@ impl Shard {
     /// delivers the messages and replies of the same turn: then every write that this node has
     /// acknowledged is ahead of any later search.
     pub(crate) fn take_index_jobs(&mut self, durable: Seq) -> Vec<Job> {
-        self.shared.partitions.feed.take(durable)
-    }
-
-    /// Takes the bucket changes with search settings, with their timeouts in milliseconds.
-    pub(crate) fn take_index_changes(&mut self) -> Vec<(Definition, u32)> {
-        mem::take(&mut self.shared.partitions.feed.definitions)
+        self.features.observers.feed.take(durable)
     }
 }
 

@@ -63,7 +63,7 @@ impl DefineOp {
             return Ok(());
         }
         if change.names_index() {
-            cx.partitions.feed.definitions.push((change.clone(), left_ms));
+            cx.out.index_changes.push((change.clone(), left_ms));
         } else {
             cx.out.changes.push((change.bucket.clone(), left_ms));
         }

@@ -53,7 +53,7 @@ pub(super) fn ask<T: Table>(
 /// The answer of one of a node's `shards`.
 pub(in crate::shard) fn answer<T: Table>(
     cx: &mut Context<'_, T>,
-    (consensus, evictor, shards): (&Consensus, &Evictor, u16),
+    (consensus, evictor, shards): (&mut Consensus, &Evictor, u16),
     (bucket, epoch): (BucketId, u64),
 ) -> [i64; 3] {
     let share = if cx.id.0 == 0 { NODE_WEIGHT - i64::from(shards - 1) } else { 1 };

@@ -202,7 +202,7 @@ impl PartitioningOp {
     fn propose<T: Table>(&mut self, cx: &mut Context<'_, T>, step: Option<Step>, left_ms: u32) {
         sometimes!("a bucket changed its partitioning", matches!(step, Some(Step::Switch { .. })));
         let definition = Definition { step, ..self.definition.clone() };
-        cx.partitions.feed.definitions.push((definition, left_ms));
+        cx.out.index_changes.push((definition, left_ms));
         self.wait = Wait::Layout;
     }
 

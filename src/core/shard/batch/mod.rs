@@ -627,7 +627,7 @@ impl BatchOp {
                 .all(|set| Quorum::new(cx.view, writing.consistency, set).is_met(has))
         };
         if has_quorums(&[Ack::Durable]) {
-            if cx.partitions.notifier.is_on() {
+            if cx.partitions.stream.wants_key_events {
                 let key_events = writing.items.iter().flat_map(|(_, item)| of_batch_item(item));
                 notifications::announce(cx, Seq(0), key_events.collect());
             }

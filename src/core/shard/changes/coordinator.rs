@@ -10,7 +10,7 @@ use rand::RngExt;
 
 use super::cursor::{Cursor, Position};
 use super::watchers::RENEWAL_MS;
-use super::{ChangesOperation, Envelope, Poll, Progress, Refusal, Start, share};
+use super::{ChangesOperation, Envelope, Journal, Poll, Progress, Refusal, Start, share};
 use crate::api::changes::ChangeBatch;
 use crate::api::{Changes, Fault, Reply};
 use crate::causality::{Entry, NodeId};
@@ -72,6 +72,7 @@ struct Lane {
 impl ChangesOp {
     pub(in crate::shard) fn begin<T: Table>(
         cx: &mut Context<'_, T>,
+        journal: &mut Journal,
         ticket: Ticket,
         mut request: Changes,
         timeout_ms: u32,
@@ -109,7 +110,7 @@ impl ChangesOp {
             next_ask: now,
             is_woken: false,
         });
-        let operation = operation.advance(cx);
+        let operation = operation.advance(cx, journal);
         cx.wait(id, operation.map(ChangesOperation::Request).map(Operation::Changes));
         Ok(())
     }
@@ -129,6 +130,7 @@ impl ChangesOp {
     pub(super) fn on_message<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
+        journal: &mut Journal,
         Responder { request_index, from }: Responder,
         message: Envelope,
     ) -> Option<Box<Self>> {
@@ -147,13 +149,14 @@ impl ChangesOp {
             self.is_woken = true;
             self.sleeps_until = self.sleeps_until.map(|_| self.began.plus_ms(PACE_MS));
         }
-        self.advance(cx)
+        self.advance(cx, journal)
     }
 
     /// Begins, continues or ends a round.
     pub(super) fn advance<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
+        journal: &mut Journal,
     ) -> Option<Box<Self>> {
         let now = cx.now.mono;
         if self.sleeps_until.is_some() {
@@ -162,7 +165,7 @@ impl ChangesOp {
             }
             (self.sleeps_until, self.is_woken, self.began) = (None, false, now);
             self.round = self.round.wrapping_add(1);
-            announce(cx, self.lanes.iter().any(|lane| lane.position.is_none()));
+            announce(cx, journal, self.lanes.iter().any(|lane| lane.position.is_none()));
         }
         if now < self.deadline() && self.ask(cx) {
             return Some(self);
@@ -353,8 +356,8 @@ impl Lane {
 }
 
 /// Makes every node keep a journal, so that any replica can take over a feed.
-fn announce<T: Table>(cx: &mut Context<'_, T>, is_new_feed: bool) {
-    let (now, announced) = (cx.now.mono, &mut cx.partitions.journal.announced);
+fn announce<T: Table>(cx: &mut Context<'_, T>, journal: &mut Journal, is_new_feed: bool) {
+    let (now, announced) = (cx.now.mono, &mut journal.announced);
     if !is_new_feed && announced.is_some_and(|at| now < at.plus_ms(RENEWAL_MS)) {
         return;
     }

@@ -95,7 +95,11 @@ impl Journal {
         Self { now, bytes_max: None, announced: None, active: None }
     }
 
-    /// Notes a record that is being put.
+    pub(in crate::shard) fn is_active(&self) -> bool {
+        self.active.is_some()
+    }
+
+    /// Notes a record that was put.
     #[inline]
     pub(in crate::shard) fn track(&mut self, record: &Record) {
         if let Some(entries) = &mut self.active {

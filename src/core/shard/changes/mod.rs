@@ -127,26 +127,33 @@ impl From<Envelope> for Message {
 }
 
 /// Handles a message that answers no call.
-pub(super) fn on_message<T: Table>(cx: &mut Context<'_, T>, from: NodeId, message: ChangesMessage) {
+pub(super) fn on_message<T: Table>(
+    cx: &mut Context<'_, T>,
+    journal: &mut Journal,
+    from: NodeId,
+    message: ChangesMessage,
+) {
     if cx.view.layout().is_none() {
         return;
     }
     match message.0 {
         Envelope::Poll(poll) => divide(cx, from, poll),
-        Envelope::Part(asker, poll) if cx.view.is_me(from) => PollOp::begin(cx, asker, poll),
+        Envelope::Part(asker, poll) if cx.view.is_me(from) => {
+            PollOp::begin(cx, journal, asker, poll)
+        }
         Envelope::Keep(None) => {
             for shard in (0..cx.partitions.shards()).map(ShardId) {
                 cx.send_local(Seq(0), Envelope::Keep(Some(shard)).into());
             }
         }
-        Envelope::Keep(Some(_)) => keep_journal(cx),
+        Envelope::Keep(Some(_)) => keep_journal(cx, journal),
         Envelope::Part(..) | Envelope::Answer { .. } | Envelope::Wake { .. } => {}
     }
 }
 
 /// Notes the keys that have expired, and wakes the requests that wait for what has changed.
-pub(super) fn on_timer<T: Table>(cx: &mut Context<'_, T>) {
-    for (node, call) in cx.partitions.journal.on_timer() {
+pub(super) fn on_timer<T: Table>(cx: &mut Context<'_, T>, journal: &mut Journal) {
+    for (node, call) in journal.on_timer() {
         cx.send(Seq(0), node, Envelope::Wake { call }.into());
     }
 }
@@ -172,12 +179,12 @@ fn share(limit: u32, partitions: usize, total: usize) -> u32 {
 }
 
 /// Starts this shard's journal, or extends its life.
-fn keep_journal<T: Table>(cx: &mut Context<'_, T>) {
-    if !cx.partitions.journal.extend() {
+fn keep_journal<T: Table>(cx: &mut Context<'_, T>, journal: &mut Journal) {
+    if !journal.extend() {
         let bytes_max = cx.memory.journal_bytes(cx.partitions.shards());
         let clocks = cx.partitions.iter().map(|owned| (owned.id(), owned.clock().clone()));
         let clocks: Vec<_> = clocks.collect();
-        cx.partitions.journal.start(cx.random.random(), bytes_max, clocks);
+        journal.start(cx.random.random(), bytes_max, clocks);
     }
 }
 
@@ -192,15 +199,16 @@ impl ChangesOperation {
     pub(super) fn on_answer<T: Table>(
         self,
         cx: &mut Context<'_, T>,
+        journal: &mut Journal,
         responder: Responder,
         message: Message,
     ) -> Option<Operation> {
         let operation = match (self, message) {
             (Self::Request(operation), Message::Changes(message)) => {
-                operation.on_message(cx, responder, message.0).map(Self::Request)
+                operation.on_message(cx, journal, responder, message.0).map(Self::Request)
             }
             (Self::Poll(operation), message) if cx.view.is_me(responder.from) => {
-                operation.on_answer(cx, responder.request_index, message).map(Self::Poll)
+                operation.on_answer(cx, journal, responder.request_index, message).map(Self::Poll)
             }
             (operation, _) => Some(operation),
         };
@@ -208,10 +216,14 @@ impl ChangesOperation {
     }
 
     /// Its time has come, or other nodes can be reached than before.
-    pub(super) fn resume<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Operation> {
+    pub(super) fn resume<T: Table>(
+        self,
+        cx: &mut Context<'_, T>,
+        journal: &mut Journal,
+    ) -> Option<Operation> {
         let operation = match self {
-            Self::Request(operation) => operation.advance(cx).map(Self::Request),
-            Self::Poll(operation) => operation.advance(cx).map(Self::Poll),
+            Self::Request(operation) => operation.advance(cx, journal).map(Self::Request),
+            Self::Poll(operation) => operation.advance(cx, journal).map(Self::Poll),
         };
         operation.map(Operation::Changes)
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::cursor::{Bookmark, Position};
 use super::journal::{Change, Entries};
-use super::{ChangesOperation, Envelope, Poll, Progress, Refusal, Start, keep_journal};
+use super::{ChangesOperation, Envelope, Journal, Poll, Progress, Refusal, Start, keep_journal};
 use crate::api::{Read, Scan};
 use crate::causality::{Entry, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
@@ -90,19 +90,24 @@ enum State {
 }
 
 impl PollOp {
-    pub(super) fn begin<T: Table>(cx: &mut Context<'_, T>, asker: NodeId, mut poll: Poll) {
-        keep_journal(cx);
-        let Some((me, journal)) = cx.view.me().zip(cx.partitions.journal.active.as_deref()) else {
+    pub(super) fn begin<T: Table>(
+        cx: &mut Context<'_, T>,
+        journal: &mut Journal,
+        asker: NodeId,
+        mut poll: Poll,
+    ) {
+        keep_journal(cx, journal);
+        let Some((me, entries)) = cx.view.me().zip(journal.active.as_deref()) else {
             return;
         };
         // Every value that expired before this time has been purged, and so is in the journal.
         let purged_ms = cx.partitions.expiring.earliest_ms().unwrap_or(u64::MAX);
         let settled_ms = purged_ms.saturating_sub(EXPIRED_KEPT_MS + PURGE_DELAY_MS);
-        let (offset, settled_ms) = (journal.end(), settled_ms.min(cx.now.unix_ms));
-        let end = Bookmark { node: me.tag(), journal: journal.id, offset, settled_ms };
+        let (offset, settled_ms) = (entries.end(), settled_ms.min(cx.now.unix_ms));
+        let end = Bookmark { node: me.tag(), journal: entries.id, offset, settled_ms };
         let (mut served, mut declined) = (BTreeMap::new(), Vec::new());
         for (id, start) in std::mem::take(&mut poll.partitions) {
-            match Served::admit(cx, journal, end, id, start) {
+            match Served::admit(cx, entries, end, id, start) {
                 Ok(it) => drop(served.insert(id, it)),
                 Err(refusal) => declined.push((id, Err(refusal))),
             }
@@ -124,9 +129,9 @@ impl PollOp {
             bytes: 0,
             poll,
         });
-        operation.select(journal);
+        operation.select(entries);
         let id = operation.id;
-        let operation = operation.advance(cx);
+        let operation = operation.advance(cx, journal);
         cx.wait(id, operation.map(ChangesOperation::Poll).map(Operation::Changes));
     }
 
@@ -160,6 +165,7 @@ impl PollOp {
     pub(super) fn advance<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
+        journal: &mut Journal,
     ) -> Option<Box<Self>> {
         while self.started < self.changed.len() && self.awaited < READS_MAX && !self.is_full() {
             let index = self.started;
@@ -184,7 +190,7 @@ impl PollOp {
         if self.awaited > 0 && cx.now.mono < self.deadline {
             return Some(self);
         }
-        self.finish(cx);
+        self.finish(cx, journal);
         None
     }
 
@@ -192,6 +198,7 @@ impl PollOp {
     pub(super) fn on_answer<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
+        journal: &mut Journal,
         index: usize,
         message: Message,
     ) -> Option<Box<Self>> {
@@ -216,7 +223,7 @@ impl PollOp {
             }
         }
         self.awaited = self.awaited.saturating_sub(1);
-        self.advance(cx)
+        self.advance(cx, journal)
     }
 
     fn is_full(&self) -> bool {
@@ -274,15 +281,15 @@ impl PollOp {
         }
     }
 
-    fn finish<T: Table>(mut self, cx: &mut Context<'_, T>) {
+    fn finish<T: Table>(mut self, cx: &mut Context<'_, T>, journal: &mut Journal) {
         let is_unread = |it: &&Changed| {
             matches!(it.state, State::Unread) && self.served.contains_key(&it.partition)
         };
         let cut = self.changed.iter().find(is_unread).map_or(self.examined.end, |it| it.offset);
-        let Some(journal) = cx.partitions.journal.active.as_deref() else { return };
+        let Some(entries) = journal.active.as_deref() else { return };
         let has_more = cut < self.end.offset;
         sometimes!("a poll of the change feed stopped within the journal", has_more);
-        let passed = journal.since(self.examined.start).take_while(|(at, _)| has_more && *at < cut);
+        let passed = entries.since(self.examined.start).take_while(|(at, _)| has_more && *at < cut);
         for (_, change) in passed {
             if let Some(served) = self.served.get_mut(&change.partition) {
                 change.dots.iter().for_each(|&dot| served.position.reported.add(dot));
@@ -309,12 +316,12 @@ impl PollOp {
                 // A faster clock may have settled the time at which these values will expire.
                 position.bookmark.settled_ms = position.bookmark.settled_ms.min(cx.now.unix_ms);
             }
-            let items = objects.into_iter().map(|it| item(cx, id, it)).collect();
+            let items = objects.into_iter().map(|it| item(cx, journal, id, it)).collect();
             let has_more = has_more || position.scan.is_some();
             outcomes.push((id, Ok(Progress { items, position, has_more })));
         }
         let Poll { call, filter, waits, .. } = self.poll;
-        if let Some(journal) = cx.partitions.journal.active.as_deref_mut()
+        if let Some(journal) = journal.active.as_deref_mut()
             && waits
             && self.bytes == 0
         {
@@ -389,11 +396,12 @@ impl Served {
 /// A key with what a read would show of it.
 fn item<T: Table>(
     cx: &mut Context<'_, T>,
+    journal: &mut Journal,
     id: PartitionId,
     (key, mut object): (Key, Object),
 ) -> (Key, Option<Read>) {
     object.hide_expired(cx.now.unix_ms);
-    if let Some(journal) = cx.partitions.journal.active.as_deref_mut()
+    if let Some(journal) = journal.active.as_deref_mut()
         && object.has_expiry()
     {
         journal.expect_expiry(id, &key, &object);

@@ -90,24 +90,24 @@ impl Collector {
     }
 }
 
-pub(super) fn on_timer<T: Table>(cx: &mut Context<'_, T>) {
-    let (now, collector) = (cx.now.mono, &mut cx.log_client.collector);
+pub(super) fn on_timer<T: Table>(cx: &mut Context<'_, T>, collector: &mut Collector) {
+    let now = cx.now.mono;
     let is_due = collector.resume.is_some_and(|resume| resume <= now);
     collector.has_news = now < collector.next_survey;
     if !collector.has_news {
         collector.next_survey = now.plus_ms(SURVEY_MS);
-        survey(cx);
+        survey(cx, collector);
     } else if !is_due {
         return;
     }
-    if let Some((partition, sweep)) = cx.log_client.collector.next_request(now) {
+    if let Some((partition, sweep)) = collector.next_request(now) {
         routing::sweep(cx, partition, sweep);
     }
 }
 
 /// Finds the partitions to sweep, and those of them that have changed.
-fn survey<T: Table>(cx: &mut Context<'_, T>) {
-    let (now, known) = (cx.now.mono, std::mem::take(&mut cx.log_client.collector.partitions));
+fn survey<T: Table>(cx: &mut Context<'_, T>, collector: &mut Collector) {
+    let (now, known) = (cx.now.mono, std::mem::take(&mut collector.partitions));
     let soon = now.plus_ms(INTERVAL_MS_MIN);
     for owned in cx.partitions.iter().filter(|it| cx.table.count(it.id(), PAGE_BUCKET) > 0) {
         let Some(quorums) = super::log_quorums(cx, owned.id()) else { continue };
@@ -120,6 +120,6 @@ fn survey<T: Table>(cx: &mut Context<'_, T>) {
             Some(old) => Schedule { due: old.due.min(soon), ..changed },
             None => changed,
         };
-        cx.log_client.collector.partitions.insert(owned.id(), schedule);
+        collector.partitions.insert(owned.id(), schedule);
     }
 }

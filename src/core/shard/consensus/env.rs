@@ -1,5 +1,6 @@
 //! What a consensus log can touch during one step: messages, local reads, and applying entries.
 
+use super::client::LogClient;
 use super::message::{Body, Envelope, LogEntry};
 use super::quorums::Quorums;
 use crate::causality::{Actor, Dot, NodeId, Object};
@@ -21,6 +22,7 @@ pub(super) struct Env<'a, 'b, T> {
     pub(super) cx: &'a mut Context<'b, T>,
     /// Sends other replicas the decided writes that they lack.
     pub(super) anti_entropy: &'a mut AntiEntropy,
+    pub(super) client: &'a mut LogClient,
     pub(super) fitness: &'a mut Fitness,
     /// Bytes of the result records that the shard's other logs keep in memory.
     pub(super) other_result_bytes: usize,

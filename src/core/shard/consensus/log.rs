@@ -416,7 +416,7 @@ impl Replica {
         if let Some(lags) = append.lags.take() {
             self.lags = lags;
         }
-        env.cx.log_client.set_leader(env.partition, from);
+        env.client.set_leader(env.partition, from);
         self.follower.on_append(env, &mut self.acceptor, from, append);
     }
 
@@ -472,7 +472,7 @@ impl Replica {
         if is_possible && now >= self.next_nudge {
             self.next_nudge = now.plus_ms(interval_ms);
             sometimes!("a replica requested a ballot for a pending log entry", is_pending);
-            env.cx.log_client.nudges.request(env.partition);
+            env.client.nudges.request(env.partition);
         }
         Some(self.next_nudge.max(now.plus_ms(READY_CHECK_MS)))
     }

@@ -56,7 +56,8 @@ use crate::hash::{BucketId, PartitionId, Token};
 use crate::limits::COLLECTION_PAGE_BYTES;
 use crate::time::Mono;
 pub use acceptor::ACCEPTOR_BUCKET;
-pub(super) use client::{LogClient, routing};
+use client::LogClient;
+pub(super) use client::{Submitted, routing};
 use env::Env;
 use fitness::Fitness;
 pub use inspect::AcceptedEntry;
@@ -70,11 +71,11 @@ pub(super) use pages::page_key;
 use quorums::Quorums;
 pub use results::RESULT_BUCKET;
 
-/// The consensus logs of which one shard is a replica.
+/// The consensus logs of which one shard is a replica, and its requests to any log.
 #[derive(Debug, Default)]
 pub(super) struct Consensus {
     logs: BTreeMap<PartitionId, Box<ConsensusLog>>,
-
+    pub(super) client: LogClient,
     /// Logs that have something to do in this turn.
     due: BTreeSet<PartitionId>,
     /// Logs that wait for a record from the disk.
@@ -97,11 +98,11 @@ pub(super) struct Consensus {
 
 impl Consensus {
     pub(super) fn deadline(&self) -> Option<Mono> {
-        self.timers.first().map(|&(at, _)| at)
+        self.timers.first().map(|&(at, _)| at).into_iter().chain(self.client.deadline()).min()
     }
 
     pub(super) fn has_work(&self) -> bool {
-        !self.due.is_empty()
+        !self.due.is_empty() || self.client.nudges.can_start()
     }
 
     /// The memory of the results that are kept for retries, in bytes.
@@ -127,14 +128,14 @@ impl Consensus {
     /// Whether some log has an entry with writes to a bucket that are not applied here. It is
     /// nudged, because an entry whose leader has gone stays undecided until another one leads.
     pub(super) fn finish_writes_to<T: Table>(
-        &self,
+        &mut self,
         cx: &mut Context<'_, T>,
         bucket: BucketId,
     ) -> bool {
         let mut has_writes = false;
         for (&id, log) in &self.logs {
             if cx.partitions.owned(id).is_some_and(|owned| log.writes_to(bucket, owned.clock())) {
-                cx.log_client.nudges.request_after_silence(id);
+                self.client.nudges.request_after_silence(id);
                 has_writes = true;
             }
         }
@@ -161,7 +162,7 @@ impl Consensus {
     ) {
         let partition = envelope.partition;
         if let Body::Done { call, result } = envelope.body {
-            return client::on_answer(cx, from, call, result);
+            return client::on_answer(cx, &mut self.client, from, call, result);
         }
         if matches!(envelope.body, Body::AskRingEpoch) {
             let body = Body::RingEpoch(cx.view.ring_epoch());
@@ -189,8 +190,8 @@ impl Consensus {
             self.timers.pop_first();
             self.wake(partition).wake = None;
         }
-        client::on_timer(cx);
-        collector::on_timer(cx);
+        client::on_timer(cx, &mut self.client);
+        collector::on_timer(cx, &mut self.client.collector);
     }
 
     /// There is a new view: partitions may have come or gone, and leaders may be unreachable.
@@ -214,8 +215,8 @@ impl Consensus {
         for token in mem::take(&mut self.damaged) {
             self.on_corruption(cx, token);
         }
-        cx.log_client.collector.on_news();
-        client::on_view(cx);
+        self.client.collector.on_news();
+        client::on_view(cx, &mut self.client);
     }
 
     /// A record is corrupt. An acceptor record is written again, or the replica loses its vote.
@@ -261,10 +262,11 @@ impl Consensus {
             }
             return self.publish_replication(None);
         };
-        cx.log_client.collector.on_news();
+        self.client.collector.on_news();
         let mut env = Env {
             cx,
             anti_entropy,
+            client: &mut self.client,
             fitness: &mut self.fitness,
             other_result_bytes: self.result_bytes,
             other_recent_bytes: self.recent_bytes,

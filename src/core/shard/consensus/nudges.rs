@@ -50,16 +50,16 @@ impl Nudges {
 impl Consensus {
     /// Sends the next nudge that its log still needs, if there is room. Returns whether it did.
     pub(in crate::shard) fn start_nudge<T: Table>(&mut self, cx: &mut Context<'_, T>) -> bool {
-        while cx.log_client.nudges.can_start()
-            && let Some(partition) = cx.log_client.nudges.queue.pop_front()
+        while self.client.nudges.can_start()
+            && let Some(partition) = self.client.nudges.queue.pop_front()
         {
-            cx.log_client.nudges.queued.remove(&partition);
+            self.client.nudges.queued.remove(&partition);
             let log = self.logs.get(&partition).map(Box::as_ref);
             let needs_ballot =
                 |quorums| log.is_some_and(|log: &ConsensusLog| log.needs_ballot(&quorums));
             let is_needed = super::log_quorums(cx, partition).is_some_and(needs_ballot);
-            if cx.log_client.nudges.unconditional.remove(&partition) || is_needed {
-                cx.log_client.nudges.running += 1;
+            if self.client.nudges.unconditional.remove(&partition) || is_needed {
+                self.client.nudges.running += 1;
                 routing::nudge(cx, partition);
                 return true;
             }

@@ -18,6 +18,7 @@ use crate::shard::consensus::Consensus;
 use crate::shard::dedup::forwards::Forwards;
 use crate::shard::dedup::outcome;
 use crate::shard::dedup::outcome::Inquiry;
+use crate::shard::dispatch::observers::Observers;
 use crate::shard::dispatch::parked;
 use crate::shard::dispatch::parked::{Queue, Waiting};
 use crate::shard::eviction::{Evictor, uses};
@@ -49,6 +50,7 @@ pub(in crate::shard) struct Features {
     pub(in crate::shard) consensus: Consensus,
     pub(in crate::shard) redis: Redis,
     pub(in crate::shard) evictor: Evictor,
+    pub(in crate::shard) observers: Observers,
 }
 
 impl Features {
@@ -77,6 +79,7 @@ impl Features {
         self.run_loopback(cx);
         self.run_evictor(cx);
         self.repair_found_corruption(cx);
+        self.observers.catch_up(cx);
     }
 
     /// Runs a slice of the range reads, and then the consensus logs.
@@ -85,8 +88,9 @@ impl Features {
         self.run_loopback(cx);
         self.run_consensus(cx);
         self.run_evictor(cx);
-        notifications::run(cx, &mut self.redis);
+        self.observers.with(cx, |cx, it| notifications::run(cx, &mut it.notifier, &mut self.redis));
         self.run_loopback(cx);
+        self.observers.catch_up(cx);
     }
 
     /// Lets writes go on that have waited for evictions, and starts further evictions.
@@ -125,15 +129,16 @@ impl Features {
         }
         while let Some((id, operation)) = cx.operations.take_due(cx.now.mono) {
             self.on_timer(cx, id, operation);
+            self.consensus.client.start_submitted(cx);
         }
         self.bootstrap.on_timer(cx);
         self.batch_logs.on_timer(cx);
         expiry::on_timer(cx);
-        notifications::run(cx, &mut self.redis);
+        self.observers.with(cx, |cx, it| notifications::run(cx, &mut it.notifier, &mut self.redis));
         self.anti_entropy.on_timer(cx, &self.ring);
         self.hints.on_timer(cx);
-        feed::on_timer(cx);
-        changes::on_timer(cx);
+        self.observers.with(cx, |cx, it| feed::on_timer(cx, &mut it.feed));
+        self.observers.with(cx, |cx, it| changes::on_timer(cx, &mut it.journal));
         self.on_ring_timer(cx);
         self.consensus.on_timer(cx);
     }
@@ -147,9 +152,11 @@ impl Features {
             return;
         }
         self.on_message(cx, from, message);
+        self.consensus.client.start_submitted(cx);
     }
 
     /// Dispatches a new or previously parked message to its handler.
+    #[expect(clippy::too_many_lines, reason = "it is one table")]
     fn on_message<T: Table>(&mut self, cx: &mut Context<'_, T>, from: NodeId, message: Message) {
         if message.left_ms() == Some(0) {
             return replica::refuse_message(cx, from, &message, Nack::Expired);
@@ -209,12 +216,18 @@ impl Features {
             // The fence unwraps a message once, and no shard wraps one twice.
             Message::Fenced { .. } => {}
             Message::Ring(it) => self.ring.on_message(cx, &mut self.anti_entropy, from, it),
-            Message::Changes(message) => changes::on_message(cx, from, *message),
+            Message::Changes(message) => {
+                self.observers
+                    .with(cx, |cx, it| changes::on_message(cx, &mut it.journal, from, *message));
+            }
             Message::Used { tokens, .. } => uses::on_used(cx, tokens),
             Message::AskDigests { call, partition, cursor } => {
                 self.pages.begin(cx, from, listing(call, partition, cursor), true);
             }
-            Message::Search(message) => search::on_message(cx, from, *message),
+            Message::Search(message) => {
+                self.observers
+                    .with(cx, |cx, it| search::on_message(cx, &mut it.feed, from, *message));
+            }
             Message::CompareKeys { partition } => {
                 self.anti_entropy.on_compare_keys(cx, &self.ring, from, partition);
             }
@@ -236,13 +249,14 @@ impl Features {
             sometimes!("a cold record was fetched and its parked inputs resumed");
             self.rerun_parked(cx, token, Queue::Record);
         }
-        notifications::on_fetched(cx, token);
+        self.observers.with(cx, |cx, it| notifications::on_fetched(cx, &mut it.notifier, token));
         expiry::on_fetched(cx, token);
         self.evictor.on_fetched(cx, &self.consensus, token);
+        self.consensus.client.start_submitted(cx);
         self.hints.resume_recovery(cx, token);
         self.hints.resume_handoffs(cx, token);
         self.ring.on_fetched(cx, token);
-        search::texts::on_fetched(cx, token);
+        self.observers.with(cx, |cx, it| search::texts::on_fetched(cx, &mut it.feed, token));
         self.consensus.on_fetched();
     }
 
@@ -250,6 +264,7 @@ impl Features {
     /// waited for newly released keys.
     fn run_loopback<T: Table>(&mut self, cx: &mut Context<'_, T>) {
         loop {
+            self.consensus.client.start_submitted(cx);
             if let Some((token, queue)) = cx.queues.freed.pop_front() {
                 self.rerun_parked(cx, token, queue);
             } else if let Some(message) = cx.loopback.pop() {
@@ -285,6 +300,7 @@ impl Features {
                 }
                 Waiting::Part { batch } => self.locks.lock_keys(cx, batch),
             }
+            self.consensus.client.start_submitted(cx);
             if cx.queues.of(queue).blocks(token) {
                 cx.queues.of(queue).put_back(token, inputs);
                 return;
@@ -340,11 +356,12 @@ impl Features {
         self.consensus.on_view(cx);
         for id in cx.operations.ids() {
             self.on_view_change(cx, id);
+            self.consensus.client.start_submitted(cx);
         }
         for (from, message) in self.ring.release_fenced(cx) {
             self.on_peer(cx, from, message);
         }
-        feed::update(cx);
+        self.observers.with(cx, |cx, it| feed::update(cx, &mut it.feed));
         for (ticket, request) in self.bootstrap.take_ready(cx) {
             self.on_client(cx, ticket, request);
         }
@@ -366,7 +383,7 @@ impl Features {
 
     /// Runs the logs that have something to do, until none has.
     fn run_consensus<T: Table>(&mut self, cx: &mut Context<'_, T>) {
-        while self.consensus.has_work() || cx.log_client.nudges.can_start() {
+        while self.consensus.has_work() {
             while let Some(partition) = self.consensus.take_due() {
                 self.consensus.run(cx, &mut self.anti_entropy, partition);
                 self.run_loopback(cx);

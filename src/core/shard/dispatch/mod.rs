@@ -8,6 +8,7 @@
 mod inputs;
 pub(super) mod latency;
 pub(super) mod loopback;
+pub(super) mod observers;
 pub(super) mod operations;
 pub(super) mod parked;
 
@@ -114,6 +115,7 @@ impl Operation {
 
 impl Features {
     /// Routes a response to its operation. Responses to finished operations are dropped.
+    #[expect(clippy::too_many_lines, reason = "it is one table")]
     fn on_answer<T: Table>(
         &mut self,
         cx: &mut Context<'_, T>,
@@ -177,8 +179,12 @@ impl Features {
                 verify_clocks::on_answer(cx, operation, responder, message)
             }
             (Operation::Redis(op), it) => op.on_answer(cx, &mut self.redis, (index, from), it),
-            (Operation::Changes(op), message) => op.on_answer(cx, responder, message),
-            (Operation::Search(search), message) => search.on_answer(cx, responder, message),
+            (Operation::Changes(op), message) => self
+                .observers
+                .with(cx, |cx, it| op.on_answer(cx, &mut it.journal, responder, message)),
+            (Operation::Search(op), message) => {
+                self.observers.with(cx, |cx, it| op.on_answer(cx, &mut it.feed, responder, message))
+            }
             (Operation::Handoff(op), Message::ReplicateAck { refusal, .. }) => {
                 op.on_ack(cx, &mut self.hints, responder, refusal).map(Operation::Handoff)
             }
@@ -215,8 +221,10 @@ impl Features {
             Operation::VerifyClocks(op) => op.on_timer(cx).map(Operation::VerifyClocks),
             Operation::VerifyKeys(op) => op.on_timer(cx).map(Operation::VerifyKeys),
             Operation::Outcome(op) => op.on_timer(cx).map(inquiring),
-            Operation::Search(op) => op.resume(cx),
-            Operation::Changes(op) => op.resume(cx),
+            Operation::Search(op) => self.observers.with(cx, |cx, it| op.resume(cx, &mut it.feed)),
+            Operation::Changes(op) => {
+                self.observers.with(cx, |cx, it| op.resume(cx, &mut it.journal))
+            }
             Operation::Redis(op) => op.on_timer(cx, &mut self.redis),
             Operation::Push(op) => op.on_timer(cx, &mut self.anti_entropy).map(Operation::Push),
             Operation::KeyCompare(op) => {
@@ -245,8 +253,10 @@ impl Features {
             Operation::VerifyClocks(op) => op.on_view_change(cx).map(Operation::VerifyClocks),
             Operation::VerifyKeys(op) => op.on_view_change(cx).map(Operation::VerifyKeys),
             Operation::Outcome(op) => op.on_view_change(cx).map(inquiring),
-            Operation::Search(op) => op.resume(cx),
-            Operation::Changes(op) => op.resume(cx),
+            Operation::Search(op) => self.observers.with(cx, |cx, it| op.resume(cx, &mut it.feed)),
+            Operation::Changes(op) => {
+                self.observers.with(cx, |cx, it| op.resume(cx, &mut it.journal))
+            }
             Operation::Redis(op) => op.on_view_change(cx),
             Operation::Push(op) => {
                 op.on_view_change(cx, &mut self.anti_entropy).map(Operation::Push)

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use super::Notifier;
 use crate::api::Cause;
 use crate::causality::Object;
 use crate::hash::{Key, Token};
@@ -44,7 +45,7 @@ impl Expiries {
         expiries
     }
 
-    /// Notes a record that is about to be put.
+    /// Notes a record that was put.
     pub(in crate::shard) fn stage(&mut self, record: &Record) {
         let (key, absent_at_ms) = (&record.key, absent_at_ms(&record.object));
         let has_timer = || {
@@ -79,9 +80,8 @@ fn absent_at_ms(object: &Object) -> Option<u64> {
     object.live(0).map(|entry| never(entry.expiry_ms)).max().filter(|&at_ms| at_ms != u64::MAX)
 }
 
-fn expiries<'a, T>(cx: &'a mut Context<'_, T>) -> Option<&'a mut Expiries> {
-    let unix_ms = cx.now.unix_ms;
-    let expiries = cx.partitions.notifier.expiries.as_mut()?;
+fn expiries(notifier: &mut Notifier, unix_ms: u64) -> Option<&mut Expiries> {
+    let expiries = notifier.expiries.as_mut()?;
     if !std::mem::replace(&mut expiries.has_started, true) {
         // What expired before the start was announced by the previous process or another replica.
         while expiries.due.take_due(unix_ms).is_some() {}
@@ -90,11 +90,14 @@ fn expiries<'a, T>(cx: &'a mut Context<'_, T>) -> Option<&'a mut Expiries> {
 }
 
 /// Moves the timers of the keys that were put.
-pub(super) fn on_puts<T: Table>(cx: &mut Context<'_, T>) {
+pub(super) fn on_puts<T: Table>(cx: &Context<'_, T>, notifier: &mut Notifier) {
     let unix_ms = cx.now.unix_ms;
-    let Some(puts) = expiries(cx).map(|it| std::mem::take(&mut it.puts)) else { return };
+    let Some(puts) = expiries(notifier, cx.now.unix_ms).map(|it| std::mem::take(&mut it.puts))
+    else {
+        return;
+    };
     for Put { key, absent_at_ms, is_fresh } in puts {
-        let expiries = expiries(cx).expect("it had puts");
+        let expiries = expiries(notifier, cx.now.unix_ms).expect("it had puts");
         let before = expiries.due.time_of(key.token).or_else(|| expiries.cold.remove(&key.token));
         expiries.due.remove(key.token);
         let was_due = before.is_some_and(|at_ms| at_ms <= unix_ms);
@@ -103,34 +106,42 @@ pub(super) fn on_puts<T: Table>(cx: &mut Context<'_, T>) {
             expiries.due.insert(key.token, at_ms);
         }
         if was_due {
-            publish(cx, Seq(0), key);
+            publish(cx, notifier, Seq(0), key);
         }
     }
 }
 
 /// Examines one slice of the keys whose timers are due, and plans the next check.
-pub(super) fn on_timer<T: Table>(cx: &mut Context<'_, T>) {
+pub(super) fn on_timer<T: Table>(cx: &mut Context<'_, T>, notifier: &mut Notifier) {
     let now = cx.now;
     for _ in 0..EXPIRED_RECORDS_MAX {
-        let Some(token) = expiries(cx).and_then(|it| it.due.take_due(now.unix_ms)) else { break };
-        examine(cx, token);
+        let Some(token) =
+            expiries(notifier, cx.now.unix_ms).and_then(|it| it.due.take_due(now.unix_ms))
+        else {
+            break;
+        };
+        examine(cx, notifier, token);
     }
-    let Some(expiries) = expiries(cx) else { return };
+    let Some(expiries) = expiries(notifier, cx.now.unix_ms) else { return };
     // The interval is capped, because the wall clock may jump.
     let left_ms = |at_ms: u64| at_ms.saturating_sub(now.unix_ms).clamp(1, EXPIRY_CHECK_MS);
     expiries.next_check = expiries.due.earliest().map(|at_ms| now.mono.plus_ms(left_ms(at_ms)));
 }
 
 /// Resumes with a token whose record was just read from disk.
-pub(in crate::shard) fn on_fetched<T: Table>(cx: &mut Context<'_, T>, token: Token) {
-    on_puts(cx);
-    if expiries(cx).is_some_and(|it| it.cold.remove(&token).is_some()) {
-        examine(cx, token);
+pub(in crate::shard) fn on_fetched<T: Table>(
+    cx: &mut Context<'_, T>,
+    notifier: &mut Notifier,
+    token: Token,
+) {
+    on_puts(cx, notifier);
+    if expiries(notifier, cx.now.unix_ms).is_some_and(|it| it.cold.remove(&token).is_some()) {
+        examine(cx, notifier, token);
     }
 }
 
 /// Reads the key of a token that is due, since a timer knows only the token.
-fn examine<T: Table>(cx: &mut Context<'_, T>, token: Token) {
+fn examine<T: Table>(cx: &mut Context<'_, T>, notifier: &mut Notifier, token: Token) {
     if !is_publisher(cx, token) {
         return;
     }
@@ -138,11 +149,11 @@ fn examine<T: Table>(cx: &mut Context<'_, T>, token: Token) {
     cx.table.page(token, token, 1, &mut found);
     for entry in found {
         let (read, depends_on) = cx.table.read(&entry);
-        let expiries = expiries(cx).expect("it had a timer");
+        let expiries = expiries(notifier, cx.now.unix_ms).expect("it had a timer");
         match read {
             Some((key, Lookup::Found(object))) => match absent_at_ms(&object) {
                 Some(at_ms) if at_ms > unix_ms => expiries.due.insert(token, at_ms),
-                Some(_) => publish(cx, depends_on, key),
+                Some(_) => publish(cx, notifier, depends_on, key),
                 None => {}
             },
             Some((_, Lookup::Cold)) => drop(expiries.cold.insert(token, unix_ms)),
@@ -151,10 +162,10 @@ fn examine<T: Table>(cx: &mut Context<'_, T>, token: Token) {
     }
 }
 
-fn publish<T: Table>(cx: &mut Context<'_, T>, depends_on: Seq, key: Key) {
+fn publish<T: Table>(cx: &Context<'_, T>, notifier: &mut Notifier, depends_on: Seq, key: Key) {
     if is_publisher(cx, key.token) {
         sometimes!("an expired key was announced");
-        cx.partitions.notifier.push(depends_on, KeyEvent::expired(key));
+        notifier.push(depends_on, KeyEvent::expired(key));
     }
 }
 

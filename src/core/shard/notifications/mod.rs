@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
+use super::partition::stream::Changed;
 use super::redis::{BroadcastOp, Redis};
 use super::{Context, Origin, Seq, Table};
 use crate::api::databases;
@@ -67,6 +68,20 @@ impl Notifier {
         self.expiries.as_ref().map_or(0, Expiries::memory_bytes)
     }
 
+    /// Queues the events that [`announce`] was given.
+    pub(super) fn on_acknowledged<T: Table>(
+        &mut self,
+        cx: &Context<'_, T>,
+        depends_on: Seq,
+        events: Vec<KeyEvent>,
+    ) {
+        // If the write has replaced an expired value, `expired` comes first.
+        expiry::on_puts(cx, self);
+        for event in events {
+            self.push(depends_on, event);
+        }
+    }
+
     fn push(&mut self, depends_on: Seq, event: KeyEvent) {
         let is_wanted = self.flags.has(event.class) && !event.key.bucket.is_internal();
         if is_wanted && self.queue.len() < KEY_EVENTS_QUEUED_MAX {
@@ -75,29 +90,24 @@ impl Notifier {
     }
 }
 
-/// Queues the events of a write that is being acknowledged.
+/// Reports the events of a write that is being acknowledged.
 #[inline]
 pub(super) fn announce<T: Table>(cx: &mut Context<'_, T>, depends_on: Seq, events: Vec<KeyEvent>) {
-    if events.is_empty() {
-        return;
-    }
-    // If the write has replaced an expired value, `expired` comes first.
-    expiry::on_puts(cx);
-    for event in events {
-        cx.partitions.notifier.push(depends_on, event);
+    if !events.is_empty() {
+        cx.partitions.stream.pending.push(Changed::Acknowledged(depends_on, events));
     }
 }
 
 /// Looks for expired keys, and publishes the events whose puts are durable.
 #[inline]
-pub(super) fn run<T: Table>(cx: &mut Context<'_, T>, redis: &mut Redis) {
-    if !cx.partitions.notifier.is_on() {
+pub(super) fn run<T: Table>(cx: &mut Context<'_, T>, notifier: &mut Notifier, redis: &mut Redis) {
+    if !notifier.is_on() {
         return;
     }
-    expiry::on_puts(cx);
-    expiry::on_timer(cx);
+    expiry::on_puts(cx, notifier);
+    expiry::on_timer(cx, notifier);
     loop {
-        let broadcast = Broadcast { scope: Scope::Cluster, notices: take_notices(cx) };
+        let broadcast = Broadcast { scope: Scope::Cluster, notices: take_notices(cx, notifier) };
         let Some(node) = cx.view.me().filter(|_| !broadcast.notices.is_empty()) else { return };
         sometimes!("keyspace events were published");
         // Nothing waits for the answer, so its call belongs to no operation.
@@ -109,8 +119,8 @@ pub(super) fn run<T: Table>(cx: &mut Context<'_, T>, redis: &mut Redis) {
 }
 
 /// Takes the next durable events from the queue, as the notices of one broadcast.
-fn take_notices<T: Table>(cx: &mut Context<'_, T>) -> Vec<Notice> {
-    let (notifier, durable) = (&mut cx.partitions.notifier, cx.loopback.durable());
+fn take_notices<T: Table>(cx: &mut Context<'_, T>, notifier: &mut Notifier) -> Vec<Notice> {
+    let durable = cx.loopback.durable();
     let layout = cx.view.layout().filter(|layout| layout.has_level_3());
     let (mut notices, mut bytes) = (Vec::new(), 0);
     while bytes < BROADCAST_BYTES

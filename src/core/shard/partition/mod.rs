@@ -9,6 +9,7 @@ pub(super) mod dot_log;
 pub(super) mod expiry;
 pub(super) mod owned;
 pub(super) mod schedule;
+pub(super) mod stream;
 #[cfg(test)]
 mod tests;
 mod write;

@@ -10,15 +10,13 @@ use smallvec::SmallVec;
 
 use super::Partition;
 use super::expiry::ExpirySchedule;
+use super::stream::{ChangeStream, Changed};
 use crate::causality::{Actor, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 use crate::prefetch;
 use crate::shard::Seq;
 use crate::shard::batch::log::BATCH_LOG_BUCKET;
-use crate::shard::changes::Journal;
 use crate::shard::dedup::requests::WriteIdentity;
-use crate::shard::notifications::Notifier;
-use crate::shard::search::IndexFeed;
 use crate::shard::table::{Batch, Group, Record, Records, Table};
 
 /// Every partition that this shard owns.
@@ -32,11 +30,7 @@ pub(in crate::shard) struct Partitions {
     batch_logs: Vec<(Key, bool)>,
     /// The purge schedule for all stored records.
     pub(in crate::shard) expiring: ExpirySchedule,
-    pub(in crate::shard) notifier: Notifier,
-    /// The changes that the search index has not been given yet.
-    pub(in crate::shard) feed: IndexFeed,
-    /// The recent changes, for the change feed.
-    pub(in crate::shard) journal: Journal,
+    pub(in crate::shard) stream: ChangeStream,
     /// Tokens with a corrupt record for which no other replica held a key, and that have not been
     /// written since.
     pub(in crate::shard) unclaimed: BTreeSet<Token>,
@@ -62,9 +56,7 @@ impl Partitions {
             shards,
             batch_logs: Vec::new(),
             expiring: ExpirySchedule::default(),
-            notifier: Notifier::default(),
-            feed: IndexFeed::default(),
-            journal: Journal::new(),
+            stream: ChangeStream::default(),
             unclaimed: BTreeSet::new(),
             round: 0,
             dot_log_spare: 0,
@@ -121,7 +113,7 @@ impl Partitions {
         if self.by_index.len() <= index {
             self.by_index.resize_with(index + 1, || None);
         }
-        self.journal.on_owned(partition.id(), partition.clock());
+        self.stream.pending.push(Changed::Owned(partition.id(), partition.clock().clone()));
         let before = self.by_index[index].replace(partition);
         assert!(before.is_none(), "a partition is taken over once");
     }
@@ -157,9 +149,6 @@ impl Partitions {
         self.batch_logs.extend(logs.map(|record| (record.key.clone(), is_held(record))));
         for record in &mut records {
             self.expiring.track(record.key.token, &record.object);
-            self.notifier.expiries.iter_mut().for_each(|expiries| expiries.stage(record));
-            self.feed.stage(record);
-            self.journal.track(record);
             self.unclaimed.remove(&record.key.token);
             let (round, mut spare) = (self.round, self.dot_log_spare);
             let owned = self.owned_mut(record.partition);
@@ -177,11 +166,14 @@ impl Partitions {
         self.has_changed = true;
         let deleted = records.iter().filter(|record| record.object.is_void());
         let deleted: SmallVec<[Token; 2]> = deleted.map(|record| record.key.token).collect();
+        let copy = self.stream.wants_records.then(|| records.clone());
         let seq = table.put(Batch { records, group });
         for token in deleted {
             self.expiring.on_deleted(table, token);
         }
-        self.feed.on_put(seq);
+        if let Some(records) = copy {
+            self.stream.pending.push(Changed::Put(seq, records));
+        }
         for id in ids.drain(..) {
             let partition = self.owned_mut(id).expect("it is owned, see above");
             partition.on_put(seq);
@@ -240,8 +232,7 @@ impl Partitions {
         let seq = table.adopt(id, partition.clock());
         partition.on_adopted(seq);
         let clock = partition.clock().clone();
-        self.journal.on_adopted(id, &clock);
-        self.feed.on_adopted(seq, id, clock);
+        self.stream.pending.push(Changed::Adopted(seq, id, clock));
     }
 
     /// Whether anything was put since the last call.

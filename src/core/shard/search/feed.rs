@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::SearchOperation;
 use super::texts::{self, TextRead};
-use crate::api::search::{Definition, IndexSettings};
+use crate::api::search::IndexSettings;
 use crate::api::search_fields::FieldChoice;
 use crate::causality::{Object, PartitionClock};
 use crate::cluster::{Layout, LayoutRingExt};
@@ -37,16 +37,12 @@ pub(in crate::shard) struct IndexFeed {
     buckets: BTreeMap<BucketId, (IndexSettings, Arc<FieldChoice>)>,
     /// The partitions that are fed; none if no bucket has an index.
     partitions: BTreeSet<PartitionId>,
-    /// Changes of the put that is being made.
-    staged: Vec<Feed>,
     /// Each item with the put that must be durable first. It also waits for those before it.
     pub(super) queue: VecDeque<(Seq, Feed)>,
     /// The index bounds their number.
     pub(super) texts: Vec<TextRead>,
     asks: Vec<Job>,
     recheck_at: Option<Mono>,
-    /// Bucket changes with search settings, for the control plane, with their timeouts.
-    pub(in crate::shard) definitions: Vec<(Definition, u32)>,
 }
 
 /// A page that is being read for the index.
@@ -57,22 +53,18 @@ pub(in crate::shard) struct PageOp {
 }
 
 impl IndexFeed {
-    /// Records a record that is about to be put. [`IndexFeed::on_put`] must follow.
-    #[inline]
-    pub(in crate::shard) fn stage(&mut self, record: &Record) {
-        self.texts.iter_mut().for_each(|read| read.on_put(&record.key));
-        if self.partitions.contains(&record.partition) {
-            let is_indexed = self.buckets.contains_key(&record.key.bucket);
-            let document = is_indexed.then(|| Document::new(record.key.clone(), &record.object));
-            let (partition, dots) = (record.partition, record.dots.clone());
-            self.staged.push(Feed::Change { partition, dots, document });
-        }
+    /// Whether it needs to see puts.
+    pub(in crate::shard) fn is_active(&self) -> bool {
+        !self.partitions.is_empty() || !self.texts.is_empty()
     }
 
-    #[inline]
-    pub(in crate::shard) fn on_put(&mut self, seq: Seq) {
-        if !self.staged.is_empty() {
-            self.queue.extend(self.staged.drain(..).map(|change| (seq, change)));
+    pub(in crate::shard) fn on_put(&mut self, seq: Seq, record: Record) {
+        let Record { key, partition, object, dots, .. } = record;
+        self.texts.iter_mut().for_each(|read| read.on_put(&key));
+        if self.partitions.contains(&partition) {
+            let is_indexed = self.buckets.contains_key(&key.bucket);
+            let document = is_indexed.then(|| Document::new(key, &object));
+            self.queue.push_back((seq, Feed::Change { partition, dots, document }));
         }
     }
 
@@ -108,11 +100,11 @@ impl IndexFeed {
 
 /// Opens and closes slots of the index, so that it has those of the indexed buckets in the
 /// partitions that are ready. O(partitions) if some bucket has an index.
-pub(in crate::shard) fn update<T: Table>(cx: &mut Context<'_, T>) {
+pub(in crate::shard) fn update<T: Table>(cx: &mut Context<'_, T>, feed: &mut IndexFeed) {
     let Some((layout, me)) = cx.view.layout().zip(cx.view.me()) else { return };
     let with_choice = |(id, settings)| (id, (settings, Arc::new(layout.field_choice(id))));
     let buckets: BTreeMap<_, _> = layout.extension.indexes.enabled().map(with_choice).collect();
-    let old = &cx.partitions.feed;
+    let old = &*feed;
     // A future replica is fed while it receives its copy, so that it can search once it serves.
     let ids = (0..layout.partitions).map(PartitionId).take_while(|_| !buckets.is_empty());
     let held: Vec<PartitionId> =
@@ -147,7 +139,6 @@ pub(in crate::shard) fn update<T: Table>(cx: &mut Context<'_, T>) {
         updates.extend(gone.map(|&bucket| (Seq(0), Feed::Close((id, bucket)))));
     }
     let is_waiting = held.len() > partitions.len();
-    let feed = &mut cx.partitions.feed;
     (feed.buckets, feed.partitions) = (buckets, partitions);
     feed.layout = cx.view.get().and_then(|view| view.layout.clone());
     feed.queue.extend(updates);
@@ -155,10 +146,10 @@ pub(in crate::shard) fn update<T: Table>(cx: &mut Context<'_, T>) {
 }
 
 /// Ends reads that take too long, and looks for partitions that have become ready if that is due.
-pub(in crate::shard) fn on_timer<T: Table>(cx: &mut Context<'_, T>) {
-    texts::on_timer(cx);
-    if cx.partitions.feed.recheck_at.is_some_and(|at| at <= cx.now.mono) {
-        update(cx);
+pub(in crate::shard) fn on_timer<T: Table>(cx: &mut Context<'_, T>, feed: &mut IndexFeed) {
+    texts::on_timer(cx, feed);
+    if feed.recheck_at.is_some_and(|at| at <= cx.now.mono) {
+        update(cx, feed);
     }
 }
 
@@ -190,10 +181,10 @@ impl PageOp {
     }
 
     /// Feeds the page, which is durable by now; `None` = it was refused or took too long.
-    pub(super) fn finish<T: Table>(self, cx: &mut Context<'_, T>, page: Option<Page>) {
+    pub(super) fn finish(self, feed: &mut IndexFeed, page: Option<Page>) {
         let page = page.map(|(items, next)| {
             (items.into_iter().map(|(key, object)| Document::new(key, &object)).collect(), next)
         });
-        cx.partitions.feed.queue.push_back((Seq(0), Feed::Page(self.request, page)));
+        feed.queue.push_back((Seq(0), Feed::Page(self.request, page)));
     }
 }

@@ -91,12 +91,17 @@ impl From<Envelope> for Message {
     }
 }
 
-pub(super) fn on_message<T: Table>(cx: &mut Context<'_, T>, from: NodeId, message: SearchMessage) {
+pub(super) fn on_message<T: Table>(
+    cx: &mut Context<'_, T>,
+    feed: &mut IndexFeed,
+    from: NodeId,
+    message: SearchMessage,
+) {
     match message.0 {
         Envelope::Request { call, left_ms, request } => {
             let asker = Asker { node: from, call: call.0, via: cx.id.0 };
             let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
-            cx.partitions.feed.ask(Ask { asker, deadline, request });
+            feed.ask(Ask { asker, deadline, request });
         }
         Envelope::Answer { .. } => unreachable!("answers are routed to their operations"),
         Envelope::Relay { .. } | Envelope::Page(_) | Envelope::Text(..) if !cx.view.is_me(from) => {
@@ -106,7 +111,7 @@ pub(super) fn on_message<T: Table>(cx: &mut Context<'_, T>, from: NodeId, messag
             cx.send(Seq(0), asker.node, answer.into());
         }
         Envelope::Page(request) => feed::read_page(cx, request),
-        Envelope::Text(partition, key) => texts::begin(cx, partition, key),
+        Envelope::Text(partition, key) => texts::begin(cx, feed, partition, key),
     }
 }
 
@@ -121,6 +126,7 @@ impl SearchOperation {
     pub(super) fn on_answer<T: Table>(
         self,
         cx: &mut Context<'_, T>,
+        feed: &mut IndexFeed,
         responder: Responder,
         message: Message,
     ) -> Option<Operation> {
@@ -138,7 +144,7 @@ impl SearchOperation {
             (Self::Page(operation), Message::PageReply { items, next, refusal, .. })
                 if is_local =>
             {
-                operation.finish(cx, refusal.is_none().then_some((items, next)));
+                operation.finish(feed, refusal.is_none().then_some((items, next)));
                 None
             }
             (operation, _) => Some(Operation::Search(operation)),
@@ -146,11 +152,15 @@ impl SearchOperation {
     }
 
     /// Its time has come, or other nodes can be reached than before.
-    pub(super) fn resume<T: Table>(self, cx: &mut Context<'_, T>) -> Option<Operation> {
+    pub(super) fn resume<T: Table>(
+        self,
+        cx: &mut Context<'_, T>,
+        feed: &mut IndexFeed,
+    ) -> Option<Operation> {
         match self {
             Self::Search(operation) => operation.advance(cx),
             Self::Page(operation) if operation.wake() <= cx.now.mono => {
-                operation.finish(cx, None);
+                operation.finish(feed, None);
                 None
             }
             operation @ Self::Page(_) => Some(Operation::Search(operation)),

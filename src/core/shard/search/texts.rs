@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::IndexFeed;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{Head, Miss, Paged};
 use crate::causality::Object;
@@ -33,15 +34,24 @@ pub(super) struct TextRead {
 }
 
 /// Answers a request of the index, now or later, with one [`Feed::Text`].
-pub(super) fn begin<T: Table>(cx: &mut Context<'_, T>, partition: PartitionId, key: Key) {
+pub(super) fn begin<T: Table>(
+    cx: &mut Context<'_, T>,
+    feed: &mut IndexFeed,
+    partition: PartitionId,
+    key: Key,
+) {
     let deadline = cx.now.mono.plus_ms(TIMEOUT_MS);
     let (fetching, wanted, kept) = Default::default();
-    TextRead { partition, key, deadline, fetching, wanted, kept }.attempt(cx);
+    TextRead { partition, key, deadline, fetching, wanted, kept }.attempt(cx, feed);
 }
 
 /// Takes the records of a token in the step in which they arrived from the disk.
-pub(in crate::shard) fn on_fetched<T: Table>(cx: &mut Context<'_, T>, token: Token) {
-    for mut read in std::mem::take(&mut cx.partitions.feed.texts) {
+pub(in crate::shard) fn on_fetched<T: Table>(
+    cx: &mut Context<'_, T>,
+    feed: &mut IndexFeed,
+    token: Token,
+) {
+    for mut read in std::mem::take(&mut feed.texts) {
         let arrived: Vec<Key> = read.fetching.extract_if(.., |key| key.token == token).collect();
         for key in arrived {
             read.fetch(cx, key);
@@ -52,16 +62,16 @@ pub(in crate::shard) fn on_fetched<T: Table>(cx: &mut Context<'_, T>, token: Tok
             read.fetch(cx, key);
         }
         if read.fetching.is_empty() {
-            read.attempt(cx);
+            read.attempt(cx, feed);
         } else {
-            cx.partitions.feed.texts.push(read);
+            feed.texts.push(read);
         }
     }
 }
 
 /// Fails the reads that have taken too long.
-pub(super) fn on_timer<T: Table>(cx: &mut Context<'_, T>) {
-    let (feed, now) = (&mut cx.partitions.feed, cx.now.mono);
+pub(super) fn on_timer<T: Table>(cx: &mut Context<'_, T>, feed: &mut IndexFeed) {
+    let now = cx.now.mono;
     for read in feed.texts.extract_if(.., |read| read.deadline <= now) {
         feed.queue.push_back((Seq(0), Feed::Text(read.partition, read.key, None)));
     }
@@ -72,14 +82,14 @@ impl TextRead {
         self.kept.remove(key);
     }
 
-    fn attempt<T: Table>(mut self, cx: &mut Context<'_, T>) {
+    fn attempt<T: Table>(mut self, cx: &mut Context<'_, T>, feed: &mut IndexFeed) {
         let document = match self.document(cx) {
-            Err(Miss::Cold) => return cx.partitions.feed.texts.push(self),
+            Err(Miss::Cold) => return feed.texts.push(self),
             result => result.ok(),
         };
         // It follows the changes that it reflects, and so waits until they are durable.
         let text = Feed::Text(self.partition, self.key, document);
-        cx.partitions.feed.queue.push_back((Seq(0), text));
+        feed.queue.push_back((Seq(0), text));
     }
 
     fn document<T: Table>(&mut self, cx: &mut Context<'_, T>) -> Result<Document, Miss> {

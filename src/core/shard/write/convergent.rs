@@ -123,7 +123,7 @@ fn commit<T: Table>(
     let (consistency, left_ms) = (Demand::of_write(request), request.left_ms);
     let (previous, context) = (true, request.context);
     let goal = Goal { origin, place, request_id, needed, consistency, left_ms, previous, context };
-    let is_on = cx.partitions.notifier.is_on();
+    let is_on = cx.partitions.stream.wants_key_events;
     let key_events = if is_on { of_convergent(write, &minted, result) } else { Vec::new() };
     super::store_and_replicate(cx, goal, (minted, key_events), evaluated, depends_on);
     Ok(())

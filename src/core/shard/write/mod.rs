@@ -176,7 +176,7 @@ fn apply<T: Table>(
     stored_at: Seq,
 ) {
     let token = write.key.token;
-    let intent = cx.partitions.notifier.is_on().then(|| Intent::of(&write));
+    let intent = cx.partitions.stream.wants_key_events.then(|| Intent::of(&write));
     let owned = cx.partitions.owned_mut(goal.place.partition);
     let owned = owned.expect("a leader owns the partition");
     let minted = owned.mint(stored, write, cx.now.unix_ms);

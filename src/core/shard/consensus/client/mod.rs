@@ -8,7 +8,7 @@
 
 pub(in crate::shard) mod routing;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rand::RngExt;
 
@@ -46,7 +46,7 @@ const MARGIN_MS: u32 = 150;
 /// The requests that one shard has submitted to consensus logs.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct LogClient {
-    pub(in crate::shard) nudges: Nudges,
+    pub(super) nudges: Nudges,
     pub(super) collector: Collector,
     pending: BTreeMap<OperationId, Box<Submission>>,
     timers: BTreeSet<(Mono, OperationId)>,
@@ -55,6 +55,10 @@ pub(in crate::shard) struct LogClient {
     /// Whether a secondary refuses writes instead of forwarding them.
     pub(in crate::shard) redirects: bool,
 }
+
+/// The requests that features have submitted, and that the [`LogClient`] has not started yet.
+#[derive(Debug, Default)]
+pub(in crate::shard) struct Submitted(VecDeque<Box<Submission>>);
 
 /// A request on its way through the log.
 #[derive(Debug)]
@@ -81,6 +85,14 @@ struct Submission {
 }
 
 impl LogClient {
+    /// Makes the first attempt of each request that was submitted since the last call.
+    #[inline]
+    pub(in crate::shard) fn start_submitted<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        while let Some(submission) = cx.submitted.0.pop_front() {
+            submission.attempt(cx, self);
+        }
+    }
+
     pub(in crate::shard) fn deadline(&self) -> Option<Mono> {
         self.timers.first().map(|&(at, _)| at).into_iter().chain(self.collector.deadline()).min()
     }
@@ -101,7 +113,7 @@ impl LogClient {
     }
 }
 
-/// Sends a request to the leader of a partition.
+/// Queues a request for the leader of a partition. The router starts it in the same step.
 fn submit<T: Table>(
     cx: &mut Context<'_, T>,
     (partition, left_ms): (PartitionId, u32),
@@ -124,39 +136,40 @@ fn submit<T: Table>(
         referrer: None,
         refusal: None,
     });
-    submission.attempt(cx);
+    cx.submitted.0.push_back(submission);
 }
 
 pub(super) fn on_answer<T: Table>(
     cx: &mut Context<'_, T>,
+    client: &mut LogClient,
     from: NodeId,
     call: CallId,
     result: Done,
 ) {
     let (id, attempt) = OperationId::of_call(call);
-    if let Some(submission) = cx.log_client.take(id) {
-        submission.on_answer(cx, (attempt, from), result);
+    if let Some(submission) = client.take(id) {
+        submission.on_answer(cx, client, (attempt, from), result);
     }
 }
 
-pub(super) fn on_timer<T: Table>(cx: &mut Context<'_, T>) {
-    while let Some(&(at, id)) = cx.log_client.timers.first()
+pub(super) fn on_timer<T: Table>(cx: &mut Context<'_, T>, client: &mut LogClient) {
+    while let Some(&(at, id)) = client.timers.first()
         && at <= cx.now.mono
     {
-        let submission = cx.log_client.take(id).expect("a timer has its request");
-        submission.on_timer(cx);
+        let submission = client.take(id).expect("a timer has its request");
+        submission.on_timer(cx, client);
     }
 }
 
 /// Stops waiting for leaders that cannot be reached any more.
-pub(super) fn on_view<T: Table>(cx: &mut Context<'_, T>) {
+pub(super) fn on_view<T: Table>(cx: &mut Context<'_, T>, client: &mut LogClient) {
     let is_cut_off = |it: &Submission| it.open.iter().any(|&(_, node)| !cx.view.reaches(node));
-    let pending = cx.log_client.pending.values();
+    let pending = client.pending.values();
     let ids: Vec<_> = pending.filter(|it| is_cut_off(it)).map(|it| it.id).collect();
     for id in ids {
-        let Some(mut submission) = cx.log_client.take(id) else { continue };
+        let Some(mut submission) = client.take(id) else { continue };
         submission.open.retain(|&(_, node)| cx.view.reaches(node));
-        submission.on_uncertainty(cx);
+        submission.on_uncertainty(cx, client);
     }
 }
 
@@ -176,21 +189,21 @@ impl Submission {
     }
 
     /// Whether the client is to be sent to the primary, unless that is this node.
-    fn redirects<T: Table>(&self, cx: &Context<'_, T>, quorums: &Quorums<'_>) -> bool {
-        cx.log_client.redirects
+    fn redirects(&self, client: &LogClient, quorums: &Quorums<'_>) -> bool {
+        client.redirects
             && quorums.has_primary
             && self.job.task.is_write()
             && !self.may_be_applied()
     }
 
-    fn attempt<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) {
+    fn attempt<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>, client: &mut LogClient) {
         let (now, quorums) = (cx.now.mono, self.quorums(cx.view));
         let is_nudge = matches!(self.continuation, Continuation::Nothing);
         let quorum = if is_nudge { Quorum::one } else { Quorum::majority }(quorums.current);
         if let Err(fault) = quorum.check_reachable(cx.view) {
-            return self.on_refusal(cx, without_level_advice(fault));
+            return self.on_refusal(cx, client, without_level_advice(fault));
         }
-        let node = self.choose(cx, &quorums);
+        let node = self.choose(cx, client, &quorums);
         let left_ms = rest_ms(now, self.deadline);
         // Once all attempts have been turned away, the next one is a first attempt again.
         self.first_retry = self.may_be_applied().then(|| self.first_retry.unwrap_or(self.attempts));
@@ -211,7 +224,7 @@ impl Submission {
         // Asking another replica starts a takeover in masterless mode, so the timeout grows there.
         let doublings = if quorums.has_primary { 0 } else { (self.open.len() - 1).min(8) };
         let again = self.is_repeatable().then(|| now.plus_ms(retry_ms << doublings));
-        self.wait_until(cx, again);
+        self.wait_until(client, again);
     }
 
     fn retry_ms(&self) -> u64 {
@@ -232,11 +245,16 @@ impl Submission {
     }
 
     /// The replica to ask. At least one can be reached.
-    fn choose<T: Table>(&mut self, cx: &Context<'_, T>, quorums: &Quorums<'_>) -> NodeId {
+    fn choose<T: Table>(
+        &mut self,
+        cx: &Context<'_, T>,
+        client: &LogClient,
+        quorums: &Quorums<'_>,
+    ) -> NodeId {
         let me = cx.view.me().filter(|_| quorums.has_primary);
-        let leader = cx.log_client.leaders.get(&self.partition).copied();
+        let leader = client.leaders.get(&self.partition).copied();
         let is_usable = |node: &NodeId| quorums.current.contains(node) && cx.view.reaches(*node);
-        if let Some(me) = me.filter(|me| is_usable(me) && self.redirects(cx, quorums)) {
+        if let Some(me) = me.filter(|me| is_usable(me) && self.redirects(client, quorums)) {
             return me;
         }
         // The coordinators of a site try the replicas in the same order, so they agree on a leader.
@@ -251,43 +269,45 @@ impl Submission {
         })
     }
 
-    fn wait_until<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>, again: Option<Mono>) {
+    fn wait_until(mut self: Box<Self>, client: &mut LogClient, again: Option<Mono>) {
         self.wake = again.map_or(self.deadline, |again| again.min(self.deadline));
-        cx.log_client.wait(self);
+        client.wait(self);
     }
 
     fn on_answer<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
+        client: &mut LogClient,
         asked: (u16, NodeId),
         result: Done,
     ) {
         let Some(position) = self.open.iter().position(|open| *open == asked) else {
-            return cx.log_client.wait(self);
+            return client.wait(self);
         };
         self.open.remove(position);
         let is_latest = asked.0 + 1 == self.attempts;
         match result {
             Done::Reply(reply) if !self.is_final(asked.0, &reply) && self.may_be_applied() => {
-                cx.log_client.wait(self);
+                client.wait(self);
             }
             Done::Reply(mut reply) => {
                 if self.job.task.command().is_some_and(legacy::has_result) {
                     legacy::decode_result(&mut reply);
                 }
-                cx.log_client.set_leader(self.partition, asked.1);
-                self.continuation.finish(cx, &self.job, *reply);
+                client.set_leader(self.partition, asked.1);
+                self.continuation.finish(cx, client, &self.job, *reply);
             }
-            Done::Refused(fault) => self.on_refusal(cx, fault),
-            Done::Unknown => self.on_uncertainty(cx),
-            Done::Elsewhere(leader) if is_latest => self.on_referral(cx, asked.1, leader),
-            Done::Elsewhere(_) => cx.log_client.wait(self),
+            Done::Refused(fault) => self.on_refusal(cx, client, fault),
+            Done::Unknown => self.on_uncertainty(cx, client),
+            Done::Elsewhere(leader) if is_latest => self.on_referral(cx, client, asked.1, leader),
+            Done::Elsewhere(_) => client.wait(self),
         }
     }
 
     fn on_referral<T: Table>(
         mut self: Box<Self>,
         cx: &mut Context<'_, T>,
+        client: &mut LogClient,
         from: NodeId,
         leader: Option<NodeId>,
     ) {
@@ -296,47 +316,56 @@ impl Submission {
             Some(node)
                 if Some(node) != cx.view.me()
                     && cx.view.reaches(node)
-                    && self.redirects(cx, &quorums) =>
+                    && self.redirects(client, &quorums) =>
             {
                 let fault = not_primary(cx.view, node);
-                return self.on_refusal(cx, fault);
+                return self.on_refusal(cx, client, fault);
             }
             Some(node) if cx.view.reaches(node) => {
                 self.avoid.retain(|&other| other != node);
                 self.referrer = Some(from);
-                cx.log_client.set_leader(self.partition, node);
+                client.set_leader(self.partition, node);
             }
             Some(node) => {
                 self.avoid.push(node);
-                cx.log_client.set_leader(self.partition, from);
+                client.set_leader(self.partition, from);
             }
             None => self.avoid.push(from),
         }
         self.avoid.sort_unstable();
         self.avoid.dedup();
-        self.retry(cx);
+        self.retry(cx, client);
     }
 
     /// An attempt may have been applied, and no answer will say so.
-    fn on_uncertainty<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) {
+    fn on_uncertainty<T: Table>(
+        mut self: Box<Self>,
+        cx: &mut Context<'_, T>,
+        client: &mut LogClient,
+    ) {
         self.is_uncertain = true;
-        if self.is_repeatable() { self.retry(cx) } else { self.give_up(cx) }
+        if self.is_repeatable() { self.retry(cx, client) } else { self.give_up(cx, client) }
     }
 
-    fn on_refusal<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>, fault: Fault) {
+    fn on_refusal<T: Table>(
+        mut self: Box<Self>,
+        cx: &mut Context<'_, T>,
+        client: &mut LogClient,
+        fault: Fault,
+    ) {
         self.refusal = Some(fault);
-        if self.open.is_empty() { self.give_up(cx) } else { self.wait_until(cx, None) }
+        if self.open.is_empty() { self.give_up(cx, client) } else { self.wait_until(client, None) }
     }
 
-    fn retry<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>) {
+    fn retry<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>, client: &mut LogClient) {
         if self.attempts < 3 {
-            return self.attempt_in_time(cx);
+            return self.attempt_in_time(cx, client);
         }
         let pause_ms = cx.random.random_range(BACKOFF_MS..3 * BACKOFF_MS);
-        self.wait_until(cx, Some(cx.now.mono.plus_ms(pause_ms)));
+        self.wait_until(client, Some(cx.now.mono.plus_ms(pause_ms)));
     }
 
-    fn on_timer<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) {
+    fn on_timer<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>, client: &mut LogClient) {
         if let Some(&(attempt, node)) = self.open.last()
             && attempt + 1 == self.attempts
             && (self.open.len() > 1 || self.quorums(cx.view).has_primary)
@@ -344,24 +373,24 @@ impl Submission {
         {
             self.avoid.push(node);
         }
-        self.attempt_in_time(cx);
+        self.attempt_in_time(cx, client);
     }
 
     /// An attempt that is made too late could not be answered, and would leave the outcome unknown.
-    fn attempt_in_time<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>) {
+    fn attempt_in_time<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>, client: &mut LogClient) {
         let now = cx.now.mono;
         if self.deadline.ms_since(now) > BACKOFF_MS {
-            self.attempt(cx);
+            self.attempt(cx, client);
         } else if now < self.deadline && !self.open.is_empty() {
-            self.wait_until(cx, None);
+            self.wait_until(client, None);
         } else {
-            self.give_up(cx);
+            self.give_up(cx, client);
         }
     }
 
-    fn give_up<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>) {
+    fn give_up<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>, client: &mut LogClient) {
         if !self.open.is_empty() {
-            cx.log_client.leaders.remove(&self.partition);
+            client.leaders.remove(&self.partition);
         }
         let quorums = self.quorums(cx.view);
         let is_unanswered = self.is_uncertain || !self.open.is_empty();
@@ -371,7 +400,7 @@ impl Submission {
             && !planted(ExtraBug::LogSlotLeftPending)
             && Quorum::majority(quorums.current).is_reachable(cx.view)
         {
-            cx.log_client.nudges.request_after_silence(self.partition);
+            client.nudges.request_after_silence(self.partition);
         }
         let leader = if quorums.has_primary { "primary" } else { "leader of its partition" };
         let fault = if self.may_be_applied() {
@@ -385,7 +414,7 @@ impl Submission {
                 Fault::Unavailable { needed: byte(quorums.majority()), answered: 0, detail }
             })
         };
-        self.continuation.fail(cx, fault);
+        self.continuation.fail(cx, client, fault);
     }
 }
 

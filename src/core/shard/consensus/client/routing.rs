@@ -13,6 +13,7 @@
 //! Deletes and EXPIRE stay plain where `ShardView::orders_writes` is false, except for an EXPIRE of
 //! a value that came from the log. So they do at `local`, like `KEEPTTL` and a past expiry.
 
+use super::LogClient;
 use crate::api::collection::KindExt;
 use crate::api::{
     Attempt, Command, Condition, Consistency, Expiry, Fault, Known, Op, Outcome, Rejection, Reply,
@@ -365,7 +366,13 @@ fn place_all<T: Table>(
 
 impl Continuation {
     /// The log has answered.
-    pub(super) fn finish<T: Table>(self, cx: &mut Context<'_, T>, job: &Job, mut reply: Reply) {
+    pub(super) fn finish<T: Table>(
+        self,
+        cx: &mut Context<'_, T>,
+        client: &mut LogClient,
+        job: &Job,
+        mut reply: Reply,
+    ) {
         match self {
             Self::Answer { origin, seen } => {
                 let seen = seen.unwrap_or_default();
@@ -385,13 +392,18 @@ impl Continuation {
                 let unsure = plain.filter(|plain| plain.known == Known::Unknown && !is_applied);
                 cx.answer(origin, Seq(0), unsure.map_or(reply, Reply::Outcome));
             }
-            Self::Swept => cx.log_client.collector.on_answer(cx.now.mono, Swept::in_reply(&reply)),
-            Self::Nothing => cx.log_client.nudges.on_end(),
+            Self::Swept => client.collector.on_answer(cx.now.mono, Swept::in_reply(&reply)),
+            Self::Nothing => client.nudges.on_end(),
         }
     }
 
     /// The log has refused, or the outcome is unknown.
-    pub(super) fn fail<T: Table>(self, cx: &mut Context<'_, T>, fault: Fault) {
+    pub(super) fn fail<T: Table>(
+        self,
+        cx: &mut Context<'_, T>,
+        client: &mut LogClient,
+        fault: Fault,
+    ) {
         match self {
             Self::Answer { origin, .. } => cx.fail(origin, fault),
             Self::AnswerOrFallBack(plain) if matches!(fault, Fault::Unavailable { .. }) => {
@@ -409,8 +421,8 @@ impl Continuation {
                 });
                 cx.answer(origin, Seq(0), Reply::Outcome(settled));
             }
-            Self::Swept => cx.log_client.collector.on_answer(cx.now.mono, None),
-            Self::Nothing => cx.log_client.nudges.on_end(),
+            Self::Swept => client.collector.on_answer(cx.now.mono, None),
+            Self::Nothing => client.nudges.on_end(),
         }
     }
 }

@@ -54,7 +54,7 @@ impl<'a> Evaluation<'a> {
         (workspace.room, workspace.deletions) = (room, deletions);
         workspace.layout = env.cx.view.get().and_then(|view| view.layout.clone());
         workspace.page_bytes = env.page_bytes;
-        workspace.key_events = env.cx.partitions.notifier.is_on().then(Vec::new);
+        workspace.key_events = env.cx.partitions.stream.wants_key_events.then(Vec::new);
         workspace.common_time = env.cx.clocks.write.common_time(hlc, env.now());
         let (recent, position) = (&replica.follower.recent, (head, env.cx.now.unix_ms));
         let results = RoundResults::new(&replica.results, recent, position, env.has_level_3());

@@ -1,0 +1,73 @@
+//! The features that follow a shard's puts: search, the change feed and keyspace notifications.
+//!
+//! Invariant: an observer has seen every earlier change whenever it runs, and when a step ends.
+
+use std::mem;
+
+use crate::shard::changes::Journal;
+use crate::shard::notifications::Notifier;
+use crate::shard::partition::stream::Changed;
+use crate::shard::search::IndexFeed;
+use crate::shard::{Context, Table};
+
+/// Within a step, use them only through [`Observers::with`].
+#[derive(Debug)]
+pub(in crate::shard) struct Observers {
+    /// The changes that the search index has not been given yet.
+    pub(in crate::shard) feed: IndexFeed,
+    /// The recent changes, for the change feed.
+    pub(in crate::shard) journal: Journal,
+    pub(in crate::shard) notifier: Notifier,
+}
+
+impl Observers {
+    pub(in crate::shard) fn new() -> Self {
+        Self { feed: IndexFeed::default(), journal: Journal::new(), notifier: Notifier::default() }
+    }
+
+    /// Lends the observers to `work`, which may start or stop one but must not put anything.
+    #[inline]
+    pub(in crate::shard) fn with<T: Table, R>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        work: impl FnOnce(&mut Context<'_, T>, &mut Self) -> R,
+    ) -> R {
+        self.catch_up(cx);
+        let result = work(cx, self);
+        cx.partitions.stream.wants_records = self.wants_records();
+        result
+    }
+
+    pub(in crate::shard) fn wants_records(&self) -> bool {
+        self.feed.is_active() || self.journal.is_active() || self.notifier.expiries.is_some()
+    }
+
+    /// Gives the observers the time and the pending changes.
+    #[inline]
+    pub(super) fn catch_up<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        self.journal.now = cx.now;
+        if !cx.partitions.stream.pending.is_empty() {
+            for changed in mem::take(&mut cx.partitions.stream.pending) {
+                self.on_change(cx, changed);
+            }
+        }
+    }
+
+    fn on_change<T: Table>(&mut self, cx: &Context<'_, T>, changed: Changed) {
+        match changed {
+            Changed::Put(seq, records) => {
+                for record in records {
+                    self.notifier.expiries.iter_mut().for_each(|expiries| expiries.stage(&record));
+                    self.journal.track(&record);
+                    self.feed.on_put(seq, *record);
+                }
+            }
+            Changed::Owned(id, clock) => self.journal.on_owned(id, &clock),
+            Changed::Adopted(seq, id, clock) => {
+                self.journal.on_adopted(id, &clock);
+                self.feed.on_adopted(seq, id, clock);
+            }
+            Changed::Acknowledged(seq, events) => self.notifier.on_acknowledged(cx, seq, events),
+        }
+    }
+}

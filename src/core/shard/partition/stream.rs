@@ -1,0 +1,29 @@
+//! What has changed in a shard's partitions during one step, for the features that observe them.
+//!
+//! The write path only appends here, and knows none of those features (`dispatch/observers.rs`).
+
+use crate::causality::PartitionClock;
+use crate::hash::PartitionId;
+use crate::redis::notifications::KeyEvent;
+use crate::shard::{Records, Seq};
+
+/// The changes that the observers have not seen yet, in their order. It is empty between steps.
+#[derive(Debug, Default)]
+pub(in crate::shard) struct ChangeStream {
+    /// Whether an observer needs the records of puts. If none does, they are not copied.
+    pub(in crate::shard) wants_records: bool,
+    /// Whether writes must name their keyspace events.
+    pub(in crate::shard) wants_key_events: bool,
+    pub(in crate::shard) pending: Vec<Changed>,
+}
+
+#[derive(Debug)]
+pub(in crate::shard) enum Changed {
+    Put(Seq, Records),
+    /// The shard has taken over a partition.
+    Owned(PartitionId, PartitionClock),
+    /// The clock of a partition has gained events that no record carries.
+    Adopted(Seq, PartitionId, PartitionClock),
+    /// A write with these keyspace events is acknowledged once the put is durable.
+    Acknowledged(Seq, Vec<KeyEvent>),
+}
