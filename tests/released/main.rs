@@ -1,9 +1,12 @@
-//! Programs written against the releases e919b45 and ba1197c keep working.
+//! Programs written against the releases e919b45, ba1197c and afe88a1 keep working.
 //!
 //! Most of this test is that it compiles. `client.rs` and `lost_update.rs` are the examples of the
-//! first release, byte for byte, and must not be edited.
+//! first release, byte for byte, and must not be edited. `public_items.py` checks signatures and
+//! traits as well, and reports new items.
 
+#[macro_use]
 mod ba1197c_paths;
+mod afe88a1_paths;
 mod ba1197c_types;
 #[allow(dead_code, reason = "it needs a running node, so it is only compiled")]
 mod client;
