@@ -371,7 +371,7 @@ pub(crate) fn purity(file: &File) -> Vec<String> {
     let hashed = ["HashMap", "HashSet"].iter().find(|word| has_word(&file.shipped, word));
     // The gauges are written by the server's threads for the codecs to print; nothing is decided by
     // them.
-    found.retain(|word| file.path != "src/core/wire/gauges.rs" || **word != "Mutex");
+    found.retain(|word| file.path != "src/core/wire/status/gauges.rs" || **word != "Mutex");
     // The same holds for the slow log and the samples, which are part of the gauges.
     found.retain(|word| !file.path.starts_with("src/core/wire/diagnostics/") || **word != "Mutex");
     found.extend(hashed.filter(|_| !file.shipped.contains("Hasher")));

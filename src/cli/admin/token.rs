@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::{Args, Subcommand, ValueEnum};
-use peerage_core::api::scope::AccessScope;
+use peerage_core::api::access::scope::AccessScope;
 use peerage_core::api::{Grant, Role, Tokens, TokensExt, is_name};
 use peerage_core::config::Config;
 

@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-use super::gzip::{self, Gzip};
+use super::file::gzip::{self, Gzip};
 use super::rdb::is_rdb;
 use crate::cli::failure::Failure;
 

@@ -1,13 +1,10 @@
 //! `import`: loads a file or another server into the cluster over parallel connections.
 
-mod array;
 mod databases;
 mod file;
 #[cfg(test)]
 mod fuzz;
-mod gzip;
 pub(super) mod input;
-mod object;
 mod parts;
 mod pipeline;
 mod rdb;

@@ -1,8 +1,8 @@
 //! What `import` reads from: a file in one of several formats, or another server.
 
-use super::array::{self, Array};
+use super::file::array::{self, Array};
+use super::file::object::Object;
 use super::input::Input;
-use super::object::Object;
 use super::record::{Form, Parser};
 use super::shape;
 use super::table::{Layout, Quotes, Table};

@@ -4,7 +4,7 @@
 //! request has one of three outcomes: OK, REFUSED (never applied, now or later) or UNKNOWN (may
 //! have been applied; read the key before writing it again).
 
-mod access;
+pub mod access;
 mod bucket;
 mod cause;
 pub(crate) mod changes;
@@ -14,16 +14,10 @@ mod consistency;
 pub(crate) mod convergent;
 mod expiry;
 mod fault;
-mod merge;
 mod parts;
-mod placed_bucket;
 mod reply;
 mod request;
-mod request_id;
-pub mod scope;
 pub mod search;
-pub mod search_fields;
-mod session;
 pub mod transaction;
 pub(crate) mod value;
 mod verify;
@@ -31,9 +25,15 @@ mod verify;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::causality::{Dot, Entry, NodeId, PartitionClock, VersionVector};
+use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::time::Hlc;
+pub use access::session::{IN_SESSION, Session, SessionExt};
 pub use access::{
     Access, AccessExt, BadTokens, Denial, Grant, Role, TOKEN_BYTES, Tokens, TokensExt, is_name,
 };
+pub use bucket::merge::Merge;
+pub use bucket::placed::PlacedBucket;
 pub use bucket::{
     BUCKET_NAME_BYTES_MAX, Bucket, BucketChange, Buckets, Concurrent, Policy, databases,
     is_bucket_name,
@@ -45,21 +45,14 @@ pub use consistency::Consistency;
 pub use convergent::ConvergentWrite;
 pub use expiry::{ENDS, EXPIRY_MS_MAX, Expiry, OnlyIf, TTL_WORDS};
 pub use fault::{Fault, Outcome};
-pub use merge::Merge;
 pub use parts::{Download, STAGING_BUCKET, Upload};
-pub use placed_bucket::PlacedBucket;
 pub use reply::Reply;
+pub use request::id::{Attempt, RequestId, SEVERAL_KEYS, may_have_more_keys, print_of_part};
 pub(crate) use request::is_default_timeout;
 pub use request::{Request, Variation};
-pub use request_id::{Attempt, RequestId, SEVERAL_KEYS, may_have_more_keys, print_of_part};
 pub use search::{Search, Searched};
-pub use session::{IN_SESSION, Session, SessionExt};
 pub use transaction::{Broadcast, BroadcastExt, Transaction};
 pub use verify::{Compared, Standing, VERIFIED_MAX, Verified};
-
-use crate::causality::{Dot, Entry, NodeId, PartitionClock, VersionVector};
-use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::time::Hlc;
 
 /// Consistency level: how many replicas must take part, relative to the size of the replica set.
 #[derive(

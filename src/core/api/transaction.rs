@@ -9,8 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::access::scope::AccessScope;
 use super::collection::Kind;
-use super::scope::AccessScope;
 use super::{PlacedBucket, Read};
 use crate::causality::{ActorExt, Dot};
 use crate::hash::{BucketId, Key};

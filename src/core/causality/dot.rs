@@ -75,7 +75,7 @@ impl Actor {
 #[easy_ext::ext(ActorExt)]
 pub impl Actor {
     /// Whether it is the actor of a Paxos log.
-    fn is_log(self) -> bool {
+    fn is_log(&self) -> bool {
         self.tag() == NodeTag(0) && self.epoch() > 0
     }
 }

@@ -68,7 +68,7 @@ use layout::buckets::BucketChanges;
 use layout::chain::Chain;
 use layout::consensus::Consensus;
 use membership::clocks::Clocks;
-use membership::detector::FailureDetector;
+use membership::failure::detector::FailureDetector;
 use membership::gossip::Gossip;
 use membership::handshake::Handshakes;
 use membership::identity::next_epoch;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::bootstrap::Bootstrap;
-use super::membership::detector::FailureDetector;
+use super::membership::failure::detector::FailureDetector;
 use super::membership::gossip::Gossip;
 use super::membership::rollback::RollbackDetector;
 use super::{Context, Health, Hello, Member, Phase, View};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::api::scope::AccessScope;
+use crate::api::access::scope::AccessScope;
 use crate::hash::BucketId;
 
 /// What a connection can subscribe to.

@@ -14,7 +14,7 @@ use crate::api::collection::paged::Head;
 use crate::api::collection::searchable;
 use crate::api::convergent::entries::merged;
 use crate::api::search::IndexSettings;
-use crate::api::search_fields::FieldChoice;
+use crate::api::search::fields::FieldChoice;
 use crate::causality::{Dots, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{INDEX_REQUESTS_MAX, INDEX_SLICE_BYTES};

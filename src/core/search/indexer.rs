@@ -21,8 +21,8 @@ use super::protocol::{
     Task,
 };
 use super::snippet;
+use crate::api::search::fields::FieldChoice;
 use crate::api::search::{Embedder, IndexKind, IndexSettings};
-use crate::api::search_fields::FieldChoice;
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{
     INDEX_COLLECTION_DELAY_MS, INDEX_COLLECTIONS_MAX, INDEX_COMMIT_CHANGES, INDEX_COMMIT_MS,

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::api::search::fields::{FieldChoice, Sort};
 use crate::api::search::{IndexSettings, Score, TextQuery};
-use crate::api::search_fields::{FieldChoice, Sort};
 use crate::hash::{Key, PartitionId};
 use crate::search::analyzer::{text_hash, words};
 use crate::search::fields::Record;

@@ -12,8 +12,8 @@ use super::lexer::lex;
 use super::query::{self, EVERYTHING};
 use super::question::Question;
 use super::selection::{Details, Position, Selection, most_frequent};
+use crate::api::search::fields::{Counts, FieldChoice, Refinement};
 use crate::api::search::{Goal, Language, Search, Subject, Syntax, TextQuery};
-use crate::api::search_fields::{Counts, FieldChoice, Refinement};
 use crate::limits::{
     COUNTED_VALUES_MAX, FIELD_DEPTH_MAX, FIELD_NAMES_MAX, FIELD_VALUES_MAX, QUERY_BYTES_MAX,
     SEARCH_HITS_MAX,

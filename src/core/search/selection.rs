@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::fields::Schema;
 use super::protocol::{Candidate, Ranking};
 use super::query::{self, Query};
+use crate::api::search::fields::{FieldChoice, Sort};
 use crate::api::search::{Language, Score, Syntax, TextQuery};
-use crate::api::search_fields::{FieldChoice, Sort};
 use crate::hash::Token;
 use crate::limits::COUNTED_VALUES_MAX;
 

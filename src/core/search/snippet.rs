@@ -5,8 +5,8 @@ use std::ops::Range;
 use super::fields::Record;
 use super::protocol::{Current, Description};
 use super::query::{Analyzed, Query};
+use crate::api::search::fields::FieldChoice;
 use crate::api::search::{Language, Snippet};
-use crate::api::search_fields::FieldChoice;
 
 /// The length of a snippet, in bytes.
 const SNIPPET_BYTES: usize = 200;

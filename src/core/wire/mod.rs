@@ -19,34 +19,31 @@
 
 mod call;
 mod check;
-mod conditions;
 mod diagnostics;
 mod facts;
-mod flush;
-mod gauges;
-mod health;
 mod json;
+mod status;
 
-mod pages;
 pub mod peer;
 mod pipeline;
-mod replication;
 mod resp;
 mod scope;
 mod search;
 mod shown;
-mod sites;
 mod sniff;
 pub mod stats;
 #[cfg(test)]
 mod testing;
-mod witness;
 mod write;
 
 use core::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+pub use status::conditions::{Condition, Conditions};
+pub use status::gauges::{Gauges, GaugesExt, Process};
+pub use status::health::Readiness;
+pub use status::sites::{SiteReport, SiteTraffic};
 
 use crate::api::{Access, AccessExt, Fault, Session, Tokens};
 use crate::cluster::View;
@@ -56,16 +53,12 @@ use crate::redis::pubsub::{Change, Delivery};
 use crate::time::Mono;
 use call::Answer;
 pub use call::{Call, detach, reply_bytes};
-pub use conditions::{Condition, Conditions};
 pub use diagnostics::SlowLogSettings;
 pub use facts::Facts;
-pub use gauges::{Gauges, GaugesExt, Process};
-pub use health::Readiness;
 pub use json::{ControlAnswer, ControlCall, ControlRequest};
 pub use pipeline::{Pipeline, RequestSlot};
 pub use resp::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound};
 pub use search::IndexStatus;
-pub use sites::{SiteReport, SiteTraffic};
 use sniff::Sniffed;
 use stats::{Answered, CommandId, RequestCounters};
 
@@ -309,7 +302,7 @@ impl Connection {
                 Answer::Silence => None,
             };
             if let Some(session) = session {
-                witness::record(session, &asked, &replies, layout.ring());
+                call::witness::record(session, &asked, &replies, layout.ring());
             }
         }
         // Before expired values are hidden: WATCH must keep the versions as the leader saw them.

@@ -4,7 +4,7 @@
 //! passes the call through [`Call::confine`](super::Call::confine), which uses this file. A request
 //! that is not recognised here is refused.
 
-use crate::api::scope::{AccessScope, forbidden};
+use crate::api::access::scope::{AccessScope, forbidden};
 use crate::api::search::Search;
 use crate::api::transaction::{Notice, Transaction};
 use crate::api::{Command, Fault, Op, Reply, Scan};

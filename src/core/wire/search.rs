@@ -4,8 +4,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::api::Fault;
+use crate::api::search::fields::{Refinement, Sort, field_list};
 use crate::api::search::{Goal, Score, Search, Subject, Syntax, TextQuery};
-use crate::api::search_fields::{Refinement, Sort, field_list};
 use crate::causality::SessionToken;
 use crate::hash::BucketId;
 use crate::limits::{SEARCH_HITS_DEFAULT, SEARCH_HITS_MAX};

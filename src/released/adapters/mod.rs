@@ -4,7 +4,3 @@
 pub(super) mod shard;
 pub(super) mod turn;
 pub(super) mod wire;
-
-fn convert<T: Into<U>, U>(value: T) -> Box<U> {
-    Box::new(value.into())
-}

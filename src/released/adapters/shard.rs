@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use peerage_core::shard as inner;
 
-use super::convert;
 use crate::api::{BucketChange, Replication, Reply, Request};
 use crate::causality::NodeId;
 use crate::cluster::View;
@@ -188,7 +187,7 @@ impl Input {
         match self {
             Self::Tick => inner::Input::Tick,
             Self::Client { ticket, request } => {
-                inner::Input::Client { ticket, request: convert(*request) }
+                inner::Input::Client { ticket, request: Box::new((*request).into()) }
             }
             Self::Peer { from, message } => inner::Input::Peer { from, message: message.into() },
             Self::Fetched { token } => inner::Input::Fetched { token },
@@ -203,7 +202,8 @@ impl Output {
     fn append(&mut self, step: impl FnOnce(&mut inner::Output)) {
         let mut new = inner::Output::default();
         step(&mut new);
-        self.replies.extend(new.replies.into_iter().map(|(seq, to, it)| (seq, to, convert(*it))));
+        self.replies
+            .extend(new.replies.into_iter().map(|(seq, to, it)| (seq, to, Box::new((*it).into()))));
         self.messages.extend(new.messages.into_iter().map(|(seq, to, it)| (seq, to, it.into())));
         self.late.extend(new.late);
         self.digests.extend(new.digests);

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 
 use peerage_core::turn as inner;
 
-use super::convert;
 use crate::api::{BucketChange, Replication, Reply};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
@@ -154,7 +153,7 @@ impl Worker {
 impl Turn {
     fn append(&mut self, new: inner::Turn) {
         self.messages.extend(new.messages.into_iter().map(|(to, it)| (to, it.into())));
-        self.replies.extend(new.replies.into_iter().map(|(to, it)| (to, convert(*it))));
+        self.replies.extend(new.replies.into_iter().map(|(to, it)| (to, Box::new((*it).into()))));
         self.reads.extend(new.reads);
         self.digests.extend(new.digests);
         self.rebuilt.extend(new.rebuilt);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use peerage_core::{legacy, wire as inner};
 
-use super::convert;
 use crate::api::{Op, Reply, Request, Tokens};
 use crate::time::Mono;
 use crate::wire::Facts;
@@ -96,7 +95,7 @@ impl Call {
         if matches!(&request.op, Op::Conditional(command) if legacy::has_result(command)) {
             self.result_slots.push(slot);
         }
-        Some((slot, convert(*request)))
+        Some((slot, Box::new((*request).into())))
     }
 
     /// Takes the reply to the request with this `slot`. Returns how many of its
@@ -106,7 +105,7 @@ impl Call {
     ///
     /// When that request was not handed out or is answered already.
     pub fn on_reply(&mut self, slot: u32, given: impl Into<Box<Reply>>) -> usize {
-        let mut reply: Box<peerage_core::api::Reply> = convert(*given.into());
+        let mut reply: Box<peerage_core::api::Reply> = Box::new((*given.into()).into());
         let Some(index) = self.result_slots.iter().position(|&it| it == slot) else {
             return self.inner.on_reply(slot, reply);
         };

@@ -8,7 +8,7 @@ use axum::extract::{FromRequestParts, MatchedPath};
 use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use bytes::{Bytes, BytesMut};
-use peerage_core::api::scope::{AccessScope, forbidden};
+use peerage_core::api::access::scope::{AccessScope, forbidden};
 use peerage_core::api::{Access, AccessExt, Denial, Fault, Reply, Request, Role};
 use peerage_core::cluster::ring::Status;
 use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};

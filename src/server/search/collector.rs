@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use bytes::Bytes;
 use peerage_core::api::search::Score;
-use peerage_core::api::search_fields::Sort;
+use peerage_core::api::search::fields::Sort;
 use peerage_core::hash::Token;
 use peerage_core::search::protocol::Scope;
 use peerage_core::search::selection::{Place, Position, Tally};

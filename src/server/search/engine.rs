@@ -6,8 +6,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use peerage_core::api::search::fields::FieldChoice;
 use peerage_core::api::search::{IndexKind, IndexSettings};
-use peerage_core::api::search_fields::FieldChoice;
 use peerage_core::hash::{BucketId, Fingerprint, Key, PartitionId};
 use peerage_core::limits::{EMBEDDED_BYTES_MAX, INDEX_WRITER_BYTES};
 use peerage_core::search::analyzer::{text_hash, truncated, words};

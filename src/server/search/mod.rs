@@ -9,8 +9,6 @@
 //!
 //! All of it is derived from the store, so none of it is synced, and any of it may be deleted.
 
-#[cfg(feature = "semantic")]
-mod bert;
 mod collector;
 mod columns;
 mod directory;
@@ -29,8 +27,6 @@ mod segment;
 mod tests;
 mod thread;
 mod vectors;
-#[cfg(feature = "semantic")]
-mod weights;
 
 pub use embedder::default_model_dir;
 pub(super) use thread::{IndexQueue, run};

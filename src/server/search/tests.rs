@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use peerage_core::api::AccessExt;
+use peerage_core::api::search::fields::{FieldChoice, Sort};
 use peerage_core::api::search::{Embedder, IndexKind, IndexSettings, Language, Syntax, TextQuery};
-use peerage_core::api::search_fields::{FieldChoice, Sort};
 use peerage_core::hash::{BucketId, Key, PartitionId};
 use peerage_core::search::naive::NaiveIndex;
 use peerage_core::search::protocol::{Findings, Ranking, Scope, Statistics, Task};

@@ -20,7 +20,7 @@ use super::scans::{Query, Replica};
 use super::sessions::Session;
 use crate::application;
 use crate::faults::ClientFault;
-use crate::oracle::sites::SITE_IS_LIVE;
+use crate::oracle::cluster::sites::SITE_IS_LIVE;
 use crate::oracle::{
     Acks, Claim, Fate, Reach, Read, Seen, WriteId, durable_output, liveness, quorums,
 };

@@ -10,7 +10,8 @@ use rand::RngExt as _;
 
 use super::planner::Plan;
 use super::{Fault, NodeFault, Part, Planner, operator, sites};
-use crate::oracle::{liveness, ring_watch};
+use crate::oracle::cluster::ring_watch;
+use crate::oracle::liveness;
 use crate::world::{Place, Process, SimEvent, World};
 
 /// Time limit for the ring changes that are under way when all faults are healed, without the

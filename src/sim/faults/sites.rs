@@ -11,7 +11,7 @@ use rand::seq::SliceRandom as _;
 use super::planner::Plan;
 use super::{Fault, NodeFault, Planner, RingStep};
 use crate::Options;
-use crate::oracle::sites::in_site;
+use crate::oracle::cluster::sites::in_site;
 use crate::oracle::{GroundTruth, WriteId};
 use crate::scenario::{Action, Step};
 use crate::world::disk::Unsynced;

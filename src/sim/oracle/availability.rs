@@ -14,7 +14,7 @@ use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
-use super::sites::in_site;
+use super::cluster::sites::in_site;
 use crate::clients::io::Io;
 use crate::resp::replies::Reply;
 use crate::resp::{Poll, Words, words};

@@ -8,7 +8,7 @@ use peerage_core::causality::{Dot, Object, PartitionClock};
 use peerage_core::hash::{Key, PartitionId};
 use serde::Deserialize;
 
-use super::sites::in_site;
+use super::cluster::sites::in_site;
 use super::{GroundTruth, Reach, WriteId};
 use crate::world::{Hosts, Place};
 

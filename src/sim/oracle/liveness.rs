@@ -10,7 +10,7 @@ use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
 use super::GroundTruth;
-use super::sites::SITE_IS_LIVE;
+use super::cluster::sites::SITE_IS_LIVE;
 use crate::clients::{Answer, CLIENT_TIMEOUT_US, Client, Kind};
 use crate::scenario::{Answered, Context, Operation, Request};
 use crate::world::{Env, Hosts, POLL_US, Place, World};

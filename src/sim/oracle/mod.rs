@@ -4,30 +4,27 @@
 //! the `GroundTruth`, and reports the id and name of a violated invariant to the history.
 
 pub(super) mod availability;
+pub(super) mod cluster;
 pub(super) mod converged;
 pub(super) mod durable_output;
 mod hints;
 mod history;
-mod layouts;
 pub(super) mod ledger;
 pub(super) mod linearizability;
 pub(super) mod liveness;
 pub(super) mod pages;
-mod paxos;
 pub(super) mod pending_calls;
 pub(super) mod quorums;
 pub(super) mod recovery;
-pub(super) mod ring_watch;
-pub(super) mod sites;
 mod truth;
 pub(super) mod write_observer;
 
-pub(super) use durable_output::{Acks, Statement};
+pub(super) use cluster::layouts::Layouts;
+pub(super) use cluster::paxos::Promises;
 
+pub(super) use durable_output::{Acks, Statement};
 pub use history::{Claim, Fate, History, Mint, Reader, Scan, Seen, Violation, Witnessed, WriteId};
 pub(super) use history::{Reach, Read};
-pub(super) use layouts::Layouts;
-pub(super) use paxos::Promises;
 pub(super) use truth::GroundTruth;
 
 // The released name.

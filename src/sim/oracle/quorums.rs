@@ -13,7 +13,7 @@ use peerage_core::causality::{Dot, NodeId};
 use peerage_core::cluster::{Layout, LayoutRingExt};
 use peerage_core::hash::{Key, PartitionId};
 
-use super::sites::in_site;
+use super::cluster::sites::in_site;
 use super::{GroundTruth, WriteId};
 use crate::world::{Hosts, Place, World};
 

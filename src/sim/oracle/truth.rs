@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use peerage_core::hash::{Key, PartitionId};
 
+use super::cluster::ring_watch::RingWatch;
 use super::ledger::{Event, Ledger};
 use super::liveness::CheckerRetries;
-use super::ring_watch::RingWatch;
 use super::{Claim, History, WriteId};
 use crate::faults::budget::Budget;
 use crate::ordered::Ordered;

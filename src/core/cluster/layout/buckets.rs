@@ -3,8 +3,8 @@
 //! times out.
 
 use super::eviction::needs_upgrade;
+use crate::api::search::fields::FieldChoice;
 use crate::api::search::{Definition, IndexChange};
-use crate::api::search_fields::FieldChoice;
 use crate::api::{BucketChange, Fault, Mode};
 use crate::cluster::{Context, Layout, LayoutExt};
 use crate::hash::BucketId;

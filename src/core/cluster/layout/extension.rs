@@ -12,7 +12,7 @@ use super::partitioning::Partitioning;
 use super::sites::Site;
 use crate::api::Mode;
 use crate::api::search::Indexes;
-use crate::api::search_fields::FieldChoice;
+use crate::api::search::fields::FieldChoice;
 use crate::causality::NodeId;
 use crate::cluster::ring::RingState;
 use crate::hash::BucketId;

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use crate::causality::NodeId;
 use crate::cluster::Hello;
-use crate::cluster::membership::suspicion::MemberVersion;
+use crate::cluster::membership::failure::suspicion::MemberVersion;
 use crate::cluster::message::{Fact, GossipDelta, GossipVersion};
 use crate::hash::PartitionId;
 use crate::limits::PARTITIONS_MAX;

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 
 use rand::seq::IndexedRandom;
 
-use super::detector::FailureDetector;
 use super::facts::{Facts, GOSSIP_PEERS, Learned};
+use super::failure::detector::FailureDetector;
 use crate::causality::NodeId;
 use crate::cluster::message::{Fact, GossipDelta, GossipVersion};
 use crate::cluster::ring::Report;

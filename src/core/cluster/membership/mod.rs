@@ -2,17 +2,15 @@
 //! detection, joins, clock comparison and rollback detection.
 
 pub(super) mod clocks;
-pub(super) mod detector;
 pub(super) mod facts;
+pub(super) mod failure;
 pub(super) mod gossip;
 pub(super) mod handshake;
 pub(super) mod identity;
 pub(super) mod join;
 pub(super) mod links;
-pub(super) mod probe;
 pub(super) mod rollback;
 pub(super) mod round_trips;
 pub(super) mod secret;
 pub(super) mod site_checks;
-pub(super) mod suspicion;
 pub(super) mod versions;

@@ -2,7 +2,7 @@
 
 use super::Report;
 use crate::causality::NodeId;
-use crate::cluster::membership::detector::FailureDetector;
+use crate::cluster::membership::failure::detector::FailureDetector;
 use crate::cluster::membership::gossip::Gossip;
 use crate::cluster::membership::rollback::RollbackDetector;
 use crate::cluster::{Context, Health, Layout, LayoutRingExt};

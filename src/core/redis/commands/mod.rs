@@ -13,18 +13,16 @@ mod table;
 
 use std::ops::Range;
 
-pub(crate) use control::Control;
-use table::COUNT;
-pub(crate) use table::{TABLE, find};
-
 use super::blocking::Blocks;
 use super::eval::Handler;
-use super::eval::listing;
+use super::eval::keys::listing;
 use super::{Arguments, Refusal, Value, error, wrong_number};
-use crate::api::PlacedBucket;
-use crate::api::Role;
 use crate::api::convergent::Edit;
+use crate::api::{PlacedBucket, Role};
+pub(crate) use control::Control;
 use released::Verb;
+use table::COUNT;
+pub(crate) use table::{TABLE, find};
 
 type EditParser = fn(Arguments<'_>) -> Result<Edit, Refusal>;
 type KeyFinder = fn(Arguments<'_>) -> Range<usize>;

@@ -2,9 +2,8 @@
 
 use super::refused::REFUSED;
 use super::{Command, Group, Route, control};
-use crate::redis::eval::{
-    bits, hashes, hyperloglog, inspection, keys, lists, sets, sorted_sets, streams, strings,
-};
+use crate::redis::eval::keys::{self, inspection};
+use crate::redis::eval::{bits, hashes, hyperloglog, lists, sets, sorted_sets, streams, strings};
 use crate::redis::script;
 
 /// The served commands, by the documentation groups of Redis.

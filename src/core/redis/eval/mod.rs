@@ -12,19 +12,14 @@ mod cursor;
 mod fuzz;
 pub(super) mod hashes;
 pub(super) mod hyperloglog;
-pub(super) mod inspection;
-mod journal;
 pub(super) mod keyless;
 pub(super) mod keys;
 mod keyspace;
-pub(super) mod listing;
 pub(super) mod lists;
-mod meter;
 mod ranks;
 mod scans;
 pub(super) mod sets;
 pub(super) mod sorted_sets;
-mod stored;
 pub(crate) mod streams;
 pub(super) mod strings;
 #[cfg(test)]
@@ -44,9 +39,9 @@ use crate::hash::Key;
 use crate::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX};
 use crate::time::Now;
 use cursor::Cursor;
+pub(crate) use keyspace::meter::Meter;
+pub(crate) use keyspace::stored::{Effect, Stored};
 pub(crate) use keyspace::{Environment, Keyspace};
-pub(crate) use meter::Meter;
-pub(crate) use stored::{Effect, Stored};
 
 /// The steps that a command costs, besides those for its bytes.
 const COMMAND_STEPS: u64 = 100;
@@ -89,7 +84,7 @@ pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
     let result = run_statements(keyspace, transaction);
     match keyspace.take_stop() {
         Some(Stop::Missing(mut keys)) => {
-            listing::guess_more(keyspace, &mut keys);
+            keys::listing::guess_more(keyspace, &mut keys);
             // A key outside the scope is never loaded, so every use of one ends here.
             if let Some(scope) = &keyspace.scope {
                 scope.check_key(&keys[0])?;

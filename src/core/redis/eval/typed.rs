@@ -30,7 +30,7 @@ fn redis_name(command: &Command) -> &'static str {
         Command::Increment { .. } => "incrby",
         Command::IncrementFloat { .. } => "incrbyfloat",
         Command::Append { .. } => "append",
-        _ => super::journal::STORE,
+        _ => super::keyspace::journal::STORE,
     }
 }
 

@@ -19,7 +19,7 @@ use crate::redis::{Refusal, aborted};
 /// Adds one part. After an error the keyspace must be dropped.
 pub(crate) fn run(keyspace: &mut Keyspace<'_>, upload: &Upload) -> Result<(), Stop> {
     let result = add(keyspace, upload).map_err(Refusal::into_fault);
-    keyspace.end_command(super::journal::STORE, None);
+    keyspace.end_command(super::keyspace::journal::STORE, None);
     keyspace.take_stop().map_or_else(|| Ok(result.and_then(|()| keyspace.check_size())?), Err)
 }
 

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use super::json::{Event, events};
 use super::scalar::{self, Kind};
-use crate::api::search_fields::{FieldChoice, Sort};
+use crate::api::search::fields::{FieldChoice, Sort};
 use crate::limits::{
     EMBEDDED_BYTES_MAX, FIELD_DEPTH_MAX, FIELD_NAMES_MAX, FIELD_PATH_BYTES_MAX, FIELD_VALUES_MAX,
     INDEXED_BYTES_MAX,

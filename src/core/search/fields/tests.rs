@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 
 use super::{Record, scalar};
+use crate::api::search::fields::FieldChoice;
 use crate::api::search::{Language, Syntax, TextQuery};
-use crate::api::search_fields::FieldChoice;
 use crate::limits::{FIELD_NAMES_MAX, FIELD_VALUES_MAX, QUERY_CONDITIONS_MAX};
 use crate::search::query::{Analyzed, parse_with};
 use crate::search::question::Question;

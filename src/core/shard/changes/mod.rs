@@ -139,7 +139,7 @@ pub(super) fn on_message<T: Table>(
     match message.0 {
         Envelope::Poll(poll) => divide(cx, from, poll),
         Envelope::Part(asker, poll) if cx.view.is_me(from) => {
-            PollOp::begin(cx, journal, asker, poll)
+            PollOp::begin(cx, journal, asker, poll);
         }
         Envelope::Keep(None) => {
             for shard in (0..cx.partitions.shards()).map(ShardId) {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::acceptor::Acceptor;
+use super::log::acceptor::Acceptor;
 use super::message::Ballot;
 use super::results;
 use crate::api::RequestId;

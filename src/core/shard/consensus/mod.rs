@@ -20,17 +20,13 @@
 //! one turn share an entry. Source: Lamport, "Paxos Made Simple", 2001; the pre-vote is from
 //! Ongaro, "Consensus: Bridging Theory and Practice", 2014.
 
-mod acceptor;
 mod client;
 mod collector;
 mod commands;
 mod copies;
-mod election;
 mod env;
 mod fitness;
-mod follower;
 mod inspect;
-mod last_vote;
 mod leader;
 mod log;
 mod message;
@@ -55,7 +51,6 @@ use crate::cluster::Layout;
 use crate::hash::{BucketId, PartitionId, Token};
 use crate::limits::COLLECTION_PAGE_BYTES;
 use crate::time::Mono;
-pub use acceptor::ACCEPTOR_BUCKET;
 use client::LogClient;
 pub(super) use client::{Submitted, routing};
 use env::Env;
@@ -63,6 +58,7 @@ use fitness::Fitness;
 pub use inspect::AcceptedEntry;
 use leader::POLL_MS;
 use log::ConsensusLog;
+pub use log::acceptor::ACCEPTOR_BUCKET;
 pub(super) use message::Registration;
 use message::{Body, Done};
 pub use message::{Envelope, EnvelopeExt};

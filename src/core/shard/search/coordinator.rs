@@ -18,10 +18,10 @@ use super::hits::{Checker, Order};
 use super::{Envelope, SearchOperation};
 use crate::api::collection::paged::Head;
 use crate::api::collection::searchable;
+use crate::api::search::fields::Refinement;
 use crate::api::search::{
     Goal, Hits, IndexKind, IndexSettings, Results, SCORE_ONE, Search, Searched, Subject,
 };
-use crate::api::search_fields::Refinement;
 use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::causality::{Entry, NodeId, SessionPart};
 use crate::cluster::{Layout, LayoutExt};

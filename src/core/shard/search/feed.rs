@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::SearchOperation;
 use super::texts::{self, TextRead};
 use crate::api::search::IndexSettings;
-use crate::api::search_fields::FieldChoice;
+use crate::api::search::fields::FieldChoice;
 use crate::causality::{Object, PartitionClock};
 use crate::cluster::{Layout, LayoutRingExt};
 use crate::hash::{BucketId, Key, PartitionId, Token};

@@ -3,7 +3,7 @@
 //! (random seed 430).
 
 use super::harness::world::{World, delete, expire, get, put};
-use super::requests::{CALM, code, three_nodes, values, with_id, written};
+use super::writes::requests::{CALM, code, three_nodes, values, with_id, written};
 use crate::api::{
     Attempt, BatchKind, Consistency, Expiry, Item, OnlyIf, Op, Reply, Request, RequestId,
     WriteContext,

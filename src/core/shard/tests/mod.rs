@@ -2,17 +2,11 @@
 
 #![expect(clippy::wildcard_enum_match_arm, reason = "a test names what it is about, and no more")]
 
-mod batch;
 mod buckets;
-mod expire;
 pub(super) mod harness;
 mod hints;
 mod left_behind;
 mod levels;
-mod logged;
-mod overwrite;
-mod previous;
-mod requests;
 mod ring;
 mod scan;
 mod scenarios;
@@ -20,6 +14,7 @@ mod sessions;
 mod sites;
 mod sync;
 mod verify;
+mod writes;
 
 use crate::api::Consistency::{self, All, One, Quorum, Sloppy, Strict};
 

@@ -7,14 +7,15 @@ use serde_json::{Map, Value, json};
 
 use super::control;
 use crate::api::Bucket;
-use crate::api::scope::AccessScope;
+use crate::api::access::scope::AccessScope;
 use crate::causality::NodeId;
 use crate::cluster::ring::Status;
 use crate::cluster::{ClockReport, Health, Layout, Phase};
 use crate::hash::BucketId;
 use crate::limits::MEMORY_WARNING_PERCENT;
-use crate::wire::health::ailments;
-use crate::wire::{Condition, Facts, GaugesExt, Readiness, SiteReport, replication};
+use crate::wire::status::health::ailments;
+use crate::wire::status::replication;
+use crate::wire::{Condition, Facts, GaugesExt, Readiness, SiteReport};
 
 /// INFO: this node in one flat object.
 pub(super) fn put_info(out: &mut BytesMut, facts: &Facts<'_>) {

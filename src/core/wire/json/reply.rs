@@ -18,8 +18,8 @@ use bytes::{Bytes, BytesMut};
 use super::control::ControlCall;
 use super::text::put_string;
 use super::{cluster, search, top};
+use crate::api::access::scope::AccessScope;
 use crate::api::collection::{self, Kind};
-use crate::api::scope::AccessScope;
 use crate::api::search::{Results, Searched};
 use crate::api::{
     Conflicts, Consistency, Explained, Fault, Holding, Outcome, Page, Read, Rejection, Reply, Role,
@@ -29,11 +29,12 @@ use crate::causality::{Entry, SessionToken, VersionVector, written_ms};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::time::Mono;
+use crate::wire::call::pages::Shown;
 use crate::wire::call::{self, Contents, Replies, Walked};
-use crate::wire::pages::Shown;
 use crate::wire::shown::plain;
+use crate::wire::status::replication;
 use crate::wire::write::{put_decimal, put_length};
-use crate::wire::{Facts, GaugesExt, replication};
+use crate::wire::{Facts, GaugesExt};
 pub(super) use conditional::Update;
 
 /// How one line is answered.

@@ -13,9 +13,9 @@ use super::control::{self, ControlCall};
 use super::fields::{self, Field, Fields, bad};
 use super::reply::{Answer, Body};
 use super::{search, text, top};
-use crate::api::scope::forbidden;
+use crate::api::access::scope::forbidden;
+use crate::api::search::fields::Refinement;
 use crate::api::search::{Definition, SEARCH_COMMANDS, Search};
-use crate::api::search_fields::Refinement;
 use crate::api::{
     AccessExt, Attempt, BatchKind, BucketChange, Concurrent, ENDS, Expiry, Fault, Item, Merge,
     OnlyIf, Op, Request, Role, Scan, Session, SessionExt, VERIFIED_MAX, Variation, WriteContext,

@@ -7,10 +7,10 @@ use bytes::BytesMut;
 use super::fields::{Field, Fields, bad};
 use super::text::put_string;
 use crate::api::Fault;
+use crate::api::search::fields::{Counts, FieldChange, Refinement, field_list};
 use crate::api::search::{
     Embedder, Goal, Hit, Hits, IndexChange, IndexKind, Language, Results, Search, Searched, Subject,
 };
-use crate::api::search_fields::{Counts, FieldChange, Refinement, field_list};
 use crate::causality::SessionToken;
 use crate::hash::{BucketId, Key};
 use crate::limits::QUERY_BYTES_MAX;

@@ -4,11 +4,12 @@ use std::iter;
 
 use bytes::{Bytes, BytesMut};
 
-use super::broadcast::{self, Sums};
-use super::clients::ClientsCall;
+use super::admin::clients::ClientsCall;
+use super::admin::{cluster, describe, info, node, slow_log};
 use super::pubsub::Confirmation;
+use super::pubsub::broadcast::{self, Sums};
 use super::writer::Writer;
-use super::{Version, cluster, describe, info, node, own, search, slow_log, transaction};
+use super::{Version, own, search, transaction};
 use crate::api::collection::Kind;
 use crate::api::{Consistency, Denial, Fault, Read, Rejection, Reply, Session, Written};
 use crate::hash::{BucketId, Key, Token};
@@ -18,8 +19,8 @@ use crate::redis::notifications::EventFlags;
 use crate::redis::{Value, rejection_line};
 use crate::time::{Mono, Now};
 use crate::wire::Facts;
+use crate::wire::call::pages::Shown;
 use crate::wire::call::{self, Replies, Walked};
-use crate::wire::pages::Shown;
 use crate::wire::shown::plain;
 
 /// How one command is answered.

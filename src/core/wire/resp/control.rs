@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 
+use super::admin::{describe, node, slow_log};
 use super::answer::Body;
-use super::broadcast::check_flush_mode;
 use super::plan::{Client, Planner, request_id};
+use super::pubsub::broadcast::check_flush_mode;
 use super::transaction::Transactions;
-use super::{describe, node, own, search, slow_log, wait};
+use super::{own, search, wait};
 use crate::api::{Attempt, Session, databases};
 use crate::redis::commands::{Command, Control};
 use crate::redis::{Arguments, Refusal, error, syntax_error, wrong_number};

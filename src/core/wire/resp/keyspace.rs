@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
+use super::admin::cluster;
 use super::answer::Body;
-use super::broadcast::check_flush_mode;
-use super::cluster;
 use super::plan::{Planner, SHOWN_BYTES_MAX, plain, request};
+use super::pubsub::broadcast::check_flush_mode;
 use crate::api::collection::Kind;
 use crate::api::{Op, PlacedBucket, Request, Scan, Session, WriteContext};
 use crate::hash::{BucketId, Key, Token, fold};
@@ -13,9 +13,9 @@ use crate::limits::{KEYS_LIMIT_DEFAULT, PAGE_KEYS_MAX};
 use crate::redis::commands::Command;
 use crate::redis::{Arguments, Refusal, bad_cursor, not_an_integer, syntax_error};
 use crate::time::Mono;
+use crate::wire::call::flush::Flush;
 use crate::wire::call::{Call, Walk};
 use crate::wire::check;
-use crate::wire::flush::Flush;
 
 /// The default COUNT of SCAN.
 const SCAN_COUNT_DEFAULT: u32 = 10;

@@ -2,17 +2,11 @@
 //!
 //! Source: the Redis serialization protocol specification, versions 2 and 3.
 
+mod admin;
 mod answer;
-mod broadcast;
-mod clients;
-mod cluster;
 mod control;
 mod decoder;
-mod describe;
-mod info;
-mod inline;
 mod keyspace;
-mod node;
 mod own;
 mod plan;
 mod pubsub;
@@ -20,17 +14,16 @@ mod redirect;
 mod scope;
 mod search;
 mod shortcut;
-mod slow_log;
 mod transaction;
 mod wait;
 mod writer;
 
-pub(super) use answer::{Answer, encode};
-pub use clients::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound};
-pub(super) use decoder::Decoder;
+pub use admin::clients::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound};
 
 use super::call::{self, Call};
 use answer::Body;
+pub(super) use answer::{Answer, encode};
+pub(super) use decoder::Decoder;
 
 /// Which version of the protocol a connection has agreed on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use crate::causality::NodeId;
 use crate::hash::slot;
 use crate::wire::Facts;
 use crate::wire::call::Replies;
-use crate::wire::replication::Roles;
+use crate::wire::status::replication::Roles;
 
 /// What a connection has shown about its client's idea of the primary.
 #[derive(Debug, Default)]

@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 
-use super::info::wants_section;
+use super::admin::info::wants_section;
 use crate::api::Fault;
-use crate::api::scope::{AccessScope, forbidden};
+use crate::api::access::scope::{AccessScope, forbidden};
 use crate::redis::Arguments;
 use crate::redis::commands::{Command, Control, Route};
 

@@ -4,8 +4,8 @@
 use super::answer::Body;
 use super::plan::request;
 use super::writer::Writer;
+use crate::api::search::fields::Counts;
 use crate::api::search::{Goal, Results, Search, Searched, Subject};
-use crate::api::search_fields::Counts;
 use crate::api::{Fault, Op, Request, Session};
 use crate::redis::{Arguments, Refusal, not_an_integer, syntax_error};
 use crate::wire::check::{self, length};

@@ -16,10 +16,10 @@ use crate::causality::{Actor, Dot, NodeId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::Table;
-use crate::shard::consensus::acceptor::rank;
 use crate::shard::consensus::commands::Deletions;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
+use crate::shard::consensus::log::acceptor::rank;
 use crate::shard::consensus::message::{
     Ballot, Body, EntryId, Head, LogEntry, Phase, Vote, VoterStatus, Window,
 };

@@ -1,0 +1,59 @@
+//! The meter that bounds the work of a transaction.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use crate::api::Fault;
+use crate::limits::TRANSACTION_STEPS_MAX;
+use crate::redis::aborted;
+
+/// Bytes that can be copied in the time of one step.
+const STEP_BYTES: usize = 64;
+/// The steps for visiting one member of a collection.
+const MEMBER_STEPS: u64 = 4;
+
+/// Counts the work of a transaction in steps. A step takes about as long as one Lua instruction.
+/// Clones share the count.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Meter(Rc<Cell<u64>>);
+
+impl Meter {
+    pub(in crate::redis::eval) fn set(&self, steps: u64) {
+        self.0.set(steps);
+    }
+
+    pub(crate) fn steps(&self) -> u64 {
+        self.0.get()
+    }
+
+    /// Counts work, and fails once there has been too much.
+    #[inline]
+    pub(in crate::redis) fn spend(&self, steps: u64) -> Result<(), Fault> {
+        let total = self.0.get().saturating_add(steps);
+        self.0.set(total);
+        if total > TRANSACTION_STEPS_MAX { Err(Self::exhausted()) } else { Ok(()) }
+    }
+
+    #[cold]
+    fn exhausted() -> Fault {
+        aborted(format!(
+            "the script or transaction ran for more than {TRANSACTION_STEPS_MAX} instructions"
+        ))
+    }
+
+    /// Counts the copying of so many bytes.
+    pub(in crate::redis) fn spend_on(&self, bytes: usize) -> Result<(), Fault> {
+        self.spend((bytes / STEP_BYTES) as u64)
+    }
+
+    /// Fails if a pass over so many members would be too much work.
+    pub(in crate::redis::eval) fn afford(&self, members: usize) -> Result<(), Fault> {
+        let fits = MEMBER_STEPS.saturating_mul(members as u64) <= TRANSACTION_STEPS_MAX;
+        if fits { Ok(()) } else { self.visit(members) }
+    }
+
+    /// Counts a pass over so many members.
+    pub(in crate::redis) fn visit(&self, members: usize) -> Result<(), Fault> {
+        self.spend(MEMBER_STEPS.saturating_mul(members as u64))
+    }
+}

@@ -1,0 +1,442 @@
+//! The keys of one transaction in memory.
+//!
+//! Commands change only this copy. The caller turns it into writes once all of them have run, so a
+//! transaction that is aborted leaves nothing behind.
+//!
+//! A key that was not loaded is *missing*, and dooms the run; so does a page that is not in memory.
+//! The run goes on for a while as if they were absent, only to find more of them, so that few runs
+//! are needed. Source: the reconnaissance queries of Thomson et al., "Calvin", SIGMOD 2012.
+
+pub(super) mod journal;
+pub(super) mod meter;
+pub(super) mod stored;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
+
+use super::cursor::Loader;
+use super::keys::listing::Listed;
+use super::{Cursor, Effect, Meter, Stop, Stored};
+use crate::api::access::scope::AccessScope;
+use crate::api::collection::Kind;
+use crate::api::collection::paged::{PageSource, Paged};
+use crate::api::transaction::Transaction;
+use crate::api::{Expiry, Fault, Rejection};
+use crate::hash::Key;
+use crate::limits::{
+    BATCH_BYTES_MAX, COLLECTION_PAGE_BYTES, TRANSACTION_COMMANDS_MAX, TRANSACTION_STEPS_MAX,
+};
+use crate::redis::notifications::KeyEvent;
+use crate::redis::{Arguments, Refusal, aborted};
+use journal::{Edit, Journal, state_of};
+use stored::Data;
+
+/// The steps for which a run goes on after its first missing key.
+const RECONNAISSANCE_STEPS: u64 = TRANSACTION_STEPS_MAX / 20;
+
+pub(crate) struct Keyspace<'k> {
+    environment: Environment,
+    keys: BTreeMap<Key, KeyState>,
+    /// The missing keys, in the order of their first use.
+    missing: Vec<Key>,
+    pages: Loader<'k>,
+    /// The steps by which the meter was put forward when the run was doomed.
+    skipped_steps: Option<u64>,
+    pub(super) listed: Listed,
+    /// The scope of a limited user. The keys that are loaded lie within it.
+    pub(super) scope: Option<AccessScope>,
+    published: Vec<(Bytes, Bytes)>,
+    published_bytes: usize,
+    /// `None` unless keyspace events are wanted.
+    journal: Option<Journal>,
+    meter: Meter,
+    random: Xoshiro256PlusPlus,
+    /// The source that the current command names, if it is an EVALSHA.
+    pub(in crate::redis) cached_script: Option<Bytes>,
+}
+
+/// What a transaction sees besides its keys. With the same environment and keys it does the same.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Environment {
+    pub(crate) unix_ms: u64,
+    pub(crate) seed: u64,
+    pub(crate) feature_level: u32,
+    /// The longest value that it may store; with pages, the longest element of a collection.
+    pub(crate) value_bytes_max: u64,
+    /// The size of pages; `None` if collections must stay inline.
+    pub(crate) page_bytes: Option<usize>,
+    /// The steps of its earlier runs, which count towards its limit.
+    pub(crate) spent_steps: u64,
+}
+
+#[derive(Debug)]
+struct KeyState {
+    stored: Option<Stored>,
+    change: Change,
+    /// Whether a command looked at what the key held before the transaction.
+    was_read: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Change {
+    None,
+    Expiry,
+    Value,
+}
+
+impl Environment {
+    pub(crate) fn new(
+        transaction: &Transaction,
+        unix_ms: u64,
+        seed: u64,
+        feature_level: u32,
+    ) -> Self {
+        let value_bytes_max = transaction.value_bytes_max;
+        Self { unix_ms, seed, feature_level, value_bytes_max, page_bytes: None, spent_steps: 0 }
+    }
+}
+
+impl<'k> Keyspace<'k> {
+    /// Loads keys, each with what it holds.
+    pub(crate) fn new<'a>(
+        environment: Environment,
+        keys: impl Iterator<Item = (&'a Key, Option<Stored>)>,
+    ) -> Self {
+        let (mut states, meter) = (BTreeMap::new(), Meter::default());
+        for (key, stored) in keys {
+            let stored = stored.filter(|it| !(1..=environment.unix_ms).contains(&it.expiry_ms));
+            states.insert(key.clone(), KeyState::new(stored));
+        }
+        meter.set(environment.spent_steps);
+        Self {
+            environment,
+            keys: states,
+            missing: Vec::new(),
+            pages: Loader::default(),
+            skipped_steps: None,
+            listed: Listed::default(),
+            scope: None,
+            published: Vec::new(),
+            published_bytes: 0,
+            journal: None,
+            meter,
+            random: Xoshiro256PlusPlus::seed_from_u64(environment.seed),
+            cached_script: None,
+        }
+    }
+
+    /// Lets it read the pages of collections.
+    pub(crate) fn with_pages(mut self, source: &'k mut PageSource<'k>) -> Self {
+        self.pages.source = Some(source);
+        self
+    }
+
+    /// Makes it collect keyspace events, if they are wanted.
+    pub(crate) fn with_events(self, are_wanted: bool) -> Self {
+        Self { journal: are_wanted.then(Journal::default), ..self }
+    }
+
+    /// The keyspace events of the commands that have run.
+    pub(crate) fn take_events(&mut self) -> Vec<KeyEvent> {
+        self.journal.as_mut().map(|it| std::mem::take(&mut it.events)).unwrap_or_default()
+    }
+
+    /// Gives the changes since the last call to a command, which names their events.
+    pub(super) fn end_command(&mut self, name: &'static str, arguments: Option<Arguments<'_>>) {
+        if let Some(journal) = &mut self.journal {
+            let after = |key: &Key| state_of(self.keys.get(key)?.stored.as_ref());
+            journal.end_command(name, arguments, after);
+        }
+    }
+
+    /// Tells the journal that a key is about to change.
+    fn note(&mut self, key: &Key, edit: Edit) {
+        if let Some(journal) = &mut self.journal {
+            journal.note(key, state_of(self.keys.get(key).and_then(|it| it.stored.as_ref())), edit);
+        }
+    }
+
+    /// The work of this run.
+    pub(crate) fn steps(&self) -> u64 {
+        let steps = self.meter.steps().min(TRANSACTION_STEPS_MAX) - self.skipped_steps.unwrap_or(0);
+        steps.saturating_sub(self.environment.spent_steps)
+    }
+
+    /// The number of its keys that have a value.
+    pub(crate) fn existing(&self) -> usize {
+        self.keys.values().filter(|state| state.stored.is_some()).count()
+    }
+
+    /// Its keys from this one on, each with its type if it has a value.
+    pub(super) fn loaded_from(&self, first: &Key) -> impl Iterator<Item = (&Key, Option<Kind>)> {
+        self.keys.range(first..).map(|(key, state)| (key, state.stored.as_ref().map(Stored::kind)))
+    }
+
+    pub(in crate::redis) fn feature_level(&self) -> u32 {
+        self.environment.feature_level
+    }
+
+    /// Why the run is doomed, if it is.
+    pub(super) fn take_stop(&mut self) -> Option<Stop> {
+        if self.missing.is_empty() {
+            self.pages.miss.take().map(Stop::from)
+        } else {
+            Some(Stop::Missing(std::mem::take(&mut self.missing)))
+        }
+    }
+
+    pub(crate) fn meter(&self) -> Meter {
+        self.meter.clone()
+    }
+
+    /// The keys whose old state matters: those that were looked at, and those that end up absent.
+    pub(crate) fn dependencies(&self) -> impl Iterator<Item = &Key> {
+        let matters = |state: &KeyState| state.was_read || state.stored.is_none();
+        self.keys.iter().filter(move |(_, state)| matters(state)).map(|(key, _)| key)
+    }
+
+    /// The messages to publish after the commit, with their channels.
+    pub(crate) fn take_published(&mut self) -> Vec<(Bytes, Bytes)> {
+        std::mem::take(&mut self.published)
+    }
+
+    /// The keys that have changed.
+    pub(crate) fn into_effects(self) -> impl Iterator<Item = (Key, Effect)> + use<> {
+        let environment = self.environment;
+        let changed = self.keys.into_iter().filter(|(_, state)| state.change != Change::None);
+        changed.map(move |(key, KeyState { stored, change, .. })| {
+            let effect = |it: Stored| it.into_effect(&environment, change == Change::Expiry);
+            (key, stored.map_or(Effect::Delete, effect))
+        })
+    }
+
+    /// Fails if the changed values are more than one batch may write.
+    pub(super) fn check_size(&self) -> Result<(), Fault> {
+        let changed = self.keys.values().filter(|state| state.change != Change::None);
+        let bytes: usize =
+            changed.clone().flat_map(|state| &state.stored).map(Stored::written_bytes).sum();
+        if bytes > BATCH_BYTES_MAX {
+            return Err(Fault::BatchTooLarge { keys: changed.count() as u64, bytes: bytes as u64 });
+        }
+        Ok(())
+    }
+
+    pub(super) fn unix_ms(&self) -> u64 {
+        self.environment.unix_ms
+    }
+
+    /// A random number below `end`, which is at least 1.
+    pub(in crate::redis) fn random_below(&mut self, end: u64) -> u64 {
+        self.random.random_range(0..end)
+    }
+
+    /// Queues a message, and returns its index.
+    pub(super) fn publish(&mut self, channel: Bytes, message: Bytes) -> Result<usize, Fault> {
+        self.scope.as_ref().map_or(Ok(()), |scope| scope.check_channel(&channel))?;
+        self.check_length(message.len())?;
+        self.published_bytes += channel.len() + message.len();
+        if self.published_bytes > BATCH_BYTES_MAX
+            || self.published.len() == TRANSACTION_COMMANDS_MAX
+        {
+            return Err(aborted(format!(
+                "a transaction may publish at most {TRANSACTION_COMMANDS_MAX} messages and \
+                 {BATCH_BYTES_MAX} bytes"
+            )));
+        }
+        self.published.push((channel, message));
+        Ok(self.published.len() - 1)
+    }
+
+    pub(super) fn get(&mut self, key: &Key) -> Option<&Stored> {
+        self.read(key).stored.as_ref()
+    }
+
+    pub(super) fn exists(&mut self, key: &Key) -> bool {
+        self.get(key).is_some()
+    }
+
+    /// The expiry time of a key; 0 if it has none or is absent.
+    pub(super) fn expiry_ms(&mut self, key: &Key) -> u64 {
+        self.get(key).map_or(0, |stored| stored.expiry_ms)
+    }
+
+    /// The expiry time that a new value of a key gets; 0 = none.
+    pub(super) fn new_expiry_ms(&mut self, key: &Key, expiry: Expiry) -> u64 {
+        if expiry == Expiry::Kept {
+            self.expiry_ms(key)
+        } else {
+            expiry.at_leader(self.unix_ms(), None)
+        }
+    }
+
+    /// The value of a key, which must be a string if it exists.
+    pub(super) fn string(&mut self, key: &Key) -> Result<Option<Bytes>, Rejection> {
+        match self.get(key).map(|stored| &stored.data) {
+            None => Ok(None),
+            Some(Data::Payload(Kind::String, payload)) => Ok(Some(payload.clone())),
+            Some(Data::Payload(..) | Data::Open(_)) => Err(Rejection::WrongType),
+        }
+    }
+
+    /// Reads or changes a collection. The key is created if necessary, and deleted if all its trees
+    /// end up empty. Changes stay even if `work` fails.
+    pub(super) fn open<R>(
+        &mut self,
+        key: &Key,
+        kind: Kind,
+        work: impl FnOnce(&mut Cursor<'_>) -> Result<R, Refusal>,
+    ) -> Result<R, Refusal> {
+        let Environment { value_bytes_max, page_bytes, .. } = self.environment;
+        let absent = || Stored { data: Data::Payload(kind, Bytes::new()), expiry_ms: 0 };
+        let stored = &mut self.read(key).stored;
+        let previous = state_of(stored.as_ref());
+        if stored.get_or_insert_with(absent).kind() != kind {
+            return Err(Rejection::WrongType.into());
+        }
+        let state = self.keys.get_mut(key).expect("it was just read");
+        let data = &mut state.stored.as_mut().expect("it was just filled").data;
+        if let Data::Payload(_, payload) = data {
+            // A pair may take only two bytes.
+            self.meter.spend(payload.len() as u64 / 8)?;
+            let page_bytes = page_bytes.unwrap_or(COLLECTION_PAGE_BYTES);
+            *data = Data::Open(Box::new(Paged::open(kind, payload.clone(), page_bytes)));
+        }
+        let Data::Open(trees) = data else { unreachable!("it was opened") };
+        let (before, limits) = (trees.bytes(), (self.meter.clone(), value_bytes_max));
+        let (result, is_changed) =
+            self.pages.with_cursor(trees, limits, |cursor| (work(cursor), cursor.is_changed));
+        let (bytes, written, is_empty) = (trees.bytes(), trees.written_bytes(), trees.is_empty());
+        if is_changed {
+            state.change = Change::Value;
+            self.journal.iter_mut().for_each(|it| it.note(key, previous, Edit::Elements));
+        }
+        state.stored.take_if(|_| is_empty);
+        if self.pages.miss.is_some() {
+            self.begin_reconnaissance();
+        }
+        // A collection above a limit that was lowered may still shrink.
+        if page_bytes.is_none() && bytes > before {
+            self.check_length(bytes)?;
+        } else if is_changed && written > BATCH_BYTES_MAX {
+            self.check_size()?;
+        }
+        result
+    }
+
+    /// A copy of a value that shares no pages with it.
+    pub(super) fn duplicate(&mut self, key: &Key) -> Result<Option<Stored>, Refusal> {
+        let Some(stored) = self.get(key) else { return Ok(None) };
+        let (kind, bytes, expiry_ms) = (stored.kind(), stored.bytes(), stored.expiry_ms);
+        let page_bytes = self.environment.page_bytes.filter(|_| kind != Kind::String);
+        if bytes > BATCH_BYTES_MAX {
+            let reason = format!(
+                "the value has {bytes} bytes, and at most {BATCH_BYTES_MAX} can be copied; work in \
+                 parts, with {}",
+                kind.ranged_command()
+            );
+            return Err(aborted(reason).into());
+        }
+        // A collection may have about as many members as bytes.
+        self.meter.spend(if kind == Kind::String { 0 } else { bytes as u64 / 2 })?;
+        self.meter.spend_on(bytes)?;
+        let Some(page_bytes) = page_bytes else {
+            self.check_length(bytes)?;
+            return Ok(self.get(key).cloned());
+        };
+        let inline = self.open(key, kind, |collection| Ok(collection.inline()?))?;
+        let data = Data::Open(Box::new(Paged::open(kind, inline, page_bytes).into_new()));
+        Ok(Some(Stored { data, expiry_ms }))
+    }
+
+    pub(super) fn set_string(
+        &mut self,
+        key: &Key,
+        value: Bytes,
+        expiry_ms: u64,
+    ) -> Result<(), Fault> {
+        self.check_length(value.len())?;
+        self.meter.spend_on(value.len())?;
+        self.set_payload(key, Kind::String, value, expiry_ms);
+        Ok(())
+    }
+
+    /// Replaces a key. A value whose expiry is in the past deletes it.
+    pub(super) fn set(&mut self, key: &Key, stored: Stored) {
+        let is_expired = (1..=self.environment.unix_ms).contains(&stored.expiry_ms);
+        self.note(key, Edit::Whole);
+        let state = self.state(key);
+        (state.stored, state.change) = ((!is_expired).then_some(stored), Change::Value);
+    }
+
+    /// Changes the expiry of a key that exists. One in the past deletes it.
+    pub(super) fn set_expiry(&mut self, key: &Key, expiry_ms: u64) {
+        self.note(key, Edit::Expiry);
+        if (1..=self.environment.unix_ms).contains(&expiry_ms) {
+            self.take(key);
+        } else if let KeyState { stored: Some(stored), change, .. } = self.read(key) {
+            (stored.expiry_ms, *change) = (expiry_ms, Change::Expiry.max(*change));
+        }
+    }
+
+    /// Stores a value in its encoded form.
+    pub(super) fn set_payload(&mut self, key: &Key, kind: Kind, payload: Bytes, expiry_ms: u64) {
+        self.set(key, Stored { data: Data::Payload(kind, payload), expiry_ms });
+    }
+
+    /// Deletes a key, which counts as a change even if it is absent.
+    pub(super) fn delete(&mut self, key: &Key) {
+        self.note(key, Edit::Whole);
+        let state = self.state(key);
+        (state.stored, state.change) = (None, Change::Value);
+    }
+
+    /// Deletes a key, and returns what it held.
+    pub(super) fn take(&mut self, key: &Key) -> Option<Stored> {
+        self.note(key, Edit::Whole);
+        let state = self.read(key);
+        let stored = state.stored.take()?;
+        state.change = Change::Value;
+        Some(stored)
+    }
+
+    /// Fails if a value of this length may not be stored.
+    pub(super) fn check_length(&self, bytes: usize) -> Result<(), Fault> {
+        let (bytes, max) = (bytes as u64, self.environment.value_bytes_max);
+        if bytes > max { Err(Fault::ValueTooLarge { bytes, max }) } else { Ok(()) }
+    }
+
+    fn read(&mut self, key: &Key) -> &mut KeyState {
+        let state = self.state(key);
+        state.was_read |= state.change != Change::Value;
+        state
+    }
+
+    fn state(&mut self, key: &Key) -> &mut KeyState {
+        if !self.keys.contains_key(key) {
+            self.begin_reconnaissance();
+            self.missing.push(key.clone());
+            self.keys.insert(key.clone(), KeyState::new(None));
+        }
+        self.keys.get_mut(key).expect("it was there or was added")
+    }
+
+    /// Leaves a doomed run only a few more steps.
+    fn begin_reconnaissance(&mut self) {
+        self.skipped_steps.get_or_insert_with(|| {
+            let steps = self.meter.steps();
+            let left = TRANSACTION_STEPS_MAX.saturating_sub(steps);
+            let skipped = left.saturating_sub(RECONNAISSANCE_STEPS);
+            self.meter.set(steps + skipped);
+            skipped
+        });
+    }
+}
+
+impl KeyState {
+    fn new(stored: Option<Stored>) -> Self {
+        Self { stored, change: Change::None, was_read: false }
+    }
+}

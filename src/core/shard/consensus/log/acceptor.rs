@@ -1,0 +1,177 @@
+//! The durable state of a Paxos acceptor: its promise and the last entry that it accepted.
+//!
+//! It is one record per partition, in a bucket that never leaves the node and that the store syncs
+//! at every durability level. One entry is enough, because a replica accepts an entry only after it
+//! has applied all earlier ones.
+//!
+//! A replica that may have lost the record (an emptied or restored disk, corruption, a partition
+//! that is new to it) has no vote. It draws a random ticket, and votes again once a leader presents
+//! that ticket. Such a leader began its ballot after the loss, with promises from enough other
+//! replicas to meet every majority, so it knows everything that the forgotten votes could decide.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rand::RngExt;
+use serde::{Deserialize, Serialize};
+
+use crate::causality::{Actor, Dot, Entry, Object, VersionVector};
+use crate::hash::{BucketId, Key};
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::message::{Ballot, Vote, VoterStatus};
+use crate::shard::{Lookup, Record, Table};
+use crate::time::{Hlc, Mono};
+
+/// The bucket of acceptor records. No client can name it, and replicas never compare it.
+pub const ACCEPTOR_BUCKET: BucketId = BucketId(u32::MAX - 16);
+
+/// What a typical record takes besides its keys and values, in bytes.
+const RECORD_OVERHEAD_BYTES: usize = 320;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(in crate::shard::consensus) struct Acceptor {
+    promised: Ballot,
+    vote: Option<Vote>,
+    is_lost: bool,
+    #[serde(skip)]
+    ticket: u64,
+    /// When it accepted its entry, or read the record.
+    #[serde(skip)]
+    voted_at: Mono,
+}
+
+impl Acceptor {
+    /// Reads the record. `None` = it is being read from disk.
+    pub(in crate::shard::consensus) fn load<T: Table>(env: &mut Env<'_, '_, T>) -> Option<Self> {
+        let key = key(env);
+        let found: Option<Self> = match env.cx.table.get(&key).0 {
+            Lookup::Absent => Some(Self::default()),
+            Lookup::Found(object) => {
+                object.entries.first().and_then(|entry| postcard::from_bytes(&entry.payload).ok())
+            }
+            Lookup::Unknown => None,
+            Lookup::Cold => {
+                env.is_stalled = true;
+                return None;
+            }
+        };
+        let is_corrupt = found.is_none();
+        let mut acceptor = found.unwrap_or_default();
+        (acceptor.ticket, acceptor.voted_at) = (env.cx.random.random(), env.now());
+        if planted(Bug::LogPromiseVolatile) {
+            acceptor.promised = Ballot::default();
+        }
+        if is_corrupt {
+            acceptor.lose(env);
+        }
+        Some(acceptor)
+    }
+
+    pub(in crate::shard::consensus) fn promised(&self) -> Ballot {
+        self.promised
+    }
+
+    pub(in crate::shard::consensus) fn vote(&self) -> Option<&Vote> {
+        self.vote.as_ref()
+    }
+
+    pub(in crate::shard::consensus) fn voted_at(&self) -> Mono {
+        self.voted_at
+    }
+
+    /// The ticket that readmits it, if it has no vote.
+    pub(in crate::shard::consensus) fn ticket(&self) -> Option<u64> {
+        self.is_lost.then_some(self.ticket)
+    }
+
+    pub(in crate::shard::consensus) fn status<T: Table>(
+        &self,
+        env: &Env<'_, '_, T>,
+    ) -> VoterStatus {
+        if env.owned().is_ready() {
+            self.ticket().map_or(VoterStatus::Voter, |ticket| VoterStatus::Lost { ticket })
+        } else {
+            VoterStatus::NotReady
+        }
+    }
+
+    /// Gives up its vote, durably: the record may say less than this replica once promised.
+    pub(in crate::shard::consensus) fn lose<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+        if !self.is_lost && !planted(Bug::LogVoteAfterLoss) {
+            self.is_lost = true;
+            self.ticket = env.cx.random.random();
+            self.store(env);
+        }
+    }
+
+    /// Takes its vote back under a ballot that presented its ticket.
+    pub(in crate::shard::consensus) fn readmit<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        ballot: Ballot,
+    ) {
+        sometimes!("a replica that had lost its log record got its vote back");
+        self.is_lost = false;
+        self.promised = ballot;
+        self.store(env);
+    }
+
+    /// Promises to reject lower ballots.
+    pub(in crate::shard::consensus) fn promise<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        ballot: Ballot,
+    ) {
+        assert!(ballot >= self.promised, "a promise is never taken back");
+        if ballot > self.promised {
+            self.promised = ballot;
+            self.store(env);
+        }
+    }
+
+    /// Accepts an entry, unless it has accepted this one or a later one.
+    pub(in crate::shard::consensus) fn accept<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        vote: Vote,
+    ) {
+        assert!(vote.0 >= self.promised, "a promise is never taken back");
+        if self.vote.as_ref().is_none_or(|old| rank(old) < rank(&vote)) {
+            self.promised = vote.0;
+            (self.vote, self.voted_at) = (Some(vote), env.now());
+            self.store(env);
+        }
+    }
+
+    /// Keeps only the head of its entry, which is applied here or can no longer be chosen.
+    pub(in crate::shard::consensus) fn drop_values<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+        if let Some((_, entry)) = &mut self.vote {
+            *entry = Arc::new(entry.without_values());
+            self.store(env);
+        }
+    }
+
+    /// Writes the record. Everything that this replica sends afterwards waits for the sync.
+    pub(in crate::shard::consensus) fn store<T: Table>(&self, env: &mut Env<'_, '_, T>) {
+        let bytes = RECORD_OVERHEAD_BYTES + self.vote.as_ref().map_or(0, |(_, it)| it.bytes());
+        let payload = postcard::to_extend(self, Vec::with_capacity(bytes))
+            .expect("a record can be encoded into memory");
+        // The entry needs a dot, but it is no event: no clock gains it.
+        let entry = Entry::register(Dot { actor: Actor(0), seq: 1 }, Hlc(0), payload.into());
+        let object = Object { entries: vec![entry], ctx: VersionVector::new() };
+        let record = Record::without_event(key(env), env.partition, object);
+        env.cx.partitions.store(env.cx.table, [Box::new(record)].into(), None);
+    }
+}
+
+/// The order in which a new leader prefers votes.
+pub(in crate::shard::consensus) fn rank((ballot, entry): &Vote) -> (Ballot, u64) {
+    (*ballot, entry.head.id.index)
+}
+
+/// The record lies at the first token of its partition.
+fn key<T: Table>(env: &Env<'_, '_, T>) -> Key {
+    Key::at(env.tokens().0, ACCEPTOR_BUCKET, Bytes::new())
+}

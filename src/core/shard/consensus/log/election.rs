@@ -1,0 +1,139 @@
+//! Failover in primary-secondary mode: when a secondary stands for election.
+//!
+//! A secondary that has not heard from the primary first polls the others (a pre-vote). They
+//! support it only if they miss the primary too and are not further ahead, so a node that returns
+//! from a partition or a restart does not disturb a working primary. Timing decides only who leads
+//! and when; safety rests on the ballots.
+
+use std::collections::BTreeSet;
+
+use rand::RngExt;
+
+use crate::causality::{Dot, NodeId};
+use crate::limits::ELECTION_TIMEOUT_MS;
+use crate::shard::Table;
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::message::Body;
+use crate::time::Mono;
+
+/// The timeout where the primary is known to be gone, in milliseconds.
+const GONE_TIMEOUT_MS: u64 = 100;
+/// How long the first election waits for the node that was started with `--primary`.
+const PREFERENCE_MS: u64 = 3_000;
+/// How much longer a replica that is unfit to lead leaves the election to the others.
+const UNFIT_DELAY_MS: u64 = 1_500;
+/// The random part of a timeout, and the shortest time between two polls, in milliseconds.
+const JITTER_MS: u64 = 200;
+
+#[derive(Debug)]
+pub(in crate::shard::consensus) struct Election {
+    /// The leader or candidate that spoke last.
+    last_leader: Option<NodeId>,
+    /// When that was, or when this replica started.
+    heard: Mono,
+    /// The replica in whose favour the last leader has stepped down, if it has.
+    successor: Option<NodeId>,
+    jitter_ms: u64,
+    next_poll: Mono,
+    supporters: BTreeSet<NodeId>,
+}
+
+impl Election {
+    pub(in crate::shard::consensus) fn new<T: Table>(env: &mut Env<'_, '_, T>) -> Self {
+        let (now, jitter_ms) = (env.now(), draw_jitter_ms(env));
+        let (last_leader, successor, supporters) = (None, None, BTreeSet::new());
+        Self { last_leader, heard: now, successor, jitter_ms, next_poll: now, supporters }
+    }
+
+    /// A leader or candidate with the highest ballot has spoken.
+    pub(in crate::shard::consensus) fn hear(&mut self, from: NodeId, now: Mono) {
+        (self.last_leader, self.heard, self.successor) = (Some(from), now, None);
+        self.supporters.clear();
+    }
+
+    /// The leader with the highest ballot has stepped down.
+    pub(in crate::shard::consensus) fn on_hand_off(
+        &mut self,
+        from: NodeId,
+        successor: NodeId,
+        now: Mono,
+    ) {
+        self.hear(from, now);
+        self.successor = Some(successor);
+    }
+
+    /// The other node that leads or campaigns, as far as this replica can tell.
+    pub(in crate::shard::consensus) fn live_leader<T: Table>(
+        &self,
+        env: &Env<'_, '_, T>,
+    ) -> Option<NodeId> {
+        let is_recent = env.now().ms_since(self.heard) < silence_ms(env);
+        self.last_leader.filter(|&node| is_recent && !self.is_gone(env, node))
+    }
+
+    pub(in crate::shard::consensus) fn on_support(&mut self, from: NodeId) {
+        if !self.supporters.is_empty() {
+            self.supporters.insert(from);
+        }
+    }
+
+    /// Polls the others when the timeout has passed. Returns whether enough of them agree.
+    /// `is_first` says that the cluster has had no election yet.
+    pub(in crate::shard::consensus) fn is_won<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        position: Dot,
+        is_first: bool,
+    ) -> bool {
+        let preferred = env.cx.view.layout().and_then(|layout| layout.extension.first_primary);
+        let timeout_ms = match (self.last_leader, preferred.filter(|_| is_first)) {
+            _ if env.quorums.is_single() => 0,
+            (None, Some(node)) if node == env.me => 0,
+            (None, Some(_)) => PREFERENCE_MS + self.jitter_ms,
+            (Some(node), _) if self.is_gone(env, node) => GONE_TIMEOUT_MS + self.jitter_ms,
+            (Some(_) | None, _) => silence_ms(env) + self.jitter_ms,
+        };
+        let (now, quorums) = (env.now(), env.quorums);
+        let is_unfit = env.unfit().is_some() && !quorums.is_single();
+        let is_named = self.successor == Some(env.me) && !is_unfit;
+        let delay_ms = if is_unfit { UNFIT_DELAY_MS } else { 0 };
+        if !is_named && now.ms_since(self.heard) < timeout_ms + delay_ms {
+            return false;
+        }
+        if is_named || quorums.count(|it| self.supporters.contains(&it)) >= quorums.promises() {
+            self.jitter_ms = draw_jitter_ms(env);
+            self.hear(env.me, now);
+            return true;
+        }
+        if now >= self.next_poll {
+            self.next_poll = now.plus_ms(JITTER_MS + env.round_trip_ms());
+            self.supporters = BTreeSet::from([env.me]);
+            for &node in quorums.current {
+                if node != env.me && env.cx.view.reaches(node) {
+                    env.send(node, Body::Poll { position });
+                }
+            }
+        }
+        false
+    }
+
+    /// Whether the last leader certainly does not lead any more, or cannot be followed from here.
+    fn is_gone<T: Table>(&self, env: &Env<'_, '_, T>, node: NodeId) -> bool {
+        self.successor.is_some()
+            || node == env.me
+            || !env.cx.view.reaches(node)
+            || !env.quorums.current.contains(&node)
+    }
+}
+
+/// For how long a leader may be silent, in milliseconds. Between sites, the retransmission of one
+/// lost packet takes two round trips.
+fn silence_ms<T: Table>(env: &Env<'_, '_, T>) -> u64 {
+    ELECTION_TIMEOUT_MS + 2 * env.round_trip_ms()
+}
+
+/// Candidates must begin further apart than a poll takes, or they outbid each other.
+fn draw_jitter_ms<T: Table>(env: &mut Env<'_, '_, T>) -> u64 {
+    let spread_ms = JITTER_MS + 2 * env.round_trip_ms();
+    env.cx.random.random_range(0..spread_ms)
+}

@@ -1,0 +1,272 @@
+//! What every replica does for the leader, the leader's own replica included: it accepts entries,
+//! applies decided ones, and answers majority reads.
+//!
+//! An entry is accepted only when all earlier ones are applied. So when an entry is decided, a
+//! majority holds everything before it, and the acceptor record can forget it. A replica with a gap
+//! sends its clock instead, and the leader fills the gap through anti-entropy.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::acceptor::Acceptor;
+use crate::causality::{Dot, NodeId, Object};
+use crate::hash::Key;
+use crate::limits::ANSWER_BYTES_MAX;
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::Table;
+use crate::shard::consensus::env::{COLD_READS_MAX, Env, Fetch};
+use crate::shard::consensus::message::{
+    Append, Ballot, Body, EntryId, Head, LogEntry, Phase, Progress, ReadSet, Vote, VoterStatus,
+    payload_bytes,
+};
+use crate::shard::consensus::recent::RecentResults;
+use crate::shard::replica::REPLICATED_BYTES_MAX;
+use crate::time::Mono;
+
+/// Decided entries that wait for the disk. Older ones are dropped and come back by anti-entropy.
+const DECIDED_MAX: usize = 8;
+/// Shortest time between two requests for missing writes, in milliseconds.
+const CATCH_UP_MS: u64 = 40;
+
+#[derive(Debug, Default)]
+pub(in crate::shard::consensus) struct Follower {
+    /// The newest `Append`, without its entry and its read.
+    latest: Option<(NodeId, Append)>,
+    /// The newest entry that was proposed, while it is neither accepted nor applied.
+    offered: Option<Vote>,
+    /// Decided entries that are not applied yet, oldest first.
+    decided: VecDeque<Arc<LogEntry>>,
+    /// The newest entry that was queued there.
+    learned: Option<Head>,
+    pub(in crate::shard::consensus) recent: RecentResults,
+    read: Option<Read>,
+    must_answer: bool,
+    next_catch_up: Mono,
+}
+
+/// A majority read in progress.
+#[derive(Debug)]
+struct Read {
+    serial: u64,
+    keys: ReadSet,
+    objects: Vec<Option<Object>>,
+}
+
+impl Follower {
+    /// Whether decided entries wait to be applied.
+    pub(in crate::shard::consensus) fn is_applying(&self) -> bool {
+        !self.decided.is_empty()
+    }
+
+    /// The newest entry that this replica has learned to be decided.
+    pub(in crate::shard::consensus) fn learned(&self) -> Option<Head> {
+        self.learned
+    }
+
+    pub(in crate::shard::consensus) fn latest(&self) -> Option<&Append> {
+        self.latest.as_ref().map(|(_, append)| append)
+    }
+
+    /// Takes in an `Append` whose ballot is not below the promise.
+    pub(in crate::shard::consensus) fn on_append<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        acceptor: &mut Acceptor,
+        from: NodeId,
+        mut append: Append,
+    ) {
+        let decided = (append.phase == Phase::Decided).then_some(append.head.id);
+        for id in append.head.parent.into_iter().chain(decided) {
+            self.learn_by_id(env, acceptor, id);
+        }
+        if let VoterStatus::Lost { ticket } = acceptor.status(env)
+            && append.readmitted.contains(&ticket)
+            && append.ballot.epoch >= env.quorums.lowest_epoch()
+        {
+            acceptor.readmit(env, append.ballot);
+        }
+        let ballot = append.ballot;
+        let is_current = self.latest().is_none_or(|latest| {
+            (latest.ballot, latest.head.id.index) <= (ballot, append.head.id.index)
+        });
+        if let Some(entry) = append.entry.take().filter(|_| is_current) {
+            self.offered = Some((ballot, entry));
+        }
+        let read = append.read.take();
+        if self.latest().is_none_or(|it| (it.ballot, it.serial) <= (ballot, append.serial)) {
+            if self.latest().is_some_and(|latest| latest.ballot != ballot) {
+                self.read = None;
+            }
+            if let Some((serial, keys)) = read
+                && self.read.as_ref().is_none_or(|read| read.serial != serial)
+            {
+                self.read = Some(Read { serial, objects: vec![None; keys.len()], keys });
+            }
+            self.latest = Some((from, append));
+        }
+        self.must_answer = true;
+        self.advance_entries(env, acceptor);
+    }
+
+    /// Queues an entry that is known to be decided.
+    pub(in crate::shard::consensus) fn learn(&mut self, entry: Arc<LogEntry>, now: Mono) {
+        self.recent.learn(&entry, now);
+        if self.learned.replace(entry.head) != Some(entry.head) {
+            if self.decided.len() == DECIDED_MAX {
+                self.decided.pop_front();
+            }
+            self.decided.push_back(entry);
+        }
+    }
+
+    fn learn_by_id<T: Table>(&mut self, env: &Env<'_, '_, T>, acceptor: &Acceptor, id: EntryId) {
+        let is_named = |(_, entry): &&Vote| entry.head.id == id;
+        let accepted = acceptor.vote().filter(is_named);
+        let Some((_, entry)) = accepted.or(self.offered.as_ref().filter(is_named)) else { return };
+        let entry = Arc::clone(entry);
+        if !env.has_applied(entry.head.last) && (accepted.is_some() || has_room(env, &entry)) {
+            self.learn(entry, env.now());
+        } else {
+            self.recent.learn(&entry, env.now());
+        }
+    }
+
+    /// Applies the decided entries, as far as their records are in memory.
+    pub(in crate::shard::consensus) fn apply<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+        while self.decided.front().is_some_and(|entry| env.apply(entry)) {
+            self.decided.pop_front();
+        }
+    }
+
+    /// Does what can be done, and answers the leader if there is news.
+    pub(in crate::shard::consensus) fn advance<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        acceptor: &mut Acceptor,
+    ) {
+        let newest = env.owned().newest();
+        self.advance_entries(env, acceptor);
+        // A decided entry that this replica could not accept comes back through anti-entropy.
+        let decided = self.latest().filter(|it| it.phase == Phase::Decided).map(|it| it.head.id);
+        self.offered.take_if(|(_, entry)| Some(entry.head.id) == decided);
+        let objects = self.advance_read(env);
+        let has_changed = objects.is_some() || env.owned().newest() != newest;
+        if std::mem::take(&mut self.must_answer) || has_changed {
+            self.answer(env, acceptor, objects);
+        }
+    }
+
+    fn advance_entries<T: Table>(&mut self, env: &mut Env<'_, '_, T>, acceptor: &mut Acceptor) {
+        self.apply(env);
+        let must_accept = self.latest().is_some_and(|latest| latest.must_accept);
+        let is_voter = acceptor.status(env) == VoterStatus::Voter;
+        let may_accept = |(ballot, entry): &mut (Ballot, Arc<LogEntry>)| {
+            is_voter
+                && *ballot >= acceptor.promised()
+                && (env.has_applied(entry.head.before) || planted(Bug::LogAcceptWithGap))
+                && (has_room(env, entry) || must_accept && fits_reserve(env, entry))
+        };
+        if let Some(vote) = self.offered.take_if(may_accept) {
+            acceptor.accept(env, vote);
+        }
+    }
+
+    fn advance_read<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<(u64, Vec<Object>)> {
+        let mut read = self.read.take()?;
+        let mut waiting = 0;
+        let mut bytes: usize = read.objects.iter().flatten().map(payload_bytes).sum();
+        for ((key, known), object) in read.keys.iter().zip(&mut read.objects) {
+            if object.is_some() || waiting == COLD_READS_MAX {
+                continue;
+            }
+            match fetch_missing(env, key, known) {
+                Fetch::Found(found) if bytes <= ANSWER_BYTES_MAX => {
+                    bytes += payload_bytes(&found);
+                    *object = Some(found);
+                }
+                Fetch::Waiting => waiting += 1,
+                // This replica does not count for the read; others may.
+                Fetch::Found(_) | Fetch::Corrupt => return None,
+            }
+        }
+        if waiting > 0 {
+            self.read = Some(read);
+            return None;
+        }
+        Some((read.serial, read.objects.into_iter().flatten().collect()))
+    }
+
+    fn answer<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        acceptor: &Acceptor,
+        objects: Option<(u64, Vec<Object>)>,
+    ) {
+        let Some((leader, latest)) = &self.latest else { return };
+        if latest.ballot < acceptor.promised() {
+            return;
+        }
+        let status = acceptor.status(env);
+        let is_behind = status != VoterStatus::NotReady
+            && !self.is_applying()
+            && !env.has_applied(latest.decided())
+            && env.now() >= self.next_catch_up;
+        if is_behind {
+            sometimes!("a replica asked for log entries that it had missed");
+            self.next_catch_up = env.now().plus_ms(CATCH_UP_MS + env.round_trip_ms());
+        }
+        let vote = acceptor.vote().filter(|(ballot, _)| *ballot == latest.ballot);
+        let progress = Progress {
+            ballot: latest.ballot,
+            serial: latest.serial,
+            status,
+            accepted: vote.map(|(_, entry)| entry.head.id.index),
+            applied: env.owned().clock().base_of(latest.head.last.actor),
+            is_full: env.is_full(),
+            clock: is_behind.then(|| env.owned().clock().clone()),
+            objects,
+        };
+        let body = match reported_headroom(env) {
+            Some(headroom) => {
+                let unapplied = acceptor.vote().filter(|(_, it)| !env.has_applied(it.head.last));
+                let promised = unapplied.map_or(0, |(_, entry)| entry.bytes());
+                Body::ProgressWithHeadroom(progress, headroom.saturating_sub(promised))
+            }
+            None => Body::Progress(progress),
+        };
+        env.send_durably(*leader, body);
+    }
+}
+
+/// Reads a key, and leaves out the values that the leader holds already.
+fn fetch_missing<T: Table>(env: &mut Env<'_, '_, T>, key: &Key, known: &[Dot]) -> Fetch<Object> {
+    let mut fetched = env.fetch(key, false);
+    if matches!(&fetched, Fetch::Found(object) if object.dots().any(|dot| !known.contains(&dot))) {
+        fetched = env.fetch(key, true);
+    }
+    if let Fetch::Found(object) = &mut fetched {
+        for entry in object.entries.iter_mut().filter(|entry| known.contains(&entry.dot)) {
+            entry.payload.clear();
+        }
+    }
+    fetched
+}
+
+fn has_room<T: Table>(env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
+    let fits = || !env.is_full() && reported_headroom(env).is_none_or(|bytes| entry.fits(bytes));
+    env.cx.table.undurable_bytes() <= REPLICATED_BYTES_MAX && (!entry.adds || fits())
+}
+
+/// Whether a replica that is short of space may still accept an entry. One that does not fit on the
+/// disk would block all writes of the node, so a large entry waits for a compaction instead.
+fn fits_reserve<T: Table>(env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
+    const SMALL_ENTRY_BYTES: usize = 256 * 1024;
+    !entry.adds
+        || reported_headroom(env).is_none_or(|bytes| entry.bytes() <= bytes + SMALL_ENTRY_BYTES)
+}
+
+/// The headroom of this disk, if it is low and the feature level allows reporting it.
+fn reported_headroom<T: Table>(env: &Env<'_, '_, T>) -> Option<usize> {
+    env.cx.table.headroom().filter(|_| env.has_level_3())
+}

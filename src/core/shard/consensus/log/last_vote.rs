@@ -1,0 +1,66 @@
+//! What a replica does about the last entry that it accepted, once no further entry follows.
+//!
+//! If the entry is applied or superseded, its values are dropped from the acceptor record, or each
+//! idle log would keep a copy of its last write in memory and on disk. If its fate is unknown, a
+//! ballot is requested that decides it. Otherwise it could be decided by the partition's next
+//! write, and bring back long afterwards what clients have read as absent.
+
+use super::acceptor::{Acceptor, rank};
+use super::follower::Follower;
+use crate::limits::LOG_QUIET_MS;
+use crate::planted::{ExtraBug, planted};
+use crate::shard::Table;
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::message::{Phase, Vote};
+use crate::time::Mono;
+
+/// A larger entry drops its values as soon as it is applied. A smaller one waits, because the next
+/// entry usually replaces it and saves the write.
+const SMALL_ENTRY_BYTES: usize = 16 * 1024;
+
+/// The state of the last vote.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::shard::consensus) enum LastVote {
+    /// There is none, or it holds no values.
+    #[default]
+    Settled,
+    /// It is applied or still expected to be, and is looked at again at this time.
+    Recent(Mono),
+    /// Nobody has said for too long whether it was decided.
+    Pending,
+}
+
+/// Drops the values of the last vote if that is due, and returns its state.
+pub(in crate::shard::consensus) fn settle<T: Table>(
+    env: &mut Env<'_, '_, T>,
+    acceptor: &mut Acceptor,
+    follower: &Follower,
+) -> LastVote {
+    let Some(vote) = acceptor.vote().filter(|(_, entry)| !entry.items.is_empty()) else {
+        return LastVote::Settled;
+    };
+    let due = acceptor.voted_at().plus_ms(LOG_QUIET_MS + 2 * env.round_trip_ms());
+    let is_known = env.owned().is_ready()
+        && !follower.is_applying()
+        && (env.has_applied(vote.1.head.last) || is_superseded(vote, follower));
+    let is_large = || !env.quorums.has_primary && vote.1.bytes() > SMALL_ENTRY_BYTES;
+    if is_known && (env.now() >= due || is_large()) {
+        acceptor.drop_values(env);
+        LastVote::Settled
+    } else if env.now() < due {
+        LastVote::Recent(due)
+    } else if planted(ExtraBug::LogSlotLeftPending) {
+        LastVote::Settled
+    } else {
+        LastVote::Pending
+    }
+}
+
+/// Whether a majority holds a later vote, so that no leader will choose this one any more.
+fn is_superseded(vote: &Vote, follower: &Follower) -> bool {
+    follower.latest().is_some_and(|latest| {
+        latest.phase != Phase::Establishing
+            && latest.head.id != vote.1.head.id
+            && (latest.ballot, latest.head.id.index) > rank(vote)
+    })
+}

@@ -1,0 +1,488 @@
+//! The log of one partition at one replica: it hands each message to the acceptor, the follower or
+//! the leader, and decides when this replica tries to lead.
+//!
+//! In masterless mode the replica that is sent a request leads, unless it knows of another leader
+//! that can be reached. In primary-secondary mode only an election makes a leader.
+
+pub(super) mod acceptor;
+pub(super) mod election;
+pub(super) mod follower;
+pub(super) mod last_vote;
+
+use std::collections::VecDeque;
+
+use super::env::Env;
+use super::leader::{Caller, Leader, POLL_MS, Resign, Waiter};
+use super::message::{Append, Ballot, Body, Done, Envelope, Phase, Task, VoterStatus};
+use super::quorums::Quorums;
+use super::results::ResultCache;
+use crate::api::{Lag, Replication};
+use crate::causality::{Dot, NodeId, PartitionClock};
+use crate::hash::BucketId;
+use crate::limits::LOG_QUEUE_REQUESTS_MAX;
+use crate::marks::sometimes;
+use crate::shard::Table;
+use crate::time::Mono;
+use acceptor::Acceptor;
+use election::Election;
+use follower::Follower;
+use last_vote::LastVote;
+
+/// How long a replica that could not lead leaves that to the others, in milliseconds.
+const BACK_OFF_MS: u64 = 1_000;
+/// How long a new ballot is safe from takeovers while its leader is heard, in milliseconds. On slow
+/// disks a campaign outlasts a coordinator's timeout, and leaders would outbid each other forever.
+const NEW_BALLOT_GRACE_MS: u64 = 3_000;
+/// Time between two requests for a ballot, by a replica that needs one, in milliseconds.
+pub(super) const NUDGE_MS: u32 = 1_000;
+/// The same for an old owner while new owners copy the partition, in milliseconds. They ask as soon
+/// as they are ready, so this only makes up for lost messages.
+const OLD_OWNER_NUDGE_MS: u64 = 4_000;
+/// The round trips of a request to a log without a leader: to the candidate, its campaign, its
+/// first entry, the read, the proposal, and applying that.
+pub(super) const REQUEST_ROUND_TRIPS: u64 = 6;
+/// Time between two checks whether such a replica is ready, in milliseconds.
+const READY_CHECK_MS: u64 = 250;
+
+#[derive(Debug, Default)]
+pub(super) struct ConsensusLog {
+    /// Messages with their senders and times of arrival.
+    inbox: VecDeque<(NodeId, Mono, Box<Envelope>)>,
+    /// `None` until the acceptor record is read.
+    replica: Option<Replica>,
+    leader: Option<Box<Leader>>,
+    /// Whether a message ever came. Otherwise it need not stay in memory.
+    pub(super) is_used: bool,
+    /// The partition was seen being rebuilt, so the acceptor record cannot be trusted.
+    pub(super) has_lost_data: bool,
+    /// The stored acceptor record may be corrupt.
+    pub(super) is_damaged: bool,
+    /// Its entry among the timers.
+    pub(super) wake: Option<Mono>,
+}
+
+/// The state that every replica has, whether it leads or not.
+#[derive(Debug)]
+pub(super) struct Replica {
+    pub(super) acceptor: Acceptor,
+    pub(super) follower: Follower,
+    pub(super) results: ResultCache,
+    /// The highest ballot that it has heard of. It is never below the promise.
+    pub(super) highest: Ballot,
+    /// The last ballot whose leader stepped down, and the successor that it named.
+    handed_off: Option<(Ballot, NodeId)>,
+    last_vote: LastVote,
+    /// When it last began to follow a new ballot.
+    following_since: Mono,
+    election: Election,
+    /// It does not try to lead before this time.
+    backoff_until: Mono,
+    next_nudge: Mono,
+    /// The joint epoch in which it last began to wait for new owners.
+    awaits_owners_in: u64,
+    /// The epoch of the last joint ballot in which the log was handed over.
+    handed_over: u64,
+    /// The lags in the last heartbeat.
+    lags: Vec<Lag>,
+}
+
+impl ConsensusLog {
+    /// Queues a message for the next [`ConsensusLog::advance`]. If too many wait, it is dropped.
+    pub(super) fn receive(&mut self, from: NodeId, now: Mono, envelope: Box<Envelope>) {
+        self.is_used = true;
+        if self.inbox.len() < LOG_QUEUE_REQUESTS_MAX {
+            self.inbox.push_back((from, now, envelope));
+        }
+    }
+
+    /// Handles the messages that came, and does what is due. Returns when to call it again.
+    pub(super) fn advance<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<Mono> {
+        if self.replica.is_none() {
+            self.replica = Acceptor::load(env).map(|acceptor| Replica::new(env, acceptor));
+        }
+        let replica = self.replica.as_mut()?;
+        if std::mem::take(&mut self.has_lost_data) || env.owned().is_rebuilding() {
+            replica.acceptor.lose(env);
+        }
+        if std::mem::take(&mut self.is_damaged) {
+            replica.acceptor.store(env);
+        }
+        while let Some((from, at, envelope)) = self.inbox.pop_front() {
+            replica.on_message(env, &mut self.leader, (from, at), envelope.body);
+        }
+        replica.follower.advance(env, &mut replica.acceptor);
+        let has_primary = env.quorums.has_primary;
+        if has_primary && self.leader.is_none() {
+            self.leader = replica.act_as_secondary(env);
+        }
+        // A leader deletes the values that have expired by its clock.
+        if let Some(leader) = self.leader.take_if(|_| has_suspect_clock(env)) {
+            leader.resign(env, None);
+        }
+        self.leader = self.leader.take().and_then(|leader| replica.lead(env, leader));
+        if self.leader.is_none() && !has_primary {
+            replica.results = ResultCache::default();
+        }
+        let leading = self.leader.as_ref().and_then(|leader| leader.deadline(has_primary));
+        let watching = (has_primary && self.leader.is_none()).then(|| env.now().plus_ms(POLL_MS));
+        replica.last_vote = last_vote::settle(env, &mut replica.acceptor, &replica.follower);
+        let settling = match replica.last_vote {
+            LastVote::Recent(due) => Some(due),
+            LastVote::Settled | LastVote::Pending => None,
+        };
+        let evicting = replica.follower.recent.evict(env.now(), env.other_recent_bytes);
+        env.time_disk();
+        [leading, watching, settling, evicting, replica.nudge(env)].into_iter().flatten().min()
+    }
+
+    /// Bytes of the result records that it keeps in memory.
+    pub(super) fn result_bytes(&self) -> usize {
+        self.replica.as_ref().map_or(0, |replica| replica.results.bytes())
+    }
+
+    /// Bytes of the results that exist only in memory.
+    pub(super) fn recent_bytes(&self) -> usize {
+        self.replica.as_ref().map_or(0, |replica| replica.follower.recent.bytes())
+    }
+
+    #[cfg(test)]
+    pub(super) fn has_leader(&self) -> bool {
+        self.leader.is_some()
+    }
+
+    /// Whether it has a leader that is finishing its entry in order to step down.
+    pub(super) fn is_handing_off(&self) -> bool {
+        self.leader.as_deref().is_some_and(Leader::is_leaving)
+    }
+
+    /// Whether no request and no entry is under way here. `clock` is that of the partition.
+    pub(super) fn is_quiet(&self, clock: &PartitionClock) -> bool {
+        let is_applied = |replica: &Replica| {
+            let last = replica.acceptor.vote().map(|(_, entry)| entry.head.last);
+            last.is_none_or(|last| clock.base_of(last.actor) >= last.seq)
+        };
+        self.inbox.is_empty()
+            && self.replica.as_ref().is_some_and(is_applied)
+            && self.leader.as_deref().is_none_or(Leader::is_quiet)
+    }
+
+    /// Whether an entry that was proposed or accepted here has unapplied writes to a bucket.
+    pub(super) fn writes_to(&self, bucket: BucketId, clock: &PartitionClock) -> bool {
+        let vote = self.replica.as_ref().and_then(|it| it.acceptor.vote()).map(|(_, it)| &**it);
+        let entries = vote.into_iter().chain(self.leader.as_deref().and_then(Leader::newest_entry));
+        let mut items = entries.flat_map(|entry| &entry.items);
+        items.any(|it| it.key.bucket == bucket && !it.dots.iter().all(|&dot| clock.contains(dot)))
+    }
+
+    /// Whether this replica has its vote, and knows that the log was handed over in this epoch.
+    pub(super) fn is_handed_over(&self, epoch: u64) -> bool {
+        self.replica
+            .as_ref()
+            .is_some_and(|it| it.handed_over == epoch && it.acceptor.ticket().is_none())
+    }
+
+    /// Whether this replica lacks its vote or the fate of its entry, or a ring change waits for the
+    /// handover.
+    pub(super) fn needs_ballot(&self, quorums: &Quorums<'_>) -> bool {
+        self.replica.as_ref().is_some_and(|replica| replica.needs_ballot(quorums))
+    }
+
+    /// What this node says about the primary.
+    pub(super) fn replication<T: Table>(&self, env: &Env<'_, '_, T>) -> Replication {
+        let Some(replica) = &self.replica else { return Replication::default() };
+        let primary = match &self.leader {
+            Some(leader) => leader.is_established().then_some(env.me),
+            None => replica.election.live_leader(env).filter(|&node| {
+                let is_its =
+                    |it: &Append| it.ballot.node == node && it.phase != Phase::Establishing;
+                replica.follower.latest().is_some_and(is_its)
+            }),
+        };
+        let secondaries = if primary.is_some() { replica.lags.clone() } else { Vec::new() };
+        Replication { term: replica.highest.round, primary, secondaries }
+    }
+
+    /// This node is no replica any more: its callers must ask elsewhere.
+    pub(super) fn close(self) -> Vec<(Caller, Done)> {
+        let submitted = self.inbox.into_iter().filter_map(|(node, deadline, envelope)| {
+            let Body::Submit { call, .. } = envelope.body else { return None };
+            Some((Caller { node, call, deadline }, Done::Elsewhere(None)))
+        });
+        self.leader
+            .into_iter()
+            .flat_map(|leader| leader.into_answers(None))
+            .chain(submitted)
+            .collect()
+    }
+}
+
+impl Replica {
+    fn new<T: Table>(env: &mut Env<'_, '_, T>, acceptor: Acceptor) -> Self {
+        Self {
+            highest: acceptor.promised(),
+            acceptor,
+            follower: Follower::default(),
+            results: ResultCache::default(),
+            election: Election::new(env),
+            handed_off: None,
+            last_vote: LastVote::default(),
+            following_since: Mono(0),
+            backoff_until: Mono(0),
+            next_nudge: Mono(0),
+            awaits_owners_in: 0,
+            handed_over: 0,
+            lags: Vec::new(),
+        }
+    }
+
+    pub(super) fn may_lead<T: Table>(&self, env: &Env<'_, '_, T>) -> bool {
+        let quorums = &env.quorums;
+        let newest = quorums.target.map_or(quorums.lowest_epoch(), |_| quorums.joint_epoch());
+        quorums.current.contains(&env.me)
+            && env.owned().is_ready()
+            && env.cx.view.get().is_some_and(|view| view.actor.is_some())
+            && self.highest.epoch <= newest
+            && env.now() >= self.backoff_until
+            && !has_suspect_clock(env)
+    }
+
+    /// Leaves the lead to other replicas for a while.
+    pub(super) fn back_off(&mut self, now: Mono) {
+        self.backoff_until = now.plus_ms(BACK_OFF_MS);
+    }
+
+    /// Lets this replica's leader work. Returns it, unless it has stepped down.
+    fn lead<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        mut leader: Box<Leader>,
+    ) -> Option<Box<Leader>> {
+        let mut handoff = leader.hand_off(env);
+        if handoff.is_none() {
+            if let Err(Resign(next)) = leader.advance(env, self) {
+                leader.resign(env, next);
+                return None;
+            }
+            handoff = leader.hand_off(env);
+        }
+        let Some((ballot, successor)) = handoff else { return Some(leader) };
+        self.on_hand_off(ballot, successor, env.now());
+        if env.has_level_3() {
+            let (quorums, me) = (env.quorums, env.me);
+            for node in quorums.members().filter(|&node| node != me) {
+                env.send(node, Body::HandOff { ballot, successor });
+            }
+        }
+        leader.resign(env, Some(successor));
+        None
+    }
+
+    fn on_hand_off(&mut self, ballot: Ballot, successor: NodeId, now: Mono) {
+        if ballot >= self.highest && self.handed_off != Some((ballot, successor)) {
+            (self.highest, self.handed_off) = (ballot, Some((ballot, successor)));
+            self.election.on_hand_off(ballot.node, successor, now);
+        }
+    }
+
+    /// The successor, if the leader with the highest ballot has stepped down.
+    fn successor(&self) -> Option<NodeId> {
+        self.handed_off.filter(|(ballot, _)| *ballot == self.highest).map(|(_, node)| node)
+    }
+
+    fn on_message<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        leader: &mut Option<Box<Leader>>,
+        (from, at): (NodeId, Mono),
+        body: Body,
+    ) {
+        match body {
+            Body::Submit { call, left_ms, avoid, job } => {
+                let caller = Caller { node: from, call, deadline: at.plus_ms(left_ms.into()) };
+                self.on_submit(env, leader, Waiter::new(caller, job), &avoid);
+            }
+            Body::Poll { position } => {
+                let is_ahead =
+                    self.may_lead(env) && env.unfit().is_none() && env.position() > position;
+                let is_led = leader.is_some() || self.election.live_leader(env).is_some();
+                if !is_ahead && !is_led && env.owned().is_ready() {
+                    env.send(from, Body::Support);
+                }
+            }
+            Body::Support => self.election.on_support(from),
+            Body::Prepare { ballot } => self.on_prepare(env, from, ballot),
+            Body::Promise { ballot, vote, is_trusted } => {
+                if let Some(leader) = leader {
+                    leader.on_promise((from, at), ballot, (vote, is_trusted));
+                }
+            }
+            Body::Append(append) => self.on_append(env, from, append),
+            Body::Progress(progress) => {
+                if let Some(leader) = leader {
+                    leader.on_progress(env, from, progress, None);
+                }
+            }
+            Body::ProgressWithHeadroom(progress, headroom) => {
+                if let Some(leader) = leader {
+                    leader.on_progress(env, from, progress, Some(headroom));
+                }
+            }
+            Body::Outbid { by } if by > self.highest => {
+                (self.highest, self.following_since) = (by, env.now());
+            }
+            Body::Outbid { .. } => {}
+            Body::CatchUp { clock } => {
+                if from == self.highest.node && self.successor().is_none() {
+                    self.election.hear(from, env.now());
+                }
+                env.anti_entropy.push_missing(env.cx, (env.partition, from), &clock);
+            }
+            Body::HandOff { ballot, successor } => self.on_hand_off(ballot, successor, env.now()),
+            Body::RingEpoch(epoch) => {
+                if let Some(leader) = leader {
+                    leader.former_replicas.on_epoch(from, epoch);
+                }
+            }
+            Body::Done { .. } | Body::AskRingEpoch => unreachable!("these need no log"),
+        }
+    }
+
+    fn on_submit<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        leader: &mut Option<Box<Leader>>,
+        waiter: Waiter,
+        avoid: &[NodeId],
+    ) {
+        if leader.is_none() && !env.quorums.has_primary {
+            let last = self.successor().unwrap_or(self.highest.node);
+            let is_usable = env.quorums.current.contains(&last) && env.cx.view.reaches(last);
+            let is_starting = env.now().ms_since(self.following_since) < NEW_BALLOT_GRACE_MS
+                && self.election.live_leader(env) == Some(last);
+            if last != env.me && is_usable && (is_starting || !avoid.contains(&last)) {
+                if self.election.live_leader(env) != Some(last) {
+                    // It may have lost its own ballot in a crash, and refer the caller back here.
+                    env.send(last, Body::Outbid { by: self.highest });
+                }
+                return waiter.caller.answer(env, Done::Elsewhere(Some(last)));
+            }
+            let is_candidate =
+                |node| node != env.me && env.cx.view.reaches(node) && !avoid.contains(&node);
+            let declines = env.unfit().is_some() && env.quorums.count(is_candidate) > 0;
+            let is_possible = waiter.job.task == Task::Barrier || env.reaches_majority();
+            if self.may_lead(env) && is_possible && !declines {
+                *leader = Some(Box::new(Leader::new(env, self)));
+            }
+        }
+        if let Some(leader) = leader {
+            return leader.submit(env, waiter);
+        }
+        let primary = self.election.live_leader(env).filter(|_| env.quorums.has_primary);
+        waiter.caller.answer(env, Done::Elsewhere(primary));
+    }
+
+    /// Whether a ballot may be followed. If not, its leader is told.
+    fn follows<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        from: NodeId,
+        ballot: Ballot,
+    ) -> bool {
+        if ballot < self.highest {
+            env.send(from, Body::Outbid { by: self.highest });
+            return false;
+        }
+        if ballot > self.highest {
+            self.following_since = env.now();
+        }
+        self.highest = ballot;
+        if self.successor().is_none() {
+            self.election.hear(from, env.now());
+        }
+        true
+    }
+
+    fn on_prepare<T: Table>(&mut self, env: &mut Env<'_, '_, T>, from: NodeId, ballot: Ballot) {
+        let status = self.acceptor.status(env);
+        if status != VoterStatus::NotReady && self.follows(env, from, ballot) {
+            self.acceptor.promise(env, ballot);
+            let (vote, is_trusted) = (self.acceptor.vote().cloned(), status == VoterStatus::Voter);
+            env.send_durably(from, Body::Promise { ballot, vote, is_trusted });
+        }
+    }
+
+    fn on_append<T: Table>(&mut self, env: &mut Env<'_, '_, T>, from: NodeId, mut append: Append) {
+        if !self.follows(env, from, append.ballot) {
+            return;
+        }
+        if append.is_handed_over {
+            self.handed_over = self.handed_over.max(append.ballot.epoch);
+        }
+        if let Some(lags) = append.lags.take() {
+            self.lags = lags;
+        }
+        env.client.set_leader(env.partition, from);
+        self.follower.on_append(env, &mut self.acceptor, from, append);
+    }
+
+    /// Keeps the results in memory, so that a failover need not read them, and watches the primary.
+    fn act_as_secondary<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<Box<Leader>> {
+        let decided = self.follower.latest().filter(|latest| latest.phase == Phase::Decided);
+        if let Some(head) = decided.map(|latest| latest.head).or(self.follower.learned())
+            && env.owned().is_ready()
+            && env.has_applied(head.last)
+        {
+            self.results.load(env, &head);
+        }
+        let (position, is_first) = (self.position(env), self.highest == Ballot::default());
+        (self.may_lead(env) && self.election.is_won(env, position, is_first)).then(|| {
+            sometimes!("a secondary stood for election after a failure", !is_first);
+            Box::new(Leader::new(env, self))
+        })
+    }
+
+    /// How far this replica gets without help: what it has applied, and the entry that it accepted.
+    fn position<T: Table>(&self, env: &Env<'_, '_, T>) -> Dot {
+        let head = self.acceptor.vote().map(|(_, entry)| entry.head);
+        let accepted = head.filter(|head| env.has_applied(head.before)).map(|head| head.last);
+        env.position().max(accepted.unwrap_or_default())
+    }
+
+    fn needs_ballot(&self, quorums: &Quorums<'_>) -> bool {
+        let awaits_handover = quorums.target.is_some() && self.handed_over != quorums.joint_epoch();
+        self.acceptor.ticket().is_some() || awaits_handover || self.last_vote == LastVote::Pending
+    }
+
+    /// Makes an idle log run a ballot, if this replica needs one. A primary needs no such request.
+    /// Returns when to check again.
+    fn nudge<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<Mono> {
+        let quorums = env.quorums;
+        if quorums.has_primary || !self.needs_ballot(&quorums) {
+            return None;
+        }
+        let now = env.now();
+        let is_pending = self.last_vote == LastVote::Pending;
+        let awaits_owners = self.acceptor.ticket().is_none()
+            && !is_pending
+            && quorums.current.contains(&env.me)
+            && quorums.members().count() > quorums.current.len();
+        let interval_ms = if awaits_owners { OLD_OWNER_NUDGE_MS } else { NUDGE_MS.into() };
+        let interval_ms = interval_ms + REQUEST_ROUND_TRIPS * env.round_trip_ms();
+        if awaits_owners && self.awaits_owners_in != quorums.joint_epoch() {
+            self.awaits_owners_in = quorums.joint_epoch();
+            self.next_nudge = now.plus_ms(interval_ms);
+        }
+        let is_possible = env.owned().is_ready()
+            && quorums.count(|node| env.cx.view.reaches(node)) >= quorums.promises();
+        if is_possible && now >= self.next_nudge {
+            self.next_nudge = now.plus_ms(interval_ms);
+            sometimes!("a replica requested a ballot for a pending log entry", is_pending);
+            env.client.nudges.request(env.partition);
+        }
+        Some(self.next_nudge.max(now.plus_ms(READY_CHECK_MS)))
+    }
+}
+
+fn has_suspect_clock<T: Table>(env: &Env<'_, '_, T>) -> bool {
+    env.cx.clocks.check.is_suspect(env.cx.now)
+}

@@ -1,0 +1,8 @@
+//! Tests of writes: batches, overwrites, retries and expiry.
+
+mod batch;
+mod expire;
+mod logged;
+mod overwrite;
+mod previous;
+mod requests;

@@ -1,0 +1,208 @@
+//! The second step of a read that has found the head of a paged collection.
+//!
+//! Only the leader of its partition reads the pages. A transaction within one partition is sent
+//! there and runs again. Otherwise the leader returns each such collection in its inline form,
+//! which takes the place of the head in the first replies.
+
+use std::vec;
+
+use super::Replies;
+use crate::api::collection::paged::Head;
+use crate::api::collection::{self, Kind};
+use crate::api::{Command, Fault, Op, Read, Reply, Request, Transaction};
+use crate::causality::Entry;
+use crate::hash::{Key, Token};
+use crate::limits::{ANSWER_BYTES_MAX, PAGE_READ_TIMEOUT_MS, WHOLE_COLLECTION_BYTES_MAX};
+use crate::redis::eval::{self, Stop};
+use crate::time::{Mono, Now};
+
+/// The values that an answer shows.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::wire) struct Shown<'a> {
+    /// The key of each read. Pages and lists of conflicts name their own.
+    pub(in crate::wire) keys: &'a [Key],
+    /// Whether it shows the siblings that lose too.
+    pub(in crate::wire) has_losers: bool,
+    /// A key with a larger collection among its siblings keeps its heads.
+    pub(in crate::wire) bytes_max: usize,
+}
+
+/// How the replies to a call become the result of its transaction.
+#[derive(Debug)]
+pub(in crate::wire) enum Evaluation {
+    /// It runs on them.
+    Here(Transaction),
+    /// The leader has run it.
+    Done(Reply),
+}
+
+/// The requests for the leaders, and the replies that they complete.
+#[derive(Debug)]
+pub(in crate::wire) struct PageReads {
+    pub(in crate::wire) replies: Replies,
+    pub(in crate::wire) evaluation: Option<Evaluation>,
+    pub(in crate::wire) requests: vec::IntoIter<Request>,
+    /// For each request, the position of the read that it replaces; none if it is the transaction.
+    positions: Vec<usize>,
+    sent: u32,
+    pub(in crate::wire) missing: usize,
+}
+
+impl<'a> Shown<'a> {
+    /// The whole value that wins under each of these keys.
+    pub(in crate::wire) fn winners(keys: &'a [Key]) -> Self {
+        Self { keys, has_losers: false, bytes_max: usize::MAX }
+    }
+
+    /// The size of a key's collection, if this shows one that is in pages.
+    fn paged(self, siblings: &[Entry]) -> Option<(Kind, usize)> {
+        let shown = siblings.iter().take(if self.has_losers { usize::MAX } else { 1 });
+        let entry = shown.into_iter().find(|entry| Head::of(entry).is_some())?;
+        let size = |entry: &Entry| collection::bytes(Kind::of(entry), &entry.payload);
+        let fits = siblings.iter().all(|it| Head::of(it).is_none() || size(it) <= self.bytes_max);
+        fits.then(|| (Kind::of(entry), size(entry)))
+    }
+
+    /// Whether a reply has a head that this shows.
+    pub(in crate::wire) fn finds_head(self, reply: &Reply) -> bool {
+        items(reply).into_iter().any(|(_, siblings)| self.paged(siblings).is_some())
+    }
+}
+
+impl PageReads {
+    /// For a transaction that only reads, in a ring of so many partitions.
+    pub(in crate::wire) fn of_transaction(
+        replies: Replies,
+        transaction: Transaction,
+        partitions: u16,
+    ) -> Self {
+        // The clock is not needed to see whether the heads are enough, as they are for LLEN.
+        let now = Now { mono: Mono(0), unix_ms: 0 };
+        let reads = replies.reads().ok();
+        let result = reads.map(|reads| eval::run_on_reads(&transaction, &reads, now));
+        if result != Some(Err(Stop::Cold)) {
+            let evaluation = Some(Evaluation::Here(transaction));
+            Self { evaluation, ..Self::new(replies, Vec::new(), Vec::new()) }
+        } else if transaction.spans(partitions) {
+            let reads = Self::of_values(replies, Shown::winners(&transaction.keys));
+            Self { evaluation: Some(Evaluation::Here(transaction)), ..reads }
+        } else {
+            Self::new(replies, vec![Command::Transaction(transaction)], Vec::new())
+        }
+    }
+
+    /// For replies whose values are shown.
+    pub(in crate::wire) fn of_values(mut replies: Replies, shown: Shown<'_>) -> Self {
+        let (mut commands, mut positions, mut total) = (Vec::new(), Vec::new(), 0);
+        let is_feed = replies.as_slice().iter().any(|it| matches!(it, Reply::Changes(_)));
+        if let Replies::One(reply) = &mut replies {
+            shorten_page(reply, shown);
+        }
+        let mut refusal = None;
+        for (position, (key, siblings)) in replies.as_slice().iter().flat_map(items).enumerate() {
+            let Some((kind, bytes)) = shown.paged(siblings) else { continue };
+            let Some(key) = key.or(shown.keys.get(position)) else { continue };
+            total += bytes;
+            // The cursor of the change feed covers all its keys, so the rest keep their heads.
+            if is_feed && total > WHOLE_COLLECTION_BYTES_MAX {
+                break;
+            }
+            if total > ANSWER_BYTES_MAX {
+                refusal = Some(Fault::collection_too_large(kind, total));
+            }
+            commands.push(Command::GetContents { key: key.clone() });
+            positions.push(position);
+        }
+        let Some(fault) = refusal else { return Self::new(replies, commands, positions) };
+        replies.as_mut_slice().fill(Reply::Fault(fault));
+        Self::new(replies, Vec::new(), Vec::new())
+    }
+
+    fn new(replies: Replies, commands: Vec<Command>, positions: Vec<usize>) -> Self {
+        let request = |command| Request {
+            left_ms: PAGE_READ_TIMEOUT_MS,
+            ..Request::new(Op::Conditional(Box::new(command)))
+        };
+        let requests: Vec<Request> = commands.into_iter().map(request).collect();
+        let (missing, requests) = (requests.len(), requests.into_iter());
+        Self { replies, evaluation: None, requests, positions, sent: 0, missing }
+    }
+
+    pub(in crate::wire) fn next_request(&mut self) -> Option<(u32, Box<Request>)> {
+        let request = self.requests.next()?;
+        self.sent += 1;
+        Some((self.sent - 1, Box::new(request)))
+    }
+
+    pub(in crate::wire) fn on_reply(&mut self, slot: u32, reply: Reply) {
+        self.missing = self.missing.checked_sub(1).expect("each missing reply comes once");
+        let Some(&position) = usize::try_from(slot).ok().and_then(|it| self.positions.get(it))
+        else {
+            self.evaluation = Some(Evaluation::Done(reply));
+            return;
+        };
+        let first = match self.replies.as_mut_slice() {
+            [only] => Some(only),
+            many => many.get_mut(position),
+        };
+        match (first.expect("a position is that of a reply"), reply) {
+            (Reply::Read(old), Reply::Read(new)) => replace(old, new),
+            (Reply::Page(page), Reply::Read(new)) => replace_item(&mut page.items, position, new),
+            (Reply::Changes(it), Reply::Read(new)) => replace_item(&mut it.items, position, new),
+            (Reply::Conflicts(list), Reply::Read(new)) => {
+                list.items.get_mut(position).expect("a position is that of a key").1 = new.siblings;
+            }
+            // The change feed goes on without a leader, and shows the head.
+            (Reply::Changes(_) | Reply::Fault(_), _) => {}
+            (first, fault) => *first = fault,
+        }
+        if let (0, [Reply::Page(page)]) = (self.missing, self.replies.as_mut_slice()) {
+            page.items.retain(|(_, read)| read.as_ref().is_none_or(|it| !it.siblings.is_empty()));
+        }
+    }
+}
+
+/// The siblings of each key in a reply, with the key if the reply names it.
+fn items(reply: &Reply) -> smallvec::SmallVec<[(Option<&Key>, &[Entry]); 1]> {
+    fn siblings(read: Option<&Read>) -> &[Entry] {
+        read.map_or(&[], |read| &read.siblings)
+    }
+    if let Reply::Page(page) = reply {
+        page.items.iter().map(|(key, read)| (Some(key), siblings(read.as_ref()))).collect()
+    } else if let Reply::Changes(batch) = reply {
+        batch.items.iter().map(|(key, read)| (Some(key), siblings(read.as_ref()))).collect()
+    } else if let Reply::Conflicts(conflicts) = reply {
+        conflicts.items.iter().map(|(key, siblings)| (Some(key), &siblings[..])).collect()
+    } else {
+        [(None, siblings(if let Reply::Read(read) = reply { Some(read) } else { None }))].into()
+    }
+}
+
+/// Ends the page of a scan before its collections outgrow one answer.
+fn shorten_page(reply: &mut Reply, shown: Shown<'_>) {
+    let Reply::Page(page) = reply else { return };
+    let (mut total, mut before): (usize, Option<Token>) = (0, None);
+    let is_beyond = |(key, read): &(Key, Option<Read>)| {
+        total += read.as_ref().and_then(|it| shown.paged(&it.siblings)).map_or(0, |it| it.1);
+        let starts_block =
+            before.replace(key.token.block()).is_some_and(|it| it < key.token.block());
+        total > WHOLE_COLLECTION_BYTES_MAX && starts_block
+    };
+    if let Some(end) = page.items.iter().position(is_beyond)
+        && let Some((next, _)) = page.items.drain(end..).next()
+    {
+        page.next = next.token.with_cluster_tag(page.next.cluster_tag());
+    }
+}
+
+fn replace_item(items: &mut [(Key, Option<Read>)], position: usize, new: Read) {
+    let old = items.get_mut(position).and_then(|(_, read)| read.as_mut());
+    replace(old.expect("a position is that of a read"), new);
+}
+
+/// A session must remember the versions that the leader has shown.
+fn replace(old: &mut Read, mut new: Read) {
+    new.unsettled = std::mem::take(&mut old.unsettled);
+    new.siblings.iter().for_each(|entry| new.unsettled.add(entry.dot));
+    *old = new;
+}

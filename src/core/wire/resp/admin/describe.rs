@@ -1,0 +1,217 @@
+//! Command introspection: COMMAND, its subcommands and HELP, all generated from the command table.
+
+use bytes::Bytes;
+
+use super::node::put_pair;
+use crate::redis::commands::{self, Command, Subcommand, TABLE};
+use crate::redis::{Arguments, Refusal, wrong_number};
+use crate::wire::resp::answer::Body;
+use crate::wire::resp::writer::Writer;
+
+/// Longest part of an argument that an error quotes, in bytes.
+const NAME_BYTES_MAX: usize = 128;
+
+/// Looks up the subcommand in the second word, checks its arity and returns its name.
+pub(in crate::wire::resp) fn subcommand(
+    command: &Command,
+    arguments: Arguments<'_>,
+) -> Result<&'static str, Refusal> {
+    let Some(sub) = command.subcommand(arguments.at(1)) else {
+        return Err(unknown_subcommand(command, arguments));
+    };
+    if sub.takes(arguments.len()) {
+        Ok(sub.name)
+    } else {
+        Err(wrong_number(&format!("{}|{}", command.name, sub.name)))
+    }
+}
+
+/// The error in the wording of Redis, by which clients detect that a server lacks a feature.
+pub(in crate::wire::resp) fn unknown_subcommand(
+    command: &Command,
+    arguments: Arguments<'_>,
+) -> Refusal {
+    let name = command.name.to_ascii_uppercase();
+    Refusal::Text(format!(
+        "ERR unknown subcommand '{}' of {name}: this version does not have it. Try {name} HELP.",
+        arguments.shown(1, NAME_BYTES_MAX)
+    ))
+}
+
+/// COMMAND and its subcommands.
+pub(in crate::wire::resp) fn command(
+    command: &'static Command,
+    arguments: Arguments<'_>,
+) -> Result<Body, Refusal> {
+    let named = |arguments: Arguments<'_>| -> Vec<Option<&'static Command>> {
+        if arguments.len() < 3 {
+            return served().map(Some).collect();
+        }
+        let found = arguments.bytes_from(2).map(|name| commands::find(&name));
+        found.map(|command| command.filter(|command| command.is_served())).collect()
+    };
+    if arguments.len() == 1 {
+        return Ok(Body::Commands(named(arguments)));
+    }
+    let body = match subcommand(command, arguments)? {
+        "info" => Body::Commands(named(arguments)),
+        "docs" => Body::Manual(named(arguments).into_iter().flatten().collect()),
+        "count" => Body::Number(count(served().count())),
+        "list" => {
+            Body::Bulks(served().map(|each| Bytes::from_static(each.name.as_bytes())).collect())
+        }
+        "getkeys" => return keys_of(arguments),
+        _ => Body::Help(command),
+    };
+    Ok(body)
+}
+
+fn served() -> impl Iterator<Item = &'static Command> {
+    TABLE.iter().filter(|command| command.is_served())
+}
+
+fn count(served: usize) -> i64 {
+    i64::try_from(served).expect("there are a few hundred commands")
+}
+
+/// COMMAND GETKEYS: the keys of the command that follows.
+fn keys_of(arguments: Arguments<'_>) -> Result<Body, Refusal> {
+    let refuse = |text: &str| Err(Refusal::Text(format!("ERR {text}")));
+    let words = arguments.len() - 2;
+    let command = commands::find(arguments.at(2)).filter(|command| command.is_served());
+    let Some(command) = command else { return refuse("Invalid command specified") };
+    if !command.takes(words) {
+        return refuse("Invalid number of arguments specified for command");
+    }
+    let inner = Arguments { marks: arguments.marks.get(2..).unwrap_or_default(), ..arguments };
+    let keys: Vec<Bytes> = command.key_indexes(inner).map(|index| inner.bytes(index)).collect();
+    if keys.is_empty() && !command.is_script {
+        return refuse("The command has no key arguments");
+    }
+    Ok(Body::Bulks(keys))
+}
+
+/// The reply to COMMAND and COMMAND INFO.
+pub(in crate::wire::resp) fn put_commands(
+    writer: &mut Writer<'_>,
+    commands: &[Option<&'static Command>],
+) {
+    writer.array(commands.len());
+    for command in commands {
+        let Some(command) = command else {
+            writer.null();
+            continue;
+        };
+        put_entry(writer, command, command.name, command.arity);
+        writer.array(command.subcommands.len());
+        for sub in command.subcommands {
+            put_entry(writer, command, &full_name(command, sub), sub.arity);
+            writer.array(0);
+        }
+    }
+}
+
+/// Writes a COMMAND entry, except for its subcommands.
+fn put_entry(writer: &mut Writer<'_>, command: &Command, name: &str, arity: i8) {
+    let (first, last, step) = command.keys;
+    writer.array(10);
+    writer.bulk(name.as_bytes());
+    writer.signed(i64::from(arity));
+    let movable = command.has_movable_keys().then_some("movablekeys");
+    let blocking = command.blocks.map(|_| "blocking");
+    put_words(writer, &[command.group.flags(), blocking.as_slice(), movable.as_slice()].concat());
+    writer.signed(i64::from(first));
+    writer.signed(i64::from(last));
+    writer.signed(i64::from(step));
+    put_words(writer, command.group.categories());
+    // No tips or key specifications: the key positions above are sufficient.
+    writer.set(0);
+    writer.set(0);
+}
+
+fn put_words(writer: &mut Writer<'_>, words: &[&str]) {
+    writer.set(words.len());
+    for word in words {
+        writer.simple(word);
+    }
+}
+
+/// The reply to COMMAND DOCS, from which redis-cli makes its hints.
+pub(in crate::wire::resp) fn put_manual(writer: &mut Writer<'_>, commands: &[&'static Command]) {
+    writer.map(commands.len());
+    for command in commands {
+        let has_more = !command.subcommands.is_empty();
+        writer.bulk(command.name.as_bytes());
+        put_page(writer, command, command.summary, command.usage, usize::from(has_more));
+        if has_more {
+            writer.bulk(b"subcommands");
+            writer.map(command.subcommands.len());
+            for sub in command.subcommands {
+                writer.bulk(full_name(command, sub).as_bytes());
+                put_page(writer, command, sub.summary, sub.usage, 0);
+            }
+        }
+    }
+}
+
+/// Writes the documentation of a command or subcommand, as a map with room for `more` further
+/// pairs.
+fn put_page(writer: &mut Writer<'_>, command: &Command, summary: &str, usage: &str, more: usize) {
+    let arguments = top_level(usage);
+    writer.map(3 + usize::from(!arguments.is_empty()) + more);
+    put_pair(writer, "summary", summary);
+    put_pair(writer, "since", env!("CARGO_PKG_VERSION"));
+    put_pair(writer, "group", command.topic);
+    if arguments.is_empty() {
+        return;
+    }
+    writer.bulk(b"arguments");
+    writer.array(arguments.len());
+    for argument in arguments {
+        let inner = argument.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        writer.map(3 + usize::from(inner.is_some()));
+        let name = inner.unwrap_or(argument);
+        put_pair(writer, "name", name);
+        put_pair(writer, "type", "string");
+        put_pair(writer, "display_text", name);
+        if inner.is_some() {
+            writer.bulk(b"flags");
+            put_words(writer, &["optional"]);
+        }
+    }
+}
+
+/// Splits a usage string into its top-level words and bracketed groups.
+fn top_level(usage: &str) -> Vec<&str> {
+    let mut parts = Vec::new();
+    let (mut start, mut depth) = (0, 0_usize);
+    for (index, letter) in usage.char_indices() {
+        match letter {
+            '[' => depth += 1,
+            ']' => depth = depth.saturating_sub(1),
+            ' ' if depth == 0 => {
+                parts.push(usage.get(start..index).unwrap_or_default());
+                start = index + 1;
+            }
+            _ => {}
+        }
+    }
+    parts.push(usage.get(start..).unwrap_or_default());
+    parts.retain(|part| !part.is_empty());
+    parts
+}
+
+fn full_name(command: &Command, sub: &Subcommand) -> String {
+    format!("{}|{}", command.name, sub.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::top_level;
+
+    #[test]
+    fn a_usage_falls_into_words_and_whole_brackets() {
+        assert_eq!(top_level("key [key ...] [A b [c]]"), ["key", "[key ...]", "[A b [c]]"]);
+        assert!(top_level("").is_empty());
+    }
+}

@@ -1,0 +1,8 @@
+//! The commands that describe or manage a node, its connections and its cluster.
+
+pub(super) mod clients;
+pub(super) mod cluster;
+pub(super) mod describe;
+pub(super) mod info;
+pub(super) mod node;
+pub(super) mod slow_log;

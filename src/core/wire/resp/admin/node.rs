@@ -1,0 +1,261 @@
+//! Commands about the connection and the node: HELLO, AUTH, CLIENT, CONFIG. Clients call them when
+//! they connect, so none may fail where Redis does not.
+
+use bytes::Bytes;
+
+use super::{clients, describe, slow_log};
+use crate::api::{Access, Fault, Role};
+use crate::hash::BucketId;
+use crate::limits::{DATABASES, RESP_BULK_BYTES_MAX};
+use crate::redis::commands::Command;
+use crate::redis::notifications::EventFlags;
+use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
+use crate::wire::resp::Version;
+use crate::wire::resp::answer::Body;
+use crate::wire::resp::plan::{Client, not_supported};
+use crate::wire::resp::writer::Writer;
+use crate::wire::status::replication::Roles;
+use crate::wire::{Facts, GaugesExt};
+
+/// The version of Redis whose commands and replies are the model: clients choose features by it.
+pub(in crate::wire::resp) const REDIS_VERSION: &str = "7.0.15";
+/// The name of the setting for keyspace notifications.
+const KEYSPACE_EVENTS: &str = "notify-keyspace-events";
+/// Longest name that a client may give itself, in bytes.
+const NAME_BYTES_MAX: usize = 256;
+
+/// HELLO [2|3 [AUTH USER TOKEN] [SETNAME NAME]].
+pub(in crate::wire::resp) fn hello(
+    client: &mut Client,
+    access: &mut Access,
+    arguments: Arguments<'_>,
+) -> Result<Body, Refusal> {
+    let mut agreed = client.clone();
+    match arguments.number::<u8>(1) {
+        Some(2) => agreed.version = Version::Two,
+        Some(3) => agreed.version = Version::Three,
+        None if arguments.len() == 1 => {}
+        None if arguments.number::<i64>(1).is_none() => {
+            let text = "ERR Protocol version is not an integer or out of range";
+            return Err(Refusal::Text(text.to_string()));
+        }
+        Some(_) | None => {
+            return Err(Refusal::Text(
+                "NOPROTO only protocol versions 2 and 3 are supported".to_string(),
+            ));
+        }
+    }
+    let (mut index, mut shown) = (2, None);
+    while index < arguments.len() {
+        if arguments.is(index, "setname") && index + 1 < arguments.len() {
+            agreed.name = client_name(arguments, index + 1)?;
+            index += 2;
+        } else if arguments.is(index, "auth") && index + 2 < arguments.len() {
+            shown = Some((arguments.at(index + 1), arguments.at(index + 2)));
+            index += 3;
+        } else {
+            let option = arguments.shown(index, NAME_BYTES_MAX);
+            return Err(Refusal::Text(format!("ERR Syntax error in HELLO option '{option}'")));
+        }
+    }
+    if let Some((user, token)) = shown {
+        access.authenticate(Some(user), token).map_err(Fault::from)?;
+    }
+    access.require(Role::Read).map_err(Fault::from)?;
+    *client = agreed;
+    Ok(Body::Hello)
+}
+
+/// `AUTH [USER] TOKEN`.
+pub(in crate::wire::resp) fn auth(
+    access: &mut Access,
+    arguments: Arguments<'_>,
+) -> Result<Body, Refusal> {
+    let (user, token) = match arguments.len() {
+        2 => (None, arguments.at(1)),
+        3 => (Some(arguments.at(1)), arguments.at(2)),
+        _ => return Err(syntax_error()),
+    };
+    access.authenticate(user, token).map_err(Fault::from)?;
+    Ok(Body::Done)
+}
+
+/// CLIENT and its subcommands. Unknown ones are an error that clients expect from older servers.
+pub(in crate::wire::resp) fn client(
+    client: &mut Client,
+    access: &Access,
+    command: &'static Command,
+    arguments: Arguments<'_>,
+) -> Result<Body, Refusal> {
+    let body = match describe::subcommand(command, arguments)? {
+        "id" => Body::ClientId,
+        "getname" if client.name.is_empty() => Body::Null,
+        "getname" => Body::Bulk(client.name.clone()),
+        "setname" => {
+            client.name = client_name(arguments, 2)?;
+            Body::Done
+        }
+        "setinfo" => {
+            let value = client_name(arguments, 3)?;
+            if arguments.is(2, "lib-name") {
+                client.library = value;
+            } else if arguments.is(2, "lib-ver") {
+                client.library_version = value;
+            } else {
+                return Err(syntax_error());
+            }
+            Body::Done
+        }
+        name @ ("info" | "kill" | "list" | "unblock") => clients::plan(name, arguments, access)?,
+        "no-evict" | "no-touch" if arguments.is(2, "on") || arguments.is(2, "off") => Body::Done,
+        "no-evict" | "no-touch" => return Err(syntax_error()),
+        "reply" if arguments.is(2, "on") => Body::Done,
+        "tracking" if arguments.is(2, "off") => Body::Done,
+        "getredir" => Body::Number(-1),
+        "help" => Body::Help(command),
+        _ => return Err(describe::unknown_subcommand(command, arguments)),
+    };
+    Ok(body)
+}
+
+fn client_name(arguments: Arguments<'_>, index: usize) -> Result<Bytes, Refusal> {
+    let name = arguments.at(index);
+    if name.len() > NAME_BYTES_MAX || !name.iter().all(u8::is_ascii_graphic) {
+        return Err(Refusal::Text(format!(
+            "ERR a client name must be at most {NAME_BYTES_MAX} visible ASCII characters, without \
+             spaces"
+        )));
+    }
+    // A copy: a slice would keep the buffer of the whole read alive as long as the connection.
+    Ok(Bytes::copy_from_slice(name))
+}
+
+/// CONFIG GET, and CONFIG SET for the slow log; everything else of CONFIG is refused.
+pub(in crate::wire::resp) fn config(
+    command: &'static Command,
+    access: &Access,
+    arguments: Arguments<'_>,
+) -> Result<Body, Refusal> {
+    if command.subcommand(arguments.at(1)).is_some() {
+        return Ok(match describe::subcommand(command, arguments)? {
+            "help" => Body::Help(command),
+            "set" if arguments.len() == 4 && arguments.is(2, KEYSPACE_EVENTS) => {
+                let flags = String::from_utf8_lossy(arguments.at(3)).parse();
+                Body::KeyspaceEvents(flags.map_err(|why: String| error(&why))?)
+            }
+            "set" => slow_log::configure(access, arguments)?,
+            _ => Body::Settings(arguments.bytes_from(2).collect(), arguments.bucket.id()),
+        });
+    }
+    let what = format!("CONFIG {}", arguments.shown(1, NAME_BYTES_MAX).to_ascii_uppercase());
+    Err(fixed_at_startup(&what))
+}
+
+fn keyspace_events(facts: &Facts<'_>) -> EventFlags {
+    facts.gauges.keyspace_events.get().copied().unwrap_or_default()
+}
+
+/// The reply to CONFIG SET for keyspace notifications. Any node may be the source of an event, so a
+/// change at one node would publish only some of them. Asking for what is in effect succeeds.
+pub(in crate::wire::resp) fn confirm_keyspace_events(
+    wanted: EventFlags,
+    facts: &Facts<'_>,
+) -> Value {
+    let current = keyspace_events(facts);
+    if wanted == current {
+        return Value::ok();
+    }
+    Value::Error(format!(
+        "ERR {KEYSPACE_EVENTS} is '{current}', and is read at startup; nothing was changed; start \
+         every node with --{KEYSPACE_EVENTS} '{wanted}'"
+    ))
+}
+
+/// The refusal of a command that would change a setting.
+pub(in crate::wire::resp) fn fixed_at_startup(what: &str) -> Refusal {
+    let why = "settings come from flags, environment variables and a file, and are read at startup";
+    not_supported(what, why).into()
+}
+
+/// The reply to HELLO.
+pub(in crate::wire::resp) fn put_hello(writer: &mut Writer<'_>, facts: &Facts<'_>) {
+    let version = match writer.version {
+        Version::Two => 2,
+        Version::Three => 3,
+    };
+    writer.map(8);
+    put_pair(writer, "server", "redis");
+    put_pair(writer, "version", REDIS_VERSION);
+    writer.bulk(b"proto");
+    writer.number(version);
+    writer.bulk(b"id");
+    writer.number(facts.connection);
+    put_pair(writer, "mode", "standalone");
+    let is_secondary = Roles::of(facts).is_some_and(|roles| !roles.is_primary());
+    put_pair(writer, "role", if is_secondary { "replica" } else { "master" });
+    writer.bulk(b"modules");
+    writer.array(0);
+    put_pair(writer, "peerage_version", env!("CARGO_PKG_VERSION"));
+}
+
+pub(in crate::wire::resp) fn put_pair(writer: &mut Writer<'_>, name: &str, value: &str) {
+    writer.bulk(name.as_bytes());
+    writer.bulk(value.as_bytes());
+}
+
+/// The reply to CONFIG GET: the Redis settings that clients query, with this node's equivalents.
+pub(in crate::wire::resp) fn put_settings(
+    writer: &mut Writer<'_>,
+    patterns: &[Bytes],
+    bucket: BucketId,
+    facts: &Facts<'_>,
+) {
+    let appendfsync = match facts.config.durability {
+        crate::config::Durability::Always => "always",
+        crate::config::Durability::Interval => "everysec",
+        crate::config::Durability::Os => "no",
+    };
+    let slow = facts.gauges.slow_log.settings();
+    let settings = [
+        ("appendfsync", appendfsync.to_string()),
+        ("appendonly", "yes".to_string()),
+        ("bind", facts.host.to_string()),
+        ("databases", DATABASES.to_string()),
+        ("maxclients", facts.config.connections_max.to_string()),
+        ("maxmemory", facts.gauges.figure("memory_budget_bytes").to_string()),
+        ("maxmemory-policy", eviction_policy(bucket, facts).to_string()),
+        (KEYSPACE_EVENTS, keyspace_events(facts).to_string()),
+        ("port", facts.port.to_string()),
+        ("proto-max-bulk-len", RESP_BULK_BYTES_MAX.to_string()),
+        ("replica-read-only", "no".to_string()),
+        ("save", String::new()),
+        ("slave-read-only", "no".to_string()),
+        (slow_log::THRESHOLD, slow.threshold_us.to_string()),
+        (slow_log::LENGTH, slow.entries_max.to_string()),
+        ("timeout", "0".to_string()),
+    ];
+    let asked: Vec<_> = settings
+        .iter()
+        .filter(|(name, _)| patterns.iter().any(|pattern| matches(pattern, name)))
+        .collect();
+    writer.map(asked.len());
+    for (name, value) in asked {
+        put_pair(writer, name, value);
+    }
+}
+
+/// The nearest `maxmemory-policy` of Redis for a bucket: eviction counts uses, and ignores TTLs.
+pub(in crate::wire::resp) fn eviction_policy(bucket: BucketId, facts: &Facts<'_>) -> &'static str {
+    let evicts = facts.view.layout.as_ref().is_some_and(|layout| layout.evicts(bucket));
+    if evicts { "allkeys-lfu" } else { "noeviction" }
+}
+
+/// Whether a CONFIG GET pattern matches a setting: its name in any case, or a prefix and `*`.
+fn matches(pattern: &[u8], name: &str) -> bool {
+    match pattern.strip_suffix(b"*") {
+        Some(head) => {
+            name.as_bytes().get(..head.len()).is_some_and(|begin| begin.eq_ignore_ascii_case(head))
+        }
+        None => pattern.eq_ignore_ascii_case(name.as_bytes()),
+    }
+}

@@ -1,0 +1,168 @@
+//! The subscriptions of one connection, and the messages that it is sent.
+//!
+//! A subscription takes effect when its confirmation is encoded: the shell then passes the change
+//! to the shard. So no message comes before the confirmation, and none that is published after it
+//! is missed.
+
+pub(super) mod broadcast;
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::Version;
+use super::answer::Body;
+use super::writer::Writer;
+use crate::limits::SUBSCRIPTION_BYTES_MAX;
+use crate::redis::commands::{Command, Control, Route};
+use crate::redis::pubsub::{Change, Delivery, Topic};
+use crate::redis::{Arguments, Refusal, error};
+
+#[derive(Debug, Default)]
+pub(super) struct Subscriptions {
+    /// As of the last command that was decoded.
+    topics: BTreeSet<Topic>,
+    bytes: usize,
+    /// Changes that are confirmed, and that the shell has not taken yet.
+    changes: Vec<Change>,
+}
+
+/// The reply to one name in a command that subscribes or unsubscribes.
+#[derive(Debug)]
+pub(super) struct Confirmation {
+    command: &'static str,
+    /// `None` = there was nothing to unsubscribe from.
+    topic: Option<Topic>,
+    /// The subscriptions of the connection afterwards.
+    count: usize,
+}
+
+impl Subscriptions {
+    /// Whether replies could be mistaken for messages, as they can in RESP2.
+    pub(super) fn restricts(&self, version: Version) -> bool {
+        version == Version::Two && !self.topics.is_empty()
+    }
+
+    /// Refuses the commands that a RESP2 subscriber may not send.
+    pub(super) fn check(&self, command: &Command, version: Version) -> Result<(), Refusal> {
+        use Control::{Ping, Quit, Reset, Subscribe, Unsubscribe};
+        if !self.restricts(version)
+            || matches!(
+                command.route,
+                Route::Control(Subscribe | Unsubscribe | Ping | Quit | Reset)
+            )
+        {
+            return Ok(());
+        }
+        let name = command.name;
+        Err(error(&format!(
+            "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
+             are allowed in this context"
+        )))
+    }
+
+    /// SUBSCRIBE and PSUBSCRIBE.
+    pub(super) fn subscribe(
+        &mut self,
+        command: &'static str,
+        arguments: Arguments<'_>,
+    ) -> Result<Body, Refusal> {
+        let topics = topics(command, arguments)?;
+        let new = topics.iter().filter(|topic| !self.topics.contains(topic));
+        if self.bytes + new.map(Topic::bytes).sum::<usize>() > SUBSCRIPTION_BYTES_MAX {
+            return Err(error(&format!(
+                "the subscriptions of a connection may take at most {SUBSCRIPTION_BYTES_MAX} \
+                 bytes; none of these was added"
+            )));
+        }
+        let confirm = |topic: Topic| {
+            self.bytes += if self.topics.insert(topic.clone()) { topic.bytes() } else { 0 };
+            Confirmation { command, topic: Some(topic), count: self.topics.len() }
+        };
+        Ok(Body::Confirmations(topics.into_iter().map(confirm).collect()))
+    }
+
+    /// UNSUBSCRIBE and PUNSUBSCRIBE. Without names they end all subscriptions of their kind.
+    pub(super) fn unsubscribe(
+        &mut self,
+        command: &'static str,
+        arguments: Arguments<'_>,
+    ) -> Result<Body, Refusal> {
+        let mut topics = topics(command, arguments)?;
+        if topics.is_empty() {
+            let is_meant = |topic: &&Topic| topic.is_pattern() == command.starts_with('p');
+            topics = self.topics.iter().filter(is_meant).cloned().collect();
+        }
+        if topics.is_empty() {
+            let nothing = Confirmation { command, topic: None, count: self.topics.len() };
+            return Ok(Body::Confirmations(vec![nothing]));
+        }
+        let confirm = |topic: Topic| {
+            self.bytes -= if self.topics.remove(&topic) { topic.bytes() } else { 0 };
+            Confirmation { command, topic: Some(topic), count: self.topics.len() }
+        };
+        Ok(Body::Confirmations(topics.into_iter().map(confirm).collect()))
+    }
+
+    /// The number of its channels, and of its patterns.
+    pub(super) fn counts(&self) -> (usize, usize) {
+        let patterns = self.topics.range(Topic::Pattern(Bytes::new())..).count();
+        (self.topics.len() - patterns, patterns)
+    }
+
+    /// Ends all subscriptions, for RESET.
+    pub(super) fn reset(&mut self) {
+        (self.topics, self.bytes) = (BTreeSet::new(), 0);
+    }
+
+    /// Looks at an answer before it is encoded.
+    pub(super) fn on_answer(&mut self, body: &Body) {
+        if let Body::Confirmations(confirmations) = body {
+            self.changes.extend(confirmations.iter().filter_map(Confirmation::change));
+        } else if matches!(body, Body::Reset) {
+            self.changes.push(Change::Leave);
+        }
+    }
+
+    pub(super) fn take_changes(&mut self) -> Vec<Change> {
+        std::mem::take(&mut self.changes)
+    }
+}
+
+impl Confirmation {
+    pub(super) fn put(&self, writer: &mut Writer<'_>) {
+        writer.push(3);
+        writer.bulk(self.command.as_bytes());
+        match &self.topic {
+            Some(topic) => writer.bulk(topic.name()),
+            None => writer.null(),
+        }
+        writer.number(crate::wire::check::length(self.count));
+    }
+
+    fn change(&self) -> Option<Change> {
+        let ends = self.command.ends_with("unsubscribe");
+        self.topic.clone().map(if ends { Change::Unsubscribe } else { Change::Subscribe })
+    }
+}
+
+/// Writes a published message.
+pub(super) fn put_message(writer: &mut Writer<'_>, delivery: &Delivery) {
+    if let Some(pattern) = &delivery.pattern {
+        writer.push(4);
+        writer.bulk(b"pmessage");
+        writer.bulk(pattern);
+    } else {
+        writer.push(3);
+        writer.bulk(b"message");
+    }
+    writer.bulk(&delivery.channel);
+    writer.bulk(&delivery.message);
+}
+
+/// The names in a command. They are limited like keys, and copied, because they are kept.
+fn topics(command: &str, arguments: Arguments<'_>) -> Result<Vec<Topic>, Refusal> {
+    let topic = if command.starts_with('p') { Topic::Pattern } else { Topic::Channel };
+    let names = arguments.keys_from(1)?.into_iter();
+    Ok(names.map(|name| topic(Bytes::copy_from_slice(&name.bytes))).collect())
+}

@@ -1,0 +1,329 @@
+//! The storage, memory, anti-entropy and hint gauges that INFO and STATUS report.
+//!
+//! The log and shard threads set the gauges, and client connections read them. Each is an
+//! independent atomic, so an answer is not a consistent snapshot.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::api::Replication;
+use crate::causality::NodeId;
+use crate::cluster::ClockReport;
+use crate::redis::notifications::EventFlags;
+use crate::shard::{HintsHeld, ShardId, SiteLag, SiteLags};
+use crate::wire::diagnostics::{Activity, SlowLog};
+use crate::wire::search::IndexGauges;
+use crate::wire::stats::{CommandStats, RequestCounters, Traffic};
+use crate::wire::{Condition, Conditions, SiteTraffic, SlowLogSettings};
+
+/// The gauge names, in storage order.
+const NAMES: [&str; 20] = [
+    // Segment files, and their bytes.
+    "storage_segments",
+    "storage_file_bytes",
+    // Bytes of records that are the newest of their keys.
+    "storage_live_bytes",
+    // Since startup: bytes appended, bytes rewritten by compactions, and segments compacted.
+    "storage_appended_bytes",
+    "storage_moved_bytes",
+    "storage_segments_compacted",
+    // 1 = a compaction is under way.
+    "storage_compacting",
+    // Log fsyncs since startup.
+    "storage_syncs",
+    // Sealed segments without a sidecar, which recovery would have to read in full.
+    "storage_sidecars_due",
+    // Bytes read by segment scans, and completed scrub rounds, since startup.
+    "storage_surveyed_bytes",
+    "storage_scrubs",
+    // Corrupt regions found at startup, and by the scrub since then.
+    "storage_damaged_places",
+    // 1 = new values are refused because the disk is full.
+    "storage_full",
+    // Records that have been written since the start.
+    "storage_records",
+    // The memory budget, and the memory used by client buffers and by the stores.
+    "memory_budget_bytes",
+    "memory_client_bytes",
+    "memory_store_bytes",
+    // Anti-entropy: partitions in which other replicas are behind, the events they lack, and the
+    // repair rate per second.
+    "sync_partitions_behind",
+    "sync_events_missing",
+    "sync_events_healed_per_second",
+];
+/// The number of anti-entropy gauges, which come last.
+const OF_REPLICAS: usize = 3;
+
+/// The gauges of one node.
+#[derive(Debug, Default)]
+pub struct Gauges {
+    figures: [AtomicU64; NAMES.len()],
+    /// Hinted handoff totals of all shards: hints, bytes, delivered, delivered per second.
+    hints: [AtomicU64; 4],
+    /// What the node knows about the primary, in primary-secondary mode.
+    replication: Mutex<Option<Replication>>,
+    /// Losing values that writes led by this node have dropped since startup.
+    conflicts_dropped: AtomicU64,
+    /// Keys that this node has evicted since startup.
+    evicted_keys: AtomicU64,
+    /// Client connections served since startup.
+    connections: AtomicU64,
+    /// Client connections that a limit has refused.
+    connections_refused: AtomicU64,
+    /// The most memory that clients and stores were seen to use together, in bytes.
+    memory_peak_bytes: AtomicU64,
+    process: Mutex<Process>,
+    /// How the members' clocks compare.
+    clocks: Mutex<ClockReport>,
+    /// Log lines that the process has dropped, as of the last STATUS.
+    log_lines_dropped: AtomicU64,
+    /// The memory that the fullest shard cannot give up, in percent of its budget.
+    memory_fill_percent: AtomicU64,
+    /// The bits of this node's [`Conditions`].
+    conditions: AtomicU8,
+    /// The conditions that other members have reported over links that are still up.
+    member_conditions: Mutex<BTreeMap<NodeId, Conditions>>,
+    /// The state of the search index.
+    pub(crate) index: IndexGauges,
+    /// The bytes sent to each other site.
+    site_traffic: Mutex<BTreeMap<String, Arc<SiteTraffic>>>,
+    /// How far the other sites are behind each shard.
+    site_lags: Mutex<BTreeMap<ShardId, SiteLags>>,
+    /// The request counters of each thread that answers clients.
+    requests: Mutex<Vec<Arc<RequestCounters>>>,
+    pub(crate) slow_log: SlowLog,
+    /// The setting `notify-keyspace-events`, which is fixed at startup.
+    pub(crate) keyspace_events: std::sync::OnceLock<EventFlags>,
+    /// Samples of the recent requests of all those threads.
+    pub(in crate::wire) activity: Arc<Activity>,
+}
+
+/// What the operating system reports about the process; `None` where it reports nothing.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Process {
+    pub id: Option<u32>,
+    pub resident_bytes: Option<u64>,
+    /// The CPU time in user mode and in the kernel, in milliseconds.
+    pub cpu_ms: Option<(u64, u64)>,
+}
+
+impl Gauges {
+    /// The traffic of the clients of all threads.
+    pub(in crate::wire) fn traffic(&self) -> Traffic<u64> {
+        let mut total = Traffic::<u64>::default();
+        for counters in &*self.requests.lock().unwrap_or_else(PoisonError::into_inner) {
+            let Traffic { received_bytes, sent_bytes, hits, misses, blocked } = &counters.traffic;
+            total.received_bytes += received_bytes.get();
+            total.sent_bytes += sent_bytes.get();
+            total.hits += hits.get();
+            total.misses += misses.get();
+            total.blocked += blocked.get();
+        }
+        total
+    }
+
+    pub(in crate::wire) fn process(&self) -> Process {
+        *self.process.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(in crate::wire) fn memory_peak_bytes(&self) -> u64 {
+        self.memory_peak_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Sets the storage and memory gauges, in display order.
+    pub fn set(&self, figures: [u64; NAMES.len() - OF_REPLICAS]) {
+        for (gauge, figure) in self.figures.iter().zip(figures) {
+            gauge.store(figure, Ordering::Relaxed);
+        }
+    }
+
+    /// The conditions of every member that has reported any, and of this node, which is `me`.
+    pub(in crate::wire) fn member_conditions(&self, me: NodeId) -> BTreeMap<NodeId, Conditions> {
+        let mut all = self.member_conditions.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        all.insert(me, self.conditions());
+        all
+    }
+
+    /// Sets the anti-entropy gauges, in display order.
+    pub fn set_divergence(&self, figures: [u64; OF_REPLICAS]) {
+        for (gauge, figure) in self.figures.iter().skip(NAMES.len() - OF_REPLICAS).zip(figures) {
+            gauge.store(figure, Ordering::Relaxed);
+        }
+    }
+
+    /// Applies a change in one shard's hint statistics to the totals.
+    pub fn change_hints(&self, before: HintsHeld, now: HintsHeld) {
+        let figures = |held: HintsHeld| [held.hints, held.bytes, held.delivered, held.per_s];
+        for (gauge, (before, now)) in
+            self.hints.iter().zip(figures(before).into_iter().zip(figures(now)))
+        {
+            gauge.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
+        }
+    }
+
+    /// How far a site is behind this node.
+    pub(in crate::wire) fn site_lag(&self, site: &str) -> Option<SiteLag> {
+        let all = self.site_lags.lock().unwrap_or_else(PoisonError::into_inner);
+        all.values().filter_map(|lags| lags.get(site).copied()).reduce(SiteLag::plus)
+    }
+
+    pub(in crate::wire) fn log_lines_dropped(&self) -> u64 {
+        self.log_lines_dropped.load(Ordering::Relaxed)
+    }
+
+    /// Client connections served since startup.
+    pub(in crate::wire) fn connections(&self) -> u64 {
+        self.connections.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::wire) fn connections_refused(&self) -> u64 {
+        self.connections_refused.load(Ordering::Relaxed)
+    }
+
+    /// Each gauge's name and value.
+    pub(crate) fn figures(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let conditions = Conditions(self.conditions.load(Ordering::Relaxed));
+        let derived = [
+            ("memory_fill_percent", self.memory_fill_percent.load(Ordering::Relaxed)),
+            ("memory_full", conditions.has(Condition::OutOfMemory).into()),
+        ];
+        let figures = self.figures.iter().map(|gauge| gauge.load(Ordering::Relaxed));
+        NAMES.into_iter().zip(figures).chain(derived)
+    }
+}
+
+#[easy_ext::ext(GaugesExt)]
+pub impl Gauges {
+    fn search_index(&self) -> &IndexGauges {
+        &self.index
+    }
+
+    fn configure(&self, slow_log: SlowLogSettings, keyspace_events: EventFlags) {
+        self.slow_log.configure(|settings| *settings = slow_log);
+        self.keyspace_events.get_or_init(|| keyspace_events);
+    }
+
+    /// New request counters for the calling thread, which become part of [`Gauges::requests`].
+    fn add_request_counters(&self) -> Arc<RequestCounters> {
+        let counters = Arc::new(RequestCounters::new(Arc::clone(&self.activity)));
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&counters));
+        counters
+    }
+
+    /// The statistics of every command that was answered since startup, by its name.
+    fn requests(&self) -> BTreeMap<&'static str, CommandStats> {
+        let mut totals = BTreeMap::new();
+        for counters in &*self.requests.lock().unwrap_or_else(PoisonError::into_inner) {
+            counters.add_to(&mut totals);
+        }
+        totals
+    }
+
+    fn set_process(&self, process: Process) {
+        *self.process.lock().unwrap_or_else(PoisonError::into_inner) = process;
+    }
+
+    /// Sets the memory gauges that change without a write.
+    fn set_memory(&self, client_bytes: u64, store_bytes: u64, fill_percent: u64) {
+        let used = self.figures.iter().rev().skip(OF_REPLICAS);
+        for (gauge, figure) in used.zip([store_bytes, client_bytes]) {
+            gauge.store(figure, Ordering::Relaxed);
+        }
+        self.memory_peak_bytes.fetch_max(client_bytes + store_bytes, Ordering::Relaxed);
+        self.memory_fill_percent.store(fill_percent, Ordering::Relaxed);
+    }
+
+    /// Publishes this node's conditions, and returns those that held before.
+    fn set_conditions(&self, now: Conditions) -> Conditions {
+        Conditions(self.conditions.swap(now.0, Ordering::Relaxed))
+    }
+
+    /// What keeps this node from storing writes.
+    fn conditions(&self) -> Conditions {
+        let is_full = self.figure("storage_full") > 0;
+        Conditions(self.conditions.load(Ordering::Relaxed)).with(Condition::DiskFull, is_full)
+    }
+
+    /// Publishes the conditions of the other members.
+    fn set_member_conditions(&self, members: BTreeMap<NodeId, Conditions>) {
+        *self.member_conditions.lock().unwrap_or_else(PoisonError::into_inner) = members;
+    }
+
+    /// Publishes what the node knows about the primary, and returns what it knew before.
+    fn set_replication(&self, now: Option<Replication>) -> Option<Replication> {
+        let mut kept = self.replication.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut kept, now)
+    }
+
+    /// What the node knows about the primary.
+    fn replication(&self) -> Option<Replication> {
+        self.replication.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Publishes how the members' clocks compare.
+    fn set_clocks(&self, report: ClockReport) {
+        *self.clocks.lock().unwrap_or_else(PoisonError::into_inner) = report;
+    }
+
+    /// How the members' clocks compare.
+    fn clocks(&self) -> ClockReport {
+        self.clocks.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The counters of the links to a site.
+    fn site_traffic(&self, site: &str) -> Arc<SiteTraffic> {
+        let mut all = self.site_traffic.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(all.entry(site.to_owned()).or_default())
+    }
+
+    /// Publishes how far the other sites are behind a shard.
+    fn set_site_lags(&self, shard: ShardId, lags: SiteLags) {
+        self.site_lags.lock().unwrap_or_else(PoisonError::into_inner).insert(shard, lags);
+    }
+
+    /// Publishes how many log lines the process has dropped.
+    fn set_log_lines_dropped(&self, count: u64) {
+        self.log_lines_dropped.store(count, Ordering::Relaxed);
+    }
+
+    /// The hints that this node stores, and those it has delivered since startup.
+    fn hints(&self) -> HintsHeld {
+        let [hints, bytes, delivered, per_s] =
+            self.hints.each_ref().map(|gauge| gauge.load(Ordering::Relaxed));
+        HintsHeld { hints, bytes, delivered, per_s }
+    }
+
+    /// Counts a client connection.
+    fn add_connection(&self) {
+        self.connections.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn add_connection_refused(&self) {
+        self.connections_refused.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn add_evicted_keys(&self, count: u64) {
+        self.evicted_keys.fetch_add(count, Ordering::Relaxed);
+    }
+
+    fn evicted_keys(&self) -> u64 {
+        self.evicted_keys.load(Ordering::Relaxed)
+    }
+
+    /// Counts losing values that a shard has dropped.
+    fn add_conflicts_dropped(&self, count: u64) {
+        self.conflicts_dropped.fetch_add(count, Ordering::Relaxed);
+    }
+
+    /// Losing values that writes led by this node have dropped since startup.
+    fn conflicts_dropped(&self) -> u64 {
+        self.conflicts_dropped.load(Ordering::Relaxed)
+    }
+
+    /// The value of the gauge with this name.
+    fn figure(&self, name: &str) -> u64 {
+        self.figures().find(|(other, _)| *other == name).map_or(0, |(_, figure)| figure)
+    }
+}

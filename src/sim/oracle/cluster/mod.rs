@@ -1,0 +1,6 @@
+//! The checks of layouts, Paxos, ring changes and sites.
+
+pub(super) mod layouts;
+pub(super) mod paxos;
+pub(crate) mod ring_watch;
+pub(crate) mod sites;
