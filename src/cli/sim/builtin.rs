@@ -123,8 +123,11 @@ mod tests {
 
     #[test]
     fn every_released_name_still_loads() {
-        let names = include_str!("../../../tests/fixtures/ba1197c/scenario_names.txt");
-        assert_eq!(names.lines().count(), 44);
+        let names = concat!(
+            include_str!("../../../tests/fixtures/ba1197c/scenario_names.txt"),
+            include_str!("../../../tests/fixtures/afe88a1/scenario_names.txt")
+        );
+        assert_eq!(names.lines().count(), 44 + 55);
         for name in names.lines() {
             assert!(crate::cli::sim::source::load(name.as_ref()).is_ok(), "{name}");
         }

@@ -411,6 +411,8 @@ fn every_released_key_still_loads() {
     assert_eq!((regrets, hasty, ends, tries, moves_on), (3, 4, 25, 2, true));
     assert!(scenario.to_toml().contains("\nttl_percent = 25\n"));
     check_round_trip(&scenario);
+    let text = include_str!("../../../../tests/fixtures/afe88a1/scenario.toml");
+    check_round_trip(&Scenario::from_toml(text).unwrap());
 }
 
 #[test]
