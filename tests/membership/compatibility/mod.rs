@@ -4,6 +4,8 @@
 //! `tests/fixtures/record.py` made them. The addresses in their layouts lead nowhere, so the nodes
 //! find one another through their seeds.
 
+mod third_release;
+
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -33,9 +35,10 @@ fn fixture_nodes(release: &str, fixture: &str, count: usize) -> Vec<Node> {
     let first = nodes[0].cluster_port;
     let last = nodes[count - 1].cluster_port;
     for node in &mut nodes {
-        std::fs::create_dir_all(node.data.join("log")).unwrap();
         for (name, bytes) in recorded_files(release, &format!("{fixture}/{}/", node.name)) {
-            std::fs::write(node.data.join(name), bytes).unwrap();
+            let path = node.data.join(name);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, bytes).unwrap();
         }
         if count > 1 {
             node.seed(first);
@@ -51,6 +54,16 @@ pub(crate) fn start_fixture(fixture: &str, count: usize) -> Vec<Node> {
     nodes.iter_mut().for_each(Node::start);
     nodes.iter().for_each(Node::wait_ready);
     nodes
+}
+
+/// A new single node into which the backup of a release has been restored.
+fn restore_backup(release: &str) -> Node {
+    let folder = folder();
+    let path = folder.path().join("backup");
+    std::fs::write(&path, &recorded_files(release, "backup")[0].1).unwrap();
+    let node = Node::cluster(1, &["--partitions", "16"]).remove(0);
+    succeed(&node, &format!("backup restore {} --yes", path.display()));
+    node
 }
 
 /// The format that the MANIFEST of a node states.
@@ -98,7 +111,7 @@ fn in_database_1(node: &Node, id: Option<&str>, commands: &[&[&[u8]]]) -> common
     })
 }
 
-/// Checks what only the recording of the second release wrote.
+/// Checks what the recordings wrote from the second release on.
 fn assert_level_2_data(node: &Node) {
     let words = |command: &[&[u8]]| {
         let reply = in_database_1(node, None, &[command]);
@@ -162,11 +175,7 @@ fn directories_of_the_second_release_open_whole_before_and_after_the_upgrade() {
 
 #[test]
 fn a_backup_of_the_second_release_restores_whole() {
-    let folder = folder();
-    let path = folder.path().join("backup");
-    std::fs::write(&path, &recorded_files("ba1197c", "backup")[0].1).unwrap();
-    let node = &Node::cluster(1, &["--partitions", "16"])[0];
-    succeed(node, &format!("backup restore {} --yes", path.display()));
+    let node = &restore_backup("ba1197c");
     assert_recorded_data(node);
     assert_level_2_data(node);
 }
