@@ -10,6 +10,7 @@ mod afe88a1_paths;
 mod ba1197c_types;
 #[allow(dead_code, reason = "it needs a running node, so it is only compiled")]
 mod client;
+mod embedding;
 #[allow(dead_code, reason = "its main function runs more seeds than a test should")]
 mod lost_update;
 mod paths;
