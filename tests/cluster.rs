@@ -1,42 +1,37 @@
 //! Cluster formation with real processes: bootstrap in every start order, late joiners, clusters
-//! that meet, and node failure, which may delay requests only slightly and briefly.
+//! that meet, and node failure, which must fail no request. Unit tests check in virtual time how
+//! long these take.
 //!
 //! `PEERAGE_FULL=1` starts nodes 3 s apart in all orders. Source: ours.
 
 mod common;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
 
-use common::{Json, Node, cli, full, let_pass, now, printed, wait_at_most, wait_for};
+use common::{Json, Node, cli, full, let_pass, printed, wait_for};
 use serde_json::{Value, json};
-
-/// Time limit for bootstrap after the last node has started.
-const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[test]
 fn three_nodes_in_a_seed_ring_bootstrap_in_every_start_order() {
     let orders = [[0, 1, 2], [2, 1, 0], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1]];
     let gap = if full() { Duration::from_secs(3) } else { Duration::from_millis(300) };
     for order in orders.iter().take(if full() { 6 } else { 2 }) {
-        let took = bootstrap_in_a_ring(order, gap);
-        println!(
-            "PASS three in a ring, order {order:?}: bootstrapped {took:.1?} after the last start"
-        );
+        bootstrap_in_a_ring(order, gap);
     }
 }
 
 #[test]
 fn five_nodes_in_a_seed_ring_form_one_cluster() {
     let gap = if full() { Duration::from_secs(3) } else { Duration::from_millis(100) };
-    let took = bootstrap_in_a_ring(&[3, 0, 4, 2, 1], gap);
-    println!("PASS five in a ring: bootstrapped {took:.1?} after the last start");
+    bootstrap_in_a_ring(&[3, 0, 4, 2, 1], gap);
 }
 
-/// Starts nodes that each have the next one as their seed, and returns how long bootstrap took.
-fn bootstrap_in_a_ring(order: &[usize], gap: Duration) -> Duration {
+/// Starts nodes that each have the next one as their seed, and checks that they form one cluster.
+fn bootstrap_in_a_ring(order: &[usize], gap: Duration) {
     let mut nodes = Node::several(order.len());
     let ports: Vec<u16> = nodes.iter().map(|node| node.cluster_port).collect();
     for (index, node) in nodes.iter_mut().enumerate() {
@@ -48,12 +43,7 @@ fn bootstrap_in_a_ring(order: &[usize], gap: Duration) -> Duration {
         }
         nodes[index].start();
     }
-    let last_start = now();
-    for node in &nodes {
-        let left = BOOTSTRAP_TIMEOUT.saturating_sub(last_start.elapsed());
-        node.wait_ready_at_most(left.max(Duration::from_secs(1)));
-    }
-    let took = last_start.elapsed();
+    nodes.iter().for_each(Node::wait_ready);
     let statuses: Vec<Value> = nodes.iter().map(Node::status).collect();
     let clusters: BTreeSet<&str> = statuses.iter().map(cluster_of).collect();
     assert_eq!(clusters.len(), 1, "one cluster: {statuses:#?}");
@@ -64,7 +54,6 @@ fn bootstrap_in_a_ring(order: &[usize], gap: Duration) -> Duration {
         }
     }
     serves_everywhere(&nodes);
-    took
 }
 
 #[test]
@@ -197,71 +186,49 @@ fn a_cluster_that_was_killed_comes_back_as_the_same_one() {
 }
 
 #[test]
-fn a_dead_node_delays_requests_briefly_and_then_not_at_all() {
-    check_failover_latency(Node::kill);
+fn a_dead_node_is_detected_and_fails_no_request() {
+    check_failover(Node::kill);
 }
 
 /// A stopped process looks like a machine that lost power: its connections stay open, and only a
 /// timeout reveals the failure.
 #[test]
-fn a_silent_node_delays_requests_briefly_and_then_not_at_all() {
-    check_failover_latency(|node| node.signal("-STOP"));
+fn a_silent_node_is_detected_and_fails_no_request() {
+    check_failover(|node| node.signal("-STOP"));
 }
 
-fn check_failover_latency(die: impl FnOnce(&mut Node)) {
+fn check_failover(die: impl FnOnce(&mut Node)) {
     let mut nodes = Node::cluster(3, &[]);
     let stop = Arc::new(AtomicBool::new(false));
-    let calls = Arc::new(Mutex::new(Vec::new()));
+    let served = Arc::new(AtomicUsize::new(0));
     let writers: Vec<_> = (0..4)
         .map(|writer| {
-            let (stop, calls) = (Arc::clone(&stop), Arc::clone(&calls));
+            let (stop, served) = (Arc::clone(&stop), Arc::clone(&served));
             let port = nodes[writer % 2].port;
-            std::thread::spawn(move || ask_until(&stop, &calls, port, writer))
+            std::thread::spawn(move || ask_until(&stop, &served, port, writer))
         })
         .collect();
-    let enough = |since: Instant, count: usize| {
-        let calls = calls.lock().expect("no writer panics while it holds the calls");
-        (calls.iter().filter(|call: &&Call| call.begun >= since).count() >= count).then_some(())
+    let wait_served = |count: usize| {
+        let wanted = served.load(Ordering::Relaxed) + count;
+        wait_for("requests to be served", || {
+            assert!(!writers.iter().any(JoinHandle::is_finished), "a request has failed");
+            (served.load(Ordering::Relaxed) >= wanted).then_some(())
+        });
     };
-    let start = now();
-    wait_for("requests before the death", || enough(start, 300));
+    wait_served(300);
     die(&mut nodes[2]);
-    let death = now();
-    let after = death + Duration::from_secs(2);
-    wait_for("requests two seconds after the death", || enough(after, 600));
+    for node in &nodes[..2] {
+        node.wait_unreachable(&nodes[2]);
+    }
+    wait_served(600);
     stop.store(true, Ordering::Relaxed);
     for writer in writers {
-        writer.join().expect("a writer does not panic");
+        writer.join().expect("no request fails");
     }
-    let calls = calls.lock().expect("every writer has ended");
-    let failed: Vec<_> = calls.iter().filter(|call| !call.ok).collect();
-    assert!(failed.is_empty(), "the others go on without it: {:#?}", failed.first());
-    let slowest = calls.iter().map(|call| call.took).max().expect("there were calls");
-    assert!(slowest < Duration::from_millis(1_500), "one request took {slowest:?}");
-    let slow = Duration::from_millis(150);
-    let late: Vec<_> = calls.iter().filter(|call| call.begun >= after).collect();
-    let slow_late = late.iter().filter(|call| call.took > slow).count();
-    println!(
-        "PASS {} requests, the slowest took {slowest:.0?}; of {} begun two seconds after the \
-         death {slow_late} took more than {slow:?}",
-        calls.len(),
-        late.len()
-    );
-    // If the dead node were still asked, every third key would wait for it. A busy machine may slow
-    // a few requests.
-    assert!(slow_late * 20 <= late.len(), "{slow_late} of {} were slow", late.len());
 }
 
-#[derive(Debug)]
-struct Call {
-    begun: Instant,
-    took: Duration,
-    ok: bool,
-    #[expect(dead_code, reason = "shown when the test fails")]
-    reply: String,
-}
-
-fn ask_until(stop: &AtomicBool, calls: &Mutex<Vec<Call>>, port: u16, writer: usize) {
+/// The requests keep their default timeouts, so one that waits for the dead node fails.
+fn ask_until(stop: &AtomicBool, served: &AtomicUsize, port: u16, writer: usize) {
     let mut client = Json::open(port);
     let mut turn = 0_u64;
     while !stop.load(Ordering::Relaxed) {
@@ -272,15 +239,9 @@ fn ask_until(stop: &AtomicBool, calls: &Mutex<Vec<Call>>, port: u16, writer: usi
         } else {
             json!({"cmd": "GET", "key": key})
         };
-        let begun = now();
         let reply = client.call(&request);
-        let call = Call {
-            begun,
-            took: begun.elapsed(),
-            ok: reply["ok"] == true || reply["error"] == "Key not found",
-            reply: reply.to_string(),
-        };
-        calls.lock().expect("no writer panics while it holds the calls").push(call);
+        assert!(reply["ok"] == true || reply["error"] == "Key not found", "{request}: {reply}");
+        served.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -300,6 +261,7 @@ fn addresses_that_others_could_reach_are_refused_with_the_reason() {
 
 /// Checks that every node accepts writes and reads every write.
 fn serves_everywhere(nodes: &[Node]) {
+    Node::wait_connected(nodes);
     for (writer, node) in nodes.iter().enumerate() {
         let mut client = node.json();
         for number in 0..20 {
@@ -318,11 +280,6 @@ fn serves_everywhere(nodes: &[Node]) {
             }
         }
     }
-    wait_at_most(BOOTSTRAP_TIMEOUT, "every node to reach every other", || {
-        let reached =
-            |status: &Value| members(status).iter().all(|member| member["reachable"] == true);
-        nodes.iter().all(|node| reached(&node.status())).then_some(())
-    });
 }
 
 fn members(status: &Value) -> &Vec<Value> {

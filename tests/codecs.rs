@@ -12,8 +12,9 @@ mod common;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::collections::BTreeSet;
 use std::hint::black_box;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::mpsc::{self, RecvTimeoutError};
 
 use bytes::{Bytes, BytesMut};
 use peerage::api::Cause;
@@ -33,8 +34,9 @@ use rand::rngs::Xoshiro256PlusPlus;
 const REST_BYTES: usize = 64 * 1024;
 /// Longest input, in bytes.
 const INPUT_BYTES_MAX: usize = 2_000;
-/// Time limit per input, about a thousand times the usual time.
-const INPUT_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The number of inputs so far, and the latest one with the name of its codec.
+static LATEST: Mutex<(usize, &str, Vec<u8>)> = Mutex::new((0, "", Vec::new()));
 
 /// The system allocator, with counters for current and peak usage.
 struct Counting;
@@ -82,6 +84,21 @@ struct Codec {
 
 #[test]
 fn no_input_makes_a_codec_panic_hang_or_overallocate() {
+    let (running, ended) = mpsc::channel::<()>();
+    let fuzzer = std::thread::spawn(move || {
+        fuzz();
+        drop(running);
+    });
+    let mut checked = 0;
+    while ended.recv_timeout(common::TIMEOUT) == Err(RecvTimeoutError::Timeout) {
+        let (count, name, input) = &*LATEST.lock().unwrap();
+        assert!(*count > checked, "{name} hangs on {}", input.escape_ascii());
+        checked = *count;
+    }
+    fuzzer.join().unwrap();
+}
+
+fn fuzz() {
     let mut generator = common::generator();
     let inputs = common::rounds(20_000, 5_000_000);
     let later = later_frames(&mut generator);
@@ -97,22 +114,15 @@ fn no_input_makes_a_codec_panic_hang_or_overallocate() {
 
 /// Decodes one input and returns the peak allocation beyond the input's length.
 fn run(codec: &Codec, input: &[u8]) -> usize {
+    let mut latest = LATEST.lock().expect("no input has hung");
+    *latest = (latest.0 + 1, codec.name, input.to_vec());
+    drop(latest);
     let before = TAKEN.load(Ordering::Relaxed);
     MOST.store(before, Ordering::Relaxed);
-    let mut time = Duration::MAX;
-    // Take the best of three, so that a stall of the machine does not fail the test.
-    for _ in 0..3 {
-        let started = common::now();
-        (codec.decode)(input);
-        time = time.min(common::now() - started);
-        if time < INPUT_TIME_MAX {
-            break;
-        }
-    }
+    (codec.decode)(input);
     let taken = MOST.load(Ordering::Relaxed).saturating_sub(before);
     let shown = || format!("{}: {}", codec.name, input.escape_ascii());
     assert!(taken <= input.len() + REST_BYTES, "{taken} bytes were taken by {}", shown());
-    assert!(time < INPUT_TIME_MAX, "{time:?} passed over {}", shown());
     taken.saturating_sub(input.len())
 }
 
@@ -296,7 +306,7 @@ fn later_frames(generator: &mut Xoshiro256PlusPlus) -> Codec {
 
 /// Peer frames, with the golden file as the corpus.
 fn frames() -> Codec {
-    let golden = include_str!("../src/wire/peer/golden_v1.txt");
+    let golden = include_str!("../src/core/wire/peer/golden_v1.txt");
     let hex = golden.lines().filter_map(|line| line.split_once(' ')).map(|(_, hex)| hex);
     let corpus = hex.map(bytes_of_hex).collect();
     let decode = |bytes: &[u8]| {

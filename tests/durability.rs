@@ -51,20 +51,20 @@ fn other_nodes_finish_the_batch_of_a_dead_coordinator() {
         client.send(format!("{}\n", json!({"cmd": "BULK_SET", "items": items})).as_bytes());
         common::let_pass(Duration::from_millis(u64::try_from(round).unwrap()));
         nodes[0].kill();
-        let since = common::now();
+        // A node has read all that the coordinator sent when it finds the link closed.
+        for node in &nodes[1..] {
+            node.wait_unreachable(&nodes[0]);
+        }
         let mut other = nodes[1].json();
         let mut read =
             || keys.iter().filter(|key| load::read_number(&mut other, key, "quorum") > 0).count();
-        common::let_pass(Duration::from_millis(1_500));
-        let mut found = read();
-        while found % keys.len() != 0 && common::now() < since + load::FINISHED_WITHIN {
-            common::let_pass(Duration::from_millis(100));
-            found = read();
-        }
-        assert!(found == 0 || found == keys.len(), "round {round}: {found} keys are there");
+        let what = format!("all or none of the keys of round {round}");
+        let found = common::wait_at_most(load::FINISHED_WITHIN, &what, || {
+            Some(read()).filter(|&found| found == 0 || found == keys.len())
+        });
         whole += usize::from(found > 0);
         nodes[0].start();
-        nodes[0].wait_ready();
+        Node::wait_connected(&nodes);
     }
     println!("PASS {rounds} coordinators killed: {whole} bulks whole, the others never were");
 }
@@ -223,7 +223,7 @@ fn write_bulks(port: u16, group: &str, count: usize) {
             .iter()
             .map(|key| json!({"key": key, "value": number.to_string()}))
             .collect();
-        let reply = client.call(&json!({"cmd": "BULK_SET", "items": items}));
+        let reply = client.call(&json!({"cmd": "BULK_SET", "items": items, "timeout_ms": 15_000}));
         assert_eq!(reply["ok"], true, "{reply}");
         assert_ne!(reply["isolated"], false, "{reply}");
     }
@@ -238,7 +238,7 @@ fn read_in_turn(port: u16, group: &str, done: &AtomicBool, reads: &AtomicUsize) 
     while !done.load(Ordering::Relaxed) {
         turn += 1;
         let key = &keys[(turn * 3 + turn / keys.len()) % keys.len()];
-        let reply = client.call(&json!({"cmd": "GET", "key": key}));
+        let reply = client.call(&json!({"cmd": "GET", "key": key, "timeout_ms": 15_000}));
         let found = reply["value"].as_str().map_or(0, |text| text.parse().expect("a number"));
         if found < newest {
             wrong.push(format!("{key} shows {found} after {newest} was seen"));
@@ -260,7 +260,7 @@ fn a_stopped_node_exits_cleanly_and_keeps_everything() {
     assert!(nodes[0].stop().success(), "SIGTERM ends the process with 0");
     nodes[0].start();
     nodes[0].wait_ready();
-    assert_eq!(nodes[0].json().call(&json!({"cmd": "COUNT"}))["count"], 100);
+    assert_eq!(nodes[0].json().call(&json!({"cmd": "COUNT", "timeout_ms": 15_000}))["count"], 100);
 }
 
 /// Index files (sidecars) are derived data: if they are empty, truncated or missing, recovery reads
@@ -313,7 +313,11 @@ fn a_start_without_sidecars_or_with_empty_ones_finds_everything() {
         node.start();
         node.wait_ready();
         let mut client = node.json();
-        assert_eq!(client.call(&json!({"cmd": "COUNT"}))["count"], KEYS - 1, "round {round}");
+        assert_eq!(
+            client.call(&json!({"cmd": "COUNT", "timeout_ms": 15_000}))["count"],
+            KEYS - 1,
+            "round {round}"
+        );
         let reply = client.call(&json!({"cmd": "GET", "key": "k0"}));
         assert_eq!(reply["error"], "Key not found", "round {round}: {reply}");
         for key in (1..KEYS).step_by(7) {
@@ -456,7 +460,7 @@ fn a_full_disk_refuses_values_takes_deletes_and_loses_nothing() {
     node.start();
     node.wait_ready();
     let mut client = node.json();
-    assert_eq!(client.call(&json!({"cmd": "COUNT"}))["count"], kept - 1);
+    assert_eq!(client.call(&json!({"cmd": "COUNT", "timeout_ms": 15_000}))["count"], kept - 1);
     for number in 1..kept {
         let reply = client.call(&json!({"cmd": "GET", "key": format!("k{number}")}));
         assert_eq!(reply["value"], value.as_str(), "k{number} is lost");

@@ -64,7 +64,7 @@ fn fidelity_of_ten_thousand_random_keys_and_values_in_both_protocols() {
             assert!(resp.reply() == Value::Bulk(value.clone()), "RESP changed {}", show(key));
         }
     }
-    let count = json.call(&json!({"cmd": "COUNT"}));
+    let count = json.call(&json!({"cmd": "COUNT", "timeout_ms": 15_000}));
     assert_eq!(count["count"], PAIRS, "{count}");
     println!("PASS {PAIRS} keys and values, {large} of 1 MiB, byte-identical in both protocols");
 }

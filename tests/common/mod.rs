@@ -2,7 +2,7 @@
 //!
 //! Invariants: ports are free, never fixed; every wait has a deadline and names what it waited for;
 //! every process is killed by its own pid when its [`Node`] is dropped; and the only sleep in all
-//! tests is the one in [`wait_for`]. Source: ours.
+//! tests is the one in [`let_pass`]. Source: ours.
 
 #![allow(dead_code, unused_imports, reason = "each test binary uses a part of this")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test panics on what it does not name")]
@@ -65,7 +65,6 @@ pub(crate) fn wait_for<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
 }
 
 /// Polls until `poll` returns something, and panics with `what` after `timeout`.
-#[expect(clippy::disallowed_methods, reason = "polling a process has no event to wait for")]
 pub(crate) fn wait_at_most<T>(
     timeout: Duration,
     what: &str,
@@ -77,14 +76,15 @@ pub(crate) fn wait_at_most<T>(
             return found;
         }
         assert!(now() < deadline, "waited {timeout:?} in vain for: {what}");
-        std::thread::sleep(Duration::from_millis(20));
+        let_pass(Duration::from_millis(20));
     }
 }
 
-/// Sleeps for `span`: for staggered starts and for load of a given duration.
+/// Sleeps for `span`: to pace a loop, to time a fault, or to show that something does not happen.
+/// A test must pass however much longer this takes, and however little the nodes do meanwhile.
+#[expect(clippy::disallowed_methods, reason = "polling a process has no event to wait for")]
 pub(crate) fn let_pass(span: Duration) {
-    let end = now() + span;
-    wait_at_most(span + TIMEOUT, "time to pass", || (now() >= end).then_some(()));
+    std::thread::sleep(span);
 }
 
 /// A free port below the ephemeral range, so that no outgoing connection can take it before the

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value as JsonValue, json};
 use tempfile::TempDir;
 
-use super::{Json, Resp, TIMEOUT, binary, folder, free_port, wait_at_most};
+use super::{Json, Resp, TIMEOUT, binary, folder, free_port, wait_at_most, wait_for};
 
 const SEGMENT_BYTES: &str = "16777216";
 
@@ -63,10 +63,30 @@ impl Node {
             }
             node.start();
         }
-        for node in &nodes {
-            node.wait_ready();
-        }
+        Self::wait_connected(&nodes);
         nodes
+    }
+
+    /// Waits until each node is ready and reaches the others. A ready node may reach only a
+    /// majority of one replica set.
+    pub(crate) fn wait_connected(nodes: &[Self]) {
+        nodes.iter().for_each(Self::wait_ready);
+        wait_for("every node to reach every other", || {
+            let reaches_all = |node: &Self| nodes.iter().all(|other| node.reaches(other));
+            nodes.iter().all(reaches_all).then_some(())
+        });
+    }
+
+    /// Waits until this node has noticed that `other` is gone.
+    pub(crate) fn wait_unreachable(&self, other: &Self) {
+        let what = format!("{} to find {} unreachable", self.name, other.name);
+        wait_for(&what, || (!self.reaches(other)).then_some(()));
+    }
+
+    fn reaches(&self, other: &Self) -> bool {
+        let status = self.status();
+        let mut members = status["members"].as_array().into_iter().flatten();
+        members.any(|member| member["name"] == other.name && member["reachable"] == true)
     }
 
     /// Adds a seed by its cluster port.

@@ -58,6 +58,12 @@ impl Value {
         }
     }
 
+    /// Whether this is an error that a stalled node can cause.
+    pub(crate) fn is_transient(&self) -> bool {
+        let Self::Error(text) = self else { return false };
+        text.starts_with("UNKNOWN") || text.starts_with("UNAVAILABLE") || text.contains("timed out")
+    }
+
     /// A bulk string.
     pub(crate) fn text(text: &str) -> Self {
         Self::Bulk(text.as_bytes().to_vec())
@@ -87,6 +93,11 @@ impl Resp {
     pub(crate) fn say(&mut self, line: &str) -> Value {
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         self.call(&words)
+    }
+
+    /// Sends a command that is safe to repeat, until its reply is not a transient error.
+    pub(crate) fn say_with_retries(&mut self, line: &str) -> Value {
+        super::wait_for(line, || Some(self.say(line)).filter(|reply| !reply.is_transient()))
     }
 
     /// Sends a command; `None` when the connection is gone.

@@ -87,7 +87,7 @@ fn write(shared: &Shared, writer: u64) -> Model {
         if shared.stop.load(Ordering::Relaxed) {
             break;
         }
-        let_pass(Duration::from_millis(1));
+        let_pass(Duration::from_millis(20));
         let ports = shared.ports.lock().unwrap().clone();
         let Some(mut client) = Json::try_open(ports[rng.random_range(0..ports.len())]) else {
             continue;

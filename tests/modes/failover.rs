@@ -105,11 +105,9 @@ fn the_primary_is_killed_ten_times_under_load_and_nothing_acknowledged_is_lost()
         for _ in 0..10 {
             let (old, old_term) = primary(&nodes);
             nodes[old].kill();
-            let killed = now();
             let (_, term) = primary_among(&nodes, &others(old));
             assert!(term > old_term);
             load.wait_for_progress();
-            println!("term {term}: service returned after {:?}", now() - killed);
             nodes[old].start();
         }
     });

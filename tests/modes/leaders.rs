@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::thread;
 
 use crate::common::disk::SmallDisk;
-use crate::common::{Node, Resp, Value, wait_for};
+use crate::common::{Node, Resp, Value, skip, wait_for};
 use crate::{StopOnDrop, cluster, members, primary};
 
 const COUNTERS: usize = 20;
@@ -48,7 +48,7 @@ fn a_rolling_restart_fails_no_increment_and_repeats_none() {
                 clients.map(|client| client.join().unwrap()).iter().sum::<usize>()
             });
             nodes[victim].start();
-            nodes.iter().for_each(Node::wait_ready);
+            Node::wait_connected(&nodes);
         }
         assert_eq!(total(&nodes[0]), acknowledged);
     }
@@ -57,13 +57,12 @@ fn a_rolling_restart_fails_no_increment_and_repeats_none() {
 #[test]
 fn a_primary_with_a_full_disk_steps_down() {
     let Some(disk) = SmallDisk::mount(24) else {
-        println!("skipped: mounting a small disk needs root");
-        return;
+        return skip("mounting a small disk needs root");
     };
     let mut nodes = members(3, &["--segment-bytes", "1MiB"]);
     nodes[0].data = disk.path().join("data");
     nodes.iter_mut().for_each(Node::start);
-    nodes.iter().for_each(Node::wait_ready);
+    Node::wait_connected(&nodes);
     assert_eq!(primary(&nodes).0, 0);
     let (mut client, value) = (nodes[1].resp(), vec![b'v'; 200_000]);
     for key in 0..150 {

@@ -40,7 +40,7 @@ fn members(count: usize, options: &[&str]) -> Vec<Node> {
 fn cluster(options: &[&str]) -> Vec<Node> {
     let mut nodes = members(3, options);
     nodes.iter_mut().for_each(Node::start);
-    nodes.iter().for_each(Node::wait_ready);
+    Node::wait_connected(&nodes);
     nodes
 }
 

@@ -28,7 +28,7 @@ impl Mirror {
     fn apply(&mut self, reply: &Value) -> bool {
         let Some(events) = reply["events"].as_array() else {
             assert!(
-                ["unavailable", "timeout"].contains(&reply["code"].as_str().unwrap()),
+                ["unavailable", "timed_out"].contains(&reply["code"].as_str().unwrap()),
                 "{reply}"
             );
             return false;

@@ -69,7 +69,7 @@ fn a_later_set_wins_through_a_node_that_missed_a_write_from_a_faster_clock() {
     let folder = folder();
     let mut nodes = Node::cluster(3, &["--partitions", "16"]);
     let _process = restart_with_shifted_clock(&mut nodes[0], folder.path(), 30);
-    nodes.iter().for_each(Node::wait_ready);
+    Node::wait_connected(&nodes);
     assert!(nodes[2].stop().success());
     let keys: Vec<String> = (0..100).map(|number| format!("k{number}")).collect();
     let mut fast = nodes[0].resp();

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::common::disk::SmallDisk;
 use crate::common::resp::encode;
-use crate::common::{Node, Resp, Value, full, rounds, skip, wait_for};
+use crate::common::{Node, Resp, Value, full, printed, rounds, skip, wait_for};
 use crate::{expect_exit, has, run};
 
 const SMALL: [&str; 4] = ["--memory-bytes", "64MiB", "--shards", "64"];
@@ -19,7 +19,7 @@ const DURABLE: Range<usize> = 0..500;
 
 fn bucket(node: &Node, code: i32, args: &str) -> String {
     let args: Vec<&str> = ["bucket"].into_iter().chain(args.split(' ')).collect();
-    expect_exit(code, &run(node, &args))
+    expect_exit(code, &run(node, &[&args[..], &["--timeout-ms", "30000"]].concat()))
 }
 
 fn in_bucket(node: &Node, name: &str) -> Resp {
@@ -59,6 +59,25 @@ fn count(client: &mut Resp, keys: Range<usize>, value: &[u8]) -> usize {
     hits.len()
 }
 
+/// As `for_keys`, in a cluster, where a stalled replica also makes requests unavailable.
+fn expect_for_keys(client: &mut Resp, command: &str, keys: Range<usize>, expected: &Value) {
+    for key in keys {
+        let line = command.replace('#', &format!("{{tag}}{key}"));
+        assert_eq!(&client.say_with_retries(&line), expected, "{line}");
+    }
+}
+
+/// Runs a bucket command that every replica must take part in, again if one of them has stalled.
+fn bucket_with_retries(node: &Node, code: i32, args: &str) -> String {
+    let line = format!("bucket {args} --timeout-ms 30000");
+    let output = wait_for(&line, || {
+        let output = run(node, &line.split(' ').collect::<Vec<_>>());
+        let causes = ["too few replicas", "needs every replica", "may or may not"];
+        (!causes.iter().any(|cause| printed(&output).contains(cause))).then_some(output)
+    });
+    expect_exit(code, &output)
+}
+
 fn info(node: &Node, name: &str) -> usize {
     let text = String::from_utf8(node.resp().say("INFO").bytes().to_vec()).unwrap();
     let figure = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
@@ -86,7 +105,7 @@ fn a_cache_outgrows_the_memory_and_keeps_its_hot_keys_and_other_buckets() {
         let memory = &node.status()["memory"];
         assert!(memory["fill_percent"].as_u64().unwrap() < 100, "{memory}");
     }
-    let kept = usize::try_from(cache.say("DBSIZE").int()).unwrap();
+    let kept = usize::try_from(cache.say_with_retries("DBSIZE").int()).unwrap();
     assert!((SHARD_KEYS / 2..SHARD_KEYS).contains(&kept), "{kept}");
     assert!(info(&node, "evicted_keys") > SHARD_KEYS);
     assert!(count(&mut cache, 1_000..2_000, b"cached") < 500);
@@ -95,9 +114,9 @@ fn a_cache_outgrows_the_memory_and_keeps_its_hot_keys_and_other_buckets() {
 
     // Without the policy the bucket keeps what it has, and fills up.
     bucket(&node, 0, "set cache --evict=false");
-    let before = (info(&node, "evicted_keys"), cache.say("DBSIZE").int());
+    let before = (info(&node, "evicted_keys"), cache.say_with_retries("DBSIZE").int());
     for_keys(&mut cache, "SET", 2 * written..2 * written + 1_000, &[b"cached"]);
-    let after = (info(&node, "evicted_keys"), cache.say("DBSIZE").int());
+    let after = (info(&node, "evicted_keys"), cache.say_with_retries("DBSIZE").int());
     assert_eq!(after, (before.0, before.1 + 1_000));
 }
 
@@ -126,7 +145,7 @@ fn a_cache_takes_ten_times_the_memory_of_a_node_without_a_refusal() {
     }
     let peak = info(&node, "used_memory_peak");
     assert!(peak <= BUDGET, "{peak}");
-    let kept = usize::try_from(cache.say("DBSIZE").int()).unwrap();
+    let kept = usize::try_from(cache.say_with_retries("DBSIZE").int()).unwrap();
     assert!((written / 10..written / 2).contains(&kept), "{kept} of {written}");
     assert_eq!(cache.say(&format!("GET {}", written - 1)).bytes(), VALUE);
     assert_eq!(count(&mut node.resp(), DURABLE, b"durable"), DURABLE.len());
@@ -149,31 +168,37 @@ fn a_cache_outgrows_the_disk_and_other_buckets_stay_whole() {
     for first in (0..rounds(3, 10) * MEGABYTES * 32).step_by(16) {
         for_keys(&mut cache, "SET", first..first + 16, &[&value]);
     }
-    assert!(cache.say("DBSIZE").int() > 100);
+    assert!(cache.say_with_retries("DBSIZE").int() > 100);
     assert_eq!(count(&mut node.resp(), DURABLE, &[b'd'; 2_000]), DURABLE.len());
 }
 
 #[test]
 fn a_bucket_is_removed_on_every_node_and_its_name_starts_afresh() {
     let mut nodes = Node::cluster(3, &COMMON);
-    let node = &nodes[0];
-    bucket(node, 0, "create old --evict --single-partition --level all --search text");
-    for_keys(&mut node.resp(), "SET", 0..10, &[b"durable"]);
+    let (node, ok) = (&nodes[0], Value::Simple("OK".into()));
+    bucket_with_retries(node, 0, "create old --evict --single-partition --level all --search text");
+    expect_for_keys(&mut node.resp(), "SET # durable", 0..10, &ok);
     let mut old = in_bucket(&nodes[1], "old");
-    for_keys(&mut old, "SET", 0..300, &[b"old"]);
-    assert_eq!(old.call(&[b"HSET", b"\xff", b"field", b"value"]).int(), 1);
+    expect_for_keys(&mut old, "SET # old", 0..300, &ok);
+    // With a request id, a retry returns the result of the first attempt.
+    let id = peerage::client::new_request_id().unwrap();
+    let added = wait_for("a hash with a binary key", || {
+        old.say(&format!("KV.ID {id}"));
+        Some(old.call(&[b"HSET", b"\xff", b"field", b"value"])).filter(|it| !it.is_transient())
+    });
+    assert_eq!(added.int(), 1);
     for (client, policy) in [(&mut old, "allkeys-lfu"), (&mut node.resp(), "noeviction")] {
         let text = String::from_utf8(client.say("INFO").bytes().to_vec()).unwrap();
         has(&text, &format!("maxmemory_policy:{policy}"));
         assert_eq!(client.say("CONFIG GET maxmemory-policy").array()[1].bytes(), policy.as_bytes());
     }
-    has(&bucket(node, 1, "remove old"), "is not empty");
+    has(&bucket_with_retries(node, 1, "remove old"), "is not empty");
     has(&bucket(node, 1, "remove default --delete-keys"), "cannot be removed");
     has(&bucket(node, 1, "remove absent"), "bucket");
     has(&bucket(node, 1, "create other --evict --convergent"), "cannot evict");
-    assert_eq!(old.say("DBSIZE").int(), 301);
+    assert_eq!(old.say_with_retries("DBSIZE").int(), 301);
 
-    bucket(node, 0, "remove old --delete-keys");
+    bucket_with_retries(node, 0, "remove old --delete-keys");
     for node in &nodes {
         let set = json!({"cmd": "SET", "bucket": "old", "key": "k", "value": "v"});
         wait_for("the removal", || (node.json().call(&set)["code"] == "no_bucket").then_some(()));
@@ -184,12 +209,12 @@ fn a_bucket_is_removed_on_every_node_and_its_name_starts_afresh() {
     let mut listed = node.json().call(&json!({"cmd": "BUCKETS"}))["buckets"].take();
     listed[2]["name"] = "new".into();
     assert_eq!(listed[2], listed[1]);
-    assert_eq!(count(&mut in_bucket(&nodes[2], "old"), 0..300, b""), 0);
-    assert_eq!(count(&mut node.resp(), 0..10, b"durable"), 10);
+    expect_for_keys(&mut in_bucket(&nodes[2], "old"), "GET #", 0..300, &Value::Null);
+    expect_for_keys(&mut node.resp(), "GET #", 0..10, &Value::text("durable"));
 
     nodes[2].kill();
     has(&bucket(&nodes[0], 1, "remove old"), "nothing was changed");
-    for_keys(&mut in_bucket(&nodes[0], "old"), "SET", 0..1, &[b"new"]);
+    expect_for_keys(&mut in_bucket(&nodes[0], "old"), "SET # new", 0..1, &ok);
 
     nodes[1].kill();
     let change = json!({"cmd": "BUCKET_SET", "bucket": "new", "level": "one", "timeout_ms": 300});

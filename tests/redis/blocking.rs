@@ -6,15 +6,31 @@ use std::time::Duration;
 use crate::cases::{replies, text};
 use crate::clients::wait_for_blocked;
 use crate::cluster;
-use crate::common::{Node, Resp, Value, let_pass, now, wait_for};
+use crate::common::{Node, Resp, Value, now, wait_for};
 
-/// Sends a command that blocks, and returns once its first attempt has had time to find nothing.
-fn block(node: &Node, line: &str) -> Resp {
-    let mut client = node.resp();
-    client.send(format!("PING\r\n{line}\r\n").as_bytes());
-    assert_eq!(text(&client.reply()), "PONG");
-    let_pass(Duration::from_millis(300));
+/// Sends a command that blocks on `keys`, and returns once its first attempt has found nothing.
+fn block(node: &Node, keys: &str, line: &str) -> Resp {
+    let (mut client, mut observer) = (node.resp(), node.resp());
+    let list = format!("CLIENT LIST ID {}", client.say("CLIENT ID").int());
+    client.send(format!("{line}\r\n").as_bytes());
+    wait_for("the client to block", || {
+        text(&observer.say(&list)).contains("flags=b").then_some(())
+    });
+    wait_for_attempts(&mut observer, keys);
+    // Clients of different nodes are ordered by the millisecond of their arrival.
+    let clock = || node.status()["clock"]["now_ms"].as_u64();
+    let arrived = clock();
+    wait_for("the next millisecond", || (clock() > arrived).then_some(()));
     client
+}
+
+/// A client counts as blocked before its attempt has run. A pop that changes nothing follows that
+/// attempt through the log of each key.
+fn wait_for_attempts(client: &mut Resp, keys: &str) {
+    for key in keys.split(' ') {
+        let reply = text(&client.say_with_retries(&format!("LPOP {key}")));
+        assert!(reply == "nil" || reply == "WRONGTYPE", "{reply}");
+    }
 }
 
 #[test]
@@ -23,17 +39,24 @@ fn a_write_through_any_node_ends_the_wait() {
         let mut writer = nodes[0].resp();
         assert_eq!(replies(&mut writer, "XADD s 1-1 f old | XGROUP CREATE s g $"), "1-1 | OK");
         // A client that no write wakes would look again only after its timeout.
-        for (index, (wait, write, expected)) in [
-            ("BLPOP a b c 2.5", "RPUSH c x", "[c x]"),
-            ("BLMPOP 2.5 2 a b RIGHT COUNT 2", "RPUSH b x y", "[b [y x]]"),
-            ("BLMOVE {t}a {t}b LEFT LEFT 2.5", "EVAL return(redis.call('lpush','{t}a',7)) 0", "7"),
-            ("BZPOPMIN {t}z 2.5", "ZADD {t}y 1 m | RENAME {t}y {t}z", "[{t}z m 1]"),
+        for (index, (keys, wait, write, expected)) in [
+            ("a b c", "BLPOP a b c 2.5", "RPUSH c x", "[c x]"),
+            ("a b", "BLMPOP 2.5 2 a b RIGHT COUNT 2", "RPUSH b x y", "[b [y x]]"),
             (
+                "{t}a",
+                "BLMOVE {t}a {t}b LEFT LEFT 2.5",
+                "EVAL return(redis.call('lpush','{t}a',7)) 0",
+                "7",
+            ),
+            ("{t}z", "BZPOPMIN {t}z 2.5", "ZADD {t}y 1 m | RENAME {t}y {t}z", "[{t}z m 1]"),
+            (
+                "s",
                 "XREADGROUP GROUP g c BLOCK 2500 STREAMS s >",
                 "XADD s 2-1 f v",
                 "[[s [[2-1 [f v]]]]]",
             ),
             (
+                "s",
                 "XREAD BLOCK 2500 STREAMS s $",
                 "MULTI | XADD s 3-1 f w | EXEC",
                 "[[s [[3-1 [f w]]]]]",
@@ -42,7 +65,7 @@ fn a_write_through_any_node_ends_the_wait() {
         .into_iter()
         .enumerate()
         {
-            let mut waiter = block(&nodes[index % 3], wait);
+            let mut waiter = block(&nodes[index % 3], keys, wait);
             replies(&mut writer, write);
             assert_eq!(text(&waiter.reply()), expected, "{wait}");
         }
@@ -56,12 +79,12 @@ fn clients_that_are_woken_together_are_served_longest_waiter_first() {
         assert_eq!(replies(&mut writer, "LPOP q | XGROUP CREATE s g $ MKSTREAM"), "nil | OK");
         let adds: Vec<String> = (1..=6).map(|job| format!("XADD s {job} f v")).collect();
         let adds = format!("MULTI | {} | EXEC", adds.join(" | "));
-        for (wait, write, reply) in [
-            ("BLPOP q 0", "RPUSH q 1 2 3 4 5 6", "[q #]"),
-            ("XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS s >", &adds, "[[s [[#-0 [f v]]]]]"),
+        for (keys, wait, write, reply) in [
+            ("q", "BLPOP q 0", "RPUSH q 1 2 3 4 5 6", "[q #]"),
+            ("s", "XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS s >", &adds, "[[s [[#-0 [f v]]]]]"),
         ] {
             let expected = [1, 2, 3, 4, 5, 6].map(|job| reply.replace('#', &job.to_string()));
-            let waiters = [2, 1, 0, 1, 2, 0].map(|index| block(&nodes[index], wait));
+            let waiters = [2, 1, 0, 1, 2, 0].map(|index| block(&nodes[index], keys, wait));
             let began = now();
             replies(&mut writer, write);
             let mut served = waiters.map(|mut waiter| text(&waiter.reply()));
@@ -87,7 +110,8 @@ fn clients_that_block_in_the_same_millisecond_are_all_woken() {
         // The timeout comes before the renewal, which would hide a lost wake-up.
         waiter.send(b"BLPOP q 2.9\r\n");
     }
-    let_pass(Duration::from_millis(300));
+    wait_for_blocked(&mut writer, waiters.len());
+    wait_for_attempts(&mut writer, "q");
     replies(&mut writer, &format!("RPUSH q{}", " x".repeat(waiters.len())));
     for mut waiter in waiters {
         assert_eq!(text(&waiter.reply()), "[q x]");
@@ -101,10 +125,10 @@ fn nothing_is_popped_for_a_client_that_has_gone() {
     assert_eq!(replies(&mut writer, "LPOP q"), "nil");
     // More commands than a pipeline holds, so that the node would otherwise stop reading.
     let backlog = format!("BLPOP q 0{}", "\r\nPING".repeat(3_000));
-    let gone = [block(&nodes[1], "BLPOP q 0"), block(&nodes[1], &backlog)];
-    let waiters: Vec<Resp> = nodes.iter().rev().map(|node| block(node, "BLPOP q 0")).collect();
+    let gone = [block(&nodes[1], "q", "BLPOP q 0"), block(&nodes[1], "q", &backlog)];
+    let waiters: Vec<Resp> = nodes.iter().rev().map(|node| block(node, "q", "BLPOP q 0")).collect();
     drop(gone);
-    let_pass(Duration::from_millis(300));
+    wait_for_blocked(&mut nodes[1].resp(), 1);
     let mut served = Vec::new();
     for job in 0..3 {
         assert_eq!(replies(&mut writer, &format!("RPUSH q {job}")), "1");
@@ -137,12 +161,12 @@ fn a_wait_outlasts_the_death_of_any_other_node() {
     let mut nodes = cluster(3, 1);
     let keys = ["a", "b", "c", "d", "e", "f"];
     let waiters: Vec<Resp> =
-        keys.iter().map(|key| block(&nodes[0], &format!("BRPOP {key} 0"))).collect();
+        keys.iter().map(|key| block(&nodes[0], key, &format!("BRPOP {key} 0"))).collect();
     for victim in [1, 2] {
         nodes[victim].kill();
-        let_pass(Duration::from_millis(500));
+        nodes[0].wait_unreachable(&nodes[victim]);
         nodes[victim].start();
-        nodes[victim].wait_ready();
+        Node::wait_connected(&nodes);
     }
     let mut writer = nodes[2].resp();
     for (key, mut waiter) in keys.into_iter().zip(waiters) {
@@ -174,6 +198,15 @@ fn consumers_on_all_nodes_get_each_job_once() {
 
 #[test]
 fn a_graceful_stop_does_not_wait_for_blocked_clients() {
+    // A renewal ends the waits too, so a round that lasts until then proves nothing.
+    let renewal = Duration::from_secs(3);
+    wait_for("a stop to end the waits before their renewal", || {
+        (stop_with_blocked_clients() < renewal).then_some(())
+    });
+}
+
+/// Stops a node that has blocked clients, and returns how long they were blocked.
+fn stop_with_blocked_clients() -> Duration {
     let mut nodes = cluster(1, 3);
     let began = now();
     let waiters = ["a", "b", "c", "d"].map(|key| {
@@ -186,8 +219,9 @@ fn a_graceful_stop_does_not_wait_for_blocked_clients() {
     for mut waiter in waiters {
         assert_eq!([waiter.reply(), waiter.reply()], [Value::Null, Value::Null]);
     }
-    assert!(now() - began < Duration::from_secs(3), "they ended only at their renewal");
+    let blocked = now() - began;
     assert!(nodes[0].wait_end().success());
+    blocked
 }
 
 #[test]

@@ -145,7 +145,7 @@ fn writes_that_never_met_merge_and_survive_a_restore() {
         node.stop();
     }
     nodes.iter_mut().for_each(Node::start);
-    nodes.iter().for_each(Node::wait_ready);
+    Node::wait_connected(&nodes);
 
     let check = |node: &Node| {
         let reads = "GET n | SMEMBERS s | HGETALL h | TYPE t | GET big | SCARD l";

@@ -70,16 +70,21 @@ fn a_del_that_is_too_large_to_be_atomic_is_refused_where_del_is_atomic() {
     };
     for (node, bucket) in [(&with_primary[0], "default"), (&masterless[0], "one")] {
         let mut client = node.resp();
-        wait_for("the bucket", || {
-            (replies(&mut client, &format!("KV.BUCKET {bucket} | MSET k0 v k9999 v")) == "OK | OK")
-                .then_some(())
-        });
+        assert_eq!(replies(&mut client, &format!("KV.BUCKET {bucket}")), "OK");
+        let fill = "MSET k0 v k9999 v";
+        assert_eq!(text(&client.say_with_retries(fill)), "OK");
         for reply in pipeline(&mut client, &[delete("DEL", 12_000), delete("UNLINK", 10_001)]) {
             let is_refused =
                 matches!(&reply, Value::Error(it) if it.contains("batch is too large"));
             assert!(is_refused, "{reply:?}");
         }
-        assert_eq!(replies(&mut client, "EXISTS k0 k9999 | DEL k0 k9999"), "2 | 2");
+        assert_eq!(client.say_with_retries("EXISTS k0 k9999").int(), 2);
+        // A DEL that timed out may have been applied, so each attempt writes the keys first.
+        let deleted = wait_for("a small DEL", || {
+            client.say_with_retries(fill);
+            Some(client.say("DEL k0 k9999")).filter(|reply| !reply.is_transient())
+        });
+        assert_eq!(deleted.int(), 2);
     }
 }
 

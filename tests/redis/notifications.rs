@@ -136,6 +136,11 @@ fn only_the_chosen_classes_are_published_and_timers_survive_a_restart() {
     let is_live = client.say("EXISTS k") == Value::Int(1);
     wait_for("a write", || (replies(&mut client, "SET j 1 PX 1") == "OK").then_some(()));
     let expired = ["__keyevent@0__:expired j", "__keyevent@0__:expired k"];
-    let count = 1 + usize::from(is_live);
-    assert_eq!(heard(&mut subscriber, count), expired[..count]);
+    let mut messages = heard(&mut subscriber, 1);
+    // It may also have expired between the subscription and the read.
+    if is_live || messages == expired[1..] {
+        messages.extend(heard(&mut subscriber, 1));
+        messages.sort();
+    }
+    assert_eq!(messages, expired[..messages.len()]);
 }

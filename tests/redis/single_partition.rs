@@ -143,7 +143,7 @@ fn the_policy_and_the_keys_survive_a_restart_a_backup_and_an_export() {
     };
     nodes.iter_mut().for_each(Node::kill);
     nodes.iter_mut().for_each(Node::start);
-    nodes.iter().for_each(Node::wait_ready);
+    Node::wait_connected(&nodes);
     check(&nodes[1], 1);
     done(&nodes[2], &format!("backup create {backup}"));
     let fresh = cluster(1, 2);

@@ -1,12 +1,9 @@
 //! SLOWLOG and its settings.
 
-use std::time::Duration;
-
 use serde_json::json;
 
 use crate::cases::{replies, text};
-use crate::common::resp::encode;
-use crate::common::{Node, Resp, Value, cli, let_pass, printed, wait_for};
+use crate::common::{Node, Resp, Value, cli, printed, wait_for};
 use crate::reference::Reference;
 use crate::{cluster, command, pipeline};
 
@@ -124,12 +121,15 @@ fn waiting_in_a_blocking_command_is_not_slow_but_waiting_for_a_replica_is() {
         (replies(&mut client, "LPOP q | SLOWLOG RESET") == "nil | OK").then_some(())
     });
     assert_eq!(replies(&mut client, "BLPOP q 1.2 | PING | SLOWLOG LEN"), "nil | PONG | 0");
-    nodes[1].signal("-STOP");
-    client.send(&encode(&[b"SET", b"k", b"v"]));
-    let_pass(Duration::from_millis(1_600));
-    nodes[1].signal("-CONT");
-    client.reply();
-    let found = entries(&mut client);
+    // The write is refused at once if it comes after the silence was noticed.
+    let found = wait_for("a write that waits for the stopped replica", || {
+        Node::wait_connected(&nodes);
+        client.say("SLOWLOG RESET");
+        nodes[1].signal("-STOP");
+        client.say("SET k v");
+        nodes[1].signal("-CONT");
+        Some(entries(&mut client)).filter(|found| !found.is_empty())
+    });
     assert_eq!(found.iter().map(|entry| text(&entry[3])).collect::<Vec<_>>(), ["[SET k v]"]);
     assert!(found[0][2].int() >= 800_000, "{found:?}");
 }

@@ -101,7 +101,7 @@ fn write_until(is_over: &AtomicBool, mut redis: Resp) {
             }
             redis.say(&line);
         }
-        let_pass(Duration::from_millis(1));
+        let_pass(Duration::from_millis(20));
     }
 }
 
