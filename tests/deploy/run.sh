@@ -4,19 +4,12 @@
 # Needs promtool, chromium, chromedriver, redis-cli, openssl, a JDK, ip and systemd-analyze.
 # $PEERAGE names the binary; screenshots of the console go to $SCREENSHOTS, if it is set.
 set -euo pipefail
-root=$(cd "$(dirname "$0")/../.." && pwd)
-if [ -z "${PEERAGE:-}" ]; then
-    (cd "$root" && cargo build --locked --quiet)
-    PEERAGE=$root/target/debug/peerage
-fi
-PEERAGE=$(realpath "$PEERAGE")
-cd "$root/tests/deploy"
+source "$(dirname "$0")/../harness/lib.sh"
 
-tools=$root/target/deploy-tools
-if ! cmp -s requirements.txt "$tools/requirements.txt"; then
-    python3 -m venv "$tools"
-    "$tools/bin/pip" install --quiet --disable-pip-version-check -r requirements.txt
-    cp requirements.txt "$tools"
-fi
-export PEERAGE PYTHONPATH=$root/clients/python PYTHONDONTWRITEBYTECODE=1
-exec "$tools/bin/python" -m unittest "$@"
+python_packages "$here/requirements.txt" "$root/target/deploy-tools"
+# The service files call the binary by its usual name.
+ln -s "$(command -v "$PEERAGE")" "$work/peerage"
+PEERAGE=$work/peerage
+prefer_memory
+cd "$here"
+PYTHONPATH=$PYTHONPATH:$root/clients/python "$python" -m unittest "$@"

@@ -18,9 +18,9 @@ import time
 from pathlib import Path
 
 import yaml
-from harness import PATIENCE, PEERAGE, ROOT, Case, cli, run
+from harness import IS_FULL, PATIENCE, PEERAGE, ROOT, cli, run
+from harness.case import Case
 
-IS_FULL = os.environ.get("PEERAGE_FULL") == "1"
 DNS_CACHE_SECONDS = 30 if IS_FULL else float("inf")
 #: Rounds in a row that may fail. On a busy machine a heartbeat can be late.
 FAILED_ROUNDS_MAX = 0 if IS_FULL else 10

@@ -12,7 +12,8 @@ import subprocess
 import uuid
 from urllib.parse import quote
 
-from harness import PATIENCE, PEERAGE, ROOT, Case, cli, wait_for
+from harness import PATIENCE, PEERAGE, ROOT, cli, wait_for
+from harness.case import Case
 
 #: One tag, so that no command is refused only because its keys lie in several partitions.
 OWN, FOREIGN = "{t}shop:", "{t}secret:"
@@ -278,7 +279,8 @@ class Access(Case):
 
     def test_every_json_command(self):
         # This protocol has no table, so the node says which words of its source are commands.
-        files = [*(ROOT / "src/wire/json").rglob("*.rs"), ROOT / "src/api/search.rs"]
+        search = [it for it in (ROOT / "src/core/api").rglob("*.rs") if "search" in str(it)]
+        files = [*(ROOT / "src/core/wire/json").rglob("*.rs"), *search]
         words = {it for file in files for it in re.findall(r'"([A-Z_]+)"', file.read_text())}
         probe = self.json("root")
 
@@ -287,7 +289,7 @@ class Access(Case):
 
         commands = [word for word in sorted(words - {"AUTH", "SUBSCRIBE"}) if is_command(word)]
         self.assertGreater(len(commands), 40)
-        self.assertLess({"TOP", "KEY_SIZES", "BUCKET_REMOVE"}, set(commands))
+        self.assertLess({"TOP", "KEY_SIZES", "BUCKET_REMOVE", "SEARCH_PHRASE"}, set(commands))
         client = self.json("shop")
 
         def send(cmd, key, **more):

@@ -12,7 +12,8 @@ from pathlib import Path
 from urllib.parse import quote
 
 import redis
-from harness import LITTLE_MEMORY, PATIENCE, Case, add_tagged_keys, cli, wait_for, wait_healthy
+from harness import PATIENCE, cli, wait_for, wait_healthy
+from harness.case import LITTLE_MEMORY, Case, add_tagged_keys
 from selenium import webdriver
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys

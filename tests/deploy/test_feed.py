@@ -15,7 +15,8 @@ import threading
 import time
 
 import redis
-from harness import PATIENCE, ROOT, Case, cli, free_port, wait_for, wait_healthy
+from harness import PATIENCE, ROOT, cli, free_port, wait_for, wait_healthy
+from harness.case import Case
 from peerage import KVBytesClient, PeerageError, RefusedError
 
 

@@ -10,7 +10,8 @@ from urllib.parse import parse_qsl, quote, urlsplit
 import jsonschema
 import openapi_spec_validator
 import redis
-from harness import PATIENCE, ROLES, Case, cli, wait_for
+from harness import PATIENCE, cli, wait_for
+from harness.case import ROLES, Case
 from peerage import KVClient, RefusedError
 
 BATCH = json.dumps({"items": [{"key": "k", "value": "v"}]})

@@ -4,7 +4,8 @@ import os
 import subprocess
 import sys
 
-from harness import PATIENCE, Case
+from harness import PATIENCE
+from harness.case import Case
 
 
 class Kubernetes(Case):

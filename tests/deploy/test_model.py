@@ -5,7 +5,8 @@ import os
 import subprocess
 import threading
 
-from harness import PATIENCE, PEERAGE, Case, cli, wait_for
+from harness import PATIENCE, PEERAGE, cli, wait_for
+from harness.case import Case
 
 
 class Fetch(Case):

@@ -9,17 +9,8 @@ from pathlib import Path
 
 import redis
 import yaml
-from harness import (
-    LITTLE_MEMORY,
-    ROOT,
-    Case,
-    add_tagged_keys,
-    cli,
-    run,
-    tls_flags,
-    wait_for,
-    wait_healthy,
-)
+from harness import ROOT, cli, run, wait_for, wait_healthy
+from harness.case import LITTLE_MEMORY, Case, add_tagged_keys, tls_flags
 
 MONITORING = ROOT / "dist" / "monitoring"
 METRIC = r"\b(?:peerage|process)_[a-z_]+"

@@ -8,7 +8,8 @@ from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
 import yaml
-from harness import PEERAGE, ROOT, Case, cli, run
+from harness import PEERAGE, ROOT, cli, run, wait_for
+from harness.case import Case
 
 DIST = ROOT / "dist"
 
@@ -77,10 +78,23 @@ class Packages(Case):
         self.assertIn("tls\\-cert\\-file", (self.etc / "peerage-serve.1").read_text())
 
     def test_dev_does_not_call_a_node_without_a_quorum_ready(self):
-        script = "partition 1 | 2,3\nwait 2\nstatus\n"
-        said = cli("dev", "--nodes", 3, "--port", 0, input=script, cwd=self.etc)
-        self.assertRegex(said, "  not ready: .* have no quorum; .*cannot reach n2, n3")
-        self.assertRegex(said, "  ready: .*cannot reach n1")
+        command, log = [PEERAGE, "dev", "--nodes", "3", "--port", "0"], self.etc / "log"
+        expected = (
+            "  not ready: .* have no quorum; .*cannot reach n2, n3",
+            "  ready: .*cannot reach n1",
+        )
+
+        def shows_the_partition():
+            print("status", file=dev.stdin, flush=True)
+            answers = log.read_text().split("dev> ")
+            return any(all(re.search(line, answer) for line in expected) for answer in answers)
+
+        with open(log, "w") as output:
+            pipes = {"stdin": subprocess.PIPE, "stdout": output, "stderr": output, "text": True}
+            with subprocess.Popen(command, cwd=self.etc, **pipes) as dev:
+                print("partition 1 | 2,3", file=dev.stdin)
+                wait_for("the status of both sides", shows_the_partition, pause=0.5)
+        self.assertEqual(dev.returncode, 0)
 
     def test_dev_serves_the_console_outside_the_checkout(self):
         command = [PEERAGE, "dev", "--nodes", "2", "--port", "0"]

@@ -5,7 +5,8 @@ import random
 import time
 
 import redis
-from harness import Case, cli, wait_for, wait_healthy
+from harness import cli, wait_for, wait_healthy
+from harness.case import Case
 
 KEYS = 1000
 

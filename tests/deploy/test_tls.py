@@ -11,7 +11,8 @@ import time
 
 import peerage
 import redis
-from harness import PATIENCE, ROOT, Case, cli, run, tls_flags, wait_for, wait_healthy
+from harness import PATIENCE, ROOT, cli, run, wait_for, wait_healthy
+from harness.case import Case, tls_flags
 
 REQUIRES = "this node requires TLS"
 EXPIRY = "peerage_tls_certificate_expiry_timestamp_seconds"

@@ -3,7 +3,7 @@
 Put `tests/` on the module path to import it. $PEERAGE names the binary.
 """
 
-from .connection import Connection, ErrorReply, JsonConnection, encode
+from .connection import Connection, ErrorReply, JsonConnection, encode, request_id
 from .node import Node, Response, form, running, temporary_nodes, wait_healthy
 from .ports import free_port
 from .process import IS_FULL, IS_TIMED, PATIENCE, PEERAGE, ROOT, cli, report, run, wait_for
@@ -24,6 +24,7 @@ __all__ = [
     "form",
     "free_port",
     "report",
+    "request_id",
     "run",
     "running",
     "temporary_nodes",

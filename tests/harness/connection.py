@@ -1,7 +1,9 @@
 """Connections that never retry, so that their user sees the outcome of every command."""
 
 import json
+import os
 import socket
+import time
 from collections.abc import Sequence
 from typing import Any, Self
 
@@ -16,6 +18,12 @@ def encode(*words: object) -> bytes:
     """A command in RESP."""
     parts = (word if isinstance(word, bytes) else str(word).encode() for word in words)
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(it), it) for it in parts)
+
+
+def request_id() -> str:
+    """A new UUID of version 7, whose time tells a node how old the request is."""
+    digits = os.urandom(9).hex()
+    return f"{time.time_ns() // 1_000_000:012x}7{digits[:3]}8{digits[3:]}"
 
 
 class Stream:

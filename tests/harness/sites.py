@@ -12,14 +12,9 @@ import os
 import subprocess
 import sys
 import tempfile
-from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "deploy"))
-sys.path.append(str(Path(__file__).resolve().parents[1] / "queues"))
-
-import harness
-from connection import Connection
-from harness import cli, run, wait_for
+from .node import Node, running
+from .process import PEERAGE, run, wait_for
 
 UNSHARE = ["unshare", "--net", *([] if os.geteuid() == 0 else ["--map-root-user"])]
 #: The script's address. Like those of the sites, it is reserved for documentation.
@@ -46,28 +41,6 @@ def ip(words, enter=()):
     return run(*enter, "ip", *words.split())
 
 
-class Node(harness.Node):
-    def __init__(self, folder, name, site):
-        flags = ["--site", site.name, "--host", site.host, "--insecure-i-know"]
-        super().__init__(folder, name, flags)
-        self.site, self.addr = site, f"{site.host}:{self.port}"
-
-    def command(self, *more):
-        return [*self.site.enter, *super().command(*more)]
-
-    def seed(self, other):
-        self.flags += ["--seed", f"{other.site.host}:{other.cluster_port}"]
-
-    def connect(self, database=0, level=None):
-        connection = Connection(self.port, database, self.site.host)
-        if level:
-            connection.call("KV.CONSISTENCY", "LEVEL", level)
-        return connection
-
-    def cli(self, *words, **options):
-        return cli(*words, "--addr", self.addr, **options)
-
-
 class Site:
     """Three nodes that are not started yet."""
 
@@ -76,9 +49,12 @@ class Site:
         self.wan = f"wan{next(network.numbers)}"
         if network.has_namespaces:
             self.isolate(network.cleanup)
-        self.nodes = [Node(network.folder, f"{name}{number}", self) for number in (1, 2, 3)]
-        for node in self.nodes:
-            network.cleanup.callback(node.kill)
+        flags = ["--site", name, "--insecure-i-know"]
+        self.nodes = [
+            Node(network.folder, f"{name}{number}", flags, host=self.host, prefix=self.enter)
+            for number in (1, 2, 3)
+        ]
+        network.cleanup.enter_context(running(self.nodes))
 
     def isolate(self, cleanup):
         # This process holds the namespace until its stdin is closed.
@@ -136,13 +112,8 @@ class Network:
             self.cleanup.callback(ip, "link delete sites")
         return self
 
-    def __exit__(self, _kind, error, _traceback):
-        with self.cleanup:
-            logs = {node.name: node.log() for node in self.nodes if node.process}
-        panicked = [name for name, log in logs.items() if "panicked" in log]
-        for name, log in logs.items() if error or panicked else ():
-            print(f"== {name}", *log.splitlines()[-15:], sep="\n")
-        assert not panicked, f"{panicked} panicked"
+    def __exit__(self, *error):
+        self.cleanup.__exit__(*error)
 
     def site(self, name):
         site = Site(self, name)
@@ -165,7 +136,7 @@ class Network:
 
 def succeeds(node, words):
     """Whether a command of the command line exits with 0."""
-    command = [harness.PEERAGE, *words.split(), "--addr", node.addr]
+    command = [PEERAGE, *words.split(), "--addr", node.addr]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode != 2, f"{words}: {done.stderr}"
     return done.returncode == 0

@@ -2,9 +2,8 @@
 # Real Redis clients, unmodified: redis-cli, redis-py 8 (RESP3), ioredis, node-redis and
 # redis-benchmark connect and run the commands of docs/protocols.md.
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+source "$(dirname "$0")/../harness/lib.sh"
 need redis-cli redis-tools
-need python3 python3
 
 start_ring 3
 port=${ports[0]}
@@ -146,7 +145,8 @@ async function ioredis() {
   assert.deepEqual(keys.sort(), ["k", "{m}a", "{m}b"]);
   assert.deepEqual((await one.getBuffer("k")), Buffer.from("v"));
   const replies = await one.pipeline().set("p", 1).get("p").del("p").exec();
-  assert.deepEqual(replies.map(([error, reply]) => [error, String(reply)]), [[null, "OK"], [null, "1"], [null, "1"]]);
+  assert.deepEqual(replies.map(([error, reply]) => [error, String(reply)]),
+    [[null, "OK"], [null, "1"], [null, "1"]]);
   assert.equal(await one.unlink("k"), 1);
   assert.equal(await one.del("{m}a", "{m}b"), 2);
   one.disconnect(); other.disconnect();

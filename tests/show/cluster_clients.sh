@@ -5,10 +5,9 @@
 # valkey-glide assumes that a node belongs to only one shard, so some of its requests are forwarded;
 # none is redirected.
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+source "$(dirname "$0")/../harness/lib.sh"
 need redis-cli redis-tools
 need redis-benchmark redis-tools
-need python3 python3
 mkdir -p "$clients"
 python_clients
 node_clients
@@ -143,8 +142,9 @@ for count in 3 5; do
     before=$(detours)
     timeout 60 "$python" "$clients/cluster.py" "${ports[@]}"
     (cd "$clients" && timeout 60 node cluster.cjs "${ports[@]}")
-    timeout 60 redis-benchmark --cluster -p "${ports[0]}" -t set,get -n 10000 -r 1000 -c 20 -P 4 --csv \
-        >"$work/benchmark.csv" 2>&1 || { cat "$work/benchmark.csv"; fail "redis-benchmark"; }
+    timeout 60 redis-benchmark --cluster -p "${ports[0]}" -t set,get -n 10000 -r 1000 -c 20 \
+        -P 4 --csv >"$work/benchmark.csv" 2>&1 ||
+        { cat "$work/benchmark.csv"; fail "redis-benchmark"; }
     grep '^"\(SET\|GET\)' "$work/benchmark.csv"
     [ "$(grep -c '^"\(SET\|GET\)' "$work/benchmark.csv")" = 2 ] || fail "redis-benchmark"
     ! grep -i 'moved\|error' "$work/benchmark.csv" || fail "redis-benchmark was redirected"
@@ -161,6 +161,6 @@ for count in 3 5; do
     [ "$count" = 3 ] || [ "$others" -gt 0 ] || fail "the count of detours cannot grow"
     echo "  detours: 0 of redis-py, ioredis and redis-benchmark; $passed_on of valkey-glide;" \
         "$others of 20 keys asked everywhere"
-    for node in "${!pids[@]}"; do kill_node "$node"; done
+    kill_all
 done
 verdict PASS "cluster clients went to an owner in one hop, and nothing was redirected"

@@ -1,38 +1,42 @@
 #!/usr/bin/env bash
-# Drives the `dev` prompt through a pipe, alongside redis-cli. Five nodes must be ready within 10 s,
-# and a value written through the first must be readable through the last. The cluster must survive
-# a killed node, its restart and a network partition, and `explain` must show the writes of both
-# sides.
+# Drives the `dev` prompt through a pipe, alongside redis-cli. A value written through the first of
+# five nodes must be readable through the last. The cluster must survive a killed node, its restart
+# and a network partition, and `explain` must show the writes of both sides.
+# Time limits: 10 s for the nodes to be ready, and 15 s for each later step.
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+source "$(dirname "$0")/../harness/lib.sh"
 need redis-cli redis-tools
 
-mapfile -t base < <(free_ports 1)
-first=${base[0]}
 mkfifo "$work/prompt"
 begin=$(date +%s%N)
-"$PEERAGE" dev --port "$first" <"$work/prompt" >"$work/dev.log" 2>&1 &
+"$PEERAGE" dev --port 0 <"$work/prompt" >"$work/dev.log" 2>&1 &
 pids[dev]=$!
 exec 8>"$work/prompt"
-say() { echo "dev> $1"; printf '%s\n' "$1" >&8; }
-cli() { local node=$1; shift; redis-cli -p $((first + node - 1)) "$@"; }
-expect() { # expect TEXT COMMAND...: polls until the command prints TEXT
-    local want=$1 got="" end=$((SECONDS + 15))
-    shift
-    until got=$("$@" 2>&1) && [ "$got" = "$want" ]; do
-        [ "$SECONDS" -lt "$end" ] || { cat "$work/dev.log"; fail "$* printed $got, not $want"; }
-        sleep 0.1
-    done
-    echo "  $* -> $got"
+prompts() { [ "$(grep -c '^dev> wait 0' "$work/dev.log")" -ge "$1" ]; }
+said=0
+say() { # say LINE: returns once dev has run it, and so echoes the next line
+    echo "dev> $1"
+    printf '%s\nwait 0\n' "$1" >&8
+    eventually prompts $((++said))
 }
+cli() { redis-cli -p "${ports[$1 - 1]}" "${@:2}"; }
+prints() { local got && got=$("${@:2}") && echo "$got" && [ "$got" = "$1" ]; }
+expect() { # expect TEXT COMMAND...: polls until the command prints TEXT
+    within "$(time_limit 15)" prints "$@"
+    echo "  ${*:2} -> $1"
+}
+unreachable() { ask "${ports[$1 - 1]}" '{"cmd":"STATUS"}' | grep -o '"reachable":false' | wc -l; }
 
-for node in 1 2 3 4 5; do wait_ready $((first + node - 1)) 10; done
+within "$(time_limit 10)" grep try: "$work/dev.log"
+mapfile -t ports < <(grep -oP 'clients 127.0.0.1:\K\d+' "$work/dev.log")
+[ ${#ports[@]} = 5 ] || fail "dev names ${#ports[@]} nodes"
+for port in "${ports[@]}"; do wait_ready "$port" "$(time_limit 10)"; done
 echo "five nodes answer after $((($(date +%s%N) - begin) / 1000000)) ms"
 expect OK cli 1 set k v
 expect v cli 5 get k
 for number in $(seq 40); do cli 1 set "key-$number" "$number"; done | sort | uniq -c
 say "kill 2"
-expect "" bash -c "redis-cli -p $((first + 1)) ping 2>/dev/null | grep PONG || true"
+expect "" bash -c "redis-cli -p ${ports[1]} ping 2>/dev/null | grep PONG || true"
 for node in 1 3 4 5; do
     for number in $(seq 40); do
         got=$(cli "$node" get "key-$number")
@@ -43,22 +47,23 @@ for node in 1 3 4 5; do
     echo "  node $node reads and writes all 40 keys"
 done
 say "restart 2"
-wait_ready $((first + 1)) 15
+wait_ready "${ports[1]}" "$(time_limit 15)"
 for number in $(seq 40); do expect "$number" cli 2 get "key-$number" >/dev/null; done
 expect OK cli 2 set back yes
 expect yes cli 4 get back
 say "partition 1 2 | 3 4 5"
-sleep 3
+expect 3 unreachable 1
+expect 2 unreachable 4
 say "@1 set lunch soup"
 say "@4 set lunch pasta"
-sleep 1
 say "heal"
 expect OK cli 1 set healed yes
 expect yes cli 5 get healed
-expect 2 bash -c "redis-cli -p $((first + 1)) kv.get lunch | grep -c 'soup\|pasta'"
+expect 2 bash -c "redis-cli -p ${ports[1]} kv.get lunch | grep -c 'soup\|pasta'"
+wait_connected
 say "explain lunch"
 say "status"
-say "quit"
+echo quit >&8
 exec 8>&-
 wait "${pids[dev]}" || fail "dev ended with $?"
 unset "pids[dev]"

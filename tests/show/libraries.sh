@@ -5,40 +5,25 @@
 #
 #   tests/show/libraries.sh [SERVE OPTION ...]      for example --mode primary-secondary
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+source "$(dirname "$0")/../harness/lib.sh"
 need redis-cli redis-tools
-need python3 python3
 
-libraries=$clients/libraries
-mkdir -p "$libraries"
-[ -x "$libraries/venv/bin/python" ] || python3 -m venv "$libraries/venv"
-steadily "$libraries/venv/bin/pip" install --quiet --disable-pip-version-check \
-    --requirement "$here/libraries/requirements.txt"
-node_runtime
-cp "$here"/libraries/{package.json,node_apps.cjs} "$libraries"
-(cd "$libraries" && steadily npm install --silent --no-fund --no-audit)
-
-start_ring 3 "$@"
-for port in "${ports[@]}"; do
-    end=$((SECONDS + 30))
-    until [[ $(redis-cli -p "$port" INCR ready) =~ ^[0-9]+$ ]]; do
-        [ "$SECONDS" -lt "$end" ] || fail "port $port reaches no majority"
-        sleep 0.1
-    done
-done
+python_packages "$here/libraries/requirements.txt" "$clients/libraries/venv"
+node_packages "$here/libraries/package.json" "$clients/libraries"
+start_cluster "$@"
 
 echo "== Python"
 PEERAGE_PORTS="${ports[*]}" PEERAGE_OPTIONS="$*" \
-    "$libraries/venv/bin/python" -B "$here/libraries/python_apps.py" -v ||
+    "$python" "$here/libraries/python_apps.py" -v ||
     fail "the Python libraries"
 echo "== Node"
-(cd "$libraries" && timeout 120 node node_apps.cjs "${ports[@]}") || fail "the Node libraries"
+timeout 120 node "$here/libraries/node_apps.cjs" "${ports[@]}" || fail "the Node libraries"
 
 echo "== redis-cli --stat"
 redis-cli -p "${ports[0]}" FLUSHALL >/dev/null
 redis-cli -p "${ports[0]}" MSET a 1 b 2 >/dev/null
-timeout 3 stdbuf -oL redis-cli -p "${ports[0]}" --stat >"$work/stat" || true
-cat "$work/stat"
-grep -Eq '^2 +[0-9.]+[BKMG] +[0-9]+ +0 +[0-9]+ \(\+[0-9]+\) +[0-9]+' "$work/stat" ||
-    fail "redis-cli --stat"
+stdbuf -oL redis-cli -p "${ports[0]}" --stat >"$work/stat.log" &
+pids[stat]=$!
+eventually grep -E '^2 +[0-9.]+[BKMG] +[0-9]+ +0 +[0-9]+ \(\+[0-9]+\) +[0-9]+' "$work/stat.log"
+cat "$work/stat.log"
 verdict PASS "Django, Celery, Flask, Express and Keyv ran unmodified"

@@ -3,8 +3,7 @@
 # program with only its import changed, its README, contexts and siblings, binary keys and values, a
 # scan of 1,000 keys, and kill -9 of the connected node, both idle and under load.
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-need python3 python3
+source "$(dirname "$0")/../harness/lib.sh"
 # On a machine that does much else, syncs of the disk may take seconds.
 export PATIENT='{"timeout": 60, "patience": 10}'
 
@@ -12,7 +11,7 @@ echo "== install"
 cp -r "$root/clients/python" "$work/source" # the build writes into its directory
 python3 -m venv "$work/venv"
 python=$work/venv/bin/python
-"$work/venv/bin/pip" install --quiet --disable-pip-version-check "$work/source"
+steadily "$work/venv/bin/pip" install --quiet --disable-pip-version-check "$work/source"
 "$python" -I - <<'PY'
 import pathlib, peerage
 home = pathlib.Path(peerage.__file__).parent
@@ -22,7 +21,7 @@ print("  peerage", peerage.__version__, "with types")
 PY
 
 echo "== unit tests"
-(cd "$root/clients/python" && PYTHONDONTWRITEBYTECODE=1 "$python" -m unittest 2>&1 | tail -3) ||
+(cd "$root/clients/python" && "$python" -m unittest 2>&1 | tail -3) ||
     fail "the unit tests"
 
 start_ring 3
@@ -80,6 +79,7 @@ for port in "${ports[@]}"; do "$PEERAGE" index wait --addr "127.0.0.1:$port" >/d
 echo "== contexts, levels, bytes, a scan"
 cat >"$work/beyond.py" <<'PY'
 import json, os, sys
+from harness import wait_for
 from peerage import NOTHING_SEEN, KVBytesClient, KVClient, RefusedError
 addresses = ["127.0.0.1:" + port for port in sys.argv[1:]]
 patient = json.loads(os.environ["PATIENT"])
@@ -124,7 +124,11 @@ for attempt, code in [
 assert other.get("refused") is None
 for level in ["one", "sloppy", "quorum", "strict", "all", "local", "each"]:
     assert one.using(level=level).set("level", level)
-    assert one.using(level=level).get("level") == level
+    # A read at `one` may come before the write has reached that replica.
+    if level == "one":
+        wait_for("the write", lambda: one.using(level=level).get("level") == level)
+    else:
+        assert one.using(level=level).get("level") == level
 assert one.put("level", "x", debug=True).debug_ignored
 one.delete("level")
 
@@ -159,15 +163,14 @@ PY
 echo "== kill -9 of the node that the client talks to"
 cat >"$work/failover.py" <<'PY'
 """Writes and reads until it is told to stop; says what was acknowledged, refused and unknown."""
-import json, os, sys, threading
+import collections, json, os, sys, threading
 from peerage import KVClient, OutcomeUnknownError, PeerageError
 addresses = ["127.0.0.1:" + port for port in sys.argv[1:]]
 client = KVClient(addresses=addresses, **json.loads(os.environ["PATIENT"]))
 stop = threading.Event()
 threading.Thread(target=lambda: (sys.stdin.read(), stop.set()), daemon=True).start()
 newest, tried, unknown, number = {}, {}, 0, 0
-served, nodes = client.info()["node_id"], set()
-print("talks to " + served, flush=True)
+served, nodes = client.info()["node_id"], collections.Counter()
 while not stop.is_set():
     number += 1
     key = "load-%d" % (number % 20)
@@ -178,7 +181,10 @@ while not stop.is_set():
     except OutcomeUnknownError as error:
         assert error.applied == "unknown", error
         unknown += 1
-    nodes.add(client.info()["node_id"])
+    node = client.info()["node_id"]
+    nodes[node] += 1
+    if nodes[node] == 500:
+        print("500 writes through " + node, flush=True)
     if key in newest:
         read = int(client.get(key))
         assert newest[key] <= read <= tried[key], (key, newest[key], read, tried[key])
@@ -192,17 +198,9 @@ mkfifo "$work/stop"
 "$python" "$work/failover.py" "${ports[@]}" <"$work/stop" >"$work/failover.log" 2>&1 &
 pids[client]=$!
 exec 8>"$work/stop"
-says() { # says TEXT: polls until the client under load has said it
-    local end=$((SECONDS + 30))
-    until grep -q "$1" "$work/failover.log"; do
-        [ "$SECONDS" -lt "$end" ] || { cat "$work/failover.log"; fail "the client never said $1"; }
-        sleep 0.1
-    done
-}
-says "talks to n1"
-sleep 1
+eventually grep "writes through n1" "$work/failover.log"
 kill_node n1
-sleep 3
+eventually grep "writes through n[23]" "$work/failover.log"
 exec 8>&-
 wait "${pids[client]}" || { cat "$work/failover.log"; fail "writing while a node was killed"; }
 unset "pids[client]"

@@ -12,10 +12,8 @@
 # cases themselves, and --primary-secondary runs them all in that mode. BACKLOG is the number of
 # tasks that wait before Celery's workers start.
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-source "$here/queues/lib.sh"
+source "$(dirname "$0")/../harness/lib.sh"
 need redis-cli redis-tools
-need python3 python3
 
 forced=
 case ${1:-} in --redis | --primary-secondary) forced=${1#--} && shift ;; esac
@@ -28,9 +26,8 @@ done
 
 running=
 serve() { # serve masterless|primary-secondary|redis: replaces the servers of another kind
-    local node
     [ "$running" != "$1" ] || return 0
-    for node in "${!pids[@]}"; do kill_node "$node"; done
+    kill_all
     running=$1
     data=$(mktemp -d "$work/$1.XXXXXX")
     if [ "$1" = redis ]; then
@@ -43,22 +40,25 @@ serve() { # serve masterless|primary-secondary|redis: replaces the servers of an
 
 run_case() { # run_case CASE
     # On expiry `timeout` signals its whole process group, which includes the workers.
-    local limit=(timeout --kill-after 10 400)
+    local limit=(timeout --kill-after 10 400) prefix=()
     case $1 in
-    bullmq | bullmq-primary) node_queues && "${limit[@]}" node "$here/queues/bullmq_jobs.cjs" ;;
-    bullmq-tag) node_queues && "${limit[@]}" node "$here/queues/bullmq_jobs.cjs" '{jobs}' ;;
+    bullmq*)
+        [ "$1" != bullmq-tag ] || prefix=('{jobs}')
+        node_packages "$here/queues/package.json" "$clients/queues"
+        "${limit[@]}" node "$here/queues/bullmq_jobs.cjs" "${prefix[@]}"
+        ;;
     sidekiq)
         need sidekiq ruby-sidekiq
         "${limit[@]}" ruby "$here/queues/sidekiq_jobs.rb"
         ;;
     *)
-        python_queues
-        (cd "$here/queues" && "${limit[@]}" "$installed/venv/bin/python" -m unittest "$1_jobs")
+        python_packages "$here/queues/requirements.txt" "$clients/queues/venv"
+        (cd "$here/queues" && "${limit[@]}" "$python" -m unittest "$1_jobs")
         ;;
     esac
 }
 
-export PYTHONDONTWRITEBYTECODE=1 QUEUE_URLS QUEUE_FOLDER
+export QUEUE_URLS QUEUE_FOLDER
 failed=()
 for case in "$@"; do
     echo "== $case ($SECONDS s)"

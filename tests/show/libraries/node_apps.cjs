@@ -8,7 +8,8 @@ async function site(url) {
   const client = await require("redis").createClient({ url }).connect();
   const store = new RedisStore({ client });
   const app = require("express")();
-  app.use(require("express-session")({ store, secret: "test", resave: false, saveUninitialized: false }));
+  const session = require("express-session");
+  app.use(session({ store, secret: "test", resave: false, saveUninitialized: false }));
   app.get("/visit", (request, response) => {
     request.session.visits = (request.session.visits ?? 0) + 1;
     request.session.save(() => response.json(request.session.visits));
@@ -39,11 +40,13 @@ async function connectRedis() {
 async function keyv() {
   const { Keyv } = require("keyv");
   const KeyvRedis = require("@keyv/redis").default;
-  const open = (url) => new Keyv(new KeyvRedis(url, { throwOnErrors: true }), { throwOnErrors: true });
+  const open = (url) =>
+    new Keyv(new KeyvRedis(url, { throwOnErrors: true }), { throwOnErrors: true });
   const [one, other] = [open(urls[0]), open(urls[1])];
   assert.equal(await one.set("user", { name: "Ada" }, 60_000), true);
   assert.deepEqual(await other.get("user"), { name: "Ada" });
-  await one.setMany([{ key: "a", value: 1 }, { key: "b", value: 2, ttl: 60_000 }, { key: "c", value: 3 }]);
+  await one.setMany([{ key: "a", value: 1 }, { key: "b", value: 2, ttl: 60_000 },
+    { key: "c", value: 3 }]);
   assert.deepEqual(await other.getMany(["a", "none", "b"]), [1, undefined, 2]);
   assert.deepEqual(await other.hasMany(["a", "none", "c"]), [true, false, true]);
   assert.equal(await other.deleteMany(["a", "b"]), true);

@@ -33,6 +33,8 @@ function overlaps() {
 }
 const lit = () => [...document.querySelectorAll("#picture .event.past")]
   .map((event) => Number(event.dataset.row)).sort((a, b) => a - b);
+// The page redraws 150 ms after a resize. A longer timer in the page fires later, on any machine.
+const redrawn = () => new Promise((done) => requestAnimationFrame(() => setTimeout(done, 200)));
 const equal = (one, other) => JSON.stringify(one) === JSON.stringify(other);
 
 async function checkPage(context, name) {
@@ -54,13 +56,13 @@ async function checkPage(context, name) {
   check(labels > story.rows.length / 4, `enough labels are drawn: ${labels}`);
   for (const width of [1500, 1000, 700]) {
     await page.setViewportSize({ width, height: 900 });
-    await page.waitForTimeout(400);
+    await page.evaluate(redrawn);
     const found = await page.evaluate(overlaps);
     check(found.length === 0, `no labels overlap at ${width}: ${found.slice(0, 5).join("; ")}`);
   }
 
   await page.setViewportSize({ width: 1500, height: 900 });
-  await page.waitForTimeout(400);
+  await page.evaluate(redrawn);
   // Of a run that held, its last event.
   const last = [...story.rows.keys()].pop();
   const { row, past } = story.violation ?? { row: last, past: null };
@@ -92,7 +94,8 @@ async function checkPage(context, name) {
 
   check(errors.length === 0, `the console is quiet: ${errors.join("; ")}`);
   check(requests.every((url) => url.startsWith("file:")), `nothing is loaded: ${requests}`);
-  console.log(`  ${name.split("/").pop()}: ${drawn} events, ${labels} labels, past of ${past.length}`);
+  console.log(`  ${name.split("/").pop()}: ${drawn} events, ${labels} labels,`,
+    `past of ${past.length}`);
   await page.close();
 }
 
@@ -102,7 +105,7 @@ async function picture(browser, name, file) {
   await page.addStyleTag({ content: "header, nav, #table { display: none }"
     + " main { grid-template-columns: 1fr 300px } #diagram, aside { max-height: none }" });
   await page.setViewportSize({ width: 1240, height: 640 });
-  await page.waitForTimeout(400);
+  await page.evaluate(redrawn);
   await page.locator("main").screenshot({ path: file });
   await page.close();
 }
@@ -113,6 +116,7 @@ async function picture(browser, name, file) {
   const browser = await chromium.launch({ executablePath: browserPath, args });
   for (const colorScheme of ["light", "dark"]) {
     const context = await browser.newContext({ colorScheme, offline: true });
+    context.setDefaultTimeout(180_000);
     for (const name of names) await checkPage(context, name);
     await context.close();
   }

@@ -1,36 +1,40 @@
 #!/usr/bin/env bash
 # Opens the HTML report of a failing run in headless Chromium. There must be no console error,
 # network load or overlapping label, and clicking the violation must show exactly the causal past
-# that the simulator computed. It runs page.toml and a random seed, both with a planted bug.
-# `PICTURE=FILE.png` also saves the README's picture.
+# that the simulator computed. `PICTURE=FILE.png` also saves a picture of the first page.
+#
+# If PEERAGE_PLANTED names a binary with the feature `planted-bugs`, page.toml and a random seed run
+# with a planted bug. Otherwise page.toml fails by a wrong expectation, and the seed passes.
 set -euo pipefail
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-if [ -z "${PEERAGE:-}" ]; then
-    (cd "$root" && cargo build --locked --quiet --features planted-bugs)
-    PEERAGE=${CARGO_TARGET_DIR:-$root/target}/debug/peerage
-fi
-source "$root/tests/show/lib.sh"
-need npm npm
-need node nodejs
+PEERAGE=${PEERAGE_PLANTED:-${PEERAGE:-}}
+source "$(dirname "$0")/../../harness/lib.sh"
 need chromium chromium
 
-broken() { # broken NAME WORDS...: a run that must break a promise, with its reports
-    local name=$1 code=0
-    shift
-    "$PEERAGE" sim run "$@" --html "$work/$name.html" --json "$work/$name.json" \
-        --shiviz "$work/$name.log" >"$work/$name.txt" || code=$?
-    [ "$code" = 1 ] || fail "$name: exit code $code, expected 1"
-    echo "  $name: $(wc -c <"$work/$name.html") bytes, $(grep -c '"id":' "$work/$name.json") events"
+draw() { # draw NAME EXIT_CODE WORDS...: a run with its reports
+    local page=$1 expected=$2 code=0
+    shift 2
+    "$PEERAGE" sim run "$@" --html "$work/$page.html" --json "$work/$page.json" \
+        --shiviz "$work/$page.log" >"$work/$page.txt" || code=$?
+    [ "$code" = "$expected" ] || fail "$page: exit code $code, expected $expected"
+    echo "  $page: $(wc -c <"$work/$page.html") bytes, $(grep -c '"id":' "$work/$page.json") events"
 }
 
 echo "== runs"
-broken story "$root/tests/show/page.toml"
-broken seed --seed 1 --planted replica-overwrites
-"$PEERAGE" sim run "$root/tests/show/page.toml" --html "$work/again.html" >/dev/null || true
+story=$here/page.toml
+if [ -n "${PEERAGE_PLANTED:-}" ]; then
+    draw seed 1 --seed 1 --planted replica-overwrites
+else
+    draw seed 0 --seed 1
+    story=$work/page.toml
+    grep -v '^planted' "$here/page.toml" >"$story"
+    printf '[[expect]]\ncheck = "siblings"\nkey = "basket"\nvalues = ["bread"]\n' >>"$story"
+fi
+draw story 1 "$story"
+"$PEERAGE" sim run "$story" --html "$work/again.html" >/dev/null || true
 cmp "$work/story.html" "$work/again.html" || fail "two pages of one seed differ"
 
 echo "== browser: $(chromium --version)"
-(cd "$work" && npm install --silent --no-audit --no-fund playwright-core@1)
-NODE_PATH="$work/node_modules" node "$root/tests/show/page.js" "$(command -v chromium)" \
-    "$work/story" "$work/seed" || fail "the page is not right"
+node_packages "$here/package.json" "$clients/page"
+node "$here/page.js" "$(command -v chromium)" "$work/story" "$work/seed" ||
+    fail "the page is not right"
 verdict PASS "two pages, no errors, no overlaps, pasts as computed"

@@ -8,29 +8,19 @@ with a {tag} in an ordinary database, stays nearly empty, so that its consumers 
 fault comes. --tags-only puts all four into the ordinary database.
 """
 
-import contextlib
-import json
 import os
-import socket
 import sys
-import tempfile
-import time
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.append(str(Path(__file__).resolve().parents[2] / "deploy"))
+sys.path.append(str(Path(__file__).resolve().parents[2]))
 
-from harness import PATIENCE, Node, cli, wait_for, wait_healthy
+from harness import cli, report, temporary_nodes, wait_for, wait_healthy
 from ledger import ListQueue, StreamQueue
 
 BACKLOG = int(os.environ.get("BACKLOG", "1000"))
 #: Pushes and deliveries that each queue must complete during a fault; more than can be under way.
 WORK = 25
-BEGAN = time.monotonic()
-
-
-def report(text):
-    print(f"{time.monotonic() - BEGAN:5.1f} s  {text}", flush=True)
 
 
 def wait_while_sound(queues, what, poll):
@@ -63,15 +53,9 @@ def restart(*nodes):
         wait_healthy(node)
 
 
-def status(node):
-    with socket.create_connection(("127.0.0.1", node.port), 30) as line, line.makefile() as replies:
-        line.sendall(b'{"cmd":"STATUS"}\n')
-        return json.loads(replies.readline())
-
-
 def wait_settled(node, owners):
     cli("cluster", "wait", "--nodes", owners, "--timeout", 100, "--addr", node.addr)
-    assert status(node)["owners"] == owners, status(node)
+    assert node.ask("STATUS")["owners"] == owners, node.ask("STATUS")
 
 
 def inject_faults(nodes, ports, queues):
@@ -112,13 +96,10 @@ def inject_faults(nodes, ports, queues):
 
 def work_during_change(queues, observer, victim, what):
     """Kills `victim` once the ring changes. The change then waits, so the work falls within it."""
-    deadline = time.monotonic() + PATIENCE
-    while not status(observer)["change"]:
-        assert time.monotonic() < deadline, f"saw no change in which {what}"
-        time.sleep(0.005)
+    wait_for(f"a change in which {what}", lambda: observer.ask("STATUS")["change"], pause=0.005)
     victim.kill()
     work(queues, f"while {what} and {victim.name} was dead")
-    assert status(observer)["change"], f"{what} before the work was done"
+    assert observer.ask("STATUS")["change"], f"{what} before the work was done"
 
 
 def drain(queues):
@@ -164,25 +145,13 @@ def run(nodes, tags_only):
     drain(queues)
     for queue in queues:
         report(queue.check(ports[-1]))
-    for node in nodes:
-        assert "panicked" not in node.log(), f"{node.name} panicked"
 
 
 def main():
     if sys.argv[1:] not in ([], ["--tags-only"]):
         sys.exit(__doc__)
-    with contextlib.ExitStack() as cleanup:
-        folder = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="peerage-queue-faults-"))
-        nodes = [Node(folder, f"n{number}", []) for number in range(1, 5)]
-        for node in nodes:
-            cleanup.callback(node.kill)
-        try:
-            run(nodes, tags_only=bool(sys.argv[1:]))
-        except BaseException:
-            for node in nodes:
-                if node.process:
-                    print(f"== {node.name}", *node.log().splitlines()[-25:], sep="\n")
-            raise
+    with temporary_nodes(4) as nodes:
+        run(nodes, tags_only=bool(sys.argv[1:]))
     print("PASS queue faults: no job was lost or popped twice")
 
 

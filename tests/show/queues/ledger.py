@@ -11,7 +11,7 @@ import threading
 import time
 from collections import Counter
 
-from connection import Connection, ErrorReply
+from harness import Connection, ErrorReply
 
 PRODUCERS = 2
 CONSUMERS = ("c0", "c1", "c2")

@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
-# The README's "Real nodes" with every package record of Debian: import into one node, start two
+# The README's "Real nodes" with the records of packages.py: import into one node, start two
 # more with one seed each, wait, delete the first node, and export the same bytes from the others.
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-source "$here/packages.sh"
+source "$(dirname "$0")/../../harness/lib.sh"
+
+python3 -X utf8 "$here/packages.py" >"$work/packages.jsonl"
+count=$(wc -l <"$work/packages.jsonl")
 
 start_ring 1
 "$PEERAGE" import "$work/packages.jsonl" --json-values --addr "127.0.0.1:${ports[0]}"

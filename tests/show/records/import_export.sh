@@ -1,22 +1,20 @@
 #!/usr/bin/env bash
-# Every package record of Debian through a cluster: imported through one node of three, all nodes
+# The records of packages.py through a cluster: imported through one node of three, all nodes
 # killed with -9 at once, restarted, exported through another node. Both sides sorted by key must
 # be byte-identical.
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-source "$here/packages.sh"
+source "$(dirname "$0")/../../harness/lib.sh"
+
+python3 -X utf8 "$here/packages.py" >"$work/packages.jsonl"
+count=$(wc -l <"$work/packages.jsonl")
 
 start_ring 3
 echo "importing through n1"
 time "$PEERAGE" import "$work/packages.jsonl" --json-values --addr "127.0.0.1:${ports[0]}"
-for node in n1 n2 n3; do kill -9 "${pids[$node]}"; done
-for node in n1 n2 n3; do
-    wait "${pids[$node]}" 2>/dev/null || true
-    unset "pids[$node]"
-done
+kill_all
 echo "all three killed"
 for index in 0 1 2; do restart_node "$index"; done
-for index in 0 1 2; do wait_ready "${ports[index]}"; done
+wait_connected
 echo "exporting through n2"
 time "$PEERAGE" export "$work/export.jsonl" --json-values --addr "127.0.0.1:${ports[1]}"
 

@@ -1,27 +1,28 @@
-"""Compares queries by field with a plain scan; see search_fields.sh.
+#!/usr/bin/env python3
+"""On one node and on five, 50 generated queries with fields, ranges and sorting equal a plain scan.
 
-Usage: search_fields.py BINARY RECORDS SEED, with the output of `apt-cache dumpavail` as input.
+The records are those of packages.py. RECORDS takes fewer of them, and SEED chooses the queries.
 """
 
 from __future__ import annotations
 
 import collections
-import contextlib
 import datetime
 import json
 import operator
 import os
 import random
 import re
-import socket
-import subprocess
 import sys
-import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
-from search import Node
+sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[2]))
+
+from harness import IS_FULL, JsonConnection, form, temporary_nodes, wait_for
+from packages import packages
 
 Record = dict[str, Any]
 #: The text of a query, and the same as a test of a record.
@@ -31,10 +32,9 @@ COMPARISONS = {">": operator.gt, ">=": operator.ge, "<": operator.lt, "<=": oper
 SORTS = ["_key", "size", "installed.size", "date", "section", "priority"]
 
 
-def read_records(text: str) -> dict[str, Record]:
+def read_records() -> dict[str, Record]:
     records = {}
-    for paragraph in text.split("\n\n"):
-        fields = dict(re.findall(r"^([\w-]+): (.*(?:\n .*)*)", paragraph, re.MULTILINE))
+    for fields in packages().values():
         if not fields.keys() >= {"Package", "SHA256", "Section", "Priority", "Maintainer"}:
             continue
         # The records have no date, so one is derived from the checksum.
@@ -109,7 +109,7 @@ def query(chance: random.Random, records: list[Record]) -> Condition:
     return chance.choice(shapes)
 
 
-def check(nodes: list[Node], records: dict[str, Record], chance: random.Random) -> int:
+def check(nodes: list[JsonConnection], records: dict[str, Record], chance: random.Random) -> int:
     """Runs one query through all of its pages. Returns the number of hits."""
     text, test = query(chance, list(records.values()))
     path, is_descending = chance.choice(SORTS), chance.random() < 0.5
@@ -136,64 +136,32 @@ def check(nodes: list[Node], records: dict[str, Record], chance: random.Random) 
     return len(hits)
 
 
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as stack:
-        probes = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for probe in probes:
-            probe.bind(("127.0.0.1", 0))
-        return [probe.getsockname()[1] for probe in probes]
-
-
-@contextlib.contextmanager
-def cluster(count: int) -> Iterator[list[Node]]:
-    ports = free_ports(2 * count)
-    members = list(enumerate(zip(ports[:count], ports[count:])))
-    peers = ",".join(f"n{at}@127.0.0.1:{port}:{other}" for at, (port, other) in members)
-    environment = {**os.environ, "PEERAGE_LOG": "error"}
-    processes = []
-    with tempfile.TemporaryDirectory() as folder:
-        try:
-            for at, (port, other) in members:
-                command = [sys.argv[1], "serve", "--data-dir", f"{folder}/{at}"]
-                command += ["--node-id", f"n{at}", "--port", str(port)]
-                command += ["--cluster-port", str(other)]
-                command += ["--peers", peers] if count > 1 else []
-                processes += [subprocess.Popen(command, stdout=subprocess.DEVNULL, env=environment)]
-            yield [Node(process, port) for process, port in zip(processes, ports)]
-        finally:
-            for process in processes:
-                process.kill()
-                process.wait()
-
-
-def wait_indexed(node: Node) -> None:
-    deadline = time.monotonic() + 1_800
-    while time.monotonic() < deadline:
-        index = node.call("STATUS")["search"]
-        if 0 < index["partitions"] == index["partitions_current"] and not index["pending"]:
-            return
-        time.sleep(0.3)
-    sys.exit("the index was not built in 30 minutes")
+def is_indexed(node: JsonConnection) -> bool:
+    index = node.call("STATUS")["search"]
+    return 0 < index["partitions"] == index["partitions_current"] and not index["pending"]
 
 
 def main() -> None:
-    records = read_records(sys.stdin.read())
-    if not records:
-        sys.exit("there are no package records; run `apt-get update`")
-    if 0 < int(sys.argv[2]) < len(records):
-        records = dict(random.Random(1).sample(list(records.items()), int(sys.argv[2])))
+    records = read_records()
+    if 0 < (wanted := int(os.environ.get("RECORDS", "0"))) < len(records):
+        records = dict(random.Random(1).sample(list(records.items()), wanted))
     items = [{"key": key, "value": json.dumps(record)} for key, record in records.items()]
     for count in (1, 5):
-        with cluster(count) as nodes:
+        with temporary_nodes(count, is_plain=IS_FULL) as processes:
+            form(processes)
+            nodes = [process.connect_json() for process in processes]
+            for node in nodes:
+                wait_for("all replicas", lambda node=node: node.ask("COUNT", level="all")["ok"])
             for at in range(0, len(items), 500):
                 nodes[0].call("BULK_SET", items=items[at : at + 500], level="all")
             nodes[0].call("BUCKET_SET", bucket="default", search="text")
             for node in nodes:
-                wait_indexed(node)
-            chance = random.Random(int(sys.argv[3]))
+                wait_for("the index", lambda node=node: is_indexed(node), seconds=1_800)
+            chance = random.Random(int(os.environ.get("SEED", "1")))
             hits = sum(check(nodes, records, chance) for _ in range(50))
             print(f"{count} node(s), {len(records):,} records: 50 queries equal a scan", end=" ")
             print(f"({hits:,} hits)")
+    print("PASS search_fields: 50 queries equal a scan on one node and on five")
 
 
 if __name__ == "__main__":

@@ -6,6 +6,10 @@
 cut   two sites take writes at `local` while they are apart, and merge them exactly afterwards
 add   a site is added under load, and then the first one is destroyed
 loss  INCR and SET NX go on when one site of three is lost
+
+Copying data between sites can take all the CPU of a busy machine, and RESP cannot lengthen the
+timeout of a request. So during a copy, clients retry a request that timed out under its id. With
+PEERAGE_TIMED=1 they do not. Before and during a cut, every error fails the check.
 """
 
 import collections
@@ -16,26 +20,46 @@ import shutil
 import sys
 import threading
 import time
+from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[2]))
 
-from network import Network, enter_namespace, succeeds
-
-# isort: split
-from connection import ErrorReply
-from harness import wait_for
+from harness import IS_FULL, IS_TIMED, PATIENCE, ErrorReply, report, request_id, wait_for
+from harness.sites import Network, enter_namespace, succeeds
 
 CUT_SECONDS = int(os.environ.get("CUT_SECONDS", "60"))
 CONVERGENT = 2
 #: Counters and sets of each kind; enough to fall into partitions with different leaders.
 KEYS = 8
-#: The time after the loss of a site in which INCR and SET NX may fail.
+#: The time after the loss of a site in which INCR and SET NX may fail, on an idle machine.
 FAILOVER_SECONDS = 10
-BEGAN = time.monotonic()
+#: The errors for replicas that answer too late.
+TIMEOUTS = ("UNKNOWN", "UNAVAILABLE", "ERR the request timed out")
 
 
-def report(text):
-    print(f"{time.monotonic() - BEGAN:5.1f} s  {text}", flush=True)
+class Client:
+    """A connection that retries timeouts while the event `copying` is set."""
+
+    def __init__(self, connection, copying):
+        self.connection, self.copying, self.was_retried = connection, copying, False
+
+    def call(self, *words):
+        self.was_retried = False
+        if IS_TIMED or not self.copying.is_set():
+            return self.connection.call(*words)
+        identity, deadline = request_id(), time.monotonic() + PATIENCE
+        while True:
+            try:
+                self.connection.call("KV.ID", identity, *([] if self.was_retried else ["FIRST"]))
+                return self.connection.call(*words)
+            except ErrorReply as error:
+                if not str(error).startswith(TIMEOUTS) or time.monotonic() > deadline:
+                    raise
+                if not self.was_retried:
+                    report(f"WARNING sites: retrying {words[0]}: {error}")
+                self.was_retried = True
+                time.sleep(0.1)
 
 
 class Load:
@@ -105,13 +129,14 @@ def make_convergent(nodes):
 class LocalClient:
     """Works through one node, and reads its writes through another of that site.
 
-    Every error fails the check, so no outcome is unknown and the sums must be exact.
+    Every request must succeed, so no outcome is unknown and the sums must be exact.
     """
 
-    def __init__(self, node, neighbour, level):
+    def __init__(self, node, neighbour, level, copying):
         self.node, self.random = node, random.Random(node.name)
-        self.plain, self.neighbour = node.connect(0, level), neighbour.connect(0, level)
-        self.convergent = node.connect(CONVERGENT, level)
+        self.plain = Client(node.connect(0, level), copying)
+        self.neighbour = Client(neighbour.connect(0, level), copying)
+        self.convergent = Client(node.connect(CONVERGENT, level), copying)
         self.values, self.sums, self.fields = {}, collections.Counter(), {}
         self.added, self.removed = set(), set()
 
@@ -119,7 +144,9 @@ class LocalClient:
         name = f"{self.node.name}:{number}"
         key = f"{self.node.name}:key:{self.random.randrange(200)}"
         if number % 4 == 3:
-            assert self.plain.call("DEL", key) == (self.values.get(key) is not None), key
+            deleted = self.plain.call("DEL", key)
+            # The reply to a retried DEL does not say what the first attempt found.
+            assert self.plain.was_retried or deleted == (self.values.get(key) is not None), key
             self.values[key] = None
         else:
             self.plain.call("SET", key, name, *(("EX", 3600) if number % 4 == 2 else ()))
@@ -172,13 +199,14 @@ def check_copies_admit_the_cut(node):
 def cut(network):
     eu, us = network.bootstrap("eu", "us")
     make_convergent(network.nodes)
+    copying = threading.Event()
     # The first client of each site names no level, because `local` is the default.
     clients = [
-        LocalClient(node, site.nodes[index - 1], "local" if index else None)
+        LocalClient(node, site.nodes[index - 1], "local" if index else None, copying)
         for site in (eu, us)
         for index, node in enumerate(site.nodes)
     ]
-    with Load(clients, pause=0.05) as load:
+    with Load(clients, pause=0.05 if IS_FULL else 0.2) as load:
         load.work(30)
         eu.cut()
         healing = time.monotonic() + CUT_SECONDS
@@ -188,6 +216,8 @@ def cut(network):
             assert not succeeds(site.nodes[0], "get both --level each"), "the cut is not real"
         load.work(50, seconds=healing - time.monotonic())
         check_copies_admit_the_cut(eu.nodes[0])
+        copying.set()
+        load.work(1)
         eu.heal()
         report("the sites are joined again")
         load.work(50)
@@ -195,15 +225,16 @@ def cut(network):
     us.nodes[0].cli("verify")
     for node in network.nodes:
         merged = check_merged(node, clients)
-    return f"no request failed; every node has exactly {merged}"
+    return f"every request succeeded; every node has exactly {merged}"
 
 
 class Writer:
     """Writes new keys and set members until its node is destroyed."""
 
-    def __init__(self, node, acknowledged, destroyed):
+    def __init__(self, node, acknowledged, destroyed, copying):
         self.node, self.acknowledged, self.destroyed = node, acknowledged, destroyed
-        self.plain, self.convergent = node.connect(0, "local"), node.connect(CONVERGENT, "local")
+        self.plain = Client(node.connect(0, "local"), copying)
+        self.convergent = Client(node.connect(CONVERGENT, "local"), copying)
 
     def step(self, number):
         name = f"{self.node.name}:{number}"
@@ -227,9 +258,11 @@ def check_written(node, names):
 def add(network):
     (eu,) = network.bootstrap("eu")
     make_convergent(eu.nodes)
-    acknowledged, destroyed = [], threading.Event()
-    with Load([Writer(node, acknowledged, destroyed) for node in eu.nodes], pause=0.005) as load:
+    acknowledged, destroyed, copying = [], threading.Event(), threading.Event()
+    writers = [Writer(node, acknowledged, destroyed, copying) for node in eu.nodes]
+    with Load(writers, pause=0.005) as load:
         load.work(300)
+        copying.set()
         before, us = len(acknowledged), network.site("us")
         for node in us.nodes:
             node.seed(eu.nodes[0])
@@ -243,7 +276,7 @@ def add(network):
         eu.kill()
     assert len(promised) > before, "nothing was written while the site was added"
     for node in eu.nodes:
-        shutil.rmtree(node.folder / "data")
+        shutil.rmtree(node.data_dir)
     report("us was added and eu destroyed")
     for node in us.nodes:
         check_written(node, promised)
@@ -264,6 +297,7 @@ class Contender:
         self.node, self.tolerant, self.connection = node, tolerant, node.connect()
         self.counts, self.unknown = collections.defaultdict(list), collections.Counter()
         self.won, self.lost = {}, set()
+        self.steps_since_error = 0
 
     def step(self, number):
         counter, lock = f"counter:{number % KEYS}", f"lock:{number}"
@@ -276,7 +310,9 @@ class Contender:
                 self.won[lock] = self.node.name
             else:
                 self.lost.add(lock)
+            self.steps_since_error += 1
         except ErrorReply:
+            self.steps_since_error = 0
             if not (is_tolerant or self.tolerant.is_set()):
                 raise
 
@@ -313,6 +349,8 @@ def loss(network):
         eu.kill()
         report("eu is lost")
         load.work(KEYS, seconds=FAILOVER_SECONDS)
+        if not IS_TIMED:
+            wait_for("new leaders", lambda: all(it.steps_since_error > 5 * KEYS for it in clients))
         tolerant.clear()
         load.work(10 * KEYS)
     check_contenders(us.nodes[2], [first, *clients])

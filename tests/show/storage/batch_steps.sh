@@ -1,16 +1,17 @@
 #!/usr/bin/env bash
 # Kills the coordinator of a logged batch with kill -9 at each step, on five nodes. A step is a
 # send, a log write or an fsync; strace kills the process before the first, then the second, and so
-# on, until the batch succeeds. Every round uses the same data and request, and the kills must cover
-# every stage from nothing logged to acknowledged. Within 15 s the batch must be complete or absent,
-# and complete if it was acknowledged, whether or not the coordinator restarts. This takes several
-# minutes, mostly waiting.
+# on, until the batch succeeds. Every round uses the same data and request. The batch must end
+# complete or absent (time limit: 15 s), and complete if it was acknowledged.
+#
+# The small form kills at fsyncs, and the coordinator stays away. At full size it also restarts, and
+# the kills must cover every stage from nothing logged to acknowledged. That takes several minutes.
 set -euo pipefail
-. "$(dirname "$0")/lib.sh"
+source "$(dirname "$0")/../../harness/lib.sh"
 need strace strace
 need redis-cli redis-tools
 
-within=15
+finish_seconds=15
 options=(--shards 1 --segment-bytes $((1 << 20)))
 mapfile -t keys < <(seq -f 'key-%g' 12)
 declare -A seen=()
@@ -33,23 +34,26 @@ look() { # sets `shown` to none, half or all, by what another node reads of the 
 }
 
 settle() { # settle SINCE-US: sets `shown` to what the batch has come to
-    local end=$(($1 + within * 1000000))
+    local end=$(($1 + finish_seconds * 1000000))
     look
     while [ "$shown" != all ] && [ "${EPOCHREALTIME/./}" -lt $((end - 500000)) ]; do
         sleep 0.2
         look
     done
-    [ "$shown" != half ] || fail "$round: half a batch after $within s"
+    end=$(($1 + $(time_limit "$finish_seconds") * 1000000))
+    while [ "$shown" = half ]; do
+        [ "${EPOCHREALTIME/./}" -lt "$end" ] || fail "$round: half a batch remains"
+        sleep 0.2
+        look
+    done
 }
-
-kill_all() { for node in "${!pids[@]}"; do kill_node "$node"; done 2>/dev/null; }
 
 # Sets `is_through` where the batch was over before the coordinator came to that call.
 play() { # play away|back THREAD CALL COUNT
     round="$2 before $3 $4, $1"
     rm -rf "$data" && cp -a "$work/before" "$data"
     for index in 0 1 2 3 4; do restart_node "$index" "${options[@]}"; done
-    for index in 0 1 2 3 4; do wait_ready "${ports[index]}"; done
+    wait_connected
     # What replicas say to one another after a start is no step of the batch.
     sleep 1.5
     local thread since reply at_once
@@ -84,19 +88,24 @@ data=$work/data
 start_ring 5 "${options[@]}"
 reply=$(bulk old 0000000000000000000000000000cafe)
 [[ $reply == *'"isolated":false'* ]] || fail "the batch is not a logged one: $reply"
-sleep 2
+eventually replicas_are_equal
+sleep 2 # for the nodes to drop their log of that batch
 kill_all
 mv "$data" "$work/before"
 
-for fate in away back; do
-    for step in "shard-0 writev" "shard-0 sendto" "log pwritev" "log fdatasync"; do
+steps=("log fdatasync") stories=("all, then all, acknowledged")
+if [ "${PEERAGE_FULL:-}" = 1 ]; then
+    steps+=("shard-0 writev" "shard-0 sendto" "log pwritev")
+    stories+=("none, then none" "none, then all" "half, then all" "all, then all")
+fi
+for fate in $(size away "away back"); do
+    for step in "${steps[@]}"; do
         is_through=""
         for ((count = 1; ${#is_through} == 0; count++)); do play "$fate" $step "$count"; done
     done
 done
 said=""
-for story in "none, then none" "none, then all" "half, then all" "all, then all" \
-    "all, then all, acknowledged"; do
+for story in "${stories[@]}"; do
     [ -n "${seen[$story]:-}" ] || fail "no kill left this behind: $story"
     said+="; $story: ${seen[$story]}"
 done

@@ -2,7 +2,7 @@
 # A trace of system calls: for every acknowledged SET the value was written to the log, then
 # fdatasync returned, and only then was the acknowledgement written to the socket.
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+source "$(dirname "$0")/../../harness/lib.sh"
 need strace strace
 need redis-cli redis-tools
 
@@ -17,13 +17,12 @@ wait_ready "${all[0]}"
 for ((number = 0; number < writes; number++)); do
     printf 'SET key-%d marker-%06d\n' "$number" "$number"
 done | redis-cli -p "${all[0]}" | sort | uniq -c
-printf 'SHUTDOWN\n' >/dev/null
 # strace passes the signal of its death on to nobody: stop the node itself.
 kill -TERM "$(pgrep -P "${pids[strace]}")"
 wait "${pids[strace]}" || true
 unset "pids[strace]"
 
-python3 - "$work/trace" "$writes" <<'PY' || fail "an acknowledgement left before its fdatasync returned"
+python3 - "$work/trace" "$writes" <<'PY' || fail "acknowledged before fdatasync returned"
 import re, sys
 open_calls, events = {}, []
 for line in open(sys.argv[1], encoding="utf-8", errors="replace"):
@@ -39,13 +38,14 @@ proved = 0
 for number in range(int(sys.argv[2])):
     marker = f"marker-{number:06d}"
     asked = next(i for i, e in enumerate(events) if e.startswith(("recv", "read(")) and marker in e)
-    written = next(i for i, e in enumerate(events) if e.startswith(("pwrite", "write")) and marker in e)
+    written = next(i for i, e in enumerate(events)
+                   if e.startswith(("pwrite", "write")) and marker in e)
     synced = next(i for i, e in enumerate(events)
                   if i > written and e.startswith(("fdatasync", "fsync")) and e.endswith("= 0"))
     acked = next(i for i, e in enumerate(events)
                  if i > asked and e.startswith(("sendto", "sendmsg", "write")) and "+OK" in e)
     if not asked < written < synced < acked:
-        print(f"{marker}: received {asked}, logged {written}, synced {synced}, acknowledged {acked}")
+        print(f"{marker}: received {asked}, logged {written}, synced {synced}, replied {acked}")
         sys.exit(1)
     if number == 0:
         for index in (asked, written, synced, acked):
