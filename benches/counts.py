@@ -18,11 +18,15 @@ import socket
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
+
+sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
+
+from harness import Node, encode, running, wait_for
 
 VALUE = b"v" * 100
 REPLY_BYTES = {"SET": len(b"+OK\r\n"), "GET": len(b"$100\r\n\r\n" + VALUE), "HSET": len(b":0\r\n")}
@@ -44,9 +48,7 @@ def request(command: str, number: int) -> bytes:
         "GET": [b"GET", b"key:%012d" % number],
         "HSET": [b"HSET", b"hash:%011d" % number, b"field", VALUE],
     }[command]
-    return b"*%d\r\n" % len(arguments) + b"".join(
-        b"$%d\r\n%s\r\n" % (len(argument), argument) for argument in arguments
-    )
+    return encode(*arguments)
 
 
 def send(connection: socket.socket, command: str, keys: int, pipeline: int) -> None:
@@ -61,38 +63,18 @@ def send(connection: socket.socket, command: str, keys: int, pipeline: int) -> N
                     sys.exit(f"{command} failed: {reply + replies.readline()!r}")
 
 
-def connect(port: int, node: subprocess.Popen[bytes]) -> socket.socket:
-    """Waits until the node accepts a write."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while node.poll() is None and time.monotonic() < deadline:
-        try:
-            connection = socket.create_connection(("127.0.0.1", port), TIMEOUT_SECONDS)
-            connection.sendall(request("SET", 0))
-            if connection.recv(1024) == b"+OK\r\n":
-                return connection
-            connection.close()
-        except OSError:
-            pass
-        time.sleep(0.2)
-    sys.exit("the node did not start")
-
-
 @contextmanager
 def running_node(binary: str, directory: Path) -> Iterator[tuple[int, socket.socket]]:
     """Yields the process id of a node under Callgrind, and a connection to it."""
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
     callgrind = ["valgrind", "--tool=callgrind", "--collect-systime=yes", "--compress-strings=no"]
     callgrind += ["--quiet", f"--callgrind-out-file={directory}/profile"]
-    serve = [binary, "serve", "--port", str(port), "--shards", "1"]
-    serve += ["--data-dir", f"{directory}/data"]
-    quiet = subprocess.DEVNULL
-    with subprocess.Popen(callgrind + serve, stdout=quiet, stderr=quiet) as node:
-        try:
-            with connect(port, node) as connection:
-                yield node.pid, connection
-        finally:
-            node.kill()
+    node = Node(directory, "n1", ["--shards", 1], binary=binary, prefix=callgrind, is_plain=True)
+    with running([node]):
+        node.start()
+        node.wait_ready(TIMEOUT_SECONDS)
+        wait_for("a write", lambda: node.ask("SET", key=f"key:{0:012}", value=VALUE.decode())["ok"])
+        with socket.create_connection((node.host, node.port), TIMEOUT_SECONDS) as connection:
+            yield node.process.pid, connection
 
 
 def control(pid: int, action: str) -> None:

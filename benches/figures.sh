@@ -9,21 +9,23 @@
 set -euo pipefail
 
 # Each line is a section's name and its command.
-sections='cluster   benches/peers/run.sh --nodes 3 --durable --only peerage,primary-secondary,redis,etcd --loads set,get,a --rates 2000 --seconds 1 --slices 3
+sections='cluster   benches/peers/run.sh --nodes 3 --durable'
+sections+=' --only peerage,primary-secondary,redis,etcd'
+sections+=' --loads set,get,a --rates 2000 --seconds 1 --slices 3
 single    benches/single_node.sh
 counts    benches/counts.py "$PEERAGE"
-scale     tests/show/scale.sh
-modes     REQUESTS=20000 tests/show/modes.sh
-hashes    REQUESTS=60000 tests/show/collections.sh
-queues    DURATION=2 tests/show/queue_speed.sh throughput bytes wake-up bullmq
-feed      WRITES=1000 ROUNDS=3 REQUESTS=50000 tests/show/feed_speed.sh
-search    VALUES=100000 tests/show/search.sh
-fields    tests/show/search_fields_speed.sh
-sites     RUN_SECONDS=2 tests/show/sites/figures.py latency visibility bytes
-memory    tests/show/memory.sh
-tls       ROUNDS=3 REQUESTS=40000 tests/show/tls_cost.sh
-backup    tests/show/backup.sh 300000
-import    tests/show/import_speed.sh 200000'
+scale     benches/cluster/scale.sh
+modes     REQUESTS=20000 benches/requests/modes.sh
+hashes    REQUESTS=60000 benches/requests/collections.sh
+queues    DURATION=2 benches/queues/queue_speed.sh throughput bytes wake-up bullmq
+feed      WRITES=1000 ROUNDS=3 REQUESTS=50000 benches/requests/feed_speed.sh
+search    VALUES=100000 benches/search/text.py
+fields    benches/search/fields.py
+sites     RUN_SECONDS=2 benches/cluster/sites.py latency visibility bytes
+memory    benches/storage/memory.sh
+tls       ROUNDS=3 REQUESTS=40000 benches/requests/tls_cost.sh
+backup    benches/storage/backup.sh 300000
+import    benches/storage/import_speed.sh 200000'
 
 refuse() {
     echo "$1" >&2

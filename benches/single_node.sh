@@ -9,8 +9,7 @@
 #
 #   SLICES=7  SET_KEYS=100000  SETS=20000 (per slice)  GET_KEYS=1000000  GETS=300000 (per slice)
 set -euo pipefail
-. "$(dirname "$0")/../tests/show/lib.sh"
-PEERAGE=$(realpath "$(command -v "$PEERAGE")")
+source "$(dirname "$0")/../tests/harness/lib.sh"
 cd "$root"
 . benches/peers/servers.sh
 need redis-server redis-server
@@ -19,8 +18,6 @@ declare -A port=()
 others=(redis)
 ! command -v valkey-server >/dev/null || others+=(valkey)
 servers=("${others[@]}" shards1 shards2)
-
-cpu_ns() { awk '{ sum += $1 } END { printf "%.0f", sum }' "/proc/${pids[$1]}"/task/*/schedstat; }
 
 start_servers() { # start_servers DURABILITY REDIS_OPTION...
     local server free
@@ -35,7 +32,7 @@ start_servers() { # start_servers DURABILITY REDIS_OPTION...
             "$server-server" --bind 127.0.0.1 --port "${free[0]}" --dir "$data/$server" --save '' \
                 "${@:2}" >"$work/$server.log" &
             pids[$server]=$!
-            steadily redis-cli -p "${free[0]}" ping >/dev/null 2>&1
+            eventually answers PONG -p "${free[0]}" PING
         fi
     done
 }
@@ -50,7 +47,7 @@ fill() { # fill KEYS: writes each key that redis-benchmark can choose
     done
 }
 
-slice() { # slice NUMBER SERVER REQUESTS OPTION...: appends "NUMBER SERVER RATE CPU_NS" to the slices
+slice() { # slice NUMBER SERVER REQUESTS OPTION...: appends "NUMBER SERVER RATE CPU_NS" to a file
     local before rate
     before=$(cpu_ns "$2")
     redis-benchmark -p "${port[$2]}" -c 50 -d 100 --csv -n "${@:3}" >"$work/said" 2>&1 ||

@@ -4,11 +4,9 @@
 # longest gap between acknowledgements is shown next to that of etcd with its leader killed, if etcd
 # is installed, and next to a bare fsync on the shared disk.
 set -euo pipefail
-. "$(dirname "$0")/lib.sh"
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 
-need python3 python3
-
-load() { python3 "$here/node_loss.py" "$1" "$2" "$work" "${@:3}"; }
+load() { python3 "$root/tests/show/node_loss.py" "$1" "$2" "$work" "${@:3}"; }
 
 tell() { # tell SYSTEM: how it went; sets writes, failed and gap
     local at_death sync
@@ -29,12 +27,8 @@ tell Peerage
 [ "$failed" = 0 ] || fail "$failed writes failed while one of three nodes was away"
 restart_node 1
 wait_ready "${ports[1]}"
-SECONDS=0
-until "$PEERAGE" verify --addr "127.0.0.1:${ports[0]}" -o json >"$work/verified" 2>/dev/null; do
-    [ "$SECONDS" -lt 30 ] || fail "not equal after 30 s: $(head -c 600 "$work/verified")"
-    sleep 1
-done
-told="$writes writes, none failed, equal after $SECONDS s; longest gap $gap ms"
+within 30 replicas_are_equal
+told="$writes writes, none failed, equal after $waited s; longest gap $gap ms"
 for node in n1 n2 n3; do kill_node "$node"; done
 
 PATH=$PATH:/usr/sbin
@@ -60,6 +54,7 @@ sys.exit(status["header"]["member_id"] != status.get("leader"))
 PY
 }
 leader=""
+SECONDS=0
 until [ -n "$leader" ]; do
     [ "$SECONDS" -lt 120 ] || fail "etcd has no leader"
     sleep 1

@@ -1,137 +1,89 @@
+#!/usr/bin/env python3
 """Measures ring changes on real nodes and prints each figure beside its target.
 
-    PEERAGE=target/release/peerage python3 tests/show/ring_figures.py [KEYS]
+    PEERAGE=PATH benches/cluster/ring_figures.py [KEYS]
 """
 
 import contextlib
-import json
-import os
 import shutil
-import socket
-import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-BINARY = os.environ.get("PEERAGE", "target/release/peerage")
+sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests"))
+
+from harness import Node, temporary_nodes, wait_for
+
 MEMORY_BYTES = 256 << 20
 
 
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+def until(node: Node, holds: Callable[[Any], object]) -> float:
+    """Polls STATUS until the condition holds, and returns the time."""
+    wait_for(f"the status of {node.name}", lambda: holds(node.ask("STATUS")), 100, pause=0.02)
+    return time.monotonic()
 
 
-class Node:
-    def __init__(self, folder: Path, flags: list[str]) -> None:
-        self.folder, self.port, self.cluster_port = folder, free_port(), free_port()
-        self.argv = [BINARY, "serve", "--data-dir", str(folder), "--node-id", folder.name, *flags]
-        self.argv += ["--port", str(self.port), "--cluster-port", str(self.cluster_port)]
-        self.start()
-
-    def start(self) -> None:
-        quiet = subprocess.DEVNULL
-        self.process = subprocess.Popen(self.argv, stdout=quiet, stderr=quiet)
-
-    def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
-
-    def ask(self, cmd: str, **fields: Any) -> Any:
-        with socket.create_connection(("127.0.0.1", self.port)) as link:
-            link.sendall(json.dumps({"cmd": cmd, **fields}).encode() + b"\n")
-            return json.loads(link.makefile().readline())
-
-    def until(self, holds: Callable[[Any], object]) -> float:
-        """Polls STATUS until the condition holds, and returns the time."""
-        deadline = time.monotonic() + 100
-        while time.monotonic() < deadline:
-            with contextlib.suppress(OSError):
-                if holds(self.ask("STATUS")):
-                    return time.monotonic()
-            time.sleep(0.02)
-        sys.exit(f"timed out: {self.ask('STATUS')}")
-
-    def settled(self, owners: int) -> float:
-        return self.until(lambda it: it.get("settled") and it["owners"] == owners)
-
-    def fill(self, count: int) -> None:
-        lines = "".join(f'{{"key":"key{n}","value":"{n:0100}"}}\n' for n in range(count))
-        argv = [BINARY, "import", "-", "--addr", f"127.0.0.1:{self.port}"]
-        subprocess.run(argv, input=lines.encode(), check=True, capture_output=True)
-
-    def replicas(self) -> set[tuple[int, str]]:
-        arcs = [(arc["partitions"], arc["owners"]) for arc in self.ask("RING")["arcs"]]
-        return {(p, name) for (a, b), names in arcs for p in range(a, b + 1) for name in names}
-
-    def peak_bytes(self) -> int:
-        status = Path(f"/proc/{self.process.pid}/status").read_text()
-        return 1024 * int(status.split("VmHWM:")[1].split()[0])
+def settled(node: Node, owners: int) -> float:
+    return until(node, lambda it: it.get("settled") and it["owners"] == owners)
 
 
-class Cluster:
-    def __init__(self, folder: Path, flags: list[str]) -> None:
-        self.folder, self.flags = folder, flags
-        self.nodes = [Node(folder / "n1", flags)]
+def fill(node: Node, count: int) -> None:
+    lines = "".join(f'{{"key":"key{n}","value":"{n:0100}"}}\n' for n in range(count))
+    node.cli("import", "-", input=lines, timeout=3600)
 
-    def join(self) -> Node:
-        seed = ["--seed", f"127.0.0.1:{self.nodes[0].cluster_port}"]
-        self.nodes.append(Node(self.folder / f"n{len(self.nodes) + 1}", self.flags + seed))
-        return self.nodes[-1]
+
+def replicas(node: Node) -> set[tuple[int, str]]:
+    arcs = [(arc["partitions"], arc["owners"]) for arc in node.ask("RING")["arcs"]]
+    return {(p, name) for (a, b), names in arcs for p in range(a, b + 1) for name in names}
 
 
 @contextlib.contextmanager
-def cluster(count: int, *flags: str) -> Iterator[Cluster]:
-    with tempfile.TemporaryDirectory() as folder:
-        made = Cluster(Path(folder), list(flags))
-        try:
-            for _ in range(count - 1):
-                made.join()
-            made.nodes[0].settled(count)
-            yield made
-        finally:
-            for node in made.nodes:
-                node.kill()
+def cluster(count: int, *flags: str) -> Iterator[list[Node]]:
+    """A settled cluster of `count` nodes, followed by two that join once they are started."""
+    with temporary_nodes(count + 2, *flags, is_plain=True) as nodes:
+        for node in nodes[1:]:
+            node.seed(nodes[0])
+        for node in nodes[:count]:
+            node.start()
+        settled(nodes[0], count)
+        yield nodes
 
 
 def rebuild() -> None:
-    with cluster(3) as made:
-        made.nodes[0].fill(500)
+    with cluster(3) as nodes:
+        fill(nodes[0], 500)
         time.sleep(2)
-        lost = made.nodes[2]
+        lost = nodes[2]
         lost.kill()
-        shutil.rmtree(lost.folder / "log")
+        shutil.rmtree(lost.data_dir / "log")
         began = time.monotonic()
         lost.start()
-        took = lost.until(lambda it: it.get("settled") and it["copies"] == 3) - began
+        took = until(lost, lambda it: it.get("settled") and it["copies"] == 3) - began
         print(f"rebuild of a replica of 500 keys: {took:.1f} s (target 5 s)")
 
 
 def transfer(keys: int) -> None:
     flags = ["--sync-bytes-per-s", str(1 << 32), "--memory-bytes", str(MEMORY_BYTES)]
-    with cluster(1, *flags) as made:
-        first = made.nodes[0]
-        first.fill(keys)
-        second = made.join()
-        began = first.until(lambda it: it["change"])
-        took = first.until(lambda it: it["owners"] == 2) - began
-        peak = max(first.peak_bytes(), second.peak_bytes())
+    with cluster(1, *flags) as nodes:
+        first, second = nodes[:2]
+        fill(first, keys)
+        second.start()
+        began = until(first, lambda it: it["change"])
+        took = until(first, lambda it: it["owners"] == 2) - began
+        peak = max(first.memory_bytes("VmHWM"), second.memory_bytes("VmHWM"))
         print(f"transfer of {keys} values of 100 bytes: {keys / took:,.0f} keys/s (target 100,000)")
         print(f"  peak memory {peak >> 20} MiB of a budget of {MEMORY_BYTES >> 20} MiB")
 
 
 def write_until(node: Node, stop: threading.Event, times: list[tuple[float, float]]) -> None:
-    with socket.create_connection(("127.0.0.1", node.port)) as link, link.makefile() as lines:
+    with node.connect_json() as connection:
         while not stop.wait(0.001):
             began = time.monotonic()
-            request = {"cmd": "SET", "key": f"hot{len(times) % 5000}", "value": "v" * 100}
-            link.sendall(json.dumps(request).encode() + b"\n")
-            is_ok = json.loads(lines.readline())["ok"]
+            is_ok = connection.ask("SET", key=f"hot{len(times) % 5000}", value="v" * 100)["ok"]
             times.append((began, time.monotonic() - began if is_ok else float("inf")))
 
 
@@ -141,20 +93,20 @@ def p99_ms(times: list[tuple[float, float]], first: float, last: float) -> float
 
 
 def joins(keys: int) -> None:
-    with cluster(3) as made:
-        first, stop = made.nodes[0], threading.Event()
-        first.fill(keys)
+    with cluster(3) as nodes:
+        first, stop = nodes[0], threading.Event()
+        fill(first, keys)
         times: list[tuple[float, float]] = []
         writer = threading.Thread(target=write_until, args=(first, stop, times), daemon=True)
         writer.start()
         for count in (3, 4):
-            calm, before = time.monotonic() + 2, first.replicas()
+            calm, before = time.monotonic() + 2, replicas(first)
             time.sleep(7)
             joined = time.monotonic()
-            made.join()
-            began = first.until(lambda it: it["change"])
-            ended = first.settled(count + 1)
-            share = len(first.replicas() - before) / len(before) * (count + 1)
+            nodes[count].start()
+            began = until(first, lambda it: it["change"])
+            ended = settled(first, count + 1)
+            share = len(replicas(first) - before) / len(before) * (count + 1)
             usual, during = p99_ms(times, calm, joined), p99_ms(times, began, ended)
             print(f"join to {count} nodes: {share:.2f} / (n + 1) of replicas move (target 1.15)")
             print(f"  p99 of writes {during:.1f} ms, before {usual:.1f} ms: ", end="")

@@ -5,12 +5,12 @@
 #   memory   GET of 1 KiB values on one node with a budget of 64 MiB, while the data grows to ten
 #            times that; then again with its files dropped from the kernel's page cache
 #
-#   tests/show/scale.sh [PART ...]      default both
+#   benches/cluster/scale.sh [PART ...]      default both
 #
 #   NODES="3 6 12"  CONNECTIONS=16 (per node)  DURATION=5 (seconds)  PERCENTS="10 100 1000" (data
 #   over budget)  READS=100000
 set -euo pipefail
-. "$(dirname "$0")/lib.sh"
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 need redis-benchmark redis-tools
 need ss iproute2
 
@@ -18,7 +18,6 @@ duration=${DURATION:-5}
 budget=$((64 << 20))
 
 total() { awk '{ sum += $1 } END { printf "%.0f\n", sum }'; }
-cpu_ns() { for pid in "${pids[@]}"; do cat "/proc/$pid"/task/*/schedstat; done | total; }
 
 fsyncs() {
     for port in "${ports[@]}"; do redis-cli -p "$port" info storage; done |
@@ -38,26 +37,28 @@ generate() { # generate OPTION...: requests per second
 }
 
 stop_all() {
-    for node in "${!pids[@]}"; do kill_node "$node"; done 2>/dev/null
+    kill_all
     rm -r "$data"
 }
 
 nodes() {
     local count load idle rate before after
-    echo "| nodes | SET/s | CPU us per SET | fsyncs per SET | segments per SET | idle CPU per node |"
+    echo "| nodes | SET/s | CPU us per SET | fsyncs per SET | segments per SET |" \
+        "idle CPU per node |"
     for count in ${NODES:-3 6 12}; do
         data=$work/ring$count
         start_ring "$count" --bootstrap-expect "$count"
         load=(--sizes 0 --operations set --clients $((count * ${CONNECTIONS:-16})))
         sleep 2
-        idle=$(cpu_ns)
+        idle=$(cpu_ns "${!pids[@]}")
         sleep 2
-        idle=$((($(cpu_ns) - idle) / 2 / count))
+        idle=$((($(cpu_ns "${!pids[@]}") - idle) / 2 / count))
         generate "${load[@]}" --seconds 1 >/dev/null
-        before="$(fsyncs) $(segments) $(cpu_ns)"
+        before="$(fsyncs) $(segments) $(cpu_ns "${!pids[@]}")"
         rate=$(generate "${load[@]}" --seconds "$duration") || { echo "$rate"; exit 1; }
-        after="$(cpu_ns) $(segments) $(fsyncs)"
-        echo "$before $after" | awk -v nodes="$count" -v rate="$rate" -v s="$duration" -v idle="$idle" '{
+        after="$(cpu_ns "${!pids[@]}") $(segments) $(fsyncs)"
+        echo "$before $after" | awk -v nodes="$count" -v rate="$rate" -v s="$duration" \
+            -v idle="$idle" '{
             sets = rate * s
             printf "| %d | %d | %.0f | %.2f | %.2f | %.1f %% |\n", nodes, rate,
                 ($4 - $3) / sets / 1000, ($6 - $1) / sets, ($5 - $2) / sets, idle / 1e7 }'
@@ -67,12 +68,12 @@ nodes() {
 
 reads() { # reads LABEL KEYS REQUESTS
     local before resident
-    before=$(cpu_ns)
+    before=$(cpu_ns "${!pids[@]}")
     redis-benchmark -p "${ports[0]}" -t get -r "$2" -n "$3" --csv >"$work/reads" 2>&1 ||
         fail "$(cat "$work/reads")"
     resident=$(awk '$1 == "RssAnon:" { print int($2 / 1024) }' "/proc/${pids[n1]}/status")
     tail -1 "$work/reads" | tr -d '"' |
-        awk -F, -v label="$1" -v ns=$((($(cpu_ns) - before) / $3)) -v resident="$resident" \
+        awk -F, -v label="$1" -v ns=$((($(cpu_ns n1) - before) / $3)) -v resident="$resident" \
             '{ printf "| %s | %d | %.1f | %.2f | %d |\n", label, $2, ns / 1000, $7, resident }'
 }
 

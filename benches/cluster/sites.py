@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures two sites of three nodes that are 80 ms apart (round trip). This is not a test.
 
-    PEERAGE=PATH [WRITES=100000] [RUN_SECONDS=5] tests/show/sites/figures.py [ROW...]
+    PEERAGE=PATH [WRITES=100000] [RUN_SECONDS=5] benches/cluster/sites.py [ROW...]
 
 latency      p99 of SET and GET at `local`, over that of one site of three nodes
 visibility   the time from sending a SET until a GET in the other site returns its value
@@ -16,21 +16,20 @@ import contextlib
 import json
 import os
 import re
-import socket
 import statistics
 import subprocess
 import sys
 import time
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import NamedTuple
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests"))
 
-from network import UNSHARE, Network, enter_namespace, succeeds
-
-# isort: split
-from connection import Connection
-from harness import PEERAGE, cli
+from harness import PEERAGE, Connection, cli, wait_for
+from harness.sites import UNSHARE, Network, enter_namespace, succeeds
 
 ONE_WAY_MS = 40
 WRITES = int(os.environ.get("WRITES", "100000"))
@@ -44,19 +43,23 @@ class Endpoint(NamedTuple):
     port: int
 
     @property
-    def addr(self):
+    def addr(self) -> str:
         return f"{self.host}:{self.port}"
 
 
 class Cluster(NamedTuple):
     #: The endpoints of each site.
-    sites: list
-    cut: object
-    heal: object
+    sites: list[list[Endpoint]]
+    cut: Callable[[], None]
+    heal: Callable[[], None]
+
+
+#: Starts a cluster with the named sites.
+Start = Callable[..., contextlib.AbstractContextManager[Cluster]]
 
 
 @contextlib.contextmanager
-def processes(*names):
+def processes(*names: str) -> Iterator[Cluster]:
     with Network(has_namespaces=True) as network:
         sites = network.bootstrap(*names)
         for site in sites:
@@ -66,13 +69,14 @@ def processes(*names):
 
 
 @contextlib.contextmanager
-def dev(*names):
+def dev(*names: str) -> Iterator[Cluster]:
     command = [PEERAGE, "dev", "--port", "0", "--sites", ",".join(f"{name}:3" for name in names)]
     command += ["--latency", f"{ONE_WAY_MS}ms"] * (len(names) > 1)
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with subprocess.Popen(command, **pipes) as process:
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
 
-        def read_until(text):
+        def read_until(text: str) -> str:
+            assert process.stdout
             lines = ""
             while text not in lines:
                 line = process.stdout.readline()
@@ -80,7 +84,7 @@ def dev(*names):
                 lines += line
             return lines
 
-        def say(line, answer):
+        def say(line: str, answer: str) -> None:
             print(line, file=process.stdin, flush=True)
             read_until(answer)
 
@@ -96,33 +100,25 @@ def dev(*names):
         process.communicate()
 
 
-def write(nodes, prefix, count, value_bytes, depth):
+def write(nodes: list[Endpoint], prefix: str, count: int, value_bytes: int, depth: int) -> None:
     """Writes `count` new keys with random values, in pipelines through each of the nodes."""
 
-    def through(index):
+    def through(index: int) -> None:
         node, numbers = nodes[index], range(index, count, len(nodes))
-        with socket.create_connection(node, 30) as line, line.makefile("rb") as replies:
+        with Connection(node.port, 0, node.host) as connection:
             for first in range(0, len(numbers), depth):
-                keys = [f"{prefix}:{number}".encode() for number in numbers[first : first + depth]]
-                command = b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n"
-                parts = ((len(key), key, value_bytes, os.urandom(value_bytes)) for key in keys)
-                line.sendall(b"".join(command % part for part in parts))
-                for _ in keys:
-                    reply = replies.readline()
-                    assert reply == b"+OK\r\n", reply
+                keys = [f"{prefix}:{number}" for number in numbers[first : first + depth]]
+                connection.pipeline([("SET", key, os.urandom(value_bytes)) for key in keys])
 
     with ThreadPoolExecutor() as threads:
         list(threads.map(through, range(len(nodes))))
 
 
-def wait_equal(node):
-    deadline = time.monotonic() + 300
-    while not succeeds(node, "verify --clocks"):
-        assert time.monotonic() < deadline, "the sites did not converge"
-        time.sleep(0.2)
+def wait_equal(node: Endpoint) -> None:
+    wait_for("equal sites", lambda: succeeds(node, "verify --clocks"), seconds=300, pause=0.2)
 
 
-def p99s(cluster, clients):
+def p99s(cluster: Cluster, clients: int) -> dict[str, float]:
     """The p99 of each operation through the first site, in microseconds: the median of three."""
     bench = [PEERAGE, "bench", "throughput", "--operations", "set,get", "--protocols", "resp"]
     bench += ["--sizes", "10000", "--clients", str(clients), "--seconds", str(RUN_SECONDS)]
@@ -136,7 +132,7 @@ def p99s(cluster, clients):
     }
 
 
-def latency(start):
+def latency(start: Start) -> None:
     figures = []
     for names in (["eu"], ["eu", "us"]):
         with start(*names) as cluster:
@@ -150,7 +146,7 @@ def latency(start):
             )
 
 
-def visibility(start):
+def visibility(start: Start) -> None:
     with start("eu", "us") as cluster:
         eu, us = ([Connection(it.port, 0, it.host) for it in site] for site in cluster.sites)
         times = []
@@ -168,7 +164,7 @@ def visibility(start):
     )
 
 
-def traffic(_start):
+def traffic(_start: Start) -> None:
     with Network(has_namespaces=True) as network:
         eu, us = network.bootstrap("eu", "us")
         is_delayed = all(site.delay(ONE_WAY_MS) for site in (eu, us))
@@ -188,7 +184,7 @@ def traffic(_start):
             )
 
 
-def convergence(start):
+def convergence(start: Start) -> None:
     with start("eu", "us") as cluster:
         cluster.cut()
         for name, nodes in zip(("eu", "us"), cluster.sites):
@@ -203,8 +199,8 @@ def convergence(start):
     print(f"convergence after {WRITES} writes on each side: {took:.1f} s (target 15 s)")
 
 
-def main():
-    rows = {"latency": latency, "visibility": visibility}
+def main() -> None:
+    rows: dict[str, Callable[[Start], None]] = {"latency": latency, "visibility": visibility}
     rows |= {"bytes": traffic, "convergence": convergence}
     if not rows.keys() >= set(sys.argv[1:]):
         sys.exit(__doc__)

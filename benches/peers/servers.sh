@@ -11,8 +11,8 @@ fetch() {
     local program=$1
     shift
     if [ ! -x "$unpacked/$program/bin/$program" ] && command -v micromamba >/dev/null; then
-        micromamba create --quiet --yes --prefix "$unpacked/$program" -c conda-forge "$program" >&2 ||
-            true
+        micromamba create --quiet --yes --prefix "$unpacked/$program" -c conda-forge "$program" \
+            >&2 || true
     fi
     if ! command -v "$program" >/dev/null && [ $# -gt 0 ] && command -v apt-get >/dev/null; then
         mkdir -p "$unpacked"

@@ -2,7 +2,7 @@
 # Measures lists, streams and sorted sets on three durable nodes, in a single-partition database,
 # and prints a line for each row. It measures and does not judge.
 #
-#   tests/show/queue_speed.sh [ROW ...]      throughput bytes wake-up bullmq zadd-cpu; default all
+#   benches/queues/queue_speed.sh [ROW ...]   throughput bytes wake-up bullmq zadd-cpu; default all
 #
 #   DURATION=5          seconds of one measurement of throughput or CPU
 #   CONNECTIONS=50      and PIPELINE=1, for those measurements
@@ -12,8 +12,7 @@
 #   ROW_SECONDS=100     after which a row is given up, and TOTAL_SECONDS=240 for all rows
 #   MODE=masterless     or primary-secondary
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-source "$here/queues/lib.sh"
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 need redis-benchmark redis-tools
 
 duration=${DURATION:-5}
@@ -69,12 +68,6 @@ row_throughput() {
         "$sorted" $((100 * sorted / plain))
 }
 
-cpu_ns() { # of all nodes
-    local node
-    for node in n1 n2 n3; do cat "/proc/${pids[$node]}"/task/*/schedstat; done |
-        awk '{ sum += $1 } END { printf "%.0f", sum }'
-}
-
 zadd_ns() { # zadd_ns MEMBERS: the CPU time of giving a random member a random score
     local key=members:$1 requests before
     awk -v key="$key" -v members="$1" 'BEGIN {
@@ -84,9 +77,9 @@ zadd_ns() { # zadd_ns MEMBERS: the CPU time of giving a random member a random s
     [ "$(redis-cli -p "${ports[0]}" -n 1 ZCARD "$key")" = "$1" ]
     local command=(1 -r "$1" ZADD "$key" __rand_int__ __rand_int__)
     requests=$(requests_for "${command[@]}")
-    before=$(cpu_ns)
+    before=$(cpu_ns n1 n2 n3)
     on_each_node "$requests" "${command[@]}" >/dev/null
-    echo $((($(cpu_ns) - before) / (3 * requests)))
+    echo $((($(cpu_ns n1 n2 n3) - before) / (3 * requests)))
 }
 
 row_zadd-cpu() {
@@ -120,7 +113,7 @@ row_bytes() {
 
 row_wake-up() {
     local times
-    times=$(in_time python3 -B "$here/queues/wake_up.py" "$pushes" 1 "${ports[@]}")
+    times=$(in_time python3 "$here/wake_up.py" "$pushes" 1 "${ports[@]}")
     set -- $times
     printf 'wake-up: median %s ms from push to waiter, %s ms for a push; ratio %s\n' \
         "$2" "$1" "$(ratio "$2" "$1")"
@@ -128,8 +121,8 @@ row_wake-up() {
 
 row_bullmq() {
     local ours theirs
-    ours=$(in_time node "$here/queues/bullmq_speed.cjs" "$duration" 1 "${ports[@]}")
-    theirs=$(in_time node "$here/queues/bullmq_speed.cjs" "$duration" 1 "$redis_port")
+    ours=$(in_time node "$here/bullmq_speed.cjs" "$duration" 1 "${ports[@]}")
+    theirs=$(in_time node "$here/bullmq_speed.cjs" "$duration" 1 "$redis_port")
     set -- $ours $theirs
     printf 'BullMQ: %d jobs/s (add %d, work %d); Redis %d (add %d, work %d); ratio %s\n' \
         "$@" "$(ratio "$1" "$4")"
@@ -137,7 +130,7 @@ row_bullmq() {
 
 for row in "$@"; do declare -F "row_$row" >/dev/null || fail "no row $row"; done
 if [[ " $* " = *" bullmq "* ]]; then
-    node_queues
+    node_packages "$root/tests/show/queues/package.json" "$clients/queues"
     start_redis --appendonly yes --appendfsync always
 fi
 

@@ -9,7 +9,7 @@ import statistics
 import sys
 import time
 
-from connection import Connection
+from harness import Connection
 
 pushes, database, *ports = map(int, sys.argv[1:])
 producers = [Connection(port, database) for port in ports]

@@ -2,9 +2,9 @@
 # Measures HSET and SADD beside SET on three nodes, and the time of one HSET in a hash of 10 and of
 # 10,000 fields. It measures and does not judge.
 #
-#   [REQUESTS=200000] [CONNECTIONS=50] [PIPELINE=16] tests/show/collections.sh [SERVE OPTION ...]
+#   [REQUESTS=200000] [CONNECTIONS=50] [PIPELINE=16] benches/requests/collections.sh [SERVE FLAG...]
 set -euo pipefail
-. "$(dirname "$0")/lib.sh"
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 need redis-benchmark redis-tools
 
 requests=${REQUESTS:-200000}
@@ -15,7 +15,7 @@ start_ring 3 "$@"
 
 load() { # load OPTION... COMMAND...: requests per second, and the median latency in milliseconds
     redis-benchmark -p "${ports[0]}" --csv "$@" >"$work/load.csv" 2>"$work/load.log" ||
-        fail "$(cat "$work/load.log")"
+        fail "$(cat "$work/load.log")" >&2
     tail -1 "$work/load.csv" | tr -d '"' | awk -F, '{ printf "%.0f %s\n", $2, $5 }'
 }
 
@@ -34,10 +34,12 @@ done
 
 echo "== one connection, one HSET at a time, 16-byte values"
 for fields in 10 10000; do
-    redis-cli -p "${ports[0]}" HSET "of$fields" $(seq -f "%012.0f $value" 0 $((fields - 1))) >/dev/null
+    redis-cli -p "${ports[0]}" HSET "of$fields" $(seq -f "%012.0f $value" 0 $((fields - 1))) \
+        >/dev/null
     read -r rate median < <(load -r "$fields" -c 1 -n $((requests / 200 + 1)) \
         HSET "of$fields" __rand_int__ "$value")
-    [ "$(redis-cli -p "${ports[1]}" HLEN "of$fields")" = "$fields" ] || fail "the hash has changed size"
+    [ "$(redis-cli -p "${ports[1]}" HLEN "of$fields")" = "$fields" ] ||
+        fail "the hash has changed size"
     printf '%5d fields: median %s ms, %d per second\n' "$fields" "$median" "$rate"
 done
 verdict PASS "measured"

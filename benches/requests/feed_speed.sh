@@ -3,21 +3,18 @@
 # the SET throughput without a consumer, with one, and of the binary in $BEFORE, if that is set.
 # WRITES sizes the first part, REQUESTS and ROUNDS the second; each throughput is a median.
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 need redis-benchmark redis-tools
 requests=${REQUESTS:-200000}
 now=$PEERAGE
 
 stop_ring() {
-    local node
-    for node in n1 n2 n3; do
-        kill_node $node
-        rm -r "${work:?}/$node"
-    done
+    kill_all
+    rm -r "$work"/n[123]
 }
 
 start_ring 3
-PYTHONPATH=$root/clients/python python3 -B - "${WRITES:-2000}" "${ports[@]}" <<'PY' || fail "no delay"
+PYTHONPATH=$root/clients/python python3 - "${WRITES:-2000}" "${ports[@]}" <<'PY' || fail "no delay"
 import random, sys, threading, time
 from peerage import KVClient
 

@@ -4,8 +4,7 @@
 # p99 alone. The load takes half of the machine, so run this when it is idle. A low open-file limit
 # reduces the number of connections, and the script says so.
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-need python3 python3
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 
 ulimit -n "$(ulimit -Hn)"
 files=$(ulimit -n)
@@ -20,7 +19,7 @@ start n1 "${ports[0]}" "${ports[1]}" --connections-max 20000 --client-bytes-max 
     --request-ms 20000 --unread-ms 20000 --durability interval
 wait_ready "${ports[0]}"
 code=0
-python3 "$here/hostile.py" "${ports[0]}" "${pids[n1]}" "$idle" "$slow" "$deaf" \
+python3 "$root/tests/show/hostile.py" "${ports[0]}" "${pids[n1]}" "$idle" "$slow" "$deaf" \
     "${HOSTILE_SECONDS:-30}" "$budget" || code=$?
 kill -0 "${pids[n1]}" || fail "the node is gone"
 [ "$code" != 3 ] || fail "an honest client notices the crowd: p99 more than doubled"

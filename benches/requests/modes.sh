@@ -3,9 +3,8 @@
 # INCR on one key and SET NX on distinct keys beside plain SET, and failover after kill -9.
 # REQUESTS sets the number of requests of each figure.
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 need redis-benchmark redis-tools
-need python3 python3
 requests=${REQUESTS:-40000}
 
 rate() { # rate PORT COMMAND...: requests a second; redis-benchmark stops at the first error

@@ -3,9 +3,9 @@
 # TTL reads from a majority first. Both clusters run side by side and take turns; the CPU time of
 # all three nodes counts. It measures and does not judge.
 #
-#   PEERAGE=new PEERAGE_OLD=old tests/show/ordering_cost.sh [PIPELINE]      default pipeline 16
+#   PEERAGE=new PEERAGE_OLD=old benches/requests/ordering_cost.sh [PIPELINE]   default pipeline 16
 set -euo pipefail
-. "$(dirname "$0")/lib.sh"
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 
 pipeline=${1:-16}
 turns=${TURNS:-6}
@@ -28,11 +28,6 @@ for side in old new; do
     first=6
 done
 
-spent_ns() { # SIDE
-    for node in 0 1 2; do cat "/proc/${pids[$1$node]}"/task/*/schedstat; done |
-        awk '{ sum += $1 } END { printf "%.0f", sum }'
-}
-
 load() { # SIDE REQUESTS COMMAND...
     redis-benchmark -p "${port[$1]}" -r "$keys" -P "$pipeline" -n "$2" --csv \
         "${@:3}" >"$work/load.log" 2>&1 ||
@@ -45,9 +40,9 @@ compare() { # TITLE COMMAND...
     for side in old new; do load "$side" $((3 * writes)) "${@:2}"; done
     for _ in $(seq "$turns"); do
         for side in old new; do
-            before=$(spent_ns "$side")
+            before=$(cpu_ns "$side"{0,1,2})
             load "$side" "$writes" "${@:2}"
-            total[$side]=$((total[$side] + $(spent_ns "$side") - before))
+            total[$side]=$((total[$side] + $(cpu_ns "$side"{0,1,2}) - before))
         done
     done
     printf '%s: %d ns before, %d ns now, %d %%\n' "$1" $((total[old] / turns / writes)) \

@@ -2,7 +2,7 @@
 # Measures a node's CPU time per GET and SET, in plaintext and with TLS, and for the binary in
 # $BEFORE too, if that is set. REQUESTS and ROUNDS size the run; each figure is a median.
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 need redis-benchmark redis-tools
 requests=${REQUESTS:-300000}
 now=$PEERAGE
@@ -11,8 +11,6 @@ now=$PEERAGE
 server_tls=(--tls-cert-file "$work/certs/n1.crt" --tls-key-file "$work/certs/n1.key"
     --tls-ca-file "$work/certs/ca.crt" --tls-mode optional)
 
-cpu_ns() { awk '{ sum += $1 } END { printf "%.0f", sum }' /proc/"${pids[n1]}"/task/*/schedstat; }
-
 measure() { # LABEL BINARY [tls]: appends "LABEL COMMAND PIPELINE NANOSECONDS" to the results
     local label=$1 server=() client=() command depth count before
     [ -z "${3:-}" ] || { server=("${server_tls[@]}") client=(--tls --cacert "$work/certs/ca.crt"); }
@@ -20,10 +18,10 @@ measure() { # LABEL BINARY [tls]: appends "LABEL COMMAND PIPELINE NANOSECONDS" t
     for depth in 1 16; do
         for command in set get; do
             count=$((depth == 1 ? requests : 4 * requests))
-            before=$(cpu_ns)
+            before=$(cpu_ns n1)
             redis-benchmark -p "${ports[0]}" "${client[@]}" -t $command -n $count -P $depth -c 50 \
                 -d 100 -r 100000 -q >/dev/null 2>&1 || fail "redis-benchmark failed for $label"
-            echo "$label $command $depth $((($(cpu_ns) - before) / count))" >>"$work/results"
+            echo "$label $command $depth $((($(cpu_ns n1) - before) / count))" >>"$work/results"
         done
     done
     kill_node n1

@@ -1,4 +1,8 @@
-"""Measures queries by field; see search_fields_speed.sh. Usage: search_fields_speed.py BINARY N"""
+#!/usr/bin/env python3
+"""Measures filtered and sorted queries on one node. Their target is a p99 of 50 ms.
+
+    PEERAGE=PATH benches/search/fields.py [RECORDS]      default 1000000
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,9 @@ import sys
 import time
 from collections.abc import Callable
 
-from search import RANDOM, WORDS, started, text
+sys.dont_write_bytecode = True
+
+from text import RANDOM, WORDS, started, text
 
 SECTIONS = WORDS[:50]
 
@@ -34,22 +40,22 @@ QUERIES: dict[str, Callable[[], dict[str, str]]] = {
 
 
 def main() -> None:
-    count = int(sys.argv[2])
-    with started() as node:
-        node.load(record() for _ in range(count))
-        seconds = node.index(search="text", language="english")
+    count = int(sys.argv[1]) if sys.argv[1:] else 1_000_000
+    with started() as client:
+        client.load(record() for _ in range(count))
+        seconds = client.index(search="text", language="english")
         print(f"indexing {count:,} records: {count / seconds:,.0f} per CPU second")
         for name, request in QUERIES.items():
             times, matches = [], 0
             for _ in range(300):
                 fields = request()
                 start = time.perf_counter()
-                matches += node.call("SEARCH", **fields)["total"]
+                matches += client.call("SEARCH", **fields)["total"]
                 times.append(1_000 * (time.perf_counter() - start))
             times.sort()
             figures = f"p50 {times[150]:.1f} ms, p99 {times[296]:.1f} ms"
             print(f"{name}: {figures}, {matches // 300:,} matches on average")
-        print(f"index memory: {node.call('STATUS')['search']['memory_bytes'] // 10**6} MB")
+        print(f"index memory: {client.call('STATUS')['search']['memory_bytes'] // 10**6} MB")
 
 
 if __name__ == "__main__":

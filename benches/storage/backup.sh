@@ -5,7 +5,7 @@
 #
 # Usage: backup.sh [KEYS ...]
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 
 measure() { # measure LABEL KEYS COMMAND...: prints the time, the rate and the peak memory
     python3 - "$@" <<'PY'
@@ -20,8 +20,7 @@ PY
 }
 
 new_cluster() { # replaces the cluster with three empty nodes, and sets addr
-    local node
-    for node in "${!pids[@]}"; do kill_node "$node"; done
+    kill_all
     rm -rf "$work"/n[123]
     start_ring 3
     addr=127.0.0.1:${ports[0]},127.0.0.1:${ports[1]},127.0.0.1:${ports[2]}

@@ -4,9 +4,9 @@
 # its caches. Both take four million writes first, so that compaction is running. All CPU time
 # counts, including background work between slices. The ratio must be at most 1.2.
 #
-#   tests/show/flat.sh [PIPELINE [FLAG...]]      default pipeline 1; flags go to both nodes
+#   benches/storage/flat.sh [PIPELINE [FLAG...]]      default pipeline 1; flags go to both nodes
 set -euo pipefail
-. "$(dirname "$0")/lib.sh"
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 
 pipeline=${1:-1}
 keys=(1000 1000000)
@@ -18,7 +18,6 @@ overwrite() { # NODE PIPELINE WRITES
     redis-benchmark -p "${port[$1]}" -r "${keys[$1]}" -P "$2" -n "$3" -t set -d 100 --csv \
         >"$work/load.log" 2>&1 || fail "$(cat "$work/load.log")"
 }
-spent_ns() { awk '{ sum += $1 } END { printf "%.0f", sum }' "/proc/${pids[n$1]}"/task/*/schedstat; }
 
 mapfile -t port < <(free_ports 4)
 for node in 0 1; do
@@ -26,12 +25,12 @@ for node in 0 1; do
     wait_ready "${port[node]}"
     overwrite "$node" 16 4000000
 done
-before=("$(spent_ns 0)" "$(spent_ns 1)")
+before=("$(cpu_ns n0)" "$(cpu_ns n1)")
 for _ in $(seq "$turns"); do
     for node in 0 1; do overwrite "$node" "$pipeline" "$writes"; done
 done
-few=$((($(spent_ns 0) - before[0]) / turns / writes))
-many=$((($(spent_ns 1) - before[1]) / turns / writes))
+few=$((($(cpu_ns n0) - before[0]) / turns / writes))
+many=$((($(cpu_ns n1) - before[1]) / turns / writes))
 said="a write takes $few ns with a thousand keys, $many ns with a million: $((100 * many / few)) %"
 [ $((10 * many)) -le $((12 * few)) ] || fail "$said"
 verdict PASS "$said"

@@ -3,14 +3,10 @@
 # (default 200,000) and READS reads (default 200,000). All keys share a {tag}, so the cache is one
 # shard's part of the smallest budget.
 set -euo pipefail
-source "$(dirname "$0")/lib.sh"
-need redis-server redis-server
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 start_ring 1 --memory-bytes 64MiB --shards 64 --partitions 16 --durability os
 "$PEERAGE" bucket create cache --evict --addr "127.0.0.1:${ports[0]}"
-redis_port=$(free_ports 1)
-redis-server --port "$redis_port" --bind 127.0.0.1 --save '' --dir "$work" \
-    --maxmemory-policy allkeys-lru >"$work/redis.log" &
-pids[redis]=$!
+start_redis --maxmemory-policy allkeys-lru
 python3 "$here/hit_rate.py" "${ports[0]}" "$redis_port" "${KEYS:-200000}" "${READS:-200000}" ||
     fail "Redis has more hits, or a command failed"
 verdict PASS "the evicting bucket has at least as many hits as Redis"

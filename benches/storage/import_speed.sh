@@ -4,17 +4,13 @@
 #
 # usage: import_speed.sh [STRINGS [NODES [IMPORT OPTION ...]]]
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-need redis-server redis-server
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 
 strings=${1:-1000000}
 nodes=${2:-1}
 options=("${@:3}")
-port=$(free_ports 1)
-redis-server --bind 127.0.0.1 --port "$port" --dir "$work" --save '' >"$work/redis.log" &
-pids[redis]=$!
-redis() { redis-cli -p "$port" "$@"; }
-for _ in $(seq 100); do redis ping >/dev/null 2>&1 && break; sleep 0.1; done
+start_redis
+redis() { redis-cli -p "$redis_port" "$@"; }
 
 measure() { # measure TITLE COUNT SOURCE...
     local title=$1 count=$2 addrs started ms stored index
@@ -39,9 +35,9 @@ fill() { # fill COUNT LUA: runs the statement for each i
 }
 
 fill "$strings" "redis.call('set', 'key:' .. i, string.rep(redis.sha1hex(i), 3):sub(1, 100))"
-measure "strings from the server" "$strings" --from "redis://127.0.0.1:$port"
+measure "strings from the server" "$strings" --from "redis://127.0.0.1:$redis_port"
 measure "strings from the RDB file" "$strings" "$work/dump.rdb"
 hashes=$((strings / 10))
 fill "$hashes" "redis.call('hset', 'user:' .. i, 'id', i, 'a', 'Ada', 'b', 'Bob', 'c', 3, 'd', 4)"
-measure "hashes from the server" "$hashes" --from "redis://127.0.0.1:$port"
+measure "hashes from the server" "$hashes" --from "redis://127.0.0.1:$redis_port"
 verdict PASS "every key arrived"

@@ -7,16 +7,16 @@
 #            enough is deleted; it must restart, still full, within the memory limit of which 64 MiB
 #            is the default 60 %
 #
-#   tests/show/memory.sh [KEYS]
+#   benches/storage/memory.sh [KEYS]
 set -euo pipefail
-. "$(dirname "$0")/lib.sh"
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 
 keys=${1:-1000000}
 budget=$((64 * 1024 * 1024))
 bare=$((96 * 1024 * 1024)) # threads, buffers, a compaction: what a process takes beside its budget
-need python3 python3
 
-load() { python3 "$here/load.py" "$@"; }
+load() { python3 "$root/tests/show/load.py" "$@"; }
+mib() { echo $((($1 + (1 << 19)) >> 20)); }
 resident() { awk '$1 == "VmRSS:" { print $2 * 1024 }' "/proc/${pids[$1]}/status"; }
 figure() { load "$1" info | tr -d '\r' | sed -n "s/^$2://p"; }
 
@@ -54,10 +54,13 @@ start n2 "${port[@]}" --memory-bytes "$budget"
 wait_ready "${port[0]}"
 peak=$(awk '$1 == "VmHWM:" { all = $2 } $1 == "RssFile:" { print (all - $2) * 1024 }' \
     "/proc/${pids[n2]}/status")
-echo "the restart peaked at $peak bytes of heap"
-[ "$peak" -le $((budget * 100 / 60)) ] || fail "the restart took $peak bytes"
+bound=$((budget * 100 / 60))
+restart="the restart peaked at $(mib "$peak") MiB of heap; the bound is $(mib "$bound") MiB"
+echo "$restart"
 read -r gone _ < <(load "${port[0]}" delete 0 $((kept / 10)))
 [ "$gone" = $((kept / 10)) ] || fail "only $gone deletes of $((kept / 10)) went on"
 ask "${port[0]}" '{"cmd":"SET","key":"one more","value":"v"}' | grep -q '"ok":true' ||
     fail "writes do not go on after the deletes"
+# This comes last, so that a miss hides no other check. docs/benchmarks.md has the known figure.
+[ "$peak" -le "$bound" ] || fail "$restart"
 verdict PASS "$each bytes a key; a used-up budget refuses values, and nothing else"

@@ -7,17 +7,16 @@
 #            the run, which separates outside disturbances from the node's steady state
 #   restart  from process start to the first read: under 3 s
 #
-#   tests/show/upkeep.sh [SECONDS [KEYS]]      120 s and 1,000,000 keys; PEERAGE_FULL=1: one hour
+#   benches/storage/upkeep.sh [SECONDS [KEYS]]   120 s and 1,000,000 keys; PEERAGE_FULL=1: one hour
 #
 # If this user can mount, the data is on a loop-mounted file system of 4 GiB.
 set -euo pipefail
-. "$(dirname "$0")/lib.sh"
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 
 seconds=${1:-120}
 [ "${PEERAGE_FULL:-0}" = 1 ] && seconds=${1:-3600}
 keys=${2:-1000000}
 device=
-need python3 python3
 
 before_removal() {
     if mountpoint -q "$work/disk"; then umount -l "$work/disk"; fi

@@ -6,7 +6,6 @@ Each command is retried under its request id, through any node, until it has a r
 result can be compared with a model. The exit status is 0 if all of them were right.
 """
 
-import os
 import random
 import signal
 import socket
@@ -14,25 +13,22 @@ import sys
 import threading
 import time
 
+from harness import encode, request_id
+
 KEYS = 20
 SCRIPT = "redis.call('HSET', KEYS[2], 'scripted', ARGV[1]) return redis.call('INCRBY', KEYS[1], 2)"
 RETRIED = ("-UNKNOWN", "-UNAVAILABLE", "-OVERLOADED", "-TRYAGAIN")
 
 
-def encode(*words: str) -> bytes:
-    return (f"*{len(words)}\r\n" + "".join(f"${len(w)}\r\n{w}\r\n" for w in words)).encode()
-
-
 def call(ports: list[int], *words: str) -> str:
     """The first line of the command's result."""
-    request_id = f"{time.time_ns() // 1_000_000:012x}7{os.urandom(2).hex()[:3]}8"
-    request_id += os.urandom(8).hex()[:15]
+    identity = request_id()
     deadline, reply = time.monotonic() + 60, ""
     while time.monotonic() < deadline:
         try:
             address = ("127.0.0.1", random.choice(ports))
             with socket.create_connection(address, 15) as link, link.makefile() as lines:
-                link.sendall(encode("KV.ID", request_id) + encode(*words))
+                link.sendall(encode("KV.ID", identity) + encode(*words))
                 lines.readline()
                 reply = lines.readline().strip()
         except OSError:

@@ -6,14 +6,14 @@ Every operation is at level quorum, and each key is read and compared with a mod
 written. The exit status is 0 if no acknowledged write was lost and no deleted key came back.
 """
 
-import json
 import random
 import signal
-import socket
 import sys
 import threading
 import time
 from typing import Any
+
+from harness import JsonConnection
 
 KEYS = 300
 
@@ -21,13 +21,12 @@ KEYS = 300
 def ask(port: int, **request: Any) -> dict[str, Any]:
     """One request on its own connection. Without a reply the outcome is unknown."""
     try:
-        link = socket.create_connection(("127.0.0.1", port), 15)
+        link = JsonConnection(port)
     except OSError:
         return {"ok": False, "outcome": "refused"}
     try:
-        with link, link.makefile() as lines:
-            link.sendall(json.dumps({**request, "level": "quorum"}).encode() + b"\n")
-            return dict(json.loads(lines.readline()))
+        with link:
+            return link.ask(**request, level="quorum")
     except (OSError, ValueError):
         return {"ok": False, "outcome": "unknown"}
 

@@ -4,10 +4,11 @@
 #
 #     rolling_upgrade.sh [RELEASE [MODE]]
 #
-# Without arguments it runs e919b45, and ba1197c in both modes. The binary of a release is
-# $PEERAGE_OLD if a release is named, or is built.
+# Without arguments it runs e919b45, and ba1197c and afe88a1 in both modes. The binary of a release
+# is $PEERAGE_OLD if a release is named, or is built. A release of a lower feature level must be
+# refused after the upgrade. afe88a1 has the newest level, so it must still join and open the data.
 set -euo pipefail
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+source "$(dirname "$0")/../../tests/harness/lib.sh"
 
 build() { # build RELEASE: prints the path of its binary
     mkdir "$work/$1"
@@ -17,19 +18,25 @@ build() { # build RELEASE: prints the path of its binary
 }
 
 if [ $# = 0 ]; then
-    export PEERAGE
     PEERAGE_OLD='' bash "$0" e919b45
-    PEERAGE_OLD=$(build ba1197c)
-    export PEERAGE_OLD
-    bash "$0" ba1197c masterless
-    bash "$0" ba1197c primary-secondary
+    for release in ba1197c afe88a1; do
+        binary=$(build "$release")
+        PEERAGE_OLD=$binary bash "$0" "$release" masterless
+        PEERAGE_OLD=$binary bash "$0" "$release" primary-secondary
+    done
     exit
 fi
 release=$1 mode=${2:-masterless}
+case $release in
+e919b45) old_level=1 ;;
+ba1197c) old_level=2 ;;
+afe88a1) old_level=3 ;;
+*) fail "no release $release; there are e919b45, ba1197c and afe88a1" ;;
+esac
 PEERAGE_OLD=${PEERAGE_OLD:-$(build "$release")}
 mapfile -t extra < <(free_ports 4)
 loads=(ring_load)
-[ "$release" = e919b45 ] || loads+=(log_load)
+[ "$old_level" = 1 ] || loads+=(log_load)
 flags=(--partitions 64)
 [ "$mode" = masterless ] || flags=(--mode "$mode")
 
@@ -64,11 +71,11 @@ verify() { steadily "$PEERAGE" verify "$@" "${addr[@]}"; }
 sleep 2
 switch "$PEERAGE" 0
 echo "n1 is new"
-refused "earlier release" "$PEERAGE" cluster upgrade --yes "${addr[@]}"
+[ "$old_level" = 3 ] || refused "earlier release" "$PEERAGE" cluster upgrade --yes "${addr[@]}"
 "$PEERAGE" bucket create mixed "${addr[@]}"
 verify
 switch "$PEERAGE" 1 2
-if [ "$release" = e919b45 ]; then
+if [ "$old_level" = 1 ]; then
     refused "cluster upgrade" "$PEERAGE" cluster remove n3 --yes "${addr[@]}"
 fi
 "$PEERAGE" bucket create new "${addr[@]}"
@@ -82,13 +89,24 @@ ask "${ports[0]}" '{"cmd":"STATUS"}' | grep -q '"feature_level":3' || fail "the 
 verify
 
 seed=(--seed "127.0.0.1:${cluster_ports[0]}")
-PEERAGE=$PEERAGE_OLD start old "${extra[2]}" "${extra[3]}" "${seed[@]}"
-start n4 "${extra[0]}" "${extra[1]}" "${seed[@]}"
-"$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"
-grep -q upgrade_needed "$work/old.log" || fail "an old node was not refused: $(cat "$work/old.log")"
-kill_node n2
-refused "has format 4" timeout 20 "$PEERAGE_OLD" serve --data-dir "$work/n2" --port 0
-restart_node 1
+grow() { # grow BINARY
+    PEERAGE=$1 start n4 "${extra[0]}" "${extra[1]}" "${seed[@]}"
+    "$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"
+}
+if [ "$old_level" = 3 ]; then
+    grow "$PEERAGE_OLD"
+    kill_node n2
+    PEERAGE=$PEERAGE_OLD restart_node 1
+    wait_ready "${ports[1]}"
+    switch "$PEERAGE" 1
+else
+    PEERAGE=$PEERAGE_OLD start old "${extra[2]}" "${extra[3]}" "${seed[@]}"
+    grow "$PEERAGE"
+    eventually grep upgrade_needed "$work/old.log"
+    kill_node n2
+    refused "has format 4" timeout 20 "$PEERAGE_OLD" serve --data-dir "$work/n2" --port 0
+    restart_node 1
+fi
 "$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"
 
 for load in "${loads[@]}"; do
