@@ -10,7 +10,7 @@ use std::process::Output;
 use std::thread;
 use std::time::Duration;
 
-use common::{Node, Value, cli, cli_with_input, free_port, printed, wait_for};
+use common::{Node, Value, cli, cli_with_input, free_port, printed};
 use peerage::client::{Call, Change, Client, Context, Level, TypedValue, ValueType};
 use serde_json::{Value as JsonValue, json};
 
@@ -61,10 +61,7 @@ fn a_bucket_is_made_at_one_node_and_used_at_another() {
     done(one, &["bucket", "create", "carts", "--view", "siblings", "--level", "quorum"]);
     done(one, &["set", "k", "cart", "--bucket", "carts"]);
     done(one, &["set", "k", "plain"]);
-    // Other nodes learn of a bucket after a short delay.
-    wait_for("the other node to hear of the bucket", || {
-        (rows(&done(two, &["bucket", "list"])).len() == 2).then_some(())
-    });
+    assert_eq!(rows(&done(two, &["bucket", "list"])).len(), 2);
     assert_eq!(done(two, &["get", "k", "--bucket", "carts"]), "cart");
     assert_eq!(done(two, &["get", "k"]), "plain");
     let line = br#"{"key":"k","value":"imported"}"#;
@@ -96,9 +93,7 @@ fn concurrent_carts_are_merged_on_read() {
     let (one, two) = (&nodes[0], &nodes[1]);
     done(one, &["policy", "set", "cart/", "union"]);
     let rule = json!({ "bucket": "default", "prefix": "cart/", "rule": "union" });
-    wait_for("the other node to hear of the rule", || {
-        (rows(&done(two, &["policy", "list"])) == [rule.clone()]).then_some(())
-    });
+    assert_eq!(rows(&done(two, &["policy", "list"])), [rule]);
     // The empty context: "I have seen nothing".
     done(one, &["set", "cart/ann", r#"["milk"]"#, "--context", ""]);
     done(two, &["set", "cart/ann", r#"["tea"]"#, "--context", ""]);

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
 mod backup;
+mod buckets;
 mod changes;
 mod clocks;
 #[path = "../common/mod.rs"]

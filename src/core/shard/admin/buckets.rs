@@ -1,7 +1,8 @@
-//! Bucket creation and policy changes. The shard passes the change to the control plane and replies
-//! once it appears in the layout.
+//! Bucket creation and policy changes. The shard passes the change to the control plane. Once it
+//! appears in the layout, `propagation` replies.
 
 use super::partitioning::PartitioningOp;
+use super::propagation::PropagationOp;
 use crate::api::search::Definition;
 use crate::api::{Fault, Op, Reply, Request};
 use crate::cluster::LayoutExt;
@@ -19,11 +20,10 @@ pub(in crate::shard) struct DefineOp {
     deadline: Mono,
 }
 
-/// The layout's epoch if it already contains the change; an error if the change is invalid.
-fn defined_epoch(view: &ShardView, change: &Definition) -> Result<Option<u64>, Fault> {
-    let layout = view.require_layout()?;
-    let is_missing = layout.clone().define(change)?;
-    Ok((!is_missing).then_some(layout.epoch))
+/// Whether the layout already contains the change; an error if the change is invalid.
+fn is_defined(view: &ShardView, change: &Definition) -> Result<bool, Fault> {
+    let is_missing = view.require_layout()?.clone().define(change)?;
+    Ok(!is_missing)
 }
 
 impl DefineOp {
@@ -58,8 +58,9 @@ impl DefineOp {
         if change.may_close_bucket() {
             return PartitioningOp::begin(cx, origin, change, left_ms);
         }
-        if let Some(epoch) = defined_epoch(cx.view, &change)? {
-            cx.answer(origin, Seq(0), Reply::Defined { epoch });
+        let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
+        if is_defined(cx.view, &change)? {
+            PropagationOp::begin(cx, origin, bucket, deadline);
             return Ok(());
         }
         if change.names_index() {
@@ -67,7 +68,6 @@ impl DefineOp {
         } else {
             cx.out.changes.push((change.bucket.clone(), left_ms));
         }
-        let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
         let id: OperationId = cx.operations.open();
         let operation = Box::new(Self { origin, change, deadline });
         cx.wait(id, Some(Operation::Define(operation)));
@@ -83,13 +83,13 @@ impl DefineOp {
         self: Box<Self>,
         cx: &mut Context<'_, T>,
     ) -> Option<Box<Self>> {
-        let reply = match defined_epoch(cx.view, &self.change) {
-            Ok(None) => return Some(self),
-            Ok(Some(epoch)) => Reply::Defined { epoch },
+        let bucket = BucketId::named(&self.change.bucket.name);
+        match is_defined(cx.view, &self.change) {
+            Ok(false) => return Some(self),
+            Ok(true) => PropagationOp::begin(cx, self.origin, bucket, self.deadline),
             // A conflicting change was committed first.
-            Err(fault) => Reply::Fault(fault),
-        };
-        cx.answer(self.origin, Seq(0), reply);
+            Err(fault) => cx.answer(self.origin, Seq(0), Reply::Fault(fault)),
+        }
         None
     }
 

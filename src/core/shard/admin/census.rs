@@ -5,7 +5,6 @@
 
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Command, Op, Reply, Request};
-use crate::cluster::Layout;
 use crate::hash::{BucketId, PartitionId};
 use crate::redis::Evaluated;
 use crate::shard::consensus::Consensus;
@@ -16,23 +15,26 @@ use crate::shard::{Context, Seq, Table};
 
 /// What the shares of one node's shards add up to. It is more than a node can have shards.
 const NODE_WEIGHT: i64 = 1 << 16;
+/// Time between two censuses, after one that did not succeed, in milliseconds.
+pub(super) const RETRY_MS: u64 = 25;
+/// How long a member may take to adopt a layout and to finish its writes.
+pub(super) const MEMBER_PATIENCE_MS: u64 = 3_000;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Census {
-    /// Whether every shard has answered, and had the layout that was asked about.
-    pub(super) is_complete: bool,
+    /// The shares of the shards that had the layout that was asked about, in whole members.
+    pub(super) confirmed: usize,
     /// Whether a write has begun that is not stored yet.
     pub(super) has_writes: bool,
     pub(super) has_keys: bool,
 }
 
 impl Census {
-    pub(super) fn in_reply(reply: &Reply, layout: &Layout) -> Self {
+    pub(super) fn in_reply(reply: &Reply) -> Self {
         let sums = Evaluated::in_reply(reply).map(Evaluated::sums).unwrap_or_default();
         let [shares, writes, keys] = sums[..] else { return Self::default() };
-        let members = i64::try_from(layout.roles.len()).expect("the members are bounded");
-        let is_complete = shares == members * NODE_WEIGHT;
-        Self { is_complete, has_writes: writes > 0, has_keys: keys > 0 }
+        let confirmed = usize::try_from(shares / NODE_WEIGHT).unwrap_or(0);
+        Self { confirmed, has_writes: writes > 0, has_keys: keys > 0 }
     }
 }
 

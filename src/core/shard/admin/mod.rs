@@ -7,5 +7,6 @@ pub(super) mod census;
 pub(super) mod contents;
 pub(super) mod explain;
 pub(super) mod partitioning;
+pub(super) mod propagation;
 pub(super) mod verify_clocks;
 pub(super) mod verify_keys;

@@ -13,7 +13,8 @@
 //! Any other layout in between restarts the count of censuses. If a key appears or a member stays
 //! silent, the bucket is opened unchanged. If this node stops, repeating the command goes on.
 
-use super::census::{self, Census};
+use super::census::{self, Census, MEMBER_PATIENCE_MS, RETRY_MS};
+use super::propagation::PropagationOp;
 use crate::api::search::{Definition, Step};
 use crate::api::{Fault, Reply};
 use crate::cluster::Layout;
@@ -25,12 +26,8 @@ use crate::shard::dispatch::operations::OperationId;
 use crate::shard::{Context, Origin, Seq, ShardView, Table};
 use crate::time::Mono;
 
-/// Time between two censuses, after one that did not succeed, in milliseconds.
-const RETRY_MS: u64 = 25;
 /// How long replicas may take to catch up with the deletes that emptied the bucket.
 const KEYS_PATIENCE_MS: u64 = 500;
-/// How long a member may take to adopt a layout and to finish its writes.
-const MEMBER_PATIENCE_MS: u64 = 3_000;
 
 #[derive(Debug)]
 pub(in crate::shard) struct PartitioningOp {
@@ -64,6 +61,7 @@ enum Wait {
 enum Next {
     Census,
     Propose(Option<Step>),
+    Propagate,
     Answer(Reply),
 }
 
@@ -117,6 +115,10 @@ impl PartitioningOp {
                 census::ask(cx, call, (self.bucket(), self.epoch), left_ms);
             }
             Next::Propose(step) => self.propose(cx, step, left_ms),
+            Next::Propagate => {
+                PropagationOp::begin(cx, self.origin, self.bucket(), self.deadline);
+                return None;
+            }
             Next::Answer(reply) => {
                 cx.answer(self.origin, Seq(0), reply);
                 return None;
@@ -142,9 +144,7 @@ impl PartitioningOp {
         }
         match (needs_closing, is_closed, self.confirmed) {
             (false, ..) if changes == Ok(true) => Next::Propose(None),
-            // The reply to a change waits until all nodes decode requests by the new policy.
-            (false, _, 0) if self.round > 0 => Next::Census,
-            (false, ..) => Next::Answer(Reply::Defined { epoch }),
+            (false, ..) => Next::Propagate,
             (true, false, 0) | (true, true, 0..=1) => Next::Census,
             (true, false, _) => Next::Propose(Some(Step::Close { epoch })),
             (true, true, _) => Next::Propose(step),
@@ -159,11 +159,11 @@ impl PartitioningOp {
     ) -> Option<Box<Self>> {
         let is_awaited = self.wait == Wait::Census && index == usize::from(self.round);
         let Some(layout) = cx.view.layout().filter(|_| is_awaited) else { return Some(self) };
-        let (census, now) = (Census::in_reply(reply, layout), cx.now.mono);
+        let (census, now) = (Census::in_reply(reply), cx.now.mono);
         let needs_empty = layout.needs_empty(&self.definition);
         let is_closed = layout.extension.partitioning.closed.contains(&self.bucket());
         let has_keys = needs_empty && census.has_keys;
-        let is_unsettled = !census.is_complete || is_closed && census.has_writes;
+        let is_unsettled = census.confirmed != layout.roles.len() || is_closed && census.has_writes;
         self.wait = Wait::Nothing;
         if !has_keys && !is_unsettled {
             (self.confirmed, self.failing_since) = (self.confirmed + 1, None);
@@ -175,11 +175,8 @@ impl PartitioningOp {
             self.wait = Wait::Until(now.plus_ms(RETRY_MS));
         } else if has_keys {
             self.refusal = Some(self.not_empty(layout));
-        } else if layout.needs_closing(&self.definition) {
-            self.refusal = Some(unconfirmed(cx.view, layout, needs_empty));
         } else {
-            // The change is made. A node that lags refuses requests until it has the layout.
-            self.confirmed = 1;
+            self.refusal = Some(unconfirmed(cx.view, layout, needs_empty));
         }
         self.advance(cx)
     }

@@ -15,6 +15,7 @@ pub(super) mod parked;
 use super::admin::buckets::DefineOp;
 use super::admin::explain::ExplainOp;
 use super::admin::partitioning::PartitioningOp;
+use super::admin::propagation::PropagationOp;
 use super::admin::verify_clocks;
 use super::admin::verify_clocks::VerifyClocksOp;
 use super::admin::verify_keys::VerifyKeysOp;
@@ -63,6 +64,8 @@ pub(super) enum Operation {
     Define(Box<DefineOp>),
     /// The same, if it says whether the bucket is a single partition, or convergent.
     Partitioning(Box<PartitioningOp>),
+    /// A bucket change that other nodes may not have yet.
+    Propagation(Box<PropagationOp>),
     /// An EXPLAIN request.
     Explain(Box<ExplainOp>),
     /// A VERIFY request that compares clocks.
@@ -99,6 +102,7 @@ impl Operation {
             Self::Count(op) => op.wake(),
             Self::Define(op) => op.wake(),
             Self::Partitioning(op) => op.wake(),
+            Self::Propagation(op) => op.wake(),
             Self::Explain(op) => op.wake(),
             Self::VerifyClocks(op) => op.wake(),
             Self::VerifyKeys(op) => op.wake(),
@@ -140,6 +144,7 @@ impl Features {
             (Operation::Partitioning(op), Message::ForwardReply { reply, .. }) if is_local => {
                 op.on_census(cx, index, &reply).map(Operation::Partitioning)
             }
+            (Operation::Propagation(op), message) if is_local => op.on_census(cx, &message),
             (Operation::LogRecovery(op), Message::PageReply { items, next, refusal, .. })
                 if is_local =>
             {
@@ -217,6 +222,7 @@ impl Features {
             Operation::Count(op) => op.on_timer(cx).map(Operation::Count),
             Operation::Define(op) => return op.on_timer(cx),
             Operation::Partitioning(op) => op.on_timer(cx).map(Operation::Partitioning),
+            Operation::Propagation(op) => op.on_timer(cx).map(Operation::Propagation),
             Operation::Explain(op) => op.on_timer(cx).map(explaining),
             Operation::VerifyClocks(op) => op.on_timer(cx).map(Operation::VerifyClocks),
             Operation::VerifyKeys(op) => op.on_timer(cx).map(Operation::VerifyKeys),
@@ -241,7 +247,9 @@ impl Features {
         let operation = match operation {
             Operation::Batch(op) => op.on_view_change(cx).map(Operation::Batch),
             // Their sub-operations are notified directly.
-            Operation::LoggedBatch(_) | Operation::LogRecovery(_) => Some(operation),
+            Operation::LoggedBatch(_) | Operation::LogRecovery(_) | Operation::Propagation(_) => {
+                Some(operation)
+            }
             Operation::Forward(op) => op.on_view_change(cx).map(Operation::Forward),
             Operation::Write(op) => op.on_view_change(cx).map(Operation::Write),
             Operation::Read(op) => op.on_view_change(cx).map(Operation::Read),

@@ -1,5 +1,7 @@
 //! Buckets: one name in two buckets is two keys, and each bucket applies its own policy.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::harness::world::{Faults, World, get, put};
@@ -9,6 +11,7 @@ use crate::api::{
 };
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::{LOSERS_MAX, SIBLING_BYTES_MAX, SIBLINGS_MAX};
+use crate::shard::{Input, Ticket};
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
 
@@ -31,9 +34,54 @@ fn a_bucket_change_is_acknowledged_once_it_is_in_the_layout() {
     assert_eq!(world.call(1, get(&carts)), Reply::Fault(Fault::NoBucket));
     assert_eq!(define(&mut world, create("carts")), Reply::Defined { epoch: 2 });
     assert_eq!(define(&mut world, create("carts")), Reply::Defined { epoch: 2 });
-    let other = BucketChange { level: Some(Consistency::All), ..create("carts") };
+    let other = BucketChange { level: Some(Consistency::All.level()), ..create("carts") };
     assert!(matches!(define(&mut world, other), Reply::Fault(Fault::BadBucket { .. })));
     assert!(matches!(world.call(1, get(&carts)), Reply::Read(_)));
+}
+
+/// Commits a new bucket at feature level 3. The last shard of the last node does not learn of it.
+fn create_with_a_lagging_shard() -> (World, Ticket) {
+    let mut world = World::new(1, 3, 2, 3, 8, CALM);
+    Arc::make_mut(&mut world.layout).feature_level = 3;
+    world.publish();
+    let request =
+        Request { left_ms: 10_000, ..Request::new(Op::Define(Box::new(create("carts")))) };
+    // A node that is down gets no view.
+    world.nodes[2].is_up = false;
+    world.call(0, request.clone());
+    world.nodes[2].is_up = true;
+    for (node, shard) in [(0, 0), (0, 1), (1, 0), (1, 1), (2, 0)] {
+        world.step(node, shard, Input::View(Arc::new(world.view(node))));
+    }
+    let ticket = world.ask(0, 0, request);
+    assert_eq!(reply_after(&mut world, ticket, 1_000), None);
+    (world, ticket)
+}
+
+fn reply_after(world: &mut World, ticket: Ticket, ms: u64) -> Option<Reply> {
+    world.run_until(world.now.mono.plus_ms(ms));
+    world.replies.get(&ticket).cloned()
+}
+
+#[test]
+fn a_bucket_change_waits_until_every_shard_has_its_layout_or_a_later_one() {
+    for epoch in [2, 3] {
+        let (mut world, ticket) = create_with_a_lagging_shard();
+        Arc::make_mut(&mut world.layout).epoch = epoch;
+        world.publish();
+        assert_eq!(reply_after(&mut world, ticket, 100), Some(Reply::Defined { epoch: 2 }));
+    }
+}
+
+#[test]
+fn a_bucket_change_succeeds_without_a_member_that_dies_or_stays_behind() {
+    let (mut world, ticket) = create_with_a_lagging_shard();
+    world.crash(2);
+    world.publish();
+    assert_eq!(reply_after(&mut world, ticket, 100), Some(Reply::Defined { epoch: 2 }));
+
+    let (mut world, ticket) = create_with_a_lagging_shard();
+    assert_eq!(reply_after(&mut world, ticket, 2_000), Some(Reply::Defined { epoch: 2 }));
 }
 
 #[test]

@@ -8,11 +8,10 @@ use crate::api::{
     Cause, Consistency, Fault, Read, Reply, Request, RequestId, WriteContext, Written,
 };
 use crate::causality::{Actor, Object, VersionVector, encode_context};
-use crate::cluster::LayoutRingExt;
 use crate::hash::{Key, PartitionId};
 use crate::limits::{LOSER_AGE_MS_MAX, LOSERS_MAX, PARKED_INPUTS_MAX, UNDURABLE_BYTES_MAX};
 use crate::shard::message::{CallId, Message, ReplicaItem};
-use crate::shard::{Input, Lookup, Output, RelayExt, Shard, ShardConfig, Table, Ticket};
+use crate::shard::{Input, Lookup, Output, Shard, ShardConfig, Table, Ticket};
 use crate::time::{Mono, Now};
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
@@ -632,6 +631,22 @@ fn a_late_replica_is_hedged_once_reads_have_paid_for_it() {
     assert_eq!(values(&read(world.call(0, get(&key)))), [b"v"]);
     assert_eq!(world.nodes[0].units[0].shard.counters().hedges, 1);
     assert!(world.now.mono.ms_since(before) <= 20, "a hedge does not wait for patience");
+}
+
+#[test]
+fn a_dead_replica_delays_requests_briefly_and_once_it_is_detected_not_at_all() {
+    let mut world = World::new(1, 3, 1, 3, 8, CALM);
+    world.crash(2);
+    for limit_ms in [1_000, 10] {
+        for number in 0..32 {
+            let key = Key::plain(format!("{limit_ms}-{number}"));
+            let (value, before) = (key.bytes.clone(), world.now.mono);
+            written(world.call(number % 2, put(&key, value, WriteContext::Known)));
+            assert_eq!(read(world.call(number % 2, get(&key))).siblings.len(), 1);
+            assert!(world.now.mono.ms_since(before) < limit_ms, "{key:?}");
+        }
+        world.publish();
+    }
 }
 
 #[test]
