@@ -10,6 +10,9 @@ use crate::api::{BucketChange, Consistency, Level, Policy};
 /// The values of `r` and `w` that stand for `local` and `each` beside [`Level::Quorum`].
 pub(crate) const LOCAL: u8 = u8::MAX;
 pub(crate) const EACH: u8 = u8::MAX - 1;
+/// The same in a [`BucketChange`] that also removes the number. A change is never stored or sent.
+const LOCAL_AND_ZERO: u8 = u8::MAX - 2;
+const EACH_AND_ZERO: u8 = u8::MAX - 3;
 
 /// The released `level`, `r` and `w` for a level and the numbers that override it.
 pub(crate) fn encode(level: Consistency, numbers: [Option<u8>; 2]) -> (Level, [Option<u8>; 2]) {
@@ -91,28 +94,43 @@ impl Policy {
 impl BucketChange {
     /// The new default consistency level, if the change has one.
     pub fn consistency(&self) -> Option<Consistency> {
-        Some(Consistency::of(self.level?, [self.r, self.w]))
+        let [(reads, _), (writes, _)] = self.decode();
+        self.level.map(|_| reads.max(writes))
     }
 
     /// Chooses the new default consistency level. Keeps the numbers.
     pub fn set_consistency(&mut self, consistency: Consistency) {
-        [self.r, self.w] = self.numbers().map(|number| consistency.encode(number));
+        self.encode(consistency, self.numbers());
         self.level = Some(consistency.level());
     }
 
     /// The new numbers: `r` and `w` without the reserved values.
     pub fn numbers(&self) -> [Option<u8>; 2] {
-        let level = self.level.unwrap_or_default();
-        [self.r, self.w].map(|number| Consistency::decode(level, number).1)
+        self.decode().map(|(_, number)| number)
     }
 
     /// Like [`Request::set_numbers`].
     pub fn set_numbers(&mut self, numbers: [Option<u8>; 2]) {
-        if has_reserved(numbers) {
+        if numbers.iter().any(|&number| number >= Some(EACH_AND_ZERO)) {
             self.set_consistency(Consistency::All);
         }
-        let consistency = self.consistency().unwrap_or_default();
-        [self.r, self.w] = numbers.map(|number| consistency.encode(number));
+        self.encode(self.consistency().unwrap_or_default(), numbers);
+    }
+
+    fn encode(&mut self, consistency: Consistency, numbers: [Option<u8>; 2]) {
+        [self.r, self.w] = numbers.map(|number| match (consistency, number) {
+            (Consistency::Local, Some(0)) => Some(LOCAL_AND_ZERO),
+            (Consistency::Each, Some(0)) => Some(EACH_AND_ZERO),
+            _ => consistency.encode(number),
+        });
+    }
+
+    fn decode(&self) -> [(Consistency, Option<u8>); 2] {
+        [self.r, self.w].map(|number| match (self.level.unwrap_or_default(), number) {
+            (Level::Quorum, Some(LOCAL_AND_ZERO)) => (Consistency::Local, Some(0)),
+            (Level::Quorum, Some(EACH_AND_ZERO)) => (Consistency::Each, Some(0)),
+            (level, number) => Consistency::decode(level, number),
+        })
     }
 }
 
@@ -137,6 +155,25 @@ mod tests {
         }
         request.set_numbers([Some(LOCAL), Some(EACH)]);
         assert_eq!(request.numbers(), [Some(LOCAL), Some(EACH)]);
+    }
+
+    /// A restore sets every part of a policy in one change.
+    #[test]
+    fn one_change_sets_a_level_and_removes_numbers() {
+        for level in Consistency::ALL {
+            for (given, kept) in [([0, 0], [None; 2]), ([1, 0], [Some(1), None])] {
+                let (mut buckets, name) = (Buckets::default(), String::from("db1"));
+                let mut change =
+                    BucketChange { name, r: Some(2), w: Some(2), ..BucketChange::default() };
+                buckets.change(&change, 3).unwrap();
+                change.set_numbers([None; 2]);
+                change.set_consistency(level);
+                change.set_numbers(given.map(Some));
+                buckets.change(&change, 3).unwrap();
+                let policy = buckets.policy(BucketId::named("db1")).unwrap();
+                assert_eq!((policy.consistency(), policy.numbers()), (level, kept));
+            }
+        }
     }
 
     #[test]

@@ -159,12 +159,7 @@ fn directories_of_a_killed_primary_and_its_secondaries_open_whole() {
 fn a_backup_restores_whole() {
     let node = restore_backup(RELEASE);
     assert_all_levels(&node);
-    let mut buckets = recorded_buckets();
-    // A known bug: a restore turns the levels `local` and `each` into `quorum`.
-    for bucket in buckets.iter_mut().filter(|it| it["level"] == "local" || it["level"] == "each") {
-        bucket.as_object_mut().unwrap().remove("level");
-    }
-    assert_buckets(&node, &buckets);
+    assert_buckets(&node, &recorded_buckets());
 }
 
 #[test]
