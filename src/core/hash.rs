@@ -349,7 +349,6 @@ const CRC16_TABLES: [[u16; 256]; 4] = {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::RelayExt;
 
     #[test]
     fn a_cursor_is_exact_as_a_float() {

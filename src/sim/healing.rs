@@ -7,7 +7,6 @@ use bytes::Bytes;
 use peerage_core::api::Level;
 use peerage_core::causality::Dot;
 use peerage_core::hash::Key;
-use peerage_core::shard::RelayExt;
 
 use super::scenario::options::Options;
 use super::scenario::{Context, Operation, Request, Scenario};

@@ -9,7 +9,6 @@ use peerage_core::api::Level;
 use peerage_core::causality::decode_context;
 use peerage_core::hash::Key;
 use peerage_core::limits::LOSERS_MAX;
-use peerage_core::shard::RelayExt;
 
 use super::application::{Answer, Application, Draws, Driver, End, Next, Question, try_once};
 use super::run::run_phases;

@@ -207,7 +207,7 @@ impl PartitionClock {
 
     /// The newest actor of the partition's Paxos log that the clock knows.
     pub(crate) fn newest_log_actor(&self) -> Option<Actor> {
-        self.0.iter().map(|(actor, _)| *actor).rfind(|actor| actor.is_log())
+        self.0.iter().map(|(actor, _)| *actor).rfind(Actor::is_log)
     }
 
     fn reach(&self, actor: Actor) -> Option<&Reach> {

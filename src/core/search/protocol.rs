@@ -161,7 +161,7 @@ pub struct Statistics {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ranking {
     pub best: Vec<Candidate>,
-    pub(crate) total: u64,
+    pub total: u64,
 }
 
 /// A match in an index, not yet checked against the store.
@@ -221,7 +221,7 @@ impl IndexAnswer {
 }
 
 impl Findings {
-    pub(crate) fn add(&mut self, other: Self) {
+    pub fn add(&mut self, other: Self) {
         let add = |sum: &mut u64, more: u64| *sum = sum.saturating_add(more);
         add(&mut self.statistics.documents, other.statistics.documents);
         add(&mut self.statistics.words, other.statistics.words);
@@ -242,7 +242,7 @@ impl Findings {
 
 impl Ranking {
     /// Keeps the best `depth` candidates, best first. Ties go to the lower token.
-    pub(crate) fn truncate(&mut self, depth: usize) {
+    pub fn truncate(&mut self, depth: usize) {
         self.best.sort_by(|a, b| (Reverse(a.score), &a.key).cmp(&(Reverse(b.score), &b.key)));
         self.best.truncate(depth);
     }

@@ -14,7 +14,6 @@ use crate::api::search::{IndexSettings, Language, Syntax, TextQuery};
 use crate::causality::{Dots, NodeId};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::search::naive::NaiveIndex;
-use crate::shard::SearchMessageExt;
 use crate::time::Mono;
 
 fn language(name: &str) -> Language {

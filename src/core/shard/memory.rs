@@ -78,7 +78,6 @@ mod tests {
     use crate::hash::Token;
     use crate::shard::{Shard, ShardConfig, Stamp};
     use crate::time::Mono;
-    use crate::wire::GaugesExt;
 
     #[test]
     fn request_ids_are_counted_and_stay_within_their_share() {

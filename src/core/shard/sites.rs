@@ -82,7 +82,8 @@ impl ShardView {
     /// Turns `local` and `each` into `quorum` where they add nothing to it: without sites, and
     /// where the log orders every read and write. A site that is being removed writes at `each`.
     pub(super) fn resolve_level(&self, request: &mut Request) {
-        if !matches!(request.consistency(), Consistency::Local | Consistency::Each) {
+        request.level = request.consistency();
+        if !matches!(request.level, Consistency::Local | Consistency::Each) {
             return;
         }
         let is_linearizable = request.op.bucket().is_some_and(|it| self.is_linearizable(it));

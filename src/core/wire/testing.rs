@@ -17,7 +17,6 @@ use crate::cluster::{Layout, Member, Phase, Recall, View};
 use crate::config::Config;
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::VALUE_BYTES_MAX_DEFAULT;
-use crate::shard::SearchMessageExt;
 use crate::time::{Hlc, Mono, Now};
 
 /// The time of every answer.

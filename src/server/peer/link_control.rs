@@ -68,7 +68,6 @@ impl Groups {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use peerage_core::shard::RelayExt;
 
     #[test]
     fn only_nodes_of_one_group_can_talk_until_it_is_healed() {

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use peerage_core::api::AccessExt;
 use peerage_core::api::search::fields::{FieldChoice, Sort};
 use peerage_core::api::search::{Embedder, IndexKind, IndexSettings, Language, Syntax, TextQuery};
 use peerage_core::hash::{BucketId, Key, PartitionId};

@@ -11,7 +11,6 @@ use std::time::Duration;
 use bytes::BytesMut;
 use peerage_core::cluster::{Hello, LayoutHash, Phase, View};
 use peerage_core::config::Config;
-use peerage_core::shard::RelayExt;
 use peerage_core::wire::peer::{self, Frame, Greeting};
 
 use super::*;

@@ -2,7 +2,6 @@
 
 use peerage_core::api::Level;
 use peerage_core::hash::Key;
-use peerage_core::shard::RelayExt;
 use peerage_core::store::{DiskOp, FileName};
 
 use super::{

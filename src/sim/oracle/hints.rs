@@ -76,7 +76,6 @@ impl Hints {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use peerage_core::shard::RelayExt;
 
     use super::*;
     use crate::scenario::Scenario;

@@ -251,7 +251,6 @@ pub(crate) fn strikes(rng: &mut Xoshiro256PlusPlus, per_million: u32) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use peerage_core::shard::RelayExt;
     use rand::SeedableRng as _;
 
     use super::*;

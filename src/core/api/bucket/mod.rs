@@ -420,7 +420,7 @@ mod tests {
         let mut open = Request { by_policy: true, ..read.clone() };
         buckets.apply_policy(&mut open).unwrap();
         assert_eq!((open.level, open.r, open.by_policy), (Consistency::Strict, Some(2), false));
-        let mut named = Request { level: Level::One, ..read.clone() };
+        let mut named = Request { level: Consistency::One, ..read.clone() };
         buckets.apply_policy(&mut named).unwrap();
         assert_eq!((named.level, named.r), (Consistency::One, None));
         assert_eq!(Buckets::default().apply_policy(&mut open), Err(Fault::NoBucket));

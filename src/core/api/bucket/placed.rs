@@ -71,7 +71,6 @@ impl From<BucketId> for PlacedBucket {
 
 #[cfg(test)]
 mod tests {
-    use crate::shard::RelayExt;
     use std::collections::BTreeSet;
 
     use super::*;

@@ -55,7 +55,7 @@ pub(crate) struct FieldChange {
 
 impl Sort {
     /// Reads `size`, `-size`, `_key` or `-_key`.
-    pub(crate) fn parse(text: &str) -> Result<Self, Fault> {
+    pub fn parse(text: &str) -> Result<Self, Fault> {
         let name = text.strip_prefix('-').unwrap_or(text);
         check_name("sort", name)?;
         let field = (name != KEY).then(|| name.to_owned());

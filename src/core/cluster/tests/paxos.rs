@@ -13,7 +13,6 @@ use crate::cluster::journal::AcceptorRecord;
 use crate::cluster::layout::paxos::{Progress, Proposal, Vote};
 use crate::cluster::message::Ballot;
 use crate::cluster::{ClusterId, Layout, LayoutHash, Role};
-use crate::shard::SearchMessageExt;
 
 /// A rule, broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

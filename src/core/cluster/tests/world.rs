@@ -14,15 +14,13 @@ use rand::{RngExt, SeedableRng};
 use crate::api::BucketChange;
 use crate::causality::{Actor, NodeId};
 use crate::cluster::journal::Journal;
-use crate::cluster::layout::sites::{SITE_DEFAULT, qualified_zone};
 use crate::cluster::{
     Cluster, ClusterId, ControlRecord, GOSSIP_MS_DEFAULT, Hello, Input, Layout, LayoutHash,
-    LayoutSitesExt, Member, Message, Options, Output, Phase, Refusal, RollbackStatus, Settings,
-    View,
+    LayoutSitesExt, Member, Message, Options, Output, Phase, Refusal, RollbackStatus, SITE_DEFAULT,
+    Settings, View, qualified_zone,
 };
 use crate::hash::PartitionId;
 use crate::seq::Seq;
-use crate::shard::RelayExt;
 use crate::time::{Mono, Now};
 
 /// Unix time at which every world begins.

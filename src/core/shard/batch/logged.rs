@@ -133,12 +133,11 @@ fn delete_parts(
     batch: &Request,
     deletions: Vec<Deletion>,
 ) -> Result<Vec<Part>, Fault> {
-    let Request { level, w, .. } = *batch;
-    let r = w.filter(|_| Demand::of_write(batch).is_by_site());
+    let (level, w) = (Demand::of_write(batch).level, batch.w);
     let part = |Deletion { key, context }| {
         let place = view.place(&key)?;
         let op = Op::Delete { key, context: WriteContext::Token(context) };
-        let request = Request { level, r, w, ..Request::new(op) };
+        let request = Request { level, w, ..Request::new(op) };
         Ok(Part { place, request, progress: Progress::Asked, epoch: view.ring_epoch() })
     };
     deletions.into_iter().map(part).collect()

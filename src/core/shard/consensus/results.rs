@@ -249,6 +249,14 @@ impl<'a> RoundResults<'a> {
 
     /// The reply that a write gets without being evaluated, because of its id.
     pub(super) fn replay(&self, job: &Job) -> Option<Reply> {
+        let mut reply = self.stored_reply(job)?;
+        if job.task.command().is_some_and(legacy::has_result) {
+            legacy::decode_result(&mut reply);
+        }
+        Some(reply)
+    }
+
+    fn stored_reply(&self, job: &Job) -> Option<Reply> {
         let (id, command) = (job.id?, job.task.command()?);
         let own = result_key(id, command).1;
         for (token, other) in self.cache.of_id(&self.fresh, id) {
@@ -423,7 +431,32 @@ pub(super) fn encode(value: &impl Serialize) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::consensus::message::{Ballot, EntryId};
+    use crate::api::transaction::{Broadcast, Scope};
+    use crate::redis::{Evaluated, Value};
+    use crate::shard::consensus::copies::Copies;
+    use crate::shard::consensus::message::{Ballot, EntryId, Task};
+
+    /// The leader looks at it, to wake a client that is still blocked.
+    #[test]
+    fn a_replayed_result_is_decoded() {
+        let (now_ms, cache, recent) =
+            (1_800_000_000_000, ResultCache::default(), RecentResults::default());
+        let (id, dot) = (EntryId { ballot: Ballot::default(), index: 1 }, Dot::default());
+        let head = Head { id, parent: None, before: dot, last: dot, window: Window::default() };
+        let mut results = RoundResults::new(&cache, &recent, (head, now_ms), true);
+        let (id, reply) = (RequestId::of_node(now_ms, 7), Evaluated::of(Value::ok()).into_reply());
+        results.carried.push((id, encode(&reply)));
+        let command = Command::Broadcast(Broadcast { scope: Scope::Shard, notices: Vec::new() });
+        let job = Job {
+            task: Task::Run(command),
+            id: Some(id),
+            is_retry: true,
+            previous: false,
+            has_session: false,
+            copies: Copies::Any(0),
+        };
+        assert_eq!(results.replay(&job), Some(reply));
+    }
 
     #[test]
     fn a_corrupt_record_may_have_held_the_id_of_any_coordinator_whatever_its_clock() {

@@ -153,7 +153,6 @@ impl Chunk {
 
 #[cfg(test)]
 mod tests {
-    use crate::store::WalExt;
     use rand::rngs::Xoshiro256PlusPlus;
     use rand::{RngExt as _, SeedableRng as _};
 

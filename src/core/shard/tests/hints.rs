@@ -5,10 +5,8 @@ use bytes::Bytes;
 
 use super::harness::world::{Faults, World, get, node_id, put};
 use crate::api::{Consistency, Fault, Op, Outcome, Reply, Request, WriteContext, Written};
-use crate::cluster::LayoutRingExt;
 use crate::hash::{Key, PartitionId};
 use crate::shard::{HINT_BUCKET, HintsHeld, Table};
-use crate::wire::GaugesExt;
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
 

@@ -3,7 +3,6 @@
 
 use super::harness::world::{Faults, World, delete, get, node_id, put};
 use crate::api::{Consistency, Expiry, Fault, Op, Outcome, Reply, Request, WriteContext};
-use crate::cluster::LayoutRingExt;
 use crate::hash::Key;
 use crate::shard::tests::LEVELS;
 
@@ -38,9 +37,11 @@ impl Case {
     fn needed(self) -> usize {
         match self.level {
             Consistency::One => 1,
-            Consistency::Sloppy | Consistency::Quorum | Consistency::Strict => {
-                self.replica_set / 2 + 1
-            }
+            Consistency::Sloppy
+            | Consistency::Quorum
+            | Consistency::Strict
+            | Consistency::Local
+            | Consistency::Each => self.replica_set / 2 + 1,
             Consistency::All => self.replica_set,
         }
     }

@@ -11,7 +11,6 @@ use crate::api::{
 };
 use crate::hash::{BucketId, CURSOR_MARKS, Key, Token};
 use crate::limits::{PAGE_BYTES_MAX, REPLICA_TIMEOUT_MS};
-use crate::shard::RelayExt;
 use crate::shard::tests::LEVELS;
 use crate::time::Mono;
 

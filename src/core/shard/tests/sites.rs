@@ -7,7 +7,7 @@ use crate::api::{
     BatchKind, Command, Consistency, Expiry, Fault, Item, OnlyIf, Op, Reply, Request, WriteContext,
 };
 use crate::causality::{PartitionClock, SessionToken};
-use crate::cluster::{LEVEL_3, Layout, LayoutRingExt, qualified_zone};
+use crate::cluster::{LEVEL_3, Layout, qualified_zone};
 use crate::hash::{BucketId, Key};
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
@@ -194,4 +194,16 @@ fn local_is_refused_in_a_site_without_replicas() {
         assert!(fault.to_string().contains("set-replicas N --site s1"), "{fault}");
     }
     assert!(matches!(world.call(3, at(Consistency::Each, set(&key, "w"))), Reply::Written(_)));
+}
+
+/// An evicting bucket drops a `w` below a majority, and must not get `local` back by that.
+#[test]
+fn two_numbers_replace_a_level_that_counts_by_site() {
+    let mut view = crate::shard::ShardView::default();
+    view.replace(&Arc::new(world(2, 3, 8).view(0)));
+    for (r, level) in [(None, Consistency::Local), (Some(1), Consistency::Quorum)] {
+        let mut request = Request { r, w: Some(1), ..local(set(&Key::plain("key"), "value")) };
+        view.resolve_level(&mut request);
+        assert_eq!(request.level, level);
+    }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::harness::world::{Faults, World, delete, put};
 use crate::api::{Cause, Compared, Consistency, Fate, Holding, Op, Reply, Request, WriteContext};
 use crate::causality::{Actor, Dot, Entry, NodeTag, Object};
-use crate::cluster::{LayoutRingExt, RollbackStatus, View};
+use crate::cluster::{RollbackStatus, View};
 use crate::hash::{Key, PartitionId};
 use crate::shard::message::{CallId, Message, ReplicaItem};
 use crate::shard::{Input, SyncConfig};

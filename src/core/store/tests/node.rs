@@ -12,9 +12,7 @@ use crate::causality::{Actor, Dot, Dots, Entry, NodeId, Object, VersionVector};
 use crate::cluster::ControlRecord;
 use crate::config::Durability;
 use crate::hash::{Key, PartitionId, Token};
-use crate::shard::{
-    Batch, Group, Lookup, Record, RelayExt, SearchMessageExt, Seq, ShardId, Stamp, Table as _,
-};
+use crate::shard::{Batch, Group, Lookup, Record, Seq, ShardId, Stamp, Table as _};
 use crate::store::format::record::Clocks;
 use crate::store::{Corruption, DiskOp, Event, ReadRequest, Store, Wal, WalConfig, WalError};
 use crate::time::{Hlc, Mono, Now};

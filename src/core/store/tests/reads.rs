@@ -3,8 +3,8 @@
 use super::disk::MemoryDisk;
 use super::node::{Node, config};
 use crate::hash::{Key, Token};
-use crate::shard::{Lookup, SearchMessageExt, Table as _};
-use crate::store::{DiskOp, Store, WalExt};
+use crate::shard::{Lookup, Table as _};
+use crate::store::{DiskOp, Store};
 
 /// An input that needs several records requests them one by one and restarts after each. The first
 /// ones used to be evicted before the last arrived, so it kept reading until it timed out. Replicas

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
     use crate::cluster::Message;
     use crate::cluster::message::Remembered;
-    use crate::wire::peer::{Frame, PROTOCOL_MAX, decode, encode, plain_header};
+    use crate::wire::peer::{self, Frame, PROTOCOL_MAX, decode, encode, plain_header};
 
     /// Frames of each kind that a cluster of the release with this protocol version sent.
     fn recorded(version: u8) -> Vec<Vec<u8>> {
@@ -63,8 +63,12 @@ mod tests {
             include_str!("../../../../tests/fixtures/ba1197c/frames.txt"),
             include_str!("../../../../tests/fixtures/afe88a1/frames.txt"),
         ];
+        parse(files[usize::from(version) - 1])
+    }
+
+    fn parse(file: &str) -> Vec<Vec<u8>> {
         let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap();
-        let hex = files[usize::from(version) - 1].lines().map(|it| it.split_once(' ').unwrap().1);
+        let hex = file.lines().map(|it| it.split_once(' ').unwrap().1);
         hex.map(|hex| hex.as_bytes().chunks(2).map(byte).collect()).collect()
     }
 
@@ -85,6 +89,23 @@ mod tests {
                 encode(&frame, &mut again).unwrap();
                 assert_eq!(to_version(version, &again), bytes, "{frame:?}");
             }
+        }
+    }
+
+    #[test]
+    fn the_recorded_frames_of_links_are_read() {
+        let frames = parse(include_str!("../../../../tests/fixtures/afe88a1/link_frames.txt"));
+        assert!(frames.len() >= 8);
+        for bytes in frames {
+            let buffer = &mut BytesMut::from(&bytes[..]);
+            let is_read = match bytes[PREFIX_BYTES] {
+                kind::COMPRESSED => peer::take_compressed(buffer).unwrap().is_some(),
+                kind::CONDITIONS => peer::take_conditions(buffer).unwrap().is_some(),
+                kind::LOCATIONS => peer::take_locations(buffer).unwrap().is_some(),
+                kind::USAGE => peer::take_usage(buffer).unwrap().is_some(),
+                _ => peer::decode_entry(buffer).unwrap().is_some(),
+            };
+            assert!(is_read && buffer.is_empty(), "{bytes:?}");
         }
     }
 

@@ -20,8 +20,8 @@ use crate::cluster::message::Ballot;
 use crate::cluster::{ClusterId, Hello, Layout, Role, node_id};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::legacy::{Message, Reply, Request};
+use crate::shard::Stamp;
 use crate::shard::message::{CallId, HoldWork, Nack, PageOf, ReadAnswer, ReplicaItem, Witness};
-use crate::shard::{RelayExt, SearchMessageExt, Stamp};
 use crate::time::Hlc;
 
 fn encoded(frame: &Frame) -> BytesMut {

@@ -11,7 +11,6 @@ use super::*;
 use crate::api::RequestId;
 use crate::cluster::{ClusterId, Layout, Phase, Recall, Role};
 use crate::hash::Key;
-use crate::shard::RelayExt;
 use crate::time::Mono;
 use crate::wire::Connection;
 use crate::wire::testing::{ME, VALUE_BYTES_MAX};

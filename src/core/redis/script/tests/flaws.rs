@@ -2,7 +2,6 @@
 
 use super::{run, run_within};
 use crate::redis::script::check;
-use crate::shard::SearchMessageExt;
 
 /// CVE-2025-46817.
 #[test]

@@ -9,7 +9,6 @@ use rand::seq::IndexedRandom;
 use super::{Run, run, run_within};
 use crate::fuzz::{self, mutate};
 use crate::redis::Value;
-use crate::shard::SearchMessageExt;
 
 const STEPS: u64 = 200_000;
 

@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use super::{run, run_within};
 use crate::limits::TRANSACTION_STEPS_MAX;
-use crate::shard::SearchMessageExt;
 
 /// Text of 100 kB, with and without zero bytes.
 const LONG: &str = "local s, z = ('1'):rep(1e5), ('\\0'):rep(1e5)";

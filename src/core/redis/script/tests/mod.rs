@@ -15,7 +15,6 @@ use crate::limits::TRANSACTION_STEPS_MAX;
 use crate::redis::eval::{self, Environment, Keyspace, Stop};
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, Value, aborted, commands};
-use crate::shard::SearchMessageExt;
 
 /// How a script ended, and the steps that it took.
 struct Run {

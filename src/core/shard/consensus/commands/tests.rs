@@ -168,6 +168,7 @@ fn on_a_full_disk_a_script_is_refused_only_if_it_stores_something() {
             has_publish: false,
             has_script: true,
             value_bytes_max: 1_000,
+            scope: None,
             wait: None,
             needs_listing: false,
             listing: None,

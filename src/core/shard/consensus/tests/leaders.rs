@@ -2,7 +2,6 @@
 
 use super::{count, counter, increment, leaders, pass, upgraded_world, value};
 use crate::api::{Command, Condition, Expiry, Fault, OnlyIf, Op, Reply, Request};
-use crate::cluster::LayoutRingExt;
 use crate::hash::{Key, Token};
 use crate::shard::tests::harness::world::{delete, expire};
 use crate::shard::{ACCEPTOR_BUCKET, Input};

@@ -9,7 +9,7 @@ use super::Envelope;
 use super::leader::POLL_MS;
 use super::message::{Ballot, Body};
 use crate::api::{Command, Expiry, OnlyIf, Op, Reply, Request, RequestId, WriteContext};
-use crate::cluster::{LEVEL_2, LEVEL_3, LayoutRingExt};
+use crate::cluster::{LEVEL_2, LEVEL_3};
 use crate::hash::{Key, PartitionId};
 use crate::shard::tests::harness::world::{Faults, World, expire, get, node_id, put};
 use crate::shard::{Input, Message};

@@ -4,7 +4,7 @@ use super::oracle::Fate;
 use super::world::{World, node_id};
 use crate::api::{Consistency, Item, Op, Outcome, Reply, Request};
 use crate::causality::{Actor, Dot, NodeId, Object};
-use crate::cluster::{LayoutRingExt, LayoutSitesExt};
+use crate::cluster::LayoutSitesExt;
 use crate::hash::{Key, PartitionId};
 use crate::shard::message::{CallId, ReadAnswer, ReplicaItem};
 use crate::shard::{EnvelopeExt, Message, Ticket};

@@ -7,9 +7,8 @@ use bytes::Bytes;
 use rand::RngExt;
 
 use super::world::{Faults, World, delete, get, put};
-use crate::api::{Consistency, Op, Reply, Request, WriteContext};
+use crate::api::{Op, Reply, Request, WriteContext};
 use crate::causality::{Dot, decode_context};
-use crate::cluster::LayoutRingExt;
 use crate::hash::{Key, PartitionId};
 use crate::shard::Ticket;
 use crate::shard::tests::LEVELS;

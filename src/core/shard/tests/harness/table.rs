@@ -11,8 +11,7 @@ use crate::api::Cause;
 use crate::causality::{Dot, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::shard::{
-    Batch, Group, IndexEntry, Lookup, REFUSED_BUCKET, Record, Recovered, RelayExt, Seq, Table,
-    hinted,
+    Batch, Group, IndexEntry, Lookup, REFUSED_BUCKET, Record, Recovered, Seq, Table, hinted,
 };
 
 /// Storage of one shard of the test world.

@@ -19,7 +19,7 @@ use crate::api::{BucketChange, Cause, Expiry, Item, OnlyIf, Op, Reply, Request, 
 use crate::causality::{Actor, Dot, NodeId};
 use crate::cluster::{Health, Layout, Member, Phase, RollbackStatus, View};
 use crate::hash::{Key, PartitionId, Token};
-use crate::shard::message::{CallId, RingMessage, Route};
+use crate::shard::message::{CallId, Route};
 use crate::shard::relay::Payload;
 use crate::shard::tests::ring::layout;
 use crate::shard::{
@@ -595,7 +595,8 @@ impl World {
         }
         *self.sent.entry(kind(&message)).or_default() += 1;
         if matches!(message, Message::Replicate { .. }) {
-            let bytes = postcard::to_stdvec(&message).expect("a message can be encoded");
+            let released = crate::legacy::Message::from(message.clone());
+            let bytes = postcard::to_stdvec(&released).expect("a message can be encoded");
             self.replicated_bytes += FRAME_HEAD_BYTES + bytes.len() as u64;
         }
         if !self.connects(from, to) || self.random.random_range(0..100) < self.faults.lost {

@@ -7,7 +7,6 @@ use crate::api::{
     WriteContext, Written,
 };
 use crate::causality::Entry;
-use crate::cluster::LayoutRingExt;
 use crate::hash::Key;
 use crate::shard::tests::harness::world::{Faults, World, delete, expire, get, put};
 

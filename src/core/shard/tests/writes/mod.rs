@@ -5,4 +5,4 @@ mod expire;
 mod logged;
 mod overwrite;
 mod previous;
-mod requests;
+pub(super) mod requests;

@@ -4,7 +4,6 @@
 use crate::api::{
     BatchKind, Fault, Item, Known, Op, Read, Reply, Request, RequestId, WriteContext, Written,
 };
-use crate::cluster::LayoutRingExt;
 use crate::hash::Key;
 use crate::shard::message::CallId;
 use crate::shard::tests::harness::world::{Faults, World, delete, get, node_id, put};

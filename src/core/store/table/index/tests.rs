@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::shard::SearchMessageExt;
-use crate::store::WalExt;
 
 fn entry(token: u64, mark: u64) -> Entry {
     Entry::new(Token(token), mark << 2, Location::pending(token ^ mark), true)

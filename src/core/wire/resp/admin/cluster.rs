@@ -277,7 +277,6 @@ fn parts(addr: &str) -> (&str, u16) {
 
 #[cfg(test)]
 mod tests {
-    use crate::shard::RelayExt;
     use std::sync;
 
     use super::*;
