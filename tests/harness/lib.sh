@@ -118,11 +118,13 @@ kill_all() { # as kill -9, all at once
 } 2>/dev/null
 
 clean() {
+    trap '' INT TERM # `timeout` signals twice, and the second must not interrupt this
     kill_all
     if declare -F before_removal >/dev/null; then before_removal; fi
     rm -rf "$work" ${in_memory:+"$in_memory"}
 }
 trap clean EXIT
+trap 'trap "" TERM; exit 143' TERM
 
 if [ -z "${PEERAGE:-}" ]; then
     (cd "$root" && cargo build --release --locked --quiet)
