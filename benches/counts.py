@@ -19,14 +19,14 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
-from harness import Node, encode, running, wait_for
+from harness import ErrorReply, Node, encode, running, wait_for
 
 VALUE = b"v" * 100
 REPLY_BYTES = {"SET": len(b"+OK\r\n"), "GET": len(b"$100\r\n\r\n" + VALUE), "HSET": len(b":0\r\n")}
@@ -63,6 +63,16 @@ def send(connection: socket.socket, command: str, keys: int, pipeline: int) -> N
                     sys.exit(f"{command} failed: {reply + replies.readline()!r}")
 
 
+def serves_each_command(node: Node) -> bool:
+    """Valgrind translates code on its first use, which can outlast the timeout of a request."""
+    with suppress(ErrorReply), node.connect() as connection:
+        for command in REPLY_BYTES:
+            connection.socket.sendall(request(command, 0))
+            connection.receive()
+        return True
+    return False
+
+
 @contextmanager
 def running_node(binary: str, directory: Path) -> Iterator[tuple[int, socket.socket]]:
     """Yields the process id of a node under Callgrind, and a connection to it."""
@@ -72,7 +82,7 @@ def running_node(binary: str, directory: Path) -> Iterator[tuple[int, socket.soc
     with running([node]):
         node.start()
         node.wait_ready(TIMEOUT_SECONDS)
-        wait_for("a write", lambda: node.ask("SET", key=f"key:{0:012}", value=VALUE.decode())["ok"])
+        wait_for("the first replies", lambda: serves_each_command(node), TIMEOUT_SECONDS)
         with socket.create_connection((node.host, node.port), TIMEOUT_SECONDS) as connection:
             yield node.process.pid, connection
 
