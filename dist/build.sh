@@ -14,7 +14,7 @@ if [ ! -x "$profdata" ]; then
 fi
 out=$PWD/target/dist
 PEERAGE=$out/$host/production/peerage
-. tests/show/lib.sh
+. tests/harness/lib.sh
 
 step() { echo "== $* ($SECONDS s)" >&2; }
 
