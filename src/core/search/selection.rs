@@ -21,10 +21,10 @@ pub type Tally = BTreeMap<Bytes, u64>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selection {
     /// `None` below feature level 3, where all the rest is empty too.
-    pub(crate) schema: Option<Schema>,
+    pub schema: Option<Schema>,
     pub choice: FieldChoice,
     /// Queries that every match must pass. They add nothing to its score.
-    pub(crate) filters: Vec<String>,
+    pub filters: Vec<String>,
     /// `None` = by score.
     pub sort: Option<Sort>,
     /// Only the matches after this one are returned, but all are counted.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Consistency, Fault, Level, Merge, Op, Request};
 use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
-use crate::legacy;
+use crate::legacy::consistency;
 use crate::limits::{BUCKETS_MAX, DATABASES, KEY_BYTES_MAX, RULES_MAX, VALUE_BYTES_CEILING};
 
 /// Longest name of a bucket, in bytes.
@@ -318,7 +318,7 @@ impl BucketChange {
         let consistency = self.consistency().unwrap_or(policy.consistency());
         let ([r, w], [old_r, old_w]) = (self.numbers(), policy.numbers());
         let (level, [r, w]) =
-            legacy::consistency::encode(consistency, [number(r, old_r), number(w, old_w)]);
+            consistency::encode(consistency, [number(r, old_r), number(w, old_w)]);
         Policy {
             level,
             r,

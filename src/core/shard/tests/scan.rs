@@ -7,7 +7,8 @@ use rand::RngExt;
 
 use super::harness::world::{Faults, World, delete, get, put};
 use crate::api::{
-    Consistency, Fault, Holding, Op, Page, Read, Replica, Reply, Request, Scan, WriteContext,
+    Consistency, Fault, Holding, Op, Page, Read, Replica, Reply, Request, Scan, Variation,
+    WriteContext,
 };
 use crate::hash::{BucketId, CURSOR_MARKS, Key, Token};
 use crate::limits::{PAGE_BYTES_MAX, REPLICA_TIMEOUT_MS};
@@ -190,7 +191,8 @@ fn the_copy_of_a_replica_that_missed_a_delete_is_not_shown_by_a_majority() {
     let stale = page(&mut world, 2, Consistency::One, scan(Token(0), 1_000));
     assert_eq!(stale.items.len(), held.len(), "one member alone shows what it holds");
     let count = Request::new(Op::Count { bucket: BucketId(0) });
-    let bound = world.call(0, Request { level: Consistency::All, previous: true, ..count });
+    let variation = Some(Variation::UpperBound);
+    let bound = world.call(0, Request { level: Consistency::All, variation, ..count });
     assert_eq!(bound, Reply::Count(u64::try_from(held.len()).unwrap()), "any replica's key counts");
 }
 

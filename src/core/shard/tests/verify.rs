@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::harness::world::{Faults, World, delete, put};
-use crate::api::{Op, Reply, Request, WriteContext};
+use crate::api::{Op, Reply, Request, Variation, WriteContext};
 use crate::hash::{Key, PartitionId};
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
@@ -25,7 +25,8 @@ fn differing(world: &mut World, contents: bool) -> ([u64; 3], usize) {
     let (mut next, mut keys, mut requests) = (Some(PartitionId(0)), [0; 3], 0);
     while let Some(from) = next {
         let request = Request::new(Op::Verify { from, limit: 1, keys: true });
-        let reply = world.call(0, Request { previous: contents, left_ms: 10_000, ..request });
+        let variation = contents.then_some(Variation::Contents);
+        let reply = world.call(0, Request { variation, left_ms: 10_000, ..request });
         let Reply::Verified(found) = reply else { panic!("{reply:?}") };
         for (name, standing) in &found.partitions[0].replicas {
             assert!(["equal", "behind"].contains(&standing.name()), "{found:?}");

@@ -14,7 +14,7 @@
 //! | 4 | remaining timeout in milliseconds; 0 if it does not apply |
 //! | n | payload |
 //!
-//! The value path ([`legacy::Message`]s that carry keys and values) has a hand-written encoding, and
+//! The value path ([`legacy::Message`]s with keys and values) has a hand-written encoding, and
 //! its payloads decode as zero-copy slices of the received bytes. Everything else uses postcard.
 //! The first frame in each direction is a handshake with the node's range of protocol versions.
 //! Handshakes and refusals have the same layout in every version, so nodes without a common version
