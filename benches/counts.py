@@ -32,7 +32,7 @@ VALUE = b"v" * 100
 REPLY_BYTES = {"SET": len(b"+OK\r\n"), "GET": len(b"$100\r\n\r\n" + VALUE), "HSET": len(b":0\r\n")}
 ALLOCATORS = ("mi_malloc", "mi_zalloc", "mi_realloc")
 COST_LINE = re.compile(r"[0-9+*-]")
-LEFT_OUT = ("sha2::sha256::soft", "clock_gettime")
+LEFT_OUT = ("sha2::sha256::", "clock_gettime")
 TIMEOUT_SECONDS = 120
 
 
