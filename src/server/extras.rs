@@ -12,7 +12,7 @@ use super::TlsOptions;
 /// bootstraps a new one, in milliseconds. Members redial a lost address well within this time.
 const BOOTSTRAP_DELAY_MS: u64 = 2_000;
 
-/// Further settings for [`Node::start_with`](super::Node::start_with).
+/// Further settings for [`Node::start_with`](crate::NodeExt::start_with).
 #[derive(Clone, Debug)]
 pub struct Extras {
     /// How the node bootstraps or joins a cluster.
