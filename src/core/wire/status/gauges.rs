@@ -128,8 +128,9 @@ impl Gauges {
         *self.process.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(in crate::wire) fn memory_peak_bytes(&self) -> u64 {
-        self.memory_peak_bytes.load(Ordering::Relaxed)
+    /// Counts a reading of the memory in use towards the peak, and returns the peak.
+    pub(in crate::wire) fn raise_memory_peak(&self, used_bytes: u64) -> u64 {
+        self.memory_peak_bytes.fetch_max(used_bytes, Ordering::Relaxed).max(used_bytes)
     }
 
     /// Sets the storage and memory gauges, in display order.
@@ -231,7 +232,7 @@ pub impl Gauges {
         for (gauge, figure) in used.zip([store_bytes, client_bytes]) {
             gauge.store(figure, Ordering::Relaxed);
         }
-        self.memory_peak_bytes.fetch_max(client_bytes + store_bytes, Ordering::Relaxed);
+        self.raise_memory_peak(client_bytes + store_bytes);
         self.memory_fill_percent.store(fill_percent, Ordering::Relaxed);
     }
 

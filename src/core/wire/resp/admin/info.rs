@@ -112,7 +112,7 @@ fn memory_section(text: &mut String, bucket: BucketId, facts: &Facts<'_>) {
     for (name, bytes) in [
         ("used_memory", Some(used)),
         ("used_memory_rss", facts.gauges.process().resident_bytes),
-        ("used_memory_peak", Some(facts.gauges.memory_peak_bytes().max(used))),
+        ("used_memory_peak", Some(facts.gauges.raise_memory_peak(used))),
         ("maxmemory", Some(gauge("memory_budget_bytes"))),
     ] {
         let Some(bytes) = bytes else { continue };
