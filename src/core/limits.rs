@@ -283,6 +283,8 @@ pub const SYNC_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const SYNC_INTERVAL_MS: u64 = 50;
 /// Segments that are kept in reserve so that deletes and compaction work on a full disk.
 pub const RESERVE_SEGMENTS: u64 = 2;
+/// A full node may store one part in this many of a segment to catch up with logs that need it.
+pub(crate) const CATCH_UP_SEGMENT_SHARE: u64 = 2;
 /// Disk space that is enough for the largest write, both as a vote and when it is applied.
 pub(crate) const HEADROOM_BYTES_AMPLE: usize = 3 * BATCH_BYTES_MAX;
 /// Interval between scrub rounds, which read every sealed segment, in milliseconds: a week.
@@ -354,7 +356,7 @@ pub(crate) const LOG_DELETIONS_MAX: usize = 65_536;
 /// fate, in milliseconds.
 pub(crate) const LOG_QUIET_MS: u64 = 700;
 /// Time after which a leader whose put is not durable takes its disk for stalled, in milliseconds.
-pub(crate) const LOG_DISK_STALL_MS: u64 = 1_000;
+pub(crate) const LOG_DISK_STALL_MS: u64 = 500;
 /// Time between two heartbeats of a primary, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 100;
 /// Silence of the primary after which a secondary seeks an election, in milliseconds.

@@ -324,6 +324,29 @@ bugs! {
     MemberShownBeforeRepair = "member-shown-before-repair",
     /// An eviction deletes only the versions that its own replica has. Y1.
     EvictionAsksOneReplica = "eviction-asks-one-replica",
+    /// A write to an evicting bucket is acknowledged by a minority, which an eviction can miss. Y1.
+    EvictingWriteNotRaised = "evicting-write-not-raised",
+    /// A write that replaces a retried one leaves the attempts that it has not seen. K1.
+    FirstAttemptSurvives = "first-attempt-survives",
+    /// A rebuild ends without asking every holder what a surviving version had replaced. C1.
+    RebuildKeepsOrphans = "rebuild-keeps-orphans",
+    /// A replica whose disk hangs keeps leading writes. V5.
+    StalledReplicaLeads = "stalled-replica-leads",
+    /// A node reports that it is settled before it has caught up with its logs. V4.
+    SettledWhileBehind = "settled-while-behind",
+    /// A full replica refuses to catch up with a log that has no majority without it. Expected
+    /// replies.
+    FullReplicaStaysBehind = "full-replica-stays-behind",
+    /// A replica takes over the retirement of actors although it lacks some of their events. D1.
+    ActorsRetiredAlone = "actors-retired-alone",
+    /// The evaluator counts the fields that HSET has changed instead of those that it has added.
+    /// K1.
+    HashWriteMiscounted = "hash-write-miscounted",
+    /// An insertion into a B+tree leaves the counts in its root as they were. M2.
+    TreeCountNotUpdated = "tree-count-not-updated",
+    /// A repair that finds a corrupt record still in the cache concludes that no replica has its
+    /// key, so later scans leave it out. Q1.
+    CachedRotTakenForAbsent = "cached-rot-taken-for-absent",
 }
 
 /// A bug of either list.

@@ -20,7 +20,9 @@ use peerage_core::cluster::{
 use peerage_core::config::Config;
 use peerage_core::limits;
 use peerage_core::shard::{self, HintBytes, Shard, ShardConfig, ShardId, SyncConfig};
-use peerage_core::store::{Recovered, RecoveredShard, WalConfig, WalError, WalStatus};
+use peerage_core::store::{
+    CorruptionExt, Recovered, RecoveredShard, WalConfig, WalError, WalStatus,
+};
 use peerage_core::turn::Worker;
 use peerage_core::wire::{Facts, GaugesExt, Readiness};
 use rand::TryRng;
@@ -281,6 +283,8 @@ impl Node {
             let seed = random()?;
             let config = ShardConfig { shard, shards, seed, sync, recovered, hint_bytes };
             let mut core = Shard::new(config);
+            core.set_loss_fingerprint(found.damage.fingerprint());
+            core.set_segment_bytes(self.shared.config.segment_bytes);
             core.set_redirect(extras.redirect);
             core.set_page_bytes(extras.page_bytes);
             core.set_keyspace_events(extras.keyspace_events);

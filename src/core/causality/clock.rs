@@ -56,6 +56,7 @@ impl PartitionClock {
             reach.set(word, bits);
         }
         reach.normalize();
+        self.drop_retired(Dot { actor, seq: base });
     }
 
     /// Prefetches the clock into the CPU cache.
@@ -104,6 +105,7 @@ impl PartitionClock {
                 ours.set(word, bits);
             }
             ours.normalize();
+            self.drop_retired(Dot { actor: *actor, seq: theirs.base });
         }
     }
 
@@ -141,7 +143,7 @@ impl PartitionClock {
 
     /// Number of events known. Of two clocks of one partition, the larger number knows more.
     pub fn events(&self) -> u64 {
-        let bases = self.0.iter().map(|(_, reach)| reach.base);
+        let bases = self.entries().map(Dot::covered_events);
         bases.fold(self.scattered(), u64::saturating_add)
     }
 
@@ -163,13 +165,17 @@ impl PartitionClock {
     pub fn lacks(&self, other: &Self) -> u64 {
         let mut joined = self.clone();
         joined.join(other);
-        joined.events() - self.events()
+        joined.events().saturating_sub(self.events())
     }
 
     /// Whether it knows every event that `other` knows.
     pub(crate) fn includes(&self, other: &Self) -> bool {
         let nothing = Reach::default();
         other.0.iter().all(|(actor, theirs)| {
+            let entry = Dot { actor: *actor, seq: theirs.base };
+            if entry.is_retirement() {
+                return self.has_events_of(entry);
+            }
             let ours = self.reach(*actor).unwrap_or(&nothing);
             theirs.base <= ours.base
                 && theirs.above.iter().all(|&(word, bits)| bits & !ours.word(word) == 0)
@@ -186,6 +192,9 @@ impl PartitionClock {
             let shared = low.above.iter().map(|&(word, bits)| (word, bits & high.word(word)));
             let shared: Vec<(u64, u64)> = shared.filter(|(_, bits)| *bits != 0).collect();
             common.add_part(*actor, low.base, &shared);
+        }
+        for (actor, base, above) in other.parts().filter(|it| self.is_retired(it.0)) {
+            common.add_part(actor, base, above);
         }
         common
     }
@@ -210,13 +219,65 @@ impl PartitionClock {
         self.0.iter().map(|(actor, _)| *actor).rfind(Actor::is_log)
     }
 
+    /// The entry that would replace the actors before `current` of its node, apart from the last of
+    /// them, which hints may still name. `None` if that would not shrink the clock.
+    pub(crate) fn retirement_before(&self, current: Actor) -> Option<Dot> {
+        let actors = self.0.iter().rev().map(|entry| entry.0);
+        let mut earlier = actors.filter(|it| it.tag() == current.tag() && *it < current).skip(1);
+        let last = earlier.next()?;
+        earlier.next().map(|_| Dot::retirement(last, self.until(last).events()))
+    }
+
+    /// Its entries for retired actors.
+    pub(crate) fn retirements(&self) -> impl Iterator<Item = Dot> {
+        self.entries().filter(|entry| entry.is_retirement())
+    }
+
+    /// Whether it knows all events of the actors that `retirement` covers.
+    pub(crate) fn has_events_of(&self, retirement: Dot) -> bool {
+        self.is_retired(retirement.actor)
+            || self.until(retirement.actor).events() >= retirement.covered_events()
+    }
+
+    /// Replaces the actors that `retirement` covers.
+    pub(crate) fn retire(&mut self, retirement: Dot) {
+        self.add_part(retirement.actor, retirement.seq, &[]);
+    }
+
+    pub(crate) fn is_retired(&self, actor: Actor) -> bool {
+        Dot { actor, seq: self.base_of(actor) }.is_retirement()
+    }
+
+    /// The events of `last` and of the earlier actors of its node.
+    pub(crate) fn until(&self, last: Actor) -> Self {
+        Self(self.0.iter().filter(|it| it.0.tag() == last.tag() && it.0 <= last).cloned().collect())
+    }
+
+    /// Each actor with its base.
+    fn entries(&self) -> impl Iterator<Item = Dot> {
+        self.0.iter().map(|(actor, reach)| Dot { actor: *actor, seq: reach.base })
+    }
+
+    fn drop_retired(&mut self, new: Dot) {
+        if new.is_retirement() {
+            self.0.retain(|(actor, _)| *actor == new.actor || !new.retires(*actor));
+        }
+    }
+
+    /// The index of the entry that covers `actor`, or else where its own entry belongs.
+    fn index_of(&self, actor: Actor) -> Result<usize, usize> {
+        self.0.binary_search_by_key(&actor, |entry| entry.0).or_else(|index| {
+            let next = self.0.get(index).map(|(actor, it)| Dot { actor: *actor, seq: it.base });
+            if next.is_some_and(|next| next.retires(actor)) { Ok(index) } else { Err(index) }
+        })
+    }
+
     fn reach(&self, actor: Actor) -> Option<&Reach> {
-        let index = self.0.binary_search_by_key(&actor, |entry| entry.0).ok()?;
-        self.0.get(index).map(|entry| &entry.1)
+        self.0.get(self.index_of(actor).ok()?).map(|entry| &entry.1)
     }
 
     fn reach_mut(&mut self, actor: Actor) -> &mut Reach {
-        let index = match self.0.binary_search_by_key(&actor, |entry| entry.0) {
+        let index = match self.index_of(actor) {
             Ok(index) => index,
             Err(index) => {
                 self.0.insert(index, (actor, Reach::default()));

@@ -88,11 +88,9 @@ impl VersionVector {
 
     /// The number up to which every event of `actor` is known; 0 if none is.
     pub fn get(&self, actor: Actor) -> u64 {
-        self.0
-            .binary_search_by_key(&actor, |entry| entry.0)
-            .ok()
-            .and_then(|index| self.0.get(index))
-            .map_or(0, |entry| entry.1)
+        let next = self.0.get(self.0.partition_point(|entry| entry.0 < actor));
+        let next = next.map(|&(actor, seq)| Dot { actor, seq });
+        next.filter(|it| it.actor == actor || it.retires(actor)).map_or(0, |it| it.seq)
     }
 
     /// Whether the event named by `dot` is known.
@@ -105,6 +103,10 @@ impl VersionVector {
         if seq == 0 {
             return;
         }
+        let new = Dot { actor, seq };
+        if new.is_retirement() {
+            self.retain(|old, known| !new.retires(old) || known > seq);
+        }
         if self.0.last().is_none_or(|last| last.0 < actor) {
             self.0.push((actor, seq));
             return;
@@ -114,6 +116,7 @@ impl VersionVector {
                 let entry = self.0.get_mut(index).expect("the search found this index");
                 entry.1 = entry.1.max(seq);
             }
+            Err(_) if self.covers(new) => {}
             Err(index) => self.0.insert(index, (actor, seq)),
         }
     }
@@ -124,7 +127,7 @@ impl VersionVector {
     }
 
     /// The pointwise maximum, in place. Merges the shorter vector into the longer one, because a
-    /// key has few actors while its partition clock may have one for every node start.
+    /// key has few actors while its partition clock may have several for each node.
     pub fn join(&mut self, other: &Self) {
         let shorter =
             if self.0.len() < other.0.len() { &mem::replace(self, other.clone()) } else { other };

@@ -12,6 +12,7 @@ mod clock;
 mod context;
 mod dot;
 mod object;
+mod retirement;
 mod retry;
 mod session;
 

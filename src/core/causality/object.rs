@@ -283,8 +283,9 @@ pub fn strip(mut object: Object, clock: &PartitionClock) -> Object {
 /// A sibling survives if both sides have it, or if the side that lacks it has never seen it.
 /// Attempts of the same request also survive, and are deduplicated only for display: if one replica
 /// dropped an attempt while another never held both, they would have equal clocks and different
-/// objects. All attempts are dropped once a retry marker says that their request was deleted
-/// (`retry.rs`).
+/// objects. All attempts are dropped once a retry marker shows that their request was deleted or
+/// replaced (`retry.rs`). The latter alone can depend on the order of merges, so a replica that
+/// stores such a result gives it a dot.
 #[must_use]
 pub fn merge(left: &Object, right: &Object) -> Object {
     let mut entries = Vec::with_capacity(left.entries.len().max(right.entries.len()));
@@ -309,7 +310,10 @@ pub fn merge(left: &Object, right: &Object) -> Object {
     }
     let mut ctx = left.ctx.clone();
     ctx.join(&right.ctx);
-    entries.retain(|entry| !ctx.deletes(entry));
+    if ctx.has_retry_markers() {
+        let is_replaced = |it: &Entry| left.has_replaced(it, right) || right.has_replaced(it, left);
+        entries.retain(|entry| !ctx.deletes(entry) && !is_replaced(entry));
+    }
     Object { entries, ctx }
 }
 

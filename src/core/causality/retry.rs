@@ -1,4 +1,4 @@
-//! Retry markers: how a delete removes an attempt that none of its participants has seen.
+//! Retry markers: how a write removes an attempt that none of its participants has seen.
 //!
 //! Two leaders that execute the same request mint two dots, and a network partition may isolate one
 //! of them. No context from the other side can cover that dot. But both values have the same
@@ -10,12 +10,15 @@
 //! `DELETED`. Markers are thus joined, stored and sent like any context entry, and no clock ever
 //! covers one. `shard/dedup/retry_markers.rs` describes their garbage collection.
 //!
-//! Only deletes flag markers. If every write did, two requests applied in opposite orders on two
-//! replicas would remove each other and leave nothing. The scheme is original to Peerage.
+//! Only deletes and the log flag markers. If every write did, two requests applied in opposite
+//! orders on two replicas would remove each other and leave nothing. But an object that has a marker
+//! and no value of that name has replaced the request too. It drops the attempts that rank below
+//! one of its values, so the highest value always stays. The scheme is original to Peerage.
 
-use super::{Actor, Dot, Dots, Entry, Object, VersionVector};
+use super::{Actor, ActorExt, Dot, Dots, Entry, Object, VersionVector};
 use crate::hash::fold;
 use crate::limits::RETRY_MARKERS_MAX;
+use crate::planted::{ExtraBug, planted};
 
 /// Sequence numbers that no real actor will ever reach.
 const RETRIED: u64 = 0xffff_ffff_0000_0001;
@@ -107,6 +110,11 @@ impl VersionVector {
         self.add_retry_marker(name);
     }
 
+    /// Whether `entry` is an attempt of a request that was retried.
+    pub(crate) fn marks(&self, entry: &Entry) -> bool {
+        self.has_retry_markers() && entry.name().is_some_and(|name| self.get(name) != 0)
+    }
+
     /// Whether `entry` is an attempt of a request whose value was deleted.
     pub fn deletes(&self, entry: &Entry) -> bool {
         self.has_retry_markers() && entry.name().is_some_and(|name| self.get(name) == DELETED)
@@ -114,6 +122,35 @@ impl VersionVector {
 }
 
 impl Object {
+    /// Whether this object has replaced the request of `attempt`, which is a sibling of `other`.
+    pub(crate) fn has_replaced(&self, attempt: &Entry, other: &Self) -> bool {
+        let Some(name) = attempt.name().filter(|_| !attempt.dot.actor.is_log()) else {
+            return false;
+        };
+        // A read through the log clears the values that its leader has, which changes their names.
+        let is_attempt = |it: &&Entry| {
+            !it.dot.actor.is_log() && (it.rid == attempt.rid || it.name() == Some(name))
+        };
+        let knew_it = self.ctx.get(name) != 0
+            || other.ctx.get(name) != 0
+                && other.entries.iter().filter(is_attempt).any(|it| self.supersedes(it.dot));
+        let is_successor = |it: &Entry| {
+            it.rank() > attempt.rank()
+                || !other.supersedes(it.dot)
+                    && (it.dot.actor.is_log() || it.rid == renamed(attempt.rid))
+        };
+        knew_it
+            && !self.entries.iter().any(|it| is_attempt(&it))
+            && (self.entries.is_empty() || self.entries.iter().any(is_successor))
+            && !planted(ExtraBug::FirstAttemptSurvives)
+    }
+
+    /// The fingerprint that a sibling gets with a new expiry. If its write was retried it is
+    /// another one, so that the attempts with the old expiry count as replaced.
+    pub(crate) fn renewed_fingerprint(&self, entry: &Entry) -> u64 {
+        if self.ctx.marks(entry) { renamed(entry.rid) } else { entry.fingerprint() }
+    }
+
     /// Prepares a delete of the siblings that it has `seen`. Flags their retry markers and those in
     /// `token`, or all markers if no sibling will remain. Returns the dots of the removed attempts.
     pub fn delete_attempts(
@@ -142,6 +179,10 @@ impl Object {
     pub fn delete_tries(&mut self, seen: impl Fn(&Entry) -> bool, token: &VersionVector) -> Dots {
         self.delete_attempts(seen, token)
     }
+}
+
+fn renamed(rid: u64) -> u64 {
+    fold(rid, RETRIED).max(1)
 }
 
 #[cfg(test)]

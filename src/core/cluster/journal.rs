@@ -29,6 +29,9 @@ const SLOT_ACCEPTOR: u8 = 1;
 const SLOT_JOIN_TARGET: u8 = 2;
 const SLOT_REBUILD: u8 = 3;
 const SLOT_PEER_POSITIONS: u8 = 4;
+/// Comes before the first record that holds a level-4 layout. Earlier releases do not know this
+/// slot, and so refuse the log as newer.
+const SLOT_LEVEL_4: u8 = 12;
 /// Comes before the first record that holds a level-3 layout. It makes the WAL move to format 4.
 pub(crate) const SLOT_LOG_FORMAT_4: u8 = 13;
 /// Written only from feature level 2 on.
@@ -124,6 +127,9 @@ impl Journal {
             self.announced_level = layout.feature_level;
             let slot = if layout.has_level_3() { SLOT_LOG_FORMAT_4 } else { SLOT_LOG_FORMAT };
             self.write(slot, &(), out);
+            if layout.has_level_4() {
+                self.write(SLOT_LEVEL_4, &(), out);
+            }
         }
     }
 
@@ -147,7 +153,7 @@ impl Recovered {
                 SLOT_REBUILD => recovered.rebuild = decode(slot, body)?,
                 SLOT_PEER_POSITIONS => recovered.peer_positions = decode(slot, body)?,
                 SLOT_MOVED => recovered.moved = decode(slot, body)?,
-                SLOT_LOG_FORMAT | SLOT_LOG_FORMAT_4 => decode::<()>(slot, body)?,
+                SLOT_LOG_FORMAT | SLOT_LOG_FORMAT_4 | SLOT_LEVEL_4 => decode::<()>(slot, body)?,
                 SLOT_CHAIN.. => recovered.chain.push(Arc::new(decode(slot, body)?)),
                 _ => return Err(newer(slot)),
             }

@@ -14,6 +14,7 @@ use super::anti_entropy::RepairSchedule;
 use super::consensus::Submitted;
 use super::coordinator::KeyPlacement;
 use super::dedup::requests::RequestTable;
+use super::disk_health::DiskHealth;
 use super::dispatch::latency::Latency;
 use super::dispatch::loopback::Loopback;
 use super::dispatch::operations::{OperationId, Operations};
@@ -47,6 +48,7 @@ pub(super) struct Shared {
     pub(super) queues: WaitQueues,
     pub(super) loopback: Loopback,
     pub(super) latency: Latency,
+    pub(super) disk: DiskHealth,
     pub(super) requests: RequestTable,
     pub(super) repairs: RepairSchedule,
     pub(super) turn_budget: TurnBudget,
@@ -72,6 +74,7 @@ pub(super) struct Context<'a, T> {
     pub(super) queues: &'a mut WaitQueues,
     pub(super) loopback: &'a mut Loopback,
     pub(super) latency: &'a mut Latency,
+    pub(super) disk: &'a mut DiskHealth,
     pub(super) requests: &'a mut RequestTable,
     pub(super) repairs: &'a mut RepairSchedule,
     pub(super) turn_budget: &'a mut TurnBudget,
@@ -102,6 +105,7 @@ impl Shared {
             queues: &mut self.queues,
             loopback: &mut self.loopback,
             latency: &mut self.latency,
+            disk: &mut self.disk,
             requests: &mut self.requests,
             repairs: &mut self.repairs,
             turn_budget: &mut self.turn_budget,
@@ -112,8 +116,9 @@ impl Shared {
 }
 
 impl<T: Table> Context<'_, T> {
-    /// Schedules an anti-entropy round if anything was put since the last call.
-    pub(super) fn wake_repairs_after_put(&mut self) {
+    /// Times the disk, and schedules an anti-entropy round if anything was put.
+    pub(super) fn end_step(&mut self) {
+        self.time_disk();
         if self.partitions.take_changed() {
             self.repairs.wake(self.now.mono);
         }

@@ -20,6 +20,7 @@ mod context;
 mod convergent;
 mod coordinator;
 mod dedup;
+mod disk_health;
 mod dispatch;
 mod eviction;
 mod hints;
@@ -60,7 +61,7 @@ use crate::causality::{NodeId, PartitionClock};
 use crate::cluster::ring::ShardReport;
 use crate::cluster::{RoundTrips, View};
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::{FORWARDED_DEDUP_MAX, REQUESTS_REMEMBERED, SHARDS_MAX};
+use crate::limits::{CATCH_UP_SEGMENT_SHARE, FORWARDED_DEDUP_MAX, REQUESTS_REMEMBERED, SHARDS_MAX};
 use crate::prefetch;
 use crate::redis::notifications::EventFlags;
 use crate::redis::pubsub::{Change, Delivery, Subscriber};
@@ -83,6 +84,7 @@ use context::{Context, Shared};
 use dedup::forwards::Forwards;
 pub use dedup::requests::REFUSED_BUCKET;
 use dedup::requests::RequestTable;
+use disk_health::DiskHealth;
 use dispatch::Features;
 use dispatch::latency::Latency;
 use dispatch::loopback::Loopback;
@@ -299,7 +301,7 @@ impl Shard {
         assert!(shards <= SHARDS_MAX, "a node has at most {SHARDS_MAX} shards");
         let [lasting, forwarded] =
             [REQUESTS_REMEMBERED, FORWARDED_DEDUP_MAX].map(|all| all / usize::from(shards));
-        let ring = Ring::new(&mut recovered);
+        let (ring, rebuilds) = (Ring::new(&mut recovered), ring::Rebuilds::new(&mut recovered));
         let requests = RequestTable::new(lasting, forwarded, &mut recovered);
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut partitions = Partitions::new(shard.0, shards);
@@ -318,6 +320,7 @@ impl Shard {
             queues: WaitQueues::default(),
             loopback: Loopback::default(),
             latency: Latency::default(),
+            disk: DiskHealth::default(),
             requests,
             repairs: RepairSchedule::new(sync.bytes_per_s / u64::from(shards)),
             turn_budget: TurnBudget::default(),
@@ -326,7 +329,7 @@ impl Shard {
         };
         let features = Features {
             bootstrap: Bootstrap::default(),
-            ownership: Ownership::new(recovered.clocks, recovered.rebuilding),
+            ownership: Ownership::new(recovered.clocks, recovered.rebuilding, rebuilds),
             forwards: Forwards::default(),
             locks: BatchLocks::default(),
             batch_logs: BatchLogs::default(),
@@ -364,7 +367,7 @@ impl Shard {
             if let Input::View(view) = &input { self.shared.view.replace(view) } else { None };
         let mut cx = self.shared.context(now, table, out);
         self.features.on_input(&mut cx, input, before.as_deref());
-        cx.wake_repairs_after_put();
+        cx.end_step();
     }
 
     /// When a `Tick` is due at the latest.
@@ -399,7 +402,7 @@ impl Shard {
     pub fn work<T: Table>(&mut self, now: Now, table: &mut T, out: &mut Output, units: u32) {
         let mut cx = self.shared.context(now, table, out);
         self.features.work(&mut cx, units);
-        cx.wake_repairs_after_put();
+        cx.end_step();
     }
 
     /// The shard's counters since startup.
@@ -468,6 +471,19 @@ impl Shard {
     /// How far the other sites are behind this shard, if that has changed since the last call.
     pub(crate) fn take_site_lags(&mut self) -> Option<SiteLags> {
         self.features.anti_entropy.take_site_lags()
+    }
+
+    /// Names what the log has lost, so that one loss causes one rebuild. Call it before the first
+    /// step.
+    pub fn set_loss_fingerprint(&mut self, loss: Option<u64>) {
+        self.features.ownership.rebuilds.loss = loss;
+    }
+
+    /// Gives the shard its part of the disk's reserve for catch-ups, which depends on the size of
+    /// the log's segments.
+    pub fn set_segment_bytes(&mut self, bytes: u64) {
+        let share = bytes / CATCH_UP_SEGMENT_SHARE / u64::from(self.shared.partitions.shards());
+        self.shared.disk.reserve_bytes = usize::try_from(share).unwrap_or(usize::MAX);
     }
 
     /// Selects the keyspace events that it publishes. Call it before the first step.

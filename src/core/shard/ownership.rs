@@ -7,13 +7,14 @@ use super::anti_entropy::AntiEntropy;
 use super::batch::locks::BatchLocks;
 use super::partition::dot_log::DotLog;
 use super::partition::{Partition, State};
-use super::ring::Ring;
+use super::ring::{Rebuilds, Ring};
 use super::{Context, Table};
-use crate::causality::{Actor, PartitionClock};
+use crate::causality::{Actor, NodeId, PartitionClock};
 use crate::cluster::ring::Stage;
 use crate::cluster::{Layout, LayoutRingExt, RollbackStatus, View};
 use crate::hash::PartitionId;
 use crate::limits::DOT_LOG_ENTRIES_MIN;
+use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 
 /// What a shard needs to know when it takes a partition over.
@@ -23,6 +24,8 @@ pub(super) struct Ownership {
     recovered: BTreeMap<PartitionId, PartitionClock>,
     /// Records of unknown keys were lost, so every partition starts by rebuilding.
     rebuilding: bool,
+    /// The partitions that are exempt from that.
+    pub(super) rebuilds: Rebuilds,
     loss: Option<DataLoss>,
     /// Partitions whose batch logs have not been read since the start.
     pub(super) unrecovered: Vec<PartitionId>,
@@ -39,9 +42,13 @@ struct DataLoss {
 }
 
 impl Ownership {
-    pub(super) fn new(recovered: BTreeMap<PartitionId, PartitionClock>, rebuilding: bool) -> Self {
+    pub(super) fn new(
+        recovered: BTreeMap<PartitionId, PartitionClock>,
+        rebuilding: bool,
+        rebuilds: Rebuilds,
+    ) -> Self {
         let (unrecovered, minted) = (Vec::new(), BTreeMap::new());
-        Self { recovered, rebuilding, loss: None, unrecovered, minted }
+        Self { recovered, rebuilding, rebuilds, loss: None, unrecovered, minted }
     }
 
     /// All events that the log claims of a partition that is not owned.
@@ -91,7 +98,7 @@ impl Ownership {
                         view,
                         layout,
                         id,
-                        is_alone || was_here && self.has_complete_wal(),
+                        is_alone || was_here && self.has_complete_wal(id, layout),
                     );
                 }
                 continue;
@@ -126,10 +133,28 @@ impl Ownership {
         }
     }
 
-    /// Whether the log holds everything that this node has ever stored.
-    fn has_complete_wal(&self) -> bool {
+    /// Whether the log holds everything that its clock of a partition covers.
+    fn has_complete_wal(&self, id: PartitionId, layout: &Layout) -> bool {
         let is_healing = self.loss.is_some_and(|loss| !loss.is_rebuilt);
-        !self.rebuilding && !is_healing || planted(Bug::RebuildingAnswers)
+        let is_rebuilt = self.rebuilding && self.rebuilds.is_done(id, layout.partitions);
+        sometimes!("a restart skipped a rebuild that was done", is_rebuilt);
+        (!self.rebuilding || is_rebuilt) && !is_healing || planted(Bug::RebuildingAnswers)
+    }
+
+    /// Spares the next start a rebuild of a partition that was just copied from `sources`. That
+    /// start trusts the clock in the log, so no other holder may have an event that only it covers.
+    pub(super) fn on_keys_copied<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        id: PartitionId,
+        sources: &[NodeId],
+    ) {
+        let is_covered =
+            cx.partitions.ready(id).is_some_and(|it| it.clock().includes(&self.stored_clock(id)));
+        let is_heard = |node: &NodeId| cx.view.is_me(*node) || sources.contains(node);
+        if self.rebuilding && (is_covered || cx.view.holders(id).iter().all(is_heard)) {
+            self.rebuilds.finish(cx, id);
+        }
     }
 
     fn take_over<T: Table>(

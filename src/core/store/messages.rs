@@ -14,7 +14,7 @@ use super::table::Store;
 use super::table::tail_cache::Piece;
 use crate::causality::{NodeId, PartitionClock};
 use crate::config::Durability;
-use crate::hash::{Key, PartitionId, Token};
+use crate::hash::{Fingerprint, Key, PartitionId, Token};
 use crate::shard::{Group, Seq, ShardId, Stamp};
 use crate::time::Hlc;
 
@@ -413,5 +413,21 @@ impl fmt::Display for CorruptRegion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {} bytes at offset {}: ", self.file, self.length, self.offset)?;
         f.write_str(self.reason)
+    }
+}
+
+#[easy_ext::ext(CorruptionExt)]
+pub impl Corruption {
+    /// A number that is the same at the next start unless more is lost. `None` if that cannot be
+    /// told, because the list of segments is lost too.
+    fn fingerprint(&self) -> Option<u64> {
+        let mut fingerprint = Fingerprint::default();
+        for region in &self.regions {
+            let FileName::Segment(number) = region.file else { return None };
+            for part in [number.into(), region.offset, region.length] {
+                fingerprint.add(&part.to_le_bytes());
+            }
+        }
+        (!self.regions.is_empty()).then(|| fingerprint.finish())
     }
 }

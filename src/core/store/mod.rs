@@ -54,8 +54,8 @@ mod wal;
 
 pub use disk::{Disk, DiskDone, DiskError, DiskOp, FileName, IoId};
 pub use messages::{
-    CorruptRegion, Corruption, Event, ReadId, ReadRequest, Recovered, RecoveredShard, WalBatch,
-    WalConfig, WalError, WalNotification, WalStatus,
+    CorruptRegion, Corruption, CorruptionExt, Event, ReadId, ReadRequest, Recovered,
+    RecoveredShard, WalBatch, WalConfig, WalError, WalNotification, WalStatus,
 };
 pub use table::Store;
 pub use wal::{Wal, WalExt};

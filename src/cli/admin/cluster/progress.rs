@@ -47,6 +47,7 @@ pub(crate) struct Member {
     site: String,
     ring: String,
     rebuilding: u64,
+    catching_up: bool,
 }
 
 impl RingState {
@@ -130,6 +131,8 @@ impl RingState {
             return vec![format!("waiting: {}", self.detail.as_deref().unwrap_or("starting"))];
         }
         let mut lines = self.activity();
+        let behind = self.members.iter().filter(|it| it.catching_up && self.change.is_none());
+        lines.extend(behind.map(|it| format!("waiting: {} is catching up with its logs", it.name)));
         let living = self.living_owners();
         if lines.is_empty() && living < owners {
             lines.push(format!("waiting: {living} of {owners} nodes are up and own data"));

@@ -23,8 +23,10 @@ pub const LEVEL_1: u32 = 1;
 pub const LEVEL_2: u32 = 2;
 /// The feature level that adds shard messages, records and single-partition buckets.
 pub(crate) const LEVEL_3: u32 = 3;
+/// The feature level that adds retired actors, and reports of replicas that are behind.
+pub(crate) const LEVEL_4: u32 = 4;
 /// The newest level that this version reads. New clusters start at it.
-pub const LEVEL_MAX: u32 = LEVEL_3;
+pub const LEVEL_MAX: u32 = LEVEL_4;
 
 /// The fields of a layout that exist from feature level 2 on. A level-1 layout has the default.
 ///

@@ -280,6 +280,11 @@ pub impl Layout {
     fn has_level_3(&self) -> bool {
         self.feature_level >= LEVEL_3
     }
+
+    /// The same for level 4, which the third release cannot read.
+    fn has_level_4(&self) -> bool {
+        self.feature_level >= super::LEVEL_4
+    }
 }
 
 impl fmt::Display for ClusterId {

@@ -10,14 +10,15 @@ use std::collections::BTreeMap;
 use super::links::Links;
 use crate::causality::NodeId;
 use crate::cluster::message::CODE_UPGRADE_NEEDED;
-use crate::cluster::{Context, Hello, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_MAX, Refusal};
+use crate::cluster::{Context, Hello, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_MAX, Refusal};
 
 /// The highest feature level of a node whose newest peer protocol has this version.
 fn level_of_protocol(protocol: u8) -> u32 {
     match protocol {
         ..=1 => LEVEL_1,
         2 => LEVEL_2,
-        3.. => LEVEL_3,
+        3 => LEVEL_3,
+        4.. => LEVEL_4,
     }
 }
 

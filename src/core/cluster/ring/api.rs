@@ -149,7 +149,7 @@ pub struct Status {
     /// Every member.
     pub members: Vec<MemberStatus>,
     /// Whether no change is running or queued, and every member that can be reached has reported
-    /// that it rebuilds nothing.
+    /// that it rebuilds nothing and can vote in all its logs.
     pub is_settled: bool,
     /// Every site; none in a cluster without sites.
     #[serde(default)]
@@ -210,6 +210,9 @@ pub struct MemberStatus {
     pub rebuilding: u16,
     /// Partitions that it no longer owns and has not deleted yet, by its last report.
     pub leftover: u16,
+    /// Whether it cannot vote in some log yet, so that no other replica should stop.
+    #[serde(default)]
+    pub is_catching_up: bool,
     /// Its site.
     #[serde(default)]
     pub site: String,

@@ -12,8 +12,8 @@ use super::{
 use crate::api::Mode;
 use crate::causality::NodeId;
 use crate::cluster::{
-    LEVEL_MAX, Layout, LayoutAdviceExt, LayoutExt, LayoutRingExt, LayoutSitesExt, Owners, Refusal,
-    RoleExt, SiteId,
+    LEVEL_MAX, Layout, LayoutAdviceExt, LayoutRingExt, LayoutSitesExt, Owners, Refusal, RoleExt,
+    SiteId,
 };
 use crate::limits::REPLICAS_MAX;
 
@@ -71,7 +71,7 @@ impl RingView<'_> {
     fn upgrade(&self, next: &mut Layout, without: &[String]) -> Result<Plan, Refusal> {
         let excepted = without.iter().map(|name| member(next, name));
         let excepted = excepted.collect::<Result<BTreeSet<_>, _>>()?;
-        if next.has_level_3() {
+        if next.feature_level == LEVEL_MAX {
             return Ok(noop(format!("the cluster is at feature level {}", next.feature_level)));
         }
         for (&node, role) in &next.roles {

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{Layout, LayoutExt};
+use crate::cluster::{Layout, LayoutExt, LayoutRingExt};
 use crate::hash::PartitionId;
 use crate::limits::PARTITIONS_MAX;
 
@@ -25,8 +25,8 @@ pub struct Report {
     rebuilding: Vec<u8>,
 }
 
-/// What keeps a member from doing its part in a ring change. The first two variants are encoded
-/// like the `bool` of feature level 2, and the others are sent only from level 3 on.
+/// What keeps a member from doing its part in a ring change or in its logs. The first two variants
+/// are encoded like the `bool` of feature level 2, and the next two are sent from level 3 on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Obstacle {
     #[default]
@@ -35,6 +35,8 @@ pub(crate) enum Obstacle {
     HoldsHints,
     DiskFull,
     MemoryFull,
+    /// It cannot vote in some log yet. Sent only from level 4 on.
+    Behind,
 }
 
 /// One shard's progress. The fields are those of [`Report`].
@@ -58,7 +60,10 @@ impl Report {
                 return None;
             }
             sum.pending += shard.pending;
-            if sum.obstacle == Obstacle::None || shard.obstacle == Obstacle::HoldsHints {
+            if sum.obstacle == Obstacle::None
+                || sum.obstacle == Obstacle::Behind && shard.obstacle != Obstacle::None
+                || shard.obstacle == Obstacle::HoldsHints
+            {
                 sum.obstacle = shard.obstacle;
             }
             sum.leftover += shard.leftover;
@@ -76,9 +81,23 @@ impl Report {
         self.pending == 0 && self.obstacle != Obstacle::HoldsHints
     }
 
+    /// Whether the member cannot vote in some log yet. During a ring change a lack of room is
+    /// reported in any case, and hides that.
+    pub(super) fn is_behind(&self, layout: &Layout) -> bool {
+        match self.obstacle {
+            Obstacle::None | Obstacle::HoldsHints => false,
+            Obstacle::DiskFull | Obstacle::MemoryFull => layout.stage().is_none(),
+            Obstacle::Behind => true,
+        }
+    }
+
     /// The report as every member of this layout can read it.
     pub(in crate::cluster) fn readable_in(&self, layout: &Layout) -> Self {
-        let is_known = layout.has_level_3() || self.obstacle == Obstacle::HoldsHints;
+        let is_known = match self.obstacle {
+            Obstacle::None | Obstacle::HoldsHints => true,
+            Obstacle::DiskFull | Obstacle::MemoryFull => layout.has_level_3(),
+            Obstacle::Behind => layout.has_level_4(),
+        };
         Self { obstacle: if is_known { self.obstacle } else { Obstacle::None }, ..self.clone() }
     }
 

@@ -25,7 +25,9 @@ impl RingView<'_> {
         // At feature level 1 the other members send no reports.
         let reports =
             |node: NodeId| node == self.cx.me || layout.has_level_2() && self.cx.is_up(node);
-        let is_whole = |it: &Report| it.epoch == layout.ring_epoch() && it.rebuilding() == 0;
+        let is_whole = |it: &Report| {
+            it.epoch == layout.ring_epoch() && it.rebuilding() == 0 && !it.is_behind(layout)
+        };
         let mut reporting = layout.roles.keys().copied().filter(|&node| reports(node));
         let is_whole = reporting.all(|node| self.report_of(node).is_some_and(is_whole));
         let owners = members.iter().filter(|member| member.partitions > 0).count();
@@ -66,6 +68,8 @@ impl RingView<'_> {
             is_voter: layout.voters.contains(&node),
             partitions: u16::try_from(layout.owned_by(node)).unwrap_or(u16::MAX),
             rebuilding: report.map_or(0, Report::rebuilding),
+            is_catching_up: report
+                .map_or(node == self.cx.me, |it| self.cx.is_up(node) && it.is_behind(layout)),
             leftover: report.map_or(0, |report| report.leftover),
         }
     }
@@ -87,10 +91,14 @@ impl RingView<'_> {
         Some(ChangeStatus { what, phase: phase.to_owned(), done, total })
     }
 
-    /// What keeps the running or queued changes from making progress.
+    /// What keeps the running or queued changes, or else a catch-up, from making progress.
     fn waits_for(&self, layout: &Layout) -> Vec<String> {
         if !layout.is_changing() {
-            return Vec::new();
+            let is_behind = |&node: &NodeId| {
+                self.cx.is_up(node) && self.report_of(node).is_some_and(|it| it.is_behind(layout))
+            };
+            let behind = layout.roles.keys().copied().filter(is_behind);
+            return behind.filter_map(|node| self.obstacle_of(layout, node)).collect();
         }
         if let Err(refusal) = self.check_majority(layout) {
             return vec![refusal.text];
@@ -156,7 +164,7 @@ impl RingView<'_> {
             ""
         };
         match report.obstacle {
-            Obstacle::None => None,
+            Obstacle::None | Obstacle::Behind => None,
             Obstacle::HoldsHints => Some(format!(
                 "{name} holds hints; it delivers them once all of their replicas are up"
             )),

@@ -345,7 +345,7 @@ fn level_3_waits_for_members_of_the_second_release_and_then_refuses_them() {
     world.update(0, |cluster| cluster.set_peer_protocol(old, 3));
     let before = world.layout(0).unwrap().clone();
     assert!(!run(&mut world, 0, upgrade()).unwrap().is_noop);
-    assert_eq!(**world.layout(2).unwrap(), before.successor().at_level(3));
+    assert_eq!(**world.layout(2).unwrap(), before.successor().at_level(4));
     assert_eq!(admitted(&mut world), [3]);
     assert!(run(&mut world, 0, upgrade()).unwrap().is_noop);
 }

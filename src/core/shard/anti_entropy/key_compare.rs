@@ -21,12 +21,13 @@ use crate::causality::{Dot, NodeId, Object, PartitionClock, VersionVector, merge
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, Nack, PageOf, ReadAnswer, ReplicaItem};
 use crate::shard::partition::Partition;
 use crate::shard::replica::range_read::full_page;
+use crate::shard::ring::transfer;
 use crate::shard::{ACCEPTOR_BUCKET, Context, Responder, Seq, Table};
 use crate::time::Mono;
 
@@ -38,8 +39,8 @@ const REMOTE_WINDOW: usize = 512;
 const REMOTE_WINDOW_BYTES: usize = 1024 * 1024;
 /// Inactivity timeout in milliseconds. A listing may have to be read from a slow disk.
 const TIMEOUT_MS: u32 = 5 * WRITE_TIMEOUT_MS;
-/// Request indexes per request group: one for each replica, including this one.
-const REQUESTS_PER_GROUP: usize = 16;
+/// Request indexes per request group: one for each holder, including this one.
+const REQUESTS_PER_GROUP: usize = 32;
 /// Number of request groups that fit in the request index. Group 0 is for listings.
 const GROUPS: usize = 65_536 / REQUESTS_PER_GROUP;
 /// The index of the replica that lists values in a bulk copy.
@@ -70,7 +71,7 @@ pub(in crate::shard) struct KeyCompareOp {
     only: Option<Token>,
     /// Indexes of the replicas that are rebuilding too. They report only their surviving data.
     rebuilding: BTreeSet<usize>,
-    /// Whether another replica holds a value for any merged key.
+    /// Whether another replica holds a value for any listed or merged key.
     is_claimed: bool,
     /// The start of the current range.
     from: Token,
@@ -237,6 +238,10 @@ impl KeyCompareOp {
             let bytes = items.iter().map(|(key, object)| listed_bytes(key, object)).sum::<usize>();
             cx.repairs.rate_limit.spend(cx.now.mono, MESSAGE_BYTES + bytes);
         }
+        // A corrupt record that is still in the cache shows no difference, so no key is merged.
+        self.is_claimed |= request_index > 0
+            && items.iter().any(|(_, it)| !it.entries.is_empty())
+            && !planted(ExtraBug::CachedRotTakenForAbsent);
         // A replica that is rebuilding names no clock, and cannot vouch for its contexts.
         let is_complete = self.is_bulk && request_index == SOURCE && !known.is_empty();
         self.lists[request_index] =
@@ -245,6 +250,9 @@ impl KeyCompareOp {
             return Some(self);
         }
         self.has_begun = true;
+        if self.finds_orphans(cx) {
+            return self.give_up(cx, anti_entropy);
+        }
         self.find_differences(cx);
         self.copy_listed(cx, anti_entropy);
         self.advance(cx, anti_entropy)
@@ -431,9 +439,10 @@ impl KeyCompareOp {
         let owned = cx.partitions.owned(self.partition);
         let hears_all = self.has_all_replicas && owned.is_some_and(Partition::is_rebuilding);
         for (request_index, &node) in self.replicas.iter().enumerate() {
+            let is_replica = !self.is_transfer || cx.view.replicas(self.partition).contains(&node);
             let of = match self.only {
                 Some(_) => PageOf::Token,
-                None if hears_all && request_index > 0 => PageOf::Remains,
+                None if request_index > 0 && (hears_all || !is_replica) => PageOf::Remains,
                 None => PageOf::Replica,
             };
             let values = self.is_bulk && request_index == SOURCE;
@@ -456,6 +465,29 @@ impl KeyCompareOp {
     /// partition.
     fn range_end(&self) -> Option<Token> {
         self.lists.iter().flatten().filter_map(|list| list.next).min()
+    }
+
+    /// Whether a rebuild must start again with every holder, because this range has a version that
+    /// lost its context and that none of the sources knows. Passed on, it would become a sibling of
+    /// what it replaced, and no clock would show that to a holder that knows better.
+    fn finds_orphans<T: Table>(&self, cx: &mut Context<'_, T>) -> bool {
+        let (Some(Some(mine)), Some(owned)) =
+            (self.lists.first(), cx.partitions.owned_mut(self.partition))
+        else {
+            return false;
+        };
+        let is_orphan = |(key, object): (&Key, &Object)| {
+            (owned.has_lost_context(key.token) || owned.unconfirmed.contains(key))
+                && object.dots().any(|dot| !self.known.contains(dot))
+        };
+        let finds = owned.is_rebuilding()
+            && !transfer::living_holders(cx.view, self.partition)
+                .all(|it| self.replicas.contains(&it))
+            && mine.items.iter().any(is_orphan)
+            && !planted(ExtraBug::RebuildKeepsOrphans);
+        sometimes!("a rebuild waited for every holder", finds);
+        owned.has_orphans |= finds;
+        finds
     }
 
     /// Finds the keys about which another replica knows more than this one.

@@ -19,6 +19,7 @@ mod digests;
 mod key_compare;
 mod push;
 mod rate_limit;
+mod retirement;
 mod schedule;
 mod sites;
 
@@ -31,7 +32,7 @@ use super::partition::Partition;
 use super::ring::{Ring, transfer};
 use super::{Context, Responder, Seq, ShardView, Table};
 use crate::api::Cause;
-use crate::causality::{NodeId, PartitionClock};
+use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::cluster::LayoutRingExt;
 use crate::hash::{PartitionId, Token};
 use crate::limits::{
@@ -163,6 +164,8 @@ struct PeerState {
     sent: Option<Mono>,
     /// Whether it said that it is rebuilding.
     is_rebuilding: bool,
+    /// The retirement of this node's old actors, if the peer has the same events of them.
+    agreed_retirement: Option<Dot>,
     /// The lag of a peer in another site.
     remote: Remote,
 }
@@ -219,6 +222,7 @@ impl AntiEntropy {
             return;
         }
         cx.partitions.begin_round();
+        self.retire_actors(cx);
         cx.partitions.schedule_garbage();
         let has_unpublished = self.publish_digests(cx);
         let different = self.diverged_pairs(cx);
@@ -441,6 +445,7 @@ impl AntiEntropy {
         peer_state.known = owned.clock().events();
         peer_state.equal = Some(peer_state.known);
         peer_state.equal_ms = cx.now.unix_ms;
+        peer_state.agreed_retirement = retirement::next_retirement(owned);
         peer_state.due = None;
         peer_state.is_rebuilding = false;
         peer_state.remote = Remote::default();
@@ -469,6 +474,9 @@ impl AntiEntropy {
         let Some(member) = cx.view.holders(partition).iter().position(|&node| node == from) else {
             return;
         };
+        if let Some(theirs) = theirs {
+            self.compare_retirements(cx, (partition, from), theirs);
+        }
         let is_remote = !cx.view.is_near(from);
         let settled = settled_round(cx, partition);
         let Some(owned) = cx.partitions.owned_mut(partition) else { return };

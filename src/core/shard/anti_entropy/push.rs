@@ -148,6 +148,8 @@ impl PushOp {
                 | Nack::HintsFull
                 | Nack::Done,
             ) => {
+                cx.latency.avoid(from, cx.now.mono);
+                cx.latency.last_full = (refusal == Some(Nack::DiskFull)).then_some(from);
                 self.has_all = false;
                 self.left.clear();
                 self.alone.clear();

@@ -219,7 +219,8 @@ impl BatchLocks {
                         // have replaced, and they may be wrong.
                         BatchKind::Finish(logged) => (Seen::Upto(VersionVector::new()), logged),
                         BatchKind::Any | BatchKind::Isolated | BatchKind::Part => {
-                            (Seen::All, cx.timestamp())
+                            let late = super::failover::late_since(cx, given, &key);
+                            (Seen::All, late.unwrap_or_else(|| cx.timestamp()))
                         }
                     };
                     let identity = given.map(|id| WriteIdentity::of_item(id, kind, &key, &value));

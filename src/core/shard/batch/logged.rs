@@ -41,6 +41,8 @@ const REPLAY_RETRY_MS: u64 = 1_000;
 const REPLAY_MS: u32 = 10_000;
 /// Delay before a timed-out replay restarts.
 const REPLAY_PAUSE_MS: u64 = 5_000;
+/// The ids that a coordinator tries in order to replicate the log itself.
+const ID_DRAWS_MAX: usize = 32;
 /// The request index used for the log.
 const LOG_REQUEST: usize = 0;
 /// The request index of the first part.
@@ -65,6 +67,8 @@ pub(in crate::shard) struct LoggedBatchOp {
 struct Client {
     origin: Origin,
     request_id: RequestId,
+    /// The same, if a silent leader may have applied the batch as a whole.
+    open: Option<RequestId>,
     count: u32,
     /// The dots reported by the parts written so far.
     events: Vec<(PartitionId, Dot)>,
@@ -169,6 +173,19 @@ fn place_log(
     Ok((log, place))
 }
 
+/// An id for a new batch, if possible one whose log this node replicates. The write of a log cannot
+/// fail over, so it then depends on no single other node.
+fn draw_id<T: Table>(cx: &mut Context<'_, T>, is_local: bool) -> RequestId {
+    let view = cx.view;
+    let is_here = |id: &RequestId| {
+        place_log(view, *id, is_local).is_ok_and(|(_, it)| view.serves(it.partition))
+    };
+    (0..ID_DRAWS_MAX)
+        .map(|_| cx.new_request_id())
+        .find(is_here)
+        .unwrap_or_else(|| cx.new_request_id())
+}
+
 impl LoggedBatchOp {
     /// Starts a logged batch, because no reachable node replicates all its keys.
     pub(super) fn begin<T: Table>(
@@ -177,13 +194,14 @@ impl LoggedBatchOp {
         request: Request,
         deletions: Vec<Deletion>,
         replica_sets: &[ReplicaSet],
+        open: Option<RequestId>,
     ) -> Result<(), Fault> {
         super::check_reachable(cx.view, &request, replica_sets)?;
         cx.check_clock(&request.op)?;
-        let request_id = request.request_id.unwrap_or_else(|| cx.new_request_id());
+        let is_local = Demand::of_write(&request).is_local();
+        let request_id = request.request_id.unwrap_or_else(|| draw_id(cx, is_local));
         let left_ms = request.left_ms.min(COORDINATOR_MS_MAX);
         let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
-        let is_local = Demand::of_write(&request).is_local();
         let mut request = Request { request_id: Some(request_id), left_ms, ..request };
         let Op::Batch { items, .. } = &mut request.op else {
             unreachable!("the caller matched a batch")
@@ -198,7 +216,7 @@ impl LoggedBatchOp {
         super::check_room(cx, bytes)?;
         let (log, place) = place_log(cx.view, request_id, is_local)?;
         let (count, events) = (u32::try_from(items.len()).unwrap_or(u32::MAX), Vec::new());
-        let client = Client { origin, request_id, count, events };
+        let client = Client { origin, request_id, open, count, events };
         let logged = BatchLog { deletions, ..BatchLog::new(request_id, items.clone()) };
         let value = logged.encode();
         let mut parts = split_by_replica_set(cx.view, &request, BatchKind::Part)?;
@@ -283,7 +301,10 @@ impl LoggedBatchOp {
             }
             (Stage::Logging, Reply::Fault(fault)) => {
                 let fault = match fault.outcome() {
-                    Outcome::Refused => fault,
+                    Outcome::Refused => super::failover::after_attempt(
+                        self.client.as_ref().and_then(|it| it.open),
+                        fault,
+                    ),
                     Outcome::Unknown => self.unknown("its batch log may have been written"),
                 };
                 self.fail(cx, fault)

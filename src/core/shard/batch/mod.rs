@@ -11,6 +11,7 @@
 //! or released. If a `Release` overtakes its `Hold`, the response to the `Hold` triggers another
 //! `Release`.
 
+pub(super) mod failover;
 pub(super) mod locks;
 pub(super) mod log;
 pub(super) mod log_recovery;
@@ -112,7 +113,7 @@ pub(super) fn begin<T: Table>(
     let (place, replica_sets) = common_replicas(cx.view, &request)?;
     let may_be_logged = matches!(request.op, Op::Batch { kind: BatchKind::Any, .. });
     if may_be_logged && !place.replica_set.iter().any(|&node| cx.view.reaches(node)) {
-        return LoggedBatchOp::begin(cx, origin, request, Vec::new(), &replica_sets);
+        return LoggedBatchOp::begin(cx, origin, request, Vec::new(), &replica_sets, None);
     }
     if place.replica_set.is_empty() {
         sometimes!("a batch was refused because no node replicates all its keys");
@@ -123,7 +124,12 @@ pub(super) fn begin<T: Table>(
     others.retain(|&node| Some(node) != me);
     if me.is_some_and(|me| place.replica_set.contains(&me)) {
         check_reachable(cx.view, &request, &replica_sets)?;
-        let elsewhere = (!others.is_empty()).then(|| (place, request.clone(), others));
+        let has_way_out = !others.is_empty() || failover::needs_log(cx.view, &request, &place);
+        if has_way_out && check_disk(cx, &request, &replica_sets).is_err() {
+            ForwardOp::begin(cx, origin, place, Box::new(request), 1, others);
+            return Ok(());
+        }
+        let elsewhere = has_way_out.then(|| (place, request.clone(), others));
         return lead_batch(cx, origin, request, elsewhere);
     }
     if others.is_empty() {
@@ -150,7 +156,7 @@ pub(super) fn begin_with_deletions<T: Table>(
     Quorum::of_write(cx.view, &request, &places[0].replica_set)?;
     let partitions = places.iter().map(|place| place.partition);
     let replica_sets = write_sets(cx.view, Demand::of_write(&request), partitions);
-    LoggedBatchOp::begin(cx, origin, request, deletions, &replica_sets)
+    LoggedBatchOp::begin(cx, origin, request, deletions, &replica_sets, None)
 }
 
 /// Coordinates a batch that another node forwarded to this one.
@@ -164,6 +170,7 @@ pub(super) fn on_forward<T: Table>(
         return Err(cx.view.fault_of(Nack::NotOwner));
     }
     check_reachable(cx.view, &request, &replica_sets)?;
+    check_disk(cx, &request, &replica_sets)?;
     lead_batch(cx, origin, request, None)
 }
 
@@ -241,6 +248,17 @@ fn write_sets(
 fn check_reachable(view: &ShardView, request: &Request, sets: &[ReplicaSet]) -> Result<(), Fault> {
     let consistency = Demand::of_write(request);
     sets.iter().try_for_each(|set| Quorum::new(view, consistency, set).check_reachable(view))
+}
+
+/// Fails if this node's disk hangs and the batch does not need it.
+fn check_disk<T: Table>(
+    cx: &Context<'_, T>,
+    request: &Request,
+    sets: &[ReplicaSet],
+) -> Result<(), Fault> {
+    let checks =
+        sets.iter().map(|set| cx.check_disk(Quorum::new(cx.view, Demand::of_write(request), set)));
+    checks.reduce(Result::or).unwrap_or(Ok(()))
 }
 
 fn lead_batch<T: Table>(
@@ -549,6 +567,7 @@ impl BatchOp {
             && may_succeed_elsewhere(&fault)
             && let Some(origin) = writing.origin
             && let Some(elsewhere) = writing.elsewhere.take()
+            && (!elsewhere.2.is_empty() || failover::is_sickness(&fault))
         {
             sometimes!("a batch that was refused locally was forwarded");
             let (place, mut request, nodes) = *elsewhere;

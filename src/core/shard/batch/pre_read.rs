@@ -46,6 +46,7 @@ impl PreReads {
         }
         let needs_read = |item: &&Item| {
             item.expiry != Expiry::Never && !cx.view.keeps_losers(&item.key)
+                || super::failover::late_since(cx, request.request_id, &item.key).is_some()
                 || request.level != Consistency::One
                     && (cx.is_timestamp_uncertain(&item.key)
                         || cx.view.is_convergent(item.key.bucket))

@@ -21,7 +21,7 @@ use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::{Message, PageOf, ReadAnswer};
 use crate::shard::read::shown;
 use crate::shard::table::Lookup;
-use crate::shard::{Context, Seq, Table};
+use crate::shard::{Context, Partition, Quorum, Seq, Table};
 use crate::time::Mono;
 
 /// Most entries of the journal that one poll examines.
@@ -342,7 +342,7 @@ impl Served {
         id: PartitionId,
         start: Start,
     ) -> Result<Self, Refusal> {
-        let owned = cx.partitions.ready(id).filter(|_| cx.view.serves(id));
+        let owned = cx.partitions.ready(id).filter(|it| cx.view.serves(id) && !is_sick(cx, it));
         let owned = owned.ok_or(Refusal::NotServed)?;
         let clock = owned.clock().clone();
         let position = match start {
@@ -391,6 +391,20 @@ impl Served {
         position.bookmark = Bookmark { offset: cut.max(offset.unwrap_or(0)), settled_ms, ..end };
         position
     }
+}
+
+/// Whether another replica should serve the feed, because this one's disk hangs or it had no room
+/// for a write. Of two full replicas that refuse each other's writes, both go on serving.
+fn is_sick<T: Table>(cx: &Context<'_, T>, owned: &Partition) -> bool {
+    let is_behind = owned.missed.is_some_and(|(dot, holder)| {
+        !owned.clock().contains(dot)
+            && cx.view.reaches(holder)
+            && !cx.view.is_me(holder)
+            && !cx.latency.is_avoided(holder, cx.now.mono)
+    });
+    (cx.stalled_since().is_some()
+        || is_behind && (cx.table.is_full() || cx.table.is_out_of_memory()))
+        && !cx.is_needed_for(Quorum::one(cx.view.replicas(owned.id())))
 }
 
 /// A key with what a read would show of it.

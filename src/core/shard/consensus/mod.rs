@@ -224,6 +224,11 @@ impl Consensus {
         }
     }
 
+    /// Whether this replica waits to be readmitted as a voter.
+    pub(super) fn lacks_vote(&self, partition: PartitionId) -> bool {
+        self.logs.get(&partition).is_some_and(|log| log.lacks_vote())
+    }
+
     /// Whether a ring change must wait, because the new replica set does not hold the log yet.
     pub(super) fn awaits_handover<T: Table>(
         &self,

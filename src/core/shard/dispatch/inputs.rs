@@ -209,6 +209,9 @@ impl Features {
             }
             Message::ClockSummary { partition, clock, wants_answer } => {
                 let clock = clock.as_ref();
+                if let Some(clock) = clock {
+                    self.ring.on_log_position(cx, from, partition, clock);
+                }
                 self.anti_entropy.on_clock_summary(cx, from, partition, clock, wants_answer);
             }
             ref it if let Some(call) = answered_call(it) => self.on_answer(cx, from, call, message),
@@ -343,6 +346,7 @@ impl Features {
             self.hints.restart_handoffs();
             self.on_ring_change(cx);
         }
+        self.anti_entropy.retire_actors(cx);
         self.ring.touch();
         self.ownership.report_rebuilt(cx);
         cx.repairs.wake(cx.now.mono);

@@ -34,6 +34,8 @@ pub(in crate::shard) const TIMEOUT_MS_MIN: u64 = 20;
 const TIMEOUTS_MAX: u32 = 3;
 /// Interval between probes of a node with an open circuit, in milliseconds.
 const RETRY_MS: u64 = 500;
+/// For how long a sick node is asked last for pages and counts, in milliseconds.
+const AVOIDED_MS: u64 = 5_000;
 /// Reads that earn one hedge: hedges may make up 5 % of all reads.
 const READS_PER_HEDGE: u32 = 20;
 /// Hedges that may be saved up.
@@ -49,6 +51,10 @@ pub(in crate::shard) struct Latency {
     writes: BTreeMap<NodeId, u64>,
     /// For each unresponsive node, its consecutive timeouts and the time of the next probe.
     silent: BTreeMap<NodeId, (u32, Mono)>,
+    /// Until when each node is avoided that left a page unanswered or had no room for a repair.
+    avoided: BTreeMap<NodeId, Mono>,
+    /// The node that last refused a repair because its disk is full.
+    pub(in crate::shard) last_full: Option<NodeId>,
     /// The hedge budget; [`READS_PER_HEDGE`] reads pay for one hedge.
     credit: u32,
     /// The round-trip times to other sites, as the control plane measures them.
@@ -120,6 +126,25 @@ impl Latency {
             silent.0 >= TIMEOUTS_MAX && !is_probed
         };
         nodes.sort_by_cached_key(|node| self.silent.get_mut(node).is_some_and(is_open));
+    }
+
+    /// Makes scans and counts ask a node last for a while.
+    pub(in crate::shard) fn avoid(&mut self, node: NodeId, now: Mono) {
+        self.avoided.retain(|_, until| *until > now);
+        self.avoided.insert(node, now.plus_ms(AVOIDED_MS));
+    }
+
+    pub(in crate::shard) fn is_avoided(&self, node: NodeId, now: Mono) -> bool {
+        self.avoided.get(&node).is_some_and(|until| *until > now)
+    }
+
+    /// Whether a node has lately said that its disk is full.
+    pub(in crate::shard) fn is_full(&self, node: NodeId, now: Mono) -> bool {
+        self.last_full == Some(node) && self.is_avoided(node, now)
+    }
+
+    pub(in crate::shard) fn avoided(&self, now: Mono) -> Vec<NodeId> {
+        self.avoided.keys().copied().filter(|&node| self.is_avoided(node, now)).collect()
     }
 
     /// When to hedge a read that was just sent to `node`: after min(p99, 50 ms).

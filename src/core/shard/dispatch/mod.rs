@@ -310,6 +310,7 @@ impl Features {
         let Some(finished) = self.anti_entropy.take_finished() else { return };
         self.ownership.report_rebuilt(cx);
         if let Some(sources) = finished.sources {
+            self.ownership.on_keys_copied(cx, finished.partition, &sources);
             self.ring.on_keys_copied(cx, finished.partition, &sources);
         }
         self.anti_entropy.start_comparisons(cx, &self.ring);

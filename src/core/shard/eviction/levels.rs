@@ -7,6 +7,7 @@
 
 use crate::api::{Consistency, Request};
 use crate::hash::{BucketId, Key, PartitionId};
+use crate::planted::{ExtraBug, planted};
 use crate::shard::{Quorum, ShardView};
 
 impl ShardView {
@@ -31,6 +32,7 @@ pub(in crate::shard) fn raise_write(view: &ShardView, request: &mut Request) {
     if !view.has_evicting_buckets()
         || !request.op.is_write()
         || !request.op.bucket().is_some_and(|bucket| view.evicts(bucket))
+        || planted(ExtraBug::EvictingWriteNotRaised)
     {
         return;
     }

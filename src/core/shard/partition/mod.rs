@@ -24,8 +24,8 @@ use super::message::{ReplicaItem, Witness};
 use super::table::Record;
 use crate::api::Cause;
 use crate::causality::{
-    Actor, Dot, Dots, Entry, Object, PartitionClock, VersionVector, fill, fill_from_siblings,
-    merge, strip,
+    Actor, Dot, Dots, Entry, NodeId, Object, PartitionClock, VersionVector, fill,
+    fill_from_siblings, merge, strip,
 };
 use crate::hash::{Key, PartitionId, Token};
 use crate::marks::sometimes;
@@ -72,6 +72,11 @@ pub(super) struct Partition {
     /// While rebuilding: keys with a version that has lost its context and that the sender of a
     /// merged object did not know. Only another replica can say what that version replaced.
     pub(super) unconfirmed: BTreeSet<Key>,
+    /// While rebuilding: it has a version that lost its context and that the replicas asked so far
+    /// do not know. Any other holder may be the only one that knows what it replaced.
+    pub(super) has_orphans: bool,
+    /// A write that it had no room for, and a node that had.
+    pub(super) missed: Option<(Dot, NodeId)>,
     /// The ring epoch in which this shard took the partition over.
     pub(super) since: u32,
 }
@@ -99,6 +104,8 @@ impl Partition {
             tombstones: BTreeMap::new(),
             renewed: BTreeSet::new(),
             unconfirmed: BTreeSet::new(),
+            has_orphans: false,
+            missed: None,
             since: 0,
         }
     }
@@ -142,6 +149,9 @@ impl Partition {
         match (self.state, self.actor) {
             (State::Rebuilding, _) => Some("is being rebuilt after data loss"),
             (State::Ready, None) => Some("has just started and cannot accept writes yet"),
+            (State::Ready, Some(actor)) if self.clock.is_retired(actor) => {
+                Some("runs from an outdated copy of its data directory and must be restarted")
+            }
             (State::Ready, Some(_)) => None,
         }
     }
@@ -175,7 +185,10 @@ impl Partition {
     /// R1). A rebuilding replica fills from the siblings alone (rule R5) until its keys have been
     /// compared with other replicas.
     pub(super) fn filled(&self, token: Token, mut stored: Object) -> Object {
-        if self.has_lost_context(token) {
+        // A context that covers its own siblings was stored whole, as during a rebuild.
+        let is_whole =
+            |it: &Object| !it.entries.is_empty() && it.dots().all(|dot| it.ctx.covers(dot));
+        if self.has_lost_context(token) && !is_whole(&stored) {
             stored.ctx = VersionVector::new();
         }
         let object = match self.state {
@@ -232,6 +245,7 @@ impl Partition {
         self.dot_log.mark_incomplete();
         self.state = State::Ready;
         self.renewed.clear();
+        self.has_orphans = false;
     }
 
     /// Records the put that stored the whole clock.
@@ -329,8 +343,20 @@ impl Partition {
                 self.minted = self.minted.max(dot.seq);
             }
         }
-        let drops_attempt = drops_attempt(&held, &object, &dots);
-        if (drops_attempt || is_silent_removal) && self.is_ready() && self.actor.is_some() {
+        let drops_attempt =
+            drops_attempt(&held, &object, &dots) || replaces_attempt(&held, &object);
+        // A forged context covers events in advance, and only their leader keeps such a value.
+        let is_forged_away = |dot: Dot| {
+            let covered = held.ctx.get(dot.actor);
+            covered > dot.seq
+                && covered > self.clock.highest_of(dot.actor)
+                && covered <= object.ctx.get(dot.actor)
+        };
+        let drops_forged = object.dots().any(|dot| dots.contains(&dot) && is_forged_away(dot));
+        if (drops_attempt || drops_forged || is_silent_removal)
+            && self.is_ready()
+            && self.actor.is_some()
+        {
             sometimes!("a retry marker deleted a leftover attempt", drops_attempt);
             // Other replicas may still hold the sibling: they have collected the retry marker, or
             // the sender lost data after it sent this and gave the sibling back to all of them. A
@@ -442,6 +468,16 @@ fn drops_attempt(held: &Object, sent: &Object, new: &[Dot]) -> bool {
     } else {
         sent.entries.iter().any(|entry| held.ctx.deletes(entry) && new.contains(&entry.dot))
     }
+}
+
+/// Whether merging two objects drops an attempt that one of them has replaced without seeing it.
+fn replaces_attempt(held: &Object, sent: &Object) -> bool {
+    let drops = |one: &Object, other: &Object| {
+        let is_unseen = |it: &&Entry| !one.ctx.covers(it.dot) && !one.ctx.deletes(it);
+        other.entries.iter().filter(is_unseen).any(|it| one.has_replaced(it, other))
+    };
+    (held.ctx.has_retry_markers() || sent.ctx.has_retry_markers())
+        && (drops(held, sent) || drops(sent, held))
 }
 
 /// The dots of `before` that `after` does not hold.

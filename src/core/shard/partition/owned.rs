@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 use super::Partition;
 use super::expiry::ExpirySchedule;
 use super::stream::{ChangeStream, Changed};
-use crate::causality::{Actor, PartitionClock};
+use crate::causality::{Actor, Dot, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 use crate::prefetch;
 use crate::shard::Seq;
@@ -42,6 +42,8 @@ pub(in crate::shard) struct Partitions {
     pub(in crate::shard) is_settling: bool,
     /// Whether anything was put since the flag was last taken.
     has_changed: bool,
+    /// The newest put of records.
+    pub(in crate::shard) newest: Seq,
     /// Scratch buffer for the partitions of the current put, reused to avoid allocation.
     ids: Vec<PartitionId>,
 }
@@ -62,6 +64,7 @@ impl Partitions {
             dot_log_spare: 0,
             is_settling: false,
             has_changed: false,
+            newest: Seq(0),
             ids: Vec::new(),
         }
     }
@@ -168,6 +171,7 @@ impl Partitions {
         let deleted: SmallVec<[Token; 2]> = deleted.map(|record| record.key.token).collect();
         let copy = self.stream.wants_records.then(|| records.clone());
         let seq = table.put(Batch { records, group });
+        self.newest = seq;
         for token in deleted {
             self.expiring.on_deleted(table, token);
         }
@@ -233,6 +237,19 @@ impl Partitions {
         partition.on_adopted(seq);
         let clock = partition.clock().clone();
         self.stream.pending.push(Changed::Adopted(seq, id, clock));
+    }
+
+    /// Replaces old actors in a partition's clock, and persists that.
+    pub(in crate::shard) fn retire<T: Table>(
+        &mut self,
+        table: &mut T,
+        id: PartitionId,
+        retirement: Dot,
+    ) {
+        let partition = self.owned_mut(id).expect("the caller has read its clock");
+        partition.clock.retire(retirement);
+        let seq = table.adopt(id, partition.clock());
+        partition.on_adopted(seq);
     }
 
     /// Whether anything was put since the last call.

@@ -164,6 +164,16 @@ impl Seen {
         }
     }
 
+    /// A reader is shown one attempt of a retried write, and replaces all of them.
+    fn include_attempts(&mut self, held: &Object) {
+        if let Self::Only(dot) = *self
+            && let Some(shown) = held.entries.iter().find(|it| it.dot == dot && held.ctx.marks(it))
+        {
+            let attempts = held.entries.iter().filter(|it| it.name() == shown.name());
+            *self = Self::These(attempts.map(|it| it.dot).collect());
+        }
+    }
+
     /// Removes and returns the retry markers of a context token. Only deletes use them.
     fn take_retry_markers(&mut self) -> VersionVector {
         let Self::Upto(known) = self else { return VersionVector::new() };
@@ -208,6 +218,7 @@ impl Partition {
         let shown = held.live_winner(unix_ms);
         let (existed, expiry_ms) = (shown.is_some(), write.expiry.at_leader(unix_ms, shown));
         write.overwrite(&held, expiry_ms);
+        write.seen.include_attempts(&held);
         let Write { key, value, seen, hlc, rid, identity, keeps_losers, is_ordered, .. } = write;
         // A write with a context never discards a value that it has not seen.
         let keeps_losers = keeps_losers || matches!(seen, Seen::Upto(_));

@@ -98,7 +98,7 @@ impl CountOp {
             is_upper_bound: request.variation == Some(Variation::UpperBound),
             deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
             next_ask: next_ask(cx, Demand::of_read(request)),
-            silent: Vec::new(),
+            silent: cx.latency.avoided(cx.now.mono),
             open: BTreeMap::new(),
             next: partitions.start,
             partitions,
@@ -152,6 +152,9 @@ impl CountOp {
         for node in self.open.values().flat_map(|tally| &tally.waiting) {
             if !self.silent.contains(node) {
                 self.silent.push(*node);
+                if !cx.view.is_me(*node) {
+                    cx.latency.avoid(*node, cx.now.mono);
+                }
             }
         }
         let late: Vec<PartitionId> = self.open.keys().copied().collect();

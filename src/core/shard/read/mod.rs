@@ -67,6 +67,8 @@ pub(super) struct ReadOp {
     depends_on: Seq,
     /// The merged object that must become durable on more replicas first.
     repairing: Option<Object>,
+    /// Whether a repair went to a replica whose state is not part of that object.
+    has_substitutes: bool,
     /// The result of a strict read, until it is durable in the second replica set of a change.
     confirming: Option<Box<joint::Confirming>>,
     /// For a read before a write, that write; `None` for a client read.
@@ -186,6 +188,7 @@ pub(super) fn begin_at<T: Table>(
         asked: Vec::with_capacity(needed),
         depends_on: Seq(0),
         repairing: None,
+        has_substitutes: false,
         confirming: None,
         pending_write,
         session,
@@ -275,6 +278,10 @@ impl ReadOp {
             self.fail(cx);
             return None;
         }
+        if let Some(merged) = self.repairing.take() {
+            self.repair_substitute(cx, &merged);
+            return self.advance_repair(cx, merged).map(Box::new);
+        }
         if self.behind_ms > 0 && self.left.is_empty() {
             self.ask_all_again(cx);
             return self.advance(cx).map(Box::new);
@@ -286,10 +293,7 @@ impl ReadOp {
             }
         }
         let may_ask = !is_hedge || cx.latency.spend_hedge();
-        if may_ask
-            && self.repairing.is_none()
-            && let Some(node) = self.left.pop_front()
-        {
+        if may_ask && let Some(node) = self.left.pop_front() {
             cx.counters.hedges += u64::from(is_hedge);
             sometimes!("a read was hedged because an answer was late", is_hedge);
             self.ask(cx, node, FULL_UP_TO);

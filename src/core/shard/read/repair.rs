@@ -49,17 +49,31 @@ impl ReadOp {
         while !self.are_enough_copies(cx.view, |it| {
             self.is_durable(it, &merged) || matches!(it, Answer::Repairing)
         }) {
-            let Some(request_index) = self.substitute(cx, &merged) else {
+            if !self.repair_substitute(cx, &merged) {
                 self.fail(cx);
                 return None;
-            };
-            self.send_repair(cx, request_index, &merged);
-            self.asked[request_index].answer = Answer::Repairing;
+            }
         }
         sometimes!("a strict read waited for its read repair");
         self.repairing = Some(merged);
-        self.next_ask = self.deadline;
+        let awaited = self.asked.iter().filter(|it| matches!(it.answer, Answer::Repairing));
+        let overdue = awaited.map(|it| cx.latency.write_timeout(it.node, cx.now.mono));
+        self.next_ask = overdue.max().unwrap_or(self.deadline);
         Some(self)
+    }
+
+    /// Repairs one more replica, in place of one that has refused or is silent. Returns `false` if
+    /// none is left.
+    pub(super) fn repair_substitute<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        merged: &Object,
+    ) -> bool {
+        let Some(request_index) = self.substitute(cx, merged) else { return false };
+        self.has_substitutes = true;
+        self.send_repair(cx, request_index, merged);
+        self.asked[request_index].answer = Answer::Repairing;
+        true
     }
 
     /// Whether a replica has the merged object. The answer to a hedged request may have come after
@@ -69,13 +83,8 @@ impl ReadOp {
             || matches!(answer, Answer::Object(object) if self.is_same(object, merged))
     }
 
-    /// The request index of a replica to repair in place of one that has refused, for example
-    /// because its disk is full. The refusal keeps [`Self::has_all_replicas`] false, although the
-    /// substitute may not have reported its state.
+    /// The request index of a replica that neither has the merged object nor was sent it.
     fn substitute<T: Table>(&mut self, cx: &Context<'_, T>, merged: &Object) -> Option<usize> {
-        if self.count(|answer| matches!(answer, Answer::Refused(_))) == 0 {
-            return None;
-        }
         let hedged = self.asked.iter().position(|Asked { answer, .. }| {
             matches!(answer, Answer::Waiting | Answer::Digest(_) | Answer::Object(_))
                 && !self.is_durable(answer, merged)
@@ -133,6 +142,7 @@ impl ReadOp {
         let holds = |asked: &&Asked| {
             !matches!(asked.answer, Answer::Waiting | Answer::Lost | Answer::Refused(_))
         };
-        self.asked.iter().filter(holds).count() == self.place.replica_set.len()
+        !self.has_substitutes
+            && self.asked.iter().filter(holds).count() == self.place.replica_set.len()
     }
 }

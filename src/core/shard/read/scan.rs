@@ -133,7 +133,7 @@ impl ScanOp {
             consistency,
             limit,
             deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
-            silent: Vec::new(),
+            silent: cx.latency.avoided(cx.now.mono),
             ranges: VecDeque::new(),
             next: used.start.max(scan.cursor.partition(partitions).0.into()),
             end: used.end,
@@ -202,6 +202,9 @@ impl ScanOp {
             for node in range.waiting() {
                 if !known.contains(&node) {
                     known.push(node);
+                    if !cx.view.is_me(node) {
+                        cx.latency.avoid(node, now);
+                    }
                 }
             }
         }

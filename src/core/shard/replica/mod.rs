@@ -13,7 +13,7 @@ use super::dispatch::parked::Waiting;
 use super::message::{Message, Nack, ReadAnswer, Recollection, ReplicaItem, Witness};
 use super::{Context, Lookup, Record, Records, Seq, Table, anti_entropy};
 use crate::api::{Cause, Holding, Reply};
-use crate::causality::{Dot, Entry, NodeId, Object, PartitionClock};
+use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
@@ -47,7 +47,7 @@ pub(super) fn on_replicate<T: Table>(cx: &mut Context<'_, T>, from: NodeId, mess
     let Message::Replicate { call, partition, left_ms, items, repair, cause } = message else {
         unreachable!("the caller matched a Replicate");
     };
-    if let Err(why) = check_merge(cx, partition, &items, cause) {
+    if let Err(why) = check_merge(cx, from, partition, &items, cause) {
         let is_reported = !(planted(Bug::DiskFullAcknowledged) && why == Nack::DiskFull);
         return acknowledge(cx, from, call, Seq(0), is_reported.then_some(why));
     }
@@ -93,16 +93,37 @@ pub(super) fn on_replicate<T: Table>(cx: &mut Context<'_, T>, from: NodeId, mess
 pub(super) fn absorb<T: Table>(
     cx: &mut Context<'_, T>,
     partition: PartitionId,
-    stored: Option<Object>,
+    mut stored: Option<Object>,
     item: ReplicaItem,
 ) -> Option<Record> {
     let (token, stamp) = (item.key.token, item.stamp);
+    if let Some(stored) = &mut stored
+        && let Some(name) = repeated_request(cx, partition, &item)
+    {
+        stored.ctx.add_retry_marker(name);
+    }
     let is_news = stamp.is_some_and(|stamp| cx.requests.is_news(token, &stamp));
     if let Some(stamp) = stamp.filter(|_| is_news) {
         cx.requests.insert(token, stamp, cx.now.mono);
     }
     let owned = cx.partitions.owned_mut(partition).expect("it was accepted as owned");
     owned.absorb(stored, item, is_news)
+}
+
+/// The name of an item's write, if it is a new attempt of a request that was applied here. This
+/// replica may have replaced the earlier attempt before anybody knew of a retry.
+fn repeated_request<T: Table>(
+    cx: &Context<'_, T>,
+    partition: PartitionId,
+    item: &ReplicaItem,
+) -> Option<Actor> {
+    let stamp = item.stamp.filter(|_| item.object.ctx.has_retry_markers())?;
+    let earlier = cx.requests.stamp(item.key.token, stamp.id, stamp.fingerprint())?;
+    let clock = cx.partitions.ready(partition)?.clock();
+    let entry =
+        item.object.entries.iter().find(|it| it.dot == stamp.dot && it.rid == stamp.id.mark())?;
+    let is_rival = clock.contains(earlier.dot) && !clock.contains(stamp.dot);
+    entry.name().filter(|_| is_rival)
 }
 
 /// Answers a peer's read of one key.
@@ -208,6 +229,7 @@ pub(super) fn read_local<T: Table>(
 /// Whether these items may be merged here now.
 fn check_merge<T: Table>(
     cx: &mut Context<'_, T>,
+    from: NodeId,
     partition: PartitionId,
     items: &[ReplicaItem],
     cause: Cause,
@@ -228,15 +250,23 @@ fn check_merge<T: Table>(
     }
     // A delete may leave siblings, which bring nothing new to a replica that has seen them.
     let is_new = |dot| cause != Cause::Write || !owned.clock().contains(dot);
-    if cx.table.is_full() && items.iter().any(|item| item.object.dots().any(is_new)) {
-        sometimes!("a full disk refused a replicated write");
-        return Err(Nack::DiskFull);
-    }
+    let lacks_space = cx.table.is_full() && items.iter().any(|item| item.object.dots().any(is_new));
     // Memory grows with the keys, so a key that is here may change, for example in its expiry.
-    if cx.table.is_out_of_memory() && items.iter().any(|item| adds_key(cx.table, item)) {
-        return Err(Nack::Overloaded);
+    let lacks_memory =
+        cx.table.is_out_of_memory() && items.iter().any(|item| adds_key(cx.table, item));
+    if cx.disk.reserve_used > 0 && !cx.table.is_full() && !cx.table.is_out_of_memory() {
+        cx.disk.reserve_used = 0;
     }
-    Ok(())
+    if !lacks_space && !lacks_memory || cx.draws_on_reserve(partition, items, cause) {
+        return Ok(());
+    }
+    let owned = cx.partitions.owned_mut(partition).expect("it is owned, see above");
+    let mut dots = items.iter().flat_map(|item| item.object.dots());
+    if let Some(dot) = dots.find(|&dot| !owned.clock().contains(dot)) {
+        owned.missed = Some((dot, from));
+    }
+    sometimes!("a full disk refused a replicated write", lacks_space);
+    Err(if lacks_space { Nack::DiskFull } else { Nack::Overloaded })
 }
 
 fn stored_objects<T: Table>(

@@ -114,7 +114,7 @@ fn is_still_owned<T: Table>(cx: &Context<'_, T>, page: &Page) -> bool {
 /// the key. Otherwise the page fails, so that a replica that may still hold the value answers
 /// instead.
 fn on_corrupt_record<T: Table>(
-    cx: &Context<'_, T>,
+    cx: &mut Context<'_, T>,
     page: &Page,
     token: Token,
 ) -> Result<Prefetched, Corrupt> {
@@ -126,7 +126,11 @@ fn on_corrupt_record<T: Table>(
         || page.filter.of == PageOf::Remains && has_lost_data
         || page.filter.of == PageOf::Token
         || cx.partitions.unclaimed.contains(&token);
-    if is_left_out { Ok(Prefetched::Read(None)) } else { Err(Corrupt) }
+    if is_left_out {
+        return Ok(Prefetched::Read(None));
+    }
+    cx.repairs.add_corrupt(cx.now.mono, token, None);
+    Err(Corrupt)
 }
 
 fn answer_page<T: Table>(

@@ -4,10 +4,12 @@
 //! Everything here follows from the newest layout and from the log, so a restart resumes it.
 //! `docs/ring-changes.md` describes the protocol.
 
+mod catch_up;
 pub(super) mod fence;
 mod handover;
 mod message;
 mod purge;
+mod rebuilds;
 
 pub(super) mod transfer;
 
@@ -25,10 +27,12 @@ use crate::cluster::ring::{Obstacle, ShardReport};
 use crate::cluster::{LayoutRingExt, RollbackStatus};
 use crate::hash::PartitionId;
 use crate::time::Mono;
+use catch_up::CatchUps;
 use fence::Fence;
 use handover::Handovers;
 pub use message::{Requests, RequestsPage, RingMessage};
 use purge::Purges;
+pub(super) use rebuilds::Rebuilds;
 use transfer::Transfers;
 
 /// The shortest time between two rounds of the work below, in milliseconds.
@@ -43,6 +47,7 @@ pub(super) struct Ring {
     pub(super) transfers: Transfers,
     handovers: Handovers,
     purges: Purges,
+    catch_ups: CatchUps,
     last_round: Mono,
     next_round: Option<Mono>,
     /// The last report, and the put that it depends on.
@@ -98,6 +103,7 @@ impl Ring {
         match message {
             RingMessage::AskClock { partition } => handover::on_ask_clock(cx, from, partition),
             RingMessage::Clock { partition, clock } => {
+                self.on_log_position(cx, from, partition, &clock);
                 self.on_clock(cx, anti_entropy, from, partition, &clock);
             }
             RingMessage::AskRequests(page) => self.on_ask_requests(cx, from, page),
@@ -121,10 +127,16 @@ impl Ring {
             self.advance_transfers(cx);
             self.advance_handovers(cx, locks);
             self.advance_purges(cx, ownership);
+            self.advance_catch_ups(cx, consensus);
             self.report(cx, locks, hints, consensus);
         }
         let is_changing = cx.view.layout().is_some_and(|layout| layout.stage().is_some());
-        if is_changing || is_settling || self.fence.is_holding() || self.transfers.is_busy() {
+        if is_changing
+            || is_settling
+            || self.fence.is_holding()
+            || self.transfers.is_busy()
+            || self.catch_ups.is_watching
+        {
             self.touch();
         } else if self.purges.len() > 0 && self.next_round.is_none() {
             self.next_round = Some(now.plus_ms(RETRY_MS));
@@ -152,11 +164,17 @@ impl Ring {
         };
         let count = |count: usize| u16::try_from(count).expect("a ring has few partitions");
         let rebuilding = cx.partitions.iter().filter(|owned| owned.is_rebuilding());
-        let obstacle = match layout.stage() {
-            _ if layout.is_leaving(me) && !hints.is_empty() => Obstacle::HoldsHints,
-            Some(_) if cx.table.is_full() => Obstacle::DiskFull,
-            Some(_) if cx.table.is_out_of_memory() => Obstacle::MemoryFull,
-            Some(_) | None => Obstacle::None,
+        let has_work = layout.stage().is_some() || self.catch_ups.is_behind;
+        let obstacle = if layout.is_leaving(me) && !hints.is_empty() {
+            Obstacle::HoldsHints
+        } else if has_work && cx.table.is_full() {
+            Obstacle::DiskFull
+        } else if has_work && cx.table.is_out_of_memory() {
+            Obstacle::MemoryFull
+        } else if self.catch_ups.is_behind {
+            Obstacle::Behind
+        } else {
+            Obstacle::None
         };
         let report = ShardReport {
             shard: cx.id.0,

@@ -256,7 +256,24 @@ pub(in crate::shard) fn sources<T: Table>(
         sources.truncate(needed);
         return (sources.len() >= needed).then_some(sources);
     }
-    (sources.len() >= needed && covers_sites(cx, id, &sources)).then_some(sources)
+    if sources.len() < needed || !covers_sites(cx, id, &sources) {
+        return None;
+    }
+    if cx.partitions.owned(id)?.has_orphans {
+        let rest: Vec<_> = living_holders(cx.view, id).filter(|it| !sources.contains(it)).collect();
+        sources.extend(rest);
+    }
+    sources.iter().all(|&node| cx.view.reaches(node)).then_some(sources)
+}
+
+/// The other holders of a partition, without those that are given up for dead.
+pub(in crate::shard) fn living_holders(
+    view: &ShardView,
+    id: PartitionId,
+) -> impl Iterator<Item = NodeId> {
+    let is_dead =
+        |node| !view.reaches(node) && view.layout().is_some_and(|it| it.is_given_up(node));
+    view.holders(id).into_iter().filter(move |&node| !view.is_me(node) && !is_dead(node))
 }
 
 /// Whether the sources meet every majority of a site, which alone may hold a write at `local`. A

@@ -14,11 +14,15 @@ use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::batch::log::BATCH_LOG_BUCKET;
 use crate::shard::coordinator::{KeyPlacement, left_ms, unavailable};
+use crate::shard::disk_health::is_stall;
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
 use crate::shard::message::Message;
-use crate::shard::{Context, Demand, Origin, Quorum, Responder, Seq, ShardView, Table};
+use crate::shard::{Context, Demand, Origin, Quorum, Responder, Seq, ShardView, Table, batch};
 use crate::time::Mono;
+
+/// The pause before replicas with stalled disks are asked again, in milliseconds.
+const STALL_PAUSE_MS: u64 = 50;
 
 /// A write forwarded to another replica.
 #[derive(Debug)]
@@ -34,6 +38,8 @@ pub(in crate::shard) struct ForwardOp {
     /// Replicas not asked yet, the next one last.
     left: Vec<NodeId>,
     asked: Vec<Asked>,
+    /// Replicas that declined because of their disks. They are asked again if no other leads.
+    stalled: Vec<NodeId>,
 }
 
 /// One attempt at one replica.
@@ -65,8 +71,18 @@ impl ForwardOp {
         let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
         let asked = Vec::with_capacity(1);
         let next_ask = cx.now.mono;
-        let operation =
-            Self { id, origin, place, request, needed, deadline, next_ask, left, asked };
+        let operation = Self {
+            id,
+            origin,
+            place,
+            request,
+            needed,
+            deadline,
+            next_ask,
+            left,
+            asked,
+            stalled: Vec::new(),
+        };
         let operation = Box::new(operation).ask_next(cx);
         cx.wait(id, operation.map(Operation::Forward));
     }
@@ -104,8 +120,11 @@ impl ForwardOp {
                 self.ask_next(cx)
             }
             Reply::Fault(ref fault) if fault.outcome() == Outcome::Refused => {
-                if !may_succeed_elsewhere(fault) {
+                if is_stall(fault) {
+                    self.stalled.push(from);
+                } else if !may_succeed_elsewhere(fault) {
                     self.left.clear();
+                    self.stalled.clear();
                 }
                 asked.answer = Some(reply);
                 if self.is_waiting() { Some(self) } else { self.ask_next(cx) }
@@ -180,7 +199,7 @@ impl ForwardOp {
             sometimes!("the leader of a write that returns the old value became unreachable");
             return self.give_up(cx);
         }
-        if self.left.is_empty() { Some(self) } else { self.ask_next(cx) }
+        self.ask_next(cx)
     }
 
     /// Asks the next replica with the same request id. If none is left, waits for those already
@@ -204,18 +223,41 @@ impl ForwardOp {
             let message = Message::Forward { call, partition: self.place.partition, request };
             cx.send(Seq(0), node, message);
             self.asked.push(Asked { node, sent: now, attempt: self.request.attempt, answer: None });
-            // Batches are slow anyway, so they fail over only when the leader is unreachable. A
-            // write that returns the replaced value never fails over: a second leader would return
-            // the first attempt's result.
-            self.next_ask = if self.is_batch() || self.is_log() || self.has_one_leader() {
+            // A write that returns the replaced value never fails over: a second leader would
+            // return the first attempt's result.
+            self.next_ask = if self.is_log() || self.has_one_leader() {
                 self.deadline
+            } else if self.is_batch() {
+                batch::failover::overdue_at(cx, node, &self.request)
             } else {
                 cx.latency.write_timeout(node, now)
             };
             return Some(self);
         }
+        if self.is_better_logged(cx.view) {
+            let may_be_applied = self.is_waiting();
+            self.request.left_ms = left_ms(now, self.deadline);
+            batch::failover::log_instead(cx, self.origin, *self.request, may_be_applied);
+            return None;
+        }
+        if !self.stalled.is_empty() && !self.is_waiting() {
+            (self.left, self.next_ask) =
+                (std::mem::take(&mut self.stalled), now.plus_ms(STALL_PAUSE_MS));
+            return Some(self);
+        }
         self.next_ask = self.deadline;
         if self.is_waiting() { Some(self) } else { self.give_up(cx) }
+    }
+
+    /// Whether this is a batch whose only possible leader is silent or sick.
+    fn is_better_logged(&self, view: &ShardView) -> bool {
+        let is_sick = |asked: &Asked| {
+            asked.answer.as_ref().is_none_or(
+                |it| matches!(it, Reply::Fault(fault) if batch::failover::is_sickness(fault)),
+            )
+        };
+        self.asked.iter().all(is_sick)
+            && batch::failover::needs_log(view, &self.request, &self.place)
     }
 
     /// Whether a second leader would not recognise the result of the first.

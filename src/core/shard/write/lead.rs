@@ -130,6 +130,7 @@ fn admit<T: Table>(
         sometimes!("a write came before the epoch of its leader was durable", is_new);
         return Err(cx.view.unavailable_here(why));
     }
+    cx.check_disk(quorum)?;
     cx.check_clock(&request.op)?;
     // The other writes create no key, and the replay of a batch repeats a delete until it succeeds.
     if matches!(request.op, Op::Put { .. } | Op::Conditional(_)) {

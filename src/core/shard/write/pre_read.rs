@@ -22,7 +22,8 @@
 use super::{Admission, Versions, lead, parts};
 use crate::api::convergent::Edit;
 use crate::api::{
-    Cause, Consistency, ConvergentWrite, Expiry, Fault, Op, Request, RequestId, WriteContext,
+    Attempt, Cause, Consistency, ConvergentWrite, Expiry, Fault, Op, Request, RequestId,
+    WriteContext,
 };
 use crate::causality::{Object, merge};
 use crate::hash::{Key, PartitionId, Token};
@@ -125,8 +126,11 @@ pub(super) fn needs_pre_read<T: Table>(
     if let Op::Put { key, expiry, .. } = &request.op {
         let expires = *expiry != Expiry::Never && !planted(Bug::OverwrittenReturns);
         let majority = Quorum::new(cx.view, majority_for(request), replica_set);
+        let may_have_rival = delayed_since(cx.now.unix_ms, request).is_some()
+            || request.attempt == Attempt::Again
+                && request.request_id.is_some_and(|id| !id.is_given());
         let may_lose = (cx.is_timestamp_uncertain(key)
-            || delayed_since(cx.now.unix_ms, request).is_some() && cx.view.orders_writes(key))
+            || may_have_rival && cx.view.orders_writes(key))
             && Quorum::of_write(cx.view, request, replica_set)?.is_majority();
         return Ok((expires || request.previous || may_lose)
             && !keeps_losers

@@ -2,8 +2,8 @@
 //!
 //! The leader first reads from the other replicas (`pre_read.rs`), then decides in one step from
 //! its own copy and clock. The value keeps its timestamp, so a concurrent write through another
-//! leader wins. It also keeps the fingerprint of the request that wrote it, so it reads as one
-//! value alongside any retry of that request.
+//! leader wins. Concurrent changes of its expiry give it the same fingerprint, so they read as one
+//! value.
 
 use super::{Goal, Versions};
 use crate::api::{Expiry, OnlyIf, Reply};
@@ -36,12 +36,13 @@ pub(super) fn set_expiry<T: Table>(
         };
         sometimes!("the expiry of a value was changed");
         write.value = Some(renewed.payload.clone());
-        (write.hlc, write.rid) = (renewed.hlc, renewed.fingerprint());
+        (write.hlc, write.rid) = (renewed.hlc, stored.renewed_fingerprint(renewed));
         write.expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
         let is_deletion = (1..=unix_ms).contains(&expiry_ms);
         if write.keeps_losers && !is_deletion {
             // Replace all copies of this value, but no concurrent sibling.
-            let copies = stored.entries.iter().filter(|entry| entry.fingerprint() == write.rid);
+            let copies =
+                stored.entries.iter().filter(|entry| entry.fingerprint() == renewed.fingerprint());
             write.seen = Seen::These(copies.map(|entry| entry.dot).collect());
         }
     }

@@ -29,7 +29,7 @@ pub(super) struct Probe {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ReadyOptions {
-    /// Also fail while this node joins, leaves or rebuilds, so that a rollout waits for it.
+    /// Also fail while this node joins, leaves, rebuilds or catches up, so that a rollout waits.
     stable: Option<bool>,
 }
 
@@ -71,6 +71,8 @@ fn transition(view: &View, ring: &Status) -> Option<String> {
         "queued" | "joining" => "receiving its share of the data",
         "leaving" => "leaving the cluster",
         _ if matches!(view.recall, RollbackStatus::Lost { .. }) => "rebuilding its data",
+        _ if own.rebuilding > 0 && ring.change.is_none() => "rebuilding its data",
+        _ if own.is_catching_up => "catching up with the writes that it missed",
         _ => return None,
     };
     Some(format!("this node is {state}"))

@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::page::{Child, Growth, Page};
 use super::{Loaded, Miss, PageSource, Paged, Path, Place, root};
 use crate::api::collection::{Pair, Tree};
+use crate::planted::{ExtraBug, planted};
 
 /// The bytes that the deletion of a page counts as.
 const DELETION_BYTES: usize = 64;
@@ -88,7 +89,8 @@ impl Paged {
         let &(leaf, index) = path.last().expect("a path ends in a leaf");
         let cells = index..index + usize::from(replaces);
         self.change(leaf, |leaf| leaf.splice(cells, Some((key, value))));
-        for &(parent, index) in path.iter().rev().skip(1) {
+        let is_stale = path.len() > 2 && planted(ExtraBug::TreeCountNotUpdated);
+        for &(parent, index) in path[usize::from(is_stale)..].iter().rev().skip(1) {
             self.update_child(parent, index, growth);
         }
         if tree.0 == 0 && !replaces {

@@ -403,14 +403,21 @@ impl Submission {
             client.nudges.request_after_silence(self.partition);
         }
         let leader = if quorums.has_primary { "primary" } else { "leader of its partition" };
+        let full = quorums.members().find(|&node| {
+            cx.latency.is_full(node, cx.now.mono) || cx.view.is_me(node) && cx.table.is_full()
+        });
+        let cause = full
+            .map(|node| format!(", and {} has a full disk", cx.view.name(node)))
+            .unwrap_or_default();
         let fault = if self.may_be_applied() {
             sometimes!("the outcome of a write through the log was unknown");
             let request_id = self.job.id.unwrap_or_else(|| cx.new_request_id());
-            let detail = format!("the {leader} did not confirm it in time");
+            let detail = format!("the {leader} did not confirm it in time{cause}");
             Fault::OutcomeUnknown { request_id, detail }
         } else {
             self.refusal.unwrap_or_else(|| {
-                let detail = format!("no {leader} answered in time; nothing was applied; retry");
+                let detail =
+                    format!("no {leader} answered in time{cause}; nothing was applied; retry");
                 Fault::Unavailable { needed: byte(quorums.majority()), answered: 0, detail }
             })
         };

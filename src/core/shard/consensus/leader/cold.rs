@@ -3,6 +3,8 @@
 //! Each level of a tree costs a request one round. The leader keeps the last pages that were
 //! loaded, so that on a slow disk a retry gets further than the attempt that timed out.
 
+use std::collections::BTreeMap;
+
 use super::replies::too_slow;
 use super::{Leader, Waiter};
 use crate::api::Fault;
@@ -84,6 +86,6 @@ fn refusal<T: Table>(env: &Env<'_, '_, T>, waiter: &Waiter) -> Option<Fault> {
     } else if waiter.pages.awaits_repair {
         Some(Fault::Damaged { damaged: 1 })
     } else {
-        Some(too_slow(env))
+        Some(too_slow(env, &BTreeMap::new()))
     }
 }

@@ -6,7 +6,9 @@
 //! plain reads and deletes see what it reports, and just after a ring change until no majority of
 //! the old replica set can serve them (`former.rs`).
 
-use super::Leader;
+use std::collections::BTreeMap;
+
+use super::{Leader, Member};
 use crate::api::{Command, Fault, Reply};
 use crate::causality::{Dot, NodeId};
 use crate::planted::{Bug, ExtraBug, planted};
@@ -212,7 +214,7 @@ impl Leader {
         self.queue.retain(|waiter| {
             let is_late = waiter.caller.deadline <= now;
             if is_late {
-                waiter.caller.answer(env, Done::Refused(too_slow(env)));
+                waiter.caller.answer(env, Done::Refused(too_slow(env, &self.members)));
             } else {
                 queued_bytes += waiter.bytes();
             }
@@ -221,8 +223,9 @@ impl Leader {
         self.queued_bytes = queued_bytes;
         for round in &mut self.replies.0 {
             for pending in round.pending.extract_if(.., |pending| pending.caller.deadline <= now) {
-                let result =
-                    round.entry.map_or_else(|| Done::Refused(too_slow(env)), |_| Done::Unknown);
+                let result = round
+                    .entry
+                    .map_or_else(|| Done::Refused(too_slow(env, &self.members)), |_| Done::Unknown);
                 pending.caller.answer(env, result);
             }
         }
@@ -252,9 +255,20 @@ impl PendingReply {
 }
 
 /// The refusal of a request that the leader could not handle in time.
-pub(super) fn too_slow<T: Table>(env: &Env<'_, '_, T>) -> Fault {
+pub(super) fn too_slow<T: Table>(
+    env: &Env<'_, '_, T>,
+    members: &BTreeMap<NodeId, Member>,
+) -> Fault {
     let name = env.cx.view.name(env.me);
-    let detail = format!("{name} did not hear from a majority in time; nothing was applied; retry");
+    let is_full = |node: &NodeId| {
+        if *node == env.me { env.is_full() } else { members.get(node).is_some_and(|it| it.is_full) }
+    };
+    let full = env.quorums.members().filter(|&node| env.cx.view.reaches(node)).find(is_full);
+    let cause =
+        full.map(|node| format!(", and the disk or memory of {} is full", env.cx.view.name(node)));
+    let cause = cause.unwrap_or_default();
+    let detail =
+        format!("{name} did not hear from a majority in time{cause}; nothing was applied; retry");
     Fault::Unavailable { needed: byte(env.quorums.majority()), answered: 1, detail }
 }
 

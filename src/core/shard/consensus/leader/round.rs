@@ -148,7 +148,7 @@ impl Leader {
         let Some(mut round) = self.round.take() else { return };
         let (now, count) = (env.now(), round.waiters.len());
         for waiter in round.waiters.extract_if(.., |waiter| waiter.caller.deadline <= now) {
-            waiter.caller.answer(env, Done::Refused(too_slow(env)));
+            waiter.caller.answer(env, Done::Refused(too_slow(env, &self.members)));
         }
         if round.waiters.len() < count
             && round.read.as_ref().is_none_or(|read| self.is_withheld(env, read))
@@ -194,7 +194,7 @@ impl Leader {
             let caller = waiter.caller;
             let is_late = caller.deadline <= env.now();
             let result = if is_late {
-                Err(too_slow(env))
+                Err(too_slow(env, &self.members))
             } else {
                 evaluation.run(env, &mut waiter, &round.corrupt, &mut self.blocked)
             };

@@ -212,6 +212,12 @@ impl Follower {
             && !self.is_applying()
             && !env.has_applied(latest.decided())
             && env.now() >= self.next_catch_up;
+        if is_behind
+            && env.is_full()
+            && let Some(owned) = env.cx.partitions.owned_mut(env.partition)
+        {
+            owned.missed = Some((latest.decided(), *leader));
+        }
         if is_behind {
             sometimes!("a replica asked for log entries that it had missed");
             self.next_catch_up = env.now().plus_ms(CATCH_UP_MS + env.round_trip_ms());

@@ -131,7 +131,6 @@ impl ConsensusLog {
             LastVote::Settled | LastVote::Pending => None,
         };
         let evicting = replica.follower.recent.evict(env.now(), env.other_recent_bytes);
-        env.time_disk();
         [leading, watching, settling, evicting, replica.nudge(env)].into_iter().flatten().min()
     }
 
@@ -172,6 +171,11 @@ impl ConsensusLog {
         let entries = vote.into_iter().chain(self.leader.as_deref().and_then(Leader::newest_entry));
         let mut items = entries.flat_map(|entry| &entry.items);
         items.any(|it| it.key.bucket == bucket && !it.dots.iter().all(|&dot| clock.contains(dot)))
+    }
+
+    /// Whether this replica has lost its vote, or has yet to find out.
+    pub(super) fn lacks_vote(&self) -> bool {
+        self.has_lost_data || self.replica.as_ref().is_none_or(|it| it.acceptor.ticket().is_some())
     }
 
     /// Whether this replica has its vote, and knows that the log was handed over in this epoch.
