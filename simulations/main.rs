@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use peerage::marks::Marks;
 use peerage::sim::{self, Expectation, Options, Outcome, Scenario};
+use peerage_sim::OutcomeExt;
 
 /// The default seeds, which take less than a minute with or without optimisation.
 const SEEDS: std::ops::Range<u64> = if cfg!(debug_assertions) { 1..7 } else { 1..101 };
@@ -30,6 +31,7 @@ fn every_scenario_passes_and_fails_with_a_wrong_expectation() {
         scenario.expects.extend(others);
         let mut outcome = run(scenario);
         print_trace(&outcome);
+        assert_injected(&path, &outcome);
         let found = outcome.violations.len();
         outcome.violations.retain(|violation| !violation.text.contains(NO_VALUE));
         assert!(outcome.violations.is_empty(), "{}: {}", path.display(), story(&outcome));
@@ -42,9 +44,16 @@ fn every_regression_scenario_passes() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("simulations/regressions");
     for path in files(&root) {
         let outcome = run(read(&path));
+        assert_injected(&path, &outcome);
         print_trace(&outcome);
         assert!(outcome.violations.is_empty(), "{}: {}", path.display(), story(&outcome));
     }
+}
+
+/// A scenario whose faults did not happen proves nothing.
+fn assert_injected(path: &Path, outcome: &Outcome) {
+    let missed: Vec<_> = outcome.account().missed_faults().collect();
+    assert!(missed.is_empty(), "{}: these were not injected: {missed:?}", path.display());
 }
 
 /// A value that no step writes.

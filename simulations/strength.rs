@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::Write as _;
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,9 +18,6 @@ const RED: &str = "Red with --planted ";
 /// Seeds that a scenario gets, from its own on. Any change to the core shifts the timing of a run,
 /// so a scenario that needs some luck must not depend on one seed.
 const SEEDS: u64 = 30;
-/// Bugs for which no scenario is known. Each is a gap in the simulator. The last one needs a
-/// restore that the simulator never injects; a unit test in `cluster` covers its rule.
-const UNDETECTED: [&str; 2] = ["log-leads-without-catch-up", "rollback-checked-by-other-site"];
 
 #[test]
 fn every_bug_fails_the_scenarios_that_name_it() {
@@ -44,9 +40,6 @@ fn every_bug_fails_the_scenarios_that_name_it() {
 
 #[test]
 fn every_bug_has_a_scenario() {
-    let line = format!("SKIPPED: no scenario detects {UNDETECTED:?}\n");
-    // Not through `eprintln!`, whose output a passing test hides.
-    std::io::stderr().write_all(line.as_bytes()).expect("stderr is open");
     let mut command = Command::new(env!("CARGO_BIN_EXE_peerage"));
     let listed = command.args(["sim", "list-faults", "--planted", "-o", "jsonl"]).output();
     let listed = String::from_utf8(listed.expect("the binary runs").stdout).expect("it is text");
@@ -57,7 +50,7 @@ fn every_bug_has_a_scenario() {
     let bugs: BTreeSet<String> = listed.lines().map(name).collect();
     assert!(bugs.len() >= Bug::ALL.len(), "{listed}");
     let named = named_bugs().into_iter().map(|(bug, ..)| bug);
-    let named: BTreeSet<String> = named.chain(UNDETECTED.map(String::from)).collect();
+    let named: BTreeSet<String> = named.collect();
     let unnamed: Vec<_> = bugs.difference(&named).collect();
     assert!(unnamed.is_empty(), "no scenario says `{RED}NAME.` of {unnamed:?}");
 }

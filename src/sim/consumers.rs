@@ -8,12 +8,18 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use peerage_core::causality::{ActorExt, Dot};
+use peerage_core::hash::{BucketId, Key};
+use peerage_core::shard::Record;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 use serde_json::{Value, json};
 
 use super::clients::io::Io;
 use super::world::{Family, Place, SimEvent, SimRng, World};
+use crate::clients::family::ClientFamily;
 
 const INVARIANT: &str = "CF1 a consumer of the feed ends equal to the store";
 const WELL_FORMED: &str = "CF2 the feed accepts its own cursors and keeps its limit";
@@ -28,6 +34,8 @@ const RETRY_US: u64 = 2_000_000;
 pub(super) struct Consumers {
     pub(super) connections: Range<usize>,
     each: Vec<Consumer>,
+    /// The newest write of the log to each key, and when a replica first applied it.
+    written: BTreeMap<Key, (Dot, u64)>,
     random: Xoshiro256PlusPlus,
 }
 
@@ -37,6 +45,8 @@ struct Consumer {
     cursor: Option<String>,
     /// The slot and the state of each key.
     copy: BTreeMap<String, (u64, Value)>,
+    /// When it last got a value of each key.
+    told_us: BTreeMap<String, u64>,
     via: Place,
     limit: usize,
     pauses_until_us: u64,
@@ -48,11 +58,27 @@ struct Consumer {
 impl Consumers {
     pub(super) fn new(connections: Range<usize>, rng: &SimRng) -> Self {
         let each = connections.clone().map(|_| Consumer::default()).collect();
-        Self { connections, each, random: rng.at(Family::Wire, 0, 0, 29) }
+        Self { connections, each, written: BTreeMap::new(), random: rng.at(Family::Wire, 0, 0, 29) }
+    }
+}
+
+impl ClientFamily for Consumers {
+    fn connections(&self) -> Range<usize> {
+        self.connections.clone()
+    }
+
+    /// Applies the reply of a consumer, unless it crashes before it has stored it.
+    fn advance(&mut self, io: &mut Io<'_>, index: usize) {
+        let consumer = &mut self.each[index];
+        let Some(reply) = consumer.reply.take() else { return };
+        consumer.sent_us = None;
+        if !self.random.random_ratio(1, 20) {
+            consumer.apply(io, &reply);
+        }
     }
 
     /// Starts a request of every consumer that is neither waiting nor pausing.
-    pub(super) fn tick(&mut self, io: &mut Io<'_>) {
+    fn tick(&mut self, io: &mut Io<'_>) {
         for index in 0..self.each.len() {
             let (client, count) = (self.connections.start + index, self.each.len());
             let (consumer, random) = (&mut self.each[index], &mut self.random);
@@ -84,12 +110,12 @@ impl Consumers {
     }
 
     /// The replies that are under way are lost.
-    pub(super) fn end(&mut self) {
+    fn end(&mut self, _io: &mut Io<'_>) {
         self.each.iter_mut().for_each(|it| (it.sent_us, it.reply) = (None, None));
     }
 
     /// Takes the bytes that a node writes to a connection, if that is a consumer's.
-    pub(super) fn receive(&mut self, io: &mut Io<'_>, client: usize, bytes: &[u8]) -> bool {
+    fn receive(&mut self, io: &mut Io<'_>, client: usize, bytes: &[u8]) -> bool {
         if !self.connections.contains(&client) {
             return false;
         }
@@ -106,13 +132,16 @@ impl Consumers {
         true
     }
 
-    /// Applies the reply of a consumer, unless it crashes before it has stored it.
-    pub(super) fn advance(&mut self, io: &mut Io<'_>, index: usize) {
-        let consumer = &mut self.each[index];
-        let Some(reply) = consumer.reply.take() else { return };
-        consumer.sent_us = None;
-        if !self.random.random_ratio(1, 20) {
-            consumer.apply(io, &reply);
+    fn observe(&mut self, record: &Record, now_us: u64) {
+        for dot in record
+            .object
+            .dots()
+            .filter(|dot| dot.actor.is_log() && !record.key.bucket.is_internal())
+        {
+            let newest = self.written.entry(record.key.clone()).or_default();
+            if dot > newest.0 {
+                *newest = (dot, now_us);
+            }
         }
     }
 }
@@ -139,6 +168,7 @@ impl Consumer {
             let slot = event.remove("slot").and_then(|slot| slot.as_u64()).unwrap_or_default();
             let event = Value::from(event);
             if kind == "set" {
+                self.told_us.insert(event["key"].to_string(), io.env.now_us);
                 self.copy.insert(event["key"].to_string(), (slot, event));
             } else if kind == "delete" {
                 self.copy.remove(&event["key"].to_string());
@@ -157,11 +187,8 @@ impl Consumer {
 
 /// Lets every consumer catch up with the healed cluster, and compares its copy with the store.
 pub(super) fn check_at_rest(world: &mut World) {
-    // A partition whose replicas have all lost data may never be served again.
-    if world.hosts.iter().any(|host| host.is_rebuilding) {
-        return;
-    }
     for index in 0..world.clients.consumers.each.len() {
+        world.env.books.check("CF1 CF2");
         let end_us = world.env.now_us + CATCH_UP_US;
         while let Err(text) = compare(world, index, end_us) {
             if world.env.now_us >= end_us {
@@ -188,16 +215,23 @@ fn compare(world: &mut World, index: usize, end_us: u64) -> Result<(), String> {
     let stored = scan(world, index)?;
     let copy = &world.clients.consumers.each[index].copy;
     // A clock that was ahead has reported values as expired that are now visible again.
-    let has_jumps = world.env.tally.clock_jumps > 0;
-    let is_excused = |state: &Value| has_jumps && state.to_string().contains("expires_ms");
+    let highest_ms = world.truth.history.highest_unix_ms;
+    let had_expired = |state: &Value| {
+        let siblings = state["siblings"].as_array().into_iter().flatten();
+        siblings
+            .chain([state])
+            .any(|it| it["expires_ms"].as_u64().is_some_and(|ms| ms <= highest_ms))
+    };
     // A replica whose clock is behind still serves a value that has expired for the others.
     let clocks = world.hosts.iter().map(|host| host.clock.unix_ms(world.env.now_us));
     let slowest_ms = clocks.min();
     let is_still_served = |state: &Value| state["expires_ms"].as_u64() > slowest_ms;
     for key in stored.keys().chain(copy.keys()) {
         let (held, stored) = (copy.get(key).map(|(_, state)| state), stored.get(key));
-        let is_allowed = stored.map_or_else(|| held.is_some_and(is_still_served), is_excused);
-        if held != stored && !is_allowed {
+        let is_allowed = stored.map_or_else(|| held.is_some_and(is_still_served), had_expired);
+        if held != stored
+            && !world.env.books.excuses("clocks disagreed about an expiry", is_allowed)
+        {
             return Err(format!("it holds {} and the store {}", json!(held), json!(stored)));
         }
     }
@@ -216,10 +250,17 @@ fn scan(world: &mut World, index: usize) -> Result<BTreeMap<String, Value>, Stri
         stored.extend(items.map(|item| (item["key"].to_string(), item.clone())));
         request["cursor"] = page["cursor"].clone();
     }
-    // While its leader is away, the feed gives only the size of a paged collection.
-    let copy = &world.clients.consumers.each[index].copy;
-    for (key, state) in &mut stored {
-        if let Some((_, head)) = copy.get(key).filter(|(_, held)| is_head_of(held, state)) {
+    // While its leader is away, the feed gives only the size of a paged collection. A consumer then
+    // reads the members itself, so they must not have changed since.
+    let Consumers { each, written, .. } = &world.clients.consumers;
+    let Consumer { copy, told_us, .. } = &each[index];
+    for (key, (_, written_us)) in written {
+        let name = json!(BASE64.encode(&key.bytes)).to_string();
+        if let Some(((_, head), state)) = copy.get(&name).zip(stored.get_mut(&name))
+            && bucket.map(BucketId::named) == Some(key.bucket)
+            && is_head_of(head, state)
+            && *written_us <= told_us[&name]
+        {
             state.clone_from(head);
         }
     }
@@ -228,9 +269,7 @@ fn scan(world: &mut World, index: usize) -> Result<BTreeMap<String, Value>, Stri
 
 /// Whether an event gives the type, expiry and size of a collection that a scan shows whole.
 fn is_head_of(event: &Value, whole: &Value) -> bool {
-    use base64::Engine as _;
-    let text =
-        whole["value"].as_str().map(|it| base64::engine::general_purpose::STANDARD.decode(it));
+    let text = whole["value"].as_str().map(|it| BASE64.decode(it));
     let members = text.and_then(|text| serde_json::from_slice::<Value>(&text.ok()?).ok());
     let members = members.unwrap_or_default();
     let members = if whole["type"] == "stream" { &members["entries"] } else { &members };

@@ -27,6 +27,7 @@
 
 #![allow(missing_docs, reason = "some items are public only for the command line")]
 
+mod account;
 mod aliases;
 pub mod application;
 mod cache;
@@ -54,6 +55,7 @@ mod trace;
 mod transactions;
 mod world;
 
+pub use account::{Account, Checks, Injections, OutcomeExt};
 pub use faults::{
     Area, BadWrite, CATALOGUE, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, Kind,
     LinkFault, NodeFault, Part, RingStep, RotTarget, Shape,

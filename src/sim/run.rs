@@ -22,6 +22,7 @@ use super::trace::Trace;
 use super::world::{POLL_US, Place, Process, SETTLING_US, SimEvent, Tally, World};
 use super::{cache, consumers, convergent, faults, ordered, races, search, transactions};
 use crate::OptionsExt;
+use crate::faults::Planned;
 
 /// Time limit for other nodes to complete the logged batches of failed coordinators.
 const FINISHING_US: u64 = 60_000_000;
@@ -121,11 +122,13 @@ pub(super) fn run_phases(world: &mut World) {
     let GroundTruth { ordered, history, .. } = &mut world.truth;
     world.clients.json.iter_mut().for_each(|client| client.ordered.finish(ordered));
     ordered.check(history, world.env.tally.clock_jumps == 0);
+    world.env.books.check("L1 L2 L3");
     world.note_violations();
 }
 
 /// Collects the outcome of a finished simulation.
 fn into_outcome(mut world: World) -> Outcome {
+    world.env.trace.account = crate::account::close(&mut world);
     world.env.tally.spared = world.truth.budget.spared;
     world.env.tally.excused_keys = world.truth.history.excused() as u64;
     Outcome {
@@ -133,10 +136,7 @@ fn into_outcome(mut world: World) -> Outcome {
         tally: world.env.tally,
         acknowledged: world.truth.history.acknowledged()
             + world.truth.ordered.acknowledged
-            + world.clients.races.acknowledged
-            + world.clients.mergers.acknowledged
-            + world.clients.cachers.acknowledged()
-            + world.clients.transactions.acknowledged(),
+            + world.clients.acknowledged(),
         contended: world.truth.history.contended(),
         marks: marks::take(),
         born_us: world.env.bootstrapped_us,
@@ -176,15 +176,14 @@ fn work(world: &mut World) {
     let mut planner = Planner::new(&world.scenario, &world.env.rng);
     let (drawn, scripted) = (planner.draw_faults(), &world.scenario.steps);
     let newcomers = planner.newcomer_starts(&[&drawn[..], scripted].concat());
-    for step in drawn.iter().chain(scripted) {
-        let event = match step.action.clone() {
-            Action::Fault(fault) => {
-                world.env.recorded.push(step.clone());
-                SimEvent::Fault(fault)
+    for (index, step) in drawn.iter().chain(scripted).enumerate() {
+        match step.action.clone() {
+            Action::Fault(fault) => Planned { fault, is_scripted: index >= drawn.len() }
+                .schedule(&mut world.env, step.at_us),
+            Action::Ask(operation) => {
+                world.env.schedule(step.at_us, SimEvent::Ask(Box::new(operation)));
             }
-            Action::Ask(operation) => SimEvent::Ask(Box::new(operation)),
-        };
-        world.env.schedule(step.at_us, event);
+        }
     }
     for (delay_us, start) in newcomers {
         world.env.schedule(delay_us, SimEvent::Fault(start));
@@ -223,9 +222,10 @@ fn check_final_state(world: &mut World) {
             format!("hints were not delivered ({} left): {}", hints(world), world.hosts.states());
         world.truth.violate("H1 hints are delivered", text);
     }
+    world.env.books.check("B1 H1");
+    converged::await_rebuilds(world);
     converged::await_convergence(world);
     quorums::await_purges(world);
-    converged::excuse_rebuilding(&mut world.truth, &world.hosts);
     // Read twice: the first round triggers read repair, and the second must find what the first
     // returned. First wait for retry markers to be collected, because that rewrites records.
     world.run_until(
@@ -245,6 +245,7 @@ fn check_final_state(world: &mut World) {
             return;
         }
     }
+    world.env.books.check("D1 T1 V1");
     races::check_final_state(world);
     transactions::check_final_state(world);
     convergent::check_final_state(world);

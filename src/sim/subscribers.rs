@@ -18,6 +18,7 @@ use super::resp::replies::Reply;
 use super::resp::{Poll, words};
 use super::world::Family;
 use super::world::clock::UNIX_MS_START;
+use crate::clients::family::ClientFamily;
 
 const ONLY_PUBLISHED: &str = "U1 subscribers get only published messages, once";
 const DELIVERED: &str = "U2 a message reaches its subscribers";
@@ -58,10 +59,124 @@ impl PubSub {
         Self { connections, ..Self::default() }
     }
 
-    pub(super) fn tick(&mut self, io: &mut Io<'_>) {
+    fn on_push(&mut self, io: &mut Io<'_>, client: usize, items: &[Reply]) {
+        let [Reply::Text(kind), .., last] = items else { return };
+        if kind.ends_with("subscribe") {
+            // The subscription to the events comes first.
+            self.subscribed.extend((last.number() == Some(2)).then_some((client, io.env.now_us)));
+            return;
+        }
+        if let [_, _, Reply::Text(channel), Reply::Text(event)] = items
+            && let Some(key) = channel.strip_prefix(KEY_CHANNEL).and_then(|it| it.parse().ok())
+        {
+            let events = self.heard.entry((key, client, io.connections[client].serial));
+            return events.or_default().push(event.clone());
+        }
+        let network = &io.env.options.network;
+        let may_repeat = network.dup > 0 || network.stale > 0;
+        io.env.books.check("U1");
+        let receivers = last.number().and_then(|it| self.receivers.get_mut(&it));
+        let serial = io.connections[client].serial;
+        if !receivers.is_some_and(|it| it.insert((client, serial)) || may_repeat) {
+            io.truth.violate(ONLY_PUBLISHED, format!("client {client} got {items:?}"));
+        }
+    }
+
+    fn check_events(&mut self, io: &mut Io<'_>) {
+        let (now_us, true_ms) = (io.env.now_us, UNIX_MS_START + io.env.now_us / 1_000);
+        let error_ms = |place: usize| io.hosts[place].clock.unix_ms(now_us).abs_diff(true_ms);
+        if (0..io.hosts.len()).any(|place| error_ms(place) > CLOCK_ERROR_MS_MAX) {
+            self.disturbed_us = now_us;
+        }
+        while let Some(oldest) = self.unchecked.first_entry()
+            && oldest.get() + NOTIFIED_US <= io.env.now_us
+        {
+            let (key, sent_us) = oldest.remove_entry();
+            io.truth.sample_health(io.env, io.hosts);
+            let calm_since_us = sent_us.saturating_sub(LINKING_US);
+            let is_calm =
+                io.truth.health.is_calm_since(calm_since_us) && self.disturbed_us <= calm_since_us;
+            let network = &io.env.options.network;
+            let may_repeat = network.dup > 0 || network.stale > 0;
+            for (&client, &since_us) in &self.subscribed {
+                let heard = self.heard.get(&(key, client, io.connections[client].serial));
+                let mut heard = heard.cloned().unwrap_or_default();
+                heard.sort_unstable();
+                io.env.books.check("U3");
+                let is_whole = is_calm && since_us < sent_us && io.is_connected(client);
+                let is_possible = |it: &String| ["expire", "expired", "set"].contains(&it.as_str());
+                if !heard.iter().all(is_possible)
+                    || is_whole && !may_repeat && heard != ["expire", "expired", "set"]
+                {
+                    io.truth.violate(NOTIFIED, format!("client {client} got {heard:?} for {key}"));
+                }
+            }
+        }
+    }
+
+    fn check_delivered(&mut self, io: &mut Io<'_>, sent_us: u64, count: u64) {
+        io.truth.sample_health(io.env, io.hosts);
+        let Self { subscribed, receivers, last_message, .. } = &*self;
+        let receivers = receivers.get(last_message);
+        let received = receivers.map_or(0, BTreeSet::len) as u64;
+        let is_calm = io.truth.health.is_calm_since(sent_us.saturating_sub(LINKING_US));
+        io.env.books.check("U2");
+        let has_missed = |(&client, &since_us): (&usize, &u64)| {
+            let connection = (client, io.connections[client].serial);
+            since_us < sent_us
+                && io.is_connected(client)
+                && receivers.is_some_and(|it| !it.contains(&connection))
+        };
+        if received < count || is_calm && subscribed.iter().any(has_missed) {
+            let text = format!(
+                "message {last_message} was counted {count} times and reached {receivers:?}, of \
+                 the subscribers {subscribed:?}"
+            );
+            io.truth.violate(DELIVERED, text);
+        }
+    }
+}
+
+impl ClientFamily for PubSub {
+    fn connections(&self) -> Range<usize> {
+        self.connections.clone()
+    }
+
+    /// Checks what the subscribers have received, and then the publisher's reply.
+    fn advance(&mut self, io: &mut Io<'_>, _index: usize) {
         let mut clients = self.connections.clone();
         let Some(publisher) = clients.next() else { return };
-        self.check(io);
+        for client in clients {
+            for reply in io.drain_resp(client) {
+                self.on_push(io, client, reply.items());
+            }
+        }
+        self.check_events(io);
+        let Some((sent_us, has_count)) = self.pending else { return };
+        let poll = io.poll_resp(publisher);
+        let has_failed = match &poll {
+            Poll::Waiting => sent_us + 1_000_000 < io.env.now_us,
+            Poll::Answered(replies) => matches!(replies.last(), Some(Reply::Error(_))),
+            Poll::Lost => true,
+        };
+        if has_failed && self.unchecked.contains_key(&self.last_message) {
+            self.disturbed_us = io.env.now_us;
+        }
+        let count = match poll {
+            Poll::Waiting => return,
+            Poll::Answered(replies) => replies.last().and_then(Reply::number),
+            Poll::Lost => None,
+        };
+        self.pending = None;
+        if let Some(count) = count.filter(|_| has_count) {
+            self.check_delivered(io, sent_us, count);
+        }
+    }
+
+    fn tick(&mut self, io: &mut Io<'_>) {
+        let mut clients = self.connections.clone();
+        let Some(publisher) = clients.next() else { return };
+        self.advance(io, 0);
         let mut random = io.env.rng_now(Family::Wire, publisher, 3);
         for client in clients {
             if !io.is_connected(client) || random.random_range(0..50) == 0 {
@@ -96,114 +211,9 @@ impl PubSub {
         }
     }
 
-    pub(super) fn end(&mut self, io: &mut Io<'_>) {
-        self.check(io);
+    fn end(&mut self, io: &mut Io<'_>) {
+        self.advance(io, 0);
         self.pending = None;
-    }
-
-    /// Checks what the subscribers have received, and then the publisher's reply.
-    pub(super) fn check(&mut self, io: &mut Io<'_>) {
-        let mut clients = self.connections.clone();
-        let Some(publisher) = clients.next() else { return };
-        for client in clients {
-            for reply in io.drain_resp(client) {
-                self.on_push(io, client, reply.items());
-            }
-        }
-        self.check_events(io);
-        let Some((sent_us, has_count)) = self.pending else { return };
-        let poll = io.poll_resp(publisher);
-        let has_failed = match &poll {
-            Poll::Waiting => sent_us + 1_000_000 < io.env.now_us,
-            Poll::Answered(replies) => matches!(replies.last(), Some(Reply::Error(_))),
-            Poll::Lost => true,
-        };
-        if has_failed && self.unchecked.contains_key(&self.last_message) {
-            self.disturbed_us = io.env.now_us;
-        }
-        let count = match poll {
-            Poll::Waiting => return,
-            Poll::Answered(replies) => replies.last().and_then(Reply::number),
-            Poll::Lost => None,
-        };
-        self.pending = None;
-        if let Some(count) = count.filter(|_| has_count) {
-            self.check_delivered(io, sent_us, count);
-        }
-    }
-
-    fn on_push(&mut self, io: &mut Io<'_>, client: usize, items: &[Reply]) {
-        let [Reply::Text(kind), .., last] = items else { return };
-        if kind.ends_with("subscribe") {
-            // The subscription to the events comes first.
-            self.subscribed.extend((last.number() == Some(2)).then_some((client, io.env.now_us)));
-            return;
-        }
-        if let [_, _, Reply::Text(channel), Reply::Text(event)] = items
-            && let Some(key) = channel.strip_prefix(KEY_CHANNEL).and_then(|it| it.parse().ok())
-        {
-            let events = self.heard.entry((key, client, io.connections[client].serial));
-            return events.or_default().push(event.clone());
-        }
-        let network = &io.env.options.network;
-        let may_repeat = network.dup > 0 || network.stale > 0;
-        let receivers = last.number().and_then(|it| self.receivers.get_mut(&it));
-        let serial = io.connections[client].serial;
-        if !receivers.is_some_and(|it| it.insert((client, serial)) || may_repeat) {
-            io.truth.violate(ONLY_PUBLISHED, format!("client {client} got {items:?}"));
-        }
-    }
-
-    fn check_events(&mut self, io: &mut Io<'_>) {
-        let (now_us, true_ms) = (io.env.now_us, UNIX_MS_START + io.env.now_us / 1_000);
-        let error_ms = |place: usize| io.hosts[place].clock.unix_ms(now_us).abs_diff(true_ms);
-        if (0..io.hosts.len()).any(|place| error_ms(place) > CLOCK_ERROR_MS_MAX) {
-            self.disturbed_us = now_us;
-        }
-        while let Some(oldest) = self.unchecked.first_entry()
-            && oldest.get() + NOTIFIED_US <= io.env.now_us
-        {
-            let (key, sent_us) = oldest.remove_entry();
-            io.truth.sample_health(io.env, io.hosts);
-            let calm_since_us = sent_us.saturating_sub(LINKING_US);
-            let is_calm =
-                io.truth.health.is_calm_since(calm_since_us) && self.disturbed_us <= calm_since_us;
-            let network = &io.env.options.network;
-            let may_repeat = network.dup > 0 || network.stale > 0;
-            for (&client, &since_us) in &self.subscribed {
-                let heard = self.heard.get(&(key, client, io.connections[client].serial));
-                let mut heard = heard.cloned().unwrap_or_default();
-                heard.sort_unstable();
-                let is_whole = is_calm && since_us < sent_us && io.is_connected(client);
-                let is_possible = |it: &String| ["expire", "expired", "set"].contains(&it.as_str());
-                if !heard.iter().all(is_possible)
-                    || is_whole && !may_repeat && heard != ["expire", "expired", "set"]
-                {
-                    io.truth.violate(NOTIFIED, format!("client {client} got {heard:?} for {key}"));
-                }
-            }
-        }
-    }
-
-    fn check_delivered(&mut self, io: &mut Io<'_>, sent_us: u64, count: u64) {
-        io.truth.sample_health(io.env, io.hosts);
-        let Self { subscribed, receivers, last_message, .. } = &*self;
-        let receivers = receivers.get(last_message);
-        let received = receivers.map_or(0, BTreeSet::len) as u64;
-        let is_calm = io.truth.health.is_calm_since(sent_us.saturating_sub(LINKING_US));
-        let has_missed = |(&client, &since_us): (&usize, &u64)| {
-            let connection = (client, io.connections[client].serial);
-            since_us < sent_us
-                && io.is_connected(client)
-                && receivers.is_some_and(|it| !it.contains(&connection))
-        };
-        if received < count || is_calm && subscribed.iter().any(has_missed) {
-            let text = format!(
-                "message {last_message} was counted {count} times and reached {receivers:?}, of \
-                 the subscribers {subscribed:?}"
-            );
-            io.truth.violate(DELIVERED, text);
-        }
     }
 }
 

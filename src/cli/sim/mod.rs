@@ -3,6 +3,7 @@
 //! The simulation itself is in [`peerage_sim`]; this module handles files, threads and output. Exit
 //! codes: 0 all invariants held, 1 one was violated, 2 nothing could be run.
 
+mod account;
 mod builtin;
 mod faults;
 mod many;

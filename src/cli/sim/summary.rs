@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use indicatif::{HumanCount, HumanDuration};
 use peerage_core::marks::Marks;
-use peerage_sim::{Action, Tally};
+use peerage_sim::{Account, OutcomeExt, Tally};
 use serde_json::json;
 
+use super::account;
 use super::source::{Ending, Source};
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
@@ -27,7 +28,7 @@ pub(super) struct Ran {
     acknowledged: u64,
     contended: u64,
     virtual_us: u64,
-    faults: BTreeMap<&'static str, u64>,
+    account: Account,
     marks: Marks,
 }
 
@@ -49,7 +50,7 @@ pub(super) struct Summary {
     ended: u64,
     messages: u64,
     virtual_us: u64,
-    faults: BTreeMap<&'static str, u64>,
+    account: Account,
     marks: Marks,
     /// Wall-clock duration.
     pub(super) took: Duration,
@@ -69,17 +70,12 @@ impl Ran {
                     acknowledged: 0,
                     contended: 0,
                     virtual_us: 0,
-                    faults: BTreeMap::new(),
+                    account: Account::default(),
                     marks: Marks::default(),
                 };
             }
         };
-        let mut faults = BTreeMap::new();
-        for step in &outcome.recorded {
-            if let Action::Fault(fault) = &step.action {
-                *faults.entry(fault.word()).or_default() += 1;
-            }
-        }
+        let account = outcome.account().clone();
         Self {
             seed,
             hash: Some(outcome.trace.hash()),
@@ -88,7 +84,7 @@ impl Ran {
             acknowledged: outcome.acknowledged as u64,
             contended: outcome.contended as u64,
             virtual_us: outcome.ended_us,
-            faults,
+            account,
             marks: outcome.marks,
         }
     }
@@ -130,7 +126,7 @@ impl Summary {
             ended: 0,
             messages: 0,
             virtual_us: 0,
-            faults: BTreeMap::new(),
+            account: Account::default(),
             marks: Marks::default(),
             took: Duration::ZERO,
         }
@@ -151,9 +147,7 @@ impl Summary {
         self.messages += ran.tally.messages;
         self.virtual_us += ran.virtual_us;
         self.marks |= ran.marks;
-        for (word, count) in ran.faults {
-            *self.faults.entry(word).or_default() += count;
-        }
+        self.account.add(&ran.account);
         if let Some(first) = ran.broken.into_iter().next() {
             self.broken.push((ran.seed, first));
         }
@@ -192,12 +186,8 @@ impl Summary {
         row("contended keys", self.of_all(self.contended));
         row("excused keys", self.excused_share());
         row("messages", self.of_all(self.messages));
-        let faults: Vec<String> = self
-            .faults
-            .iter()
-            .map(|(word, count)| format!("{word} {}", HumanCount(*count)))
-            .collect();
-        row("faults", if faults.is_empty() { String::from("none") } else { faults.join(", ") });
+        let injected = self.account.faults.values().map(|it| it.injected).sum();
+        row("faults", self.of_all(injected));
         row("process exits", self.of_all(self.ended));
         let (hit, missed) = (self.marks.hit().count(), self.marks.missed().count());
         row("coverage points", format!("{hit} of {} reached", hit + missed));
@@ -216,7 +206,7 @@ impl Summary {
                 if self.jobs == 1 { "" } else { "s" }
             ),
         );
-        text
+        text + &account::tables(&self.account)
     }
 
     fn headline(&self, source: &Source) -> String {
@@ -239,6 +229,8 @@ impl Summary {
     pub(super) fn json(&self) -> String {
         let violations: Vec<_> =
             self.broken.iter().map(|(seed, text)| json!({ "seed": seed, "text": text })).collect();
+        let planned: BTreeMap<_, _> =
+            self.account.faults.iter().map(|(name, it)| (name, it.planned)).collect();
         let object = json!({
             "held": self.seeds > 0 && violations.is_empty(),
             "from": self.from,
@@ -255,7 +247,8 @@ impl Summary {
             "excused_keys": self.excused,
             "messages": self.messages,
             "processes_ended": self.ended,
-            "faults": self.faults,
+            "faults": planned,
+            "account": account::json(&self.account),
             "marks_hit": self.marks.hit().collect::<Vec<_>>(),
             "marks_missed": self.marks.missed().collect::<Vec<_>>(),
             "jobs": self.jobs,

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use indicatif::HumanCount;
-use peerage_sim::{Outcome, Scenario, report};
+use peerage_sim::{Outcome, OutcomeExt, Scenario, report};
 use serde_json::json;
 
+use super::account;
 use super::source::Source;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
@@ -78,6 +79,7 @@ pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
         writeln!(text, "  and {} more", outcome.violations.len() - SHOWN_MAX)
             .expect("writing to a String cannot fail");
     }
+    text += &account::gaps(outcome.account());
     if !outcome.violations.is_empty() {
         let timeline = report::timeline(outcome, &source.command("run", seed));
         write!(text, "{}\n{timeline}", again(source, seed))
@@ -107,6 +109,7 @@ pub(super) fn json(outcome: &Outcome) -> String {
         "operations": outcome.tally.operations,
         "acknowledged_writes": outcome.acknowledged,
         "contended_keys": outcome.contended,
+        "account": account::json(outcome.account()),
     });
     format!("{object}\n")
 }

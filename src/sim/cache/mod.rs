@@ -18,15 +18,15 @@ use super::convergent::create_bucket_with;
 use super::resp::replies::Reply;
 use super::resp::{Poll, words};
 use super::world::{Family, SimRng, World};
+use crate::account::{INVERTED_TIMESTAMPS, LOST_WRITE};
+use crate::clients::Clients;
+use crate::clients::family::{self, ClientFamily};
 use oracle::History;
 
 /// The evictable keys that a shard keeps.
 pub(super) const KEYS_PER_SHARD: u64 = 3;
 pub(super) const BUCKET: &str = "cache";
 const KEYS_PER_CLIENT: usize = 6;
-/// Time limit for the last reads.
-const FINAL_READ_US: u64 = 60_000_000;
-const POLL_US: u64 = 20_000;
 
 #[derive(Debug)]
 pub(super) struct Cachers {
@@ -61,65 +61,6 @@ impl Cachers {
         }
     }
 
-    pub(super) fn acknowledged(&self) -> usize {
-        self.histories.iter().map(History::acknowledged).sum()
-    }
-
-    /// Notes the events in a record that a node puts.
-    pub(super) fn observe(&mut self, record: &Record) {
-        if !self.connections.is_empty() && record.key.bucket == BucketId::named(BUCKET) {
-            let key = (0..self.histories.len()).find(|&key| record.key.bytes == name(key));
-            self.histories[key.expect("only these clients use the bucket")].observe(record);
-        }
-    }
-
-    /// Starts a request of every idle client.
-    pub(super) fn tick(&mut self, io: &mut Io<'_>) {
-        for index in 0..self.sent.len() {
-            self.advance(io, index);
-            if self.sent[index].is_none() {
-                // A key is often written again while some replica still lacks its last value.
-                let is_write = self.random.random_ratio(2, 3);
-                if is_write && self.random.random() {
-                    self.written[index] = self.random.random_range(0..KEYS_PER_CLIENT);
-                }
-                let own = index * KEYS_PER_CLIENT + self.written[index];
-                if is_write && self.histories[own].may_write(io.env.now_us) {
-                    self.send(io, index, own, true);
-                } else {
-                    let key = self.random.random_range(0..self.histories.len());
-                    self.send(io, index, key, false);
-                }
-            }
-        }
-    }
-
-    /// The outcome of what is under way stays unknown.
-    pub(super) fn end(&mut self) {
-        self.sent.fill(None);
-    }
-
-    /// Takes the reply of a client, if it has come.
-    pub(super) fn advance(&mut self, io: &mut Io<'_>, index: usize) {
-        let Some(Sent { key, is_write, began_us }) = self.sent[index] else { return };
-        let reply = match io.poll_resp(self.connections.start + index) {
-            Poll::Waiting => return,
-            Poll::Answered(mut replies) => replies.pop(),
-            Poll::Lost => None,
-        };
-        self.sent[index] = None;
-        let value = match reply {
-            Some(Reply::Text(_)) if is_write => {
-                return self.histories[key].on_acknowledged(io.env.now_us);
-            }
-            Some(Reply::Text(text)) => Some(text),
-            Some(Reply::Null) => None,
-            Some(Reply::Error(_) | Reply::Array(_)) | None => return,
-        };
-        self.histories[key].on_read(began_us, value);
-        self.last_reads.pop_if(|last| *last == key);
-    }
-
     /// Sends a request through any node. A write may ask for less than the majority that it gets.
     fn send(&mut self, io: &mut Io<'_>, index: usize, key: usize, is_write: bool) {
         let via = self.random.random_range(0..io.hosts.len());
@@ -140,6 +81,70 @@ impl Cachers {
     }
 }
 
+impl ClientFamily for Cachers {
+    fn connections(&self) -> Range<usize> {
+        self.connections.clone()
+    }
+
+    /// Takes the reply of a client, if it has come.
+    fn advance(&mut self, io: &mut Io<'_>, index: usize) {
+        let Some(Sent { key, is_write, began_us }) = self.sent[index] else { return };
+        let reply = match io.poll_resp(self.connections.start + index) {
+            Poll::Waiting => return,
+            Poll::Answered(mut replies) => replies.pop(),
+            Poll::Lost => None,
+        };
+        self.sent[index] = None;
+        let value = match reply {
+            Some(Reply::Text(_)) if is_write => {
+                return self.histories[key].on_acknowledged(io.env.now_us);
+            }
+            Some(Reply::Text(text)) => Some(text),
+            Some(Reply::Null) => None,
+            Some(Reply::Error(_) | Reply::Array(_)) | None => return,
+        };
+        self.histories[key].on_read(began_us, value);
+        self.last_reads.pop_if(|last| *last == key);
+    }
+
+    /// Starts a request of every idle client.
+    fn tick(&mut self, io: &mut Io<'_>) {
+        for index in 0..self.sent.len() {
+            self.advance(io, index);
+            if self.sent[index].is_none() {
+                // A key is often written again while some replica still lacks its last value.
+                let is_write = self.random.random_ratio(2, 3);
+                if is_write && self.random.random() {
+                    self.written[index] = self.random.random_range(0..KEYS_PER_CLIENT);
+                }
+                let own = index * KEYS_PER_CLIENT + self.written[index];
+                if is_write && self.histories[own].may_write(io.env.now_us) {
+                    self.send(io, index, own, true);
+                } else {
+                    let key = self.random.random_range(0..self.histories.len());
+                    self.send(io, index, key, false);
+                }
+            }
+        }
+    }
+
+    fn end(&mut self, _io: &mut Io<'_>) {
+        self.sent.fill(None);
+    }
+
+    /// Notes the events in a record that a node puts.
+    fn observe(&mut self, record: &Record, _now_us: u64) {
+        if !self.connections.is_empty() && record.key.bucket == BucketId::named(BUCKET) {
+            let key = (0..self.histories.len()).find(|&key| record.key.bytes == name(key));
+            self.histories[key.expect("only these clients use the bucket")].observe(record);
+        }
+    }
+
+    fn acknowledged(&self) -> usize {
+        self.histories.iter().map(History::acknowledged).sum()
+    }
+}
+
 fn name(key: usize) -> String {
     format!("log:cached{key}")
 }
@@ -154,30 +159,27 @@ pub(super) fn create_bucket(world: &mut World) {
 pub(super) fn check_final_state(world: &mut World) {
     let cachers = &mut world.clients.cachers;
     cachers.last_reads = (0..cachers.histories.len()).collect();
-    let end_us = world.env.now_us + FINAL_READ_US;
-    while let Some(&key) = world.clients.cachers.last_reads.last() {
-        if world.env.now_us >= end_us {
-            let text = format!("{} cannot be read: {}", name(key), world.hosts.states());
-            return world.truth.violate("V1 a healed cluster serves reads", text);
+    let is_read = family::finish_reads(world, |Clients { cachers, .. }, io| {
+        let key = *cachers.last_reads.last()?;
+        match cachers.sent[0] {
+            None => cachers.send(io, 0, key, false),
+            Some(_) => cachers.advance(io, 0),
         }
-        world.with_clients(|clients, io| match clients.cachers.sent[0] {
-            None => clients.cachers.send(io, 0, key, false),
-            Some(_) => clients.cachers.advance(io, 0),
-        });
-        world.run_until(world.env.now_us + POLL_US);
-    }
-    let options = &world.env.options;
-    let disk_faults = [options.rot_every_us, options.astray_every_us, options.operator_every_us];
-    for (key, history) in world.clients.cachers.histories.iter().enumerate() {
+        Some(name(key))
+    });
+    let books = &mut world.env.books;
+    for (key, history) in world.clients.cachers.histories.iter().enumerate().filter(|_| is_read) {
+        books.check("Y1");
         let has_lost_events = history.events().any(|event| world.truth.history.is_lost(event));
         let has_wrong_clocks = world.truth.health.clock_error_us > 0;
-        let may_be_stale = has_lost_events || has_wrong_clocks;
-        let mut verdict = history.check_reads(may_be_stale);
-        // A replica that is being rebuilt may hold anything.
-        if !may_be_stale && disk_faults == [0; 3] {
-            verdict = verdict.and(history.check_replicas());
-        }
-        if let Err(text) = verdict {
+        let is_excused = |older, newer| {
+            books.excuses(LOST_WRITE, has_lost_events)
+                || books.excuses(
+                    INVERTED_TIMESTAMPS,
+                    has_wrong_clocks && history.outranks(older, newer),
+                )
+        };
+        if let Err(text) = history.check(is_excused) {
             world.truth.history.violate(oracle::INVARIANT, &Key::plain(name(key)), text);
         }
     }

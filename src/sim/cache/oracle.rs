@@ -1,14 +1,15 @@
 //! Invariant Y1: a read of an evicting bucket finds nothing or the newest acknowledged value, and
 //! no replica removes a value while it keeps only older ones.
 //!
-//! A write whose outcome is unknown may take effect at any time, and so may one that two leaders
-//! wrote. A lost disk or a wrong clock can bring an older value back without any eviction.
+//! A write whose outcome is unknown may take effect at any time. A lost disk or a wrong clock can
+//! bring an older value back without any eviction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use peerage_core::causality::Dot;
 use peerage_core::hash::PartitionId;
 use peerage_core::shard::Record;
+use peerage_core::time::Hlc;
 
 pub(super) const INVARIANT: &str = "Y1 an eviction reveals no older value";
 
@@ -23,7 +24,7 @@ pub(super) struct History {
     /// When each read began that found a value, and that value.
     hits: Vec<(u64, String)>,
     events: BTreeSet<(PartitionId, Dot)>,
-    versions: BTreeMap<Dot, usize>,
+    versions: BTreeMap<Dot, (usize, Hlc)>,
     /// Each value that a replica removed, with the newest one that it kept, if that was older.
     revealed: BTreeSet<(usize, usize)>,
 }
@@ -51,8 +52,9 @@ impl History {
         self.events.extend(record.dots.iter().map(|&dot| (record.partition, dot)));
         let number = |payload: &[u8]| str::from_utf8(payload).ok()?.parse::<usize>().ok();
         let entries = record.object.entries.iter();
-        self.versions.extend(entries.filter_map(|it| Some((it.dot, number(&it.payload)?))));
-        let value_of = |dot| self.versions.get(&dot).copied();
+        self.versions
+            .extend(entries.filter_map(|it| Some((it.dot, (number(&it.payload)?, it.hlc)))));
+        let value_of = |dot| self.versions.get(&dot).map(|it| it.0);
         let removed = record.removed.iter().copied().filter_map(value_of).max();
         let kept = record.object.dots().filter_map(value_of).max();
         self.revealed.extend(removed.zip(kept).filter(|(removed, kept)| kept < removed));
@@ -66,20 +68,30 @@ impl History {
         self.events.iter().copied()
     }
 
-    /// Whether a write took effect once, before the next one began.
-    fn is_settled(&self, number: usize) -> bool {
-        let leaders = self.versions.values().filter(|&&value| value == number).count();
-        self.writes.get(number).is_some_and(Option::is_some) && leaders <= 1
+    fn is_acknowledged(&self, number: usize) -> bool {
+        self.writes.get(number).is_some_and(Option::is_some)
     }
 
-    pub(super) fn check_replicas(&self) -> Result<(), String> {
-        let is_wrong =
-            |&&(removed, kept): &&(usize, usize)| self.is_settled(removed) && self.is_settled(kept);
-        let Some((removed, kept)) = self.revealed.iter().find(is_wrong) else { return Ok(()) };
-        Err(format!("a replica removed {removed} and kept {kept}"))
+    /// Whether some attempt of the older write has a later timestamp than one of the newer.
+    pub(super) fn outranks(&self, older: usize, newer: usize) -> bool {
+        let timestamps =
+            |number| self.versions.values().filter(move |it| it.0 == number).map(|it| it.1);
+        timestamps(older).max() >= timestamps(newer).min()
     }
 
-    pub(super) fn check_reads(&self, may_be_stale: bool) -> Result<(), String> {
+    /// `is_excused` says whether an older value may show in place of a newer one.
+    pub(super) fn check(
+        &self,
+        mut is_excused: impl FnMut(usize, usize) -> bool,
+    ) -> Result<(), String> {
+        for &(removed, kept) in &self.revealed {
+            if self.is_acknowledged(removed)
+                && self.is_acknowledged(kept)
+                && !is_excused(kept, removed)
+            {
+                return Err(format!("a replica removed {removed} and kept {kept}"));
+            }
+        }
         for (began_us, value) in &self.hits {
             let Some(number) = value.parse().ok().filter(|&it: &usize| it < self.writes.len())
             else {
@@ -88,8 +100,8 @@ impl History {
             let is_before = |at_us: &Option<u64>| at_us.is_some_and(|at_us| at_us < *began_us);
             if let Some(newest) = self.writes.iter().rposition(is_before)
                 && number < newest
-                && self.is_settled(number)
-                && !may_be_stale
+                && self.is_acknowledged(number)
+                && !is_excused(number, newest)
             {
                 return Err(format!(
                     "a read at {began_us} us found {number}, after {newest} was acknowledged"

@@ -356,6 +356,7 @@ impl Client {
         let mut timeout_us = CLIENT_TIMEOUT_US;
         if let Some(fault) = half {
             io.env.tally.half_requests += 1;
+            io.env.books.inject(crate::Fault::Client(self.index, fault).word(), true);
             bytes.truncate(bytes.len() / 2);
             if fault == ClientFault::HalfRequest {
                 timeout_us = 2 * io.env.wire_us(client);

@@ -6,6 +6,7 @@
 
 mod contexts;
 mod expiry;
+pub(super) mod family;
 pub(super) mod io;
 mod json;
 mod retries;
@@ -16,6 +17,7 @@ pub(super) mod workload;
 use std::ops::Range;
 
 use peerage_core::hash::Key;
+use peerage_core::shard::Record;
 
 use super::application::{Next, Question};
 use super::cache::Cachers;
@@ -30,6 +32,7 @@ use super::subscribers::PubSub;
 use super::transactions::Transactions;
 use super::transactions::uploads::{self, Uploads};
 use super::world::{Env, Place, SimEvent};
+use family::ClientFamily;
 use io::Io;
 pub(super) use json::{
     Answer, CLIENT_TIMEOUT_US, Client, Expected, Kind, Prepared, SCENARIO, quoted,
@@ -102,6 +105,36 @@ impl Clients {
         }
     }
 
+    /// The families that have clients in this run.
+    fn families(&mut self) -> impl Iterator<Item = &mut dyn ClientFamily> {
+        let all: [&mut dyn ClientFamily; 8] = [
+            &mut self.races,
+            &mut self.probers,
+            &mut self.pubsub,
+            &mut self.uploads,
+            &mut self.mergers,
+            &mut self.cachers,
+            &mut self.consumers,
+            &mut self.transactions,
+        ];
+        let pipelines = self.pipelines.iter_mut().map(|it| it as &mut dyn ClientFamily);
+        all.into_iter().chain(pipelines).filter(|family| !family.connections().is_empty())
+    }
+
+    /// Shows the families the records that a node puts.
+    pub(super) fn observe(&mut self, records: &[Box<Record>], now_us: u64) {
+        for family in self.families() {
+            for record in records {
+                family.observe(record, now_us);
+            }
+        }
+    }
+
+    /// The writes of the families that were acknowledged.
+    pub(super) fn acknowledged(&mut self) -> usize {
+        self.families().map(|family| family.acknowledged()).sum()
+    }
+
     /// The indexes of the checker clients.
     pub(super) fn checkers(&self) -> Range<usize> {
         self.json.len() - CHECKERS..self.json.len()
@@ -137,23 +170,10 @@ impl Clients {
 
     /// Lets the client of this connection go on.
     pub(super) fn on_wake(&mut self, io: &mut Io<'_>, client: usize) {
-        if let Some(pipeline) = self.pipelines.iter_mut().find(|it| it.first == client) {
-            pipeline.poll(io);
-        } else if let Some(index) = self.transactions.index_of(client) {
-            self.transactions.poll(io, index);
-        } else if self.races.connections.contains(&client) {
-            self.races.advance(io, client - self.races.connections.start);
-        } else if self.probers.connections.contains(&client) {
-            self.probers.check(io, client - self.probers.connections.start);
-        } else if self.mergers.connections.contains(&client) {
-            self.mergers.advance(io, client - self.mergers.connections.start);
-        } else if self.cachers.connections.contains(&client) {
-            self.cachers.advance(io, client - self.cachers.connections.start);
-        } else if self.consumers.connections.contains(&client) {
-            self.consumers.advance(io, client - self.consumers.connections.start);
-        } else if self.pubsub.connections.contains(&client) {
-            self.pubsub.check(io);
-        } else if self.json[client].draws && self.json[client].is_idle() {
+        if let Some(family) = self.families().find(|it| it.connections().contains(&client)) {
+            return family.advance(io, client - family.connections().start);
+        }
+        if self.json[client].draws && self.json[client].is_idle() {
             self.draw(io, client);
         }
     }
@@ -184,31 +204,16 @@ impl Clients {
     pub(super) fn on_tick(&mut self, io: &mut Io<'_>) {
         io.truth.sample_health(io.env, io.hosts);
         if io.env.elapsed_us() >= io.env.options.duration_us {
-            self.races.end(io.env.now_us);
-            self.probers.end();
-            self.mergers.end();
-            self.cachers.end();
-            self.consumers.end();
-            self.pubsub.end(io);
+            self.families().for_each(|family| family.end(io));
             return self.timed.clone().for_each(|client| io.hang_up(client));
         }
-        self.races.tick(io);
-        self.probers.tick(io);
-        self.pubsub.tick(io);
-        self.uploads.tick(io);
-        self.mergers.tick(io);
-        self.cachers.tick(io);
-        self.consumers.tick(io);
+        self.families().for_each(|family| family.tick(io));
         io.env.schedule(TICK_US, SimEvent::Tick);
     }
 
     /// Takes the bytes that a node writes to a connection, unless a `json` client awaits them.
     pub(super) fn receive_resp(&mut self, io: &mut Io<'_>, client: usize, bytes: &[u8]) -> bool {
-        self.pipelines.iter_mut().any(|pipeline| pipeline.receive(client, bytes))
-            || self.transactions.receive(client, bytes)
-            || self.uploads.receive(client, bytes)
-            || self.races.receive_policy_reply(client)
-            || self.consumers.receive(io, client, bytes)
+        self.families().any(|family| family.receive(io, client, bytes))
             || io.receive_resp(client, bytes)
     }
 

@@ -9,6 +9,7 @@ use serde::Deserialize;
 
 use super::io::Io;
 use super::{Answer, Kind, quoted};
+use crate::oracle::converged::await_steady_values;
 use crate::oracle::{GroundTruth, Reach, Scan};
 use crate::ordered::bucket_of;
 use crate::scenario::Answered;
@@ -132,12 +133,17 @@ impl Query {
                 let partitions = io.env.options.partitions;
                 // Expired values may be missing by now, along with those that they superseded.
                 io.note_time();
-                io.truth.history.check_scan(&scan, |key| key.token.partition(partitions));
+                // With a primary, no key has a causal history.
+                if !io.env.has_primary() {
+                    io.truth.history.check_scan(&scan, |key| key.token.partition(partitions));
+                }
             }
             Self::Count { exactly, .. } => {
                 let counted = answer.count.unwrap_or(u64::MAX);
                 let most = io.truth.history.keys().count() as u64;
-                if counted > most || exactly.is_some_and(|expected| counted != expected) {
+                if counted > most && !io.env.has_primary()
+                    || exactly.is_some_and(|expected| counted != expected)
+                {
                     let there = exactly.unwrap_or(most);
                     let text = format!("the key count is {counted}, but should be {there}");
                     io.truth.violate(COUNTED, text);
@@ -182,7 +188,7 @@ fn check_explained(
         if let Some(dot) = told.iter().find(|dot| !is_there(dot)) {
             found.push(format!("{name} is reported to hold {dot}, which was never on its disk"));
         }
-        if at_rest && !hosts[place].is_rebuilding {
+        if at_rest {
             let held = truth.ledger.siblings(place).remove(key).unwrap_or_default();
             let held: Vec<String> = held.keys().map(ToString::to_string).collect();
             if told != held.iter().map(String::as_str).collect() {
@@ -198,17 +204,22 @@ fn check_explained(
 /// Runs COUNT, EXPLAIN and SCAN once the cluster is quiescent and every key has been read, so
 /// that all replicas are up to date.
 pub(crate) fn check_at_rest(world: &mut World) {
-    let is_rebuilding = world.hosts.iter().any(|host| host.is_rebuilding);
-    // A value could expire between two of the checks and make them disagree.
-    if is_rebuilding || world.truth.history.has_ttls() || world.env.has_primary() {
-        return;
-    }
-    world.truth.final_values.retain(|key, _| bucket_of(key).is_none());
-    let there = world.truth.final_values.iter().filter(|(_, values)| !values.is_empty());
+    let stored = await_steady_values(world, false);
+    let there = stored.iter().filter(|(_, values)| !values.is_empty());
     let keys: BTreeSet<Key> = there.map(|(key, _)| key.clone()).collect();
-    let level = Consistency::All;
-    let mut queries = vec![Query::Count { level, exactly: Some(keys.len() as u64) }];
-    let explained = world.truth.final_values.keys().take(EXPLAINED).cloned();
+    let is_vague = world
+        .env
+        .books
+        .excuses("COUNT includes expired keys until they are purged", keys.len() < stored.len());
+    let exactly = (!is_vague).then_some(keys.len() as u64);
+    let mut queries = vec![Query::Count { level: Consistency::All, exactly }];
+    let GroundTruth { history, ordered, final_values, .. } = &world.truth;
+    // A purge could come between the reply and the look at the disks.
+    let is_steady =
+        |key: &&Key| history.events_of(key).iter().all(|&dot| !history.is_expired(key, dot));
+    let causal =
+        final_values.keys().filter(|key| bucket_of(key).is_none() && !ordered.is_ordered(key));
+    let explained = causal.filter(is_steady).take(EXPLAINED).cloned();
     queries.extend(explained.map(|key| Query::Explain { key, at_rest: true }));
     let mut scan = Query::scan(100, Consistency::Quorum, world.env.now_us);
     if let Query::Scan { exactly, .. } = &mut scan {
@@ -224,6 +235,9 @@ pub(crate) fn check_at_rest(world: &mut World) {
             let (checker, place) = (&mut clients.json[client], client % io.hosts.len());
             if checker.is_idle() && io.connect(client, Some(place)) {
                 checker.ask(io, Kind::query(query), Some((Answered::Ok, COUNTED)));
+                io.env.books.check("C1");
+            } else {
+                io.env.books.skip("C1");
             }
         });
     }

@@ -11,9 +11,9 @@ use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
+use crate::Options;
 use crate::scenario::{Context, Forgery, ONLY_IF, Request};
 use crate::world::{Env, Place};
-use crate::{Options, Verb};
 
 /// With `moves_on`, the active window covers one key in this many.
 const MOVES: usize = 6;
@@ -49,9 +49,8 @@ impl<'a> Workload<'a> {
         let ordered = self.draw_ordered();
         let via = self.draw_via(node);
         if let Some((request, level)) = ordered {
-            // At `local`, `GETSET` and `GETDEL` are plain writes. The others still use the log.
-            let uses_log = matches!(&request, Request::Conditional(it)
-                if !matches!(it.verb, Verb::GetSet | Verb::GetDelete));
+            // A conditional write goes through the log at `local` too.
+            let uses_log = matches!(request, Request::Conditional(_));
             let is_local = self.is_local && uses_log && level == Level::Quorum;
             return (via, (request, if is_local { Level::Sloppy } else { level }));
         }

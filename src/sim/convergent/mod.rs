@@ -21,15 +21,15 @@ use super::clients::io::Io;
 use super::resp::{Poll, Words, words};
 use super::world::clock::UNIX_MS_START;
 use super::world::{Family, Host, Place, SimRng, World};
+use crate::account::LOST_WRITE;
+use crate::clients::Clients;
+use crate::clients::family::{self, ClientFamily};
 use oracle::{Call, Fate, History, Scope};
 use workload::{Action, Subject, Workload};
 
 pub(super) const BUCKET: &str = "merging";
 /// Attempts of a write that has a request id.
 const ATTEMPTS: u8 = 4;
-/// Time limit for the last reads.
-const FINAL_READ_US: u64 = 60_000_000;
-const POLL_US: u64 = 20_000;
 
 #[derive(Debug)]
 pub(super) struct Mergers {
@@ -65,62 +65,6 @@ impl Mergers {
             events: BTreeMap::new(),
             last_reads: Vec::new(),
             acknowledged: 0,
-        }
-    }
-
-    /// Notes the events in a record that a node puts.
-    pub(super) fn observe(&mut self, record: &Record) {
-        if !self.connections.is_empty() && record.key.bucket == BucketId::named(BUCKET) {
-            let events = self.events.entry(Bytes::copy_from_slice(&record.key.bytes)).or_default();
-            events.extend(record.dots.iter().map(|&dot| (record.partition, dot)));
-        }
-    }
-
-    /// Starts a request of every idle client.
-    pub(super) fn tick(&mut self, io: &mut Io<'_>) {
-        for index in 0..self.sent.len() {
-            self.advance(io, index);
-            if self.sent[index].is_none() {
-                let scope = self.workload.draw_scope(io.env.options.sites().len());
-                let (subject, action) = self.workload.draw(scope);
-                self.begin(io, index, (subject, scope), action);
-            }
-        }
-    }
-
-    /// The outcome of what is under way stays unknown.
-    pub(super) fn end(&mut self) {
-        self.sent.fill_with(|| None);
-    }
-
-    /// Takes the reply of a client, and sends what follows from it.
-    pub(super) fn advance(&mut self, io: &mut Io<'_>, index: usize) {
-        let Some(sent) = self.sent[index].take() else { return };
-        let replies = match io.poll_resp(self.connections.start + index) {
-            Poll::Waiting => return self.sent[index] = Some(sent),
-            Poll::Answered(replies) => replies,
-            Poll::Lost => Vec::new(),
-        };
-        let history = self.histories.get_mut(&sent.subject).expect("the call was recorded");
-        let fate = history.on_reply(sent.call, replies.last(), sent.attempt > 1, io.env.now_us);
-        let Call { action, scope, shown, .. } = history.calls[sent.call].clone();
-        let is_done = matches!(fate, Fate::Done(_));
-        let random = &mut self.workload.random;
-        if action != Action::Read {
-            self.acknowledged += usize::from(is_done);
-            // Some writes are repeated although they succeeded, as if the reply had been lost.
-            let repeats = fate == Fate::Unknown || is_done && random.random_ratio(1, 8);
-            if repeats && sent.id.is_some() && sent.attempt < ATTEMPTS {
-                return self.send(io, index, Sent { attempt: sent.attempt + 1, ..sent });
-            }
-        }
-        if scope == Scope::Final {
-            self.last_reads.pop_if(|_| is_done);
-        } else if is_done && !sent.subject.is_counter() {
-            let other = self.workload.draw_scope(io.env.options.sites().len());
-            if let Some((scope, next)) = self.workload.follow_up(&action, &shown, (scope, other)) {
-                self.begin(io, index, (sent.subject, scope), next);
-            }
         }
     }
 
@@ -162,6 +106,71 @@ impl Mergers {
     }
 }
 
+impl ClientFamily for Mergers {
+    fn connections(&self) -> Range<usize> {
+        self.connections.clone()
+    }
+
+    /// Takes the reply of a client, and sends what follows from it.
+    fn advance(&mut self, io: &mut Io<'_>, index: usize) {
+        let Some(sent) = self.sent[index].take() else { return };
+        let replies = match io.poll_resp(self.connections.start + index) {
+            Poll::Waiting => return self.sent[index] = Some(sent),
+            Poll::Answered(replies) => replies,
+            Poll::Lost => Vec::new(),
+        };
+        let history = self.histories.get_mut(&sent.subject).expect("the call was recorded");
+        let fate = history.on_reply(sent.call, replies.last(), sent.attempt > 1, io.env.now_us);
+        let Call { action, scope, shown, .. } = history.calls[sent.call].clone();
+        let is_done = matches!(fate, Fate::Done(_));
+        let random = &mut self.workload.random;
+        if action != Action::Read {
+            self.acknowledged += usize::from(is_done);
+            // Some writes are repeated although they succeeded, as if the reply had been lost.
+            let repeats = fate == Fate::Unknown || is_done && random.random_ratio(1, 8);
+            if repeats && sent.id.is_some() && sent.attempt < ATTEMPTS {
+                return self.send(io, index, Sent { attempt: sent.attempt + 1, ..sent });
+            }
+        }
+        if scope == Scope::Final {
+            self.last_reads.pop_if(|_| is_done);
+        } else if is_done && !sent.subject.is_counter() {
+            let other = self.workload.draw_scope(io.env.options.sites().len());
+            if let Some((scope, next)) = self.workload.follow_up(&action, &shown, (scope, other)) {
+                self.begin(io, index, (sent.subject, scope), next);
+            }
+        }
+    }
+
+    /// Starts a request of every idle client.
+    fn tick(&mut self, io: &mut Io<'_>) {
+        for index in 0..self.sent.len() {
+            self.advance(io, index);
+            if self.sent[index].is_none() {
+                let scope = self.workload.draw_scope(io.env.options.sites().len());
+                let (subject, action) = self.workload.draw(scope);
+                self.begin(io, index, (subject, scope), action);
+            }
+        }
+    }
+
+    fn end(&mut self, _io: &mut Io<'_>) {
+        self.sent.fill_with(|| None);
+    }
+
+    /// Notes the events in a record that a node puts.
+    fn observe(&mut self, record: &Record, _now_us: u64) {
+        if !self.connections.is_empty() && record.key.bucket == BucketId::named(BUCKET) {
+            let events = self.events.entry(Bytes::copy_from_slice(&record.key.bytes)).or_default();
+            events.extend(record.dots.iter().map(|&dot| (record.partition, dot)));
+        }
+    }
+
+    fn acknowledged(&self) -> usize {
+        self.acknowledged
+    }
+}
+
 /// Creates the bucket, if the scenario has such clients.
 pub(super) fn create_bucket(world: &mut World) {
     let Some(client) = world.clients.mergers.connections.clone().next() else { return };
@@ -193,27 +202,21 @@ pub(super) fn create_bucket_with(world: &mut World, client: usize, (name, policy
 pub(super) fn check_final_state(world: &mut World) {
     let mergers = &mut world.clients.mergers;
     mergers.last_reads = mergers.histories.keys().copied().collect();
-    let end_us = world.env.now_us + FINAL_READ_US;
-    while let Some(&subject) = world.clients.mergers.last_reads.last() {
-        if world.env.now_us >= end_us {
-            let text = format!("{} cannot be read: {}", subject.key(), world.hosts.states());
-            return world.truth.violate("V1 a healed cluster serves reads", text);
+    let is_read = family::finish_reads(world, |Clients { mergers, .. }, io| {
+        let subject = *mergers.last_reads.last()?;
+        match mergers.sent[0] {
+            None => mergers.begin(io, 0, (subject, Scope::Final), Action::Read),
+            Some(_) => mergers.advance(io, 0),
         }
-        world.with_clients(|clients, io| {
-            let mergers = &mut clients.mergers;
-            if mergers.sent[0].is_none() {
-                mergers.begin(io, 0, (subject, Scope::Final), Action::Read);
-            } else {
-                mergers.advance(io, 0);
-            }
-        });
-        world.run_until(world.env.now_us + POLL_US);
-    }
+        Some(subject.key())
+    });
     let Mergers { histories, events, .. } = &world.clients.mergers;
-    for (subject, history) in histories {
+    for (subject, history) in histories.iter().filter(|_| is_read) {
+        world.env.books.check("X1 X2");
         let key = Key::plain(subject.key());
         let mut events = events.get(&key.bytes).into_iter().flatten();
         let has_lost_events = events.any(|&event| world.truth.history.is_lost(event));
+        world.env.books.excuses(LOST_WRITE, has_lost_events && history.check(false).is_err());
         if let Err((invariant, text)) = history.check(has_lost_events) {
             world.truth.history.violate(invariant, &key, text);
         }

@@ -243,7 +243,7 @@ pub const CATALOGUE: &[Kind] = &[
     Kind {
         name: "force_remove",
         area: Area::Operator,
-        does: "another member is asked to force a dead node out; not drawn in random runs",
+        does: "another member is asked to force a dead node out",
         fields: &[NODE],
     },
     Kind {

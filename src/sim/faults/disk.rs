@@ -121,6 +121,7 @@ pub(crate) struct ActiveDiskFaults {
     pub(crate) stuck_until_us: u64,
     /// The fault for the next write that the budget allows.
     pub(crate) astray: Option<BadWrite>,
+    pub(crate) is_error_armed: bool,
     /// Pending crashes, in order.
     deaths: VecDeque<Death>,
 }
@@ -139,18 +140,20 @@ impl ActiveDiskFaults {
 }
 
 impl Disks<'_> {
-    pub(super) fn inject(&mut self, place: Place, fault: DiskFault) {
+    /// Returns whether the fault has taken effect already.
+    pub(super) fn inject(&mut self, place: Place, fault: DiskFault) -> bool {
         let now_us = self.env.now_us;
         let host = &mut self.hosts[place];
         match fault {
-            DiskFault::Rot(target) => self.rot(place, target),
+            DiskFault::Rot(target) => return self.rot(place, target),
             DiskFault::Error(nth) => {
                 self.env.tally.disk_errors += 1;
                 host.disk.fail_call(nth);
+                host.disk_faults.is_error_armed = true;
             }
             DiskFault::Death(death) => host.disk_faults.deaths.push_back(death),
             DiskFault::Astray(astray) => host.disk_faults.astray = Some(astray),
-            DiskFault::LoseFile => self.lose_file(place),
+            DiskFault::LoseFile => return self.lose_file(place),
             DiskFault::Full { room, span_us } => {
                 self.env.tally.disks_full += 1;
                 // A short disk-full fault must not end a longer one that is still active.
@@ -172,6 +175,7 @@ impl Disks<'_> {
                 host.disk_faults.stuck_until_us = now_us + span_us;
             }
         }
+        !matches!(fault, DiskFault::Error(_) | DiskFault::Death(_) | DiskFault::Astray(_))
     }
 
     /// Counts a directory operation on `file`, which may trigger a pending crash.
@@ -188,6 +192,7 @@ impl Disks<'_> {
         }
         let Death { how, back_us, .. } = *death;
         deaths.pop_front();
+        self.env.books.inject("die_at_name", true);
         let dies = match how {
             CrashKind::Crash | CrashKind::Rot => Fault::Crash(place),
             CrashKind::PowerLoss => Fault::power_loss(place),
@@ -200,10 +205,10 @@ impl Disks<'_> {
         self.env.schedule(back_us, SimEvent::Fault(Fault::Start(place)));
     }
 
-    fn rot(&mut self, place: Place, target: RotTarget) {
+    fn rot(&mut self, place: Place, target: RotTarget) -> bool {
         let mut rng = self.env.rng_now(Family::Damage, place, 0);
         for _ in 0..DRAWS_MAX {
-            let Some((file, offset)) = self.draw_byte(place, target, &mut rng) else { return };
+            let Some((file, offset)) = self.draw_byte(place, target, &mut rng) else { break };
             let bytes = match target {
                 RotTarget::Sector => {
                     let start = offset / SECTOR_BYTES as u64 * SECTOR_BYTES as u64;
@@ -238,9 +243,10 @@ impl Disks<'_> {
                     &offset.to_le_bytes(),
                     || format!("{target:?}, {file} at {bytes:?}"),
                 );
-                return;
+                return true;
             }
         }
+        false
     }
 
     fn draw_byte(
@@ -283,7 +289,7 @@ impl Disks<'_> {
     }
 
     /// Deletes a segment other than the newest; losing the newest would amount to a rollback.
-    fn lose_file(&mut self, place: Place) {
+    fn lose_file(&mut self, place: Place) -> bool {
         let files = self.hosts[place].disk.list().into_iter().map(|(file, _)| file);
         let mut files: Vec<FileName> =
             files.filter(|file| matches!(file, FileName::Segment(_))).collect();
@@ -295,7 +301,9 @@ impl Disks<'_> {
             let host = &mut self.hosts[place];
             host.disk.lose_files(|other| other == file);
             self.truth.ledger.after_loss(place, host.node, &host.disk);
+            return true;
         }
+        false
     }
 
     /// Whether these bytes may be corrupted; if so, charges them to the fault budget.

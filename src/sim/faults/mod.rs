@@ -7,6 +7,7 @@ mod client;
 mod disk;
 mod network;
 mod operator;
+mod planned;
 mod planner;
 mod process;
 mod ring;
@@ -23,12 +24,14 @@ use super::trace::payload;
 use super::world::clock::WallClock;
 use super::world::disk::Unsynced;
 use super::world::{Family, Place, World};
+use crate::oracle::catch_up::CatchUp;
 pub use catalogue::{Area, CATALOGUE, Kind, Part, Shape};
 pub use client::ClientFault;
 pub(super) use disk::ActiveDiskFaults;
 pub use disk::{BadWrite, CrashKind, Death, DirectoryOps, DiskFault, RotTarget};
 pub use network::LinkFault;
 pub(super) use operator::Operator;
+pub(super) use planned::Planned;
 pub(super) use planner::Planner;
 pub use process::NodeFault;
 pub(super) use sickness::Stopping;
@@ -123,7 +126,8 @@ impl World {
         self.run_until(settled_us);
     }
 
-    pub(super) fn on_fault(&mut self, fault: Fault) {
+    /// Returns whether the fault has taken effect. One that is only armed is counted when it does.
+    pub(super) fn on_fault(&mut self, fault: Fault) -> bool {
         self.env.trace.note(
             self.env.now_us,
             None,
@@ -135,9 +139,13 @@ impl World {
         if !matches!(fault, Fault::Client(..) | Fault::Node(_, NodeFault::Bucket(_))) {
             self.end_clone();
         }
+        self.truth.sample_health(&self.env, &self.hosts);
+        self.catch_up = CatchUp::after(&fault, &self.truth, &self.hosts);
+        let mut is_injected = true;
         match fault {
             Fault::Start(place) => self.start(place),
             Fault::Crash(place) => {
+                is_injected = self.hosts[place].process.is_some();
                 self.env.tally.crashes += 1;
                 self.stop(place);
             }
@@ -170,10 +178,14 @@ impl World {
                 self.hosts[place].clock.skew_ms = jump_ms;
                 self.truth.health.add_clock_error(jump_ms.unsigned_abs().saturating_mul(1_000));
             }
-            Fault::Link(from, to, fault) => fault.inject(&mut self.env, from, to),
-            Fault::Node(place, fault) => self.on_node_fault(place, fault),
-            Fault::Disk(place, fault) => self.disks().inject(place, fault),
+            Fault::Link(from, to, fault) => {
+                is_injected = fault != LinkFault::CutShort;
+                fault.inject(&mut self.env, from, to);
+            }
+            Fault::Node(place, fault) => is_injected = self.on_node_fault(place, fault),
+            Fault::Disk(place, fault) => is_injected = self.disks().inject(place, fault),
             Fault::Client(client, fault) => {
+                is_injected = false;
                 if let Some(client) = self.clients.json.get_mut(client) {
                     client.next_fault = Some(fault);
                 }
@@ -182,5 +194,6 @@ impl World {
         self.env.keep_cuts();
         self.truth.sample_health(&self.env, &self.hosts);
         self.layouts.sample(&self.hosts, &mut self.truth);
+        is_injected
     }
 }

@@ -64,7 +64,12 @@ impl Operator {
             RingStep::ForceRemove => {
                 let (via, command) =
                     (other_member(env, hosts, place)?, Command::ForceRemove(vec![name]));
-                if truth.sites.is_empty() {
+                if may_lose(truth, hosts, place) {
+                    // It is a minority, so no write that a majority acknowledged may be lost.
+                    truth.budget.damaged.insert(place);
+                    truth.ring.departing.insert(place);
+                    self.excuse_loss_of(truth, hosts, place);
+                } else if truth.sites.is_empty() {
                     self.is_forced = true;
                 } else if let Some(plan) = hosts[via].process.as_ref()?.plan(&command) {
                     // The loss of a write that a majority acknowledged is excused only if foretold.
@@ -96,7 +101,7 @@ impl Operator {
         host.settings.public_key = Sha256::digest(host.settings.public_key).into();
         let (old, new) = (host.node, host.settings.node());
         (host.node, host.first_pid) = (new, host.pid + 1);
-        (host.backup, host.replaces, host.is_rebuilding) = (None, false, false);
+        (host.backup, host.replaces) = (None, false);
         let faults = host.disk.faults.clone();
         host.disk = SimDisk::default();
         host.disk.faults = faults;
@@ -117,7 +122,6 @@ impl Operator {
         }
         self.seed_with_all(hosts);
         truth.ledger.retire(place);
-        truth.history.retire(place);
         truth.ring.oldest_epochs.remove(&place);
         truth.ring.departing.remove(&place);
         self.removed.insert(place);

@@ -43,7 +43,8 @@ pub enum NodeFault {
 }
 
 impl World {
-    pub(super) fn on_node_fault(&mut self, place: Place, fault: NodeFault) {
+    /// Returns whether the fault has taken effect.
+    pub(super) fn on_node_fault(&mut self, place: Place, fault: NodeFault) -> bool {
         let now_us = self.env.now_us;
         match fault {
             NodeFault::Slow { factor, span_us } => {
@@ -70,11 +71,12 @@ impl World {
                 self.hosts[place].shards = shards;
                 self.start(place);
             }
-            NodeFault::Bucket(number) => self.create_bucket(place, format!("b{number}"), None),
+            NodeFault::Bucket(number) => {
+                self.create_bucket(place, format!("b{number}"), None);
+                return self.hosts[place].process.is_some();
+            }
             NodeFault::Wipe => {
-                if may_replace_disk(&mut self.truth, &self.hosts, place, Extent::default()) {
-                    self.replace_disk(place, SimDisk::default());
-                }
+                return self.replace_disk(place, SimDisk::default(), Extent::default());
             }
             NodeFault::Backup => {
                 let process = self.hosts[place].process.as_ref();
@@ -82,15 +84,16 @@ impl World {
                 self.hosts[place].backup = Some((self.hosts[place].disk.clone(), extent));
             }
             NodeFault::Restore => {
-                if let Some((copy, extent)) = self.hosts[place].backup.clone()
-                    && may_replace_disk(&mut self.truth, &self.hosts, place, extent)
-                {
-                    self.replace_disk(place, copy);
-                }
+                let backup = self.hosts[place].backup.clone();
+                return backup.is_some_and(|(copy, extent)| self.replace_disk(place, copy, extent));
             }
-            NodeFault::Clone(of) => self.clone_directory(place, of),
-            NodeFault::Ring(step) => self.on_ring_step(place, step),
+            NodeFault::Clone(of) => {
+                self.clone_directory(place, of);
+                return self.hosts[place].original.is_some();
+            }
+            NodeFault::Ring(step) => return self.on_ring_step(place, step),
         }
+        true
     }
 
     /// Asks a node to create a bucket, with a timeout of ten seconds.
@@ -151,7 +154,22 @@ impl World {
         self.start(place);
     }
 
-    fn replace_disk(&mut self, place: Place, mut disk: SimDisk) {
+    /// Gives a node a disk with the extent `holds`, if the others could detect that. With sites,
+    /// those that it reaches in its own site are enough.
+    fn replace_disk(&mut self, place: Place, mut disk: SimDisk, holds: Extent) -> bool {
+        let (sites, network) = (&self.truth.sites, &self.env.network);
+        let is_near = |other| {
+            other != place
+                && !sites.is_empty()
+                && sites.of(other) == sites.of(place)
+                && network.cuts().all(|cut| cut != (other, place))
+        };
+        let has_near = (0..self.hosts.len()).any(is_near);
+        if !may_replace_disk(&self.truth, &self.hosts, place, holds, |it| is_near(it) || !has_near)
+        {
+            self.truth.budget.spared += 1;
+            return false;
+        }
         self.stop(place);
         self.env.tally.disks_replaced += 1;
         self.truth.budget.damaged.insert(place);
@@ -168,11 +186,12 @@ impl World {
         self.truth.ledger.replace(place, host.node, &host.disk);
         self.puts.on_disk_replaced(&self.truth, place);
         self.start(place);
+        true
     }
 }
 
 /// Whether a node may start as a clone of another.
-fn may_clone(env: &Env, hosts: &Hosts, place: Place, of: Place) -> bool {
+pub(super) fn may_clone(env: &Env, hosts: &Hosts, place: Place, of: Place) -> bool {
     place != of
         && env.network.cuts().next().is_none()
         && is_original_reached(hosts, place, of)
@@ -193,19 +212,23 @@ fn is_original_reached(hosts: &Hosts, place: Place, of: Place) -> bool {
     hosts[of].process.is_some() && others.all(|(_, host)| reaches(host))
 }
 
-/// Whether a node's disk may be replaced by one with the extent `holds`. Every other member
+/// Whether a node's disk may be replaced by one with the extent `holds`. Every witness
 /// must durably know that the node held more, or the rollback would be undetectable.
-fn may_replace_disk(truth: &mut GroundTruth, hosts: &Hosts, place: Place, holds: Extent) -> bool {
+pub(super) fn may_replace_disk(
+    truth: &GroundTruth,
+    hosts: &Hosts,
+    place: Place,
+    holds: Extent,
+    is_witness: impl Fn(Place) -> bool,
+) -> bool {
     let replicas = truth.fewest_copies(hosts, place, None);
     let node = hosts[place].node;
-    let others = (0..).zip(hosts.iter()).filter(|(other, _)| *other != place);
+    let others = (0..).zip(hosts.iter()).filter(|(other, _)| *other != place && is_witness(*other));
     let knows =
         |host: &Host| host.process.as_ref().is_some_and(|process| process.remembers(node) > holds);
-    let may = truth.budget.may_damage(place, replicas)
+    truth.budget.may_damage(place, replicas)
         && !hosts[place].settings.seeds.is_empty()
-        && others.into_iter().all(|(_, host)| knows(host));
-    truth.budget.spared += u64::from(!may);
-    may
+        && others.into_iter().all(|(_, host)| knows(host))
 }
 
 impl Planner<'_> {
@@ -255,12 +278,16 @@ impl Planner<'_> {
     /// file.
     pub(super) fn draw_operator(&mut self) -> Plan {
         let place = self.draw_bad_disk();
-        let later_us = self.rng.random_range(6_000_000..20_000_000);
-        match self.rng.random_range(0..5_u8) {
+        let later_us = self.rng.random_range(2_000_000..8_000_000);
+        match self.rng.random_range(0..8_u8) {
             0 => vec![(0, Fault::Node(place, NodeFault::Wipe))],
             1 => self.draw_lost_vote(place),
-            2 => vec![(0, Fault::Node(self.draw_place(), NodeFault::Clone(place)))],
-            3 => {
+            2 => {
+                let other = (place + self.rng.random_range(1..self.options.nodes.max(2)))
+                    % self.options.nodes;
+                vec![(0, Fault::Node(other, NodeFault::Clone(place)))]
+            }
+            3..=5 => {
                 let backup = (0, Fault::Node(place, NodeFault::Backup));
                 let restore = (later_us, Fault::Node(place, NodeFault::Restore));
                 if self.rng.random() {
@@ -272,11 +299,17 @@ impl Planner<'_> {
                 let heals_us = later_us + self.rng.random_range(1_000_000..6_000_000);
                 vec![backup, (later_us, alone), restore, (heals_us, Fault::Heal)]
             }
-            _ => vec![
-                (0, Fault::Crash(place)),
-                (1_000, Fault::Disk(place, DiskFault::LoseFile)),
-                (2_000, Fault::Start(place)),
-            ],
+            // Few segments hold nothing that the budget spares, so it is tried several times.
+            _ => (0..3)
+                .map(|round| round * 3_000_000)
+                .flat_map(|at_us| {
+                    [
+                        (at_us, Fault::Crash(place)),
+                        (at_us + 1_000, Fault::Disk(place, DiskFault::LoseFile)),
+                        (at_us + 2_000, Fault::Start(place)),
+                    ]
+                })
+                .collect(),
         }
     }
 

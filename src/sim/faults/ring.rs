@@ -21,6 +21,8 @@ const FINISHING_US: u64 = 90_000_000;
 const OPERATOR_US: u64 = 15_000_000;
 /// Time in which a command that was answered with `undecided` may still be decided.
 const UNDECIDED_US: u64 = 3_000_000;
+/// Time after which the operator forces a crashed node out.
+const FORCE_US: u64 = 2_500_000;
 /// Delay before a removed host that is to join again starts.
 const REJOIN_US: u64 = 300_000;
 
@@ -102,13 +104,14 @@ impl RingStep {
 }
 
 impl World {
-    pub(super) fn on_ring_step(&mut self, place: Place, step: RingStep) {
+    /// Returns whether the step has taken effect, or its command has reached a running node.
+    pub(super) fn on_ring_step(&mut self, place: Place, step: RingStep) -> bool {
         self.operator.has_commands |= !matches!(step, RingStep::Stop | RingStep::FullMemory(_));
         match step {
             RingStep::Stop => self.begin_stop(place),
             RingStep::FullMemory(span_us) => self.fill_memory(place, span_us),
             RingStep::Join => self.join(place),
-            RingStep::LoseSite => self.lose_site(self.truth.sites.of(place)),
+            RingStep::LoseSite => return self.lose_site(self.truth.sites.of(place)),
             RingStep::Replace if operator::may_lose(&self.truth, &self.hosts, place) => {
                 self.stop(place);
                 self.env.tally.disks_replaced += 1;
@@ -126,9 +129,13 @@ impl World {
             | RingStep::ForceRemove => {
                 let Self { operator, env, hosts, truth, .. } = self;
                 let command = operator.decide(env, hosts, truth, (place, step));
+                let is_heard =
+                    command.as_ref().is_some_and(|it| self.hosts[it.0].process.is_some());
                 self.command(command);
+                return is_heard;
             }
         }
+        self.hosts[place].process.is_some()
     }
 
     fn join(&mut self, place: Place) {
@@ -245,7 +252,7 @@ impl Planner<'_> {
         let of = |place, step| Fault::Node(place, NodeFault::Ring(step));
         let back_us = self.rng.random_range(1_000_000..8_000_000);
         let join = (back_us, of(place, RingStep::Join));
-        let mut steps = match self.rng.random_range(0..10_u8) {
+        let mut steps = match self.rng.random_range(0..12_u8) {
             0..=2 => vec![(0, of(place, RingStep::Remove)), join],
             3 | 4 => {
                 let remove = (500_000, of(place, RingStep::Remove));
@@ -255,6 +262,15 @@ impl Planner<'_> {
             7 | 8 => {
                 let replicas = [1, 2, 3, 3, 3, 4, 5][self.rng.random_range(0..7)];
                 vec![(0, of(place, RingStep::SetReplicas(replicas)))]
+            }
+            9 | 10 => {
+                let place = self.draw_bad_disk();
+                let force = (FORCE_US, of(place, RingStep::ForceRemove));
+                vec![
+                    (0, Fault::Crash(place)),
+                    force,
+                    (FORCE_US + back_us, of(place, RingStep::Join)),
+                ]
             }
             _ => vec![(0, of(place, RingStep::Join))],
         };

@@ -70,10 +70,21 @@ impl World {
 }
 
 impl Planner<'_> {
+    /// A graceful restart, often with a second fault while the node catches up.
     pub(super) fn draw_stop(&mut self) -> Plan {
         let place = self.draw_place();
         let back_us = HANDOVER_US + self.rng.random_range(100_000..2_000_000);
-        vec![(0, step(place, RingStep::Stop)), (back_us, Fault::Start(place))]
+        let (other, second_us) =
+            (self.draw_place(), back_us + self.rng.random_range(1_000..500_000));
+        let mut plan = vec![(0, step(place, RingStep::Stop)), (back_us, Fault::Start(place))];
+        let second = match self.rng.random_range(0..6_u8) {
+            0 => Fault::Crash(other),
+            1 => step(other, RingStep::Stop),
+            2 => Fault::Disk(other, DiskFault::Stuck(2 * HANDOVER_US)),
+            _ => return plan,
+        };
+        plan.extend([(second_us, second), (second_us + 2 * HANDOVER_US, Fault::Start(other))]);
+        plan
     }
 
     /// One node is sick for longer than the availability oracle waits.

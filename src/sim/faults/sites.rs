@@ -23,10 +23,10 @@ const ADDITION_US: [u64; 3] = [2_000_000, 5_000_000, 9_000_000];
 
 impl World {
     /// Destroys every node of a site, if the others can be expected to go on without it.
-    pub(super) fn lose_site(&mut self, site: usize) {
+    pub(super) fn lose_site(&mut self, site: usize) -> bool {
         if !self.may_lose_site(site) {
             self.truth.budget.spared += 1;
-            return;
+            return false;
         }
         let places = self.truth.sites.places(site);
         for &place in &places {
@@ -42,6 +42,7 @@ impl World {
             self.truth.ring.departing.remove(&place);
         }
         self.truth.budget.lost_site = Some(site);
+        true
     }
 
     /// Whether the other sites are intact and have all data and the newest layout. Clients of the

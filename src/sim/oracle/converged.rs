@@ -7,30 +7,64 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use peerage_core::causality::Dot;
-use peerage_core::hash::Key;
+use peerage_core::hash::{BucketId, Key};
 
-use super::{GroundTruth, liveness};
+use super::liveness;
 use crate::clients::SCENARIO;
 use crate::scenario::Expectation;
-use crate::world::{Hosts, Place, World};
+use crate::world::{Host, Place, World};
 
 /// Time limit for convergence after the last fault.
 const HEALING_US: u64 = 30_000_000;
+/// Time limit for values to expire and be purged.
+const STEADY_US: u64 = 600_000_000;
 /// Polling interval for comparing the disks.
 const POLL_US: u64 = 1_000_000;
 
-/// Excuses events held only by replicas that are being rebuilt, since no read can return them
-/// until the rebuild ends. A write of level `one` may be among them.
-pub(crate) fn excuse_rebuilding(truth: &mut GroundTruth, hosts: &Hosts) {
-    let places = 0..hosts.len();
-    let (rebuilding, ready): (Vec<Place>, Vec<Place>) =
-        places.partition(|&place| hosts[place].is_rebuilding);
-    for place in rebuilding {
-        let held = truth.ledger.held(place).copied();
-        let alone =
-            held.filter(|&event| ready.iter().all(|&other| !truth.ledger.has_held(other, event)));
-        let alone = alone.collect();
-        truth.history.note_lost(place, alone);
+/// Waits until every replica counts towards reads again (R2).
+pub(crate) fn await_rebuilds(world: &mut World) {
+    let places: Vec<Place> = (0..world.hosts.len()).collect();
+    let limit_us = HEALING_US + places.len() as u64 * liveness::comparison_us(world, &places);
+    let rebuilding = |world: &World| world.hosts.iter().position(Host::is_rebuilding);
+    world.wait_long(limit_us, |world| rebuilding(world).is_none());
+    world.env.books.check("R2");
+    if let Some(place) = rebuilding(world) {
+        world.truth.violate("R2 a rebuild ends", format!("n{} is still rebuilding", place + 1));
+    }
+}
+
+/// Waits until no value of the default bucket is about to expire, and if `awaits_purges` until none
+/// has expired either. Returns the live values that the disks hold of each key.
+pub(crate) fn await_steady_values(
+    world: &mut World,
+    awaits_purges: bool,
+) -> BTreeMap<Key, Vec<Bytes>> {
+    let end_us = world.env.now_us + STEADY_US;
+    loop {
+        let now_ms = world.hosts[0].clock.unix_ms(world.env.now_us);
+        let unsteady = if awaits_purges { 1 } else { now_ms }..now_ms + HEALING_US / 1_000;
+        let (mut values, mut is_steady) = (BTreeMap::new(), true);
+        for (place, host) in world.hosts.iter().enumerate() {
+            for record in world.truth.ledger.current(place) {
+                let is_owned = host
+                    .layout()
+                    .is_some_and(|it| it.replica_set(record.partition).contains(&host.node));
+                if is_owned
+                    && record.key.bucket == BucketId::default()
+                    && !record.object.entries.is_empty()
+                {
+                    let mut object = record.object.clone();
+                    is_steady &= !object.entries.iter().any(|it| unsteady.contains(&it.expiry_ms));
+                    object.hide_expired(now_ms);
+                    let live = object.visible().into_iter().map(|it| it.payload.clone());
+                    values.insert(record.key.clone(), live.collect());
+                }
+            }
+        }
+        if is_steady || world.env.now_us >= end_us {
+            return values;
+        }
+        world.run_until(world.env.now_us + POLL_US);
     }
 }
 
@@ -45,17 +79,6 @@ pub(crate) fn await_expected_convergence(world: &mut World, healed_us: u64) {
 
 /// Waits for the replicas to converge without any reads.
 pub(crate) fn await_convergence(world: &mut World) {
-    // A replica that lost its clock does not know what its siblings superseded. With a
-    // replication factor of up to three it hears from all others before it counts again. With
-    // more, those that it did not hear from find out only when the key is read.
-    let most_in = |site| {
-        let factors = world.truth.ring.factors.iter().filter(|it| it.0 == site);
-        factors.fold(world.env.options.replicas, |most, it| most.max(it.1))
-    };
-    let most: u8 = (0..world.truth.sites.len().max(1)).map(most_in).sum();
-    if most > 3 && !world.truth.budget.damaged.is_empty() {
-        return;
-    }
     // Between sites each tiny range takes a long round trip, and a node compares with one peer
     // after another.
     let places: Vec<Place> = (0..world.hosts.len()).collect();
@@ -100,11 +123,8 @@ fn differences(world: &mut World, were_read: bool) -> Vec<(Key, String)> {
         // The last read of an ordered key asks no more than a majority, or only the primary.
         let were_read = were_read && !truth.ordered.is_ordered(key);
         let replica_set = layout.replica_set(truth.partition(key)).iter();
-        // Skip replicas that are being rebuilt: they accept writes but serve no reads.
-        let places: Vec<Place> = replica_set
-            .filter_map(|node| hosts.places.get(node).copied())
-            .filter(|place| !hosts[*place].is_rebuilding)
-            .collect();
+        let places: Vec<Place> =
+            replica_set.filter_map(|node| hosts.places.get(node).copied()).collect();
         // Each replica removes expired values at its own time.
         let held = |place: &Place| {
             let mut held = disks[*place].get(key).cloned().unwrap_or_default();
@@ -112,10 +132,6 @@ fn differences(world: &mut World, were_read: bool) -> Vec<(Key, String)> {
                 truth.ordered.is_live_upload(key, &truth.history)
                     || !truth.history.is_expired(key, *dot) && !truth.ordered.expires(key, *dot)
             });
-            if !were_read {
-                let partition = truth.partition(key);
-                held.retain(|dot, _| !truth.history.is_forged_away(partition, key, *dot));
-            }
             held
         };
         // If a record is too corrupt to name its key and no other replica holds that key, it

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use peerage_core::api::Cause;
-use peerage_core::causality::Dot;
+use peerage_core::causality::{Dot, VersionVector};
 use peerage_core::cluster::LayoutRingExt;
 use peerage_core::hash::Key;
 use peerage_core::shard::message::ReplicaItem;
@@ -16,8 +15,8 @@ use crate::world::{Hosts, Place};
 #[derive(Debug, Default)]
 pub(crate) struct Hints(
     BTreeMap<(Place, Key), ReplicaItem>,
-    /// The events of the keys that have no causal history, in the order in which they were minted.
-    BTreeMap<Key, Vec<Dot>>,
+    /// For the keys that have no causal history: the events that the puts of each node cover.
+    BTreeMap<(Place, Key), VersionVector>,
 );
 
 impl Hints {
@@ -34,8 +33,10 @@ impl Hints {
         place: Place,
         record: &Record,
     ) {
-        if record.cause == Cause::Led && truth.ordered.is_ordered(&record.key) {
-            self.1.entry(record.key.clone()).or_default().extend(record.dots.iter().copied());
+        if truth.ordered.is_ordered(&record.key) {
+            let known = self.1.entry((place, record.key.clone())).or_default();
+            known.join(&record.object.ctx);
+            record.dots.iter().chain(&record.removed).for_each(|&dot| known.raise_to(dot));
         }
         if record.key.bucket != HINT_BUCKET {
             return;
@@ -56,10 +57,9 @@ impl Hints {
         let was_kept = |&dot: &Dot| truth.ledger.has_kept_as(place, &item.key, &record.key, dot);
         let kept: Vec<Dot> = events.filter(was_kept).collect();
         let lacks = |&(member, dot): &(Place, Dot)| {
-            let mut descendants = truth.history.descendants(record.partition, &item.key, dot);
-            descendants
-                .extend(self.1.get(&item.key).into_iter().flatten().skip_while(|it| **it != dot));
-            !descendants.iter().any(|&dot| truth.is_on_disk(member, (record.partition, dot)))
+            let descendants = truth.history.descendants(record.partition, &item.key, dot);
+            self.1.get(&(member, item.key.clone())).is_none_or(|known| !known.covers(dot))
+                && !descendants.iter().any(|&dot| truth.is_on_disk(member, (record.partition, dot)))
         };
         let all = members.iter().flat_map(|&member| kept.iter().map(move |&dot| (member, dot)));
         if let Some((member, dot)) = all.into_iter().find(lacks) {

@@ -3,16 +3,13 @@
 //!
 //! It knows only what clients sent and were told. An operation with an unknown outcome may take
 //! effect at any time after it began, or never. Keys that share a batch are checked together.
-//! Source: the search of Wing and Gong, 1993, with the memo of Lowe, "Testing for Linearizability",
-//! 2017.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use peerage_core::hash::Key;
 
-/// States that one search may visit. A history that needs more counts as a violation.
-const STATES_MAX: usize = 2_000_000;
+use super::order::{Specification, Timing};
 
 /// One operation of a client, with all its attempts.
 #[derive(Clone, Debug)]
@@ -64,16 +61,6 @@ pub(crate) struct Observed {
 
 /// A value with its expiry, or nothing.
 type Cell = Option<(Bytes, Option<u64>)>;
-
-/// A point of the search.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct State {
-    /// Every completed call before this one has its place in the order.
-    next: usize,
-    /// The later ones that have.
-    placed: BTreeSet<usize>,
-    cells: BTreeMap<Key, Cell>,
-}
 
 /// The steps that a class of calls shares, and when each of them began.
 type UnknownCalls = (Vec<(Key, Action)>, Vec<u64>);
@@ -133,97 +120,11 @@ impl<'a> Search<'a> {
         Self { completed, unknown: classes.into_iter().collect(), clocks_agree }
     }
 
-    /// Explores the states in the order of the number of unknown calls that they have used.
     fn run(&self) -> Result<(), String> {
-        let start = State { next: 0, placed: BTreeSet::new(), cells: BTreeMap::new() };
-        let mut stack = vec![(start, vec![0_usize; self.unknown.len()])];
-        let mut visited: BTreeMap<State, Vec<Vec<usize>>> = BTreeMap::new();
-        let (mut later, mut furthest, mut count) = (Vec::new(), 0, 0);
-        while let Some((state, used)) = stack.pop() {
-            if state.next == self.completed.len() {
-                return Ok(());
-            }
-            // A state that was reached with fewer unknown calls can do all that this one can.
-            let before = visited.entry(state.clone()).or_default();
-            if before.iter().all(|other| other.iter().zip(&used).any(|(other, own)| other > own)) {
-                before.push(used.clone());
-                (furthest, count) = (furthest.max(state.next), count + 1);
-                if count > STATES_MAX {
-                    return Err(format!("the search gave up near {}", self.describe(furthest)));
-                }
-                let horizon_us = self.horizon_us(&state);
-                stack.extend(self.place_completed(&state, horizon_us).map(|it| (it, used.clone())));
-                later.extend(self.place_unknown(&state, &used, horizon_us));
-            }
-            if stack.is_empty() {
-                // Those that got furthest come first.
-                later.sort_by_key(|(state, _): &(State, _)| state.next);
-                let cut = later.last().map_or(0, |(last, _)| last.next);
-                stack = later.split_off(later.partition_point(|(state, _)| state.next < cut));
-            }
-        }
-        Err(format!("no order explains {}", self.describe(furthest)))
-    }
-
-    /// The calls that have no place yet.
-    fn unplaced(&self, state: &State) -> impl Iterator<Item = (usize, &'a Call)> {
-        let calls = self.completed.iter().copied().enumerate().skip(state.next);
-        calls.filter(|(index, _)| !state.placed.contains(index))
-    }
-
-    /// The earliest end of a call without a place. What began later cannot come next.
-    fn horizon_us(&self, state: &State) -> u64 {
-        let mut horizon_us = u64::MAX;
-        for (_, call) in self.unplaced(state) {
-            if call.began_us > horizon_us {
-                break;
-            }
-            horizon_us = call.ended.as_ref().map_or(horizon_us, |(at, _)| horizon_us.min(*at));
-        }
-        horizon_us
-    }
-
-    fn place_completed(&self, state: &State, horizon_us: u64) -> impl Iterator<Item = State> {
-        let mut next = Vec::new();
-        for (index, call) in self.unplaced(state).take_while(|it| it.1.began_us <= horizon_us) {
-            let (ended_us, results) = call.ended.as_ref().expect("it is completed");
-            for cells in self.outcomes(&state.cells, &call.steps, *ended_us, Some(results)) {
-                let is_passive = cells == state.cells
-                    && call.steps.iter().zip(results).all(|((_, action), result)| {
-                        *action == Action::Read || result.wrote == Some(false)
-                    });
-                let mut placed = State { next: state.next, placed: state.placed.clone(), cells };
-                placed.placed.insert(index);
-                while placed.placed.remove(&placed.next) {
-                    placed.next += 1;
-                }
-                if is_passive {
-                    // It changes nothing, so there is no reason to place it later.
-                    return vec![placed].into_iter().rev();
-                }
-                next.push(placed);
-            }
-        }
-        next.into_iter().rev()
-    }
-
-    fn place_unknown(
-        &self,
-        state: &State,
-        used: &[usize],
-        horizon_us: u64,
-    ) -> Vec<(State, Vec<usize>)> {
-        let mut next = Vec::new();
-        for (class, (steps, beginnings)) in self.unknown.iter().enumerate() {
-            if beginnings.get(used[class]).is_some_and(|&began_us| began_us <= horizon_us) {
-                for cells in self.outcomes(&state.cells, steps, horizon_us, None) {
-                    let mut used = used.to_vec();
-                    used[class] += 1;
-                    next.push((State { cells, ..state.clone() }, used));
-                }
-            }
-        }
-        next
+        let span = |call: &&Call| Some((call.began_us, call.ended.as_ref()?.0));
+        let spans = |class: &UnknownCalls| class.1.iter().map(|&at_us| (at_us, u64::MAX)).collect();
+        let completed = self.completed.iter().filter_map(span).collect();
+        Timing { completed, unknown: self.unknown.iter().map(spans).collect() }.search(self)
     }
 
     /// The states after a call that fit its results. It may have seen each key expired or not.
@@ -259,6 +160,29 @@ impl<'a> Search<'a> {
             outcomes = all.collect();
         }
         outcomes
+    }
+}
+
+impl Specification for Search<'_> {
+    type Store = BTreeMap<Key, Cell>;
+
+    fn after_completed(&self, cells: &Self::Store, index: usize) -> Vec<Self::Store> {
+        let call = self.completed[index];
+        let (ended_us, results) = call.ended.as_ref().expect("it is completed");
+        self.outcomes(cells, &call.steps, *ended_us, Some(results))
+    }
+
+    fn after_unknown(&self, cells: &Self::Store, class: usize, by_us: u64) -> Vec<Self::Store> {
+        self.outcomes(cells, &self.unknown[class].0, by_us, None)
+    }
+
+    fn is_passive(&self, index: usize) -> bool {
+        let call = self.completed[index];
+        let results = call.ended.iter().flat_map(|(_, results)| results);
+        call.steps
+            .iter()
+            .zip(results)
+            .all(|((_, action), result)| *action == Action::Read || result.wrote == Some(false))
     }
 
     /// The call at which the search got stuck, and those just before it.

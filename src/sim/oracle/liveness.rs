@@ -201,7 +201,7 @@ fn holds_majority(truth: &GroundTruth, hosts: &Hosts, core: &[Place], key: &Key)
     let replica_set = layout.replica_set(truth.partition(key));
     let counts = |place: &&Place| {
         let host = &hosts[**place];
-        let is_whole = !host.is_rebuilding && !truth.budget.damaged.contains(*place);
+        let is_whole = !host.is_rebuilding() && !truth.budget.damaged.contains(*place);
         replica_set.contains(&host.node) && is_whole
     };
     core.iter().filter(counts).count() > replica_set.len() / 2

@@ -4,6 +4,7 @@
 //! the `GroundTruth`, and reports the id and name of a violated invariant to the history.
 
 pub(super) mod availability;
+pub(super) mod catch_up;
 pub(super) mod cluster;
 pub(super) mod converged;
 pub(super) mod durable_output;
@@ -12,6 +13,7 @@ mod history;
 pub(super) mod ledger;
 pub(super) mod linearizability;
 pub(super) mod liveness;
+pub(super) mod order;
 pub(super) mod pages;
 pub(super) mod pending_calls;
 pub(super) mod quorums;

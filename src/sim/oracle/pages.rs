@@ -1,6 +1,7 @@
 //! The pages of collections on the disks of a healed cluster.
 //!
-//! - G1: a replica has every page below each head that it stores.
+//! - G1: a replica has every page below each head that it stores, with the same content as the
+//!   other replicas.
 //! - G2: it soon has no other page, apart from those of the directory.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,8 +31,9 @@ struct Stored {
 
 /// Waits until the pages are exactly those that are needed.
 pub(crate) fn await_collection(world: &mut World) {
+    world.env.books.check("G1 G2");
     let end_us = world.env.now_us + COLLECTING_US;
-    while let Some((invariant, text)) = (0..world.hosts.len()).find_map(|it| defect(world, it)) {
+    while let Some((invariant, text)) = first_defect(world) {
         if world.env.now_us >= end_us {
             return world.truth.violate(invariant, text);
         }
@@ -39,9 +41,19 @@ pub(crate) fn await_collection(world: &mut World) {
     }
 }
 
-fn defect(world: &World, place: Place) -> Option<(&'static str, String)> {
+fn first_defect(world: &World) -> Option<(&'static str, String)> {
+    let mut copies = BTreeMap::new();
+    (0..world.hosts.len()).find_map(|place| defect(world, place, &mut copies))
+}
+
+/// `copies` has the pages of the replicas that were checked before.
+fn defect(
+    world: &World,
+    place: Place,
+    copies: &mut BTreeMap<(u16, PageId), Bytes>,
+) -> Option<(&'static str, String)> {
     let (host, name) = (&world.hosts[place], place + 1);
-    let layout = host.layout().filter(|_| !host.is_rebuilding)?;
+    let layout = host.layout()?;
     let mut partitions = BTreeMap::<PartitionId, Stored>::new();
     for record in world.truth.ledger.current(place) {
         let key = &record.key;
@@ -69,7 +81,13 @@ fn defect(world: &World, place: Place) -> Option<(&'static str, String)> {
         layout.replica_set(partition).contains(&host.node) && !is_beyond_repair(partition)
     });
     partitions.into_iter().find_map(|(PartitionId(partition), stored)| {
-        let (invariant, text) = stored.defect()?;
+        let mut pages = stored.pages.iter();
+        let other = pages.find(|(id, page)| {
+            copies.entry((partition, **id)).or_insert_with(|| Bytes::clone(page)) != *page
+        });
+        let other =
+            other.map(|(id, _)| (NO_PAGE_LOST, format!("{id:?} differs from another copy")));
+        let (invariant, text) = stored.defect().or(other)?;
         Some((invariant, format!("in partition {partition} of n{name}, {text}")))
     })
 }

@@ -8,13 +8,14 @@
 //!
 //! A client that cannot know what its keys hold (an unknown outcome, a lost connection) moves on to
 //! new ones. So it does where the documentation promises less than the model: after a write that
-//! was coordinated twice or lost to an earlier one by its timestamp (`History::has_race`), where a
+//! lost to an earlier one by its timestamp (`History::has_race`), where a
 //! wrong clock may decide whether a value has expired, and once a disk has lost data.
 
 mod model;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::ops::Range;
 
 use peerage_core::hash::Key;
 use rand::RngExt as _;
@@ -24,6 +25,8 @@ use super::clients::io::Io;
 use super::oracle::GroundTruth;
 use super::resp::replies::{self, Reply};
 use super::world::{Env, Family, SimEvent, SimRng};
+use crate::account::{INVERTED_TIMESTAMPS, LOST_WRITE};
+use crate::clients::family::ClientFamily;
 use model::{BRIEF_TTL_MS, Command, Model};
 
 const IN_ORDER: &str = "N1 a pipeline is answered like a sequence of commands";
@@ -87,25 +90,6 @@ impl PipelineClient {
         env.schedule(POLL_US, SimEvent::Client { client: self.first });
     }
 
-    /// Takes the bytes that a node writes to `connection`, if a pipeline waits for them there.
-    pub(crate) fn receive(&mut self, connection: usize, bytes: &[u8]) -> bool {
-        let sent = self.sent.as_mut().filter(|sent| sent.connection == connection);
-        sent.map(|sent| sent.replies.extend(replies::parse(bytes))).is_some()
-    }
-
-    pub(crate) fn poll(&mut self, io: &mut Io<'_>) {
-        if io.env.elapsed_us() >= io.env.options.duration_us {
-            return self.hang_up(io);
-        }
-        match self.sent.take() {
-            None => self.send(io),
-            Some(sent) if sent.replies.len() > sent.commands.len() => self.check(io, &sent),
-            Some(sent) if io.keeps_waiting(sent.connection, sent.at_us) => self.sent = Some(sent),
-            Some(_) => self.hang_up(io),
-        }
-        self.schedule_poll(io.env);
-    }
-
     fn send(&mut self, io: &mut Io<'_>) {
         let connection = self.first + self.random.random_range(0..CONNECTIONS);
         let roams = self.random.random_range(0..8) == 0;
@@ -156,6 +140,7 @@ impl PipelineClient {
                 }
                 break;
             } else {
+                io.env.books.check("N1 N2");
                 let error_us = io.truth.health.clock_error_us;
                 let depends_on_clocks =
                     keys.iter().any(|key| self.model.may_be_misjudged(key, error_us));
@@ -204,18 +189,43 @@ impl PipelineClient {
     }
 }
 
+impl ClientFamily for PipelineClient {
+    fn connections(&self) -> Range<usize> {
+        self.first..self.first + CONNECTIONS
+    }
+
+    fn advance(&mut self, io: &mut Io<'_>, _index: usize) {
+        if io.env.elapsed_us() >= io.env.options.duration_us {
+            return self.hang_up(io);
+        }
+        match self.sent.take() {
+            None => self.send(io),
+            Some(sent) if sent.replies.len() > sent.commands.len() => self.check(io, &sent),
+            Some(sent) if io.keeps_waiting(sent.connection, sent.at_us) => self.sent = Some(sent),
+            Some(_) => self.hang_up(io),
+        }
+        self.schedule_poll(io.env);
+    }
+
+    /// Takes the bytes that a node writes to `connection`, if a pipeline waits for them there.
+    fn receive(&mut self, _io: &mut Io<'_>, connection: usize, bytes: &[u8]) -> bool {
+        let sent = self.sent.as_mut().filter(|sent| sent.connection == connection);
+        sent.map(|sent| sent.replies.extend(replies::parse(bytes))).is_some()
+    }
+}
+
 /// Whether a key has the form of those in [`PipelineClient::draw`].
 pub(crate) fn is_pipeline_key(key: &Key) -> bool {
     !key.bucket.is_internal() && matches!(key.bytes[..], [b'p', b'1'..=b'9', ..])
 }
 
 /// Whether the documentation allows a reply about these keys to differ from the model.
-fn is_excused(io: &Io<'_>, keys: &[&String]) -> bool {
-    let has_lost_data = !io.truth.budget.damaged.is_empty()
-        || io.env.tally.disks_replaced > 0
-        || io.hosts.iter().any(|host| host.disk.misreads > 0);
-    let has_race = |key: &&String| io.truth.history.has_race(&Key::plain((*key).clone()));
-    has_lost_data || keys.iter().any(has_race)
+fn is_excused(io: &mut Io<'_>, keys: &[&String]) -> bool {
+    let (history, books) = (&io.truth.history, &mut io.env.books);
+    keys.iter().map(|&key| Key::plain(key.clone())).any(|key| {
+        books.excuses(LOST_WRITE, history.has_losses(&key))
+            || books.excuses(INVERTED_TIMESTAMPS, history.has_race(&key))
+    })
 }
 
 #[cfg(test)]

@@ -3,15 +3,13 @@
 //!
 //! A plain read may return a write that is still in flight and that a later read misses. So it may
 //! take its place as late as the end of the writes that overlap it; it still must not return
-//! anything that was replaced before it began. Source of the search: Wing and Gong, 1993, with the
-//! memo of Lowe, "Testing for Linearizability", 2017.
+//! anything that was replaced before it began.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::model::{Cell, Command};
+use crate::oracle::order::{Specification, Timing};
 
-/// States that one search may visit. A history that needs more counts as a violation.
-const STATES_MAX: usize = 500_000;
 /// Calls that a violation shows before the one that has no place.
 const SHOWN: usize = 10;
 /// Clocks count whole milliseconds.
@@ -49,7 +47,6 @@ pub(super) enum Role {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct State {
-    placed: Vec<bool>,
     cell: Cell,
     watched: BTreeMap<u64, Cell>,
 }
@@ -57,8 +54,9 @@ struct State {
 struct Search {
     /// In the order of their beginning.
     calls: Vec<Call>,
-    /// The last instant at which each call may take its place.
-    latest_us: Vec<u64>,
+    /// The indexes of the calls with a result, and of those without.
+    completed: Vec<usize>,
+    unknown: Vec<usize>,
     /// The most by which two clocks differ.
     skew_us: u64,
 }
@@ -71,9 +69,15 @@ pub(super) fn check(mut calls: Vec<Call>, clock_error_us: u64) -> Result<(), Str
         let writes = calls.iter().filter(overlaps).filter(|_| call.role == Role::PlainRead);
         writes.map(|write| write.ended_us).fold(call.ended_us, u64::max)
     };
-    let latest_us = calls.iter().map(latest).collect();
+    let (completed, unknown): (Vec<_>, Vec<_>) =
+        (0..calls.len()).partition(|&it| calls[it].is_done());
+    let span = |&index: &usize| (calls[index].began_us, latest(&calls[index]));
+    let timing = Timing {
+        completed: completed.iter().map(span).collect(),
+        unknown: unknown.iter().map(|it| vec![span(it)]).collect(),
+    };
     let skew_us = clock_error_us.saturating_mul(2).saturating_add(CLOCK_STEP_US);
-    Search { calls, latest_us, skew_us }.run()
+    timing.search(&Search { calls, completed, unknown, skew_us })
 }
 
 impl Call {
@@ -86,56 +90,47 @@ impl Call {
     }
 }
 
-impl Search {
-    fn run(&self) -> Result<(), String> {
-        let mut stack = vec![State { placed: vec![false; self.calls.len()], ..State::default() }];
-        let (mut visited, mut furthest) = (BTreeSet::new(), 0);
-        while let Some(state) = stack.pop() {
-            let open = self.unplaced(&state).filter(|&index| self.calls[index].is_done());
-            let Some(due) = open.min_by_key(|&index| self.latest_us[index]) else { return Ok(()) };
-            if visited.len() > STATES_MAX {
-                return Err(format!("the search gave up near {}", self.describe(furthest)));
-            }
-            if visited.insert(state.clone()) {
-                if self.latest_us[due] >= self.latest_us[furthest] || visited.len() == 1 {
-                    furthest = due;
+impl Specification for Search {
+    type Store = State;
+
+    fn after_completed(&self, state: &State, index: usize) -> Vec<State> {
+        self.place(state, self.completed[index])
+    }
+
+    fn after_unknown(&self, state: &State, class: usize, _by_us: u64) -> Vec<State> {
+        self.place(state, self.unknown[class])
+    }
+
+    fn is_passive(&self, index: usize) -> bool {
+        let call = &self.calls[self.completed[index]];
+        call.is_read() && matches!(call.role, Role::Atomic | Role::PlainRead)
+    }
+
+    /// A call that has no place, and the calls around it.
+    fn describe(&self, index: usize) -> String {
+        let line = |call: &Call| {
+            let commands: Vec<String> = call.commands.iter().map(|it| it.line("k")).collect();
+            let (label, commands, began_us) = (&call.label, commands.join(", "), call.began_us);
+            match &call.outcome {
+                Outcome::Done(replies) => {
+                    let (ended_us, replies) = (call.ended_us, replies.join(", "));
+                    format!("[{began_us}..{ended_us} us] {label} {commands} -> {replies}")
                 }
-                stack.extend(self.successors(&state, self.latest_us[due]).into_iter().rev());
+                Outcome::Unknown => format!("[{began_us} us..] {label} {commands} -> unknown"),
             }
-        }
-        Err(format!("no order explains {}", self.describe(furthest)))
-    }
-
-    fn unplaced(&self, state: &State) -> impl Iterator<Item = usize> {
-        (0..self.calls.len()).filter(|&index| !state.placed[index])
-    }
-
-    /// The states after each call that may come next, those of unknown outcome last.
-    fn successors(&self, state: &State, horizon_us: u64) -> Vec<State> {
-        let last_placed = state.placed.iter().rposition(|&is_placed| is_placed);
-        let now_us = last_placed.map_or(0, |index| self.calls[index].began_us);
-        let is_timely = |&index: &usize| {
-            self.calls[index].began_us <= horizon_us && self.latest_us[index] >= now_us
         };
-        let (done, unknown): (Vec<_>, Vec<_>) =
-            self.unplaced(state).filter(is_timely).partition(|&index| self.calls[index].is_done());
-        let first_deadline_us = unknown.iter().map(|&index| self.latest_us[index]).min();
-        let mut successors = Vec::new();
-        for index in done.into_iter().chain(unknown) {
-            let (call, after) = (&self.calls[index], self.place(state, index));
-            let is_passive = call.is_read() && matches!(call.role, Role::Atomic | Role::PlainRead);
-            // A read that fits gains nothing by waiting, unless it shuts out an unknown call.
-            if is_passive
-                && !after.is_empty()
-                && first_deadline_us.is_none_or(|it| it >= call.began_us)
-            {
-                return after;
-            }
-            successors.extend(after);
-        }
-        successors
+        let index = self.completed[index];
+        let stuck = &self.calls[index];
+        let is_shown = |&(other, call): &(usize, &Call)| {
+            call.began_us <= stuck.ended_us && (other + SHOWN >= index || !call.is_done())
+        };
+        let around: Vec<_> =
+            self.calls.iter().enumerate().filter(is_shown).map(|it| line(it.1)).collect();
+        format!("{}, among: {}", line(stuck), around.join("; "))
     }
+}
 
+impl Search {
     /// The states after a call that fit its replies. It may have found the value expired or not.
     fn place(&self, state: &State, index: usize) -> Vec<State> {
         let call = &self.calls[index];
@@ -163,7 +158,6 @@ impl Search {
             if cell != found {
                 state.cell = cell;
             }
-            state.placed[index] = true;
             let fits = match &call.outcome {
                 Outcome::Done(told) => told.is_empty() || *told == replies,
                 Outcome::Unknown => true,
@@ -171,28 +165,6 @@ impl Search {
             fits.then_some(state)
         };
         found.filter_map(after).collect()
-    }
-
-    /// A call that has no place, and the calls around it.
-    fn describe(&self, index: usize) -> String {
-        let line = |call: &Call| {
-            let commands: Vec<String> = call.commands.iter().map(|it| it.line("k")).collect();
-            let (label, commands, began_us) = (&call.label, commands.join(", "), call.began_us);
-            match &call.outcome {
-                Outcome::Done(replies) => {
-                    let (ended_us, replies) = (call.ended_us, replies.join(", "));
-                    format!("[{began_us}..{ended_us} us] {label} {commands} -> {replies}")
-                }
-                Outcome::Unknown => format!("[{began_us} us..] {label} {commands} -> unknown"),
-            }
-        };
-        let stuck = &self.calls[index];
-        let is_shown = |&(other, call): &(usize, &Call)| {
-            call.began_us <= stuck.ended_us && (other + SHOWN >= index || !call.is_done())
-        };
-        let around: Vec<_> =
-            self.calls.iter().enumerate().filter(is_shown).map(|it| line(it.1)).collect();
-        format!("{}, among: {}", line(stuck), around.join("; "))
     }
 }
 

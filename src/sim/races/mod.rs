@@ -3,8 +3,8 @@
 //! Invariant K1: the replies and the final state of each key match a serial order that respects
 //! real time. Two kinds of write may take effect late. One of unknown outcome may do so at any
 //! time, except that the log must have finished it once all nodes have been healthy for
-//! [`PENDING_US`]. And a plain write may take effect twice if two leaders wrote it, or if it lost
-//! against a concurrent plain write that then expired (docs/conditional-writes.md).
+//! [`PENDING_US`]. And a plain write returns if it lost against a concurrent plain write that then
+//! expired (docs/conditional-writes.md).
 //!
 //! Racers start together in bursts, and move on to new keys often, which keeps histories short.
 
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
-use peerage_core::causality::{Actor, ActorExt};
+use peerage_core::causality::ActorExt;
 use peerage_core::hash::Key;
 use peerage_core::shard::Record;
 use rand::RngExt as _;
@@ -28,6 +28,7 @@ use super::clients::io::Io;
 use super::resp::Poll;
 use super::resp::replies::Reply;
 use super::world::{Family, SimEvent, SimRng, World};
+use crate::clients::family::{self, ClientFamily};
 use checker::{Call, Outcome, Role};
 use model::{Command, WRONG_TYPE};
 use partitioner::Partitioner;
@@ -38,9 +39,6 @@ const ONE_ORDER: &str = "K1 the writes of a key have one order";
 const PREFIX: &str = "log:{race";
 /// Time for links to come up and for a pending slot to be decided.
 const PENDING_US: u64 = 6_000_000;
-/// Time limit for each of the two final reads of all keys.
-const FINAL_READ_US: u64 = 60_000_000;
-const POLL_US: u64 = 100_000;
 /// The most bursts on the keys of one round.
 const BURSTS_MAX: u32 = 12;
 
@@ -59,8 +57,8 @@ pub(super) struct Races {
     doubtful: Vec<RaceKey>,
     /// Writes through the log of unknown outcome: the key and index of the call, and when it ended.
     pending: Vec<(RaceKey, usize, u64)>,
-    /// The leaders that wrote each value outside the log.
-    leaders: BTreeMap<Bytes, BTreeSet<Actor>>,
+    /// The values that were written outside the log.
+    plain: BTreeSet<Bytes>,
     /// The final reads that have not succeeded and are not under way.
     last_reads: Vec<Operation>,
     is_finished: bool,
@@ -83,21 +81,6 @@ impl Races {
         let workload = Some(Workload::new(rng.at(Family::Wire, 0, 0, 3), partitioner.is_some()));
         let partitioner = partitioner.map(|client| Partitioner { client, sent_us: None });
         Self { connections, racers, workload, partitioner, ..Self::default() }
-    }
-
-    /// Takes the reply to the partitioner's command, if this is its connection.
-    pub(super) fn receive_policy_reply(&mut self, client: usize) -> bool {
-        let partitioner = self.partitioner.as_mut().filter(|it| it.client == client);
-        partitioner.map(|it| it.sent_us = None).is_some()
-    }
-
-    /// Notes the leaders of the plain writes in a record.
-    pub(super) fn observe(&mut self, record: &Record) {
-        if record.key.bytes.starts_with(PREFIX.as_bytes()) && !record.key.bucket.is_internal() {
-            for entry in record.object.entries.iter().filter(|entry| !entry.dot.actor.is_log()) {
-                self.leaders.entry(entry.payload.clone()).or_default().insert(entry.dot.actor);
-            }
-        }
     }
 
     /// Adds an operation to the history.
@@ -159,19 +142,16 @@ impl Races {
         let own = &self.calls[&key];
         let is_repeated = |call: &&Call| {
             let [Command::Set(value, _)] = call.commands[..] else { return false };
-            let Some(leaders) = self.leaders.get(value.to_string().as_bytes()) else {
-                return false;
-            };
             let hides_briefly = |other: &Call| {
                 let [Command::Set(winner, Some(..=BRIEF_TTL_MS))] = other.commands[..] else {
                     return false;
                 };
                 winner != value
-                    && self.leaders.contains_key(winner.to_string().as_bytes())
+                    && self.plain.contains(winner.to_string().as_bytes())
                     && other.began_us <= call.ended_us
                     && call.began_us <= other.ended_us
             };
-            leaders.len() > 1 || own.iter().any(hides_briefly)
+            self.plain.contains(value.to_string().as_bytes()) && own.iter().any(hides_briefly)
         };
         let repeat = |call: &Call| {
             let label = format!("{}, perhaps again,", call.label);
@@ -187,73 +167,10 @@ impl Races {
             .collect()
     }
 
-    /// Starts a burst of the racers that are idle, at every other tick on average.
-    pub(super) fn tick(&mut self, io: &mut Io<'_>) {
-        self.advance_all(io);
-        let Self { racers, workload, round, bursts_left, doubtful, connections, .. } = self;
-        let Some(workload) = workload.as_mut() else { return };
-        if workload.random.random() {
-            return;
-        }
-        if *bursts_left == 0 {
-            (*round, *bursts_left) = (*round + 1, workload.random.random_range(2..=BURSTS_MAX));
-        }
-        *bursts_left -= 1;
-        let key = RaceKey { round: *round, is_second: workload.random.random_ratio(1, 4) };
-        let spread_us = 4 * io.env.options.network.delay_max_us;
-
-        for (racer, client) in racers.iter_mut().zip(connections.clone()) {
-            if racer.sent.is_none() && racer.queue.is_empty() {
-                for _ in 0..workload.random.random_range(1..=3) {
-                    racer.queue.push_back(workload.draw(key));
-                }
-                let looks_back = workload.random.random_ratio(1, 4);
-                let old = doubtful.choose(&mut workload.random).filter(|_| looks_back);
-                racer.queue.extend(old.copied().map(Operation::plain_read));
-                let delay_us = workload.random.random_range(0..=spread_us);
-                io.env.schedule(delay_us, SimEvent::Client { client });
-            }
-        }
-    }
-
-    /// The outcome of what is under way stays unknown.
-    pub(super) fn end(&mut self, now_us: u64) {
-        for racer in 0..self.racers.len() {
-            self.racers[racer].queue.clear();
-            if let Some((operation, call)) = self.racers[racer].sent.take() {
-                self.record(racer, &operation, call, now_us);
-            }
-        }
-        self.is_finished = true;
-    }
-
     fn advance_all(&mut self, io: &mut Io<'_>) {
         (0..self.racers.len()).for_each(|racer| self.advance(io, racer));
         if let Some(partitioner) = &mut self.partitioner {
             partitioner.tick(io, (!self.is_finished).then_some(self.round));
-        }
-    }
-
-    /// Takes the replies of a racer, and sends its next operation.
-    pub(super) fn advance(&mut self, io: &mut Io<'_>, racer: usize) {
-        let client = self.connections.start + racer;
-        if let Some((operation, call)) = self.racers[racer].sent.take() {
-            let reply = match io.poll_resp(client) {
-                Poll::Waiting => return self.racers[racer].sent = Some((operation, call)),
-                Poll::Answered(mut replies) => replies.pop(),
-                Poll::Lost => None,
-            };
-            if !self.on_reply(io.env.now_us, racer, &operation, call, reply.as_ref()) {
-                // The connection may still watch a key.
-                io.hang_up(client);
-                if self.is_finished {
-                    return self.last_reads.insert(0, operation);
-                }
-            }
-        }
-        let Self { racers, last_reads, .. } = self;
-        if let Some(operation) = racers[racer].queue.pop_front().or_else(|| last_reads.pop()) {
-            self.send(io, racer, operation);
         }
     }
 
@@ -322,6 +239,94 @@ impl Races {
     }
 }
 
+impl ClientFamily for Races {
+    fn connections(&self) -> Range<usize> {
+        self.connections.clone()
+    }
+
+    /// Takes the replies of a racer, and sends its next operation.
+    fn advance(&mut self, io: &mut Io<'_>, racer: usize) {
+        let client = self.connections.start + racer;
+        if let Some((operation, call)) = self.racers[racer].sent.take() {
+            let reply = match io.poll_resp(client) {
+                Poll::Waiting => return self.racers[racer].sent = Some((operation, call)),
+                Poll::Answered(mut replies) => replies.pop(),
+                Poll::Lost => None,
+            };
+            if !self.on_reply(io.env.now_us, racer, &operation, call, reply.as_ref()) {
+                // The connection may still watch a key.
+                io.hang_up(client);
+                if self.is_finished {
+                    return self.last_reads.insert(0, operation);
+                }
+            }
+        }
+        let Self { racers, last_reads, .. } = self;
+        if let Some(operation) = racers[racer].queue.pop_front().or_else(|| last_reads.pop()) {
+            self.send(io, racer, operation);
+        }
+    }
+
+    /// Starts a burst of the racers that are idle, at every other tick on average.
+    fn tick(&mut self, io: &mut Io<'_>) {
+        self.advance_all(io);
+        let Self { racers, workload, round, bursts_left, doubtful, connections, .. } = self;
+        let Some(workload) = workload.as_mut() else { return };
+        if workload.random.random() {
+            return;
+        }
+        if *bursts_left == 0 {
+            (*round, *bursts_left) = (*round + 1, workload.random.random_range(2..=BURSTS_MAX));
+        }
+        *bursts_left -= 1;
+        let key = RaceKey { round: *round, is_second: workload.random.random_ratio(1, 4) };
+        let spread_us = 4 * io.env.options.network.delay_max_us;
+
+        for (racer, client) in racers.iter_mut().zip(connections.clone()) {
+            if racer.sent.is_none() && racer.queue.is_empty() {
+                for _ in 0..workload.random.random_range(1..=3) {
+                    racer.queue.push_back(workload.draw(key));
+                }
+                let looks_back = workload.random.random_ratio(1, 4);
+                let old = doubtful.choose(&mut workload.random).filter(|_| looks_back);
+                racer.queue.extend(old.copied().map(Operation::plain_read));
+                let delay_us = workload.random.random_range(0..=spread_us);
+                io.env.schedule(delay_us, SimEvent::Client { client });
+            }
+        }
+    }
+
+    fn end(&mut self, io: &mut Io<'_>) {
+        let now_us = io.env.now_us;
+        for racer in 0..self.racers.len() {
+            self.racers[racer].queue.clear();
+            if let Some((operation, call)) = self.racers[racer].sent.take() {
+                self.record(racer, &operation, call, now_us);
+            }
+        }
+        self.is_finished = true;
+    }
+
+    /// Takes the reply to the partitioner's command, if this is its connection.
+    fn receive(&mut self, _io: &mut Io<'_>, client: usize, _bytes: &[u8]) -> bool {
+        let partitioner = self.partitioner.as_mut().filter(|it| it.client == client);
+        partitioner.map(|it| it.sent_us = None).is_some()
+    }
+
+    /// Notes the plain writes in a record.
+    fn observe(&mut self, record: &Record, _now_us: u64) {
+        if record.key.bytes.starts_with(PREFIX.as_bytes()) && !record.key.bucket.is_internal() {
+            for entry in record.object.entries.iter().filter(|entry| !entry.dot.actor.is_log()) {
+                self.plain.insert(entry.payload.clone());
+            }
+        }
+    }
+
+    fn acknowledged(&self) -> usize {
+        self.acknowledged
+    }
+}
+
 /// Reads every key on the healed cluster, first plainly and then through the log, which would
 /// decide a slot that is still pending. Then judges each key's history.
 pub(super) fn check_final_state(world: &mut World) {
@@ -333,7 +338,9 @@ pub(super) fn check_final_state(world: &mut World) {
     }
     for read in [Operation::plain_read, Operation::full_read] {
         world.clients.races.last_reads = keys.iter().copied().map(read).collect();
-        finish_last_reads(world);
+        if !finish_last_reads(world) {
+            return;
+        }
     }
     for (key, index, ended_us) in std::mem::take(&mut world.clients.races.pending) {
         let call = world.clients.races.calls.get_mut(&key).map(|calls| &mut calls[index]);
@@ -341,6 +348,7 @@ pub(super) fn check_final_state(world: &mut World) {
             world.truth.health.after_calm(ended_us, PENDING_US).unwrap_or(u64::MAX);
     }
     for key in keys {
+        world.env.books.check("K1");
         if let Err(text) =
             checker::check(world.clients.races.history(key), world.truth.health.clock_error_us)
         {
@@ -349,22 +357,12 @@ pub(super) fn check_final_state(world: &mut World) {
     }
 }
 
-fn finish_last_reads(world: &mut World) {
-    let end_us = world.env.now_us + FINAL_READ_US;
-    let is_busy = |races: &Races| races.racers.iter().any(|racer| racer.sent.is_some());
-    while !world.clients.races.last_reads.is_empty() || is_busy(&world.clients.races) {
-        if world.env.now_us >= end_us {
-            let text = format!("racers cannot read their keys: {}", world.hosts.states());
-            world.with_clients(|Clients { races, .. }, io| {
-                races.last_reads.clear();
-                races.end(io.env.now_us);
-                races.connections.clone().for_each(|client| io.hang_up(client));
-            });
-            return world.truth.violate("V1 a healed cluster serves reads", text);
-        }
-        world.with_clients(|clients, io| clients.races.advance_all(io));
-        world.run_until(world.env.now_us + POLL_US);
-    }
+fn finish_last_reads(world: &mut World) -> bool {
+    family::finish_reads(world, |Clients { races, .. }, io| {
+        races.advance_all(io);
+        let sent = races.racers.iter().find_map(|racer| Some(&racer.sent.as_ref()?.0));
+        sent.or(races.last_reads.last()).map(|read| read.key.name())
+    })
 }
 
 #[cfg(test)]

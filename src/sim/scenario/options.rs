@@ -269,7 +269,7 @@ impl Options {
         options.birth_trouble_us = every(500_000, 6_000_000);
         options.rot_every_us = every(1_000_000, 10_000_000);
         options.disk_error_every_us = every(3_000_000, 12_000_000);
-        options.astray_every_us = every(10_000_000, 60_000_000);
+        options.astray_every_us = every(5_000_000, 30_000_000);
         options.disk_full_every_us = every(3_000_000, 12_000_000);
         options.slow_disk_every_us = every(3_000_000, 12_000_000);
         options.bulks = [4, 8, 30][rng.random_range(0..3)];
@@ -303,7 +303,7 @@ impl Options {
         options.layout_every_us =
             if rng.random() { rng.random_range(1_000_000..=10_000_000) } else { 0 };
         options.operator_every_us = if rng.random_range(0..4_u8) == 0 {
-            rng.random_range(3_000_000..=20_000_000)
+            rng.random_range(2_000_000..=8_000_000)
         } else {
             0
         };

@@ -9,6 +9,8 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::Scenario;
 use super::options::Options;
+use crate::Network;
+use crate::oracle::liveness::SLOW_DISK_US;
 use crate::world::Place;
 
 /// Tells this random stream from the others of a seed.
@@ -43,7 +45,7 @@ pub impl Scenario {
         let mode = mode.unwrap_or(drawn);
         let is_conditional = (rng.random_ratio(1, 5) || is_conditional) && mode == Mode::Masterless;
         let mut options = Options::swarm_in(seed, mode, is_conditional);
-        if rng.random_ratio(1, 10) {
+        if rng.random_ratio(1, 8) {
             options = options.with_one_sick_node();
         }
         options.draw_features(&mut rng);
@@ -68,7 +70,7 @@ impl Options {
     /// has much to demand.
     fn with_one_sick_node(self) -> Self {
         let Self { nodes, shards, mut log, .. } = self;
-        (log.extras.probers, log.extras.sickness_every_us) = (2, 10_000_000);
+        (log.extras.probers, log.extras.sickness_every_us) = (2, 7_000_000);
         let segment_bytes = 16 * 1024;
         Self { nodes, shards, log, segment_bytes, ops_per_s: 30, ..Self::calm(self.seed) }
     }
@@ -87,10 +89,14 @@ impl Options {
         self.pipelines = sometimes(6, 2);
         self.log.transactions = sometimes(8, 2);
         self.search = sometimes(8, 1) > 0;
+        // Nothing is promised about time while every link or every disk is bad.
+        let mut network = Network::default();
+        network.faults.clone_from(&self.network);
+        let has_deadlines = network.is_reliable(0, None) && self.disk_us < SLOW_DISK_US;
         let extras = &mut self.log.extras;
         extras.racers = sometimes(4, 3);
         extras.subscribers = sometimes(8, 2);
-        extras.probers = sometimes(8, 1).max(extras.probers);
+        extras.probers = (sometimes(2, 1) * u8::from(has_deadlines)).max(extras.probers);
         if rng.random_ratio(1, 3) {
             extras.stop_every_us = rng.random_range(3_000_000..=15_000_000);
         }
@@ -148,7 +154,7 @@ pub impl Options {
             extras.site_cut_every_us = rng.random_range(4_000_000..=12_000_000);
         }
         if rng.random() {
-            extras.site_change_every_us = rng.random_range(6_000_000..=14_000_000);
+            extras.site_change_every_us = rng.random_range(4_000_000..=10_000_000);
         }
     }
 }

@@ -23,6 +23,7 @@ use serde::Deserialize;
 
 use super::searcher::has_index;
 use crate::clients::io::Io;
+use crate::oracle::converged::await_steady_values;
 use crate::oracle::{Reader, Witnessed};
 use crate::world::{Place, World};
 
@@ -227,11 +228,13 @@ fn check_terms(io: &mut Io<'_>, found: &Found) {
 
 /// Compares the searches of every node with one index over the final values.
 pub(crate) fn search_at_rest(world: &mut World) {
-    let is_rebuilding = world.hosts.iter().any(|host| host.is_rebuilding);
     let Some(client) = world.clients.json.iter().position(|it| it.searcher.is_some()) else {
         return;
     };
-    let Some(values) = final_values(world).filter(|_| !is_rebuilding) else { return };
+    let values = await_steady_values(world, true);
+    if values.len() > SEARCH_HITS_MAX {
+        return;
+    }
     let query = TextQuery { syntax: Syntax::Any, text: "w* w1* w2*".to_owned() };
     let statistics = scan(&values, &Task::Count(query.clone())).statistics;
     let text = Some((query.clone(), statistics));
@@ -249,6 +252,7 @@ pub(crate) fn search_at_rest(world: &mut World) {
         let fields =
             format!(r#""cmd":"SEARCH","mode":"any","query":"{}","limit":1000"#, query.text);
         let Some(found) = search_until_answered(world, client, place, &fields) else { return };
+        world.env.books.check("F1 F2 F3");
         let hits = found.hits.iter();
         let hits =
             hits.map(|hit| format!("{} {:.0}", hit.key.as_bytes().escape_ascii(), hit.score * 1e6));
@@ -313,22 +317,6 @@ fn page_at_rest(world: &mut World, (client, place): (usize, Place), values: &Val
             .truth
             .violate(F2, format!("n{} pages through {listed:?}, not {expected:?}", place + 1));
     }
-}
-
-/// What the default bucket holds at the end; `None` if that is unknown, or values still expire.
-fn final_values(world: &World) -> Option<Values> {
-    (world.env.options.pipelines == 0).then_some(())?;
-    let mut values = world.truth.final_values.clone();
-    if world.env.has_primary() {
-        for (key, siblings) in world.truth.ledger.siblings(0) {
-            if siblings.keys().any(|&dot| world.truth.ordered.expires(&key, dot)) {
-                return None;
-            }
-            values.insert(key, siblings.into_values().collect());
-        }
-    }
-    values.retain(|key, _| key.bucket == BucketId::default());
-    Some(values).filter(|values| values.len() <= SEARCH_HITS_MAX && !world.truth.history.has_ttls())
 }
 
 fn search_until_answered(

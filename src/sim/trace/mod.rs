@@ -67,13 +67,22 @@ pub struct Trace {
     kept: Option<Vec<TraceEvent>>,
     /// The cause of the next event.
     cause: Option<EventId>,
+    /// It is kept here because [`crate::Outcome`] cannot gain fields.
+    pub(crate) account: crate::Account,
 }
 
 impl Trace {
     /// An empty trace. With `keep`, it stores the events as well as their hash.
     pub fn new(keep: bool) -> Self {
         let kept = keep.then(Vec::new);
-        Self { hash: OFFSET, events: 0, marks: Vec::new(), kept, cause: None }
+        Self {
+            hash: OFFSET,
+            events: 0,
+            marks: Vec::new(),
+            kept,
+            cause: None,
+            account: crate::Account::default(),
+        }
     }
 
     /// Hashes and records one event. `text` is called only if events are kept.

@@ -20,6 +20,7 @@ use super::clients::io::Io;
 use super::resp::TIMEOUT_US;
 use super::resp::replies::{self, Reply};
 use super::world::{Env, Family, SimEvent, SimRng, World};
+use crate::clients::family::ClientFamily;
 use oracle::{COMMITS, Facts};
 use workload::{LAST_WRITES, Next, Operation};
 
@@ -78,27 +79,8 @@ impl Transactions {
         self.clients.iter().position(|client| client.connection == connection)
     }
 
-    /// Takes the bytes that a node writes to a connection, if one of these clients awaits them.
-    pub(crate) fn receive(&mut self, connection: usize, bytes: &[u8]) -> bool {
-        let sent = self.index_of(connection).and_then(|index| self.clients[index].sent.as_mut());
-        sent.map(|sent| sent.replies.extend(replies::parse(bytes))).is_some()
-    }
-
-    pub(crate) fn poll(&mut self, io: &mut Io<'_>, index: usize) {
-        if io.env.elapsed_us() >= io.env.options.duration_us {
-            // The outcome of what is under way stays unknown.
-            return self.hang_up(io, index);
-        }
-        if self.advance(io, index) {
-            let random = &mut self.clients[index].random;
-            let operation = Operation::draw(random, &mut self.facts, io.env.now_us);
-            self.send(io, index, operation, false);
-        }
-        io.env.schedule(POLL_US, SimEvent::Client { client: self.clients[index].connection });
-    }
-
     /// Looks at the replies of a client, and sends what follows them. Returns whether it is idle.
-    fn advance(&mut self, io: &mut Io<'_>, index: usize) -> bool {
+    fn take_replies(&mut self, io: &mut Io<'_>, index: usize) -> bool {
         let client = &mut self.clients[index];
         let (connection, Some(sent)) = (client.connection, client.sent.take()) else { return true };
         let is_answered = sent.replies.len() >= sent.expected;
@@ -144,9 +126,34 @@ impl Transactions {
         self.clients[index].sent = None;
         io.hang_up(self.clients[index].connection);
     }
+}
+
+impl ClientFamily for Transactions {
+    fn connections(&self) -> Range<usize> {
+        self.clients.first().map_or(0..0, |it| it.connection..it.connection + self.clients.len())
+    }
+
+    fn advance(&mut self, io: &mut Io<'_>, index: usize) {
+        if io.env.elapsed_us() >= io.env.options.duration_us {
+            // The outcome of what is under way stays unknown.
+            return self.hang_up(io, index);
+        }
+        if self.take_replies(io, index) {
+            let random = &mut self.clients[index].random;
+            let operation = Operation::draw(random, &mut self.facts, io.env.now_us);
+            self.send(io, index, operation, false);
+        }
+        io.env.schedule(POLL_US, SimEvent::Client { client: self.clients[index].connection });
+    }
+
+    /// Takes the bytes that a node writes to a connection, if one of these clients awaits them.
+    fn receive(&mut self, _io: &mut Io<'_>, connection: usize, bytes: &[u8]) -> bool {
+        let sent = self.index_of(connection).and_then(|index| self.clients[index].sent.as_mut());
+        sent.map(|sent| sent.replies.extend(replies::parse(bytes))).is_some()
+    }
 
     /// Writes whose clients were told that they took effect.
-    pub(crate) fn acknowledged(&self) -> usize {
+    fn acknowledged(&self) -> usize {
         self.facts.acknowledged()
     }
 }
@@ -156,6 +163,7 @@ pub(crate) fn check_final_state(world: &mut World) {
     if world.clients.transactions.clients.is_empty() {
         return;
     }
+    world.env.books.check("M1 M2 M3 M4 M5 M6 M7 M8");
     uploads::check(world);
     // The final reads of other keys use every connection, and one may still be under way here.
     let connection = world.clients.transactions.clients[0].connection;
@@ -165,7 +173,7 @@ pub(crate) fn check_final_state(world: &mut World) {
         Operation::last_reads(&world.clients.transactions.facts);
     let end_us = world.env.now_us + FINAL_READ_US;
     while world.env.now_us < end_us {
-        if world.with_clients(|all, io| all.transactions.advance(io, 0)) {
+        if world.with_clients(|all, io| all.transactions.take_replies(io, 0)) {
             let Some(read) = world.clients.transactions.last_reads.last().cloned() else { break };
             world.with_clients(|all, io| all.transactions.send(io, 0, read, false));
         }
@@ -188,7 +196,7 @@ fn check_commit(world: &mut World, kind: usize) {
         (world.clients.transactions.acknowledged(), world.env.now_us + FINAL_READ_US);
     let mut last = None;
     while world.env.now_us < end_us {
-        if world.with_clients(|all, io| all.transactions.advance(io, 0)) {
+        if world.with_clients(|all, io| all.transactions.take_replies(io, 0)) {
             if world.clients.transactions.acknowledged() > before {
                 return;
             }

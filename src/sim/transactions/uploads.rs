@@ -14,6 +14,7 @@ use rand::RngExt as _;
 use serde_json::{Value, json};
 
 use super::FINAL_READ_US;
+use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::world::clock::UNIX_MS_START;
 use crate::world::{Family, POLL_US, World};
@@ -79,38 +80,6 @@ impl Uploads {
     pub(crate) fn new(connections: Range<usize>) -> Self {
         let link = |client| Link { client, sent_us: None, received: Vec::new() };
         Self { links: connections.map(link).collect(), ..Self::default() }
-    }
-
-    /// Takes the bytes that a node writes to a connection, if it is one of these.
-    pub(crate) fn receive(&mut self, client: usize, bytes: &[u8]) -> bool {
-        let link = self.links.iter_mut().find(|link| link.client == client);
-        link.map(|link| link.received.extend(bytes)).is_some()
-    }
-
-    /// Looks at the replies, and sends what follows them.
-    pub(crate) fn tick(&mut self, io: &mut Io<'_>) {
-        if self.links.is_empty() {
-            return;
-        }
-        if let Some(reply) = self.links[0].poll(io) {
-            self.on_stored(io, &reply);
-        }
-        if let Some(reply) = self.links[1].poll(io) {
-            self.on_read(io, &reply);
-        }
-        if self.links[0].sent_us.is_none() {
-            self.send_part(io);
-        }
-        if self.read.is_none() && std::mem::take(&mut self.wants_read) {
-            self.read = Some(Read { oldest: self.settled, ..Read::default() });
-        }
-        if let Some(read) = self.read.as_ref().filter(|_| self.links[1].sent_us.is_none()) {
-            let mut request = json!({"cmd": "GET_PART"});
-            if let Some(cursor) = &read.cursor {
-                request["cursor"] = json!(cursor);
-            }
-            self.links[1].send(io, request);
-        }
     }
 
     fn send_part(&mut self, io: &mut Io<'_>) {
@@ -197,6 +166,44 @@ impl Uploads {
     fn may_show(&self, generation: u64, oldest: u64) -> bool {
         let is_known = generation == 0 || self.acknowledged.contains(&generation);
         is_known && generation >= oldest || self.unknown.contains(&generation)
+    }
+}
+
+impl ClientFamily for Uploads {
+    fn connections(&self) -> Range<usize> {
+        self.links.first().map_or(0..0, |it| it.client..it.client + self.links.len())
+    }
+
+    /// Looks at the replies, and sends what follows them.
+    fn tick(&mut self, io: &mut Io<'_>) {
+        if self.links.is_empty() {
+            return;
+        }
+        if let Some(reply) = self.links[0].poll(io) {
+            self.on_stored(io, &reply);
+        }
+        if let Some(reply) = self.links[1].poll(io) {
+            self.on_read(io, &reply);
+        }
+        if self.links[0].sent_us.is_none() {
+            self.send_part(io);
+        }
+        if self.read.is_none() && std::mem::take(&mut self.wants_read) {
+            self.read = Some(Read { oldest: self.settled, ..Read::default() });
+        }
+        if let Some(read) = self.read.as_ref().filter(|_| self.links[1].sent_us.is_none()) {
+            let mut request = json!({"cmd": "GET_PART"});
+            if let Some(cursor) = &read.cursor {
+                request["cursor"] = json!(cursor);
+            }
+            self.links[1].send(io, request);
+        }
+    }
+
+    /// Takes the bytes that a node writes to a connection, if it is one of these.
+    fn receive(&mut self, _io: &mut Io<'_>, client: usize, bytes: &[u8]) -> bool {
+        let link = self.links.iter_mut().find(|link| link.client == client);
+        link.map(|link| link.received.extend(bytes)).is_some()
     }
 }
 

@@ -9,7 +9,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::disk::{SECTOR_BYTES, WriteTarget};
 use super::{Env, Family, Hosts, Place};
-use crate::faults::BadWrite;
+use crate::faults::{BadWrite, DiskFault, Fault};
 use crate::oracle::GroundTruth;
 
 /// The effect of an operation on a disk's files, as the ledger sees it.
@@ -72,6 +72,11 @@ impl Disks<'_> {
         let is_copy = self.hosts[place].original.is_some();
         let change = if is_copy { Change::Nothing } else { Change::of(&op) };
         let result = self.hosts[place].disk.perform(op, rng);
+        if matches!(result, Err(DiskError::Failed(_)))
+            && std::mem::take(&mut self.hosts[place].disk_faults.is_error_armed)
+        {
+            self.env.books.inject("disk_error", true);
+        }
         let disk = &self.hosts[place].disk;
         match change {
             Change::Gone(file) => {
@@ -127,6 +132,7 @@ impl Disks<'_> {
         self.truth.ledger.note_false_ack(place, &events);
         self.truth.history.note_lost(place, events);
         self.env.tally.writes_astray += 1;
+        self.env.books.inject(Fault::Disk(place, DiskFault::Astray(astray)).word(), true);
         self.env.trace.note(self.env.now_us, Some(place), "astray", &offset.to_le_bytes(), || {
             format!("a write of {length} bytes to {file} at {offset}: {instead:?}")
         });

@@ -9,6 +9,7 @@ use super::event_queue::EventQueue;
 use super::network::Network;
 use super::{Family, Place, SimEvent, SimRng, Tally};
 use crate::Options;
+use crate::account::Bookkeeper;
 use crate::scenario::Step;
 use crate::trace::payload::{Details, Facts};
 use crate::trace::{EventId, Lane, Trace};
@@ -25,6 +26,7 @@ pub(crate) struct Env {
     pub(crate) network: Network,
     pub(crate) trace: Trace,
     pub(crate) tally: Tally,
+    pub(crate) books: Bookkeeper,
     /// All faults and requests so far, as steps that replay them.
     pub(crate) recorded: Vec<Step>,
 }
@@ -43,6 +45,7 @@ impl Env {
             network,
             trace: Trace::new(keep_trace),
             tally: Tally::default(),
+            books: Bookkeeper::default(),
             recorded: Vec::new(),
         }
     }

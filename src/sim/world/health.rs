@@ -20,8 +20,10 @@ pub(crate) enum Condition {
     /// It is dead, paused or stopping, its disk is full or stuck, or its memory is full. A healthy
     /// majority must get by without it.
     Sick,
-    /// Anything else is wrong, such as slowness, corruption or lost messages. Nothing is promised
-    /// about time then.
+    /// It is slow, or may have corrupt records. The same holds, but single requests may fail.
+    Unsound,
+    /// Anything else is wrong, such as its clock or lost messages. Nothing is promised about time
+    /// then.
     Degraded,
 }
 
@@ -51,7 +53,9 @@ impl Health {
     }
 
     pub(crate) fn is_degraded(&self) -> bool {
-        self.nodes.iter().any(|(_, condition)| *condition == Condition::Degraded)
+        self.nodes
+            .iter()
+            .any(|(_, condition)| matches!(condition, Condition::Degraded | Condition::Unsound))
     }
 
     /// Whether all nodes have been healthy from this time until the last sample.
@@ -112,19 +116,20 @@ impl GroundTruth {
         let clock_error_ms = host.clock.unix_ms(now_us).abs_diff(UNIX_MS_START + now_us / 1_000);
         let is_degraded = env.options.disk_us >= SLOW_DISK_US
             || self.ring.newest.as_ref().is_none_or(|layout| layout.is_changing())
-            || self.budget.damaged.contains(&place)
-            || host.disk.misreads > 0
-            || host.is_rebuilding
             || host.original.is_some()
+            || clock_error_ms > CLOCK_ERROR_MS_MAX;
+        let is_unsound = self.budget.damaged.contains(&place)
+            || host.disk.misreads > 0
             || host.slow.0 > now_us
             || disk_faults.settled_us(now_us) > now_us.max(disk_faults.stuck_until_us)
-            || clock_error_ms > CLOCK_ERROR_MS_MAX;
+            || host.is_rebuilding();
         let view = process.filter(|it| !it.is_impaired()).and_then(Process::view);
         let is_sick = view.is_none_or(|view| view.layout.is_none() || view.actor.is_none())
             || host.paused_until_us.max(disk_faults.stuck_until_us) > now_us
             || disk_faults.full_until_us > now_us;
         match (is_degraded, is_sick) {
             (true, _) => Condition::Degraded,
+            (false, _) if is_unsound => Condition::Unsound,
             (false, true) => Condition::Sick,
             (false, false) => Condition::Healthy,
         }

@@ -9,7 +9,7 @@ use peerage_core::causality::{Actor, NodeId};
 use peerage_core::cluster::message::Extent;
 use peerage_core::cluster::{self, Layout, Settings, View};
 use peerage_core::config::{Config, Durability};
-use peerage_core::hash::BucketId;
+use peerage_core::hash::{BucketId, PartitionId};
 use peerage_core::shard::SyncConfig;
 use peerage_core::store::{DiskOp, IoId, LogConfig};
 use peerage_core::time::{Mono, Now};
@@ -73,8 +73,6 @@ pub(crate) struct Host {
     pub(crate) wakes_at: Option<u64>,
     /// Whether the liveness check keeps the node down.
     pub(crate) is_kept_down: bool,
-    /// Whether the process has lost unidentified data, and so does not count towards read quorums.
-    pub(crate) is_rebuilding: bool,
     /// Why the last process stopped itself.
     pub(crate) ended: Option<String>,
 }
@@ -198,7 +196,6 @@ impl Host {
             turns: Shards::default(),
             wakes_at: None,
             is_kept_down: false,
-            is_rebuilding: false,
             ended: None,
         }
     }
@@ -209,6 +206,15 @@ impl Host {
 
     pub(crate) fn layout(&self) -> Option<&Arc<Layout>> {
         self.view()?.layout.as_ref()
+    }
+
+    /// Whether it has a replica that does not count towards reads yet.
+    pub(crate) fn is_rebuilding(&self) -> bool {
+        let (Some(process), Some(layout)) = (&self.process, self.layout()) else { return false };
+        let mut ids = (0..layout.partitions).map(PartitionId);
+        ids.any(|id| {
+            process.ready_replica(id).is_none() && layout.replica_set(id).contains(&self.node)
+        })
     }
 
     pub(crate) fn has_bucket(&self, name: &str) -> bool {

@@ -118,6 +118,7 @@ impl Links {
             // The last copy takes the original buffer.
             let mut bytes = if left == 0 { std::mem::take(&mut bytes) } else { bytes.clone() };
             if copy.cut_short {
+                env.books.inject("cut_short", true);
                 // The rest never arrives, so the receiver drops the connection.
                 bytes.truncate(bytes.len() / 2);
             }

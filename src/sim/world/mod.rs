@@ -34,6 +34,8 @@ use super::oracle::{Fate, GroundTruth, Layouts, Promises, quorums, recovery};
 use super::scenario::{Operation, Scenario};
 use super::trace::payload::{Details, Facts};
 use super::trace::{Lane, payload};
+use crate::faults::Planned;
+use crate::oracle::catch_up::{self, CatchUp};
 pub(super) use disk::SimDisk;
 use disk_events::Disks;
 pub(super) use env::Env;
@@ -70,6 +72,8 @@ pub struct World {
     pub(super) promises: Promises,
     /// The layouts that nodes have agreed on.
     pub(super) layouts: Layouts,
+    /// The node that has just started, until it has caught up or something else happens.
+    pub(super) catch_up: Option<CatchUp>,
     /// If set, the run stops as soon as this invariant is violated.
     pub(super) wanted: Option<&'static str>,
     /// Number of violations already in the trace.
@@ -184,6 +188,8 @@ pub(super) enum SimEvent {
     Timeout { client: usize, operation: u64 },
     /// A fault, or the recovery from one.
     Fault(Fault),
+    /// A fault of the plan, which the account of the run counts.
+    Planned(Box<Planned>),
     /// A scripted client request.
     Ask(Box<Operation>),
 }
@@ -209,6 +215,7 @@ impl World {
             puts: WriteObserver::default(),
             promises: Promises::default(),
             layouts: Layouts::default(),
+            catch_up: None,
             wanted: None,
             violations_noted: 0,
             effects: Vec::new(),
@@ -287,6 +294,7 @@ impl World {
             | SimEvent::Client { .. }
             | SimEvent::Timeout { .. }
             | SimEvent::Fault(_)
+            | SimEvent::Planned(_)
             | SimEvent::Ask(_) => return None,
         };
         let needs_disk = matches!(event, SimEvent::Disk { .. } | SimEvent::Read { .. });
@@ -314,6 +322,7 @@ impl World {
                 if self.hosts.is_alive(place, pid) && self.hosts[place].wakes_at == Some(due_us) {
                     self.hosts[place].wakes_at = None;
                     self.with(place, Process::on_wake);
+                    catch_up::check(self, place);
                 }
             }
             // What a host sent as another node belongs to no link of the present one.
@@ -364,7 +373,8 @@ impl World {
             SimEvent::Timeout { client, operation } => {
                 self.with_clients(|clients, io| clients.json[client].on_timeout(io, operation));
             }
-            SimEvent::Fault(fault) => self.on_fault(fault),
+            SimEvent::Fault(fault) => _ = self.on_fault(fault),
+            SimEvent::Planned(planned) => self.on_planned(planned),
             SimEvent::Ask(operation) => self.with_clients(|all, io| all.submit(io, *operation)),
         }
     }
@@ -447,11 +457,7 @@ impl World {
             Effect::Answer(client, bytes) => self.answer(place, client, bytes),
             Effect::Dial(addrs) => self.links.set_dials(&mut self.env, (place, pid), addrs),
             Effect::Put(shard, seq, batch) => {
-                for record in &batch.records {
-                    self.clients.races.observe(record);
-                    self.clients.mergers.observe(record);
-                    self.clients.cachers.observe(record);
-                }
+                self.clients.observe(&batch.records, self.env.now_us);
                 let put = (place, pid, shard, seq);
                 self.puts.on_put(&mut self.env, &self.hosts, &mut self.truth, put, &batch);
             }
@@ -459,7 +465,6 @@ impl World {
                 self.puts.on_durable(&mut self.env, &mut self.truth, (place, pid, shard, seq));
             }
             Effect::Recovered(damage, clocks) => {
-                self.hosts[place].is_rebuilding = damage.unnamed || !damage.partitions.is_empty();
                 self.puts.on_recovered(&mut self.truth, (place, pid), &damage, &clocks);
                 recovery::check_replay(&mut self.truth, &self.hosts, place, &damage, &clocks);
                 if !damage.is_none() {
@@ -579,6 +584,7 @@ impl World {
                 let _ = self.disks().perform(place, op, &mut rng);
             }
         }
+        self.catch_up = None;
         self.truth.ledger.forget_memory(place);
         self.links.close_all(&mut self.env, (place, pid));
         self.env.note(place, "stop", &[]);

@@ -21,7 +21,7 @@ use peerage_core::shard::{
     Batch, HintBytes, Input, Message, Seq, Shard, ShardConfig, ShardId, SyncConfig, Ticket,
 };
 use peerage_core::store::{
-    Damage, DiskDone, DiskError, DiskOp, Event, IoId, LogConfig, ReadId, ReadRequest,
+    CorruptionExt, Damage, DiskDone, DiskError, DiskOp, Event, IoId, LogConfig, ReadId, ReadRequest,
 };
 use peerage_core::time::{Mono, Now};
 use peerage_core::turn::{HeldBack, Turn, Worker};
@@ -583,6 +583,8 @@ impl Process {
                 hint_bytes: HintBytes(setup.config.hint_bytes_max),
             };
             let mut shard = Shard::new(config);
+            shard.set_loss_fingerprint(found.damage.fingerprint());
+            shard.set_segment_bytes(setup.log.segment_bytes);
             shard.set_page_bytes(setup.page_bytes);
             if setup.has_keyspace_events {
                 shard.set_keyspace_events("KEA".parse().expect("these letters are valid"));

@@ -6,9 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use peerage_core::cluster::ring::Stage;
-use peerage_core::cluster::{Layout, LayoutRingExt};
-use peerage_core::hash::PartitionId;
+use peerage_core::cluster::Layout;
 
 use crate::oracle::GroundTruth;
 use crate::world::{Hosts, Place};
@@ -24,16 +22,10 @@ pub(crate) struct Layouts {
 impl Layouts {
     /// Compares the nodes' current layouts with each other and with earlier ones.
     pub(crate) fn sample(&mut self, hosts: &Hosts, truth: &mut GroundTruth) {
-        let known = self.by_epoch.len();
         for (place, host) in hosts.iter().enumerate() {
             if let Some(text) = host.layout().and_then(|layout| self.broken(place, layout)) {
                 truth.violate("P2 each epoch has one layout", text);
             }
-        }
-        if let Some(newest) = self.by_epoch.values().last().filter(|_| self.by_epoch.len() > known)
-        {
-            let former = self.by_epoch.values().flat_map(|it| leaving_replicas(it, newest, hosts));
-            truth.history.transient = incomplete_replicas(newest, hosts).chain(former).collect();
         }
     }
 
@@ -60,34 +52,6 @@ impl Layouts {
         let lost = layout.buckets.by_name().into_keys().find(|name| !names.contains_key(name));
         lost.map(|name| format!("layout {} has lost the bucket {name}", newest.epoch))
     }
-}
-
-/// The replicas that are gaining a partition and do not serve it yet.
-fn incomplete_replicas(
-    layout: &Layout,
-    hosts: &Hosts,
-) -> impl Iterator<Item = (Place, PartitionId)> {
-    let partitions =
-        (0..layout.partitions).map(PartitionId).filter(|_| layout.stage() == Some(Stage::Joint));
-    partitions.flat_map(move |id| {
-        let target = layout.joint_replica_set(id).unwrap_or_default().iter();
-        let gaining = target.filter(move |node| !layout.replica_set(id).contains(node));
-        gaining.filter_map(move |node| Some((*hosts.places.get(node)?, id)))
-    })
-}
-
-/// The replicas of an `earlier` layout that have lost a partition, or are about to.
-fn leaving_replicas(
-    earlier: &Layout,
-    newest: &Layout,
-    hosts: &Hosts,
-) -> impl Iterator<Item = (Place, PartitionId)> {
-    (0..newest.partitions).map(PartitionId).flat_map(move |id| {
-        let joint = newest.joint_replica_set(id).filter(|_| newest.stage() == Some(Stage::Joint));
-        let target = joint.unwrap_or_else(|| newest.replica_set(id));
-        let leaving = earlier.holders(id).into_iter().filter(move |node| !target.contains(node));
-        leaving.filter_map(move |node| Some((*hosts.places.get(&node)?, id)))
-    })
 }
 
 #[cfg(test)]

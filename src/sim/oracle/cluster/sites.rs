@@ -44,6 +44,7 @@ pub(crate) fn check_cut_off_sites(world: &mut World) {
     for (site, places) in groups.iter().enumerate() {
         let mut requests = requests(&world.truth);
         requests.retain(|it| it.keys().into_iter().all(|key| has_majority(world, site, key)));
+        world.env.books.check("V3");
         liveness::require_replies(world, places, requests, (Consistency::Local, SITE_IS_LIVE));
     }
     world.env.network.heal();
@@ -69,6 +70,6 @@ fn has_majority(world: &World, site: usize, key: &Key) -> bool {
     let replicas = in_site(&truth.sites, layout, layout.replica_set(truth.partition(key)), site);
     let places = replicas.iter().filter_map(|node| hosts.places.get(node));
     let whole =
-        places.filter(|&it| !hosts[*it].is_rebuilding && !truth.budget.damaged.contains(it));
+        places.filter(|&it| !hosts[*it].is_rebuilding() && !truth.budget.damaged.contains(it));
     whole.count() > replicas.len() / 2
 }

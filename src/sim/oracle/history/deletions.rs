@@ -9,7 +9,7 @@
 //! documented there, excuses a value that was attempted twice; such keys are counted.
 
 use bytes::Bytes;
-use peerage_core::causality::{Dot, Entry, Object};
+use peerage_core::causality::{ActorExt, Dot, Entry, Object};
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::limits::RETRY_MARKERS_MAX;
 
@@ -18,8 +18,7 @@ use super::{Claim, Dots, Facts, History, Read};
 const GONE: &str = "T2 deleted values stay deleted";
 
 impl History {
-    /// Checks a quorum read for deleted values. Skipped after any data loss, which may have
-    /// included the delete.
+    /// Checks a quorum read for deleted values.
     pub(super) fn check_deletions(
         &mut self,
         partition: PartitionId,
@@ -27,8 +26,7 @@ impl History {
         values: &[Bytes],
         reader: Read,
     ) {
-        let is_sound = self.forgetful.is_empty() && self.unstored.is_empty();
-        let Some(facts) = self.keys.get(key).filter(|_| is_sound) else {
+        let Some(facts) = self.keys.get(key) else {
             return;
         };
         let deletions = facts.deletes.iter().filter_map(|id| self.writes.get(id));
@@ -39,7 +37,8 @@ impl History {
             values.iter().find(is_back)
         });
         let is_retried = |value| facts.by_value.get(value).is_some_and(|tries| tries.len() > 1);
-        if facts.was_crowded && back.is_some_and(is_retried) {
+        if back.is_some_and(|value| facts.was_crowded && is_retried(value) || self.has_losses(key))
+        {
             self.excused.insert(key.clone());
         } else if let Some(value) = back {
             let text = format!("{} was returned after it had been deleted", value.escape_ascii());
@@ -72,7 +71,38 @@ impl History {
         let is_marked =
             |one: &&Dot| facts.entries.get(one).is_some_and(|it| facts.notes.deletes(it));
         let mut taken = retried.filter(is_named).flatten().filter(is_marked);
-        facts.deleted.contains(&dot) || taken.any(knows)
+        facts.deleted.contains(&dot)
+            || taken.any(knows)
+            || self.replaced_attempts(partition, facts).any(knows)
+    }
+
+    /// The attempts of retried writes of which another attempt has expired, or was replaced by a
+    /// write that outranks them. They go with it, and so does what they had replaced.
+    fn replaced_attempts<'a>(
+        &'a self,
+        partition: PartitionId,
+        facts: &'a Facts,
+    ) -> impl Iterator<Item = &'a Dot> {
+        let retried = facts.by_value.values().filter(|tries| tries.len() > 1);
+        retried.flat_map(move |tries| {
+            let is_replaced = move |dot: &&Dot| {
+                let Some(own) = facts.entries.get(dot) else { return false };
+                let is_successor = |other: &Entry| {
+                    let past = self.events.get(&(partition, other.dot)).map(|it| &it.past);
+                    (other.hlc >= own.hlc
+                        || other.dot.actor.is_log()
+                        || other.payload == own.payload)
+                        && (other.rid != own.rid || other.dot.actor.is_log())
+                        && past.is_some_and(|past| {
+                            tries.iter().any(|it| it != *dot && past.contains(it))
+                        })
+                };
+                own.name().is_some_and(|name| facts.notes.get(name) != 0)
+                    && (tries.iter().any(|it| facts.deleted.contains(it))
+                        || facts.entries.values().any(is_successor))
+            };
+            tries.iter().filter(is_replaced)
+        })
     }
 
     /// Whether a read had to see a value, and the value was not written again since.

@@ -116,8 +116,6 @@ pub struct History {
     unstored: BTreeSet<Event>,
     /// Nodes that have lost records, and possibly request ids with them.
     forgetful: BTreeSet<Place>,
-    /// The replicas that a ring change is still filling or takes away, by the newest layout.
-    pub(super) transient: BTreeSet<(Place, PartitionId)>,
     /// Keys whose violations are due only to such undetectable loss.
     excused: BTreeSet<Key>,
     /// Events that have yet to expire, by expiry time.
@@ -383,30 +381,27 @@ impl History {
     }
 
     /// Records that a node found corruption, so its knowledge of superseded events is unreliable.
-    /// So is that of nodes with earlier corruption, and of replicas that a ring change is still
-    /// filling: what they learn during a rebuild is lost on restart. A replica that leaves hands
-    /// over events by their dots, so it does not notice that the others lack an event's past.
+    /// So is that of nodes with earlier corruption.
     pub fn forgot(&mut self, place: Place) {
         self.forgetful.insert(place);
-        for (&(partition, _), event) in &mut self.events {
+        for event in self.events.values_mut() {
             event.copied.remove(&place);
             if event.holders.remove(&place) {
                 event.past_is_disputed = true;
-                event.past_is_forgotten |= event.holders.iter().all(|&holder| {
-                    self.forgetful.contains(&holder)
-                        || self.transient.contains(&(holder, partition))
-                });
+                event.past_is_forgotten |= event.holders.is_subset(&self.forgetful);
             }
         }
     }
 
-    /// Records that a node was removed, so it cannot make up for what others forget later. The
-    /// removal excuses nothing by itself: an event that only this node held stays known, because
-    /// the node had to hand it over.
-    pub(crate) fn retire(&mut self, place: Place) {
-        for event in self.events.values_mut().filter(|event| event.holders.len() > 1) {
-            event.holders.remove(&place);
-        }
+    /// Whether a fault has destroyed an event of a key, or all knowledge of what one replaced.
+    pub(crate) fn has_losses(&self, key: &Key) -> bool {
+        let Some((facts, home)) = self.keys.get(key).and_then(|it| Some((it, it.home?))) else {
+            return false;
+        };
+        facts.dots.iter().any(|&dot| {
+            self.is_lost((home, dot))
+                || self.events.get(&(home, dot)).is_some_and(|it| it.past_is_forgotten)
+        })
     }
 
     /// The events that a write produced.

@@ -6,8 +6,7 @@ use peerage_core::hash::Key;
 use super::{History, Minted};
 
 impl History {
-    /// Whether a key has two concurrent versions of which the later one may be hidden or may
-    /// return: both are attempts of one write, or the later one has the lower timestamp.
+    /// Whether a key has two concurrent versions of which the later one has the lower timestamp.
     pub(crate) fn has_race(&self, key: &Key) -> bool {
         let Some(facts) = self.keys.get(key) else { return false };
         let event = |dot: &Dot| Some((*dot, self.events.get(&(facts.home?, *dot))?));
@@ -19,7 +18,8 @@ impl History {
                     && earlier.at_us <= later.at_us
                     && !later.past.contains(&first)
                     && !earlier.past.contains(&second)
-                    && (earlier.value == later.value || rank(second) < rank(first))
+                    && earlier.value != later.value
+                    && rank(second) < rank(first)
             })
         })
     }

@@ -72,7 +72,9 @@ impl History {
         // A write that came after the session last saw the value removed told the session nothing.
         let is_disputed = |dot: &Dot| {
             let mut events = who_know(dot).into_iter();
-            events.all(|event| event.past_is_disputed || event.at_us > witnessed.gone[dot])
+            let mut all = facts.dots.iter().filter_map(event);
+            all.any(|event| event.past_is_disputed && event.may_know(*dot))
+                && events.all(|event| event.past_is_disputed || event.at_us > witnessed.gone[dot])
         };
         let back = shown.iter().filter(is_back);
         let back =

@@ -126,42 +126,6 @@ fn later_writes_do_not_inherit_a_past_lost_to_corruption() {
     }
 }
 
-/// The only complete replica with a value loses its data, while another is still being filled.
-#[test]
-fn a_replica_that_is_being_filled_passes_on_no_causal_past() {
-    for (partition, is_excused) in [(HOME, true), (PartitionId(HOME.0 + 1), false)] {
-        let (mut history, key) = two_writes(&[dot(1, 1)], Claim::Known);
-        history.transient.insert((1, partition));
-        history.stored(1, HOME, dot(2, 1));
-        history.forgot(0);
-        history.settled(HOME, &key, &[value(1), value(2)]);
-        assert_eq!(found(&history).is_empty(), is_excused);
-    }
-}
-
-/// A value is on two nodes. One is removed, and then the other forgets what the value superseded.
-/// Neither of these is an excuse alone, nor is the removal of both nodes.
-#[test]
-fn a_removed_node_passes_on_no_causal_past() {
-    for (removed, forgot, is_excused) in [
-        (vec![1], true, true),
-        (vec![1], false, false),
-        (vec![], true, false),
-        (vec![1, 0], false, false),
-    ] {
-        let (mut history, key) = two_writes(&[dot(1, 1)], Claim::Known);
-        history.stored(1, HOME, dot(2, 1));
-        for place in removed {
-            history.retire(place);
-        }
-        if forgot {
-            history.forgot(0);
-        }
-        history.settled(HOME, &key, &[value(1), value(2)]);
-        assert_eq!(found(&history).is_empty(), is_excused);
-    }
-}
-
 /// A value is on two nodes, one of which received it during a rebuild. Both restart and forget what
 /// it superseded, which the other nodes still hold.
 #[test]

@@ -1,0 +1,65 @@
+//! Prints what runs have checked, injected and excused.
+
+use std::fmt::Write as _;
+
+use peerage_sim::Account;
+use serde_json::{Value, json};
+
+/// Tables of invariants, faults and exemptions, for the summary of many seeds.
+pub(super) fn tables(account: &Account) -> String {
+    let mut rows = vec![format!("  {:>8} {:>8}  invariants", "checked", "skipped")];
+    let mut groups: Vec<(_, Vec<&str>)> = Vec::new();
+    for (&id, checks) in &account.invariants {
+        match groups.iter_mut().find(|(other, _)| *other == checks) {
+            Some((_, ids)) => ids.push(id),
+            None => groups.push((checks, vec![id])),
+        }
+    }
+    rows.extend(
+        groups
+            .iter()
+            .map(|(it, ids)| format!("  {:8} {:8}  {}", it.checked, it.skipped, ids.join(" "))),
+    );
+    if !account.faults.is_empty() {
+        rows.push(format!("\n  {:>8} {:>8} {:>8}  fault", "planned", "injected", "in runs"));
+    }
+    rows.extend(
+        account.faults.iter().map(|(name, it)| {
+            format!("  {:8} {:8} {:8}  {name}", it.planned, it.injected, it.runs)
+        }),
+    );
+    if !account.exemptions.is_empty() {
+        rows.push(format!("\n  {:>8}  exemption", "in runs"));
+    }
+    rows.extend(account.exemptions.iter().map(|(reason, runs)| format!("  {runs:8}  {reason}")));
+    format!("\n{}\n{}", rows.join("\n"), missed_faults(account))
+}
+
+/// What one run has left out; empty if it has left out nothing.
+pub(super) fn gaps(account: &Account) -> String {
+    let skipped = account.invariants.iter().filter(|(_, it)| it.skipped > 0).map(|(id, _)| *id);
+    let excused = account.exemptions.keys().copied();
+    let mut text = missed_faults(account);
+    for (name, items, separator) in
+        [("not checked", skipped.collect::<Vec<_>>(), " "), ("excused", excused.collect(), "; ")]
+    {
+        if !items.is_empty() {
+            writeln!(text, "  {name}: {}", items.join(separator))
+                .expect("writing to a String cannot fail");
+        }
+    }
+    text
+}
+
+fn missed_faults(account: &Account) -> String {
+    let missed: Vec<_> =
+        account.missed_faults().map(|(name, count)| format!("{name} {count}")).collect();
+    if missed.is_empty() {
+        return String::new();
+    }
+    format!("  scripted faults that were not injected: {}\n", missed.join(", "))
+}
+
+pub(super) fn json(account: &Account) -> Value {
+    json!({ "invariants": account.invariants, "faults": account.faults, "exemptions": account.exemptions })
+}

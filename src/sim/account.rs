@@ -1,0 +1,164 @@
+//! What a run really did: the invariants that it checked, the faults that it injected, and what it
+//! excused. "No violation" means little without that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{Outcome, World};
+
+/// Reasons for exemptions that several oracles share.
+pub(crate) const LOST_WRITE: &str = "a disk lost a write unnoticed, or its only copy";
+pub(crate) const INVERTED_TIMESTAMPS: &str = "a later write got an earlier timestamp";
+
+/// The account of one run, or the sum of many.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Account {
+    /// By the id of the invariant. A run that lacks an invariant's feature does not count for it.
+    pub invariants: BTreeMap<&'static str, Checks>,
+    /// By the name of the fault.
+    pub faults: BTreeMap<&'static str, Injections>,
+    /// The number of runs in which an oracle excused something, by the reason.
+    pub exemptions: BTreeMap<&'static str, u64>,
+}
+
+/// Numbers of runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct Checks {
+    pub checked: u64,
+    pub skipped: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct Injections {
+    pub planned: u64,
+    pub injected: u64,
+    /// The runs that injected at least one.
+    pub runs: u64,
+    /// The steps of the scenario itself that were not injected.
+    pub scripted_missed: u64,
+}
+
+/// Keeps the account while a run goes on.
+#[derive(Debug, Default)]
+pub(crate) struct Bookkeeper {
+    account: Account,
+    /// The invariants whose checks have run, among those that say so themselves.
+    checked: BTreeSet<&'static str>,
+    skipped: BTreeSet<&'static str>,
+}
+
+#[easy_ext::ext(OutcomeExt)]
+pub impl Outcome {
+    fn account(&self) -> &Account {
+        &self.trace.account
+    }
+}
+
+impl Account {
+    pub fn add(&mut self, other: &Self) {
+        for (id, checks) in &other.invariants {
+            let sum = self.invariants.entry(id).or_default();
+            sum.checked += checks.checked;
+            sum.skipped += checks.skipped;
+        }
+        for (name, faults) in &other.faults {
+            let sum = self.faults.entry(name).or_default();
+            sum.planned += faults.planned;
+            sum.injected += faults.injected;
+            sum.runs += faults.runs;
+            sum.scripted_missed += faults.scripted_missed;
+        }
+        for (reason, runs) in &other.exemptions {
+            *self.exemptions.entry(reason).or_default() += runs;
+        }
+    }
+
+    /// Each kind of scripted fault that was not injected, and how often.
+    pub fn missed_faults(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        self.faults.iter().map(|(name, it)| (*name, it.scripted_missed)).filter(|it| it.1 > 0)
+    }
+}
+
+impl Bookkeeper {
+    pub(crate) fn plan(&mut self, fault: &'static str, is_scripted: bool) {
+        let faults = self.account.faults.entry(fault).or_default();
+        faults.planned += 1;
+        faults.scripted_missed += u64::from(is_scripted);
+    }
+
+    /// Counts a fault that has taken effect. One that was armed first `may_be_scripted`.
+    pub(crate) fn inject(&mut self, fault: &'static str, may_be_scripted: bool) {
+        let faults = self.account.faults.entry(fault).or_default();
+        (faults.injected, faults.runs) = (faults.injected + 1, 1);
+        faults.scripted_missed = faults.scripted_missed.saturating_sub(may_be_scripted.into());
+    }
+
+    /// Notes that the checks of some invariants have run; `ids` are separated by spaces.
+    pub(crate) fn check(&mut self, ids: &'static str) {
+        self.checked.extend(ids.split(' '));
+    }
+
+    /// Notes that a check of an invariant was left out, whatever its other checks did.
+    pub(crate) fn skip(&mut self, id: &'static str) {
+        self.skipped.insert(id);
+    }
+
+    /// Counts an exemption if it `applies`, and returns whether it does.
+    pub(crate) fn excuses(&mut self, reason: &'static str, applies: bool) -> bool {
+        if applies {
+            self.account.exemptions.insert(reason, 1);
+        }
+        applies
+    }
+}
+
+/// Closes the account of a run.
+pub(crate) fn close(world: &mut World) -> Account {
+    let (env, truth) = (&mut world.env, &world.truth);
+    let mut books = std::mem::take(&mut env.books);
+    books.excuses(LOST_WRITE, truth.history.excused() > 0);
+    let (options, tally, extras) = (&env.options, env.tally, env.options.log.extras);
+    let has_requests = options.clients > 0 || world.scenario.operations() > 0;
+    let is_causal = !env.has_primary();
+    // These run at every event of their kind, so the events show that they ran.
+    for (ids, has_run) in [
+        ("D3 D4 O1 P1 P2 W1 W2 W3 W4 W5", env.bootstrapped_us > 0),
+        ("A1 D2 D5 E1 E2 O2 Q1 T2", tally.ok > 0),
+        ("S1", tally.session_reads > 0),
+        ("Q2", truth.history.quorum_writes().next().is_some()),
+        ("I1", books.account.faults.get("clone").is_some_and(|it| it.injected > 0)),
+    ] {
+        if has_run {
+            books.check(ids);
+        }
+    }
+    for (ids, is_drawn) in [
+        ("B1 C1 D3 D4 O1 P1 P2 R2 V1 W1 W2 W3 W4 W5", true),
+        ("A1 D1 D2 D5 H1 Q1 T1 T2", has_requests && is_causal),
+        ("O2", has_requests && options.tries > 1),
+        ("E1 E2", truth.history.has_ttls()),
+        ("S1", options.sessions && is_causal),
+        ("Q2", truth.ring.has_changed() && is_causal),
+        ("R1", truth.ring.has_changed()),
+        ("I1", books.checked.contains("I1")),
+        ("L1 L2 L3", options.log.conditional > 0 || !truth.ordered.keys.is_empty()),
+        ("M1 M2 M3 M4 M5 M6 M7 M8", options.log.transactions > 0),
+        ("G1 G2", options.log.transactions > 0 || extras.racers > 0),
+        ("N1 N2", options.pipelines > 0),
+        ("F1 F2 F3", options.search),
+        ("K1", extras.racers > 0),
+        ("X1 X2", extras.mergers > 0 && is_causal),
+        ("Y1", extras.cachers > 0),
+        ("CF1 CF2", extras.consumers > 0),
+        ("U1 U2 U3", extras.subscribers > 0),
+        ("V2", extras.probers > 0),
+        ("V3", !truth.sites.is_empty()),
+        ("V4", books.checked.contains("V4")),
+        ("V5", extras.probers > 0 && extras.sickness_every_us > 0 && truth.sites.is_empty()),
+    ] {
+        for id in ids.split(' ').filter(|_| is_drawn) {
+            let checked = u64::from(books.checked.contains(id) && !books.skipped.contains(id));
+            books.account.invariants.insert(id, Checks { checked, skipped: 1 - checked });
+        }
+    }
+    books.account
+}

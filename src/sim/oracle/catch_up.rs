@@ -1,0 +1,62 @@
+//! Invariant V4: a restarted node says that it has caught up only once it has applied each log as
+//! far as all other replicas had when it started.
+
+use peerage_core::causality::{ActorExt, Dot};
+use peerage_core::hash::PartitionId;
+
+use super::GroundTruth;
+use crate::world::health::Condition;
+use crate::world::{Hosts, Place, Process};
+use crate::{Fault, World};
+
+/// A node that has started in an otherwise healthy cluster.
+#[derive(Debug)]
+pub(crate) struct CatchUp {
+    place: Place,
+    /// The positions that it has yet to reach.
+    goals: Vec<(PartitionId, Dot)>,
+}
+
+impl CatchUp {
+    /// What to watch after this fault. Any but a start ends the watch.
+    pub(crate) fn after(fault: &Fault, truth: &GroundTruth, hosts: &Hosts) -> Option<Self> {
+        let (&Fault::Start(place), Some(layout)) = (fault, &truth.ring.newest) else { return None };
+        let node = hosts[place].node;
+        let goal = |id| {
+            // Of two replicas, neither can go on alone.
+            let replicas =
+                Some(layout.replica_set(id)).filter(|it| it.len() > 2 && it.contains(&node))?;
+            let others = replicas.iter().filter(|&&other| other != node);
+            let positions = others.map(|other| position(hosts, *hosts.places.get(other)?, id));
+            Some((id, positions.min()??))
+        };
+        let is_calm =
+            (0..hosts.len()).all(|it| it == place || truth.health.of(it) == Condition::Healthy);
+        let goals: Vec<_> = (0..layout.partitions).map(PartitionId).filter_map(goal).collect();
+        (is_calm && hosts[place].process.is_none() && !goals.is_empty())
+            .then_some(Self { place, goals })
+    }
+}
+
+/// Compares what a node says with how far it is, if it is being watched.
+pub(crate) fn check(world: &mut World, place: Place) {
+    let World { catch_up, hosts, truth, env, .. } = world;
+    let Some(mut watched) = catch_up.take_if(|it| it.place == place) else { return };
+    env.books.check("V4");
+    watched.goals.retain(|&(id, goal)| position(hosts, place, id) < Some(goal));
+    let Some(&(PartitionId(partition), goal)) = watched.goals.first() else { return };
+    let name = &hosts[place].settings.name;
+    if hosts[place].process.as_ref().and_then(Process::ring_status).is_some_and(|it| it.is_settled)
+    {
+        let text = format!("{name} lacks {goal} of partition {partition}");
+        truth.violate("V4 a settled node can vote in every log", text);
+    } else {
+        *catch_up = Some(watched);
+    }
+}
+
+/// How far a replica has applied the log of a partition.
+fn position(hosts: &Hosts, place: Place, id: PartitionId) -> Option<Dot> {
+    let bases = hosts[place].process.as_ref()?.ready_replica(id)?.1.bases();
+    bases.iter().filter(|(actor, _)| actor.is_log()).map(|(actor, seq)| Dot { actor, seq }).max()
+}
