@@ -5,8 +5,7 @@
 #     rolling_upgrade.sh [RELEASE [MODE]]
 #
 # Without arguments it runs e919b45, and ba1197c and afe88a1 in both modes. The binary of a release
-# is $PEERAGE_OLD if a release is named, or is built. A release of a lower feature level must be
-# refused after the upgrade. afe88a1 has the newest level, so it must still join and open the data.
+# is $PEERAGE_OLD if a release is named, or is built. The release must be refused after the upgrade.
 set -euo pipefail
 source "$(dirname "$0")/../../tests/harness/lib.sh"
 
@@ -71,7 +70,7 @@ verify() { steadily "$PEERAGE" verify "$@" "${addr[@]}"; }
 sleep 2
 switch "$PEERAGE" 0
 echo "n1 is new"
-[ "$old_level" = 3 ] || refused "earlier release" "$PEERAGE" cluster upgrade --yes "${addr[@]}"
+refused "earlier release" "$PEERAGE" cluster upgrade --yes "${addr[@]}"
 "$PEERAGE" bucket create mixed "${addr[@]}"
 verify
 switch "$PEERAGE" 1 2
@@ -85,28 +84,19 @@ verify --clocks
 echo "all are old; upgrading"
 switch "$PEERAGE" 0 1 2
 "$PEERAGE" cluster upgrade --yes "${addr[@]}"
-ask "${ports[0]}" '{"cmd":"STATUS"}' | grep -q '"feature_level":3' || fail "the level is not 3"
+ask "${ports[0]}" '{"cmd":"STATUS"}' | grep -q '"feature_level":4' || fail "the level is not 4"
 verify
 
 seed=(--seed "127.0.0.1:${cluster_ports[0]}")
-grow() { # grow BINARY
-    PEERAGE=$1 start n4 "${extra[0]}" "${extra[1]}" "${seed[@]}"
-    "$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"
-}
-if [ "$old_level" = 3 ]; then
-    grow "$PEERAGE_OLD"
-    kill_node n2
-    PEERAGE=$PEERAGE_OLD restart_node 1
-    wait_ready "${ports[1]}"
-    switch "$PEERAGE" 1
-else
-    PEERAGE=$PEERAGE_OLD start old "${extra[2]}" "${extra[3]}" "${seed[@]}"
-    grow "$PEERAGE"
-    eventually grep upgrade_needed "$work/old.log"
-    kill_node n2
-    refused "has format 4" timeout 20 "$PEERAGE_OLD" serve --data-dir "$work/n2" --port 0
-    restart_node 1
-fi
+PEERAGE=$PEERAGE_OLD start old "${extra[2]}" "${extra[3]}" "${seed[@]}"
+start n4 "${extra[0]}" "${extra[1]}" "${seed[@]}"
+"$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"
+eventually grep upgrade_needed "$work/old.log"
+kill_node n2
+reason="has format 4"
+[ "$old_level" != 3 ] || reason="that this version cannot read"
+refused "$reason" timeout 20 "$PEERAGE_OLD" serve --data-dir "$work/n2" --port 0
+restart_node 1
 "$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"
 
 for load in "${loads[@]}"; do

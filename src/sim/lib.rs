@@ -43,6 +43,8 @@ mod pipelines;
 mod races;
 pub mod report;
 mod resp;
+#[cfg(test)]
+mod restarts;
 mod run;
 mod scenario;
 mod search;

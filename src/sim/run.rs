@@ -207,6 +207,11 @@ fn check_final_state(world: &mut World) {
         let text = world.hosts.states();
         return world.truth.violate("V1 a healed cluster agrees on a layout", text);
     }
+    // That agreement also decides a ring change whose outcome was unknown until now.
+    if !world.operator.is_settled(&world.truth, &world.hosts) {
+        faults::finish_ring_changes(world);
+        world.wait(|world| world.hosts.is_one_cluster(&all));
+    }
     sites::check_cut_off_sites(world);
     // Requests whose clients have given up may still execute until their deadline.
     world.run_until(world.env.now_us + STRAGGLERS_US);

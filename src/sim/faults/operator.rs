@@ -164,7 +164,7 @@ impl Operator {
 
     /// Whether every host that is not removed is a member with the newest layout, in which nothing
     /// is changing and nobody is lost.
-    pub(super) fn is_settled(&self, truth: &GroundTruth, hosts: &Hosts) -> bool {
+    pub(crate) fn is_settled(&self, truth: &GroundTruth, hosts: &Hosts) -> bool {
         let Some(newest) = &truth.ring.newest else { return false };
         let mut present = (0..).zip(hosts.iter()).filter(|(it, _)| !self.is_removed(*it));
         !newest.is_changing()
@@ -189,11 +189,11 @@ pub(super) fn may_lose(truth: &GroundTruth, hosts: &Hosts, place: Place) -> bool
 }
 
 /// What `status` and the refusals advise about a member that is lost for good: to cancel the
-/// removal that keeps it from being replaced, or to remove it if its replacement was cancelled.
+/// removal that keeps it from being replaced, or to remove it if no replacement is on its way.
 pub(super) fn advice(env: &Env, hosts: &Hosts, layout: &Layout) -> Option<(Place, Command)> {
     let lost = hosts.lost_members(layout).find(|&node| !layout.is_given_up(node))?;
     let name = layout.roles[&lost].name.clone();
-    let is_awaited = hosts.iter().any(|host| host.settings.name == name);
+    let is_awaited = hosts.iter().any(|host| host.replaces && host.settings.name == name);
     let command = if layout.roles.keys().any(|&node| layout.is_given_up(node)) {
         Command::Cancel
     } else {

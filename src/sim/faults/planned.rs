@@ -34,7 +34,7 @@ impl Planned {
                 NodeFault::Wipe
                     | NodeFault::Restore
                     | NodeFault::Clone(_)
-                    | NodeFault::Ring(RingStep::ForceRemove)
+                    | NodeFault::Ring(RingStep::ForceRemove | RingStep::LoseSite)
             )
     }
 }
@@ -66,6 +66,8 @@ impl World {
             false
         } else if let NodeFault::Clone(of) = fault {
             process::may_clone(env, hosts, place, of)
+        } else if fault == NodeFault::Ring(RingStep::LoseSite) {
+            self.may_lose_site(truth.sites.of(place))
         } else if let NodeFault::Ring(_) = fault {
             hosts[place].process.is_none()
                 && !self.operator.is_removed(place)

@@ -193,6 +193,8 @@ impl World {
 /// Whether a node may start as a clone of another.
 pub(super) fn may_clone(env: &Env, hosts: &Hosts, place: Place, of: Place) -> bool {
     place != of
+// Of two processes that start together, neither is the original.
+&& hosts[of].actor().is_some()
         && env.network.cuts().next().is_none()
         && is_original_reached(hosts, place, of)
         // An empty directory without seeds is no clone: it rightly starts a cluster of its own.

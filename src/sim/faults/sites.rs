@@ -47,7 +47,7 @@ impl World {
 
     /// Whether the other sites are intact and have all data and the newest layout. Clients of the
     /// log rely on a majority of all replicas, so with those at most half of them may be lost.
-    fn may_lose_site(&self, site: usize) -> bool {
+    pub(super) fn may_lose_site(&self, site: usize) -> bool {
         let Self { env, hosts, truth, .. } = self;
         let Some(layout) = &truth.ring.newest else { return false };
         let is_outside = |place: &Place| truth.sites.of(*place) != site;

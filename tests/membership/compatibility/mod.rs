@@ -152,7 +152,7 @@ fn directories_of_the_second_release_open_whole_before_and_after_the_upgrade() {
         assert_eq!(in_database_1(&nodes[1], None, &[&[b"INCRBY", b"last", b"0"]]).int(), 5);
         nodes[0].start();
         nodes[0].wait_ready();
-        for (level, format) in [(2, 3), (3, 4)] {
+        for (level, format) in [(2, 3), (4, 4)] {
             for node in &nodes {
                 wait_for("the level", || (node.status()["feature_level"] == level).then_some(()));
                 assert_recorded_data(node);
@@ -163,10 +163,10 @@ fn directories_of_the_second_release_open_whole_before_and_after_the_upgrade() {
             assert_verified(&nodes[0]);
             let list =
                 json!({"cmd": "SET", "key": "new list", "collection": "list", "value": ["a"]});
-            wait_for("a list to be stored at level 3 only", || {
+            wait_for("a list to be stored only after the upgrade", || {
                 let reply = nodes[0].json().call(&list);
                 let is_refused = reply.to_string().contains("needs feature level 3");
-                (if level == 3 { reply["ok"] == true } else { is_refused }).then_some(())
+                (if level >= 3 { reply["ok"] == true } else { is_refused }).then_some(())
             });
             succeed(&nodes[0], "cluster upgrade --yes");
         }

@@ -10,7 +10,7 @@ use super::{
     log_format, recorded_files, restore_backup,
 };
 use crate::common::{self, Node, wait_for};
-use crate::tools::{assert_verified, member};
+use crate::tools::{assert_verified, member, succeed};
 
 const RELEASE: &str = "afe88a1";
 /// The site of each node of the fixture `sites`.
@@ -136,6 +136,12 @@ fn directories_of_two_sites_open_whole_with_their_search_indexes() {
         assert!(!node.printed().contains("is rebuilt"), "{}", node.printed());
     }
     assert_verified(&nodes[0]);
+    succeed(&nodes[0], "cluster upgrade --yes");
+    for node in &nodes {
+        wait_for("level 4", || (node.status()["feature_level"] == 4).then_some(()));
+        assert_all_levels(node);
+        assert_first_results(node);
+    }
 }
 
 #[test]

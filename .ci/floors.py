@@ -1,0 +1,43 @@
+"""Fails unless a simulation summary has checked and injected enough.
+
+peerage sim run --seeds N -o json | python3 .ci/floors.py PEERAGE
+"""
+
+import json
+import subprocess
+import sys
+from typing import Any
+
+# Of the runs that draw an invariant's feature, so many must check it.
+CHECKED_SHARE = 0.95
+# Of all runs, so many must inject each kind of fault.
+INJECTED_SHARE = 0.03
+
+
+def shortfalls(summary: dict[str, Any], faults: list[str]) -> list[str]:
+    account = summary["account"]
+    found = [f"seed {it['seed']}: {it['text']}" for it in summary["violations"]]
+    for name, runs in account["invariants"].items():
+        drawn = runs["checked"] + runs["skipped"]
+        if runs["checked"] < CHECKED_SHARE * drawn:
+            found.append(f"{name} was checked in only {runs['checked']} of {drawn} runs")
+    for name in faults:
+        runs = account["faults"].get(name, {}).get("runs", 0)
+        if runs < INJECTED_SHARE * summary["seeds"]:
+            found.append(f"{name} was injected in only {runs} of {summary['seeds']} runs")
+    return found
+
+
+def main() -> None:
+    summary = json.load(sys.stdin)
+    listed = subprocess.check_output([sys.argv[1], "sim", "list-faults", "-o", "jsonl"])
+    rows = [json.loads(line) for line in listed.splitlines()]
+    # The other rows describe fields of a request, such as `context = "forged"`.
+    found = shortfalls(summary, [row["name"] for row in rows if " " not in row["name"]])
+    if found:
+        sys.exit("\n".join(found))
+    print(f"{summary['seeds']} seeds hold, and reach every floor")
+
+
+if __name__ == "__main__":
+    main()
