@@ -418,6 +418,8 @@ pub(crate) const JOURNAL_KEPT_MS: u64 = 3_600_000;
 /// How long a feed waits for replicas that are behind its cursor before it resets their partition,
 /// in milliseconds. Anti-entropy runs several rounds in that time.
 pub(crate) const FEED_STALL_MS: u64 = 3_000;
+/// Bytes of the id of a server-sent event. Proxies usually allow 8 KiB for all headers together.
+pub const EVENT_ID_BYTES_MAX: usize = 6 * 1024;
 
 /// Most buckets with a search index.
 pub const SEARCH_BUCKETS_MAX: usize = 64;

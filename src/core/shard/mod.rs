@@ -75,7 +75,7 @@ pub(crate) use anti_entropy::{SiteLag, SiteLags};
 use batch::locks::BatchLocks;
 pub use batch::log::BATCH_LOG_BUCKET;
 use batch::log::BatchLogs;
-pub use changes::ChangesMessage;
+pub use changes::{ChangesMessage, resetting_cursor, summarize_cursor};
 pub use consensus::{
     ACCEPTOR_BUCKET, AcceptedEntry, Envelope, EnvelopeExt, PAGE_BUCKET, RESULT_BUCKET,
 };

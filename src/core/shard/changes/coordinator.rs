@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt;
 
-use super::cursor::{Cursor, Position};
+use super::cursor::{Cursor, Position, feed_tag};
+use super::summary::Summary;
 use super::watchers::RENEWAL_MS;
 use super::{ChangesOperation, Envelope, Journal, Poll, Progress, Refusal, Start, share};
 use crate::api::changes::ChangeBatch;
 use crate::api::{Changes, Fault, Reply};
-use crate::causality::{Entry, NodeId};
+use crate::causality::{Entry, NodeId, NodeTag};
 use crate::cluster::{ClusterId, LayoutExt};
 use crate::hash::{PartitionId, Token};
 use crate::limits::{CHANGES_BYTES_MAX, FEED_STALL_MS, REPLICA_TIMEOUT_MS};
@@ -43,7 +44,9 @@ pub(in crate::shard) struct ChangesOp {
     /// The partition of the first lane.
     first: u16,
     lanes: Vec<Lane>,
-    /// Whether the bucket has other partitions than the cursor, so that all slots are reset.
+    /// What the request has in place of a cursor. Its round only finds the positions.
+    summary: Option<Summary>,
+    /// Whether the feed has other partitions or keys than the cursor, so that all slots are reset.
     has_moved: bool,
     stalled_ms: u64,
     round: u8,
@@ -83,15 +86,23 @@ impl ChangesOp {
             return Err(Fault::NotSupported { what: "the change feed".to_owned(), instead });
         }
         let (cluster, used) = (layout.cluster, cx.view.partitions_of(request.filter.bucket));
-        let cursor = request.cursor.take().map(|it| Cursor::decode(&it, cluster, &request.filter));
-        let mut cursor = cursor.transpose()?;
+        let bytes = request.cursor.take();
+        let mut summary = bytes.as_deref().and_then(Summary::decode);
+        let cursor = bytes.filter(|_| summary.is_none());
+        let mut cursor =
+            cursor.map(|it| Cursor::decode(&it, cluster, &request.filter)).transpose()?;
         let first = u16::try_from(used.start).expect("the ring has at most 16,384 partitions");
-        let has_moved =
-            cursor.take_if(|it| (it.first, it.positions.len()) != (first, used.len())).is_some();
-        let Cursor { positions, caught_up_ms, stalled_ms, .. } = cursor.unwrap_or_default();
+        let feed = feed_tag(cluster, &request.filter);
+        let own = (feed, first, used.len());
+        let is_other =
+            |it: &mut Cursor| (it.feed.unwrap_or(feed), it.first, it.positions.len()) != own;
+        let has_moved = cursor.take_if(is_other).is_some()
+            || summary.take_if(|it| (it.feed, it.first, it.partitions) != own).is_some();
+        let idle_ms = cursor.as_ref().and_then(|it| it.idle_ms(cx.now.unix_ms));
+        let Cursor { positions, stalled_ms, .. } = cursor.unwrap_or_default();
         let mut positions = positions.into_iter();
         let lanes = used.map(|_| Lane { position: positions.next(), ..Lane::default() }).collect();
-        let pause_ms = PACE_MS.saturating_sub(cx.now.unix_ms.abs_diff(caught_up_ms));
+        let pause_ms = idle_ms.map_or(0, |idle_ms| PACE_MS.saturating_sub(idle_ms));
         let (id, now) = (cx.operations.open(), cx.now.mono);
         let operation = Box::new(Self {
             id,
@@ -102,6 +113,7 @@ impl ChangesOp {
             request,
             first,
             lanes,
+            summary,
             has_moved,
             stalled_ms,
             round: 0,
@@ -179,13 +191,16 @@ impl ChangesOp {
         let is_late = now >= self.next_ask;
         let has_stalled =
             self.stalled_ms != 0 && cx.now.unix_ms.abs_diff(self.stalled_ms) >= FEED_STALL_MS;
-        let wants_keys = self.request.snapshot || self.has_moved;
+        let wants_keys = self.request.snapshot && self.summary.is_none() || self.has_moved;
         let mut polls: BTreeMap<(NodeId, bool), Vec<(PartitionId, Start)>> = BTreeMap::new();
         let mut is_open = false;
         for (number, lane) in (self.first..).zip(&mut self.lanes) {
             let id = PartitionId(number);
             if lane.progress.is_none() && (is_late || !lane.awaits(cx)) {
-                let Some(node) = lane.choose(cx, id, has_stalled) else {
+                let last = lane.position.as_ref().map(|position| position.bookmark.node);
+                let last =
+                    last.or_else(|| self.summary.as_ref()?.node((number - self.first).into()));
+                let Some(node) = lane.choose(cx, id, last, has_stalled) else {
                     is_open |= lane.awaits(cx);
                     continue;
                 };
@@ -233,6 +248,9 @@ impl ChangesOp {
         }
         let missing = (self.first..).zip(&self.lanes).find(|(_, lane)| lane.progress.is_none());
         let problem = missing.map(|(id, _)| format!("no replica of partition {id} is available"));
+        if let Some(summary) = self.summary.take_if(|_| is_complete) {
+            self.resume(&summary);
+        }
         let (mut batch, has_more) = if is_placed { self.collect(cx) } else { Default::default() };
         let has_news = has_more || !batch.items.is_empty() || !batch.resets.is_empty();
         if !has_news && cx.now.mono < self.waits_until {
@@ -253,6 +271,7 @@ impl ChangesOp {
         let cursor = Cursor {
             first: self.first,
             positions: self.lanes.into_iter().filter_map(|lane| lane.position).collect(),
+            feed: Some(feed_tag(self.cluster, &self.request.filter)),
             caught_up_ms: if batch.is_caught_up { cx.now.unix_ms } else { 0 },
             stalled_ms: self.stalled_ms,
         };
@@ -260,6 +279,16 @@ impl ChangesOp {
         // No durability dependency: every shard, this one too, answers only with what is durable.
         cx.answer(origin, Seq(0), Reply::Changes(Box::new(batch)));
         None
+    }
+
+    /// Replaces the current position of every partition by the one that a summary stands for.
+    fn resume(&mut self, summary: &Summary) {
+        let answers = self.lanes.iter_mut().filter_map(|lane| lane.progress.take());
+        let current: Vec<Position> = answers.map(|(progress, _)| progress.position).collect();
+        for (lane, (position, is_reset)) in self.lanes.iter_mut().zip(summary.resume(&current)) {
+            lane.progress =
+                Some((Progress { items: Vec::new(), position, has_more: true }, is_reset));
+        }
     }
 
     /// Takes the answers that fit into one reply, and says whether more is pending. It begins at a
@@ -326,15 +355,15 @@ impl Lane {
         self.asked.iter().any(|(_, refusal)| *refusal == Some(Refusal::Behind))
     }
 
-    /// The next replica to ask. When none can continue, it begins a reset; but replicas that are
-    /// only behind get some time to catch up.
+    /// The next replica to ask, `last` first. When none can continue, it begins a reset; but
+    /// replicas that are only behind get some time to catch up.
     fn choose<T: Table>(
         &mut self,
         cx: &Context<'_, T>,
         id: PartitionId,
+        last: Option<NodeTag>,
         has_stalled: bool,
     ) -> Option<NodeId> {
-        let last = self.position.as_ref().map(|position| position.bookmark.node);
         let candidates = || Quorum::one(cx.view.replicas(id)).candidates(cx.view);
         let is_new = |node: &NodeId| self.asked.iter().all(|(asked, _)| asked != node);
         let is_last = |node: &NodeId| Some(node.tag()) == last && cx.view.is_near(*node);

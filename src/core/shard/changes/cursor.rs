@@ -4,8 +4,11 @@
 //! and then named by its number. A digest over the cluster, the bucket and the prefix ends it. The
 //! digest has no secret, so decoding also bounds every number: a cursor that somebody has computed
 //! can misplace only that consumer's own feed.
+//!
+//! Earlier releases must read it during an upgrade. So the tag of the feed shares a number with the
+//! time at which it caught up, which they use only for pacing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -14,13 +17,17 @@ use crate::api::changes::KeyFilter;
 use crate::causality::{Actor, NodeTag, PartitionClock};
 use crate::cluster::ClusterId;
 use crate::encoding::{put_varint, varint};
-use crate::hash::{self, Token};
+use crate::hash::{self, Fingerprint, Token};
 use crate::limits::PARTITIONS_MAX;
 
 const FORMAT: u64 = 1;
 const DIGEST_BYTES: usize = 12;
 /// No event has a higher number. It leaves room to add up the events of a clock.
 const EVENT_MAX: u64 = 1 << 48;
+/// Set in a time that has the tag of a feed above its `TIME_BITS` lowest bits.
+const TAGGED: u64 = 1 << 63;
+const TIME_BITS: u32 = 16;
+const TIME_MASK: u64 = (1 << TIME_BITS) - 1;
 
 /// Where a consumer is in the whole feed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,7 +35,10 @@ pub(super) struct Cursor {
     /// The partition of the first position.
     pub(super) first: u16,
     pub(super) positions: Vec<Position>,
+    /// The [`feed_tag`] of the request that it answered; earlier releases leave it out.
+    pub(super) feed: Option<u64>,
     /// When it was issued, in milliseconds since the Unix epoch, if it had caught up then; else 0.
+    /// Only the lowest bits are encoded.
     pub(super) caught_up_ms: u64,
     /// Since when the replicas of some partition have been behind it; 0 if they are not.
     pub(super) stalled_ms: u64,
@@ -70,7 +80,9 @@ impl Cursor {
     pub(super) fn encode(&self, cluster: ClusterId, filter: &KeyFilter) -> Vec<u8> {
         let mut writer = Writer::default();
         let count = self.positions.len() as u64;
-        writer.put(&[FORMAT, self.first.into(), count, self.caught_up_ms, self.stalled_ms]);
+        let tag = self.feed.map_or(0, |feed| TAGGED | feed << TIME_BITS);
+        let time = tag | self.caught_up_ms & TIME_MASK;
+        writer.put(&[FORMAT, self.first.into(), count, time, self.stalled_ms]);
         self.positions.iter().for_each(|position| writer.position(position));
         let digest = digest(cluster, filter, &writer.out);
         writer.out.extend(digest);
@@ -84,13 +96,40 @@ impl Cursor {
     ) -> Result<Self, Fault> {
         let body =
             bytes.split_last_chunk().filter(|(it, end)| digest(cluster, filter, it) == **end);
-        let reader = body.map(|(rest, _)| Reader { rest, actors: vec![], bookmarks: vec![] });
-        reader.and_then(Reader::cursor).ok_or_else(|| {
+        body.and_then(|_| Self::decode_unverified(bytes)).ok_or_else(|| {
             let text = "it is damaged, or belongs to another cluster, bucket or prefix; start \
                         again without a cursor";
             Fault::BadCursor { text: text.to_owned() }
         })
     }
+
+    pub(super) fn decode_unverified(bytes: &[u8]) -> Option<Self> {
+        let (rest, _) = bytes.split_last_chunk::<DIGEST_BYTES>()?;
+        Reader { rest, actors: Vec::new(), bookmarks: Vec::new() }.cursor()
+    }
+
+    /// The milliseconds since it caught up, if it has. They wrap after about a minute.
+    pub(super) fn idle_ms(&self, unix_ms: u64) -> Option<u64> {
+        let then = self.caught_up_ms;
+        (then != 0).then(|| (unix_ms & TIME_MASK).abs_diff(then & TIME_MASK))
+    }
+}
+
+/// Identifies the keys that a request follows, which also depend on the scope of its token.
+pub(super) fn feed_tag(cluster: ClusterId, filter: &KeyFilter) -> u64 {
+    let KeyFilter { bucket, prefix, allowed } = filter;
+    let prefixes = if filter.matches(*bucket, prefix) {
+        BTreeSet::from([prefix])
+    } else {
+        allowed.iter().filter(|it| it.starts_with(prefix)).collect()
+    };
+    let mut tag = Fingerprint::default();
+    tag.add(&cluster.0);
+    tag.add(&bucket.0.to_le_bytes());
+    for prefix in prefixes {
+        tag.add(prefix);
+    }
+    tag.finish() >> (TIME_BITS + 1)
 }
 
 fn digest(cluster: ClusterId, filter: &KeyFilter, body: &[u8]) -> [u8; DIGEST_BYTES] {
@@ -167,9 +206,11 @@ impl Reader<'_> {
         self.number().filter(|&format| format == FORMAT)?;
         let first = u16::try_from(self.number()?).ok()?;
         let count = self.at_most(PARTITIONS_MAX.into())?;
-        let (caught_up_ms, stalled_ms) = (self.number()?, self.number()?);
+        let (time, stalled_ms) = (self.number()?, self.number()?);
+        let feed = time.checked_sub(TAGGED).map(|tagged| tagged >> TIME_BITS);
+        let caught_up_ms = time & TIME_MASK;
         let positions = (0..count).map(|_| self.position()).collect::<Option<_>>()?;
-        self.rest.is_empty().then_some(Cursor { first, positions, caught_up_ms, stalled_ms })
+        self.rest.is_empty().then_some(Cursor { first, positions, feed, caught_up_ms, stalled_ms })
     }
 
     fn position(&mut self) -> Option<Position> {
@@ -246,7 +287,7 @@ mod tests {
             Position { reported, seen, bookmark, scan: (number == 2).then_some(Token(u64::MAX)) }
         };
         let positions = (0..4).map(position).collect();
-        Cursor { first: 3, positions, caught_up_ms: 5, stalled_ms: 6 }
+        Cursor { first: 3, positions, feed: Some(4), caught_up_ms: 5, stalled_ms: 6 }
     }
 
     #[test]

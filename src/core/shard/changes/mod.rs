@@ -3,6 +3,7 @@
 //! | where | what |
 //! | --- | --- |
 //! | `cursor` | a consumer's position in each partition, and its encoding |
+//! | `summary` | a cursor of bounded length, for the ids of server-sent events |
 //! | `journal` | the recent changes of a shard, kept only while somebody watches |
 //! | `watchers` | the waiting requests that a shard wakes |
 //! | `replica` | answers for the partitions of one shard |
@@ -17,6 +18,7 @@ mod coordinator;
 mod cursor;
 mod journal;
 mod replica;
+mod summary;
 mod watchers;
 
 use std::collections::BTreeMap;
@@ -36,6 +38,7 @@ pub(super) use coordinator::{ChangesOp, end_waits};
 use cursor::Position;
 pub(super) use journal::Journal;
 use replica::PollOp;
+pub use summary::{resetting_cursor, summarize_cursor};
 
 /// A message of the change feed. Sent from feature level 3 on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
