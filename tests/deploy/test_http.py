@@ -429,6 +429,14 @@ class Limits(Case):
         (server,) = self.cluster(1)
         held = [self.connect(server) for _ in range(256 + 16)]
         self.assertIn(b"too many HTTP connections", self.connect(server).recv(4096))
+
+        def stream():
+            source = self.connect(server)
+            source.sendall(b"GET /v1/changes HTTP/1.1\r\nAccept: text/event-stream\r\n\r\n")
+            response = source.recv(4096)
+            return response.startswith(b"HTTP/1.1 200") and b'"overloaded"' in response
+
+        wait_for("an answer after which an EventSource reconnects", stream)
         cli("status", "--check", "--addr", server.addr)
         held[0].close()
         server.wait_ready()

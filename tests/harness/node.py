@@ -62,7 +62,8 @@ class Node:
         words += ["--port", self.port, "--cluster-port", self.cluster_port]
         if not self.is_plain:
             words += ["--http-port", self.http_port, "--segment-bytes", "8MiB"]
-            words += [] if "primary-secondary" in self.flags else ["--partitions", 32]
+            is_given = "primary-secondary" in self.flags or "--partitions" in self.flags
+            words += [] if is_given else ["--partitions", 32]
         return [*words, *self.flags, *more]
 
     def seed(self, other: "Node") -> None:

@@ -1,6 +1,5 @@
 //! Accepts and serves HTTP/1.1 connections, with limits on their number and on slow clients.
 
-use std::io::Write;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +19,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::buffers::transfer_time;
+use super::rejection::Rejections;
 use super::{App, routes};
 use crate::client::admission::Permit;
 use crate::client::per_address::Origin;
@@ -34,14 +34,6 @@ const LINGER_TIME: Duration = Duration::from_secs(30);
 const LINGER_SILENCE: Duration = Duration::from_secs(5);
 /// The most bytes that one read discards.
 const LINGER_READ_BYTES: usize = 16 * 1024;
-
-/// The answer to a connection beyond the limits, which is not worth reading a request for.
-const TOO_MANY: &str = concat!(
-    "HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/problem+json\r\n",
-    "retry-after: 1\r\nconnection: close\r\n\r\n",
-    r#"{"title":"Service Unavailable","status":503,"detail":"too many HTTP connections","#,
-    r#""code":"overloaded","outcome":"refused"}"#,
-);
 
 /// The other end of a request's connection.
 #[derive(Clone, Copy, Debug)]
@@ -61,15 +53,17 @@ struct Admitted(Arc<App>, Permit);
 /// Serves the port for ever.
 pub(super) async fn accept(app: &Arc<App>, listener: &TcpListener) {
     let router = routes::router(Arc::clone(app));
+    let rejections = Rejections::new();
     loop {
         let (stream, addr) = control::accept(listener).await;
-        let Ok(stream) = stream.into_std() else { continue };
         let Ok(permit) = app.admission.enter(Origin::of(addr.ip())) else {
-            // Best effort: the connection closes either way.
-            let _ = (&stream).write(TOO_MANY.as_bytes());
+            rejections.add(stream);
+            // A request that has arrived is answered before the next connection needs its place.
+            tokio::task::yield_now().await;
             continue;
         };
         let admitted = Admitted(Arc::clone(app), permit);
+        let Ok(stream) = stream.into_std() else { continue };
         if let Ok(stream) = notsent_lowat::bound(&stream).and_then(|()| TcpStream::from_std(stream))
         {
             tokio::spawn(serve(admitted, router.clone(), stream));

@@ -12,6 +12,7 @@ mod caller;
 mod connection;
 mod guard;
 mod problem;
+mod rejection;
 mod routes;
 
 use std::io;

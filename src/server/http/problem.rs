@@ -89,6 +89,11 @@ impl Problem {
         &self.0.code
     }
 
+    /// Whether the same request may succeed later.
+    pub(super) fn is_temporary(&self) -> bool {
+        self.0.status >= 500 || self.0.status == StatusCode::TOO_MANY_REQUESTS
+    }
+
     /// The document that a response would have.
     pub(super) fn into_json(self) -> serde_json::Value {
         serde_json::to_value(self.0).expect("a problem is JSON")

@@ -10,9 +10,13 @@ use axum::body::{Body, HttpBody};
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName};
 use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use hyper::body::Frame;
 use peerage_core::api::{Fault, Role};
+use peerage_core::limits::EVENT_ID_BYTES_MAX;
+use peerage_core::shard::{resetting_cursor, summarize_cursor};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -23,7 +27,7 @@ use crate::http::connection::Allowance;
 use crate::http::problem::Problem;
 use crate::shared::Stage;
 
-const EVENT_STREAM: &str = "text/event-stream";
+pub(in crate::http) const EVENT_STREAM: &str = "text/event-stream";
 const TAKES_TEXT: &str = "a string takes any text";
 /// How long each poll of a stream waits, and so how often an idle one is sent a cursor.
 const STREAM_WAIT_MS: u32 = 10_000;
@@ -108,12 +112,22 @@ struct KeyState {
     responses((status = 200, description = "One batch, or server-sent events if they are accepted",
         content((ChangeBatch = "application/json"), (String = "text/event-stream")))))]
 pub(super) async fn changes(
-    caller: Caller,
+    caller: Result<Caller, Problem>,
     Extension(allowance): Extension<Allowance>,
     headers: HeaderMap,
     Parameters(options): Parameters<ChangeOptions>,
 ) -> Result<Response, Problem> {
-    respond(Feed { caller, options, allowance }, &headers).await
+    let response = match caller {
+        Ok(caller) => respond(Feed { caller, options, allowance }, &headers).await,
+        Err(problem) => Err(problem),
+    };
+    match response {
+        // An EventSource reconnects when a stream ends, but never after a status other than 200.
+        Err(problem) if problem.is_temporary() && accepts_stream(&headers) => {
+            Ok(([(CONTENT_TYPE, EVENT_STREAM)], error_event(problem)).into_response())
+        }
+        response => response,
+    }
 }
 
 /// Follow the changes of a bucket, from a cursor of any length
@@ -140,8 +154,7 @@ async fn respond(mut feed: Feed, headers: &HeaderMap) -> Result<Response, Proble
     if let Some(id) = headers.get("last-event-id").filter(|id| !id.is_empty()) {
         feed.options.cursor = Some(String::from_utf8_lossy(id.as_bytes()).into_owned());
     }
-    let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok());
-    if !accepted.any(|types| types.contains(EVENT_STREAM)) {
+    if !accepts_stream(headers) {
         let json = serde_json::to_vec(&feed.poll().await?).expect("a batch is JSON");
         let json = feed.caller.app.buffers.hold(json.into())?;
         return Ok(([(CONTENT_TYPE, "application/json")], json).into_response());
@@ -153,6 +166,26 @@ async fn respond(mut feed: Feed, headers: &HeaderMap) -> Result<Response, Proble
     // The second header keeps nginx from holding events back.
     let buffering = HeaderName::from_static("x-accel-buffering");
     Ok(([(CONTENT_TYPE, EVENT_STREAM), (buffering, "no")], Body::new(stream)).into_response())
+}
+
+fn accepts_stream(headers: &HeaderMap) -> bool {
+    let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok());
+    accepted.any(|types| types.contains(EVENT_STREAM))
+}
+
+/// The last event of a stream that has failed.
+fn error_event(problem: Problem) -> Bytes {
+    let error = serde_json::json!({ "event": "error", "problem": problem.into_json() });
+    format!("data: {error}\n\n").into()
+}
+
+/// A cursor, or its summary if it is too long for a header.
+fn event_id(cursor: &str) -> String {
+    if cursor.len() <= EVENT_ID_BYTES_MAX {
+        return cursor.to_owned();
+    }
+    let summary = URL_SAFE_NO_PAD.decode(cursor).ok().and_then(|it| summarize_cursor(&it));
+    URL_SAFE_NO_PAD.encode(summary.expect("this node has issued the cursor"))
 }
 
 /// One consumer's position in the feed.
@@ -190,12 +223,17 @@ impl Feed {
     async fn next_events(&mut self) -> Result<Bytes, Problem> {
         let ChangeBatch { events, cursor, caught_up, encoding } = self.poll().await?;
         let mut text = String::new();
+        // A client that is cut off within the first batch, or after a reset, has a copy that no
+        // earlier id describes. It must start again.
+        if events.first().is_some_and(|it| it.event == "reset" || self.options.cursor.is_none()) {
+            writeln!(text, "id: {}", URL_SAFE_NO_PAD.encode(resetting_cursor())).expect(TAKES_TEXT);
+        }
         for event in events {
             let json = serde_json::to_string(&ChangeEvent { encoding, ..event });
             writeln!(text, "data: {}\n", json.expect("an event is JSON")).expect(TAKES_TEXT);
         }
         let data = format!(r#"{{"event":"cursor","caught_up":{caught_up}}}"#);
-        writeln!(text, "id: {cursor}\ndata: {data}\n").expect(TAKES_TEXT);
+        writeln!(text, "id: {}\ndata: {data}\n", event_id(&cursor)).expect(TAKES_TEXT);
         self.options.cursor = Some(cursor);
         self.options.wait_ms = caught_up.then_some(STREAM_WAIT_MS);
         self.caller.app.buffers.hold(text.into())
@@ -207,9 +245,7 @@ impl Feed {
             Ok(text) => (text, Some(self)),
             Err(problem) => {
                 self.allowance.set(Some(self.caller.app.unread_time));
-                let mut error = serde_json::json!({ "event": "error" });
-                error["problem"] = problem.into_json();
-                (format!("data: {error}\n\n").into(), None)
+                (error_event(problem), None)
             }
         }
     }

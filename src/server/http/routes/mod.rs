@@ -23,6 +23,7 @@ use utoipa::{Modify, OpenApi};
 
 use super::problem::{self, Details, Problem};
 use super::{App, guard};
+pub(super) use changes::EVENT_STREAM;
 
 #[derive(OpenApi)]
 #[openapi(
