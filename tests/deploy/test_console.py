@@ -350,6 +350,20 @@ class Console(Case):
         self.find("#more-hits").click()
         wait_for("the next page", lambda: len(self.texts("#values a")) > 20)
         self.assertEqual(self.texts("#values a"), [f"box:{size}" for size in range(24, 1, -1)])
+        self.assertEqual(self.texts(".hit span")[:2], ["weight: 24", "color: red"])
+
+    def test_a_hit_names_its_fields_and_begins_with_those_that_match(self):
+        home = {"city": "Old\nLondon", "<b>": 2**64 + 1}
+        self.first.put("ada", json.dumps({f"f{it}": it for it in range(9)} | {"home": home}))
+        ready = "/v1/search?q=london&fresh=true"
+        wait_for("the index", lambda: self.first.get(ready).status == 200)
+        self.open()
+        self.search('london "home.<b>":>1')
+        self.see(".hit", "3 more values")
+        self.shoot("hit")
+        expected = ["home.city: London", f"home.<b>: {2**64 + 1}", "f0: 0"]
+        self.assertEqual(self.texts(".hit span")[:3], expected)
+        self.assertEqual(self.texts("mark"), ["London"])
 
     def test_it_lists_changes_as_they_happen(self):
         self.open("changes?bucket=default&prefix=live:")

@@ -4,6 +4,7 @@ import { get, keyLink, keysLink } from "./api.js";
 import { bytesOf, keyName, printable } from "./bytes.js";
 import { createKey } from "./create.js";
 import { card, counted, empty, h, notice, paged, show, table } from "./dom.js";
+import { hitView } from "./hit.js";
 
 const PREVIEW_CHARACTERS = 120;
 /** A glob may have to pass many keys before it finds one. */
@@ -108,12 +109,13 @@ async function searchValues(element, { bucket, parameters, isIndexed }, query) {
   if (!/[\p{L}\p{N}]|^\*$/u.test(query)) return show(element, empty("The query has no words."));
   const options = ["mode", "sort", "count_by"].filter((name) => parameters.has(name))
     .map((name) => [name, parameters.get(name)]);
+  const asked = `${query} ${parameters.get("sort") ?? ""}:`.replaceAll('"', "");
   const rows = [];
   const load = async (more) => {
     try {
       const found = await get("v1/search", { bucket, query, ...Object.fromEntries(options), ...more,
         limit: 20, fresh: true, allow_partial: true, encoding: "base64" });
-      rows.push(...found.hits.map((hit) => [link(bucket, hit.key), highlighted(hit)]));
+      rows.push(...found.hits.map((hit) => [link(bucket, hit.key), hitView(hit, asked)]));
       const { cursor, counts = {}, unembedded } = found;
       show(element,
         found.partial && notice("warn", "Some partitions could not be searched."),
@@ -135,13 +137,4 @@ async function searchValues(element, { bucket, parameters, isIndexed }, query) {
     }
   };
   await load({});
-}
-
-function highlighted({ snippet, highlights }) {
-  const characters = [...snippet];
-  const edges = [0, ...highlights.flat(), characters.length];
-  return edges.slice(1).map((end, index) => {
-    const text = characters.slice(edges[index], end).join("");
-    return index % 2 === 1 ? h("mark", {}, text) : text;
-  });
 }
