@@ -163,7 +163,9 @@ print(client.search(filter='age:>9', count_by=['city']).counts)";
         .env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python"))
         .output()
         .unwrap();
-    assert_eq!(printed(&output).trim(), "['cy', 'ada', 'bob']\n{'city': {'London': 2}}");
+    let said = printed(&output);
+    assert!(said.starts_with("['cy', 'ada', 'bob']\n{'city': {'London': 2}}\n"), "{said}");
+    assert!(said.contains("UserWarning: some values of age are text"), "{said}");
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod common;
 mod cranfield;
 mod fields;
 mod meaning;
+mod mistakes;
 mod recovery;
 
 use std::collections::BTreeMap;

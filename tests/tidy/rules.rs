@@ -169,6 +169,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "marks",
             "wire",
             "cluster",
+            "search",
             "client",
             "load",
             "server",

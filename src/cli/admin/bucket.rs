@@ -8,6 +8,7 @@ use peerage_core::api::Concurrent;
 use peerage_core::api::search::{Embedder, IndexKind, Language};
 use peerage_core::limits;
 
+use super::bucket_fields::warn_of_absent;
 use super::bucket_removal::Removal;
 use crate::cli::client::{ClientFlags, Level};
 use crate::cli::failure::Failure;
@@ -147,6 +148,8 @@ impl Change {
             self.client.outside_buckets().client_with_timeout(limits::CHANGE_TIMEOUT_MS)?;
         let answer =
             client.call(&self.policy.apply(Call::write(command)).text("bucket", &self.name))?;
+        let lists = self.policy.search_fields.iter().chain(&self.policy.embed_fields);
+        warn_of_absent(&self.client.in_bucket(&self.name), lists);
         print_change(&self.client, &self.name, &answer)
     }
 }

@@ -1,6 +1,7 @@
 //! Commands that inspect and administer a cluster.
 
 pub(super) mod bucket;
+mod bucket_fields;
 mod bucket_removal;
 pub(super) mod certs;
 pub(super) mod cluster;

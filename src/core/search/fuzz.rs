@@ -3,12 +3,14 @@
 use rand::seq::IndexedRandom;
 
 use super::query::{Analyzed, parse_with};
+use super::rewrite::rewrite;
 use super::snippet::snippet;
 use super::tests::{record, schema_of};
 use crate::api::search::{Language, Syntax, TextQuery};
 use crate::fuzz::{self, mutate};
 
-const SAMPLES: [&str; 7] = [
+const SAMPLES: [&str; 8] = [
+    "!a:1 or b.c:-'y z' || b.c:(x and not \u{201c}y\u{201d})",
     "a:>=1.5e3 -b.c:(x OR \"y z\") d:[2024-03 TO *} a:1..9 b:*",
     "a:!=-7 OR d:<2024-02-29T10:30:05.25+01:00 b.c:=x*",
     r#"{"a":[1,-2.5e3,"x\u00e9"],"b":{"c":"y z"},"d":"2024-02-29 10:30Z"}"#,
@@ -28,7 +30,8 @@ fn a_damaged_query_is_parsed_or_refused() {
             [(); 2].map(|()| String::from_utf8_lossy(&mutate(&mut random, &SAMPLES)).into_owned());
         let syntax = *[Syntax::All, Syntax::Any].choose(&mut random).unwrap();
         let language = *languages.choose(&mut random).unwrap();
-        let query = TextQuery { syntax, text: query };
+        let query =
+            TextQuery { syntax, text: rewrite(&query, &schema, syntax == Syntax::Any).text };
         let Ok((query, _)) = parse_with(&query, language, Some(&schema)) else { continue };
         parsed += 1;
         let record = record(&text);

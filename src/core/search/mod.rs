@@ -24,6 +24,7 @@ pub(crate) mod plan;
 pub mod protocol;
 pub mod query;
 mod question;
+mod rewrite;
 pub mod selection;
 pub(crate) mod snippet;
 #[cfg(test)]

@@ -7,10 +7,12 @@ use std::collections::BTreeSet;
 
 use super::analyzer::text_hash;
 use super::cursor;
-use super::fields::{Schema, scalar};
+use super::fields::Schema;
+use super::fields::scalar::{self, Kind};
 use super::lexer::lex;
 use super::query::{self, EVERYTHING};
 use super::question::Question;
+use super::rewrite::rewrite;
 use super::selection::{Details, Position, Selection, most_frequent};
 use crate::api::search::fields::{Counts, FieldChoice, Refinement};
 use crate::api::search::{Goal, Language, Search, Subject, Syntax, TextQuery};
@@ -34,8 +36,27 @@ pub(crate) struct Plan {
     identity: Option<u64>,
 }
 
+/// The names to look up as fields: those in a search, and those that its bucket has chosen.
+pub(crate) fn field_names(search: &Search, choice: &FieldChoice) -> BTreeSet<String> {
+    let mut names = names_in(search);
+    names.extend(chosen_names(&search.goal, choice).map(|(_, name)| name.clone()));
+    names
+}
+
+/// The chosen fields on which a goal depends, each with its setting.
+fn chosen_names<'a>(
+    goal: &Goal,
+    choice: &'a FieldChoice,
+) -> impl Iterator<Item = (&'static str, &'a String)> + use<'a> {
+    let embeds = matches!(goal, Goal::Hybrid(_) | Goal::Meaning { .. });
+    let searches =
+        matches!(goal, Goal::Hybrid(_) | Goal::Text(_)) || embeds && choice.embedded.is_empty();
+    let searched = choice.searched.iter().filter(move |_| searches).map(|it| ("search_fields", it));
+    searched.chain(choice.embedded.iter().filter(move |_| embeds).map(|it| ("embed_fields", it)))
+}
+
 /// The names that would change the meaning of a search if they were fields.
-pub(crate) fn field_names(search: &Search) -> BTreeSet<String> {
+fn names_in(search: &Search) -> BTreeSet<String> {
     let text = match &search.goal {
         Goal::Text(TextQuery { syntax: Syntax::All | Syntax::Any, text })
         | Goal::Hybrid(text)
@@ -50,9 +71,13 @@ pub(crate) fn field_names(search: &Search) -> BTreeSet<String> {
     };
     let Refinement { filter, sort, counted, .. } = &search.refinement;
     let texts = text.into_iter().chain(filter).filter(|text| text.len() <= QUERY_BYTES_MAX);
-    let lexed = texts.filter_map(|text| lex(text, Language::default(), &Schema::new()).ok());
+    let names = texts.flat_map(|text| {
+        let rewritten = rewrite(text, &Schema::new(), false);
+        let lexed = lex(&rewritten.text, Language::default(), &Schema::new());
+        lexed.unwrap_or_default().names.into_iter().chain(rewritten.names)
+    });
     let sorted = sort.iter().filter_map(|sort| sort.field.clone());
-    lexed.flat_map(|it| it.names).chain(sorted).chain(counted.iter().cloned()).collect()
+    names.chain(sorted).chain(counted.iter().cloned()).collect()
 }
 
 impl Plan {
@@ -81,11 +106,12 @@ impl Plan {
         let mut plan = Self { selection, identity, ..Self::default() };
         plan.read_goal(search, language)?;
         if let Some(text) = filter {
-            let query = TextQuery { syntax: Syntax::All, text };
+            let query = plan.rewritten(TextQuery { syntax: Syntax::All, text });
             let parsed = query::parse_with(&query, language, plan.selection.schema.as_ref());
             plan.warnings.extend(parsed.map_err(|error| format!("in the filter: {error}"))?.1);
             plan.selection.filters.push(query.text);
         }
+        plan.check_choice(search);
         plan.check_fields(beyond_limits);
         Ok(plan)
     }
@@ -125,7 +151,7 @@ impl Plan {
             Goal::Text(given) if is_refined && given.text.trim().is_empty() => {
                 query(Syntax::All, EVERYTHING)
             }
-            Goal::Text(given) => Some(given.clone()),
+            Goal::Text(given) => Some(self.rewritten(given.clone())),
             Goal::TermFrequency(text) => query(Syntax::Phrase, text),
             Goal::Hybrid(text) => query(Syntax::Any, self.read_question(text, language)?),
             Goal::Meaning { subject: Subject::Text(text), .. } => {
@@ -151,11 +177,27 @@ impl Plan {
         Ok(())
     }
 
+    /// A query as it was typed, in the syntax that the indexes read.
+    fn rewritten(&mut self, mut query: TextQuery) -> TextQuery {
+        if matches!(query.syntax, Syntax::All | Syntax::Any) && query.text.len() <= QUERY_BYTES_MAX
+        {
+            let none = Schema::new();
+            let schema = self.selection.schema.as_ref().unwrap_or(&none);
+            let rewritten = rewrite(&query.text, schema, query.syntax == Syntax::Any);
+            self.warnings.extend(rewritten.warnings);
+            query.text = rewritten.text;
+        }
+        query
+    }
+
     /// Makes a filter of the conditions in a search by meaning, and returns the other words.
     fn read_question(&mut self, text: &str, language: Language) -> Result<&str, String> {
         let mut words = text.to_owned();
         match &self.selection.schema {
             Some(schema) if text.len() <= QUERY_BYTES_MAX => {
+                let rewritten = rewrite(text, schema, true);
+                self.warnings.extend(rewritten.warnings);
+                let text = if rewritten.has_conditions { &rewritten.text } else { text };
                 let question = Question::new(text, language, schema)?;
                 self.warnings.extend(question.warnings);
                 self.selection.filters.extend(Some(question.filter).filter(|it| !it.is_empty()));
@@ -171,10 +213,32 @@ impl Plan {
         Ok(self.question.insert(words))
     }
 
+    /// Warns about chosen fields that no value has, and takes the others out of the schema.
+    fn check_choice(&mut self, search: &Search) {
+        let Selection { schema: Some(schema), choice, .. } = &mut self.selection else { return };
+        if *choice == FieldChoice::default() {
+            return;
+        }
+        let has_words = self.is_scored || !matches!(search.goal, Goal::Text(_));
+        for (setting, name) in chosen_names(&search.goal, choice) {
+            if has_words && !schema.contains_key(name) {
+                self.warnings.push(format!(
+                    "no value has a field {name}, which is in the bucket's {setting}"
+                ));
+            }
+        }
+        let names = names_in(search);
+        schema.retain(|name, _| names.contains(name));
+    }
+
     /// Warns about fields that cannot be sorted or counted, and about values that lack some fields.
     fn check_fields(&mut self, beyond_limits: u64) {
         let Selection { schema: Some(schema), sort, counted, .. } = &self.selection else { return };
         let sorted = sort.iter().filter_map(|it| Some((it.field.as_ref()?, "sorted")));
+        for (field, kinds) in sorted.clone().filter_map(|(field, _)| schema.get_key_value(field)) {
+            let mixed = Kind::ALL.map(|kind| kinds.mixed_warning(field, kind, "are not sorted"));
+            self.warnings.extend(mixed.into_iter().flatten());
+        }
         for (field, verb) in sorted.chain(counted.iter().map(|field| (field, "counted"))) {
             let problem = match schema.get(field) {
                 None => format!("no value has a field {field}"),

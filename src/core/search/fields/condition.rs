@@ -52,6 +52,8 @@ impl Reader<'_> {
             let held = held.map(|(_, name)| name).collect::<Vec<_>>().join(" and ");
             self.warnings
                 .push(format!("`{field}:{written}` matches nothing, as {field} has only {held}"));
+        } else if !is_short_integer(&text[..text.len() - rest.len()]) {
+            self.warn_of_text(&query);
         }
         Ok((query, rest))
     }
@@ -233,6 +235,18 @@ impl Reader<'_> {
         }
     }
 
+    /// Warns if a comparison with a number or date passes over values that are text.
+    fn warn_of_text(&mut self, query: &Query) {
+        if let Query::Any(parts) = query {
+            for part in parts {
+                self.warn_of_text(part);
+            }
+        } else if let Query::Field(field, Condition::Within(span)) = query {
+            let kind = Kind::of(&span.start);
+            self.warnings.extend(self.kinds.mixed_warning(field, kind, "are not compared"));
+        }
+    }
+
     fn can_match(&self, query: &Query) -> bool {
         match query {
             Query::Field(_, Condition::Within(span)) => Kind::ALL.into_iter().any(|kind| {
@@ -258,6 +272,11 @@ fn bound(text: &str, is_included: bool) -> Bound<Operand<'_>> {
         _ if is_included => Bound::Included(operand),
         _ => Bound::Excluded(operand),
     }
+}
+
+/// Such a number has no separators, and is also found as a word of a text.
+fn is_short_integer(text: &str) -> bool {
+    text.len() <= 3 && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 fn not_typed(text: &str) -> String {

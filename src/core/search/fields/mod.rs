@@ -35,6 +35,21 @@ impl Kinds {
         self.0 |= other.0;
     }
 
+    /// A warning if a field has both text and values of this kind. `effect` is what that causes.
+    pub(crate) fn mixed_warning(self, field: &str, kind: Kind, effect: &str) -> Option<String> {
+        let (name, good, bad) = match kind {
+            Kind::Number => ("number", "1219.99", "1,219.99"),
+            Kind::Date => ("date", "2024-03-31", "31/03/2024"),
+            Kind::Object | Kind::Text => return None,
+        };
+        (self.has(kind) && self.has(Kind::Text)).then(|| {
+            format!(
+                "some values of {field} are text, so they {effect} as {name}s; a {name} is \
+                 written {good}, not {bad}"
+            )
+        })
+    }
+
     /// Whether the field has anything but nested fields.
     pub(crate) fn has_scalars(self) -> bool {
         self.0 >> 1 != 0

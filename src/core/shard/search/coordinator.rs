@@ -131,7 +131,11 @@ impl SearchOp {
             origin: Origin::Client(ticket),
             read: Request { op: Op::Count { bucket: search.bucket }, context: false, ..request },
             checker: Checker::new(search.limit, excluded),
-            names: if has_fields { field_names(&search) } else { BTreeSet::new() },
+            names: if has_fields {
+                field_names(&search, &plan.selection.choice)
+            } else {
+                BTreeSet::new()
+            },
             needs_clocks: search.fresh,
             search: *search,
             settings,
