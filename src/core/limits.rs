@@ -479,6 +479,9 @@ pub const INDEX_COMMIT_MS: u64 = 1_000;
 pub const INDEX_COMMIT_CHANGES: usize = 5_000;
 /// Memory of tantivy's writer, in bytes.
 pub const INDEX_WRITER_BYTES: usize = 16 * 1024 * 1024;
+/// Bytes of the index files that stay in memory while the disk is full, in all and of each.
+pub const INDEX_OVERFLOW_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub const INDEX_OVERFLOW_FILE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Connections to the HTTP port, besides those reserved for loopback.
 pub const HTTP_CONNECTIONS_MAX: usize = 1_024;

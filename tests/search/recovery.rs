@@ -6,7 +6,8 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use crate::common::{Node, wait_for};
+use crate::common::disk::SmallDisk;
+use crate::common::{Node, skip, wait_for};
 use crate::{INDEXING, corpus, enable, eventually, keys, load, lone_node, ok, run, wait_indexed};
 
 /// Damages the index folder of a stopped node.
@@ -139,4 +140,33 @@ fn index_corruption_at_runtime_never_stops_the_store() {
     load(&node, [("second", "w50")]);
     fs::remove_file(&index).unwrap();
     check_against_a_scan(&node, "after the folder was gone");
+}
+
+#[test]
+fn the_index_stays_current_on_a_full_disk_and_is_written_later() {
+    let Some(disk) = SmallDisk::mount(16) else { return skip("mounting a small disk needs root") };
+    let mut node = lone_node(&[]);
+    // Only the index is on the small disk, so that the store goes on taking writes.
+    std::os::unix::fs::symlink(disk.path(), node.data.join("index")).unwrap();
+    enable(&node, "text");
+    load(&node, corpus(1_000));
+    wait_indexed(&node, INDEXING);
+    let filler = |round| disk.path().join(format!("filler{round}"));
+    // Enough commits for a merge. Each may free some space.
+    for round in 0..10 {
+        fs::write(filler(round), vec![0; 17 << 20]).unwrap_err();
+        load(&node, [(format!("doc{round}"), "w50 w150 late")]);
+        let late = json!({"cmd": "SEARCH", "query": "late", "fresh": true});
+        assert_eq!(eventually(&node, &late)["total"], round + 1);
+    }
+    check_against_a_scan(&node, "on the full disk");
+    (0..10).for_each(|round| fs::remove_file(filler(round)).unwrap());
+    wait_for("the files to be written", || {
+        (node.status()["search"]["disk_full"] == 0).then_some(())
+    });
+    assert!(node.stop().success());
+    assert!(disk.path().join("checkpoint").exists());
+    node.start();
+    check_against_a_scan(&node, "after a restart");
+    assert!(!node.printed().contains("rebuilt"), "{}", node.printed());
 }

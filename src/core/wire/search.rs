@@ -82,7 +82,7 @@ impl IndexGauges {
             self.load();
         let mut notes = Vec::new();
         if full > 0 {
-            notes.push("the search index cannot be built, because the disk is full".to_owned());
+            notes.push("the search index cannot be written, because the disk is full".to_owned());
         } else if failed > 0 {
             notes.push("the search index failed and is being rebuilt; the log says why".to_owned());
         }

@@ -20,6 +20,8 @@ use tantivy::directory::{
     TerminatingWrite, WatchCallback, WatchHandle, WritePtr,
 };
 
+use super::overflow::{Overflow, is_full};
+
 /// A folder that only this process uses.
 #[derive(Clone, Debug)]
 pub(super) struct Folder {
@@ -27,6 +29,7 @@ pub(super) struct Folder {
     /// Holds tantivy's lock files, so that none survives a crash.
     locks: RamDirectory,
     space: Space,
+    overflow: Overflow,
 }
 
 /// Remembers that a write found the disk full, because tantivy loses the errors of its threads.
@@ -41,7 +44,12 @@ struct Sealed {
     modified: SystemTime,
 }
 
-struct Unsynced(File, Space);
+struct Unsynced {
+    /// `None` once it is in memory.
+    file: Option<File>,
+    path: PathBuf,
+    folder: Folder,
+}
 
 impl Space {
     pub(super) fn is_lacking(&self) -> bool {
@@ -53,21 +61,22 @@ impl Space {
     }
 
     pub(super) fn watch<T>(&self, result: io::Result<T>) -> io::Result<T> {
-        result.inspect_err(|error| {
-            let is_full = matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
-            self.0.store(is_full, Ordering::Relaxed);
-        })
+        result.inspect_err(|error| self.0.store(is_full(error), Ordering::Relaxed))
     }
 }
 
 impl Folder {
-    pub(super) fn new(path: &Path, space: &Space) -> Self {
-        Self { path: path.to_owned(), locks: RamDirectory::create(), space: space.clone() }
+    pub(super) fn new(path: &Path, space: &Space, overflow: &Overflow) -> Self {
+        let (space, overflow) = (space.clone(), overflow.clone());
+        Self { path: path.to_owned(), locks: RamDirectory::create(), space, overflow }
     }
 }
 
 impl Directory for Folder {
     fn get_file_handle(&self, path: &Path) -> Result<Arc<dyn FileHandle>, OpenReadError> {
+        if let Some(file) = self.overflow.get(&self.path.join(path)) {
+            return Ok(Arc::new(file));
+        }
         let open = || -> io::Result<Sealed> {
             let file = File::open(self.path.join(path))?;
             let metadata = file.metadata()?;
@@ -78,38 +87,45 @@ impl Directory for Folder {
     }
 
     fn delete(&self, path: &Path) -> Result<(), DeleteError> {
-        fs::remove_file(self.path.join(path)).map_err(|error| {
-            if error.kind() == ErrorKind::NotFound {
-                DeleteError::FileDoesNotExist(path.to_owned())
-            } else {
-                DeleteError::IoError { io_error: Arc::new(error), filepath: path.to_owned() }
+        let was_in_memory = self.overflow.remove(&self.path.join(path));
+        match fs::remove_file(self.path.join(path)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(DeleteError::IoError { io_error: Arc::new(error), filepath: path.to_owned() })
             }
-        })
+            Err(_) if !was_in_memory => Err(DeleteError::FileDoesNotExist(path.to_owned())),
+            Ok(()) | Err(_) => Ok(()),
+        }
     }
 
     fn exists(&self, path: &Path) -> Result<bool, OpenReadError> {
+        if self.overflow.get(&self.path.join(path)).is_some() {
+            return Ok(true);
+        }
         fs::exists(self.path.join(path)).map_err(|error| unreadable(error, path))
     }
 
     fn open_write(&self, path: &Path) -> Result<WritePtr, OpenWriteError> {
-        match self.space.watch(File::create_new(self.path.join(path))) {
-            Ok(file) => Ok(BufWriter::new(Box::new(Unsynced(file, self.space.clone())))),
+        let full_path = self.path.join(path);
+        let file = match File::create_new(&full_path) {
+            Ok(file) => Some(file),
+            Err(error) if is_full(&error) => None,
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                Err(OpenWriteError::FileAlreadyExists(path.to_owned()))
+                return Err(OpenWriteError::FileAlreadyExists(path.to_owned()));
             }
-            Err(error) => Err(OpenWriteError::wrap_io_error(error, path.to_owned())),
-        }
+            Err(error) => return Err(OpenWriteError::wrap_io_error(error, path.to_owned())),
+        };
+        Ok(BufWriter::new(Box::new(Unsynced { file, path: full_path, folder: self.clone() })))
     }
 
     fn atomic_read(&self, path: &Path) -> Result<Vec<u8>, OpenReadError> {
+        if let Some(file) = self.overflow.get(&self.path.join(path)) {
+            return Ok(file.bytes.to_vec());
+        }
         fs::read(self.path.join(path)).map_err(|error| unreadable(error, path))
     }
 
     fn atomic_write(&self, path: &Path, data: &[u8]) -> io::Result<()> {
-        let path = self.path.join(path);
-        let draft = path.with_added_extension("new");
-        self.space.watch(fs::write(&draft, data))?;
-        fs::rename(draft, path)
+        self.overflow.replace(&self.path.join(path), data)
     }
 
     fn sync_directory(&self) -> io::Result<()> {
@@ -147,7 +163,15 @@ impl HasLen for Sealed {
 
 impl Write for Unsynced {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.1.watch(self.0.write(bytes))
+        let Folder { space, overflow, .. } = &self.folder;
+        if let Some(file) = &mut self.file {
+            match file.write(bytes) {
+                Err(error) if is_full(&error) => space.watch(overflow.take_over(&self.path))?,
+                written => return written,
+            }
+            self.file = None;
+        }
+        space.watch(overflow.append(&self.path, bytes)).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -157,6 +181,7 @@ impl Write for Unsynced {
 
 impl TerminatingWrite for Unsynced {
     fn terminate_ref(&mut self, _token: AntiCallToken) -> io::Result<()> {
+        self.folder.overflow.finish(&self.path);
         Ok(())
     }
 }

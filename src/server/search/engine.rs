@@ -23,6 +23,7 @@ use tantivy::{Index, IndexReader, IndexWriter, ReloadPolicy, Searcher, TantivyDo
 
 use super::columns::{COLUMNS, FieldId, KEYS, column_name};
 use super::directory::{Folder, Space};
+use super::overflow::Overflow;
 use super::ranking::Reading;
 use super::segment::Segment;
 use super::vectors::Vectors;
@@ -36,6 +37,7 @@ pub(super) struct Engine {
     folder: PathBuf,
     open: Option<Open>,
     pub(super) space: Space,
+    pub(super) overflow: Overflow,
     /// The vectors, once the model has been loaded.
     pub(super) vectors: Option<Vectors>,
 }
@@ -85,8 +87,13 @@ impl Engine {
     /// Opens the index in `folder`, with what it holds if the node stopped in order and the files
     /// are intact. Otherwise the index is emptied.
     pub(super) fn start(folder: &Path) -> (Self, Checkpoint) {
-        let mut engine =
-            Self { folder: folder.to_owned(), open: None, space: Space::default(), vectors: None };
+        let mut engine = Self {
+            folder: folder.to_owned(),
+            open: None,
+            space: Space::default(),
+            overflow: Overflow::default(),
+            vectors: None,
+        };
         let saved = fs::read_to_string(folder.join("checkpoint"));
         // From now on the files change. If it stays, its checksum will not match them.
         let _ = fs::remove_file(folder.join("checkpoint"));
@@ -104,6 +111,7 @@ impl Engine {
     pub(super) fn stop(&mut self, checkpoint: &Checkpoint) -> Result<(), String> {
         let Some(open) = self.open.take() else { return Ok(()) };
         open.writer.wait_merging_threads().map_err(text)?;
+        self.overflow.flush().map_err(text)?;
         let body = serde_json::to_string(checkpoint).map_err(text)?;
         let saved = format!("{}\n{body}", self.checksum(FORMAT, &body)?);
         fs::write(self.folder.join("checkpoint"), saved).map_err(text)
@@ -126,7 +134,8 @@ impl Engine {
     pub(super) fn memory_bytes(&self) -> usize {
         let writer = if self.open.is_some() { INDEX_WRITER_BYTES } else { 0 };
         let segments: usize = self.segments().iter().map(Segment::memory_bytes).sum();
-        writer + segments + self.vectors.as_ref().map_or(0, Vectors::memory_bytes)
+        let vectors = self.vectors.as_ref().map_or(0, Vectors::memory_bytes);
+        writer + segments + vectors + self.overflow.memory_bytes()
     }
 
     /// `None` if the index is intact, but has an older format.
@@ -139,7 +148,8 @@ impl Engine {
             return Err("its checkpoint does not match its files".to_owned());
         }
         let index =
-            Index::open(Folder::new(&self.folder.join("text"), &self.space)).map_err(text)?;
+            Index::open(Folder::new(&self.folder.join("text"), &self.space, &self.overflow))
+                .map_err(text)?;
         if let Some(file) = index.validate_checksum().map_err(text)?.iter().min() {
             return Err(format!("{} has a wrong checksum", file.display()));
         }
@@ -166,8 +176,8 @@ impl Engine {
             let created = self.space.watch(fs::create_dir_all(&path));
             created.map_err(|error| format!("{}: {error}", path.display()))?;
             let settings = tantivy::IndexSettings::default();
-            let index = Index::create(Folder::new(&path, &self.space), Fields::new().0, settings)
-                .map_err(text)?;
+            let folder = Folder::new(&path, &self.space, &self.overflow);
+            let index = Index::create(folder, Fields::new().0, settings).map_err(text)?;
             self.open = Some(Open::new(&index).map_err(text)?);
         }
         Ok(self.open.as_mut().expect("it was just opened"))
@@ -207,6 +217,7 @@ impl TextIndex for Engine {
 
     fn reset(&mut self) {
         self.open = None;
+        self.overflow = Overflow::default();
         remove(&self.folder.join("text"));
     }
 

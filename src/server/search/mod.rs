@@ -20,6 +20,7 @@ mod model;
 #[cfg(not(feature = "semantic"))]
 #[path = "no_model.rs"]
 mod model;
+mod overflow;
 mod ranking;
 mod scoring;
 mod segment;

@@ -36,6 +36,8 @@ const EMBEDDING_MAX: usize = 2_048;
 const MODEL_RETRY_MS: u64 = 2_000;
 /// Unused vectors are dropped after the index has been current for this long, in milliseconds.
 const SWEEP_MS: u64 = 600_000;
+/// The pause between two attempts to write what a full disk has refused, in milliseconds.
+const FLUSH_RETRY_MS: u64 = 1_000;
 /// How long an orderly stop works on the queue before it gives the index up, in milliseconds.
 const DRAIN_MS: u64 = 5_000;
 
@@ -62,6 +64,7 @@ struct IndexThread<'a> {
     model_error: Option<String>,
     logged_error: Option<String>,
     sweep_at: Mono,
+    flush_at: Mono,
 }
 
 impl IndexQueue {
@@ -144,6 +147,7 @@ pub(crate) fn run(shared: &Arc<Shared>, folder: &Path, model_dir: PathBuf) {
         embedding: BTreeSet::new(),
         model_bytes: 0,
         load_at: now,
+        flush_at: now,
         model_error: None,
         logged_error: None,
         sweep_at: now.plus_ms(SWEEP_MS),
@@ -179,7 +183,8 @@ impl IndexThread<'_> {
             self.indexer.index().vectors.is_none() && self.indexer.progress().1 > 0;
         let others =
             self.indexer.deadline().into_iter().chain(may_need_model.then_some(self.load_at));
-        others.fold(self.sweep_at, Mono::min)
+        let flush_at = self.indexer.index().overflow.is_waiting().then_some(self.flush_at);
+        others.chain(flush_at).fold(self.sweep_at, Mono::min)
     }
 
     fn step(&mut self, now: Mono, work: Work, reports: Vec<Report>) -> Result<(), String> {
@@ -210,6 +215,11 @@ impl IndexThread<'_> {
             } else if let Err(error) = self.request(EmbedRequest::Load) {
                 self.model_error = Some(error);
             }
+        }
+        if self.flush_at <= now {
+            self.flush_at = now.plus_ms(FLUSH_RETRY_MS);
+            // What cannot be written stays in memory.
+            let _ = self.indexer.index().overflow.flush();
         }
         self.sweep(now);
         self.request_embeddings()
@@ -327,12 +337,15 @@ impl IndexThread<'_> {
             has_failed,
             lacks_model,
             beyond_limits: segments().map(|segment| segment.beyond_limits.len()).sum(),
-            lacks_space: engine.space.is_lacking(),
+            lacks_space: engine.space.is_lacking() || engine.overflow.is_waiting(),
         });
     }
 
     /// Indexes what is still queued, and keeps the index for the next start.
     fn save(&mut self) -> Result<(), String> {
+        if let Some(vectors) = &mut self.indexer.index().vectors {
+            vectors.save();
+        }
         let until = self.shared.clock.mono().plus_ms(DRAIN_MS);
         while !self.shared.index.lock().0.is_empty() {
             let (now, work) = (self.shared.clock.mono(), self.shared.index.lock().0.take());

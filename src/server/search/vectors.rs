@@ -117,6 +117,13 @@ impl Vectors {
         }
     }
 
+    /// Writes the file again if a write to it has failed.
+    pub(super) fn save(&mut self) {
+        if self.file.is_none() {
+            self.keep(self.rewrite());
+        }
+    }
+
     /// Reads the file, and returns whether all of it was valid.
     fn load(&mut self) -> io::Result<bool> {
         let file = File::open(&self.path)?;
@@ -155,6 +162,10 @@ impl Vectors {
     fn keep(&mut self, file: io::Result<File>) {
         let warn = |error| log!(WARN, "cannot write {}: {error}", self.path.display());
         self.file = file.map_err(warn).ok();
+        if self.file.is_none() {
+            // A draft would keep a full disk full. There may be none.
+            let _ = fs::remove_file(self.path.with_added_extension("new"));
+        }
     }
 }
 
