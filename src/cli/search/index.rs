@@ -79,7 +79,8 @@ fn wait(client: &mut Client, embeds: bool) -> Result<(), Failure> {
         let figure = |name| figures.number(name).unwrap_or(0);
         if embeds && figure("model_missing") > 0 {
             let text = "the node lacks the embedding model; run `peerage model fetch` on its \
-                        machine, with the node's --model-dir";
+                        machine, with the node's --model-dir. If it has refused a model, its log \
+                        says why";
             return Err(Failure::Failed(text.to_owned()));
         }
         let (current, all) = (figure("partitions_current"), figure("partitions"));

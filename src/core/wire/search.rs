@@ -93,8 +93,8 @@ impl IndexGauges {
             ));
         }
         if model_missing > 0 {
-            let advice = "run `peerage model fetch` with the node's --model-dir";
-            notes.push(format!("the embedding model is missing: {advice}"));
+            let advice = "run `peerage model fetch` with the node's --model-dir, or see its log";
+            notes.push(format!("the embedding model is missing or unusable: {advice}"));
         } else if unembedded > 0 {
             notes.push(format!("{unembedded} values wait to be embedded for search by meaning"));
         }

@@ -12,7 +12,7 @@ use peerage_core::hash::Fingerprint;
 use peerage_core::search::protocol::{Asker, Embedding, IndexAnswer};
 use peerage_core::shard::{SearchMessage, SearchMessageExt};
 
-use super::model::Model;
+use super::model::{Model, Settings};
 use super::thread::{IndexQueue, post};
 use super::vectors::{Vector, VectorId};
 use super::{guarded, to_score};
@@ -111,13 +111,7 @@ impl Worker<'_> {
 
     fn model(&mut self) -> Result<&mut (Model, u64), String> {
         if self.model.is_none() {
-            let loaded = guarded(|| load(self.folder)).map_err(|error| {
-                let folder = shell_word(self.folder);
-                format!(
-                    "there is no usable embedding model in {folder} ({error}); run `peerage model \
-                     fetch --model-dir {folder}` on that machine"
-                )
-            });
+            let loaded = load(self.folder);
             let (model, fingerprint) =
                 loaded.inspect_err(|error| self.queue.report(Report::Missing(error.clone())))?;
             self.queue
@@ -137,7 +131,27 @@ fn shell_word(folder: &Path) -> String {
     if is_plain { path } else { format!("'{}'", path.replace('\'', r"'\''")) }
 }
 
+/// The model and its fingerprint, or what the operator must do.
 fn load(folder: &Path) -> Result<(Model, u64), String> {
+    let shown = shell_word(folder);
+    let settings = Settings::read(folder).map_err(|error| {
+        format!(
+            "the embedding model in {shown} cannot be run exactly ({error}); use a BERT model \
+             with mean or CLS pooling"
+        )
+    })?;
+    let loaded = guarded(|| load_files(folder, settings)).map_err(|error| {
+        format!(
+            "there is no usable embedding model in {shown} ({error}); run `peerage model fetch \
+             --model-dir {shown}` on that machine"
+        )
+    })?;
+    // Loading needs twice the memory that the model keeps.
+    crate::memory::release_to_os();
+    Ok(loaded)
+}
+
+fn load_files(folder: &Path, settings: Settings) -> Result<(Model, u64), String> {
     let read = |name| std::fs::read(folder.join(name)).map_err(|error| format!("{name}: {error}"));
     let [config, tokenizer, weights] = MODEL_FILES;
     let files = [read(config)?, read(tokenizer)?, read(weights)?];
@@ -145,7 +159,11 @@ fn load(folder: &Path) -> Result<(Model, u64), String> {
     for file in &files {
         fingerprint.add(file);
     }
-    Ok((Model::load(files)?, fingerprint.finish()))
+    let model = Model::load(files, settings)?;
+    if let Some(variant) = model.variant() {
+        fingerprint.add(variant.as_bytes());
+    }
+    Ok((model, fingerprint.finish()))
 }
 
 /// Lets the shards go first. Linux applies this to the calling thread, and to the threads that the

@@ -28,24 +28,16 @@ pub(in crate::search) struct Config {
     type_vocab_size: usize,
     hidden_act: Activation,
     layer_norm_eps: f32,
-    #[serde(default, rename = "position_embedding_type")]
-    _positions: Positions,
 }
 
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Activation {
+    #[serde(alias = "gelu_python")]
     Gelu,
+    #[serde(alias = "gelu_new", alias = "gelu_fast", alias = "gelu_pytorch_tanh")]
     GeluApproximate,
     Relu,
-}
-
-/// A model with relative positions fails to load, instead of giving wrong vectors.
-#[derive(Clone, Copy, Default, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Positions {
-    #[default]
-    Absolute,
 }
 
 pub(in crate::search) struct Bert {
@@ -99,6 +91,13 @@ impl Bert {
             norm: LayerNorm::load(weights, "embeddings", &config)?,
             layers: (0..config.num_hidden_layers).map(layer).collect::<Result<_, _>>()?,
         })
+    }
+
+    /// The memory of its matrices, which have 32 bits a number whatever their file had.
+    pub(in crate::search) fn memory_bytes(&self) -> usize {
+        let Config { hidden_size: narrow, intermediate_size: wide, .. } = self.config;
+        let tables = self.words.len() + self.positions.len() + self.token_types.len();
+        (tables + self.layers.len() * narrow * (4 * narrow + 2 * wide)) * size_of::<f32>()
     }
 
     /// The output for each token. Each run of `length` tokens is a text of its own.
