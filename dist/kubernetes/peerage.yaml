@@ -83,8 +83,18 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - {name: PEERAGE_NODE_ID, value: $(POD)}
             - {name: PEERAGE_ADVERTISE_HOST, value: $(POD).peerage-nodes.$(NAMESPACE).svc}
-            - {name: PEERAGE_SEED, value: "peerage-nodes.$(NAMESPACE).svc:7379"}
+            # A bootstrap needs every seed, so no other three pods can found a cluster.
+            - name: PEERAGE_SEED
+              value: "peerage-nodes.$(NAMESPACE).svc:7379,\
+                peerage-0.peerage-nodes.$(NAMESPACE).svc:7379,\
+                peerage-1.peerage-nodes.$(NAMESPACE).svc:7379,\
+                peerage-2.peerage-nodes.$(NAMESPACE).svc:7379"
             - {name: PEERAGE_BOOTSTRAP_EXPECT, value: "3"}
+            # Create this ConfigMap with the value false once the cluster has formed. Pods that
+            # lose their volumes then wait for it, even if all other pods are down.
+            - name: PEERAGE_ALLOW_BOOTSTRAP
+              valueFrom:
+                configMapKeyRef: {name: peerage, key: allow-bootstrap, optional: true}
             # A pod that has lost its volume takes its own place again.
             - {name: PEERAGE_AUTO_REPLACE, value: "true"}
             - {name: PEERAGE_HTTP_HOSTS, value: "peerage,peerage.$(NAMESPACE).svc"}

@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 
 import yaml
-from harness import IS_FULL, PATIENCE, PEERAGE, ROOT, cli, run
+from harness import IS_FULL, PATIENCE, PEERAGE, ROOT, cli, run, wait_for
 from harness.case import Case
 
 DNS_CACHE_SECONDS = 30 if IS_FULL else float("inf")
@@ -60,11 +60,17 @@ class StatefulSet(Case):
         self.tls.check_hostname = False
         self.pods, self.dns, self.stale_until, self.terminating = {}, {}, {}, set()
         self.starts, self.keys = itertools.count(1), itertools.count()
-        self.acknowledged, self.failed_rounds = [], 0
+        self.acknowledged, self.failed_rounds, self.config_map = [], 0, {}
 
     def test_a_rollout_a_lost_volume_and_a_change_of_size(self):
+        # Three of five pods are empty, and the others are down and not in DNS.
+        self.found_no_cluster([0, 3, 4], f"no contact yet with peerage-1.{DOMAIN}")
+        self.config_map["allow-bootstrap"] = "false"
+        self.found_no_cluster([0, 1, 2], "may not bootstrap a cluster")
+        self.config_map.clear()
         self.scale(SPEC["replicas"])
         self.until("the first pods", lambda: len(self.endpoints()) == 3, has_clients=False)
+        self.config_map["allow-bootstrap"] = "false"
         self.serve_a_while()
         self.roll_out()
         self.lose_a_volume()
@@ -72,6 +78,24 @@ class StatefulSet(Case):
         for key in self.acknowledged:
             target = f"/v1/kv/default/{key}?level=all&timeout_ms=30000"
             self.assertEqual(self.request("peerage-0", "GET", target), (200, key.encode()))
+
+    def found_no_cluster(self, numbers, reason):
+        names = [f"peerage-{number}" for number in numbers]
+        for name in names:
+            self.start(name)
+        self.update_dns()
+
+        def all_wait():
+            answers = (self.request(name, "GET", "/v1/kv/default/key") for name in names)
+            return all(status == 503 and reason.encode() in body for status, body in answers)
+
+        wait_for(reason, all_wait, 2 * PATIENCE)
+        for name in names:
+            self.pods[name].kill()
+            self.pods.pop(name).wait()
+            shutil.rmtree(f"data-{name}")
+        self.dns.clear()
+        self.update_dns()
 
     def roll_out(self):
         for name in sorted(self.pods, reverse=True):
@@ -126,6 +150,10 @@ class StatefulSet(Case):
             for it in CONTAINER["env"]
             if "value" in it
         }
+        for it in CONTAINER["env"]:
+            key = it.get("valueFrom", {}).get("configMapKeyRef", {}).get("key")
+            if key in self.config_map:
+                variables[it["name"]] = self.config_map[key]
         own = {"HOST": address, "HTTP_PORT": "8379", "DATA_DIR": f"data-{name}"}
         small = {"PARTITIONS": "32", "SEGMENT_BYTES": "8MiB"}
         variables |= {f"PEERAGE_{setting}": value for setting, value in (own | small).items()}
@@ -159,6 +187,9 @@ class StatefulSet(Case):
             del self.dns[name]
             Path(f"data-{name}.deleted").unlink()
             shutil.rmtree(f"data-{name}")
+        self.update_dns()
+
+    def update_dns(self):
         fresh = (name for name in self.pods if self.stale_until[name] <= time.monotonic())
         self.dns |= {name: self.pods[name].address for name in fresh}
         lines = (f"{it} {name}.{DOMAIN}\n{it} {DOMAIN}\n" for name, it in self.dns.items())

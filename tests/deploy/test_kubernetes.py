@@ -19,6 +19,15 @@ class Kubernetes(Case):
         done = subprocess.run(command, env={**os.environ, **outer}, check=False)
         self.assertEqual(done.returncode, 0)
 
+    def test_a_node_that_may_not_bootstrap_waits_and_can_join(self):
+        (member,), empty = self.cluster(1), self.node("n2", "--allow-bootstrap=false")
+        empty.start()
+        empty.wait_log("may not bootstrap a cluster")
+        empty.kill()
+        empty.seed(member)
+        empty.start()
+        empty.wait_log("member of a cluster of 2")
+
     def test_neither_a_living_member_nor_the_last_copy_is_replaced_automatically(self):
         first, second = self.cluster(2, "--replicas", 1, "--auto-replace")
         for reason in ("n2 is alive", "have no copy left"):

@@ -30,6 +30,11 @@ pub(crate) struct ClusterSettings {
     /// finds an existing cluster
     #[arg(long, value_name = "N", env = "PEERAGE_BOOTSTRAP_EXPECT", hide_env_values = true)]
     bootstrap_expect: Option<NonZeroU16>,
+    /// Let an empty node found a new cluster; set it to false once the cluster exists, so that
+    /// nodes that have lost their data wait for it [default: true]
+    #[arg(long, value_name = "BOOL", env = "PEERAGE_ALLOW_BOOTSTRAP", hide_env_values = true)]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
+    allow_bootstrap: Option<bool>,
     /// Take a share of the data after joining; with false the node owns nothing until `peerage
     /// cluster add` [default: true]
     #[arg(long, value_name = "BOOL", env = "PEERAGE_AUTO_JOIN", hide_env_values = true)]
@@ -60,11 +65,12 @@ pub(crate) struct Requested {
 
 impl ClusterSettings {
     /// The names of these settings in the file.
-    pub(super) const KEYS: [&str; 7] = [
+    pub(super) const KEYS: [&str; 8] = [
         "site",
         "advertise_port",
         "advertise_cluster_port",
         "bootstrap_expect",
+        "allow_bootstrap",
         "auto_join",
         "replace",
         "auto_replace",
@@ -86,6 +92,7 @@ impl ClusterSettings {
         set(&mut extras.advertise_cluster_port, self.advertise_cluster_port);
         let options = &mut extras.cluster;
         set(&mut options.bootstrap_expect, self.bootstrap_expect);
+        options.allow_bootstrap = self.allow_bootstrap.unwrap_or(options.allow_bootstrap);
         options.auto_join = self.auto_join.unwrap_or(options.auto_join);
         options.replace = self.replace.unwrap_or(options.replace);
         options.auto_replace = self.auto_replace.unwrap_or(options.auto_replace);

@@ -67,6 +67,7 @@ fn effective(loaded: &Loaded) -> Result<Map<String, Value>, Failure> {
         "advertise_port": extras.advertise_port,
         "advertise_cluster_port": extras.advertise_cluster_port,
         "bootstrap_expect": cluster.bootstrap_expect,
+        "allow_bootstrap": cluster.allow_bootstrap,
         "auto_join": cluster.auto_join,
         "site": extras.site,
         "replace": cluster.replace,

@@ -19,6 +19,9 @@ pub struct Options {
     /// Whether the node turns `replace` on by itself if it finds a cluster in which its name is
     /// taken. Otherwise it bootstraps or joins as usual. Default: false.
     pub auto_replace: bool,
+    /// Whether the node, if its data directory is empty, may found a new cluster. Otherwise it
+    /// waits for an existing one. Default: true.
+    pub allow_bootstrap: bool,
     /// The number of nodes that a bootstrap waits for. Default: one for a node without seeds, else
     /// two.
     pub bootstrap_expect: Option<u16>,
@@ -42,6 +45,7 @@ impl Default for Options {
             auto_join: true,
             replace: false,
             auto_replace: false,
+            allow_bootstrap: true,
             bootstrap_expect: None,
             bootstrap_delay_ms: 0,
             mode: None,

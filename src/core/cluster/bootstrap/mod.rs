@@ -92,7 +92,7 @@ impl Bootstrap {
         let is_alone = cx.settings.seeds.is_empty() && !expects_others && !cx.options.replace;
         let is_free = cx.chain.newest().is_none() && self.join_target.is_none();
         let is_possible = bootstrap_conflict(cx, &BTreeSet::from([cx.me])).is_none();
-        (is_alone && is_free && is_possible).then(|| {
+        (cx.options.allow_bootstrap && is_alone && is_free && is_possible).then(|| {
             let cluster = ClusterId(cx.rng.random());
             let roles = BTreeMap::from([(cx.me, cx.settings.role())]);
             self.intents.first_layout(cx, cluster, roles, cx.options.bootstrap_level)
@@ -110,6 +110,8 @@ impl Bootstrap {
         let Settings { seeds, name, .. } = &cx.settings;
         let text = if !self.text.is_empty() {
             self.text.clone()
+        } else if seeds.is_empty() && !cx.options.allow_bootstrap {
+            String::from("has no seed, and may not bootstrap a cluster (--allow-bootstrap=false)")
         } else if seeds.is_empty() {
             String::from("bootstrapping a new single-node cluster")
         } else {

@@ -134,6 +134,11 @@ impl Seeds {
                  If {name} is a member that has lost its data, restart it with --replace; to join \
                  as a new member, restart it with --seed {addr}"
             ))
+        } else if !cx.options.allow_bootstrap {
+            Some(format!(
+                "{name} has no data and may not bootstrap a cluster (--allow-bootstrap=false); \
+                 start a member of the existing one"
+            ))
         } else if members.len() < needed && cx.options.bootstrap_expect.is_some() {
             Some(format!(
                 "bootstrap needs {needed} nodes (--bootstrap-expect); found {}",
