@@ -20,8 +20,13 @@ impl Reference {
 
     /// The same with more arguments.
     pub(crate) fn start_with(arguments: &[&str]) -> Option<Self> {
+        Self::start_program("redis-server", arguments)
+    }
+
+    /// The same with another build of the server.
+    pub(crate) fn start_program(program: &str, arguments: &[&str]) -> Option<Self> {
         let (port, folder) = (free_port(), folder());
-        let started = Command::new("redis-server")
+        let started = Command::new(program)
             .args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""])
             .args(arguments)
             .current_dir(folder.path())
