@@ -4,7 +4,9 @@
 
 mod packed;
 mod reader;
+mod skip;
 mod stream;
+mod template;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -13,6 +15,7 @@ mod value;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufRead, Read};
 
+use peerage_core::hash::{self, SLOTS};
 use peerage_core::limits::IMPORTED_COLLECTION_BYTES_MAX;
 
 use super::databases::{Databases, Key, unix_ms};
@@ -20,9 +23,16 @@ use super::source::{Entry, Source};
 use crate::cli::data::json_lines::Line;
 use crate::cli::output::text::{counted, printable_cut};
 use reader::{Reader, corrupt};
-pub(super) use value::Value;
+pub(super) use stream::lost_of_stream;
+use template::Templates;
+pub(super) use text::Text;
+pub(super) use value::{Value, lost_field_ttls};
 
 /// The bytes that begin the records other than keys.
+const TEMPLATE: u8 = 242;
+const KEY_METADATA: u8 = 243;
+/// Valkey's meaning of that byte.
+const SLOT_IMPORT: u8 = 243;
 const SLOT_INFO: u8 = 244;
 const FUNCTION: u8 = 245;
 const MODULE_DATA: u8 = 247;
@@ -45,11 +55,17 @@ pub(super) struct Rdb {
     databases: Databases,
     /// The bound on a collection's text; 0 if the file is only checked.
     bytes_max: usize,
-    has_checksum: bool,
+    /// The name of the server and the version of the format.
+    header: [u8; 9],
+    templates: Templates,
+    /// For each slot, whether the server was still receiving it; empty if there is none.
+    arriving: Vec<bool>,
     has_ended: bool,
     database: u64,
     /// The expiry of the next key.
     expires_at_ms: Option<i64>,
+    /// Whether modules have attached data to the next key.
+    has_metadata: bool,
     /// Keys read, whether they are copied or not.
     number: u64,
     ready: VecDeque<Result<Line, String>>,
@@ -76,10 +92,13 @@ impl Rdb {
             reader: Reader::new(bytes),
             databases,
             bytes_max: IMPORTED_COLLECTION_BYTES_MAX,
-            has_checksum: true,
+            header: [0; 9],
+            templates: Templates::default(),
+            arriving: Vec::new(),
             has_ended: false,
             database: 0,
             expires_at_ms: None,
+            has_metadata: false,
             number: 0,
             ready: VecDeque::new(),
             expired: 0,
@@ -97,11 +116,17 @@ impl Rdb {
     fn read_record(&mut self) -> io::Result<()> {
         let reader = &mut self.reader;
         if reader.position == 0 {
-            let header = reader.array::<9>()?;
-            self.has_checksum = &header >= b"REDIS0005";
+            self.header = reader.array()?;
         }
         reader.has_skipped = false;
+        let is_valkey = self.header.starts_with(b"VALKEY");
         match reader.byte()? {
+            TEMPLATE if !is_valkey => self.templates.read(reader)?,
+            SLOT_IMPORT if is_valkey => self.read_slot_import()?,
+            KEY_METADATA => {
+                skip::key_metadata(reader)?;
+                self.has_metadata = true;
+            }
             SLOT_INFO => reader.skip_numbers(3)?,
             FUNCTION => {
                 let code = reader.string()?;
@@ -110,12 +135,12 @@ impl Rdb {
                 self.ready.push_back(Err(format!("a library of functions ({title})")));
             }
             MODULE_DATA => {
-                let name = value::skip_module(reader)?;
+                let name = skip::module(reader)?;
                 self.ready.push_back(Err(format!("the data of the module {name} outside keys")));
             }
             IDLE_TIME => reader.skip_numbers(1)?,
             FREQUENCY => reader.byte().map(drop)?,
-            PROPERTY => (0..2).try_for_each(|_| reader.string().map(drop))?,
+            PROPERTY => check_property(reader)?,
             TABLE_SIZES => reader.skip_numbers(2)?,
             EXPIRY_MS => self.expires_at_ms = Some(reader.time_ms()?),
             EXPIRY_SECONDS => {
@@ -128,12 +153,35 @@ impl Rdb {
         Ok(())
     }
 
+    /// The keys of a slot that is still arriving may be partial. The file of its owner has them.
+    fn read_slot_import(&mut self) -> io::Result<()> {
+        // The name of the migration.
+        self.reader.string()?;
+        self.arriving.resize(SLOTS.into(), false);
+        for _ in 0..self.reader.number()? {
+            let mut slot = || self.reader.number().map(|it| it.try_into().unwrap_or(usize::MAX));
+            let slots = self.arriving.get_mut(slot()?..=slot()?);
+            slots.ok_or_else(|| corrupt("a range of slots is invalid"))?.fill(true);
+        }
+        let what = "the slots that were moving to this server; their owner's file has them";
+        self.ready.push_back(Err(String::from(what)));
+        Ok(())
+    }
+
     fn read_key(&mut self, encoding: u8) -> io::Result<()> {
         let key = Key { database: self.database, name: self.reader.string()? };
-        let value = Value::read(&mut self.reader, encoding, self.bytes_max)?;
+        let mut value = Value::read(&mut self.reader, encoding, &self.templates, self.bytes_max)?;
+        if std::mem::take(&mut self.has_metadata) {
+            value = value.map(Value::without_metadata);
+        }
         let expires_at_ms = self.expires_at_ms.take().map(|ms| u64::try_from(ms).unwrap_or(0));
         self.number += 1;
-        if expires_at_ms.is_some_and(|ms| ms <= unix_ms()) {
+        if !self.arriving.is_empty() && self.arriving[usize::from(hash::slot(&key.name))] {
+            return Ok(());
+        }
+        if expires_at_ms.is_some_and(|ms| ms <= unix_ms())
+            || value.as_ref().is_ok_and(Value::is_gone)
+        {
             self.expired += u64::from(self.databases.includes(key.database));
         } else if self.databases.includes(key.database) {
             let lines = self.databases.lines(&key, value);
@@ -148,7 +196,7 @@ impl Rdb {
     }
 
     fn read_end(&mut self) -> io::Result<()> {
-        if self.has_checksum {
+        if &self.header >= b"REDIS0005" {
             check_sum(&mut self.reader)?;
         }
         // Reading to the end also checks a gzip stream around the file.
@@ -179,6 +227,8 @@ impl Source for Rdb {
                 let position = self.reader.position;
                 if error.kind() == io::ErrorKind::UnexpectedEof {
                     format!("the RDB file ends too early, at byte {position}; it is truncated")
+                } else if error.kind() == io::ErrorKind::Unsupported {
+                    error.to_string()
                 } else {
                     format!("the RDB file cannot be read at byte {position}: {error}")
                 }
@@ -195,6 +245,19 @@ impl Source for Rdb {
         let note = format!("skipped {} whose TTL has run out", counted(self.expired, "key"));
         if self.expired > 0 { vec![note] } else { Vec::new() }
     }
+}
+
+/// Reads a property of the file, and fails if it says that the file has only a part of the data.
+fn check_property(reader: &mut Reader<impl Read>) -> io::Result<()> {
+    let (name, value) = (reader.string()?, reader.string()?);
+    if name == b"aof-base" && value != b"0" {
+        return Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "it is the base of an append-only file, and lacks the later writes; load the whole \
+             directory into Redis and use --from",
+        ));
+    }
+    Ok(())
 }
 
 /// Reads the checksum of everything before it. Redis writes 0 if checksums are turned off.

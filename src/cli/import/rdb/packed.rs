@@ -5,11 +5,13 @@ use std::io::{self, Read};
 
 use super::reader::{Reader, corrupt};
 
-/// The last byte of a ziplist or a listpack.
+/// The last byte of a zipmap, a ziplist or a listpack.
 const END: u8 = 0xff;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Packing {
+    /// Hashes up to Redis 2.4.
+    Zipmap,
     /// Up to Redis 6.
     Ziplist,
     /// From Redis 7 on, and in every stream.
@@ -25,6 +27,8 @@ pub(super) struct Packed<'a> {
     rest: &'a [u8],
     /// The bytes of each integer of an intset.
     width: usize,
+    /// Whether the next element of a zipmap is a value.
+    is_value: bool,
 }
 
 type Element<'a> = Cow<'a, [u8]>;
@@ -48,6 +52,10 @@ pub(super) fn unpack(
 
 impl<'a> Packed<'a> {
     fn new(bytes: &'a [u8], packing: Packing) -> Option<Self> {
+        if packing == Packing::Zipmap {
+            let rest = bytes.get(1..)?.strip_suffix(&[END])?;
+            return Some(Self { packing, rest, width: 0, is_value: false });
+        }
         let number =
             |at: usize| usize::try_from(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?)).ok();
         let first = number(0)?;
@@ -58,7 +66,7 @@ impl<'a> Packed<'a> {
             let header_bytes = if packing == Packing::Ziplist { 10 } else { 6 };
             (bytes.get(header_bytes..)?.strip_suffix(&[END])?, first == bytes.len())
         };
-        is_valid.then_some(Self { packing, rest, width: first })
+        is_valid.then_some(Self { packing, rest, width: first, is_value: false })
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -67,6 +75,7 @@ impl<'a> Packed<'a> {
 
     pub(super) fn element(&mut self) -> io::Result<Element<'a>> {
         let element = match self.packing {
+            Packing::Zipmap => self.of_zipmap(),
             Packing::Ziplist => self.of_ziplist(),
             Packing::Listpack => self.of_listpack(),
             Packing::Intset => self.signed(self.width),
@@ -77,6 +86,19 @@ impl<'a> Packed<'a> {
     pub(super) fn integer(&mut self) -> io::Result<i64> {
         let element = self.element()?;
         str::from_utf8(&element).ok().and_then(|text| text.parse().ok()).ok_or_else(invalid)
+    }
+
+    fn of_zipmap(&mut self) -> Option<Element<'a>> {
+        let length = match self.byte()? {
+            END => return None,
+            0xfe => u32::from_le_bytes(self.array()?),
+            length => length.into(),
+        };
+        // A value may be followed by unused bytes.
+        let unused = if self.is_value { self.byte()? } else { 0 };
+        self.is_value = !self.is_value;
+        let element = self.text(length)?;
+        self.text(unused.into()).map(|_| element)
     }
 
     fn of_ziplist(&mut self) -> Option<Element<'a>> {

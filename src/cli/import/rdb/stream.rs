@@ -42,17 +42,22 @@ pub(super) fn read(
         text.raw(&format!(r#","max_deleted_id":"{deleted}","entries_added":{added}"#));
     }
     text.raw(r#","groups":["#);
-    let mut losses = Vec::new();
     let mut has_unowned = false;
     for _ in 0..reader.number()? {
         has_unowned |= read_group(reader, text, encoding)?;
     }
     text.raw("]}");
+    Ok(lost_of_stream([has_unowned, encoding >= WITH_PRODUCERS && skip_producers(reader)?]))
+}
+
+/// What is lost of a stream that has pending entries without a consumer, or idempotent producers.
+pub(in crate::cli::import) fn lost_of_stream(
+    [has_unowned, has_producers]: [bool; 2],
+) -> Option<String> {
+    let mut losses = Vec::new();
     losses.extend(has_unowned.then_some("pending entries that have no consumer"));
-    if encoding >= WITH_PRODUCERS && skip_producers(reader)? {
-        losses.push("the ids of idempotent producers");
-    }
-    Ok((!losses.is_empty()).then(|| format!("the stream is copied without {}", losses.join(", "))))
+    losses.extend(has_producers.then_some("the ids of idempotent producers"));
+    (!losses.is_empty()).then(|| format!("the stream is copied without {}", losses.join(", ")))
 }
 
 /// Reads the entries of one listpack, whose ids are relative to `first`.

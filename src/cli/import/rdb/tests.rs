@@ -1,8 +1,8 @@
-//! Damaged RDB files. Whole ones are compared with a real Redis in `tests/operations/migration`.
+//! Damaged and rare RDB files. Others are compared with Redis in `tests/operations/migration`.
 
 use std::io::{self, BufReader, Cursor, Read};
 
-use super::Rdb;
+use super::{Rdb, Value};
 use crate::cli::import::databases::Databases;
 use crate::cli::import::source::Source;
 use crate::fuzz::{self, mutate};
@@ -12,6 +12,29 @@ const FILES: [&[u8]; 3] = [
     include_bytes!("../../../../tests/fixtures/rdb/redis-8.8.rdb"),
     include_bytes!("../../../../tests/fixtures/rdb/valkey-9.1.rdb"),
 ];
+
+/// Records that no server of the tests writes, each with what is read of it.
+const RECORDS: [(&[u8], &str); 9] = [
+    (b"\x09\x01z\x14\x02\x01a\x01\x02x??\xfe\x01\0\0\0b\x03\0Ada\xff", r#"z={"a":"x","b":"Ada"}"#),
+    (b"\xf2\x05\x02\x01a\x01b\x20\x01h\x05\x01x\x01y", r#"h={"a":"x","b":"y"}"#),
+    (b"\xf2\x06\x01\x01a\x1e\x01h\x0c\x0c\0\0\0\x02\0\x06\x01\x81x\x02\xff", r#"h={"a":"x"}"#),
+    (b"\x1d\x01h\x01\x01\x01a\x0c\x0c\0\0\0\x02\0\x09\x01\x81x\x02\xff", r#"h={"a":"x"}"#),
+    (b"\x1f\x01h\0\x0a\x0a\0\0\0\x01\0\x81a\x02\xff\x01x", r#"h={"a":"x"}"#),
+    (
+        b"\xf3\x01name\x02\x07\0\0\x01k\x01v",
+        "k=v|k: the key is copied without the metadata of modules",
+    ),
+    (b"\x1c\x01r\x02\x01\x04\0\x03\x01a\x04\x01\x07\0\0\0\0\0\0\0", "r: Peerage has no type array"),
+    (b"\x18\x01h\x05\0\0\0\0\0\0\0\x02\x01\x01a\x01x\0\x01b\x01y", r#"h={"b":"y"}"#),
+    (b"\x16\x01h\x01\x01a\x01x\x05\0\0\0\0\0\0\0", ""),
+];
+/// A file of Valkey, which was receiving slot 3300, that of the key `b`.
+const ARRIVING: &[u8] =
+    b"VALKEY080\xf3\x01j\x01\x4c\xe4\x4c\xe4\0\x01b\x01v\0\x01a\x01v\xff\0\0\0\0\0\0\0\0";
+
+fn file_of(records: &[u8]) -> Vec<u8> {
+    [b"REDIS0015", records, b"\xff\0\0\0\0\0\0\0\0"].concat()
+}
 
 fn check(bytes: &[u8]) -> Result<(), String> {
     Rdb::check(Box::new(Cursor::new(bytes.to_vec())))
@@ -90,4 +113,33 @@ fn a_collection_above_the_limit_is_left_out() {
     let mut next = || file.next().unwrap().unwrap().line.map(|line| line.record.value);
     assert_eq!(next(), Err(String::from("a: the collection takes more than 8 bytes")));
     assert_eq!(next(), Ok(br#"["x"]"#.to_vec()));
+}
+
+#[test]
+fn the_records_of_the_oldest_and_the_newest_servers_are_read() {
+    for (record, expected) in RECORDS {
+        assert_eq!(read(Cursor::new(file_of(record))).unwrap().join("|"), expected);
+    }
+    let found = read(ARRIVING).unwrap();
+    assert!(found[0].contains("were moving") && found[1..] == ["a=v"], "{found:?}");
+    assert!(check(&file_of(b"\x20\x01h\x05\x01x")).unwrap_err().contains("template"));
+    let dump = [&b"\xf3\x01name\0\x1f\x01\x01\x01a\x01x\x0f\0"[..], &[0; 8]].concat();
+    let value = Value::of_dump(&dump[..]).unwrap();
+    assert!(value.bytes == br#"{"a":"x"}"# && value.loss.is_some(), "{value:?}");
+}
+
+#[test]
+fn corrupt_records_without_a_checksum_yield_keys_or_an_error() {
+    let (mut random, rounds) = fuzz::start(2_000, 100_000);
+    let mut samples = RECORDS.map(|(record, _)| file_of(record)).to_vec();
+    samples.push(ARRIVING.to_vec());
+    for _ in 0..rounds {
+        let bytes = mutate(&mut random, &samples);
+        let found = read(Cursor::new(bytes.clone()));
+        assert_eq!(found.is_ok(), check(&bytes).is_ok(), "{}", bytes.escape_ascii());
+        // Without the header and the key, most samples are replies to DUMP.
+        if let Some([encoding, _, _, value @ ..]) = bytes.get(9..) {
+            drop(Value::of_dump([*encoding].chain(value)));
+        }
+    }
 }

@@ -7,13 +7,11 @@ use peerage_core::limits::{IMPORTED_COLLECTION_BYTES_MAX, VALUE_BYTES_CEILING};
 
 use super::packed::{Packing, unpack};
 use super::reader::{Reader, corrupt};
-use super::stream;
+use super::template::{self, Templates};
 use super::text::Text;
+use super::{KEY_METADATA, skip, stream};
+use crate::cli::import::databases::unix_ms;
 use crate::cli::output::text::counted;
-
-/// The characters of a module type's name, six bits to each.
-const MODULE_ALPHABET: &[u8; 64] =
-    b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// A value of Redis in the form in which a node takes it.
 #[derive(Debug)]
@@ -31,6 +29,9 @@ struct Decoder<'a, R> {
     text: Text,
     /// The fields of a hash that have a TTL of their own.
     field_ttls: u64,
+    /// The earliest expiry of a field.
+    first_expiry_ms: i64,
+    templates: &'a Templates,
 }
 
 impl Value {
@@ -38,28 +39,61 @@ impl Value {
     pub(in crate::cli::import) fn of_dump(payload: impl Read) -> Result<Self, String> {
         let mut reader = Reader::new(payload);
         let mut read = || -> io::Result<_> {
-            let encoding = reader.byte()?;
-            let value = Self::read(&mut reader, encoding, IMPORTED_COLLECTION_BYTES_MAX)?;
+            let mut encoding = reader.byte()?;
+            let has_metadata = encoding == KEY_METADATA;
+            if has_metadata {
+                skip::key_metadata(&mut reader)?;
+                encoding = reader.byte()?;
+            }
+            let value = Self::read(
+                &mut reader,
+                encoding,
+                &Templates::default(),
+                IMPORTED_COLLECTION_BYTES_MAX,
+            )?;
             reader.array::<2>()?;
             super::check_sum(&mut reader)?;
-            Ok(value)
+            Ok(if has_metadata { value.map(Self::without_metadata) } else { value })
         };
         read().map_err(|error| format!("its DUMP cannot be read: {error}"))?
+    }
+
+    /// Whether it is a collection without elements, such as a hash whose fields have all expired.
+    pub(in crate::cli::import) fn is_gone(&self) -> bool {
+        self.kind != Kind::String && matches!(&self.bytes[..], b"{}" | b"[]")
+    }
+
+    /// Notes that modules had attached data to its key.
+    pub(super) fn without_metadata(self) -> Self {
+        let before = self.loss.map(|loss| loss + "; ").unwrap_or_default();
+        Self { loss: Some(before + "the key is copied without the metadata of modules"), ..self }
     }
 
     /// Reads a value. The inner error says why it cannot be copied, and reading can go on after it.
     pub(super) fn read(
         reader: &mut Reader<impl Read>,
         encoding: u8,
+        templates: &Templates,
         bytes_max: usize,
     ) -> io::Result<Result<Self, String>> {
-        let mut decoder = Decoder { reader, text: Text::new(bytes_max), field_ttls: 0 };
+        let mut decoder = Decoder {
+            reader,
+            text: Text::new(bytes_max),
+            field_ttls: 0,
+            first_expiry_ms: 0,
+            templates,
+        };
         let mut loss = None;
         let (kind, bytes) = match encoding {
             0 => (Kind::String, Some(decoder.reader.string()?)),
+            6 => return Err(corrupt("a module has saved a key in a form that only it can read")),
             7 => {
-                let name = skip_module(decoder.reader)?;
+                let name = skip::module(decoder.reader)?;
                 return Ok(Err(format!("its type {name} belongs to a Redis module")));
+            }
+            28 => {
+                skip::array(decoder.reader)?;
+                return Ok(Err(String::from("Peerage has no type array")));
             }
             15 | 19 | 21 | 26 | 27 => {
                 loss = stream::read(decoder.reader, &mut decoder.text, encoding)?;
@@ -67,10 +101,7 @@ impl Value {
             }
             _ => (decoder.collection(encoding)?, decoder.text.finish()),
         };
-        if decoder.field_ttls > 0 {
-            let fields = counted(decoder.field_ttls, "field");
-            loss = Some(format!("the hash is copied without the TTLs of {fields}"));
-        }
+        let loss = loss.or(lost_field_ttls(decoder.field_ttls));
         Ok(match bytes {
             _ if reader.has_skipped => {
                 Err(format!("it has a string of more than {VALUE_BYTES_CEILING} bytes"))
@@ -87,7 +118,9 @@ impl<R: Read> Decoder<'_, R> {
             1 | 10 | 14 | 18 => (Kind::List, "[", "]"),
             2 | 11 | 20 => (Kind::Set, "[", "]"),
             3 | 5 | 12 | 17 => (Kind::SortedSet, "{", "}"),
-            4 | 13 | 16 | 22 | 24 | 25 => (Kind::Hash, "{", "}"),
+            4 | 9 | 13 | 16 | 22 | 24 | 25 | template::PACKED..=template::PLAIN_BY_ID => {
+                (Kind::Hash, "{", "}")
+            }
             _ => {
                 let why = format!("the type {encoding} is unknown, or belongs to a newer Redis");
                 return Err(corrupt(&why));
@@ -95,15 +128,18 @@ impl<R: Read> Decoder<'_, R> {
         };
         self.text.raw(open);
         if matches!(encoding, 24 | 25) {
-            // The earliest expiry of a field.
-            self.reader.time_ms()?;
+            self.first_expiry_ms = self.reader.time_ms()?;
         }
         match encoding {
+            9 => self.packed_members(Packing::Zipmap, false)?,
             10 => self.packed_elements(Packing::Ziplist)?,
             11 => self.packed_elements(Packing::Intset)?,
             20 => self.packed_elements(Packing::Listpack)?,
             12 | 13 => self.packed_members(Packing::Ziplist, false)?,
             16 | 17 | 25 => self.packed_members(Packing::Listpack, encoding == 25)?,
+            template::PACKED..=template::PLAIN_BY_ID => {
+                self.templates.read_hash(self.reader, &mut self.text, encoding)?;
+            }
             _ => (0..self.reader.number()?).try_for_each(|_| self.item(encoding))?,
         }
         self.text.raw(close);
@@ -119,7 +155,7 @@ impl<R: Read> Decoder<'_, R> {
                 2 => return self.packed_elements(Packing::Listpack),
                 _ => return Err(corrupt("a node of a list has an unknown encoding")),
             },
-            24 => self.field_ttls += u64::from(self.reader.number()? != 0),
+            22 | 24 => return self.expiring_field(encoding),
             _ => {}
         }
         let first = self.reader.string()?;
@@ -131,9 +167,21 @@ impl<R: Read> Decoder<'_, R> {
             }
             _ => self.text.member(&first, &self.reader.string()?),
         }
+        Ok(())
+    }
+
+    fn expiring_field(&mut self, encoding: u8) -> io::Result<()> {
+        // Redis first writes 1 more than the time after the earliest expiry, and 0 for none.
+        let delay_ms = if encoding == 24 { self.reader.number()?.checked_sub(1) } else { None };
+        let mut expiry_ms = delay_ms.map(|ms| self.first_expiry_ms.saturating_add_unsigned(ms));
+        let (name, value) = (self.reader.string()?, self.reader.string()?);
         if encoding == 22 {
             // Valkey writes the expiry after the value, and -1 for none.
-            self.field_ttls += u64::from(self.reader.time_ms()? >= 0);
+            expiry_ms = Some(self.reader.time_ms()?).filter(|&ms| ms >= 0);
+        }
+        if !expiry_ms.is_some_and(has_passed) {
+            self.text.member(&name, &value);
+            self.field_ttls += u64::from(expiry_ms.is_some());
         }
         Ok(())
     }
@@ -159,26 +207,23 @@ impl<R: Read> Decoder<'_, R> {
 
     fn packed_members(&mut self, packing: Packing, has_ttls: bool) -> io::Result<()> {
         unpack(self.reader, packing, |packed| {
-            self.text.member(&packed.element()?, &packed.element()?);
-            self.field_ttls += u64::from(has_ttls && packed.integer()? != 0);
+            let (name, value) = (packed.element()?, packed.element()?);
+            let expiry_ms = if has_ttls { packed.integer()? } else { 0 };
+            if expiry_ms == 0 || !has_passed(expiry_ms) {
+                self.text.member(&name, &value);
+                self.field_ttls += u64::from(expiry_ms != 0);
+            }
             Ok(())
         })
     }
 }
 
-/// Skips the data of a module, in which each item is tagged, and returns the name of its type.
-pub(super) fn skip_module(reader: &mut Reader<impl Read>) -> io::Result<String> {
-    let id = reader.number()?;
-    loop {
-        match reader.number()? {
-            0 => break,
-            1 | 2 => reader.skip_numbers(1)?,
-            3 => reader.array::<4>().map(drop)?,
-            4 => reader.array::<8>().map(drop)?,
-            5 => reader.string().map(drop)?,
-            _ => return Err(corrupt("the data of a module is invalid")),
-        }
-    }
-    let letter = |index: u32| usize::from((id >> (58 - 6 * index)).to_le_bytes()[0] & 0x3f);
-    Ok((0..9).map(|index| char::from(MODULE_ALPHABET[letter(index)])).collect())
+/// What is lost of a hash in which so many fields have a TTL.
+pub(in crate::cli::import) fn lost_field_ttls(count: u64) -> Option<String> {
+    (count > 0)
+        .then(|| format!("the hash is copied without the TTLs of {}", counted(count, "field")))
+}
+
+fn has_passed(expiry_ms: i64) -> bool {
+    u64::try_from(expiry_ms).unwrap_or(0) <= unix_ms()
 }
