@@ -34,6 +34,8 @@ pub(crate) const LINE_BYTES_MAX: usize = 6 * limits::VALUE_BYTES_CEILING + 64 * 
 
 /// Takes the place of `value` in a line that has one part of a collection.
 pub(crate) const PART_VALUE: &str = "part_value";
+/// The field or column in which `scan` says which part of a collection a `value` is.
+pub(crate) const PART_FIELD: &str = "peerage_part";
 
 /// The mapping between JSON values and stored bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -193,11 +195,29 @@ impl Line {
             let part = part.and_then(|(number, count)| Part::new(number, count));
             part.ok_or("a part needs the type of its collection, and a `part` from 1 to `parts`")
         });
-        Ok(Self {
-            kind,
-            part: part.transpose()?,
-            ..Self::checked(record, ttl.as_deref(), bucket.as_deref())?
-        })
+        let label = if kind.is_some() { extra(PART_FIELD)? } else { None };
+        let part = part.or(label.as_deref().map(Part::parse)).transpose()?;
+        Ok(Self { part, ..Self::typed(kind, record, ttl.as_deref(), bucket.as_deref())? })
+    }
+
+    /// Like [`Line::checked`] for any type. A collection may be longer, as it can go in parts.
+    pub(crate) fn typed(
+        kind: Option<&'static str>,
+        record: Record,
+        ttl: Option<&str>,
+        bucket: Option<&str>,
+    ) -> Result<Self, String> {
+        if kind.is_none() {
+            return Self::checked(record, ttl, bucket);
+        }
+        let mut line = Self::checked(Record { key: record.key, value: Vec::new() }, ttl, bucket)?;
+        (line.kind, line.record.value) = (kind, record.value);
+        Ok(line)
+    }
+
+    /// The time of the import at which its TTL runs out, if that runs already.
+    pub(crate) fn expiry(&self) -> Option<Duration> {
+        Some(self.ttl_since? + self.ttl?)
     }
 
     /// A string with the TTL and the bucket that its line gives, if all of them are valid.

@@ -10,5 +10,6 @@ pub(super) mod outcome;
 pub(super) mod pages;
 pub(super) mod parts;
 pub(super) mod request_id;
+mod rows;
 pub(super) mod scan;
 pub(super) mod watch;

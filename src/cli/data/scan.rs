@@ -1,16 +1,16 @@
 //! `scan`: lists the keys of the whole cluster in ring order.
 
-use std::io;
-
 use clap::Args;
 use peerage_core::limits;
 
+use super::json_lines::Record;
 use super::pages::{self, Content, Filter, Large};
 use super::parts::{self, Part};
+use super::rows::Rows;
 use crate::cli::client::{ClientFlags, ReadLevel};
 use crate::cli::failure::Failure;
+use crate::cli::output::Format;
 use crate::cli::output::text::counted;
-use crate::cli::output::{Cell, Format, Printer};
 
 /// Arguments of `scan`.
 #[derive(Args, Debug)]
@@ -45,10 +45,8 @@ pub(crate) struct Scan {
 impl Scan {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let mut client = self.client.client()?;
-        let columns: &'static [&'static str] =
-            if self.values { &["key", "value"] } else { &["key"] };
         let content = if self.values { Content::KeysAndValues } else { Content::Keys };
-        let mut printer = Printer::new(self.client.format(), columns, io::stdout().lock());
+        let mut rows = Rows::new(self.client.format(), content);
         let (mut cursor, mut left, mut shown) = (self.cursor, self.limit, 0);
         let next = loop {
             let limit = left.min(limits::PAGE_KEYS_MAX as u64);
@@ -61,9 +59,9 @@ impl Scan {
                     if !part.is_first() && self.client.format() == Format::Table {
                         return Ok(());
                     }
-                    let row = [Cell::Bytes(record.key.clone()), Cell::Bytes(value)];
+                    let row = Record { key: record.key.clone(), value };
                     shown += usize::from(part.is_first());
-                    printer.row(&row[..columns.len()]).map_err(Failure::output)
+                    rows.add(row, record.shown.kind.as_deref(), part).map_err(Failure::output)
                 };
                 if let Some(&Large::Shown(bytes)) = page.large.get(&index) {
                     let address = |call| self.level.apply(call);
@@ -77,7 +75,7 @@ impl Scan {
                 next => break next,
             }
         };
-        printer.end().map_err(Failure::output)?;
+        rows.end().map_err(Failure::output)?;
         if let Some(next) = next {
             eprintln!(
                 "peerage: {} shown; there may be more; continue with --cursor {next}",

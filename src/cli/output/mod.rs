@@ -6,7 +6,7 @@
 //! Source of the CSV rules: RFC 4180.
 
 pub(super) mod progress;
-mod spreadsheet;
+pub(super) mod spreadsheet;
 pub(super) mod text;
 
 use std::io::{self, IsTerminal, Write};
@@ -88,18 +88,23 @@ impl<W: Write> Printer<W> {
 
     /// One row, with one cell for each column.
     pub(crate) fn row(&mut self, cells: &[Cell]) -> io::Result<()> {
+        self.row_with(cells, &[])
+    }
+
+    /// The same with further fields, which only the JSON formats show.
+    pub(crate) fn row_with(&mut self, cells: &[Cell], more: &[(&str, &str)]) -> io::Result<()> {
         assert_eq!(cells.len(), self.columns.len(), "a row has a cell for each column");
         let base64 = cells.iter().any(Cell::is_binary);
         match self.format {
             Format::Table => {
                 self.table.add_row(cells.iter().map(Cell::for_display));
             }
-            Format::Jsonl => writeln!(self.out, "{}", self.object(cells, base64))?,
+            Format::Jsonl => writeln!(self.out, "{}", self.object(cells, more, base64))?,
             Format::Json => {
                 let before = if self.rows == 0 { "[" } else { "," };
-                write!(self.out, "{before}\n  {}", self.object(cells, base64))?;
+                write!(self.out, "{before}\n  {}", self.object(cells, more, base64))?;
             }
-            Format::Csv | Format::Excel => self.csv_row(cells, base64)?,
+            Format::Csv | Format::Excel => self.csv_row(cells, base64 || is_lost_in_csv(cells))?,
         }
         self.rows += 1;
         Ok(())
@@ -155,13 +160,16 @@ impl<W: Write> Printer<W> {
         if self.format == Format::Excel { "\r\n" } else { "\n" }
     }
 
-    fn object(&self, cells: &[Cell], base64: bool) -> String {
+    fn object(&self, cells: &[Cell], more: &[(&str, &str)], base64: bool) -> String {
         let mut fields: Vec<String> = self
             .columns
             .iter()
             .zip(cells)
             .map(|(name, cell)| format!("{}:{}", text::json_string(name), cell.for_json(base64)))
             .collect();
+        fields.extend(
+            more.iter().map(|&(name, value)| [name, value].map(text::json_string).join(":")),
+        );
         if base64 {
             fields.push(String::from(r#""encoding":"base64""#));
         }
@@ -205,6 +213,13 @@ impl Cell {
             Self::Nothing => String::new(),
         }
     }
+}
+
+/// Whether a reader would skip a key and its value as an empty row, or drop a byte order mark.
+fn is_lost_in_csv(cells: &[Cell]) -> bool {
+    let [Cell::Bytes(key), Cell::Bytes(value), ..] = cells else { return false };
+    key.trim_ascii().is_empty() && value.trim_ascii().is_empty()
+        || key.starts_with(spreadsheet::BYTE_ORDER_MARK.as_bytes())
 }
 
 fn encoded(bytes: &[u8], base64: bool) -> String {

@@ -22,12 +22,28 @@ pub(super) fn is_formula(field: &str) -> bool {
 pub(super) fn as_text(field: &str) -> String {
     let mut text = String::with_capacity(field.len() + 1);
     for (index, part) in field.split_inclusive(CELL_ENDS).enumerate() {
-        if starts_formula(part) || index == 0 && part.starts_with(['\t', '\r']) {
+        if needs_apostrophe(index, part) {
             text.push('\'');
         }
         text.push_str(part);
     }
     text
+}
+
+/// Undoes [`as_text`].
+pub(crate) fn from_text(text: &str) -> String {
+    let parts = text.split_inclusive(CELL_ENDS).enumerate();
+    parts
+        .map(|(index, part)| {
+            part.strip_prefix('\'').filter(|rest| needs_apostrophe(index, rest)).unwrap_or(part)
+        })
+        .collect()
+}
+
+/// A formula that has apostrophes of its own gets one more, so that the added one can be told.
+fn needs_apostrophe(index: usize, part: &str) -> bool {
+    let part = part.trim_start_matches('\'');
+    starts_formula(part) || index == 0 && part.starts_with(['\t', '\r'])
 }
 
 /// Spreadsheets may skip spaces, control characters and quotes before they look at a cell.
@@ -52,9 +68,12 @@ mod tests {
             ("a;=1\n-2", "a;'=1\n'-2"),
             ("a;\"=1", "a;'\"=1"),
             ("a=1; b-2", "a=1; b-2"),
+            ("'=1", "''=1"),
+            ("'tis", "'tis"),
             ("", ""),
         ] {
             assert_eq!(as_text(field), text);
+            assert_eq!(from_text(text), field);
         }
     }
 

@@ -25,6 +25,18 @@ impl Part {
         (1..=count).contains(&number).then_some(Self { number, count })
     }
 
+    /// The form that `scan` prints. A spreadsheet would take `1/3` for a date.
+    pub(crate) fn label(self) -> String {
+        format!("{} of {}", self.number, self.count)
+    }
+
+    pub(crate) fn parse(label: &str) -> Result<Self, &'static str> {
+        let numbers = label.split_once(" of ");
+        let part = numbers
+            .and_then(|(number, count)| Self::new(number.parse().ok()?, count.parse().ok()?));
+        part.ok_or("a part must be given like `1 of 3`")
+    }
+
     pub(crate) fn is_first(self) -> bool {
         self.number == 1
     }
