@@ -1,5 +1,6 @@
 //! `import` from files and from a KV Database, and what `export` says it leaves out.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -191,6 +192,63 @@ fn an_export_as_csv_imports_to_the_same_values() {
 }
 
 #[test]
+fn every_format_of_export_and_scan_imports_to_the_same_values_and_types() {
+    let node = Node::cluster(1, &[]).remove(0);
+    let mut redis = node.resp();
+    let texts = ["", " ", "-5", "+44 20", "'=1", "'tis", "\t=1;@2\r-3", "\u{feff}x", "a,\"b\nc,d"];
+    for bytes in texts.map(str::as_bytes).into_iter().chain([&b"\xf8\0"[..]]) {
+        redis.call(&[b"SET", bytes, bytes]);
+    }
+    for line in ["HSET h a;=b -1", "SADD s a", "RPUSH l b a", "ZADD z -1.5 m", "XADD x 1-1 f v"] {
+        redis.say_with_retries(line);
+    }
+    let sorted = |bucket: &str| -> BTreeSet<String> {
+        run(&node, &["export", "--bucket", bucket]).stdout.lines().map(Result::unwrap).collect()
+    };
+    let exports = ["export", "export -o csv", "export -o excel"].map(String::from);
+    let scans = ["json", "jsonl", "csv", "excel"].map(|it| format!("scan --values -o {it}"));
+    let expected = sorted("default");
+    assert_eq!(expected.len(), 15);
+    for (number, command) in (1..).zip(exports.iter().chain(&scans)) {
+        let written = run(&node, &command.split(' ').collect::<Vec<_>>()).stdout;
+        let bucket = format!("db{number}");
+        let printed = expect_exit(0, &import(&node, written, &["--bucket", &bucket]));
+        assert!(!printed.contains("import: warning"), "{printed}");
+        assert_eq!(sorted(&bucket), expected, "{command}");
+    }
+    let excel = "\u{feff}key,value,encoding\r\nk,'=1,\r\n";
+    expect_exit(0, &import(&node, excel, &["--apostrophes", "keep"]));
+    assert_eq!(redis.say("GET k"), Value::text("'=1"));
+}
+
+#[test]
+fn the_parts_that_scan_prints_become_one_collection() {
+    let node = Node::cluster(1, &[]).remove(0);
+    for (key, header, line) in [
+        ("j", "", r#"{"key":"j","value":"[\"N\"]","collection":"list","peerage_part":"N of 2"}"#),
+        ("c", "key,value,peerage_type,peerage_part,encoding", r#"c,"[""N""]",list,N of 2,"#),
+    ] {
+        let text = [header, &line.replace('N', "1"), &line.replace('N', "2")].join("\n");
+        assert!(!expect_exit(0, &import(&node, text, &[])).contains("same key"));
+        assert_eq!(get(&node, "default", key)["value"], r#"["1","2"]"#);
+    }
+}
+
+#[test]
+fn rows_that_share_a_key_or_that_a_quote_joins_are_reported() {
+    let node = Node::cluster(1, &[]).remove(0);
+    let tabs = "key\tvalue\na\t\"Heroes\nb\tx\nc\t12\"\n";
+    has(&expect_exit(1, &import(&node, tabs, &[])), "line 2: a quote joins lines");
+    assert_eq!(node.resp().say("DBSIZE").int(), 0);
+    has(&expect_exit(0, &import(&node, tabs, &["--quotes", "literal"])), "3 keys");
+    has(&expect_exit(0, &import(&node, tabs.replace('\t', ","), &[])), "line 2, a quote joins");
+    let printed = expect_exit(0, &import(&node, "id,item\n7,tea\n8,jam\n7,milk\n7,bread\n", &[]));
+    has(&printed, "2 records replaced an earlier one with the same key, first in line 4 (7), 5");
+    let sound = "key\tvalue\tbucket\na\t\"two\nlines\"\tdb1\na\tx\tdb2\n";
+    assert!(!expect_exit(0, &import(&node, sound, &[])).contains("import: warning"));
+}
+
+#[test]
 fn a_kv_database_is_copied_by_keys_and_get() {
     let node = Node::cluster(1, &[]).remove(0);
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -209,7 +267,11 @@ fn a_kv_database_is_copied_by_keys_and_get() {
             writeln!(&stream, "{reply}").unwrap();
         }
     });
-    has(&expect_exit(0, &run(&node, &["import", "--from", &url, "-o", "jsonl"])), "\"stored\":2,");
+    let printed =
+        expect_exit(0, &run(&node, &["import", "--from", &url, "--verify", "-o", "jsonl"]));
+    for part in ["\"stored\":2,", "3 keys in the source, 2 read, 2 in", "2 keys: 0 differences"] {
+        has(&printed, part);
+    }
     server.join().unwrap();
     assert_eq!(get(&node, "default", "caf\u{e9}")["value"], "text");
     assert_eq!(get(&node, "default", "7")["value"], "{\"n\":[1.50,null]}");

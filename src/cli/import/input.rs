@@ -41,6 +41,8 @@ pub(crate) struct Input {
     /// A copy of the first bytes of the text.
     pub(crate) sample: Vec<u8>,
     pub(crate) meter: Rc<Meter>,
+    /// Whether the text began with a byte order mark.
+    pub(super) has_mark: bool,
 }
 
 /// Counts the bytes that were read.
@@ -119,7 +121,12 @@ impl Input {
             });
         }
         let (sample, bytes) = peek(bytes, SAMPLE_BYTES)?;
-        Ok(Self { text: Box::new(BufReader::with_capacity(READ_BYTES, bytes)), sample, meter })
+        Ok(Self {
+            text: Box::new(BufReader::with_capacity(READ_BYTES, bytes)),
+            sample,
+            meter,
+            has_mark: mark_bytes > 0,
+        })
     }
 
     /// Lengthens the sample, before any text is read. Returns whether there was more text.

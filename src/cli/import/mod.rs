@@ -1,9 +1,11 @@
 //! `import`: loads a file or another server into the cluster over parallel connections.
 
+mod check;
 mod databases;
 mod file;
 #[cfg(test)]
 mod fuzz;
+mod groups;
 pub(super) mod input;
 mod parts;
 mod pipeline;
@@ -25,23 +27,25 @@ use encoding_rs::Encoding;
 use peerage_client::Call;
 use peerage_core::hash::DEFAULT_BUCKET;
 
-use super::client::{Client, ClientFlags, WriteLevel};
+use super::client::{Client, ClientFlags, Level, WriteLevel};
 use super::data::json_lines::{Column, Schema, Values};
 use super::data::pages;
+use super::data::parts::Part;
 use super::failure::Failure;
 use super::output::progress::Progress;
 use super::output::text::counted;
 use super::output::{Cell, Printer};
+use check::{Repeats, Target};
 use databases::Databases;
 use file::{File, Opened};
 use input::Input;
 use pipeline::{Pipeline, Tally};
 use record::Form;
-use remote::{Redis, TlsFlags, Url};
+use remote::{Remote, TlsFlags, Url};
 use sink::Sink;
 use source::{Entry, Options};
-use table::Quotes;
 pub(super) use table::TYPE_COLUMN;
+use table::{Apostrophes, Quotes};
 
 /// Arguments of `import`.
 #[derive(Args, Debug)]
@@ -64,12 +68,13 @@ Examples:
   peerage import users.csv --key-column email --records hash
   peerage import dump.rdb
   peerage import --from redis://127.0.0.1:6400 every key of every database
-  peerage import --from redis://127.0.0.1:6400 --follow
+  peerage import --from redis://127.0.0.1:6400 --follow --verify
 
 Overloaded or unreachable nodes are retried for about a minute. If a key appears twice, its last
-record wins. Repeating an import writes the same values again.
+record wins, with a warning. Repeating an import writes the same values again.
 Exit codes: 1 the listed records were not stored, or the file is ambiguous or damaged and nothing
-was stored; 3 the outcome of some records is unknown.")]
+was stored, or the copy of a server is incomplete or differs; 3 the outcome of some records is
+unknown.")]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
 pub(crate) struct Import {
     /// File to read; - reads stdin
@@ -80,13 +85,19 @@ pub(crate) struct Import {
     #[arg(long, value_name = "URL")]
     #[arg(conflicts_with_all = [
         "file", "from_line", "key_column", "value_column", "no_header", "delimiter", "encoding",
-        "ttl_column", "bucket_column", "records", "object", "quotes",
+        "ttl_column", "bucket_column", "records", "object", "quotes", "apostrophes",
     ])]
     from: Option<String>,
     /// After the copy, keep applying the changes of Redis and show the lag; Ctrl-C applies the last
     /// ones and ends
     #[arg(long, requires = "from", conflicts_with = "file")]
     follow: bool,
+    /// At the end, read the server again and compare every value and TTL with its copy
+    #[arg(long, requires = "from", conflicts_with = "file")]
+    verify: bool,
+    /// Go on although Redis is out of memory, so that it may evict keys or refuse writes
+    #[arg(long, requires = "from", conflicts_with = "file")]
+    allow_eviction: bool,
     /// The one database of Redis or of an RDB file to copy [default: all, or 0 with --bucket]
     #[arg(long, value_name = "N")]
     database: Option<u64>,
@@ -117,6 +128,10 @@ pub(crate) struct Import {
     /// What quotes in a table mean [default: csv; literal in TSV where they enclose no cell]
     #[arg(long, value_name = "MEANING")]
     quotes: Option<Quotes>,
+    /// What to do with an apostrophe before a formula in a table [default: remove it from the
+    /// output of `-o excel`, else keep it]
+    #[arg(long, value_name = "ACTION")]
+    apostrophes: Option<Apostrophes>,
     /// The table has no header; columns are given by number, and default to 1 and 2
     #[arg(long)]
     no_header: bool,
@@ -152,7 +167,7 @@ enum Origin<'a> {
     /// Records whose failures are reported by their numbers.
     Records(Opened<'a>),
     Rdb(Opened<'a>),
-    Redis(Box<Redis>),
+    Server(Box<dyn Remote>),
 }
 
 impl Import {
@@ -162,24 +177,25 @@ impl Import {
         let progress = Progress::start("import", file::length(name));
         let mut client = self.client.outside_buckets().client()?;
         let mut reader = client.fork(0)?;
-        let mut origin = match url {
-            Some(url) => self.open_server(&url)?,
+        let mut origin = match &url {
+            Some(url) => self.open_server(url)?,
             None => self.open_file(name, &mut reader)?,
         };
         let mut pipeline = Pipeline::new(&client, &self.level, usize::from(self.connections));
-        let lists_keys = !matches!(origin, Origin::Records(_));
+        let lists_keys = matches!(origin, Origin::Rdb(_)) || url.is_some_and(|it| it.is_redis);
         if lists_keys {
             pipeline.list_keys();
         }
+        let mut different = 0;
         let read = pipeline.run(&progress, |feed| {
             let mut sink = Sink::new(feed, &self.client, &progress);
-            let copied = match &mut origin {
-                Origin::Records(opened) => return self.feed(opened, &mut sink, true),
-                Origin::Rdb(opened) => return self.feed(opened, &mut sink, false),
-                Origin::Redis(redis) if self.follow => redis.follow(&mut reader, &mut sink),
-                Origin::Redis(redis) => redis.copy(&mut sink),
-            };
-            copied.map_err(|error| Failure::Failed(error.to_string()))
+            match &mut origin {
+                Origin::Records(opened) => self.feed(opened, &mut sink, true),
+                Origin::Rdb(opened) => self.feed(opened, &mut sink, false),
+                Origin::Server(server) => {
+                    self.copy(&mut **server, reader, &mut sink).map(|count| different = count)
+                }
+            }
         });
         let mut tally = pipeline.into_tally();
         let summary = progress.finish();
@@ -188,27 +204,55 @@ impl Import {
             Origin::Records(it) | Origin::Rdb(it) => {
                 (it.source.unit(), [it.source.notes(), it.notes].concat())
             }
-            Origin::Redis(_) => ("key", Vec::new()),
+            Origin::Server(_) => ("key", Vec::new()),
         };
         self.show(&tally, &summary, unit, &notes)?;
+        if different > 0 {
+            return Err(Failure::Failed(format!(
+                "the copy differs from its source in {}, as listed above. Stored {}. Stop the \
+                 writers of both sides and import again.",
+                counted(different, "key"),
+                counted(tally.stored, "key")
+            )));
+        }
         self.verdict(&tally, read, Some(unit).filter(|_| !lists_keys))?;
         kept
+    }
+
+    /// Copies a server and checks the copy. Returns the number of keys that `--verify` finds wrong.
+    fn copy(
+        &self,
+        server: &mut dyn Remote,
+        client: Client,
+        sink: &mut Sink<'_, '_>,
+    ) -> Result<u64, Failure> {
+        let mut target = Target { client, level: self.level.to_read_first(Level::Quorum) };
+        let counts = server.copy(&mut target.client, sink);
+        let counts = counts.map_err(|error| Failure::Failed(error.to_string()))?;
+        if !sink.settle() {
+            return Ok(0);
+        }
+        target.reconcile(&counts, sink)?;
+        if self.verify { sink.verify(target, |sink| server.read_all(sink)) } else { Ok(0) }
     }
 
     fn open_server(&self, url: &Url) -> Result<Origin<'_>, Failure> {
         if !url.is_redis {
             if self.follow || self.database.is_some() || self.tls.is_given() {
                 return Err(usage("--follow, --database and certificates apply only to Redis"));
+            } else if self.allow_eviction {
+                return Err(usage("--allow-eviction applies only to Redis"));
             }
-            let source = url.open_kvdb(Values::from_flag(self.json_values))?;
-            return Ok(Origin::Records(Opened::of(source)));
+            return url.open_kvdb(Values::from_flag(self.json_values)).map(Origin::Server);
         } else if self.json_values {
             return Err(usage("--json-values does not apply to Redis, whose values are bytes"));
         } else if url.database.zip(self.database).is_some_and(|(one, other)| one != other) {
             return Err(usage("the URL and --database name different databases"));
         }
         let databases = self.databases(url.database.or(self.database));
-        Ok(Origin::Redis(Box::new(url.open_redis(&self.tls, databases)?)))
+        let mut redis = url.open_redis(&self.tls, databases, self.allow_eviction)?;
+        redis.is_followed = self.follow;
+        Ok(Origin::Server(Box::new(redis)))
     }
 
     fn open_file<'a>(&'a self, name: &'a str, client: &mut Client) -> Result<Origin<'a>, Failure> {
@@ -247,6 +291,7 @@ impl Import {
             delimiter: self.delimiter,
             has_header: !self.no_header,
             quotes: self.quotes,
+            apostrophes: self.apostrophes,
             form: self.records,
             is_object: self.object,
         }
@@ -280,6 +325,7 @@ impl Import {
         has_columns: bool,
     ) -> Result<(), Failure> {
         let (mut count, mut ttls, mut buckets) = (0, 0, 0);
+        let mut repeats = Repeats::default();
         while !sink.is_stopped() {
             let Some(Entry { number, line }) = opened.next().map_err(Failure::Failed)? else {
                 break;
@@ -293,9 +339,16 @@ impl Import {
             if number >= self.from_line {
                 ttls += u64::from(line.as_ref().is_ok_and(|it| it.ttl.is_some()));
                 buckets += u64::from(line.as_ref().is_ok_and(|it| it.bucket.is_some()));
+                if has_columns
+                    && let Ok(line) = &line
+                    && line.part.is_none_or(Part::is_first)
+                {
+                    repeats.note(number, sink.bucket(line.bucket.as_deref()), &line.record.key);
+                }
                 sink.put_at(number, line);
             }
         }
+        opened.notes.extend(repeats.notes(opened.source.unit()));
         for (count, name, flag, effect) in [
             (ttls, "ttl", &self.ttl_column, "will expire"),
             (buckets, "bucket", &self.bucket_column, "went to a bucket"),

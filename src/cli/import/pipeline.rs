@@ -2,7 +2,7 @@
 //!
 //! Each key maps to one lane, and a lane sends one chunk at a time, so the writes of a key stay in
 //! order even when some are retried. Writes are blind (they carry no causal context), so resending
-//! one is harmless.
+//! one is harmless. Small collections from Redis, whose keys are distinct, go by [`Groups`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -16,6 +16,7 @@ use peerage_core::api::collection::KindExt;
 use peerage_core::hash;
 
 use super::databases::about;
+use super::groups::{Groups, Label};
 use super::parts::{self, Unfinished};
 use crate::cli::client::{Client, WriteLevel};
 use crate::cli::data::json_lines::Line;
@@ -26,6 +27,10 @@ use crate::cli::output::progress::Progress;
 const CHUNK_RECORDS_MAX: usize = 256;
 /// A chunk is sent once its keys and values reach this size.
 const CHUNK_BYTES_MAX: usize = 1024 * 1024;
+/// The largest collection that waits for others of its partition, in bytes.
+const GROUPED_BYTES_MAX: usize = 4 * 1024;
+/// Stands for the lane of the records that wait in groups.
+const NO_LANE: usize = usize::MAX;
 /// Queue capacity of a lane, in chunks.
 const CHUNKS_WAITING_MAX: usize = 2;
 /// Consecutive rounds without progress after which the import aborts: about a minute.
@@ -115,6 +120,9 @@ pub(crate) struct Feed<'a> {
     lanes: Vec<SyncSender<Vec<Item>>>,
     /// The chunk that is being filled for each lane, and its bytes.
     chunks: Vec<(Vec<Item>, usize)>,
+    groups: Groups<Item>,
+    /// The lane that got the latest chunk of groups.
+    group_lane: usize,
 }
 
 /// Outcome of one attempt to write a record.
@@ -136,7 +144,7 @@ impl<'a> Pipeline<'a> {
         Self { client, level, lanes, shared: Shared::default() }
     }
 
-    /// Prints every failure at once, by its key.
+    /// Declares the keys distinct and their order free. Failures are printed at once, by key.
     pub(crate) fn list_keys(&mut self) {
         self.shared.lists_keys = true;
     }
@@ -159,7 +167,14 @@ impl<'a> Pipeline<'a> {
                 scope.spawn(move || lane.run(&receiver));
             }
             let chunks = (0..lanes).map(|_| (Vec::new(), 0)).collect();
-            let mut feed = Feed { shared, progress, lanes: senders, chunks };
+            let mut feed = Feed {
+                shared,
+                progress,
+                lanes: senders,
+                chunks,
+                groups: Groups::new(),
+                group_lane: 0,
+            };
             let read = read(&mut feed);
             feed.flush();
             read
@@ -226,6 +241,10 @@ impl Shared {
 impl Feed<'_> {
     /// Queues the record of an input line. Returns `false` after an abort.
     pub(crate) fn give(&mut self, number: u64, write: Line) -> bool {
+        let is_small = write.part.is_none() && write.record.value.len() <= GROUPED_BYTES_MAX;
+        if self.shared.lists_keys && write.kind.is_some() && is_small {
+            return self.give_grouped(number, write);
+        }
         let index = usize::from(hash::crc16(&write.record.key)) % self.lanes.len();
         // A part is a chunk of its own.
         let is_part = write.part.is_some();
@@ -244,6 +263,38 @@ impl Feed<'_> {
         !self.shared.is_stopped()
     }
 
+    fn give_grouped(&mut self, number: u64, write: Line) -> bool {
+        if self.groups.oldest().is_none() {
+            self.shared.lock().pending.insert((number, NO_LANE));
+        }
+        let label = Label::new(number, &write.record.key, write.record.value.len());
+        self.groups.add(label, Item { line: number, write, unknown: false });
+        // The only entry of an idle pipeline is that of the groups.
+        let is_idle = self.shared.lock().pending.len() == 1;
+        if self.groups.is_full() || is_idle && self.groups.has_chunk() {
+            return self.send_groups();
+        }
+        !self.shared.is_stopped()
+    }
+
+    /// Sends the oldest groups. Returns `false` if there are none, and after an abort.
+    fn send_groups(&mut self) -> bool {
+        let Some(first) = self.groups.oldest() else { return false };
+        let chunk = self.groups.take_chunk();
+        self.group_lane = (self.group_lane + 1) % self.lanes.len();
+        let mut state = self.shared.lock();
+        state.pending.remove(&(first, NO_LANE));
+        state.pending.insert((first, self.group_lane));
+        state.pending.extend(self.groups.oldest().map(|line| (line, NO_LANE)));
+        drop(state);
+        self.lanes[self.group_lane].send(chunk).is_ok() && !self.shared.is_stopped()
+    }
+
+    /// The number of failures so far.
+    pub(crate) fn failed(&self) -> u64 {
+        self.shared.lock().tally.failed
+    }
+
     /// Records an invalid line.
     pub(crate) fn fail(&self, line: u64, why: String) {
         self.shared.fail(self.progress, line, why);
@@ -258,6 +309,7 @@ impl Feed<'_> {
     }
 
     fn flush(&mut self) {
+        while self.send_groups() {}
         for lane in 0..self.lanes.len() {
             if !self.chunks[lane].0.is_empty() {
                 self.send(lane);

@@ -1,9 +1,16 @@
-//! Hands the records of any source to the pipeline.
+//! Hands the records of any source to the pipeline, or to the comparison of `--verify`.
 
+use std::collections::BTreeSet;
+use std::io;
+
+use peerage_core::hash::DEFAULT_BUCKET;
+
+use super::check::{Ledger, Target, Verifier};
 use super::pipeline::Feed;
 use crate::cli::client::ClientFlags;
 use crate::cli::data::json_lines::Line;
 use crate::cli::data::parts::{Limits, Part};
+use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 
 /// Gives each record its bucket, and sends a large collection in parts.
@@ -17,6 +24,11 @@ pub(super) struct Sink<'a, 'f> {
     /// The number of the latest record.
     number: u64,
     is_stopped: bool,
+    /// The keys that came from a server.
+    pub(super) ledger: Ledger,
+    /// Set while records are compared instead of written.
+    verifier: Option<Verifier<'a>>,
+    warnings: BTreeSet<String>,
 }
 
 impl<'a, 'f> Sink<'a, 'f> {
@@ -25,20 +37,44 @@ impl<'a, 'f> Sink<'a, 'f> {
         flags: &'a ClientFlags,
         progress: &'a Progress,
     ) -> Self {
-        Self { feed, flags, progress, limits: None, has_asked: false, number: 0, is_stopped: false }
+        Self {
+            feed,
+            flags,
+            progress,
+            limits: None,
+            has_asked: false,
+            number: 0,
+            is_stopped: false,
+            ledger: Ledger::default(),
+            verifier: None,
+            warnings: BTreeSet::new(),
+        }
     }
 
-    /// Takes the next record of a source that does not number them, or the reason for its absence.
+    /// Takes the next record of a server, or the reason for its absence.
     pub(super) fn put(&mut self, line: Result<Line, String>) {
+        if let Ok(line) = &line {
+            let bucket = self.bucket(line.bucket.as_deref());
+            if line.is_deletion || self.is_verifying() {
+                self.ledger.remove(bucket, &line.record.key);
+            } else {
+                self.ledger.add(bucket, &line.record.key, line.expiry());
+            }
+        }
         self.put_at(self.number + 1, line);
     }
 
+    /// Takes the record of a file with this number.
     pub(super) fn put_at(&mut self, number: u64, line: Result<Line, String>) {
         self.number = number;
         match line {
             _ if self.is_stopped => {}
             Ok(mut line) => {
                 line.bucket = line.bucket.or_else(|| self.flags.bucket.clone());
+                if let Some(verifier) = &mut self.verifier {
+                    self.is_stopped = !verifier.give(line);
+                    return;
+                }
                 if line.kind.is_some() && line.part.is_none() && self.needs_parts(&line) {
                     line.part = Some(Part::ONLY);
                 }
@@ -57,6 +93,45 @@ impl<'a, 'f> Sink<'a, 'f> {
 
     pub(super) fn is_stopped(&self) -> bool {
         self.is_stopped
+    }
+
+    /// Compares the records that `read` gives with the cluster. Returns the number that differ.
+    pub(super) fn verify(
+        &mut self,
+        target: Target,
+        read: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> Result<u64, Failure> {
+        self.verifier = Some(Verifier::new(target, self.progress));
+        read(self).map_err(|why| Failure::Failed(format!("cannot verify the copy: {why}")))?;
+        self.verifier.take().expect("it was set above").finish(&self.ledger)
+    }
+
+    pub(super) fn is_verifying(&self) -> bool {
+        self.verifier.is_some()
+    }
+
+    /// The bucket of a record that names this one, or none.
+    pub(super) fn bucket<'b>(&self, named: Option<&'b str>) -> &'b str
+    where
+        'a: 'b,
+    {
+        named.or(self.flags.bucket.as_deref()).unwrap_or(DEFAULT_BUCKET)
+    }
+
+    /// The number of failures so far.
+    pub(super) fn failed(&self) -> u64 {
+        self.feed.failed()
+    }
+
+    pub(super) fn say(&self, text: &str) {
+        self.progress.suspend(|| eprintln!("import: {text}"));
+    }
+
+    /// Prints a warning, unless it was printed before.
+    pub(super) fn warn(&mut self, text: &str) {
+        if self.warnings.insert(text.to_owned()) {
+            self.say(&format!("warning: {text}"));
+        }
     }
 
     fn needs_parts(&mut self, line: &Line) -> bool {

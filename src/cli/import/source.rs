@@ -5,7 +5,7 @@ use super::file::object::Object;
 use super::input::Input;
 use super::record::{Form, Parser};
 use super::shape;
-use super::table::{Layout, Quotes, Table};
+use super::table::{Apostrophes, Layout, Quotes, Table};
 use crate::cli::data::json_lines::{self, Line, Schema, Values};
 
 /// One record of a source, or why it is invalid.
@@ -43,6 +43,7 @@ pub(super) struct Options<'a> {
     pub(super) delimiter: Option<u8>,
     pub(super) has_header: bool,
     pub(super) quotes: Option<Quotes>,
+    pub(super) apostrophes: Option<Apostrophes>,
     /// Set if records are to be stored whole.
     pub(super) form: Option<Form>,
     /// Whether the file is one object of keys and values.
@@ -76,6 +77,7 @@ impl Options<'_> {
         delimiter: None,
         has_header: true,
         quotes: None,
+        apostrophes: None,
         form: None,
         is_object: false,
     };

@@ -10,7 +10,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::contents::{DATABASES, assert_same, fill, send, text};
-use super::{redis_cluster, setting, url};
+use super::{Server, info, redis_cluster, replica_of, setting, url};
 use crate::common::{Node, Resp, Value, binary, folder, generator, let_pass, wait_for};
 use crate::reference::Reference;
 use crate::{Process, expect_exit, has, run};
@@ -169,7 +169,7 @@ fn flushes_and_missed_changes_remove_only_keys_that_came_from_redis() {
 
 #[test]
 fn a_redis_cluster_is_copied_and_followed_while_a_slot_moves() {
-    let Some(servers) = redis_cluster() else { return };
+    let Some(servers) = redis_cluster(Server::System) else { return };
     let node = Node::cluster(1, &[]).remove(0);
     let mut redis = [servers[0].resp(), servers[1].resp()];
     // The slots of the tags `b` and `a` are 3300 and 15495.
@@ -213,4 +213,77 @@ fn the_lag_counts_changes_that_the_cluster_does_not_take() {
     follower.signal("-INT");
     follower.expect_exit(0);
     assert_eq!(node.resp().say("DBSIZE").int(), 3);
+}
+
+#[test]
+fn a_failover_chooses_a_real_replica_and_stops_the_import() {
+    let node = Node::cluster(1, &[]).remove(0);
+    for server in Server::ALL {
+        let Some(source) = server.start(&[]) else { continue };
+        let (follower, mut redis) = (Follower::start(&source, &node), source.resp());
+        let replica = replica_of(server, &source);
+        send(&mut redis, ["SET a 1"]);
+        wait_for("both replicas", || (redis.say("WAIT 2 500").int() == 2).then_some(()));
+        // Redis would choose the import, its first replica, if that had exactly its offset.
+        wait_for("the last acknowledgement", || {
+            let about = info(&mut redis, "slave0");
+            let offset =
+                about.split(',').find_map(|it| it.strip_prefix("offset=")?.parse::<u64>().ok());
+            (offset >= info(&mut redis, "master_repl_offset").parse().ok()).then_some(())
+        });
+        send(&mut redis, ["FAILOVER"]);
+        has(&follower.expect_exit(1), "failed over");
+        wait_for("the promotion", || (info(&mut replica.resp(), "role") == "master").then_some(()));
+    }
+}
+
+#[test]
+fn a_busy_script_only_delays_the_import() {
+    let Some(source) = Server::System.start(&["--busy-reply-threshold", "10"]) else { return };
+    let (node, mut redis) = (Node::cluster(1, &[]).remove(0), source.resp());
+    let follower = Follower::start(&source, &node);
+    follower.signal("-STOP");
+    send(&mut redis, ["SET stock new"]);
+    redis.send(b"EVAL 'while true do end' 0\r\n");
+    let mut other = source.resp();
+    wait_for("the script", || matches!(other.say("GET stock"), Value::Error(_)).then_some(()));
+    follower.signal("-CONT");
+    follower.wait_for("BUSY");
+    send(&mut other, ["SCRIPT KILL"]);
+    follower.signal("-INT");
+    follower.expect_exit(0);
+    assert_eq!(node.resp().say("GET stock"), Value::text("new"));
+}
+
+#[test]
+fn newer_servers_are_followed_through_stream_reads_and_an_atomic_move_of_slots() {
+    for server in [Server::NewRedis, Server::Valkey] {
+        let Some(servers) = redis_cluster(server) else { continue };
+        let node = Node::cluster(1, &[]).remove(0);
+        let mut redis = [servers[0].resp(), servers[1].resp()];
+        send(&mut redis[0], ["SET {b}1 x", "XGROUP CREATE {b}jobs g $ MKSTREAM"]);
+        let follower = Follower::start(&servers[0], &node);
+        let reads = ["XADD {b}jobs * n 1", "XREADGROUP GROUP g ann STREAMS {b}jobs >"];
+        send(&mut redis[0], reads.repeat(5));
+        send(&mut redis[0], ["MSETEX 2 {b}2 x {b}3 y EX 9000"]);
+        catch_up(&mut redis[0]);
+        assert!(!text(&redis[0].say("INFO commandstats")).contains("getkeys"));
+        assert_same(&mut node.resp(), &mut redis, &[0]);
+        if server == Server::Valkey {
+            let taker = text(&redis[1].say("CLUSTER MYID"));
+            send(
+                &mut redis[0],
+                [format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {taker}")],
+            );
+        } else {
+            send(&mut redis[1], ["CLUSTER MIGRATION IMPORT 3300 3300"]);
+        }
+        wait_for("the move", || {
+            (!text(&redis[0].say("INFO keyspace")).contains("db0")).then_some(())
+        });
+        send(&mut redis[1], ["APPEND {b}1 moved", "DEL {b}2"]);
+        follower.signal("-INT");
+        follower.expect_exit(0);
+        assert_same(&mut node.resp(), &mut redis, &[0]);
+    }
 }

@@ -1,15 +1,62 @@
 //! Moving from real Redis servers, and from their RDB files.
 
+mod complete;
 mod contents;
 mod follow;
+mod relay;
+mod room;
 
 use std::fs;
 use std::path::Path;
+use std::process::Output;
 
-use crate::common::{Node, Value, cli, cli_with_input, folder, free_port, wait_for};
+use crate::common::{Node, Resp, Value, cli, cli_with_input, folder, free_port, skip, wait_for};
 use crate::reference::Reference;
 use crate::{expect_exit, has, run};
 use contents::{DATABASES, assert_same, fill_as_fixtures, send, text};
+
+/// The builds that are imported from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Server {
+    /// The `redis-server` of the PATH.
+    System,
+    /// Redis 8.8 and Valkey 9, whose programs `REDIS_NEW` and `VALKEY` name.
+    NewRedis,
+    Valkey,
+}
+
+impl Server {
+    const ALL: [Self; 3] = [Self::System, Self::NewRedis, Self::Valkey];
+
+    fn start(self, flags: &[&str]) -> Option<Reference> {
+        let flags = [flags, &follow::AT_ONCE].concat();
+        let variable = match self {
+            Self::System => return Reference::start_with(&flags),
+            Self::NewRedis => "REDIS_NEW",
+            Self::Valkey => "VALKEY",
+        };
+        let program = std::env::var(variable)
+            .inspect_err(|_| skip(&format!("a part of it needs ${variable}")));
+        Reference::start_program(&program.ok()?, &flags)
+    }
+}
+
+/// A replica that has the keys of its primary.
+fn replica_of(server: Server, primary: &Reference) -> Reference {
+    let replica = server.start(&["--replicaof", "127.0.0.1", &setting(primary, "port")]).unwrap();
+    let mut redis = replica.resp();
+    wait_for("the replica", || (info(&mut redis, "master_link_status") == "up").then_some(()));
+    replica
+}
+
+fn import(node: &Node, url: &str, flags: &[&str]) -> Output {
+    run(node, &[&["import", "--from", url], flags].concat())
+}
+
+fn info(server: &mut Resp, name: &str) -> String {
+    let text = String::from_utf8_lossy(server.say("INFO").bytes()).into_owned();
+    text.lines().find_map(|it| it.strip_prefix(name)?.strip_prefix(':')).unwrap().to_owned()
+}
 
 fn setting(server: &Reference, name: &str) -> String {
     text(&server.resp().say(&format!("CONFIG GET {name}")).array()[1])
@@ -87,8 +134,7 @@ fn each_database_keeps_its_number_and_whatever_is_left_out_is_listed() {
     let node = Node::cluster(1, &[]).remove(0);
     let (mut redis, mut copy, url) = (source.resp(), node.resp(), url(&source));
     send(&mut redis, ["SET k zero", "SELECT 2", "SET k two", "SELECT 0"]);
-    let import =
-        |url: &str, flags: &[&str]| run(&node, &[&["import", "--from", url], flags].concat());
+    let import = |url: &str, flags: &[&str]| import(&node, url, flags);
     let mut get = |database: u8| {
         send(&mut copy, [format!("SELECT {database}")]);
         copy.say("GET k")
@@ -136,11 +182,11 @@ fn a_server_that_wants_tls_and_a_client_certificate_is_copied() {
 }
 
 /// A Redis Cluster of two primaries, with the slots below 8192 on the first.
-fn redis_cluster() -> Option<[Reference; 2]> {
+fn redis_cluster(server: Server) -> Option<[Reference; 2]> {
     let start = |slots: &str| {
         let bus_port = free_port().to_string();
         let flags = ["--cluster-enabled", "yes", "--cluster-port", &bus_port];
-        let server = Reference::start_with(&[&flags[..], &follow::AT_ONCE].concat())?;
+        let server = server.start(&flags)?;
         send(&mut server.resp(), [format!("CLUSTER ADDSLOTSRANGE {slots}")]);
         Some(server)
     };

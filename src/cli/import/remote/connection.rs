@@ -18,8 +18,8 @@ impl<T: Read + Write + Send> Stream for T {}
 
 pub(super) struct Connection {
     stream: BufReader<Box<dyn Stream>>,
-    /// The socket below the stream, for its timeout.
-    socket: TcpStream,
+    /// The socket below the stream, for its timeout. A recording has none.
+    socket: Option<TcpStream>,
 }
 
 impl Connection {
@@ -42,7 +42,7 @@ impl Connection {
                 Box::new(StreamOwned::new(session, socket.try_clone()?))
             }
         };
-        Ok(Self { stream: BufReader::with_capacity(READ_BYTES, stream), socket })
+        Ok(Self { stream: BufReader::with_capacity(READ_BYTES, stream), socket: Some(socket) })
     }
 
     pub(super) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -56,12 +56,12 @@ impl Connection {
 
     /// Whether input, or its end, arrives within this time.
     pub(super) fn has_input_within(&mut self, time: Duration) -> io::Result<bool> {
-        if !self.stream.buffer().is_empty() {
+        let Some(socket) = self.socket.as_ref().filter(|_| self.stream.buffer().is_empty()) else {
             return Ok(true);
-        }
-        self.socket.set_read_timeout(Some(time))?;
+        };
+        socket.set_read_timeout(Some(time))?;
         let filled = self.stream.fill_buf().map(drop);
-        self.socket.set_read_timeout(Some(TIMEOUT))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         let waits = [io::ErrorKind::WouldBlock, io::ErrorKind::Interrupted];
         match filled {
             Err(error) if waits.contains(&error.kind()) => Ok(false),
@@ -103,4 +103,37 @@ fn connect(addr: &str) -> io::Result<TcpStream> {
         }
     }
     Err(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Gives recorded bytes, and then an error that is not retried. It discards what is written.
+    struct Recording(io::Cursor<Vec<u8>>);
+
+    impl Connection {
+        pub(in crate::cli::import::remote) fn replaying(bytes: Vec<u8>) -> Self {
+            Self {
+                stream: BufReader::new(Box::new(Recording(io::Cursor::new(bytes)))),
+                socket: None,
+            }
+        }
+    }
+
+    impl Read for Recording {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            Some(self.0.read(buffer)?).filter(|&it| it > 0).ok_or(io::ErrorKind::Other.into())
+        }
+    }
+
+    impl Write for Recording {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
 }

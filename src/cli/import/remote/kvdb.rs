@@ -9,9 +9,11 @@ use std::io;
 use peerage_client::Answer;
 use serde_json::value::RawValue;
 
-use super::{Connection, about, unexpected};
+use super::{Connection, Remote, about, unexpected};
+use crate::cli::client::Client;
 use crate::cli::data::json_lines::{LINE_BYTES_MAX, Line, Schema, Values};
-use crate::cli::import::source::{Entry, Source};
+use crate::cli::import::check::Counts;
+use crate::cli::import::sink::Sink;
 
 /// Longest reply to KEYS, which lists every key, in bytes.
 const KEYS_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -25,13 +27,12 @@ pub(super) struct Kvdb {
     encoding: &'static str,
     /// Where the list goes on, if the server cut it short.
     cursor: Option<String>,
-    number: u64,
 }
 
 impl Kvdb {
     pub(super) fn new(connection: Connection, values: Values) -> io::Result<Self> {
         let keys = VecDeque::new();
-        let mut kvdb = Self { connection, values, keys, encoding: "", cursor: None, number: 0 };
+        let mut kvdb = Self { connection, values, keys, encoding: "", cursor: None };
         kvdb.list("")?;
         Ok(kvdb)
     }
@@ -47,14 +48,37 @@ impl Kvdb {
         Ok(())
     }
 
+    fn next_key(&mut self) -> io::Result<Option<Box<RawValue>>> {
+        while self.keys.is_empty()
+            && let Some(cursor) = self.cursor.take()
+        {
+            self.list(&format!(",\"cursor\":{cursor}"))?;
+        }
+        Ok(self.keys.pop_front())
+    }
+
+    /// Reads the keys of the current list.
+    fn read_listed(&mut self, sink: &mut Sink<'_, '_>) -> io::Result<()> {
+        while !sink.is_stopped()
+            && let Some(line) = self.next_line()?
+        {
+            // The copy has already reported the keys that cannot be read.
+            if line.is_ok() || !sink.is_verifying() {
+                sink.put(line);
+            }
+        }
+        Ok(())
+    }
+
+    fn count(&mut self) -> io::Result<u64> {
+        self.list("")?;
+        std::iter::from_fn(|| self.next_key().transpose()).map(|key| key.map(|_| 1)).sum()
+    }
+
     /// The next key that still exists.
     fn next_line(&mut self) -> io::Result<Option<Result<Line, String>>> {
         loop {
-            let Some(key) = self.keys.pop_front() else {
-                let Some(cursor) = self.cursor.take() else { return Ok(None) };
-                self.list(&format!(",\"cursor\":{cursor}"))?;
-                continue;
-            };
+            let Some(key) = self.next_key()? else { return Ok(None) };
             let request = format!("{{\"cmd\":\"GET\",\"key\":{key}{}}}\n", self.encoding);
             self.connection.send(request.as_bytes())?;
             let reply = self.connection.line(LINE_BYTES_MAX)?;
@@ -79,15 +103,24 @@ impl Kvdb {
     }
 }
 
-impl Source for Kvdb {
-    fn next(&mut self) -> Result<Option<Entry>, String> {
-        let line = self.next_line().map_err(|error| format!("cannot read the source: {error}"))?;
-        self.number += 1;
-        Ok(line.map(|line| Entry { number: self.number, line }))
+impl Remote for Kvdb {
+    fn copy(&mut self, _target: &mut Client, sink: &mut Sink<'_, '_>) -> io::Result<Counts> {
+        let count = self.read_listed(sink).and_then(|()| self.count());
+        let count =
+            count.map_err(|why| io::Error::other(format!("cannot read the source: {why}")))?;
+        let bucket = sink.bucket(None);
+        if count > sink.ledger.count(bucket) + sink.failed() && !sink.is_stopped() {
+            sink.warn(
+                "the source lists more keys than were read: it has changed, or some keys differ \
+                 only in their JSON type",
+            );
+        }
+        Ok(Counts::from([(bucket.to_owned(), count)]))
     }
 
-    fn unit(&self) -> &'static str {
-        "key"
+    fn read_all(&mut self, sink: &mut Sink<'_, '_>) -> io::Result<()> {
+        self.list("")?;
+        self.read_listed(sink)
     }
 }
 

@@ -9,22 +9,31 @@ use std::io;
 
 use percent_encoding::percent_decode_str;
 
-pub(super) use redis::Redis;
 pub(super) use tls::TlsFlags;
 
+use super::check::Counts;
 use super::databases::Databases;
-use super::source::Source;
-use crate::cli::client::parse_addr;
+use super::sink::Sink;
+use crate::cli::client::{Client, parse_addr};
 use crate::cli::data::json_lines::Values;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::printable_cut;
 use connection::Connection;
-use redis::Login;
+use redis::{Login, Redis};
 
 /// The variable from which `redis-cli` takes a password too.
 const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
 
 /// A server to copy from.
+pub(super) trait Remote {
+    /// Copies every key, and counts those that the server has at the end. `target` reads the copy.
+    fn copy(&mut self, target: &mut Client, sink: &mut Sink<'_, '_>) -> io::Result<Counts>;
+
+    /// Reads every key once.
+    fn read_all(&mut self, sink: &mut Sink<'_, '_>) -> io::Result<()>;
+}
+
+/// The address of such a server.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Url {
     pub(super) is_redis: bool,
@@ -73,6 +82,7 @@ impl Url {
         &self,
         flags: &TlsFlags,
         databases: Databases,
+        may_evict: bool,
     ) -> Result<Redis, Failure> {
         if flags.is_given() && !self.has_tls {
             return Err(Failure::Usage(String::from("certificates need a rediss:// URL")));
@@ -83,10 +93,11 @@ impl Url {
             password: self.password.clone().or(from_variable.map(String::into_bytes)),
             tls: self.has_tls.then(|| flags.config()).transpose()?,
         };
-        Redis::open(&self.addr, &login, databases).map_err(|error| self.cannot_read(&error))
+        Redis::open(&self.addr, &login, databases, may_evict)
+            .map_err(|error| self.cannot_read(&error))
     }
 
-    pub(super) fn open_kvdb(&self, values: Values) -> Result<Box<dyn Source>, Failure> {
+    pub(super) fn open_kvdb(&self, values: Values) -> Result<Box<dyn Remote>, Failure> {
         let kvdb = Connection::open(&self.addr, None).and_then(|it| kvdb::Kvdb::new(it, values));
         Ok(Box::new(kvdb.map_err(|error| self.cannot_read(&error))?))
     }

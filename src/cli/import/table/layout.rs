@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use super::strict::Strict;
-use super::{Quotes, TYPE_COLUMN, reader};
-use crate::cli::data::json_lines::Column;
+use super::{Apostrophes, Quotes, TYPE_COLUMN, reader};
+use crate::cli::data::json_lines::{Column, PART_FIELD};
 use crate::cli::import::record::{self, Form, ID};
 use crate::cli::import::source::Options;
 use crate::cli::output::text::{counted, printable_cut};
@@ -28,6 +28,7 @@ pub(in crate::cli::import) struct Layout {
     pub(super) top_bytes: u64,
     /// How quotes are read, if the user or the header says so.
     pub(super) quotes: Option<Quotes>,
+    pub(super) apostrophes: Option<Apostrophes>,
     /// What was decided for the user.
     pub(super) notes: Vec<String>,
     /// The names in the header, as they were typed; none without a header.
@@ -42,6 +43,7 @@ pub(in crate::cli::import) struct Layout {
     pub(super) bucket: Option<usize>,
     pub(super) encoding: Option<usize>,
     pub(super) kind: Option<usize>,
+    pub(super) part: Option<usize>,
 }
 
 impl Layout {
@@ -64,6 +66,7 @@ impl Layout {
                 top_lines,
                 top_bytes: end as u64,
                 quotes: options.quotes.or(line.contains(&b'"').then_some(Quotes::Csv)),
+                apostrophes: options.apostrophes,
                 notes: (title_lines > 0).then_some(skipped).into_iter().collect(),
                 ..Self::default()
             };
@@ -94,6 +97,12 @@ impl Layout {
              to be stored whole; if there is no header, add --no-header and give their numbers",
             printable_cut(widest.1, 200)
         ))
+    }
+
+    /// Whether the header is one that `export` or `scan --values` writes.
+    pub(super) fn is_own(&self) -> bool {
+        let names = self.names.iter().filter(|&name| name != TYPE_COLUMN && name != PART_FIELD);
+        names.eq(["key", "value", "encoding"])
     }
 
     /// Whether these names are a header with these columns.
@@ -143,11 +152,21 @@ impl Layout {
         };
         let (ttl, bucket) =
             (usual("ttl", options.schema.ttl)?, usual("bucket", options.schema.bucket)?);
-        (self.encoding, self.kind) =
-            (usual("encoding", Column::Usual)?, usual(TYPE_COLUMN, Column::Usual)?);
+        (self.encoding, self.kind, self.part) = (
+            usual("encoding", Column::Usual)?,
+            usual(TYPE_COLUMN, Column::Usual)?,
+            usual(PART_FIELD, Column::Usual)?,
+        );
         (self.ttl, self.bucket) = (self.ttl.or(ttl), self.bucket.or(bucket));
-        let used =
-            [Some(self.key), Some(self.value), self.ttl, self.bucket, self.encoding, self.kind];
+        let used = [
+            Some(self.key),
+            Some(self.value),
+            self.ttl,
+            self.bucket,
+            self.encoding,
+            self.kind,
+            self.part,
+        ];
         let is_unused = |it: &usize| !used.contains(&Some(*it)) && !self.names[*it].is_empty();
         let unused: Vec<&str> =
             (0..self.width).filter(is_unused).map(|it| &*self.names[it]).collect();
@@ -186,9 +205,17 @@ impl Layout {
             delimiters.iter().map(|&delimiter| (delimiter, split(line, delimiter, quotes).0.len()));
         let mut fitting = widths.filter(|&(_, width)| width > key.max(value));
         match (fitting.next(), fitting.next()) {
-            (Some((delimiter, width)), None) => {
-                Ok(Self { delimiter, quotes, width, key, value, ttl, bucket, ..Self::default() })
-            }
+            (Some((delimiter, width)), None) => Ok(Self {
+                delimiter,
+                quotes,
+                apostrophes: options.apostrophes,
+                width,
+                key,
+                value,
+                ttl,
+                bucket,
+                ..Self::default()
+            }),
             (Some(_), Some(_)) => Err(several_delimiters()),
             (None, _) => Err(format!("the first row has no column {}", key.max(value) + 1)),
         }

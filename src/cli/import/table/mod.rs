@@ -15,12 +15,16 @@ use super::input::{Input, Meter};
 use super::record;
 use super::source::{Entry, Source};
 use crate::cli::data::json_lines::{Line, Record, Values};
+use crate::cli::data::parts::Part;
+use crate::cli::output::spreadsheet;
 use crate::cli::output::text::{self, counted};
 pub(super) use layout::Layout;
 use strict::Strict;
 
 /// The column in which `export` names the type of a collection.
 pub(crate) const TYPE_COLUMN: &str = "peerage_type";
+const JOINED: &str = "a quote joins lines that look like separate rows; --quotes literal keeps \
+    them apart, and --quotes csv takes them as one";
 
 /// Values of `--quotes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -29,6 +33,15 @@ pub(super) enum Quotes {
     Csv,
     /// Quotes are ordinary characters
     Literal,
+}
+
+/// Values of `--apostrophes`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Apostrophes {
+    /// Store cells as they are
+    Keep,
+    /// Remove those that keep a spreadsheet from running a cell as a formula
+    Remove,
 }
 
 /// The rows of a table.
@@ -40,12 +53,22 @@ pub(super) struct Table {
     meter: Rc<Meter>,
     /// Bytes of the title and the header that are still to be skipped.
     to_skip: u64,
+    /// Whether Peerage seems to have written the table.
+    is_own: bool,
+    removes_apostrophes: bool,
+    /// The cells from which apostrophes were removed.
+    restored: u64,
+    /// The line of the first row that a stray quote may have joined, and the number of such rows.
+    joined: Option<(u64, u64)>,
 }
 
 impl Table {
     pub(super) fn new(input: Input, layout: Layout, values: Values) -> Self {
         let strict = Strict::new(input.text, layout.delimiter, layout.is_padded, layout.top_lines);
         let (row, to_skip) = (ByteRecord::new(), layout.top_bytes);
+        let is_own = layout.is_own();
+        let removes_apostrophes =
+            layout.apostrophes.map_or(is_own && input.has_mark, |it| it == Apostrophes::Remove);
         Self {
             rows: reader(strict, layout.delimiter, layout.quotes),
             row,
@@ -53,6 +76,10 @@ impl Table {
             values,
             meter: input.meter,
             to_skip,
+            is_own,
+            removes_apostrophes,
+            restored: 0,
+            joined: None,
         }
     }
 
@@ -103,7 +130,10 @@ impl Table {
         let optional = |column: Option<usize>| {
             cells.get(column?).map(|cell| cell.trim()).filter(|cell| !cell.is_empty())
         };
-        let key = cells.get(layout.key).filter(|key| !key.is_empty()).ok_or("missing key")?;
+        let key = cells
+            .get(layout.key)
+            .filter(|key| self.is_own || !key.is_empty())
+            .ok_or("missing key")?;
         if let Some(form) = layout.form {
             let record = Record { key: key.as_bytes().into(), value: self.whole(cells)? };
             let line = Line::checked(record, optional(layout.ttl), optional(layout.bucket))?;
@@ -113,7 +143,7 @@ impl Table {
         let record =
             if optional(layout.encoding).is_some_and(|it| it.eq_ignore_ascii_case("base64")) {
                 Record { key: text::from_base64(key)?, value: text::from_base64(value)? }
-            } else if self.values == Values::Json {
+            } else if self.values == Values::Json && optional(layout.kind).is_none() {
                 Record { key: key.as_bytes().into(), value: text::json_string(value).into() }
             } else {
                 Record { key: key.as_bytes().into(), value: value.as_bytes().into() }
@@ -122,8 +152,10 @@ impl Table {
             let kind = Kind::collections().map(Kind::name).find(|&kind| kind == name);
             kind.ok_or_else(|| format!("{TYPE_COLUMN} names no type of collection"))
         });
-        let line = Line::checked(record, optional(layout.ttl), optional(layout.bucket))?;
-        Ok(Line { kind: kind.transpose()?, ..line })
+        let line =
+            Line::typed(kind.transpose()?, record, optional(layout.ttl), optional(layout.bucket))?;
+        let part = line.kind.and(optional(layout.part)).map(Part::parse);
+        Ok(Line { part: part.transpose()?, ..line })
     }
 
     /// The row as a JSON object. A column without a name is named by its number, if it has text.
@@ -143,6 +175,35 @@ impl Table {
         Ok(record::object(members))
     }
 
+    /// Notes or refuses a row of several lines, if its first and last would be rows without quotes.
+    fn check_joined(&mut self, number: u64) -> Result<(), String> {
+        let Layout { delimiter, width, quotes, .. } = self.layout;
+        if self.is_own || quotes.is_some() || !self.row.as_slice().contains(&b'\n') {
+            return Ok(());
+        }
+        let text = self.row.iter().collect::<Vec<_>>().join(&delimiter);
+        let mut lines = text.split(|&byte| byte == b'\n');
+        let is_row = |line: &[u8]| line.split(|&byte| byte == delimiter).count() >= width;
+        if !lines.next().is_some_and(is_row) || !lines.next_back().is_some_and(is_row) {
+            return Ok(());
+        } else if self.has_uncertain_quotes() {
+            return Err(format!("line {number}: {JOINED}"));
+        }
+        self.joined.get_or_insert((number, 0)).1 += 1;
+        Ok(())
+    }
+
+    fn remove_apostrophes(&mut self) {
+        let mut row = ByteRecord::new();
+        for cell in &self.row {
+            let restored = str::from_utf8(cell).map(spreadsheet::from_text);
+            let restored = restored.as_ref().map_or(cell, String::as_bytes);
+            self.restored += u64::from(restored != cell);
+            row.push_field(restored);
+        }
+        self.row = row;
+    }
+
     /// Whether the table is TSV, which has quoting or not, and nothing has said which.
     fn has_uncertain_quotes(&self) -> bool {
         self.layout.delimiter == b'\t' && self.layout.quotes.is_none()
@@ -152,6 +213,10 @@ impl Table {
 impl Source for Table {
     fn next(&mut self) -> Result<Option<Entry>, String> {
         let Some(number) = self.next_row()? else { return Ok(None) };
+        self.check_joined(number)?;
+        if self.removes_apostrophes {
+            self.remove_apostrophes();
+        }
         let line = self.line(&self.cells().map_err(|why| format!("line {number}: {why}"))?);
         self.meter.on_record(line.is_ok());
         Ok(Some(Entry { number, line }))
@@ -167,7 +232,14 @@ impl Source for Table {
             let cells = counted(count, "cell");
             format!("removed the quotes around {cells}; --quotes literal stores them as typed")
         });
-        self.layout.notes.iter().cloned().chain(unquoted).collect()
+        let restored = (self.restored > 0).then(|| {
+            let cells = counted(self.restored, "cell");
+            format!("removed the apostrophes of -o excel from {cells}; see --apostrophes")
+        });
+        let joined = self.joined.map(|(line, count)| {
+            format!("warning: in {}, first in line {line}, {JOINED}", counted(count, "record"))
+        });
+        self.layout.notes.iter().cloned().chain(unquoted).chain(restored).chain(joined).collect()
     }
 }
 

@@ -5,10 +5,8 @@
 
 use std::io::{self, Read};
 
-use peerage_core::limits::VALUE_BYTES_CEILING;
+use crate::cli::data::json_lines::LINE_BYTES_MAX;
 
-/// Longest row in bytes: the largest value with every byte a doubled quote, and other fields.
-const ROW_BYTES_MAX: usize = 2 * VALUE_BYTES_CEILING + 1024 * 1024;
 /// Most fields of a row: the columns of a spreadsheet.
 const FIELDS_MAX: usize = 16_384;
 
@@ -70,7 +68,7 @@ impl<R: Read> Strict<R> {
     /// Takes one byte, and returns the byte that the parser gets for it.
     fn pass(&mut self, byte: u8) -> io::Result<Option<u8>> {
         self.row_bytes += 1;
-        if self.row_bytes > ROW_BYTES_MAX || self.fields >= FIELDS_MAX {
+        if self.row_bytes > LINE_BYTES_MAX || self.fields >= FIELDS_MAX {
             self.is_misquoted = self.state == State::Quoted;
             return Err(self.error("the row is too long, or a quote is never closed"));
         }

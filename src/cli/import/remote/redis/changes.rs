@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use peerage_core::limits::FOLLOWED_KEYS_BYTES_MAX;
 
+use super::lag::Samples;
 use crate::cli::import::databases::Key;
 
 /// The memory that a name takes besides its bytes.
@@ -49,6 +50,9 @@ pub(super) struct State {
     /// For each primary, the replication offsets up to which changes have arrived and are stored.
     pub(super) received: BTreeMap<usize, u64>,
     pub(super) stored: BTreeMap<usize, u64>,
+    /// The offset at which each primary was first followed, and those that it has reported since.
+    pub(super) started: BTreeMap<usize, u64>,
+    pub(super) samples: BTreeMap<usize, Samples>,
     /// Why changes can no longer be received.
     pub(super) error: Option<String>,
     pub(super) is_over: bool,

@@ -6,29 +6,38 @@ use std::io;
 use super::changes::Change;
 use super::server::{Reply, Server, not_redis, parse};
 use crate::cli::import::databases::Key;
-use crate::cli::import::remote::unexpected;
 use crate::cli::output::text::printable_cut;
+
+/// The length of a reply to FUNCTION DUMP without functions: a version and a checksum.
+const NO_FUNCTIONS_BYTES: usize = 10;
+/// Most commands whose places are remembered.
+const COMMANDS_MAX: usize = 4_096;
 
 /// Interprets the commands of one primary, in their order.
 pub(super) struct CommandKeys {
     server: Server,
-    /// For each known command, the places of its keys; `None` if they vary.
-    places: BTreeMap<Vec<u8>, Option<Places>>,
+    /// For each known command, the places of its keys.
+    places: BTreeMap<Vec<u8>, Places>,
     database: u64,
 }
 
-/// Indices of arguments. A negative `last` counts from the end.
 #[derive(Clone, Copy)]
-struct Places {
-    first: usize,
-    last: isize,
-    step: usize,
+enum Places {
+    /// Indices of arguments. A negative `last` counts from the end.
+    Fixed {
+        first: usize,
+        last: isize,
+        step: usize,
+    },
+    BySubcommand,
+    /// The server must be asked each time.
+    Varying,
 }
 
 impl CommandKeys {
     pub(super) fn new(mut server: Server) -> io::Result<Self> {
         // Fails early if the user lacks the permission.
-        places(&mut server, b"set")?;
+        server.retrying(|it| places(it, b"set"))?;
         Ok(Self { server, places: BTreeMap::new(), database: 0 })
     }
 
@@ -46,7 +55,25 @@ impl CommandKeys {
                 self.database = number(1)?;
                 Vec::new()
             }
-            (b"flushall", _) => vec![Change::Everything],
+            // An atomic migration of slots sends these besides the writes of their keys.
+            (b"cluster", [_, action, ..]) if action.eq_ignore_ascii_case(b"syncslots") => {
+                Vec::new()
+            }
+            (b"function", [_, action, dump, ..])
+                if action.eq_ignore_ascii_case(b"restore") && dump.len() == NO_FUNCTIONS_BYTES =>
+            {
+                Vec::new()
+            }
+            // The last three empty slots, which may or may not have moved to another primary.
+            (b"flushall" | b"trimslots" | b"sflush" | b"cluster", _) => vec![Change::Everything],
+            // The keys of these vary, and asking the server would take a round trip for each.
+            (b"zunionstore" | b"zinterstore" | b"zdiffstore", [_, name, ..]) => {
+                vec![key(self.database, name)]
+            }
+            (b"msetex", [_, _, pairs @ ..]) => {
+                let names = (0..number(1)?).zip(pairs.iter().step_by(2));
+                names.map(|(_, name)| key(self.database, name)).collect()
+            }
             (b"flushdb", _) => vec![Change::Database(self.database)],
             (b"swapdb", _) => vec![Change::Database(number(1)?), Change::Database(number(2)?)],
             (b"move", [_, name, ..]) => vec![key(self.database, name), key(number(2)?, name)],
@@ -64,11 +91,23 @@ impl CommandKeys {
         })
     }
 
-    fn keys(&mut self, name: &[u8], words: &[Vec<u8>]) -> io::Result<Vec<Vec<u8>>> {
-        if !self.places.contains_key(name) {
-            self.places.insert(name.to_vec(), self.server.retrying(|it| places(it, name))?);
+    fn places(&mut self, name: &[u8]) -> io::Result<Places> {
+        if let Some(&known) = self.places.get(name) {
+            return Ok(known);
         }
-        if let Some(Places { first, last, step }) = self.places[name] {
+        let found = self.server.retrying(|it| places(it, name))?;
+        if self.places.len() < COMMANDS_MAX {
+            self.places.insert(name.to_vec(), found);
+        }
+        Ok(found)
+    }
+
+    fn keys(&mut self, name: &[u8], words: &[Vec<u8>]) -> io::Result<Vec<Vec<u8>>> {
+        let mut places = self.places(name)?;
+        if let (Places::BySubcommand, Some(action)) = (places, words.get(1)) {
+            places = self.places(&[name, b"|", &action.to_ascii_lowercase()].concat())?;
+        }
+        if let Places::Fixed { first, last, step } = places {
             let last = usize::try_from(last).unwrap_or(words.len().saturating_add_signed(last));
             return Ok(words.iter().take(last + 1).skip(first).step_by(step).cloned().collect());
         }
@@ -82,18 +121,23 @@ impl CommandKeys {
     }
 }
 
-fn places(server: &mut Server, name: &[u8]) -> io::Result<Option<Places>> {
+fn places(server: &mut Server, name: &[u8]) -> io::Result<Places> {
     use Reply::{Array, Integer};
     let Some(Array(about)) = server.call(&[b"COMMAND", b"INFO", name])?.array()?.pop() else {
-        return Err(unexpected(&[b"no such command: ", name].concat()));
+        return Ok(Places::Varying);
     };
     let [_, _, Array(flags), Integer(first), Integer(last), Integer(step), ..] = &about[..] else {
         return Err(not_redis());
     };
+    if matches!(about.get(9), Some(Array(subcommands)) if !subcommands.is_empty()) {
+        return Ok(Places::BySubcommand);
+    }
     let positive = |number: i64| usize::try_from(number).ok().filter(|&number| number > 0);
     let places = || {
         let last = isize::try_from(*last).ok()?;
-        Some(Places { first: positive(*first)?, last, step: positive(*step)? })
+        Some(Places::Fixed { first: positive(*first)?, last, step: positive(*step)? })
     };
-    Ok(places().filter(|_| !flags.contains(&Reply::Text(b"movablekeys".to_vec()))))
+    Ok(places()
+        .filter(|_| !flags.contains(&Reply::Text(b"movablekeys".to_vec())))
+        .unwrap_or(Places::Varying))
 }

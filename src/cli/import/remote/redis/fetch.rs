@@ -1,44 +1,37 @@
-//! Reads the present values of keys: strings with GET, the other types with DUMP.
+//! Copies the present values of keys, through the steps and redirects that each of them needs.
 
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::time::Duration;
 
 use peerage_core::api::EXPIRY_MS_MAX;
 use peerage_core::api::collection::Kind;
-use peerage_core::limits::{KEY_BYTES_MAX, NODES_MAX, VALUE_BYTES_CEILING};
+use peerage_core::limits::NODES_MAX;
 
-use super::server::{Head, Reply, Server, not_redis, put_command};
-use super::{PAGE_KEYS, Redis, announced};
+use super::Redis;
+use super::request::{Found, Request, Step, Wanted};
+use super::server::Server;
 use crate::cli::data::json_lines::Line;
 use crate::cli::import::databases::{Key, unix_ms};
 use crate::cli::import::rdb::Value;
-use crate::cli::import::remote::unexpected;
 use crate::cli::import::sink::Sink;
 
-/// Collections that are read at a time. They may be far larger than strings.
-const DUMPS_MAX: usize = 128;
-/// How often a key is asked for, while it changes its type or its server.
-const ROUNDS_MAX: usize = 8;
+/// How often a key is asked for, while it is measured or changes its type or its server.
+const ROUNDS_MAX: usize = 24;
+/// The rounds after which each further one waits, so that servers can agree on a slot's owner.
+const QUICK_ROUNDS: usize = 8;
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// A longer TTL is sent as a date, because nodes limit relative ones: a century.
 const RELATIVE_TTL_MS_MAX: u64 = 100 * 365 * 86_400_000;
+const UNMEASURED: &str = "Redis refuses STRLEN or MEMORY USAGE, so values are read slowly, and a \
+    large one may exceed its free memory";
 
-/// How keys are asked for.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Request {
-    addr: String,
-    is_dump: bool,
-    /// Whether another server of the cluster has redirected it.
-    is_redirected: bool,
-}
-
-/// What a server has answered for a key.
-enum Found {
-    /// Its value or why that cannot be copied, and its TTL in milliseconds.
-    Present(Result<Value, String>, Option<u64>),
-    Absent,
-    Again(Request),
+/// The state of copying some keys.
+#[derive(Default)]
+struct Page {
+    wanted: BTreeMap<Request, Vec<Wanted>>,
+    absent: Vec<Key>,
+    collections: usize,
 }
 
 impl Redis {
@@ -50,44 +43,81 @@ impl Redis {
         names: Vec<Vec<u8>>,
         sink: &mut Sink<'_, '_>,
     ) -> io::Result<Vec<Key>> {
-        let addr = self.servers[primary].addr.clone();
-        let keys = names.into_iter().map(|name| Key { database, name }).collect::<Vec<_>>();
-        let mut wanted =
-            BTreeMap::from([(Request { addr, is_dump: false, is_redirected: false }, keys)]);
-        let (mut absent, progress) = (Vec::new(), sink.progress);
-        for _ in 0..ROUNDS_MAX {
-            for (request, keys) in std::mem::take(&mut wanted) {
-                let index = self.server_at(&request.addr)?;
-                let mut take = |key: &Key, found, asked_at| match found {
-                    Found::Absent => absent.push(key.clone()),
-                    Found::Again(next) => wanted.entry(next).or_default().push(key.clone()),
-                    Found::Present(value, ttl_ms) => {
-                        if let Some(copied) = &mut self.copied {
-                            copied.entry(database).or_default().insert(fingerprint(&key.name));
-                        }
-                        for line in self.databases.lines(key, value) {
-                            sink.put(line.map(|line| with_ttl(line, ttl_ms, asked_at)));
-                        }
+        self.known.insert(database);
+        let (addr, count) = (self.servers[primary].addr.clone(), names.len());
+        let keys =
+            names.into_iter().map(|name| Wanted { key: Key { database, name }, bytes: None });
+        let mut page = Page::default();
+        page.wanted
+            .insert(Request { addr, step: self.first_step, is_redirected: false }, keys.collect());
+        for round in 0..ROUNDS_MAX {
+            if round >= QUICK_ROUNDS && !page.wanted.is_empty() {
+                std::thread::park_timeout(ROUND_PAUSE);
+            }
+            for (request, keys) in std::mem::take(&mut page.wanted) {
+                self.ask(&request, keys, &mut page, sink)?;
+            }
+        }
+        for Wanted { key, .. } in page.wanted.values().flatten() {
+            let why = String::from("the servers of the cluster keep redirecting it");
+            self.put(key, Err(why), sink, |line| line);
+        }
+        self.first_step = if page.collections > count / 2 { Step::Size } else { Step::Start };
+        Ok(page.absent)
+    }
+
+    /// Takes each of these keys one step further.
+    fn ask(
+        &mut self,
+        request: &Request,
+        keys: Vec<Wanted>,
+        page: &mut Page,
+        sink: &mut Sink<'_, '_>,
+    ) -> io::Result<()> {
+        let (index, mut keys) = (self.server_at(&request.addr)?, keys.into_iter());
+        while let left @ [first, ..] = keys.as_slice()
+            && !sink.is_stopped()
+        {
+            let (asked_at, answers) = self.servers[index].retrying(|server| {
+                server.select(first.key.database)?;
+                Ok((sink.progress.elapsed(), request.exchange(server, left, self.is_followed)?))
+            })?;
+            for (found, Wanted { key, bytes }) in answers.into_iter().zip(&mut keys) {
+                match found {
+                    Found::Absent => page.absent.push(key),
+                    Found::Next(step, bytes) => {
+                        let next = Request { step, ..request.clone() };
+                        page.wanted.entry(next).or_default().push(Wanted { key, bytes });
                     }
-                };
-                for keys in keys.chunks(if request.is_dump { DUMPS_MAX } else { PAGE_KEYS }) {
-                    self.servers[index].retrying(|server| {
-                        server.select(database)?;
-                        let asked_at = progress.elapsed();
-                        request.send(server, keys)?;
-                        for key in keys {
-                            take(key, request.receive(server, key)?, asked_at);
+                    Found::Elsewhere(addr) => {
+                        let next = Request { addr, step: request.step, is_redirected: true };
+                        page.wanted.entry(next).or_default().push(Wanted { key, bytes });
+                    }
+                    Found::Present(value, ttl_ms) => {
+                        if value.is_ok() && bytes.is_none() && request.step.reads_whole() {
+                            sink.warn(UNMEASURED);
                         }
-                        Ok(())
-                    })?;
+                        page.collections +=
+                            usize::from(value.as_ref().is_ok_and(|it| it.kind != Kind::String));
+                        self.put(&key, value, sink, |line| with_ttl(line, ttl_ms, asked_at));
+                    }
                 }
             }
         }
-        for key in wanted.values().flatten() {
-            let why = String::from("the servers of the cluster keep redirecting it");
-            self.databases.lines(key, Err(why)).for_each(|line| sink.put(line));
+        Ok(())
+    }
+
+    fn put(
+        &self,
+        key: &Key,
+        value: Result<Value, String>,
+        sink: &mut Sink<'_, '_>,
+        finish: impl Fn(Line) -> Line,
+    ) {
+        if value.is_err() {
+            sink.ledger.add_left_out(&self.databases.bucket(key.database), &key.name);
         }
-        Ok(absent)
+        self.databases.lines(key, value).for_each(|line| sink.put(line.map(&finish)));
     }
 
     /// The index of the server with this address, which is connected if it is new.
@@ -97,80 +127,11 @@ impl Redis {
         } else if self.slots.is_none() || self.servers.len() >= self.primaries + NODES_MAX {
             return Err(io::Error::other(format!("unexpected redirect to {addr}")));
         }
-        self.servers.push(Server::open(addr, &self.servers[0].login)?);
+        let mut server = Server::open(addr, &self.servers[0].login)?;
+        server.retrying(|it| it.watch(self.servers[0].health.may_evict))?;
+        self.servers.push(server);
         Ok(self.servers.len() - 1)
     }
-}
-
-impl Request {
-    fn send(&self, server: &mut Server, keys: &[Key]) -> io::Result<()> {
-        let mut commands = Vec::new();
-        for key in keys {
-            for name in [if self.is_dump { "DUMP" } else { "GET" }, "PTTL"] {
-                if self.is_redirected {
-                    put_command(&mut commands, &[b"ASKING"]);
-                }
-                put_command(&mut commands, &[name.as_bytes(), &key.name]);
-            }
-        }
-        server.connection.send(&commands)
-    }
-
-    fn receive(&self, server: &mut Server, key: &Key) -> io::Result<Found> {
-        let head = |server: &mut Server| {
-            if self.is_redirected {
-                server.reply()?;
-            }
-            server.head()
-        };
-        let value = match head(server)? {
-            Head::Bulk(length) if self.is_dump => {
-                Ok(server.bulk(length, |payload| Value::of_dump(payload))?)
-            }
-            Head::Bulk(length) if length > VALUE_BYTES_CEILING as u64 => {
-                server.bulk_start(length, 0)?;
-                Ok(Err(format!("the value is longer than {VALUE_BYTES_CEILING} bytes")))
-            }
-            Head::Bulk(length) => {
-                let bytes = server.bulk_start(length, VALUE_BYTES_CEILING)?;
-                Ok(Ok(Value { kind: Kind::String, bytes, loss: None }))
-            }
-            Head::Whole(reply) => Err(reply),
-            Head::Array(_) => return Err(not_redis()),
-        };
-        let Head::Whole(ttl) = head(server)? else { return Err(not_redis()) };
-        Ok(match (value, ttl) {
-            // The name may have been cut short, so its absence would prove nothing.
-            _ if key.name.len() > KEY_BYTES_MAX => {
-                Found::Present(Err(format!("the key is longer than {KEY_BYTES_MAX} bytes")), None)
-            }
-            (Err(Reply::Error(error)), _) | (_, Reply::Error(error)) => {
-                self.on_error(server, &error)
-            }
-            (Err(Reply::Null), _) | (_, Reply::Integer(-2)) => Found::Absent,
-            (Ok(value), Reply::Integer(ttl_ms)) => Found::Present(value, ttl_ms.try_into().ok()),
-            _ => return Err(not_redis()),
-        })
-    }
-
-    fn on_error(&self, server: &Server, error: &[u8]) -> Found {
-        match String::from_utf8_lossy(error).split(' ').collect::<Vec<_>>()[..] {
-            ["WRONGTYPE", ..] => Found::Again(Self { is_dump: true, ..self.clone() }),
-            ["MOVED" | "ASK", _, addr] => Found::Again(Self {
-                addr: announced(addr, server),
-                is_dump: self.is_dump,
-                is_redirected: true,
-            }),
-            _ => Found::Present(Err(unexpected(error).to_string()), None),
-        }
-    }
-}
-
-/// Stands for a key's name in a set of very many.
-pub(super) fn fingerprint(name: &[u8]) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    name.hash(&mut hasher);
-    hasher.finish()
 }
 
 /// Adds the TTL that was left at the time `asked_at` of the import.

@@ -5,7 +5,6 @@
 //! Invariant: a key is read after the last change that its batch has for it, so once a batch is
 //! stored, the copy is at least as new as the offsets at which it was taken.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -14,11 +13,11 @@ use std::{io, process, thread};
 use peerage_client::Call;
 use peerage_core::limits::PAGE_KEYS_MAX;
 
-use super::changes::{Batch, Changes, State};
-use super::fetch::fingerprint;
+use super::census::Census;
+use super::changes::{Batch, Changes};
 use super::replica::{Context, Replica};
-use super::server::{Server, not_redis};
-use super::{Check, PAGE_KEYS, Redis, primaries};
+use super::server::Server;
+use super::{Check, PAGE_KEYS, Redis, lag};
 use crate::cli::backup::retry;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
@@ -29,9 +28,7 @@ use crate::cli::serve::{self, StopSignals};
 
 /// The pause between two batches, in which the writes of a hot key add up to one.
 const BATCH_PAUSE: Duration = Duration::from_millis(50);
-/// How often the lag is shown.
-const REPORT_PERIOD: Duration = Duration::from_millis(100);
-/// How often the primaries of a cluster are looked up.
+/// How often the roles of the servers are checked.
 const TOPOLOGY_PERIOD: Duration = Duration::from_secs(2);
 
 /// What the copying thread works with.
@@ -44,14 +41,14 @@ struct Follower<'a> {
 }
 
 impl Redis {
-    pub(in crate::cli::import) fn follow(
+    /// Returns the census at the signal.
+    pub(super) fn follow(
         &mut self,
         client: &mut Client,
         sink: &mut Sink<'_, '_>,
-    ) -> io::Result<()> {
+    ) -> io::Result<Option<Census>> {
         let (changes, databases, progress) =
             (Changes::default(), self.databases.clone(), sink.progress);
-        self.copied = Some(BTreeMap::new());
         thread::scope(|scope| {
             let mut run = || {
                 for (primary, server) in self.servers[..self.primaries].iter().enumerate() {
@@ -64,8 +61,10 @@ impl Redis {
                         ))
                     })?;
                     scope.spawn(|| replica.run());
+                    let polled = Server::open(&server.addr, &server.login)?;
+                    scope.spawn(move || lag::poll(polled, context));
                 }
-                scope.spawn(|| report_lag(&changes, progress));
+                scope.spawn(|| lag::report(&changes, progress));
                 let is_cut_over = catch_signals().map_err(io::Error::other)?;
                 Follower { changes: &changes, progress, client, is_cut_over }.run(self, sink)
             };
@@ -77,11 +76,7 @@ impl Redis {
 
     /// The present replication offset of each primary.
     fn offsets(&mut self) -> io::Result<Vec<u64>> {
-        let offset = |server: &mut Server| {
-            let info = server.retrying(Server::info)?;
-            info.and_then(|it| it.get("master_repl_offset")?.parse().ok()).ok_or_else(not_redis)
-        };
-        self.servers[..self.primaries].iter_mut().map(offset).collect()
+        self.servers[..self.primaries].iter_mut().map(|it| it.retrying(Server::offset)).collect()
     }
 
     /// Copies these keys, and deletes those that the source no longer has.
@@ -92,9 +87,6 @@ impl Redis {
         sink: &mut Sink<'_, '_>,
     ) -> io::Result<()> {
         for key in self.fetch(primary, database, names, sink)? {
-            if let Some(copied) = self.copied.as_mut().and_then(|it| it.get_mut(&database)) {
-                copied.remove(&fingerprint(&key.name));
-            }
             if let Some(line) = self.databases.deletion(&key) {
                 sink.put(Ok(line));
             }
@@ -104,11 +96,12 @@ impl Redis {
 }
 
 impl Follower<'_> {
-    fn run(&mut self, redis: &mut Redis, sink: &mut Sink<'_, '_>) -> io::Result<()> {
+    fn run(&mut self, redis: &mut Redis, sink: &mut Sink<'_, '_>) -> io::Result<Option<Census>> {
         self.copy_everything(redis, sink)?;
-        let (mut goal, mut checked_at) = (None, Duration::ZERO);
+        let (mut goal, mut census, mut checked_at) = (None, None, Duration::ZERO);
         while !sink.is_stopped() {
             if goal.is_none() && self.is_cut_over.load(Ordering::Relaxed) {
+                census = redis.census()?;
                 goal = Some(redis.offsets()?);
             }
             let (batch, offsets) = {
@@ -120,7 +113,8 @@ impl Follower<'_> {
             let is_reached = |goal: &Vec<u64>| offsets.values().zip(goal).all(|(at, to)| at >= to);
             let is_done = goal.as_ref().is_some_and(is_reached);
             if is_done || self.progress.elapsed() >= checked_at + TOPOLOGY_PERIOD {
-                redis.check_slots(|before, now| primaries(before) == primaries(now))?;
+                redis.census()?;
+                redis.check_slots()?;
                 checked_at = self.progress.elapsed();
             }
             if is_done || sink.is_stopped() {
@@ -130,9 +124,10 @@ impl Follower<'_> {
             thread::park_timeout(BATCH_PAUSE);
         }
         if !sink.is_stopped() {
-            self.say("applied every change that Redis had made before the signal");
+            redis.report_open_slots(sink)?;
+            sink.say("applied every change that Redis had made before the signal");
         }
-        Ok(())
+        Ok(census)
     }
 
     fn copy_everything(&mut self, redis: &mut Redis, sink: &mut Sink<'_, '_>) -> io::Result<()> {
@@ -141,7 +136,7 @@ impl Follower<'_> {
             let count = self.client.call(&Call::read("COUNT").text("bucket", &bucket));
             if let Some(count) = count.ok().and_then(|it| it.number("count")).filter(|&it| it > 0) {
                 let keys = counted(count, "key");
-                self.say(&format!(
+                sink.say(&format!(
                     "warning: {bucket} already has {keys}; those that Redis lacks will stay"
                 ));
             }
@@ -151,10 +146,10 @@ impl Follower<'_> {
                 }
                 check_link(self.changes)
             };
-            redis.copy_database(database, sink, &check)?;
+            redis.copy_keys(database, sink, &check, None)?;
         }
         if sink.settle() {
-            self.say(
+            sink.say(
                 "copied every key; following changes. To cut over, stop the writers of Redis and \
                  press Ctrl-C",
             );
@@ -177,11 +172,10 @@ impl Follower<'_> {
         }
         if has_everything {
             databases.extend(redis.list_databases(sink)?);
-            databases.extend(redis.copied.iter().flat_map(BTreeMap::keys));
         }
         for database in databases {
             self.refresh_copied(database, redis, sink, &check)?;
-            redis.copy_database(database, sink, &check)?;
+            redis.copy_keys(database, sink, &check, None)?;
         }
         for (place, names) in keys {
             let mut names = names.into_iter().peekable();
@@ -204,10 +198,9 @@ impl Follower<'_> {
         sink: &mut Sink<'_, '_>,
         check: Check<'_>,
     ) -> io::Result<()> {
-        let copied = redis.copied.as_mut().and_then(|it| it.remove(&database));
-        let copied: BTreeSet<u64> = copied.unwrap_or_default();
         let bucket = redis.databases.bucket(database);
-        let mut next = (!copied.is_empty()).then_some(0);
+        let copied = sink.ledger.take(&bucket);
+        let mut next = (copied.count(&bucket) > 0).then_some(0);
         while let Some(cursor) = next.filter(|_| !sink.is_stopped()) {
             check()?;
             let scan = Call::scan(cursor, PAGE_KEYS_MAX as u64).text("bucket", &bucket);
@@ -215,33 +208,11 @@ impl Follower<'_> {
             let Some(answer) = answer.map_err(io::Error::other)? else { break };
             let page = answer.page().map_err(io::Error::other)?;
             let names = page.records.into_iter().map(|record| record.key);
-            let names = names.filter(|name| copied.contains(&fingerprint(name)));
+            let names = names.filter(|name| copied.has(&bucket, name));
             redis.refresh((0, database), names.collect(), sink)?;
             next = page.next;
         }
         Ok(())
-    }
-
-    fn say(&self, text: &str) {
-        self.progress.suspend(|| eprintln!("import: {text}"));
-    }
-}
-
-/// Shows the lag, the age of the oldest change that is not stored yet, until the import ends. It
-/// has a thread of its own, because the lag matters most while the copying thread is held up.
-fn report_lag(changes: &Changes, progress: &Progress) {
-    loop {
-        let (since, waiting) = match &*changes.lock() {
-            State { is_over: true, .. } => return,
-            State { storing: (since, count), waiting, .. } => {
-                (since.or(waiting.since), count + waiting.key_count())
-            }
-        };
-        let lag = since.map_or(Duration::ZERO, |since| progress.elapsed().saturating_sub(since));
-        let waiting = counted(waiting, "changed key");
-        progress.set_status(format!("lag {:.2} s, {waiting} waiting", lag.as_secs_f64()));
-        progress.advance(0, 0);
-        thread::park_timeout(REPORT_PERIOD);
     }
 }
 

@@ -2,12 +2,15 @@
 //!
 //! The snapshot that replication begins with is discarded, and commands are read as fast as they
 //! come, so the primary need not buffer them while the copy is slow. An offset is acknowledged only
-//! once its changes are stored in Peerage, so `WAIT` and `INFO replication` tell the truth.
+//! once its changes are stored in Peerage, so `WAIT` tells the truth.
+//!
+//! `FAILOVER` promotes a replica whose offset equals the primary's, whereas `WAIT` accepts a higher
+//! one. So one byte more is acknowledged: that is never the end of a command.
 
 use std::io::{self, BufRead, Read};
 use std::time::Duration;
 
-use peerage_core::limits::KEY_BYTES_MAX;
+use peerage_core::limits::{FOLLOWED_KEYS_BYTES_MAX, KEY_BYTES_MAX};
 
 use super::changes::{Change, Changes};
 use super::command_keys::CommandKeys;
@@ -32,7 +35,7 @@ pub(super) struct Replica<'a> {
 }
 
 /// What outlasts a connection.
-struct Stream<'a> {
+pub(super) struct Stream<'a> {
     context: Context<'a>,
     commands: CommandKeys,
     /// The primary's replication id, and the offset of the last command that was noted.
@@ -58,9 +61,10 @@ impl<'a> Replica<'a> {
         if info.get("role") != Some("master") {
             return Err(io::Error::other("it is a replica itself; name its primary"));
         }
-        let (commands, id) = (CommandKeys::new(open()?)?, String::new());
-        let mut stream = Stream { context, commands, id, offset: 0, is_snapshot_due: false };
-        stream.synchronize(&mut server)?;
+        primary.health.check_backlog()?;
+        let mut stream = Stream::new(context, CommandKeys::new(open()?)?);
+        server.retrying(|server| stream.synchronize(server))?;
+        context.changes.lock().started.insert(context.primary, stream.offset);
         Ok(Self { server, stream })
     }
 
@@ -85,9 +89,13 @@ impl<'a> Replica<'a> {
     }
 }
 
-impl Stream<'_> {
+impl<'a> Stream<'a> {
+    pub(super) fn new(context: Context<'a>, commands: CommandKeys) -> Self {
+        Self { context, commands, id: String::new(), offset: 0, is_snapshot_due: false }
+    }
+
     /// Asks for the commands after the last one, or for all future ones if those are gone.
-    fn synchronize(&mut self, server: &mut Server) -> io::Result<()> {
+    pub(super) fn synchronize(&mut self, server: &mut Server) -> io::Result<()> {
         server.call(&[b"REPLCONF", b"capa", b"eof"])?.text()?;
         let (is_first, next) = (self.id.is_empty(), (self.offset + 1).to_string());
         let (id, next) = if is_first { ("?", "-1") } else { (self.id.as_str(), next.as_str()) };
@@ -96,18 +104,22 @@ impl Stream<'_> {
         match String::from_utf8_lossy(&line).split(' ').collect::<Vec<_>>()[..] {
             ["+CONTINUE", ..] if !is_first => self.is_snapshot_due = false,
             ["+FULLRESYNC", id, offset] if is_first || id == self.id => {
-                self.offset = parse(offset.as_bytes()).ok_or_else(not_redis)?;
+                // Redis's offsets are signed, which leaves room to add to them.
+                let offset = parse::<i64>(offset.as_bytes()).and_then(|it| it.try_into().ok());
+                self.offset = offset.ok_or_else(not_redis)?;
                 (self.id, self.is_snapshot_due) = (id.to_owned(), true);
                 self.note((!is_first).then_some(Change::Everything));
             }
-            ["+FULLRESYNC", ..] => return Err(io::Error::other("it has failed over")),
+            ["+FULLRESYNC" | "-NOMASTERLINK", ..] => {
+                return Err(io::Error::other("it has failed over"));
+            }
             _ => return Err(unexpected(&line)),
         }
         Ok(())
     }
 
     /// Receives commands for a while, and acknowledges those whose changes are stored.
-    fn receive(&mut self, server: &mut Server) -> io::Result<()> {
+    pub(super) fn receive(&mut self, server: &mut Server) -> io::Result<()> {
         let Context { primary, changes, progress, .. } = self.context;
         let stored = || {
             let state = changes.lock();
@@ -122,12 +134,15 @@ impl Stream<'_> {
         while let Some(offset) = stored() {
             let now = progress.elapsed();
             if acknowledged.is_none_or(|(old, at)| old != offset || now >= at + ACK_PERIOD) {
-                server.send(&[b"REPLCONF", b"ACK", offset.to_string().as_bytes()])?;
+                server.send(&[b"REPLCONF", b"ACK", (offset + 1).to_string().as_bytes()])?;
                 acknowledged = Some((offset, now));
             }
             if server.connection.has_input_within(POLL_PERIOD)? {
                 let before = server.position;
-                let changes = self.commands.changes(&read_command(server)?)?;
+                let changes = match read_command(server)? {
+                    Some(words) => self.commands.changes(&words)?,
+                    None => vec![Change::Everything],
+                };
                 self.offset += server.position - before;
                 self.note(changes);
                 heard_at = Some(now);
@@ -196,12 +211,15 @@ fn skip_snapshot(server: &mut Server, is_over: &dyn Fn() -> bool) -> io::Result<
     if length.is_some() || is_over() { Ok(()) } else { Err(unexpected(&line)) }
 }
 
-/// The words of a command. Those that are too long for a key are cut short.
-fn read_command(server: &mut Server) -> io::Result<Vec<Vec<u8>>> {
+/// The words of a command, unless they are too many. Those too long for a key are cut short.
+fn read_command(server: &mut Server) -> io::Result<Option<Vec<Vec<u8>>>> {
     let Head::Array(count) = server.head()? else { return Err(not_redis()) };
-    let word = |_| match server.head()? {
-        Head::Bulk(length) => server.bulk_start(length, KEY_BYTES_MAX + 1),
-        Head::Whole(_) | Head::Array(_) => Err(not_redis()),
-    };
-    (0..count).map(word).collect()
+    let (mut words, mut room) = (Vec::new(), Some(FOLLOWED_KEYS_BYTES_MAX));
+    for _ in 0..count {
+        let Head::Bulk(length) = server.head()? else { return Err(not_redis()) };
+        let word = server.bulk_start(length, KEY_BYTES_MAX + 1)?;
+        room = room.and_then(|room| room.checked_sub(size_of_val(&word) + word.len()));
+        words.extend(room.map(|_| word));
+    }
+    Ok(room.map(|_| words))
 }

@@ -1,6 +1,6 @@
 //! One Redis server: logging in, commands and replies in RESP2, and reconnecting.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use peerage_core::limits::VALUE_BYTES_CEILING;
 use rustls::ClientConfig;
 
+use super::health::Health;
 use crate::cli::import::remote::connection::Connection;
 use crate::cli::import::remote::unexpected;
 
@@ -19,6 +20,10 @@ const DEPTH_MAX: usize = 16;
 /// Attempts to replace a broken connection, and the pause between them.
 const RECONNECTS_MAX: u32 = 10;
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
+/// The errors that pass by themselves, and the attempts while a server gives them.
+const PASSING_ERRORS: [&str; 6] =
+    ["BUSY ", "LOADING ", "TRYAGAIN ", "CLUSTERDOWN ", "MASTERDOWN ", "ERR max number of clients"];
+const BUSY_ATTEMPTS_MAX: u32 = 120;
 
 /// What it takes to be let in.
 #[derive(Clone, Debug)]
@@ -37,6 +42,7 @@ pub(super) struct Server {
     database: u64,
     /// Names the process, if the user may run INFO.
     run_id: Option<String>,
+    pub(super) health: Health,
 }
 
 /// The first line of a reply.
@@ -61,15 +67,25 @@ pub(super) enum Reply {
 pub(super) struct Info(pub(super) String);
 
 impl Server {
-    pub(super) fn open(addr: &str, login: &Login) -> io::Result<Self> {
-        let mut server = Self {
+    fn new(addr: &str, login: &Login, connection: Connection) -> Self {
+        Self {
             addr: addr.to_owned(),
             login: login.clone(),
-            connection: Connection::open(addr, login.tls.as_ref())?,
+            connection,
             position: 0,
             database: 0,
             run_id: None,
-        };
+            health: Health::default(),
+        }
+    }
+
+    /// Connects, and waits for a server that is busy.
+    pub(super) fn open(addr: &str, login: &Login) -> io::Result<Self> {
+        repeat(addr, 0, |_| Self::connect(addr, login))
+    }
+
+    fn connect(addr: &str, login: &Login) -> io::Result<Self> {
+        let mut server = Self::new(addr, login, Connection::open(addr, login.tls.as_ref())?);
         if let Some(password) = &login.password {
             let words = [Some(&b"AUTH"[..]), login.user.as_deref(), Some(password)];
             server.call(&words.into_iter().flatten().collect::<Vec<_>>())?.text()?;
@@ -78,28 +94,26 @@ impl Server {
         Ok(server)
     }
 
-    /// Runs `work`, and again on a new connection if this one breaks.
+    /// Runs `work`, and again on a new connection if this one breaks or the server is busy.
     pub(super) fn retrying<T>(
         &mut self,
         mut work: impl FnMut(&mut Self) -> io::Result<T>,
     ) -> io::Result<T> {
-        let mut result = work(self);
-        for attempt in 0..RECONNECTS_MAX {
-            if !result.as_ref().is_err_and(is_broken) {
-                break;
+        let result = repeat(&self.addr.clone(), RECONNECTS_MAX, |is_retry| {
+            if is_retry {
+                self.reconnect()?;
             }
-            thread::park_timeout(RECONNECT_PAUSE * attempt.min(1));
-            result = self.reconnect().and_then(|()| work(self));
-        }
+            work(self)
+        });
         result.map_err(|error| io::Error::other(format!("{}: {error}", self.addr)))
     }
 
     pub(super) fn reconnect(&mut self) -> io::Result<()> {
-        let new = Self::open(&self.addr, &self.login)?;
+        let new = Self::connect(&self.addr, &self.login)?;
         if new.run_id != self.run_id {
             return Err(io::Error::other("the server has restarted, or another took its place"));
         }
-        *self = new;
+        *self = Self { health: std::mem::take(&mut self.health), ..new };
         Ok(())
     }
 
@@ -112,12 +126,33 @@ impl Server {
         Ok(Some(Info(String::from_utf8_lossy(&reply.text()?).into_owned())))
     }
 
+    /// The present replication offset.
+    pub(super) fn offset(&mut self) -> io::Result<u64> {
+        let text = self.call(&[b"INFO", b"replication"])?.text()?;
+        let info = Info(String::from_utf8_lossy(&text).into_owned());
+        info.get("master_repl_offset").and_then(|it| it.parse().ok()).ok_or_else(not_redis)
+    }
+
+    /// Whether the reply to HELLO, which needs no permission, has this field with this value.
+    pub(super) fn greets_with(&mut self, name: &str, value: &[u8]) -> io::Result<bool> {
+        let fields = self.call(&[b"HELLO", b"2"])?.array().unwrap_or_default();
+        Ok(matches!(Reply::field(&fields, name), Some(Reply::Text(text)) if text == value))
+    }
+
     pub(super) fn select(&mut self, database: u64) -> io::Result<()> {
-        if database != self.database {
-            self.call(&[b"SELECT", database.to_string().as_bytes()])?.text()?;
+        self.try_select(database)?.text().map(drop)
+    }
+
+    /// Returns the reply to SELECT.
+    pub(super) fn try_select(&mut self, database: u64) -> io::Result<Reply> {
+        if database == self.database {
+            return Ok(Reply::Text(Vec::new()));
+        }
+        let reply = self.call(&[b"SELECT", database.to_string().as_bytes()])?;
+        if matches!(reply, Reply::Text(_)) {
             self.database = database;
         }
-        Ok(())
+        Ok(reply)
     }
 
     pub(super) fn call(&mut self, words: &[&[u8]]) -> io::Result<Reply> {
@@ -139,7 +174,8 @@ impl Server {
     fn nested_reply(&mut self, depth: usize, room: &mut usize) -> io::Result<Reply> {
         let reply = match self.head()? {
             Head::Whole(reply) => reply,
-            Head::Bulk(length) => Reply::Text(self.bulk_start(length, VALUE_BYTES_CEILING)?),
+            // One more byte shows that a string is too long.
+            Head::Bulk(length) => Reply::Text(self.bulk_start(length, VALUE_BYTES_CEILING + 1)?),
             Head::Array(_) if depth == DEPTH_MAX => return Err(not_redis()),
             Head::Array(count) => {
                 let items = (0..count).map(|_| self.nested_reply(depth + 1, room));
@@ -153,9 +189,15 @@ impl Server {
         Ok(reply)
     }
 
+    /// The next line. An error that passes is returned as one, so that the request is retried.
     pub(super) fn line(&mut self) -> io::Result<Vec<u8>> {
         let line = self.connection.line(LINE_BYTES_MAX)?;
         self.position += line.len() as u64 + 2;
+        if let [b'-', error @ ..] = &line[..]
+            && PASSING_ERRORS.iter().any(|it| error.starts_with(it.as_bytes()))
+        {
+            return Err(io::Error::new(io::ErrorKind::ResourceBusy, unexpected(error)));
+        }
         Ok(line)
     }
 
@@ -208,6 +250,23 @@ impl Reply {
         if let Self::Array(items) = self { Ok(items) } else { Err(self.into_error()) }
     }
 
+    /// An array of a fixed length.
+    pub(super) fn items<const N: usize>(self) -> io::Result<[Self; N]> {
+        self.array()?.try_into().map_err(|_other| not_redis())
+    }
+
+    /// An integer that is not negative.
+    pub(super) fn size(&self) -> io::Result<usize> {
+        let Self::Integer(number) = self else { return Err(not_redis()) };
+        usize::try_from(*number).map_err(|_negative| not_redis())
+    }
+
+    /// A value in an array of names and values.
+    pub(super) fn field<'a>(pairs: &'a [Self], name: &str) -> Option<&'a Self> {
+        let is_named = |pair: &&[Self]| matches!(&pair[0], Self::Text(it) if it == name.as_bytes());
+        pairs.chunks(2).find(is_named)?.get(1)
+    }
+
     fn into_error(self) -> io::Error {
         if let Self::Error(text) = self { unexpected(&text) } else { not_redis() }
     }
@@ -218,18 +277,49 @@ impl Info {
         self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
     }
 
-    /// The databases that hold keys, and how many.
-    pub(super) fn databases(&self) -> impl Iterator<Item = (u64, u64)> {
+    /// A number; 0 if the server does not give it.
+    pub(super) fn size(&self, name: &str) -> usize {
+        self.get(name).and_then(|it| it.parse().ok()).unwrap_or(0)
+    }
+
+    pub(super) fn is_replica(&self) -> bool {
+        matches!(self.get("role"), Some("slave" | "replica"))
+    }
+
+    /// The databases that hold keys, each with their number and the number of those with a TTL.
+    pub(super) fn databases(&self) -> impl Iterator<Item = (u64, u64, u64)> {
         self.0.lines().filter_map(|line| {
             let (number, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
-            Some((number.parse().ok()?, rest.split(',').next()?.parse().ok()?))
+            let mut fields = rest.split(',');
+            let keys = fields.next()?.parse().ok()?;
+            let expiring = fields.find_map(|it| it.strip_prefix("expires=")?.parse().ok());
+            Some((number.parse().ok()?, keys, expiring.unwrap_or(0)))
         })
     }
 }
 
-/// Whether an error comes from the network, and not from what the server said.
-fn is_broken(error: &io::Error) -> bool {
-    error.kind() != io::ErrorKind::Other
+/// Repeats an attempt while the server is busy, and so often if the network fails. The attempt is
+/// told whether it is a retry.
+fn repeat<T>(
+    addr: &str,
+    reconnects_max: u32,
+    mut attempt: impl FnMut(bool) -> io::Result<T>,
+) -> io::Result<T> {
+    let (mut busy, mut broken) = (0, 0);
+    loop {
+        let error = match attempt(busy + broken > 0) {
+            Err(error) if error.kind() != io::ErrorKind::Other => error,
+            result => return result,
+        };
+        let is_busy = error.kind() == io::ErrorKind::ResourceBusy;
+        (busy, broken) = (busy + u32::from(is_busy), broken + u32::from(!is_busy));
+        if busy > BUSY_ATTEMPTS_MAX || broken > reconnects_max {
+            return Err(error);
+        } else if is_busy && busy == 1 {
+            eprintln!("warning: retrying for up to two minutes: {addr}: {error}");
+        }
+        thread::park_timeout(RECONNECT_PAUSE * u32::from(busy + broken > 1));
+    }
 }
 
 pub(super) fn parse<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
@@ -241,10 +331,35 @@ pub(super) fn not_redis() -> io::Error {
 }
 
 pub(super) fn put_command(out: &mut Vec<u8>, words: &[&[u8]]) {
-    write!(out, "*{}\r\n", words.len()).expect("a vector takes any bytes");
+    put_length(out, b'*', words.len());
     for word in words {
-        write!(out, "${}\r\n", word.len()).expect("a vector takes any bytes");
+        put_length(out, b'$', word.len());
         out.extend_from_slice(word);
         out.extend_from_slice(b"\r\n");
+    }
+}
+
+/// Avoids the cost of `write!`, because every key takes eight of these.
+fn put_length(out: &mut Vec<u8>, kind: u8, length: usize) {
+    out.push(kind);
+    for place in (0..=length.max(1).ilog10()).rev() {
+        out.push(b"0123456789"[length / 10_usize.pow(place) % 10]);
+    }
+    out.extend_from_slice(b"\r\n");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl Server {
+        /// A server that answers with these bytes, whatever it is sent.
+        pub(in crate::cli::import::remote::redis) fn replaying(bytes: Vec<u8>) -> Self {
+            Self::new(
+                "",
+                &Login { user: None, password: None, tls: None },
+                Connection::replaying(bytes),
+            )
+        }
     }
 }
