@@ -39,7 +39,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("hash", &["limits"]),
     ("time", &["limits"]),
     ("causality", &["prefetch", "limits", "planted", "hash", "time"]),
-    ("api", &["limits", "hash", "time", "causality", "legacy::consistency"]),
+    ("api", &["limits", "planted", "hash", "time", "causality", "legacy::consistency"]),
     ("legacy", &[ANY_BELOW_SHELL, "cluster", "shard"]),
     ("config", VALUES),
     (
@@ -74,7 +74,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "search",
         ],
     ),
-    ("redis", VALUES),
+    ("redis", &["planted", "limits", "hash", "time", "causality", "api"]),
     ("search", &["limits", "planted", SOMETIMES, "hash", "time", "causality", "api"]),
     (
         "store",

@@ -61,5 +61,9 @@ fn missed_faults(account: &Account) -> String {
 }
 
 pub(super) fn json(account: &Account) -> Value {
-    json!({ "invariants": account.invariants, "faults": account.faults, "exemptions": account.exemptions })
+    json!({
+        "invariants": account.invariants,
+        "faults": account.faults,
+        "exemptions": account.exemptions,
+    })
 }

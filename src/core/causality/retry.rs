@@ -11,7 +11,7 @@
 //! covers one. `shard/dedup/retry_markers.rs` describes their garbage collection.
 //!
 //! Only deletes and the log flag markers. If every write did, two requests applied in opposite
-//! orders on two replicas would remove each other and leave nothing. But an object that has a marker
+//! orders on two replicas would remove each other and leave nothing. But an object with a marker
 //! and no value of that name has replaced the request too. It drops the attempts that rank below
 //! one of its values, so the highest value always stays. The scheme is original to Peerage.
 

@@ -58,7 +58,7 @@ impl<T: Table> Context<'_, T> {
         Err(self.view.unavailable_here(STALLED))
     }
 
-    /// Whether a replica without room stores these items anyway. If so, charges them to its reserve.
+    /// Whether a replica without room stores these items anyway. If so, charges its reserve.
     pub(super) fn draws_on_reserve(
         &mut self,
         id: PartitionId,

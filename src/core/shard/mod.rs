@@ -54,7 +54,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
-use self::ring::Ring;
+use self::ring::{Rebuilds, Ring};
 use crate::api::search::Definition;
 use crate::api::{BucketChange, Fault, Op, Replication, Reply, Request, RequestId};
 use crate::causality::{NodeId, PartitionClock};
@@ -301,7 +301,7 @@ impl Shard {
         assert!(shards <= SHARDS_MAX, "a node has at most {SHARDS_MAX} shards");
         let [lasting, forwarded] =
             [REQUESTS_REMEMBERED, FORWARDED_DEDUP_MAX].map(|all| all / usize::from(shards));
-        let (ring, rebuilds) = (Ring::new(&mut recovered), ring::Rebuilds::new(&mut recovered));
+        let (ring, rebuilds) = (Ring::new(&mut recovered), Rebuilds::new(&mut recovered));
         let requests = RequestTable::new(lasting, forwarded, &mut recovered);
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut partitions = Partitions::new(shard.0, shards);

@@ -109,7 +109,7 @@ mod tests {
             dots: Dots::new(),
             removed: Dots::new(),
             stamp: None,
-            cause: Cause::Unsaid,
+            cause: peerage_core::api::Cause::Unsaid,
         };
         world.puts.hints.on_put(&mut world.truth, &world.hosts, 0, &gone);
         !world.truth.history.violations().is_empty()

@@ -88,7 +88,7 @@ impl Timing {
         calls.filter(|(index, _)| !state.placed.contains(index))
     }
 
-    /// The earliest end of a call without a place, and that call. What began later cannot come next.
+    /// The earliest end of a call without a place, and that call. What began later is not next.
     fn horizon<S>(&self, state: &State<S>) -> Option<(u64, usize)> {
         let mut calls = self.unplaced(state);
         let mut horizon = calls.next().map(|(index, span)| (span.1, index))?;
