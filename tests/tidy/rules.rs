@@ -288,7 +288,9 @@ const SHELLS: &str = "shells";
 const UNSAFE_FILES: &[&str] = &[
     "src/main.rs",
     "src/core/redis/script/vm/frame.rs",
+    "src/core/redis/script/vm/heap.rs",
     "src/core/redis/script/vm/hook.rs",
+    "src/core/redis/script/vm/machine.rs",
     "src/core/redis/script/vm/objects.rs",
     "src/server/memory.rs",
     "src/server/os/sched.rs",

@@ -1,81 +1,94 @@
-//! Compiles scripts, and remembers the result for long ones, which queue libraries send constantly.
+//! Compiles scripts, and keeps for each the image of a sandbox that is ready to run it.
 //!
-//! The cache changes only the speed. A script of a cacheable length is always compiled in a state
-//! of its own and loaded as bytecode, and always pays for compiling, so a run cannot tell whether
-//! its script was cached.
+//! The cache changes only the speed. A run starts from the same bytes and pays the same for
+//! compiling, whether its script was cached or not.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
-use std::rc::Rc;
 
-use mlua::chunk::ChunkMode;
-use mlua::{Function, StdLib};
-
-use super::cost;
-use super::guard::Checked;
-use super::vm::Machine;
+use super::guard::{Checked, Guard};
+use super::vm::{Engine, Image, Machine, Object};
+use super::{cost, sandbox};
 use crate::redis::eval::Meter;
 
-/// The lengths of the scripts that are cached. A shorter one compiles faster than a state starts.
-const CACHEABLE_BYTES: RangeInclusive<usize> = 512..=128 * 1024;
 /// The size at which a thread's cache is emptied, in bytes.
-const CACHE_BYTES_MAX: usize = 4 * 1024 * 1024;
+const CACHE_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The field of the registry that holds the compiled script.
+const SCRIPT: &str = "script";
 
 thread_local! {
-    static CACHE: RefCell<Cache> = RefCell::default();
+    static CACHE: RefCell<Cache> = RefCell::new(Cache::new());
 }
 
-#[derive(Default)]
 struct Cache {
-    scripts: BTreeMap<Box<[u8]>, Rc<Compiled>>,
+    engine: Engine,
+    /// The sandbox without a script.
+    empty: Image,
+    scripts: BTreeMap<Box<[u8]>, Compiled>,
     bytes: usize,
 }
 
 struct Compiled {
-    bytecode: Vec<u8>,
+    image: Image,
     /// What compiling cost.
     steps: u64,
+    /// What the survey of its strings found.
+    longest_chain: usize,
 }
 
-/// The function that runs a script in `machine`.
-pub(super) fn load(machine: &Machine, meter: &Meter, source: &[u8]) -> Checked<Function> {
-    if !CACHEABLE_BYTES.contains(&source.len()) {
-        return compile(machine, meter, source);
-    }
-    let compiled = if let Some(known) = CACHE.with_borrow(|it| it.scripts.get(source).cloned()) {
-        meter.spend(known.steps)?;
-        known
-    } else {
-        let (before, scratch) = (meter.steps(), Machine::new(StdLib::NONE)?);
-        let bytecode = compile(&scratch, meter, source)?.dump(false);
-        let compiled = Rc::new(Compiled { bytecode, steps: meter.steps() - before });
-        CACHE.with_borrow_mut(|cache| cache.insert(source, Rc::clone(&compiled)));
-        compiled
-    };
-    let chunk = machine.lua.load(compiled.bytecode.as_slice()).set_mode(ChunkMode::Binary);
-    Ok(machine.limited(|| chunk.into_function())?)
+/// Gives `work` an unused sandbox, and the function of the script in it.
+pub(super) fn with_script<T>(
+    meter: &Meter,
+    source: &[u8],
+    work: impl for<'a> FnOnce(&Guard<'a>, Object<'a>) -> Checked<T>,
+) -> Checked<T> {
+    CACHE.with_borrow_mut(|cache| {
+        if let Some(known) = cache.scripts.get(source) {
+            meter.spend(known.steps)?;
+            return cache.engine.run(&known.image, |machine| {
+                let guard = Guard::new(machine, meter.clone(), source);
+                guard.costs.longest_chain.set(known.longest_chain);
+                work(&guard, machine.field(machine.registry(), SCRIPT))
+            });
+        }
+        let (before, mut compiled) = (meter.steps(), None);
+        let result = cache.engine.run(&cache.empty, |machine| {
+            let script = compile(machine, meter, source)?;
+            machine.set_field(machine.registry(), SCRIPT, script);
+            let guard = Guard::new(machine, meter.clone(), source);
+            guard.survey_strings()?;
+            let (steps, longest_chain) = (meter.steps() - before, guard.costs.longest_chain.get());
+            compiled = machine.save().map(|image| Compiled { image, steps, longest_chain });
+            work(&guard, script)
+        });
+        if let Some(compiled) = compiled {
+            cache.insert(source, compiled);
+        }
+        result
+    })
 }
 
-/// Compiles source text. Lua does not verify bytecode, so a client's is refused.
-pub(super) fn compile(machine: &Machine, meter: &Meter, source: &[u8]) -> Checked<Function> {
+fn compile<'a>(machine: &'a Machine, meter: &Meter, source: &[u8]) -> Checked<Object<'a>> {
     // The first line may hold flags. Its end stays, so that the other lines keep their numbers.
     let shebang = source.iter().take_while(|&&byte| byte != b'\n' && source.starts_with(b"#!"));
     let source = &source[shebang.count()..];
     cost::source::spend(meter, source)?;
-    if source.starts_with(b"\x1b") {
-        let message = String::from("user_script: bytecode is not accepted");
-        return Err(mlua::Error::SyntaxError { message, incomplete_input: false }.into());
-    }
-    let chunk = machine.lua.load(source).set_name("@user_script").set_mode(ChunkMode::Text);
-    Ok(machine.limited(|| chunk.into_function())?)
+    Ok(machine.compile(c"@user_script", source)?)
 }
 
 impl Cache {
-    fn insert(&mut self, source: &[u8], compiled: Rc<Compiled>) {
-        let bytes = source.len() + compiled.bytecode.len();
+    fn new() -> Self {
+        let (engine, empty) = Engine::new(sandbox::furnish);
+        Self { engine, empty, scripts: BTreeMap::new(), bytes: 0 }
+    }
+
+    fn insert(&mut self, source: &[u8], compiled: Compiled) {
+        let bytes = source.len() + compiled.image.bytes();
+        if bytes > CACHE_BYTES_MAX {
+            return;
+        }
         if self.bytes + bytes > CACHE_BYTES_MAX {
-            *self = Self::default();
+            (self.scripts, self.bytes) = (BTreeMap::new(), 0);
         }
         self.bytes += bytes;
         self.scripts.insert(source.into(), compiled);
@@ -88,25 +101,41 @@ mod tests {
 
     /// The error of a script, the steps for loading it, and the memory of its state.
     fn observe(source: &str) -> (String, u64, usize) {
-        let (machine, meter) = (Machine::new(StdLib::NONE).unwrap(), Meter::default());
-        let function = load(&machine, &meter, source.as_bytes()).unwrap();
-        let memory = machine.lua.used_memory();
-        let error = function.call::<()>(()).unwrap_err().to_string();
-        (error.lines().next().unwrap().to_owned(), meter.steps(), memory)
+        let observed = with_script(&Meter::default(), source.as_bytes(), |guard, script| {
+            let error = guard.machine.call(script, Object::Nil).err().unwrap();
+            Ok((format!("{error:?}"), guard.meter.steps(), guard.machine.used_memory()))
+        });
+        observed.unwrap()
+    }
+
+    fn is_cached(source: &str) -> bool {
+        CACHE.with_borrow(|cache| cache.scripts.contains_key(source.as_bytes()))
     }
 
     #[test]
-    fn a_run_cannot_tell_whether_its_script_was_cached() {
-        let source = format!("local missing\n{}return missing.field", "-- filler\n".repeat(100));
+    fn a_run_cannot_tell_what_ran_before() {
+        let source = "for i = 1, 50000 do math[#math + 1] = 'x' .. i end\n\
+            local text = string.rep(#math, 2) string.rep = nil error(text)";
+        let first = observe(source);
+        assert!(first.0.contains("user_script:2: 5000050000"), "{first:?}");
+        assert!(is_cached(source));
+        assert_eq!(observe(source), first);
+        observe("rawset(_G, 'math', nil) error()");
+        assert_eq!(observe(source), first);
+    }
+
+    #[test]
+    fn a_script_that_outgrows_the_arena_runs_without_being_cached() {
+        let source = format!("error('length ' .. #'{}')", "x".repeat(600_000));
         let first = observe(&source);
-        assert!(first.0.contains("user_script:102: attempt to index local 'missing'"), "{first:?}");
-        assert!(CACHE.with_borrow(|cache| cache.scripts.contains_key(source.as_bytes())));
+        assert!(first.0.contains("length 600000"), "{first:?}");
+        assert!(!is_cached(&source));
         assert_eq!(observe(&source), first);
     }
 
     #[test]
     fn the_cache_is_bounded() {
-        for number in 0..50 {
+        for number in 0..100 {
             observe(&format!("missing({number}) --{}", " ".repeat(100_000)));
         }
         let held: usize = CACHE.with_borrow(|it| it.scripts.keys().map(|key| key.len()).sum());

@@ -50,7 +50,11 @@ pub(super) fn statement(guard: &Guard<'_>, arguments: &[Object<'_>]) -> Checked<
 }
 
 /// The reply of a command, as a script sees it.
-pub(super) fn to_lua(guard: &Guard<'_>, protocol: Protocol, value: &Value) -> Checked<mlua::Value> {
+pub(super) fn to_lua<'a>(
+    guard: &Guard<'a>,
+    protocol: Protocol,
+    value: &Value,
+) -> Checked<Object<'a>> {
     let (is_three, convert) = (protocol == Protocol::Three, |it| to_lua(guard, protocol, it));
     let nested = |pairs: &[(Value, Value)]| {
         let pair = |(name, value): &(Value, Value)| {
@@ -59,27 +63,27 @@ pub(super) fn to_lua(guard: &Guard<'_>, protocol: Protocol, value: &Value) -> Ch
         guard.array(pairs.iter().map(pair))
     };
     match value {
-        Value::Null | Value::NullArray if is_three => Ok(mlua::Value::Nil),
-        Value::Null | Value::NullArray | Value::Blocked(..) => Ok(mlua::Value::Boolean(false)),
-        Value::Integer(number) => Ok(mlua::Value::Integer(*number)),
+        Value::Null | Value::NullArray if is_three => Ok(Object::Nil),
+        Value::Null | Value::NullArray | Value::Blocked(..) => Ok(Object::Boolean(false)),
+        Value::Integer(number) => Ok(Object::integer(*number)),
         // The message is sent only after the commit.
-        Value::Receivers(_) => Ok(mlua::Value::Integer(0)),
+        Value::Receivers(_) => Ok(Object::integer(0)),
         Value::Bulk(bytes) => guard.string(bytes),
         Value::Simple(text) => guard.record("ok", guard.string(text)?),
         Value::Error(text) => guard.record("err", guard.string(text)?),
         Value::Set(members) if is_three => {
             let set = guard.table(0)?;
             for member in members {
-                guard.set(&set, convert(member)?, mlua::Value::Boolean(true))?;
+                guard.set(set, convert(member)?, Object::Boolean(true))?;
             }
-            guard.record("set", mlua::Value::Table(set))
+            guard.record("set", Object::Table(set))
         }
         Value::Map(pairs) | Value::NestedMap(pairs) if is_three => {
             let map = guard.table(0)?;
             for (name, value) in pairs {
-                guard.set(&map, convert(name)?, convert(value)?)?;
+                guard.set(map, convert(name)?, convert(value)?)?;
             }
-            guard.record("map", mlua::Value::Table(map))
+            guard.record("map", Object::Table(map))
         }
         Value::Pairs(pairs) if is_three => nested(pairs),
         Value::NestedMap(pairs) => nested(pairs),
@@ -91,7 +95,7 @@ pub(super) fn to_lua(guard: &Guard<'_>, protocol: Protocol, value: &Value) -> Ch
         }
         Value::Typed(Type::Double, plain) if is_three => {
             let score = if let Value::Bulk(text) = &**plain { Score::parse(text) } else { None };
-            guard.record("double", mlua::Value::Number(score.map_or(f64::NAN, Score::number)))
+            guard.record("double", Object::Number(score.map_or(f64::NAN, Score::number)))
         }
         Value::Typed(_, plain) => convert(plain),
     }
@@ -196,19 +200,17 @@ impl<'a> Reply<'_, 'a> {
 }
 
 /// The error line for what a script raised.
-pub(super) fn error(guard: &Guard<'_>, raised: &mlua::Value) -> Checked<String> {
-    let object = guard.machine.view(raised);
+pub(super) fn error<'a>(guard: &Guard<'a>, object: Object<'a>) -> Checked<String> {
     if let Object::Table(table) = object
         && let Some(text) = guard.to_bytes(guard.field(table, "err")?)?
     {
         return Ok(line(&text));
     }
-    let text = match (guard.to_bytes(object)?, raised) {
+    let text = match (guard.to_bytes(object)?, object) {
         (Some(text), _) => line(&text),
-        (None, mlua::Value::Nil) => String::from("nil"),
-        (None, mlua::Value::Boolean(is_true)) => is_true.to_string(),
-        (None, mlua::Value::Error(error)) => line(error.to_string().as_bytes()),
-        (None, _) => format!("a {}", raised.type_name()),
+        (None, Object::Nil) => String::from("nil"),
+        (None, Object::Boolean(is_true)) => is_true.to_string(),
+        (None, _) => format!("a {}", object.type_name()),
     };
     Ok(format!("ERR {text}"))
 }

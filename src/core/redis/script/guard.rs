@@ -6,10 +6,8 @@
 use std::cell::{Cell, RefCell};
 use std::ffi::{CString, c_char};
 
-use mlua::Value;
-
 use super::cost::Costs;
-use super::vm::{Machine, Object, Raise, Table};
+use super::vm::{Error, Machine, Object, Raise, Table};
 use crate::api::Fault;
 use crate::limits::SCRIPT_MEMORY_BYTES_MAX;
 use crate::redis::aborted;
@@ -45,17 +43,17 @@ pub(super) enum Failure {
 pub(super) type Checked<T = ()> = Result<T, Failure>;
 
 impl<'a> Guard<'a> {
-    pub(super) fn new(machine: &'a Machine, meter: Meter, source: &[u8]) -> Checked<Self> {
-        Ok(Self {
+    pub(super) fn new(machine: &'a Machine, meter: Meter, source: &[u8]) -> Self {
+        Self {
             machine,
             meter,
-            costs: Costs::new(machine, source)?,
+            costs: Costs::new(machine, source),
             line: Cell::new(0),
             fault: RefCell::new(None),
             is_aborted: Cell::new(false),
             raise: Cell::new(None),
             message: RefCell::default(),
-        })
+        }
     }
 
     #[inline]
@@ -98,63 +96,60 @@ impl<'a> Guard<'a> {
     }
 
     /// Makes a string.
-    pub(super) fn string(&self, bytes: impl AsRef<[u8]>) -> Checked<Value> {
+    pub(super) fn string(&self, bytes: impl AsRef<[u8]>) -> Checked<Object<'a>> {
         self.spend(8)?;
         self.spend_on_new_string(bytes.as_ref())?;
         self.check_memory(bytes.as_ref().len())?;
-        Ok(Value::String(self.machine.lua.create_string(bytes)?))
+        Ok(self.machine.string(bytes.as_ref()))
     }
 
     /// Makes a table with room for so many items in its array part.
-    pub(super) fn table(&self, items: usize) -> Checked<mlua::Table> {
+    pub(super) fn table(&self, items: usize) -> Checked<Table<'a>> {
         self.spend(8 + items / 4)?;
         self.check_memory(items.saturating_mul(ITEM_BYTES))?;
-        Ok(self.machine.lua.create_table_with_capacity(items, 0)?)
+        Ok(self.machine.table(items))
     }
 
     /// Makes an array.
     pub(super) fn array(
         &self,
-        items: impl ExactSizeIterator<Item = Checked<Value>>,
-    ) -> Checked<Value> {
+        items: impl ExactSizeIterator<Item = Checked<Object<'a>>>,
+    ) -> Checked<Object<'a>> {
         let array = self.table(items.len())?;
         for (index, item) in items.enumerate() {
-            self.push(&array, index + 1, item?)?;
+            self.push(array, index + 1, item?)?;
         }
-        Ok(Value::Table(array))
+        Ok(Object::Table(array))
     }
 
     /// Sets the next item of a table that has only an array part.
-    pub(super) fn push(&self, array: &mlua::Table, index: usize, item: Value) -> Checked {
+    pub(super) fn push(&self, array: Table<'a>, index: usize, item: Object<'a>) -> Checked {
         self.spend(4)?;
-        array.raw_set(index, item)?;
+        self.machine.set(array, Object::Number(index as f64), item);
         self.check_memory(0)
     }
 
     /// Makes a table with one field.
-    pub(super) fn record(&self, name: &str, value: Value) -> Checked<Value> {
+    pub(super) fn record(&self, name: &str, value: Object<'a>) -> Checked<Object<'a>> {
         let record = self.table(0)?;
-        self.set(&record, self.string(name)?, value)?;
-        Ok(Value::Table(record))
+        self.set(record, self.string(name)?, value)?;
+        Ok(Object::Table(record))
     }
 
-    pub(super) fn set(&self, table: &mlua::Table, key: Value, value: Value) -> Checked {
-        let viewed = self.machine.view(&key);
-        if viewed.is_nil() || matches!(viewed, Object::Number(number) if number.is_nan()) {
-            let what = if viewed.is_nil() { "nil" } else { "NaN" };
+    pub(super) fn set(&self, table: Table<'a>, key: Object<'a>, value: Object<'a>) -> Checked {
+        if !key.is_valid_key() {
+            let what = if key.is_nil() { "nil" } else { "NaN" };
             return Err(Failure::Message(format!("table index is {what}")));
         }
-        if let Object::Table(table) = self.machine.view(&Value::Table(table.clone())) {
-            self.spend(8)?;
-            self.spend_on_store(table, viewed)?;
-        }
-        table.raw_set(key, value)?;
+        self.spend(8)?;
+        self.spend_on_store(table, key)?;
+        self.machine.set(table, key, value);
         self.check_memory(0)
     }
 
     /// Fails unless so many more bytes are within the limit.
     pub(super) fn check_memory(&self, bytes: usize) -> Checked {
-        let total = self.machine.lua.used_memory().saturating_add(bytes);
+        let total = self.machine.used_memory().saturating_add(bytes);
         if total > SCRIPT_MEMORY_BYTES_MAX { Err(Failure::out_of_memory()) } else { Ok(()) }
     }
 
@@ -205,15 +200,17 @@ impl From<Fault> for Failure {
     }
 }
 
-impl From<mlua::Error> for Failure {
-    fn from(error: mlua::Error) -> Self {
-        if let mlua::Error::SyntaxError { message, .. } = error {
-            return Self::reply(&format!("Error compiling script (new function): {message}"));
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Syntax(message) => {
+                Self::reply(&format!("Error compiling script (new function): {message}"))
+            }
+            Error::Memory => Self::out_of_memory(),
+            Error::Other(text) => {
+                let line = text.lines().next().unwrap_or_default();
+                aborted(format!("the script failed: {line}")).into()
+            }
         }
-        if matches!(error, mlua::Error::MemoryError(_)) {
-            return Self::out_of_memory();
-        }
-        let text = error.to_string();
-        aborted(format!("the script failed: {}", text.lines().next().unwrap_or_default())).into()
     }
 }

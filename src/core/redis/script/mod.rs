@@ -1,6 +1,6 @@
 //! EVAL and its variants: Lua 5.1 scripts on the keys of one partition.
 //!
-//! Each call gets a fresh Lua state, so nothing passes from one script to the next. A script has no
+//! Each call starts from a saved Lua state, so nothing passes to the next one. A script has no
 //! files, network, clock or randomness of the host. Its work is counted in instructions, not in
 //! time, and its memory is limited. Passing a limit aborts the transaction, and the script cannot
 //! catch that. An ordinary error keeps the writes before it, as in Redis.
@@ -10,7 +10,7 @@
 //! | `sandbox`, `prelude.lua`, `shebang` | one run, and what the script can see |
 //! | `compiler` | compiling, and the cache of compiled scripts |
 //! | `guard`, `cost/` | its limits; the price of each instruction and library call |
-//! | `vm/` | the view into the interpreter that the prices are computed from |
+//! | `vm/` | the interpreter, and the view into it that the prices are computed from |
 //! | `library/` | `redis`, `cjson`, `cmsgpack`, `struct`, `bit` and `math.random` |
 //! | `convert`, `numbers` | arguments and replies |
 

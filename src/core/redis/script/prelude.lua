@@ -7,6 +7,9 @@ local error, next, pcall, rawget, rawset, select, sort, tostring, type =
 collectgarbage, coroutine, dofile, gcinfo, getfenv, load, loadfile, loadstring = nil
 module, newproxy, print, require, setfenv, string.dump, string.gfind = nil
 
+-- Each run sets these.
+KEYS, ARGV = false, false
+
 local function plain_error(ok, ...)
   if not ok and type((...)) == "table" and type(rawget(..., "err")) == "string" then
     return false, rawget(..., "err")

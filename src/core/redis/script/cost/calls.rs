@@ -416,7 +416,7 @@ fn gsub(call: &Call<'_, '_>) -> Checked {
             let key = match capture {
                 Ok(bytes) => match guard.spend_on_new_string(bytes)? {
                     Some(text) => Object::Text(text),
-                    None => guard.machine.view(&guard.machine.unlimited(|| guard.string(bytes))?),
+                    None => guard.string(bytes)?,
                 },
                 Err(position) => Object::Number(position as f64),
             };

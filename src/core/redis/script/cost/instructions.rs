@@ -137,6 +137,6 @@ fn concatenation<'a>(
         return guard.spend_on_new_string(&joined).map(|_| 0);
     }
     // What a metamethod returns is joined with the remaining operands, and may be any string.
-    let joins = (count - 2) * (guard.machine.lua.used_memory() / 128);
+    let joins = (count - 2) * (guard.machine.used_memory() / 128);
     Ok(joins + 4 * count * guard.costs.hidden_lookup())
 }

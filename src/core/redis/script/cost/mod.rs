@@ -40,7 +40,7 @@ pub(super) struct Costs<'a> {
     /// Naming the variable in an error message takes a pass over the code of its function.
     error_steps: usize,
     /// The most links that were seen in one hash chain, beyond the free ones.
-    longest_chain: Cell<usize>,
+    pub(super) longest_chain: Cell<usize>,
     /// Bytes that library functions have returned since the strings were last surveyed.
     unsurveyed_bytes: Cell<usize>,
     /// The number of arguments of the last library call.
@@ -48,19 +48,16 @@ pub(super) struct Costs<'a> {
 }
 
 impl<'a> Costs<'a> {
-    pub(super) fn new(machine: &'a Machine, source: &[u8]) -> Checked<Self> {
-        let lua = &machine.lua;
-        let text = |name| lua.create_string(name).map(|it| machine.view(&mlua::Value::String(it)));
-        let metatable = lua.type_metatable::<mlua::LuaString>().map(mlua::Value::Table);
-        Ok(Self {
-            string_metatable: metatable.map_or(Object::Nil, |it| machine.view(&it)),
-            index: text("__index")?,
-            new_index: text("__newindex")?,
+    pub(super) fn new(machine: &'a Machine, source: &[u8]) -> Self {
+        Self {
+            string_metatable: machine.string_metatable(),
+            index: machine.string(b"__index"),
+            new_index: machine.string(b"__newindex"),
             error_steps: 100 + source.len() / 32,
             longest_chain: Cell::new(0),
             unsurveyed_bytes: Cell::new(0),
             arguments: Cell::new(0),
-        })
+        }
     }
 
     fn note_chain(&self, links: usize) {

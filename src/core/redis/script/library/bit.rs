@@ -1,9 +1,8 @@
 //! The table `bit`: operations on 32-bit integers. Source: the manual of `LuaBitOp` 1.0.2.
 
-use mlua::{MultiValue, Value};
-
 use super::{Call, Native, one};
 use crate::redis::script::guard::Checked;
+use crate::redis::script::vm::{Object, Results};
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("tobit", |call| result(bits(call, 1)?)),
@@ -27,21 +26,21 @@ fn bits(call: &Call<'_, '_, '_>, number: usize) -> Checked<u32> {
     Ok((call.number(number)? + ROUNDING).to_bits() as u32)
 }
 
-fn result(bits: u32) -> Checked<MultiValue> {
-    one(Value::Integer(bits.cast_signed().into()))
+fn result<'a>(bits: u32) -> Checked<Results<'a>> {
+    one(Object::integer(bits.cast_signed().into()))
 }
 
-fn fold(call: &Call<'_, '_, '_>, combine: fn(u32, u32) -> u32) -> Checked<MultiValue> {
+fn fold<'a>(call: &Call<'_, 'a, '_>, combine: fn(u32, u32) -> u32) -> Checked<Results<'a>> {
     let mut rest = (2..=call.arguments.len()).rev();
     result(rest.try_fold(bits(call, 1)?, |all, at| bits(call, at).map(|it| combine(all, it)))?)
 }
 
-fn shift(call: &Call<'_, '_, '_>, shift: fn(u32, u32) -> u32) -> Checked<MultiValue> {
+fn shift<'a>(call: &Call<'_, 'a, '_>, shift: fn(u32, u32) -> u32) -> Checked<Results<'a>> {
     result(shift(bits(call, 1)?, bits(call, 2)?))
 }
 
 /// A negative number of digits asks for upper case.
-fn to_hex(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn to_hex<'a>(call: &mut Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     let value = bits(call, 1)?;
     let digits = if call.arguments.len() < 2 { 8 } else { bits(call, 2)?.cast_signed() };
     let text = if digits < 0 { format!("{value:08X}") } else { format!("{value:08x}") };

@@ -1,13 +1,11 @@
 //! The table `cjson`, and its encoder. Strings are bytes, and need not be UTF-8. Source: the manual
 //! of Lua CJSON 2.1.0, with its default settings.
 
-use mlua::MultiValue;
-
 use super::{Call, Native, Output, json_decoder, one};
 use crate::limits::SCRIPT_NESTING_MAX;
 use crate::redis::script::guard::{Checked, Failure};
 use crate::redis::script::numbers;
-use crate::redis::script::vm::{Object, Table};
+use crate::redis::script::vm::{Object, Results, Table};
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[("encode", encode), ("decode", decode)];
 
@@ -16,14 +14,14 @@ const SPARSE_RATIO: usize = 2;
 /// An array up to this length may be as sparse as it likes.
 const SPARSE_LENGTH: usize = 10;
 
-fn encode(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn encode<'a>(call: &mut Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     expect_one_argument(call)?;
     let mut output = call.output();
     put_value(&mut output, call.at(1), 0)?;
     output.finish()
 }
 
-fn decode(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn decode<'a>(call: &mut Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     expect_one_argument(call)?;
     one(json_decoder::decode(call.guard, &call.bytes(1)?)?)
 }

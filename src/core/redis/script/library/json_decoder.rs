@@ -1,10 +1,9 @@
 //! `cjson.decode`. Unlike a strict parser of JSON it accepts any bytes in a string, and the numbers
 //! that C does, such as `0x1f`, `+1`, `inf` and `nan`.
 
-use mlua::Value;
-
 use crate::limits::SCRIPT_NESTING_MAX;
 use crate::redis::script::guard::{Checked, Failure, Guard};
+use crate::redis::script::vm::Object;
 
 /// The letter after a backslash, and the byte that they stand for.
 pub(super) const ESCAPES: [(u8, u8); 8] = [
@@ -18,8 +17,9 @@ pub(super) const ESCAPES: [(u8, u8); 8] = [
     (b't', b'\t'),
 ];
 
-enum Token {
-    Scalar(Value),
+#[derive(Clone, Copy)]
+enum Token<'a> {
+    Scalar(Object<'a>),
     /// Punctuation, or 0 for the end of the text.
     Mark(u8),
     /// What is wrong with the text at this point.
@@ -34,7 +34,7 @@ struct Decoder<'g, 'a> {
     reported: usize,
 }
 
-pub(super) fn decode(guard: &Guard<'_>, text: &[u8]) -> Checked<Value> {
+pub(super) fn decode<'a>(guard: &Guard<'a>, text: &[u8]) -> Checked<Object<'a>> {
     if text.len() >= 2 && text[..2].contains(&0) {
         return Err(Failure::message("JSON parser does not support UTF-16 or UTF-32"));
     }
@@ -45,8 +45,8 @@ pub(super) fn decode(guard: &Guard<'_>, text: &[u8]) -> Checked<Value> {
     decoder.expect(0, "the end").map(|()| value)
 }
 
-impl Decoder<'_, '_> {
-    fn value(&mut self, token: Token, depth: usize) -> Checked<Value> {
+impl<'a> Decoder<'_, 'a> {
+    fn value(&mut self, token: Token<'a>, depth: usize) -> Checked<Object<'a>> {
         match token {
             Token::Scalar(value) => Ok(value),
             Token::Mark(b'[' | b'{') if depth == SCRIPT_NESTING_MAX => {
@@ -63,21 +63,21 @@ impl Decoder<'_, '_> {
     }
 
     /// The rest of an array or object, up to the mark `end`.
-    fn table(&mut self, end: u8, depth: usize) -> Checked<Value> {
+    fn table(&mut self, end: u8, depth: usize) -> Checked<Object<'a>> {
         let (table, mut token) = (self.guard.table(0)?, self.token()?);
         if matches!(token, Token::Mark(mark) if mark == end) {
-            return Ok(Value::Table(table));
+            return Ok(Object::Table(table));
         }
         for index in 1.. {
             if end == b']' {
-                self.guard.push(&table, index, self.value(token, depth)?)?;
+                self.guard.push(table, index, self.value(token, depth)?)?;
             } else {
-                let Token::Scalar(name @ Value::String(_)) = token else {
+                let Token::Scalar(name @ Object::Text(_)) = token else {
                     return Err(self.unexpected(&token, "object key string"));
                 };
                 self.expect(b':', "colon")?;
                 let first = self.token()?;
-                self.guard.set(&table, name, self.value(first, depth)?)?;
+                self.guard.set(table, name, self.value(first, depth)?)?;
             }
             token = match self.token()? {
                 Token::Mark(b',') => self.token()?,
@@ -88,7 +88,7 @@ impl Decoder<'_, '_> {
                 }
             };
         }
-        Ok(Value::Table(table))
+        Ok(Object::Table(table))
     }
 
     fn expect(&mut self, wanted: u8, name: &str) -> Checked {
@@ -97,7 +97,7 @@ impl Decoder<'_, '_> {
         if is_wanted { Ok(()) } else { Err(self.unexpected(&token, name)) }
     }
 
-    fn token(&mut self) -> Checked<Token> {
+    fn token(&mut self) -> Checked<Token<'a>> {
         self.guard.spend(1)?;
         while matches!(self.peek(0), b' ' | b'\t' | b'\n' | b'\r') {
             self.at += 1;
@@ -109,9 +109,9 @@ impl Decoder<'_, '_> {
         };
         match self.text[self.reported..] {
             [] | [0, ..] => Ok(Token::Mark(0)),
-            [b't', b'r', b'u', b'e', ..] => word(4, Value::Boolean(true)),
-            [b'f', b'a', b'l', b's', b'e', ..] => word(5, Value::Boolean(false)),
-            [b'n', b'u', b'l', b'l', ..] => word(4, Value::NULL),
+            [b't', b'r', b'u', b'e', ..] => word(4, Object::Boolean(true)),
+            [b'f', b'a', b'l', b's', b'e', ..] => word(5, Object::Boolean(false)),
+            [b'n', b'u', b'l', b'l', ..] => word(4, Object::NULL),
             [mark @ (b'[' | b']' | b'{' | b'}' | b',' | b':'), ..] => {
                 self.at += 1;
                 Ok(Token::Mark(mark))
@@ -123,7 +123,7 @@ impl Decoder<'_, '_> {
         }
     }
 
-    fn string(&mut self) -> Checked<Token> {
+    fn string(&mut self) -> Checked<Token<'a>> {
         let mut bytes = Vec::new();
         self.at += 1;
         loop {
@@ -168,7 +168,7 @@ impl Decoder<'_, '_> {
     }
 
     /// Takes the longest start of the text that is a number.
-    fn number(&mut self, problem: &'static str) -> Checked<Token> {
+    fn number(&mut self, problem: &'static str) -> Checked<Token<'a>> {
         let rest = &self.text[self.at..];
         let sign = usize::from(matches!(rest[0], b'+' | b'-'));
         let run = |from: usize, accepts: fn(&u8) -> bool| {
@@ -199,14 +199,14 @@ impl Decoder<'_, '_> {
             (end, std::str::from_utf8(&rest[..end]).ok().and_then(|text| text.parse().ok()))
         };
         self.at += end;
-        Ok(number.map_or(Token::Invalid(problem), |number| Token::Scalar(Value::Number(number))))
+        Ok(number.map_or(Token::Invalid(problem), |number| Token::Scalar(Object::Number(number))))
     }
 
     fn peek(&self, offset: usize) -> u8 {
         self.text.get(self.at + offset).copied().unwrap_or(0)
     }
 
-    fn unexpected(&self, token: &Token, wanted: &str) -> Failure {
+    fn unexpected(&self, token: &Token<'a>, wanted: &str) -> Failure {
         let found = match token {
             Token::Invalid(problem) => problem,
             Token::Mark(b'{') => "T_OBJ_BEGIN",
@@ -216,9 +216,9 @@ impl Decoder<'_, '_> {
             Token::Mark(b':') => "T_COLON",
             Token::Mark(b',') => "T_COMMA",
             Token::Mark(_) => "T_END",
-            Token::Scalar(Value::String(_)) => "T_STRING",
-            Token::Scalar(Value::Number(_)) => "T_NUMBER",
-            Token::Scalar(Value::Boolean(_)) => "T_BOOLEAN",
+            Token::Scalar(Object::Text(_)) => "T_STRING",
+            Token::Scalar(Object::Number(_)) => "T_NUMBER",
+            Token::Scalar(Object::Boolean(_)) => "T_BOOLEAN",
             Token::Scalar(_) => "T_NULL",
         };
         let position = self.reported + 1;

@@ -9,13 +9,12 @@ mod packing;
 mod random;
 mod redis;
 
-use mlua::{Function, MultiValue, Table, Value};
 use std::borrow::Cow;
 
 use super::convert::Protocol;
 use super::guard::{Checked, Failure, Guard};
 use super::sandbox::Script;
-use super::vm::{Machine, Object};
+use super::vm::{Machine, Object, Results};
 use crate::api::PlacedBucket;
 use crate::limits::SCRIPT_VALUES_MAX;
 use crate::redis::eval::Keyspace;
@@ -23,7 +22,7 @@ use crate::redis::eval::Keyspace;
 /// The steps for getting into a function and out of it.
 const CALL_STEPS: usize = 12;
 
-type Native = fn(&mut Call<'_, '_, '_>) -> Checked<MultiValue>;
+type Native = for<'a> fn(&mut Call<'_, 'a, '_>) -> Checked<Results<'a>>;
 
 /// The functions of each global table.
 const LIBRARIES: [(&str, &[(&str, Native)]); 6] = [
@@ -57,36 +56,32 @@ struct Output<'c, 'a> {
     bytes: Vec<u8>,
 }
 
-/// Adds the functions to the globals. Each calls `dispatcher`, which must call [`dispatch`].
-pub(super) fn install(machine: &Machine, dispatcher: &Function) -> mlua::Result<()> {
-    let (lua, globals) = (&machine.lua, machine.lua.globals());
+/// Adds the functions to the globals. A run must send their calls to [`dispatch`].
+pub(super) fn install(machine: &Machine) {
     for (number, (name, functions)) in LIBRARIES.into_iter().enumerate() {
-        let table = match globals.raw_get::<Option<Table>>(name)? {
-            Some(table) => table,
-            None => lua.create_table_with_capacity(0, functions.len())?,
-        };
+        let table = machine.field(machine.globals(), name).table();
+        let table = table.unwrap_or_else(|| machine.table(0));
         for (index, (name, _)) in functions.iter().enumerate() {
-            table.raw_set(*name, machine.entry(dispatcher, index * LIBRARIES.len() + number)?)?;
+            machine.set_field(table, name, machine.entry(index * LIBRARIES.len() + number));
         }
         if name == "cjson" {
-            table.raw_set("null", Value::NULL)?;
+            machine.set_field(table, "null", Object::NULL);
         }
-        globals.raw_set(name, table)?;
+        machine.set_field(machine.globals(), name, Object::Table(table));
     }
-    Ok(())
 }
 
 /// Runs the function with this index. A failure is left with the guard.
-pub(super) fn dispatch(
-    guard: &Guard<'_>,
+pub(super) fn dispatch<'a>(
+    guard: &Guard<'a>,
     (host, keyspace): (&mut Host, &mut Keyspace<'_>),
     index: usize,
-) -> MultiValue {
+) -> Results<'a> {
     if guard.is_aborted() {
-        return MultiValue::new();
+        return Results::new();
     }
     let (_, function) = LIBRARIES[index % LIBRARIES.len()].1[index / LIBRARIES.len()];
-    let mut call = Call { guard, host, keyspace, arguments: guard.machine.frame().caller_values() };
+    let mut call = Call { guard, host, keyspace, arguments: guard.machine.frame().values() };
     let outcome = guard.spend(CALL_STEPS + call.arguments.len()).and_then(|()| function(&mut call));
     outcome.unwrap_or_else(|failure| {
         let raised = if let Failure::Reply(line) = &failure {
@@ -143,7 +138,7 @@ impl<'c, 'a> Call<'c, 'a, '_> {
     }
 }
 
-impl Output<'_, '_> {
+impl<'a> Output<'_, 'a> {
     fn put(&mut self, bytes: &[u8]) -> Checked {
         self.guard.spend(1 + bytes.len() / 32)?;
         self.guard.check_memory(self.bytes.len() + bytes.len())?;
@@ -151,26 +146,26 @@ impl Output<'_, '_> {
         Ok(())
     }
 
-    fn finish(self) -> Checked<MultiValue> {
+    fn finish(self) -> Checked<Results<'a>> {
         one(self.guard.string(self.bytes)?)
     }
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "it ends functions that can fail")]
-fn none() -> Checked<MultiValue> {
-    Ok(MultiValue::new())
+fn none<'a>() -> Checked<Results<'a>> {
+    Ok(Results::new())
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "it ends functions that can fail")]
-fn one(value: Value) -> Checked<MultiValue> {
-    Ok(MultiValue::from_vec(vec![value]))
+fn one(value: Object<'_>) -> Checked<Results<'_>> {
+    Ok(Results::from_buf([value]))
 }
 
-/// Adds a result. A margin is left for the values that `mlua` holds on the same stacks.
-fn push_result(results: &mut MultiValue, value: Value) -> Checked {
+/// Adds a result. All of them must fit on the stack of a C function.
+fn push_result<'a>(results: &mut Results<'a>, value: Object<'a>) -> Checked {
     if results.len() >= SCRIPT_VALUES_MAX - SCRIPT_VALUES_MAX / 16 {
         return Err(Failure::message("stack overflow (too many results)"));
     }
-    results.push_back(value);
+    results.push(value);
     Ok(())
 }

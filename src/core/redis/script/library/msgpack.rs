@@ -1,14 +1,13 @@
 //! The table `cmsgpack`. Like the library in Redis, it knows neither binary nor extension types.
 //! Source: the specification at msgpack.org, and the README of lua-cmsgpack 0.4.
 
-use mlua::{MultiValue, Value};
 use rmp::Marker;
 use rmp::encode::{self, ByteBuf};
 
 use super::{Call, Native, Output, push_result};
 use crate::limits::SCRIPT_NESTING_MAX;
 use crate::redis::script::guard::{Checked, Failure, Guard};
-use crate::redis::script::vm::{Object, Table};
+use crate::redis::script::vm::{Object, Results, Table};
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("pack", pack),
@@ -25,7 +24,7 @@ struct Unpacker<'g, 'a> {
     rest: &'g [u8],
 }
 
-fn pack(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn pack<'a>(call: &mut Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     if call.arguments.is_empty() {
         return Err(Failure::argument(0, "MessagePack pack needs input."));
     }
@@ -83,7 +82,7 @@ fn put<T, E>(
 
 /// Unpacks up to `limit` values from `offset` on, after the offset of the next one or -1. If both
 /// are 0, it unpacks all values and returns no offset.
-fn unpack(call: &Call<'_, '_, '_>, limit: i64, offset: i64) -> Checked<MultiValue> {
+fn unpack<'a>(call: &Call<'_, 'a, '_>, limit: i64, offset: i64) -> Checked<Results<'a>> {
     let (packed, is_all) = (call.bytes(1)?, limit == 0 && offset == 0);
     if offset < 0 || limit < 0 {
         return Err(Failure::Message(format!(
@@ -94,20 +93,20 @@ fn unpack(call: &Call<'_, '_, '_>, limit: i64, offset: i64) -> Checked<MultiValu
     let rest = packed.get(offset as usize..).ok_or_else(|| {
         Failure::Message(format!("Start offset {offset} greater than input length {length}."))
     })?;
-    let (mut unpacker, mut results) = (Unpacker { guard: call.guard, rest }, MultiValue::new());
+    let (mut unpacker, mut results) = (Unpacker { guard: call.guard, rest }, Results::new());
     while !unpacker.rest.is_empty() && (is_all || (results.len() as i64) < limit) {
         push_result(&mut results, unpacker.value(0)?)?;
     }
     if !is_all {
         let left = unpacker.rest.len();
-        results.push_front(Value::Integer(if left == 0 { -1 } else { (length - left) as i64 }));
+        results.insert(0, Object::integer(if left == 0 { -1 } else { (length - left) as i64 }));
     }
     Ok(results)
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other markers are refused")]
-impl<'g> Unpacker<'g, '_> {
-    fn value(&mut self, depth: usize) -> Checked<Value> {
+impl<'g, 'a> Unpacker<'g, 'a> {
+    fn value(&mut self, depth: usize) -> Checked<Object<'a>> {
         self.guard.spend(4)?;
         let marker = Marker::from_u8(self.take(1)?[0]);
         let size = match marker {
@@ -124,16 +123,16 @@ impl<'g> Unpacker<'g, '_> {
         };
         let bits = self.take(size)?.iter().fold(0, |bits, &byte| bits << 8 | u64::from(byte));
         Ok(match marker {
-            Marker::Null => Value::Nil,
-            Marker::True | Marker::False => Value::Boolean(marker == Marker::True),
-            Marker::FixPos(number) => Value::Integer(number.into()),
-            Marker::FixNeg(number) => Value::Integer(number.into()),
-            Marker::U8 | Marker::U16 | Marker::U32 | Marker::U64 => Value::Number(bits as f64),
+            Marker::Null => Object::Nil,
+            Marker::True | Marker::False => Object::Boolean(marker == Marker::True),
+            Marker::FixPos(number) => Object::integer(number.into()),
+            Marker::FixNeg(number) => Object::integer(number.into()),
+            Marker::U8 | Marker::U16 | Marker::U32 | Marker::U64 => Object::Number(bits as f64),
             Marker::I8 | Marker::I16 | Marker::I32 | Marker::I64 => {
-                Value::Integer((bits << (64 - 8 * size)).cast_signed() >> (64 - 8 * size))
+                Object::integer((bits << (64 - 8 * size)).cast_signed() >> (64 - 8 * size))
             }
-            Marker::F32 => Value::Number(f32::from_bits(bits as u32).into()),
-            Marker::F64 => Value::Number(f64::from_bits(bits)),
+            Marker::F32 => Object::Number(f32::from_bits(bits as u32).into()),
+            Marker::F64 => Object::Number(f64::from_bits(bits)),
             Marker::FixStr(length) => self.guard.string(self.take(length.into())?)?,
             Marker::Str8 | Marker::Str16 | Marker::Str32 => {
                 self.guard.string(self.take(bits as usize)?)?
@@ -147,16 +146,16 @@ impl<'g> Unpacker<'g, '_> {
     }
 
     /// The count is not trusted: the table grows with the entries that are there.
-    fn table(&mut self, count: u64, has_keys: bool, depth: usize) -> Checked<Value> {
+    fn table(&mut self, count: u64, has_keys: bool, depth: usize) -> Checked<Object<'a>> {
         if depth == SCRIPT_NESTING_MAX {
             return Err(Failure::message("stack overflow (the input is nested too deeply)"));
         }
         let table = self.guard.table(0)?;
         for index in 1..=count {
-            let key = if has_keys { self.value(depth + 1)? } else { Value::Number(index as f64) };
-            self.guard.set(&table, key, self.value(depth + 1)?)?;
+            let key = if has_keys { self.value(depth + 1)? } else { Object::Number(index as f64) };
+            self.guard.set(table, key, self.value(depth + 1)?)?;
         }
-        Ok(Value::Table(table))
+        Ok(Object::Table(table))
     }
 
     fn take(&mut self, length: usize) -> Checked<&'g [u8]> {

@@ -1,10 +1,9 @@
 //! The table `struct`: numbers and strings in binary records. Sizes and the default byte order are
 //! those of x86-64 on every machine. Source: the manual of Roberto Ierusalimschy's struct 0.2.
 
-use mlua::{MultiValue, Value};
-
 use super::{Call, Native, one, push_result};
 use crate::redis::script::guard::{Checked, Failure, Guard};
+use crate::redis::script::vm::{Object, Results};
 
 pub(super) const FUNCTIONS: &[(&str, Native)] =
     &[("pack", pack), ("unpack", unpack), ("size", size)];
@@ -29,7 +28,7 @@ struct Field {
     padding: usize,
 }
 
-fn pack(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn pack<'a>(call: &mut Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     let (format, mut output, mut argument) = (call.bytes(1)?, call.output(), 1);
     let mut format = Format::new(call.guard, &format)?;
     while let Some(field) = format.next(output.bytes.len())? {
@@ -60,14 +59,14 @@ fn pack(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
 }
 
 /// Returns the values, and then the position after them.
-fn unpack(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn unpack<'a>(call: &mut Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     let (format, data, guard) = (call.bytes(1)?, call.bytes(2)?, call.guard);
     let mut at = match call.integer_or(3, 1)? {
         0 => return Err(Failure::argument(3, "offset must be 1 or greater")),
         ..0 => data.len() + 1,
         offset => offset as usize - 1,
     };
-    let (mut format, mut results) = (Format::new(guard, &format)?, MultiValue::new());
+    let (mut format, mut results) = (Format::new(guard, &format)?, Results::new());
     let too_short = || Failure::argument(2, "data string too short");
     if at > data.len() && !format.rest.is_empty() {
         return Err(too_short());
@@ -79,7 +78,7 @@ fn unpack(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
             guard.spend(end.unwrap_or(rest.len()) / 16)?;
             size = end.ok_or_else(|| Failure::message("unfinished string in data"))? + 1;
         } else if letter == b'c' && size == 0 {
-            let previous = guard.machine.view(&results.pop_back().unwrap_or(Value::Nil));
+            let previous = results.pop().unwrap_or(Object::Nil);
             let length = guard.to_number(previous)?;
             let length =
                 length.ok_or_else(|| Failure::message("format 'c0' needs a previous size"))?;
@@ -91,15 +90,15 @@ fn unpack(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
             b'x' => continue,
             b'c' => guard.string(bytes)?,
             b's' => guard.string(&bytes[..size - 1])?,
-            _ => Value::Number(format.number(letter, bytes)),
+            _ => Object::Number(format.number(letter, bytes)),
         };
         push_result(&mut results, value)?;
     }
-    results.push_back(Value::Number((at + 1) as f64));
+    results.push(Object::Number((at + 1) as f64));
     Ok(results)
 }
 
-fn size(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn size<'a>(call: &mut Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     let (format, mut total) = (call.bytes(1)?, 0);
     let mut format = Format { skips_unknown: true, ..Format::new(call.guard, &format)? };
     while let Some(field) = format.next(total)? {
@@ -109,7 +108,7 @@ fn size(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
         }
         total += field.padding + field.size;
     }
-    one(Value::Number(total as f64))
+    one(Object::Number(total as f64))
 }
 
 impl<'f> Format<'f> {

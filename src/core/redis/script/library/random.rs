@@ -1,12 +1,12 @@
 //! `math.random` and `math.randomseed`. Lua's own use the C library, whose generator is shared by
 //! the whole process.
 
-use mlua::{MultiValue, Value};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use super::{Call, Native, none, one};
 use crate::redis::script::guard::{Checked, Failure};
+use crate::redis::script::vm::{Object, Results};
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[("random", random), ("randomseed", seed)];
 
@@ -18,9 +18,9 @@ impl Generator {
     }
 }
 
-fn random(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn random<'a>(call: &mut Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     let range = match call.arguments.len() {
-        0 => return one(Value::Number(call.host.random.0.random())),
+        0 => return one(Object::Number(call.host.random.0.random())),
         1 => 1..=call.integer(1)?,
         2 => call.integer(1)?..=call.integer(2)?,
         _ => return Err(Failure::message("wrong number of arguments")),
@@ -28,10 +28,10 @@ fn random(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
     if range.is_empty() {
         return Err(Failure::argument(call.arguments.len(), "interval is empty"));
     }
-    one(Value::Integer(call.host.random.0.random_range(range)))
+    one(Object::integer(call.host.random.0.random_range(range)))
 }
 
-fn seed(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn seed<'a>(call: &mut Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     call.host.random = Generator::new(call.number(1)?.trunc().to_bits());
     none()
 }

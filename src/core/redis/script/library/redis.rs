@@ -1,7 +1,5 @@
 //! The table `redis`.
 
-use mlua::MultiValue;
-
 use super::{Call, Host, Native, none, one};
 use crate::api::Fault;
 use crate::api::transaction::Statement;
@@ -10,7 +8,7 @@ use crate::redis::eval::Keyspace;
 use crate::redis::script::convert::{self, Protocol};
 use crate::redis::script::guard::{Checked, Failure};
 use crate::redis::script::sha1_hex;
-use crate::redis::script::vm::Object;
+use crate::redis::script::vm::{Object, Results};
 use crate::redis::{Arguments, Value, aborted, eval};
 
 const UNKNOWN_COMMAND: &str = "Unknown Redis command called from script";
@@ -27,12 +25,12 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
 ];
 
 /// Returns an error line instead of raising it.
-fn as_result(outcome: Checked<MultiValue>, call: &Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn as_result<'a>(outcome: Checked<Results<'a>>, call: &Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     let Err(Failure::Reply(line)) = outcome else { return outcome };
     one(call.guard.record("err", call.guard.string(line)?)?)
 }
 
-fn command(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn command<'a>(call: &mut Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     let reply = call.host.run(call.keyspace, &convert::statement(call.guard, &call.arguments)?)?;
     if let Value::Error(line) = reply {
         return Err(Failure::Reply(line));
@@ -70,7 +68,7 @@ impl Host {
 }
 
 /// The first word becomes the kind of the error. A single word gets the kind `ERR`.
-fn error_reply(call: &Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn error_reply<'a>(call: &Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     let text = only_text(call)?;
     call.guard.spend(text.len() / 8)?;
     let text = text.split(|&byte| byte == 0).next().unwrap_or_default();
@@ -85,7 +83,7 @@ fn error_reply(call: &Call<'_, '_, '_>) -> Checked<MultiValue> {
     one(call.guard.record("err", call.guard.string([kind, b" ", rest].concat())?)?)
 }
 
-fn status_reply(call: &Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn status_reply<'a>(call: &Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     one(call.guard.record("ok", call.guard.string(only_text(call)?)?)?)
 }
 
@@ -96,7 +94,7 @@ fn only_text<'a>(call: &Call<'_, 'a, '_>) -> Checked<&'a [u8]> {
     Ok(text.bytes())
 }
 
-fn sha1hex(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn sha1hex<'a>(call: &mut Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     let [argument] = call.arguments[..] else {
         return Err(Failure::reply("wrong number of arguments"));
     };
@@ -105,7 +103,7 @@ fn sha1hex(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
     one(call.guard.string(sha1_hex(&bytes))?)
 }
 
-fn set_protocol(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn set_protocol<'a>(call: &mut Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     call.host.protocol = match only_integer(call, "setresp")? {
         2 => Protocol::Two,
         3 => Protocol::Three,
@@ -115,7 +113,7 @@ fn set_protocol(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
 }
 
 /// Every write is replicated, so a script that asks for less would not get what it expects.
-fn set_replication(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn set_replication<'a>(call: &mut Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     match only_integer(call, "set_repl")? {
         3 => none(),
         0..3 => Err(aborted(String::from("redis.set_repl supports only REPL_ALL")).into()),
@@ -133,7 +131,7 @@ fn only_integer(call: &Call<'_, '_, '_>, name: &str) -> Checked<i64> {
 }
 
 /// Checks its arguments, and writes nothing.
-fn log(call: &mut Call<'_, '_, '_>) -> Checked<MultiValue> {
+fn log<'a>(call: &mut Call<'_, 'a, '_>) -> Checked<Results<'a>> {
     if call.arguments.len() < 2 {
         return Err(Failure::reply("redis.log() requires two arguments or more."));
     }

@@ -8,6 +8,8 @@ mod limits;
 
 use bytes::Bytes;
 
+use super::guard::Guard;
+use super::vm::{Machine, Object};
 use crate::api::Fault;
 use crate::api::transaction::Statement;
 use crate::hash::BucketId;
@@ -73,16 +75,14 @@ impl Run {
 
 #[test]
 fn every_function_that_a_script_can_reach_is_priced() {
-    use super::guard::Guard;
-    use super::vm::{Machine, Object};
+    super::vm::Engine::new(assert_priced);
+}
 
-    let machine = Machine::new(super::sandbox::libraries()).unwrap();
-    let dispatcher = machine.lua.create_function(|_, ()| Ok(())).unwrap();
-    super::sandbox::furnish(&machine, &dispatcher).unwrap();
-    let entry = super::vm::address_of(&machine.entry(&dispatcher, 0).unwrap());
-    let guard = Guard::new(&machine, eval::Meter::default(), b"").unwrap();
-    let (mut tables, mut seen) =
-        (vec![machine.view(&mlua::Value::Table(machine.lua.globals()))], 0);
+fn assert_priced(machine: &Machine) {
+    super::sandbox::furnish(machine);
+    let Object::Function(entry) = machine.entry(0) else { panic!("it is a function") };
+    let (entry, guard) = (entry.address(), Guard::new(machine, eval::Meter::default(), b""));
+    let (mut tables, mut seen) = (vec![Object::Table(machine.globals())], 0);
     while let Some(&Object::Table(table)) = tables.get(seen) {
         seen += 1;
         for (name, value) in guard.pairs(table).unwrap() {

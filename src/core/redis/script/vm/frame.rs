@@ -6,7 +6,8 @@
 use std::ffi::{c_int, c_void};
 use std::marker::PhantomData;
 
-use super::objects::{Machine, Object, RawClosure, RawString, RawStringTable, RawValue, Table};
+use super::Machine;
+use super::objects::{Object, RawClosure, RawString, RawStringTable, RawValue, Table, Text};
 
 /// The innermost call. It rereads the state each time, because the stack moves when it grows.
 #[derive(Clone, Copy)]
@@ -66,7 +67,40 @@ struct RawPrototype {
 
 impl Machine {
     pub(in crate::redis::script) fn frame(&self) -> Frame<'_> {
-        Frame(self.lua.state().cast(), PhantomData)
+        Frame(self.state.cast(), PhantomData)
+    }
+
+    /// Lua's API can push only objects that something else refers to.
+    ///
+    /// # Safety
+    ///
+    /// The stack must have room for it.
+    pub(super) unsafe fn push(&self, object: Object<'_>) {
+        let state = self.state.cast::<RawState>();
+        unsafe {
+            (*state).top.cast_mut().write(RawValue::of(object));
+            (*state).top = (*state).top.add(1);
+        }
+    }
+
+    pub(super) fn pop(&self) -> Object<'_> {
+        let last = self.frame().len().checked_sub(1).expect("a value was pushed");
+        let object = self.frame().at(last);
+        // SAFETY: the frame has a value.
+        unsafe { mlua::ffi::lua_pop(self.state, 1) };
+        object
+    }
+}
+
+impl<'a> Object<'a> {
+    /// Of a Lua function, the name of its source and its numbers of constants and registers.
+    pub(super) fn shape(self) -> Option<(&'a [u8], c_int, u8)> {
+        let Self::Function(function) = self else { return None };
+        // SAFETY: the closure is live, and has a prototype unless it is written in C.
+        function.address().is_none().then(|| unsafe {
+            let it = &*(*function.raw()).code.cast::<RawPrototype>();
+            (Text(it.source, PhantomData).bytes(), it.constant_count, it.registers)
+        })
     }
 }
 
@@ -104,13 +138,8 @@ impl<'a> Frame<'a> {
         unsafe { RawValue::read((*(*self.0).call.sub(1)).function) }
     }
 
-    /// The values of the function that called it.
-    pub(in crate::redis::script) fn caller_values(self) -> Vec<Object<'a>> {
-        assert!(self.depth() > 0, "a function has a caller");
-        unsafe {
-            let (base, end) = ((*(*self.0).call.sub(1)).base, (*(*self.0).call).function);
-            (0..end.offset_from_unsigned(base)).map(|at| RawValue::read(base.add(at))).collect()
-        }
+    pub(in crate::redis::script) fn values(self) -> Vec<Object<'a>> {
+        (0..self.len()).map(|index| self.at(index)).collect()
     }
 
     /// The number of calls in progress.

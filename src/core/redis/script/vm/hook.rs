@@ -5,11 +5,15 @@
 
 #![allow(unsafe_code, reason = "mlua can neither pass operands to a hook nor raise a string")]
 
-use std::ffi::{c_int, c_void};
+use std::cell::RefCell;
+use std::ffi::c_int;
+use std::ptr;
 
-use mlua::{FromLuaMulti, Function, IntoLuaMulti, LightUserData, ffi, lua_State};
+use mlua::{ffi, lua_State};
+use smallvec::SmallVec;
 
-use super::{Frame, Machine};
+use super::machine::Shared;
+use super::{Error, Frame, Machine, Object};
 use crate::redis::script::cost;
 use crate::redis::script::guard::Guard;
 
@@ -24,48 +28,53 @@ pub(in crate::redis::script) enum Raise {
     Result,
 }
 
+/// What a library function returns.
+pub(in crate::redis::script) type Results<'a> = SmallVec<[Object<'a>; 1]>;
+
+/// A run in progress.
+struct Watcher<'w, 'a> {
+    guard: &'w Guard<'a>,
+    dispatch: RefCell<&'w mut dyn FnMut(usize) -> Results<'a>>,
+}
+
 impl<'a> Guard<'a> {
-    /// Calls a function, and shows the guard every instruction, call and return.
-    pub(in crate::redis::script) fn watch<R: FromLuaMulti>(
-        &'a self,
-        function: &Function,
-        arguments: impl IntoLuaMulti,
-    ) -> mlua::Result<R> {
-        let lua = &self.machine.lua;
-        // Functions keep the globals that they were made with, so no script sees this table. It
-        // also keeps mlua from searching the script's tables for names when it reports an error.
-        let address = std::ptr::from_ref(self).cast::<c_void>().cast_mut();
-        lua.set_globals(lua.create_sequence_from([LightUserData(address)])?)?;
+    /// Calls a function, and shows the guard every instruction, call and return. `dispatch` runs
+    /// the function of an [entry](Machine::entry), whose arguments are the current frame.
+    pub(in crate::redis::script) fn watch(
+        &self,
+        (function, argument): (Object<'a>, Object<'a>),
+        dispatch: &mut dyn FnMut(usize) -> Results<'a>,
+    ) -> Result<[Object<'a>; 2], Error> {
+        let Machine { state, shared } = self.machine;
+        let watcher = Watcher { guard: self, dispatch: RefCell::new(dispatch) };
+        shared.watcher.set(ptr::from_ref(&watcher).cast());
         let events = ffi::LUA_MASKCOUNT | ffi::LUA_MASKCALL | ffi::LUA_MASKRET;
-        // SAFETY: the state is open, and the hook is removed while the guard is still borrowed.
-        unsafe { ffi::lua_sethook(lua.state(), Some(on_event), events, 1) };
-        let result = self.machine.limited(|| function.call(arguments));
-        unsafe { ffi::lua_sethook(lua.state(), None, 0, 0) };
-        result
+        // SAFETY: the state is open, and the hook is removed while the watcher lives.
+        unsafe { ffi::lua_sethook(*state, Some(on_event), events, 1) };
+        let results = self.machine.call(function, argument);
+        unsafe { ffi::lua_sethook(*state, None, 0, 0) };
+        shared.watcher.set(ptr::null());
+        results
     }
 }
 
 impl Machine {
-    /// A function that calls `dispatcher` with `index`, and then raises the error that the guard
-    /// holds, if any. The dispatcher finds the arguments in the frame of its caller.
-    ///
+    /// A function that dispatches `index`, and then raises the error that the guard holds, if any.
     /// It may be called only within [`Guard::watch`].
-    pub(in crate::redis::script) fn entry(
-        &self,
-        dispatcher: &Function,
-        index: usize,
-    ) -> mlua::Result<Function> {
-        // SAFETY: the two upvalues are on the stack.
-        unsafe {
-            self.lua.exec_raw((dispatcher, index), |state| ffi::lua_pushcclosure(state, enter, 2))
-        }
+    pub(in crate::redis::script) fn entry(&self, index: usize) -> Object<'_> {
+        // SAFETY: the stack has room for the upvalue.
+        self.unlimited(|| unsafe {
+            self.push(Object::Number(index as f64));
+            ffi::lua_pushcclosure(self.state, enter, 1);
+        });
+        self.pop()
     }
 }
 
 unsafe extern "C-unwind" fn on_event(state: *mut lua_State, record: *mut ffi::lua_Debug) {
     // SAFETY: only `watch` installs this hook.
     unsafe {
-        let (guard, frame) = (guard(state), Frame::of(state));
+        let (guard, frame) = (watcher(state).guard, Frame::of(state));
         match (*record).event {
             ffi::LUA_HOOKCOUNT => cost::on_instruction(guard, frame.instruction()),
             ffi::LUA_HOOKCALL => {
@@ -82,26 +91,32 @@ unsafe extern "C-unwind" fn on_event(state: *mut lua_State, record: *mut ffi::lu
 }
 
 unsafe extern "C-unwind" fn enter(state: *mut lua_State) -> c_int {
-    // SAFETY: a C function may push 20 values, and it runs within `watch`.
+    // SAFETY: the stack is grown for the results, which are dropped before an error is raised.
     unsafe {
-        let arguments = ffi::lua_gettop(state);
-        ffi::lua_pushvalue(state, ffi::lua_upvalueindex(1));
-        ffi::lua_pushvalue(state, ffi::lua_upvalueindex(2));
-        ffi::lua_call(state, 1, ffi::LUA_MULTRET);
-        raise(state, guard(state));
-        ffi::lua_gettop(state) - arguments
+        let Watcher { guard, dispatch } = watcher(state);
+        let index = ffi::lua_tonumber(state, ffi::lua_upvalueindex(1)) as usize;
+        let results = dispatch.borrow_mut()(index);
+        let count = results.len() as c_int;
+        ffi::lua_settop(state, 0);
+        let has_room = guard.machine.unlimited(|| ffi::lua_checkstack(state, count)) != 0;
+        assert!(has_room, "the library limits its results");
+        for result in results {
+            guard.machine.push(result);
+        }
+        raise(state, guard);
+        count
     }
 }
 
 /// # Safety
 ///
-/// The state must be within [`Guard::watch`], and have room for one more value.
-unsafe fn guard<'a>(state: *mut lua_State) -> &'a Guard<'a> {
+/// The state must be that of a machine, and the result must not outlive [`Guard::watch`].
+unsafe fn watcher<'a>(state: *mut lua_State) -> &'a Watcher<'a, 'a> {
+    let mut shared = ptr::null_mut();
     unsafe {
-        ffi::lua_rawgeti_(state, ffi::LUA_GLOBALSINDEX, 1);
-        let address = ffi::lua_touserdata(state, -1);
-        ffi::lua_settop(state, -2);
-        &*address.cast()
+        ffi::lua_getallocf(state, &raw mut shared);
+        let watcher = (*shared.cast::<Shared>()).watcher.get();
+        watcher.cast::<Watcher<'a, 'a>>().as_ref().expect("a script runs under a guard")
     }
 }
 

@@ -6,15 +6,10 @@
 use std::ffi::{c_char, c_int, c_void};
 use std::marker::PhantomData;
 
-use mlua::{Lua, LuaOptions, StdLib, ffi};
+use mlua::ffi;
 
+use super::Machine;
 use super::frame::RawState;
-use crate::limits::SCRIPT_MEMORY_BYTES_MAX;
-
-/// A Lua state whose garbage collector never runs.
-pub(in crate::redis::script) struct Machine {
-    pub(in crate::redis::script) lua: Lua,
-}
 
 /// A Lua value.
 #[derive(Clone, Copy, PartialEq)]
@@ -31,7 +26,10 @@ pub(in crate::redis::script) enum Object<'a> {
 
 /// A string. Lua keeps one copy of each, so equal strings have equal addresses.
 #[derive(Clone, Copy, PartialEq)]
-pub(in crate::redis::script) struct Text<'a>(*const RawString, PhantomData<&'a Machine>);
+pub(in crate::redis::script) struct Text<'a>(
+    pub(super) *const RawString,
+    pub(super) PhantomData<&'a Machine>,
+);
 
 /// A table. Its slots are numbered in the order of `next`: the array part, then the hash part.
 #[derive(Clone, Copy, PartialEq)]
@@ -113,53 +111,6 @@ unsafe extern "C" {
 }
 
 impl Machine {
-    pub(in crate::redis::script) fn new(libraries: StdLib) -> mlua::Result<Self> {
-        // Dropping the first handle collects garbage, which takes as long as a script wants it to.
-        // A clone only frees the memory.
-        let lua = Lua::new_with(StdLib::NONE, LuaOptions::default())?.clone();
-        lua.gc_stop();
-        lua.load_std_libs(libraries)?;
-        Ok(Self { lua })
-    }
-
-    /// Runs Lua's compiler or interpreter, which stops at the memory limit.
-    pub(in crate::redis::script) fn limited<T>(&self, work: impl FnOnce() -> T) -> T {
-        self.with_limit(SCRIPT_MEMORY_BYTES_MAX, work)
-    }
-
-    /// Runs code that checks the limit itself. Under a limit `mlua` wraps every operation in a
-    /// protected call, which takes time and memory.
-    pub(in crate::redis::script) fn unlimited<T>(&self, work: impl FnOnce() -> T) -> T {
-        self.with_limit(0, work)
-    }
-
-    fn with_limit<T>(&self, bytes: usize, work: impl FnOnce() -> T) -> T {
-        let set = |bytes| self.lua.set_memory_limit(bytes).expect("mlua made the state");
-        let (before, result) = (set(bytes), work());
-        set(before);
-        result
-    }
-
-    /// The view of a value that was made in this state. Functions and userdata become nil.
-    #[expect(clippy::unused_self, reason = "the view must not outlive the machine")]
-    pub(in crate::redis::script) fn view(&self, value: &mlua::Value) -> Object<'_> {
-        if let Some(text) = value.as_string() {
-            let header = text.as_bytes().as_ptr().cast::<c_void>().cast::<RawString>();
-            return Object::Text(Text(header.wrapping_sub(1), PhantomData));
-        }
-        if value.is_table() {
-            return Object::Table(Table(value.to_pointer().cast(), PhantomData));
-        }
-        if value.is_null() {
-            return Object::Userdata(0);
-        }
-        let number = value.as_integer().map(|it| it as f64).or(value.as_number());
-        number
-            .map(Object::Number)
-            .or(value.as_boolean().map(Object::Boolean))
-            .unwrap_or(Object::Nil)
-    }
-
     /// The number of buckets of the table that holds all strings.
     pub(in crate::redis::script) fn string_buckets(&self) -> usize {
         self.strings().size as usize
@@ -179,11 +130,27 @@ impl Machine {
 
     fn strings(&self) -> RawStringTable {
         // SAFETY: the state is open, and its global part starts with the string table.
-        unsafe { (*self.lua.state().cast::<RawState>()).global.read() }
+        unsafe { (*self.state.cast::<RawState>()).global.read() }
     }
 }
 
 impl RawValue {
+    pub(super) fn of(object: Object<'_>) -> Self {
+        let at = |pointer| Payload { pointer };
+        let (payload, tag) = match object {
+            Object::Nil => (at(std::ptr::null()), ffi::LUA_TNIL),
+            Object::Boolean(is_true) => (Payload { boolean: is_true.into() }, ffi::LUA_TBOOLEAN),
+            Object::Number(number) => (Payload { number }, ffi::LUA_TNUMBER),
+            Object::Text(text) => (at(text.0.cast()), ffi::LUA_TSTRING),
+            Object::Table(table) => (at(table.0.cast()), ffi::LUA_TTABLE),
+            Object::Function(function) => (at(function.0.cast()), ffi::LUA_TFUNCTION),
+            Object::Userdata(address) => {
+                (at(std::ptr::without_provenance(address)), ffi::LUA_TLIGHTUSERDATA)
+            }
+        };
+        Self { payload, tag }
+    }
+
     /// # Safety
     ///
     /// The value must be initialised and belong to a machine that lives for `'a`.
@@ -192,7 +159,22 @@ impl RawValue {
     }
 }
 
-impl Object<'_> {
+impl<'a> Object<'a> {
+    /// `cjson.null`.
+    pub(in crate::redis::script) const NULL: Self = Self::Userdata(0);
+
+    pub(in crate::redis::script) fn integer(number: i64) -> Self {
+        Self::Number(number as f64)
+    }
+
+    pub(in crate::redis::script) fn table(self) -> Option<Table<'a>> {
+        if let Self::Table(table) = self { Some(table) } else { None }
+    }
+
+    pub(in crate::redis::script) fn is_valid_key(self) -> bool {
+        !self.is_nil() && !matches!(self, Self::Number(number) if number.is_nan())
+    }
+
     /// # Safety
     ///
     /// As for [`RawValue::read`].
