@@ -13,7 +13,7 @@ use super::{Quorum, Seq, Table};
 use crate::api::{Cause, Fault};
 use crate::causality::ActorExt;
 use crate::hash::PartitionId;
-use crate::limits::LOG_DISK_STALL_MS;
+use crate::limits::{LOG_DISK_STALL_MS, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::time::Mono;
@@ -25,6 +25,7 @@ const STALLED: &str = "has a disk that does not respond";
 pub(super) struct DiskHealth {
     /// A recent put, and when it was first seen waiting for the disk.
     probe: (Seq, Mono),
+    was_stalled: bool,
     /// The bytes that catch-ups may store without room.
     pub(super) reserve_bytes: usize,
     /// The bytes that they have stored since there was last room.
@@ -35,8 +36,13 @@ impl<T: Table> Context<'_, T> {
     /// Starts to time the newest put, unless an earlier one is still being timed.
     pub(super) fn time_disk(&mut self) {
         if self.disk.probe.0 <= self.loopback.durable() {
-            self.disk.probe = (self.partitions.newest, self.now.mono);
+            // A stall lasts until its backlog is written, or new writes would be refused for that.
+            let lasts =
+                self.disk.was_stalled && self.table.undurable_bytes() > UNDURABLE_BYTES_MAX / 2;
+            let since = if lasts { self.disk.probe.1 } else { self.now.mono };
+            self.disk.probe = (self.partitions.newest, since);
         }
+        self.disk.was_stalled = self.stalled_since().is_some();
     }
 
     /// Since when a put has waited for the disk, if that is too long.

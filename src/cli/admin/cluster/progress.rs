@@ -48,6 +48,7 @@ pub(crate) struct Member {
     ring: String,
     rebuilding: u64,
     catching_up: bool,
+    conditions: Vec<String>,
 }
 
 impl RingState {
@@ -133,6 +134,10 @@ impl RingState {
         let mut lines = self.activity();
         let behind = self.members.iter().filter(|it| it.catching_up && self.change.is_none());
         lines.extend(behind.map(|it| format!("waiting: {} is catching up with its logs", it.name)));
+        let stalled = self.members.iter().filter(|it| {
+            it.reachable && it.partitions > 0 && it.conditions.iter().any(|it| it == "disk_stalled")
+        });
+        lines.extend(stalled.map(|it| format!("waiting: the disk of {} is stalled", it.name)));
         let living = self.living_owners();
         if lines.is_empty() && living < owners {
             lines.push(format!("waiting: {living} of {owners} nodes are up and own data"));
@@ -163,4 +168,23 @@ impl RingState {
 /// "1 copy", "2 copies" and so on.
 pub(super) fn counted_copies(count: u64) -> String {
     if count == 1 { String::from("1 copy") } else { format!("{count} copies") }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_rollout_waits_for_a_stalled_disk() {
+        let pending = |conditions: &[&str]| {
+            let member =
+                json!({"name": "n1", "reachable": true, "partitions": 1, "conditions": conditions});
+            let status = json!({"feature_level": 4, "settled": true, "members": [member]});
+            serde_json::from_value::<RingState>(status).unwrap().pending(1)
+        };
+        assert_eq!(pending(&["disk_stalled"]), ["waiting: the disk of n1 is stalled"]);
+        assert!(pending(&[]).is_empty());
+    }
 }

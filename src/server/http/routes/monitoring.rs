@@ -9,7 +9,7 @@ use axum::response::IntoResponse;
 use peerage_core::api::{Fault, Role};
 use peerage_core::cluster::ring::Status;
 use peerage_core::cluster::{RollbackStatus, View};
-use peerage_core::wire::{Condition, Readiness};
+use peerage_core::wire::{Condition, GaugesExt, Readiness};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -58,7 +58,9 @@ pub(super) async fn ready(
     let code = if view.layout.is_some() { "unavailable" } else { "no_cluster" };
     let obstacle = Readiness::of(&view, &shared.stats.gauges, ring.as_ref()).obstacle;
     let ring = ring.filter(|_| options.stable == Some(true));
-    match obstacle.or_else(|| transition(&view, &ring?)) {
+    let is_stalled = ring.is_some() && shared.stats.gauges.conditions().has(Condition::DiskStalled);
+    let stall = is_stalled.then(|| String::from("the disk of this node is stalled"));
+    match obstacle.or(stall).or_else(|| transition(&view, &ring?)) {
         None => Ok(Json(Probe { status: "ready" })),
         Some(obstacle) => Err(Problem::refusal(code, obstacle)),
     }
