@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Counts the instructions, allocations and system calls of one SET, GET and HSET.
+"""Counts the instructions, allocations, system calls, fsyncs and log bytes of everyday commands.
 
     benches/counts.py BINARY...
 
@@ -14,7 +14,6 @@ call. With --profiles, Callgrind's files are kept for callgrind_annotate.
 import argparse
 import re
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
@@ -26,10 +25,32 @@ from typing import NamedTuple
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
-from harness import ErrorReply, Node, encode, running, wait_for
+from harness import Connection, ErrorReply, Node, running, wait_for
 
-VALUE = b"v" * 100
-REPLY_BYTES = {"SET": len(b"+OK\r\n"), "GET": len(b"$100\r\n\r\n" + VALUE), "HSET": len(b":0\r\n")}
+VALUE = "v" * 100
+LIMITER = (
+    "local n = redis.call('INCR', KEYS[1]) "
+    "if n == 1 then redis.call('EXPIRE', KEYS[1], 600) end return n"
+)
+# Each {} is the number of the request.
+COMMANDS = {
+    "SET": ["SET", "key:{:012}", VALUE],
+    "GET": ["GET", "key:{:012}"],
+    "MGET": ["MGET", *["key:{:012}"] * 10],
+    "EXPIRE": ["EXPIRE", "key:{:012}", "9000"],
+    "DEL": ["DEL", "key:{:012}"],
+    "INCR": ["INCR", "count:{:010}"],
+    "HSET": ["HSET", "hash:{:011}", "field", VALUE],
+    "HGETALL": ["HGETALL", "hash:{:011}"],
+    "LPUSH": ["LPUSH", "jobs", VALUE],
+    "ZADD": ["ZADD", "board", "INCR", "1{}", "player:{}"],
+    "ZRANGE": ["ZREVRANGE", "board", "0", "19", "WITHSCORES"],
+    "EVAL": ["EVAL", LIMITER, "1", "limit:{:010}"],
+}
+# What creates the keys of a command, if it does not do that itself.
+CREATORS = {"HGETALL": "HSET", "ZRANGE": "ZADD"} | dict.fromkeys(
+    ["GET", "MGET", "EXPIRE", "DEL"], "SET"
+)
 ALLOCATORS = ("mi_malloc", "mi_zalloc", "mi_realloc")
 COST_LINE = re.compile(r"[0-9+*-]")
 LEFT_OUT = ("sha2::sha256::", "clock_gettime")
@@ -42,39 +63,30 @@ class Counts(NamedTuple):
     system_calls: int
 
 
-def request(command: str, number: int) -> bytes:
-    arguments = {
-        "SET": [b"SET", b"key:%012d" % number, VALUE],
-        "GET": [b"GET", b"key:%012d" % number],
-        "HSET": [b"HSET", b"hash:%011d" % number, b"field", VALUE],
-    }[command]
-    return encode(*arguments)
-
-
-def send(connection: socket.socket, command: str, keys: int, pipeline: int) -> None:
+def send(connection: Connection, command: str, keys: int, pipeline: int) -> None:
     """Sends the command once for each key."""
-    with connection.makefile("rb") as replies:
-        for first in range(0, keys, pipeline):
-            numbers = range(first, min(first + pipeline, keys))
-            connection.sendall(b"".join(request(command, number) for number in numbers))
-            for _ in numbers:
-                reply = replies.read(REPLY_BYTES[command])
-                if reply.startswith(b"-") or not reply.endswith(b"\r\n"):
-                    sys.exit(f"{command} failed: {reply + replies.readline()!r}")
+    for first in range(0, keys, pipeline):
+        numbers = range(first, min(first + pipeline, keys))
+        connection.pipeline([[word.format(it) for word in COMMANDS[command]] for it in numbers])
+
+
+def disk_work(connection: Connection) -> list[int]:
+    """The fsyncs and the bytes of the log so far."""
+    info = str(connection.call("INFO", "storage"))
+    return [int(re.findall(rf"storage_{it}:(\d+)", info)[0]) for it in ("syncs", "appended_bytes")]
 
 
 def serves_each_command(node: Node) -> bool:
     """Valgrind translates code on its first use, which can outlast the timeout of a request."""
     with suppress(ErrorReply), node.connect() as connection:
-        for command in REPLY_BYTES:
-            connection.socket.sendall(request(command, 0))
-            connection.receive()
+        for command in COMMANDS:
+            send(connection, command, 1, 1)
         return True
     return False
 
 
 @contextmanager
-def running_node(binary: str, directory: Path) -> Iterator[tuple[int, socket.socket]]:
+def running_node(binary: str, directory: Path) -> Iterator[tuple[int, Connection]]:
     """Yields the process id of a node under Callgrind, and a connection to it."""
     callgrind = ["valgrind", "--tool=callgrind", "--collect-systime=yes", "--compress-strings=no"]
     callgrind += ["--quiet", f"--callgrind-out-file={directory}/profile"]
@@ -83,7 +95,7 @@ def running_node(binary: str, directory: Path) -> Iterator[tuple[int, socket.soc
         node.start()
         node.wait_ready(TIMEOUT_SECONDS)
         wait_for("the first replies", lambda: serves_each_command(node), TIMEOUT_SECONDS)
-        with socket.create_connection((node.host, node.port), TIMEOUT_SECONDS) as connection:
+        with node.connect() as connection:
             yield node.process.pid, connection
 
 
@@ -113,21 +125,23 @@ def read_profile(path: Path) -> Counts:
     return Counts(instructions, allocations, system_calls)
 
 
-def measure(binary: str, keys: int, profiles: Path | None) -> None:
+def measure(binary: str, commands: list[str], keys: int, profiles: Path | None) -> None:
     with tempfile.TemporaryDirectory() as name, running_node(binary, Path(name)) as started:
         pid, connection = started
-        for command in REPLY_BYTES:
-            # The first pass creates the keys and fills the caches.
-            send(connection, command, keys, 16)
+        for command in commands:
             for pipeline in (1, 16):
+                send(connection, CREATORS.get(command, command), keys, 16)
+                before = disk_work(connection)
                 control(pid, "--zero")
                 send(connection, command, keys, pipeline)
                 control(pid, "--dump")
+                after = disk_work(connection)
+                fsyncs, written = ((b - a) / keys for a, b in zip(before, after, strict=True))
                 (profile,) = Path(name).glob("profile.*")
                 instructions, allocations, calls = (it / keys for it in read_profile(profile))
                 print(
                     f"| {binary} | {command} | {pipeline} | {instructions:,.0f} "
-                    f"| {allocations:.1f} | {calls:.2f} |",
+                    f"| {allocations:.1f} | {calls:.2f} | {fsyncs:.2f} | {written:,.0f} |",
                     flush=True,
                 )
                 if profiles:
@@ -141,14 +155,16 @@ def main() -> None:
     )
     parser.add_argument("binaries", nargs="+", metavar="BINARY")
     parser.add_argument("--keys", type=int, default=8000, help="requests per measurement")
+    parser.add_argument("--only", action="append", choices=COMMANDS, help="may be repeated")
     parser.add_argument("--profiles", type=Path, help="a directory for Callgrind's files")
     options = parser.parse_args()
     if not shutil.which("callgrind_control"):
         sys.exit("Valgrind is not installed")
-    print("| binary | command | pipeline | instructions | allocations | system calls |")
-    print("| --- | --- | --- | --- | --- | --- |")
+    print("| binary | command | pipeline | instructions | allocations | system calls ", end="")
+    print("| fsyncs | log bytes |")
+    print("| --- " * 8 + "|")
     for binary in options.binaries:
-        measure(binary, options.keys, options.profiles)
+        measure(binary, options.only or list(COMMANDS), options.keys, options.profiles)
 
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ sections='cluster   benches/peers/run.sh --nodes 3 --durable'
 sections+=' --only peerage,primary-secondary,redis,etcd'
 sections+=' --loads set,get,a --rates 2000 --seconds 1 --slices 3
 single    benches/single_node.sh
-counts    benches/counts.py "$PEERAGE"
+counts    benches/counts.py "$PEERAGE" --only SET --only GET --only HSET --only EVAL
 scale     benches/cluster/scale.sh
 modes     REQUESTS=20000 benches/requests/modes.sh
 hashes    REQUESTS=60000 benches/requests/collections.sh
