@@ -368,6 +368,10 @@ pub const PRIMARY_SILENCE_MS: u64 = 2_000;
 pub const DATABASES: usize = 16;
 /// Most commands of one transaction, and most messages that it may publish.
 pub const TRANSACTION_COMMANDS_MAX: usize = 100_000;
+/// Most pipelined commands that share one commit.
+pub(crate) const RUN_COMMANDS_MAX: usize = 128;
+/// Most bytes of those commands, and of their replies.
+pub(crate) const RUN_BYTES_MAX: usize = 1024 * 1024;
 /// The time after which a blocked client looks at its keys again although nothing woke it, in
 /// milliseconds. That renews its registration at the leader.
 pub const BLOCKED_RENEWAL_MS: u32 = 3_000;

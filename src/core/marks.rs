@@ -138,6 +138,8 @@ pub const NAMES: &[&str] = &[
     "a replay found its batch already complete",
     // Pipelines.
     "a pipelined command waited for an earlier one",
+    "pipelined commands shared a commit",
+    "the commands of a refused run were sent again",
     "a pipelined command was refused behind a write of unknown outcome",
     // The log of a partition.
     "several requests shared a log entry",

@@ -279,6 +279,8 @@ bugs! {
     CollectorSkipsLeaves = "collector-skips-leaves",
     /// A key that a script did not declare is taken to be absent. M1.
     ScriptKeyNotRead = "script-key-not-read",
+    /// The pipelined commands of a run whose outcome is unknown are sent again. N1.
+    UnknownRunRepeated = "unknown-run-repeated",
     /// A value from the log reappears when the plain write that hid it expires. K1.
     LogLoserOutlivesExpiry = "log-loser-outlives-expiry",
     /// A slot whose leader failed waits for the next write of its partition. K1.

@@ -19,7 +19,7 @@ fn list(client: &mut Resp, command: &str) -> Vec<Fields> {
     text(&client.say(command.trim_end())).lines().map(line).collect()
 }
 
-fn info(client: &mut Resp, name: &str) -> String {
+pub(crate) fn info(client: &mut Resp, name: &str) -> String {
     let all = text(&client.say("INFO everything"));
     let value = all.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     value.unwrap_or_else(|| panic!("{name} is not in {all}")).to_owned()

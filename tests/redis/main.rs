@@ -20,6 +20,7 @@ mod notifications;
 mod paged;
 mod pubsub;
 mod reference;
+mod runs;
 mod scripts;
 mod single_partition;
 mod slow_log;

@@ -154,6 +154,12 @@ pub enum Notice {
 }
 
 impl Transaction {
+    /// Whether it stands for several pipelined commands that share a commit. Its result is an
+    /// array, and if it is refused they are sent again separately. It needs feature level 4.
+    pub(crate) fn is_run(&self) -> bool {
+        !self.is_block && self.statements.len() > 1
+    }
+
     pub(crate) fn may_publish(&self) -> bool {
         self.has_publish || self.has_script
     }

@@ -38,6 +38,8 @@ pub(crate) const CONNECTIONS: usize = 2;
 const KEYS: usize = 3;
 /// Most commands of a pipeline.
 const COMMANDS_MAX: usize = 8;
+/// Commands before those, which choose the database and the level.
+const PREAMBLE: usize = 2;
 /// Time between two polls of a client, in which a brief TTL runs out.
 const POLL_US: u64 = (BRIEF_TTL_MS + 10) * 1_000;
 
@@ -66,7 +68,7 @@ struct Sent {
     connection: usize,
     at_us: u64,
     commands: Vec<Command>,
-    /// The first reply is that to the choice of the level.
+    /// Those to the preamble come first.
     replies: Vec<Reply>,
 }
 
@@ -103,8 +105,11 @@ impl PipelineClient {
         if (roams || !io.is_connected(connection)) && !io.connect(connection, Some(via)) {
             return;
         }
-        let commands = self.draw();
-        let mut text = format!("KV.CONSISTENCY LEVEL {level}\r\n");
+        // A lost site may take a log's majority with it, unless the run has clients of the log.
+        let has_log = sites.is_empty() || io.env.options.log.transactions > 0;
+        let counts = has_log && level == "quorum" && self.random.random();
+        let commands = if counts { self.draw_counts() } else { self.draw() };
+        let mut text = format!("SELECT {}\r\nKV.CONSISTENCY LEVEL {level}\r\n", u8::from(counts));
         for command in &commands {
             write!(text, "{}\r\n", command.line()).expect("writing to a String cannot fail");
         }
@@ -122,7 +127,7 @@ impl PipelineClient {
     /// Compares the replies to a pipeline with the model.
     fn check(&mut self, io: &mut Io<'_>, sent: &Sent) {
         let mut unknown: BTreeSet<&String> = BTreeSet::new();
-        for (command, reply) in sent.commands.iter().zip(&sent.replies[1..]) {
+        for (command, reply) in sent.commands.iter().zip(&sent.replies[PREAMBLE..]) {
             let (found, keys) = (command.describe(reply), command.keys());
             let turn = sent.connection - self.first + 1;
             write!(self.transcript, " ({turn}) {} -> {found:.40};", command.line())
@@ -182,6 +187,12 @@ impl PipelineClient {
         commands
     }
 
+    /// Their keys share a partition, and are named so that the causal oracle leaves them alone.
+    fn draw_counts(&mut self) -> Vec<Command> {
+        let prefix = format!("log:{{p{}.{}}}", self.index + 1, self.generation);
+        (0..COMMANDS_MAX).map(|_| Command::draw_count(&mut self.random, &prefix)).collect()
+    }
+
     fn move_on(&mut self) {
         self.generation += 1;
         self.model = Model::default();
@@ -200,7 +211,9 @@ impl ClientFamily for PipelineClient {
         }
         match self.sent.take() {
             None => self.send(io),
-            Some(sent) if sent.replies.len() > sent.commands.len() => self.check(io, &sent),
+            Some(sent) if sent.replies.len() >= PREAMBLE + sent.commands.len() => {
+                self.check(io, &sent)
+            }
             Some(sent) if io.keeps_waiting(sent.connection, sent.at_us) => self.sent = Some(sent),
             Some(_) => self.hang_up(io),
         }

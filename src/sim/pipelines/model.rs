@@ -1,6 +1,4 @@
 //! The sequential model of a Redis server: a map, changed by one command after the other.
-//!
-//! It has no commands that go through the Paxos log, whose dots the causal oracle does not know.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +30,8 @@ pub(super) enum Command {
     Del(Vec<String>),
     Expire(String),
     Persist(String),
+    /// The start and the end of a command that adds 1 to what its key counts, and returns the sum.
+    Count(String, (&'static str, &'static str)),
 }
 
 /// The option of a `SET`.
@@ -98,6 +98,18 @@ impl Command {
         }
     }
 
+    /// A random command on the counters, lists and hashes whose names begin with `prefix`.
+    pub(super) fn draw_count(random: &mut Xoshiro256PlusPlus, prefix: &str) -> Self {
+        let (name, words) = match random.random_range(0..8_u8) {
+            0 => return Self::Get(format!("{prefix}n")),
+            1..4 => ('n', ("INCR", "")),
+            4 => ('n', (r#"EVAL "return redis.call('incr', KEYS[1])" 1"#, "")),
+            5 => ('h', ("HINCRBY", " f 1")),
+            _ => ('l', ("RPUSH", " x")),
+        };
+        Self::Count(format!("{prefix}{name}"), words)
+    }
+
     /// The command as an inline RESP line, without its line end.
     pub(super) fn line(&self) -> String {
         match self {
@@ -119,6 +131,7 @@ impl Command {
             Self::Del(keys) => format!("DEL {}", keys.join(" ")),
             Self::Expire(key) => format!("EXPIRE {key} {LONG_TTL_S}"),
             Self::Persist(key) => format!("PERSIST {key}"),
+            Self::Count(key, (start, end)) => format!("{start} {key}{end}"),
         }
     }
 
@@ -130,6 +143,7 @@ impl Command {
             | Self::Set(key, ..)
             | Self::SetBriefly(key, _)
             | Self::Expire(key)
+            | Self::Count(key, _)
             | Self::Persist(key) => vec![key],
             Self::Mget(keys) | Self::Exists(keys) | Self::Keys(_, keys) | Self::Del(keys) => {
                 keys.iter().collect()
@@ -154,7 +168,9 @@ impl Model {
                 Some((_, false)) => "-1",
                 Some((_, true)) => SOME_TTL,
             }),
-            Command::Keys(..) => list(self.values.keys().cloned()),
+            Command::Keys(prefix, _) => {
+                list(self.values.keys().filter(|key| key.starts_with(prefix)).cloned())
+            }
             Command::Set(key, value, option) => {
                 let had_ttl = self.has_ttl(key);
                 let has_ttl = *option == SetOption::Ex || *option == SetOption::KeepTtl && had_ttl;
@@ -175,6 +191,11 @@ impl Model {
             }
             Command::Del(keys) => {
                 keys.iter().filter_map(|key| self.values.remove(key)).count().to_string()
+            }
+            Command::Count(key, _) => {
+                let (count, _) = self.values.entry(key.clone()).or_default();
+                *count = (count.parse().unwrap_or(0_u64) + 1).to_string();
+                count.clone()
             }
             Command::Expire(key) => u8::from(self.set_ttl(key, true).is_some()).to_string(),
             Command::Persist(key) => u8::from(self.set_ttl(key, false) == Some(true)).to_string(),

@@ -36,7 +36,7 @@ use crate::api::collection::paged::Miss;
 use crate::api::transaction::{Impact, Transaction};
 use crate::api::{Fault, Read, Rejection};
 use crate::hash::Key;
-use crate::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX};
+use crate::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX, RUN_BYTES_MAX};
 use crate::time::Now;
 use cursor::Cursor;
 pub(crate) use keyspace::meter::Meter;
@@ -83,6 +83,10 @@ pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
     keyspace.scope = transaction.scope.as_deref().cloned();
     let result = run_statements(keyspace, transaction);
     match keyspace.take_stop() {
+        // Every command of the run would be repeated for each such key.
+        Some(Stop::Missing(_)) if transaction.is_run() => {
+            Err(aborted(String::from("a script used a key that it did not declare")).into())
+        }
         Some(Stop::Missing(mut keys)) => {
             keys::listing::guess_more(keyspace, &mut keys);
             // A key outside the scope is never loaded, so every use of one ends here.
@@ -112,7 +116,11 @@ pub(crate) fn run_on_reads(
 
 fn run_statements(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Result<Value, Fault> {
     // The result of a write may be stored for retries.
-    let most = if transaction.impact == Impact::Reads { ANSWER_BYTES_MAX } else { BATCH_BYTES_MAX };
+    let most = match transaction.impact {
+        _ if transaction.is_run() => RUN_BYTES_MAX,
+        Impact::Reads => ANSWER_BYTES_MAX,
+        Impact::Removes | Impact::Adds => BATCH_BYTES_MAX,
+    };
     let (mut results, mut bytes) = (Vec::with_capacity(transaction.statements.len()), 0);
     for statement in &transaction.statements {
         let arguments = Arguments::of(statement, transaction.bucket);
@@ -131,7 +139,7 @@ fn run_statements(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
         results.push(result);
     }
     keyspace.check_size()?;
-    Ok(if transaction.is_block {
+    Ok(if transaction.is_block || transaction.is_run() {
         Value::Array(results)
     } else {
         results.pop().unwrap_or(Value::Null)

@@ -79,13 +79,14 @@ impl Redis {
     /// notices for the new ones; `None` if it is a single EVALSHA of an unknown script.
     fn resolve_scripts(&mut self, transaction: &mut Transaction) -> Option<Vec<Notice>> {
         let (scripts, mut notices) = (&mut self.scripts, Vec::new());
+        let is_single = !transaction.is_block && !transaction.is_run();
         for statement in &mut transaction.statements {
             let arguments = Arguments::of(statement, transaction.bucket);
             if script::has_source(arguments) && scripts.insert(arguments.at(1)) {
                 notices.push(Notice::LoadScript(arguments.bytes(1)));
             } else if script::has_digest(arguments) {
                 statement.script = scripts.get(arguments.at(1)).cloned();
-                if statement.script.is_none() && !transaction.is_block {
+                if statement.script.is_none() && is_single {
                     return None;
                 }
             }

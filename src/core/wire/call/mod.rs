@@ -6,6 +6,7 @@
 
 pub(super) mod flush;
 pub(super) mod pages;
+pub(super) mod sharing;
 pub(super) mod witness;
 
 use std::sync::Arc;

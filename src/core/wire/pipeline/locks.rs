@@ -12,7 +12,7 @@
 //! older ones. Keys are told apart by their tokens; a collision only orders two calls needlessly.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use smallvec::SmallVec;
 
@@ -217,5 +217,41 @@ impl LockTable {
             conflicting.extend(waiters.map(|(number, _)| *number));
         }
         conflicting
+    }
+}
+
+/// Calls that wait only for each other, found in ascending order.
+#[derive(Debug, Default)]
+pub(super) struct Chain {
+    /// How many of them hold each lock or wait for it.
+    users: BTreeMap<Resource, usize>,
+    /// The calls that wait directly behind them.
+    candidates: BTreeSet<u64>,
+}
+
+impl Chain {
+    /// Adds a call, unless it waits for one outside the chain.
+    pub(super) fn add(&mut self, table: &LockTable, number: u64, footprint: &Footprint) -> bool {
+        let locks = || {
+            footprint.locks().filter_map(|(resource, _)| {
+                let lock = table.locks.get(&resource)?;
+                Some((resource, lock, lock.waiters.binary_search_by_key(&number, |it| it.0).ok()))
+            })
+        };
+        let follows = locks().all(|(resource, lock, place)| {
+            place.is_none_or(|place| self.users.get(&resource) == Some(&(lock.holders + place)))
+        });
+        if follows {
+            for (resource, lock, place) in locks() {
+                *self.users.entry(resource).or_default() += 1;
+                let next = lock.waiters.get(place.map_or(0, |place| place + 1));
+                self.candidates.extend(next.map(|(number, _)| *number));
+            }
+        }
+        follows
+    }
+
+    pub(super) fn next_candidate(&mut self) -> Option<u64> {
+        self.candidates.pop_first()
     }
 }

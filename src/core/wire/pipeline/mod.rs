@@ -3,18 +3,21 @@
 //!
 //! A call starts when every earlier call that conflicts with it has ended; all other calls run
 //! concurrently. `locks` derives the conflicts from the requests alone, so a new command is ordered
-//! without code of its own. The server and the simulator both drive this type.
+//! without code of its own. Calls that wait only for each other may share a commit (`runs`). The
+//! server and the simulator both drive this type.
 //!
 //! Invariants: answers leave in the order of the calls. The oldest call never waits for another, so
 //! a pipeline cannot deadlock. A write that ends with an unknown outcome may still be applied, so
 //! the conflicting calls that are queued behind it are refused instead of being started.
 
 mod locks;
+mod runs;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
+use super::call::sharing::Share;
 use super::call::{Call, reply_bytes};
 use super::{ClientsCall, ControlCall};
 use crate::api::{self, Fault, Outcome, Reply, Request};
@@ -36,6 +39,10 @@ pub struct Pipeline {
     /// How many calls have not ended.
     open: usize,
     locks: LockTable,
+    /// The runs in flight, by their first calls.
+    runs: BTreeMap<u64, runs::Run>,
+    /// Cleared once a run with a script was aborted, usually for a key that it did not declare.
+    scripts_share: bool,
     /// Set while all open calls have this mode and cannot conflict: they take their locks only when
     /// a call of another mode arrives. So lone commands and uniform pipelines pay for no locking.
     unlocked: Option<Mode>,
@@ -61,6 +68,10 @@ struct Entry {
     footprint: Option<Footprint>,
     /// Locks that it still waits for.
     awaited_locks: usize,
+    /// Set if it has had to wait, and may be part of a run.
+    share: Option<Share>,
+    /// Whether it was sent as part of a run.
+    is_in_run: bool,
     /// Whether it conflicts with an earlier write of unknown outcome.
     is_refused: bool,
     /// Whether one of its own writes has an unknown outcome.
@@ -80,6 +91,8 @@ impl Pipeline {
             runnable: VecDeque::new(),
             open: 0,
             locks: LockTable::default(),
+            runs: BTreeMap::new(),
+            scripts_share: true,
             unlocked: None,
             partitions: None,
             held_bytes: 0,
@@ -133,6 +146,7 @@ impl Pipeline {
                 self.runnable.push_back(number);
             } else {
                 sometimes!("a pipelined command waited for an earlier one");
+                entry.share = entry.call.share(view);
                 entry.queued_bytes = entry.call.requests().iter().map(|it| it.op.bytes()).sum();
             }
         }
@@ -143,6 +157,12 @@ impl Pipeline {
     /// The next request that may be submitted, the oldest call's first. Ask again after each reply.
     pub fn next_request(&mut self) -> Option<(RequestSlot, Box<Request>)> {
         let number = *self.runnable.front()?;
+        if self.entry(number).share.is_some()
+            && let Some(request) = self.start_run(number)
+        {
+            self.runnable.pop_front();
+            return Some((RequestSlot { call: number, slot: 0 }, request));
+        }
         let call = &mut self.entry(number).call;
         let (slot, request) = call.next_request().expect("a runnable call has a request");
         if !call.has_request() {
@@ -158,6 +178,9 @@ impl Pipeline {
             return;
         }
         let entry = self.entry(number);
+        if entry.is_in_run {
+            return self.end_run(number, *reply);
+        }
         entry.is_unknown |= matches!(&*reply, Reply::Fault(it) if it.outcome() == Outcome::Unknown);
         let had_request = entry.call.has_request();
         let bytes = reply_bytes(&reply);
@@ -306,6 +329,9 @@ impl Pipeline {
             }
             let (is_refused, bytes) = (entry.is_refused, std::mem::take(&mut entry.queued_bytes));
             self.held_bytes -= bytes;
+            if self.entry(granted).is_in_run {
+                continue;
+            }
             if is_refused {
                 refused.push(granted);
             } else {
@@ -326,6 +352,8 @@ impl Entry {
             call,
             footprint: None,
             awaited_locks: 0,
+            share: None,
+            is_in_run: false,
             is_refused: false,
             is_unknown: false,
             held_bytes: 0,

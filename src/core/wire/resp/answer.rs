@@ -123,6 +123,19 @@ pub(super) enum Body {
 }
 
 impl Answer {
+    /// Whether it shows only what Redis does, so that the evaluator can stand in for its request.
+    pub(in crate::wire) fn is_standard(&self) -> bool {
+        use Body::{Changed, Deleted, Done, Evaluated, Result, Value};
+        matches!(self.body, Evaluated { .. } | Value { .. } | Done | Result | Changed | Deleted)
+    }
+
+    /// Makes it show the result of the evaluator.
+    pub(in crate::wire) fn expect_evaluated(&mut self) {
+        if !matches!(self.body, Body::Evaluated { .. }) {
+            self.body = Body::Evaluated { resumes: false };
+        }
+    }
+
     /// Its query on the connections of the node, if it has one.
     pub(in crate::wire) fn clients(&self) -> Option<&ClientsCall> {
         if let Body::Clients(call) = &self.body { Some(call) } else { None }

@@ -1,0 +1,162 @@
+//! Runs: calls of one partition that wait only for each other, sent to its log as one transaction.
+//!
+//! The calls keep their requests and their places in the queues of the locks. So after a refusal,
+//! which has applied nothing, they go on as if the run had never been tried, and each meets its own
+//! limits and gets its own error.
+
+use std::collections::BTreeMap;
+
+use super::locks::Chain;
+use super::{Entry, Pipeline, behind_unknown_write};
+use crate::api::{Command, Fault, Op, Outcome, Rejection, Reply, Request};
+use crate::limits::RUN_BYTES_MAX;
+use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
+use crate::redis::transaction::Builder;
+use crate::redis::{Evaluated, Value};
+use crate::wire::call::reply_bytes;
+use crate::wire::call::sharing::{Role, Share};
+
+/// After a run has passed a limit, its calls try runs that are so many times shorter.
+const SHRINKING: usize = 4;
+
+/// The calls of a run, in ascending order.
+pub(super) type Run = Vec<(u64, Role)>;
+
+impl Pipeline {
+    /// The request of the run that begins with a runnable call. `None` if it must run alone.
+    pub(super) fn start_run(&mut self, first: u64) -> Option<Box<Request>> {
+        let share = self.entry(first).share?;
+        let mut run = self.chain_from(first, share);
+        run.truncate(self.first_to_stay_plain(&run).unwrap_or(run.len()));
+        if run.len() < 2 {
+            self.entry(first).share = None;
+            return None;
+        }
+        let (bucket, _, level) = share.target;
+        let mut transaction = Builder::new(bucket).into_single(usize::MAX);
+        for &(number, _) in &run {
+            let entry = self.entry(number);
+            entry.is_in_run = true;
+            entry.call.add_to(&mut transaction);
+        }
+        transaction.keys.sort_unstable();
+        transaction.keys.dedup();
+        self.runs.insert(first, run);
+        let request = Request::new(Op::Conditional(Box::new(Command::Transaction(transaction))));
+        let (by_policy, level) = (level.is_none(), level.unwrap_or_default());
+        Some(Box::new(Request { level, by_policy, context: false, ..request }))
+    }
+
+    /// A call and those that wait only for it and for each other, as far as they fit into a run.
+    fn chain_from(&self, first: u64, terms: Share) -> Run {
+        let (mut chain, mut run, mut next) = (Chain::default(), Run::new(), Some(first));
+        let (mut commands, mut bytes) = (0, 0);
+        while let Some(number) = next {
+            let entry = self.peek(number);
+            if let (Some(share), Some(footprint)) = (entry.share, &entry.footprint)
+                && share.target == terms.target
+                && (share.role != Role::Script || self.scripts_share)
+                && !entry.is_refused
+                && !entry.is_in_run
+                && chain.add(&self.locks, number, footprint)
+            {
+                commands += entry.call.transaction().map_or(1, |it| it.statements.len());
+                bytes += entry.call.requests().iter().map(|it| it.op.bytes()).sum::<usize>();
+                if commands > terms.commands_max || bytes > RUN_BYTES_MAX {
+                    break;
+                }
+                run.push((number, share.role));
+            }
+            next = chain.next_candidate();
+        }
+        run
+    }
+
+    /// Finds the first call whose own request does something that the log does not.
+    ///
+    /// A plain SET has a new timestamp, by which it beats a hint of an older value; so each key's
+    /// last SET stays plain. A GET tells the connection's next write what to replace.
+    fn first_to_stay_plain(&self, run: &Run) -> Option<usize> {
+        // The keys that later calls write, and whether one of those is a SET.
+        let (mut written, mut found) = (BTreeMap::new(), None);
+        for (index, &(number, role)) in run.iter().enumerate().rev() {
+            for key in self.peek(number).call.shared_keys() {
+                let stays_plain = match role {
+                    Role::Get => !written.contains_key(key),
+                    Role::Set => written.insert(key, true) != Some(true),
+                    Role::Write => {
+                        written.entry(key).or_default();
+                        false
+                    }
+                    Role::Read | Role::Script => false,
+                };
+                found = stays_plain.then_some(index).or(found);
+            }
+        }
+        found
+    }
+
+    /// Takes the reply to the run that begins with this call.
+    pub(super) fn end_run(&mut self, first: u64, reply: Reply) {
+        let run = self.runs.remove(&first).expect("a run is sent under its first call");
+        if let Reply::Fault(fault) = reply {
+            if fault.outcome() == Outcome::Refused || planted(ExtraBug::UnknownRunRepeated) {
+                self.dissolve(&run, &fault);
+                return self.make_runnable(first);
+            }
+            for (number, role) in run {
+                let is_write = !matches!(role, Role::Get | Role::Read);
+                self.entry(number).is_unknown = is_write;
+                let fault = if is_write { fault.clone() } else { behind_unknown_write() };
+                self.end_member(number, Reply::Fault(fault));
+            }
+            return;
+        }
+        sometimes!("pipelined commands shared a commit");
+        let Reply::Evaluated { result, written } = reply else {
+            unreachable!("a transaction is answered by its result or a fault");
+        };
+        let Value::Array(values) = result.value else { unreachable!("a run has several results") };
+        let mut values = values.into_iter();
+        for (number, _) in run {
+            let value = match self.peek(number).call.transaction().filter(|it| it.is_block) {
+                Some(block) => Value::Array(values.by_ref().take(block.statements.len()).collect()),
+                None => values.next().expect("each command has a result"),
+            };
+            let result = Box::new(Evaluated::of(value));
+            self.end_member(number, Reply::Evaluated { result, written: written.clone() });
+        }
+    }
+
+    fn end_member(&mut self, number: u64, reply: Reply) {
+        let (bytes, entry) = (reply_bytes(&reply), self.entry(number));
+        entry.call.on_shared_reply(reply);
+        entry.held_bytes += bytes;
+        self.held_bytes += bytes;
+        self.end(number);
+    }
+
+    /// Lets the calls of a refused run go on in shorter runs, if that may help, or else alone.
+    fn dissolve(&mut self, run: &Run, fault: &Fault) {
+        sometimes!("the commands of a refused run were sent again");
+        let is_aborted = matches!(
+            fault,
+            Fault::Rejected(Rejection::Aborted { .. })
+                | Fault::BatchTooLarge { .. }
+                | Fault::ValueTooLarge { .. }
+        );
+        let commands_max = run.len() / SHRINKING;
+        for &(number, role) in run {
+            self.scripts_share &= !is_aborted || role != Role::Script;
+            let entry = self.entry(number);
+            entry.is_in_run = false;
+            entry.share = entry.share.filter(|_| is_aborted).map(|it| Share { commands_max, ..it });
+        }
+    }
+
+    fn peek(&self, number: u64) -> &Entry {
+        let index = usize::try_from(number - self.first).ok();
+        index.and_then(|index| self.calls.get(index)).expect("a call with locks has not ended")
+    }
+}
