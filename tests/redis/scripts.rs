@@ -157,3 +157,13 @@ fn a_script_with_a_request_id_must_declare_a_key_and_then_runs_once() {
         assert_eq!(replies(&mut client, &call("1 k")), "OK | 1");
     }
 }
+
+#[test]
+fn a_script_sees_the_version_that_the_node_reports() {
+    let nodes = crate::cluster(1, 1);
+    let mut client = nodes[0].resp();
+    let version = crate::clients::info(&mut client, "redis_version");
+    let number = version.split('.').fold(0, |sum, part| 256 * sum + part.parse::<i64>().unwrap());
+    assert_eq!(client.say("EVAL return(redis.REDIS_VERSION) 0").bytes(), version.as_bytes());
+    assert_eq!(client.say("EVAL return(redis.REDIS_VERSION_NUM) 0").int(), number);
+}
