@@ -12,6 +12,8 @@ use crate::limits::FIELD_PATH_BYTES_MAX;
 /// Typographic quotation marks. Languages differ in which of them opens.
 const DOUBLE_QUOTES: [char; 5] = ['\u{201c}', '\u{201d}', '\u{201e}', '\u{ab}', '\u{bb}'];
 const SINGLE_QUOTES: [char; 5] = ['\'', '`', '\u{2018}', '\u{2019}', '\u{201a}'];
+/// What word processors make of a hyphen: the en dash and the minus sign.
+const DASHES: [char; 2] = ['\u{2013}', '\u{2212}'];
 
 /// A query in the syntax of the parser.
 #[derive(Debug, Default)]
@@ -71,7 +73,36 @@ pub(super) fn rewrite(text: &str, schema: &Schema, is_prose: bool) -> Rewritten 
         }
     }
     out.warnings.extend(pieces.windows(2).filter_map(|pair| stray_word(&pair[0], &pair[1])));
+    out.warnings.extend((0..pieces.len()).filter_map(|at| foreign_syntax(&pieces[at..])));
     out
+}
+
+/// A warning about the first of these pieces, if they look like an operator that does not exist.
+fn foreign_syntax(pieces: &[Piece<'_>]) -> Option<String> {
+    let is_name = |text: &str| text.starts_with(char::is_uppercase);
+    let is_boost = |(word, by): (&str, &str)| word.len() > 1 && by.parse::<f32>().is_ok();
+    let (piece, advice) = match pieces {
+        [not, condition, word, ..]
+            if [not.kind, condition.kind, word.kind]
+                == [Kind::Negation, Kind::Condition, Kind::Words]
+                && condition.text.split_once(':').is_some_and(|(_, value)| is_name(value))
+                && is_name(&word.text) =>
+        {
+            (word, "put a value with spaces in quotation marks")
+        }
+        [word, ..] if word.kind != Kind::Words || word.text.starts_with('"') => return None,
+        [word, bracket, ..] if word.text == "IN" && bracket.text == "(" => {
+            (word, "alternatives are written field:(a OR b)")
+        }
+        [word, ..] if word.text.split_once('\u{ff1a}').is_some_and(|it| it.0.is_ascii()) => {
+            (word, "a condition needs an ASCII colon")
+        }
+        [word, ..] if word.text.split_once('^').is_some_and(is_boost) => {
+            (word, "words cannot be boosted")
+        }
+        _ => return None,
+    };
+    Some(format!("`{}` was read as text to find; {advice}", piece.text))
 }
 
 impl Scanner<'_> {
@@ -94,6 +125,8 @@ impl Scanner<'_> {
             kept(Kind::Negation, word.len())
         } else if text.starts_with(['-', '!']) && !text[1..].starts_with(['-', '=']) {
             kept(Kind::Negation, 1)
+        } else if let Some(rest) = text.strip_prefix(DASHES) {
+            (Kind::Negation, String::from("-"), rest)
         } else if is_in_group {
             self.value("", text)
         } else {
@@ -129,11 +162,12 @@ impl Scanner<'_> {
                 || DOUBLE_QUOTES.contains(&it)
                 || SINGLE_QUOTES.contains(&it)
         };
-        let Some(value) = text.strip_prefix(['-', '!']).filter(|it| it.starts_with(begins_text))
+        let is_sign = |it| it == '-' || it == '!' || DASHES.contains(&it);
+        let Some(value) = text.strip_prefix(is_sign).filter(|it| it.starts_with(begins_text))
         else {
             return self.value(field, text);
         };
-        let sign = &text[..1];
+        let sign = &text[..text.len() - value.len()];
         self.out.warnings.push(format!(
             "`{field}{sign}` was read as `NOT {field}`; put a value that begins with {sign} in \
              quotation marks"
@@ -227,7 +261,7 @@ fn advice_on(value: &str) -> Option<&'static str> {
         Some("NOT goes before the name of the field")
     } else if value.starts_with(SINGLE_QUOTES) {
         Some("its quotation mark is not closed")
-    } else if value.contains([',', ';', '|']) {
+    } else if value.contains([',', ';', '|']) || value.contains('&') && value.contains(':') {
         Some("spaces separate conditions, and alternatives are written field:(a OR b)")
     } else if value.trim_end_matches('?').contains(['?', '%', '~', '^']) {
         Some("only a final * is a wildcard")
