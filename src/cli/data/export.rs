@@ -9,7 +9,7 @@ use clap::Args;
 use peerage_client::Call;
 use peerage_core::api::collection::KindExt;
 use peerage_core::api::{Level, collection};
-use peerage_core::hash::DEFAULT_BUCKET;
+use peerage_core::hash::{DEFAULT_BUCKET, Token};
 use peerage_core::limits;
 
 use super::json_lines::{PART_VALUE, Record, Values};
@@ -196,7 +196,8 @@ impl Export {
                 }
             }
             next = page.next;
-            progress.reach(count - before, next.unwrap_or(u64::MAX) >> TOKEN_SHIFT);
+            let reached = next.and_then(Token::at_cursor).unwrap_or(Token::MAX);
+            progress.reach(count - before, reached.0 >> TOKEN_SHIFT);
         }
         out.finish().map_err(Failure::output)?;
         if self.client.bucket.is_none() {

@@ -53,11 +53,19 @@ impl Ledger {
     /// The number of keys that cannot have expired at this time of the import.
     pub(super) fn count_alive(&self, bucket: &str, now: Duration) -> u64 {
         let expiries = self.0.get(bucket).into_iter().flat_map(BTreeMap::values);
-        let soon = (now + TTL_TOLERANCE).as_secs();
-        expiries.filter(|&&seconds| u64::from(seconds) > soon).count() as u64
+        expiries.filter(|&&seconds| outlasts(seconds, now)).count() as u64
+    }
+
+    pub(super) fn is_alive(&self, bucket: &str, key: &[u8], now: Duration) -> bool {
+        let expiry = self.0.get(bucket).and_then(|keys| keys.get(&fingerprint(key)));
+        expiry.is_some_and(|&seconds| outlasts(seconds, now))
     }
 
     pub(super) fn buckets(&self) -> impl Iterator<Item = &String> {
         self.0.keys()
     }
+}
+
+fn outlasts(expiry_seconds: u32, now: Duration) -> bool {
+    u64::from(expiry_seconds) > (now + TTL_TOLERANCE).as_secs()
 }

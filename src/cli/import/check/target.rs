@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use peerage_client::Call;
 use peerage_core::api::Level;
+use peerage_core::limits::PAGE_KEYS_MAX;
 
 use crate::cli::backup::retry;
 use crate::cli::client::{Client, ReadLevel};
@@ -46,7 +47,10 @@ impl Target {
                 self.client.pause(RECOUNT_PAUSE);
                 count = self.count(bucket)?;
             }
-            let missing = count.map_or(0, missing);
+            // In a cache, older keys can make up for the copied ones that it has evicted.
+            let kept =
+                if self.evicts(bucket) { Some(self.count_kept(bucket, sink)?) } else { count };
+            let missing = kept.map_or(0, missing);
             sink.say(&format!(
                 "{bucket}: {} in the source, {} read, {}",
                 counted(in_source, "key"),
@@ -64,6 +68,30 @@ impl Target {
             }
         }
         Ok(())
+    }
+
+    fn evicts(&mut self, bucket: &str) -> bool {
+        let all =
+            self.client.call(&Call::read("BUCKETS")).ok().and_then(|it| it.objects("buckets"));
+        all.iter()
+            .flatten()
+            .any(|it| it.text("name").as_deref() == Some(bucket) && it.claim("evict"))
+    }
+
+    /// The number of copied keys that the bucket still has, without those that may expire soon.
+    fn count_kept(&mut self, bucket: &str, sink: &Sink<'_, '_>) -> Result<u64, Failure> {
+        let (mut next, mut kept, now) = (Some(0), 0, sink.progress.elapsed());
+        while let Some(cursor) = next {
+            let scan = Call::scan(cursor, PAGE_KEYS_MAX as u64).text("bucket", bucket);
+            let answer =
+                retry::call_unless(&mut self.client, &self.level.apply(scan), "no_bucket")?;
+            let Some(answer) = answer else { break };
+            let page = answer.page().map_err(Failure::unreadable)?;
+            let keys = page.records.iter().map(|record| &record.key);
+            kept += keys.filter(|key| sink.ledger.is_alive(bucket, key, now)).count() as u64;
+            next = page.next;
+        }
+        Ok(kept)
     }
 
     /// `None` if the user lacks the permission.

@@ -1,7 +1,8 @@
 //! Reads a value in pieces, because the server has no room for it in one reply.
 //!
 //! Redis does not tell the size of an element beforehand. The number in a piece starts at one and
-//! doubles, within what the average and the largest element so far allow.
+//! doubles, within what the average and the largest element so far allow. While the unread rest
+//! exceeds the room, any element is taken to be a large one.
 
 mod stream;
 
@@ -19,6 +20,8 @@ use crate::cli::output::text::printable_cut;
 
 /// Most elements in a piece.
 const ELEMENTS_MAX: usize = 256;
+/// The size of the elements that a piece must have room for, however small the others are.
+const LARGE_ELEMENT_BYTES: usize = 1024 * 1024;
 /// The reads of one value, of which two in a row must be equal.
 const READS_MAX: usize = 5;
 const REMEDY: &str = "raise the server's maxmemory or its limits on client buffers";
@@ -44,6 +47,8 @@ pub(super) enum Halt {
 struct Pace {
     count: usize,
     element_bytes: usize,
+    /// At most so much of the value is left.
+    unread_bytes: usize,
 }
 
 impl From<io::Error> for Halt {
@@ -186,7 +191,8 @@ impl Pieces<'_> {
     /// The pace for the elements that this command counts, and their number.
     fn measure(&mut self, command: &str) -> Result<(Pace, usize), Halt> {
         let length = self.ask(command, &[])?.size()?;
-        Ok((Pace::new(self.bytes.checked_div(length).unwrap_or(0)), length))
+        let pace = Pace::new(self.bytes.checked_div(length).unwrap_or(0));
+        Ok((Pace { unread_bytes: self.bytes, ..pace }, length))
     }
 
     fn ask(&mut self, command: &str, arguments: &[&[u8]]) -> Result<Reply, Halt> {
@@ -207,7 +213,7 @@ impl Pieces<'_> {
 
 impl Pace {
     fn new(element_bytes: usize) -> Self {
-        Self { count: 0, element_bytes: element_bytes.max(1) }
+        Self { count: 0, element_bytes: element_bytes.max(1), unread_bytes: 0 }
     }
 
     /// The number of elements to ask for next, if both the server and the text have room.
@@ -220,6 +226,9 @@ impl Pace {
         }
         self.count =
             (2 * self.count).min(room.batch_bytes / self.element_bytes).clamp(1, ELEMENTS_MAX);
+        if room.is_limited && self.unread_bytes > room.single_bytes {
+            self.count = self.count.min(room.single_bytes / LARGE_ELEMENT_BYTES).max(1);
+        }
         Ok(self.count)
     }
 
@@ -235,6 +244,7 @@ impl Pace {
             return Err(Halt::LeftOut(too_long()));
         }
         let sizes = strings.chunks(width).map(|it| it.iter().map(Vec::len).sum());
+        self.unread_bytes = self.unread_bytes.saturating_sub(strings.iter().map(Vec::len).sum());
         self.element_bytes = sizes.fold(self.element_bytes, usize::max);
         Ok(strings)
     }
