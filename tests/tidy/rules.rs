@@ -251,7 +251,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ),
     ("serde_json", &["redis", "search", "wire", SHELLS]),
     ("sha2", &["hash", "causality", "cluster", "shard", "store", "wire", SHELLS]),
-    ("smallvec", &["turn", "causality", "api", "cluster", "shard", "store", "wire"]),
+    ("smallvec", &["turn", "causality", "api", "cluster", "redis", "shard", "store", "wire"]),
     ("socket2", &["server"]),
     ("tempfile", &[]),
     (

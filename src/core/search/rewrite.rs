@@ -80,7 +80,7 @@ pub(super) fn rewrite(text: &str, schema: &Schema, is_prose: bool) -> Rewritten 
 /// A warning about the first of these pieces, if they look like an operator that does not exist.
 fn foreign_syntax(pieces: &[Piece<'_>]) -> Option<String> {
     let is_name = |text: &str| text.starts_with(char::is_uppercase);
-    let is_boost = |(word, by): (&str, &str)| word.len() > 1 && by.parse::<f32>().is_ok();
+    let is_boost = |(word, by): (&str, &str)| word.len() > 1 && by.starts_with(char::is_numeric);
     let (piece, advice) = match pieces {
         [not, condition, word, ..]
             if [not.kind, condition.kind, word.kind]
