@@ -27,7 +27,7 @@ use super::resp::replies::{self, Reply};
 use super::world::{Env, Family, SimEvent, SimRng};
 use crate::account::{INVERTED_TIMESTAMPS, LOST_WRITE};
 use crate::clients::family::ClientFamily;
-use model::{BRIEF_TTL_MS, Command, Model};
+use model::{BRIEF_TTL_MS, Command, INCREMENT, Model};
 
 const IN_ORDER: &str = "N1 a pipeline is answered like a sequence of commands";
 const REFUSED_BEHIND_UNKNOWN: &str = "N2 nothing overtakes a write of unknown outcome";
@@ -38,8 +38,8 @@ pub(crate) const CONNECTIONS: usize = 2;
 const KEYS: usize = 3;
 /// Most commands of a pipeline.
 const COMMANDS_MAX: usize = 8;
-/// Commands before those, which choose the database and the level.
-const PREAMBLE: usize = 2;
+/// Commands before those, which choose the database and the level, and introduce the script.
+const PREAMBLE: usize = 3;
 /// Time between two polls of a client, in which a brief TTL runs out.
 const POLL_US: u64 = (BRIEF_TTL_MS + 10) * 1_000;
 
@@ -110,6 +110,9 @@ impl PipelineClient {
         let counts = has_log && level == "quorum" && self.random.random();
         let commands = if counts { self.draw_counts() } else { self.draw() };
         let mut text = format!("SELECT {}\r\nKV.CONSISTENCY LEVEL {level}\r\n", u8::from(counts));
+        // A node parses nothing behind a connection's first use of a script until that is answered,
+        // and N2 is promised only for what it has parsed.
+        text += &if counts { format!("{INCREMENT} log:first\r\n") } else { "PING\r\n".into() };
         for command in &commands {
             write!(text, "{}\r\n", command.line()).expect("writing to a String cannot fail");
         }
@@ -212,7 +215,7 @@ impl ClientFamily for PipelineClient {
         match self.sent.take() {
             None => self.send(io),
             Some(sent) if sent.replies.len() >= PREAMBLE + sent.commands.len() => {
-                self.check(io, &sent)
+                self.check(io, &sent);
             }
             Some(sent) if io.keeps_waiting(sent.connection, sent.at_us) => self.sent = Some(sent),
             Some(_) => self.hang_up(io),

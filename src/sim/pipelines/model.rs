@@ -11,6 +11,8 @@ use crate::resp::replies::Reply;
 const LONG_TTL_S: u64 = 1_000_000;
 /// The longest TTL of [`Command::SetBriefly`], in milliseconds.
 pub(super) const BRIEF_TTL_MS: u64 = 40;
+/// Calls a script that increments the key which follows.
+pub(super) const INCREMENT: &str = r#"EVAL "return redis.call('incr', KEYS[1])" 1"#;
 /// What stands for any positive reply to `TTL`.
 const SOME_TTL: &str = "some time";
 
@@ -103,7 +105,7 @@ impl Command {
         let (name, words) = match random.random_range(0..8_u8) {
             0 => return Self::Get(format!("{prefix}n")),
             1..4 => ('n', ("INCR", "")),
-            4 => ('n', (r#"EVAL "return redis.call('incr', KEYS[1])" 1"#, "")),
+            4 => ('n', (INCREMENT, "")),
             5 => ('h', ("HINCRBY", " f 1")),
             _ => ('l', ("RPUSH", " x")),
         };

@@ -427,21 +427,15 @@ impl Process {
         out: &mut Vec<Effect>,
     ) {
         let value_bytes_max = value_bytes_max.unwrap_or(self.setup.config.value_bytes_max);
-        let Some(running) = &mut self.running else { return };
-        let Some(view) = &running.view else { return };
+        let Some(running) = self.running.as_mut().filter(|it| it.view.is_some()) else { return };
         let conn = running.connections.entry(client).or_insert_with(|| ClientConnection {
             connection: Connection::new(value_bytes_max),
             buffer: BytesMut::new(),
             pipeline: Pipeline::new(running.next_call),
         });
         conn.buffer.extend_from_slice(bytes);
-        conn.connection.use_view(view);
-        while let Some(call) = conn.connection.decode(now.mono, &mut conn.buffer) {
-            conn.pipeline.push(call, 0, view);
-            running.next_call += 1;
-        }
-        running.ask(client, out);
-        running.flush(now, client, &self.setup, out);
+        running.decode(now, client);
+        running.serve(now, client, &self.setup, out);
     }
 
     /// Handles a client disconnect.
@@ -765,8 +759,32 @@ impl Running {
         let (client, call, slot) = unticket(ticket);
         let Some(conn) = self.connections.get_mut(&client) else { return };
         conn.pipeline.on_reply(RequestSlot { call, slot }, reply);
-        self.ask(client, out);
-        self.flush(now, client, setup, out);
+        self.serve(now, client, setup, out);
+    }
+
+    /// Decodes what a client has sent. Returns whether that has added a call.
+    fn decode(&mut self, now: Now, client: usize) -> bool {
+        let (Some(view), Some(conn)) = (&self.view, self.connections.get_mut(&client)) else {
+            return false;
+        };
+        let before = self.next_call;
+        conn.connection.use_view(view);
+        while let Some(call) = conn.connection.decode(now.mono, &mut conn.buffer) {
+            conn.pipeline.push(call, 0, view);
+            self.next_call += 1;
+        }
+        self.next_call > before
+    }
+
+    /// Submits and answers a client's calls. An answer may end a pause in the decoding.
+    fn serve(&mut self, now: Now, client: usize, setup: &Setup, out: &mut Vec<Effect>) {
+        loop {
+            self.ask(client, out);
+            self.flush(now, client, setup, out);
+            if !self.decode(now, client) {
+                return;
+            }
+        }
     }
 
     /// Answers the calls of a client that are ready, in order.

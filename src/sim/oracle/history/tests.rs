@@ -300,7 +300,7 @@ fn a_value_that_survives_its_delete_is_a_violation() {
     assert!(shown(29, true, 20, false).is_empty(), "the deletion was under way");
     assert!(shown(31, false, 20, false).is_empty(), "one member may not know yet");
     assert!(shown(31, true, 9, false).is_empty(), "the write was under way");
-    assert!(shown(31, true, 20, true).is_empty(), "somebody has lost something");
+    assert_eq!(shown(31, true, 20, true).len(), 1, "a loss of other keys is no excuse");
 }
 
 /// Write 3 is attempted twice. One attempt supersedes write 2, and a delete sees only the other.
