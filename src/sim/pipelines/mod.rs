@@ -112,7 +112,7 @@ impl PipelineClient {
         let mut text = format!("SELECT {}\r\nKV.CONSISTENCY LEVEL {level}\r\n", u8::from(counts));
         // A node parses nothing behind a connection's first use of a script until that is answered,
         // and N2 is promised only for what it has parsed.
-        text += &if counts { format!("{INCREMENT} log:first\r\n") } else { "PING\r\n".into() };
+        text.extend(if counts { [INCREMENT, " log:first\r\n"] } else { ["PING", "\r\n"] });
         for command in &commands {
             write!(text, "{}\r\n", command.line()).expect("writing to a String cannot fail");
         }
