@@ -14,7 +14,7 @@ fn repeated(lines: &str, times: usize) -> Vec<Command> {
 }
 
 fn fsyncs(node: &Node) -> u64 {
-    info(&mut node.resp(), "storage_syncs").parse().unwrap()
+    info(&mut node.resp(), "storage_syncs").parse().expect("it is a number")
 }
 
 #[test]

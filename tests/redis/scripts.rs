@@ -160,7 +160,7 @@ fn a_script_with_a_request_id_must_declare_a_key_and_then_runs_once() {
 
 #[test]
 fn a_script_sees_the_version_that_the_node_reports() {
-    let nodes = crate::cluster(1, 1);
+    let nodes = cluster(1, 1);
     let mut client = nodes[0].resp();
     let version = crate::clients::info(&mut client, "redis_version");
     let number = version.split('.').fold(0, |sum, part| 256 * sum + part.parse::<i64>().unwrap());
