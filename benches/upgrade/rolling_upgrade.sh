@@ -94,7 +94,7 @@ start n4 "${extra[0]}" "${extra[1]}" "${seed[@]}"
 eventually grep upgrade_needed "$work/old.log"
 kill_node n2
 reason="has format 4"
-[ "$old_level" != 3 ] || reason="that this version cannot read"
+[ "$old_level" != 3 ] || reason="cannot read the cluster metadata"
 refused "$reason" timeout 20 "$PEERAGE_OLD" serve --data-dir "$work/n2" --port 0
 restart_node 1
 "$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"
