@@ -18,6 +18,8 @@ use crate::world::{Host, Place, World};
 const HEALING_US: u64 = 30_000_000;
 /// Time limit for values to expire and be purged.
 const STEADY_US: u64 = 600_000_000;
+/// The longest wait for a value that one replica has purged early, in milliseconds.
+const EARLY_MS: u64 = 3_600_000;
 /// Polling interval for comparing the disks.
 const POLL_US: u64 = 1_000_000;
 
@@ -39,6 +41,7 @@ pub(crate) fn await_steady_values(
     world: &mut World,
     awaits_purges: bool,
 ) -> BTreeMap<Key, Vec<Bytes>> {
+    await_early_purges(world);
     let end_us = world.env.now_us + STEADY_US;
     loop {
         let now_ms = world.hosts[0].clock.unix_ms(world.env.now_us);
@@ -65,6 +68,26 @@ pub(crate) fn await_steady_values(
             return values;
         }
         world.run_until(world.env.now_us + POLL_US);
+    }
+}
+
+/// Waits until the values that a replica has purged by a fast clock have expired on the others.
+fn await_early_purges(world: &mut World) {
+    let World { env, hosts, truth, .. } = &*world;
+    let Some(layout) = hosts[0].layout() else { return };
+    let now_ms = hosts[0].clock.unix_ms(env.now_us);
+    let disks: Vec<_> = (0..hosts.len()).map(|place| truth.ledger.newest(place)).collect();
+    let purged = disks.iter().flat_map(BTreeMap::values).filter(|record| {
+        let replicas = layout.replica_set(record.partition).iter();
+        let mut places = replicas.filter_map(|node| hosts.places.get(node));
+        record.key.bucket == BucketId::default()
+            && places
+                .any(|&at| disks[at].get(&record.key).is_none_or(|it| it.object.entries.is_empty()))
+    });
+    let expiries = purged.flat_map(|record| &record.object.entries).map(|entry| entry.expiry_ms);
+    let early = now_ms..=truth.history.highest_unix_ms.min(now_ms + EARLY_MS);
+    if let Some(last_ms) = expiries.filter(|it| early.contains(it)).max() {
+        world.run_until(world.env.now_us + (last_ms - now_ms) * 1_000);
     }
 }
 

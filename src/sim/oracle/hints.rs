@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use peerage_core::causality::{Dot, VersionVector};
+use peerage_core::causality::Dot;
 use peerage_core::cluster::LayoutRingExt;
 use peerage_core::hash::Key;
 use peerage_core::shard::message::ReplicaItem;
@@ -13,11 +13,7 @@ use crate::world::{Hosts, Place};
 
 /// The latest contents of each hint, by node and hint key.
 #[derive(Debug, Default)]
-pub(crate) struct Hints(
-    BTreeMap<(Place, Key), ReplicaItem>,
-    /// For the keys that have no causal history: the events that the puts of each node cover.
-    BTreeMap<(Place, Key), VersionVector>,
-);
+pub(crate) struct Hints(BTreeMap<(Place, Key), ReplicaItem>);
 
 impl Hints {
     /// Drops the hints of a node whose disk is gone.
@@ -33,11 +29,6 @@ impl Hints {
         place: Place,
         record: &Record,
     ) {
-        if truth.ordered.is_ordered(&record.key) {
-            let known = self.1.entry((place, record.key.clone())).or_default();
-            known.join(&record.object.ctx);
-            record.dots.iter().chain(&record.removed).for_each(|&dot| known.raise_to(dot));
-        }
         if record.key.bucket != HINT_BUCKET {
             return;
         }
@@ -58,7 +49,10 @@ impl Hints {
         let kept: Vec<Dot> = events.filter(was_kept).collect();
         let lacks = |&(member, dot): &(Place, Dot)| {
             let descendants = truth.history.descendants(record.partition, &item.key, dot);
-            self.1.get(&(member, item.key.clone())).is_none_or(|known| !known.covers(dot))
+            // The keys of the log have no causal history that would name descendants.
+            let is_covered = truth.ordered.is_ordered(&item.key)
+                && truth.ledger.has_covered(member, &item.key, dot);
+            !is_covered
                 && !descendants.iter().any(|&dot| truth.is_on_disk(member, (record.partition, dot)))
         };
         let all = members.iter().flat_map(|&member| kept.iter().map(move |&dot| (member, dot)));

@@ -9,7 +9,7 @@
 //! documented there, excuses a value that was attempted twice; such keys are counted.
 
 use bytes::Bytes;
-use peerage_core::causality::{ActorExt, Dot, Entry, Object};
+use peerage_core::causality::{Dot, Entry, Object};
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::limits::RETRY_MARKERS_MAX;
 
@@ -71,38 +71,42 @@ impl History {
         let is_marked =
             |one: &&Dot| facts.entries.get(one).is_some_and(|it| facts.notes.deletes(it));
         let mut taken = retried.filter(is_named).flatten().filter(is_marked);
-        facts.deleted.contains(&dot)
-            || taken.any(knows)
-            || self.replaced_attempts(partition, facts).any(knows)
+        facts.deleted.contains(&dot) || taken.any(knows)
     }
 
-    /// The attempts of retried writes of which another attempt has expired, or was replaced by a
-    /// write that outranks them. They go with it, and so does what they had replaced.
-    fn replaced_attempts<'a>(
-        &'a self,
+    /// Whether an event went with a retried write. Such a write is gone as a whole if one of its
+    /// attempts has expired or is in the past of a `shown` value, and so is whatever any attempt
+    /// had replaced. Writes that have only replaced each other excuse nothing.
+    pub(super) fn went_with_retry(
+        &self,
         partition: PartitionId,
-        facts: &'a Facts,
-    ) -> impl Iterator<Item = &'a Dot> {
-        let retried = facts.by_value.values().filter(|tries| tries.len() > 1);
-        retried.flat_map(move |tries| {
-            let is_replaced = move |dot: &&Dot| {
-                let Some(own) = facts.entries.get(dot) else { return false };
-                let is_successor = |other: &Entry| {
-                    let past = self.events.get(&(partition, other.dot)).map(|it| &it.past);
-                    (other.hlc >= own.hlc
-                        || other.dot.actor.is_log()
-                        || other.payload == own.payload)
-                        && (other.rid != own.rid || other.dot.actor.is_log())
-                        && past.is_some_and(|past| {
-                            tries.iter().any(|it| it != *dot && past.contains(it))
-                        })
-                };
-                own.name().is_some_and(|name| facts.notes.get(name) != 0)
-                    && (tries.iter().any(|it| facts.deleted.contains(it))
-                        || facts.entries.values().any(is_successor))
-            };
-            tries.iter().filter(is_replaced)
-        })
+        facts: &Facts,
+        dot: Dot,
+        shown: &Dots,
+    ) -> bool {
+        let is_marked = |one: &Dot| {
+            facts.entries.get(one).and_then(Entry::name).is_some_and(|it| facts.notes.get(it) != 0)
+        };
+        let retried = facts.by_value.values().filter(|it| it.len() > 1 && it.iter().any(is_marked));
+        let mut retried: Vec<&Dots> = retried.collect();
+        let knows = |later: &Dots, dot: Dot| {
+            later
+                .iter()
+                .filter_map(|it| self.events.get(&(partition, *it)))
+                .any(|it| it.may_know(dot))
+        };
+        let mut gone = Dots::default();
+        while let Some(index) = retried.iter().position(|attempts| {
+            attempts.iter().any(|&it| {
+                knows(shown, it)
+                    || knows(&gone, it)
+                    || self.is_deleted(partition, facts, it)
+                    || self.is_forfeit(partition, facts, it)
+            })
+        }) {
+            gone.join(retried.swap_remove(index));
+        }
+        gone.contains(&dot) || knows(&gone, dot)
     }
 
     /// Whether a read had to see a value, and the value was not written again since.

@@ -548,6 +548,7 @@ impl History {
                 || events.iter().any(|event| event.knew_a_copy(*dot))
                 || self.is_deleted(partition, facts, *dot)
                 || self.is_forfeit(partition, facts, *dot)
+                || self.went_with_retry(partition, facts, *dot, &shown)
         };
         let must_be_seen = |write: &Write| {
             write.is_owed_to(read) || write.due_since_us.is_some_and(|at_us| at_us < read.began_us)
@@ -705,6 +706,7 @@ impl History {
         self.is_deleted(partition, facts, dot)
             || self.is_forfeit(partition, facts, dot)
             || live.iter().any(knows)
+            || self.went_with_retry(partition, facts, dot, live)
     }
 }
 

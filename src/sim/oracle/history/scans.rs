@@ -79,8 +79,11 @@ impl History {
     /// A write that the read must see and that no delete has seen.
     fn stays(&self, home: PartitionId, facts: &Facts, read: Read) -> Option<(WriteId, &Dots)> {
         let writes = facts.writes.iter().filter_map(|id| Some((*id, self.writes.get(id)?)));
-        let is_gone =
-            |dot: &Dot| self.is_deleted(home, facts, *dot) || self.is_forfeit(home, facts, *dot);
+        let is_gone = |dot: &Dot| {
+            self.is_deleted(home, facts, *dot)
+                || self.is_forfeit(home, facts, *dot)
+                || self.went_with_retry(home, facts, *dot, &Dots::default())
+        };
         let owed = writes.filter(|(_, write)| write.is_owed_to(read));
         let mut dots = owed.map(|(id, write)| (id, &write.dots));
         dots.find(|(_, dots)| !dots.is_empty() && !dots.iter().any(is_gone))

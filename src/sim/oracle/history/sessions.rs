@@ -68,6 +68,7 @@ impl History {
                 || shown.iter().filter_map(event).any(|event| event.knew_a_copy(*dot))
                 || self.is_deleted(partition, facts, *dot)
                 || self.is_forfeit(partition, facts, *dot)
+                || self.went_with_retry(partition, facts, *dot, &shown)
         };
         // A write that came after the session last saw the value removed told the session nothing.
         let is_disputed = |dot: &Dot| {

@@ -11,11 +11,12 @@ mod file_records;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use crate::world::{Place, SimDisk};
 use bytes::Bytes;
-use file_records::{Clocks, Kept, SegmentFile};
-use peerage_core::causality::{Actor, Dot, NodeId};
+use peerage_core::causality::{Actor, Dot, NodeId, VersionVector};
 use peerage_core::hash::{Key, PartitionId};
+
+use crate::world::{Place, SimDisk};
+use file_records::{Clocks, Kept, SegmentFile};
 #[cfg(test)]
 use peerage_core::shard::message::ReplicaItem;
 use peerage_core::shard::{ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, Record, hinted};
@@ -35,6 +36,8 @@ pub(crate) struct Ledger {
     replaced: BTreeMap<Place, BTreeSet<Event>>,
     /// Events that a disk has held as hints at any time.
     kept: BTreeMap<Place, Kept>,
+    /// The join of the stored contexts of each key.
+    covered: BTreeMap<(Place, Key), VersionVector>,
     /// Clocks that a disk has held; replicas adopt clocks from each other.
     clocks: BTreeMap<Place, Clocks>,
     /// Events that processes put and that their disks do not hold yet.
@@ -128,6 +131,11 @@ impl Ledger {
         known.is_some_and(|known| known.contains(&dot))
     }
 
+    /// Whether a node's disk has ever held a record of a key whose own context covers an event.
+    pub(crate) fn has_covered(&self, place: Place, key: &Key, dot: Dot) -> bool {
+        self.covered.get(&(place, key.clone())).is_some_and(|known| known.covers(dot))
+    }
+
     /// Marks a hint as held by a node's disk.
     #[cfg(test)]
     pub(crate) fn keep(&mut self, place: Place, name: &Key, item: &ReplicaItem) {
@@ -194,7 +202,20 @@ impl Ledger {
         let is_in_place = segment_file.segment.is_cold() && matches!(file, FileName::Segment(_));
         let next = if is_in_place { Some(u64::MAX) } else { next };
         let clocks = self.clocks.entry(place).or_default();
-        segment_file.read_on(stable, (clocks, self.kept.entry(place).or_default()), next)
+        let known = segment_file.records.len();
+        let events =
+            segment_file.read_on(stable, (clocks, self.kept.entry(place).or_default()), next);
+        for found in &segment_file.records[known..] {
+            if let InspectedKind::Key(record) = &found.contents
+                && !record.object.ctx.is_empty()
+            {
+                self.covered
+                    .entry((place, record.key.clone()))
+                    .or_default()
+                    .join(&record.object.ctx);
+            }
+        }
+        events
     }
 
     /// Records a file rename.
