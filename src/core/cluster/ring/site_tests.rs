@@ -236,6 +236,16 @@ fn a_lost_majority_is_noted_also_if_it_is_forced_out_node_by_node() {
 }
 
 #[test]
+fn promises_meet_every_majority_from_before_a_forced_removal() {
+    for (replicas, forced, promises) in [(5, 1, 3), (5, 2, 3), (3, 1, 2)] {
+        let mut layout = cluster(&mut Xoshiro256PlusPlus::seed_from_u64(0), &[5], replicas);
+        let lost = layout.replica_set(PartitionId(0))[..forced].iter().copied().collect();
+        layout.force_out(&lost, 0);
+        assert_eq!(layout.log_promises(PartitionId(0)), promises, "{forced} of {replicas}");
+    }
+}
+
+#[test]
 fn the_survivors_of_a_lost_site_all_promise_and_all_copy() {
     let mut layout = cluster(&mut Xoshiro256PlusPlus::seed_from_u64(0), &[3, 3], 3);
     let (id, before) = (PartitionId(0), tables_beside(&layout, "eu"));

@@ -159,7 +159,9 @@ impl Layout {
     /// also of the replica set before a forced removal that is not reconciled yet.
     pub(crate) fn log_promises(&self, partition: PartitionId) -> usize {
         let set = self.replica_set(partition);
-        let former = self.extension.ring.sites.former_replicas.map_or(0, |replicas| {
+        let ring = &self.extension.ring;
+        let former = ring.sites.former_replicas.or(ring.is_short.then_some(self.replicas));
+        let former = former.map_or(0, |replicas| {
             let living = set.iter().filter(|&&node| !self.is_given_up(node)).count();
             meets_every_majority(replicas.into()).min(living)
         });

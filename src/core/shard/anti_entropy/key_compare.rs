@@ -157,7 +157,9 @@ impl KeyCompareOp {
         let (Some(me), Some(layout)) = (cx.view.me(), cx.view.layout()) else { return };
         let only = if let Scope::Token(token, keys) = scope { Some((token, keys)) } else { None };
         let from = only.map_or(partition.tokens(layout.partitions).0, |(token, _)| token);
-        let is_heard = |node: &NodeId| *node == me || others.contains(node);
+        let is_heard = |node: &NodeId| {
+            *node == me || others.contains(node) || transfer::is_dead(cx.view, *node)
+        };
         let has_all_replicas = only.is_some() || cx.view.replicas(partition).iter().all(is_heard);
         let is_transfer = matches!(scope, Scope::Transfer);
         let is_lost = cx.partitions.owned(partition).is_some_and(Partition::is_rebuilding);

@@ -68,7 +68,18 @@ pub(in crate::shard) fn needs_log(
     })
 }
 
-/// Starts such a batch again as a logged one. If its leader was silent, it `may_be_applied`.
+/// Makes the only possible leader of a batch treat it as a part of a logged one, which its
+/// coordinator may turn it into. Replicas then remember it for as long as it can be replayed.
+pub(super) fn remember_as_logged(request: &mut Request, leaders: &KeyPlacement) {
+    if leaders.replica_set.len() == 1
+        && request.request_id.is_some_and(|id| !id.is_given())
+        && let Op::Batch { kind: kind @ BatchKind::Any, .. } = &mut request.op
+    {
+        *kind = BatchKind::Part;
+    }
+}
+
+/// Starts a batch that needs a log again. If its leader was silent, it `may_be_applied`.
 pub(in crate::shard) fn log_instead<T: Table>(
     cx: &mut Context<'_, T>,
     origin: Origin,

@@ -163,7 +163,7 @@ pub(super) fn begin_with_deletions<T: Table>(
 pub(super) fn on_forward<T: Table>(
     cx: &mut Context<'_, T>,
     origin: Origin,
-    request: Request,
+    mut request: Request,
 ) -> Result<(), Fault> {
     let (place, replica_sets) = common_replicas(cx.view, &request)?;
     if cx.view.me().is_none_or(|me| !place.replica_set.contains(&me)) {
@@ -171,6 +171,7 @@ pub(super) fn on_forward<T: Table>(
     }
     check_reachable(cx.view, &request, &replica_sets)?;
     check_disk(cx, &request, &replica_sets)?;
+    failover::remember_as_logged(&mut request, &place);
     lead_batch(cx, origin, request, None)
 }
 

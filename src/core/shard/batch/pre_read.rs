@@ -5,8 +5,10 @@
 //! any key, it reads those keys from a majority and merges the results into its own replicas. The
 //! reads are best effort, and each ends with one `ReplicateAck` to the batch. A leader that is
 //! unsure of its timestamps (`write/clock.rs`) reads every key, as does one in a convergent bucket.
+//! So does one that may be the second leader, and it learns from the read of an earlier attempt.
 
-use crate::api::{BatchKind, Consistency, Expiry, Fault, Item, Op, Request, RequestId};
+use crate::api::{Attempt, BatchKind, Consistency, Expiry, Fault, Item, Op, Request, RequestId};
+use crate::causality::Actor;
 use crate::hash::Key;
 use crate::limits::PRE_READ_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
@@ -22,8 +24,8 @@ const WINDOW: usize = 128;
 /// The pre-reads of one batch.
 #[derive(Debug)]
 pub(super) struct PreReads {
-    /// The keys whose read has not started.
-    left: Vec<Key>,
+    /// The keys whose read has not started, each with the name of its write if a node retries it.
+    left: Vec<(Key, Option<Actor>)>,
     in_flight: usize,
     /// When the batch goes ahead without the remaining reads.
     until: Mono,
@@ -40,19 +42,27 @@ impl PreReads {
     /// The reads that a batch needs; `None` = it needs none.
     pub(super) fn of<T: Table>(cx: &Context<'_, T>, request: &Request) -> Option<Self> {
         let Op::Batch { items, kind } = &request.op else { return None };
-        // A replayed batch supersedes nothing.
-        if matches!(kind, BatchKind::Finish(_)) || planted(Bug::OverwrittenReturns) {
+        if planted(Bug::OverwrittenReturns) {
             return None;
         }
-        let needs_read = |item: &&Item| {
+        let own_id = request.request_id.filter(|id| !id.is_given());
+        let may_be_applied = |key| {
+            own_id.is_some() && request.attempt == Attempt::Again && cx.view.orders_writes(key)
+                || super::failover::late_since(cx, own_id, key).is_some()
+        };
+        let must_supersede = |item: &Item| {
             item.expiry != Expiry::Never && !cx.view.keeps_losers(&item.key)
-                || super::failover::late_since(cx, request.request_id, &item.key).is_some()
                 || request.level != Consistency::One
                     && (cx.is_timestamp_uncertain(&item.key)
                         || cx.view.is_convergent(item.key.bucket))
         };
-        let left: Vec<Key> = items.iter().filter(needs_read).map(|item| item.key.clone()).collect();
-        let replica_set = cx.view.place(left.first()?).ok()?.replica_set;
+        // A replayed batch supersedes nothing.
+        let is_replay = matches!(kind, BatchKind::Finish(_));
+        let read =
+            items.iter().filter(|it| may_be_applied(&it.key) || !is_replay && must_supersede(it));
+        let name = |item: &Item| own_id.map(|id| Actor::of_attempts(id.mark(), &item.value));
+        let left: Vec<_> = read.map(|item| (item.key.clone(), name(item))).collect();
+        let replica_set = cx.view.place(&left.first()?.0).ok()?.replica_set;
 
         // A batch that cannot be acknowledged without a majority gains nothing by giving up early.
         let reply_timeout_ms =
@@ -85,13 +95,13 @@ impl PreReads {
         let left_ms = rest_ms(cx.now.mono, self.until);
         while left_ms > 0
             && self.in_flight < WINDOW
-            && let Some(key) = self.left.pop()
+            && let Some((key, name)) = self.left.pop()
         {
             let get = Request::new(Op::Get { key });
             let get =
                 self.majority.applied_to(Request { left_ms, request_id: self.request_id, ..get });
             // Without a reachable majority there is nothing to wait for.
-            let started = pre_read::read_for_batch(cx, Origin::Peer { node, call }, &get);
+            let started = pre_read::read_for_batch(cx, Origin::Peer { node, call }, &get, name);
             self.in_flight += usize::from(started.is_ok());
         }
         self.in_flight == 0

@@ -297,6 +297,16 @@ impl Partition {
         let held = match stored {
             Some(stored) if planted(Bug::ReceiveWithoutFill) => stored,
             Some(stored) if planted(Bug::ExpiryResurrected) && object.has_expiry() => stored,
+            // Such a tombstone may not cover what the deleted versions had replaced. It is good for
+            // those that the sender holds, whose context does.
+            Some(stored) if stored.entries.is_empty() && self.has_lost_context(key.token) => {
+                let ctx: VersionVector =
+                    object.dots().filter(|&it| stored.ctx.covers(it)).collect();
+                if !ctx.is_empty() {
+                    self.unconfirmed.insert(key.clone());
+                }
+                self.compared(key.token, Object { entries: Vec::new(), ctx })
+            }
             Some(stored) => self.filled(key.token, stored),
             None if planted(Bug::HealedByClock) => self.filled(key.token, Object::default()),
             None => Object::default(),
@@ -372,6 +382,15 @@ impl Partition {
         let cause = Cause::Write;
         let dots = dots.into();
         Some(Record { key, partition: self.id, object, dots, removed, stamp, cause })
+    }
+
+    /// Gives a key a new event if this replica has removed a version that `theirs` still holds.
+    /// After a loss of data, the event of that removal may be in no clock.
+    pub(super) fn reissue_removal(&self, stored: &Object, theirs: &mut ReplicaItem) {
+        let held = self.filled(theirs.key.token, stored.clone());
+        if self.why_not_minting().is_none() && theirs.object.dots().any(|it| held.supersedes(it)) {
+            theirs.dots.extend(self.actor.map(|actor| Dot { actor, seq: self.minted + 1 }));
+        }
     }
 
     /// The key's record without the values that had expired at `unix_ms` and without the context

@@ -239,12 +239,19 @@ impl ReadOp {
         }
         cx.latency.record_read(from, asked.sent, now);
         if answer == ReadAnswer::Refused(Nack::Done)
-            && let Some(pending_write) = self.pending_write.take()
+            && let Some(pending_write) = &mut self.pending_write
         {
-            pending_write.on_done(cx, self.routing(), self.deadline);
+            if pending_write.note_applied(from) {
+                self.ask_again(cx, request_index, u32::MAX);
+                return self.advance(cx).map(Box::new);
+            }
+            self.pending_write.take()?.on_done(cx, self.routing(), self.deadline);
             return None;
         }
         asked.answer = answer.into();
+        if let (Some(write), Answer::Object(object)) = (&self.pending_write, &mut asked.answer) {
+            write.mark(from, object);
+        }
         self.record_session_clocks(request_index, witness);
         self.advance(cx).map(Box::new)
     }
@@ -407,9 +414,9 @@ impl ReadOp {
             self.durable_on = durable_on(cx.view, self.consistency, &self.place.replica_set);
         }
         let first = self.asked.iter().position(|asked| matches!(asked.answer, Answer::Object(_)));
-        let removes = self.pending_write.as_ref().is_some_and(PendingWrite::removes);
+        let needs_contexts = self.pending_write.as_ref().is_some_and(PendingWrite::needs_contexts);
         if let Some(first) = first
-            && !removes
+            && !needs_contexts
             && self.agrees(first)
             && self.knows_enough()
         {

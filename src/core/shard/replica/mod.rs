@@ -69,7 +69,14 @@ pub(super) fn on_replicate<T: Table>(cx: &mut Context<'_, T>, from: NodeId, mess
         cx.counters.clock_skews += 1;
     }
     let mut records = Records::with_capacity(items.len());
-    for (item, stored) in items.into_iter().zip(stored) {
+    for (mut item, stored) in items.into_iter().zip(stored) {
+        if repair
+            && cause == Cause::Comparison
+            && let Some((owned, stored)) = cx.partitions.owned(partition).zip(stored.as_ref())
+            && owned.comparison.is_none()
+        {
+            owned.reissue_removal(stored, &mut item);
+        }
         let record = absorb(cx, partition, stored, item);
         records.extend(record.map(|record| Box::new(Record { cause, ..record })));
     }

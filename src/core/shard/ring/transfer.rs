@@ -271,9 +271,12 @@ pub(in crate::shard) fn living_holders(
     view: &ShardView,
     id: PartitionId,
 ) -> impl Iterator<Item = NodeId> {
-    let is_dead =
-        |node| !view.reaches(node) && view.layout().is_some_and(|it| it.is_given_up(node));
-    view.holders(id).into_iter().filter(move |&node| !view.is_me(node) && !is_dead(node))
+    view.holders(id).into_iter().filter(move |&node| !view.is_me(node) && !is_dead(view, node))
+}
+
+/// Whether a node was given up, and cannot be reached.
+pub(in crate::shard) fn is_dead(view: &ShardView, node: NodeId) -> bool {
+    !view.reaches(node) && view.layout().is_some_and(|it| it.is_given_up(node))
 }
 
 /// Whether the sources meet every majority of a site, which alone may hold a write at `local`. A

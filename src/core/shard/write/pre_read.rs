@@ -25,7 +25,7 @@ use crate::api::{
     Attempt, Cause, Consistency, ConvergentWrite, Expiry, Fault, Op, Request, RequestId,
     WriteContext,
 };
-use crate::causality::{Object, merge};
+use crate::causality::{Actor, NodeId, Object, merge};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::PRE_READ_TIMEOUT_MS;
 use crate::marks::sometimes;
@@ -59,6 +59,10 @@ pub(in crate::shard) struct PendingWrite {
     spare_ms: u32,
     /// Whether its bucket is convergent.
     is_convergent: bool,
+    /// For an item of a batch that only nodes retry: the name that its attempts share.
+    name: Option<Actor>,
+    /// The replicas that have applied an attempt of that item.
+    applied_by: Vec<NodeId>,
 }
 
 /// A write that has queried other replicas and is waiting for its local record.
@@ -182,9 +186,10 @@ pub(in crate::shard) fn read_for_batch<T: Table>(
     cx: &mut Context<'_, T>,
     origin: Origin,
     get: &Request,
+    name: Option<Actor>,
 ) -> Result<(), Fault> {
     let place = cx.view.place(get.op.key().expect("the request has a key"))?;
-    let pending_write = PendingWrite::new(cx.view, get);
+    let pending_write = PendingWrite { name, ..PendingWrite::new(cx.view, get) };
     read::begin_at(cx, origin, &place, get, Some(pending_write))
 }
 
@@ -274,7 +279,13 @@ pub(super) fn merge_pre_read<T: Table>(
 impl PendingWrite {
     fn new(view: &ShardView, request: &Request) -> Self {
         let is_convergent = request.op.bucket().is_some_and(|it| view.is_convergent(it));
-        Self { request: Box::new(request.clone()), spare_ms: 0, is_convergent }
+        Self {
+            request: Box::new(request.clone()),
+            spare_ms: 0,
+            is_convergent,
+            name: None,
+            applied_by: Vec::new(),
+        }
     }
 
     /// The token of the write's key.
@@ -284,14 +295,29 @@ impl PendingWrite {
 
     /// The write's request id, which other replicas may already know.
     pub(in crate::shard) fn id(&self) -> Option<RequestId> {
-        self.request.request_id
+        self.request.request_id.filter(|_| self.applied_by.is_empty())
     }
 
-    /// Whether the write removes what it does not outrank, and so needs every replica's context
-    /// even if their siblings agree.
-    pub(in crate::shard) fn removes(&self) -> bool {
+    /// Notes that a replica has applied an attempt. Returns whether its object is still wanted: a
+    /// batch cannot move to that replica, which may not hold its other keys.
+    pub(in crate::shard) fn note_applied(&mut self, node: NodeId) -> bool {
+        self.applied_by.extend(self.name.map(|_| node));
+        self.name.is_some()
+    }
+
+    /// Adds a retry marker to the object of such a replica, so that the leader writes nothing new.
+    pub(in crate::shard) fn mark(&self, from: NodeId, object: &mut Object) {
+        if let Some(name) = self.name.filter(|_| self.applied_by.contains(&from)) {
+            object.ctx.add_retry_marker(name);
+        }
+    }
+
+    /// Whether the write needs every replica's context even if their siblings agree: it removes
+    /// what it does not outrank, or one of them has its retry marker.
+    pub(in crate::shard) fn needs_contexts(&self) -> bool {
         let edit = ConvergentWrite::of(&self.request.op).map(|write| &write.edit);
         matches!(self.request.op, Op::Delete { .. })
+            || !self.applied_by.is_empty()
             || self.is_convergent
                 && edit.is_none_or(|it| matches!(it, Edit::Remove { .. } | Edit::Replace { .. }))
     }
