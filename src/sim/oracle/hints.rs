@@ -51,7 +51,8 @@ impl Hints {
             let descendants = truth.history.descendants(record.partition, &item.key, dot);
             // The keys of the log have no causal history that would name descendants.
             let is_covered = truth.ordered.is_ordered(&item.key)
-                && truth.ledger.has_covered(member, &item.key, dot);
+                && (truth.is_on_disk(member, (record.partition, dot))
+                    || truth.ledger.has_covered(member, &item.key, dot));
             !is_covered
                 && !descendants.iter().any(|&dot| truth.is_on_disk(member, (record.partition, dot)))
         };
