@@ -281,6 +281,16 @@ bugs! {
     ScriptKeyNotRead = "script-key-not-read",
     /// The pipelined commands of a run whose outcome is unknown are sent again. N1.
     UnknownRunRepeated = "unknown-run-repeated",
+    /// A leader votes for its entry before another replica has checked what it read. K1.
+    LeaderVotesFirst = "leader-votes-first",
+    /// A replica votes for an entry without checking what its leader read. K1.
+    FollowerSkipsCheck = "follower-skips-check",
+    /// The entry that replaces a withdrawn one does not outrank it. L2.
+    SecondAttemptSameBallot = "second-attempt-same-ballot",
+    /// A replica answers a quorum read without settling its vote. K1.
+    ReadIgnoresVote = "read-ignores-vote",
+    /// A leader replies on the vote of one other replica, before its own is durable. K1.
+    ReplyBeforeLeaderVotes = "reply-before-leader-votes",
     /// A value from the log reappears when the plain write that hid it expires. K1.
     LogLoserOutlivesExpiry = "log-loser-outlives-expiry",
     /// A slot whose leader failed waits for the next write of its partition. K1.

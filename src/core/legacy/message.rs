@@ -185,6 +185,7 @@ pub enum RingMessage {
         tokens: Vec<Token>,
     },
     Changes(Box<ChangesMessage>),
+    Settled(#[serde(deserialize_with = "never_nested")] Box<Message>),
 }
 
 impl Message {
@@ -212,6 +213,20 @@ impl Message {
             return self;
         }
         Self::Ring(RingMessage::Fenced { epoch, message: Box::new(self) })
+    }
+
+    /// The message, in the envelope of a quorum read if it `is_settled`.
+    pub(crate) fn settled_if(self, is_settled: bool) -> Self {
+        if is_settled { Self::Ring(RingMessage::Settled(Box::new(self))) } else { self }
+    }
+
+    /// Whether it has that envelope, and the message without it.
+    pub(crate) fn unsettled(&self) -> (bool, &Self) {
+        if let Self::Ring(RingMessage::Settled(message)) = self {
+            (true, message)
+        } else {
+            (false, self)
+        }
     }
 
     /// The sender's ring epoch, and the message without its envelope.
@@ -280,6 +295,7 @@ impl From<Own> for Message {
             Own::AskDigests { call, partition, cursor } => {
                 Self::Ring(RingMessage::AskDigests { call, partition, cursor })
             }
+            Own::Settled(message) => Self::Ring(RingMessage::Settled(Box::new((*message).into()))),
             Own::Relay(relay) => Self::Ring(RingMessage::Relay(relay)),
             Own::Used { partition, tokens } => Self::Ring(RingMessage::Used { partition, tokens }),
             Own::Changes(message) => Self::Ring(RingMessage::Changes(message)),
@@ -316,6 +332,7 @@ impl From<RingMessage> for Own {
             RingMessage::AskDigests { call, partition, cursor } => {
                 Self::AskDigests { call, partition, cursor }
             }
+            RingMessage::Settled(message) => Self::Settled(Box::new((*message).into())),
             RingMessage::Relay(relay) => Self::Relay(relay),
             RingMessage::Used { partition, tokens } => Self::Used { partition, tokens },
             RingMessage::Changes(message) => Self::Changes(message),
@@ -325,5 +342,5 @@ impl From<RingMessage> for Own {
 
 /// Envelopes within a payload could nest without a bound.
 fn never_nested<'de, D: Deserializer<'de>>(_: D) -> Result<Box<Message>, D::Error> {
-    Err(D::Error::custom("a ring epoch belongs in the header of a frame"))
+    Err(D::Error::custom("an envelope belongs in the header of a frame"))
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 pub use super::relay::{Payload, Relay};
 pub use super::ring::{Requests, RequestsPage, RingMessage};
 use super::table::Stamp;
+use super::view::ShardView;
 use super::{ChangesMessage, Envelope, SearchMessage, ShardId};
 use crate::api::{
     Attempt, BatchKind, Cause, Fault, Holding, Item, Reply, Request, RequestId, Scan,
@@ -295,6 +296,9 @@ pub enum Message {
     Ring(RingMessage),
     /// A request to a search index, or its response. Sent only at feature level 2.
     Search(Box<SearchMessage>),
+    /// A read, page or count for a quorum. The replica first settles the vote that may stand in for
+    /// an acknowledged write (`consensus/log/doubt.rs`). Sent from feature level 4 on.
+    Settled(Box<Self>),
     /// Any other message, with the ring epoch of the shard that sent it.
     Fenced {
         /// The ring epoch; never 0.
@@ -446,10 +450,20 @@ impl Message {
         Self::Fenced { epoch, message: Box::new(self) }
     }
 
-    /// The sender's ring epoch, and the message without its envelope.
+    /// The sender's ring epoch, and the message without its envelopes.
     #[inline]
     pub fn unfenced(&self) -> (u32, &Self) {
-        if let Self::Fenced { epoch, message } = self { (*epoch, message) } else { (0, self) }
+        let (epoch, inner) = if let Self::Fenced { epoch, message } = self {
+            (*epoch, &**message)
+        } else {
+            (0, self)
+        };
+        (epoch, if let Self::Settled(message) = inner { message } else { inner })
+    }
+
+    /// The request as a [`Message::Settled`], if that `is_needed` and every node understands it.
+    pub(super) fn settled_if(self, is_needed: bool, view: &ShardView) -> Self {
+        if is_needed && view.has_level_4() { Self::Settled(Box::new(self)) } else { self }
     }
 
     /// Asks a replica to merge items that may not replace a corrupt record.
@@ -479,6 +493,7 @@ impl Message {
     pub fn left_ms(&self) -> Option<u32> {
         match self {
             Self::Forward { request, .. } => Some(request.left_ms),
+            Self::Settled(message) => message.left_ms(),
             Self::Replicate { left_ms, .. }
             | Self::ReplicateBatch { left_ms, .. }
             | Self::Read { left_ms, .. }
@@ -494,6 +509,7 @@ impl Message {
     pub fn set_left_ms(&mut self, left: u32) {
         match self {
             Self::Forward { request, .. } => request.left_ms = left,
+            Self::Settled(message) => message.set_left_ms(left),
             Self::Replicate { left_ms, .. }
             | Self::ReplicateBatch { left_ms, .. }
             | Self::Read { left_ms, .. }
@@ -537,7 +553,7 @@ impl Message {
             | Self::Applied { call, .. } => Route::Shard(call.shard()),
             Self::Search(message) => message.route(),
             Self::Ring(message) => message.route(),
-            Self::Fenced { message, .. } => message.route(),
+            Self::Fenced { message, .. } | Self::Settled(message) => message.route(),
             Self::Changes(message) => message.route(),
             Self::Relay(relay) => Route::Partition(relay.partition),
         }

@@ -590,6 +590,11 @@ impl Shard {
         self.shared.partitions.ready(id).map(Partition::clock)
     }
 
+    /// Whether a quorum read of a key would wait for the log, for the simulator's oracles.
+    pub fn is_in_doubt(&self, id: PartitionId, token: Token) -> bool {
+        self.shared.partitions.owned(id).is_some_and(|it| it.doubt.concerns(it, Some(token)))
+    }
+
     /// How far the other replicas are behind this shard.
     pub fn divergence(&self) -> Divergence {
         self.features.anti_entropy.divergence

@@ -26,6 +26,9 @@ pub trait Table {
     /// Stores the records atomically, even across a crash. They are readable at once.
     fn put(&mut self, batch: Batch) -> Seq;
 
+    /// Makes the put that was just made wait for an fsync at every durability level.
+    fn require_sync(&mut self) {}
+
     /// Persists a partition's whole clock, including events that none of its records carry.
     fn adopt(&mut self, partition: PartitionId, clock: &PartitionClock) -> Seq;
 

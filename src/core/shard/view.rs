@@ -191,6 +191,10 @@ impl ShardView {
         self.layout().is_some_and(|layout| layout.is_linearizable(bucket))
     }
 
+    pub(super) fn has_level_4(&self) -> bool {
+        self.layout().is_some_and(Layout::has_level_4)
+    }
+
     pub(super) fn has_primary(&self) -> bool {
         self.layout().is_some_and(|layout| layout.mode() == Mode::PrimarySecondary)
     }

@@ -71,6 +71,7 @@ impl PendingCalls {
             | Message::Consensus(_)
             | Message::Ring(_)
             | Message::Fenced { .. }
+            | Message::Settled(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }
             | Message::Used { .. }
@@ -165,6 +166,7 @@ impl PendingCalls {
             | Message::Applied { .. }
             | Message::Consensus(_)
             | Message::Ring(_)
+            | Message::Settled(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }
             | Message::Used { .. }

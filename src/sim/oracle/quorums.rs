@@ -9,7 +9,7 @@
 //!
 //! Invariant R1 is here too: in the end no node stores keys that it does not own.
 
-use peerage_core::causality::{Dot, NodeId};
+use peerage_core::causality::{ActorExt, Dot, NodeId};
 use peerage_core::cluster::{Layout, LayoutRingExt};
 use peerage_core::hash::{Key, PartitionId};
 
@@ -75,6 +75,13 @@ fn stale_read(truth: &GroundTruth, hosts: &Hosts, id: WriteId) -> Option<(Key, S
         let descendants = attempts.flat_map(|dot| truth.history.descendants(partition, key, dot));
         let descendants: Vec<Dot> = descendants.collect();
         let stale = readable_without(truth, hosts, read, &descendants);
+        // A read of all replicas waits for a vote that stands in for a write of the log.
+        let may_be_voted =
+            replicas == layout.replica_set(partition) && dots.iter().any(|dot| dot.actor.is_log());
+        let is_in_doubt = |place: Place| {
+            hosts[place].process.as_ref().is_some_and(|it| it.is_in_doubt(partition, key.token))
+        };
+        let stale = stale.filter(|&place| !(may_be_voted && is_in_doubt(place)));
         let names: Vec<String> = stale.map(|place| format!("n{}", place + 1)).collect();
         (names.len() >= majority).then(|| {
             let (epoch, names) = (layout.ring_epoch(), names.join(", "));

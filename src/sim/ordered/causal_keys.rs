@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use peerage_core::causality::{ActorExt, Dot};
 use peerage_core::hash::{Key, PartitionId};
+use peerage_core::shard::message::ReplicaItem;
 use peerage_core::shard::{AcceptedEntry, Record};
 
 use super::{Ordered, Values};
@@ -51,8 +52,12 @@ impl Ordered {
             return;
         }
         for &stored in record.dots.iter().filter(|dot| dot.actor.is_log()) {
-            let Some(slot) = self.proposals.remove(&(partition, stored)) else { continue };
-            let Some(item) = slot.items.iter().find(|item| item.key == *key) else { continue };
+            let slot = self.proposals.remove(&(partition, stored));
+            let item = match slot.iter().flat_map(|it| &it.items).find(|item| item.key == *key) {
+                Some(item) => item,
+                None if history.events_of(key).contains(&stored) => continue,
+                None => &without_vote(record),
+            };
             // Only the last value of the slot is known. Earlier ones differ in their expiry.
             let entry = item.object.entries.iter().find(|entry| item.dots.contains(&entry.dot));
             for &dot in &item.dots {
@@ -71,7 +76,11 @@ impl Ordered {
                     expiry_ms: entry.map_or(0, |entry| entry.expiry_ms),
                     replaced: &replaced,
                     at_the_cap: false,
-                    request: slot.requests.iter().find(|it| it.0 == dot).map(|it| it.1),
+                    request: slot
+                        .iter()
+                        .flat_map(|it| &it.requests)
+                        .find(|it| it.0 == dot)
+                        .map(|it| it.1),
                     write: entry
                         .and_then(|it| values.get(&(key.clone(), it.payload.clone())).copied()),
                 });
@@ -80,6 +89,13 @@ impl Ordered {
             history.put(key, &item.object);
         }
     }
+}
+
+/// The write of a lone replica, which stores no vote.
+fn without_vote(record: &Record) -> ReplicaItem {
+    let mut object = record.object.clone();
+    record.removed.iter().chain(&record.dots).for_each(|&dot| object.ctx.raise_to(dot));
+    ReplicaItem { key: record.key.clone(), object, dots: record.dots.to_vec(), stamp: None }
 }
 
 /// Whether the causal oracle follows a key. A pipeline's first write may use the log.

@@ -307,6 +307,7 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
         | Message::Consensus(_)
         | Message::Ring(_)
         | Message::Fenced { .. }
+        | Message::Settled(_)
         | Message::Relay(_)
         | Message::AskDigests { .. }
         | Message::Used { .. }
@@ -358,6 +359,7 @@ fn name_of(message: &Message) -> (&'static str, Option<CallId>, bool) {
         Message::Release { .. } => ("release", None, false),
         Message::Ring(_)
         | Message::Fenced { .. }
+        | Message::Settled(_)
         | Message::Relay(_)
         | Message::AskDigests { .. }
         | Message::Used { .. }

@@ -13,7 +13,7 @@ use peerage_core::cluster::message::{Ballot, CODE_STARTING, Extent};
 use peerage_core::cluster::ring::Command;
 use peerage_core::cluster::{self, Cluster, ClusterExt, Hello, Recall, Settings, View};
 use peerage_core::config::Config;
-use peerage_core::hash::PartitionId;
+use peerage_core::hash::{PartitionId, Token};
 use peerage_core::limits::{CHANGE_TIMEOUT_MS, TURN_INPUTS_MAX};
 use peerage_core::redis::pubsub::{Change, Subscriber};
 use peerage_core::shard::message::Route;
@@ -384,6 +384,12 @@ impl Process {
     pub(crate) fn oldest_ring_epoch(&self) -> u32 {
         let lanes = self.running.iter().flat_map(|running| &running.lanes);
         lanes.map(|lane| lane.worker.shard().ring_epoch()).min().unwrap_or(0)
+    }
+
+    /// Whether a quorum read of a key would wait for the fate of a vote.
+    pub(crate) fn is_in_doubt(&self, id: PartitionId, token: Token) -> bool {
+        let mut lanes = self.running.iter().flat_map(|running| &running.lanes);
+        lanes.any(|lane| lane.worker.shard().is_in_doubt(id, token))
     }
 
     /// The ring epoch and the clock of a replica that would answer a read.

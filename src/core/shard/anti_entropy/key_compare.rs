@@ -458,7 +458,7 @@ impl KeyCompareOp {
                 of,
                 left_ms: TIMEOUT_MS,
             };
-            cx.send(Seq(0), node, message);
+            cx.send(Seq(0), node, message.settled_if(self.only.is_some(), cx.view));
         }
         self
     }
@@ -574,7 +574,7 @@ impl KeyCompareOp {
         for (replica, &node) in self.replicas.iter().enumerate().skip(1) {
             let call = cx.operations.call(self.id, self.group * REQUESTS_PER_GROUP + replica);
             let message = Message::read_object(call, self.partition, key.clone(), TIMEOUT_MS);
-            cx.send(Seq(0), node, message);
+            cx.send(Seq(0), node, message.settled_if(self.only.is_some(), cx.view));
         }
         let asked = (1..self.replicas.len()).collect();
         self.merging.insert(self.group, Merging { key, merged: Object::default(), asked });

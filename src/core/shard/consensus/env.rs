@@ -116,6 +116,15 @@ impl<T: Table> Env<'_, '_, T> {
     /// Merges a decided entry into the store, as one put unless records must come from disk first.
     /// Returns whether that is finished. A key with a corrupt record is left to anti-entropy.
     pub(super) fn apply(&mut self, entry: &LogEntry) -> bool {
+        let (records, is_finished) = self.merge(entry);
+        if !records.is_empty() {
+            self.cx.partitions.store(self.cx.table, records, None);
+        }
+        is_finished
+    }
+
+    /// The same, but leaves it to the caller to put the records in this step.
+    pub(super) fn merge(&mut self, entry: &LogEntry) -> (Records, bool) {
         let (mut records, mut waiting) = (Records::new(), 0);
         for item in &entry.items {
             if item.dots.iter().all(|&dot| self.owned().clock().contains(dot)) {
@@ -137,11 +146,8 @@ impl<T: Table> Env<'_, '_, T> {
                 break;
             }
         }
-        if !records.is_empty() {
-            self.cx.partitions.store(self.cx.table, records, None);
-        }
         self.is_stalled |= waiting > 0;
-        waiting == 0
+        (records, waiting == 0)
     }
 
     /// The stored object that an item is merged with; `None` if the item replaces a corrupt one.

@@ -13,7 +13,7 @@ use crate::shard::message::ReplicaItem;
 /// An entry that a replica has accepted.
 #[derive(Clone, Debug)]
 pub struct AcceptedEntry {
-    ballot: Ballot,
+    rank: (Ballot, u64),
     /// The last dot of the earlier entries.
     pub before: Dot,
     pub items: Vec<ReplicaItem>,
@@ -30,11 +30,16 @@ impl AcceptedEntry {
             acceptor.vote().cloned().filter(|(_, entry)| !entry.items.is_empty())?;
         let entry = Arc::unwrap_or_clone(entry);
         let requests = entry.items.iter().flat_map(results::requests_in).collect();
-        Some(Self { ballot, before: entry.head.before, items: entry.items, requests })
+        Some(Self {
+            rank: (ballot, entry.head.id.index),
+            before: entry.head.before,
+            items: entry.items,
+            requests,
+        })
     }
 
-    /// Of two entries with the same dots, only the one with the higher ballot can be decided.
+    /// Of two entries with the same dots, only the one with the higher rank can be decided.
     pub fn outbids(&self, other: &Self) -> bool {
-        self.ballot > other.ballot
+        self.rank > other.rank
     }
 }

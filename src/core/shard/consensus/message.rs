@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::basis::Basis;
 use super::commands::Sweep;
 use super::copies::Copies;
 use crate::api::transaction::Arrival;
 use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
 use crate::causality::{Dot, NodeId, Object, PartitionClock};
-use crate::hash::{Key, PartitionId, Token};
+use crate::hash::{Fingerprint, Key, PartitionId, Token};
+use crate::redis::Arguments;
 use crate::shard::message::{CallId, ReplicaItem, Route};
 
 /// A Paxos ballot. Ballots are ordered field by field.
@@ -30,7 +32,7 @@ pub(super) struct Ballot {
 pub(super) struct EntryId {
     /// The ballot in which it was first proposed.
     pub(super) ballot: Ballot,
-    /// Its position in the log.
+    /// Its position in the log. The position of a withdrawn entry is skipped.
     pub(super) index: u64,
 }
 
@@ -115,6 +117,15 @@ pub(super) enum Body {
     AskRingEpoch,
     /// The answer to an `AskRingEpoch`.
     RingEpoch(u32),
+    /// An `Append` of a round that was evaluated without a majority read. Its entry is accepted
+    /// only if the receiver agrees with what was read. From here on, feature level 4 is needed.
+    Offer(Append, Arc<Basis>),
+    /// Whether the receiver of an `Offer` agrees. A vote says so too, and is sent instead.
+    Verdict { ballot: Ballot, serial: u64, agrees: bool },
+    /// An entry is decided. There is no answer.
+    Decided(EntryId),
+    /// A leader's message to itself, which arrives when a put is durable.
+    Wake,
 }
 
 /// A request as the leader sees it.
@@ -163,6 +174,9 @@ pub(in crate::shard) struct Registration {
     pub(in crate::shard) is_reader: bool,
     /// Whether it is served in the order of `since` when several clients are woken.
     pub(in crate::shard) is_ordered: bool,
+    /// A hash of the name of its consumer group. The leader takes that from the command.
+    #[serde(skip)]
+    pub(in crate::shard) group: Option<u64>,
 }
 
 /// What became of one attempt at a request.
@@ -268,6 +282,10 @@ pub impl Envelope {
             Body::HandOff { .. } => "log handoff",
             Body::AskRingEpoch => "log epoch request",
             Body::RingEpoch(_) => "log epoch",
+            Body::Offer(..) => "log offer",
+            Body::Verdict { .. } => "log verdict",
+            Body::Decided(_) => "log decision",
+            Body::Wake => "log wake-up",
         }
     }
 }
@@ -309,6 +327,21 @@ impl Job {
 }
 
 impl Task {
+    /// Notes the consumer group of a blocking command in its registration.
+    pub(super) fn find_group(&mut self) {
+        if let Self::RunOrRegister(Command::Transaction(transaction), registration) = self
+            && let Some(statement) = transaction.statements.first()
+        {
+            let arguments = Arguments::of(statement, transaction.bucket);
+            let is_grouped = arguments.is(0, "xreadgroup") && arguments.is(1, "group");
+            registration.group = is_grouped.then(|| {
+                let mut name = Fingerprint::default();
+                name.add(arguments.at(2));
+                name.finish()
+            });
+        }
+    }
+
     pub(super) fn has_script(&self) -> bool {
         matches!(self.command(), Some(Command::Transaction(it)) if it.has_script)
     }

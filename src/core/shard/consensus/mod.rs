@@ -11,6 +11,7 @@
 //! | `leader/` | winning a ballot, reading and evaluating requests, holding replies back |
 //! | `commands/` | what each command does, as a pure function of the keys that it reads |
 //! | `acceptor`, `follower`, `last_vote` | what every replica does |
+//! | `basis`, `doubt` | a write in one round: checking what it has read; reads that meet a vote |
 //! | `election`, `fitness` | failover; when a node should not lead |
 //! | `pages`, `collector` | the pages of collections; when their garbage is collected |
 //! | `quorums`, `copies` | ring changes; the levels `local` and `each` |
@@ -20,6 +21,7 @@
 //! one turn share an entry. Source: Lamport, "Paxos Made Simple", 2001; the pre-vote is from
 //! Ongaro, "Consensus: Bridging Theory and Practice", 2014.
 
+mod basis;
 mod client;
 mod collector;
 mod commands;
@@ -44,12 +46,14 @@ use std::mem;
 
 use super::anti_entropy::AntiEntropy;
 use super::dedup::forwards::Forwards;
-use super::{Context, Message, Seq, Table};
+use super::message::{Nack, Route};
+use super::{Context, Message, Seq, Table, replica};
 use crate::api::Replication;
 use crate::causality::NodeId;
 use crate::cluster::Layout;
 use crate::hash::{BucketId, PartitionId, Token};
-use crate::limits::COLLECTION_PAGE_BYTES;
+use crate::limits::{COLLECTION_PAGE_BYTES, LOG_QUEUE_REQUESTS_MAX};
+use crate::marks::sometimes;
 use crate::time::Mono;
 use client::LogClient;
 pub(super) use client::{Submitted, routing};
@@ -59,6 +63,7 @@ pub use inspect::AcceptedEntry;
 use leader::POLL_MS;
 use log::ConsensusLog;
 pub use log::acceptor::ACCEPTOR_BUCKET;
+pub(super) use log::doubt::Doubt;
 pub(super) use message::Registration;
 use message::{Body, Done};
 pub use message::{Envelope, EnvelopeExt};
@@ -201,6 +206,12 @@ impl Consensus {
             let Some(quorums) = log_quorums(cx, partition) else { continue };
             // A stored record may say that this replica must ask for its vote.
             let is_unread = !has_started && cx.table.count(partition, ACCEPTOR_BUCKET) > 0;
+            if is_unread
+                && quorums.has_doubts()
+                && let Some(owned) = cx.partitions.owned_mut(partition)
+            {
+                owned.doubt.is_total = true;
+            }
             if is_rebuilding || is_unread || quorums.has_primary || quorums.target.is_some() {
                 self.wake(partition).has_lost_data |= is_rebuilding;
             }
@@ -242,14 +253,36 @@ impl Consensus {
         })
     }
 
-    /// Lets a log handle its messages and do what is due.
+    /// Returns a request for a quorum read, unless it has to wait for the fate of a vote.
+    pub(super) fn unless_in_doubt<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        from: NodeId,
+        message: Message,
+    ) -> Option<Message> {
+        let Route::Partition(id) = message.route() else { return Some(message) };
+        let Some(owned) = cx.partitions.owned(id).filter(|it| it.doubt.holds_up(it, &message))
+        else {
+            return Some(message);
+        };
+        sometimes!("a read waited for the fate of a vote");
+        let reads = &mut self.wake(id).held_reads;
+        if reads.len() < LOG_QUEUE_REQUESTS_MAX {
+            reads.push(&owned.doubt, from, message, cx.now.mono);
+        } else {
+            replica::refuse_message(cx, from, &message, Nack::Overloaded);
+        }
+        None
+    }
+
+    /// Lets a log handle its messages and do what is due. Returns the reads that it held up.
     pub(super) fn run<T: Table>(
         &mut self,
         cx: &mut Context<'_, T>,
         anti_entropy: &mut AntiEntropy,
         partition: PartitionId,
-    ) {
-        let Entry::Occupied(mut slot) = self.logs.entry(partition) else { return };
+    ) -> Vec<(NodeId, Message)> {
+        let Entry::Occupied(mut slot) = self.logs.entry(partition) else { return Vec::new() };
         let log = slot.get_mut();
         self.result_bytes -= log.result_bytes();
         self.recent_bytes -= log.recent_bytes();
@@ -261,7 +294,11 @@ impl Consensus {
                 let body = Body::Done { call: caller.call, result };
                 send_to_log(cx, caller.node, Envelope { partition, body });
             }
-            return self.publish_replication(None);
+            if let Some(owned) = cx.partitions.owned_mut(partition) {
+                owned.doubt = Doubt::default();
+            }
+            self.publish_replication(None);
+            return Vec::new();
         };
         self.client.collector.on_news();
         let mut env = Env {
@@ -278,6 +315,8 @@ impl Consensus {
             is_stalled: false,
         };
         let wake = log.advance(&mut env);
+        let released = log.held_reads.release(env.owned(), env.now());
+        env.is_stalled |= log.held_reads.since().is_some();
         let replication = quorums.has_primary.then(|| log.replication(&env));
         // A locked key is released without a word, so a stalled log also polls.
         let poll = env.is_stalled.then(|| env.now().plus_ms(POLL_MS));
@@ -299,6 +338,7 @@ impl Consensus {
             slot.remove();
         }
         self.publish_replication(replication);
+        released
     }
 
     fn publish_replication(&mut self, replication: Option<Replication>) {

@@ -13,7 +13,7 @@ use super::copies::Copies;
 use super::message::Ballot;
 use crate::causality::NodeId;
 use crate::cluster::ring::Stage;
-use crate::cluster::{Layout, LayoutRingExt};
+use crate::cluster::{Layout, LayoutExt, LayoutRingExt};
 use crate::hash::PartitionId;
 use crate::shard::{Quorum, ShardView};
 
@@ -69,6 +69,16 @@ impl<'a> Quorums<'a> {
     /// Whether there is no other copy to learn from.
     pub(super) fn is_single(&self) -> bool {
         self.current.len() == 1
+    }
+
+    /// Whether votes can stand in for values (`log/doubt.rs`).
+    pub(super) fn has_doubts(&self) -> bool {
+        !self.has_primary && self.current.len() >= super::log::doubt::REPLICAS_MIN
+    }
+
+    /// Whether the replica set is not changing, and all nodes know the short ways to a decision.
+    pub(super) fn allows_shortcuts(&self) -> bool {
+        self.layout.has_level_4() && self.layout.joint_replica_set(self.partition).is_none()
     }
 
     pub(super) fn majority(&self) -> usize {

@@ -215,6 +215,11 @@ impl Features {
                 self.anti_entropy.on_clock_summary(cx, from, partition, clock, wants_answer);
             }
             ref it if let Some(call) = answered_call(it) => self.on_answer(cx, from, call, message),
+            Message::Settled(message) => {
+                if let Some(message) = self.consensus.unless_in_doubt(cx, from, *message) {
+                    self.on_message(cx, from, message);
+                }
+            }
             Message::Relay(relay) => self.on_relay(cx, from, *relay),
             // The fence unwraps a message once, and no shard wraps one twice.
             Message::Fenced { .. } => {}
@@ -389,7 +394,9 @@ impl Features {
     fn run_consensus<T: Table>(&mut self, cx: &mut Context<'_, T>) {
         while self.consensus.has_work() {
             while let Some(partition) = self.consensus.take_due() {
-                self.consensus.run(cx, &mut self.anti_entropy, partition);
+                for (from, message) in self.consensus.run(cx, &mut self.anti_entropy, partition) {
+                    self.on_message(cx, from, message);
+                }
                 self.run_loopback(cx);
             }
             while self.consensus.start_nudge(cx) {

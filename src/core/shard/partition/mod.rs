@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Seq;
 use super::anti_entropy::Comparison;
+use super::consensus::Doubt;
 use super::dedup::requests::REFUSED_BUCKET;
 use super::dedup::retry_markers::RetryMarkers;
 use super::message::{ReplicaItem, Witness};
@@ -77,6 +78,8 @@ pub(super) struct Partition {
     pub(super) has_orphans: bool,
     /// A write that it had no room for, and a node that had.
     pub(super) missed: Option<(Dot, NodeId)>,
+    /// The writes that the log may have acknowledged without this replica having applied them.
+    pub(super) doubt: Doubt,
     /// The ring epoch in which this shard took the partition over.
     pub(super) since: u32,
 }
@@ -106,6 +109,7 @@ impl Partition {
             unconfirmed: BTreeSet::new(),
             has_orphans: false,
             missed: None,
+            doubt: Doubt::default(),
             since: 0,
         }
     }
@@ -294,23 +298,7 @@ impl Partition {
     ) -> Option<Record> {
         let ReplicaItem { key, object, mut dots, stamp } = item;
         let is_corrupt = stored.is_none();
-        let held = match stored {
-            Some(stored) if planted(Bug::ReceiveWithoutFill) => stored,
-            Some(stored) if planted(Bug::ExpiryResurrected) && object.has_expiry() => stored,
-            // Such a tombstone may not cover what the deleted versions had replaced. It is good for
-            // those that the sender holds, whose context does.
-            Some(stored) if stored.entries.is_empty() && self.has_lost_context(key.token) => {
-                let ctx: VersionVector =
-                    object.dots().filter(|&it| stored.ctx.covers(it)).collect();
-                if !ctx.is_empty() {
-                    self.unconfirmed.insert(key.clone());
-                }
-                self.compared(key.token, Object { entries: Vec::new(), ctx })
-            }
-            Some(stored) => self.filled(key.token, stored),
-            None if planted(Bug::HealedByClock) => self.filled(key.token, Object::default()),
-            None => Object::default(),
-        };
+        let held = self.held_against(&key, stored, &object);
         let mut merged =
             if planted(Bug::ReplicaOverwrites) { object.clone() } else { merge(&held, &object) };
         if self.has_lost_context(key.token) && held.dots().any(|dot| !object.ctx.covers(dot)) {
@@ -382,6 +370,27 @@ impl Partition {
         let cause = Cause::Write;
         let dots = dots.into();
         Some(Record { key, partition: self.id, object, dots, removed, stamp, cause })
+    }
+
+    /// What this replica knows of a key, for a merge with another replica's `object`.
+    fn held_against(&mut self, key: &Key, stored: Option<Object>, object: &Object) -> Object {
+        match stored {
+            Some(stored) if planted(Bug::ReceiveWithoutFill) => stored,
+            Some(stored) if planted(Bug::ExpiryResurrected) && object.has_expiry() => stored,
+            // Such a tombstone may not cover what the deleted versions had replaced. It is good for
+            // those that the sender holds, whose context does.
+            Some(stored) if stored.entries.is_empty() && self.has_lost_context(key.token) => {
+                let ctx: VersionVector =
+                    object.dots().filter(|&it| stored.ctx.covers(it)).collect();
+                if !ctx.is_empty() {
+                    self.unconfirmed.insert(key.clone());
+                }
+                self.compared(key.token, Object { entries: Vec::new(), ctx })
+            }
+            Some(stored) => self.filled(key.token, stored),
+            None if planted(Bug::HealedByClock) => self.filled(key.token, Object::default()),
+            None => Object::default(),
+        }
     }
 
     /// Gives a key a new event if this replica has removed a version that `theirs` still holds.

@@ -238,7 +238,8 @@ impl CountOp {
         tally.waiting.push(node);
         let call = cx.operations.call(self.id, usize::from(partition.0));
         let message = Message::Count { call, partition, bucket: self.bucket };
-        cx.send(Seq(0), node, message);
+        let is_settled = super::must_settle(self.consistency, tally.quorum(cx.view));
+        cx.send(Seq(0), node, message.settled_if(is_settled, cx.view));
         true
     }
 }

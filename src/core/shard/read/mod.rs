@@ -23,6 +23,7 @@ use super::coordinator::{KeyPlacement, Routing, left_ms};
 use super::dedup::late_writes::LATE_MS;
 use super::dispatch::operations::OperationId;
 use super::message::{Message, Nack, ReadAnswer, Witness};
+use super::partition::Partition;
 use super::replica::{Local, digest};
 use super::write::pre_read::PendingWrite;
 use super::{Context, Demand, Late, Origin, Quorum, Responder, Seq, ShardView, Table, replica};
@@ -370,10 +371,18 @@ impl ReadOp {
     ) {
         let now = cx.now.mono;
         let partition = self.place.partition;
+        // A lost record is replaced by what the others answer, whatever the level.
+        let is_settled = must_settle(self.consistency, self.quorum(cx.view))
+            || self.count(|it| matches!(it, Answer::Unknown(_))) > 0;
+        let is_in_doubt =
+            |owned: &Partition| is_settled && owned.doubt.concerns(owned, Some(self.key.token));
         let asked = &mut self.asked[request_index];
         asked.sent = now;
         asked.answer = Answer::Waiting;
-        if cx.view.is_me(asked.node) && cx.partitions.belongs_here(partition) {
+        if cx.view.is_me(asked.node)
+            && cx.partitions.belongs_here(partition)
+            && !cx.partitions.owned(partition).is_some_and(is_in_doubt)
+        {
             match replica::read_local(cx, partition, &self.key, full_up_to, true) {
                 Local::Answer(answer, depends_on) => {
                     asked.answer = answer.into();
@@ -394,7 +403,7 @@ impl ReadOp {
             session: self.session.clone(),
             write: self.pending_write.as_ref().and_then(PendingWrite::id),
         };
-        cx.send(Seq(0), self.asked[request_index].node, message);
+        cx.send(Seq(0), self.asked[request_index].node, message.settled_if(is_settled, cx.view));
     }
 
     /// Resolves a quorum of answers: replies if they agree, and otherwise merges and repairs.
@@ -646,6 +655,11 @@ impl From<ReadAnswer> for Answer {
             ReadAnswer::Refused(why) => Self::Refused(why),
         }
     }
+}
+
+/// Whether a read must see the writes that a majority has only voted for.
+fn must_settle(demand: Demand, quorum: Quorum<'_>) -> bool {
+    !demand.is_local() && quorum.size() > 1
 }
 
 /// The replicas on which a result must be durable before it is shown.

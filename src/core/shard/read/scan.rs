@@ -315,7 +315,8 @@ impl ScanOp {
             scan: Scan { cursor: range.from, limit, ..self.scan.clone() },
             of: if self.conflicts { PageOf::Conflicts } else { PageOf::Bucket },
             left_ms: left_ms(cx.now.mono, self.deadline),
-        };
+        }
+        .settled_if(super::must_settle(self.consistency, range.quorum(cx.view)), cx.view);
         range.asked.push(Asked { node, answer: Answer::Waiting });
         range.next_ask = cx.latency.earliest_answer(node, cx.now.mono).plus_ms(REPLICA_TIMEOUT_MS);
         cx.send(Seq(0), node, message);

@@ -153,6 +153,7 @@ impl BlockingOp {
             tokens,
             is_reader,
             is_ordered,
+            group: None,
         };
         let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
         let left_ms = left_ms.min(cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS, false));

@@ -354,7 +354,7 @@ pub(super) fn refuse_message<T: Table>(
     message: &Message,
     why: Nack,
 ) {
-    let answer = match *message {
+    let answer = match *message.unfenced().1 {
         Message::Forward { call, .. } => {
             let reply = Box::new(Reply::Fault(cx.view.fault_of(why)));
             Message::ForwardReply { call, reply }

@@ -55,12 +55,14 @@ pub(in crate::store) struct Tally {
     pub(in crate::store) name_bytes: usize,
     /// Whether any of them carries a request id.
     pub(in crate::store) is_stamped: bool,
+    /// Whether any of them stands for a vote, although it is no acceptor record.
+    pub(in crate::store) is_vote: bool,
 }
 
 impl Tally {
     /// The tally of one record of `bytes` bytes, `gained` of which encode its new dots.
     pub(in crate::store) fn one(bytes: usize, gained: usize) -> Self {
-        Self { bytes, records: 1, name_bytes: NAME_BYTES + gained, is_stamped: false }
+        Self { bytes, records: 1, name_bytes: NAME_BYTES + gained, ..Self::default() }
     }
 }
 
@@ -70,6 +72,7 @@ impl AddAssign for Tally {
         self.records += other.records;
         self.name_bytes += other.name_bytes;
         self.is_stamped |= other.is_stamped;
+        self.is_vote |= other.is_vote;
     }
 }
 

@@ -672,6 +672,12 @@ impl Table for Store {
         seq
     }
 
+    fn require_sync(&mut self) {
+        if let Some(last) = self.outgoing.puts.last_mut() {
+            last.tally.is_vote = true;
+        }
+    }
+
     fn adopt(&mut self, partition: PartitionId, clock: &PartitionClock) -> Seq {
         self.last_seq = Seq(self.last_seq.0 + 1);
         let seq = self.last_seq;

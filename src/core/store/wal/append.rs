@@ -411,7 +411,8 @@ impl Wal {
         self.segments.active_tokens.extend(writes.map(|header| header.token));
         self.segments.live.add(number, offset, &layout.headers, tally.is_stamped);
         let (live, tombstones) = layout.live_bytes();
-        let has_votes = layout.headers.iter().any(|header| header.bucket == ACCEPTOR_BUCKET);
+        let has_votes =
+            tally.is_vote || layout.headers.iter().any(|header| header.bucket == ACCEPTOR_BUCKET);
         let proves = layout.after_sync.then_some(layout.first_lsn);
         let Finished { parts, end, next_lsn } = layout.finish(number);
         assert_eq!(end, offset + wanted, "a group takes the room that was looked for");

@@ -8,7 +8,7 @@
 //! | 4 | CRC32C of everything after it |
 //! | 1 | kind of frame |
 //! | 1 | protocol version of the payload |
-//! | 2 | flags, 0 |
+//! | 2 | flags: 1 on a request for a quorum read, from version 4 on |
 //! | 8 | call id, shared by a request and its response; 0 if there is no response |
 //! | 4 | reserved for the layout epoch, 0 |
 //! | 4 | remaining timeout in milliseconds; 0 if it does not apply |
@@ -52,6 +52,8 @@ pub use usage::{Usage, UsageFrame, encode_usage, take_usage};
 const HEADER_BYTES: usize = 28;
 /// The size of the length and checksum fields, which they do not cover themselves.
 const PREFIX_BYTES: usize = 8;
+/// Where in a frame its flags are.
+const FLAGS_OFFSET: usize = 10;
 /// Where in a frame the ring epoch of its sender is.
 const EPOCH_OFFSET: usize = 20;
 /// The receive buffer is not reused after a frame longer than this.
@@ -180,6 +182,7 @@ pub fn encode(frame: &Frame, out: &mut BytesMut) -> Result<(), FrameError> {
         }
         Frame::Shard(message) => {
             let (epoch, message) = message.unfenced();
+            let (is_settled, message) = message.unsettled();
             if !value::put(message, out) {
                 put_header(plain_header(kind::SHARD), out);
                 put_postcard(message, out);
@@ -187,6 +190,7 @@ pub fn encode(frame: &Frame, out: &mut BytesMut) -> Result<(), FrameError> {
             let at = start + EPOCH_OFFSET;
             let field = out.get_mut(at..at + 4).expect("the header has just been written");
             field.copy_from_slice(&epoch.to_le_bytes());
+            *out.get_mut(start + FLAGS_OFFSET).expect("it precedes the epoch") = is_settled.into();
         }
     }
     seal(start, out)
@@ -264,10 +268,13 @@ fn parse(header: Header, payload: Bytes) -> Result<Frame, FrameError> {
         return Err(FrameError::UnknownVersion { version: header.version });
     }
     let may_have_epoch = header.version > PROTOCOL_MIN && header.kind != kind::CLUSTER;
-    if header.flags != 0 || header.epoch != 0 && !may_have_epoch {
+    let may_be_settled = header.version >= 4 && matches!(header.kind, kind::READ | kind::SHARD);
+    if header.flags > may_be_settled.into() || header.epoch != 0 && !may_have_epoch {
         return Err(malformed);
     }
-    let fenced = |message: legacy::Message| Frame::Shard(message.fenced(header.epoch));
+    let fenced = |message: legacy::Message| {
+        Frame::Shard(message.settled_if(header.flags != 0).fenced(header.epoch))
+    };
     let frame = match header.kind {
         kind::CLUSTER => take_postcard(&payload).map(Frame::Cluster),
         kind::SHARD => take_postcard(&payload).map(fenced),

@@ -27,7 +27,8 @@ use crate::api::transaction::Transaction;
 use crate::api::{Expiry, Fault, Rejection};
 use crate::hash::Key;
 use crate::limits::{
-    BATCH_BYTES_MAX, COLLECTION_PAGE_BYTES, TRANSACTION_COMMANDS_MAX, TRANSACTION_STEPS_MAX,
+    BATCH_BYTES_MAX, BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, TRANSACTION_COMMANDS_MAX,
+    TRANSACTION_STEPS_MAX,
 };
 use crate::redis::notifications::KeyEvent;
 use crate::redis::{Arguments, Refusal, aborted};
@@ -37,11 +38,15 @@ use stored::Data;
 /// The steps for which a run goes on after its first missing key.
 const RECONNAISSANCE_STEPS: u64 = TRANSACTION_STEPS_MAX / 20;
 
+/// Reads a key that a script has not declared, if that can be done at once.
+type KeySource<'a> = dyn FnMut(&Key) -> Option<(Key, Option<Stored>)> + 'a;
+
 pub(crate) struct Keyspace<'k> {
     environment: Environment,
     keys: BTreeMap<Key, KeyState>,
     /// The missing keys, in the order of their first use.
     missing: Vec<Key>,
+    undeclared: Option<&'k mut KeySource<'k>>,
     pages: Loader<'k>,
     /// The steps by which the meter was put forward when the run was doomed.
     skipped_steps: Option<u64>,
@@ -115,6 +120,7 @@ impl<'k> Keyspace<'k> {
             environment,
             keys: states,
             missing: Vec::new(),
+            undeclared: None,
             pages: Loader::default(),
             skipped_steps: None,
             listed: Listed::default(),
@@ -131,6 +137,12 @@ impl<'k> Keyspace<'k> {
     /// Lets it read the pages of collections.
     pub(crate) fn with_pages(mut self, source: &'k mut PageSource<'k>) -> Self {
         self.pages.source = Some(source);
+        self
+    }
+
+    /// Lets it read further keys.
+    pub(crate) fn with_keys(mut self, source: &'k mut KeySource<'k>) -> Self {
+        self.undeclared = Some(source);
         self
     }
 
@@ -415,12 +427,23 @@ impl<'k> Keyspace<'k> {
     }
 
     fn state(&mut self, key: &Key) -> &mut KeyState {
-        if !self.keys.contains_key(key) {
+        if !self.keys.contains_key(key) && !self.load_undeclared(key) {
             self.begin_reconnaissance();
             self.missing.push(key.clone());
             self.keys.insert(key.clone(), KeyState::new(None));
         }
         self.keys.get_mut(key).expect("it was there or was added")
+    }
+
+    /// Returns whether the key could be loaded.
+    fn load_undeclared(&mut self, key: &Key) -> bool {
+        let may_load = self.missing.is_empty()
+            && self.keys.len() < BATCH_KEYS_MAX
+            && self.scope.as_ref().is_none_or(|scope| scope.has_key(key));
+        let source = self.undeclared.as_mut().filter(|_| may_load);
+        let Some((key, stored)) = source.and_then(|read| read(key)) else { return false };
+        self.keys.insert(key, KeyState::new(stored));
+        true
     }
 
     /// Leaves a doomed run only a few more steps.

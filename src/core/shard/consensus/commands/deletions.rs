@@ -37,6 +37,12 @@ impl Deletions {
         self.keys.push_back((dot.seq, token));
     }
 
+    /// Forgets the deletes after a dot, whose entry was withdrawn.
+    pub(in crate::shard::consensus) fn truncate(&mut self, last: Dot) {
+        while self.keys.pop_back_if(|(seq, _)| *seq > last.seq).is_some() {}
+        self.since.seq = self.since.seq.min(last.seq);
+    }
+
     /// Whether a key may have been deleted after the log was at `position`.
     pub(super) fn may_include(&self, token: Token, position: Dot) -> bool {
         let seq = if position.actor == self.since.actor { position.seq } else { 0 };

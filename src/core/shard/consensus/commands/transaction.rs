@@ -1,23 +1,28 @@
 //! Runs a Redis transaction on the keys of a log entry. It writes only if all of it ran.
 
+use bytes::Bytes;
+
 use super::Workspace;
 use super::workspace::Effects;
 use crate::api::Reply;
 use crate::api::collection::paged::PageSource;
 use crate::api::transaction::{Transaction, absent_at};
-use crate::causality::Dot;
+use crate::causality::{Dot, Object};
 use crate::hash::Key;
 use crate::limits::TRANSACTION_STEPS_MAX;
 use crate::marks::sometimes;
 use crate::redis::eval::{self, Environment, Stop};
 use crate::redis::{Evaluated, Value, aborted};
 
+/// Reads a key that a script has not declared, if that can be done at once.
+type LateRead<'a> = dyn FnMut(&Key) -> Option<Object> + 'a;
+
 /// `environment` is set by the first run, and carries the time, the random seed and the work so far
-/// into the runs that follow missing keys.
+/// into the runs that follow missing keys. The transaction gains the keys that it has `read_late`.
 pub(in crate::shard::consensus) fn run(
     workspace: &mut Workspace,
-    store: &mut PageSource<'_>,
-    transaction: &Transaction,
+    (store, read_late): (&mut PageSource<'_>, &mut LateRead<'_>),
+    transaction: &mut Transaction,
     environment: &mut Option<Environment>,
 ) -> Result<Reply, Stop> {
     let has_changed = |(key, seen): &(Key, Vec<Dot>)| {
@@ -36,12 +41,31 @@ pub(in crate::shard::consensus) fn run(
     let environment =
         environment.get_or_insert(Environment { value_bytes_max, ..workspace.environment() });
     let source = &mut |id| workspace.page(store, id);
-    let mut keyspace =
-        workspace.load(*environment, transaction.keys.iter(), true).with_pages(source);
+    let mut late = Vec::new();
+    let undeclared = &mut |key: &Key| {
+        // The key is a slice of its command, which may be long.
+        let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key };
+        let read = if workspace.is_written(&key) { None } else { Some(read_late(&key)?) };
+        let stored =
+            workspace.stored(&key, read.as_ref().unwrap_or_else(|| workspace.object(&key)), true);
+        late.push((key.clone(), read));
+        Some((key, stored))
+    };
+    let mut keyspace = workspace
+        .load(*environment, transaction.keys.iter(), true)
+        .with_pages(source)
+        .with_keys(undeclared);
     let value = eval::run(&mut keyspace, transaction);
     let (steps, published) = (keyspace.steps(), keyspace.take_published());
     let key_events = keyspace.take_events();
     let effects = if value.is_ok() { keyspace.into_effects().collect() } else { Effects::new() };
+    if !late.is_empty() {
+        transaction.keys.extend(late.iter().map(|(key, _)| key.clone()));
+        transaction.keys.sort_unstable();
+        late.into_iter()
+            .filter_map(|(key, read)| Some((key, read?)))
+            .for_each(|(key, read)| workspace.insert(key, read));
+    }
     workspace.steps += steps;
     let is_rerun = environment.spent_steps > 0;
     environment.spent_steps += steps;

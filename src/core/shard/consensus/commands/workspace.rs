@@ -171,18 +171,22 @@ impl Workspace {
         keys: impl Iterator<Item = &'a Key>,
         merges: bool,
     ) -> Keyspace<'k> {
-        let stored = |key: &Key| {
-            let object = self.object(key);
-            let layout = self.layout.as_ref().filter(|_| merges && object.entries.len() > 1);
-            let Some(rule) = layout.and_then(|layout| layout.buckets.rule(key)) else {
-                return Stored::of(self.value(key).as_slice(), None);
-            };
-            let mut object = object.clone();
-            object.hide_expired(self.unix_ms);
-            Stored::of(&object.shown(), Some(rule))
+        Keyspace::new(
+            environment,
+            keys.map(|key| (key, self.stored(key, self.object(key), merges))),
+        )
+        .with_events(self.key_events.is_some())
+    }
+
+    /// What a command sees of the object of a key.
+    pub(super) fn stored(&self, key: &Key, object: &Object, merges: bool) -> Option<Stored> {
+        let layout = self.layout.as_ref().filter(|_| merges && object.entries.len() > 1);
+        let Some(rule) = layout.and_then(|layout| layout.buckets.rule(key)) else {
+            return Stored::of(object.live_winner(self.unix_ms).as_slice(), None);
         };
-        Keyspace::new(environment, keys.map(|key| (key, stored(key))))
-            .with_events(self.key_events.is_some())
+        let mut object = object.clone();
+        object.hide_expired(self.unix_ms);
+        Stored::of(&object.shown(), Some(rule))
     }
 
     /// Keeps the keyspace events of a command that has been committed.

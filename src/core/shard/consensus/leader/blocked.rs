@@ -1,8 +1,8 @@
 //! The clients that wait for a key of the partition, as BLPOP and XREAD do.
 //!
-//! A write wakes every reader of a stream, and as many of the others as there are elements, those
-//! that have waited longest first. A woken client sends its command again. It may have gone, so if
-//! no write follows soon, more are woken.
+//! A write wakes every reader of a stream, one consumer of each of its groups, and as many of the
+//! others as there are elements, those that have waited longest first. A woken client sends its
+//! command again. It may have gone, so if no write follows soon, more are woken.
 //!
 //! The commands arrive in any order, so woken clients keep a place in line. A command is held back
 //! while a client that has waited longer for one of its keys is in line, and then runs behind it.
@@ -36,6 +36,8 @@ type Turn = (Token, Arrival, NodeId);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
     Reader,
+    /// A consumer of the group whose name has this hash.
+    Consumer(u64),
     Taker,
 }
 
@@ -62,7 +64,7 @@ pub(super) struct BlockedClients {
     registrations: BTreeMap<Place, Sleeper>,
     line: Line,
     /// Keys whose elements have not been taken: when to wake more clients, and how many.
-    offers: BTreeMap<Token, (Mono, usize)>,
+    offers: BTreeMap<(Token, Role), (Mono, usize)>,
     next_sweep: Mono,
     /// The wake-ups that are still to be sent.
     woken: Vec<(NodeId, CallId)>,
@@ -79,6 +81,9 @@ impl BlockedClients {
         let sleeper =
             Sleeper { call, until: now.plus_ms(registration.lease_ms.into()), is_ordered };
         for &token in &registration.tokens {
+            if let Some(group) = registration.group {
+                self.offers.remove(&(token, Role::Consumer(group)));
+            }
             if self.registrations.len() < BLOCKED_KEYS_MAX {
                 self.registrations.insert((token, Role::of(registration), since, node), sleeper);
             }
@@ -149,7 +154,19 @@ impl BlockedClients {
             return;
         }
         self.wake(token, Role::Reader, usize::MAX, now);
-        self.offer(token, elements, now);
+        let mut role = Role::Reader;
+        while let Some(group) = self.group_after(token, role) {
+            // Its read is a write too, which wakes the next consumer for what it has left.
+            self.offer((token, group), 1, now);
+            role = group;
+        }
+        self.offer((token, Role::Taker), elements, now);
+    }
+
+    fn group_after(&self, token: Token, role: Role) -> Option<Role> {
+        let later = (token, role, Arrival::LAST, NodeId([u8::MAX; 16]))
+            ..(token, Role::Taker, Arrival::FIRST, NodeId([0; 16]));
+        self.registrations.range(later).map(|(place, _)| place.1).find(|next| *next > role)
     }
 
     pub(super) fn wake_all(&mut self) {
@@ -160,8 +177,8 @@ impl BlockedClients {
     /// Does what is due, and returns the clients to wake.
     pub(super) fn advance(&mut self, now: Mono) -> Vec<(NodeId, CallId)> {
         let due: Vec<_> = self.offers.extract_if(.., |_, (at, _)| *at <= now).collect();
-        for (token, (_, count)) in due {
-            self.offer(token, count, now);
+        for (to, (_, count)) in due {
+            self.offer(to, count, now);
         }
         if now >= self.next_sweep {
             self.next_sweep = now.plus_ms(BLOCKED_RENEWAL_MS.into());
@@ -176,12 +193,12 @@ impl BlockedClients {
         self.offers.values().map(|(at, _)| *at).chain(sweep).chain(turn_end).min()
     }
 
-    fn offer(&mut self, token: Token, count: usize, now: Mono) {
-        if count > 0 && self.wake(token, Role::Taker, count, now) == count {
+    fn offer(&mut self, (token, role): (Token, Role), count: usize, now: Mono) {
+        if count > 0 && self.wake(token, role, count, now) == count {
             let due = now.plus_ms(RESPONSE_MS + self.round_trip_ms);
-            self.offers.insert(token, (due, count.saturating_mul(ESCALATION)));
+            self.offers.insert((token, role), (due, count.saturating_mul(ESCALATION)));
         } else {
-            self.offers.remove(&token);
+            self.offers.remove(&(token, role));
         }
     }
 
@@ -220,7 +237,11 @@ impl Line {
 
 impl Role {
     fn of(registration: &Registration) -> Self {
-        if registration.is_reader { Self::Reader } else { Self::Taker }
+        if registration.is_reader {
+            registration.group.map_or(Self::Reader, Self::Consumer)
+        } else {
+            Self::Taker
+        }
     }
 }
 
@@ -246,7 +267,15 @@ mod tests {
         // Neighbours share a timestamp, as clients of different shards can.
         let since = Arrival { time: Hlc(time / 2), serial: time };
         let (call, tokens) = (CallId(time), vec![KEY]);
-        Registration { call, since, lease_ms: 1_000, tokens, is_reader: false, is_ordered: true }
+        Registration {
+            call,
+            since,
+            lease_ms: 1_000,
+            tokens,
+            is_reader: false,
+            is_ordered: true,
+            group: None,
+        }
     }
 
     fn woken(clients: &mut BlockedClients, ms: u64) -> Vec<u64> {
@@ -261,6 +290,20 @@ mod tests {
         assert_eq!(woken(&mut clients, 0), [10, 20]);
         clients.on_write(KEY, 0, Mono(0));
         assert!(woken(&mut clients, 500).is_empty(), "the elements were taken");
+    }
+
+    #[test]
+    fn a_write_wakes_one_consumer_of_each_group_until_one_finds_nothing() {
+        let consumer =
+            |time, group| Registration { is_reader: true, group: Some(group), ..client(time) };
+        let mut clients = waiting([5], true);
+        for (time, group) in [(10, 1), (20, 1), (30, 2), (40, 2)] {
+            clients.register(NODE, &consumer(time, group), Mono(0));
+        }
+        clients.on_write(KEY, 0, Mono(0));
+        assert_eq!(woken(&mut clients, 0), [5, 10, 30]);
+        clients.register(NODE, &consumer(10, 1), Mono(0));
+        assert_eq!(woken(&mut clients, RESPONSE_MS), [40]);
     }
 
     #[test]

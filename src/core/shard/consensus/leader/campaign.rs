@@ -76,6 +76,7 @@ impl Leader {
         self.stage = Stage::Campaign(Campaign::default());
         (self.since, self.is_handed_over) = (env.now(), false);
         self.next_broadcast = Some(env.now());
+        (self.offer, self.notice) = (None, None);
         self.abandon_round();
         self.forget_pages();
         self.replies.return_unconfirmed(env);
@@ -152,7 +153,8 @@ impl Campaign {
             return None;
         }
         let votes = self.promises.values().filter_map(|(vote, _)| vote.as_ref());
-        let Some((_, entry)) = votes.max_by_key(|vote| rank(vote)).cloned() else {
+        let Some((_, entry)) = votes.max_by_key(|vote| (rank(vote), vote.1.items.len())).cloned()
+        else {
             return Some(restart(env, ballot, None));
         };
         let head = entry.head;
@@ -182,7 +184,18 @@ impl Campaign {
             replica.follower.apply(env);
             return Some(restart(env, ballot, Some(head)));
         }
-        if env.owned().clock().highest_of(head.last.actor) > head.last.seq {
+        let highest = env.owned().clock().highest_of(head.last.actor);
+        if quorums.is_single() && applied == highest && applied > head.last.seq {
+            // It has written entries without votes (`alone.rs`), whose results are gone.
+            let (last, id) =
+                (Dot { seq: applied, ..head.last }, EntryId { ballot, index: head.id.index + 1 });
+            let window = Window {
+                newest_ms: head.window.newest_ms.max(env.cx.timestamp().unix_ms()),
+                ..head.window
+            };
+            return Some(empty(Head { id, parent: None, before: last, last, window }));
+        }
+        if highest > head.last.seq {
             // Either a later leader exists, and this ballot decides nothing, or votes were lost.
             return Some(restart(env, ballot, Some(head)));
         }

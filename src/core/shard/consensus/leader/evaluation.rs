@@ -1,5 +1,6 @@
 //! Runs the requests of a round in order, and turns their writes and results into an entry.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use super::Waiter;
@@ -17,6 +18,7 @@ use crate::redis::notifications::KeyEvent;
 use crate::redis::transaction::add_missing_keys;
 use crate::redis::{Evaluated, Value};
 use crate::shard::Table;
+use crate::shard::consensus::basis::KeyBasis;
 use crate::shard::consensus::commands::{self, Deletions, Room, Sweep, Workspace};
 use crate::shard::consensus::env::{Env, Fetch};
 use crate::shard::consensus::log::Replica;
@@ -39,6 +41,8 @@ pub(super) struct Evaluation<'a> {
     seen: BTreeSet<Key>,
     /// The bytes of the keys that were read after the round began; `None` if there are none.
     late_bytes: Option<usize>,
+    /// What was read, if the round is an offer.
+    basis: Option<Vec<KeyBasis>>,
 }
 
 impl<'a> Evaluation<'a> {
@@ -46,10 +50,12 @@ impl<'a> Evaluation<'a> {
         env: &Env<'_, '_, T>,
         replica: &'a Replica,
         (head, hlc): (Head, Hlc),
-        mut snapshot: Snapshot,
+        (mut snapshot, is_offer): (Snapshot, bool),
         (room, deletions): (Room, Deletions),
     ) -> Self {
         let (time, objects) = ((env.cx.now.unix_ms, hlc), std::mem::take(&mut snapshot.objects));
+        let basis =
+            is_offer.then(|| objects.iter().map(|(key, it)| KeyBasis::new(key, it)).collect());
         let mut workspace = Workspace::new(env.partition, time, head.last, objects);
         (workspace.room, workspace.deletions) = (room, deletions);
         workspace.layout = env.cx.view.get().and_then(|view| view.layout.clone());
@@ -58,7 +64,7 @@ impl<'a> Evaluation<'a> {
         workspace.common_time = env.cx.clocks.write.common_time(hlc, env.now());
         let (recent, position) = (&replica.follower.recent, (head, env.cx.now.unix_ms));
         let results = RoundResults::new(&replica.results, recent, position, env.has_level_3());
-        Self { workspace, head, snapshot, results, seen: BTreeSet::new(), late_bytes: None }
+        Self { workspace, head, snapshot, results, seen: BTreeSet::new(), late_bytes: None, basis }
     }
 
     /// Whether the entry and the turn have room for another request.
@@ -188,52 +194,56 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Runs a transaction, and again with the keys that it has missed while they can be read here.
+    /// Runs a transaction. A key that it has not declared is read at once if this replica has it in
+    /// memory and no majority read is needed first. Otherwise the next round reads it.
     fn run_transaction<T: Table>(
         &mut self,
         env: &mut Env<'_, '_, T>,
         transaction: &mut Transaction,
         (environment, pages): (&mut Option<Environment>, &mut ColdPages),
     ) -> Option<Reply> {
-        loop {
-            self.workspace.meets_plain_writes =
-                transaction.keys.iter().all(|key| env.cx.view.orders_writes(key));
-            let store = &mut |id| pages.read(env, id);
-            let added = match commands::run_transaction(
-                &mut self.workspace,
-                store,
-                transaction,
-                environment,
-            ) {
-                Ok(reply) => return Some(reply),
-                Err(Stop::Cold) => {
-                    // Waiting for the disk is not the script's work, and takes time.
-                    *environment = None;
-                    return None;
-                }
-                Err(Stop::Aborted(fault)) => Err(fault),
-                Err(Stop::Unlisted) => {
-                    transaction.needs_listing = true;
-                    return None;
-                }
-                Err(Stop::Missing(keys)) => {
-                    add_missing_keys(transaction, keys, env.quorums.partitions)
-                }
-            };
-            let added = match added {
-                Ok(added) => added,
-                Err(fault) => return Some(Reply::Fault(fault)),
-            };
-            if planted(ExtraBug::ScriptKeyNotRead) {
-                for key in added {
-                    self.workspace.insert(key, Object::default());
-                }
-            } else if !self.takes_more() || !self.read_late(env, added) {
-                sometimes!("a script waited for the next round to read its keys");
-                environment.as_mut()?.spent_steps += ROUND_STEPS;
+        let (view, quorums, partition) = (env.cx.view, env.quorums, env.partition);
+        let is_ordered = transaction.keys.iter().all(|key| view.orders_writes(key));
+        self.workspace.meets_plain_writes = is_ordered;
+        let is_current = quorums.has_primary || quorums.is_single() || self.basis.is_some();
+        let env = RefCell::new(env);
+        let read_late = &mut |key: &Key| {
+            let may_read = key.token.partition(quorums.partitions) == partition
+                && view.orders_writes(key) >= is_ordered
+                && self.late_bytes <= Some(LOG_SLOT_BYTES);
+            if may_read && planted(ExtraBug::ScriptKeyNotRead) {
+                return Some(Object::default());
+            }
+            if !may_read || !is_current && !view.are_single_partition(std::iter::once(key)) {
                 return None;
             }
+            let Fetch::Found(object) = env.borrow_mut().fetch(key, true) else { return None };
+            sometimes!("a script read a key that it had not declared at once");
+            *self.late_bytes.get_or_insert(0) += payload_bytes(&object);
+            self.basis.iter_mut().for_each(|basis| basis.push(KeyBasis::new(key, &object)));
+            Some(object)
+        };
+        let store = &mut |id| pages.read(&mut env.borrow_mut(), id);
+        match commands::run_transaction(
+            &mut self.workspace,
+            (store, read_late),
+            transaction,
+            environment,
+        ) {
+            Ok(reply) => return Some(reply),
+            Err(Stop::Aborted(fault)) => return Some(Reply::Fault(fault)),
+            // Waiting for the disk is not the script's work, and takes time.
+            Err(Stop::Cold) => *environment = None,
+            Err(Stop::Unlisted) => transaction.needs_listing = true,
+            Err(Stop::Missing(keys)) => {
+                if let Err(fault) = add_missing_keys(transaction, keys, quorums.partitions) {
+                    return Some(Reply::Fault(fault));
+                }
+                sometimes!("a script waited for the next round to read its keys");
+                environment.as_mut()?.spent_steps += ROUND_STEPS;
+            }
         }
+        None
     }
 
     /// Runs a request of the collector. A key that it saw without a head must stay so.
@@ -251,37 +261,18 @@ impl<'a> Evaluation<'a> {
         Some(swept.into_reply())
     }
 
-    /// Adds keys to the round, if this replica alone knows their values and has them in memory.
-    fn read_late<T: Table>(&mut self, env: &mut Env<'_, '_, T>, keys: Vec<Key>) -> bool {
-        let is_current = env.quorums.has_primary || env.cx.view.are_single_partition(keys.iter());
-        if !is_current && !env.quorums.is_single() {
-            return false;
-        }
-        let bytes = self.late_bytes.get_or_insert(0);
-        for key in keys {
-            if self.workspace.is_written(&key) {
-                continue;
-            }
-            let Fetch::Found(object) = env.fetch(&key, true) else { return false };
-            *bytes += payload_bytes(&object);
-            if *bytes > LOG_SLOT_BYTES {
-                return false;
-            }
-            self.workspace.insert(key, object);
-        }
-        sometimes!("a script ran again at once with the keys that it had missed");
-        true
-    }
-
-    /// The entry of the round. `None` = nothing was written.
-    pub(super) fn into_entry<T: Table>(
+    /// The entry of the round, unless nothing was written, and the basis of an offer.
+    pub(super) fn finish<T: Table>(
         self,
         env: &Env<'_, '_, T>,
         id: EntryId,
-    ) -> Option<LogEntry> {
-        let Self { mut workspace, head, snapshot, results, seen, .. } = self;
+    ) -> (Option<LogEntry>, Option<Vec<KeyBasis>>) {
+        let Self { mut workspace, head, snapshot, results, seen, mut basis, .. } = self;
         for key in &seen {
             workspace.settle(key, !snapshot.unsettled.contains(key));
+        }
+        for read in basis.iter_mut().flatten() {
+            read.is_written = workspace.is_written(&read.key);
         }
         if !workspace.pages.is_empty() {
             // Only logs write pages, so their dots supersede the old record without reading it.
@@ -294,7 +285,7 @@ impl<'a> Evaluation<'a> {
             }
         }
         if workspace.last() == head.last && results.is_empty() {
-            return None;
+            return (None, basis);
         }
         let (window, carrier) = results.write(env, &mut workspace);
         let (before, last, adds) = (head.last, workspace.last(), workspace.adds());
@@ -305,11 +296,8 @@ impl<'a> Evaluation<'a> {
             }
         }
         items.extend(carrier);
-        Some(LogEntry {
-            head: Head { id, parent: Some(head.id), before, last, window },
-            items,
-            adds,
-        })
+        let head = Head { id, parent: Some(head.id), before, last, window };
+        (Some(LogEntry { head, items, adds }), basis)
     }
 }
 

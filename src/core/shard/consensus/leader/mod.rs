@@ -5,9 +5,12 @@
 //! writes as one entry. Replies wait until they are safe (`replies.rs`). A leader that is unfit
 //! steps down (`handoff.rs`). This file tracks the replicas and sends to them (`broadcast`).
 //!
+//! Three replicas can do without the read (`offer.rs`), and one without any message (`alone.rs`).
+//!
 //! In masterless mode an idle leader has no timer and sends nothing. A primary sends heartbeats,
 //! and steps down when a majority stops answering them.
 
+mod alone;
 mod blocked;
 mod campaign;
 mod cold;
@@ -16,6 +19,7 @@ mod former;
 mod handoff;
 mod listing;
 mod majority_read;
+mod offer;
 mod paused;
 mod replies;
 mod room;
@@ -28,21 +32,25 @@ use std::sync::Arc;
 use super::commands::Deletions;
 use super::env::Env;
 use super::log::Replica;
-use super::message::{Append, Ballot, Body, Done, LogEntry, Phase, Progress, Task, VoterStatus};
+use super::message::{
+    Append, Ballot, Body, Done, EntryId, LogEntry, Phase, Progress, Task, VoterStatus,
+};
 use super::pages::ColdPages;
 use crate::api::{Command, Lag};
 use crate::causality::NodeId;
+use crate::cluster::Layout;
 use crate::limits::{
     HEARTBEAT_MS, LOG_QUEUE_BYTES_MAX, LOG_QUEUE_REQUESTS_MAX, PRIMARY_SILENCE_MS,
 };
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
-use crate::shard::Table;
 use crate::shard::coordinator::overloaded;
+use crate::shard::{Seq, Table};
 use crate::time::Mono;
 use blocked::BlockedClients;
 use campaign::Campaign;
 use former::FormerReplicas;
+use offer::Offer;
 use paused::PausedRound;
 use replies::Replies;
 pub(super) use replies::{Caller, Waiter};
@@ -79,6 +87,15 @@ pub(super) struct Leader {
     last_request: Mono,
     round: Option<Round>,
     paused: Option<Box<PausedRound>>,
+    offer: Option<Offer>,
+    /// It makes no offer before this time.
+    next_offer: Mono,
+    /// The put that must be durable before its next round begins.
+    awaited_put: Option<Seq>,
+    /// Whether the votes for its newest entry stand in for the values (`log/doubt.rs`).
+    votes_suffice: bool,
+    /// A decided entry of which the others have yet to be told.
+    notice: Option<EntryId>,
     replies: Replies,
     deletions: Deletions,
     blocked: BlockedClients,
@@ -148,6 +165,11 @@ impl Leader {
             last_request: now,
             round: None,
             paused: None,
+            offer: None,
+            next_offer: now,
+            awaited_put: None,
+            votes_suffice: false,
+            notice: None,
             replies: Replies::default(),
             deletions: Deletions::default(),
             blocked: BlockedClients::default(),
@@ -229,6 +251,7 @@ impl Leader {
             self.sweep(env);
         }
         self.advance_campaign(env, replica);
+        self.advance_offer(env, replica);
         self.decide(env, replica);
         self.load_cold_pages(env);
         while self.advance_round(env, replica)? {}
@@ -324,6 +347,19 @@ impl Leader {
             replica.follower.learn(Arc::clone(&entry), env.now());
             replica.follower.apply(env);
         }
+        // A fresh search compares clocks, which no vote is part of.
+        let is_searchable = |layout: &Layout| {
+            layout
+                .extension
+                .indexes
+                .enabled()
+                .any(|(id, _)| entry.items.iter().any(|it| it.key.bucket == id))
+        };
+        self.votes_suffice = phase == Phase::Proposed
+            && entry.head.before.seq > 0
+            && env.quorums.has_doubts()
+            && env.quorums.allows_shortcuts()
+            && !env.cx.view.layout().is_some_and(is_searchable);
         self.lag_base = entry.head.before.seq;
         self.stage = Stage::Leading(entry, phase);
         self.send_to_all(env.now());
@@ -355,8 +391,16 @@ impl Leader {
         replica.follower.learn(Arc::clone(&entry), env.now());
         replica.follower.apply(env);
         self.replies.on_decided(entry.head.id);
-        let is_awaited = !env.quorums.has_primary || self.replies.awaits_copies();
-        self.broadcast_by(env.now().plus_ms(if is_awaited { 0 } else { NOTICE_MS }));
+        let withdrawn = self.replies.take_offered();
+        self.requeue(withdrawn);
+        if self.votes_suffice && env.quorums.allows_shortcuts() && self.replies.need_only_majority()
+        {
+            replica.follower.on_decided(env, &replica.acceptor, entry.head.id);
+            self.notice = Some(entry.head.id);
+        } else {
+            let is_awaited = !env.quorums.has_primary || self.replies.awaits_copies();
+            self.broadcast_by(env.now().plus_ms(if is_awaited { 0 } else { NOTICE_MS }));
+        }
         self.stage = Stage::Leading(Arc::new(entry.without_values()), Phase::Decided);
     }
 
@@ -382,6 +426,7 @@ impl Leader {
     fn broadcast<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
         let Stage::Leading(entry, phase) = &self.stage else { return };
         let (entry, phase, now) = (Arc::clone(entry), *phase, env.now());
+        self.announce_decision(env, phase);
         let is_heartbeat = env.quorums.has_primary && now >= self.next_heartbeat;
         if self.next_broadcast.take_if(|due| *due <= now).is_some() || is_heartbeat {
             if is_heartbeat {
@@ -405,7 +450,7 @@ impl Leader {
             for node in quorums.members() {
                 if env.cx.view.reaches(node) && self.member(node).skipped != self.serial {
                     let append = self.append_for(env, node, &entry, append.clone());
-                    env.send(node, Body::Append(append));
+                    self.send_append(env, node, append);
                 }
             }
         }
@@ -414,6 +459,36 @@ impl Leader {
         } else if !env.quorums.has_primary && self.is_applied_by_all(env, &entry) {
             // Only a poll can be left, and it would cost a quiet log one more round per write.
             self.next_broadcast = None;
+        }
+    }
+
+    /// Tells the others of a decision, unless the next entry is about to.
+    fn announce_decision<T: Table>(&mut self, env: &mut Env<'_, '_, T>, phase: Phase) {
+        let Some(id) = self.notice.take().filter(|_| phase == Phase::Decided) else { return };
+        let (quorums, me) = (env.quorums, env.me);
+        for node in quorums.members().filter(|&node| node != me) {
+            if env.cx.view.reaches(node) {
+                env.send(node, Body::Decided(id));
+            }
+        }
+        if self.is_idle() {
+            self.next_broadcast = None;
+        }
+    }
+
+    fn send_append<T: Table>(&self, env: &mut Env<'_, '_, T>, node: NodeId, append: Append) {
+        match &self.offer {
+            Some(offer)
+                if node != env.me && (append.entry.is_some() || append.phase == Phase::Decided) =>
+            {
+                env.send_after(
+                    offer.depends_on,
+                    node,
+                    Body::Offer(append, Arc::clone(&offer.basis)),
+                );
+            }
+            Some(_) if append.entry.is_some() && !planted(ExtraBug::LeaderVotesFirst) => {}
+            Some(_) | None => env.send(node, Body::Append(append)),
         }
     }
 

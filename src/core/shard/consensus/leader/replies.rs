@@ -2,9 +2,9 @@
 //!
 //! The replies of a round are safe when its entry is decided. A round that writes nothing needs a
 //! quorum to confirm the ballot after its requests arrived, or a deposed leader would answer from
-//! old data. In masterless mode a reply also waits until a majority has applied the log, so that
-//! plain reads and deletes see what it reports, and just after a ring change until no majority of
-//! the old replica set can serve them (`former.rs`).
+//! old data. In masterless mode plain reads and deletes must see what a reply reports. So it also
+//! waits until a majority has applied the log, unless their votes suffice (`log/doubt.rs`), and
+//! just after a ring change until no majority of the old replica set can serve them (`former.rs`).
 
 use std::collections::BTreeMap;
 
@@ -41,6 +41,8 @@ pub(in crate::shard::consensus) struct Waiter {
     pub(super) pages: ColdPages,
     /// The majority read of the last round in which it waited for pages.
     pub(super) read_serial: Option<u64>,
+    /// Whether it was part of an offer that a replica disagreed with.
+    pub(super) was_withdrawn: bool,
 }
 
 /// The reply to a request that was evaluated.
@@ -51,6 +53,8 @@ pub(super) struct PendingReply {
     pub(super) copies: Copies,
     pub(super) has_session: bool,
     pub(super) key_events: Vec<KeyEvent>,
+    /// The request, if it is part of an offer and may have to run again.
+    pub(super) job: Option<Box<Job>>,
 }
 
 /// The replies of one round.
@@ -62,6 +66,10 @@ pub(super) struct RoundReplies {
     /// Otherwise the first broadcast that can confirm the ballot.
     pub(super) serial: u64,
     pub(super) is_safe: bool,
+    /// Whether it is an offer that no other replica has agreed with.
+    pub(super) is_offered: bool,
+    /// Whether the votes for the last entry stand in for its values.
+    pub(super) votes_suffice: bool,
     /// The last dot that the replies depend on.
     pub(super) upto: Dot,
 }
@@ -82,8 +90,16 @@ impl Caller {
 }
 
 impl Waiter {
-    pub(in crate::shard::consensus) fn new(caller: Caller, job: Job) -> Self {
-        Self { caller, job, environment: None, pages: ColdPages::default(), read_serial: None }
+    pub(in crate::shard::consensus) fn new(caller: Caller, mut job: Job) -> Self {
+        job.task.find_group();
+        Self {
+            caller,
+            job,
+            environment: None,
+            pages: ColdPages::default(),
+            read_serial: None,
+            was_withdrawn: false,
+        }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -106,6 +122,35 @@ impl Replies {
         }
     }
 
+    pub(super) fn has_offer(&self) -> bool {
+        self.0.iter().any(|round| round.is_offered)
+    }
+
+    /// Another replica agrees with the offer. Without an entry, that also confirms the ballot.
+    pub(super) fn confirm_offer(&mut self) {
+        for round in self.0.iter_mut().filter(|round| round.is_offered) {
+            (round.is_offered, round.is_safe) = (false, round.entry.is_none());
+        }
+    }
+
+    /// Takes back the requests of an offer that can no longer be decided.
+    pub(super) fn take_offered(&mut self) -> Vec<Waiter> {
+        let pending =
+            self.0.extract_if(.., |round| round.is_offered).flat_map(|round| round.pending);
+        pending
+            .filter_map(|it| {
+                Some(Waiter { was_withdrawn: true, ..Waiter::new(it.caller, *it.job?) })
+            })
+            .collect()
+    }
+
+    pub(super) fn need_only_majority(&self) -> bool {
+        self.0
+            .iter()
+            .flat_map(|round| &round.pending)
+            .all(|it| matches!(it.copies, Copies::Any(..=1)))
+    }
+
     /// Whether a reply waits for replicas to apply the log.
     pub(super) fn awaits_copies(&self) -> bool {
         self.0.iter().flat_map(|round| &round.pending).any(|pending| pending.copies.number() > 0)
@@ -121,6 +166,7 @@ impl Replies {
     pub(super) fn keep_only<T: Table>(&mut self, env: &mut Env<'_, '_, T>, id: EntryId) {
         let answers = self.abandon(Some(env.me), |round| !round.is_safe && round.entry != Some(id));
         answer_all(env, answers);
+        self.confirm_offer();
     }
 
     /// Takes out some rounds, and returns what their callers are told.
@@ -179,6 +225,7 @@ impl Leader {
         let mut rounds = std::mem::take(&mut self.replies.0);
         for round in &mut rounds {
             round.is_safe |= round.entry.is_none()
+                && !round.is_offered
                 && (self.has_quorum(env, |member| member.confirmed >= round.serial)
                     || planted(Bug::LogBallotNotConfirmed));
             if !round.is_safe {
@@ -189,17 +236,19 @@ impl Leader {
             let copies = if is_on_quorum { env.quorums.count(has_applied) } else { 0 };
             let (quorums, view) = (env.quorums, env.cx.view);
             let replicas = quorums.current.len();
+            let votes_suffice = round.votes_suffice && quorums.allows_shortcuts();
             let is_due = |pending: &mut PendingReply| {
                 let request = (pending.caller.node, pending.copies);
                 let is_in_sites = quorums.covers_sites(view, self.ballot, request, has_applied)
                     || planted(ExtraBug::LogReplySkipsSite);
                 let is_readable = is_in_sites && self.former_replicas.allow_reply(env, request);
                 pending.copies.number().min(replicas) <= copies && is_readable
+                    || votes_suffice && pending.copies == Copies::Any(1)
                     || planted(Bug::LogReplyBeforeApplied)
             };
             let due: Vec<PendingReply> = round.pending.extract_if(.., is_due).collect();
             for pending in due {
-                pending.send(env, copies);
+                pending.send(env, copies, Seq(0));
             }
         }
         rounds.retain(|round| !round.pending.is_empty());
@@ -234,10 +283,14 @@ impl Leader {
 }
 
 impl PendingReply {
-    fn send<T: Table>(self, env: &mut Env<'_, '_, T>, copies: usize) {
+    pub(super) fn send<T: Table>(
+        self,
+        env: &mut Env<'_, '_, T>,
+        copies: usize,
+        mut depends_on: Seq,
+    ) {
         let Self { caller, mut reply, has_session, key_events, .. } = self;
-        notifications::announce(env.cx, Seq(0), key_events);
-        let mut depends_on = Seq(0);
+        notifications::announce(env.cx, depends_on, key_events);
         if let Reply::Written(written) | Reply::Evaluated { written: Some(written), .. } =
             &mut *reply
         {

@@ -2,7 +2,8 @@
 //!
 //! A primary reads its own store, because every write goes through its log, and so does the leader
 //! of a single-partition bucket. Elsewhere plain writes bypass the log, so the leader also reads a
-//! majority. The same answers confirm its ballot.
+//! majority. The same answers confirm its ballot. An offer (`offer.rs`) has that read checked
+//! afterwards instead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use super::evaluation::Evaluation;
 use super::listing::{Lister, Progress};
 use super::majority_read::{MajorityRead, Snapshot};
+use super::offer::Offer;
 use super::paused::PausedRound;
 use super::replies::{PendingReply, RoundReplies, too_slow};
 use super::{Leader, Resign, Stage, Waiter};
@@ -20,6 +22,7 @@ use crate::limits::{ANSWER_BYTES_MAX, LOG_SLOT_BYTES, LOG_SLOT_REQUESTS_MAX, UND
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::Table;
+use crate::shard::consensus::basis::Basis;
 use crate::shard::consensus::commands;
 use crate::shard::consensus::env::{COLD_READS_MAX, Env, Fetch};
 use crate::shard::consensus::log::Replica;
@@ -41,6 +44,8 @@ pub(super) struct Round {
     /// The time of the round, set when the local reads are done.
     hlc: Option<Hlc>,
     read: Option<MajorityRead>,
+    /// Whether another replica checks afterwards what was read, in place of a majority read.
+    is_offer: bool,
     lister: Option<Lister>,
 }
 
@@ -68,7 +73,10 @@ impl Leader {
         if self.round.is_none() && self.queue.is_empty() || replica.follower.is_applying() {
             return Ok(false);
         }
-        if self.holds_requests(env) {
+        if self.offer.is_some()
+            || self.holds_requests(env)
+            || self.round.is_none() && self.awaits_disk(env)
+        {
             return Ok(false);
         }
         if !env.has_applied(head.last) && !planted(Bug::LogLeadsWithoutCatchUp) {
@@ -98,8 +106,10 @@ impl Leader {
                     self.requeue(round.waiters.split_off(count));
                     round.hlc = Some(env.cx.timestamp());
                     let is_current = env.quorums.has_primary
+                        || Self::is_alone(env)
                         || env.cx.view.are_single_partition(round.snapshot.objects.keys());
-                    round.read = (!is_current)
+                    round.is_offer = !is_current && self.may_offer(env, &round.waiters);
+                    round.read = (!is_current && !round.is_offer)
                         .then(|| self.begin_read(env, &round.snapshot, &round.waiters));
                 }
                 Gathered::Waiting if env.cx.turn_budget.is_spent(env.now()) => {
@@ -177,15 +187,68 @@ impl Leader {
         &mut self,
         env: &mut Env<'_, '_, T>,
         replica: &mut Replica,
-        round: Round,
+        mut round: Round,
         (head, hlc): (Head, Hlc),
     ) {
-        let read_serial = round.read.as_ref().map(|read| read.serial);
-        let may_pause = env.round_trip_ms() > 0 && round.snapshot.listing.is_none();
+        let may_pause =
+            round.read.is_some() && env.round_trip_ms() > 0 && round.snapshot.listing.is_none();
         let (snapshot, cold) = (may_pause.then(|| round.snapshot.clone()), self.cold.len());
         let state = (self.room(env), std::mem::take(&mut self.deletions));
-        let mut evaluation = Evaluation::new(env, replica, (head, hlc), round.snapshot, state);
-        let (mut pending, mut waiters) = (Vec::new(), round.waiters.into_iter());
+        let read = (std::mem::take(&mut round.snapshot), round.is_offer);
+        let mut evaluation = Evaluation::new(env, replica, (head, hlc), read, state);
+        let pending = self.run_requests(env, &mut evaluation, &mut round);
+        self.on_pages_written(evaluation.pages());
+        self.deletions = evaluation.take_deletions();
+        env.cx.turn_budget.spend(env.cx.now.mono, evaluation.steps());
+        let id = EntryId { ballot: self.ballot, index: head.id.index + 1 };
+        // Without a read that covers all keys, the next broadcast must confirm the replies.
+        let read = round.read.filter(|_| !evaluation.has_read_late());
+        let (entry, basis) = evaluation.finish(env, id);
+        let entry = entry.map(Arc::new);
+        if Self::is_alone(env)
+            && entry.as_ref().is_none_or(|it| self.decide_alone(env, replica, (head, it), &pending))
+        {
+            let depends_on = env.owned().newest();
+            return pending.into_iter().for_each(|reply| reply.send(env, 1, depends_on));
+        }
+        self.offer = basis.filter(|_| !pending.is_empty()).map(|keys| Offer {
+            basis: Arc::new(Basis { serial: self.serial + 1, keys }),
+            depends_on: env.owned().newest(),
+            parent: head,
+            verdict: None,
+        });
+        let serial = read.as_ref().map_or(self.serial + 1, |read| read.serial);
+        match (&entry, read, snapshot) {
+            (Some(entry), ..) => self.propose(env, replica, (Arc::clone(entry), Phase::Proposed)),
+            (None, None, _) => self.broadcast_by(env.now()),
+            (None, Some(read), Some(snapshot)) if self.cold.len() > cold => {
+                let (head, wanted, corrupt) = (head.id, round.wanted, round.corrupt);
+                let paused = PausedRound { head, hlc, read, snapshot, wanted, corrupt };
+                self.paused = Some(Box::new(paused));
+            }
+            (None, Some(_), _) => {}
+        }
+        self.replies.push(RoundReplies {
+            pending,
+            entry: entry.as_ref().map(|_| id),
+            serial,
+            is_safe: false,
+            is_offered: self.offer.is_some(),
+            votes_suffice: self.votes_suffice,
+            upto: entry.map_or(head.last, |entry| entry.head.last),
+        });
+    }
+
+    /// Runs as many requests as fit into the entry, and returns their replies.
+    fn run_requests<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        evaluation: &mut Evaluation<'_>,
+        round: &mut Round,
+    ) -> Vec<PendingReply> {
+        let read_serial = round.read.as_ref().map(|read| read.serial);
+        let (mut pending, mut waiters) =
+            (Vec::with_capacity(round.waiters.len()), round.waiters.drain(..));
         let mut unfinished = None;
         while evaluation.takes_more()
             && let Some(waiter) = waiters.next()
@@ -212,39 +275,21 @@ impl Leader {
                 Ok(Some(reply)) => {
                     let Job { copies, has_session, .. } = waiter.job;
                     let (reply, key_events) = (Box::new(reply), evaluation.take_key_events());
-                    pending.push(PendingReply { caller, reply, copies, has_session, key_events });
+                    let job = round.is_offer.then(|| Box::new(waiter.job));
+                    pending.push(PendingReply {
+                        caller,
+                        reply,
+                        copies,
+                        has_session,
+                        key_events,
+                        job,
+                    });
                 }
                 Err(fault) => caller.answer(env, Done::Refused(fault)),
             }
         }
         self.requeue(unfinished.into_iter().chain(waiters).collect());
-        self.on_pages_written(evaluation.pages());
-        self.deletions = evaluation.take_deletions();
-        env.cx.turn_budget.spend(env.cx.now.mono, evaluation.steps());
-        let id = EntryId { ballot: self.ballot, index: head.id.index + 1 };
-        // Without a read that covers all keys, the next broadcast must confirm the replies.
-        let read = round.read.filter(|_| !evaluation.has_read_late());
-        let entry = evaluation.into_entry(env, id);
-        self.replies.push(RoundReplies {
-            pending,
-            entry: entry.as_ref().map(|_| id),
-            serial: read.as_ref().map_or(self.serial + 1, |read| read.serial),
-            is_safe: false,
-            upto: entry.as_ref().map_or(head.last, |entry| entry.head.last),
-        });
-        match entry {
-            Some(entry) => self.propose(env, replica, (Arc::new(entry), Phase::Proposed)),
-            None if read.is_none() => self.broadcast_by(env.now()),
-            None => {
-                if let Some((read, snapshot)) = read.zip(snapshot)
-                    && self.cold.len() > cold
-                {
-                    let (head, wanted, corrupt) = (head.id, round.wanted, round.corrupt);
-                    let paused = PausedRound { head, hlc, read, snapshot, wanted, corrupt };
-                    self.paused = Some(Box::new(paused));
-                }
-            }
-        }
+        pending
     }
 }
 

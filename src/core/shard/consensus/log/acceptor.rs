@@ -20,7 +20,7 @@ use crate::hash::{BucketId, Key};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::message::{Ballot, Vote, VoterStatus};
+use crate::shard::consensus::message::{Ballot, LogEntry, Vote, VoterStatus};
 use crate::shard::{Lookup, Record, Table};
 use crate::time::{Hlc, Mono};
 
@@ -145,6 +145,30 @@ impl Acceptor {
         }
     }
 
+    /// Casts the vote that decides an entry, and applies the entry in the same put. `kept` is all
+    /// that remains of it if that succeeds. With `is_implied`, the applied writes are proof enough
+    /// of the vote, and the record is left as it is. Returns whether the entry is applied.
+    pub(in crate::shard::consensus) fn decide<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        (ballot, entry): Vote,
+        kept: Arc<LogEntry>,
+        is_implied: bool,
+    ) -> bool {
+        assert!(ballot >= self.promised, "a promise is never taken back");
+        let (mut records, _) = env.merge(&entry);
+        let is_applied = env.has_applied(entry.head.last);
+        let had_values = self.vote.as_ref().is_none_or(|(_, old)| !old.items.is_empty());
+        self.vote = Some((ballot, if is_applied { kept } else { entry }));
+        (self.promised, self.voted_at) = (ballot, env.now());
+        if !is_implied || !is_applied || had_values || records.is_empty() {
+            records.insert(0, self.record(env));
+        }
+        env.cx.partitions.store(env.cx.table, records, None);
+        env.cx.table.require_sync();
+        is_applied
+    }
+
     /// Keeps only the head of its entry, which is applied here or can no longer be chosen.
     pub(in crate::shard::consensus) fn drop_values<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
         if let Some((_, entry)) = &mut self.vote {
@@ -155,14 +179,18 @@ impl Acceptor {
 
     /// Writes the record. Everything that this replica sends afterwards waits for the sync.
     pub(in crate::shard::consensus) fn store<T: Table>(&self, env: &mut Env<'_, '_, T>) {
+        let record = self.record(env);
+        env.cx.partitions.store(env.cx.table, [record].into(), None);
+    }
+
+    fn record<T: Table>(&self, env: &Env<'_, '_, T>) -> Box<Record> {
         let bytes = RECORD_OVERHEAD_BYTES + self.vote.as_ref().map_or(0, |(_, it)| it.bytes());
         let payload = postcard::to_extend(self, Vec::with_capacity(bytes))
             .expect("a record can be encoded into memory");
         // The entry needs a dot, but it is no event: no clock gains it.
         let entry = Entry::register(Dot { actor: Actor(0), seq: 1 }, Hlc(0), payload.into());
         let object = Object { entries: vec![entry], ctx: VersionVector::new() };
-        let record = Record::without_event(key(env), env.partition, object);
-        env.cx.partitions.store(env.cx.table, [Box::new(record)].into(), None);
+        Box::new(Record::without_event(key(env), env.partition, object))
     }
 }
 

@@ -51,6 +51,10 @@ impl Election {
         self.supporters.clear();
     }
 
+    pub(super) fn heard(&self) -> Mono {
+        self.heard
+    }
+
     /// The leader with the highest ballot has stepped down.
     pub(in crate::shard::consensus) fn on_hand_off(
         &mut self,

@@ -15,6 +15,7 @@ use crate::limits::ANSWER_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::Table;
+use crate::shard::consensus::basis::Basis;
 use crate::shard::consensus::env::{COLD_READS_MAX, Env, Fetch};
 use crate::shard::consensus::message::{
     Append, Ballot, Body, EntryId, Head, LogEntry, Phase, Progress, ReadSet, Vote, VoterStatus,
@@ -35,6 +36,8 @@ pub(in crate::shard::consensus) struct Follower {
     latest: Option<(NodeId, Append)>,
     /// The newest entry that was proposed, while it is neither accepted nor applied.
     offered: Option<Vote>,
+    /// The check of an offer, while it is under way or if it has failed.
+    check: Option<Check>,
     /// Decided entries that are not applied yet, oldest first.
     decided: VecDeque<Arc<LogEntry>>,
     /// The newest entry that was queued there.
@@ -43,6 +46,19 @@ pub(in crate::shard::consensus) struct Follower {
     read: Option<Read>,
     must_answer: bool,
     next_catch_up: Mono,
+}
+
+/// The check of what a leader has read.
+#[derive(Debug)]
+struct Check {
+    ballot: Ballot,
+    basis: Arc<Basis>,
+    /// The entry that waits for it, if the round wrote anything.
+    entry: Option<EntryId>,
+    /// How far the log must be applied first.
+    after: Dot,
+    /// The keys that agree so far; `None` if one does not.
+    checked: Option<usize>,
 }
 
 /// A majority read in progress.
@@ -74,7 +90,7 @@ impl Follower {
         env: &mut Env<'_, '_, T>,
         acceptor: &mut Acceptor,
         from: NodeId,
-        mut append: Append,
+        (mut append, basis): (Append, Option<Arc<Basis>>),
     ) {
         let decided = (append.phase == Phase::Decided).then_some(append.head.id);
         for id in append.head.parent.into_iter().chain(decided) {
@@ -90,8 +106,18 @@ impl Follower {
         let is_current = self.latest().is_none_or(|latest| {
             (latest.ballot, latest.head.id.index) <= (ballot, append.head.id.index)
         });
-        if let Some(entry) = append.entry.take().filter(|_| is_current) {
-            self.offered = Some((ballot, entry));
+        let entry = append.entry.take();
+        if is_current && (entry.is_some() || basis.is_some()) {
+            let (id, after) = (entry.as_ref().map(|it| it.head.id), append.decided());
+            let is_voted = |(of, it): &Vote| (*of, Some(it.head.id)) == (ballot, id);
+            let basis = basis.filter(|_| !acceptor.vote().is_some_and(is_voted));
+            // A resent offer goes on where its check has got to.
+            let earlier = self.check.take().filter(|it| {
+                it.ballot == ballot && Some(it.basis.serial) == basis.as_ref().map(|it| it.serial)
+            });
+            let checked = earlier.and_then(|it| it.checked).or(Some(0));
+            self.check = basis.map(|basis| Check { ballot, basis, entry: id, after, checked });
+            self.offered = entry.map(|entry| (ballot, entry));
         }
         let read = append.read.take();
         if self.latest().is_none_or(|it| (it.ballot, it.serial) <= (ballot, append.serial)) {
@@ -107,6 +133,22 @@ impl Follower {
         }
         self.must_answer = true;
         self.advance_entries(env, acceptor);
+    }
+
+    /// Applies an entry that its leader says is decided.
+    pub(in crate::shard::consensus) fn on_decided<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        acceptor: &Acceptor,
+        id: EntryId,
+    ) {
+        self.learn_by_id(env, acceptor, id);
+        if let Some((_, latest)) = &mut self.latest
+            && (latest.ballot, latest.head.id) == (id.ballot, id)
+        {
+            latest.phase = Phase::Decided;
+        }
+        self.apply(env);
     }
 
     /// Queues an entry that is known to be decided.
@@ -161,8 +203,12 @@ impl Follower {
         self.apply(env);
         let must_accept = self.latest().is_some_and(|latest| latest.must_accept);
         let is_voter = acceptor.status(env) == VoterStatus::Voter;
+        if is_voter {
+            self.advance_check(env);
+        }
         let may_accept = |(ballot, entry): &mut (Ballot, Arc<LogEntry>)| {
             is_voter
+                && self.check.is_none()
                 && *ballot >= acceptor.promised()
                 && (env.has_applied(entry.head.before) || planted(Bug::LogAcceptWithGap))
                 && (has_room(env, entry) || must_accept && fits_reserve(env, entry))
@@ -170,6 +216,23 @@ impl Follower {
         if let Some(vote) = self.offered.take_if(may_accept) {
             acceptor.accept(env, vote);
         }
+    }
+
+    fn advance_check<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+        let Some(check) = self.check.as_mut().filter(|it| env.has_applied(it.after)) else {
+            return;
+        };
+        let Some(agrees) =
+            check.checked.as_mut().and_then(|checked| check.basis.check(env, checked))
+        else {
+            return;
+        };
+        check.checked = None;
+        if !agrees || check.entry.is_none() {
+            let (ballot, serial) = (check.ballot, check.basis.serial);
+            env.send_durably(ballot.node, Body::Verdict { ballot, serial, agrees });
+        }
+        self.check.take_if(|_| agrees);
     }
 
     fn advance_read<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<(u64, Vec<Object>)> {

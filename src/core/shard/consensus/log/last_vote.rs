@@ -5,7 +5,10 @@
 //! ballot is requested that decides it. Otherwise it could be decided by the partition's next
 //! write, and bring back long afterwards what clients have read as absent.
 
+use std::sync::Arc;
+
 use super::acceptor::{Acceptor, rank};
+use super::doubt::Doubt;
 use super::follower::Follower;
 use crate::limits::LOG_QUIET_MS;
 use crate::planted::{ExtraBug, planted};
@@ -56,11 +59,26 @@ pub(in crate::shard::consensus) fn settle<T: Table>(
     }
 }
 
+/// What a replica with this record cannot vouch for.
+pub(super) fn doubt(acceptor: &Acceptor, follower: &Follower) -> Doubt {
+    let is_open = |vote: &&Vote| {
+        let is_learned = follower.learned() == Some(vote.1.head);
+        !vote.1.items.is_empty()
+            && (follower.is_applying() || !is_learned && !is_superseded(vote, follower))
+    };
+    let entry = acceptor.vote().filter(is_open).map(|(_, entry)| Arc::clone(entry));
+    Doubt { is_total: acceptor.ticket().is_some(), entry }
+}
+
 /// Whether a majority holds a later vote, so that no leader will choose this one any more.
 fn is_superseded(vote: &Vote, follower: &Follower) -> bool {
     follower.latest().is_some_and(|latest| {
-        latest.phase != Phase::Establishing
-            && latest.head.id != vote.1.head.id
-            && (latest.ballot, latest.head.id.index) > rank(vote)
+        let decided = match latest.phase {
+            Phase::Establishing => None,
+            Phase::Proposed => latest.head.parent,
+            Phase::Decided => Some(latest.head.id),
+        };
+        latest.head.id != vote.1.head.id
+            && decided.is_some_and(|it| (latest.ballot, it.index) >= rank(vote))
     })
 }

@@ -5,12 +5,15 @@
 //! that can be reached. In primary-secondary mode only an election makes a leader.
 
 pub(super) mod acceptor;
+pub(super) mod doubt;
 pub(super) mod election;
 pub(super) mod follower;
 pub(super) mod last_vote;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
+use super::basis::Basis;
 use super::env::Env;
 use super::leader::{Caller, Leader, POLL_MS, Resign, Waiter};
 use super::message::{Append, Ballot, Body, Done, Envelope, Phase, Task, VoterStatus};
@@ -24,6 +27,7 @@ use crate::marks::sometimes;
 use crate::shard::Table;
 use crate::time::Mono;
 use acceptor::Acceptor;
+use doubt::HeldReads;
 use election::Election;
 use follower::Follower;
 use last_vote::LastVote;
@@ -41,6 +45,8 @@ const OLD_OWNER_NUDGE_MS: u64 = 4_000;
 /// The round trips of a request to a log without a leader: to the candidate, its campaign, its
 /// first entry, the read, the proposal, and applying that.
 pub(super) const REQUEST_ROUND_TRIPS: u64 = 6;
+/// How long a leader may be silent while reads wait for its decision, in milliseconds.
+const DOUBT_SILENCE_MS: u64 = 250;
 /// Time between two checks whether such a replica is ready, in milliseconds.
 const READY_CHECK_MS: u64 = 250;
 
@@ -51,6 +57,7 @@ pub(super) struct ConsensusLog {
     /// `None` until the acceptor record is read.
     replica: Option<Replica>,
     leader: Option<Box<Leader>>,
+    pub(super) held_reads: HeldReads,
     /// Whether a message ever came. Otherwise it need not stay in memory.
     pub(super) is_used: bool,
     /// The partition was seen being rebuilt, so the acceptor record cannot be trusted.
@@ -78,6 +85,8 @@ pub(super) struct Replica {
     /// It does not try to lead before this time.
     backoff_until: Mono,
     next_nudge: Mono,
+    /// When it may next ask about its vote on behalf of a read.
+    next_inquiry: Mono,
     /// The joint epoch in which it last began to wait for new owners.
     awaits_owners_in: u64,
     /// The epoch of the last joint ballot in which the log was handed over.
@@ -115,6 +124,11 @@ impl ConsensusLog {
         if has_primary && self.leader.is_none() {
             self.leader = replica.act_as_secondary(env);
         }
+        if let Some(since) = self.held_reads.since()
+            && self.leader.is_none()
+        {
+            self.leader = replica.hasten_decision(env, since);
+        }
         // A leader deletes the values that have expired by its clock.
         if let Some(leader) = self.leader.take_if(|_| has_suspect_clock(env)) {
             leader.resign(env, None);
@@ -126,6 +140,13 @@ impl ConsensusLog {
         let leading = self.leader.as_ref().and_then(|leader| leader.deadline(has_primary));
         let watching = (has_primary && self.leader.is_none()).then(|| env.now().plus_ms(POLL_MS));
         replica.last_vote = last_vote::settle(env, &mut replica.acceptor, &replica.follower);
+        let doubt = env
+            .quorums
+            .has_doubts()
+            .then(|| last_vote::doubt(&replica.acceptor, &replica.follower));
+        if let Some(owned) = env.cx.partitions.owned_mut(env.partition) {
+            owned.doubt = doubt.unwrap_or_default();
+        }
         let settling = match replica.last_vote {
             LastVote::Recent(due) => Some(due),
             LastVote::Settled | LastVote::Pending => None,
@@ -233,6 +254,7 @@ impl Replica {
             following_since: Mono(0),
             backoff_until: Mono(0),
             next_nudge: Mono(0),
+            next_inquiry: Mono(0),
             awaits_owners_in: 0,
             handed_over: 0,
             lags: Vec::new(),
@@ -320,7 +342,14 @@ impl Replica {
                     leader.on_promise((from, at), ballot, (vote, is_trusted));
                 }
             }
-            Body::Append(append) => self.on_append(env, from, append),
+            Body::Append(append) => self.on_append(env, from, append, None),
+            Body::Offer(append, basis) => self.on_append(env, from, append, Some(basis)),
+            Body::Verdict { ballot, serial, agrees } => {
+                if let Some(leader) = leader {
+                    leader.on_verdict(ballot, serial, agrees);
+                }
+            }
+            Body::Decided(id) => self.follower.on_decided(env, &self.acceptor, id),
             Body::Progress(progress) => {
                 if let Some(leader) = leader {
                     leader.on_progress(env, from, progress, None);
@@ -334,7 +363,7 @@ impl Replica {
             Body::Outbid { by } if by > self.highest => {
                 (self.highest, self.following_since) = (by, env.now());
             }
-            Body::Outbid { .. } => {}
+            Body::Outbid { .. } | Body::Wake => {}
             Body::CatchUp { clock } => {
                 if from == self.highest.node && self.successor().is_none() {
                     self.election.hear(from, env.now());
@@ -415,7 +444,13 @@ impl Replica {
         }
     }
 
-    fn on_append<T: Table>(&mut self, env: &mut Env<'_, '_, T>, from: NodeId, mut append: Append) {
+    fn on_append<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        from: NodeId,
+        mut append: Append,
+        basis: Option<Arc<Basis>>,
+    ) {
         if !self.follows(env, from, append.ballot) {
             return;
         }
@@ -426,7 +461,33 @@ impl Replica {
             self.lags = lags;
         }
         env.client.set_leader(env.partition, from);
-        self.follower.on_append(env, &mut self.acceptor, from, append);
+        self.follower.on_append(env, &mut self.acceptor, from, (append, basis));
+    }
+
+    /// Reads have waited for the fate of a vote `since` then. Asks the leader about it, and takes
+    /// over from one that stays silent.
+    fn hasten_decision<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        since: Mono,
+    ) -> Option<Box<Leader>> {
+        let (now, distance_ms) = (env.now(), 2 * env.round_trip_ms());
+        if now.ms_since(since) < POLL_MS + distance_ms || !env.reaches_majority() {
+            return None;
+        }
+        let silent_ms = now.ms_since(since.max(self.election.heard()));
+        if silent_ms >= DOUBT_SILENCE_MS + 2 * distance_ms
+            && self.may_lead(env)
+            && env.unfit().is_none()
+        {
+            sometimes!("a replica took over a log to settle its vote");
+            return Some(Box::new(Leader::new(env, self)));
+        }
+        if now >= self.next_inquiry {
+            self.next_inquiry = now.plus_ms(DOUBT_SILENCE_MS + distance_ms);
+            env.client.nudges.request_after_silence(env.partition);
+        }
+        None
     }
 
     /// Keeps the results in memory, so that a failover need not read them, and watches the primary.
