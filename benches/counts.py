@@ -1,31 +1,37 @@
 #!/usr/bin/env python3
-"""Counts the instructions, allocations, system calls, fsyncs and log bytes of everyday commands.
+"""Counts what everyday commands cost, and compares that with their budgets.
 
-    benches/counts.py BINARY...
+    benches/counts.py BINARY...           prints the counts
+    benches/counts.py --check BINARY      also fails if one is above benches/budgets.json
+    benches/counts.py --record BINARY     writes that file
 
 Each binary runs as one durable node with one shard under Valgrind's Callgrind. A single connection
 sends fixed requests and waits for their replies, so batches have the same size on every machine.
-Only the work of timers, which grows on a slow or busy one, varies between runs. Instructions are
-those of all threads in user space. Two costs that exist only under Valgrind are left out: the
+Instructions are those in user space, without the control thread and the shard's periodic work,
+which grow with the time taken. Two costs that exist only under Valgrind are left out too: the
 SHA-256 of a key, which it forces into software, and reading the clock, which it turns into a system
-call. With --profiles, Callgrind's files are kept for callgrind_annotate.
+call. Peer messages are counted on three nodes without Valgrind, if the binary reports them.
+With --profiles, Callgrind's files are kept for callgrind_annotate.
 """
 
 import argparse
+import json
 import re
 import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
-from harness import Connection, ErrorReply, Node, running, wait_for
+from harness import Connection, ErrorReply, Node, form, running, temporary_nodes, wait_for
 
 VALUE = "v" * 100
 LIMITER = (
@@ -54,7 +60,24 @@ CREATORS = {"HGETALL": "HSET", "ZRANGE": "ZADD"} | dict.fromkeys(
 ALLOCATORS = ("mi_malloc", "mi_zalloc", "mi_realloc")
 COST_LINE = re.compile(r"[0-9+*-]")
 LEFT_OUT = ("sha2::sha256::", "clock_gettime")
+PERIODIC = ("*Features::on_tick", "*::control::run")
 TIMEOUT_SECONDS = 120
+# The nodes of a new cluster read before each write until they trust their clocks.
+CLOCK_SETTLING_SECONDS = 4
+ATTEMPTS = 3
+BUDGETS = Path(__file__).with_name("budgets.json")
+# A count may be its budget times the first number, plus the second. Other processors take other
+# routines of the C library, and a slower disk makes a node sync from another thread.
+MARGINS = {
+    "instructions": (1.2, 1500.0),
+    "allocations": (1.15, 1.0),
+    "system calls": (2.0, 2.0),
+    "fsyncs": (1.5, 0.07),
+    "log bytes": (1.2, 20.0),
+    "peer messages": (1.25, 0.5),
+}
+# The counts of one request, by name.
+Row = dict[str, float]
 
 
 class Counts(NamedTuple):
@@ -86,17 +109,17 @@ def serves_each_command(node: Node) -> bool:
 
 
 @contextmanager
-def running_node(binary: str, directory: Path) -> Iterator[tuple[int, Connection]]:
-    """Yields the process id of a node under Callgrind, and a connection to it."""
+def running_node(binary: str, directory: Path) -> Iterator[Node]:
+    """Yields a node under Callgrind."""
     callgrind = ["valgrind", "--tool=callgrind", "--collect-systime=yes", "--compress-strings=no"]
     callgrind += ["--quiet", f"--callgrind-out-file={directory}/profile"]
+    callgrind += [*(f"--toggle-collect={it}" for it in PERIODIC), "--collect-atstart=yes"]
     node = Node(directory, "n1", ["--shards", 1], binary=binary, prefix=callgrind, is_plain=True)
     with running([node]):
         node.start()
         node.wait_ready(TIMEOUT_SECONDS)
         wait_for("the first replies", lambda: serves_each_command(node), TIMEOUT_SECONDS)
-        with node.connect() as connection:
-            yield node.process.pid, connection
+        yield node
 
 
 def control(pid: int, action: str) -> None:
@@ -125,28 +148,67 @@ def read_profile(path: Path) -> Counts:
     return Counts(instructions, allocations, system_calls)
 
 
-def measure(binary: str, commands: list[str], keys: int, profiles: Path | None) -> None:
-    with tempfile.TemporaryDirectory() as name, running_node(binary, Path(name)) as started:
-        pid, connection = started
-        for command in commands:
-            for pipeline in (1, 16):
-                send(connection, CREATORS.get(command, command), keys, 16)
-                before = disk_work(connection)
-                control(pid, "--zero")
-                send(connection, command, keys, pipeline)
-                control(pid, "--dump")
-                after = disk_work(connection)
-                fsyncs, written = ((b - a) / keys for a, b in zip(before, after, strict=True))
-                (profile,) = Path(name).glob("profile.*")
-                instructions, allocations, calls = (it / keys for it in read_profile(profile))
-                print(
-                    f"| {binary} | {command} | {pipeline} | {instructions:,.0f} "
-                    f"| {allocations:.1f} | {calls:.2f} | {fsyncs:.2f} | {written:,.0f} |",
-                    flush=True,
-                )
-                if profiles:
-                    shutil.copy(profile, profiles / f"{Path(binary).name}-{command}-{pipeline}")
-                profile.unlink()
+def count_on_one_node(
+    binary: str, command: str, options: argparse.Namespace, node: Node, directory: Path
+) -> Row:
+    with node.connect() as connection:
+        send(connection, CREATORS.get(command, command), options.keys, options.pipeline)
+        before = disk_work(connection)
+        control(node.process.pid, "--zero")
+        send(connection, command, options.keys, options.pipeline)
+        control(node.process.pid, "--dump")
+        disk = [after - first for first, after in zip(before, disk_work(connection), strict=True)]
+    (profile,) = directory.glob("profile.*")
+    counts = [*read_profile(profile), *disk]
+    if options.profiles:
+        shutil.copy(profile, options.profiles / f"{Path(binary).name}-{command}")
+    profile.unlink()
+    return {name: count / options.keys for name, count in zip(MARGINS, counts, strict=False)}
+
+
+def count_messages(nodes: list[Node], command: str, options: argparse.Namespace) -> Row:
+    def sent() -> float:
+        return sum(node.metrics().get("peerage_peer_messages_total", 0) for node in nodes)
+
+    with nodes[0].connect() as connection:
+        send(connection, CREATORS.get(command, command), options.keys, options.pipeline)
+        before = sent()
+        send(connection, command, options.keys, options.pipeline)
+    return {"peer messages": (sent() - before) / options.keys} if before else {}
+
+
+def excesses(row: Row, budget: Row) -> list[str]:
+    """The counts that are above their budgets by more than the margins."""
+    return [
+        f"{count:,.2f} {name} instead of {budget[name]:,.2f}"
+        for name, count in row.items()
+        if name in budget and count > budget[name] * MARGINS[name][0] + MARGINS[name][1]
+    ]
+
+
+def repeated(count: Callable[[], Row], budget: Row) -> Row:
+    """Counts again after a timeout or an excess, which a stalled machine can cause."""
+    for _ in range(ATTEMPTS - 1):
+        with suppress(ErrorReply):
+            row = count()
+            if not excesses(row, budget):
+                return row
+    return count()
+
+
+def measure(binary: str, options: argparse.Namespace, budgets: dict[str, Row]) -> dict[str, Row]:
+    rows: dict[str, Row] = {command: {} for command in options.only or COMMANDS}
+    with tempfile.TemporaryDirectory() as name, running_node(binary, Path(name)) as node:
+        for command, row in rows.items():
+            count = partial(count_on_one_node, binary, command, options, node, Path(name))
+            row.update(repeated(count, budgets.get(command, {})))
+    with temporary_nodes(3, "--shards", 1, "--partitions", 64, binary=binary) as nodes:
+        form(nodes)
+        time.sleep(CLOCK_SETTLING_SECONDS)
+        for command, row in rows.items():
+            count = partial(count_messages, nodes, command, options)
+            row.update(repeated(count, budgets.get(command, {})))
+    return {command: {it: round(row[it], 2) for it in row} for command, row in rows.items()}
 
 
 def main() -> None:
@@ -154,17 +216,28 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("binaries", nargs="+", metavar="BINARY")
-    parser.add_argument("--keys", type=int, default=8000, help="requests per measurement")
+    parser.add_argument("--keys", type=int, default=2400, help="requests per measurement")
+    parser.add_argument("--pipeline", type=int, default=16, help="requests sent at once")
     parser.add_argument("--only", action="append", choices=COMMANDS, help="may be repeated")
     parser.add_argument("--profiles", type=Path, help="a directory for Callgrind's files")
+    parser.add_argument("--check", action="store_true", help="compare with the budgets")
+    parser.add_argument("--record", action="store_true", help="make these counts the budgets")
     options = parser.parse_args()
     if not shutil.which("callgrind_control"):
         sys.exit("Valgrind is not installed")
-    print("| binary | command | pipeline | instructions | allocations | system calls ", end="")
-    print("| fsyncs | log bytes |")
-    print("| --- " * 8 + "|")
+    budgets, failures = json.loads(BUDGETS.read_text()), []
+    print("| binary | command |", " | ".join(MARGINS), "|")
+    print("| --- " * (2 + len(MARGINS)) + "|")
     for binary in options.binaries:
-        measure(binary, options.only or list(COMMANDS), options.keys, options.profiles)
+        rows = measure(binary, options, budgets if options.check else {})
+        for command, row in rows.items():
+            counts = (f"{row[it]:,.6g}" if it in row else "" for it in MARGINS)
+            print(f"| {binary} | {command} |", " | ".join(counts), "|", flush=True)
+            if options.check:
+                failures += [f"{command} takes {it}" for it in excesses(row, budgets[command])]
+        if options.record:
+            BUDGETS.write_text(json.dumps(budgets | rows, indent=2) + "\n")
+    sys.exit("\n".join(failures) or None)
 
 
 if __name__ == "__main__":

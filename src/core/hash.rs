@@ -252,6 +252,17 @@ fn token_of(head: u64, key: &[u8]) -> Token {
     Token(u64::from(slot(key)) << 50 | head >> 14)
 }
 
+/// Encodes a key with its fingerprint, for a peer that only looks it up and need not hash it.
+#[cfg(feature = "node")]
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Key")]
+pub(crate) struct HashedKey {
+    token: Token,
+    bucket: BucketId,
+    bytes: Bytes,
+    mark: u64,
+}
+
 /// The first 64 bits of SHA-256(bucket as LE u32, key), and the key's fingerprint.
 fn digest_of(bucket: BucketId, key: &[u8]) -> [u64; 2] {
     let bucket = bucket.0.to_le_bytes();

@@ -281,6 +281,8 @@ bugs! {
     ScriptKeyNotRead = "script-key-not-read",
     /// The pipelined commands of a run whose outcome is unknown are sent again. N1.
     UnknownRunRepeated = "unknown-run-repeated",
+    /// Reads that share a message are answered whatever the other replica says. K1.
+    SharedReadNotConfirmed = "shared-read-not-confirmed",
     /// A leader votes for its entry before another replica has checked what it read. K1.
     LeaderVotesFirst = "leader-votes-first",
     /// A replica votes for an entry without checking what its leader read. K1.

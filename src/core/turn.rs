@@ -8,22 +8,23 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::api::search::Definition;
-use crate::api::{BucketChange, Replication, Reply};
-use crate::causality::NodeId;
+use crate::api::{BucketChange, Replication, Reply, WriteContext};
+use crate::causality::{Entry, NodeId};
 use crate::cluster::RoundTrips;
 use crate::cluster::ring::ShardReport;
-use crate::hash::PartitionId;
+use crate::hash::{BucketId, Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
 use crate::redis::pubsub::{Change, Delivery, Subscriber};
 use crate::search::Job;
 use crate::shard::{
-    Batch, Counters, Divergence, HintsHeld, Input, Late, MemoryBudget, Message, Output, Seq, Shard,
-    SiteLags, Table, Ticket,
+    Batch, Counters, Declined, Direct, Divergence, HintsHeld, Input, Late, MemoryBudget, Message,
+    Output, Seq, Shard, SiteLags, Table, Ticket,
 };
 use crate::store::{DiskDone, DiskError, ReadId, ReadRequest, Store, WalBatch, WalNotification};
 use crate::time::{ClockCheck, ClockRange, Mono, Now};
@@ -381,6 +382,34 @@ impl Worker {
     /// Whether the next turn has something to do at once.
     pub fn has_work(&self) -> bool {
         !self.completed.is_empty() || self.store.has_found_corruption() || self.shard.has_work()
+    }
+}
+
+impl Direct for Worker {
+    fn admits(&mut self, now: Now, bucket: BucketId) -> bool {
+        self.shard.admits_direct(now, bucket)
+    }
+
+    fn owns(&self, name: &[u8]) -> bool {
+        self.shard.owns_name(name)
+    }
+
+    fn get(&mut self, now: Now, key: &Key) -> Result<Option<Entry>, Declined> {
+        self.shard.get_direct(now, &mut self.store, key)
+    }
+
+    fn set(
+        &mut self,
+        now: Now,
+        key: &Key,
+        value: Bytes,
+        context: &WriteContext,
+    ) -> Result<(), Declined> {
+        self.shard.set_direct(now, (&mut self.store, &mut self.output), (key, value), context)
+    }
+
+    fn acknowledge(&mut self, now: Now, ticket: Ticket) {
+        self.shard.acknowledge_direct(now, (&mut self.store, &mut self.output), ticket);
     }
 }
 

@@ -186,6 +186,7 @@ pub enum RingMessage {
     },
     Changes(Box<ChangesMessage>),
     Settled(#[serde(deserialize_with = "never_nested")] Box<Message>),
+    Confirm(Box<crate::shard::Confirmation>),
 }
 
 impl Message {
@@ -296,6 +297,7 @@ impl From<Own> for Message {
                 Self::Ring(RingMessage::AskDigests { call, partition, cursor })
             }
             Own::Settled(message) => Self::Ring(RingMessage::Settled(Box::new((*message).into()))),
+            Own::Confirm(message) => Self::Ring(RingMessage::Confirm(message)),
             Own::Relay(relay) => Self::Ring(RingMessage::Relay(relay)),
             Own::Used { partition, tokens } => Self::Ring(RingMessage::Used { partition, tokens }),
             Own::Changes(message) => Self::Ring(RingMessage::Changes(message)),
@@ -333,6 +335,7 @@ impl From<RingMessage> for Own {
                 Self::AskDigests { call, partition, cursor }
             }
             RingMessage::Settled(message) => Self::Settled(Box::new((*message).into())),
+            RingMessage::Confirm(message) => Self::Confirm(message),
             RingMessage::Relay(relay) => Self::Relay(relay),
             RingMessage::Used { partition, tokens } => Self::Used { partition, tokens },
             RingMessage::Changes(message) => Self::Changes(message),

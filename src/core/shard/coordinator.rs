@@ -18,9 +18,7 @@ use super::redis::{BroadcastOp, is_for_redis};
 use super::search::SearchOp;
 use super::write::pre_read::Asked;
 use super::write::{Admission, lead};
-use super::{
-    Context, Origin, ReplicaSet, Seq, ShardView, Table, Ticket, batch, convergent, read, write,
-};
+use super::{Context, Origin, ReplicaSet, Seq, ShardView, Table, Ticket, batch, convergent, write};
 use crate::api::transaction::Notice;
 use crate::api::{Changes, Command, ConvergentWrite, Fault, Op, Reply, Request};
 use crate::causality::NodeId;
@@ -80,6 +78,7 @@ impl Features {
             let reply = refusal.into_line().map_or_else(Reply::Fault, error);
             return cx.answer(Origin::Client(ticket), Seq(0), reply);
         }
+        let has_id = request.request_id.is_some();
         let done = if is_for_redis(&request) {
             self.redis.begin(cx, Origin::Client(ticket), *request)
         } else if let Some(changes) = Changes::of(&request.op) {
@@ -98,7 +97,7 @@ impl Features {
         if let Err(fault) = done {
             cx.fail(Origin::Client(ticket), fault);
         }
-        self.consensus.client.start_submitted(cx);
+        self.consensus.start(cx, &mut self.anti_entropy, has_id);
     }
 
     /// Starts a request that does not go through the log of a partition.
@@ -112,7 +111,7 @@ impl Features {
             Op::Put { .. } | Op::Delete { .. } | Op::Expire { .. } => {
                 write::begin(cx, ticket, request)
             }
-            Op::Get { .. } => read::begin(cx, Origin::Client(ticket), &request),
+            Op::Get { .. } => self.reads.begin(cx, ticket, request),
             Op::Batch { .. } => batch::begin(cx, Origin::Client(ticket), *request),
             Op::Scan(_) | Op::Conflicts { .. } => ScanOp::begin(cx, ticket, *request),
             Op::Count { .. } => CountOp::begin(cx, ticket, &request),

@@ -299,6 +299,8 @@ pub enum Message {
     /// A read, page or count for a quorum. The replica first settles the vote that may stand in for
     /// an acknowledged write (`consensus/log/doubt.rs`). Sent from feature level 4 on.
     Settled(Box<Self>),
+    /// A request to confirm the versions of several keys, or its response.
+    Confirm(Box<super::Confirmation>),
     /// Any other message, with the ring epoch of the shard that sent it.
     Fenced {
         /// The ring epoch; never 0.
@@ -555,6 +557,7 @@ impl Message {
             Self::Ring(message) => message.route(),
             Self::Fenced { message, .. } | Self::Settled(message) => message.route(),
             Self::Changes(message) => message.route(),
+            Self::Confirm(message) => message.route(),
             Self::Relay(relay) => Route::Partition(relay.partition),
         }
     }

@@ -20,6 +20,7 @@ mod context;
 mod convergent;
 mod coordinator;
 mod dedup;
+mod direct;
 mod disk_health;
 mod dispatch;
 mod eviction;
@@ -84,6 +85,7 @@ use context::{Context, Shared};
 use dedup::forwards::Forwards;
 pub use dedup::requests::REFUSED_BUCKET;
 use dedup::requests::RequestTable;
+pub use direct::{Declined, Direct};
 use disk_health::DiskHealth;
 use dispatch::Features;
 use dispatch::latency::Latency;
@@ -102,6 +104,8 @@ use ownership::Ownership;
 use partition::Partition;
 use partition::owned::Partitions;
 use quorum::{Demand, Quorum};
+pub use read::confirm::Confirmation;
+use read::confirm::SharedReads;
 use redis::{Redis, TurnBudget};
 pub use relay::RelayExt;
 use replica::range_read::Pages;
@@ -334,6 +338,7 @@ impl Shard {
             locks: BatchLocks::default(),
             batch_logs: BatchLogs::default(),
             pages: Pages::default(),
+            reads: SharedReads::default(),
             anti_entropy: AntiEntropy::new(sync),
             hints: Hints::new(hint_bytes.0 / u64::from(shards)),
             ring,
@@ -387,6 +392,7 @@ impl Shard {
             self.features.ring.deadline(),
             self.features.consensus.deadline(),
             self.features.evictor.deadline(),
+            self.features.reads.deadline(),
         ];
         due.into_iter().flatten().min()
     }
@@ -394,6 +400,7 @@ impl Shard {
     /// Whether a background job has work for [`Shard::work`].
     pub fn has_work(&self) -> bool {
         self.features.pages.has_work()
+            || self.features.reads.has_work()
             || self.features.observers.notifier.has_work(self.shared.loopback.durable())
             || self.features.consensus.has_work()
     }

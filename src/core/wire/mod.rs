@@ -57,7 +57,7 @@ pub use diagnostics::SlowLogSettings;
 pub use facts::Facts;
 pub use json::{ControlAnswer, ControlCall, ControlRequest};
 pub use pipeline::{Pipeline, RequestSlot};
-pub use resp::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound};
+pub use resp::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound, Served};
 pub use search::IndexStatus;
 use sniff::Sniffed;
 use stats::{Answered, CommandId, RequestCounters};
@@ -288,6 +288,9 @@ impl Connection {
     /// # Panics
     /// When replies are missing.
     pub fn encode(&mut self, mut call: Call, facts: &Facts<'_>, out: &mut BytesMut) {
+        if let Some(sets) = call.sets.take() {
+            return self.encode_sets(call, &sets, facts, out);
+        }
         let (command, decoded_at, start) = (call.command, call.decoded_at, out.len());
         if let Some(clients) = call.clients_mut().filter(|it| !it.is_answered()) {
             clients.run_alone(&self.describe(facts.connection, facts.now.mono, facts.now.mono));

@@ -33,6 +33,7 @@ use peerage_core::limits::{
     PRESSURE_READ_BYTES, SUBSCRIBER_BYTES_MAX, UNAUTHENTICATED_REPLY_BYTES_MAX,
 };
 use peerage_core::redis::pubsub::{Change, Delivery};
+use peerage_core::shard::Direct;
 use peerage_core::time::Mono;
 use peerage_core::wire::stats::RequestCounters;
 use peerage_core::wire::{
@@ -67,6 +68,8 @@ pub(crate) struct Client {
     /// The number of the first of `requests`. Numbering continues across connections that reuse a
     /// slab slot, so a late reply for the previous connection matches nothing.
     first_request: u32,
+    /// The commands that were answered without becoming calls.
+    direct_reads: u64,
     large: InFlight,
     /// A decaying maximum of recent reply sizes. It limits the requests in flight, because all
     /// their replies may arrive at once.
@@ -155,6 +158,7 @@ impl Client {
             pipeline: Pipeline::new(0),
             requests: VecDeque::new(),
             first_request,
+            direct_reads: 0,
             large: InFlight::default(),
             reply_bytes: CONNECTION_REPLY_BYTES_MAX / REQUESTS_FIRST,
             known_reply_bytes: 0,
@@ -337,7 +341,7 @@ impl Client {
         let has_large_transaction = self.codec.queued_bytes() > PRESSURE_READ_BYTES;
         Activity {
             is_authenticated: self.codec.is_authenticated(),
-            calls: self.pipeline.next_number(),
+            calls: self.pipeline.next_number() + self.direct_reads,
             is_partial: self.stall.is_none()
                 && !self.closing
                 && (!self.incoming.is_empty() || self.codec.is_inside() || has_large_transaction),
@@ -447,6 +451,29 @@ impl Client {
         // A blocking command runs alone, so its request is the first.
         let request = (*self.requests.front()?)?;
         self.pipeline.stop_waiting(request, with_error).then_some(self.first_request)
+    }
+
+    /// Lets `shard` run the next commands directly, if nothing is pending. Returns whether any were
+    /// reads, and the number of the request that acknowledges the writes, if there were some.
+    pub(crate) fn serve_directly(
+        &mut self,
+        shard: &mut dyn Direct,
+        facts: &Facts<'_>,
+    ) -> (bool, Option<u32>) {
+        let is_idle = self.pipeline.is_empty() && self.outgoing.is_empty();
+        if !is_idle || self.incoming.is_empty() || self.closing || self.memory != Memory::Ample {
+            return (false, None);
+        }
+        self.codec.use_view(facts.view);
+        let served =
+            self.codec.serve_directly(shard, facts, self.incoming.edit(), self.outgoing.edit());
+        self.direct_reads += served.reads;
+        let number = served.writes.map(|call| {
+            let number = self.next_request();
+            self.requests.push_back(Some(self.pipeline.push_applied(call)));
+            number
+        });
+        (served.reads > 0, number)
     }
 
     /// Makes as much progress as possible: encodes finished calls, decodes new ones, and passes

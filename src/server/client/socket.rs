@@ -303,6 +303,7 @@ impl Shell {
         if client.waits_for_memory() {
             socket.is_held_back.set(true);
         }
+        self.serve_directly(&mut client, slot, &facts);
         for round in 1.. {
             let submit = |number, request| self.submit(now.mono, (socket, slot), number, request);
             client.advance(now.mono, &facts, submit);

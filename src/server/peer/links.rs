@@ -24,7 +24,7 @@ use tokio::time::{Duration, timeout};
 
 use super::delay::Delayed;
 use crate::log_target::log;
-use crate::metrics::Metrics;
+use crate::metrics::{Counter, Metrics};
 use crate::shared::Shared;
 use crate::threads::control::ControlMail;
 use crate::threads::shard::Mail;
@@ -91,7 +91,11 @@ pub(crate) struct LinkSocket {
 
 /// The links to every node that is connected now.
 #[derive(Debug, Default)]
-pub(crate) struct Peers(Mutex<BTreeMap<NodeId, PeerLinks>>);
+pub(crate) struct Peers {
+    links: Mutex<BTreeMap<NodeId, PeerLinks>>,
+    /// The messages that shards have sent to other nodes.
+    pub(crate) messages: Counter,
+}
 
 /// The links to one node.
 #[derive(Clone, Debug, Default)]
@@ -121,6 +125,7 @@ impl Peers {
     pub(crate) fn send(&self, shard: ShardId, outgoing: Outgoing, metrics: &Metrics) {
         for (node, (bytes, count)) in outgoing.0 {
             let link = self.with(node, |links| links.lane_of(shard)).flatten();
+            self.messages.add(count);
             if !link.is_some_and(|link| link.push(bytes.freeze())) {
                 metrics.messages_dropped.add(count);
             }
@@ -161,7 +166,7 @@ impl Peers {
         &self,
         change: impl FnOnce(&mut BTreeMap<NodeId, PeerLinks>) -> T,
     ) -> T {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.links.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn with<T>(&self, node: NodeId, look: impl FnOnce(&PeerLinks) -> T) -> Option<T> {

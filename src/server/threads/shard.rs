@@ -21,12 +21,12 @@ use peerage_core::cluster::{RoundTrips, View};
 use peerage_core::hash::PartitionId;
 use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX, TURN_INPUTS_MAX};
 use peerage_core::redis::pubsub::{Change, Subscriber};
-use peerage_core::shard::{Divergence, HintsHeld, Input, Message, ShardId, Ticket};
+use peerage_core::shard::{Direct, Divergence, HintsHeld, Input, Message, ShardId, Ticket};
 use peerage_core::store::{DiskDone, ReadId, ReadRequest, WalNotification};
 use peerage_core::time::{ClockCheck, ClockRange, Mono, Now};
 use peerage_core::turn::{Turn, Worker};
-use peerage_core::wire::GaugesExt;
 use peerage_core::wire::stats::RequestCounters;
+use peerage_core::wire::{Facts, GaugesExt};
 use tokio::sync::mpsc;
 use tokio::task::{LocalSet, yield_now};
 
@@ -35,6 +35,7 @@ use super::handoff::{Handoffs, Replies, Source, prefetch_requests};
 use super::inline_fsync::{Conditions, InlineFsync};
 use super::local::{LOCAL_SLOT, LocalRequests, ReplySender};
 use super::readers::bytes_of;
+use crate::client::Client;
 use crate::client::admission::Permit;
 use crate::client::large_writes::WaitQueue;
 use crate::client::reaper::sweep;
@@ -375,6 +376,19 @@ impl Shell {
 
     pub(crate) fn has_room(&self) -> bool {
         self.inbox.borrow().len() < INBOX_INPUTS_MAX && self.inbox_bytes.get() < INBOX_BYTES_MAX
+    }
+
+    /// Lets a connection use the worker directly, unless a turn is running.
+    pub(crate) fn serve_directly(&self, client: &mut Client, slot: u32, facts: &Facts<'_>) {
+        let Ok(mut state) = self.shard_state.try_borrow_mut() else { return };
+        let (has_read, writes) = client.serve_directly(&mut state.worker, facts);
+        if has_read {
+            self.inline_fsync.on_read(facts.now.mono);
+        }
+        if let Some(number) = writes {
+            state.worker.acknowledge(facts.now, Source { shard: self.id, slot, number }.ticket());
+            self.shared.shards[usize::from(self.id.0)].ring();
+        }
     }
 
     /// Puts a request into the inbox, or hands it off; returns whether there is room for another.

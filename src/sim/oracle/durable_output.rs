@@ -155,7 +155,7 @@ pub(crate) fn check_acknowledged(
         let any = |has: &dyn Fn(Place, Dot) -> bool| {
             places.clone().filter(|&place| dots.iter().any(|&dot| has(place, dot))).count()
         };
-        let home = any(&|place, dot| truth.is_on_disk(place, (partition, dot)));
+        let home = any(&|place, dot| truth.is_kept(place, (partition, dot), key));
         let kept = any(&|place, dot| is_kept(truth, place, key, (partition, dot)));
         (home, kept)
     };
@@ -201,7 +201,7 @@ pub(crate) fn check_acknowledged_in_sites(
         let Some(replicas @ 1..) = sizes.flatten().min() else { continue };
         let places = truth.sites.places(site);
         let count = |dots: &[Dot]| {
-            let has = |place| dots.iter().any(|&dot| truth.is_on_disk(place, (partition, dot)));
+            let has = |place| dots.iter().any(|&dot| truth.is_kept(place, (partition, dot), &key));
             places.iter().filter(|&&place| has(place)).count()
         };
         let copies = |&dot: &Dot| {

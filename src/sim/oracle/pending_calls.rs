@@ -72,6 +72,7 @@ impl PendingCalls {
             | Message::Ring(_)
             | Message::Fenced { .. }
             | Message::Settled(_)
+            | Message::Confirm(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }
             | Message::Used { .. }
@@ -167,6 +168,7 @@ impl PendingCalls {
             | Message::Consensus(_)
             | Message::Ring(_)
             | Message::Settled(_)
+            | Message::Confirm(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }
             | Message::Used { .. }

@@ -91,6 +91,11 @@ impl GroundTruth {
             || self.history.is_lost(event)
     }
 
+    /// The same, or whether the disk holds the write of this key in a vote.
+    pub(crate) fn is_kept(&self, place: Place, event: Event, key: &Key) -> bool {
+        self.is_on_disk(place, event) || self.ordered.has_voted(place, event, key)
+    }
+
     /// Records that a node lost data. Its clocks now have gaps that were not there when object
     /// contexts were stripped against them, so it may accept superseded values again.
     pub(crate) fn forget(&mut self, place: Place) {

@@ -71,6 +71,7 @@ impl WriteObserver {
         let (mut stored, mut dropped, mut kept) = (Vec::new(), Vec::new(), Vec::new());
         for record in &batch.records {
             env.note(place, "put", &record.key.bytes);
+            ordered::void_lost_writes(truth, hosts, put, record);
             let is_ordered = truth.ordered.observe(&mut truth.history, &truth.values, put, record);
 
             check_no_gap(truth, hosts, (place, pid), record);

@@ -11,6 +11,7 @@ use peerage_core::shard::message::ReplicaItem;
 use peerage_core::shard::{AcceptedEntry, Record};
 
 use super::{Ordered, Values};
+use crate::oracle::write_observer::PutId;
 use crate::oracle::{History, Mint};
 use crate::pipelines::is_pipeline_key;
 use crate::world::Place;
@@ -21,18 +22,18 @@ impl Ordered {
         &mut self,
         history: &History,
         partition: PartitionId,
-        slot: AcceptedEntry,
+        slot: &Rc<AcceptedEntry>,
+        put: PutId,
     ) {
-        let slot = Rc::new(slot);
         for item in &slot.items {
             if !is_causal(history, &item.key) {
                 continue;
             }
             for &dot in &item.dots {
                 let known = self.proposals.entry((partition, dot));
-                let known = known.or_insert_with(|| Rc::clone(&slot));
-                if slot.outbids(known) {
-                    *known = Rc::clone(&slot);
+                let known = known.or_insert_with(|| (Rc::clone(slot), put));
+                if slot.outbids(&known.0) {
+                    *known = (Rc::clone(slot), put);
                 }
             }
         }
@@ -52,10 +53,13 @@ impl Ordered {
             return;
         }
         for &stored in record.dots.iter().filter(|dot| dot.actor.is_log()) {
-            let slot = self.proposals.remove(&(partition, stored));
+            if history.events_of(key).contains(&stored) {
+                continue;
+            }
+            let slot = self.proposals.get(&(partition, stored)).map(|(slot, _)| slot);
             let item = match slot.iter().flat_map(|it| &it.items).find(|item| item.key == *key) {
                 Some(item) => item,
-                None if history.events_of(key).contains(&stored) => continue,
+
                 None => &without_vote(record),
             };
             // Only the last value of the slot is known. Earlier ones differ in their expiry.

@@ -10,6 +10,7 @@
 
 mod causal_keys;
 mod client;
+mod provisional;
 mod request;
 mod workload;
 
@@ -19,7 +20,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use peerage_core::api::STAGING_BUCKET;
 use peerage_core::causality::{ActorExt, Dot};
-use peerage_core::hash::Key;
+use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::{ACCEPTOR_BUCKET, AcceptedEntry, PAGE_BUCKET, RESULT_BUCKET, Record};
 
 use super::oracle::ledger::Event;
@@ -29,6 +30,7 @@ use super::oracle::{GroundTruth, History, WriteId};
 use super::scenario::{self, Request};
 use super::world::{Host, Place, World};
 pub(super) use client::OrderedClient;
+pub(super) use provisional::void_lost_writes;
 pub use request::{Conditional, LogOptions, Verb};
 
 /// The buckets of ordered keys in masterless mode. A key's name begins with that of its bucket.
@@ -57,10 +59,14 @@ pub(super) struct Ordered {
     expiring: BTreeSet<(Key, Dot)>,
     /// When the hidden keys of unfinished uploads expire.
     upload_expiries_ms: BTreeSet<u64>,
-    /// Accepted slots that are not durable yet, each with the last dot before it.
-    votes: BTreeMap<PutId, Event>,
-    /// For each dot of a log on a key of the causal oracle, until it is stored: its slot.
-    proposals: BTreeMap<Event, Rc<AcceptedEntry>>,
+    /// The put that first stored each dot of a log, with its slot, until another one stores it.
+    first_puts: BTreeMap<Event, (PutId, Option<Rc<AcceptedEntry>>)>,
+    /// Accepted slots that are not durable yet.
+    votes: BTreeMap<PutId, (PartitionId, Rc<AcceptedEntry>)>,
+    /// The dots for which each node has stored a vote, with their keys.
+    voted: BTreeMap<(Place, Event), Key>,
+    /// For each dot of a log on a key of the causal oracle: its slot, and the vote for it.
+    proposals: BTreeMap<Event, (Rc<AcceptedEntry>, PutId)>,
     /// Writes whose clients were told that they took effect.
     pub(super) acknowledged: usize,
 }
@@ -87,10 +93,9 @@ impl Ordered {
     ) -> bool {
         let (key, partition) = (&record.key, record.partition);
         if key.bucket == ACCEPTOR_BUCKET {
-            if let Some(slot) = AcceptedEntry::of(record) {
-                let before = Some(slot.before).filter(|before| before.seq > 0);
-                self.votes.extend(before.map(|before| (put, (partition, before))));
-                self.on_proposal(history, partition, slot);
+            if let Some(slot) = AcceptedEntry::of(record).map(Rc::new) {
+                self.on_proposal(history, partition, &slot, put);
+                self.votes.insert(put, (partition, slot));
             }
             return true;
         }
@@ -150,6 +155,11 @@ impl Ordered {
     pub(super) fn is_live_upload(&self, key: &Key, history: &History) -> bool {
         key.bucket == STAGING_BUCKET
             && self.upload_expiries_ms.first().is_none_or(|&it| it > history.highest_unix_ms)
+    }
+
+    /// Whether the disk of a node has held a vote with this write of a key.
+    pub(super) fn has_voted(&self, place: Place, event: Event, key: &Key) -> bool {
+        self.voted.get(&(place, event)) == Some(key)
     }
 
     pub(super) fn expires(&self, key: &Key, dot: Dot) -> bool {
@@ -218,7 +228,15 @@ pub(super) fn create_buckets(world: &mut World) {
 /// Checks the vote in a put that has become durable.
 pub(super) fn check_vote(truth: &mut GroundTruth, put: PutId) {
     let place: Place = put.0;
-    if let Some(event) = truth.ordered.votes.remove(&put)
+    let Some((partition, slot)) = truth.ordered.votes.remove(&put) else { return };
+    for item in slot.items.iter().filter(|item| truth.history.has_key(&item.key)) {
+        truth
+            .ordered
+            .voted
+            .extend(item.dots.iter().map(|&dot| ((place, (partition, dot)), item.key.clone())));
+    }
+    let event = (partition, slot.before);
+    if slot.before.seq > 0
         && !truth.budget.damaged.contains(&place)
         && !truth.is_on_disk(place, event)
     {

@@ -18,7 +18,7 @@ use peerage_core::limits::{CHANGE_TIMEOUT_MS, TURN_INPUTS_MAX};
 use peerage_core::redis::pubsub::{Change, Subscriber};
 use peerage_core::shard::message::Route;
 use peerage_core::shard::{
-    Batch, HintBytes, Input, Message, Seq, Shard, ShardConfig, ShardId, SyncConfig, Ticket,
+    Batch, Direct, HintBytes, Input, Message, Seq, Shard, ShardConfig, ShardId, SyncConfig, Ticket,
 };
 use peerage_core::store::{
     CorruptionExt, Damage, DiskDone, DiskError, DiskOp, Event, IoId, LogConfig, ReadId, ReadRequest,
@@ -440,7 +440,6 @@ impl Process {
             pipeline: Pipeline::new(running.next_call),
         });
         conn.buffer.extend_from_slice(bytes);
-        running.decode(now, client);
         running.serve(now, client, &self.setup, out);
     }
 
@@ -793,29 +792,43 @@ impl Running {
         }
     }
 
-    /// Answers the calls of a client that are ready, in order.
+    /// Answers the calls of a client that are ready, in order, and then what can be run directly.
     fn flush(&mut self, now: Now, client: usize, setup: &Setup, out: &mut Vec<Effect>) {
         let Some(view) = &self.view else { return };
         let Some(conn) = self.connections.get_mut(&client) else { return };
         self.frame.clear();
+        let facts = Facts {
+            now,
+            view,
+            config: &setup.config,
+            host: "127.0.0.1",
+            port: 6379,
+            cluster_port: 7379,
+            started_unix_ms: self.started_unix_ms,
+            connection: client as u64 + 1,
+            connections: 1,
+            shards: setup.shards,
+            detours: 0,
+            debug_writes: &AtomicU64::new(0),
+            write_seq: &self.write_seq,
+            gauges: &self.gauges,
+        };
         while let Some(call) = conn.pipeline.pop_ready() {
-            let facts = Facts {
-                now,
-                view,
-                config: &setup.config,
-                host: "127.0.0.1",
-                port: 6379,
-                cluster_port: 7379,
-                started_unix_ms: self.started_unix_ms,
-                connection: client as u64 + 1,
-                connections: 1,
-                shards: setup.shards,
-                detours: 0,
-                debug_writes: &AtomicU64::new(0),
-                write_seq: &self.write_seq,
-                gauges: &self.gauges,
-            };
             conn.connection.encode(call, &facts, &mut self.frame);
+        }
+        if conn.pipeline.is_empty() && !conn.buffer.is_empty() {
+            let shard = client % self.lanes.len();
+            let worker = &mut self.lanes[shard].worker;
+            conn.connection.use_view(view);
+            let served =
+                conn.connection.serve_directly(worker, &facts, &mut conn.buffer, &mut self.frame);
+            if let Some(RequestSlot { call, slot }) =
+                served.writes.map(|it| conn.pipeline.push_applied(it))
+            {
+                worker.acknowledge(now, ticket(client, call, slot));
+                self.next_call += 1;
+                out.push(Effect::Turn(u16::try_from(shard).expect("at most 64 shards")));
+            }
         }
         if !self.frame.is_empty() {
             out.push(Effect::Answer(client, Bytes::copy_from_slice(&self.frame)));

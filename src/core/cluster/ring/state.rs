@@ -218,11 +218,11 @@ pub impl Layout {
             return SmallVec::new();
         };
         let joint = self.joint_replica_set(partition).unwrap_or_default();
-        replica_set
-            .iter()
-            .chain(joint.iter().filter(|node| !replica_set.contains(node)))
-            .copied()
-            .collect()
+        let mut holders = SmallVec::from_slice(replica_set);
+        for node in joint.iter().filter(|node| !replica_set.contains(node)) {
+            holders.push(*node);
+        }
+        holders
     }
 
     /// Whether a node is among the [holders](Layout::holders) of a partition.

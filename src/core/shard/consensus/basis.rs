@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::env::{COLD_READS_MAX, Env, Fetch};
 use crate::causality::{Dots, Object, VersionVector};
-use crate::hash::Key;
+use crate::hash::{HashedKey, Key};
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::Table;
 
@@ -21,6 +21,7 @@ pub(super) struct Basis {
 /// What the leader held of one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeyBasis {
+    #[serde(with = "HashedKey")]
     pub(super) key: Key,
     dots: Dots,
     ctx: VersionVector,

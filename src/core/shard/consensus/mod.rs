@@ -324,6 +324,10 @@ impl Consensus {
             self.stalled.insert(partition);
         }
         let wake = wake.into_iter().chain(poll).min();
+        // A timer that fires early is cheaper than moving it for every request.
+        let wake = wake.map(|at| {
+            log.wake.filter(|it| *it > env.now().plus_ms(POLL_MS)).map_or(at, |it| it.min(at))
+        });
         let scheduled = mem::replace(&mut log.wake, wake);
         if scheduled != wake {
             if let Some(at) = scheduled {

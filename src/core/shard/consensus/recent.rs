@@ -10,6 +10,7 @@
 //! (`results.rs`), because it must stop a first attempt that arrives much later.
 
 use std::collections::VecDeque;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 
@@ -24,6 +25,9 @@ use crate::time::{Hlc, Mono};
 
 /// The memory that an entry's results take besides their encoding, in bytes.
 const OVERHEAD_BYTES: usize = 96;
+
+/// The key of the item that carries them.
+static KEY: LazyLock<Key> = LazyLock::new(|| Key::at(Token(0), RESULT_BUCKET, Bytes::new()));
 
 /// The encoded replies of one entry, by request id.
 pub(super) type Replies = Vec<(RequestId, Bytes)>;
@@ -115,6 +119,6 @@ impl RecentResults {
 pub(super) fn item(earlier_ms: u64, replies: &Replies) -> ReplicaItem {
     let entry = Entry::register(Dot::default(), Hlc(0), encode(&(earlier_ms, replies)));
     let object = Object { entries: vec![entry], ..Object::default() };
-    let key = Key::at(Token(0), RESULT_BUCKET, Bytes::new());
+    let key = KEY.clone();
     ReplicaItem { key, object, dots: Vec::new(), stamp: None }
 }

@@ -425,6 +425,10 @@ pub(super) fn created_ms(id: RequestId) -> Option<u64> {
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Bytes {
+    // Most are short, and then take one allocation of the right size.
+    if let Ok(short) = postcard::to_slice(value, &mut [0; 192]) {
+        return Bytes::copy_from_slice(short);
+    }
     postcard::to_stdvec(value).expect("a result can be encoded into memory").into()
 }
 

@@ -113,6 +113,13 @@ impl Latency {
         self.silent.insert(node, (timeouts.saturating_add(1), now.plus_ms(RETRY_MS)));
     }
 
+    /// Whether a node's circuit is open, and no probe is due.
+    pub(in crate::shard) fn is_unresponsive(&self, node: NodeId, now: Mono) -> bool {
+        self.silent
+            .get(&node)
+            .is_some_and(|&(timeouts, probe)| timeouts >= TIMEOUTS_MAX && now < probe)
+    }
+
     /// Moves nodes with an open circuit to the end, except those that are due for a probe.
     pub(in crate::shard) fn demote_unresponsive(&mut self, nodes: &mut [NodeId], now: Mono) {
         if self.silent.is_empty() {

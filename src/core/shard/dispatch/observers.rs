@@ -44,7 +44,7 @@ impl Observers {
 
     /// Gives the observers the time and the pending changes.
     #[inline]
-    pub(super) fn catch_up<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    pub(in crate::shard) fn catch_up<T: Table>(&mut self, cx: &mut Context<'_, T>) {
         self.journal.now = cx.now;
         if !cx.partitions.stream.pending.is_empty() {
             for changed in mem::take(&mut cx.partitions.stream.pending) {

@@ -8,6 +8,7 @@
 //!
 //! `session.rs` adds the session guarantees.
 
+pub(super) mod confirm;
 pub(super) mod count;
 mod errors;
 mod joint;
@@ -138,6 +139,17 @@ pub(super) fn begin_at<T: Table>(
     request: &Request,
     pending_write: Option<PendingWrite>,
 ) -> Result<(), Fault> {
+    begin_avoiding(cx, origin, (place, None), request, pending_write)
+}
+
+/// The same, asking a replica that has just been `late` last.
+fn begin_avoiding<T: Table>(
+    cx: &mut Context<'_, T>,
+    origin: Origin,
+    (place, late): (&KeyPlacement, Option<NodeId>),
+    request: &Request,
+    pending_write: Option<PendingWrite>,
+) -> Result<(), Fault> {
     let key = key_of(request);
     let quorum = Quorum::of_read(cx.view, request, &place.replica_set)?;
     quorum.check_reachable(cx.view)?;
@@ -173,6 +185,7 @@ pub(super) fn begin_at<T: Table>(
         }
     }
     let mut left: Vec<NodeId> = quorum.candidates(cx.view).collect();
+    left.sort_by_key(|&node| Some(node) == late);
     cx.latency.demote_unresponsive(&mut left, now);
     let operation = ReadOp {
         id: cx.operations.open(),

@@ -1,7 +1,7 @@
 //! The scripts that EVALSHA can name. As in Redis this is a cache: a client that gets NOSCRIPT
 //! sends the source again.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
@@ -17,6 +17,8 @@ pub(super) struct Scripts {
     sources: BTreeMap<Vec<u8>, Bytes>,
     /// The digests, oldest first.
     order: VecDeque<Vec<u8>>,
+    /// The same sources, so that a known one need not be hashed.
+    known: BTreeSet<Bytes>,
     pub(super) bytes: usize,
     pub(super) bytes_max: usize,
 }
@@ -24,7 +26,7 @@ pub(super) struct Scripts {
 impl Default for Scripts {
     fn default() -> Self {
         let (sources, order) = (BTreeMap::new(), VecDeque::new());
-        Self { sources, order, bytes: 0, bytes_max: SCRIPT_CACHE_BYTES_MAX }
+        Self { sources, order, known: BTreeSet::new(), bytes: 0, bytes_max: SCRIPT_CACHE_BYTES_MAX }
     }
 }
 
@@ -39,6 +41,9 @@ impl Scripts {
 
     /// Caches a script, and returns whether it is new. The oldest ones make room for it.
     pub(super) fn insert(&mut self, source: &[u8]) -> bool {
+        if self.known.contains(source) {
+            return false;
+        }
         let digest = sha1_hex(source).into_bytes();
         if self.sources.contains_key(&digest) {
             return false;
@@ -47,9 +52,13 @@ impl Scripts {
         while self.bytes > self.bytes_max
             && let Some(oldest) = self.order.pop_front()
         {
-            self.bytes -= self.sources.remove(&oldest).map_or(0, |it| OVERHEAD_BYTES + it.len());
+            let source = self.sources.remove(&oldest).expect("each digest has its source");
+            self.known.remove(&source);
+            self.bytes -= OVERHEAD_BYTES + source.len();
         }
-        self.sources.insert(digest.clone(), Bytes::copy_from_slice(source));
+        let source = Bytes::copy_from_slice(source);
+        self.known.insert(source.clone());
+        self.sources.insert(digest.clone(), source);
         self.order.push_back(digest);
         true
     }

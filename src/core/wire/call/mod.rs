@@ -70,6 +70,8 @@ pub struct Call {
     pub(super) consistency: (Option<Consistency>, BucketId),
     /// What the slow log would show of it.
     pub(super) excerpt: Excerpt,
+    /// The SETs that it stands for, if they were applied directly.
+    pub(super) sets: Option<Box<resp::Sets>>,
 }
 
 /// How the answer is encoded.
@@ -188,12 +190,18 @@ impl Call {
             slot: None,
             consistency: (None, BucketId::default()),
             excerpt: Excerpt::None,
+            sets: None,
         }
     }
 
     /// A call whose answer is known already.
     pub(super) fn immediate(answer: Answer) -> Self {
         Self::new(Work::None, answer, None)
+    }
+
+    /// A call whose writes are applied, and which waits to hear that they are durable.
+    pub(super) fn applied(sets: resp::Sets, answer: Answer) -> Self {
+        Self { sets: Some(Box::new(sets)), ..Self::new(Work::One(One::Waits), answer, None) }
     }
 
     /// A call that needs one reply.

@@ -52,6 +52,11 @@ impl Connection {
 
     /// Offers a call that was just decoded to the samples of the node.
     pub(super) fn sample(&self, call: &Call, now: Mono) {
+        self.sample_client(now);
+        for_each_key(call, |key, op| self.sample_key(key, op.is_write(), now));
+    }
+
+    pub(super) fn sample_client(&self, now: Mono) {
         let Some(counters) = &self.counters else { return };
         counters.activity.clients.offer(now, &counters.draws, || {
             let user = self.session.access.grant().map(|grant| grant.name.clone());
@@ -59,15 +64,14 @@ impl Connection {
             let bytes = name.len() + user.as_ref().map_or(0, String::len);
             (Sender { addr: self.remote, name, user }, bytes)
         });
-        for_each_key(call, |key, op| {
-            counters.activity.keys.offer(now, &counters.draws, || {
-                // A slice would keep the buffer of the whole read alive.
-                let bytes = Bytes::copy_from_slice(&key.bytes);
-                (
-                    KeyUse { bucket: key.bucket, key: bytes, is_write: op.is_write() },
-                    key.bytes.len(),
-                )
-            });
+    }
+
+    pub(super) fn sample_key(&self, key: &Key, is_write: bool, now: Mono) {
+        let Some(counters) = &self.counters else { return };
+        counters.activity.keys.offer(now, &counters.draws, || {
+            // A slice would keep the buffer of the whole read alive.
+            let bytes = Bytes::copy_from_slice(&key.bytes);
+            (KeyUse { bucket: key.bucket, key: bytes, is_write }, key.bytes.len())
         });
     }
 

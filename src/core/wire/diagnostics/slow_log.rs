@@ -62,7 +62,7 @@ impl Default for SlowLog {
 }
 
 impl SlowLog {
-    pub(super) fn is_slow(&self, duration_us: u64) -> bool {
+    pub(in crate::wire) fn is_slow(&self, duration_us: u64) -> bool {
         duration_us >= self.threshold_us.load(Relaxed)
     }
 

@@ -154,6 +154,14 @@ impl Pipeline {
         self.calls.push_back(entry);
     }
 
+    /// Appends a call whose writes are applied already, so that no later call need wait for it.
+    /// Returns where its reply goes.
+    pub fn push_applied(&mut self, call: Call) -> RequestSlot {
+        let number = self.next_number();
+        self.calls.push_back(Entry::new(call));
+        RequestSlot { call: number, slot: 0 }
+    }
+
     /// The next request that may be submitted, the oldest call's first. Ask again after each reply.
     pub fn next_request(&mut self) -> Option<(RequestSlot, Box<Request>)> {
         let number = *self.runnable.front()?;
@@ -178,6 +186,10 @@ impl Pipeline {
             return;
         }
         let entry = self.entry(number);
+        if entry.call.sets.is_some() {
+            entry.call.on_reply(slot, reply);
+            return;
+        }
         if entry.is_in_run {
             return self.end_run(number, *reply);
         }

@@ -24,6 +24,8 @@ use super::call::{self, Call};
 use answer::Body;
 pub(super) use answer::{Answer, encode};
 pub(super) use decoder::Decoder;
+pub use decoder::direct::Served;
+pub(super) use decoder::direct::Sets;
 
 /// Which version of the protocol a connection has agreed on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

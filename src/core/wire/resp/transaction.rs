@@ -30,8 +30,9 @@ const WATCHED_KEY_BYTES: usize = 128;
 pub(super) struct Transactions {
     block: Option<Block>,
     watched: Watched,
-    /// The digests of the scripts that it sent last.
-    scripts: VecDeque<String>,
+    /// The lengths and checksums of the scripts that it sent last. After a collision, an EVALSHA
+    /// behind the EVAL may get NOSCRIPT.
+    scripts: VecDeque<(usize, u32)>,
     is_paused: bool,
 }
 
@@ -142,7 +143,9 @@ impl Transactions {
         let mut has_new = false;
         for statement in transaction.statements.iter().filter(|_| transaction.has_script) {
             let arguments = Arguments::of(statement, transaction.bucket);
-            let digest = script::has_source(arguments).then(|| script::sha1_hex(arguments.at(1)));
+            let digest = script::has_source(arguments)
+                .then(|| arguments.at(1))
+                .map(|it| (it.len(), crc32c::crc32c(it)));
             if let Some(digest) = digest.filter(|digest| !self.scripts.contains(digest)) {
                 self.scripts.truncate(SCRIPTS_REMEMBERED - 1);
                 self.scripts.push_front(digest);

@@ -365,6 +365,21 @@ impl History {
         self.expire_retry((partition, dot), mint.request);
     }
 
+    /// Takes back an event that no disk has stored, because its dot is about to name another.
+    pub(crate) fn void(&mut self, event: Event) {
+        let Some(minted) = self.events.remove(&event) else { return };
+        let Some(facts) = self.keys.get_mut(&minted.key) else { return };
+        facts.entries.remove(&event.1);
+        let Facts { dots, replaced, deleted, named, over, by_value, .. } = facts;
+        let sets = [dots, replaced, deleted, named, over].into_iter().chain(by_value.values_mut());
+        for dots in sets.chain(
+            self.writes.values_mut().filter(|it| it.key == minted.key).map(|it| &mut it.dots),
+        ) {
+            dots.retain(|&dot| dot != event.1);
+        }
+        self.ends.values_mut().for_each(|events| events.retain(|&other| other != event));
+    }
+
     /// Records that a disk has stored this event.
     pub fn stored(&mut self, place: Place, partition: PartitionId, dot: Dot) {
         if let Some(event) = self.events.get_mut(&(partition, dot)) {

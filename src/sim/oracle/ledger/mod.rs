@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use peerage_core::causality::{Actor, Dot, NodeId, VersionVector};
+use peerage_core::api::Cause;
+use peerage_core::causality::{Actor, ActorExt, Dot, NodeId, VersionVector};
 use peerage_core::hash::{Key, PartitionId};
 
 use crate::world::{Place, SimDisk};
@@ -545,6 +546,12 @@ fn is_log_of_batch(record: &Record) -> bool {
     record.key.bucket == BATCH_LOG_BUCKET && !record.object.entries.is_empty()
 }
 
+/// Whether it is an acceptor record, or a write of a lone replica's log, which stands for one.
+fn is_vote(record: &Record) -> bool {
+    record.key.bucket == ACCEPTOR_BUCKET
+        || record.cause == Cause::Led && record.dots.iter().any(|dot| dot.actor.is_log())
+}
+
 /// The events in these records; `None` if one of them holds other essential state.
 fn events_in<'a>(records: impl Iterator<Item = &'a Inspected>) -> Option<Vec<Event>> {
     let mut events = Vec::new();
@@ -555,7 +562,7 @@ fn events_in<'a>(records: impl Iterator<Item = &'a Inspected>) -> Option<Vec<Eve
             InspectedKind::Key(record) if is_log_of_batch(record) => return None,
             // A lost write or a blank sector leaves no trace, and Paxos cannot survive an acceptor
             // that forgets a vote unawares. The control plane's votes are spared below likewise.
-            InspectedKind::Key(record) if record.key.bucket == ACCEPTOR_BUCKET => return None,
+            InspectedKind::Key(record) if is_vote(record) => return None,
             InspectedKind::Key(record) => {
                 events.extend(record.dots.iter().map(|&dot| (record.partition, dot)));
                 let kept = hinted(record).map(|item| item.dots).unwrap_or_default();

@@ -6,6 +6,7 @@
 //! only after an answer which says that it was not applied. The client gets a refusal only if every
 //! attempt was answered so; otherwise the outcome is unknown.
 
+mod at_once;
 pub(in crate::shard) mod routing;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

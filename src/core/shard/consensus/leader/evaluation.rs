@@ -161,7 +161,7 @@ impl<'a> Evaluation<'a> {
             }
         }
         if !is_blind {
-            self.seen.extend(command.keys().cloned());
+            self.seen.extend(command.keys().filter(|key| !self.workspace.is_written(key)).cloned());
         }
         if !job.has_session
             && let Reply::BatchWritten { events, .. } = &mut reply

@@ -47,6 +47,7 @@ use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::coordinator::overloaded;
 use crate::shard::{Seq, Table};
 use crate::time::Mono;
+pub(super) use alone::AtOnce;
 use blocked::BlockedClients;
 use campaign::Campaign;
 use former::FormerReplicas;

@@ -236,7 +236,8 @@ impl Leader {
             let copies = if is_on_quorum { env.quorums.count(has_applied) } else { 0 };
             let (quorums, view) = (env.quorums, env.cx.view);
             let replicas = quorums.current.len();
-            let votes_suffice = round.votes_suffice && quorums.allows_shortcuts();
+            let votes_suffice =
+                round.votes_suffice && quorums.allows_shortcuts() && env.has_applied(round.upto);
             let is_due = |pending: &mut PendingReply| {
                 let request = (pending.caller.node, pending.copies);
                 let is_in_sites = quorums.covers_sites(view, self.ballot, request, has_applied)

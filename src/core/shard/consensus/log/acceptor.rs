@@ -10,13 +10,15 @@
 //! replicas to meet every majority, so it knows everything that the forgotten votes could decide.
 
 use std::sync::Arc;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
+use crate::api::Cause;
 use crate::causality::{Actor, Dot, Entry, Object, VersionVector};
-use crate::hash::{BucketId, Key};
+use crate::hash::{BucketId, Key, Token};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::consensus::env::Env;
@@ -163,6 +165,10 @@ impl Acceptor {
         (self.promised, self.voted_at) = (ballot, env.now());
         if !is_implied || !is_applied || had_values || records.is_empty() {
             records.insert(0, self.record(env));
+        } else {
+            for record in &mut records {
+                record.cause = Cause::Led;
+            }
         }
         env.cx.partitions.store(env.cx.table, records, None);
         env.cx.table.require_sync();
@@ -201,5 +207,6 @@ pub(in crate::shard::consensus) fn rank((ballot, entry): &Vote) -> (Ballot, u64)
 
 /// The record lies at the first token of its partition.
 fn key<T: Table>(env: &Env<'_, '_, T>) -> Key {
-    Key::at(env.tokens().0, ACCEPTOR_BUCKET, Bytes::new())
+    static KEY: LazyLock<Key> = LazyLock::new(|| Key::at(Token(0), ACCEPTOR_BUCKET, Bytes::new()));
+    Key { token: env.tokens().0, ..KEY.clone() }
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::basis::Basis;
 use super::env::Env;
-use super::leader::{Caller, Leader, POLL_MS, Resign, Waiter};
+use super::leader::{AtOnce, Caller, Leader, POLL_MS, Resign, Waiter};
 use super::message::{Append, Ballot, Body, Done, Envelope, Phase, Task, VoterStatus};
 use super::quorums::Quorums;
 use super::results::ResultCache;
@@ -153,6 +153,19 @@ impl ConsensusLog {
         };
         let evicting = replica.follower.recent.evict(env.now(), env.other_recent_bytes);
         [leading, watching, settling, evicting, replica.nudge(env)].into_iter().flatten().min()
+    }
+
+    /// Lets a lone leader run a request at once. Also returns whether the log has more to do.
+    pub(super) fn run_at_once<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        waiter: &mut Waiter,
+    ) -> (AtOnce, bool) {
+        let (Some(leader), Some(replica)) = (&mut self.leader, &mut self.replica) else {
+            return (AtOnce::Declined, false);
+        };
+        let result = leader.run_at_once(env, replica, waiter);
+        (result, replica.acceptor.vote().is_some_and(|(_, entry)| !entry.items.is_empty()))
     }
 
     /// Bytes of the result records that it keeps in memory.

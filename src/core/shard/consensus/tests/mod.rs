@@ -2,6 +2,7 @@
 
 mod leaders;
 mod one_order;
+mod one_round;
 
 use std::sync::Arc;
 

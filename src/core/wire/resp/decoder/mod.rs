@@ -4,6 +4,7 @@
 //! is scanned once, however slowly it arrives. A command that exceeds a limit is discarded as it
 //! arrives and then answered with an error, and the connection stays usable.
 
+pub(super) mod direct;
 pub(super) mod inline;
 
 use std::ops::Range;
