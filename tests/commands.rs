@@ -409,7 +409,7 @@ fn the_dev_prompt_kills_restarts_partitions_and_heals_from_a_pipe() {
                   @1 set k x\n@5 get k\nfrob\nquit\n";
     let output = cli_with_input(&["dev", "--port", "0"], script.as_bytes());
     let text = printed(&output);
-    assert!(output.status.success(), "{text}");
+    assert_eq!(output.status.code(), Some(2), "frob is no command: {text}");
     let after = |command: &str| {
         let prompt = format!("dev> {command}\n");
         let rest = text.split(&prompt).nth(1).unwrap_or_else(|| panic!("no {command}: {text}"));
@@ -435,7 +435,7 @@ fn the_sites_of_dev_write_while_they_are_apart() {
     let arguments = ["dev", "--sites", "eu:2,us:1", "--latency", "40ms", "--port", "0"];
     let output = cli_with_input(&arguments, script.as_bytes());
     let text = printed(&output);
-    assert!(output.status.success(), "{text}");
+    assert_eq!(output.status.code(), Some(2), "there is no site ap: {text}");
     let expected = [
         "n3  site us",
         "dev> @eu get k\ntea\n",

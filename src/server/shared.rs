@@ -250,6 +250,7 @@ impl Shared {
     /// Whether a simulated partition allows a link to the node `other`.
     pub(crate) fn connects(&self, other: &str) -> bool {
         self.links.watch().borrow().connects(&self.name, other)
+            && self.links.is_two_way(&self.name, other)
     }
 
     /// Number of shard threads.

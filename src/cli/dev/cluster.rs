@@ -9,9 +9,11 @@ use peerage_core::config::Config;
 use peerage_core::hash::DEFAULT_BUCKET;
 use peerage_core::limits::{REPLICAS_MAX, TIMEOUT_MS_MAX};
 use peerage_server::{Extras, LinkControl, LinkControlExt, Node, NodeExt, NodeOptions};
+use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use super::Dev;
+use super::settings::Common;
 use super::sites::Sites;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
@@ -19,8 +21,6 @@ use crate::cli::scratch::{Directory, ports, spare_port};
 use crate::cli::serve::mode_settings::{ModeWord, too_many_members};
 use crate::cli::serve::{start_failure, status_line};
 
-/// Log segment size: small, because several nodes share a laptop's disk.
-const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 /// Offset from a node's client port to its default HTTP port.
 const HTTP_PORT_OFFSET: u16 = 2_000;
 /// Timeout for the nodes to become ready.
@@ -39,6 +39,10 @@ pub(crate) struct Cluster {
     links: LinkControl,
     /// Description of the current network partition, if any.
     cut: Option<String>,
+    /// Descriptions of the one-way cuts.
+    one_way: Vec<String>,
+    /// The further settings that all nodes share.
+    extras: Extras,
     directory: Directory,
     /// Whether no node had a data directory before this run.
     is_new: bool,
@@ -59,18 +63,41 @@ struct DevNode {
     /// Whether it takes the place of a dead member when it starts with an empty directory.
     replaces: bool,
     is_removed: bool,
+    is_paused: bool,
 }
 
 impl DevNode {
     fn new(config: Config) -> Self {
-        Self { config, http_port: None, node: None, replaces: false, is_removed: false }
+        Self {
+            config,
+            http_port: None,
+            node: None,
+            replaces: false,
+            is_removed: false,
+            is_paused: false,
+        }
+    }
+
+    fn running(&self) -> Option<&Node> {
+        self.node.as_ref().filter(|_| !self.is_paused)
+    }
+
+    fn state(&self) -> &'static str {
+        match &self.node {
+            Some(_) if self.is_paused => "paused",
+            Some(node) if node.failed().is_some() => "failed",
+            Some(_) => "running",
+            None if self.is_removed => "removed",
+            None => "killed",
+        }
     }
 }
 
 impl Cluster {
     /// Configures a cluster from the arguments without starting it.
     pub(crate) fn new(dev: &Dev) -> Result<Self, Failure> {
-        let mode = dev.mode.map(ModeWord::mode);
+        let Common { config: common, extras, mode } = dev.settings.load()?;
+        let mode = dev.mode.map(ModeWord::mode).or(mode);
         let sites = dev.sites.clone().unwrap_or_default();
         let count = if sites.0.is_empty() { usize::from(dev.nodes) } else { sites.0.len() };
         if dev.latency.is_some() && sites.by_name().len() < 2 {
@@ -98,10 +125,9 @@ impl Cluster {
                     port,
                     cluster_port: Some(cluster_port),
                     seeds,
-                    shards: Some(dev.shards),
-                    segment_bytes: SEGMENT_BYTES,
+                    shards: dev.shards.or(common.shards).or(Some(1)),
                     allow_fault_injection: true,
-                    ..Config::default()
+                    ..common.clone()
                 };
                 DevNode::new(config)
             })
@@ -113,6 +139,8 @@ impl Cluster {
             latency: dev.latency.unwrap_or_default(),
             links: LinkControl::default(),
             cut: None,
+            one_way: Vec::new(),
+            extras,
             directory,
             first_port: dev.port,
             first_http_port: dev.http_port,
@@ -139,8 +167,8 @@ impl Cluster {
 
     /// Starts the stopped node `number` (counted from 1).
     pub(crate) fn restart(&mut self, number: usize) -> Result<(), Failure> {
-        let sites: Vec<_> = self.sites.by_name().values().map(|it| names(it)).collect();
-        self.links.set_latency(&sites, self.latency);
+        self.set_latency(self.latency);
+        let common = self.extras.clone();
         let (links, mode, http_port) = (self.links.clone(), self.mode, self.http_port(number)?);
         let site = self.sites.of(number).map(String::from);
         let dev_node = self.dev_node(number)?;
@@ -150,7 +178,7 @@ impl Cluster {
         // A failed node holds its directory lock until it is dropped.
         dev_node.node = None;
         dev_node.http_port = Some(http_port);
-        let mut extras = Extras { http_port: dev_node.http_port, site, ..Extras::default() };
+        let mut extras = Extras { http_port: dev_node.http_port, site, ..common };
         (extras.cluster.replace, extras.cluster.bootstrap_delay_ms) = (dev_node.replaces, 0);
         extras.cluster.mode = mode;
         extras.cluster.prefers_primary = number == 1 && mode == Some(Mode::PrimarySecondary);
@@ -197,9 +225,14 @@ impl Cluster {
         if found.is_empty() { numbers.iter().copied().take(1).collect() } else { found }
     }
 
-    /// Whether a member is killed or the network is partitioned.
+    /// Whether a member is killed or paused, or the network is partitioned.
     pub(super) fn has_fault(&self) -> bool {
-        self.cut.is_some() || self.nodes.iter().any(|it| it.node.is_none() && !it.is_removed)
+        self.is_cut()
+            || self.nodes.iter().any(|it| it.is_paused || it.node.is_none() && !it.is_removed)
+    }
+
+    fn is_cut(&self) -> bool {
+        self.cut.is_some() || !self.one_way.is_empty()
     }
 
     /// Deletes the directory of a dead node and starts a replacement.
@@ -235,6 +268,7 @@ impl Cluster {
     }
 
     fn wipe(&mut self, number: usize) -> Result<&mut DevNode, Failure> {
+        self.resume(number)?;
         self.dev_node(number)?.node = None;
         let seeds = self.seeds();
         let dev_node = self.dev_node(number)?;
@@ -269,6 +303,7 @@ impl Cluster {
 
     /// Stops node `number` as if its process had crashed.
     pub(crate) fn kill(&mut self, number: usize) -> Result<(), Failure> {
+        self.resume(number)?;
         match self.dev_node(number)?.node.take() {
             Some(node) => {
                 node.kill();
@@ -280,9 +315,7 @@ impl Cluster {
 
     /// Partitions the network into these groups of nodes.
     pub(crate) fn partition(&mut self, groups: &[Vec<usize>]) -> Result<(), Failure> {
-        for number in groups.iter().flatten() {
-            self.dev_node(*number)?;
-        }
+        self.check_exist(&groups.concat())?;
         let names: Vec<Vec<String>> = groups.iter().map(|group| names(group)).collect();
         self.links.partition(&names);
         let shown: Vec<String> = names.iter().map(|group| group.join(",")).collect();
@@ -290,10 +323,60 @@ impl Cluster {
         Ok(())
     }
 
-    /// Heals the network partition.
+    /// Holds back what the first nodes send to the others.
+    pub(super) fn cut_one_way(&mut self, from: &[usize], to: &[usize]) -> Result<(), Failure> {
+        self.check_exist(&[from, to].concat())?;
+        let (from, to) = (names(from), names(to));
+        for sender in &from {
+            for receiver in &to {
+                self.links.cut_one_way(sender, receiver);
+            }
+        }
+        self.one_way.push(format!("{} -> {}", from.join(","), to.join(",")));
+        Ok(())
+    }
+
+    /// Sets the one-way delay between sites, or between all nodes if there are no sites.
+    pub(super) fn set_latency(&mut self, delay: Duration) {
+        let mut groups: Vec<_> = self.sites.by_name().values().map(|it| names(it)).collect();
+        if groups.is_empty() {
+            groups = (1..=self.nodes.len()).map(|number| vec![name(number)]).collect();
+        }
+        self.latency = delay;
+        self.links.set_latency(&groups, delay);
+    }
+
+    pub(super) fn pause(&mut self, number: usize) -> Result<(), Failure> {
+        let dev_node = self.dev_node(number)?;
+        if dev_node.node.is_none() {
+            return Err(Failure::Failed(format!("n{number} is not running")));
+        }
+        dev_node.is_paused = true;
+        let shards = dev_node.config.shards.unwrap_or(1);
+        self.links.pause(&name(number), shards);
+        Ok(())
+    }
+
+    pub(super) fn resume(&mut self, number: usize) -> Result<(), Failure> {
+        self.dev_node(number)?.is_paused = false;
+        self.links.resume(&name(number));
+        Ok(())
+    }
+
+    /// A paused node could not end.
+    fn resume_all(&self) {
+        (1..=self.nodes.len()).for_each(|number| self.links.resume(&name(number)));
+    }
+
+    pub(super) fn check_exist(&mut self, numbers: &[usize]) -> Result<(), Failure> {
+        numbers.iter().try_for_each(|&number| self.dev_node(number).map(drop))
+    }
+
+    /// Heals the network partition and the one-way cuts.
     pub(crate) fn heal(&mut self) {
         self.links.heal();
         self.cut = None;
+        self.one_way.clear();
     }
 
     /// A client that fails over across these nodes, or across all if there are none.
@@ -331,7 +414,7 @@ impl Cluster {
         let reaches_all = |node: &Node| {
             let view = node.view();
             let mut members = view.members.values();
-            self.cut.is_some() || members.all(|other| other.reachable || !is_running(&other.name))
+            self.is_cut() || members.all(|other| other.reachable || !is_running(&other.name))
         };
         let all_answer = async {
             loop {
@@ -389,19 +472,35 @@ impl Cluster {
         let mut text = String::new();
         for (dev_node, number) in self.nodes.iter().zip(1..) {
             let name = self.label(number);
-            let stopped = if dev_node.is_removed { "removed" } else { "killed" };
-            let state = dev_node.node.as_ref().map_or_else(|| String::from(stopped), node_status);
+            let state = dev_node.running().map_or_else(|| dev_node.state().to_owned(), node_status);
             writeln!(text, "{name}  {}:{}  {state}", dev_node.config.host, dev_node.config.port)
                 .expect("a string takes any text");
         }
         if let Some(cut) = &self.cut {
             writeln!(text, "network partition between {cut}").expect("a string takes any text");
         }
+        text.extend(self.one_way.iter().map(|cut| format!("one-way cut {cut}\n")));
         text
+    }
+
+    /// The nodes, for programs.
+    pub(super) fn describe(&self) -> Value {
+        let describe = |(dev_node, number): (&DevNode, usize)| {
+            json!({
+                "name": name(number),
+                "site": self.sites.of(number),
+                "host": dev_node.config.host,
+                "port": dev_node.config.port,
+                "http_port": dev_node.http_port,
+                "state": dev_node.state(),
+            })
+        };
+        self.nodes.iter().zip(1..).map(describe).collect()
     }
 
     /// Shuts all nodes down gracefully, in parallel because each may wait for the others.
     pub(crate) fn shutdown(&mut self) {
+        self.resume_all();
         std::thread::scope(|scope| {
             for node in self.nodes.iter_mut().filter_map(|dev_node| dev_node.node.take()) {
                 scope.spawn(|| node.shutdown());
@@ -416,13 +515,13 @@ impl Cluster {
     }
 
     fn running(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.iter().filter_map(|dev_node| dev_node.node.as_ref())
+        self.nodes.iter().filter_map(DevNode::running)
     }
 
     fn dev_node(&mut self, number: usize) -> Result<&mut DevNode, Failure> {
         let count = self.nodes.len();
         number.checked_sub(1).and_then(|index| self.nodes.get_mut(index)).ok_or_else(|| {
-            Failure::Failed(format!("there is no node {number}; the nodes are 1 to {count}"))
+            Failure::Usage(format!("there is no node {number}; the nodes are 1 to {count}"))
         })
     }
 }
@@ -430,6 +529,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         // On every exit path, drop the nodes before removing their temporary directory.
+        self.resume_all();
         self.nodes.clear();
         self.directory.remove();
     }

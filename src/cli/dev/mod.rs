@@ -3,6 +3,8 @@
 mod cluster;
 mod prompt;
 mod ring;
+mod session;
+mod settings;
 mod sites;
 
 use std::io::{self, IsTerminal};
@@ -16,6 +18,7 @@ use super::failure::Failure;
 use super::serve::mode_settings::ModeWord;
 use super::serve::{self, StopSignals};
 use cluster::Cluster;
+use session::{Ended, Output};
 use sites::Sites;
 
 /// The most nodes that `dev` starts with.
@@ -26,14 +29,16 @@ const NODES_MAX: u16 = 9;
 #[command(after_long_help = "\
 Starts a local cluster, waits until every node answers, prints the addresses and reads commands;
 `help` lists them. If stdin is not a terminal, its lines are run as commands and the cluster then
-stops, unless --keep is given.
+stops, unless --keep is given. The exit code is 2 if one of them was not understood.
 
 Examples:
   peerage dev
   peerage dev --nodes 3 --port 7001 --data-dir here      keep the data for the next run
   peerage dev --nodes 3 --mode primary-secondary         n1 starts as the primary; try `kill 1`
   peerage dev --sites eu:3,us:3 --latency 40ms           two sites; try `partition eu | us`
-  printf 'set k v\\nkill 2\\n@3 get k\\n' | peerage dev     run a script; exits with 0 at its end
+  printf 'set k v\\nkill 2\\n@3 get k\\n' | peerage dev     run a script
+  peerage dev --set notify_keyspace_events=Ex            give every node a setting
+  peerage dev --port 0 -o json                           for a test that drives the prompt
   peerage dev --keep < /dev/null                         run without a prompt until SIGTERM
 
 Any client can use the cluster while it runs: redis-cli -p 6379 set k v")]
@@ -60,16 +65,21 @@ pub(crate) struct Dev {
     /// Data directory of the nodes [default: a temporary directory, removed on exit]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Shard threads per node
-    #[arg(long, value_name = "S", default_value_t = 1)]
+    /// Shard threads per node [default: 1]
+    #[arg(long, value_name = "S")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=64))]
-    shards: u16,
+    shards: Option<u16>,
     /// How the cluster orders writes [default: that of the data directory, else masterless]
     #[arg(long)]
     mode: Option<ModeWord>,
     /// Keep the cluster running when stdin ends
     #[arg(long)]
     keep: bool,
+    /// Output format
+    #[arg(long, short, value_enum, default_value_t = Output::Text)]
+    output: Output,
+    #[command(flatten)]
+    settings: settings::SettingsFlags,
 }
 
 impl Dev {
@@ -81,13 +91,14 @@ impl Dev {
         cluster.start()?;
         cluster.wait_until_ready(&runtime, None)?;
         cluster.enable_search_if_new()?;
-        prompt::print(&cluster.banner())?;
+        let output = self.output;
+        session::greet(&cluster, output)?;
         let cluster = Arc::new(Mutex::new(cluster));
         let (ended, mut end) = tokio::sync::oneshot::channel();
         let reader = Arc::clone(&cluster);
         let keep = self.keep && !io::stdin().is_terminal();
         std::thread::spawn(move || {
-            let result = prompt::run(&reader);
+            let result = session::run(&reader, output);
             // The main thread may be stopping already.
             let _ = ended.send(result);
         });
@@ -95,9 +106,9 @@ impl Dev {
             tokio::select! {
                 () = signals.next() => return Ok(()),
                 result = &mut end => match result {
-                    Ok(Ok(prompt::Ended::Quit)) => return Ok(()),
-                    Ok(Ok(prompt::Ended::EndOfInput)) if !keep => return Ok(()),
-                    Ok(Ok(prompt::Ended::EndOfInput)) => {}
+                    Ok(Ok(Ended::Quit)) => return Ok(()),
+                    Ok(Ok(Ended::EndOfInput)) if !keep => return Ok(()),
+                    Ok(Ok(Ended::EndOfInput)) => {}
                     Ok(Err(failure)) => return Err(failure),
                     Err(_closed) => return Err(Failure::Failed("the prompt panicked".into())),
                 },

@@ -1,24 +1,17 @@
-//! The `dev` prompt. It reads commands from a terminal, with line editing and history, or from
-//! piped stdin.
+//! The commands of the `dev` prompt.
 
 use std::fmt::Write as _;
-use std::io::{self, BufRead, IsTerminal, Write as _};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use peerage_client::Call;
-use rustyline::DefaultEditor;
-use rustyline::error::ReadlineError;
 
 use super::cluster::Cluster;
 use super::ring;
-use super::sites::{Sites, node_number};
+use super::sites::{Sites, latency, node_number};
 use crate::cli::admin::status;
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
 use crate::cli::{search, serve};
-
-const PROMPT: &str = "dev> ";
 
 const HELP: &str = "\
   get KEY..             read keys
@@ -30,11 +23,15 @@ const HELP: &str = "\
   status                show each node's view of the cluster
   kill N                stop node N abruptly, like kill -9
   restart N             restart node N with its existing data
+  pause N               freeze node N, like SIGSTOP; its connections stay open
+  resume N              let it go on
   join                  start one more node, which takes its share of the data
   remove N              move the data of node N, living or dead, to the others and remove it
   replace N             wipe the dead node N and rebuild it from the others
   partition 1,2 | 3,4   partition the network; unlisted nodes form another group
-  heal                  remove the network partition
+  cut 1 -> 2,3          cut the network in one direction
+  heal                  remove the network partition and all cuts
+  latency TIME          set the one-way delay between sites, or without sites between nodes
   wait [SECONDS]        wait until every running node answers, or for a time
   quit                  stop the cluster
 ";
@@ -45,13 +42,12 @@ A site's name stands for its nodes: `partition eu | us`, `@us get k`, `kill eu`,
 `join SITE` starts a node in that site, which may be a new one.
 ";
 
-/// Why the prompt ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
-    /// The user quit.
-    Quit,
-    /// Stdin reached end of file.
-    EndOfInput,
+/// The result of a command.
+#[derive(Debug, Default)]
+pub(super) struct Reply {
+    pub(super) text: String,
+    /// What `get` has found for each key.
+    pub(super) values: Vec<Option<String>>,
 }
 
 /// One line of the prompt.
@@ -66,6 +62,10 @@ enum Command {
     Remove(usize),
     Replace(usize),
     Partition(Vec<Vec<usize>>),
+    Cut(Vec<usize>, Vec<usize>),
+    Latency(Duration),
+    Pause(Vec<usize>),
+    Resume(Vec<usize>),
     Heal,
     Wait(Option<Duration>),
     Data { nodes: Vec<usize>, verb: Verb },
@@ -81,65 +81,14 @@ enum Verb {
     Explain(Vec<String>),
 }
 
-/// Reads and runs commands until there are no more.
-pub(crate) fn run(cluster: &Mutex<Cluster>) -> Result<Ended, Failure> {
-    if io::stdin().is_terminal() { run_terminal(cluster) } else { run_lines(cluster) }
+/// Runs one line. Returns `None` if the user quits, and a usage error if it is not understood.
+pub(super) fn execute(cluster: &mut Cluster, line: &str) -> Result<Option<Reply>, Failure> {
+    let command = parse(line, cluster.sites()).map_err(Failure::Usage)?;
+    (command != Command::Quit).then(|| perform(cluster, command)).transpose()
 }
 
-fn run_terminal(cluster: &Mutex<Cluster>) -> Result<Ended, Failure> {
-    let failed = |error: ReadlineError| Failure::Failed(format!("terminal error: {error}"));
-    let mut editor = DefaultEditor::new().map_err(failed)?;
-    loop {
-        match editor.readline(PROMPT) {
-            Ok(line) => {
-                // Run the line even if it cannot be added to the history.
-                let _ = editor.add_history_entry(&line);
-                if execute(cluster, &line)? {
-                    return Ok(Ended::Quit);
-                }
-            }
-            Err(ReadlineError::Interrupted) => print("(quit stops the cluster)\n")?,
-            Err(ReadlineError::Eof) => return Ok(Ended::Quit),
-            Err(error) => return Err(failed(error)),
-        }
-    }
-}
-
-fn run_lines(cluster: &Mutex<Cluster>) -> Result<Ended, Failure> {
-    for line in io::stdin().lock().lines() {
-        let line = line.map_err(|error| Failure::Failed(format!("cannot read stdin: {error}")))?;
-        if !line.trim().is_empty() {
-            print(&format!("{PROMPT}{line}\n"))?;
-        }
-        if execute(cluster, &line)? {
-            return Ok(Ended::Quit);
-        }
-    }
-    Ok(Ended::EndOfInput)
-}
-
-/// Runs one line and prints its result. Returns `true` if the user quits.
-fn execute(cluster: &Mutex<Cluster>, line: &str) -> Result<bool, Failure> {
-    let mut cluster = cluster.lock().expect("no command panics");
-    let command = match parse(line, cluster.sites()) {
-        Ok(Command::Quit) => return Ok(true),
-        Ok(command) => command,
-        Err(why) => {
-            print(&format!("{why}\n"))?;
-            return Ok(false);
-        }
-    };
-    let result = perform(&mut cluster, command);
-    drop(cluster);
-    match result {
-        Ok(words) => print(&words)?,
-        Err(failure) => print(&format!("{failure}\n"))?,
-    }
-    Ok(false)
-}
-
-fn perform(cluster: &mut Cluster, command: Command) -> Result<String, Failure> {
-    match command {
+fn perform(cluster: &mut Cluster, command: Command) -> Result<Reply, Failure> {
+    let text = match command {
         Command::Nothing | Command::Quit => Ok(String::new()),
         Command::Help if cluster.sites().0.is_empty() => Ok(String::from(HELP)),
         Command::Help => Ok([HELP, SITES_HELP].concat()),
@@ -165,6 +114,23 @@ fn perform(cluster: &mut Cluster, command: Command) -> Result<String, Failure> {
             cluster.partition(&groups)?;
             Ok(String::from("the network is partitioned\n"))
         }
+        Command::Cut(from, to) => {
+            cluster.cut_one_way(&from, &to).map(|()| String::from("that direction is cut\n"))
+        }
+        Command::Latency(delay) => {
+            cluster.set_latency(delay);
+            Ok(format!("messages take {} ms\n", delay.as_millis()))
+        }
+        Command::Pause(numbers) => {
+            let numbers = cluster.those(&numbers, true);
+            let pause = |number| cluster.pause(number).map(|()| format!("n{number} is paused\n"));
+            numbers.into_iter().map(pause).collect()
+        }
+        Command::Resume(numbers) => {
+            let numbers = cluster.those(&numbers, true);
+            let resume = |number| cluster.resume(number).map(|()| format!("n{number} goes on\n"));
+            numbers.into_iter().map(resume).collect()
+        }
         Command::Heal => {
             cluster.heal();
             // Wait until the nodes notice, or the next command could still see the partition.
@@ -179,13 +145,14 @@ fn perform(cluster: &mut Cluster, command: Command) -> Result<String, Failure> {
             serve::pause(&serve::runtime()?, time);
             Ok(String::new())
         }
-        Command::Data { nodes, verb } => access(cluster, &nodes, verb),
-    }
+        Command::Data { nodes, verb } => return access(cluster, &nodes, verb),
+    };
+    Ok(Reply { text: text?, values: Vec::new() })
 }
 
-fn access(cluster: &mut Cluster, nodes: &[usize], verb: Verb) -> Result<String, Failure> {
+fn access(cluster: &mut Cluster, nodes: &[usize], verb: Verb) -> Result<Reply, Failure> {
     let mut client = cluster.client(nodes)?;
-    let mut lines = String::new();
+    let (mut lines, mut values) = (String::new(), Vec::new());
     match verb {
         Verb::Set(key, value) => {
             client.call(&Call::set(key.as_bytes(), value.as_bytes()))?;
@@ -196,9 +163,11 @@ fn access(cluster: &mut Cluster, nodes: &[usize], verb: Verb) -> Result<String, 
                 let answer = client.call(&Call::get(key.as_bytes()))?;
                 if answer.is_not_found() {
                     lines.push_str("(not found)\n");
+                    values.push(None);
                     continue;
                 }
                 let value = answer.bytes("value").map_err(Failure::unreadable)?;
+                values.push(value.as_deref().map(|it| String::from_utf8_lossy(it).into_owned()));
                 lines.push_str(&text::printable(&value.unwrap_or_default()));
                 if let Some(siblings) = answer.number("siblings") {
                     write!(lines, "   (one of {siblings} concurrent values)")
@@ -225,7 +194,7 @@ fn access(cluster: &mut Cluster, nodes: &[usize], verb: Verb) -> Result<String, 
             }
         }
     }
-    Ok(lines)
+    Ok(Reply { text: lines, values })
 }
 
 fn parse(line: &str, sites: &Sites) -> Result<Command, String> {
@@ -247,6 +216,10 @@ fn parse(line: &str, sites: &Sites) -> Result<Command, String> {
             | Command::Remove(_)
             | Command::Replace(_)
             | Command::Partition(_)
+            | Command::Cut(..)
+            | Command::Latency(_)
+            | Command::Pause(_)
+            | Command::Resume(_)
             | Command::Heal
             | Command::Wait(_)
             | Command::Quit => {
@@ -273,6 +246,10 @@ fn parse(line: &str, sites: &Sites) -> Result<Command, String> {
         ("wait", seconds) => wait_time(seconds),
         ("kill", word) => sites.nodes(word).map(Command::Kill),
         ("restart", word) => sites.nodes(word).map(Command::Restart),
+        ("pause", word) => sites.nodes(word).map(Command::Pause),
+        ("resume", word) => sites.nodes(word).map(Command::Resume),
+        ("cut", words) => one_way(words, sites),
+        ("latency", time) => latency(time).map(Command::Latency),
         ("join", site) => sites.to_join(site).map(Command::Join),
         ("remove", number) => node_number(number).map(Command::Remove),
         ("replace", number) => node_number(number).map(Command::Replace),
@@ -299,10 +276,8 @@ fn wait_time(seconds: &str) -> Result<Command, String> {
 fn partition(groups: &str, sites: &Sites) -> Result<Command, String> {
     let mut seen = Vec::new();
     let mut parsed = Vec::new();
-    for group in groups.split('|') {
-        let separator = |character: char| character == ',' || character.is_whitespace();
-        let words = group.split(separator).filter(|word| !word.is_empty());
-        let numbers = words.map(|word| sites.nodes(word)).collect::<Result<Vec<_>, _>>()?.concat();
+    for list in groups.split('|') {
+        let numbers = group(list, sites)?;
         if numbers.is_empty() {
             return Err(String::from("expected groups of nodes, such as: partition 1,2 | 3,4,5"));
         }
@@ -317,11 +292,20 @@ fn partition(groups: &str, sites: &Sites) -> Result<Command, String> {
     Ok(Command::Partition(parsed))
 }
 
-/// Writes to stdout and flushes.
-pub(crate) fn print(words: &str) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
-    let written = out.write_all(words.as_bytes()).and_then(|()| out.flush());
-    written.map_err(Failure::output)
+fn one_way(words: &str, sites: &Sites) -> Result<Command, String> {
+    let (from, to) = words.split_once("->").ok_or("expected a direction, such as: cut 1 -> 2,3")?;
+    let (from, to) = (group(from, sites)?, group(to, sites)?);
+    if from.is_empty() || to.is_empty() || from.iter().any(|number| to.contains(number)) {
+        return Err(String::from("cut needs different nodes on the two sides of ->"));
+    }
+    Ok(Command::Cut(from, to))
+}
+
+/// The nodes that a list of nodes and sites names.
+fn group(list: &str, sites: &Sites) -> Result<Vec<usize>, String> {
+    let separator = |character: char| character == ',' || character.is_whitespace();
+    let words = list.split(separator).filter(|word| !word.is_empty());
+    Ok(words.map(|word| sites.nodes(word)).collect::<Result<Vec<_>, _>>()?.concat())
 }
 
 #[cfg(test)]
@@ -382,6 +366,8 @@ mod tests {
         check("kil 2", "unknown command \"kil 2\"; type help for a list");
         check("kill", "missing node number");
         check("kill two", "\"two\" is not a node number");
+        check("cut 1 2", "expected a direction, such as: cut 1 -> 2,3");
+        check("cut 1 -> 1,2", "cut needs different nodes on the two sides of ->");
         check("get", "get needs a key");
         check("set k", "set needs a key and a value");
         check("@2 kill 3", "@N must be followed by get, set, del, search or explain");

@@ -38,6 +38,7 @@ pub(super) fn join(cluster: &mut Cluster, site: Option<String>) -> Result<String
 
 /// Removes a living or dead node from the cluster, and deletes its directory.
 pub(super) fn remove(cluster: &mut Cluster, number: usize) -> Result<String, Failure> {
+    cluster.check_exist(&[number])?;
     let name = name(number);
     cluster.client(&[])?.call(&Call::write("CLUSTER_REMOVE").text("node", &name))?;
     let ring = wait(cluster, |_, ring| ring.members.iter().all(|member| member.name != name))?;

@@ -258,7 +258,7 @@ fn is_address(text: &str) -> bool {
     parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0))
 }
 
-fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
+pub(crate) fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
     let bad = |error: toml::de::Error| {
         Failure::Usage(format!("{} is not a valid settings file:\n{error}", path.display()))
     };

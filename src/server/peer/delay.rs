@@ -7,12 +7,13 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, ReadBuf};
+use tokio::sync::watch;
 use tokio::time::{Duration, Instant, Sleep, sleep};
 
 /// The most bytes under way on one link, like a TCP window. Above it the socket is not read.
 const WINDOW_BYTES: usize = 4 * 1024 * 1024;
 
-/// A stream whose bytes, end and errors all appear a fixed time after they arrived.
+/// A stream whose bytes, end and errors all appear some time after they arrived.
 pub(super) struct Delayed<R> {
     reader: R,
     /// `None` if there is no delay, as in production.
@@ -21,7 +22,7 @@ pub(super) struct Delayed<R> {
 
 /// What has arrived and is not due yet.
 struct DelayLine {
-    delay: Duration,
+    delay: watch::Receiver<Duration>,
     /// The result of each read, and when it is due. An empty result is the end of the stream.
     reads: VecDeque<(Instant, io::Result<Bytes>)>,
     bytes: usize,
@@ -30,9 +31,9 @@ struct DelayLine {
 }
 
 impl<R> Delayed<R> {
-    pub(super) fn new(reader: R, delay: Duration) -> Self {
-        let line = (!delay.is_zero()).then(|| {
-            let timer = Box::pin(sleep(delay));
+    pub(super) fn new(reader: R, delay: Option<watch::Receiver<Duration>>) -> Self {
+        let line = delay.map(|delay| {
+            let timer = Box::pin(sleep(Duration::ZERO));
             Box::new(DelayLine { delay, reads: VecDeque::new(), bytes: 0, has_ended: false, timer })
         });
         Self { reader, line }
@@ -64,7 +65,7 @@ impl DelayLine {
         let bytes = read.as_ref().map_or(0, Bytes::len);
         self.bytes += bytes;
         self.has_ended = bytes == 0;
-        self.reads.push_back((Instant::now() + self.delay, read));
+        self.reads.push_back((Instant::now() + *self.delay.borrow(), read));
     }
 
     /// Moves the oldest read into `buffer` once it is due.
@@ -104,7 +105,7 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
             let (delay, began) = (Duration::from_millis(5), Instant::now());
-            let mut reader = Delayed::new(&sent[..], delay);
+            let mut reader = Delayed::new(&sent[..], Some(watch::channel(delay).1));
             let mut received = vec![0; 4_096];
             reader.read_exact(&mut received).await.unwrap();
             assert!(began.elapsed() >= delay);

@@ -1,17 +1,25 @@
-//! Simulated network partitions and latency between the nodes of one process.
+//! Simulated network partitions, latency and pauses of the nodes of one process.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
+
+use crate::threads::pause::Pauses;
 
 /// Controls which nodes of a local cluster can reach each other. Clones share one state, and a
 /// change takes effect at once on all nodes started with them.
 #[derive(Clone, Debug, Default)]
 pub struct LinkControl {
     groups: watch::Sender<Groups>,
-    /// The nodes of each site, and the one-way delay between sites.
-    latency: watch::Sender<(Groups, Duration)>,
+    /// The senders and receivers between which nothing passes in that direction.
+    one_way: watch::Sender<BTreeSet<(String, String)>>,
+    sites: watch::Sender<Groups>,
+    /// The one-way delay between sites.
+    latency: watch::Sender<Duration>,
+    pub(crate) pauses: Arc<Pauses>,
 }
 
 /// The partition group of each named node; all unnamed nodes form one more group.
@@ -28,12 +36,37 @@ impl LinkControl {
     /// Heals the partition, so that all nodes can reach each other again.
     pub fn heal(&self) {
         self.groups.send_replace(Groups::default());
+        self.one_way.send_replace(BTreeSet::new());
     }
 
-    /// The one-way delay between two nodes.
-    pub(crate) fn delay(&self, one: &str, other: &str) -> Duration {
-        let (sites, one_way) = &*self.latency.borrow();
-        if sites.connects(one, other) { Duration::ZERO } else { *one_way }
+    /// The one-way delay between two nodes, if they are in different sites.
+    pub(crate) fn delay(&self, one: &str, other: &str) -> Option<watch::Receiver<Duration>> {
+        (!self.sites.borrow().connects(one, other)).then(|| self.latency.subscribe())
+    }
+
+    /// Whether no one-way cut prevents a handshake.
+    pub(crate) fn is_two_way(&self, one: &str, other: &str) -> bool {
+        let mut pairs = [(one, other), (other, one)].into_iter();
+        !pairs.any(|(from, to)| self.one_way.borrow().contains(&(from.to_owned(), to.to_owned())))
+    }
+
+    /// Runs the writer of a link, but not while its direction is cut.
+    pub(crate) async fn unless_cut<T>(
+        &self,
+        from: &str,
+        to: &str,
+        writer: impl Future<Output = T>,
+    ) -> T {
+        let (mut cuts, mut writer) = (self.one_way.subscribe(), pin!(writer));
+        let direction = (from.to_owned(), to.to_owned());
+        loop {
+            let is_open = !cuts.borrow_and_update().contains(&direction);
+            tokio::select! {
+                biased;
+                _ = cuts.changed() => {}
+                result = &mut writer, if is_open => return result,
+            }
+        }
     }
 
     /// Subscribes to changes of the partition.
@@ -44,9 +77,24 @@ impl LinkControl {
 
 #[easy_ext::ext(LinkControlExt)]
 pub impl LinkControl {
-    /// Delays everything between nodes of different sites, on the links that come up from now on.
+    /// Delays everything between sites. A link keeps the sites that it began with.
     fn set_latency(&self, sites: &[Vec<String>], one_way: Duration) {
-        self.latency.send_replace((Groups::new(sites), one_way));
+        self.sites.send_replace(Groups::new(sites));
+        self.latency.send_replace(one_way);
+    }
+
+    /// Holds back what one node sends to another, until the network is healed.
+    fn cut_one_way(&self, from: &str, to: &str) {
+        self.one_way.send_modify(|cuts| _ = cuts.insert((from.to_owned(), to.to_owned())));
+    }
+
+    /// Stops the control thread and the shards of a node. It must be resumed before it can end.
+    fn pause(&self, node: &str, shards: u16) {
+        self.pauses.pause(node, usize::from(shards) + 1);
+    }
+
+    fn resume(&self, node: &str) {
+        self.pauses.resume(node);
     }
 }
 

@@ -292,7 +292,9 @@ async fn pump_frames(
         () = link.closing.notified() => String::from("replaced by another link"),
         () = cut(shared, link) => String::from("cut"),
         reason = read(shared, link, reader, received) => reason,
-        error = write(link, writer) => error.to_string(),
+        error = shared.links.unless_cut(&shared.name, &link.name, write(link, writer)) => {
+            error.to_string()
+        }
     }
 }
 

@@ -165,6 +165,7 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<(
         panic::spawn(shared, "stopping", stop(Rc::clone(&control), announced));
         panic::spawn(shared, "the control plane", read_mail(Rc::clone(&control)));
         panic::spawn(shared, "the control plane", run_timers(Rc::clone(&control)));
+        panic::spawn(shared, "pausing", super::pause::obey(Arc::clone(shared)));
         panic::spawn(shared, "the warning task", warn_each_minute(Arc::clone(shared)));
         panic::spawn(shared, "the health watch", health::watch(Arc::clone(shared)));
         panic::spawn(shared, "the usage report", usage::serve(Arc::clone(shared)));

@@ -6,6 +6,7 @@ pub(super) mod inline_fsync;
 pub(super) mod local;
 pub(super) mod mailbox;
 mod operator;
+pub(crate) mod pause;
 pub(super) mod readers;
 pub(super) mod shard;
 pub(super) mod wal;

@@ -166,6 +166,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         // Spawn separate tasks: this future is polled whenever any task of the thread is.
         panic::spawn(&ended, "the shard drain task", drain(Rc::clone(&shell)));
         panic::spawn(&ended, "the connection reaper", sweep(Rc::clone(&shell)));
+        panic::spawn(&ended, "pausing", super::pause::obey(Arc::clone(&ended)));
         panic::spawn(&ended, "a shard", work(shell));
         ended.stage_reached(Stage::Ended).await;
     });
