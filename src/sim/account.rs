@@ -137,7 +137,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("O2", has_requests && options.tries > 1),
         ("E1 E2", truth.history.has_ttls()),
         ("S1", options.sessions && is_causal),
-        ("Q2", truth.ring.has_changed() && is_causal),
+        ("Q2", truth.ring.has_changed() && is_causal && !extras.is_rehearsal),
         ("R1", truth.ring.has_changed()),
         ("I1", books.checked.contains("I1")),
         ("L1 L2 L3", options.log.conditional > 0 || !truth.ordered.keys.is_empty()),
@@ -151,7 +151,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("CF1 CF2", extras.consumers > 0),
         ("U1 U2 U3", extras.subscribers > 0),
         ("V2", extras.probers > 0),
-        ("V3", !truth.sites.is_empty()),
+        ("V3", !truth.sites.is_empty() && !extras.is_rehearsal),
         ("V4", books.checked.contains("V4")),
         ("V5", extras.probers > 0 && extras.sickness_every_us > 0 && truth.sites.is_empty()),
     ] {

@@ -41,6 +41,7 @@ pub mod oracle;
 mod ordered;
 mod pipelines;
 mod races;
+pub mod rehearsal;
 pub mod report;
 mod resp;
 #[cfg(test)]

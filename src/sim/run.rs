@@ -127,7 +127,7 @@ pub(super) fn run_phases(world: &mut World) {
 }
 
 /// Collects the outcome of a finished simulation.
-fn into_outcome(mut world: World) -> Outcome {
+pub(super) fn into_outcome(mut world: World) -> Outcome {
     world.env.trace.account = crate::account::close(&mut world);
     world.env.tally.spared = world.truth.budget.spared;
     world.env.tally.excused_keys = world.truth.history.excused() as u64;
@@ -155,7 +155,7 @@ impl Outcome {
 }
 
 /// Injects faults during bootstrap and then heals them, after which bootstrap must complete.
-fn disturb_bootstrap(world: &mut World) {
+pub(super) fn disturb_bootstrap(world: &mut World) {
     let span_us = world.env.options.birth_trouble_us;
     if span_us == 0 {
         return;
@@ -171,8 +171,14 @@ fn disturb_bootstrap(world: &mut World) {
 
 /// The safety phase: runs the workload and the faults for the scenario's duration.
 fn work(world: &mut World) {
+    schedule_work(world);
+    world.run_until(world.env.now_us + world.env.options.duration_us);
+    world.env.recorded.sort_by_key(|step| step.at_us);
+}
+
+/// Schedules the steps and the faults from now on, and starts the random clients.
+pub(super) fn schedule_work(world: &mut World) {
     world.env.bootstrapped_us = world.env.now_us;
-    let until_us = world.env.now_us + world.env.options.duration_us;
     let mut planner = Planner::new(&world.scenario, &world.env.rng);
     let (drawn, scripted) = (planner.draw_faults(), &world.scenario.steps);
     let newcomers = planner.newcomer_starts(&[&drawn[..], scripted].concat());
@@ -189,8 +195,6 @@ fn work(world: &mut World) {
         world.env.schedule(delay_us, SimEvent::Fault(start));
     }
     world.with_clients(Clients::start);
-    world.run_until(until_us);
-    world.env.recorded.sort_by_key(|step| step.at_us);
 }
 
 /// The final checks: reads every key from all replicas and compares it with its history.
@@ -213,21 +217,7 @@ fn check_final_state(world: &mut World) {
         world.wait(|world| world.hosts.is_one_cluster(&all));
     }
     sites::check_cut_off_sites(world);
-    // Requests whose clients have given up may still execute until their deadline.
-    world.run_until(world.env.now_us + STRAGGLERS_US);
-    let logs = |it: &World| it.hosts.processes().map(Process::logged_batches).sum::<usize>();
-    if !world.wait_long(FINISHING_US, |world| logs(world) == 0) {
-        let text =
-            format!("batch logs were not cleared ({} left): {}", logs(world), world.hosts.states());
-        world.truth.violate("B1 a logged batch completes", text);
-    }
-    let hints = |it: &World| it.hosts.processes().map(Process::hints).sum::<u64>();
-    if !world.wait_long(HANDOFF_US, |world| hints(world) == 0) {
-        let text =
-            format!("hints were not delivered ({} left): {}", hints(world), world.hosts.states());
-        world.truth.violate("H1 hints are delivered", text);
-    }
-    world.env.books.check("B1 H1");
+    await_batches_and_hints(world);
     converged::await_rebuilds(world);
     converged::await_convergence(world);
     quorums::await_purges(world);
@@ -268,8 +258,27 @@ fn check_final_state(world: &mut World) {
     consumers::check_at_rest(world);
 }
 
+/// Waits until no request, logged batch or hint is under way.
+pub(super) fn await_batches_and_hints(world: &mut World) {
+    // Requests whose clients have given up may still execute until their deadline.
+    world.run_until(world.env.now_us + STRAGGLERS_US);
+    let logs = |it: &World| it.hosts.processes().map(Process::logged_batches).sum::<usize>();
+    if !world.wait_long(FINISHING_US, |world| logs(world) == 0) {
+        let text =
+            format!("batch logs were not cleared ({} left): {}", logs(world), world.hosts.states());
+        world.truth.violate("B1 a logged batch completes", text);
+    }
+    let hints = |it: &World| it.hosts.processes().map(Process::hints).sum::<u64>();
+    if !world.wait_long(HANDOFF_US, |world| hints(world) == 0) {
+        let text =
+            format!("hints were not delivered ({} left): {}", hints(world), world.hosts.states());
+        world.truth.violate("H1 hints are delivered", text);
+    }
+    world.env.books.check("B1 H1");
+}
+
 /// Compares the final values with the scenario's expectations.
-fn check_expected_values(world: &mut World) {
+pub(super) fn check_expected_values(world: &mut World) {
     for expectation in world.scenario.expects.clone() {
         let Expectation::Values(key, mut expected) = expectation else { continue };
         let mut found = world.truth.final_values.get(&key).cloned().unwrap_or_default();

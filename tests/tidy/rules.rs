@@ -228,7 +228,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("postcard", &["legacy", "api", "redis", "cluster", "shard", "store", "wire"]),
     ("proptest", &[]),
     ("rand", &["redis", "cluster", "shard", "store", "turn", SHELLS]),
-    ("ring", &["redis", "cluster", "server", "cli"]),
+    ("ring", &["redis", "cluster", "server", "sim", "cli"]),
     ("rustix", &["server"]),
     ("rustyline", &["cli"]),
     (

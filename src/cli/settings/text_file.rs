@@ -32,7 +32,7 @@ pub(crate) fn append_line(path: &Path, line: &str) -> io::Result<()> {
     file.sync_all()
 }
 
-fn decode(bytes: &[u8]) -> io::Result<(String, &'static Encoding)> {
+pub(crate) fn decode(bytes: &[u8]) -> io::Result<(String, &'static Encoding)> {
     let (text, encoding, is_malformed) = UTF_8.decode(bytes);
     if is_malformed {
         let why = format!("it is not valid {}; save it as UTF-8", encoding.name());

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 
-use super::source::{self, Source};
+use super::source::Source;
 use super::summary::{Ran, Summary};
 use super::verdict;
 use crate::cli::failure::Failure;
@@ -78,7 +78,8 @@ pub(super) fn run(
 }
 
 fn ran(source: &Source, seed: u64) -> Ran {
-    Ran::new(seed, source::attempt(source.scenario(Some(seed)), false))
+    let ending = source.attempt(Some(seed), peerage_sim::rehearsal::Keep::Nothing);
+    Ran::new(seed, ending.unwrap_or_else(|failure| Err(failure.to_string())))
 }
 
 /// Calls `work` for each seed on `jobs` threads, and `take` with the results in seed order.

@@ -5,7 +5,10 @@
 
 mod account;
 mod builtin;
+mod clients;
 mod faults;
+mod files;
+mod init;
 mod many;
 mod replay;
 mod run;
@@ -14,6 +17,7 @@ mod source;
 mod strength;
 mod summary;
 mod verdict;
+mod what_if;
 
 use clap::{Args, Subcommand};
 
@@ -26,6 +30,8 @@ A simulation runs the production code with time, network, disks and crashes all 
 seed. A failing run reproduces exactly, event by event, on any machine.
 
 Examples:
+  peerage sim init mine.toml                          describe a running cluster
+  peerage sim what-if mine.toml                       what each failure does to its requests
   peerage sim run --seeds 200                         200 random runs
   peerage sim run --seed 17                           one of them, with a detailed verdict
   peerage sim list                                    the built-in scenarios
@@ -46,6 +52,10 @@ pub(crate) struct Sim {
 enum SimCommand {
     /// Run a scenario file or random scenarios, and check the invariants
     Run(Box<run::Run>),
+    /// Write a scenario that describes a running cluster
+    Init(init::Init),
+    /// Run a workload through the loss of each node, zone and site, cuts and a rolling restart
+    WhatIf(what_if::WhatIf),
     /// Run a scenario twice and compare the runs event by event
     Replay(replay::Replay),
     /// Minimise a failing run and write it to a scenario file
@@ -62,6 +72,8 @@ impl Sim {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self.command {
             SimCommand::Run(command) => command.run(),
+            SimCommand::Init(command) => command.run(),
+            SimCommand::WhatIf(command) => command.run(),
             SimCommand::Replay(command) => command.run(),
             SimCommand::Shrink(command) => command.run(),
             SimCommand::List(command) => command.run(),

@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use peerage_sim::rehearsal::Keep;
 use peerage_sim::{Lane, Outcome, TraceEvent};
 
 use super::run::print;
-use super::source::{self, SourceFlags};
+use super::source::SourceFlags;
 use super::verdict;
 use crate::cli::failure::Failure;
 
@@ -39,9 +40,15 @@ impl Replay {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let expected = self.expect_hash.as_deref().map(parse_hash).transpose()?;
         let source = self.source.read()?;
-        let scenario = source.scenario(self.seed);
+        // The events of a user's workload might not fit into memory; the hash covers them all.
+        let keep = if source.uses_redis() && self.events.is_none() {
+            Keep::Nothing
+        } else {
+            Keep::Everything
+        };
         let run = || {
-            source::attempt(scenario.clone(), true)
+            source
+                .attempt(self.seed, keep)?
                 .map_err(|panic| Failure::Failed(format!("the core panicked: {panic}")))
         };
         let (one, other) = (run()?, run()?);
@@ -89,7 +96,11 @@ fn line(event: &TraceEvent) -> String {
 fn difference(one: &Outcome, other: &Outcome, at: u64) -> String {
     let event = |outcome: &Outcome| {
         let index = usize::try_from(at).expect("a trace fits memory");
-        outcome.trace.events().get(index).map_or_else(|| String::from("end of the run"), line)
+        outcome
+            .trace
+            .events()
+            .get(index)
+            .map_or_else(|| String::from("none, or not kept without --events"), line)
     };
     format!(
         "two runs of the same scenario first differ at event {at}; this is a bug in the simulator \

@@ -4,9 +4,10 @@ use std::io::{self, Write};
 use std::ops::Range;
 
 use clap::{Args, ValueEnum};
+use peerage_sim::rehearsal::Keep;
 
 use super::many::Out;
-use super::source::{self, Source, SourceFlags};
+use super::source::{Source, SourceFlags};
 use super::{many, verdict};
 use crate::cli::failure::Failure;
 
@@ -26,6 +27,7 @@ Examples:
   peerage sim run --seeds 50 --from 1000    seeds 1,000 to 1,049
   peerage sim run --seed 17                 one seed, with a detailed verdict
   peerage sim run cable.toml                a scenario file
+  peerage sim run cable.toml --traffic t    with the saved output of `redis-cli monitor`
   peerage sim run cable.toml --seeds 100    the same scenario with 100 seeds
   peerage sim run --seeds 200 --hashes      `SEED HASH` lines, to compare builds and machines
   peerage sim run --seeds 200 -o json       the summary as JSON
@@ -79,6 +81,10 @@ impl Run {
             let text = "a report covers one run: use --seed instead of --seeds";
             return Err(Failure::Usage(String::from(text)));
         }
+        if source.uses_redis() {
+            // A policy that the cluster refuses is an error in the file, not a failure of each seed.
+            drop(source.attempt(None, Keep::Nothing)?);
+        }
         let jobs = self.jobs.map_or_else(many::cores, usize::from);
         let out = match self.output {
             _ if self.hashes => Out::Hashes,
@@ -108,7 +114,7 @@ impl Run {
     fn run_one(&self, source: &Source) -> Result<(), Failure> {
         let scenario = source.scenario(self.seed);
         let (name, seed) = (scenario.name.clone(), scenario.options.seed);
-        let outcome = match source::attempt(scenario.clone(), self.reports.are_wanted()) {
+        let outcome = match source.attempt(self.seed, self.reports.keep())? {
             Ok(outcome) => outcome,
             Err(panic) => {
                 let told = verdict::panicked(source, &name, seed, &panic);
@@ -121,8 +127,10 @@ impl Run {
             }
         };
         // Rerun a failure with the trace kept, so that the verdict can show a timeline.
-        let keeps = self.reports.are_wanted() || outcome.violations.is_empty();
-        let outcome = if keeps { Ok(outcome) } else { source::attempt(scenario, true) };
+        let keeps =
+            self.reports.are_wanted() || outcome.violations.is_empty() || source.uses_redis();
+        let outcome =
+            if keeps { Ok(outcome) } else { source.attempt(self.seed, Keep::Everything)? };
         let outcome = outcome.map_err(|panic| {
             Failure::Failed(format!(
                 "a run that had completed panicked when it was repeated with tracing: {panic}"

@@ -62,6 +62,11 @@ pub(super) struct Shrink {
 impl Shrink {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let source = self.source.read()?;
+        if source.uses_redis() {
+            let text =
+                "a run with Redis commands cannot be shrunk; `sim run --html` shows each request";
+            return Err(Failure::Usage(text.into()));
+        }
         let seeds = match self.seeds {
             Some(count) => (self.from..self.from.saturating_add(count)).map(Some).collect(),
             None => vec![self.seed],

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use peerage_core::api::Mode;
 use peerage_core::planted::{self, AnyBug};
-use peerage_sim as sim;
+use peerage_sim::rehearsal::{Keep, Rehearsal};
 use peerage_sim::{OptionsDrawExt, OptionsExt, Outcome, Scenario, ScenarioExt};
 
-use super::builtin;
+use super::files;
 use crate::cli::failure::Failure;
 
 /// Flags that select the scenario.
@@ -19,6 +19,9 @@ use crate::cli::failure::Failure;
 pub(super) struct SourceFlags {
     /// A scenario file in TOML, or a name from `sim list` [default: a random one, from its seed]
     file: Option<PathBuf>,
+    /// Also replay this saved output of `redis-cli monitor`; without a scenario, on three nodes
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["mode", "conditional", "sites"])]
+    traffic: Option<PathBuf>,
     /// Plant this bug to test that the simulator detects it; see `sim list-faults --planted`
     #[arg(long, value_name = "NAME")]
     planted: Option<String>,
@@ -57,7 +60,8 @@ pub(super) struct SourceFlags {
 pub(super) struct Source {
     /// The arguments that reproduce this selection, with a leading space.
     words: String,
-    scenario: Option<Scenario>,
+    path: PathBuf,
+    rehearsal: Option<Rehearsal>,
     planted: Option<AnyBug>,
     /// The mode that random scenarios must have, and whether they must have conditional writes.
     forced: Option<(Mode, bool)>,
@@ -77,10 +81,16 @@ impl SourceFlags {
     /// Reads the scenario file, if one was given.
     pub(super) fn read(&self) -> Result<Source, Failure> {
         let planted = self.planted.as_deref().map(planted_bug).transpose()?;
-        let scenario = self.file.as_deref().map(load).transpose()?;
+        let rehearsal = self
+            .has_file()
+            .then(|| load(self.file.as_deref(), self.traffic.as_deref()))
+            .transpose()?;
         let mut words = String::new();
         if let Some(file) = &self.file {
             words = format!(" {}", file.display());
+        }
+        if let Some(file) = &self.traffic {
+            words = format!("{words} --traffic {}", file.display());
         }
         if let Some(bug) = planted {
             words = format!("{words} --planted {}", bug.name());
@@ -115,9 +125,10 @@ impl SourceFlags {
         let mode = self.mode.or((self.conditional || self.sites).then_some(Mode::Masterless));
         let forced = mode.map(|mode| (mode, self.conditional));
         let (forces_search, adds_transactions) = (self.search, self.transactions);
-        Ok(Source {
+        let source = Source {
             words,
-            scenario,
+            path: self.file.clone().unwrap_or_default(),
+            rehearsal,
             planted,
             forced,
             forces_search,
@@ -127,19 +138,24 @@ impl SourceFlags {
             adds_cachers: self.evict,
             adds_consumers: self.feed,
             adds_sites: self.sites,
-        })
+        };
+        if source.uses_redis() && source.scenario(None).options.has_random_clients() {
+            let text = "random clients cannot be in a run with Redis commands; nothing was run";
+            return Err(Failure::Usage(text.into()));
+        }
+        Ok(source)
     }
 
     /// Whether a file was given.
     pub(super) fn has_file(&self) -> bool {
-        self.file.is_some()
+        self.file.is_some() || self.traffic.is_some()
     }
 }
 
 impl Source {
     /// The scenario with this seed; without one, with the seed of the file.
     pub(super) fn scenario(&self, seed: Option<u64>) -> Scenario {
-        let mut scenario = match (&self.scenario, seed) {
+        let mut scenario = match (self.rehearsal.as_ref().map(|it| &it.scenario), seed) {
             (Some(scenario), None) => scenario.clone(),
             (Some(scenario), Some(seed)) => {
                 let mut scenario = scenario.clone();
@@ -176,16 +192,26 @@ impl Source {
         scenario
     }
 
+    pub(super) fn uses_redis(&self) -> bool {
+        self.rehearsal.as_ref().is_some_and(Rehearsal::uses_redis)
+    }
+
+    /// Runs one seed. A panic in the core is a failed assertion and ends only this run.
+    pub(super) fn attempt(&self, seed: Option<u64>, keep: Keep<'_>) -> Result<Ending, Failure> {
+        let scenario = self.scenario(seed);
+        let mut rehearsal = self.rehearsal.clone().unwrap_or_else(|| scenario.clone().into());
+        rehearsal.scenario = scenario;
+        match catch_unwind(AssertUnwindSafe(|| rehearsal.run(keep))) {
+            Ok(Ok(outcome)) => Ok(Ok(Box::new(outcome))),
+            Ok(Err(error)) => Err(files::invalid(&self.path, &[error])),
+            Err(panic) => Ok(Err(panic_text(panic.as_ref()))),
+        }
+    }
+
     /// The command line that reproduces the run with this seed.
     pub(super) fn command(&self, name: &str, seed: u64) -> String {
         format!("peerage sim {name}{} --seed {seed}", self.words)
     }
-}
-
-/// Runs a scenario. A panic in the core is a failed assertion and ends only this run.
-pub(super) fn attempt(scenario: Scenario, keep_trace: bool) -> Ending {
-    let run = AssertUnwindSafe(|| sim::run(scenario, keep_trace));
-    catch_unwind(run).map(Box::new).map_err(|panic| panic_text(panic.as_ref()))
 }
 
 /// Extracts the message of a panic.
@@ -196,26 +222,10 @@ pub(super) fn panic_text(panic: &(dyn Any + Send)) -> String {
 }
 
 /// Reads a scenario file, reporting all of its errors at once.
-pub(super) fn load(path: &Path) -> Result<Scenario, Failure> {
-    let name = path.display();
-    // A file takes precedence over a built-in scenario of the same name.
-    let text = std::fs::read_to_string(path).or_else(|error| {
-        let builtin = path.to_str().filter(|_| !path.is_file()).and_then(builtin::text);
-        builtin.map(String::from).ok_or_else(|| {
-            Failure::Usage(format!(
-                "cannot read {name}: {error}; `peerage sim list` shows the built-in scenarios"
-            ))
-        })
-    })?;
-    let scenario = Scenario::from_toml(&text).map_err(|complaints| {
-        let lines: Vec<String> =
-            complaints.iter().map(|complaint| format!("{name}:{complaint}")).collect();
-        Failure::Usage(format!("{}\n  nothing was run", lines.join("\n")))
-    })?;
-    if let Some(bug) = scenario.options.bug() {
-        available(bug)?;
-    }
-    Ok(scenario)
+pub(super) fn load(path: Option<&Path>, traffic: Option<&Path>) -> Result<Rehearsal, Failure> {
+    let rehearsal = files::load(path, traffic)?;
+    rehearsal.scenario.options.bug().map(available).transpose()?;
+    Ok(rehearsal)
 }
 
 fn mode(name: &str) -> Result<Mode, &'static str> {

@@ -5,11 +5,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 use indicatif::HumanCount;
+use peerage_sim::rehearsal::Keep;
+use peerage_sim::rehearsal::summary::Summary;
 use peerage_sim::{Outcome, OutcomeExt, Scenario, report};
 use serde_json::json;
 
-use super::account;
 use super::source::Source;
+use super::{account, clients};
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
 
@@ -31,6 +33,9 @@ pub(super) struct Reports {
     /// Write the messages of the run for the `ShiViz` viewer
     #[arg(long, value_name = "FILE")]
     shiviz: Option<PathBuf>,
+    /// Also draw the request with this number; the page of a long run draws only some
+    #[arg(long, value_name = "N", value_delimiter = ',', requires = "html")]
+    request: Vec<usize>,
 }
 
 impl Reports {
@@ -39,8 +44,19 @@ impl Reports {
         self.html.is_some() || self.json.is_some() || self.shiviz.is_some()
     }
 
+    pub(super) fn keep(&self) -> Keep<'_> {
+        if self.are_wanted() { Keep::Reports(&self.request) } else { Keep::Nothing }
+    }
+
     /// Writes the requested reports for a run that kept its trace.
     pub(super) fn write(&self, outcome: &Outcome, replay: &str) -> Result<(), Failure> {
+        let is_absent =
+            |id: &&usize| Summary::of(outcome).is_none_or(|it| !(1..=it.total.sent).contains(*id));
+        if let Some(id) = self.request.iter().find(is_absent) {
+            return Err(Failure::Usage(format!(
+                "the run has no request {id}; no report was written"
+            )));
+        }
         let reports: [(&Option<PathBuf>, Report); 3] = [
             (&self.html, report::html),
             (&self.json, report::json),
@@ -61,6 +77,8 @@ pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
     let seed = outcome.scenario.options.seed;
     let mut text = headline(&outcome.scenario, outcome.violations.is_empty());
     let recorded = Scenario { steps: outcome.recorded.clone(), ..outcome.scenario.clone() };
+    let operations =
+        if source.uses_redis() { outcome.tally.operations } else { recorded.operations() as u64 };
     writeln!(
         text,
         "  {}, {} virtual s, {} events; {}, {}, {} acknowledged",
@@ -68,7 +86,7 @@ pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
         outcome.ended_us / 1_000_000,
         HumanCount(outcome.tally.events),
         counted(HumanCount(recorded.faults() as u64), "fault"),
-        counted(HumanCount(recorded.operations() as u64), "operation"),
+        counted(HumanCount(operations), "operation"),
         counted(HumanCount(outcome.acknowledged as u64), "write"),
     )
     .expect("writing to a String cannot fail");
@@ -80,7 +98,8 @@ pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
             .expect("writing to a String cannot fail");
     }
     text += &account::gaps(outcome.account());
-    if !outcome.violations.is_empty() {
+    text.extend(Summary::of(outcome).as_ref().map(clients::text));
+    if !outcome.violations.is_empty() && !source.uses_redis() {
         let timeline = report::timeline(outcome, &source.command("run", seed));
         write!(text, "{}\n{timeline}", again(source, seed))
             .expect("writing to a String cannot fail");
@@ -110,6 +129,7 @@ pub(super) fn json(outcome: &Outcome) -> String {
         "acknowledged_writes": outcome.acknowledged,
         "contended_keys": outcome.contended,
         "account": account::json(outcome.account()),
+        "clients": Summary::of(outcome),
     });
     format!("{object}\n")
 }

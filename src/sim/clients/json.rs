@@ -188,6 +188,9 @@ impl Client {
     /// Begins an operation on an idle client. An unexpected reply violates `invariant`.
     pub(crate) fn begin(&mut self, io: &mut Io<'_>, operation: Operation, invariant: &'static str) {
         let level = io.env.options.consistency(&operation);
+        let place = operation.via.or(io.node(self.index)).unwrap_or_default();
+        let now_us = io.env.elapsed_us();
+        io.env.trace.journal.begin(self.index, place, &operation.request, now_us);
         self.begin_at(io, operation, level, invariant);
     }
 
@@ -372,6 +375,7 @@ impl Client {
 
     /// Starts the next operation of a client that has become idle.
     pub(crate) fn rest(&mut self, io: &mut Io<'_>) {
+        io.env.trace.journal.end(self.index);
         if let Some(operation) = self.waiting.pop_front() {
             self.begin(io, operation, SCENARIO);
         } else if self.draws {
@@ -386,6 +390,7 @@ impl Client {
             let text = format!("client {client} got a reply without a request");
             return io.truth.violate("V1 a request gets only one reply", text);
         };
+        pending.note_in_journal(io.env, client, Some(bytes));
         if matches!(pending.kind, Kind::Ordered(_)) {
             let fate = self.ordered.on_answer(io, client, bytes, pending.expect);
             return self.end_attempt(io, fate);
@@ -530,6 +535,7 @@ impl Client {
     /// Handles a request that will never get a reply.
     fn on_no_reply(&mut self, io: &mut Io<'_>, pending: &Pending) {
         io.env.tally.unknown += 1;
+        pending.note_in_journal(io.env, self.index, None);
         if pending.fate_without_reply() == Fate::Refused && self.attempts.is_none() {
             for &id in pending.kind.writes() {
                 io.truth.history.told(id, Fate::Refused, io.env.now_us, false);
@@ -583,6 +589,13 @@ fn on_final_read(io: &mut Io<'_>, key: &Key, answer: &Answer) {
 }
 
 impl Pending {
+    fn note_in_journal(&self, env: &mut Env, client: usize, reply: Option<&[u8]>) {
+        if self.kind.is_asked_for() {
+            let now_us = env.elapsed_us();
+            env.trace.journal.note_attempt(client, reply, now_us);
+        }
+    }
+
     /// Counts a reply, compares it with the expected one, and passes it to the application.
     fn check_reply(&self, io: &mut Io<'_>, client: usize, answer: &Answer, bytes: &[u8]) {
         if self.is_truncated {

@@ -26,6 +26,7 @@ use super::convergent::Mergers;
 use super::oracle::availability::Probers;
 use super::pipelines::{self, PipelineClient};
 use super::races::Races;
+use super::rehearsal::clients::RedisClients;
 use super::scenario::{Action, Operation, Step};
 use super::search::Searcher;
 use super::subscribers::PubSub;
@@ -62,6 +63,8 @@ pub(super) struct Clients {
     pub(super) consumers: Consumers,
     pub(super) transactions: Transactions,
     pub(super) pipelines: Vec<PipelineClient>,
+    /// Those of a rehearsal, whose connections come after all others.
+    pub(super) redis: RedisClients,
 }
 
 impl Clients {
@@ -102,6 +105,7 @@ impl Clients {
             consumers: Consumers::new(consumers, &env.rng),
             transactions: Transactions::new(transactions, &env.rng),
             pipelines: piped.step_by(pipelines::CONNECTIONS).enumerate().map(pipeline).collect(),
+            redis: RedisClients::default(),
         }
     }
 
@@ -118,7 +122,11 @@ impl Clients {
             &mut self.transactions,
         ];
         let pipelines = self.pipelines.iter_mut().map(|it| it as &mut dyn ClientFamily);
-        all.into_iter().chain(pipelines).filter(|family| !family.connections().is_empty())
+        let redis: &mut dyn ClientFamily = &mut self.redis;
+        all.into_iter()
+            .chain(pipelines)
+            .chain([redis])
+            .filter(|family| !family.connections().is_empty())
     }
 
     /// Shows the families the records that a node puts.

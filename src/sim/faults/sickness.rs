@@ -35,7 +35,8 @@ impl World {
         let Some(process) = process else { return };
         let stage = match stage {
             Stopping::HandingOver(until_us)
-                if self.env.now_us < until_us && !process.is_ready_to_stop() =>
+                if self.env.now_us < until_us
+                    && (!process.is_ready_to_stop() || self.clients.redis.awaits(place)) =>
             {
                 stage
             }

@@ -46,6 +46,8 @@ type Values = BTreeMap<(Key, Bytes), WriteId>;
 #[derive(Debug, Default)]
 pub(super) struct Ordered {
     pub(super) has_primary: bool,
+    /// Whether a user's commands run, whose keys the causal oracle cannot follow.
+    pub(super) has_user_keys: bool,
     /// Every operation that may have had an effect, or that returned a result.
     calls: Vec<Call>,
     /// Values that reads returned which promise no order, and when.
@@ -73,7 +75,10 @@ pub(super) struct Ordered {
 
 impl Ordered {
     pub(super) fn is_ordered(&self, key: &Key) -> bool {
-        self.has_primary || bucket_of(key).is_some() || key.bucket == STAGING_BUCKET
+        self.has_primary
+            || bucket_of(key).is_some()
+            || key.bucket == STAGING_BUCKET
+            || self.has_user_keys && !key.bucket.is_internal()
     }
 
     /// Whether the linearizability oracle judges a request.

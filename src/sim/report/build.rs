@@ -6,7 +6,7 @@ use peerage_core::causality::Dot;
 use peerage_core::hash::Key;
 
 use super::names::Names;
-use super::select::{Focus, keys_of, select};
+use super::select::{Focus, Selection, keys_of, select};
 use super::story::{
     Cut, FORMAT, Gap, Lane, LaneKind, Past, Row, RowKind, Story, Tone, VERSION, Version,
     VersionState,
@@ -24,9 +24,9 @@ const WORLD: usize = 0;
 struct Builder<'a> {
     outcome: &'a Outcome,
     events: &'a [TraceEvent],
-    keys: Vec<Vec<Key>>,
+    keys: &'a [Vec<Key>],
     focus: Focus,
-    names: Names,
+    names: &'a Names,
     lanes: BTreeMap<trace::Lane, usize>,
     /// The report row of each included trace event.
     row_of: BTreeMap<EventId, usize>,
@@ -45,37 +45,55 @@ struct Builder<'a> {
     gaps: Vec<Gap>,
 }
 
-/// Builds a report of at most `rows_max` rows from a run that kept its trace.
-pub(super) fn build(outcome: &Outcome, replay: &str, rows_max: usize) -> Story {
-    let events = outcome.trace.events();
-    let names = Names::of(events);
-    let keys = keys_of(events);
-    let focus = Focus::of(outcome, &keys, &names);
-    let selection = select(events, &keys, &focus, outcome.born_us, rows_max);
-    let mut builder = Builder {
-        lanes: BTreeMap::new(),
-        row_of: BTreeMap::new(),
-        rows: Vec::new(),
-        newest: BTreeMap::new(),
-        asks: BTreeMap::new(),
-        wanted: selection.keys,
-        told_keys: vec![focus.key.clone()],
-        shown_last: Vec::new(),
-        cut_now: None,
-        cuts: Vec::new(),
-        gaps: Vec::new(),
-        outcome,
-        events,
-        keys,
-        focus,
-        names,
-    };
-    let lanes = builder.draw_lanes(&selection.ids);
-    for id in selection.ids {
-        builder.tell(id);
+/// A run that kept its trace, with what all its stories need to know about the events.
+pub(super) struct Kept<'a> {
+    pub(super) outcome: &'a Outcome,
+    pub(super) keys: Vec<Vec<Key>>,
+    names: Names,
+}
+
+impl<'a> Kept<'a> {
+    pub(super) fn of(outcome: &'a Outcome) -> Self {
+        let events = outcome.trace.events();
+        Self { outcome, keys: keys_of(events), names: Names::of(events) }
     }
-    builder.end();
-    builder.story(replay, lanes, selection.left_out)
+
+    /// The story of the whole run, in at most `rows_max` rows.
+    pub(super) fn whole(&self, replay: &str, rows_max: usize) -> Story {
+        let Self { outcome, keys, names } = self;
+        let focus = Focus::of(outcome, keys, names);
+        let selection = select(outcome.trace.events(), keys, &focus, outcome.born_us, rows_max);
+        self.story(replay, focus, selection)
+    }
+
+    pub(super) fn story(&self, replay: &str, focus: Focus, selection: Selection) -> Story {
+        let Self { outcome, keys, names } = self;
+        let events = outcome.trace.events();
+        let mut builder = Builder {
+            lanes: BTreeMap::new(),
+            row_of: BTreeMap::new(),
+            rows: Vec::new(),
+            newest: BTreeMap::new(),
+            asks: BTreeMap::new(),
+            wanted: selection.keys,
+            told_keys: vec![focus.key.clone()],
+            shown_last: Vec::new(),
+            cut_now: None,
+            cuts: Vec::new(),
+            gaps: Vec::new(),
+            outcome,
+            events,
+            keys,
+            focus,
+            names,
+        };
+        let lanes = builder.draw_lanes(&selection.ids);
+        for id in selection.ids {
+            builder.tell(id);
+        }
+        builder.end();
+        builder.story(replay, lanes, selection.left_out)
+    }
 }
 
 impl Builder<'_> {
@@ -102,8 +120,10 @@ impl Builder<'_> {
             + usize::from(options.log.transactions);
         for client in clients {
             self.lanes.insert(trace::Lane::Client(client), lanes.len());
-            let named = scenario.clients.get(client).cloned();
-            lanes.push(if client < asking {
+            let exchange =
+                self.outcome.trace.journal.exchanges.iter().find(|it| it.connection == client);
+            let named = scenario.clients.get(client).or(exchange.map(|it| &it.client)).cloned();
+            lanes.push(if client < asking || named.is_some() {
                 let name = named.unwrap_or_else(|| format!("c{}", client + 1));
                 Lane { name, kind: LaneKind::Client }
             } else {

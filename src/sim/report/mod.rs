@@ -3,20 +3,26 @@
 //!
 //! Each is a pure function from the outcome of a run that kept its trace to text, so the same seed
 //! gives the same bytes. All four render one [`Story`]: the events that affected the key of the
-//! first violation or, if there was none, the most written key.
+//! first violation or, if there was none, the most written key. For a scenario with requests of its
+//! own, the page and the JSON also say what the clients saw.
 
 mod build;
 mod names;
 mod page;
+pub(crate) mod requests;
 mod select;
 mod shiviz;
 mod story;
 #[cfg(test)]
 mod tests;
 mod timeline;
-mod words;
+pub(crate) mod words;
 
+use std::collections::BTreeMap;
+
+use super::rehearsal::summary::Summary;
 use super::run::Outcome;
+use build::Kept;
 
 pub use story::{
     Cut, FORMAT, Gap, Lane, LaneKind, Past, Row, RowKind, Story, Tone, VERSION, Version,
@@ -28,24 +34,46 @@ const ROWS_MAX: usize = 1_200;
 /// Maximum rows in a text timeline.
 const TIMELINE_ROWS_MAX: usize = 400;
 
+/// The data of the page and of the JSON.
+#[derive(serde::Serialize)]
+struct Document<'a> {
+    #[serde(flatten)]
+    story: Story,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clients: Option<Summary<'a>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    diagrams: BTreeMap<usize, Story>,
+}
+
+impl<'a> Document<'a> {
+    fn of(outcome: &'a Outcome, replay: &str) -> Self {
+        let kept = Kept::of(outcome);
+        Self {
+            story: kept.whole(replay, ROWS_MAX),
+            clients: Summary::of(outcome),
+            diagrams: requests::diagrams(&kept, replay),
+        }
+    }
+}
+
 /// The report data of a run. `replay` is the command that reproduces it.
 pub fn story(outcome: &Outcome, replay: &str) -> Story {
-    build::build(outcome, replay, ROWS_MAX)
+    Kept::of(outcome).whole(replay, ROWS_MAX)
 }
 
 /// The report as plain text, with one row per event and one column per lane.
 pub fn timeline(outcome: &Outcome, replay: &str) -> String {
-    timeline::text(&build::build(outcome, replay, TIMELINE_ROWS_MAX))
+    timeline::text(&Kept::of(outcome).whole(replay, TIMELINE_ROWS_MAX))
 }
 
 /// The report as a self-contained HTML page.
 pub fn html(outcome: &Outcome, replay: &str) -> String {
-    page::text(&story(outcome, replay))
+    page::text(&Document::of(outcome, replay))
 }
 
 /// The report as pretty-printed JSON; [`FORMAT`] and [`VERSION`] identify its schema.
 pub fn json(outcome: &Outcome, replay: &str) -> String {
-    let story = story(outcome, replay);
+    let story = Document::of(outcome, replay);
     let mut text = serde_json::to_string_pretty(&story).expect("a story is plain data");
     text.push('\n');
     text

@@ -1,8 +1,9 @@
 "use strict";
 // Draws a story: lanes side by side, time downwards. All text of the run goes through
 // textContent; the causal past of an event is a walk over its parents.
-const story = JSON.parse(document.getElementById("data").textContent);
-const rows = story.rows;
+const run = JSON.parse(document.getElementById("data").textContent);
+// The story on show: that of the whole run, or of one request.
+let story = run, rows = run.rows;
 const SVG = "http://www.w3.org/2000/svg";
 const AXIS = 78, WORLD = 150, TOP = 26, HEAD = 30;
 const GROUPS = [
@@ -13,8 +14,7 @@ const GROUPS = [
   ["faults", ["start", "stop", "fault"]],
 ];
 const LABELLED = ["ask", "answer", "put", "start", "stop", "fault"];
-// The key of the story comes first; others are shown on demand.
-const hidden = { lanes: new Set(), groups: new Set(), key: story.keys.length > 1 ? 0 : -1 };
+const hidden = { lanes: new Set(), groups: new Set(), key: -1 };
 let chosen = -1;
 let shown = [];
 
@@ -565,15 +565,30 @@ function drawTable() {
   });
 }
 
+function show(next) {
+  [story, rows, chosen] = [next, next.rows, -1];
+  // The key of the story comes first; others are shown on demand.
+  hidden.key = story.keys.length > 1 ? 0 : -1;
+  hidden.lanes.clear();
+  hidden.groups.clear();
+  for (const id of ["filters", "versions"]) $(id).replaceChildren();
+  $("table").open = false;
+  $("table").querySelector("table")?.remove();
+  $("about").textContent = `The diagram has ${rows.length} events of key ${story.key}`
+    + (story.keys.length > 1 ? ` and ${story.keys.length - 1} others` : "")
+    + (story.left_out ? `; ${story.left_out} are left out.` : ".");
+  $("key").textContent = story.key;
+  $("key").closest("section").hidden = story.versions.length === 0;
+  drawFilters();
+  drawVersions();
+  draw();
+}
+
 $("badge").textContent = story.held ? "held" : "violated";
 $("badge").classList.toggle("broken", !story.held);
 $("verdict").textContent = story.verdict;
 $("name").textContent = `${story.name}, seed ${story.seed}.`;
-$("about").textContent = `${rows.length} events of key ${story.key}`
-  + (story.keys.length > 1 ? ` and ${story.keys.length - 1} others` : "")
-  + (story.left_out ? `; ${story.left_out} earlier ones are left out.` : ".");
 $("replay").textContent = story.replay;
-$("key").textContent = story.key;
 $("copy").addEventListener("click", () => {
   getSelection().selectAllChildren($("replay"));
   if (navigator.clipboard) navigator.clipboard.writeText(story.replay).catch(() => {});
@@ -583,10 +598,8 @@ for (const [name, value] of [...story.options, ...story.tally, ["trace", story.h
   element(pair, "dt", name);
   element(pair, "dd", String(value));
 }
-drawFilters();
 drawLegend();
-drawVersions();
 drawTable();
-draw();
+show(run);
 let resizing = 0;
 addEventListener("resize", () => { clearTimeout(resizing); resizing = setTimeout(draw, 150); });

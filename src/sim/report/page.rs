@@ -1,17 +1,17 @@
 //! The HTML report: the space-time diagram, its data and its script in one file.
 
-use super::story::Story;
+use super::Document;
 
 const HTML: &str = include_str!("page.html");
 const CSS: &str = include_str!("page.css");
-const SCRIPT: &str = include_str!("page.js");
+const SCRIPT: &str = concat!(include_str!("page.js"), include_str!("clients.js"));
 
 /// Renders the page. Text from the run appears only inside the JSON, where `<` is escaped, so no
 /// key or value can close the script or open a tag.
-pub(super) fn text(story: &Story) -> String {
-    let data = serde_json::to_string(story).expect("a story is plain data");
+pub(super) fn text(document: &Document<'_>) -> String {
+    let data = serde_json::to_string(document).expect("a story is plain data");
     let data = data.replace('<', "\\u003c").replace('\u{2028}', "\\u2028");
-    let title = if story.held { "held" } else { "broken" };
+    let title = if document.story.held { "held" } else { "broken" };
     let mut page = String::with_capacity(HTML.len() + CSS.len() + SCRIPT.len() + data.len());
     let mut rest = HTML;
     for (mark, text) in

@@ -16,6 +16,9 @@ use crate::trace::payload::Facts;
 use crate::trace::{EventId, Lane, TraceEvent};
 use crate::world::Place;
 
+/// A report has every key of a scenario's steps, if there are no more than these.
+const NAMED_KEYS_MAX: usize = 20;
+
 /// The subject of a report.
 #[derive(Clone, Debug)]
 pub(super) struct Focus {
@@ -24,7 +27,7 @@ pub(super) struct Focus {
     pub(super) violation: Option<EventId>,
     /// The versions that the violation names.
     pub(super) dots: BTreeSet<Dot>,
-    /// The keys of those versions.
+    /// The keys of those versions, or else of the scenario's steps.
     keys: BTreeSet<Key>,
     /// Their values, formatted as in request text.
     values: Vec<String>,
@@ -49,14 +52,24 @@ impl Focus {
             let named = event.keys.first().filter(|key| !key.bytes.is_empty()).cloned();
             let key = named
                 .or_else(|| key_of_dots(events, &dots))
-                .or_else(|| most_put(events, keys))
+                .or_else(|| most_put(events, keys, &BTreeSet::new()))
                 .unwrap_or_else(|| Key::plain(""));
             let minted = minted_of(events, &dots);
             let keys = minted.iter().flat_map(|(event, _)| event.keys.clone()).collect();
             let values = minted.iter().filter_map(|(_, value)| value.clone()).collect();
             return Self { key, violation: Some(EventId(index)), dots, keys, values };
         }
-        let key = most_put(events, keys).unwrap_or_else(|| Key::plain(""));
+        let named: BTreeSet<&Key> =
+            outcome.trace.journal.exchanges.iter().flat_map(|it| &it.keys).collect();
+        let key = most_put(events, keys, &named).or_else(|| named.first().copied().cloned());
+        let mut focus = Self::on(key.unwrap_or_else(|| Key::plain("")));
+        if named.len() <= NAMED_KEYS_MAX {
+            focus.keys = named.into_iter().cloned().collect();
+        }
+        focus
+    }
+
+    pub(super) fn on(key: Key) -> Self {
         let (dots, keys, values) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
         Self { key, violation: None, dots, keys, values }
     }
@@ -83,10 +96,13 @@ fn minted_of<'a>(
     found
 }
 
-fn most_put(events: &[TraceEvent], keys: &[Vec<Key>]) -> Option<Key> {
+/// The most written key of clients; one of `among`, unless that is empty.
+fn most_put(events: &[TraceEvent], keys: &[Vec<Key>], among: &BTreeSet<&Key>) -> Option<Key> {
     let mut puts: BTreeMap<&Key, usize> = BTreeMap::new();
     for (_, keys) in events.iter().zip(keys).filter(|(event, _)| event.kind == "put") {
-        for key in keys {
+        let counts =
+            |key: &&Key| among.contains(key) || among.is_empty() && !key.bucket.is_internal();
+        for key in keys.iter().filter(counts) {
             *puts.entry(key).or_default() += 1;
         }
     }
@@ -107,6 +123,11 @@ pub(super) fn keys_of(events: &[TraceEvent]) -> Vec<Vec<Key>> {
                 asked.insert(client, event.keys.clone());
                 event.keys.clone()
             }
+            (Facts::Heard { .. }, _) if event.keys.is_empty() => event
+                .cause
+                .filter(|it| events[it.0].kind == "ask")
+                .map(|it| found[it.0].clone())
+                .unwrap_or_default(),
             (Facts::Answered { client, .. }, _) => asked.get(client).cloned().unwrap_or_default(),
             (Facts::Sent { to, parcel: Some(parcel), .. }, Lane::Node(place)) => {
                 match parcel.call {
@@ -208,7 +229,7 @@ fn wanted<'a>(
 }
 
 /// Whether the event affects a node or the network, regardless of key.
-fn befalls(event: &TraceEvent) -> bool {
+pub(super) fn befalls(event: &TraceEvent) -> bool {
     matches!(event.kind, "start" | "stop" | "fault" | "cuts" | "ended" | "damage" | "disk error")
 }
 

@@ -197,8 +197,8 @@ fn a_passing_run_has_a_report_too() {
 #[test]
 fn a_long_report_omits_its_oldest_events_and_says_so() {
     let outcome = broken();
-    let whole = build::build(&outcome, "again", 1_000);
-    let short = build::build(&outcome, "again", 30);
+    let whole = Kept::of(&outcome).whole("again", 1_000);
+    let short = Kept::of(&outcome).whole("again", 30);
     assert!(short.rows.len() <= 30 && short.left_out > 0);
     assert_eq!(whole.left_out, 0);
     assert_eq!(short.rows.last().map(|row| row.at_us), whole.rows.last().map(|row| row.at_us));

@@ -34,6 +34,8 @@ pub struct Extras {
     pub(crate) stop_every_us: u64,
     /// The same for long spells in which one node is sick.
     pub(crate) sickness_every_us: u64,
+    /// Whether the run is a user's, which does without the constant scrubbing that finds bugs.
+    pub(crate) is_rehearsal: bool,
     pub(crate) sites: Sites,
     /// The clients whose operations use the levels `local` and `each`.
     pub(crate) local_clients: IndexSet,
@@ -49,6 +51,14 @@ pub struct Extras {
 pub impl Options {
     fn extras_mut(&mut self) -> &mut Extras {
         &mut self.log.extras
+    }
+
+    /// Whether any client draws its own requests.
+    fn has_random_clients(&self) -> bool {
+        let Extras { racers, mergers, cachers, consumers, probers, subscribers, .. } =
+            self.log.extras;
+        let others = [racers, mergers, cachers, consumers, probers, subscribers, self.pipelines];
+        self.clients > 0 || self.search || self.log.transactions > 0 || others != [0; 7]
     }
 
     /// The planted bug.

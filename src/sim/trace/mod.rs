@@ -15,9 +15,11 @@ pub(super) mod payload;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::Range;
 
 use peerage_core::hash::Key;
 
+use super::rehearsal::journal::Journal;
 use super::world::Place;
 use payload::{Details, Facts};
 
@@ -69,6 +71,11 @@ pub struct Trace {
     cause: Option<EventId>,
     /// It is kept here because [`crate::Outcome`] cannot gain fields.
     pub(crate) account: crate::Account,
+    pub(crate) journal: Journal,
+    /// If set, the only times whose events are kept, the earliest last.
+    windows: Option<Vec<Range<u64>>>,
+    /// Whether the last event fell outside them.
+    has_skipped: bool,
 }
 
 impl Trace {
@@ -82,7 +89,16 @@ impl Trace {
             kept,
             cause: None,
             account: crate::Account::default(),
+            journal: Journal::default(),
+            windows: None,
+            has_skipped: false,
         }
+    }
+
+    /// Keeps only faults, violations, and what diagrams show of these times.
+    pub(crate) fn keep_only(&mut self, mut windows: Vec<Range<u64>>) {
+        windows.sort_by_key(|window| std::cmp::Reverse(window.start));
+        self.windows = Some(windows);
     }
 
     /// Hashes and records one event. `text` is called only if events are kept.
@@ -116,6 +132,16 @@ impl Trace {
         details: impl FnOnce() -> Details,
     ) {
         let Some(kept) = &mut self.kept else { return };
+        if let Some(windows) = &mut self.windows {
+            while windows.pop_if(|window| window.end <= at_us).is_some() {}
+            let is_inside = windows.last().is_some_and(|window| window.start <= at_us);
+            let is_incident = lane == Lane::World || matches!(kind, "start" | "stop");
+            self.has_skipped = !is_incident && (!is_inside || matches!(kind, "turn" | "disk"));
+            if self.has_skipped {
+                self.cause = None;
+                return;
+            }
+        }
         let id = EventId(kept.len());
         let Details { text, keys, facts } = details();
         kept.push(TraceEvent { at_us, lane, kind, text, keys, cause: self.cause, facts });
@@ -124,7 +150,8 @@ impl Trace {
 
     /// Replaces the details of the last kept event.
     pub(super) fn explain(&mut self, details: impl FnOnce() -> Details) {
-        let Some(last) = self.kept.as_mut().and_then(|kept| kept.last_mut()) else { return };
+        let kept = self.kept.as_mut().filter(|_| !self.has_skipped);
+        let Some(last) = kept.and_then(|kept| kept.last_mut()) else { return };
         let Details { text, keys, facts } = details();
         *last = TraceEvent { text, keys, facts, ..last.clone() };
     }

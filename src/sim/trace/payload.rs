@@ -8,8 +8,8 @@ use std::fmt::Write as _;
 use bytes::{Bytes, BytesMut};
 use peerage_core::api::Op;
 use peerage_core::causality::{Dot, Object};
-use peerage_core::hash::Key;
-use peerage_core::shard::message::{CallId, HoldWork, Message, ReadAnswer};
+use peerage_core::hash::{Key, PartitionId};
+use peerage_core::shard::message::{CallId, HoldWork, Message, ReadAnswer, Route};
 use peerage_core::shard::{EnvelopeExt, Record};
 use peerage_core::wire::peer::{self, Frame};
 use serde_json::Value;
@@ -200,10 +200,22 @@ pub(crate) fn sent(bytes: &[u8], to: Place, copies: usize, cut: bool) -> Details
         )
         | Err(_) => None,
     };
-    let (keys, parcel) = parcel.map(|message| open(&message.into())).unzip();
-    let text = format!("{} to n{}", parcel.as_ref().map_or("control", |p: &Parcel| p.name), to + 1);
+    let message: Option<Message> = parcel.map(Into::into);
+    let (keys, parcel) = message.as_ref().map(open).unzip();
+    let mut text = format!("{} to n{}", parcel.as_ref().map_or("control", |it| it.name), to + 1);
+    if let Some(message) = &message
+        && matches!(message.unfenced().1, Message::Consensus(_) | Message::Relay(_))
+        && let Route::Partition(partition) = message.route()
+    {
+        text += &partition_suffix(partition);
+    }
     let keys = keys.unwrap_or_default();
     Details { text, keys, facts: Facts::Sent { to, copies, cut, parcel } }
+}
+
+/// How the text of a message ends that shows its partition but not its keys.
+pub(crate) fn partition_suffix(partition: PartitionId) -> String {
+    format!(" in partition {}", partition.0)
 }
 
 /// Describes a put.
@@ -358,10 +370,10 @@ fn name_of(message: &Message) -> (&'static str, Option<CallId>, bool) {
         Message::Applied { call, .. } => ("applied", Some(*call), true),
         Message::Consensus(envelope) => (envelope.name(), None, false),
         Message::Release { .. } => ("release", None, false),
+        Message::Relay(_) => ("relay", None, false),
         Message::Ring(_)
         | Message::Fenced { .. }
         | Message::Settled(_)
-        | Message::Relay(_)
         | Message::AskDigests { .. }
         | Message::Used { .. }
         | Message::Changes(_) => ("ring change", None, false),

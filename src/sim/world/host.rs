@@ -264,7 +264,7 @@ impl Host {
             durability: Durability::Always,
             cache_bytes: options.cache_bytes,
             memory_bytes: usize::MAX,
-            scrub_ms: Some(SCRUB_MS),
+            scrub_ms: (!options.log.extras.is_rehearsal).then_some(SCRUB_MS),
             // Compact as often as possible, which finds more bugs.
             calm_ms: 0,
             seed,

@@ -61,7 +61,7 @@ pub struct World {
     pub(super) hosts: Hosts,
     pub(super) links: Links,
     /// The connections of all clients.
-    connections: Vec<Connection>,
+    pub(super) connections: Vec<Connection>,
     pub(super) clients: Clients,
     /// The application that drives the clients in place of the random workload.
     pub(super) driver: Option<Driver>,

@@ -104,7 +104,7 @@ pub(crate) struct Process {
     running: Option<Running>,
     /// Reusable buffer for a turn's output.
     turn: Turn,
-    is_stopping: bool,
+    pub(crate) is_stopping: bool,
     is_memory_full: bool,
 }
 

@@ -71,6 +71,20 @@ pub(super) fn find_local_clients(
     }
 }
 
+/// The offset of the first conditional request that only a Redis command can make, because the
+/// linearizability oracle does not follow its key.
+pub(super) fn first_ordinary_conditional(mode: Mode, steps: &[(usize, Step)]) -> Option<usize> {
+    steps.iter().filter(|_| mode != Mode::PrimarySecondary).find_map(|(at, step)| {
+        let Action::Ask(Operation { request: request @ Request::Conditional(it), .. }) =
+            &step.action
+        else {
+            return None;
+        };
+        let is_ordinary = it.keys.iter().all(|key| bucket_of(key).is_none());
+        (is_ordinary && super::typed::obstacle(request).is_none()).then_some(*at)
+    })
+}
+
 /// Checks the steps on keys that a log orders. Returns whether there are any, and the other steps:
 /// only those need values of their own.
 pub(super) fn split_ordered(

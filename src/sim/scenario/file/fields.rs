@@ -1,6 +1,6 @@
 //! Typed access to TOML tables that reports missing, unknown and invalid fields.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -14,6 +14,7 @@ pub(super) type Value<'t> = Spanned<DeValue<'t>>;
 #[derive(Debug)]
 pub(super) struct Parser<'t> {
     text: &'t str,
+    line_ends: OnceCell<Vec<usize>>,
     errors: RefCell<Vec<(usize, String)>>,
 }
 
@@ -24,7 +25,7 @@ pub(super) struct Fields<'t> {
     pub(super) what: String,
     /// Byte offset of the table.
     pub(super) at: usize,
-    table: &'t DeTable<'t>,
+    pub(super) table: &'t DeTable<'t>,
     known: Vec<&'static str>,
     /// Older names that are accepted, but never suggested.
     aliases: Vec<&'static str>,
@@ -32,7 +33,7 @@ pub(super) struct Fields<'t> {
 
 impl<'t> Parser<'t> {
     pub(super) fn new(text: &'t str) -> Self {
-        Self { text, errors: RefCell::default() }
+        Self { text, line_ends: OnceCell::new(), errors: RefCell::default() }
     }
 
     /// Reports an error at this byte offset.
@@ -40,14 +41,19 @@ impl<'t> Parser<'t> {
         self.errors.borrow_mut().push((at, text.into()));
     }
 
+    /// The number of the line with this byte offset.
+    pub(super) fn line(&self, at: usize) -> usize {
+        let ends =
+            self.line_ends.get_or_init(|| self.text.match_indices('\n').map(|it| it.0).collect());
+        1 + ends.partition_point(|&end| end < at)
+    }
+
     /// All reported errors, in text order.
     pub(super) fn into_errors(self) -> Vec<ParseError> {
-        let mut errors = self.errors.into_inner();
+        let mut errors = self.errors.take();
         errors.sort();
         errors.dedup();
-        let line = |at: usize| 1 + self.text.get(..at).unwrap_or_default().matches('\n').count();
-        let placed = |(at, text)| ParseError { line: line(at), text };
-        errors.into_iter().map(placed).collect()
+        errors.into_iter().map(|(at, text)| ParseError { line: self.line(at), text }).collect()
     }
 
     /// Returns the value of `reading`, or reports its error at this offset.

@@ -113,7 +113,7 @@ pub(super) fn hint(word: &str, known: &[&str]) -> String {
 }
 
 /// The Levenshtein edit distance.
-fn distance(one: &str, other: &str) -> usize {
+pub(super) fn distance(one: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().collect();
     let mut row: Vec<usize> = (0..=other.len()).collect();
     for (index, letter) in one.chars().enumerate() {

@@ -5,13 +5,17 @@
 //! format.
 
 mod check;
+mod cluster;
+mod commands;
 mod fields;
 mod literals;
 mod settings;
 mod sites;
+mod spans;
 mod steps;
 #[cfg(test)]
 mod tests;
+pub(crate) mod typed;
 mod write;
 
 use std::fmt;
@@ -19,6 +23,7 @@ use std::fmt;
 use toml::de::DeTable;
 
 use super::Scenario;
+use crate::rehearsal::Rehearsal;
 use fields::Parser;
 
 /// An error in a scenario file.
@@ -30,22 +35,40 @@ pub struct ParseError {
     pub text: String,
 }
 
+impl Rehearsal {
+    /// Parses a scenario file, or returns all errors in line order.
+    pub fn from_toml(text: &str) -> Result<Self, Vec<ParseError>> {
+        let (mut rehearsal, first_need) = parse(text)?;
+        if first_need.is_some() {
+            rehearsal.use_redis()?;
+        }
+        Ok(rehearsal)
+    }
+}
+
+/// Also returns the first line that a [`Scenario`] cannot hold.
+fn parse(text: &str) -> Result<(Rehearsal, Option<usize>), Vec<ParseError>> {
+    let (table, errors) = DeTable::parse_recoverable(text);
+    let parser = Parser::new(text);
+    for error in &errors {
+        let at = error.span().map_or(0, |span| span.start);
+        parser.error(at, error.message().replace('\n', ", "));
+    }
+    // Do not interpret text with syntax errors; the result would be guesswork.
+    let parsed = errors.is_empty().then(|| steps::rehearsal(table.get_ref(), &parser));
+    let found = parser.into_errors();
+    parsed.filter(|_| found.is_empty()).ok_or(found)
+}
+
 impl Scenario {
     /// Parses a scenario, or returns all errors in line order.
     pub fn from_toml(text: &str) -> Result<Self, Vec<ParseError>> {
-        let (table, errors) = DeTable::parse_recoverable(text);
-        let parser = Parser::new(text);
-        for error in &errors {
-            let at = error.span().map_or(0, |span| span.start);
-            parser.error(at, error.message().replace('\n', ", "));
-        }
-        // Do not interpret text with syntax errors; the result would be guesswork.
-        let scenario = errors.is_empty().then(|| steps::scenario(table.get_ref(), &parser));
-        let found = parser.into_errors();
-        match scenario {
-            Some(scenario) if found.is_empty() => Ok(scenario),
-            Some(_) | None => Err(found),
-        }
+        let (rehearsal, first_need) = parse(text)?;
+        let text = "only `peerage sim` runs Redis commands, buckets, zones, factors of sites, and \
+                    conditional writes of keys that do not begin with `log:` or `lin:`";
+        first_need.map_or(Ok(rehearsal.scenario), |line| {
+            Err(vec![ParseError { line, text: text.into() }])
+        })
     }
 
     /// Serialises the scenario. Keys and values must be text, as all random ones are.

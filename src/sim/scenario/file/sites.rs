@@ -1,16 +1,24 @@
 //! Parses and writes the `[[site]]` tables of a scenario file.
 
+use peerage_core::limits::REPLICAS_MAX;
+
 use super::fields::{Fields, Parser, Value};
 use super::literals::{quoted, time_text};
 use super::{steps, write};
 use crate::Place;
+use crate::rehearsal::Cluster;
 use crate::scenario::sites::{NAME_BYTES_MAX, SITES_MAX, Sites};
 
 /// The longest one-way delay between sites.
 const LATENCY_US_MAX: u64 = 1_000_000;
 
 /// Reads the sites of a cluster of `nodes` nodes. If there are any, each node must be in one.
-pub(super) fn read<'t>(parser: &Parser<'t>, list: Option<&'t Value<'t>>, nodes: usize) -> Sites {
+pub(super) fn read<'t>(
+    parser: &Parser<'t>,
+    list: Option<&'t Value<'t>>,
+    nodes: usize,
+    cluster: &mut Cluster,
+) -> Sites {
     let (mut sites, mut listed) = (Sites::default(), Vec::<Place>::new());
     let Some(list) = list else { return sites };
     for value in parser.list(list).unwrap_or_default() {
@@ -24,6 +32,9 @@ pub(super) fn read<'t>(parser: &Parser<'t>, list: Option<&'t Value<'t>>, nodes: 
             parser.error(fields.at, format!("n{} is already in another site", place + 1));
         }
         listed.extend(&places);
+        let most = places.len().clamp(1, REPLICAS_MAX.into()) as u64;
+        let factor = fields.take("replicas").and_then(|it| parser.number(it, 1, most));
+        cluster.factors.extend(factor.map(|it| (parser.line(fields.at), sites.len(), it)));
         if sites.len() == SITES_MAX {
             parser.error(fields.at, format!("a scenario has at most {SITES_MAX} sites"));
         } else if let Some(name) = name.filter(|_| !places.is_empty()) {

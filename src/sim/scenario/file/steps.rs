@@ -10,7 +10,9 @@ use toml::de::{DeTable, DeValue};
 
 use super::fields::{Fields, Parser, Value};
 use super::literals::TIME_US_MAX;
-use super::{check, literals, settings, sites};
+use super::{ParseError, check, commands, literals, settings, sites, spans};
+use crate::rehearsal::workload::Workload;
+use crate::rehearsal::{Cluster, Rehearsal};
 use crate::scenario::sites::{Sites, level_for};
 use crate::scenario::{
     Action, Answered, Context, Expectation, ONLY_IF, Operation, Request, Scenario, Step,
@@ -39,20 +41,34 @@ pub(super) fn words() -> Vec<&'static str> {
 }
 
 /// The context in which steps are parsed.
-struct Reader {
-    nodes: usize,
-    duration_us: u64,
-    sites: Sites,
+#[derive(Default)]
+pub(super) struct Reader {
+    pub(super) nodes: usize,
+    pub(super) duration_us: u64,
+    pub(super) sites: Sites,
     level: Consistency,
+    /// The level that `[cluster]` names.
+    pub(super) given_level: Option<Consistency>,
     /// The level that each request asks for, by the byte offset of its step.
-    levels: BTreeMap<usize, Consistency>,
-    clients: Vec<String>,
+    pub(super) levels: BTreeMap<usize, Consistency>,
+    /// The same for the end of each fault with `for`.
+    ends: BTreeMap<usize, u64>,
+    pub(super) clients: Vec<String>,
     /// Whether the file lists its clients, so that no step may name another.
     listed: bool,
+    pub(super) cluster: Cluster,
+    pub(super) workload: Workload,
+    /// The offsets of what only a run with Redis commands can do, and of what it cannot.
+    pub(super) needs_redis: Vec<usize>,
+    pub(super) obstacles: Vec<(usize, &'static str)>,
 }
 
-/// Parses a scenario, reporting errors to `parser`.
-pub(super) fn scenario<'t>(table: &'t DeTable<'t>, parser: &Parser<'t>) -> Scenario {
+/// Parses a file, reporting errors to `parser`. Also returns the first line that needs a run with
+/// Redis commands.
+pub(super) fn rehearsal<'t>(
+    table: &'t DeTable<'t>,
+    parser: &Parser<'t>,
+) -> (Rehearsal, Option<usize>) {
     let mut top = Fields::new("the file", 0, table);
     let name = top.need(parser, "name").and_then(|value| parser.name(value)).unwrap_or_default();
     let mut options = settings::silent();
@@ -62,25 +78,36 @@ pub(super) fn scenario<'t>(table: &'t DeTable<'t>, parser: &Parser<'t>) -> Scena
         options.plant(bug);
     }
     let level = sections(parser, &mut top, &mut options);
-    let (nodes, duration_us) = (options.nodes, options.duration_us);
-    let sites = sites::read(parser, top.take("site"), nodes);
-    options.log.extras.sites = sites;
-    let level = level.unwrap_or(options.default_consistency());
-    let (levels, clients) = (BTreeMap::new(), Vec::new());
-    let mut reader = Reader { nodes, duration_us, sites, level, levels, clients, listed: false };
+    let mut reader = Reader::new(parser, &mut top, &mut options, level);
+    let traffic = top.take("traffic").and_then(|it| reader.traffic(parser, it));
     reader.list_clients(parser, top.take("clients"));
     let steps: Vec<(usize, Step)> =
         tables(parser, top.take("step")).filter_map(|value| reader.step(parser, value)).collect();
     let expects: Vec<(usize, Expectation)> =
         tables(parser, top.take("expect")).filter_map(|value| expectation(parser, value)).collect();
     top.end(parser);
-    check::find_local_clients(parser, &mut options, &steps, &reader.levels);
-    let (ordered, plain) = check::split_ordered(parser, options.log.mode, &steps);
-    check::contradictions(parser, options.clients == 0 && !ordered, &plain, &expects);
-    let mut steps: Vec<Step> = steps.into_iter().map(|(_, step)| step).collect();
-    steps.sort_by_key(|step| step.at_us);
+    reader.needs_redis.extend(check::first_ordinary_conditional(options.log.mode, &steps));
+    let needs = reader.needs_redis.iter().map(|&at| parser.line(at));
+    let first_need = needs.chain(reader.cluster.factors.iter().map(|it| it.0)).min();
+    if first_need.is_none() {
+        check::find_local_clients(parser, &mut options, &steps, &reader.levels);
+        let (ordered, plain) = check::split_ordered(parser, options.log.mode, &steps);
+        check::contradictions(parser, options.clients == 0 && !ordered, &plain, &expects);
+    }
+    let steps: Vec<_> =
+        steps.into_iter().map(|(at, it)| (it, reader.ends.get(&at).copied())).collect();
+    let (name, steps) = (String::from(name), spans::with_endings(&steps));
     let expects = expects.into_iter().map(|(_, expectation)| expectation).collect();
-    Scenario { name: String::from(name), options, clients: reader.clients, steps, expects }
+    let mut rehearsal =
+        Rehearsal::from(Scenario { name, options, clients: reader.clients, steps, expects });
+    (rehearsal.cluster, rehearsal.workload) = (reader.cluster, reader.workload.into());
+    (rehearsal.traffic_file, rehearsal.traffic_via) = traffic.unwrap_or_default();
+    let cause = first_need.map(|line| format!(", which line {line} needs")).unwrap_or_default();
+    rehearsal.obstacles.extend(reader.obstacles.into_iter().map(|(at, what)| ParseError {
+        line: parser.line(at),
+        text: format!("{what} cannot be in a run with Redis commands{cause}"),
+    }));
+    (rehearsal, first_need)
 }
 
 /// Parses the settings tables and returns the default consistency level, if they give one.
@@ -120,7 +147,7 @@ fn tables<'t>(
     list.and_then(|list| parser.list(list)).unwrap_or_default().iter()
 }
 
-fn level<'t>(parser: &Parser<'t>, value: Option<&'t Value<'t>>) -> Option<Consistency> {
+pub(super) fn level<'t>(parser: &Parser<'t>, value: Option<&'t Value<'t>>) -> Option<Consistency> {
     let names = Consistency::ALL.map(Consistency::name);
     value.and_then(|value| parser.word(value, "level", &names)).and_then(Consistency::from_name)
 }
@@ -171,6 +198,47 @@ fn expectation<'t>(parser: &Parser<'t>, value: &'t Value<'t>) -> Option<(usize, 
 }
 
 impl Reader {
+    /// Reads the sites, zones and buckets, which steps refer to.
+    fn new<'t>(
+        parser: &Parser<'t>,
+        top: &mut Fields<'t>,
+        options: &mut Options,
+        given_level: Option<Consistency>,
+    ) -> Self {
+        let (nodes, duration_us) = (options.nodes, options.duration_us);
+        let mut reader = Self { nodes, duration_us, given_level, ..Self::default() };
+        reader.sites = sites::read(parser, top.take("site"), nodes, &mut reader.cluster);
+        options.log.extras.sites = reader.sites;
+        reader.level = given_level.unwrap_or(options.default_consistency());
+        let (zones, buckets) = (top.take("zone"), top.take("bucket"));
+        tables(parser, zones).for_each(|it| reader.cluster.read_zone(parser, it, options));
+        tables(parser, buckets).for_each(|it| reader.cluster.read_bucket(parser, it));
+        reader.needs_redis.extend(zones.iter().chain(&buckets).map(|it| it.span().start));
+        let given = top.table.get("cluster").and_then(|it| it.get_ref().as_table());
+        reader
+            .cluster
+            .given
+            .extend(given.into_iter().flatten().map(|it| it.0.get_ref().to_string()));
+        if let Some(random) = top.table.get("random").filter(|_| options.has_random_clients()) {
+            reader.obstacles.push((random.span().start, "random clients"));
+        }
+        reader
+    }
+
+    /// The file and the nodes that `[traffic]` names.
+    fn traffic<'t>(
+        &mut self,
+        parser: &Parser<'t>,
+        value: &'t Value<'t>,
+    ) -> Option<(Option<String>, Vec<Place>)> {
+        let mut fields = Fields::of(parser, "[traffic]", value)?;
+        self.needs_redis.push(fields.at);
+        let file = fields.take("file").and_then(|it| parser.name(it)).map(String::from);
+        let via = self.via(parser, fields.take("via"));
+        fields.end(parser);
+        Some((file, via))
+    }
+
     fn list_clients<'t>(&mut self, parser: &Parser<'t>, value: Option<&'t Value<'t>>) {
         let Some(list) = value.and_then(|value| parser.list(value)) else { return };
         self.listed = true;
@@ -187,6 +255,11 @@ impl Reader {
     /// One `[[step]]`, with its byte offset.
     fn step<'t>(&mut self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<(usize, Step)> {
         let mut fields = Fields::of(parser, "the step", value)?;
+        let kind = fields.table.get("do").and_then(|it| it.get_ref().as_str());
+        if kind == Some(commands::REDIS) || fields.table.contains_key("command") {
+            self.command_step(parser, fields);
+            return None;
+        }
         let at_us = fields.need(parser, "at").and_then(|value| self.moment(parser, value));
         let word =
             fields.need(parser, "do").and_then(|value| parser.word(value, "step", &words()))?;
@@ -197,14 +270,30 @@ impl Reader {
             }
             _ => self.fault(parser, word, &mut fields).map(Action::Fault),
         };
-        let at = fields.at;
+        let (at, start_us) = (fields.at, at_us.unwrap_or(0));
+        match &action {
+            Some(Action::Ask(operation)) => self.mirror(parser, &fields, start_us, operation),
+            Some(Action::Fault(Fault::Client(..))) => {
+                self.obstacles.push((at, "a fault of a client"));
+            }
+            Some(Action::Fault(fault)) if !spans::undoing(fault).is_empty() => {
+                // A node that stops gracefully may take over a second to end.
+                let min_us = if word == "stop" { 2_000_000 } else { 1 };
+                let end_us =
+                    fields.take("for").and_then(|it| self.end(parser, it, start_us, min_us));
+                self.ends.extend(end_us.map(|end_us| (at, end_us)));
+            }
+            // Whether an invalid step takes it is not known.
+            None if fields.table.contains_key("for") => _ = fields.take("for"),
+            Some(Action::Fault(_)) | None => {}
+        }
         fields.end(parser);
         let (at_us, action) = at_us.zip(action)?;
         Some((at, Step { at_us, action }))
     }
 
     /// A time within the run.
-    fn moment<'t>(&self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<u64> {
+    pub(super) fn moment<'t>(&self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<u64> {
         let at_us = parser.time(value, TIME_US_MAX)?;
         if at_us > self.duration_us {
             let (at, end) = (literals::time_text(at_us), literals::time_text(self.duration_us));
@@ -212,6 +301,26 @@ impl Reader {
             parser.error(value.span().start, text);
         }
         Some(at_us)
+    }
+
+    /// The end of something that lasts for this long, which must be within the run.
+    pub(super) fn end<'t>(
+        &self,
+        parser: &Parser<'t>,
+        span: &'t Value<'t>,
+        start_us: u64,
+        min_us: u64,
+    ) -> Option<u64> {
+        let end_us = start_us + parser.time(span, TIME_US_MAX)?;
+        let [end, min, duration] = [end_us, min_us, self.duration_us].map(literals::time_text);
+        let checked = if end_us < start_us + min_us {
+            Err(format!("the minimum is {min}"))
+        } else if end_us > self.duration_us {
+            Err(format!("it would end at {end}, but the run lasts {duration} (`duration`)"))
+        } else {
+            Ok(end_us)
+        };
+        parser.read(span.span().start, checked)
     }
 
     fn fault<'t>(
@@ -333,7 +442,11 @@ impl Reader {
         Some(Operation { client, via: place, request, level: level_for(level), expect })
     }
 
-    fn client<'t>(&mut self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<usize> {
+    pub(super) fn client<'t>(
+        &mut self,
+        parser: &Parser<'t>,
+        value: &'t Value<'t>,
+    ) -> Option<usize> {
         let name = parser.name(value)?;
         let known = self.clients.iter().position(|known| known == name);
         if known.is_none() && self.listed {
@@ -390,7 +503,7 @@ pub(super) fn nodes<'t>(
 }
 
 /// The node with this name, or the nodes of the site with this name.
-fn named_nodes<'t>(
+pub(super) fn named_nodes<'t>(
     parser: &Parser<'t>,
     value: &'t Value<'t>,
     count: usize,

@@ -1,0 +1,95 @@
+//! Reads RESP2 and RESP3 replies as JSON values. An error becomes `{"error": TEXT}`, and a map the
+//! flat array that it is in RESP2.
+
+use peerage_core::wire::commands;
+use serde_json::{Value, json};
+
+use super::Verdict;
+use super::words::{self, TEXT_CHARS_MAX, Words};
+
+/// How the errors begin that come from the state of the cluster, not from the request.
+const REFUSALS: [&str; 8] = [
+    "UNAVAILABLE",
+    "OVERLOADED",
+    "OOM",
+    "READONLY",
+    "MOVED",
+    "ERR the request timed out",
+    "ERR the disk is full",
+    "ERR the record of this key is corrupt",
+];
+
+/// Takes the first reply out of `bytes`. A node writes only whole replies.
+pub(super) fn take(bytes: &mut &[u8]) -> Option<Value> {
+    let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
+    let (&kind, line) = bytes[..end].split_first()?;
+    *bytes = &bytes[end + 2..];
+    Some(match (kind, words::number::<usize>(line)) {
+        (b'$' | b'*' | b'_', None) => Value::Null,
+        (b'$' | b'=', Some(length)) => {
+            let text = String::from_utf8_lossy(bytes.get(..length)?);
+            *bytes = bytes.get(length + 2..)?;
+            text.into()
+        }
+        (b'*' | b'~' | b'>' | b'%', Some(count)) => {
+            let count = if kind == b'%' { 2 * count } else { count };
+            (0..count).map(|_| take(bytes)).collect::<Option<_>>()?
+        }
+        (b':', _) => words::number::<i64>(line)?.into(),
+        (b'-', _) => failure(&String::from_utf8_lossy(line)),
+        (_, _) => String::from_utf8_lossy(line).into(),
+    })
+}
+
+pub(super) fn failure(text: &str) -> Value {
+    json!({ "error": text })
+}
+
+/// The text of an error, or of the first one among the results of a transaction.
+pub(super) fn error(reply: &Value) -> Option<&str> {
+    reply["error"].as_str().or_else(|| reply.as_array()?.iter().find_map(error))
+}
+
+pub(super) fn verdict(reply: &Value) -> Verdict {
+    match error(reply) {
+        None => Verdict::Ok,
+        Some(text) if text.starts_with("UNKNOWN") => Verdict::Unknown,
+        Some(text) if REFUSALS.iter().any(|start| text.starts_with(start)) => Verdict::Refused,
+        Some(_) => Verdict::Error,
+    }
+}
+
+/// The name of a command, if Peerage lacks it or the reply says that it lacks this form of it.
+pub(super) fn unsupported(words: &Words, reply: Option<&Value>) -> Option<String> {
+    let name = || words::name(words);
+    let Some(command) = commands::find(&words[0]).filter(|it| it.is_served()) else {
+        return Some(name());
+    };
+    let text = reply?["error"].as_str()?;
+    (text.contains("not supported") || text.contains("unknown subcommand")).then(|| {
+        if command.subcommands.is_empty() || words.len() == 1 {
+            name()
+        } else {
+            format!("{} {}", name(), words::name(&words[1..]))
+        }
+    })
+}
+
+/// Whether a subscribed connection gets this without waiting for it: a message, or a confirmation
+/// other than the first for the command that is `awaited`.
+pub(super) fn is_push(reply: &Value, awaited: &Words) -> bool {
+    let kind = reply[0].as_str().unwrap_or_default();
+    let is_awaited = words::is(awaited, kind)
+        && awaited.get(1).is_none_or(|it| reply[1] == *String::from_utf8_lossy(it));
+    ["message", "pmessage", "smessage"].contains(&kind)
+        || kind.ends_with("subscribe") && !is_awaited
+}
+
+pub(super) fn shown(reply: &Value) -> String {
+    let text = match reply["error"].as_str() {
+        Some(text) => text.to_owned(),
+        None if reply.is_null() => String::from("nil"),
+        None => reply.to_string(),
+    };
+    words::printable(text.as_bytes(), TEXT_CHARS_MAX)
+}

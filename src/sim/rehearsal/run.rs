@@ -1,0 +1,106 @@
+//! The phases of a run with Redis commands: setup, the workload under its faults, and healing.
+
+use peerage_core::cluster::{SITE_DEFAULT, qualified_zone};
+use peerage_core::marks;
+
+use super::clients::{CONNECTIONS_MAX, RedisClients};
+use super::summary::span;
+use super::{Rehearsal, admin, losses};
+use crate::clients::io::Connection;
+use crate::oracle::{converged, quorums};
+use crate::world::SimEvent;
+use crate::{ParseError, Place, World, faults, run};
+
+/// Time in which a new cluster measures its round trips and its clocks.
+const WARM_UP_US: u64 = 3_000_000;
+/// How long clients that have fallen behind may go on after the end.
+const BACKLOG_US_MAX: u64 = 3_600_000_000;
+
+pub(super) fn run_phases(world: &mut World, rehearsal: &Rehearsal) -> Result<(), ParseError> {
+    marks::take();
+    prepare(world, rehearsal);
+    run::disturb_bootstrap(world);
+    let founders: Vec<Place> = (0..world.env.options.founders()).collect();
+    if world.wait(|world| world.hosts.is_one_cluster(&founders)) {
+        world.run_until(world.env.now_us + WARM_UP_US);
+        admin::set_up(world, &rehearsal.cluster)?;
+        work(world);
+        world.heal();
+        let healed_us = world.env.now_us;
+        drain(world);
+        check_final_state(world, healed_us);
+    } else {
+        world.truth.violate("V1 a cluster bootstraps", world.hosts.states());
+    }
+    world.note_violations();
+    Ok(())
+}
+
+fn prepare(world: &mut World, Rehearsal { cluster, workload, .. }: &Rehearsal) {
+    world.truth.ordered.has_user_keys = true;
+    world.env.options.log.extras.is_rehearsal = true;
+    world.clients.redis = RedisClients::new(workload, world.connections.len());
+    world.connections.resize_with(CONNECTIONS_MAX, Connection::default);
+    world.env.trace.journal.notes.clone_from(&workload.notes);
+    let sites = world.truth.sites;
+    for (zone, places) in &cluster.zones {
+        for &place in places {
+            let site = if sites.is_empty() { SITE_DEFAULT } else { sites.name(sites.of(place)) };
+            world.hosts[place].settings.zone = qualified_zone(site, zone);
+        }
+    }
+}
+
+fn work(world: &mut World) {
+    run::schedule_work(world);
+    world.env.schedule(0, SimEvent::Client { client: world.clients.redis.first });
+    let born_us = world.env.bootstrapped_us;
+    if let Some(mut audit) = world.env.trace.journal.audit.take() {
+        world.run_until(born_us + audit.at_us);
+        for (_, places, lost) in &mut audit.groups {
+            *lost = losses::count(world, places);
+        }
+        world.env.trace.journal.audit = Some(audit);
+    }
+    world.run_until(born_us + world.env.options.duration_us);
+    world.env.recorded.sort_by_key(|step| step.at_us);
+}
+
+/// Lets the clients finish, and notes what they could not do on time.
+fn drain(world: &mut World) {
+    world.wait_long(BACKLOG_US_MAX, |world| world.clients.redis.left == 0);
+    let RedisClients { left, abandoned, backlog_us, .. } = world.clients.redis;
+    world.with_clients(|clients, io| clients.redis.close(io));
+    let notes = &mut world.env.trace.journal.notes;
+    if backlog_us >= 1_000_000 {
+        notes
+            .push(format!("a client that waited for its replies fell {} behind", span(backlog_us)));
+    }
+    if abandoned > 0 {
+        notes.push(format!(
+            "blocking commands that still waited at the end, not counted: {abandoned}"
+        ));
+    }
+    if left > 0 {
+        let text =
+            format!("{left} requests were still left an hour after the end; use more clients");
+        world.truth.violate("the workload completes", text);
+    }
+}
+
+fn check_final_state(world: &mut World, healed_us: u64) {
+    faults::finish_ring_changes(world);
+    let all: Vec<Place> = (0..world.hosts.len()).collect();
+    if !world.wait(|world| world.hosts.is_one_cluster(&all)) {
+        return world.truth.violate("V1 a healed cluster is live", world.hosts.states());
+    }
+    converged::await_expected_convergence(world, healed_us);
+    run::await_batches_and_hints(world);
+    converged::await_rebuilds(world);
+    converged::await_convergence(world);
+    quorums::await_purges(world);
+    admin::read_final_values(world);
+    run::check_expected_values(world);
+    world.env.trace.journal.lost = Some(losses::count(world, &[]));
+    world.env.books.check("C1 V1");
+}

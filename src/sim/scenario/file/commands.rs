@@ -1,0 +1,268 @@
+//! Parses the steps that send Redis commands, and adds typed steps to the same workload.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use peerage_core::api::Consistency;
+use peerage_core::wire::commands;
+use serde_json::json;
+use toml::de::DeValue;
+
+use super::fields::{Fields, Parser, Value};
+use super::literals::{self, TIME_US_MAX};
+use super::steps::{self, Reader};
+use super::typed;
+use crate::ordered::bucket_of;
+use crate::rehearsal::Verdict;
+use crate::rehearsal::words::{self, Words};
+use crate::rehearsal::workload::{Expected, Origin, Request};
+use crate::{Operation, Place};
+
+/// The `do` of these steps, which may be left out.
+pub(super) const REDIS: &str = "redis";
+
+impl Reader {
+    pub(super) fn command_step<'t>(&mut self, parser: &Parser<'t>, mut fields: Fields<'t>) {
+        self.needs_redis.push(fields.at);
+        if let Some(word) = fields.take("do") {
+            parser.word(word, "step with a `command`", &[REDIS]);
+        }
+        let (at, line) = (fields.at, parser.line(fields.at));
+        let times = self.times(parser, &mut fields);
+        let client = fields.take("client").and_then(|it| self.client(parser, it));
+        let sender = match client {
+            Some(client) => self.workload.sender(&self.clients[client], false),
+            None => self.workload.sender(&format!("line {line}"), true),
+        };
+        let via = self.via(parser, fields.take("via"));
+        let setup = self.setup(parser, &mut fields);
+        let expected = expected(parser, &mut fields);
+        let allows_errors = expected
+            .iter()
+            .any(|it| matches!(it, Expected::Error(_) | Expected::Verdict(Verdict::Error)));
+        let template =
+            fields.need(parser, "command").and_then(|it| template(parser, it, allows_errors));
+        fields.end(parser);
+        let Some((template, times)) = template.zip(times) else { return };
+        if client.is_none() && words::is(&template[0], "SELECT WATCH KV.BUCKET KV.ID") {
+            parser.error(at, "this command acts on its connection, so the step needs a `client`");
+        }
+        let origin = Arc::new(Origin { sender, via, setup, expected, line, recorded_ms: None });
+        let added = times.zip(0..).try_for_each(|(at_us, count)| {
+            let fill = |words: &Words| words.iter().map(|word| filled(word, count)).collect();
+            let commands = template.iter().map(fill).collect::<Result<_, _>>()?;
+            self.workload.push(Request::new(at_us, commands, &origin))
+        });
+        parser.read(at, added);
+    }
+
+    /// Adds the command for a typed step, in case the run uses Redis commands.
+    pub(super) fn mirror<'t>(
+        &mut self,
+        parser: &Parser<'t>,
+        fields: &Fields<'t>,
+        at_us: u64,
+        operation: &Operation,
+    ) {
+        let (request, line) = (&operation.request, parser.line(fields.at));
+        if let Some(what) = typed::obstacle(request) {
+            return self.obstacles.push((fields.at, what));
+        }
+        let level = self.levels.get(&fields.at).filter(|_| fields.table.contains_key("level"));
+        let mut setup: Vec<Words> =
+            level.or(self.given_level.as_ref()).map(|&it| choose(it)).into_iter().collect();
+        if request.keys().first().and_then(|key| bucket_of(key)) == Some("lin") {
+            setup.push(words::of(&["KV.BUCKET", "lin"]));
+            if !self.cluster.has_bucket("lin") {
+                let change = json!({"cmd": "BUCKET_CREATE", "bucket": "lin", "linearizable": true});
+                self.cluster.bucket_changes.push((line, change));
+            }
+        }
+        let origin = Origin {
+            sender: self.workload.sender(&self.clients[operation.client], false),
+            via: self.via(parser, fields.table.get("via")),
+            setup,
+            expected: operation.expect.iter().flat_map(|it| typed::expected(request, it)).collect(),
+            line,
+            recorded_ms: None,
+        };
+        let request = Request::new(at_us, vec![typed::words(request)], &Arc::new(origin));
+        if self.workload.push(request).is_err() {
+            self.obstacles.push((fields.at, "so much data"));
+        }
+    }
+
+    /// A node, a site or a list of them; by default all nodes.
+    pub(super) fn via<'t>(&self, parser: &Parser<'t>, value: Option<&'t Value<'t>>) -> Vec<Place> {
+        let named = value.and_then(|value| {
+            let read = if value.get_ref().is_array() { steps::nodes } else { steps::named_nodes };
+            read(parser, value, self.nodes, &self.sites)
+        });
+        named.unwrap_or_else(|| (0..self.nodes).collect())
+    }
+
+    /// When the step sends its command.
+    fn times<'t>(
+        &self,
+        parser: &Parser<'t>,
+        fields: &mut Fields<'t>,
+    ) -> Option<impl Iterator<Item = u64> + use<>> {
+        let (rate, every, span) = (fields.take("rate"), fields.take("every"), fields.take("for"));
+        let repeats = rate.or(every).is_some();
+        let start = if repeats { fields.take("at") } else { fields.need(parser, "at") };
+        let start_us = start.map_or(Some(0), |it| self.moment(parser, it))?;
+        // So many requests in so many microseconds.
+        let pace = match (rate, every) {
+            (Some(rate), None) => Ok((parser.number(rate, 1, 100_000)?, 1_000_000)),
+            (None, Some(every)) => Some((1, parser.time(every, TIME_US_MAX)?))
+                .filter(|it| it.1 > 0)
+                .ok_or("`every` must be longer than 0s"),
+            (Some(_), Some(_)) => Err("give `rate` or `every`, not both"),
+            (None, None) if span.is_some() => Err("`for` needs `rate` or `every`"),
+            (None, None) => Ok((1, 1)),
+        };
+        let (count, period_us) = parser.read(fields.at, pace.map_err(String::from))?;
+        let end_us = match span {
+            Some(span) => self.end(parser, span, start_us, 1)?,
+            None if repeats => self.duration_us.max(start_us + 1),
+            None => start_us + 1,
+        };
+        Some(
+            (0..)
+                .map(move |index| start_us + index * period_us / count)
+                .take_while(move |&it| it < end_us),
+        )
+    }
+
+    fn setup<'t>(&self, parser: &Parser<'t>, fields: &mut Fields<'t>) -> Vec<Words> {
+        let database = fields.take("database").and_then(|it| parser.number(it, 0, 15));
+        let bucket = fields.take("bucket").and_then(|it| parser.name(it));
+        if database.and(bucket).is_some() {
+            parser.error(fields.at, "give `database` or `bucket`, not both");
+        } else if let Some(name) = bucket.filter(|name| !self.cluster.has_bucket(name)) {
+            parser.error(
+                fields.at,
+                format!("there is no bucket {name:?}; add a [[bucket]] of that name"),
+            );
+        }
+        let level = steps::level(parser, fields.take("level")).or(self.given_level);
+        let database = database.map(|number| words::of(&["SELECT", &number.to_string()]));
+        let bucket = bucket.map(|name| words::of(&["KV.BUCKET", name]));
+        [database, bucket, level.map(choose)].into_iter().flatten().collect()
+    }
+}
+
+fn choose(level: Consistency) -> Words {
+    words::of(&["KV.CONSISTENCY", "LEVEL", level.name()])
+}
+
+/// The items of a list, or else the value itself.
+fn one_or_more<'t>(value: &'t Value<'t>) -> &'t [Value<'t>] {
+    value.get_ref().as_array().map_or(std::slice::from_ref(value), |items| items)
+}
+
+/// One command, or a transaction.
+fn template<'t>(
+    parser: &Parser<'t>,
+    value: &'t Value<'t>,
+    allows_errors: bool,
+) -> Option<Vec<Words>> {
+    let lines = one_or_more(value)
+        .iter()
+        .map(|it| parser.read(it.span().start, words::split(parser.text(it)?)));
+    let all: Vec<Words> = lines.collect::<Option<_>>()?;
+    let is_plain = |words: &Words| !words::is(words, "MULTI EXEC DISCARD");
+    let is_whole = match all.as_slice() {
+        [] => false,
+        [one] => is_plain(one),
+        [first, inner @ .., last] => {
+            words::is(first, "MULTI")
+                && words::is(last, "EXEC DISCARD")
+                && inner.iter().all(is_plain)
+        }
+    };
+    if !is_whole {
+        let text = "expected one command, such as \"INCR a\", or a whole transaction, such as \
+                    [\"MULTI\", \"INCR a\", \"EXEC\"]";
+        parser.error(value.span().start, text);
+        return None;
+    }
+    for (words, value) in all.iter().zip(one_or_more(value)).filter(|_| !allows_errors) {
+        parser.read(value.span().start, check(words));
+    }
+    Some(all)
+}
+
+/// Finds typing errors. A command that Peerage lacks is sent, and counted as unsupported.
+fn check(words: &Words) -> Result<(), String> {
+    let name = words::name(words);
+    match commands::find(&words[0]) {
+        Some(_) if words::has_its_arguments(words) => Ok(()),
+        Some(command) => {
+            Err(format!("wrong number of arguments; expected {name} {}", command.usage))
+        }
+        None => {
+            let lower = name.to_lowercase();
+            let near = commands::TABLE.iter().find(|it| literals::distance(&lower, it.name) == 1);
+            near.map_or(Ok(()), |it| {
+                Err(format!(
+                    "{name} is not a known command; did you mean {}?",
+                    it.name.to_uppercase()
+                ))
+            })
+        }
+    }
+}
+
+/// Replaces `${n}` by the count, and `${n%100}` by its remainder.
+fn filled(word: &Bytes, count: u64) -> Result<Bytes, String> {
+    let (mut done, mut rest) = (Vec::new(), &word[..]);
+    while let Some(start) = rest.windows(4).position(|it| it == b"${n}" || it == b"${n%") {
+        let inner = rest[start + 3..].split(|&byte| byte == b'}').next().unwrap_or_default();
+        let number = match inner {
+            [] => Some(count),
+            [_, digits @ ..] => words::number(digits).and_then(|it| count.checked_rem(it)),
+        };
+        let (number, after) = number
+            .zip(rest.get(start + 4 + inner.len()..))
+            .ok_or("expected ${n}, or a remainder such as ${n%100}")?;
+        done.extend([&rest[..start], number.to_string().as_bytes()].concat());
+        rest = after;
+    }
+    Ok(if done.is_empty() { word.clone() } else { [&done, rest].concat().into() })
+}
+
+fn expected<'t>(parser: &Parser<'t>, fields: &mut Fields<'t>) -> Vec<Expected> {
+    let given = ["expect", "reply", "error"].map(|name| fields.take(name));
+    if given.iter().flatten().count() > 1 {
+        parser.error(fields.at, "give only one of `expect`, `reply` and `error`");
+    }
+    let [verdicts, value, error] = given;
+    let verdict = |value: &'t Value<'t>| {
+        let found = Verdict::ALL.into_iter().find(|it| value.get_ref().as_str() == Some(it.name()));
+        let wrong = "`expect` takes ok, refused, unknown or error; give a value as `reply`";
+        parser.read(value.span().start, found.ok_or_else(|| wrong.into()))
+    };
+    let verdicts =
+        verdicts.into_iter().flat_map(one_or_more).filter_map(verdict).map(Expected::Verdict);
+    let error = error.and_then(|it| parser.name(it)).map(|it| Expected::Error(it.to_owned()));
+    verdicts
+        .chain(value.and_then(|it| reply(parser, it)).map(Expected::Reply))
+        .chain(error)
+        .collect()
+}
+
+/// TOML has no null, so `false` stands for nil, as it does in Lua.
+fn reply<'t>(parser: &Parser<'t>, value: &'t Value<'t>) -> Option<serde_json::Value> {
+    let found = match value.get_ref() {
+        DeValue::String(text) => Some(text.as_ref().into()),
+        DeValue::Integer(it) => i64::from_str_radix(it.as_str(), it.radix()).ok().map(Into::into),
+        DeValue::Boolean(false) => Some(serde_json::Value::Null),
+        DeValue::Array(items) => return items.iter().map(|item| reply(parser, item)).collect(),
+        DeValue::Boolean(true) | DeValue::Float(_) | DeValue::Datetime(_) | DeValue::Table(_) => {
+            None
+        }
+    };
+    let wrong = "a reply is a string, a 64-bit integer, false for nil, or a list of those";
+    parser.read(value.span().start, found.ok_or_else(|| wrong.into()))
+}
