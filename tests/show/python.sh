@@ -24,6 +24,11 @@ echo "== unit tests"
 (cd "$root/clients/python" && "$python" -m unittest 2>&1 | tail -3) ||
     fail "the unit tests"
 
+echo "== the example of the pytest fixture"
+steadily "$work/venv/bin/pip" install --quiet --disable-pip-version-check pytest==9.2.0
+(cd "$work/source/examples" && PEERAGE=$PEERAGE "$python" -m pytest -q --strict-markers) ||
+    fail "the example"
+
 start_ring 3
 echo "== three nodes: ${ports[*]}"
 
