@@ -82,7 +82,7 @@ impl Run {
             return Err(Failure::Usage(String::from(text)));
         }
         if source.uses_redis() {
-            // A policy that the cluster refuses is an error in the file, not a failure of each seed.
+            // A policy that the cluster refuses is an error in the file, whatever the seed.
             drop(source.attempt(None, Keep::Nothing)?);
         }
         let jobs = self.jobs.map_or_else(many::cores, usize::from);

@@ -140,7 +140,8 @@ impl World {
             self.end_clone();
         }
         self.truth.sample_health(&self.env, &self.hosts);
-        self.catch_up = CatchUp::after(&fault, &self.truth, &self.hosts);
+        self.catch_up = CatchUp::after(&fault, &self.truth, &self.hosts)
+            .filter(|_| !self.env.options.log.extras.is_rehearsal);
         let mut is_injected = true;
         match fault {
             Fault::Start(place) => self.start(place),

@@ -82,7 +82,7 @@ pub struct Sent<'a> {
 }
 
 impl<'a> Summary<'a> {
-    /// `None` if the scenario has no requests of its own.
+    /// `None` if the scenario has neither requests of its own nor anything to note.
     pub fn of(outcome: &'a Outcome) -> Option<Self> {
         let (journal, sites) = (&outcome.trace.journal, outcome.scenario.options.sites());
         if journal.exchanges.is_empty() && journal.notes.is_empty() {
@@ -176,7 +176,9 @@ fn phases(outcome: &Outcome) -> Vec<Phase> {
         }
         starts.entry(step.at_us).or_default().push(name);
     }
-    starts.entry(0).or_insert_with(|| vec![String::from("no fault")]);
+    // A request counts for the phase in which it was sent, even if a later fault hits it.
+    let first = if starts.is_empty() { "no fault" } else { "before faults" };
+    starts.entry(0).or_insert_with(|| vec![String::from(first)]);
     let end_us = exchanges.iter().map(|it| it.sent_us).fold(options.duration_us, u64::max);
     if end_us > options.duration_us {
         starts.entry(options.duration_us).or_default().push(String::from("after the end"));

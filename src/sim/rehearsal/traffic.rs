@@ -15,6 +15,7 @@ use super::words::{self, Words};
 use super::workload::{Origin, Request, Workload};
 use crate::{ParseError, Place};
 
+const CUT_TRANSACTIONS: &str = "transactions that the recording has only in part, left out";
 const ERRORS_MAX: usize = 10;
 const SPAN_US_MAX: u64 = 3_600_000_000;
 const FORMAT: &str = "expected the output of `redis-cli monitor`, such as \
@@ -88,8 +89,6 @@ impl Rehearsal {
     }
 }
 
-const CUT_TRANSACTIONS: &str = "transactions that the recording has only in part";
-
 impl<'t> Replay<'t> {
     fn remark(&mut self, text: &'static str) {
         *self.remarks.entry(text).or_default() += 1;
@@ -140,7 +139,7 @@ impl<'t> Replay<'t> {
         database: u8,
         command: &Words,
     ) -> Arc<Origin> {
-        // All connections to a Unix socket have one name. Those that wait must not hold up the rest.
+        // All connections to a Unix socket have one name. One that waits must not stall the rest.
         let sender = match client.starts_with("unix:") {
             true if words::blocks(command) => workload.sender(&format!("{client} blocked"), true),
             true if words::name(command).ends_with("SUBSCRIBE") => {

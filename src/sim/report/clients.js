@@ -6,7 +6,7 @@ const seen = run.clients;
 
 function time(us) {
   if (us === null) return "-";
-  if (us < 1e3) return `${us} us`;
+  if (us < 1e3) return us ? `${us} us` : "0 s";
   const [unit, name] = us < 1e6 ? [1e3, "ms"] : [1e6, "s"];
   return `${(Math.floor(us * 10 / unit) / 10).toFixed(1)} ${name}`;
 }
@@ -43,7 +43,7 @@ function showRequest(request) {
   const hint = `Add --request ${request.id} to the command for a diagram of that one.`;
   $("showing").textContent = drawn
     ? `Request ${drawn.id}: ${drawn.request}, through ${drawn.node} at ${time(drawn.sent_us)}`
-    : "The whole run";
+    : "Overview";
   $("instead").textContent = drawn === request ? ""
     : `${drawn ? "It stands in for" : "This page lacks"} request ${request.id}. ${hint}`;
   show(drawn ? run.diagrams[drawn.id] : run);
@@ -123,7 +123,7 @@ function drawClients() {
   if (seen.lost_writes) notes.push(`acknowledged writes that are lost: ${seen.lost_writes}`);
   for (const note of [...notes, ...seen.notes]) element($("notes"), "li", note);
   $("whole").addEventListener("click", () => {
-    $("showing").textContent = "The whole run";
+    $("showing").textContent = "Overview";
     $("instead").textContent = "";
     show(run);
   });

@@ -187,7 +187,8 @@ pub(super) fn tally_in_words(outcome: &Outcome) -> Vec<(&'static str, u64)> {
 /// Formats a duration.
 pub fn span(us: u64) -> String {
     match us {
-        0..1_000 => format!("{us} us"),
+        0 => String::from("0 s"),
+        1..1_000 => format!("{us} us"),
         1_000..1_000_000 => format!("{}.{} ms", us / 1_000, us % 1_000 / 100),
         1_000_000.. => format!("{}.{} s", us / 1_000_000, us % 1_000_000 / 100_000),
     }

@@ -34,7 +34,8 @@ pub struct Extras {
     pub(crate) stop_every_us: u64,
     /// The same for long spells in which one node is sick.
     pub(crate) sickness_every_us: u64,
-    /// Whether the run is a user's, which does without the constant scrubbing that finds bugs.
+    /// Whether it runs a user's commands. At their size, constant scrubbing and the watch over
+    /// each restart (V4) would take much of the time, so it does without them.
     pub(crate) is_rehearsal: bool,
     pub(crate) sites: Sites,
     /// The clients whose operations use the levels `local` and `each`.

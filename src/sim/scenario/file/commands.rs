@@ -203,10 +203,12 @@ fn check(words: &Words) -> Result<(), String> {
         }
         None => {
             let lower = name.to_lowercase();
-            let near = commands::TABLE.iter().find(|it| literals::distance(&lower, it.name) == 1);
+            let mut served = commands::TABLE.iter().filter(|it| it.is_served());
+            let near = served.find(|it| literals::distance(&lower, it.name) == 1);
             near.map_or(Ok(()), |it| {
                 Err(format!(
-                    "{name} is not a known command; did you mean {}?",
+                    "{name} is not a known command; did you mean {}? To send it anyway, add \
+                     `expect = \"error\"`",
                     it.name.to_uppercase()
                 ))
             })

@@ -66,7 +66,7 @@ pub(super) fn obstacle(request: &Request) -> Option<&'static str> {
     }
 }
 
-/// The replies that meet the expectation of a typed step, for which a failed condition is a refusal.
+/// The replies that a typed step expects. For such a step a failed condition is a refusal.
 pub(super) fn expected(request: &Request, answer: &Answered) -> Vec<Expected> {
     let condition: Option<(Value, Value)> = if matches!(request, Request::Expire { .. }) {
         Some((1.into(), 0.into()))
