@@ -43,6 +43,7 @@ ARGUMENTS = {
     "timeout": "0.01",
     "pattern": "*",
     "channel": "secret",
+    "shardchannel": "secret",
     "name": "secrets",
     "script": "return 1",
     "version": "3",
@@ -51,6 +52,7 @@ ARGUMENTS = {
 HARMLESS = re.compile(
     r"asking|auth|dbsize|discard|echo|exec|flushdb|hello|info|keys|multi|ping|p?unsubscribe|quit"
     r"|randomkey|readonly|readwrite|reset|scan|select|time|unwatch|wait"
+    r"|sunsubscribe|waitaof|pubsub shardnumsub"
     r"|kv\.(conflicts|consistency|id|search|session)|command( (count|docs|getkeys|help|info|list))?"
     r"|client (getname|getredir|help|id|info|kill|list|no-evict|no-touch|reply|setinfo|setname"
     r"|tracking|unblock)|config (get|help)|pubsub (help|numsub)|script (exists|help|load)"

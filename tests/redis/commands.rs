@@ -406,7 +406,9 @@ pub(crate) fn agrees(command: &Command, queued: &[Command], ours: &Value, redis:
 fn every_supported_command_of_redis_is_drawn() {
     let is_drawn = |name: &str| {
         let templates = ALL_LOCAL.iter().chain(ALL_OTHERS).copied().flatten();
-        let mut words = templates.flat_map(|(_, line)| line.split([' ', '(', '|', ')']));
+        let lines = templates.map(|(_, line)| *line).chain(crate::newer::TEMPLATES);
+        let mut words =
+            lines.flat_map(str::lines).flat_map(|line| line.split([' ', '(', '|', ')']));
         words.any(|word| word == name.to_ascii_uppercase())
     };
     // Debian's Redis has neither the commands of Peerage nor those of the search module.

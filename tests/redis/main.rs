@@ -16,6 +16,7 @@ mod convergent;
 mod differential;
 mod generated;
 mod keyspace;
+mod newer;
 mod notifications;
 mod paged;
 mod pubsub;

@@ -25,6 +25,10 @@ const STEPS: &str = "\
     ZRANGESTORE {k}z {k}w 0 -1 | ZREMRANGEBYRANK {k}z 0 0 | ZREMRANGEBYLEX {k}z - +
     XADD {k}e 1-1 a 1 | XADD {k}e 1-2 a 2 | XGROUP CREATE {k}e g 0 | XACK {k}e g 1-1
     XDEL {k}e 1-1 | XTRIM {k}e MAXLEN 0 | XGROUP DESTROY {k}e g | SET {k}e 1 | GET {k}e
+    XGROUP CREATE {k}f g 0 MKSTREAM | XADD {k}f 1 a b | XREADGROUP GROUP g c STREAMS {k}f >
+    XCLAIM {k}f g d 0 1 | XGROUP CREATECONSUMER {k}f g e | XADD {k}f MAXLEN 1 2 a b
+    SET {k}f 1 PXAT 9999999999999 | SET {k}f 2 XX PXAT 9999999999999 | GEOADD {k}g 1 2 a
+    GEORADIUS {k}g 1 2 1 km STORE {k}i | SORT {k}g ALPHA STORE {k}i | SORT {k}none STORE {k}i
     MULTI | SET {k}n 1 | INCR {k}n | DEL {k}n | EXEC
     EVAL redis.call('hset',KEYS[1],'a',1)redis.call('expire',KEYS[1],99) 1 {k}h";
 

@@ -31,7 +31,7 @@ fn a_script_that_passes_a_limit_applies_nothing_and_the_node_keeps_serving() {
         ("return redis.call('get', 'other')", "'other', which lies in another partition"),
         ("pcall(redis.call, 'del', KEYS[1], 'other')", "another partition"),
         ("for i = 1, 20000 do redis.call('get', '{k}' .. i) end", "at most 10000 keys"),
-        ("redis.pcall('geoadd', KEYS[1], 0, 0, 1)", "GEOADD is not supported in a script"),
+        ("redis.pcall('dump', KEYS[1])", "DUMP is not supported in a script"),
         ("redis.call('flushall')", "FLUSHALL is not supported in a script"),
         ("redis.call('setrange', KEYS[1], 2e6, 'x')", "the limit is 1048576"),
     ] {

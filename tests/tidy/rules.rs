@@ -418,6 +418,7 @@ pub(crate) fn no_floats(file: &File) -> Vec<String> {
         "src/core/redis/merge.rs",
         "src/core/redis/numbers/double.rs",
         "src/core/redis/eval/hyperloglog/estimate.rs",
+        "src/core/redis/eval/sorted_sets/geo/",
         "src/core/api/collection/score.rs",
     ];
     let is_exempt = exempt.iter().any(|path| file.path.starts_with(path));

@@ -100,7 +100,7 @@ pub(super) fn blocked(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> 
     let mut words: Vec<_> = arguments.bytes_from(0).collect();
     let request = arguments.is(0, "xread").then(|| ReadRequest::parse(arguments).ok()).flatten();
     for (key, id) in request.into_iter().flat_map(|request| request.keys.zip(request.ids)) {
-        if arguments.is(id, "$")
+        if matches!(arguments.at(id), b"$" | b"+")
             && let Ok(key) = arguments.key(key)
             && let Ok(last) = last_id(keyspace, &key)
         {

@@ -133,3 +133,11 @@ pub(crate) fn needs_level(what: String, level: u32) -> Fault {
 pub(crate) fn aborted(reason: String) -> Fault {
     Rejection::Aborted { reason }.into()
 }
+
+/// The fault of a script that lists the keys of a bucket which no single log orders.
+pub(crate) fn cannot_list() -> Fault {
+    aborted(String::from(
+        "listing keys is not supported in a script, except with a primary or in a \
+         single-partition bucket",
+    ))
+}

@@ -168,7 +168,7 @@ pub(crate) fn of_increment(arguments: Arguments<'_>) -> Result<i64, Refusal> {
 /// The options of a `SET`.
 #[derive(Debug, Default)]
 pub(crate) struct SetOptions {
-    /// `NX` or `XX`. As in Redis, one may be repeated, and both are a syntax error.
+    /// `NX`, `XX` or `IFEQ`. As in Redis, one may be repeated, and two are a syntax error.
     pub(crate) condition: Option<Condition>,
     pub(crate) expiry: Expiry,
     /// `GET`.
@@ -187,6 +187,10 @@ impl SetOptions {
                 (b"get", _) => options.previous = true,
                 (b"nx", None | Some(Condition::Absent)) => {
                     options.condition = Some(Condition::Absent);
+                }
+                (b"ifeq", None | Some(Condition::Value(_))) if index + 1 < arguments.len() => {
+                    index += 1;
+                    options.condition = Some(Condition::Value(arguments.bytes(index)));
                 }
                 (b"xx", None | Some(Condition::Present)) => {
                     options.condition = Some(Condition::Present);

@@ -5,6 +5,24 @@ use bytes::Bytes;
 use crate::api::access::scope::AccessScope;
 use crate::hash::BucketId;
 
+/// Shard channels are a namespace of their own. Inside the cluster their names begin with this,
+/// which no text does.
+const SHARD_PREFIX: &[u8] = b"\xff\0shard\0\xff";
+
+/// The name that a channel has inside the cluster.
+pub(crate) fn channel(name: Bytes, is_sharded: bool) -> Bytes {
+    if is_sharded { [SHARD_PREFIX, &name].concat().into() } else { name }
+}
+
+pub(crate) fn is_sharded(channel: &[u8]) -> bool {
+    channel.starts_with(SHARD_PREFIX)
+}
+
+/// The name by which clients know a channel.
+pub(crate) fn shown(channel: &[u8]) -> &[u8] {
+    channel.strip_prefix(SHARD_PREFIX).unwrap_or(channel)
+}
+
 /// What a connection can subscribe to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
@@ -43,7 +61,7 @@ impl Delivery {
     pub(crate) fn is_in(&self, scope: &AccessScope) -> bool {
         match &self.about {
             Some((bucket, key)) => scope.has_name(*bucket, key),
-            None => scope.has_channel(&self.channel),
+            None => scope.has_channel(shown(&self.channel)),
         }
     }
 }
@@ -56,6 +74,10 @@ impl Topic {
 
     pub(crate) fn is_pattern(&self) -> bool {
         matches!(self, Self::Pattern(_))
+    }
+
+    pub(crate) fn is_sharded(&self) -> bool {
+        matches!(self, Self::Channel(name) if is_sharded(name))
     }
 
     /// About the memory that a subscription takes. A pattern is compiled into a table.

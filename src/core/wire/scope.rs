@@ -91,7 +91,7 @@ fn confine_transaction(transaction: &mut Transaction, scope: &AccessScope) -> Re
     }
     for statement in &transaction.statements {
         let arguments = Arguments::of(statement, transaction.bucket);
-        if arguments.is(0, "publish") {
+        if arguments.is(0, "publish") || arguments.is(0, "spublish") {
             scope.check_channel(arguments.at(1))?;
         }
     }
@@ -100,7 +100,7 @@ fn confine_transaction(transaction: &mut Transaction, scope: &AccessScope) -> Re
 
 fn check_notice(notice: &Notice, scope: &AccessScope) -> Result<(), Fault> {
     if let Notice::Publish { channel, .. } | Notice::CountSubscribers(channel) = notice {
-        scope.check_channel(channel)
+        scope.check_channel(crate::redis::pubsub::shown(channel))
     } else if matches!(notice, Notice::LoadScript(_) | Notice::HasScript(_)) {
         Ok(())
     } else {

@@ -207,11 +207,11 @@ pub(crate) fn check_at_rest(world: &mut World) {
     let stored = await_steady_values(world, false);
     let there = stored.iter().filter(|(_, values)| !values.is_empty());
     let keys: BTreeSet<Key> = there.map(|(key, _)| key.clone()).collect();
-    let is_vague = world
-        .env
-        .books
-        .excuses("COUNT includes expired keys until they are purged", keys.len() < stored.len());
-    let exactly = (!is_vague).then_some(keys.len() as u64);
+    if keys.len() < stored.len() {
+        // A count may include a key for a second after its expiry.
+        world.run_until(world.env.now_us + 1_000_000);
+    }
+    let exactly = Some(keys.len() as u64);
     let mut queries = vec![Query::Count { level: Consistency::All, exactly }];
     let GroundTruth { history, ordered, final_values, .. } = &world.truth;
     // A purge could come between the reply and the look at the disks.

@@ -50,6 +50,15 @@ pub(crate) const OTHERS: &[(u32, &str)] = &[
 pub(crate) fn agrees(name: &str, ours: &Value, redis: &Value) -> bool {
     /// Only a time is as large.
     const YEAR_2001_MS: i64 = 1_000_000_000_000;
+    let mut ours = ours.clone();
+    // Debian's Redis is older than these fields.
+    let is_newer = |it: &Value| ["inactive", "active-time"].map(Value::text).contains(it);
+    if let Value::Array(fields) = &mut ours
+        && let Some(at) = fields.iter().position(is_newer)
+    {
+        fields.drain(at..at + 2);
+    }
+    let ours = &ours;
     match (ours, redis) {
         (Value::Int(ours), Value::Int(redis)) => ours == redis || *ours.min(redis) > YEAR_2001_MS,
         (Value::Array(ours), Value::Array(redis)) if ours.len() == redis.len() => {

@@ -28,7 +28,15 @@ for node in 1 2 3; do
     holds "$node" '"keys":["long"]' '{"cmd":"KEYS"}'
 done
 echo "  shown until its end and not after, through kill -9"
-within "$(time_limit 62)" replies "${ports[1]}" '"count":1}' '{"cmd":"COUNT","level":"all"}'
+within "$(time_limit 2)" replies "${ports[1]}" '"count":1}' '{"cmd":"COUNT","level":"all"}'
+are_purged() {
+    local key reply
+    for key in short{1..9}; do
+        reply=$(ask "${ports[1]}" "{\"cmd\":\"EXPLAIN\",\"key\":\"$key\"}")
+        [[ $reply == *'"ok":true'* && $reply != *'"dot"'* ]] || return 1
+    done
+}
+within "$(time_limit 62)" are_purged
 echo "  purged from every replica after $waited s"
 "$PEERAGE" sim run "$root/simulations/expiry_under_clock_skew.toml" \
     --seeds "${SEEDS:-$(size 5 1000)}" >"$work/seeds" 2>&1 ||

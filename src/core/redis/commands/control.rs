@@ -175,6 +175,10 @@ pub(super) const KEYSPACE: &[Command] = &[
         "cursor [MATCH pattern] [COUNT count] [TYPE type]",
         "returns a page of keys from the whole cluster",
     ),
+    control("waitaof", 4, Group::Connection, Control::Wait).says(
+        "numlocal numreplicas timeout",
+        "like WAIT, for the copies that are known to be fsynced",
+    ),
     control("wait", 3, Group::Connection, Control::Wait).says(
         "numreplicas timeout",
         "returns how many further nodes are known to hold this connection's writes",
@@ -207,6 +211,14 @@ pub(super) const PUBSUB: &[Command] = &[
         .says("SUBCOMMAND [argument ...]", "reports on the subscriptions of all nodes"),
     control("punsubscribe", -1, Group::Connection, Control::Unsubscribe)
         .says("[pattern ...]", "ends subscriptions to patterns"),
+    control("spublish", 3, Group::Write, Control::Publish)
+        .in_transactions(keyless::publish)
+        .since(4)
+        .says("shardchannel message", "like PUBLISH, for a shard channel"),
+    control("ssubscribe", -2, Group::Connection, Control::Subscribe)
+        .says("shardchannel [shardchannel ...]", "receives the messages of shard channels"),
+    control("sunsubscribe", -1, Group::Connection, Control::Unsubscribe)
+        .says("[shardchannel ...]", "ends subscriptions to shard channels"),
     control("subscribe", -2, Group::Connection, Control::Subscribe)
         .says("channel [channel ...]", "receives the messages of channels"),
     control("unsubscribe", -1, Group::Connection, Control::Unsubscribe)

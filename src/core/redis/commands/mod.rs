@@ -20,6 +20,7 @@ use super::{Arguments, Refusal, Value, error, wrong_number};
 use crate::api::convergent::Edit;
 use crate::api::{PlacedBucket, Role};
 pub(crate) use control::Control;
+pub(crate) use refused::is_unknown_to_redis;
 use released::Verb;
 use table::COUNT;
 pub(crate) use table::{TABLE, find};
@@ -188,11 +189,12 @@ impl Command {
 
     /// The same in this bucket. A single-partition bucket also has the commands that list keys.
     pub(crate) fn runs_in(&self, bucket: PlacedBucket) -> bool {
-        self.handler_in(bucket).is_some()
+        self.has_handler() || bucket.is_single_partition() && self.script_handler().is_some()
     }
 
-    pub(in crate::redis) fn handler_in(&self, bucket: PlacedBucket) -> Option<Handler> {
-        self.handler.or_else(|| listing::handler(self).filter(|_| bucket.is_single_partition()))
+    /// Its handler in a script. The leader refuses to list keys where its own copy may lack some.
+    pub(in crate::redis) fn script_handler(&self) -> Option<Handler> {
+        self.handler.or_else(|| listing::handler(self))
     }
 
     pub(crate) fn is(&self, control: Control) -> bool {
@@ -222,15 +224,14 @@ impl Command {
     ) -> impl Iterator<Item = usize> + use<> {
         let [first, last, step] =
             [self.keys.0, self.keys.1, self.keys.2].map(|it| usize::from(it.unsigned_abs()));
-        let fixed = if let Some(find) = self.key_finder {
-            find(arguments)
-        } else if step == 0 {
+        let fixed = if step == 0 {
             0..0
         } else {
             let end = if self.keys.1 < 0 { arguments.len() + 1 - last } else { last + 1 };
             first..end.min(arguments.len())
         };
-        let counted = self.key_count_at.map_or(0..0, |index| {
+        let found = self.key_finder.map_or(0..0, |find| find(arguments));
+        let counted = self.key_count_at.map_or(found, |index| {
             let count = arguments.number::<usize>(index).filter(|&it| it < arguments.len() - index);
             index + 1..index + 1 + count.unwrap_or(0)
         });

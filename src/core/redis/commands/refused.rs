@@ -1,18 +1,16 @@
 //! The commands of Redis and its modules that are not served, each with a reason or an alternative.
 
 use super::Verdict::{self, Later, Never};
+use super::{Command, Route};
 
-const SUBSTRING: &str = "it comes in a later version; GETRANGE and SETRANGE work on bytes";
 const FIELD_TTL: &str = "fields have no TTL of their own; EXPIRE sets one for the whole hash";
+const NEWER: &str = "it is newer than Redis 7.2; a script can do the same";
 const HYPERLOGLOG: &str = "it tests the internals of Redis; GET returns the registers";
-const SHARDED: &str = "use PUBLISH and SUBSCRIBE, which reach all nodes";
 const ACL: &str = "users and their permissions are in the tokens file (`peerage token --help`)";
 const ADMIN: &str = "it comes in a later version; use INFO";
 const SEARCH: &str = "use KV.SEARCH, which finds values by their words or meaning";
 const OWN: &str = "it comes in a later version; use RING over newline-JSON on this port";
-const GEO: &str = "it is not planned; store positions in values";
 const FUNCTIONS: &str = "there are no functions; use EVAL";
-const SORT: &str = "it is not planned; sort in the client";
 const DATABASES: &str = "databases are separate buckets, and keys do not move between them";
 
 const REPLICATION: &str = "replication is automatic: each key is stored on its own replica set";
@@ -30,7 +28,6 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
         "ts.add", "ts.range",
     ]),
     (Never(PERSISTENCE), &["bgrewriteaof", "bgsave", "lastsave", "save"]),
-    (Later(SUBSTRING), &["lcs"]),
     (Never(PROCESS), &["debug", "module", "shutdown"]),
     (Never(DUMPS), &["dump", "migrate", "restore"]),
     (Never(REPLICATION), &[
@@ -45,18 +42,19 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
         "ft.tagvals", "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vlinks", "vrandmember",
         "vrem", "vsetattr", "vsim",
     ]),
-    (Never(GEO), &[
-        "geoadd", "geodist", "geohash", "geopos", "georadius", "georadius_ro", "georadiusbymember",
-        "georadiusbymember_ro", "geosearch", "geosearchstore",
-    ]),
     (Later(FIELD_TTL), &[
         "hexpire", "hexpireat", "hexpiretime", "hpersist", "hpexpire", "hpexpireat", "hpexpiretime",
-        "hpttl", "httl",
+        "hpttl", "httl", "hgetex", "hsetex",
     ]),
     (Later(OWN), &["kv.ring"]),
-    (Later(ADMIN), &["latency", "lolwut", "monitor", "role", "waitaof"]),
+    (Later(NEWER), &["delex", "delifeq", "hgetdel", "msetex", "xackdel", "xdelex"]),
+    (Later(ADMIN), &["latency", "lolwut", "monitor", "role"]),
     (Never(DATABASES), &["move", "swapdb"]),
     (Never(HYPERLOGLOG), &["pfdebug", "pfselftest"]),
-    (Never(SORT), &["sort", "sort_ro"]),
-    (Later(SHARDED), &["spublish", "ssubscribe", "sunsubscribe"]),
 ];
+
+/// Whether a command is refused, and a plain Redis of the reported version lacks it too. Libraries
+/// probe for such commands, and fall back only on the error of Redis.
+pub(crate) fn is_unknown_to_redis(command: &Command) -> bool {
+    matches!(command.route, Route::Refused(Later(FIELD_TTL | NEWER | SEARCH) | Never(MODULES)))
+}

@@ -58,16 +58,16 @@ pub(super) const COMMAND: &[Subcommand] = &[
     sub("getkeys", -3, "command [argument ...]", "returns the keys in a full command"),
     HELP,
     sub("info", -2, "[name ...]", "returns the arity, flags and key positions of commands"),
-    sub("list", 2, "", "returns the names of the supported commands"),
+    sub(
+        "list",
+        -2,
+        "[FILTERBY MODULE|ACLCAT|PATTERN value]",
+        "returns the names of the supported commands",
+    ),
 ];
 
 pub(super) const CONFIG: &[Subcommand] = &[
-    sub(
-        "get",
-        -3,
-        "pattern [pattern ...]",
-        "returns settings by name, or by a prefix followed by *",
-    ),
+    sub("get", -3, "pattern [pattern ...]", "returns the settings whose names match"),
     HELP,
     sub(
         "set",
@@ -101,6 +101,8 @@ pub(super) const PUBSUB: &[Subcommand] = &[
     HELP,
     sub("numpat", 2, "", "returns the number of subscribed patterns, across the cluster"),
     sub("numsub", -2, "[channel ...]", "returns the subscribers of channels, across the cluster"),
+    sub("shardchannels", -2, "[pattern]", "like CHANNELS, for shard channels"),
+    sub("shardnumsub", -2, "[shardchannel ...]", "like NUMSUB, for shard channels"),
 ];
 
 pub(super) const SCRIPT: &[Subcommand] = &[

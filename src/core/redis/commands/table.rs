@@ -3,12 +3,15 @@
 use super::refused::REFUSED;
 use super::{Command, Group, Route, control};
 use crate::redis::eval::keys::{self, inspection};
-use crate::redis::eval::{bits, hashes, hyperloglog, lists, sets, sorted_sets, streams, strings};
+use crate::redis::eval::{
+    bits, hashes, hyperloglog, lcs, lists, sets, sorted_sets, streams, strings,
+};
 use crate::redis::script;
 
 /// The served commands, by the documentation groups of Redis.
 const FAMILIES: &[(&str, &[Command])] = &[
     ("string", strings::COMMANDS),
+    ("string", lcs::COMMANDS),
     ("bitmap", bits::COMMANDS),
     ("hyperloglog", hyperloglog::COMMANDS),
     ("hash", hashes::COMMANDS),
@@ -18,6 +21,8 @@ const FAMILIES: &[(&str, &[Command])] = &[
     ("sorted-set", sorted_sets::COMMANDS),
     ("sorted-set", sorted_sets::BLOCKING),
     ("stream", streams::COMMANDS),
+    ("geo", sorted_sets::geo::COMMANDS),
+    ("generic", keys::sort::COMMANDS),
     ("generic", keys::COMMANDS),
     ("generic", inspection::COMMANDS),
     ("generic", control::KEYSPACE),

@@ -4,7 +4,7 @@
 #![expect(clippy::unnecessary_wraps, reason = "every handler has the same type")]
 
 use super::{Keyspace, Outcome, decimal};
-use crate::redis::{Arguments, Value, wrong_number};
+use crate::redis::{Arguments, Value, pubsub, wrong_number};
 
 pub(in crate::redis) fn ping(_: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     match arguments.len() {
@@ -24,7 +24,8 @@ pub(in crate::redis) fn time(keyspace: &mut Keyspace<'_>, _: Arguments<'_>) -> O
 }
 
 pub(in crate::redis) fn publish(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
-    Ok(Value::Receivers(keyspace.publish(arguments.key(1)?.bytes, arguments.bytes(2))?))
+    let channel = pubsub::channel(arguments.key(1)?.bytes, arguments.is(0, "spublish"));
+    Ok(Value::Receivers(keyspace.publish(channel, arguments.bytes(2))?))
 }
 
 /// EXEC forgets the watched keys anyway.

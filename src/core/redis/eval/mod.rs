@@ -15,6 +15,7 @@ pub(super) mod hyperloglog;
 pub(super) mod keyless;
 pub(super) mod keys;
 mod keyspace;
+pub(super) mod lcs;
 pub(super) mod lists;
 mod ranks;
 mod scans;
@@ -152,7 +153,7 @@ pub(super) fn run_command(
     command: &Command,
     arguments: Arguments<'_>,
 ) -> Result<Value, Fault> {
-    let handler = command.handler_in(arguments.bucket).ok_or_else(|| unknown(arguments))?;
+    let handler = command.script_handler().ok_or_else(|| unknown(arguments))?;
     if command.feature_level > keyspace.feature_level() {
         return Err(needs_upgrade(command));
     }

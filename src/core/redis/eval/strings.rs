@@ -57,7 +57,8 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .shortcut(Shortcut::Setex)
         .says("key milliseconds value", "like SETEX, in milliseconds"),
     write("set", -3, set_with_options).shortcut(Shortcut::Set).says(
-        "key value [NX] [XX] [GET] [EX seconds] [PX ms] [EXAT second] [PXAT ms] [KEEPTTL]",
+        "key value [NX] [XX] [IFEQ old] [GET] \
+         [EX seconds] [PX ms] [EXAT second] [PXAT ms] [KEEPTTL]",
         "writes a key, replacing the versions that this connection read, or else all",
     ),
     write("setex", 4, setex)

@@ -1,7 +1,7 @@
 //! Purges expired values, and garbage-collects tombstones once the partition clock covers them.
 //!
 //! Reads hide expired values. Some time later, each replica independently removes them by its own
-//! clock, if that is trusted.
+//! clock, if that is trusted. A key is also examined when it expires, so that counts leave it out.
 //!
 //! This is not a delete and mints no dot. The partition clock still covers the removed
 //! entry, so a replica that still holds it drops it at the next merge. Only the expired version is
@@ -14,6 +14,7 @@
 
 use std::collections::BTreeSet;
 
+use super::expired::ExpiredKeys;
 use super::schedule::Schedule;
 use crate::causality::Object;
 use crate::hash::{Key, PartitionId, Token};
@@ -24,7 +25,9 @@ use crate::shard::table::{Lookup, Record, Records, Table};
 use crate::time::{Mono, Now};
 
 /// Pause between slices when more tokens are due than one slice handles.
-const SLICE_PAUSE_MS: u64 = 5;
+const SLICE_PAUSE_MS: u64 = 2;
+/// The longest pause before a token that has become the earliest is noticed.
+const RECHECK_MS: u64 = 500;
 /// Pause between checks while the clock is not trusted.
 const CLOCK_PAUSE_MS: u64 = 500;
 
@@ -37,11 +40,17 @@ pub(in crate::shard) struct ExpirySchedule {
     cold: BTreeSet<Token>,
     /// When to next check the wall clock; `None` means as soon as anything is scheduled.
     next_check: Option<Mono>,
+    /// The time of the earliest token at the last check, and when to check for an earlier one.
+    planned: (u64, Mono),
+    /// Tokens that are due after this time wait for their expiry, and not yet for their purge.
+    last_purge_ms: u64,
+    pub(in crate::shard) expired: ExpiredKeys,
 }
 
 impl ExpirySchedule {
     /// Schedules the earliest expiry of a record that was written or found at startup.
     pub(in crate::shard) fn track(&mut self, token: Token, object: &Object) {
+        self.expired.remove(token);
         let earliest =
             object.entries.iter().map(|entry| entry.expiry_ms).filter(|&ms| ms != 0).min();
         if let Some(expiry_ms) = earliest {
@@ -49,19 +58,21 @@ impl ExpirySchedule {
         }
     }
 
-    /// Schedules the purge of a value that expires at `expiry_ms`.
+    /// Schedules a value that expires at `expiry_ms`.
     pub(in crate::shard) fn schedule_expiry(&mut self, token: Token, expiry_ms: u64) {
-        self.schedule(token, expiry_ms.saturating_add(EXPIRED_KEPT_MS));
+        self.due.insert(token, expiry_ms);
     }
 
     /// Schedules a token to be examined no later than `unix_ms`.
     pub(in crate::shard) fn schedule(&mut self, token: Token, unix_ms: u64) {
         self.due.insert(token, unix_ms);
+        self.last_purge_ms = self.last_purge_ms.max(unix_ms);
     }
 
     /// Unschedules a token after a delete was put, unless another key has it too. Otherwise deleted
     /// keys would take memory for as long as their TTLs.
     pub(super) fn on_deleted<T: Table>(&mut self, table: &mut T, token: Token) {
+        self.expired.remove(token);
         if !self.due.contains(token) {
             return;
         }
@@ -77,19 +88,20 @@ impl ExpirySchedule {
         }
     }
 
-    /// The earliest expiry of each token. It is exact only before anything was put.
+    /// For each token that has not expired, a time no later than its expiry.
     pub(in crate::shard) fn expiries(&self) -> impl Iterator<Item = (Token, u64)> {
-        self.due.iter().map(|(token, at_ms)| (token, at_ms.saturating_sub(EXPIRED_KEPT_MS)))
+        self.due.iter().filter(|(token, _)| !self.expired.contains(*token))
     }
 
     /// The memory that the schedule takes, in bytes.
     pub(in crate::shard) fn memory_bytes(&self) -> usize {
-        self.due.memory_bytes()
+        self.due.memory_bytes() + self.expired.memory_bytes()
     }
 
-    /// When the next token is examined, in milliseconds since the Unix epoch.
+    /// A lower bound on the time of the next purge, in milliseconds since the Unix epoch.
     pub(in crate::shard) fn earliest_ms(&self) -> Option<u64> {
-        self.due.earliest()
+        let kept_ms = |at_ms| if at_ms > self.last_purge_ms { EXPIRED_KEPT_MS } else { 0 };
+        self.due.earliest().map(|at_ms| at_ms.saturating_add(kept_ms(at_ms)))
     }
 
     fn take_due(&mut self, unix_ms: u64) -> Option<Token> {
@@ -98,11 +110,13 @@ impl ExpirySchedule {
 
     /// When the next `Tick` is needed for purging.
     pub(in crate::shard) fn deadline(&self) -> Option<Mono> {
-        self.due.earliest().map(|_| self.next_check.unwrap_or_default())
+        let (next, (planned_ms, recheck)) = (self.next_check.unwrap_or_default(), self.planned);
+        self.due.earliest().map(|at_ms| if at_ms < planned_ms { next.min(recheck) } else { next })
     }
 
     /// Schedules the next check. The interval is capped, because the wall clock may jump.
     fn plan_next_check(&mut self, now: Now) {
+        self.planned = (self.due.earliest().unwrap_or(0), now.mono.plus_ms(RECHECK_MS));
         self.next_check = self.due.earliest().map(|at_ms| {
             let left_ms = at_ms.saturating_sub(now.unix_ms);
             now.mono.plus_ms(left_ms.clamp(SLICE_PAUSE_MS, EXPIRY_CHECK_MS))
@@ -115,7 +129,11 @@ pub(in crate::shard) fn on_timer<T: Table>(cx: &mut Context<'_, T>) {
     if cx.partitions.expiring.deadline().is_none_or(|deadline| deadline > cx.now.mono) {
         return;
     }
+    for token in cx.partitions.expiring.expired.take_doubtful(cx.now.unix_ms) {
+        cx.partitions.expiring.schedule(token, 0);
+    }
     if !cx.clocks.check.allows_purge(cx.now) {
+        cx.partitions.expiring.planned.0 = 0;
         cx.partitions.expiring.next_check = Some(cx.now.mono.plus_ms(CLOCK_PAUSE_MS));
         return;
     }
@@ -157,7 +175,10 @@ fn purge_token<T: Table>(cx: &mut Context<'_, T>, token: Token) {
                 cx.partitions.expiring.cold.insert(token);
                 continue;
             }
-            Some((_, Lookup::Absent | Lookup::Unknown)) | None => continue,
+            Some((_, Lookup::Absent | Lookup::Unknown)) | None => {
+                cx.partitions.expiring.expired.remove(token);
+                continue;
+            }
         };
         let owned = cx.partitions.owned_mut(partition).expect("it is owned, see above");
         let until_ms = cx.now.unix_ms.saturating_sub(EXPIRED_KEPT_MS);
@@ -187,7 +208,17 @@ fn reschedule<T: Table>(
     key: &Key,
     object: &Object,
 ) {
-    cx.partitions.expiring.track(key.token, object);
+    let (expiring, unix_ms) = (&mut cx.partitions.expiring, cx.now.unix_ms);
+    for entry in object.entries.iter().filter(|entry| entry.expiry_ms != 0) {
+        if entry.is_expired(unix_ms) {
+            expiring.schedule(key.token, entry.expiry_ms.saturating_add(EXPIRED_KEPT_MS));
+        } else {
+            expiring.schedule_expiry(key.token, entry.expiry_ms);
+        }
+    }
+    if !object.entries.is_empty() && object.live_winner(unix_ms).is_none() {
+        expiring.expired.insert(key.token, (partition, key.bucket), unix_ms);
+    }
     if object.ctx.has_retry_markers() {
         cx.repairs.wake(cx.now.mono);
     }

@@ -6,6 +6,7 @@
 
 mod convergent;
 pub(super) mod dot_log;
+mod expired;
 pub(super) mod expiry;
 pub(super) mod owned;
 pub(super) mod schedule;

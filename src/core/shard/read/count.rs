@@ -72,7 +72,8 @@ pub(in crate::shard) fn on_count<T: Table>(
     let owned = cx.partitions.ready(partition);
     let (count, events, depends_on) = match owned {
         Some(owned) => {
-            let count = cx.table.count(partition, bucket);
+            let expired = cx.partitions.expiring.expired.count(partition, bucket);
+            let count = cx.table.count(partition, bucket).saturating_sub(expired);
             (Some(count), owned.clock().events(), owned.newest())
         }
         None => (None, 0, Seq(0)),

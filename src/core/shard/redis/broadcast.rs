@@ -14,10 +14,10 @@ use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::causality::NodeId;
 use crate::cluster::LayoutExt;
-use crate::hash::PartitionId;
+use crate::hash::{BucketId, PartitionId};
 use crate::legacy;
 use crate::limits::{BROADCAST_TIMEOUT_MS, TOPIC_LIST_BYTES_MAX};
-use crate::redis::{Evaluated, Value, needs_level};
+use crate::redis::{Evaluated, Value, needs_level, pubsub};
 use crate::shard::dispatch::Operation;
 use crate::shard::message::Message;
 use crate::shard::{Context, Origin, Seq, Table};
@@ -62,12 +62,8 @@ impl Redis {
             }
             // `census::answer` answers it.
             Notice::Census { .. } => 0,
-            Notice::CountKeys(bucket) => {
-                cx.partitions.iter().map(|it| cx.table.count(it.id(), *bucket)).sum()
-            }
-            Notice::CountKeysWithTtl(bucket) => {
-                cx.partitions.iter().map(|it| cx.table.count_with_ttl(it.id(), *bucket)).sum()
-            }
+            Notice::CountKeys(bucket) => count_live(cx, *bucket, T::count),
+            Notice::CountKeysWithTtl(bucket) => count_live(cx, *bucket, T::count_with_ttl),
             Notice::ListChannels(pattern) => {
                 return Total::of_names(self.subscriptions.channels(pattern.as_deref()));
             }
@@ -75,6 +71,17 @@ impl Redis {
         };
         Total::Sum(i64::try_from(answer).unwrap_or(i64::MAX))
     }
+}
+
+/// One of the table's counts for the whole shard, without the keys that have expired.
+fn count_live<T: Table>(
+    cx: &Context<'_, T>,
+    bucket: BucketId,
+    count: fn(&T, PartitionId, BucketId) -> u64,
+) -> u64 {
+    let expired = &cx.partitions.expiring.expired;
+    let live = |id| count(cx.table, id, bucket).saturating_sub(expired.count(id, bucket));
+    cx.partitions.iter().map(|it| live(it.id())).sum()
 }
 
 impl Total {
@@ -150,6 +157,13 @@ impl BroadcastOp {
             let lists = |it: &Notice| matches!(it, Notice::ListChannels(_) | Notice::ListPatterns);
             if !layout.has_level_3() && notices.iter().any(lists) {
                 return Err(needs_level(String::from("listing channels or patterns"), 3));
+            }
+            let is_sharded = |notice: &Notice| {
+                let Notice::Publish { channel, .. } = notice else { return false };
+                pubsub::is_sharded(channel)
+            };
+            if !layout.has_level_4() && notices.iter().any(is_sharded) {
+                return Err(needs_level(String::from("SPUBLISH"), 4));
             }
             let others = view.members.keys().filter(|&&node| node != view.me && view.reaches(node));
             targets.extend(others.map(|&node| (node, PartitionId(0), Scope::Node)));

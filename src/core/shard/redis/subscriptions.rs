@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::hash::BucketId;
 use crate::redis::Glob;
-use crate::redis::pubsub::{Change, Delivery, Subscriber, Topic};
+use crate::redis::pubsub::{Change, Delivery, Subscriber, Topic, is_sharded};
 
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Subscriptions {
@@ -51,7 +51,10 @@ impl Subscriptions {
         about: Option<&(BucketId, Bytes)>,
     ) -> usize {
         let exact = self.channels.get(channel).map(|subscribers| (None, subscribers));
-        let matching = self.patterns.iter().filter(|(_, (glob, _))| glob.matches(channel));
+        let matching = self
+            .patterns
+            .iter()
+            .filter(|(_, (glob, _))| !is_sharded(channel) && glob.matches(channel));
         let matching = matching.map(|(pattern, (_, subscribers))| (Some(pattern), subscribers));
         let mut receivers = 0;
         for (pattern, subscribers) in exact.into_iter().chain(matching) {
@@ -75,7 +78,9 @@ impl Subscriptions {
     /// The channels that have a subscriber and match the pattern, if there is one.
     pub(super) fn channels(&self, pattern: Option<&[u8]>) -> impl Iterator<Item = &Bytes> {
         let glob = pattern.map(Glob::new);
-        self.channels.keys().filter(move |name| glob.as_ref().is_none_or(|it| it.matches(name)))
+        let wants_sharded = pattern.is_some_and(is_sharded);
+        let names = self.channels.keys().filter(move |name| is_sharded(name) == wants_sharded);
+        names.filter(move |name| glob.as_ref().is_none_or(|it| it.matches(name)))
     }
 
     /// The patterns that have a subscriber.

@@ -22,7 +22,7 @@ use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::redis::eval::{self, Effect, Environment, Keyspace, Stop, Stored};
 use crate::redis::transaction::{add_missing_keys, check_feature_level, is_unconditional};
-use crate::redis::{Arguments, Evaluated, Value, script};
+use crate::redis::{Arguments, Evaluated, Value, cannot_list, script};
 use crate::shard::batch::log::Deletion;
 use crate::shard::consensus::routing;
 use crate::shard::coordinator::rest_ms;
@@ -293,7 +293,12 @@ impl TransactionOp {
                     instead: String::from("declare one in KEYS, or send it without an id"),
                 });
             }
-            Err(Stop::Unlisted) => unreachable!("a transaction that may list keys uses the log"),
+            Err(Stop::Unlisted) if cx.view.has_primary() => {
+                // Any key takes it to the primary.
+                transaction.keys.push(transaction.bucket.key(bytes::Bytes::new()));
+                return self.submit(cx, transaction).map(|()| None);
+            }
+            Err(Stop::Unlisted) => return Err(cannot_list()),
             Err(Stop::Missing(keys)) => {
                 add_missing_keys(&mut transaction, keys, layout.partitions)?;
                 return self.submit(cx, transaction).map(|()| None);

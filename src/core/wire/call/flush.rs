@@ -78,7 +78,7 @@ impl Flush {
         let Some(&bucket) = self.buckets.last() else { return };
         let (cursor, prefix, pattern) = (self.walked.next, Bytes::new(), Bytes::new());
         let scan = Scan { bucket, cursor, limit: PAGE_KEYS, prefix, pattern, values: false };
-        // Expired keys are deleted too, or DBSIZE would count them until they are purged.
+        // Expired keys are deleted too, so that the bucket is empty before they are purged.
         self.requests = vec![Request {
             variation: Some(Variation::WithExpired),
             ..self.request(Op::Scan(scan))

@@ -51,6 +51,7 @@ pub(super) enum Body {
     Wait {
         required: i64,
     },
+    WaitForFsync(super::wait::FsyncWait),
     /// The sections, and the connection's bucket.
     Info(Vec<Bytes>, BucketId),
     /// The patterns, and the connection's bucket.
@@ -58,8 +59,8 @@ pub(super) enum Body {
     SlowLog(slow_log::Action),
     /// CONFIG SET for keyspace notifications.
     KeyspaceEvents(EventFlags),
-    Commands(Vec<Option<&'static Command>>),
-    Manual(Vec<&'static Command>),
+    Commands(Vec<Option<describe::Entry>>),
+    Manual(Vec<describe::Entry>),
     Help(&'static Command),
     /// The number of keys that a DEL removed.
     Deleted,
@@ -199,6 +200,7 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         Body::ClientId => writer.number(facts.connection),
         Body::Clients(call) => call.put(writer),
         Body::Info(sections, bucket) => info::put_info(writer, (&sections, bucket), &[], facts),
+        Body::WaitForFsync(wait) => writer.value(&wait.reply(facts.config.durability)),
         Body::Reset => writer.simple("RESET"),
         Body::Known(value) => writer.value(&value),
         Body::Confirmations(all) => all.iter().for_each(|confirmation| confirmation.put(writer)),

@@ -120,11 +120,16 @@ impl Planner {
         let Some(command) = found else {
             let name = arguments.shown(0, SHOWN_BYTES_MAX);
             return Err(Refusal::Text(format!(
-                "ERR unknown command '{name}': neither Redis nor Peerage has it"
+                "ERR unknown command '{name}': Peerage does not have it"
             )));
         };
         if let Route::Refused(Verdict::Later(why) | Verdict::Never(why)) = command.route {
-            return Err(not_supported(&command.name.to_ascii_uppercase(), why).into());
+            let fault = not_supported(&command.name.to_ascii_uppercase(), why);
+            if commands::is_unknown_to_redis(command) {
+                let name = arguments.shown(0, SHOWN_BYTES_MAX);
+                return Err(Refusal::Text(format!("ERR unknown command '{name}': {fault}")));
+            }
+            return Err(fault.into());
         }
         if let Some(witnessed) =
             session.witnessed.as_ref().filter(|_| command.group != Group::Connection)

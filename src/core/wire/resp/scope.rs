@@ -50,12 +50,13 @@ const SUBCOMMANDS: &[(Control, &str)] = &[
     (Control::Cluster, "countkeysinslot getkeysinslot help info keyslot myid nodes shards slots"),
     (Control::Command, "count docs getkeys help info list"),
     (Control::Config, "get help"),
-    (Control::Pubsub, "help numsub"),
+    (Control::Pubsub, "help numsub shardnumsub"),
     (Control::Script, "exists help load"),
 ];
 
 /// How the channels and patterns of keyspace notifications begin.
-const KEY_CHANNELS: [&str; 3] = ["__keyspace@", "__keyevent@", "__key*"];
+const KEY_CHANNELS: [&str; 5] =
+    ["__keyspace@", "__keyevent@", "__keyspace*", "__keyevent*", "__key*"];
 
 /// The sections of INFO that client libraries need. They say nothing about keys or commands.
 const SECTIONS: [&str; 5] = ["Server", "Persistence", "Memory", "Replication", "Cluster"];

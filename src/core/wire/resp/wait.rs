@@ -7,8 +7,9 @@
 use super::answer::Body;
 use crate::api::Consistency;
 use crate::cluster::Layout;
+use crate::config::Durability;
 use crate::hash::{BucketId, PartitionId};
-use crate::redis::{Arguments, Refusal, error};
+use crate::redis::{Arguments, Refusal, Value, error};
 use crate::wire::call::Replies;
 
 /// The copies of a connection's writes. WAIT covers those since the previous WAIT, and repeats its
@@ -19,13 +20,47 @@ pub(super) struct Copies {
     is_reported: bool,
 }
 
-/// `WAIT numreplicas timeout`.
+/// A WAITAOF. The first copy of a write counts as the local one, whichever node has it.
+#[derive(Debug)]
+pub(super) struct FsyncWait {
+    /// The local and the further copies without which it fails.
+    required: [i64; 2],
+    pub(super) others: i64,
+}
+
+/// `WAIT numreplicas timeout` and `WAITAOF numlocal numreplicas timeout`.
 pub(super) fn plan(arguments: Arguments<'_>) -> Result<Body, Refusal> {
-    let wanted = arguments.integer(1)?;
-    match arguments.number::<i64>(2) {
+    let first = arguments.integer(1)?;
+    let required = |wanted| match arguments.number::<i64>(arguments.len() - 1) {
         None => Err(error("timeout is not an integer or out of range")),
         Some(..0) => Err(error("timeout is negative")),
-        Some(timeout_ms) => Ok(Body::Wait { required: if timeout_ms == 0 { wanted } else { 0 } }),
+        Some(timeout_ms) => Ok(if timeout_ms == 0 { wanted } else { 0 }),
+    };
+    if arguments.is(0, "wait") {
+        return Ok(Body::Wait { required: required(first)? });
+    }
+    if !(0..=1).contains(&first) {
+        return Err(error("value is out of range, value must between 0 and 1"));
+    }
+    let others = arguments.number(2).filter(|&it: &i64| it >= 0);
+    let others = others.ok_or_else(|| error("value is out of range, must be positive"))?;
+    Ok(Body::WaitForFsync(FsyncWait { required: [required(first)?, required(others)?], others: 0 }))
+}
+
+impl FsyncWait {
+    /// An acknowledgement proves an fsync only with the durability `always`.
+    pub(super) fn reply(&self, durability: Durability) -> Value {
+        let synced @ [local, others] =
+            if durability == Durability::Always { [1, self.others] } else { [0, 0] };
+        if local >= self.required[0] && others >= self.required[1] {
+            return Value::Array(synced.map(Value::Integer).into());
+        }
+        Value::Error(format!(
+            "ERR the writes were acknowledged with {} fsynced copies, and WAITAOF learns of no \
+             later ones; give it a timeout, or use --durability always and KV.CONSISTENCY LEVEL \
+             all",
+            local + others
+        ))
     }
 }
 
@@ -52,6 +87,17 @@ impl Copies {
         }
     }
 
+    /// The copies beyond the first. Later writes are counted afresh.
+    pub(super) fn take_others(
+        &mut self,
+        consistency: (Option<Consistency>, BucketId),
+        layout: Option<&Layout>,
+    ) -> i64 {
+        self.is_reported = true;
+        let copies = self.fewest.or_else(|| Some(promised(consistency, layout?))).unwrap_or(0);
+        i64::try_from(copies.saturating_sub(1)).unwrap_or(i64::MAX)
+    }
+
     /// The answer to a WAIT. One without a timeout may not return fewer than it `required`.
     pub(super) fn report(
         &mut self,
@@ -59,9 +105,7 @@ impl Copies {
         consistency: (Option<Consistency>, BucketId),
         layout: Option<&Layout>,
     ) -> Body {
-        self.is_reported = true;
-        let copies = self.fewest.or_else(|| Some(promised(consistency, layout?))).unwrap_or(0);
-        let others = i64::try_from(copies.saturating_sub(1)).unwrap_or(i64::MAX);
+        let others = self.take_others(consistency, layout);
         if others >= required {
             return Body::Number(others);
         }

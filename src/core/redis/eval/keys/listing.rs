@@ -1,4 +1,5 @@
-//! KEYS, SCAN, DBSIZE and RANDOMKEY in a transaction or script of a single-partition bucket.
+//! KEYS, SCAN, DBSIZE and RANDOMKEY in a transaction or script of a single-partition bucket, and in
+//! any script with a primary.
 //!
 //! They need the names of all keys. A run that has none ends with `Stop::Unlisted`, and the leader
 //! of the log runs it again with a [`Listing`]. Outside a transaction these commands are scans.

@@ -2,6 +2,7 @@
 
 pub(in crate::redis) mod inspection;
 pub(in crate::redis) mod listing;
+pub(in crate::redis) mod sort;
 
 use super::{Keyspace, Outcome};
 use crate::api::{Expiry, Fault, OnlyIf, databases};

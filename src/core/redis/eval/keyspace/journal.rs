@@ -16,6 +16,10 @@ pub(in crate::redis::eval) struct Journal {
     /// The keys that the current command has changed.
     changed: BTreeMap<Key, Changed>,
     pub(in crate::redis::eval) events: Vec<KeyEvent>,
+    /// Further events of the current command.
+    pub(super) side_effects: Vec<KeyEvent>,
+    /// Whether the current command names an expiry, which may be the one that its key had.
+    pub(super) sets_expiry: bool,
 }
 
 /// How a key was changed. A later variant includes the earlier ones.
@@ -60,9 +64,13 @@ impl Journal {
     ) {
         let mut changed: Vec<_> = std::mem::take(&mut self.changed).into_iter().collect();
         changed.sort_by_key(|(_, it)| it.order);
+        let first = self.events.len();
         for (key, changed) in changed {
             self.add_events((command, arguments), &key, changed, after(&key));
         }
+        self.side_effects.retain(|event| !self.events[first..].contains(event));
+        self.events.append(&mut self.side_effects);
+        self.sets_expiry = false;
     }
 
     fn add_events(
@@ -94,7 +102,8 @@ impl Journal {
         self.events.extend(typed);
         if after.is_none() {
             self.events.push(KeyEvent::generic(key, "del"));
-        } else if expiry_ms != 0 && before.is_none_or(|(_, before_ms)| before_ms != expiry_ms) {
+        } else if expiry_ms != 0 && (self.sets_expiry || before.is_none_or(|it| it.1 != expiry_ms))
+        {
             self.events.push(KeyEvent::generic(key, "expire"));
         }
     }
@@ -115,6 +124,9 @@ fn name_of(command: &'static str, kind: Kind) -> Option<&'static str> {
         "blpop" => "lpop",
         "brpop" => "rpop",
         "zincrby" => "zincr",
+        "geoadd" => "zadd",
+        "georadius" | "georadiusbymember" => "georadiusstore",
+        "sort" => "sortstore",
         "bzpopmin" => "zpopmin",
         "bzpopmax" => "zpopmax",
         "pfcount" | "xack" | "xautoclaim" | "xclaim" | "xreadgroup" => return None,

@@ -31,7 +31,7 @@ use crate::limits::{
     TRANSACTION_STEPS_MAX,
 };
 use crate::redis::notifications::KeyEvent;
-use crate::redis::{Arguments, Refusal, aborted};
+use crate::redis::{Arguments, Refusal, aborted, pubsub};
 use journal::{Edit, Journal, state_of};
 use stored::Data;
 
@@ -171,6 +171,13 @@ impl<'k> Keyspace<'k> {
         }
     }
 
+    /// Adds an event of a stream that does not follow from the name of the current command.
+    pub(super) fn note_side_effect(&mut self, key: &Key, name: &'static str) {
+        if let Some(journal) = &mut self.journal {
+            journal.side_effects.push(KeyEvent::of_kind(key, Kind::Stream, name));
+        }
+    }
+
     /// The work of this run.
     pub(crate) fn steps(&self) -> u64 {
         let steps = self.meter.steps().min(TRANSACTION_STEPS_MAX) - self.skipped_steps.unwrap_or(0);
@@ -247,7 +254,7 @@ impl<'k> Keyspace<'k> {
 
     /// Queues a message, and returns its index.
     pub(super) fn publish(&mut self, channel: Bytes, message: Bytes) -> Result<usize, Fault> {
-        self.scope.as_ref().map_or(Ok(()), |scope| scope.check_channel(&channel))?;
+        self.scope.as_ref().map_or(Ok(()), |scope| scope.check_channel(pubsub::shown(&channel)))?;
         self.check_length(message.len())?;
         self.published_bytes += channel.len() + message.len();
         if self.published_bytes > BATCH_BYTES_MAX
@@ -280,6 +287,7 @@ impl<'k> Keyspace<'k> {
         if expiry == Expiry::Kept {
             self.expiry_ms(key)
         } else {
+            self.journal.iter_mut().for_each(|it| it.sets_expiry = true);
             expiry.at_leader(self.unix_ms(), None)
         }
     }

@@ -10,7 +10,7 @@ use crate::redis::eval::collections::{self, pick_count};
 use crate::redis::eval::ranks::End;
 use crate::redis::eval::{Keyspace, Outcome};
 use crate::redis::numbers::double;
-use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
+use crate::redis::{Arguments, Refusal, Value, error, syntax_error, wrong_number};
 
 /// The options of ZADD.
 #[derive(Default)]
@@ -128,11 +128,20 @@ pub(super) fn scores(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> O
 }
 
 pub(super) fn rank(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, from: End) -> Outcome {
+    let has_score = match arguments.len() {
+        3 => false,
+        4 if arguments.is(3, "withscore") => true,
+        4 => return Err(syntax_error()),
+        _ => return Err(wrong_number(&String::from_utf8_lossy(arguments.at(0)).to_lowercase())),
+    };
+    let (meter, absent) =
+        (keyspace.meter(), if has_score { Value::NullArray } else { Value::Null });
     keyspace.open(&arguments.key(1)?, SortedSet, |set| {
         let name = arguments.bytes(2);
-        let Some(score) = access::score(set, &name)? else { return Ok(Value::Null) };
+        let Some(score) = access::score(set, &name)? else { return Ok(absent) };
         let rank = set.rank(BY_SCORE, &Member { name, score }.pair(BY_SCORE).0)?;
-        Ok(Value::count(from.part(0..set.len(BY_SCORE), rank..rank + 1).start))
+        let rank = Value::count(from.part(0..set.len(BY_SCORE), rank..rank + 1).start);
+        Ok(if has_score { Value::Array(vec![rank, reply::score(&meter, score)?]) } else { rank })
     })
 }
 

@@ -9,6 +9,7 @@
 
 mod access;
 mod combine;
+pub(in crate::redis) mod geo;
 mod members;
 mod pops;
 mod ranges;
@@ -97,9 +98,9 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         "destination source start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count]",
         "stores the result of ZRANGE",
     ),
-    read("zrank", 3, |keyspace, it| members::rank(keyspace, it, Front))
+    read("zrank", -3, |keyspace, it| members::rank(keyspace, it, Front))
         .since(3)
-        .says("key member", "returns the rank of a member, from the lowest score"),
+        .says("key member [WITHSCORE]", "returns the rank of a member, from the lowest score"),
     removal("zrem", -3, members::remove)
         .since(3)
         .says("key member [member ...]", "removes members; returns how many existed"),
@@ -121,9 +122,9 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     read("zrevrangebyscore", -4, |keyspace, it| ranges::list(keyspace, it, Some((Score, Back))))
         .since(3)
         .says("key max min [WITHSCORES] [LIMIT offset count]", "like ZRANGE with BYSCORE and REV"),
-    read("zrevrank", 3, |keyspace, it| members::rank(keyspace, it, Back))
+    read("zrevrank", -3, |keyspace, it| members::rank(keyspace, it, Back))
         .since(3)
-        .says("key member", "returns the rank of a member, from the highest score"),
+        .says("key member [WITHSCORE]", "returns the rank of a member, from the highest score"),
     read("zscan", -3, |keyspace, it| scan(keyspace, it, SortedSet))
         .since(3)
         .says("key cursor [MATCH pattern] [COUNT count]", "returns a page of matching members"),

@@ -37,6 +37,7 @@ fn consumers(stream: &mut Stream<'_, '_>, arguments: Arguments<'_>) -> Outcome {
             ("name", Value::bulk(&name)),
             ("pending", Value::count(stream.pending_count(&group, Some(&name))?)),
             ("idle", number(stream.now_ms.saturating_sub(seen_ms))),
+            ("inactive", number(stream.now_ms.saturating_sub(seen_ms))),
         ]));
     }
     Ok(Value::Array(replies))
@@ -109,6 +110,7 @@ fn full_group(
     let mut consumers = Vec::new();
     for Consumer { name, seen_ms } in stream.consumers(group)? {
         let mut fields = vec![("name", Value::bulk(&name)), ("seen-time", number(seen_ms))];
+        fields.push(("active-time", number(seen_ms)));
         fields.extend(full_pending(stream, group, Some(&name), count)?);
         consumers.push(map(fields));
     }

@@ -98,6 +98,12 @@ impl ReadRequest {
         }
         match (arguments.at(id_at), self.group_at) {
             (b"$", None) => Ok(stream.metadata()?.last_id),
+            (b"+", None) => {
+                match stream.id_at(stream.len().saturating_sub(1))?.and_then(Id::previous) {
+                    Some(id) => Ok(id),
+                    None => Ok(stream.metadata()?.last_id),
+                }
+            }
             (b">", Some(_)) => Ok(Id::MAX),
             (b"$", Some(_)) => Err(error(
                 "The $ ID is meaningless in the context of XREADGROUP: you want to read the \

@@ -25,6 +25,7 @@ pub(super) struct Stream<'a, 'c> {
     cursor: &'a mut Cursor<'c>,
     meter: Meter,
     pub(super) now_ms: u64,
+    is_trimmed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +42,17 @@ pub(super) fn open<R>(
     work: impl FnOnce(&mut Stream<'_, '_>) -> Result<R, Refusal>,
 ) -> Result<R, Refusal> {
     let (meter, now_ms) = (keyspace.meter(), keyspace.unix_ms());
-    keyspace.open(key, Kind::Stream, |cursor| work(&mut Stream { cursor, meter, now_ms }))
+    let (result, events) = keyspace.open(key, Kind::Stream, |cursor| {
+        let consumers = cursor.len(CONSUMERS);
+        let mut stream = Stream { cursor, meter, now_ms, is_trimmed: false };
+        let result = work(&mut stream)?;
+        let created = (stream.cursor.len(CONSUMERS) > consumers).then_some("xgroup-createconsumer");
+        Ok((result, [created, stream.is_trimmed.then_some("xtrim")]))
+    })?;
+    for name in events.into_iter().flatten() {
+        keyspace.note_side_effect(key, name);
+    }
+    Ok(result)
 }
 
 impl Stream<'_, '_> {
@@ -123,6 +134,7 @@ impl Stream<'_, '_> {
     }
 
     pub(super) fn remove_oldest(&mut self, count: usize) -> Result<(), Fault> {
+        self.is_trimmed |= count > 0;
         self.cursor.remove_range(ENTRIES, 0..count)
     }
 

@@ -42,11 +42,13 @@ impl Host {
     fn run(&self, keyspace: &mut Keyspace<'_>, statement: &Statement) -> Result<Value, Fault> {
         let arguments = Arguments::of(statement, self.bucket);
         let refuse = |text: &str| Ok(Value::Error(format!("ERR {text}")));
-        let Some(command) = commands::find(arguments.at(0)) else {
+        let Some(command) =
+            commands::find(arguments.at(0)).filter(|it| !commands::is_unknown_to_redis(it))
+        else {
             return refuse(UNKNOWN_COMMAND);
         };
         // It would work in Redis, so what the script did so far is not what its author meant.
-        if !command.runs_in(arguments.bucket) {
+        if command.script_handler().is_none() {
             let name = command.name.to_ascii_uppercase();
             return Err(aborted(format!("{name} is not supported in a script")));
         }

@@ -13,7 +13,7 @@ use crate::api::{Command, Fault};
 use crate::hash::Token;
 use crate::limits::LISTED_BYTES_MAX;
 use crate::marks::sometimes;
-use crate::redis::aborted;
+use crate::redis::{aborted, cannot_list};
 use crate::shard::consensus::env::{COLD_READS_MAX, Env};
 use crate::shard::consensus::message::Task;
 use crate::shard::{IndexEntry, Lookup, Table};
@@ -57,6 +57,9 @@ impl Lister {
     }
 
     pub(super) fn advance<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Progress {
+        if !self.listing.bucket.is_single_partition() && !env.quorums.has_primary {
+            return Progress::Refused(cannot_list());
+        }
         let mut cold = Vec::new();
         while cold.len() < COLD_READS_MAX && !env.cx.turn_budget.is_spent(env.now()) {
             let Some(entry) = self.next_entry(env) else { break };

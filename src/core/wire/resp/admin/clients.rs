@@ -79,6 +79,7 @@ pub struct ClientInfo {
     pub(in crate::wire::resp) settings: Client,
     pub(in crate::wire::resp) channels: usize,
     pub(in crate::wire::resp) patterns: usize,
+    pub(in crate::wire::resp) shard_channels: usize,
     /// The commands since MULTI, and their bytes.
     pub(in crate::wire::resp) queued: Option<(usize, usize)>,
 }
@@ -256,7 +257,11 @@ impl ClientInfo {
     }
 
     fn kind(&self) -> Type {
-        if self.channels + self.patterns > 0 { Type::Subscriber } else { Type::Normal }
+        if self.channels + self.patterns + self.shard_channels > 0 {
+            Type::Subscriber
+        } else {
+            Type::Normal
+        }
     }
 }
 
@@ -280,7 +285,11 @@ impl fmt::Display for ClientInfo {
         ]);
         let flags = if flags.is_empty() { "N" } else { &flags };
         write!(f, " name={} age={age_s} idle={idle_s} flags={flags}", text(&settings.name))?;
-        write!(f, " db={} sub={channels} psub={patterns} ssub=0", settings.database)?;
+        write!(
+            f,
+            " db={} sub={channels} psub={patterns} ssub={}",
+            settings.database, self.shard_channels
+        )?;
         match self.queued {
             Some((commands, _)) => write!(f, " multi={commands}")?,
             None => write!(f, " multi=-1")?,

@@ -4,12 +4,15 @@ use bytes::Bytes;
 
 use super::node::put_pair;
 use crate::redis::commands::{self, Command, Subcommand, TABLE};
-use crate::redis::{Arguments, Refusal, wrong_number};
+use crate::redis::{Arguments, Glob, Refusal, syntax_error, wrong_number};
 use crate::wire::resp::answer::Body;
 use crate::wire::resp::writer::Writer;
 
 /// Longest part of an argument that an error quotes, in bytes.
 const NAME_BYTES_MAX: usize = 128;
+
+/// A command, or one of its subcommands.
+pub(in crate::wire::resp) type Entry = (&'static Command, Option<&'static Subcommand>);
 
 /// Looks up the subcommand in the second word, checks its arity and returns its name.
 pub(in crate::wire::resp) fn subcommand(
@@ -43,12 +46,11 @@ pub(in crate::wire::resp) fn command(
     command: &'static Command,
     arguments: Arguments<'_>,
 ) -> Result<Body, Refusal> {
-    let named = |arguments: Arguments<'_>| -> Vec<Option<&'static Command>> {
+    let named = |arguments: Arguments<'_>| -> Vec<Option<Entry>> {
         if arguments.len() < 3 {
-            return served().map(Some).collect();
+            return served().map(|it| Some((it, None))).collect();
         }
-        let found = arguments.bytes_from(2).map(|name| commands::find(&name));
-        found.map(|command| command.filter(|command| command.is_served())).collect()
+        arguments.bytes_from(2).map(|name| entry(&name)).collect()
     };
     if arguments.len() == 1 {
         return Ok(Body::Commands(named(arguments)));
@@ -57,13 +59,57 @@ pub(in crate::wire::resp) fn command(
         "info" => Body::Commands(named(arguments)),
         "docs" => Body::Manual(named(arguments).into_iter().flatten().collect()),
         "count" => Body::Number(count(served().count())),
-        "list" => {
-            Body::Bulks(served().map(|each| Bytes::from_static(each.name.as_bytes())).collect())
-        }
+        "list" => Body::Bulks(list(arguments)?),
         "getkeys" => return keys_of(arguments),
         _ => Body::Help(command),
     };
     Ok(body)
+}
+
+/// Finds `name` or `name|subcommand`.
+fn entry(name: &[u8]) -> Option<Entry> {
+    let mut words = name.splitn(2, |&byte| byte == b'|');
+    let command = commands::find(words.next()?).filter(|it| it.is_served())?;
+    let Some(word) = words.next() else { return Some((command, None)) };
+    Some((command, Some(command.subcommand(word)?)))
+}
+
+/// COMMAND LIST, which includes subcommands.
+fn list(arguments: Arguments<'_>) -> Result<Vec<Bytes>, Refusal> {
+    let has_filter = arguments.len() == 5 && arguments.is(2, "filterby");
+    let (pattern, category) = match &arguments.at(3).to_ascii_lowercase()[..] {
+        _ if arguments.len() == 2 => (None, None),
+        b"pattern" if has_filter => {
+            (Some(Glob::new(&arguments.key(4)?.bytes.to_ascii_lowercase())), None)
+        }
+        b"aclcat" if has_filter => {
+            (None, Some(format!("@{}", arguments.shown(4, NAME_BYTES_MAX).to_lowercase())))
+        }
+        b"module" if has_filter => return Ok(Vec::new()),
+        _ => return Err(syntax_error()),
+    };
+    let mut names = Vec::new();
+    for command in served() {
+        if category.as_ref().is_none_or(|it| categories(command).contains(&it.as_str())) {
+            names.push(Bytes::from(command.name));
+            names.extend(command.subcommands.iter().map(|sub| full_name(command, sub).into()));
+        }
+    }
+    names.retain(|name| pattern.as_ref().is_none_or(|it| it.matches(name)));
+    Ok(names)
+}
+
+/// The ACL categories of a command: that of its group, and that of its type.
+fn categories(command: &Command) -> Vec<&'static str> {
+    let named = "@string @bitmap @hyperloglog @hash @list @set @stream @geo @scripting @pubsub";
+    let of_type = match command.topic {
+        "generic" => Some("@keyspace"),
+        "sorted-set" => Some("@sortedset"),
+        "transactions" => Some("@transaction"),
+        topic => named.split(' ').find(|it| it.strip_prefix('@') == Some(topic)),
+    };
+    let blocking = command.blocks.map(|_| "@blocking");
+    [command.group.categories(), of_type.as_slice(), blocking.as_slice()].concat()
 }
 
 fn served() -> impl Iterator<Item = &'static Command> {
@@ -92,16 +138,18 @@ fn keys_of(arguments: Arguments<'_>) -> Result<Body, Refusal> {
 }
 
 /// The reply to COMMAND and COMMAND INFO.
-pub(in crate::wire::resp) fn put_commands(
-    writer: &mut Writer<'_>,
-    commands: &[Option<&'static Command>],
-) {
+pub(in crate::wire::resp) fn put_commands(writer: &mut Writer<'_>, commands: &[Option<Entry>]) {
     writer.array(commands.len());
     for command in commands {
-        let Some(command) = command else {
+        let Some((command, sub)) = command else {
             writer.null();
             continue;
         };
+        if let Some(sub) = sub {
+            put_entry(writer, command, &full_name(command, sub), sub.arity);
+            writer.array(0);
+            continue;
+        }
         put_entry(writer, command, command.name, command.arity);
         writer.array(command.subcommands.len());
         for sub in command.subcommands {
@@ -113,7 +161,12 @@ pub(in crate::wire::resp) fn put_commands(
 
 /// Writes a COMMAND entry, except for its subcommands.
 fn put_entry(writer: &mut Writer<'_>, command: &Command, name: &str, arity: i8) {
-    let (first, last, step) = command.keys;
+    // Cluster-aware clients route a shard channel as they route a key.
+    let (first, last, step) = match name {
+        "spublish" => (1, 1, 1),
+        "ssubscribe" | "sunsubscribe" => (1, -1, 1),
+        _ => command.keys,
+    };
     writer.array(10);
     writer.bulk(name.as_bytes());
     writer.signed(i64::from(arity));
@@ -123,7 +176,7 @@ fn put_entry(writer: &mut Writer<'_>, command: &Command, name: &str, arity: i8) 
     writer.signed(i64::from(first));
     writer.signed(i64::from(last));
     writer.signed(i64::from(step));
-    put_words(writer, command.group.categories());
+    put_words(writer, &categories(command));
     // No tips or key specifications: the key positions above are sufficient.
     writer.set(0);
     writer.set(0);
@@ -137,9 +190,14 @@ fn put_words(writer: &mut Writer<'_>, words: &[&str]) {
 }
 
 /// The reply to COMMAND DOCS, from which redis-cli makes its hints.
-pub(in crate::wire::resp) fn put_manual(writer: &mut Writer<'_>, commands: &[&'static Command]) {
+pub(in crate::wire::resp) fn put_manual(writer: &mut Writer<'_>, commands: &[Entry]) {
     writer.map(commands.len());
-    for command in commands {
+    for (command, sub) in commands {
+        if let Some(sub) = sub {
+            writer.bulk(full_name(command, sub).as_bytes());
+            put_page(writer, command, sub.summary, sub.usage, 0);
+            continue;
+        }
         let has_more = !command.subcommands.is_empty();
         writer.bulk(command.name.as_bytes());
         put_page(writer, command, command.summary, command.usage, usize::from(has_more));

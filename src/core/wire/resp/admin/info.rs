@@ -5,7 +5,6 @@ use std::fmt::Write;
 
 use bytes::Bytes;
 
-use super::cluster;
 use super::node::{REDIS_VERSION, eviction_policy};
 use crate::cluster::Phase;
 use crate::hash::BucketId;
@@ -79,7 +78,10 @@ fn server_section(text: &mut String, facts: &Facts<'_>) {
     if let Some(id) = facts.gauges.process().id {
         put_line(text, format_args!("process_id:{id}"));
     }
-    put_line(text, format_args!("run_id:{}", cluster::name(facts.view.me)));
+    put_line(
+        text,
+        format_args!("run_id:{}{:08x}", facts.view.me, facts.started_unix_ms & 0xffff_ffff),
+    );
     put_line(text, format_args!("tcp_port:{}", facts.port));
     put_line(text, format_args!("server_time_usec:{}", facts.now.unix_ms.saturating_mul(1_000)));
     put_line(text, format_args!("uptime_in_seconds:{uptime_seconds}"));

@@ -9,7 +9,7 @@ use crate::hash::BucketId;
 use crate::limits::{DATABASES, RESP_BULK_BYTES_MAX};
 use crate::redis::commands::Command;
 use crate::redis::notifications::EventFlags;
-use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
+use crate::redis::{Arguments, Glob, Refusal, Value, error, syntax_error};
 use crate::wire::resp::Version;
 use crate::wire::resp::answer::Body;
 use crate::wire::resp::plan::{Client, not_supported};
@@ -18,7 +18,7 @@ use crate::wire::status::replication::Roles;
 use crate::wire::{Facts, GaugesExt};
 
 /// The version of Redis whose commands and replies are the model: clients choose features by it.
-pub(in crate::wire::resp) const REDIS_VERSION: &str = "7.0.15";
+pub(in crate::wire::resp) const REDIS_VERSION: &str = "7.2.4";
 /// The name of the setting for keyspace notifications.
 const KEYSPACE_EVENTS: &str = "notify-keyspace-events";
 /// Longest name that a client may give itself, in bytes.
@@ -144,7 +144,10 @@ pub(in crate::wire::resp) fn config(
                 Body::KeyspaceEvents(flags.map_err(|why: String| error(&why))?)
             }
             "set" => slow_log::configure(access, arguments)?,
-            _ => Body::Settings(arguments.bytes_from(2).collect(), arguments.bucket.id()),
+            _ => {
+                let patterns = arguments.keys_from(2)?.into_iter().map(|it| it.bytes);
+                Body::Settings(patterns.collect(), arguments.bucket.id())
+            }
         });
     }
     let what = format!("CONFIG {}", arguments.shown(1, NAME_BYTES_MAX).to_ascii_uppercase());
@@ -234,10 +237,11 @@ pub(in crate::wire::resp) fn put_settings(
         (slow_log::LENGTH, slow.entries_max.to_string()),
         ("timeout", "0".to_string()),
     ];
-    let asked: Vec<_> = settings
-        .iter()
-        .filter(|(name, _)| patterns.iter().any(|pattern| matches(pattern, name)))
-        .collect();
+    let mut asked = std::collections::BTreeSet::new();
+    for pattern in patterns {
+        let glob = Glob::new(&pattern.to_ascii_lowercase());
+        asked.extend(settings.iter().filter(|(name, _)| glob.matches(name.as_bytes())));
+    }
     writer.map(asked.len());
     for (name, value) in asked {
         put_pair(writer, name, value);
@@ -248,14 +252,4 @@ pub(in crate::wire::resp) fn put_settings(
 pub(in crate::wire::resp) fn eviction_policy(bucket: BucketId, facts: &Facts<'_>) -> &'static str {
     let evicts = facts.view.layout.as_ref().is_some_and(|layout| layout.evicts(bucket));
     if evicts { "allkeys-lfu" } else { "noeviction" }
-}
-
-/// Whether a CONFIG GET pattern matches a setting: its name in any case, or a prefix and `*`.
-fn matches(pattern: &[u8], name: &str) -> bool {
-    match pattern.strip_suffix(b"*") {
-        Some(head) => {
-            name.as_bytes().get(..head.len()).is_some_and(|begin| begin.eq_ignore_ascii_case(head))
-        }
-        None => pattern.eq_ignore_ascii_case(name.as_bytes()),
-    }
 }

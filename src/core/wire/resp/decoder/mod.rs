@@ -215,6 +215,8 @@ impl Decoder {
     ) {
         if let Body::Wait { required } = answer.body {
             answer.body = self.planner.copies.report(required, consistency, layout);
+        } else if let Body::WaitForFsync(wait) = &mut answer.body {
+            wait.others = self.planner.copies.take_others(consistency, layout);
         } else if let Some(layout) = layout {
             self.planner.copies.on_replies(replies, consistency, layout);
         }
@@ -230,7 +232,7 @@ impl Decoder {
     /// Adds what only a RESP connection has to its line of CLIENT LIST.
     pub(in crate::wire) fn describe(&self, info: &mut ClientInfo) {
         info.settings = self.planner.client.clone();
-        (info.channels, info.patterns) = self.planner.subscriptions.counts();
+        (info.channels, info.patterns, info.shard_channels) = self.planner.subscriptions.counts();
         info.queued = self.planner.transactions.queued();
         info.command = info.command.map(|(name, _)| (name, self.planner.subcommand));
     }

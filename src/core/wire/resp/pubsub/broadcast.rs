@@ -6,7 +6,7 @@ use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{self, AccessExt, Fault, Op, Reply, Role, Session, databases};
 use crate::limits::TOPIC_LIST_BYTES_MAX;
 use crate::redis::commands::Command;
-use crate::redis::{Arguments, Evaluated, Refusal, Value, script, syntax_error};
+use crate::redis::{Arguments, Evaluated, Refusal, Value, pubsub, script, syntax_error};
 use crate::wire::call::Call;
 use crate::wire::check;
 use crate::wire::resp::admin::describe;
@@ -36,7 +36,7 @@ impl Planner {
         arguments: Arguments<'_>,
         session: &Session,
     ) -> Result<Call, Refusal> {
-        let channel = arguments.key(1)?.bytes;
+        let channel = pubsub::channel(arguments.key(1)?.bytes, arguments.is(0, "spublish"));
         let message = check::value(arguments.bytes(2), self.value_bytes_max)?;
         let notices = vec![Notice::Publish { channel, message }];
         Ok(self.broadcast((Scope::Cluster, notices), Sums::One.into(), session))
@@ -52,11 +52,19 @@ impl Planner {
         let mut names: Vec<Bytes> =
             arguments.keys_from(2)?.into_iter().map(|it| it.bytes).collect();
         let (notices, sums) = match subcommand {
-            "channels" if names.len() > 1 => return Err(syntax_error()),
+            "channels" | "shardchannels" if names.len() > 1 => return Err(syntax_error()),
             "channels" => (vec![Notice::ListChannels(names.pop())], Sums::Names),
+            "shardchannels" => {
+                let pattern = pubsub::channel(names.pop().unwrap_or_else(|| "*".into()), true);
+                (vec![Notice::ListChannels(Some(pattern))], Sums::Names)
+            }
             "numpat" => (vec![Notice::ListPatterns], Sums::NameCount),
-            "numsub" => {
-                (names.iter().cloned().map(Notice::CountSubscribers).collect(), Sums::Named(names))
+            "numsub" | "shardnumsub" => {
+                let channel = |name: &Bytes| pubsub::channel(name.clone(), subcommand != "numsub");
+                (
+                    names.iter().map(channel).map(Notice::CountSubscribers).collect(),
+                    Sums::Named(names),
+                )
             }
             _ => return Ok(self.immediate(Body::Help(command))),
         };
@@ -160,7 +168,11 @@ pub(in crate::wire::resp) fn of(reply: &Reply) -> Vec<i64> {
 /// The names that the only notice of a broadcast has collected, or the error to reply.
 fn names(reply: &Reply) -> Result<Vec<Value>, Value> {
     if let Some(Value::Set(names)) = Evaluated::in_reply(reply).and_then(|it| it.answers().last()) {
-        return Ok(names.clone());
+        let mut names = names.clone();
+        for name in &mut names {
+            name.for_each_bulk(|it| *it = it.slice_ref(pubsub::shown(it)));
+        }
+        return Ok(names);
     }
     Err(Value::Error(format!(
         "ERR the subscribed names take more than {TOPIC_LIST_BYTES_MAX} bytes; use PUBSUB CHANNELS \

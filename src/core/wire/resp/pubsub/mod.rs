@@ -15,7 +15,7 @@ use super::answer::Body;
 use super::writer::Writer;
 use crate::limits::SUBSCRIPTION_BYTES_MAX;
 use crate::redis::commands::{Command, Control, Route};
-use crate::redis::pubsub::{Change, Delivery, Topic};
+use crate::redis::pubsub::{self, Change, Delivery, Topic};
 use crate::redis::{Arguments, Refusal, error};
 
 #[derive(Debug, Default)]
@@ -23,6 +23,8 @@ pub(super) struct Subscriptions {
     /// As of the last command that was decoded.
     topics: BTreeSet<Topic>,
     bytes: usize,
+    /// How many of the topics are shard channels, which are counted apart.
+    sharded: usize,
     /// Changes that are confirmed, and that the shell has not taken yet.
     changes: Vec<Change>,
 }
@@ -61,7 +63,7 @@ impl Subscriptions {
         )))
     }
 
-    /// SUBSCRIBE and PSUBSCRIBE.
+    /// SUBSCRIBE and its variants.
     pub(super) fn subscribe(
         &mut self,
         command: &'static str,
@@ -76,13 +78,16 @@ impl Subscriptions {
             )));
         }
         let confirm = |topic: Topic| {
-            self.bytes += if self.topics.insert(topic.clone()) { topic.bytes() } else { 0 };
-            Confirmation { command, topic: Some(topic), count: self.topics.len() }
+            if self.topics.insert(topic.clone()) {
+                self.bytes += topic.bytes();
+                self.sharded += usize::from(topic.is_sharded());
+            }
+            Confirmation { command, topic: Some(topic), count: self.count_for(command) }
         };
         Ok(Body::Confirmations(topics.into_iter().map(confirm).collect()))
     }
 
-    /// UNSUBSCRIBE and PUNSUBSCRIBE. Without names they end all subscriptions of their kind.
+    /// UNSUBSCRIBE and its variants. Without names they end all subscriptions of their kind.
     pub(super) fn unsubscribe(
         &mut self,
         command: &'static str,
@@ -90,29 +95,39 @@ impl Subscriptions {
     ) -> Result<Body, Refusal> {
         let mut topics = topics(command, arguments)?;
         if topics.is_empty() {
-            let is_meant = |topic: &&Topic| topic.is_pattern() == command.starts_with('p');
+            let is_meant = |topic: &&Topic| {
+                topic.is_pattern() == command.starts_with('p')
+                    && topic.is_sharded() == is_for_shards(command)
+            };
             topics = self.topics.iter().filter(is_meant).cloned().collect();
         }
         if topics.is_empty() {
-            let nothing = Confirmation { command, topic: None, count: self.topics.len() };
+            let nothing = Confirmation { command, topic: None, count: self.count_for(command) };
             return Ok(Body::Confirmations(vec![nothing]));
         }
         let confirm = |topic: Topic| {
-            self.bytes -= if self.topics.remove(&topic) { topic.bytes() } else { 0 };
-            Confirmation { command, topic: Some(topic), count: self.topics.len() }
+            if self.topics.remove(&topic) {
+                self.bytes -= topic.bytes();
+                self.sharded -= usize::from(topic.is_sharded());
+            }
+            Confirmation { command, topic: Some(topic), count: self.count_for(command) }
         };
         Ok(Body::Confirmations(topics.into_iter().map(confirm).collect()))
     }
 
-    /// The number of its channels, and of its patterns.
-    pub(super) fn counts(&self) -> (usize, usize) {
+    fn count_for(&self, command: &str) -> usize {
+        if is_for_shards(command) { self.sharded } else { self.topics.len() - self.sharded }
+    }
+
+    /// The numbers of its channels, patterns and shard channels.
+    pub(super) fn counts(&self) -> (usize, usize, usize) {
         let patterns = self.topics.range(Topic::Pattern(Bytes::new())..).count();
-        (self.topics.len() - patterns, patterns)
+        (self.topics.len() - patterns - self.sharded, patterns, self.sharded)
     }
 
     /// Ends all subscriptions, for RESET.
     pub(super) fn reset(&mut self) {
-        (self.topics, self.bytes) = (BTreeSet::new(), 0);
+        (self.topics, self.bytes, self.sharded) = (BTreeSet::new(), 0, 0);
     }
 
     /// Looks at an answer before it is encoded.
@@ -134,7 +149,7 @@ impl Confirmation {
         writer.push(3);
         writer.bulk(self.command.as_bytes());
         match &self.topic {
-            Some(topic) => writer.bulk(topic.name()),
+            Some(topic) => writer.bulk(pubsub::shown(topic.name())),
             None => writer.null(),
         }
         writer.number(crate::wire::check::length(self.count));
@@ -154,9 +169,9 @@ pub(super) fn put_message(writer: &mut Writer<'_>, delivery: &Delivery) {
         writer.bulk(pattern);
     } else {
         writer.push(3);
-        writer.bulk(b"message");
+        writer.bulk(if pubsub::is_sharded(&delivery.channel) { b"smessage" } else { b"message" });
     }
-    writer.bulk(&delivery.channel);
+    writer.bulk(pubsub::shown(&delivery.channel));
     writer.bulk(&delivery.message);
 }
 
@@ -164,5 +179,10 @@ pub(super) fn put_message(writer: &mut Writer<'_>, delivery: &Delivery) {
 fn topics(command: &str, arguments: Arguments<'_>) -> Result<Vec<Topic>, Refusal> {
     let topic = if command.starts_with('p') { Topic::Pattern } else { Topic::Channel };
     let names = arguments.keys_from(1)?.into_iter();
-    Ok(names.map(|name| topic(Bytes::copy_from_slice(&name.bytes))).collect())
+    let names = names.map(|name| Bytes::copy_from_slice(&name.bytes));
+    Ok(names.map(|name| topic(pubsub::channel(name, is_for_shards(command)))).collect())
+}
+
+fn is_for_shards(command: &str) -> bool {
+    matches!(command, "ssubscribe" | "sunsubscribe")
 }
