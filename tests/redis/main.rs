@@ -25,6 +25,7 @@ mod runs;
 mod scripts;
 mod single_partition;
 mod slow_log;
+mod standalone;
 mod templates;
 mod top;
 mod transactions;

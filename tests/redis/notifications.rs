@@ -130,8 +130,8 @@ fn only_the_chosen_classes_are_published_and_timers_survive_a_restart() {
     node.start();
     node.wait_ready();
     let set = "CONFIG SET notify-keyspace-events";
-    let steps = format!("{set} xE | {set} KEA | {set} Em | SET k 1 EX 4");
-    assert_eq!(replies(&mut node.resp(), &steps), "OK | ERR | ERR | OK");
+    let steps = format!("{set} KEA | {set} xE | {set} Em | SET k 1 EX 4");
+    assert_eq!(replies(&mut node.resp(), &steps), "OK | OK | ERR | OK");
     node.kill();
     node.start();
     node.wait_ready();
@@ -147,4 +147,19 @@ fn only_the_chosen_classes_are_published_and_timers_survive_a_restart() {
         messages.sort();
     }
     assert_eq!(messages, expired[..messages.len()]);
+}
+
+#[test]
+fn config_set_applies_to_every_node_and_outlasts_a_restart() {
+    let mut nodes = cluster_with(3, 2, &[]);
+    let (mut client, mut subscriber) = (nodes[0].resp(), subscriber(nodes[1].resp()));
+    let steps = "CONFIG SET notify-keyspace-events KEA | SET a 1 PX 200";
+    assert_eq!(replies(&mut client, steps), "OK | OK");
+    expect(&mut subscriber, &["0 a set", "0 a expire", "0 a expired"]);
+    nodes[2].kill();
+    nodes[2].start();
+    Node::wait_connected(&nodes);
+    let steps = "SET b 1 | CONFIG GET notify*";
+    assert_eq!(replies(&mut nodes[2].resp(), steps), "OK | [notify-keyspace-events AKE]");
+    expect(&mut subscriber, &["0 b set"]);
 }

@@ -4,7 +4,7 @@
 #
 #   [BACKLOG=5000] tests/show/queues.sh [--redis | --primary-secondary] [CASE ...]
 #
-#   bullmq celery rq dramatiq sidekiq   masterless, each in a single-partition database
+#   bullmq celery rq dramatiq sidekiq   masterless, with --redis-mode standalone
 #   bullmq-tag                          masterless, with a {tag} prefix in an ordinary database
 #   bullmq-primary                      primary-secondary mode
 #
@@ -17,7 +17,7 @@ need redis-cli redis-tools
 
 forced=
 case ${1:-} in --redis | --primary-secondary) forced=${1#--} && shift ;; esac
-[ $# -gt 0 ] || set -- bullmq bullmq-tag celery rq dramatiq sidekiq bullmq-primary
+[ $# -gt 0 ] || set -- bullmq celery rq dramatiq sidekiq bullmq-tag bullmq-primary
 declare -A databases=([bullmq]=1 [celery]=2 [rq]=3 [dramatiq]=4 [sidekiq]=5 [bullmq-tag]=0
     [bullmq-primary]=6)
 for case in "$@"; do
@@ -25,7 +25,7 @@ for case in "$@"; do
 done
 
 running=
-serve() { # serve masterless|primary-secondary|redis: replaces the servers of another kind
+serve() { # serve standalone|masterless|primary-secondary|redis: replaces other servers
     [ "$running" != "$1" ] || return 0
     kill_all
     running=$1
@@ -33,6 +33,8 @@ serve() { # serve masterless|primary-secondary|redis: replaces the servers of an
     if [ "$1" = redis ]; then
         start_redis
         ports=("$redis_port" "$redis_port" "$redis_port")
+    elif [ "$1" = standalone ]; then
+        start_cluster --redis-mode standalone
     else
         start_cluster --mode "$1"
     fi
@@ -63,10 +65,10 @@ failed=()
 for case in "$@"; do
     echo "== $case ($SECONDS s)"
     database=${databases[$case]}
-    mode=masterless
+    mode=standalone
+    [ "$case" != bullmq-tag ] || mode=masterless
     [ "$case" != bullmq-primary ] || mode=primary-secondary
     serve "${forced:-$mode}"
-    [ "$running" != masterless ] || [ "$database" = 0 ] || single_partition "$database"
     QUEUE_URLS=$(printf "redis://127.0.0.1:%s/$database " "${ports[@]}")
     QUEUE_FOLDER=$work/$case
     mkdir "$QUEUE_FOLDER"

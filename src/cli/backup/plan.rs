@@ -25,6 +25,8 @@ pub(super) struct Status {
     pub(super) clock: Clock,
     pub(super) partitions: u16,
     mode: Mode,
+    #[serde(default)]
+    redis_mode: String,
     feature_level: u32,
     replicas: u64,
     owners: u64,
@@ -188,6 +190,9 @@ impl Plan {
         let mut is_single_partition = now.is_some_and(|it| it.single_partition);
         let mut is_convergent = now.is_some_and(|it| it.convergent);
         if let Some(mut wanted) = bucket.settings.as_ref().map(|it| self.fitted(bucket, it)) {
+            // A restore must not undo the Redis mode.
+            wanted.single_partition |=
+                is_single_partition && !wanted.convergent && self.status.redis_mode == "standalone";
             if is_empty {
                 is_single_partition = wanted.single_partition;
             } else if wanted.single_partition != is_single_partition {

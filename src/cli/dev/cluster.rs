@@ -18,6 +18,7 @@ use super::sites::Sites;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::scratch::{Directory, ports, spare_port};
+use crate::cli::serve::RedisMode;
 use crate::cli::serve::mode_settings::{ModeWord, too_many_members};
 use crate::cli::serve::{start_failure, status_line};
 
@@ -52,6 +53,7 @@ pub(crate) struct Cluster {
     first_http_port: Option<u16>,
     /// The value of `--mode`.
     mode: Option<Mode>,
+    redis_mode: Option<RedisMode>,
 }
 
 /// A node's settings, and the node itself while it runs.
@@ -145,6 +147,7 @@ impl Cluster {
             first_port: dev.port,
             first_http_port: dev.http_port,
             mode,
+            redis_mode: dev.redis_mode,
         })
     }
 
@@ -170,6 +173,7 @@ impl Cluster {
         self.set_latency(self.latency);
         let common = self.extras.clone();
         let (links, mode, http_port) = (self.links.clone(), self.mode, self.http_port(number)?);
+        let redis_mode = self.redis_mode;
         let site = self.sites.of(number).map(String::from);
         let dev_node = self.dev_node(number)?;
         if dev_node.node.as_ref().is_some_and(|node| node.failed().is_none()) {
@@ -181,6 +185,7 @@ impl Cluster {
         let mut extras = Extras { http_port: dev_node.http_port, site, ..common };
         (extras.cluster.replace, extras.cluster.bootstrap_delay_ms) = (dev_node.replaces, 0);
         extras.cluster.mode = mode;
+        extras.cluster.redis_standalone = redis_mode == Some(RedisMode::Standalone);
         extras.cluster.prefers_primary = number == 1 && mode == Some(Mode::PrimarySecondary);
         let options = NodeOptions { links, ..NodeOptions::default() };
         let node = Node::start_with(dev_node.config.clone(), options, &extras)
@@ -454,6 +459,9 @@ impl Cluster {
                 self.label(number)
             )
             .expect("a string takes any text");
+        }
+        if let Some(warning) = self.running().find_map(|it| self.redis_mode?.warning(&it.view())) {
+            writeln!(text, "warning: {warning}").expect("a string takes any text");
         }
         if !self.latency.is_zero() {
             writeln!(text, "messages between sites take {} ms", self.latency.as_millis())

@@ -72,6 +72,9 @@ pub(crate) struct Dev {
     /// How the cluster orders writes [default: that of the data directory, else masterless]
     #[arg(long)]
     mode: Option<ModeWord>,
+    /// What a new cluster is to Redis clients [default: cluster]
+    #[arg(long, value_name = "MODE")]
+    redis_mode: Option<serve::RedisMode>,
     /// Keep the cluster running when stdin ends
     #[arg(long)]
     keep: bool,

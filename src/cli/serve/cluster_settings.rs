@@ -3,8 +3,8 @@
 use std::num::NonZeroU16;
 use std::path::PathBuf;
 
-use clap::Args;
-use peerage_core::cluster::{LayoutSitesExt, RoleExt, View, check_site_name};
+use clap::{Args, ValueEnum};
+use peerage_core::cluster::{LayoutExt, LayoutSitesExt, RoleExt, View, check_site_name};
 use peerage_core::limits::NODES_MAX;
 use peerage_server::Extras;
 use serde::Deserialize;
@@ -51,6 +51,42 @@ pub(crate) struct ClusterSettings {
     #[arg(value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
     auto_replace: Option<bool>,
+    /// What a new cluster is to Redis clients; give every node the same [default: cluster]
+    #[arg(long, value_name = "MODE", env = "PEERAGE_REDIS_MODE", hide_env_values = true)]
+    pub(super) redis_mode: Option<RedisMode>,
+}
+
+/// Values of `--redis-mode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum RedisMode {
+    /// Keys spread over all nodes, and those of one transaction need a common {tag}
+    Cluster,
+    /// Each database is one partition, in which commands may combine any keys
+    Standalone,
+}
+
+impl RedisMode {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Cluster => "cluster",
+            Self::Standalone => "standalone",
+        }
+    }
+
+    /// The warning for this flag in a cluster that has the other mode.
+    pub(crate) fn warning(self, view: &View) -> Option<String> {
+        let actual =
+            if view.layout.as_ref()?.is_standalone() { Self::Standalone } else { Self::Cluster };
+        (actual != self).then(|| {
+            format!(
+                "--redis-mode {} has no effect: the Redis mode of this cluster is {}; change it \
+                 with `peerage cluster set-redis-mode {0}`",
+                self.name(),
+                actual.name()
+            )
+        })
+    }
 }
 
 /// The settings for which it matters whether they were given explicitly.
@@ -61,11 +97,13 @@ pub(crate) struct Requested {
     pub(crate) partitions: Option<u16>,
     pub(super) zone: Option<String>,
     pub(super) data_dir: Option<PathBuf>,
+    pub(crate) redis_mode: Option<RedisMode>,
 }
 
 impl ClusterSettings {
     /// The names of these settings in the file.
-    pub(super) const KEYS: [&str; 8] = [
+    pub(super) const KEYS: [&str; 9] = [
+        "redis_mode",
         "site",
         "advertise_port",
         "advertise_cluster_port",
@@ -96,6 +134,9 @@ impl ClusterSettings {
         options.auto_join = self.auto_join.unwrap_or(options.auto_join);
         options.replace = self.replace.unwrap_or(options.replace);
         options.auto_replace = self.auto_replace.unwrap_or(options.auto_replace);
+        if let Some(mode) = self.redis_mode {
+            options.redis_standalone = mode == RedisMode::Standalone;
+        }
         Ok(())
     }
 }
@@ -104,7 +145,7 @@ impl Requested {
     /// A warning for each setting that has no effect in this cluster.
     pub(super) fn warnings(&self, view: &View) -> Vec<String> {
         let Some(layout) = &view.layout else { return Vec::new() };
-        let mut warnings = Vec::new();
+        let mut warnings = Vec::from_iter(self.redis_mode.and_then(|mode| mode.warning(view)));
         let site = layout.site_of(view.me);
         let (name, factor) = (layout.site_name(site), layout.site_replicas(site));
         if let Some(replicas) = self.replicas.filter(|&replicas| replicas != factor) {

@@ -27,6 +27,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::failure::Failure;
+pub(crate) use cluster_settings::RedisMode;
 use cluster_settings::Requested;
 use reload::Reloader;
 use settings::{Loaded, Settings};

@@ -182,6 +182,7 @@ impl Settings {
             partitions: self.partitions.or(requested.partitions),
             zone: self.zone.clone().or(requested.zone),
             data_dir: self.data_dir.clone().or(requested.data_dir),
+            redis_mode: self.cluster.redis_mode.or(requested.redis_mode),
         };
         let modes = self.modes.over(modes);
         modes.apply(&mut config, &mut extras, &requested)?;

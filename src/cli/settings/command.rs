@@ -73,6 +73,7 @@ fn effective(loaded: &Loaded) -> Result<Map<String, Value>, Failure> {
         "replace": cluster.replace,
         "auto_replace": cluster.auto_replace,
         "mode": cluster.mode,
+        "redis_mode": loaded.requested.redis_mode.map(crate::cli::serve::RedisMode::name),
         "peers": modes.peers,
         "primary": cluster.prefers_primary,
         "redirect": extras.redirect,

@@ -184,7 +184,8 @@ pub enum Rejection {
     #[error(
         "the keys lie in different partitions, so they cannot be handled atomically; give them \
          one {{tag}}; nothing was applied. To use any keys together, keep them in one partition \
-         with `peerage bucket set NAME --single-partition` (database 1 is the bucket db1)"
+         with `peerage bucket set NAME --single-partition` (database 1 is the bucket db1), or \
+         start a new cluster with `--redis-mode standalone`"
     )]
     SeveralPartitions,
     /// A secondary that redirects was sent a write.

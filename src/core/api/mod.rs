@@ -15,6 +15,7 @@ pub(crate) mod convergent;
 mod expiry;
 mod fault;
 mod parts;
+pub(crate) mod redis_settings;
 mod reply;
 mod request;
 pub mod search;

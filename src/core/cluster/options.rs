@@ -36,6 +36,8 @@ pub struct Options {
     /// The names of the other nodes of a new cluster. If several nodes have such a list, the lists
     /// must agree. Default: none.
     pub peer_names: Vec<String>,
+    /// Whether a cluster that this node bootstraps stands in for one Redis server. Default: false.
+    pub redis_standalone: bool,
 }
 
 impl Default for Options {
@@ -51,6 +53,7 @@ impl Default for Options {
             mode: None,
             prefers_primary: false,
             peer_names: Vec::new(),
+            redis_standalone: false,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Gauges;
 use crate::api::Consistency;
-use crate::cluster::{LayoutSitesExt, View};
+use crate::cluster::{LayoutExt, LayoutSitesExt, View};
 use crate::config::Config;
 use crate::hash::BucketId;
 use crate::time::Now;
@@ -44,6 +44,10 @@ pub struct Facts<'a> {
 }
 
 impl Facts<'_> {
+    pub(super) fn is_standalone(&self) -> bool {
+        self.view.layout.as_ref().is_some_and(|layout| layout.is_standalone())
+    }
+
     /// The level that is reported to a connection which has chosen none. Without sites that is
     /// `sloppy` in every bucket, as released.
     pub(super) fn default_level(&self, bucket: BucketId) -> Consistency {

@@ -46,7 +46,7 @@ pub use status::health::Readiness;
 pub use status::sites::{SiteReport, SiteTraffic};
 
 use crate::api::{Access, AccessExt, Fault, Session, Tokens};
-use crate::cluster::View;
+use crate::cluster::{LayoutExt, View};
 use crate::limits::{INLINE_BYTES_MAX, UNAUTHENTICATED_BYTES_MAX};
 pub use crate::redis::commands::released as commands;
 use crate::redis::pubsub::{Change, Delivery};
@@ -127,6 +127,7 @@ impl Connection {
     pub fn use_view(&mut self, view: &View) {
         if let Some(layout) = view.layout.as_ref().filter(|layout| layout.epoch != self.epoch) {
             self.epoch = layout.epoch;
+            self.session.is_standalone = layout.is_standalone();
             self.session.single_partition.clone_from(&layout.extension.partitioning.single);
         }
     }

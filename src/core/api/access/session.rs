@@ -31,6 +31,8 @@ pub struct Session {
     waiting: Waiting,
     /// The single-partition buckets of the newest layout that the connection has seen.
     pub(crate) single_partition: BTreeSet<BucketId>,
+    /// Whether that layout's Redis mode is `standalone`.
+    pub(crate) is_standalone: bool,
 }
 
 /// The contexts of recent plain reads, oldest first.
@@ -142,7 +144,12 @@ impl Session {
         let mut waiting = std::mem::take(&mut self.waiting);
         waiting.forgotten = waiting.taken;
         let single_partition = std::mem::take(&mut self.single_partition);
-        *self = Self { waiting, single_partition, ..Self::new(access) };
+        *self = Self {
+            waiting,
+            single_partition,
+            is_standalone: self.is_standalone,
+            ..Self::new(access)
+        };
     }
 
     /// How the keys of a bucket are placed.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::redis_settings::RedisSettings;
 use super::{BucketChange, Fault};
 use crate::causality::PartitionClock;
 use crate::hash::{BucketId, Key, PartitionId};
@@ -251,6 +252,9 @@ pub struct Definition {
     pub(crate) removes: bool,
     #[serde(skip)]
     pub(crate) step: Option<Step>,
+    /// A change of the whole cluster. With it, no other field counts.
+    #[serde(skip)]
+    pub(crate) redis: Option<Box<RedisSettings>>,
 }
 
 /// A step in changing `single_partition` or `convergent` of a bucket that exists. One with an epoch
@@ -352,9 +356,17 @@ impl Goal {
 }
 
 impl Definition {
-    /// Whether it names a search setting.
-    pub(crate) fn names_index(&self) -> bool {
-        self.index != IndexChange::default() || self.fields != FieldChange::default()
+    pub(crate) fn of_redis(change: RedisSettings) -> Self {
+        let bucket = BucketChange {
+            name: crate::hash::DEFAULT_BUCKET.to_owned(),
+            ..BucketChange::default()
+        };
+        Self { redis: Some(Box::new(change)), ..bucket.into() }
+    }
+
+    /// Whether it names nothing but its [`BucketChange`].
+    pub(crate) fn is_plain(&self) -> bool {
+        *self == self.bucket.clone().into()
     }
 
     /// Whether it names something that may need the steps of [`Step`].
@@ -374,6 +386,7 @@ impl From<BucketChange> for Definition {
             evict: None,
             removes: false,
             step: None,
+            redis: None,
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::api::Mode;
 use crate::causality::NodeId;
 use crate::cluster::membership::site_checks::bootstrap_conflict;
 use crate::cluster::message::CODE_MODE_DIFFERS;
-use crate::cluster::{ClusterId, Context, LEVEL_2, Layout, Message, Refusal, Role};
+use crate::cluster::{ClusterId, Context, LEVEL_2, Layout, LayoutExt, Message, Refusal, Role};
 
 /// How a node was started, as far as the others must agree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +44,9 @@ impl Intents {
         if layout.has_level_2() {
             layout.extension.mode = cx.options.mode.unwrap_or_default();
             layout.extension.first_primary = preferred;
+        }
+        if cx.options.redis_standalone && layout.has_level_4() {
+            layout.begin_standalone();
         }
         layout
     }

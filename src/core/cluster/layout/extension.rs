@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::partitioning::Partitioning;
 use super::sites::Site;
 use crate::api::Mode;
+use crate::api::redis_settings::RedisSettings;
 use crate::api::search::Indexes;
 use crate::api::search::fields::FieldChoice;
 use crate::causality::NodeId;
@@ -53,6 +54,9 @@ pub struct Extension {
     /// The buckets that name the fields to search or embed. Empty below level 3.
     #[serde(skip)]
     pub(crate) fields: BTreeMap<BucketId, FieldChoice>,
+    /// The default below level 4. The layout encodes it, after `fields`.
+    #[serde(skip)]
+    pub(crate) redis: RedisSettings,
 }
 
 #[easy_ext::ext(ExtensionExt)]

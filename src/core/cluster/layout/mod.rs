@@ -13,6 +13,7 @@ pub(super) mod extension;
 mod partitioning;
 pub(super) mod paxos;
 pub(super) mod placement;
+mod redis;
 pub(super) mod sites;
 mod voters;
 
@@ -285,6 +286,11 @@ pub impl Layout {
     fn has_level_4(&self) -> bool {
         self.feature_level >= super::LEVEL_4
     }
+
+    /// Whether its Redis mode is `standalone`.
+    fn is_standalone(&self) -> bool {
+        self.extension.redis.is_standalone == Some(true)
+    }
 }
 
 impl fmt::Display for ClusterId {
@@ -296,7 +302,7 @@ impl fmt::Display for ClusterId {
 impl Serialize for Layout {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let count = 1 + usize::from(self.has_level_2()) + 4 * usize::from(self.has_level_3());
-        let mut parts = serializer.serialize_tuple(count)?;
+        let mut parts = serializer.serialize_tuple(count + usize::from(self.has_level_4()))?;
         parts.serialize_element(&LayoutForm::from(self))?;
         if self.has_level_2() {
             parts.serialize_element(&self.extension)?;
@@ -307,13 +313,16 @@ impl Serialize for Layout {
             parts.serialize_element(&self.extension.ring.sites)?;
             parts.serialize_element(&self.extension.fields)?;
         }
+        if self.has_level_4() {
+            parts.serialize_element(&self.extension.redis)?;
+        }
         parts.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Layout {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(6, LayoutVisitor)
+        deserializer.deserialize_tuple(7, LayoutVisitor)
     }
 }
 
@@ -343,6 +352,9 @@ impl<'de> Visitor<'de> for LayoutVisitor {
             layout.extension.ring.sites = parts.next_element()?.ok_or_else(truncated)?;
             layout.extension.fields = parts.next_element()?.ok_or_else(truncated)?;
             layout.check_sites().map_err(A::Error::custom)?;
+        }
+        if layout.has_level_4() {
+            layout.extension.redis = parts.next_element()?.ok_or_else(truncated)?;
         }
         layout.extension.ring.check(&layout).map_err(A::Error::custom)?;
         Ok(layout)

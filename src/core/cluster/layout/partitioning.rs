@@ -65,6 +65,9 @@ impl Layout {
     /// Applies a bucket change or a step towards it, and returns whether anything changed. A
     /// refused one changes nothing.
     pub(crate) fn define(&mut self, definition: &Definition) -> Result<bool, Fault> {
+        if let Some(change) = &definition.redis {
+            return self.change_redis(change);
+        }
         let (id, name) = (BucketId::named(&definition.bucket.name), &definition.bucket.name);
         let was = [self.is_single_partition(id), self.is_convergent(id)];
         let after = |given: Option<bool>, was| given.unwrap_or(was && !definition.bucket.creates);

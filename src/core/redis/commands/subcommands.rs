@@ -73,7 +73,7 @@ pub(super) const CONFIG: &[Subcommand] = &[
         "set",
         -4,
         "name value [name value ...]",
-        "changes slowlog-log-slower-than or slowlog-max-len on this node, until it restarts",
+        "changes the slow log of this node until it restarts, or a setting of the cluster",
     ),
 ];
 

@@ -63,10 +63,10 @@ impl DefineOp {
             PropagationOp::begin(cx, origin, bucket, deadline);
             return Ok(());
         }
-        if change.names_index() {
-            cx.out.index_changes.push((change.clone(), left_ms));
-        } else {
+        if change.is_plain() {
             cx.out.changes.push((change.bucket.clone(), left_ms));
+        } else {
+            cx.out.index_changes.push((change.clone(), left_ms));
         }
         let id: OperationId = cx.operations.open();
         let operation = Box::new(Self { origin, change, deadline });

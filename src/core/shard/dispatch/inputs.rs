@@ -379,6 +379,7 @@ impl Features {
             self.on_peer(cx, from, message);
         }
         self.observers.with(cx, |cx, it| feed::update(cx, &mut it.feed));
+        self.observers.with(cx, |cx, it| notifications::on_view(cx, &mut it.notifier));
         for (ticket, request) in self.bootstrap.take_ready(cx) {
             self.on_client(cx, ticket, request);
         }

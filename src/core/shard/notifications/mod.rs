@@ -83,11 +83,25 @@ impl Notifier {
     }
 
     fn push(&mut self, depends_on: Seq, event: KeyEvent) {
-        let is_wanted = self.flags.has(event.class) && !event.key.bucket.is_internal();
+        let is_wanted =
+            self.is_on() && self.flags.has(event.class) && !event.key.bucket.is_internal();
         if is_wanted && self.queue.len() < KEY_EVENTS_QUEUED_MAX {
             self.queue.push_back((depends_on, event));
         }
     }
+}
+
+/// Adopts the setting of the cluster, if it has one.
+pub(super) fn on_view<T: Table>(cx: &mut Context<'_, T>, notifier: &mut Notifier) {
+    let flags =
+        cx.view.layout().and_then(|it| it.extension.redis.keyspace_events.as_ref()?.parse().ok());
+    let Some(flags) = flags.filter(|flags| *flags != notifier.flags) else { return };
+    let old = std::mem::replace(notifier, Notifier::new(flags, cx.partitions.expiring.expiries()));
+    if flags.is_on() {
+        notifier.queue = old.queue;
+        notifier.expiries = notifier.expiries.take().map(|new| old.expiries.unwrap_or(new));
+    }
+    cx.partitions.stream.wants_key_events = flags.is_on();
 }
 
 /// Reports the events of a write that is being acknowledged.

@@ -14,6 +14,7 @@ use super::fields::{self, Field, Fields, bad};
 use super::reply::{Answer, Body};
 use super::{search, text, top};
 use crate::api::access::scope::forbidden;
+use crate::api::redis_settings::RedisSettings;
 use crate::api::search::fields::Refinement;
 use crate::api::search::{Definition, SEARCH_COMMANDS, Search};
 use crate::api::{
@@ -89,7 +90,8 @@ const IN_SCOPE: [&str; 25] = [
 /// The rule name that removes a merge rule.
 const NO_RULE: &str = "none";
 /// Commands that change the cluster.
-const CHANGES: [&str; 4] = ["INDEX_REBUILD", "BUCKET_CREATE", "BUCKET_SET", "BUCKET_REMOVE"];
+const CHANGES: [&str; 5] =
+    ["SET_REDIS_MODE", "INDEX_REBUILD", "BUCKET_CREATE", "BUCKET_SET", "BUCKET_REMOVE"];
 
 /// Longest part of an unknown command name that the error quotes, in characters.
 const NAME_SHOWN_MAX: usize = 128;
@@ -224,6 +226,7 @@ impl<'a> Parser<'a> {
             "BUCKET_CREATE" => self.define(true),
             "BUCKET_SET" => self.define(false),
             "BUCKET_REMOVE" => self.remove_bucket(),
+            "SET_REDIS_MODE" => self.set_redis_mode(),
             _ if is_search || command == "INDEX_REBUILD" => self.search(&command),
             name if control::COMMANDS.contains(&name) => {
                 let call = ControlCall::parse(name, self.line, self.fields.timeout_ms()?)?;
@@ -536,9 +539,21 @@ impl<'a> Parser<'a> {
         self.change_layout(Definition { removes: true, ..bucket.into() })
     }
 
+    /// Changes only what nodes report. The databases keep their policies.
+    fn set_redis_mode(&self) -> Result<Call, Fault> {
+        let is_standalone = match self.fields.text(Field::Mode)?.as_deref() {
+            Some("standalone") => Some(true),
+            Some("cluster") => Some(false),
+            _ => return Err(bad("mode must be `cluster` or `standalone`".to_string())),
+        };
+        self.change_layout(Definition::of_redis(RedisSettings {
+            is_standalone,
+            ..RedisSettings::default()
+        }))
+    }
+
     fn change_layout(&self, definition: Definition) -> Result<Call, Fault> {
-        let is_plain = !definition.names_index() && !definition.may_close_bucket();
-        let mut request = Request::new(if is_plain {
+        let mut request = Request::new(if definition.is_plain() {
             Op::Define(Box::new(definition.bucket))
         } else {
             Op::Search(Box::new(Search::defining(definition)))

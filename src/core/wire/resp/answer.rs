@@ -5,7 +5,7 @@ use std::iter;
 use bytes::{Bytes, BytesMut};
 
 use super::admin::clients::ClientsCall;
-use super::admin::{cluster, describe, info, node, slow_log};
+use super::admin::{cluster, config, describe, info, node, slow_log};
 use super::pubsub::Confirmation;
 use super::pubsub::broadcast::{self, Sums};
 use super::writer::Writer;
@@ -57,8 +57,8 @@ pub(super) enum Body {
     /// The patterns, and the connection's bucket.
     Settings(Vec<Bytes>, BucketId),
     SlowLog(slow_log::Action),
-    /// CONFIG SET for keyspace notifications.
-    KeyspaceEvents(EventFlags),
+    /// CONFIG SET for keyspace notifications, with the denial if the user may not change them.
+    KeyspaceEvents(EventFlags, Option<Box<Fault>>),
     Commands(Vec<Option<describe::Entry>>),
     Manual(Vec<describe::Entry>),
     Help(&'static Command),
@@ -205,7 +205,7 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         Body::Known(value) => writer.value(&value),
         Body::Confirmations(all) => all.iter().for_each(|confirmation| confirmation.put(writer)),
         Body::Settings(patterns, bucket) => node::put_settings(writer, &patterns, bucket, facts),
-        Body::KeyspaceEvents(it) => writer.value(&node::confirm_keyspace_events(it, facts)),
+        Body::KeyspaceEvents(it, Some(denial)) => config::put_unchanged(writer, it, &denial, facts),
         Body::SlowLog(action) => writer.value(&action.run(&facts.gauges.slow_log)),
         Body::Commands(commands) => describe::put_commands(writer, &commands),
         Body::Manual(commands) => describe::put_manual(writer, &commands),
@@ -241,6 +241,9 @@ fn one(
         }
         (Body::Evaluated { .. }, _) => transaction::put_evaluated(writer, reply),
         (Body::Sums(sums), _) => sums.put(writer, reply),
+        (Body::KeyspaceEvents(it, _), Reply::Fault(fault)) => {
+            config::put_unchanged(writer, it, fault, facts)
+        }
         (_, Reply::Fault(fault)) => put_fault(writer, fault),
         (Body::Value { .. }, Reply::Read(read)) if is_collection(read) => {
             put_fault(writer, &Rejection::WrongType.into());
@@ -250,6 +253,7 @@ fn one(
             put_value(writer, token, read, session, now.mono);
         }
         (Body::Done, Reply::Written(_) | Reply::BatchWritten { .. })
+        | (_, Reply::Defined { .. })
         | (Body::DoneOrNull, Reply::Written(_)) => writer.simple("OK"),
         (Body::Size, Reply::Count(count)) => writer.number(*count),
         (Body::Page, Reply::Page(page)) => {

@@ -39,6 +39,9 @@ impl Planner {
             Control::Scan => self.scan(arguments, session)?,
             Control::Keys => self.keys(arguments, session)?,
             Control::Randomkey => self.random_key(arguments.bucket, session, now),
+            Control::Cluster if session.is_standalone => {
+                return Err(error("This instance has cluster support disabled"));
+            }
             Control::Cluster => self.cluster(command, arguments, session)?,
             Control::Flushdb => self.flush(arguments, vec![bucket], session)?,
             Control::Flushall => self.flush(arguments, databases().to_vec(), session)?,
@@ -57,7 +60,7 @@ impl Planner {
             Control::KvBucket => self.immediate(own::bucket(arguments, session)?),
             Control::Auth => self.immediate(node::auth(&mut session.access, arguments)?),
             Control::Command => self.immediate(describe::command(command, arguments)?),
-            Control::Config => self.immediate(node::config(command, &session.access, arguments)?),
+            Control::Config => self.config(command, arguments, session)?,
             Control::Slowlog => self.immediate(slow_log::plan(command, arguments)?),
             Control::Function => self.immediate(function(command, arguments)?),
             Control::Ping => self.immediate(self.ping(arguments)?),

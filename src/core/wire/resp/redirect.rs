@@ -42,7 +42,7 @@ impl Redirects {
                 return None;
             }
         };
-        let (slot, roles) = (slot?, Roles::of(facts)?);
+        let (slot, roles) = (slot?, Roles::of(facts).filter(|_| !facts.is_standalone())?);
         let has_changed = self.first_primary.is_some_and(|it| roles.name_of(it) != Some(primary));
         // A connection that is newer than the failover shows an outdated map only by persisting.
         let persists = std::mem::replace(&mut self.was_refused, true) && roles.state.term > 1;

@@ -110,13 +110,17 @@ impl Transactions {
         }
         self.is_paused &= !matches!(
             body,
-            Body::Watched(_) | Body::Evaluated { resumes: true } | Body::Clients(_)
+            Body::Watched(_)
+                | Body::Evaluated { resumes: true }
+                | Body::Clients(_)
+                | Body::KeyspaceEvents(_, None)
         );
     }
 
-    /// Pauses the decoding behind a command that must see the connection as it is now.
+    /// Pauses the decoding behind a command that must see the connection as it is now, or that
+    /// changes what the next ones do.
     pub(super) fn pause_for(&mut self, body: &Body) {
-        self.is_paused |= matches!(body, Body::Clients(_));
+        self.is_paused |= matches!(body, Body::Clients(_) | Body::KeyspaceEvents(_, None));
     }
 
     /// The commands since MULTI, and their memory.

@@ -21,6 +21,8 @@ mod server;
 use std::collections::BTreeSet;
 use std::io;
 
+use peerage_client::Call;
+
 use super::Remote;
 use crate::cli::client::Client;
 use crate::cli::import::check::Counts;
@@ -126,6 +128,13 @@ impl Redis {
 
 impl Remote for Redis {
     fn copy(&mut self, target: &mut Client, sink: &mut Sink<'_, '_>) -> io::Result<Counts> {
+        if self.slots.is_none() && spreads_all_keys(target) {
+            sink.say(
+                "the source is a standalone Redis, and this cluster spreads its keys. If the \
+                 application combines keys without a {tag}, it needs `--redis-mode standalone`; \
+                 `peerage cluster set-redis-mode standalone` also works after the import",
+            );
+        }
         let since = if self.is_followed {
             self.follow(target, sink)?
         } else {
@@ -153,4 +162,11 @@ fn scan(server: &mut Server, cursor: &[u8]) -> io::Result<(Vec<u8>, Vec<Vec<u8>>
         |it: &mut Server| it.call(&[b"SCAN", cursor, b"COUNT", count.to_string().as_bytes()]);
     let [cursor, keys] = server.using_room(count * LISTED_KEY_BYTES, scan)?.items()?;
     Ok((cursor.text()?, keys.array()?.into_iter().map(Reply::text).collect::<io::Result<_>>()?))
+}
+
+/// Whether commands on several keys can fail with CROSSSLOT in every bucket.
+fn spreads_all_keys(target: &mut Client) -> bool {
+    let buckets = target.call(&Call::read("BUCKETS")).ok().and_then(|it| it.objects("buckets"));
+    buckets.is_some_and(|all| !all.iter().any(|it| it.claim("single_partition")))
+        && target.call(&Call::read("STATUS")).is_ok_and(|it| it.number("partitions") > Some(1))
 }

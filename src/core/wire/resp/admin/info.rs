@@ -203,8 +203,8 @@ fn replication_section(text: &mut String, facts: &Facts<'_>) {
 }
 
 /// Lets cluster-aware clients discover the cluster; other clients treat each node as standalone.
-fn cluster_section(text: &mut String, _facts: &Facts<'_>) {
-    put_line(text, format_args!("cluster_enabled:1"));
+fn cluster_section(text: &mut String, facts: &Facts<'_>) {
+    put_line(text, format_args!("cluster_enabled:{}", u8::from(!facts.is_standalone())));
 }
 
 fn peerage_section(text: &mut String, facts: &Facts<'_>) {

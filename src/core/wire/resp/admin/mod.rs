@@ -2,6 +2,7 @@
 
 pub(super) mod clients;
 pub(super) mod cluster;
+pub(super) mod config;
 pub(super) mod describe;
 pub(super) mod info;
 pub(super) mod node;

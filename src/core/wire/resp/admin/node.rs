@@ -1,15 +1,15 @@
-//! Commands about the connection and the node: HELLO, AUTH, CLIENT, CONFIG. Clients call them when
-//! they connect, so none may fail where Redis does not.
+//! Commands about the connection and the node: HELLO, AUTH, CLIENT, CONFIG GET. Clients call them
+//! when they connect, so none may fail where Redis does not.
 
 use bytes::Bytes;
 
+use super::config::{KEYSPACE_EVENTS, keyspace_events};
 use super::{clients, describe, slow_log};
 use crate::api::{Access, Fault, Role};
 use crate::hash::BucketId;
 use crate::limits::{DATABASES, RESP_BULK_BYTES_MAX};
 use crate::redis::commands::Command;
-use crate::redis::notifications::EventFlags;
-use crate::redis::{Arguments, Glob, Refusal, Value, error, syntax_error};
+use crate::redis::{Arguments, Glob, Refusal, syntax_error};
 use crate::wire::resp::Version;
 use crate::wire::resp::answer::Body;
 use crate::wire::resp::plan::{Client, not_supported};
@@ -19,8 +19,7 @@ use crate::wire::{Facts, GaugesExt};
 
 /// The version of Redis whose commands and replies are the model: clients choose features by it.
 pub(in crate::wire::resp) const REDIS_VERSION: &str = "7.2.4";
-/// The name of the setting for keyspace notifications.
-const KEYSPACE_EVENTS: &str = "notify-keyspace-events";
+
 /// Longest name that a client may give itself, in bytes.
 const NAME_BYTES_MAX: usize = 256;
 
@@ -130,50 +129,6 @@ fn client_name(arguments: Arguments<'_>, index: usize) -> Result<Bytes, Refusal>
     Ok(Bytes::copy_from_slice(name))
 }
 
-/// CONFIG GET, and CONFIG SET for the slow log; everything else of CONFIG is refused.
-pub(in crate::wire::resp) fn config(
-    command: &'static Command,
-    access: &Access,
-    arguments: Arguments<'_>,
-) -> Result<Body, Refusal> {
-    if command.subcommand(arguments.at(1)).is_some() {
-        return Ok(match describe::subcommand(command, arguments)? {
-            "help" => Body::Help(command),
-            "set" if arguments.len() == 4 && arguments.is(2, KEYSPACE_EVENTS) => {
-                let flags = String::from_utf8_lossy(arguments.at(3)).parse();
-                Body::KeyspaceEvents(flags.map_err(|why: String| error(&why))?)
-            }
-            "set" => slow_log::configure(access, arguments)?,
-            _ => {
-                let patterns = arguments.keys_from(2)?.into_iter().map(|it| it.bytes);
-                Body::Settings(patterns.collect(), arguments.bucket.id())
-            }
-        });
-    }
-    let what = format!("CONFIG {}", arguments.shown(1, NAME_BYTES_MAX).to_ascii_uppercase());
-    Err(fixed_at_startup(&what))
-}
-
-fn keyspace_events(facts: &Facts<'_>) -> EventFlags {
-    facts.gauges.keyspace_events.get().copied().unwrap_or_default()
-}
-
-/// The reply to CONFIG SET for keyspace notifications. Any node may be the source of an event, so a
-/// change at one node would publish only some of them. Asking for what is in effect succeeds.
-pub(in crate::wire::resp) fn confirm_keyspace_events(
-    wanted: EventFlags,
-    facts: &Facts<'_>,
-) -> Value {
-    let current = keyspace_events(facts);
-    if wanted == current {
-        return Value::ok();
-    }
-    Value::Error(format!(
-        "ERR {KEYSPACE_EVENTS} is '{current}', and is read at startup; nothing was changed; start \
-         every node with --{KEYSPACE_EVENTS} '{wanted}'"
-    ))
-}
-
 /// The refusal of a command that would change a setting.
 pub(in crate::wire::resp) fn fixed_at_startup(what: &str) -> Refusal {
     let why = "settings come from flags, environment variables and a file, and are read at startup";
@@ -223,6 +178,7 @@ pub(in crate::wire::resp) fn put_settings(
         ("appendfsync", appendfsync.to_string()),
         ("appendonly", "yes".to_string()),
         ("bind", facts.host.to_string()),
+        ("cluster-enabled", if facts.is_standalone() { "no" } else { "yes" }.to_string()),
         ("databases", DATABASES.to_string()),
         ("maxclients", facts.config.connections_max.to_string()),
         ("maxmemory", facts.gauges.figure("memory_budget_bytes").to_string()),

@@ -1,0 +1,38 @@
+//! The part of a layout that says how the cluster presents itself to Redis clients.
+
+use crate::api::redis_settings::RedisSettings;
+use crate::api::{BucketChange, Fault, databases};
+use crate::cluster::{Layout, LayoutExt};
+use crate::limits::DATABASES;
+
+impl Layout {
+    /// Makes a new cluster stand in for one Redis server.
+    pub(crate) fn begin_standalone(&mut self) {
+        for number in 1..DATABASES {
+            // With an entry, a database is listed and backed up with its policy.
+            let change = BucketChange { name: format!("db{number}"), ..BucketChange::default() };
+            self.change_bucket(&change).expect("a new cluster has room for its databases");
+        }
+        self.extension.partitioning.single.extend(databases());
+        // A request may have been decoded before the node had a layout.
+        self.extension.partitioning.changed.extend(databases());
+        self.extension.redis.is_standalone = Some(true);
+    }
+
+    /// Returns whether anything changed.
+    pub(super) fn change_redis(&mut self, change: &RedisSettings) -> Result<bool, Fault> {
+        self.require_level_4("changing a Redis setting of the cluster")?;
+        let before = self.extension.redis.clone();
+        self.extension.redis = before.clone().after(change.clone());
+        Ok(self.extension.redis != before)
+    }
+
+    pub(super) fn require_level_4(&self, what: &str) -> Result<(), Fault> {
+        if self.has_level_4() {
+            return Ok(());
+        }
+        let instead = "it needs feature level 4, and nothing was changed; upgrade every node, then \
+                       run `peerage cluster upgrade`";
+        Err(Fault::NotSupported { what: what.to_owned(), instead: instead.to_owned() })
+    }
+}
