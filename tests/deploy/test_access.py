@@ -52,7 +52,7 @@ ARGUMENTS = {
 HARMLESS = re.compile(
     r"asking|auth|dbsize|discard|echo|exec|flushdb|hello|info|keys|multi|ping|p?unsubscribe|quit"
     r"|randomkey|readonly|readwrite|reset|scan|select|time|unwatch|wait"
-    r"|sunsubscribe|waitaof|pubsub shardnumsub"
+    r"|sunsubscribe|waitaof|pubsub shardnumsub|role|sentinel .*"
     r"|kv\.(conflicts|consistency|id|search|session)|command( (count|docs|getkeys|help|info|list))?"
     r"|client (getname|getredir|help|id|info|kill|list|no-evict|no-touch|reply|setinfo|setname"
     r"|tracking|unblock)|config (get|help)|pubsub (help|numsub)|script (exists|help|load)"

@@ -190,6 +190,8 @@ const NOT_COMPARED: &[&str] = &[
     "readonly",
     "readwrite",
     "reset",
+    "role",
+    "sentinel",
     "slowlog",
     "time",
     "wait",

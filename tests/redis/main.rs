@@ -23,6 +23,7 @@ mod pubsub;
 mod reference;
 mod runs;
 mod scripts;
+mod sentinel;
 mod single_partition;
 mod slow_log;
 mod standalone;

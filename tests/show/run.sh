@@ -15,6 +15,7 @@ clients busy    libraries.sh
 clients busy    python.sh
 queues  busy    queues.sh
 queues  busy    queues/faults.py
+queues  busy    sentinel.sh
 records busy    records/grow.sh
 records busy    records/import_export.sh
 records busy    records/search_fields.py

@@ -151,6 +151,10 @@ pub enum Notice {
         channel: Bytes,
         message: Bytes,
     },
+    /// Answer: the id of the master for Sentinel clients. It is never sent to another node.
+    NameMaster,
+    /// Announces a new master. It is never sent to another node.
+    SwitchMaster(Bytes),
 }
 
 impl Transaction {
@@ -216,12 +220,14 @@ impl Broadcast {
             }
             Notice::CountSubscribers(bytes)
             | Notice::LoadScript(bytes)
+            | Notice::SwitchMaster(bytes)
             | Notice::HasScript(bytes) => bytes.len(),
             Notice::ListChannels(pattern) => pattern.as_ref().map_or(0, Bytes::len),
             Notice::FlushScripts
             | Notice::CountKeys(_)
             | Notice::CountKeysWithTtl(_)
             | Notice::ListPatterns
+            | Notice::NameMaster
             | Notice::Census { .. } => 0,
         };
         self.notices.iter().map(bytes).sum()

@@ -25,6 +25,7 @@ pub(crate) mod numbers;
 pub(crate) mod options;
 pub mod pubsub;
 pub(crate) mod script;
+pub(crate) mod sentinel;
 pub(crate) mod transaction;
 
 pub use crate::api::value::Evaluated;

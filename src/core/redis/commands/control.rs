@@ -43,9 +43,11 @@ pub(crate) enum Control {
     Quit,
     Randomkey,
     Reset,
+    Role,
     Scan,
     Script,
     Select,
+    Sentinel,
     Slowlog,
     Subscribe,
     Unsubscribe,
@@ -120,6 +122,11 @@ pub(super) const SERVER: &[Command] = &[
         .says("SUBCOMMAND [argument ...]", "reports that there are no functions"),
     control("info", -1, Group::Node, Control::Info)
         .says("[section ...]", "returns information about this node and its cluster"),
+    control("role", 1, Group::Node, Control::Role)
+        .says("", "returns whether this node is a master or a replica"),
+    control("sentinel", -2, Group::Node, Control::Sentinel)
+        .with(subcommands::SENTINEL)
+        .says("SUBCOMMAND [argument ...]", "tells Sentinel clients which node to use"),
     control("script", -2, Group::Node, Control::Script)
         .with(subcommands::SCRIPT)
         .says("SUBCOMMAND [argument ...]", "manages the cache of scripts"),

@@ -48,7 +48,7 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
     ]),
     (Later(OWN), &["kv.ring"]),
     (Later(NEWER), &["delex", "delifeq", "hgetdel", "msetex", "xackdel", "xdelex"]),
-    (Later(ADMIN), &["latency", "lolwut", "monitor", "role"]),
+    (Later(ADMIN), &["latency", "lolwut", "monitor"]),
     (Never(DATABASES), &["move", "swapdb"]),
     (Never(HYPERLOGLOG), &["pfdebug", "pfselftest"]),
 ];

@@ -113,6 +113,18 @@ pub(super) const SCRIPT: &[Subcommand] = &[
     sub("load", 3, "script", "caches a script on every node; returns its digest"),
 ];
 
+pub(super) const SENTINEL: &[Subcommand] = &[
+    sub("ckquorum", 3, "name", "fails unless this node can name a master"),
+    sub("get-master-addr-by-name", 3, "name", "returns the host and port of the master"),
+    HELP,
+    sub("master", 3, "name", "describes the master"),
+    sub("masters", 2, "", "lists the one master"),
+    sub("myid", 2, "", "returns this node's id"),
+    sub("replicas", 3, "name", "lists the secondaries"),
+    sub("sentinels", 3, "name", "lists the other nodes"),
+    sub("slaves", 3, "name", "like REPLICAS"),
+];
+
 pub(super) const SLOWLOG: &[Subcommand] = &[
     sub("get", -2, "[count]", "returns the newest entries: 10 by default, all for -1"),
     HELP,

@@ -235,6 +235,15 @@ impl Consensus {
         }
     }
 
+    /// The node that probably leads a log.
+    pub(super) fn leader_of(&self, partition: PartitionId, me: Option<NodeId>) -> Option<NodeId> {
+        match &self.replication {
+            Some(replication) => replication.primary,
+            None if self.logs.get(&partition).is_some_and(|log| log.has_leader()) => me,
+            None => self.client.leaders.get(&partition).copied(),
+        }
+    }
+
     /// Whether this replica waits to be readmitted as a voter.
     pub(super) fn lacks_vote(&self, partition: PartitionId) -> bool {
         self.logs.get(&partition).is_some_and(|log| log.lacks_vote())

@@ -28,7 +28,7 @@ use crate::shard::ownership::Ownership;
 use crate::shard::partition::expiry;
 use crate::shard::read::confirm::SharedReads;
 use crate::shard::read::count;
-use crate::shard::redis::Redis;
+use crate::shard::redis::{Redis, sentinel};
 use crate::shard::replica::range_read::Pages;
 use crate::shard::ring::{Ring, fence};
 use crate::shard::search::feed;
@@ -90,6 +90,7 @@ impl Features {
         self.pages.work(cx, units);
         self.run_loopback(cx);
         self.run_consensus(cx);
+        sentinel::follow_leader(cx, &mut self.redis, &self.consensus);
         self.run_evictor(cx);
         self.observers.with(cx, |cx, it| notifications::run(cx, &mut it.notifier, &mut self.redis));
         self.run_loopback(cx);
@@ -371,6 +372,7 @@ impl Features {
         self.hints.on_view_change(cx.now.mono);
         self.consensus.on_view(cx);
         self.reads.review(cx);
+        sentinel::on_view(cx, &mut self.redis, &self.consensus);
         for id in cx.operations.ids() {
             self.on_view_change(cx, id);
             self.consensus.client.start_submitted(cx);

@@ -5,11 +5,13 @@
 //! | `transaction` | sends a transaction to the log of its partition, or writes it as a batch |
 //! | `blocking` | makes one attempt of a blocking command, and waits |
 //! | `broadcast` | takes published messages and scripts to every shard of every node |
+//! | `sentinel` | chooses the master that Sentinel clients are sent to |
 //! | `subscriptions`, `scripts` | what a shard keeps for its own connections, in memory only |
 
 mod blocking;
 mod broadcast;
 mod scripts;
+pub(super) mod sentinel;
 mod subscriptions;
 mod transaction;
 
@@ -35,6 +37,7 @@ pub(super) struct Redis {
     pub(super) shards: u16,
     pub(super) subscriptions: Subscriptions,
     scripts: Scripts,
+    sentinel: sentinel::Sentinel,
 }
 
 /// The steps that transactions have run for in the current turn. Once there were enough, the next
@@ -56,7 +59,7 @@ pub(super) enum RedisOperation {
 impl Redis {
     pub(super) fn new(shards: u16) -> Self {
         let (subscriptions, scripts) = (Subscriptions::default(), Scripts::default());
-        Self { shards, subscriptions, scripts }
+        Self { shards, subscriptions, scripts, sentinel: sentinel::Sentinel::default() }
     }
 
     /// Sets the size of the script cache, in bytes.

@@ -5,7 +5,7 @@ use std::iter;
 use bytes::{Bytes, BytesMut};
 
 use super::admin::clients::ClientsCall;
-use super::admin::{cluster, config, describe, info, node, slow_log};
+use super::admin::{cluster, config, describe, info, node, sentinel, slow_log};
 use super::pubsub::Confirmation;
 use super::pubsub::broadcast::{self, Sums};
 use super::writer::Writer;
@@ -45,6 +45,8 @@ pub(super) enum Body {
     Number(i64),
     EmptyPage,
     Hello,
+    Role,
+    Sentinel(Box<sentinel::Question>),
     ClientId,
     Clients(Box<ClientsCall>),
     /// WAIT, which fails with fewer further copies than `required`. The decoder replaces it.
@@ -197,6 +199,7 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         Body::Number(number) => writer.signed(number),
         Body::EmptyPage => put_page(writer, Token(0), iter::empty()),
         Body::Hello => node::put_hello(writer, facts),
+        Body::Role => writer.value(&sentinel::role(facts)),
         Body::ClientId => writer.number(facts.connection),
         Body::Clients(call) => call.put(writer),
         Body::Info(sections, bucket) => info::put_info(writer, (&sections, bucket), &[], facts),
@@ -241,8 +244,9 @@ fn one(
         }
         (Body::Evaluated { .. }, _) => transaction::put_evaluated(writer, reply),
         (Body::Sums(sums), _) => sums.put(writer, reply),
+        (Body::Sentinel(question), _) => writer.value(&question.answer(reply, facts)),
         (Body::KeyspaceEvents(it, _), Reply::Fault(fault)) => {
-            config::put_unchanged(writer, it, fault, facts)
+            config::put_unchanged(writer, it, fault, facts);
         }
         (_, Reply::Fault(fault)) => put_fault(writer, fault),
         (Body::Value { .. }, Reply::Read(read)) if is_collection(read) => {

@@ -34,6 +34,8 @@ impl Planner {
             Control::Publish => self.publish(arguments, session)?,
             Control::Pubsub => self.pubsub(command, arguments, session)?,
             Control::Script => self.script(command, arguments, session)?,
+            Control::Sentinel => self.sentinel(command, arguments, session)?,
+            Control::Role => self.immediate(Body::Role),
             Control::Info => self.info(arguments, session),
             Control::Dbsize => self.size(bucket, session),
             Control::Scan => self.scan(arguments, session)?,

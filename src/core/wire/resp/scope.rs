@@ -8,6 +8,7 @@ use crate::api::Fault;
 use crate::api::access::scope::{AccessScope, forbidden};
 use crate::redis::Arguments;
 use crate::redis::commands::{Command, Control, Route};
+use crate::redis::sentinel::SWITCH_MASTER;
 
 /// The commands that concern only the connection, or whose requests `wire/scope.rs` confines.
 const CONTROLS: &[Control] = &[
@@ -32,8 +33,10 @@ const CONTROLS: &[Control] = &[
     Control::Quit,
     Control::Randomkey,
     Control::Reset,
+    Control::Role,
     Control::Scan,
     Control::Select,
+    Control::Sentinel,
     Control::Subscribe,
     Control::Unsubscribe,
     Control::Unwatch,
@@ -76,7 +79,7 @@ pub(super) fn check(
     // Anyone may subscribe to keyspace notifications, because each is delivered by its key.
     let is_for_keys = |name: &&[u8]| KEY_CHANNELS.iter().any(|it| name.starts_with(it.as_bytes()));
     let names = (1..arguments.len()).map(|index| arguments.at(index));
-    let mut names = names.filter(|name| !is_for_keys(name));
+    let mut names = names.filter(|name| !is_for_keys(name) && *name != SWITCH_MASTER);
     if command.name == "psubscribe" {
         names.try_for_each(|pattern| scope.check_pattern(pattern))
     } else if command.is(Control::Subscribe) {

@@ -52,7 +52,7 @@ pub(in crate::shard) struct LogClient {
     pending: BTreeMap<OperationId, Box<Submission>>,
     timers: BTreeSet<(Mono, OperationId)>,
     /// The node that led each partition last, as far as this shard knows.
-    leaders: BTreeMap<PartitionId, NodeId>,
+    pub(super) leaders: BTreeMap<PartitionId, NodeId>,
     /// Whether a secondary refuses writes instead of forwarding them.
     pub(in crate::shard) redirects: bool,
 }

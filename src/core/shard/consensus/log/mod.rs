@@ -178,7 +178,6 @@ impl ConsensusLog {
         self.replica.as_ref().map_or(0, |replica| replica.follower.recent.bytes())
     }
 
-    #[cfg(test)]
     pub(super) fn has_leader(&self) -> bool {
         self.leader.is_some()
     }

@@ -4,7 +4,7 @@ use super::node::fixed_at_startup;
 use super::{describe, slow_log};
 use crate::api::redis_settings::RedisSettings;
 use crate::api::search::{Definition, Search};
-use crate::api::{Fault, Op, Request, Role, Session};
+use crate::api::{Fault, Op, Request, Role, Session, is_bucket_name};
 use crate::limits::CHANGE_TIMEOUT_MS;
 use crate::redis::commands::Command;
 use crate::redis::notifications::EventFlags;
@@ -16,6 +16,7 @@ use crate::wire::resp::plan::{Planner, SHOWN_BYTES_MAX};
 use crate::wire::resp::writer::Writer;
 
 pub(super) const KEYSPACE_EVENTS: &str = "notify-keyspace-events";
+pub(super) const SENTINEL_NAME: &str = "sentinel-name";
 
 impl Planner {
     pub(in crate::wire::resp) fn config(
@@ -39,6 +40,18 @@ impl Planner {
                     return Ok(self.configure(change, Body::KeyspaceEvents(flags, None)));
                 };
                 Body::KeyspaceEvents(flags, Some(Box::new(denial.into())))
+            }
+            "set" if arguments.len() == 4 && arguments.is(2, SENTINEL_NAME) => {
+                session.access.require(Role::Admin).map_err(Fault::from)?;
+                let name = arguments.shown(3, SHOWN_BYTES_MAX);
+                if !is_bucket_name(&name) {
+                    return Err(error(
+                        "the name must be 1 to 64 letters, digits, dots, underscores and hyphens",
+                    ));
+                }
+                let change =
+                    RedisSettings { sentinel_name: Some(name), ..RedisSettings::default() };
+                return Ok(self.configure(change, Body::Done));
             }
             "set" => slow_log::configure(&session.access, arguments)?,
             _ => {

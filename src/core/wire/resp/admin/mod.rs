@@ -6,4 +6,5 @@ pub(super) mod config;
 pub(super) mod describe;
 pub(super) mod info;
 pub(super) mod node;
+pub(super) mod sentinel;
 pub(super) mod slow_log;

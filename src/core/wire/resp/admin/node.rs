@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::config::{KEYSPACE_EVENTS, keyspace_events};
+use super::config::{KEYSPACE_EVENTS, SENTINEL_NAME, keyspace_events};
 use super::{clients, describe, slow_log};
 use crate::api::{Access, Fault, Role};
 use crate::hash::BucketId;
@@ -188,6 +188,7 @@ pub(in crate::wire::resp) fn put_settings(
         ("proto-max-bulk-len", RESP_BULK_BYTES_MAX.to_string()),
         ("replica-read-only", "no".to_string()),
         ("save", String::new()),
+        (SENTINEL_NAME, super::sentinel::name(facts)),
         ("slave-read-only", "no".to_string()),
         (slow_log::THRESHOLD, slow.threshold_us.to_string()),
         (slow_log::LENGTH, slow.entries_max.to_string()),

@@ -123,7 +123,7 @@ impl Planner {
         self.broadcast((Scope::Node, notices), Body::Info(sections, session.bucket), session)
     }
 
-    fn broadcast(
+    pub(in crate::wire::resp) fn broadcast(
         &self,
         (scope, notices): (Scope, Vec<Notice>),
         body: Body,
@@ -166,7 +166,7 @@ pub(in crate::wire::resp) fn of(reply: &Reply) -> Vec<i64> {
 }
 
 /// The names that the only notice of a broadcast has collected, or the error to reply.
-fn names(reply: &Reply) -> Result<Vec<Value>, Value> {
+pub(in crate::wire::resp) fn names(reply: &Reply) -> Result<Vec<Value>, Value> {
     if let Some(Value::Set(names)) = Evaluated::in_reply(reply).and_then(|it| it.answers().last()) {
         let mut names = names.clone();
         for name in &mut names {

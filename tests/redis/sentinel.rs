@@ -1,0 +1,49 @@
+//! Every node as a Sentinel. `tests/show/sentinel.sh` has the client libraries.
+
+use crate::cases::{replies, text};
+use crate::common::{Node, wait_for};
+
+/// The node that a Sentinel names, once that is running and has the role.
+fn master(nodes: &mut [Node], sentinel: usize) -> usize {
+    wait_for("a master", || {
+        let named = text(&nodes[sentinel].resp().say("SENTINEL GET-MASTER-ADDR-BY-NAME shop"));
+        let index = nodes.iter().position(|it| named == format!("[127.0.0.1 {}]", it.port))?;
+        (nodes[index].runs() && text(&nodes[index].resp().say("ROLE")).starts_with("[master 0 ["))
+            .then_some(index)
+    })
+}
+
+#[test]
+fn a_sentinel_names_a_live_master_and_announces_the_next() {
+    for (flag, replicas) in [
+        ("--redis-mode=cluster", 0),
+        ("--redis-mode=standalone", 0),
+        ("--mode=primary-secondary", 2),
+    ] {
+        let partitions = if replicas == 0 { "16" } else { "1" };
+        let mut nodes = Node::cluster(3, &[flag, "--shards", "2", "--partitions", partitions]);
+        let steps = "SENTINEL MASTER shop | SENTINEL GET-MASTER-ADDR-BY-NAME shop";
+        assert_eq!(replies(&mut nodes[0].resp(), steps), "ERR | nil");
+        assert_eq!(replies(&mut nodes[0].resp(), "CONFIG SET sentinel-name shop"), "OK");
+        let first = master(&mut nodes, 0);
+        let witness = (first + 1) % 3;
+        master(&mut nodes, witness);
+        let (mut client, mut subscriber) = (nodes[witness].resp(), nodes[witness].resp());
+        assert_eq!(client.say("SENTINEL SENTINELS shop").array().len(), 2);
+        assert_eq!(client.say("SENTINEL REPLICAS shop").array().len(), replicas);
+        subscriber.say("SUBSCRIBE +switch-master");
+        nodes[first].resp().say_with_retries("SET k v");
+
+        nodes[first].kill();
+        let message = text(&subscriber.reply());
+        assert!(message.starts_with("[message +switch-master shop 127.0.0.1 "), "{message}");
+        let second = master(&mut nodes, witness);
+        assert_eq!(text(&nodes[second].resp().say_with_retries("GET k")), "v");
+
+        nodes[(first + 2) % 3].kill();
+        wait_for("a node without a majority to name nobody", || {
+            let steps = "SENTINEL CKQUORUM shop | SENTINEL GET-MASTER-ADDR-BY-NAME shop";
+            (replies(&mut client, steps) == "NOQUORUM | nil").then_some(())
+        });
+    }
+}
