@@ -340,6 +340,10 @@ bugs! {
     EvictionAsksOneReplica = "eviction-asks-one-replica",
     /// A write to an evicting bucket is acknowledged by a minority, which an eviction can miss. Y1.
     EvictingWriteNotRaised = "evicting-write-not-raised",
+    /// A conversion copies only the first part of a large collection. Z1.
+    ConversionCopiesOnePart = "conversion-copies-one-part",
+    /// A conversion resumes after the keys whose copy was interrupted. Z1.
+    ConversionSkipsFailedBatch = "conversion-skips-failed-batch",
     /// A write that replaces a retried one leaves the attempts that it has not seen. K1.
     FirstAttemptSurvives = "first-attempt-survives",
     /// A rebuild ends without asking every holder what a surviving version had replaced. C1.

@@ -105,7 +105,7 @@ pub(super) async fn watch(shared: Arc<Shared>) {
     loop {
         review(&shared);
         exchange(&shared);
-        shared.stats.gauges.set_process(process::sample());
+        shared.stats.gauges.set_process(process::sample(&shared.config.data_dir));
         // A compaction may have freed memory, which an idle shard would not notice.
         for (shard, mailbox) in shared.health.shards.iter().zip(&shared.shards) {
             if shard.is_out_of_memory.load(Relaxed) {

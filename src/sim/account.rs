@@ -148,6 +148,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("K1", extras.racers > 0),
         ("X1 X2", extras.mergers > 0 && is_causal),
         ("Y1", extras.cachers > 0),
+        ("Z1 Z2", extras.converters > 0),
         ("CF1 CF2", extras.consumers > 0),
         ("U1 U2 U3", extras.subscribers > 0),
         ("V2", extras.probers > 0),

@@ -34,6 +34,7 @@ mod cache;
 mod clients;
 mod consumers;
 mod convergent;
+mod conversions;
 mod faults;
 #[cfg(test)]
 mod healing;

@@ -20,7 +20,9 @@ use super::oracle::{GroundTruth, Violation, converged, liveness, pages, quorums}
 use super::scenario::{Action, Answered, Expectation, Scenario, Step};
 use super::trace::Trace;
 use super::world::{POLL_US, Place, Process, SETTLING_US, SimEvent, Tally, World};
-use super::{cache, consumers, convergent, faults, ordered, races, search, transactions};
+use super::{
+    cache, consumers, convergent, conversions, faults, ordered, races, search, transactions,
+};
 use crate::OptionsExt;
 use crate::faults::Planned;
 
@@ -108,6 +110,7 @@ pub(super) fn run_phases(world: &mut World) {
         ordered::create_buckets(world);
         convergent::create_bucket(world);
         cache::create_bucket(world);
+        conversions::open(world);
         work(world);
         world.clients.stop();
         faults::finish_ring_changes(world);
@@ -219,6 +222,7 @@ fn check_final_state(world: &mut World) {
     sites::check_cut_off_sites(world);
     await_batches_and_hints(world);
     converged::await_rebuilds(world);
+    conversions::await_end(world);
     converged::await_convergence(world);
     quorums::await_purges(world);
     // Read twice: the first round triggers read repair, and the second must find what the first
@@ -245,6 +249,7 @@ fn check_final_state(world: &mut World) {
     transactions::check_final_state(world);
     convergent::check_final_state(world);
     cache::check_final_state(world);
+    conversions::check_final_state(world);
     // Wait for the second round's repairs to reach the disks.
     world.run_until(world.env.now_us + STRAGGLERS_US);
     converged::check_converged(world);

@@ -13,6 +13,7 @@ mod commands;
 #[path = "../common/mod.rs"]
 mod common;
 mod convergent;
+mod conversion;
 mod differential;
 mod generated;
 mod keyspace;

@@ -119,8 +119,8 @@ fn the_policy_changes_only_while_the_bucket_is_empty_and_strands_no_key() {
         done(&nodes[0], &format!("bucket set db1 --single-partition={wanted}"));
     }
     done(&nodes[0], "set key value --bucket db1");
-    let (is_done, printed) = run(&nodes[1], "bucket set db1 --single-partition");
-    assert!(!is_done && printed.contains("bucket db1 is not empty"), "{printed}");
+    let set = json!({"cmd": "BUCKET_SET", "bucket": "db1", "single_partition": true});
+    assert_eq!(nodes[1].json().call(&set)["code"], "bad_bucket");
     nodes[2].kill();
     let (is_done, printed) = run(&nodes[0], "bucket set db2 --single-partition");
     assert!(!is_done && printed.contains("every node must confirm"), "{printed}");

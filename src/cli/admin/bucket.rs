@@ -1,6 +1,6 @@
 //! `bucket`: manages buckets, which are key namespaces with their own read and write policy.
 
-use std::io;
+use std::io::{self, IsTerminal};
 
 use clap::{Args, Subcommand, ValueEnum};
 use peerage_client::{Answer, Call};
@@ -10,6 +10,7 @@ use peerage_core::limits;
 
 use super::bucket_fields::warn_of_absent;
 use super::bucket_removal::Removal;
+use super::conversion::{self, Consent};
 use crate::cli::client::{ClientFlags, Level};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Format, Printer};
@@ -46,7 +47,23 @@ enum What {
     /// Create a bucket
     Create(Change),
     /// Change a bucket's policy; settings that are not given keep their value
-    Set(Change),
+    Set {
+        #[command(flatten)]
+        change: Change,
+        /// Print the plan of a conversion and change nothing
+        #[arg(long, requires = "single_partition")]
+        dry_run: bool,
+        /// Do not ask on a terminal before a conversion
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Give up the conversion of a bucket, which keeps its keys and its old policy
+    Cancel {
+        /// The bucket's name
+        name: String,
+        #[command(flatten)]
+        client: ClientFlags,
+    },
     /// Remove a bucket; every node must be up
     Remove(Removal),
     /// List the buckets with their policies
@@ -87,8 +104,8 @@ struct PolicyFlags {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
     linearizable: Option<bool>,
-    /// Keep all keys in one partition, so that transactions and scripts may use any of them; can be
-    /// changed only while the bucket is empty and every node is up [default: false]
+    /// Keep all keys in one partition, so that transactions and scripts may use any of them; a
+    /// bucket with keys is paused and converted, and every node must be up [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
     single_partition: Option<bool>,
@@ -135,7 +152,10 @@ impl BucketCommand {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         match &self.what {
             What::Create(change) => change.run("BUCKET_CREATE"),
-            What::Set(change) => change.run("BUCKET_SET"),
+            What::Set { change, dry_run, yes } => {
+                change.set(Consent::of(*dry_run, *yes || !io::stdin().is_terminal()))
+            }
+            What::Cancel { name, client } => conversion::cancel(client, name),
             What::Remove(removal) => removal.run(),
             What::List { client } => list(client),
         }
@@ -143,6 +163,25 @@ impl BucketCommand {
 }
 
 impl Change {
+    /// Converts the bucket only after the cluster has named its keys as the obstacle.
+    fn set(&self, consent: Consent) -> Result<(), Failure> {
+        let Some(to_single) = self.policy.single_partition else { return self.run("BUCKET_SET") };
+        let convert = || {
+            conversion::convert(&self.client, std::slice::from_ref(&self.name), to_single, consent)
+        };
+        if consent == Consent::DryRun {
+            return convert();
+        }
+        match self.run("BUCKET_SET") {
+            Err(Failure::Failed(why))
+                if why.contains("BUCKET_CONVERT") || why.contains("is being converted") =>
+            {
+                convert().and_then(|()| self.run("BUCKET_SET"))
+            }
+            result => result,
+        }
+    }
+
     fn run(&self, command: &str) -> Result<(), Failure> {
         let mut client =
             self.client.outside_buckets().client_with_timeout(limits::CHANGE_TIMEOUT_MS)?;

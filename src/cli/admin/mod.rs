@@ -5,6 +5,7 @@ mod bucket_fields;
 mod bucket_removal;
 pub(super) mod certs;
 pub(super) mod cluster;
+mod conversion;
 pub(super) mod policy;
 pub(super) mod secret;
 pub(super) mod status;

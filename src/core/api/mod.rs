@@ -12,6 +12,7 @@ pub mod collection;
 mod conditional;
 mod consistency;
 pub(crate) mod convergent;
+pub(crate) mod conversion;
 mod expiry;
 mod fault;
 mod parts;

@@ -18,7 +18,10 @@ use super::redis::{BroadcastOp, is_for_redis};
 use super::search::SearchOp;
 use super::write::pre_read::Asked;
 use super::write::{Admission, lead};
-use super::{Context, Origin, ReplicaSet, Seq, ShardView, Table, Ticket, batch, convergent, write};
+use super::{
+    Context, Origin, ReplicaSet, Seq, ShardView, Table, Ticket, batch, convergent, conversion,
+    write,
+};
 use crate::api::transaction::Notice;
 use crate::api::{Changes, Command, ConvergentWrite, Fault, Op, Reply, Request};
 use crate::causality::NodeId;
@@ -62,6 +65,7 @@ impl Features {
         }
         let settled = check_session(cx.view, &request).and_then(|()| match cx.view.layout() {
             Some(layout) => {
+                conversion::check_request(layout, &request)?;
                 layout.buckets.apply_policy(&mut request)?;
                 cx.view.resolve_level(&mut request);
                 levels::raise_write(cx.view, &mut request);
@@ -145,7 +149,13 @@ impl Features {
                 let (redis, left_ms) = (&mut self.redis, request.left_ms);
                 if let [Notice::Census { bucket, epoch }] = broadcast.notices[..] {
                     let shard = (&mut self.consensus, &self.evictor, redis.shards);
-                    let sums = census::answer(cx, shard, (bucket, epoch));
+                    let mut sums = census::answer(cx, shard, (bucket, epoch));
+                    conversion::amend_census(
+                        cx,
+                        (&self.batch_logs, &self.hints),
+                        bucket,
+                        &mut sums,
+                    );
                     BroadcastOp::begin_with_sums(cx, (redis, origin), broadcast, left_ms, sums)
                 } else {
                     BroadcastOp::begin(cx, redis, origin, broadcast, left_ms)

@@ -59,6 +59,7 @@ impl Shard {
             && layout.buckets.exists(bucket)
             && layout.buckets.policy_in_effect(bucket) == Policy::default()
             && !layout.extension.partitioning.changed.contains(&bucket)
+            && layout.conversion(bucket).is_none()
             && !layout.is_linearizable(bucket)
             && !layout.is_convergent(bucket)
     }

@@ -18,6 +18,7 @@ mod changes;
 mod consensus;
 mod context;
 mod convergent;
+mod conversion;
 mod coordinator;
 mod dedup;
 mod direct;

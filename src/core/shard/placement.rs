@@ -4,7 +4,7 @@
 //! The coordinator checks every request. Whoever gives a write its dot checks it again, because the
 //! coordinator may not have had the newest layout.
 
-use super::{ShardView, convergent};
+use super::{ShardView, convergent, conversion};
 use crate::api::{Command, Fault, Op, PlacedBucket};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, Key};
@@ -24,6 +24,9 @@ impl ShardView {
 
     pub(super) fn check_command_placement(&self, command: &Command) -> Result<(), Fault> {
         let Some(layout) = self.layout_with_changes() else { return Ok(()) };
+        if let Some(verdict) = conversion::check_command(layout, command) {
+            return verdict;
+        }
         if let Command::Transaction(transaction) = command {
             check(layout, transaction.bucket.id(), |it| it == transaction.bucket)?;
         }
@@ -44,8 +47,11 @@ impl ShardView {
 
     /// Whether only the log has ever written these keys, so that its leader's copies are current.
     pub(super) fn are_single_partition<'a>(&self, mut keys: impl Iterator<Item = &'a Key>) -> bool {
-        let is_single =
-            |key: &Key| self.layout().is_some_and(|it| it.is_single_partition(key.bucket));
+        let is_single = |key: &Key| {
+            self.layout().is_some_and(|it| {
+                it.is_single_partition(key.bucket) && it.conversion(key.bucket).is_none()
+            })
+        };
         keys.next().is_some_and(is_single) && keys.all(is_single)
     }
 

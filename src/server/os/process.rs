@@ -5,8 +5,14 @@ use peerage_core::wire::Process;
 /// The unit of CPU times in `/proc`, which is the same on all common architectures.
 const TICK_MS: u64 = 10;
 
-pub(crate) fn sample() -> Process {
-    Process { id: Some(std::process::id()), resident_bytes: resident_bytes(), cpu_ms: cpu_ms() }
+pub(crate) fn sample(data_dir: &std::path::Path) -> Process {
+    let disk = rustix::fs::statvfs(data_dir).ok();
+    Process {
+        disk_free_bytes: disk.map(|it| it.f_bavail.saturating_mul(it.f_frsize)),
+        id: Some(std::process::id()),
+        resident_bytes: resident_bytes(),
+        cpu_ms: cpu_ms(),
+    }
 }
 
 /// The resident set size.

@@ -2,7 +2,7 @@
 //!
 //! Connections are numbered in this order: scripted clients, random clients, the searcher, racers,
 //! their partitioner, probers, the publisher and its subscribers, uploads, mergers, cachers,
-//! consumers, transactions, pipelines, and the checker clients.
+//! converters, consumers, transactions, pipelines, and the checker clients.
 
 mod contexts;
 mod expiry;
@@ -23,6 +23,7 @@ use super::application::{Next, Question};
 use super::cache::Cachers;
 use super::consumers::Consumers;
 use super::convergent::Mergers;
+use super::conversions::Converters;
 use super::oracle::availability::Probers;
 use super::pipelines::{self, PipelineClient};
 use super::races::Races;
@@ -60,6 +61,7 @@ pub(super) struct Clients {
     pub(super) uploads: Uploads,
     pub(super) mergers: Mergers,
     pub(super) cachers: Cachers,
+    pub(super) converters: Converters,
     pub(super) consumers: Consumers,
     pub(super) transactions: Transactions,
     pub(super) pipelines: Vec<PipelineClient>,
@@ -80,7 +82,8 @@ impl Clients {
             after(&pubsub, usize::from(options.log.transactions > 0) * uploads::CONNECTIONS);
         let mergers = after(&uploads, if env.has_primary() { 0 } else { extras.mergers.into() });
         let cachers = after(&mergers, extras.cachers.into());
-        let consumers = after(&cachers, extras.consumers.into());
+        let converters = after(&cachers, (extras.converters + extras.converters.min(1)).into());
+        let consumers = after(&converters, extras.consumers.into());
         let transactions = after(&consumers, options.log.transactions.into());
         let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
         let client = |index| {
@@ -102,6 +105,7 @@ impl Clients {
             uploads: Uploads::new(uploads),
             mergers: Mergers::new(mergers, &env.rng),
             cachers: Cachers::new(cachers, &env.rng),
+            converters: Converters::new(converters, &env.rng),
             consumers: Consumers::new(consumers, &env.rng),
             transactions: Transactions::new(transactions, &env.rng),
             pipelines: piped.step_by(pipelines::CONNECTIONS).enumerate().map(pipeline).collect(),
@@ -111,13 +115,14 @@ impl Clients {
 
     /// The families that have clients in this run.
     fn families(&mut self) -> impl Iterator<Item = &mut dyn ClientFamily> {
-        let all: [&mut dyn ClientFamily; 8] = [
+        let all: [&mut dyn ClientFamily; 9] = [
             &mut self.races,
             &mut self.probers,
             &mut self.pubsub,
             &mut self.uploads,
             &mut self.mergers,
             &mut self.cachers,
+            &mut self.converters,
             &mut self.consumers,
             &mut self.transactions,
         ];

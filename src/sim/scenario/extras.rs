@@ -20,6 +20,8 @@ pub struct Extras {
     pub mergers: u8,
     /// Redis clients that fill and read an evicting bucket.
     pub cachers: u8,
+    /// Redis clients of a bucket that an operator converts to and from a single partition.
+    pub(crate) converters: u8,
     /// Clients that keep a copy of a bucket by following the change feed.
     pub consumers: u8,
     /// The size of each shard's journal for that feed; 0 means the usual one.

@@ -19,6 +19,8 @@ const STREAM: u64 = 0x6665_6174_7572_6573;
 const SITES_STREAM: u64 = 0x0073_6974_6573_2121;
 /// The same for the evicting bucket.
 const CACHE_STREAM: u64 = 0x0063_6163_6865_2121;
+/// The same for the bucket that is converted.
+const CONVERSION_STREAM: u64 = 0x636f_6e76_6572_7421;
 /// The same for the consumers of the change feed.
 const FEED_STREAM: u64 = 0x6368_616e_6765_7321;
 /// The sizes of the sites of a seed. The cost of a run grows with the square of its nodes.
@@ -55,6 +57,9 @@ pub impl Scenario {
         }
         if Xoshiro256PlusPlus::seed_from_u64(seed ^ CACHE_STREAM).random_ratio(1, 6) {
             options.log.extras.cachers = 3;
+        }
+        if Xoshiro256PlusPlus::seed_from_u64(seed ^ CONVERSION_STREAM).random_ratio(1, 6) {
+            options.log.extras.converters = 2;
         }
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed ^ FEED_STREAM);
         if rng.random_ratio(1, 5) {
@@ -165,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_few_hundred_seeds_draw_every_feature_in_both_modes() {
-        let features: [fn(&Options) -> bool; 12] = [
+        let features: [fn(&Options) -> bool; 13] = [
             |it| it.pipelines > 0,
             |it| it.search,
             |it| it.log.transactions > 0,
@@ -175,6 +180,7 @@ mod tests {
             |it| it.log.extras.subscribers > 0,
             |it| it.log.extras.probers > 0,
             |it| it.log.extras.cachers > 0,
+            |it| it.log.extras.converters > 0 && it.crash_every_us > 0,
             |it| it.log.extras.consumers > 0,
             |it| it.log.extras.stop_every_us > 0,
             |it| it.log.extras.sickness_every_us > 0,

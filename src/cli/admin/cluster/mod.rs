@@ -10,9 +10,11 @@ use clap::{Args, Subcommand};
 use peerage_client::Call;
 use peerage_core::limits;
 
+use super::conversion::{Consent, set_redis_mode};
 use crate::cli::client::ClientFlags;
 use crate::cli::failure::Failure;
 use crate::cli::output::Format;
+use crate::cli::serve::RedisMode;
 
 /// Arguments of `cluster`.
 #[derive(Args, Debug)]
@@ -81,6 +83,13 @@ enum What {
         #[command(flatten)]
         flags: ChangeFlags,
     },
+    /// Convert the databases 0 to 15, pausing one at a time, and change what Redis clients are told
+    SetRedisMode {
+        /// The new mode
+        mode: RedisMode,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
     /// Abandon the change that is still copying data, and all queued ones
     Cancel {
         #[command(flatten)]
@@ -136,6 +145,9 @@ impl ClusterCommand {
             What::Cancel { flags } => flags.run("CLUSTER_CANCEL", |call| call),
             What::ForceRemove { names, flags } => {
                 flags.run("CLUSTER_FORCE_REMOVE", |call| call.json("nodes", &list(names)))
+            }
+            What::SetRedisMode { mode, flags } => {
+                set_redis_mode(&flags.client, *mode, Consent::of(flags.dry_run, flags.yes))
             }
             What::Wait(wait) => wait.run(),
         }

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::paged::{Generation, Head, Miss, PageSource, Paged, Place};
 use super::sorted_set::{self, BY_NAME, Member};
-use super::stream::{CONSUMERS, ENTRIES, GROUPS, METADATA, PENDING, Pending};
-use super::{Kind, Pair, Tree, Trees, encode_members, list, take_part};
+use super::stream::{CONSUMERS, ENTRIES, GROUPS, METADATA, PENDING, PENDING_BY_CONSUMER, Pending};
+use super::{Kind, Pair, Tree, Trees, encode_members, list, put_part, take_part};
 
 /// The most bytes that a part of a list may repeat.
 const REPEATED_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -177,7 +177,11 @@ fn stream_part(
             needed.push((GROUPS, pair.0.slice_ref(take_part(&mut rest).unwrap_or_default())));
             if tree == PENDING {
                 let group = &pair.0[..pair.0.len() - rest.len()];
-                needed.push((CONSUMERS, [group, &Pending::decode(&pair).consumer].concat().into()));
+                let Pending { id, consumer, .. } = Pending::decode(&pair);
+                needed.push((CONSUMERS, [group, &consumer].concat().into()));
+                let mut prefix = group.to_vec();
+                put_part(&mut prefix, &consumer);
+                pairs.insert((PENDING_BY_CONSUMER.0, id.key(&prefix)), Bytes::new());
             }
         }
         pairs.insert((tree.0, pair.0), pair.1);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::conversion::ConversionStep;
 use super::redis_settings::RedisSettings;
 use super::{BucketChange, Fault};
 use crate::causality::PartitionClock;
@@ -255,6 +256,9 @@ pub struct Definition {
     /// A change of the whole cluster. With it, no other field counts.
     #[serde(skip)]
     pub(crate) redis: Option<Box<RedisSettings>>,
+    /// With it, only the bucket's name counts.
+    #[serde(skip)]
+    pub(crate) conversion: Option<Box<ConversionStep>>,
 }
 
 /// A step in changing `single_partition` or `convergent` of a bucket that exists. One with an epoch
@@ -356,6 +360,13 @@ impl Goal {
 }
 
 impl Definition {
+    pub(crate) fn of_conversion(name: String, step: ConversionStep) -> Self {
+        Self {
+            conversion: Some(Box::new(step)),
+            ..BucketChange { name, ..BucketChange::default() }.into()
+        }
+    }
+
     pub(crate) fn of_redis(change: RedisSettings) -> Self {
         let bucket = BucketChange {
             name: crate::hash::DEFAULT_BUCKET.to_owned(),
@@ -387,6 +398,7 @@ impl From<BucketChange> for Definition {
             removes: false,
             step: None,
             redis: None,
+            conversion: None,
         }
     }
 }

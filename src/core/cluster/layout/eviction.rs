@@ -78,6 +78,7 @@ impl Layout {
         self.extension.linearizable.remove(&id);
         self.extension.indexes.remove(id);
         self.extension.fields.remove(&id);
+        self.extension.conversions.remove(&id);
         self.buckets.remove(id);
         Ok(true)
     }

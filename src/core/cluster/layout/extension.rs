@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::partitioning::Partitioning;
 use super::sites::Site;
 use crate::api::Mode;
+use crate::api::conversion::Conversion;
 use crate::api::redis_settings::RedisSettings;
 use crate::api::search::Indexes;
 use crate::api::search::fields::FieldChoice;
@@ -57,6 +58,9 @@ pub struct Extension {
     /// The default below level 4. The layout encodes it, after `fields`.
     #[serde(skip)]
     pub(crate) redis: RedisSettings,
+    /// Empty below level 4. The layout encodes it, after `redis`.
+    #[serde(skip)]
+    pub(crate) conversions: BTreeMap<BucketId, Conversion>,
 }
 
 #[easy_ext::ext(ExtensionExt)]

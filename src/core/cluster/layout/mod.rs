@@ -8,6 +8,7 @@ mod adoption;
 pub(super) mod buckets;
 pub(super) mod chain;
 pub(super) mod consensus;
+mod conversion;
 mod eviction;
 pub(super) mod extension;
 mod partitioning;
@@ -32,7 +33,7 @@ use crate::causality::{NodeId, NodeTag, Ring};
 use crate::cluster::LayoutRingExt;
 use crate::cluster::membership::identity::node_id;
 use crate::encoding::Hex;
-use crate::hash::{CURSOR_MARKS, PartitionId};
+use crate::hash::{BucketId, CURSOR_MARKS, PartitionId};
 pub use crate::legacy::zone::RoleExt;
 use crate::limits;
 pub use extension::ExtensionExt;
@@ -287,6 +288,10 @@ pub impl Layout {
         self.feature_level >= super::LEVEL_4
     }
 
+    fn is_converting(&self, bucket: BucketId) -> bool {
+        self.conversion(bucket).is_some()
+    }
+
     /// Whether its Redis mode is `standalone`.
     fn is_standalone(&self) -> bool {
         self.extension.redis.is_standalone == Some(true)
@@ -314,7 +319,7 @@ impl Serialize for Layout {
             parts.serialize_element(&self.extension.fields)?;
         }
         if self.has_level_4() {
-            parts.serialize_element(&self.extension.redis)?;
+            parts.serialize_element(&(&self.extension.redis, &self.extension.conversions))?;
         }
         parts.end()
     }
@@ -354,7 +359,8 @@ impl<'de> Visitor<'de> for LayoutVisitor {
             layout.check_sites().map_err(A::Error::custom)?;
         }
         if layout.has_level_4() {
-            layout.extension.redis = parts.next_element()?.ok_or_else(truncated)?;
+            (layout.extension.redis, layout.extension.conversions) =
+                parts.next_element()?.ok_or_else(truncated)?;
         }
         layout.extension.ring.check(&layout).map_err(A::Error::custom)?;
         Ok(layout)

@@ -19,7 +19,7 @@ use crate::hash::BucketId;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partitioning {
     /// The single-partition buckets.
-    pub(crate) single: BTreeSet<BucketId>,
+    pub single: BTreeSet<BucketId>,
     /// The buckets that refuse requests for keys, because their policy is about to change.
     pub closed: BTreeSet<BucketId>,
     /// Every bucket that has ever been in one of these sets. A request for one of them may have
@@ -68,6 +68,10 @@ impl Layout {
         if let Some(change) = &definition.redis {
             return self.change_redis(change);
         }
+        if let Some(step) = &definition.conversion {
+            return self.convert(definition, step);
+        }
+        self.check_not_converting(&definition.bucket.name)?;
         let (id, name) = (BucketId::named(&definition.bucket.name), &definition.bucket.name);
         let was = [self.is_single_partition(id), self.is_convergent(id)];
         let after = |given: Option<bool>, was| given.unwrap_or(was && !definition.bucket.creates);

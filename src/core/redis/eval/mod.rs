@@ -18,6 +18,7 @@ mod keyspace;
 pub(super) mod lcs;
 pub(super) mod lists;
 mod ranks;
+pub(crate) mod relocation;
 mod scans;
 pub(super) mod sets;
 pub(super) mod sorted_sets;
@@ -116,6 +117,9 @@ pub(crate) fn run_on_reads(
 }
 
 fn run_statements(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Result<Value, Fault> {
+    if let Some((_, encoded)) = relocation::of(transaction) {
+        return relocation::run(keyspace, &transaction.keys, encoded);
+    }
     // The result of a write may be stored for retries.
     let most = match transaction.impact {
         _ if transaction.is_run() => RUN_BYTES_MAX,

@@ -23,7 +23,7 @@ pub(crate) fn run(keyspace: &mut Keyspace<'_>, upload: &Upload) -> Result<(), St
     keyspace.take_stop().map_or_else(|| Ok(result.and_then(|()| keyspace.check_size())?), Err)
 }
 
-fn add(keyspace: &mut Keyspace<'_>, upload: &Upload) -> Result<(), Refusal> {
+pub(super) fn add(keyspace: &mut Keyspace<'_>, upload: &Upload) -> Result<(), Refusal> {
     let Upload { key, staging: [before, after], kind, payload, .. } = upload;
     if upload.is_cancelled {
         keyspace.delete(before);

@@ -9,7 +9,7 @@ use crate::cluster::LayoutExt;
 use crate::hash::BucketId;
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
-use crate::shard::{Context, Origin, Seq, ShardView, Table, Ticket};
+use crate::shard::{Context, Origin, Seq, ShardView, Table, Ticket, conversion};
 use crate::time::Mono;
 
 /// A bucket change that is waiting to appear in the layout.
@@ -63,6 +63,7 @@ impl DefineOp {
             PropagationOp::begin(cx, origin, bucket, deadline);
             return Ok(());
         }
+        conversion::check_begin(cx.view, &change)?;
         if change.is_plain() {
             cx.out.changes.push((change.bucket.clone(), left_ms));
         } else {

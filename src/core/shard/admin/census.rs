@@ -16,21 +16,21 @@ use crate::shard::{Context, Seq, Table};
 /// What the shares of one node's shards add up to. It is more than a node can have shards.
 const NODE_WEIGHT: i64 = 1 << 16;
 /// Time between two censuses, after one that did not succeed, in milliseconds.
-pub(super) const RETRY_MS: u64 = 25;
+pub(in crate::shard) const RETRY_MS: u64 = 25;
 /// How long a member may take to adopt a layout and to finish its writes.
-pub(super) const MEMBER_PATIENCE_MS: u64 = 3_000;
+pub(in crate::shard) const MEMBER_PATIENCE_MS: u64 = 3_000;
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Census {
+pub(in crate::shard) struct Census {
     /// The shares of the shards that had the layout that was asked about, in whole members.
-    pub(super) confirmed: usize,
+    pub(in crate::shard) confirmed: usize,
     /// Whether a write has begun that is not stored yet.
-    pub(super) has_writes: bool,
-    pub(super) has_keys: bool,
+    pub(in crate::shard) has_writes: bool,
+    pub(in crate::shard) has_keys: bool,
 }
 
 impl Census {
-    pub(super) fn in_reply(reply: &Reply) -> Self {
+    pub(in crate::shard) fn in_reply(reply: &Reply) -> Self {
         let sums = Evaluated::in_reply(reply).map(Evaluated::sums).unwrap_or_default();
         let [shares, writes, keys] = sums[..] else { return Self::default() };
         let confirmed = usize::try_from(shares / NODE_WEIGHT).unwrap_or(0);
@@ -39,7 +39,7 @@ impl Census {
 }
 
 /// Starts a census of a bucket in the layout of an epoch. A `ForwardReply` brings its result.
-pub(super) fn ask<T: Table>(
+pub(in crate::shard) fn ask<T: Table>(
     cx: &mut Context<'_, T>,
     call: CallId,
     (bucket, epoch): (BucketId, u64),

@@ -128,6 +128,9 @@ impl PartitioningOp {
     }
 
     fn next(&mut self, layout: &Layout) -> Next {
+        if let Err(fault) = layout.check_not_converting(&self.definition.bucket.name) {
+            return Next::Answer(Reply::Fault(fault));
+        }
         let (epoch, needs_closing) = (layout.epoch, layout.needs_closing(&self.definition));
         let is_closed = layout.extension.partitioning.closed.contains(&self.bucket());
         // The other settings are checked first, and change together with this one.
@@ -218,10 +221,13 @@ impl PartitioningOp {
             return Fault::BadBucket { text };
         }
         let switches = self.definition.convergent == Some(!layout.is_convergent(self.bucket()));
-        let policy = if switches { "convergent" } else { "single-partition" };
+        let (policy, advice) = if switches {
+            ("convergent", "export its keys and delete them (FLUSHDB), or use another bucket")
+        } else {
+            ("single-partition", "`peerage bucket set` and BUCKET_CONVERT move its keys")
+        };
         let text = format!(
-            "bucket {} is not empty, and {policy} can be set or removed only while it is; \
-             export its keys and delete them (FLUSHDB), or use another bucket",
+            "bucket {} is not empty, and {policy} can be set or removed only while it is; {advice}",
             self.definition.bucket.name
         );
         Fault::BadBucket { text }

@@ -209,6 +209,10 @@ impl BatchLogs {
         self.due.len()
     }
 
+    pub(in crate::shard) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.due.keys()
+    }
+
     /// When the next replay is due.
     pub(in crate::shard) fn deadline(&self) -> Option<Mono> {
         self.timers.first().map(|(at, _)| *at)

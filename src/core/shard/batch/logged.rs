@@ -187,6 +187,10 @@ fn draw_id<T: Table>(cx: &mut Context<'_, T>, is_local: bool) -> RequestId {
 }
 
 impl LoggedBatchOp {
+    pub(in crate::shard) fn writes_to(&self, bucket: crate::hash::BucketId) -> bool {
+        self.parts.iter().any(|part| part.request.op.bucket() == Some(bucket))
+    }
+
     /// Starts a logged batch, because no reachable node replicates all its keys.
     pub(super) fn begin<T: Table>(
         cx: &mut Context<'_, T>,

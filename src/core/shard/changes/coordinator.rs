@@ -324,6 +324,8 @@ impl ChangesOp {
             }
             let reads = progress.items.iter().filter_map(|(_, read)| read.as_ref());
             bytes += reads.flat_map(|read| &read.siblings).map(Entry::bytes).sum::<usize>();
+            // A conversion deletes a key from its old token, and the key lives on.
+            progress.items.retain(|(key, _)| !cx.view.is_misplaced(key));
             batch.items.append(&mut progress.items);
             has_more |= progress.has_more;
             lane.position = Some(progress.position);

@@ -33,7 +33,7 @@ use crate::shard::replica::range_read::Pages;
 use crate::shard::ring::{Ring, fence};
 use crate::shard::search::feed;
 use crate::shard::{
-    Context, Input, Table, batch, changes, notifications, ownership, replica, search,
+    Context, Input, Table, batch, changes, conversion, notifications, ownership, replica, search,
 };
 
 /// The features of a shard that have state of their own. Only the router sees all of them.
@@ -377,6 +377,7 @@ impl Features {
             self.on_view_change(cx, id);
             self.consensus.client.start_submitted(cx);
         }
+        conversion::on_view(cx, self.consensus.page_bytes);
         for (from, message) in self.ring.release_fenced(cx) {
             self.on_peer(cx, from, message);
         }

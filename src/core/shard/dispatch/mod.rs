@@ -24,6 +24,7 @@ use super::batch::BatchOp;
 use super::batch::log_recovery::LogRecoveryOp;
 use super::batch::logged::LoggedBatchOp;
 use super::changes::ChangesOperation;
+use super::conversion::ConversionOp;
 use super::dedup::outcome::OutcomeOp;
 use super::hints::Handoff;
 use super::message::{CallId, Message};
@@ -66,6 +67,8 @@ pub(super) enum Operation {
     Partitioning(Box<PartitioningOp>),
     /// A bucket change that other nodes may not have yet.
     Propagation(Box<PropagationOp>),
+    /// One stage of a bucket's conversion.
+    Conversion(Box<ConversionOp>),
     /// An EXPLAIN request.
     Explain(Box<ExplainOp>),
     /// A VERIFY request that compares clocks.
@@ -103,6 +106,7 @@ impl Operation {
             Self::Define(op) => op.wake(),
             Self::Partitioning(op) => op.wake(),
             Self::Propagation(op) => op.wake(),
+            Self::Conversion(op) => op.wake(),
             Self::Explain(op) => op.wake(),
             Self::VerifyClocks(op) => op.wake(),
             Self::VerifyKeys(op) => op.wake(),
@@ -145,6 +149,9 @@ impl Features {
                 op.on_census(cx, index, &reply).map(Operation::Partitioning)
             }
             (Operation::Propagation(op), message) if is_local => op.on_census(cx, &message),
+            (Operation::Conversion(op), Message::ForwardReply { reply, .. }) if is_local => {
+                return op.on_reply(cx, index, *reply);
+            }
             (Operation::LogRecovery(op), Message::PageReply { items, next, refusal, .. })
                 if is_local =>
             {
@@ -223,6 +230,7 @@ impl Features {
             Operation::Define(op) => return op.on_timer(cx),
             Operation::Partitioning(op) => op.on_timer(cx).map(Operation::Partitioning),
             Operation::Propagation(op) => op.on_timer(cx).map(Operation::Propagation),
+            Operation::Conversion(op) => return op.on_timer(cx),
             Operation::Explain(op) => op.on_timer(cx).map(explaining),
             Operation::VerifyClocks(op) => op.on_timer(cx).map(Operation::VerifyClocks),
             Operation::VerifyKeys(op) => op.on_timer(cx).map(Operation::VerifyKeys),
@@ -257,6 +265,9 @@ impl Features {
             Operation::Count(op) => op.on_view_change(cx).map(Operation::Count),
             Operation::Define(op) => op.on_view_change(cx).map(Operation::Define),
             Operation::Partitioning(op) => op.advance(cx).map(Operation::Partitioning),
+            Operation::Conversion(op) => {
+                op.is_current(cx.view).then_some(Operation::Conversion(op))
+            }
             Operation::Explain(op) => op.on_view_change(cx).map(explaining),
             Operation::VerifyClocks(op) => op.on_view_change(cx).map(Operation::VerifyClocks),
             Operation::VerifyKeys(op) => op.on_view_change(cx).map(Operation::VerifyKeys),

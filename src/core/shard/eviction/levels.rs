@@ -56,7 +56,9 @@ pub(super) fn in_partition(
     bucket: BucketId,
     is_degraded: bool,
 ) -> Option<Consistency> {
-    let is_closed = view.layout()?.extension.partitioning.closed.contains(&bucket);
+    let layout = view.layout()?;
+    let is_closed = layout.extension.partitioning.closed.contains(&bucket)
+        || layout.conversion(bucket).is_some();
     if !view.evicts(bucket) || is_closed || !view.serves(id) {
         return None;
     }

@@ -104,8 +104,19 @@ impl ScanOp {
         ticket: Ticket,
         request: Request,
     ) -> Result<(), Fault> {
+        Self::begin_in(cx, Origin::Client(ticket), request, None)
+    }
+
+    /// The same in these partitions, or else in those that the bucket uses.
+    pub(in crate::shard) fn begin_in<T: Table>(
+        cx: &mut Context<'_, T>,
+        origin: Origin,
+        request: Request,
+        used: Option<std::ops::Range<u32>>,
+    ) -> Result<(), Fault> {
         let layout = cx.view.require_layout()?;
-        let (partitions, cluster_tag) = (layout.partitions, layout.cluster.cursor_tag());
+        let (partitions, cluster_tag) =
+            (layout.partitions, layout.cursor_tag(request.op.bucket().unwrap_or_default()));
         let consistency = Demand::of_read(&request);
         let (mut scan, conflicts) = if let Op::Conflicts { bucket, cursor, limit } = request.op {
             let (prefix, pattern) = (Bytes::new(), Bytes::new());
@@ -116,17 +127,19 @@ impl ScanOp {
         };
         // An untagged cursor is a position chosen by the client, or by the shell on its behalf.
         if ![0, cluster_tag].contains(&scan.cursor.cluster_tag()) {
-            let text = "it belongs to another cluster; restart the scan from 0".to_string();
+            let text = "it belongs to another cluster, or its bucket was converted; restart the \
+                        scan from 0"
+                .to_string();
             return Err(Fault::BadCursor { text });
         }
         scan.cursor = scan.cursor.block();
         // List conflicts as one replica sees them; a read shows the result across replicas.
         let consistency = if conflicts { consistency.one() } else { consistency };
         let limit = usize::try_from(scan.limit).unwrap_or(usize::MAX).clamp(1, PAGE_KEYS_MAX);
-        let used = cx.view.partitions_of(scan.bucket);
+        let used = used.unwrap_or_else(|| cx.view.partitions_of(scan.bucket));
         let operation = Self {
             id: cx.operations.open(),
-            origin: Origin::Client(ticket),
+            origin,
             cluster_tag,
             conflicts,
             lists_expired: request.variation == Some(Variation::WithExpired) && !conflicts,

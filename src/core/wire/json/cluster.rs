@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use super::control;
 use crate::api::Bucket;
 use crate::api::access::scope::AccessScope;
+use crate::api::conversion::Conversion;
 use crate::causality::NodeId;
 use crate::cluster::ring::Status;
 use crate::cluster::{ClockReport, Health, Layout, Phase};
@@ -41,6 +42,7 @@ pub(super) fn put_info(out: &mut BytesMut, facts: &Facts<'_>) {
         "value_bytes_max": facts.config.value_bytes_max,
         "durability": facts.config.durability,
         "uptime_seconds": uptime_ms / 1_000,
+        "disk_free_bytes": facts.gauges.process().disk_free_bytes,
         "memory": gauges(facts, "memory_"),
         "storage": gauges(facts, "storage_"),
     });
@@ -138,6 +140,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
     let owned = layout.map(|layout| layout.owned_by(view.me));
     let mut notes = storage_notes(facts);
     notes.extend(hint_note(facts));
+    notes.extend(layout.into_iter().flat_map(conversion_notes));
     notes.extend(facts.gauges.index.notes());
     let search: Map<String, Value> =
         facts.gauges.index.figures().map(|(name, figure)| (name.into(), figure.into())).collect();
@@ -235,11 +238,31 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>, scope: Option<&
             "single_partition": layout.is_some_and(|it| it.is_single_partition(id)),
             "convergent": layout.is_some_and(|it| it.is_convergent(id)),
             "evict": layout.is_some_and(|it| it.evicts(id)),
+            "conversion": layout.and_then(|it| it.extension.conversions.get(&id)).map(conversion),
         })
     });
     let buckets: Vec<Value> = buckets.collect();
     let epoch = layout.map_or(0, |layout| layout.epoch);
     put(out, &json!({ "ok": true, "epoch": epoch, "buckets": buckets }));
+}
+
+fn conversion(conversion: &Conversion) -> Value {
+    json!({
+        "stage": conversion.stage.name(),
+        "single_partition": conversion.to_single_partition,
+        "keys": conversion.progress.keys,
+        "obstacle": conversion.progress.obstacle,
+        "failure": conversion.failure,
+    })
+}
+
+fn conversion_notes(layout: &Layout) -> impl Iterator<Item = String> {
+    layout.buckets.by_name().into_keys().filter_map(|name| {
+        let Conversion { stage, progress, .. } = layout.conversion(BucketId::named(&name))?;
+        let detail =
+            progress.obstacle.clone().unwrap_or_else(|| format!("{} keys so far", progress.keys));
+        Some(format!("bucket {name} is paused for a conversion ({}): {detail}", stage.name()))
+    })
 }
 
 fn members(facts: &Facts<'_>, clocks: &ClockReport) -> Vec<Value> {

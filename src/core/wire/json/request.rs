@@ -14,6 +14,7 @@ use super::fields::{self, Field, Fields, bad};
 use super::reply::{Answer, Body};
 use super::{search, text, top};
 use crate::api::access::scope::forbidden;
+use crate::api::conversion::ConversionStep;
 use crate::api::redis_settings::RedisSettings;
 use crate::api::search::fields::Refinement;
 use crate::api::search::{Definition, SEARCH_COMMANDS, Search};
@@ -90,8 +91,14 @@ const IN_SCOPE: [&str; 25] = [
 /// The rule name that removes a merge rule.
 const NO_RULE: &str = "none";
 /// Commands that change the cluster.
-const CHANGES: [&str; 5] =
-    ["SET_REDIS_MODE", "INDEX_REBUILD", "BUCKET_CREATE", "BUCKET_SET", "BUCKET_REMOVE"];
+const CHANGES: [&str; 6] = [
+    "BUCKET_CONVERT",
+    "SET_REDIS_MODE",
+    "INDEX_REBUILD",
+    "BUCKET_CREATE",
+    "BUCKET_SET",
+    "BUCKET_REMOVE",
+];
 
 /// Longest part of an unknown command name that the error quotes, in characters.
 const NAME_SHOWN_MAX: usize = 128;
@@ -226,6 +233,7 @@ impl<'a> Parser<'a> {
             "BUCKET_CREATE" => self.define(true),
             "BUCKET_SET" => self.define(false),
             "BUCKET_REMOVE" => self.remove_bucket(),
+            "BUCKET_CONVERT" => self.convert_bucket(),
             "SET_REDIS_MODE" => self.set_redis_mode(),
             _ if is_search || command == "INDEX_REBUILD" => self.search(&command),
             name if control::COMMANDS.contains(&name) => {
@@ -537,6 +545,21 @@ impl<'a> Parser<'a> {
         let name = name.ok_or_else(|| bad("Missing bucket".to_string()))?.into_owned();
         let bucket = BucketChange { name, ..BucketChange::default() };
         self.change_layout(Definition { removes: true, ..bucket.into() })
+    }
+
+    /// Begins or cancels a conversion, which then runs in the background.
+    fn convert_bucket(&self) -> Result<Call, Fault> {
+        let name = self.fields.text(Field::Bucket)?;
+        let name = name.ok_or_else(|| bad("Missing bucket".to_string()))?.into_owned();
+        let step =
+            match (self.fields.switch(Field::SinglePartition)?, self.fields.flag(Field::Cancel)?) {
+                (Some(to_single_partition), false) => ConversionStep::Begin { to_single_partition },
+                (None, true) => {
+                    ConversionStep::Cancel { epoch: None, why: "it was cancelled".into() }
+                }
+                _ => return Err(bad("give either single_partition or cancel".to_string())),
+            };
+        self.change_layout(Definition::of_conversion(name, step))
     }
 
     /// Changes only what nodes report. The databases keep their policies.

@@ -105,6 +105,8 @@ pub struct Gauges {
 pub struct Process {
     pub id: Option<u32>,
     pub resident_bytes: Option<u64>,
+    /// The free space on the file system of the data directory.
+    pub disk_free_bytes: Option<u64>,
     /// The CPU time in user mode and in the kernel, in milliseconds.
     pub cpu_ms: Option<(u64, u64)>,
 }

@@ -112,6 +112,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "racers", (0, 8), |o| Slot::Byte(&mut o.log.extras.racers)),
     setting("random", "mergers", (0, 8), |o| Slot::Byte(&mut o.log.extras.mergers)),
     setting("random", "cachers", (0, 8), |o| Slot::Byte(&mut o.log.extras.cachers)),
+    setting("random", "converters", (0, 8), |o| Slot::Byte(&mut o.log.extras.converters)),
     setting("random", "consumers", (0, 8), |o| Slot::Byte(&mut o.log.extras.consumers)),
     setting("random", "single_partition", ANY, |o| Slot::Flag(&mut o.log.extras.single_partition)),
     setting("random", "probers", (0, 100), |o| Slot::Byte(&mut o.log.extras.probers)),
