@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::env::{COLD_READS_MAX, Env, Fetch};
-use crate::causality::{Dots, Object, VersionVector};
+use crate::causality::{ActorExt, Dots, Object, VersionVector};
 use crate::hash::{HashedKey, Key};
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::Table;
@@ -77,6 +77,9 @@ impl KeyBasis {
             !other.dots().eq(self.dots.iter().copied())
                 || !is_exact && !other.ctx.dominates(&self.ctx)
         };
-        !knows_more && (self.is_written || !knows_less() || planted(Bug::LogReadNotWrittenBack))
+        // A plain write that only the leader holds needs a retry marker (`majority_read.rs`).
+        let catches_up = self.is_written
+            && self.dots.iter().all(|&dot| dot.actor.is_log() || other.ctx.covers(dot));
+        !knows_more && (catches_up || !knows_less() || planted(Bug::LogReadNotWrittenBack))
     }
 }

@@ -378,15 +378,19 @@ impl Partition {
         match stored {
             Some(stored) if planted(Bug::ReceiveWithoutFill) => stored,
             Some(stored) if planted(Bug::ExpiryResurrected) && object.has_expiry() => stored,
-            // Such a tombstone may not cover what the deleted versions had replaced. It is good for
-            // those that the sender holds, whose context does.
-            Some(stored) if stored.entries.is_empty() && self.has_lost_context(key.token) => {
-                let ctx: VersionVector =
-                    object.dots().filter(|&it| stored.ctx.covers(it)).collect();
-                if !ctx.is_empty() {
-                    self.unconfirmed.insert(key.clone());
-                }
-                self.compared(key.token, Object { entries: Vec::new(), ctx })
+            // Such a tombstone may not cover all that was deleted. If it covers every version of
+            // the sender, the sender's context covers what those had replaced.
+            Some(stored)
+                if stored.entries.is_empty()
+                    && self.has_lost_context(key.token)
+                    && !object.entries.is_empty()
+                    && object.dots().all(|dot| stored.ctx.covers(dot)) =>
+            {
+                self.unconfirmed.insert(key.clone());
+                self.compared(
+                    key.token,
+                    Object { entries: Vec::new(), ctx: object.dots().collect() },
+                )
             }
             Some(stored) => self.filled(key.token, stored),
             None if planted(Bug::HealedByClock) => self.filled(key.token, Object::default()),

@@ -56,6 +56,21 @@ fn a_delete_whose_clock_was_lost_is_not_applied_by_half() {
     assert_eq!(merged.object.entries, [entry(dots[0])]);
 }
 
+#[test]
+fn a_delete_that_only_a_rebuilding_replica_knows_stays_and_becomes_an_event() {
+    let dot = Dot { actor: Actor::new(NodeTag(1), 1), seq: 1 };
+    let tombstone = Object { ctx: [dot].into_iter().collect(), ..Object::default() };
+    let value = Object { entries: Object::of_event(dot).entries, ..tombstone.clone() };
+    let mut item = ReplicaItem::of_state(Key::plain("k"), value);
+    let mut rebuilt = Partition { state: State::Rebuilding, ..ready(7) };
+    let kept = rebuilt.absorb(Some(tombstone), item.clone(), false).expect("news").object;
+    assert!(kept.entries.is_empty() && rebuilt.unconfirmed.contains(&item.key));
+    rebuilt.adopt(&PartitionClock::new());
+    rebuilt.reissue_removal(&kept, &mut item);
+    let event = rebuilt.absorb(Some(kept), item, false).expect("news");
+    assert_eq!((event.dots.len(), event.object.entries.len()), (1, 0));
+}
+
 /// An event that arrives out of order lies above the clock's base. A replica whose dot log could
 /// not single out a key's events omitted it, and the session forgot it.
 #[test]

@@ -13,14 +13,14 @@ use smallvec::SmallVec;
 
 use super::{Leader, Waiter};
 use crate::api::transaction::Listing;
-use crate::causality::{Dot, Entry, NodeId, Object, merge};
+use crate::causality::{ActorExt, Dot, Entry, NodeId, Object, merge};
 use crate::hash::Key;
 use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
-use crate::shard::Table;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::message::{Done, ReadSet, Task};
+use crate::shard::{Lookup, Table};
 use crate::time::Mono;
 
 /// How long a round waits for a site that only some of its requests need, in milliseconds. It
@@ -50,6 +50,29 @@ pub(super) struct MajorityRead {
     /// The leader, if the snapshot holds its answer already, as in the first read.
     included: Option<NodeId>,
     answers: BTreeMap<NodeId, Vec<Object>>,
+}
+
+impl Snapshot {
+    /// Adds retry markers for the plain writes that no majority holds. A second leader of such a
+    /// write may meet no replica that knows its id, and must not repeat what the log has replaced.
+    pub(super) fn mark_unsettled_writes<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+        let view = env.cx.view;
+        for key in self.unsettled.iter().filter(|key| view.orders_writes(key)) {
+            let Some(object) = self.objects.get_mut(key) else { continue };
+            // A key that was read without its value has no names.
+            let own = match env.cx.table.get(key).0 {
+                Lookup::Found(own) => own.entries,
+                Lookup::Absent | Lookup::Cold | Lookup::Unknown => Vec::new(),
+            };
+            for entry in object.entries.iter().filter(|it| !it.dot.actor.is_log()) {
+                if let Some(name) =
+                    own.iter().find(|it| it.dot == entry.dot).unwrap_or(entry).name()
+                {
+                    object.ctx.add_retry_marker(name);
+                }
+            }
+        }
+    }
 }
 
 impl MajorityRead {

@@ -190,6 +190,7 @@ impl Leader {
         mut round: Round,
         (head, hlc): (Head, Hlc),
     ) {
+        round.snapshot.mark_unsettled_writes(env);
         let may_pause =
             round.read.is_some() && env.round_trip_ms() > 0 && round.snapshot.listing.is_none();
         let (snapshot, cold) = (may_pause.then(|| round.snapshot.clone()), self.cold.len());

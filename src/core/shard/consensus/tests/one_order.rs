@@ -1,7 +1,7 @@
 //! A plain write races with an increment, at every distance in events and through every node.
 
 use super::{count, counter, increment, pass, upgraded_world, value};
-use crate::api::{Expiry, Op, Reply, Request, WriteContext};
+use crate::api::{Attempt, BatchKind, Expiry, Item, Op, Reply, Request, WriteContext};
 use crate::shard::tests::harness::world::{delete, put};
 
 /// The results of the race: the reply to `plain`, that to the increment of a counter at 1, and the
@@ -57,4 +57,24 @@ fn an_increment_that_lost_against_a_set_does_not_return_when_that_expires() {
         Request::new(Op::Put { key: counter(), value, context, expiry })
     };
     check(&races(set), [(2, None), (101, None)]);
+}
+
+/// The first attempt reaches only the `holders`, and the second leader hears only from node 1.
+#[test]
+fn a_batch_that_was_deleted_is_not_applied_by_a_second_leader() {
+    for holders in [1, 2] {
+        let mut world = upgraded_world(1);
+        world.loses_syncs = true;
+        let op = Op::Batch { items: vec![Item::new(counter(), "7")], kind: BatchKind::Any };
+        let request_id = Some(RequestId::of_node(world.now.unix_ms, 7));
+        let batch = Request { request_id, ..Request::new(op) };
+        world.cut.extend([(0, 2), (1, 2)].into_iter().chain((holders == 1).then_some((0, 1))));
+        world.ask(0, 0, batch.clone());
+        pass(&mut world, 10);
+        world.cut.remove(&(0, 1));
+        assert!(world.call(0, delete(&counter())).has_written());
+        world.cut.remove(&(1, 2));
+        assert!(world.call(2, Request { attempt: Attempt::Again, ..batch }).has_written());
+        assert_eq!([value(&mut world, 1), value(&mut world, 2)], [None, None], "{holders}");
+    }
 }
