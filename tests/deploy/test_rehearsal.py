@@ -1,8 +1,8 @@
 """`sim init` against real nodes, and the page of a rehearsal in headless Chromium."""
 
 import json
-
 import tomllib
+
 from harness import PEERAGE, cli, wait_for
 from harness.case import Case
 from peerage.testing import DevCluster
