@@ -137,6 +137,19 @@ step = [
 }
 
 #[test]
+fn an_outage_ends_when_its_clients_fail_over_to_another_site() {
+    let steps = "duration = '9s'
+step = [
+  {rate = 30, command = 'GET k'},
+  {at = '1s', do = 'pause', node = 'us', for = '1s'},
+  {at = '1.5s', do = 'crash', node = 'us', for = '6s'},
+]";
+    let seen = &run(&format!("{TWO_SITES}{steps}"), None)["clients"];
+    assert_eq!(column(&seen["outages"], "site"), json!(["us"]));
+    assert!(number(&seen["outages"][0]["span_us"]) < 1_000_000, "{}", seen["outages"]);
+}
+
+#[test]
 fn what_if_says_what_stops_and_what_only_one_site_has() {
     let steps = "duration = '12s'
 zone = [{name = 'a', nodes = ['n1']}]

@@ -186,8 +186,9 @@ impl RedisClients {
             };
             sender.due.pop_front();
             sender.busy += 1;
-            let tried = place.unwrap_or(via[sender.turn % via.len()]);
-            let pending = self.begin(io, (number, tried), next);
+            let home = via[if is_pool { sender.turn } else { index } % via.len()];
+            let mut pending = self.begin(io, (number, place.unwrap_or(home)), next);
+            pending.exchange.home = home;
             if place.is_some() {
                 self.send(io, pending);
             } else {

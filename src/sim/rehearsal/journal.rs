@@ -36,6 +36,9 @@ pub struct Exchange {
     /// The index of its node.
     #[serde(skip)]
     pub place: Place,
+    /// The node that its client prefers. It counts for that node's site, also after a failover.
+    #[serde(skip)]
+    pub(super) home: Place,
     pub command: String,
     #[serde(rename = "request")]
     pub text: String,
@@ -130,6 +133,7 @@ impl Journal {
         *open = Some(Exchange {
             client: name.clone(),
             place,
+            home: place,
             command: words::label(&commands),
             text: words::shown(&commands),
             sent_us,

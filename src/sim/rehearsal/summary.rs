@@ -92,7 +92,7 @@ impl<'a> Summary<'a> {
         let sent = |(exchange, id): (&'a Exchange, usize)| Sent {
             id,
             node: format!("n{}", exchange.place + 1),
-            site: if sites.is_empty() { "" } else { sites.name(sites.of(exchange.place)) },
+            site: if sites.is_empty() { "" } else { sites.name(sites.of(exchange.home)) },
             phase: phases.partition_point(|phase| phase.from_us <= exchange.sent_us) - 1,
             exchange,
         };
