@@ -168,7 +168,7 @@ fn shiviz_clocks_grow_by_one_on_their_own_host() {
     let mut lines = log.lines();
     assert_eq!(lines.next(), Some(r"(?<event>.*)\n(?<host>\S*) (?<clock>{.*})"));
     assert_eq!(lines.next(), Some(""));
-    let mut counts: std::collections::BTreeMap<String, u64> = std::collections::BTreeMap::new();
+    let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     let lines: Vec<&str> = lines.collect();
     assert!(lines.len() > 40);
     for event in lines.chunks(2) {
