@@ -31,7 +31,7 @@ fn contents(node: &Node) -> Vec<String> {
 
 #[test]
 fn every_type_and_ttl_survives_conversions_and_a_crash() {
-    let mut nodes = cluster(3, 2);
+    let mut nodes = Node::cluster(3, &["--shards", "2", "--partitions", "4"]);
     let mut client = nodes[0].resp();
     // The tag `06S` has the slot of database 0, so those keys keep their tokens.
     assert_eq!(client.say("CLUSTER KEYSLOT 06S").int(), 0);

@@ -56,14 +56,16 @@ const SHARD_CHANNELS: &str = "\
 fn expand(template: &str, random: &mut Xoshiro256PlusPlus) -> String {
     let mut line = template.replace('@', "{t}").replace("$size", "(0|30|200|900|2000)");
     while let Some(start) = line.rfind('(') {
-        let end = start + line[start..].find(')').unwrap();
+        let end = start + line[start..].find(')').expect("a closing bracket");
         let choices: Vec<String> = line[start + 1..end].split('|').map(String::from).collect();
-        line.replace_range(start..=end, choices.choose(random).unwrap());
+        line.replace_range(start..=end, choices.choose(random).expect("a choice"));
     }
     while line.contains("$point") {
         let centres = [[0.0, 0.0], [13.0, 52.0], [177.0, -60.0], [-177.0, -60.0]];
-        let [east, north] =
-            centres.choose(random).unwrap().map(|it: f64| it + random.random_range(-3.0..3.0));
+        let [east, north] = centres
+            .choose(random)
+            .expect("a centre")
+            .map(|it: f64| it + random.random_range(-3.0..3.0));
         line = line.replacen("$point", &format!("{east} {north}"), 1);
     }
     line

@@ -20,8 +20,9 @@ fn a_sentinel_names_a_live_master_and_announces_the_next() {
         ("--redis-mode=standalone", 0),
         ("--mode=primary-secondary", 2),
     ] {
-        let partitions = if replicas == 0 { "16" } else { "1" };
-        let mut nodes = Node::cluster(3, &[flag, "--shards", "2", "--partitions", partitions]);
+        let mut flags = vec![flag, "--shards", "2"];
+        flags.extend((replicas == 0).then_some("--partitions=16"));
+        let mut nodes = Node::cluster(3, &flags);
         let steps = "SENTINEL MASTER shop | SENTINEL GET-MASTER-ADDR-BY-NAME shop";
         assert_eq!(replies(&mut nodes[0].resp(), steps), "ERR | nil");
         assert_eq!(replies(&mut nodes[0].resp(), "CONFIG SET sentinel-name shop"), "OK");

@@ -14,6 +14,8 @@ use crate::world::{Place, SimEvent, World};
 const PATIENCE_US: u64 = 8_000_000;
 const STEP_US: u64 = 500;
 const CRASHES: usize = 2;
+/// Longer than the timeout of a batch. Retries hide a shorter outage from the conversion.
+const LONG_OUTAGE_US: u64 = 5_500_000;
 
 /// Creates, fills and converts the bucket, if the scenario has such clients.
 pub(crate) fn open(world: &mut World) {
@@ -50,7 +52,8 @@ fn crash_amid_keys(world: &mut World, founders: &[Place]) {
     let (before, converters) = (events(world), &mut world.clients.converters);
     let target = before + converters.random.random_range(0..=converters.histories.len());
     let victim = converters.random.random_range(0..=founders.len());
-    let down_us = converters.random.random_range(10_000..1_500_000);
+    let least_us = if converters.random.random_ratio(2, 3) { LONG_OUTAGE_US } else { 10_000 };
+    let down_us = least_us + converters.random.random_range(0..1_500_000);
     let end_us = world.env.now_us + PATIENCE_US;
     while events(world) < target && !is_over(world) && world.env.now_us < end_us {
         world.run_until(world.env.now_us + STEP_US);

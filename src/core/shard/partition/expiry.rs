@@ -248,11 +248,10 @@ mod tests {
         for (token, expiry_ms) in [(one, 900), (one, 500), (one, 700), (other, 600)] {
             expiring.schedule_expiry(token, expiry_ms);
         }
-        let due = |expiry_ms| expiry_ms + EXPIRED_KEPT_MS;
-        assert_eq!(expiring.take_due(due(499)), None);
-        assert_eq!(expiring.take_due(due(500)), Some(one));
-        assert_eq!(expiring.take_due(due(599)), None, "later ones are noted when it is looked at");
-        assert_eq!(expiring.take_due(due(600)), Some(other));
+        assert_eq!(expiring.take_due(499), None);
+        assert_eq!(expiring.take_due(500), Some(one));
+        assert_eq!(expiring.take_due(599), None, "later ones are noted when it is looked at");
+        assert_eq!(expiring.take_due(600), Some(other));
         assert_eq!(expiring.deadline(), None);
     }
 

@@ -261,8 +261,11 @@ fn every_other_command_says_what_it_will_be_or_why_it_never_will() {
         let (Verdict::Later(why) | Verdict::Never(why)) = entry.verdict else { continue };
         let answer = world.say(&command(&[entry.name, "k"]));
         let name = entry.name.to_ascii_uppercase();
+        let answer = answer.replace(&format!("unknown command '{}': ", entry.name), "");
         assert_eq!(answer, format!("-ERR {name} is not supported: {why}\r\n"));
     }
+    assert!(world.say(&command(&["BF.ADD", "k"])).starts_with("-ERR unknown command"));
+    assert!(world.say(&command(&["DUMP", "k"])).starts_with("-ERR DUMP is not"));
     let unknown = world.say(&command(&["nonsense\r\n", "k"]));
     assert!(unknown.starts_with("-ERR unknown command 'nonsense\\r\\n'"), "{unknown}");
     assert_eq!(unknown.matches('\n').count(), 1);
