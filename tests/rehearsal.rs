@@ -267,3 +267,28 @@ fn a_file_that_is_too_large_is_refused() {
         assert!(printed(&output).contains(limit), "{}", printed(&output));
     }
 }
+
+#[test]
+fn a_log_write_takes_one_round_trip_at_the_leader_and_two_elsewhere() {
+    let commands = ["HSET {k}h f v", "INCR {k}n", "DEL {k}h"];
+    let requests = ["n1", "n2", "n3"].into_iter().flat_map(|via| commands.map(|it| (via, it)));
+    let steps: Vec<String> = (requests.zip(5..))
+        .map(|((via, it), at)| format!("{{at = '{at}s', via = '{via}', command = '{it}'}}"))
+        .collect();
+    // The first write elects the leader.
+    let scenario = format!(
+        "duration = '15s'\nnetwork.delay = '20ms..20ms'\n\
+         step = [{{at = '1s', command = 'INCR {{k}}n'}}, {}]",
+        steps.join(", ")
+    );
+    let folder = folder();
+    let report = folder.path().join("run.json");
+    sim(0, &format!("run --json {}", report.display()), &scenario, None);
+    let report: Value = serde_json::from_slice(&fs::read(&report).unwrap()).unwrap();
+    assert_eq!(report["clients"]["total"]["ok"], 10);
+    let requests = items(&report["clients"]["requests"]).skip(1);
+    let round_trips: Vec<u64> = requests.map(|it| number(&it["latency_us"]) / 40_000).collect();
+    let mut by_node: Vec<&[u64]> = round_trips.chunks(3).collect();
+    by_node.sort_unstable();
+    assert_eq!(by_node, [[1; 3], [2; 3], [2; 3]]);
+}

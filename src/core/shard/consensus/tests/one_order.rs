@@ -1,7 +1,7 @@
 //! A plain write races with an increment, at every distance in events and through every node.
 
 use super::{count, counter, increment, pass, upgraded_world, value};
-use crate::api::{Attempt, BatchKind, Expiry, Item, Op, Reply, Request, WriteContext};
+use crate::api::{Attempt, BatchKind, Expiry, Item, Op, Reply, Request, RequestId, WriteContext};
 use crate::shard::tests::harness::world::{delete, put};
 
 /// The results of the race: the reply to `plain`, that to the increment of a counter at 1, and the
