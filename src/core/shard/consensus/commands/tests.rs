@@ -158,7 +158,7 @@ fn on_a_full_disk_a_script_is_refused_only_if_it_stores_something() {
     let script = |source: &str| {
         let mut workspace = holding(Some("mine"), 0);
         workspace.room.refusal = Some(Fault::DiskFull);
-        let transaction = Transaction {
+        let mut transaction = Transaction {
             bucket: key().bucket.into(),
             statements: vec![Statement::new(["EVAL", source, "1", "k"].into_iter())],
             keys: vec![key()],
@@ -173,7 +173,12 @@ fn on_a_full_disk_a_script_is_refused_only_if_it_stores_something() {
             needs_listing: false,
             listing: None,
         };
-        let reply = run_transaction(&mut workspace, &mut |_| Ok(None), &transaction, &mut None);
+        let reply = run_transaction(
+            &mut workspace,
+            (&mut |_| Ok(None), &mut |_| None),
+            &mut transaction,
+            &mut None,
+        );
         (reply == Err(Stop::Aborted(Fault::DiskFull)), workspace.value(&key()).is_some())
     };
     assert_eq!(script("return redis.call('GET', KEYS[1])"), (false, true));
