@@ -228,10 +228,8 @@ fn watch(
             return Ok(listed);
         };
         // Copying a key and deleting its original count as half each.
-        let done = state
-            .keys
-            .midpoint(keys.filter(|_| state.stage == "cleaning").unwrap_or(0))
-            .max(counted);
+        let copied = keys.filter(|_| state.stage == "cleaning" && state.failure.is_none());
+        let done = state.keys.midpoint(copied.unwrap_or(0)).max(counted);
         progress.set_status(state.obstacle.as_ref().unwrap_or(&state.stage).clone());
         progress.reach(done - std::mem::replace(&mut counted, done), done);
         client.pause(POLL);

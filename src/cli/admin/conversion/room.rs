@@ -88,6 +88,10 @@ pub(super) fn check(
         if !member.claim("reachable") {
             return refuse(format!("a conversion needs every node, and {name} cannot be reached"));
         }
+        let conditions = json(&member)["conditions"].clone();
+        if conditions.as_array().into_iter().flatten().any(|it| it == "disk_stalled") {
+            return refuse(format!("a conversion needs every node, and the disk of {name} hangs"));
+        }
         let own = ClientFlags {
             addr: Vec::from_iter(member.text("client_addr")),
             ..flags.outside_buckets()

@@ -211,7 +211,13 @@ impl ConversionOp {
             && self.stage != Stage::Cleaning
             && self.failing_since.is_some_and(|it| cx.now.mono.ms_since(it) >= CHECKPOINT_MS)
         {
-            let why = String::from("a node has run out of disk space or memory");
+            // A node that has not stored the conversion's layout reports its keys instead.
+            let is_late = confirmed != cx.view.require_layout()?.roles.len();
+            let why = String::from(if is_late && self.stage == Stage::Draining {
+                "a node is full or did not confirm the start in time; see `peerage status`"
+            } else {
+                "a node has run out of disk space or memory"
+            });
             return Ok(State::Proposing(ConversionStep::Cancel { epoch: Some(self.epoch), why }));
         }
         if has_writes || confirmed != cx.view.require_layout()?.roles.len() {
