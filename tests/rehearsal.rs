@@ -113,6 +113,14 @@ step = [
 }
 
 #[test]
+fn a_conditional_set_is_counted_apart_from_a_plain_one() {
+    let scenario = "duration = '1s'
+step = [{at = '0s', command = 'SET k a'}, {at = '0.5s', command = 'SET k b IFEQ a'}]";
+    let seen = &run(scenario, None)["clients"];
+    assert_eq!(column(&seen["requests"], "command"), json!(["SET", "SET IFEQ"]));
+}
+
+#[test]
 fn each_fault_ends_at_its_own_time() {
     let scenario = "duration = '22s'
 step = [
@@ -147,6 +155,33 @@ step = [
     let seen = &run(&format!("{TWO_SITES}{steps}"), None)["clients"];
     assert_eq!(column(&seen["outages"], "site"), json!(["us"]));
     assert!(number(&seen["outages"][0]["span_us"]) < 1_000_000, "{}", seen["outages"]);
+}
+
+#[test]
+fn a_success_in_another_bucket_does_not_end_an_outage() {
+    let steps = "duration = '20s'
+bucket = [{name = 'db1', evict = true}]
+step = [
+  {rate = 5, command = 'SET a${n} v', via = 'us', expect = 'ok'},
+  {rate = 5, command = 'SET b${n} v', via = 'us', database = 1},
+  {at = '2s', do = 'partition', groups = [['eu'], ['us']], for = '15s'},
+]";
+    let outages = &run(&format!("{TWO_SITES}{steps}"), None)["clients"]["outages"];
+    assert_eq!(column(outages, "command"), json!(["SET"]));
+    assert!(matches!(number(&outages[0]["span_us"]) / 1_000_000, 13..=17), "{outages}");
+}
+
+#[test]
+fn an_outage_of_some_keys_is_reported_whole() {
+    let scenario = "nodes = 5
+duration = '20s'
+step = [
+  {rate = 10, command = 'INCR k${n%20}'},
+  {at = '2s', do = 'crash', node = 'n1', for = '15s'},
+  {at = '2s', do = 'crash', node = 'n2', for = '15s'},
+]";
+    let outages = &run(scenario, None)["clients"]["outages"];
+    assert!(matches!(number(&outages[0]["span_us"]) / 1_000_000, 12..=17), "{outages}");
 }
 
 #[test]
@@ -232,6 +267,18 @@ fn a_recording_is_read_as_people_save_it() {
     {
         assert!(sim(2, "run", "", Some(&wrong)).contains(&format!("t.txt:{line}: ")), "{wrong}");
     }
+}
+
+#[test]
+fn expiry_times_are_moved_in_the_repeated_calls_of_a_script() {
+    let recording = r#"1600000000.000001 [0 127.0.0.1:1] "EVALSHA" "00ff" "1" "k"
+1600000000.000002 [0 lua] "SET" "k" "v" "EXAT" "1600000600"
+1600000000.000003 [0 lua] "PEXPIREAT" "k" "1600000002000"
+1600000000.500000 [0 127.0.0.1:1] "EXISTS" "k"
+1600000003.000000 [0 127.0.0.1:1] "EXISTS" "k"
+"#;
+    let seen = &run("duration = '4s'", Some(recording))["clients"];
+    assert_eq!(column(&seen["requests"], "reply"), json!(["nil", "1", "0"]));
 }
 
 #[test]

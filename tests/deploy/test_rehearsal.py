@@ -46,6 +46,19 @@ class Init(Case):
         self.assertTrue(db1["convergent"])
         self.assertIn("held", cli("sim", "run", file))
 
+    def test_nodes_that_are_down_do_not_lower_the_factors(self):
+        sites, settings = {"eu": 3, "us": 1}, {"partitions": 16}
+        file = self.folder / "degraded.toml"
+        with DevCluster(sites=sites, settings=settings, binary=PEERAGE) as cluster:
+            cluster.kill(3)
+            cluster.kill(4)
+            status = cluster.client(1).status
+            wait_for("the loss", lambda: [it["copies"] for it in status()["sites"]] == [2, 0])
+            cli("sim", "init", file, "--addr", f"127.0.0.1:{cluster.node().port}")
+        scenario = tomllib.loads(file.read_text())
+        self.assertEqual(scenario["cluster"]["n"], 3)
+        self.assertEqual([it["replicas"] for it in scenario["site"]], [3, 1])
+
     def test_zones_are_copied(self):
         nodes = self.form([self.node(f"db-{zone}", "--zone", zone) for zone in "ab"])
         zones = tomllib.loads(nodes[0].cli("sim", "init"))["zone"]

@@ -120,7 +120,9 @@ fn cluster(status: &Value) -> Vec<String> {
     if status["mode"] == "primary-secondary" {
         lines.push(format!("mode = {}", status["mode"]));
     } else {
-        let factor = items(&status["sites"]).filter_map(|it| it["copies"].as_u64()).max();
+        let factors = items(&status["sites"])
+            .filter_map(|it| Some(site_factor(it, sites.get(&it["name"].as_str())?)));
+        let factor = factors.max();
         lines.extend(factor.or(status["replicas"].as_u64()).map(|factor| format!("n = {factor}")));
         lines.push(format!("partitions = {}", status["partitions"]));
     }
@@ -135,6 +137,11 @@ fn cluster(status: &Value) -> Vec<String> {
     lines
 }
 
+/// The copies that a site keeps when all its nodes are up. Its `copies` counts only reachable ones.
+fn site_factor(site: &Value, nodes: &[String]) -> u64 {
+    site["replicas"].as_u64().unwrap_or(0).min(nodes.len() as u64)
+}
+
 fn site(site: &Value, number: usize, nodes: &[String]) -> Vec<String> {
     let name = &site["name"];
     let trial = format!("name = 'x'\nnodes = 1\nsite = [{{name = {name}, nodes = ['n1']}}]");
@@ -144,7 +151,7 @@ fn site(site: &Value, number: usize, nodes: &[String]) -> Vec<String> {
         format!("\"site-{number}\" # {name}")
     };
     let mut lines = vec![format!("\n[[site]]\nname = {name}\nnodes = {nodes:?}")];
-    lines.push(format!("replicas = {}", site["copies"]));
+    lines.push(format!("replicas = {}", site_factor(site, nodes)));
     if let Some(ms) = site["round_trip_ms"].as_u64() {
         lines.push(format!(
             "latency = \"{}ms\" # one way, from the node that was asked",

@@ -16,7 +16,7 @@ use super::journal::{NO_NODE, NO_REPLY};
 use super::losses::Writes;
 use super::words::{self, Words};
 use super::workload::{Origin, Request, Workload};
-use super::{Exchange, Verdict, reply};
+use super::{Exchange, Verdict, reply, traffic};
 use crate::clients::SCENARIO;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
@@ -246,7 +246,7 @@ impl RedisClients {
         for mut command in commands.iter().cloned() {
             if let Some(by_ms) = origin.recorded_ms.and_then(|it| start_ms.checked_signed_diff(it))
             {
-                words::shift_expiry(&mut command, by_ms);
+                traffic::shift_expiries(&mut command, by_ms);
             }
             connection.has_subscribed |= words::name(&command).ends_with("SUBSCRIBE");
             words::encode(&command, &mut bytes);

@@ -10,6 +10,9 @@ pub use crate::report::words::span;
 use crate::scenario::sites::Sites;
 use crate::{Action, Fault, Kind, Outcome, Part, Place};
 
+/// Failures that are at most this far apart may belong to one outage.
+const OUTAGE_GAP_US: u64 = 2_000_000;
+
 #[derive(Debug, Serialize)]
 pub struct Summary<'a> {
     pub total: Counts,
@@ -144,7 +147,35 @@ impl Counts {
     }
 }
 
+/// Buckets differ in their policies, so a success in one does not end an outage of another.
 fn longest_outage<'a>(site: &'a str, row: &[&'a Exchange]) -> Option<Outage<'a>> {
+    let mut buckets = BTreeMap::<_, Vec<_>>::new();
+    for &exchange in row {
+        buckets.entry(exchange.keys.first().map(|key| key.bucket)).or_default().push(exchange);
+    }
+    let outages = buckets.values().filter_map(|row| longest_in_bucket(site, &deciding(row)));
+    outages.max_by_key(|outage| outage.span_us)
+}
+
+/// Leaves out the successes of other keys between two close failures: some keys are still down.
+fn deciding<'a>(row: &[&'a Exchange]) -> Vec<&'a Exchange> {
+    let mut kept: Vec<&Exchange> = Vec::new();
+    for piece in row.split_inclusive(|it| it.verdict.is_outage()) {
+        let Some((&last, served)) = piece.split_last() else { continue };
+        let goes_on = last.verdict.is_outage()
+            && kept.last().is_some_and(|failed| {
+                last.sent_us <= failed.sent_us + OUTAGE_GAP_US
+                    && served.iter().all(|it| it.keys != failed.keys)
+            });
+        if !goes_on {
+            kept.extend(served);
+        }
+        kept.push(last);
+    }
+    kept
+}
+
+fn longest_in_bucket<'a>(site: &'a str, row: &[&'a Exchange]) -> Option<Outage<'a>> {
     // Each piece is some failures, and then the request that ends them.
     let outages = row.split_inclusive(|it| !it.verdict.is_outage()).filter_map(|piece| {
         let (first, last) = (piece.first().filter(|it| it.verdict.is_outage())?, piece.last()?);

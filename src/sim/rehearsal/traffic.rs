@@ -177,6 +177,21 @@ impl<'t> Replay<'t> {
     }
 }
 
+/// Moves the absolute expiry times of a recorded command, or of the calls that it repeats.
+pub(super) fn shift_expiries(command: &mut [Bytes], by_ms: i64) {
+    if command.get(1).is_none_or(|source| source != REPEAT_CALLS.as_bytes()) {
+        return words::shift_expiry(command, by_ms);
+    }
+    let keys = command.get(2).and_then(|it| words::number::<usize>(it)).unwrap_or(0);
+    let mut at = keys.saturating_add(3);
+    while let Some(count) = command.get(at).and_then(|it| words::number::<usize>(it))
+        && let Some(call) = command[at + 1..].get_mut(..count)
+    {
+        words::shift_expiry(call, by_ms);
+        at += 1 + count;
+    }
+}
+
 /// The digest and the source of the script that a command sends.
 fn source(words: &Words) -> Option<(Vec<u8>, Bytes)> {
     let loads = words::is(words, "SCRIPT") && words::is(&words[1..], "LOAD");

@@ -77,7 +77,8 @@ pub(super) fn label(commands: &[Words]) -> String {
     let [_, inner @ .., _] = commands else {
         // These forms of SET need the log, so they fail at other times than a plain one.
         let words = &commands[0];
-        let option = (3..words.len()).find(|&it| is(words, "SET") && is(&words[it..], "NX XX GET"));
+        let option =
+            (3..words.len()).find(|&it| is(words, "SET") && is(&words[it..], "NX XX IFEQ GET"));
         return option.map_or_else(|| name(words), |it| format!("SET {}", name(&words[it..])));
     };
     let mut names: Vec<String> = inner.iter().map(|words| name(words)).collect();

@@ -137,7 +137,7 @@ impl CountOp {
         if !tally.is_complete(cx.view) && tally.lacks(cx.view) == 0 {
             return Some(self);
         }
-        self.advance(cx)
+        self.advance_partitions(cx, vec![partition])
     }
 
     /// Asks additional replicas in place of silent ones, or fails at the deadline.
@@ -185,23 +185,34 @@ impl CountOp {
         self.advance(cx)
     }
 
-    fn advance<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
-        let sum = &mut self.sum;
-        self.open.retain(|_, tally| {
-            let is_open = !tally.is_complete(cx.view);
-            if !is_open {
-                *sum += tally.best.1;
-            }
-            is_open
-        });
-        while self.open.len() < WINDOW && self.next < self.partitions.end {
-            if let Err(fault) = self.open_next(cx.view) {
-                cx.fail(self.origin, fault);
-                return None;
+    fn advance<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>) -> Option<Box<Self>> {
+        let open = self.open.keys().copied().collect();
+        self.advance_partitions(cx, open)
+    }
+
+    /// Checks only these open partitions and those that it opens, so a reply takes constant time.
+    fn advance_partitions<T: Table>(
+        mut self: Box<Self>,
+        cx: &mut Context<'_, T>,
+        mut changed: Vec<PartitionId>,
+    ) -> Option<Box<Self>> {
+        for partition in &changed {
+            let tally = &self.open[partition];
+            if tally.is_complete(cx.view) {
+                self.sum += tally.best.1;
+                self.open.remove(partition);
             }
         }
-        let open: Vec<PartitionId> = self.open.keys().copied().collect();
-        for partition in open {
+        while self.open.len() < WINDOW && self.next < self.partitions.end {
+            match self.open_next(cx.view) {
+                Ok(partition) => changed.push(partition),
+                Err(fault) => {
+                    cx.fail(self.origin, fault);
+                    return None;
+                }
+            }
+        }
+        for partition in changed {
             while self.open.get(&partition).is_some_and(|tally| tally.lacks(cx.view) > 0) {
                 if !self.ask_one(cx, partition) {
                     let tally = &self.open[&partition];
@@ -218,7 +229,7 @@ impl CountOp {
         Some(self)
     }
 
-    fn open_next(&mut self, view: &ShardView) -> Result<(), Fault> {
+    fn open_next(&mut self, view: &ShardView) -> Result<PartitionId, Fault> {
         let number = u16::try_from(self.next).expect("a ring has at most 16,384 partitions");
         let partition = PartitionId(number);
         let replica_set = view.replica_set(partition).ok_or_else(|| view.no_cluster())?;
@@ -229,7 +240,7 @@ impl CountOp {
         self.open
             .insert(partition, Tally { replica_set, consistency, left, waiting, answered, best });
         self.next += 1;
-        Ok(())
+        Ok(partition)
     }
 
     /// Asks one more replica about a partition. Returns `false` if none is left.
