@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use peerage::marks::Marks;
 use peerage::sim::{self, Expectation, Options, Outcome, Scenario};
 use peerage_sim::OutcomeExt;
+use peerage_sim::rehearsal::{Keep, Rehearsal};
 
 /// The default seeds, which take less than a minute with or without optimisation.
 const SEEDS: std::ops::Range<u64> = if cfg!(debug_assertions) { 1..7 } else { 1..101 };
@@ -23,7 +24,9 @@ fn every_scenario_passes_and_fails_with_a_wrong_expectation() {
     assert!(told.len() >= 12, "{told:?}");
     for path in told {
         // Add false expectations too: a scenario that passed with those would prove nothing.
-        let mut scenario = read(&path);
+        let rehearsal = read(&path);
+        assert!(!rehearsal.uses_redis(), "{} needs `peerage sim`", path.display());
+        let mut scenario = rehearsal.scenario;
         let others: Vec<Expectation> =
             scenario.expects.iter().filter_map(wrong_expectation).collect();
         let expected = others.len();
@@ -43,7 +46,8 @@ fn every_scenario_passes_and_fails_with_a_wrong_expectation() {
 fn every_regression_scenario_passes() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("simulations/regressions");
     for path in files(&root) {
-        let outcome = run(read(&path));
+        let keep = if is_traced() { Keep::Everything } else { Keep::Nothing };
+        let outcome = read(&path).run(keep).expect("the cluster accepts the scenario");
         assert_injected(&path, &outcome);
         print_trace(&outcome);
         assert!(outcome.violations.is_empty(), "{}: {}", path.display(), story(&outcome));
@@ -81,10 +85,10 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
-fn read(path: &Path) -> Scenario {
+fn read(path: &Path) -> Rehearsal {
     let text = fs::read_to_string(path).expect("the file can be read");
     assert!(text.starts_with("# "), "{} does not tell its story", path.display());
-    Scenario::from_toml(&text).unwrap_or_else(|wrong| panic!("{}: {wrong:?}", path.display()))
+    Rehearsal::from_toml(&text).unwrap_or_else(|wrong| panic!("{}: {wrong:?}", path.display()))
 }
 
 #[test]
@@ -170,7 +174,11 @@ fn assert_same(one: &Outcome, other: &Outcome) {
 }
 
 fn run(scenario: Scenario) -> Outcome {
-    sim::run(scenario, std::env::var_os("PEERAGE_TRACE").is_some())
+    sim::run(scenario, is_traced())
+}
+
+fn is_traced() -> bool {
+    std::env::var_os("PEERAGE_TRACE").is_some()
 }
 
 /// Prints every event of a run if `PEERAGE_TRACE` is set.

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::panic::catch_unwind;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use peerage::planted::Bug;
 use peerage::sim::strength::measure;
-use peerage::sim::{Scenario, run};
+use peerage_sim::rehearsal::{Keep, Rehearsal};
 
 /// How a scenario's header names bugs: one, or several with commas, and then a full stop.
 const RED: &str = "Red with --planted ";
@@ -24,12 +24,13 @@ fn every_bug_fails_the_scenarios_that_name_it() {
     let mut missed = Vec::new();
     for (bug, path, text) in named_bugs() {
         let text = format!("planted = \"{bug}\"\n{text}");
-        let scenario = Scenario::from_toml(&text).expect("it is a scenario, and the bug exists");
+        let rehearsal = Rehearsal::from_toml(&text).expect("it is a scenario, and the bug exists");
         let fails = |ahead| {
-            let mut scenario = scenario.clone();
-            scenario.options.seed += ahead;
+            let mut rehearsal = rehearsal.clone();
+            rehearsal.scenario.options.seed += ahead;
             // An assertion in the core may catch the bug first.
-            !catch_unwind(|| run(scenario, false)).is_ok_and(|it| it.violations.is_empty())
+            let ran = catch_unwind(AssertUnwindSafe(|| rehearsal.run(Keep::Nothing)));
+            !ran.is_ok_and(|it| it.expect("the cluster accepts it").violations.is_empty())
         };
         if !(0..SEEDS).any(fails) {
             missed.push((bug, path));

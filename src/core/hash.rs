@@ -253,7 +253,6 @@ fn token_of(head: u64, key: &[u8]) -> Token {
 }
 
 /// Encodes a key with its fingerprint, for a peer that only looks it up and need not hash it.
-#[cfg(feature = "node")]
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Key")]
 pub(crate) struct HashedKey {

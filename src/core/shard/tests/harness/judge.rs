@@ -2,7 +2,7 @@
 
 use super::oracle::Fate;
 use super::world::{World, node_id};
-use crate::api::{Consistency, Item, Op, Outcome, Reply, Request};
+use crate::api::{Attempt, Consistency, Item, Op, Outcome, Reply, Request};
 use crate::causality::{Actor, Dot, NodeId, Object};
 use crate::cluster::LayoutSitesExt;
 use crate::hash::{Key, PartitionId};
@@ -46,10 +46,16 @@ impl World {
         dot: Dot,
         kept: usize,
     ) {
-        let (_, replica_set) = self.place(key);
+        let (partition, replica_set) = self.place(key);
         let needed = required(request, request.w, replica_set.len());
-        let durable =
-            replica_set.iter().filter(|&&node| self.is_durable_at(node, key, dot)).count();
+        // A retry may find that its first attempt was replaced, and then stores only that fact.
+        let has_replaced = |node: usize| {
+            let units = &self.nodes[node].units;
+            let held = units[usize::from(partition.0) % units.len()].table.holds_durably(key);
+            request.attempt == Attempt::Again && held.ctx.covers(dot)
+        };
+        let counts = |&&node: &&usize| self.is_durable_at(node, key, dot) || has_replaced(node);
+        let durable = replica_set.iter().filter(counts).count();
         assert!(durable > 0, "{dot} is on no member");
         assert!(durable + kept >= needed, "{dot} is durable on {durable} of {needed} members");
         let keepers = (0..self.nodes.len()).filter(|&node| self.is_kept_at(node, key, dot)).count();
