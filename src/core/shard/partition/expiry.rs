@@ -197,7 +197,13 @@ fn purge_token<T: Table>(cx: &mut Context<'_, T>, token: Token) {
     }
     if !records.is_empty() {
         cx.counters.expired += count(&records);
+        let is_hidden = |it: &&Record| has_only_expired(&it.object, cx.now.unix_ms);
+        let hidden = records.iter().map(|it| &**it).find(is_hidden).map(|it| it.key.bucket);
         cx.partitions.store(cx.table, records, None);
+        // A sibling that expired later stays, and must not count again until the next check.
+        if let Some(bucket) = hidden {
+            cx.partitions.expiring.expired.insert(token, (partition, bucket), cx.now.unix_ms);
+        }
     }
 }
 
@@ -216,7 +222,7 @@ fn reschedule<T: Table>(
             expiring.schedule_expiry(key.token, entry.expiry_ms);
         }
     }
-    if !object.entries.is_empty() && object.live_winner(unix_ms).is_none() {
+    if has_only_expired(object, unix_ms) {
         expiring.expired.insert(key.token, (partition, key.bucket), unix_ms);
     }
     if object.ctx.has_retry_markers() {
@@ -225,6 +231,10 @@ fn reschedule<T: Table>(
     if let Some(owned) = cx.partitions.owned_mut(partition) {
         owned.track_garbage(key, object);
     }
+}
+
+fn has_only_expired(object: &Object, unix_ms: u64) -> bool {
+    !object.entries.is_empty() && object.live_winner(unix_ms).is_none()
 }
 
 fn purge_later<T: Table>(cx: &mut Context<'_, T>, token: Token) {
