@@ -168,6 +168,12 @@ impl ReadLevel {
         Self { level: self.level.or(Some(default)), r: self.r }
     }
 
+    /// Whether a read is sure to ask a majority of all replicas.
+    pub(crate) fn reads_majority(&self) -> bool {
+        self.r.is_none()
+            && matches!(self.level, Some(Level::Quorum | Level::Strict | Level::Each | Level::All))
+    }
+
     /// Whether a read is sure to find every write that a site has acknowledged at `local`.
     pub(crate) fn meets_every_site(&self) -> bool {
         self.r.is_none() && matches!(self.level, Some(Level::Each | Level::All))

@@ -338,6 +338,12 @@ pub const FOLLOWED_KEYS_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub(crate) const SUMMARY_THRESHOLD_BYTES: usize = 1024 * 1024;
 /// The time after its newest part at which an unfinished upload is dropped.
 pub(crate) const UPLOAD_IDLE_MS: u64 = 600_000;
+/// The former values and pages that the snapshots of a shard may hold, in bytes.
+pub(crate) const SNAPSHOT_BYTES_MAX: usize = 1024 * 1024 * 1024;
+/// Time without a request after which a snapshot is dropped, in milliseconds.
+pub const SNAPSHOT_IDLE_MS: u64 = 120_000;
+/// The open snapshots of one partition.
+pub(crate) const SNAPSHOTS_MAX: usize = 16;
 /// Requests that wait at the leader of one consensus log. More are refused with `overloaded`.
 pub const LOG_QUEUE_REQUESTS_MAX: usize = 65_536;
 /// Bytes of those requests.
@@ -391,6 +397,8 @@ pub const TURN_STEPS: u64 = 2_000_000;
 /// Memory for the keys of a bucket that a transaction or script lists, in bytes. A key takes 100
 /// bytes besides its name.
 pub(crate) const LISTED_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The keys that a script may use, whether they exist or not.
+pub(crate) const SCRIPT_KEYS_MAX: usize = 80_000;
 /// Memory that one run of a script may allocate, in bytes.
 pub const SCRIPT_MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Most values that a library function of a script returns. Source: Lua's `LUAI_MAXCSTACK`.

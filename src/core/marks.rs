@@ -152,6 +152,8 @@ pub const NAMES: &[&str] = &[
     "requests that had waited for pages kept their majority read",
     "a range of pages was left to the collector",
     "the collector deleted pages",
+    "the collector checked a collection as soon as its head was dropped",
+    "a snapshot kept a page",
     "a script read a key that it had not declared at once",
     "a read waited for the fate of a vote",
     "a replica took over a log to settle its vote",

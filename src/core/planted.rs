@@ -340,6 +340,8 @@ bugs! {
     EvictionAsksOneReplica = "eviction-asks-one-replica",
     /// A write to an evicting bucket is acknowledged by a minority, which an eviction can miss. Y1.
     EvictingWriteNotRaised = "evicting-write-not-raised",
+    /// A snapshot keeps what the last write of a key replaced, and not the first. M9.
+    SnapshotKeepsLaterValue = "snapshot-keeps-later-value",
     /// A conversion copies only the first part of a large collection. Z1.
     ConversionCopiesOnePart = "conversion-copies-one-part",
     /// A conversion resumes after the keys whose copy was interrupted. Z1.

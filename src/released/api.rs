@@ -6,9 +6,9 @@ pub use peerage_core::api::{
     ConvergentWrite, Denial, Download, ENDS, EXPIRY_MS_MAX, Expiry, Explained, Fate, Fault, Grant,
     Holding, IN_SESSION, Item, Known, Lag, Level, Merge, Mode, OnlyIf, Op, Outcome, Page, Policy,
     Read, Rejection, Replica, Replication, RequestId, Role, SEVERAL_KEYS, Scan, Search, Searched,
-    Session, Settled, Standing, TOKEN_BYTES, TTL_WORDS, Tokens, Transaction, Upload, VERIFIED_MAX,
-    Verified, Version, WriteContext, Written, is_bucket_name, is_name, may_have_more_keys,
-    print_of_part,
+    Session, Settled, SnapshotRequest, Standing, TOKEN_BYTES, TTL_WORDS, Tokens, Transaction,
+    Upload, VERIFIED_MAX, Verified, Version, WriteContext, Written, is_bucket_name, is_name,
+    may_have_more_keys, print_of_part,
 };
 pub use peerage_core::legacy::{Reply, Request};
 

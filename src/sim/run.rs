@@ -169,7 +169,12 @@ pub(super) fn disturb_bootstrap(world: &mut World) {
     world.run_until(world.env.now_us + span_us);
     world.env.network.heal();
     world.env.keep_cuts();
-    (0..world.env.options.founders()).for_each(|place| world.start(place));
+    for place in 0..world.hosts.len() {
+        // A newcomer that a power loss has started may have become a voter.
+        if place < world.env.options.founders() || world.hosts[place].pid > 0 {
+            world.start(place);
+        }
+    }
 }
 
 /// The safety phase: runs the workload and the faults for the scenario's duration.

@@ -323,7 +323,7 @@ class Access(Case):
                     if send(cmd, OWN + "json").get("code") != "not_permitted":
                         allowed.add(cmd)
         keyed = "APPEND BULK_SET DELETE EXPIRE EXPLAIN GET GET_PART INCR INCRBYFLOAT MGET OUTCOME"
-        keyed += " EMBEDDING FIND_SIMILAR"
+        keyed += " EMBEDDING FIND_SIMILAR SNAPSHOT_CLOSE SNAPSHOT_KEY SNAPSHOT_PART"
         self.assertEqual(allowed, {*keyed.split(), "PERSIST", "SET", "SET_PART", "TTL"})
         for fields in ({"if_value": "secret"}, {"type": "set"}):
             reply = client.json("SET", key=FOREIGN + "string", value=["1"], **fields)

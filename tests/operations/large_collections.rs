@@ -166,24 +166,36 @@ fn a_read_in_parts_ends_and_misses_nothing_that_stays() {
     assert_eq!(read, Err(json!("bad_cursor")));
 }
 
-#[test]
-fn a_backup_of_a_busy_queue_succeeds() {
-    let (folder, node) = (folder(), node());
-    let path = folder.path().join("export");
+/// Runs a command of the command line while a client repeats `changes`.
+fn run_during(node: &Node, arguments: &[&str], changes: impl Fn(usize) -> String) {
     let mut client = node.resp();
-    let old: Vec<String> = (0..ELEMENTS).map(|number| format!("{number:0200}")).collect();
-    old.chunks(4).for_each(|it| change(&mut client, &format!("RPUSH q {}", it.join(" "))));
-    let backup = folder.path().join("backup");
     std::thread::scope(|scope| {
-        let copies = scope.spawn(|| {
-            expect_exit(0, &run(&node, &["backup", "create", backup.to_str().unwrap()]));
-            expect_exit(0, &run(&node, &["export", path.to_str().unwrap()]));
-        });
-        let changes = format!("LINSERT q AFTER {} x|LREM q 1 x|LPUSH q x|LPOP q|RPUSH q x", old[1]);
-        while !copies.is_finished() {
-            changes.split('|').for_each(|line| change(&mut client, line));
+        let command = scope.spawn(|| expect_exit(0, &run(node, arguments)));
+        for round in (0..usize::MAX).take_while(|_| !command.is_finished()) {
+            changes(round).split('|').for_each(|line| change(&mut client, line));
         }
     });
-    let exported = fs::read_to_string(path).unwrap();
-    assert!(old.iter().all(|it| exported.contains(it)));
+}
+
+#[test]
+fn a_backup_and_an_export_of_a_busy_queue_hold_each_job_once() {
+    let (folder, node) = (folder(), node());
+    let (path, mut client) = (folder.path().join("copy"), node.resp());
+    let path = path.to_str().unwrap();
+    let jobs: Vec<String> = (0..ELEMENTS).map(|number| format!("{number:0200}")).collect();
+    let has_each_once = |text: &str| jobs.iter().all(|job| text.matches(job).count() == 1);
+    jobs.chunks(4).for_each(|it| change(&mut client, &format!("RPUSH {{q}} {}", it.join(" "))));
+    run_during(&node, &["export", path], |_| String::from("RPOPLPUSH {q} {q}"));
+    assert!(has_each_once(&fs::read_to_string(path).unwrap()));
+
+    // Jobs pass through small lists that come and go.
+    let moves =
+        |round: usize| format!("RPOPLPUSH {{q}} {{q}}{}|RPOPLPUSH {{q}}{round} {{q}}", round + 5);
+    run_during(&node, &["backup", "create", path], moves);
+    change(&mut client, "FLUSHALL");
+    expect_exit(0, &run(&node, &["backup", "restore", path, "--yes"]));
+    assert!(has_each_once(&String::from_utf8(run(&node, &["export", "-"]).stdout).unwrap()));
+
+    let edits = |_| format!("LINSERT {{q}} AFTER {} x|LREM {{q}} 1 x", jobs[1]);
+    run_during(&node, &["backup", "create", "--no-snapshot", path], edits);
 }

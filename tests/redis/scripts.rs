@@ -30,7 +30,10 @@ fn a_script_that_passes_a_limit_applies_nothing_and_the_node_keeps_serving() {
         ("pcall(function() local t while true do t = {t, t, t, t} end end)", "memory"),
         ("return redis.call('get', 'other')", "'other', which lies in another partition"),
         ("pcall(redis.call, 'del', KEYS[1], 'other')", "another partition"),
-        ("for i = 1, 20000 do redis.call('get', '{k}' .. i) end", "at most 10000 keys"),
+        (
+            "for i = 1, 30000 do redis.call('exists', '{k}a' .. i, '{k}b' .. i, '{k}c' .. i) end",
+            "at most 80000 keys",
+        ),
         ("redis.pcall('dump', KEYS[1])", "DUMP is not supported in a script"),
         ("redis.call('flushall')", "FLUSHALL is not supported in a script"),
         ("redis.call('setrange', KEYS[1], 2e6, 'x')", "the limit is 1048576"),

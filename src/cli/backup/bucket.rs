@@ -73,6 +73,10 @@ pub(super) fn listed(client: &mut Client) -> Result<Vec<Bucket>, Failure> {
 }
 
 impl Bucket {
+    pub(super) fn is_single_partition(&self) -> bool {
+        self.settings.as_ref().is_some_and(|it| it.single_partition)
+    }
+
     pub(super) fn is_convergent(&self) -> bool {
         self.settings.as_ref().is_some_and(|settings| settings.convergent)
     }

@@ -7,20 +7,23 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use peerage_client::Call;
-use peerage_core::limits::PAGE_KEYS_MAX;
+use peerage_core::api::Mode;
 
 use super::bucket::{self, Bucket};
-use super::file::{FrameWriter, Kind};
-use super::plan::{self, TIMEOUT_MS};
+use super::copy::Copier;
+use super::output::{Output, cannot_write};
+use super::plan::{self, Status, TIMEOUT_MS};
+use super::retry;
 use super::verify::{Contents, Header};
-use super::{keys, retry};
 use crate::cli::client::{Client, ClientFlags, Level, ReadLevel};
-use crate::cli::data::pages::{self, FullPage, Large, Stored};
-use crate::cli::data::parts::{self, Part};
+use crate::cli::data::pages;
+use crate::cli::data::parts::Part;
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
-use crate::cli::output::text;
 use crate::cli::settings::home;
+
+/// The feature level that has snapshots.
+const SNAPSHOT_LEVEL: u32 = 4;
 
 /// Arguments of `backup create`.
 #[derive(Args, Debug)]
@@ -32,19 +35,13 @@ pub(super) struct Create {
     /// File to write; - is stdout
     #[arg(value_parser = home::parser())]
     path: PathBuf,
+    /// Copy each key as it is when it is reached, which takes no memory on the nodes
+    #[arg(long)]
+    no_snapshot: bool,
     #[command(flatten)]
     level: ReadLevel,
     #[command(flatten)]
     client: ClientFlags,
-}
-
-/// A backup that is being written.
-struct Run<'a, W> {
-    client: &'a mut Client,
-    level: ReadLevel,
-    frames: FrameWriter<W>,
-    contents: Contents,
-    progress: &'a Progress,
 }
 
 impl Create {
@@ -66,7 +63,9 @@ impl Create {
     fn write(&self, client: &mut Client, out: impl Write) -> Result<Contents, Failure> {
         let status = plan::status(client)?;
         let level = super::level::to_copy(client, "backup", &self.level)?.or(Level::Quorum);
+        let has_snapshots = self.has_snapshots(&status, &level);
         let mut buckets = bucket::listed(client)?;
+        let single = single_partitions(&buckets);
         let databases = pages::databases().filter(|name| buckets.iter().all(|it| it.name != *name));
         buckets.extend(databases.map(|name| Bucket { name, settings: None }).collect::<Vec<_>>());
         let (mut total, mut existing) = (0, Vec::new());
@@ -77,7 +76,7 @@ impl Create {
             // A scan reads the records of all buckets, so unused databases are not scanned.
             if count > 0 || bucket.settings.is_some() {
                 total += count;
-                existing.push(bucket);
+                existing.push((bucket, count));
             }
         }
         let header = Header {
@@ -85,86 +84,66 @@ impl Create {
             cluster: status.cluster,
             started_ms: status.clock.now_ms,
         };
-        let mut frames = FrameWriter::new(BufWriter::new(out)).map_err(cannot_write)?;
-        frames.write(Kind::Header, &json(&header)).map_err(cannot_write)?;
+        let output = Output::new(BufWriter::new(out), header)?;
         let progress = &Progress::start("backup", Some(total));
-        let mut run = Run { client, level, frames, contents: Contents::new(header), progress };
-        existing.iter().try_for_each(|bucket| run.copy(bucket))?;
-        // A node whose clock has jumped ahead meanwhile has hidden values with a TTL.
-        plan::status(run.client)?;
-        run.frames.finish().map_err(cannot_write)?;
-        eprintln!("backup: {}", progress.finish());
-        Ok(run.contents)
-    }
-}
-
-impl<W: Write> Run<'_, W> {
-    /// Writes one bucket. An empty Redis database is left out.
-    fn copy(&mut self, bucket: &Bucket) -> Result<(), Failure> {
-        let (mut next, mut is_begun) = (Some(0), false);
-        while let Some(cursor) = next {
-            let scan = pages::with_siblings(Call::scan(cursor, PAGE_KEYS_MAX as u64));
-            let scan = self.level.apply(scan).text("bucket", &bucket.name);
-            let page = FullPage::of(&retry::call(self.client, &scan)?)?;
-            if !page.is_full {
-                return Err(plan::too_old());
-            }
-            if !is_begun && (bucket.settings.is_some() || !page.records.is_empty()) {
-                is_begun = true;
-                self.frames.write(Kind::Bucket, &json(bucket)).map_err(cannot_write)?;
-                self.contents.begin(bucket.clone());
-            }
-            let (count, mut whole) = (page.records.len() as u64, Vec::new());
-            for (index, record) in page.records.into_iter().enumerate() {
-                let large = page.large.get(&index);
-                if large.is_some_and(|&it| it == Large::Sibling || !record.siblings.is_empty()) {
-                    let key = text::printable_cut(&record.key, 60);
-                    let why = "has a large collection among its siblings, so some are left out";
-                    self.progress.suspend(|| eprintln!("backup: warning: {key} {why}"));
-                }
-                if matches!(large, Some(Large::Shown(_))) {
-                    self.copy_large(bucket, &record.key)?;
+        let (partitions, folder) = (status.partitions, self.scratch_folder());
+        let mut copier = Copier { client, level, partitions, folder, output, progress };
+        if has_snapshots && status.mode == Mode::PrimarySecondary {
+            copier.copy(&existing.into_iter().map(|it| it.0).collect::<Vec<_>>(), total)?;
+        } else {
+            for (bucket, count) in existing {
+                // No log writes a convergent bucket.
+                if !has_snapshots || bucket.settings.as_ref().is_some_and(|it| it.convergent) {
+                    copier.copy_live(&bucket)?;
+                } else if count == 0 {
+                    copier.output.write(&bucket, Part::ONLY, &[])?;
                 } else {
-                    whole.push(record);
+                    copier.copy(&[bucket], count)?;
                 }
             }
-            self.write_keys(&whole)?;
-            self.progress.advance(count, count);
-            next = page.next;
         }
-        Ok(())
+        // A node whose clock has jumped ahead meanwhile has hidden values with a TTL.
+        plan::status(copier.client)?;
+        if single_partitions(&bucket::listed(copier.client)?) != single {
+            let text = "a bucket was converted meanwhile, so its keys have moved; try again";
+            return Err(Failure::Failed(String::from(text)));
+        }
+        let contents = copier.output.finish()?;
+        eprintln!("backup: {}", progress.finish());
+        Ok(contents)
     }
 
-    fn write_keys(&mut self, records: &[Stored]) -> Result<(), Failure> {
-        if records.is_empty() {
-            return Ok(());
-        }
-        self.contents.add(records);
-        self.frames.write(keys::frame_kind(records), &keys::encode(records)).map_err(cannot_write)
+    /// Whether to read from snapshots. Warns if they are wanted and cannot be had.
+    fn has_snapshots(&self, status: &Status, level: &ReadLevel) -> bool {
+        let need = if self.no_snapshot {
+            return false;
+        } else if status.feature_level < SNAPSHOT_LEVEL {
+            "`peerage cluster upgrade`"
+        } else if !level.reads_majority() {
+            "--level quorum or higher"
+        } else {
+            return true;
+        };
+        eprintln!("backup: warning: keys may be of different moments; a snapshot needs {need}");
+        false
     }
 
-    /// Writes a key of which the scan has left out the value.
-    fn copy_large(&mut self, bucket: &Bucket, key: &[u8]) -> Result<(), Failure> {
-        let address = |call: Call| call.text("bucket", &bucket.name);
-        let Some(found) = parts::download(self.client, key, &address)? else { return Ok(()) };
-        found.each(|part, shown| {
-            let record = Stored { key: key.to_vec(), shown, siblings: Vec::new() };
-            if part == Part::ONLY {
-                return self.write_keys(&[record]);
-            }
-            self.contents.add_part(part, &record);
-            self.frames.write(Kind::Part, &keys::encode_part(part, &record)).map_err(cannot_write)
-        })
+    /// The folder of the backup if that is a file, or else the one for temporary files.
+    fn scratch_folder(&self) -> PathBuf {
+        let is_stream = self.path == Path::new("-") || self.path.exists() && !self.path.is_file();
+        let file = target(&self.path).ok().filter(|_| !is_stream);
+        file.and_then(|it| it.parent().map(PathBuf::from)).unwrap_or_else(std::env::temp_dir)
     }
 }
 
-fn json(value: &impl serde::Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("strings and numbers can be written as JSON")
+/// The names of the single-partition buckets.
+fn single_partitions(buckets: &[Bucket]) -> Vec<String> {
+    buckets.iter().filter(|it| it.is_single_partition()).map(|it| it.name.clone()).collect()
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "it takes the place of the error")]
-fn cannot_write(error: io::Error) -> Failure {
-    Failure::Failed(format!("cannot write the backup: {error}"))
+/// The absolute path of the file that a backup replaces.
+fn target(path: &Path) -> io::Result<PathBuf> {
+    path.canonicalize().or_else(|_| std::path::absolute(path))
 }
 
 /// Lets `write` fill `PATH.part`, and renames that to `path` once it is durable. A pipe or a device
@@ -174,7 +153,7 @@ fn replace<T>(path: &Path, write: impl FnOnce(&File) -> Result<T, Failure>) -> R
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
         return write(&File::create(path).map_err(cannot)?);
     }
-    let target = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(cannot)?;
+    let target = target(path).map_err(cannot)?;
     let part = target.with_added_extension("part");
     let file = create_locked(&part).map_err(cannot)?;
     let written = write(&file).and_then(|done| {

@@ -4,15 +4,18 @@
 //! guarantees.
 
 mod bucket;
+mod copy;
 mod create;
 mod file;
 #[cfg(test)]
 mod fuzz;
 mod keys;
 pub(super) mod level;
+mod output;
 mod plan;
 mod restore;
 pub(super) mod retry;
+mod snapshots;
 mod verify;
 mod writer;
 
@@ -24,8 +27,8 @@ use super::failure::Failure;
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 A backup holds every bucket with its settings and merge rules, and every key with its type, siblings
-and expiry time. The cluster keeps serving meanwhile. A key that exists throughout is in the backup;
-a write made meanwhile may or may not be. A backup restores into a cluster of any size or mode.
+and expiry time. The cluster keeps serving meanwhile. The collections and counters of a partition
+are copied as of one instant. A backup restores into a cluster of any size or mode.
 
 Examples:
   peerage backup create monday.backup --addr 127.0.0.1:6379,127.0.0.1:6380

@@ -24,10 +24,10 @@ pub(super) struct Status {
     pub(super) cluster: String,
     pub(super) clock: Clock,
     pub(super) partitions: u16,
-    mode: Mode,
+    pub(super) mode: Mode,
     #[serde(default)]
     redis_mode: String,
-    feature_level: u32,
+    pub(super) feature_level: u32,
     replicas: u64,
     owners: u64,
     #[serde(default)]

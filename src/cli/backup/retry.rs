@@ -53,17 +53,17 @@ pub(crate) fn call(client: &mut Client, call: &Call) -> Result<Answer, Failure> 
 
 /// Sends one read of a bucket; `None` if there is no such bucket.
 pub(super) fn read_bucket(client: &mut Client, call: &Call) -> Result<Option<Answer>, Failure> {
-    call_unless(client, call, "no_bucket")
+    call_unless(client, call, &["no_bucket"])
 }
 
-/// Sends one request that is safe to repeat; `None` if it is refused with this code.
+/// Sends one request that is safe to repeat; `None` if it is refused with one of these codes.
 pub(crate) fn call_unless(
     client: &mut Client,
     call: &Call,
-    code: &str,
+    codes: &[&str],
 ) -> Result<Option<Answer>, Failure> {
     until_done(client, |client| match once(client, call) {
-        Err(error) if error.code() == Some(code) => Ok(None),
+        Err(error) if error.code().is_some_and(|code| codes.contains(&code)) => Ok(None),
         answer => answer.map(Some),
     })
 }
@@ -78,19 +78,37 @@ pub(crate) fn write(client: &mut Client, call: &Call) -> Result<Answer, Failure>
 }
 
 /// Pipelines independent requests that are safe to repeat, until each has succeeded.
-pub(super) fn all(client: &mut Client, mut calls: Vec<Call>) -> Result<(), Failure> {
+pub(super) fn all(client: &mut Client, calls: Vec<Call>) -> Result<(), Failure> {
+    all_unless(client, calls, &[]).map(drop)
+}
+
+/// The same, but returns their answers; `None` if one is refused with one of these codes.
+pub(super) fn all_unless(
+    client: &mut Client,
+    mut calls: Vec<Call>,
+    codes: &[&str],
+) -> Result<Option<Vec<Answer>>, Failure> {
+    let mut answers: Vec<Option<Answer>> = calls.iter().map(|_| None).collect();
     while !calls.is_empty() {
-        until_done(client, |client| {
-            let (count, outcomes) = (calls.len(), client.pipeline(&calls));
-            let mut errors = outcomes.iter().map(Result::is_err);
-            calls.retain(|_| errors.next().unwrap_or(true));
-            match outcomes.into_iter().find_map(Result::err) {
-                Some(error) if calls.len() == count => Err(error),
-                Some(_) | None => Ok(()),
+        let is_refused = until_done(client, |client| {
+            let (count, outcomes, mut errors) = (calls.len(), client.pipeline(&calls), Vec::new());
+            let mut has_failed = outcomes.iter().map(Result::is_err);
+            calls.retain(|_| has_failed.next().unwrap_or(true));
+            for (answer, outcome) in answers.iter_mut().filter(|it| it.is_none()).zip(outcomes) {
+                *answer = outcome.map_err(|error| errors.push(error)).ok();
+            }
+            let is_refused = errors.iter().filter_map(Error::code).any(|it| codes.contains(&it));
+            if errors.len() == count && !is_refused {
+                Err(errors.remove(0))
+            } else {
+                Ok(is_refused)
             }
         })?;
+        if is_refused {
+            return Ok(None);
+        }
     }
-    Ok(())
+    Ok(answers.into_iter().collect())
 }
 
 fn once(client: &mut Client, call: &Call) -> Result<Answer, Error> {

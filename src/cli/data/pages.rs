@@ -105,6 +105,11 @@ pub(crate) fn databases() -> impl Iterator<Item = String> {
 }
 
 impl Stored {
+    /// A key without siblings.
+    pub(crate) fn of(key: &[u8], shown: Version) -> Self {
+        Self { key: key.to_vec(), shown, siblings: Vec::new() }
+    }
+
     /// Whether it has siblings, of which one is not a string.
     pub(crate) fn has_typed_sibling(&self) -> bool {
         self.siblings.iter().any(|sibling| sibling.kind.is_some())

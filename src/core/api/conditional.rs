@@ -11,7 +11,8 @@ use thiserror::Error;
 use super::collection::Kind;
 use super::transaction::Impact;
 use super::{
-    Broadcast, Changes, ConvergentWrite, Download, Expiry, Item, OnlyIf, Transaction, Upload,
+    Broadcast, Changes, ConvergentWrite, Download, Expiry, Item, OnlyIf, SnapshotRequest,
+    Transaction, Upload,
 };
 use crate::causality::NodeId;
 use crate::hash::{BucketId, Key};
@@ -146,6 +147,8 @@ pub enum Command {
     Convergent(Box<ConvergentWrite>),
     /// Reads the change feed. It uses no log, and needs feature level 3.
     Changes(Box<Changes>),
+    /// Opens, reads or closes a snapshot. It needs feature level 4.
+    Snapshot(Box<SnapshotRequest>),
 }
 
 /// What must be true of a key for a write to take effect. An expired value counts as absent.
@@ -266,6 +269,7 @@ impl Command {
             | Self::Get { key }
             | Self::GetContents { key }
             | Self::GetSearchable { key } => Some(key),
+            Self::Snapshot(request) => Some(&request.key),
             Self::GetPart(download) => Some(&download.key),
             Self::SetPart(upload) => Some(&upload.key),
             Self::Convergent(write) => Some(&write.key),
@@ -318,6 +322,7 @@ impl Command {
             | Self::GetContents { .. }
             | Self::GetSearchable { .. }
             | Self::GetPart(_)
+            | Self::Snapshot(_)
             | Self::SetPart(_)
             | Self::Convergent(_)
             | Self::GetMany { .. }
@@ -362,6 +367,7 @@ impl Command {
                 | Self::GetContents { .. }
                 | Self::GetSearchable { .. }
                 | Self::GetPart(_)
+                | Self::Snapshot(_)
                 | Self::Changes(_)
         )
     }

@@ -20,6 +20,7 @@ pub(crate) mod redis_settings;
 mod reply;
 mod request;
 pub mod search;
+mod snapshot;
 pub mod transaction;
 pub(crate) mod value;
 mod verify;
@@ -53,6 +54,8 @@ pub use request::id::{Attempt, RequestId, SEVERAL_KEYS, may_have_more_keys, prin
 pub(crate) use request::is_default_timeout;
 pub use request::{Request, Variation};
 pub use search::{Search, Searched};
+pub(crate) use snapshot::SnapshotAction;
+pub use snapshot::SnapshotRequest;
 pub use transaction::{Broadcast, BroadcastExt, Transaction};
 pub use verify::{Compared, Standing, VERIFIED_MAX, Verified};
 

@@ -131,9 +131,16 @@ impl Object {
         let is_attempt = |it: &&Entry| {
             !it.dot.actor.is_log() && (it.rid == attempt.rid || it.name() == Some(name))
         };
+        // A client may have used the id again, for another value.
+        let has_same_value = |it: &&Entry| it.name() == Some(name) || it.payload.is_empty();
         let knew_it = self.ctx.get(name) != 0
             || other.ctx.get(name) != 0
-                && other.entries.iter().filter(is_attempt).any(|it| self.supersedes(it.dot));
+                && other
+                    .entries
+                    .iter()
+                    .filter(is_attempt)
+                    .filter(has_same_value)
+                    .any(|it| self.supersedes(it.dot));
         let is_successor = |it: &Entry| {
             it.rank() > attempt.rank()
                 || !other.supersedes(it.dot)
@@ -205,6 +212,15 @@ mod tests {
     fn deleted(mut held: Object) -> Object {
         held.delete_attempts(|_| true, &VersionVector::new());
         held
+    }
+
+    #[test]
+    fn replacing_one_value_leaves_another_with_the_same_request_id() {
+        let first = retried(&Object::default(), 1, 7, "first");
+        let other = retried(&Object::default(), 2, 7, "other");
+        let merged = merge(&merge(&first, &other), &retried(&other, 2, 8, "later"));
+        let values: Vec<_> = merged.entries.iter().map(|it| &it.payload).collect();
+        assert_eq!(values, ["first", "later"]);
     }
 
     #[test]

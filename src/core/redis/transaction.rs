@@ -13,7 +13,9 @@ use crate::api::transaction::{Impact, Statement, Transaction};
 use crate::api::{Fault, PlacedBucket};
 use crate::causality::Dot;
 use crate::hash::Key;
-use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, COMMAND_KEYS_MAX, TRANSACTION_COMMANDS_MAX};
+use crate::limits::{
+    BATCH_BYTES_MAX, BATCH_KEYS_MAX, COMMAND_KEYS_MAX, SCRIPT_KEYS_MAX, TRANSACTION_COMMANDS_MAX,
+};
 
 /// Longest part of a key that an error quotes, in bytes.
 const SHOWN_BYTES_MAX: usize = 128;
@@ -178,12 +180,14 @@ pub(crate) fn add_missing_keys(
              `peerage bucket set NAME --single-partition`"
         )));
     }
-    if transaction.keys.len() >= BATCH_KEYS_MAX {
-        return Err(aborted(format!("a script may use at most {BATCH_KEYS_MAX} keys")));
+    if transaction.keys.len() >= SCRIPT_KEYS_MAX {
+        return Err(aborted(format!(
+            "a script may use at most {SCRIPT_KEYS_MAX} keys; call it several times, with fewer keys"
+        )));
     }
     // The keys after the first are guesses, so they are no reason to fail.
     missing.retain(|key| partition(key) == own);
-    missing.truncate(BATCH_KEYS_MAX - transaction.keys.len());
+    missing.truncate(SCRIPT_KEYS_MAX - transaction.keys.len());
     // A key is a slice of its command, which may be long.
     for key in &mut missing {
         key.bytes = Bytes::copy_from_slice(&key.bytes);

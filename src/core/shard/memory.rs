@@ -6,6 +6,7 @@
 
 use crate::limits::{
     JOURNAL_BYTES_MAX, LOG_RESULT_BYTES_MAX, REQUESTS_REMEMBERED, SCRIPT_CACHE_BYTES_MAX,
+    SNAPSHOT_BYTES_MAX,
 };
 
 /// The memory of a remembered request id, in bytes.
@@ -15,6 +16,7 @@ pub(super) const REQUEST_BYTES: usize = 128;
 const REQUESTS_SHARE: usize = 8;
 const FORWARDED_SHARE: usize = 12;
 const RESULTS_SHARE: usize = 8;
+const SNAPSHOTS_SHARE: usize = 4;
 const SCRIPTS_SHARE: usize = 16;
 const JOURNAL_SHARE: usize = 8;
 const HINTS_SHARE: usize = 4;
@@ -52,6 +54,11 @@ impl MemoryBudget {
     /// The bytes of results that the shard's logs keep for retries.
     pub(super) fn result_bytes(self) -> usize {
         LOG_RESULT_BYTES_MAX.min(self.0 / RESULTS_SHARE)
+    }
+
+    /// The bytes that snapshots may take. They are not charged, so that they fail no write.
+    pub(super) fn snapshot_bytes(self) -> usize {
+        SNAPSHOT_BYTES_MAX.min(self.0 / SNAPSHOTS_SHARE)
     }
 
     /// The bytes that the list of hints may take.

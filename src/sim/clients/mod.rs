@@ -1,8 +1,8 @@
 //! All simulated clients. [`Clients`] routes each event to the workload that owns the connection.
 //!
 //! Connections are numbered in this order: scripted clients, random clients, the searcher, racers,
-//! their partitioner, probers, the publisher and its subscribers, uploads, mergers, cachers,
-//! converters, consumers, transactions, pipelines, and the checker clients.
+//! their partitioner, probers, the publisher and its subscribers, uploads, backups, mergers,
+//! cachers, converters, consumers, transactions, pipelines, and the checker clients.
 
 mod contexts;
 mod expiry;
@@ -32,6 +32,7 @@ use super::scenario::{Action, Operation, Step};
 use super::search::Searcher;
 use super::subscribers::PubSub;
 use super::transactions::Transactions;
+use super::transactions::backups::{self, Backups};
 use super::transactions::uploads::{self, Uploads};
 use super::world::{Env, Place, SimEvent};
 use family::ClientFamily;
@@ -59,6 +60,7 @@ pub(super) struct Clients {
     pub(super) probers: Probers,
     pub(super) pubsub: PubSub,
     pub(super) uploads: Uploads,
+    pub(super) backups: Backups,
     pub(super) mergers: Mergers,
     pub(super) cachers: Cachers,
     pub(super) converters: Converters,
@@ -80,7 +82,9 @@ impl Clients {
         let pubsub = after(&probers, (extras.subscribers + extras.subscribers.min(1)).into());
         let uploads =
             after(&pubsub, usize::from(options.log.transactions > 0) * uploads::CONNECTIONS);
-        let mergers = after(&uploads, if env.has_primary() { 0 } else { extras.mergers.into() });
+        let backups =
+            after(&uploads, usize::from(options.log.transactions > 0) * backups::CONNECTIONS);
+        let mergers = after(&backups, if env.has_primary() { 0 } else { extras.mergers.into() });
         let cachers = after(&mergers, extras.cachers.into());
         let converters = after(&cachers, (extras.converters + extras.converters.min(1)).into());
         let consumers = after(&converters, extras.consumers.into());
@@ -103,6 +107,7 @@ impl Clients {
             probers: Probers::new(probers),
             pubsub: PubSub::new(pubsub),
             uploads: Uploads::new(uploads),
+            backups: Backups::new(backups),
             mergers: Mergers::new(mergers, &env.rng),
             cachers: Cachers::new(cachers, &env.rng),
             converters: Converters::new(converters, &env.rng),
@@ -115,11 +120,12 @@ impl Clients {
 
     /// The families that have clients in this run.
     fn families(&mut self) -> impl Iterator<Item = &mut dyn ClientFamily> {
-        let all: [&mut dyn ClientFamily; 9] = [
+        let all: [&mut dyn ClientFamily; 10] = [
             &mut self.races,
             &mut self.probers,
             &mut self.pubsub,
             &mut self.uploads,
+            &mut self.backups,
             &mut self.mergers,
             &mut self.cachers,
             &mut self.converters,

@@ -116,7 +116,9 @@ impl Builder<'_> {
         let asking = scenario.clients.len()
             + options.clients
             + piping
-            + usize::from(options.log.transactions > 0) * crate::transactions::uploads::CONNECTIONS
+            + usize::from(options.log.transactions > 0)
+                * (crate::transactions::uploads::CONNECTIONS
+                    + crate::transactions::backups::CONNECTIONS)
             + usize::from(options.log.transactions);
         for client in clients {
             self.lanes.insert(trace::Lane::Client(client), lanes.len());

@@ -4,6 +4,8 @@
 //! each client has one connection and waits for all replies to a pipeline before it sends the next.
 //! Their keys are named like those of the log's oracles, so the causal oracle leaves them alone.
 
+pub(super) mod backups;
+mod link;
 mod oracle;
 mod queue;
 pub(super) mod uploads;
@@ -163,8 +165,9 @@ pub(crate) fn check_final_state(world: &mut World) {
     if world.clients.transactions.clients.is_empty() {
         return;
     }
-    world.env.books.check("M1 M2 M3 M4 M5 M6 M7 M8");
+    world.env.books.check("M1 M2 M3 M4 M5 M6 M7 M8 M9");
     uploads::check(world);
+    backups::check(world);
     // The final reads of other keys use every connection, and one may still be under way here.
     let connection = world.clients.transactions.clients[0].connection;
     world.wait_long(TIMEOUT_US, |world| world.clients.json[connection].is_idle());

@@ -118,7 +118,7 @@ impl Facts {
         std::mem::take(&mut self.found)
     }
 
-    fn contradiction(
+    pub(super) fn contradiction(
         &self,
         Snapshot { collection, time_us, members }: &Snapshot,
     ) -> Option<String> {

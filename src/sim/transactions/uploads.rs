@@ -14,6 +14,7 @@ use rand::RngExt as _;
 use serde_json::{Value, json};
 
 use super::FINAL_READ_US;
+use super::link::Link;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::world::clock::UNIX_MS_START;
@@ -24,8 +25,6 @@ const COMPLETES: &str = "M8 uploads and reads in parts complete";
 
 pub(crate) const CONNECTIONS: usize = 2;
 const KEY: &str = "log:uploaded";
-/// The limit that nodes apply to these connections, so that a dozen elements are several parts.
-const VALUE_BYTES_MAX: usize = 40;
 const PART_ELEMENTS: u64 = 4;
 /// The failed attempts after which an upload is abandoned.
 const FAILURES_MAX: u8 = 10;
@@ -51,14 +50,6 @@ pub(crate) struct Uploads {
     wants_read: bool,
 }
 
-/// A connection with at most one request under way.
-#[derive(Debug)]
-struct Link {
-    client: usize,
-    sent_us: Option<u64>,
-    received: Vec<u8>,
-}
-
 #[derive(Debug)]
 struct Upload {
     generation: u64,
@@ -78,8 +69,7 @@ struct Read {
 
 impl Uploads {
     pub(crate) fn new(connections: Range<usize>) -> Self {
-        let link = |client| Link { client, sent_us: None, received: Vec::new() };
-        Self { links: connections.map(link).collect(), ..Self::default() }
+        Self { links: connections.map(Link::new).collect(), ..Self::default() }
     }
 
     fn send_part(&mut self, io: &mut Io<'_>) {
@@ -107,7 +97,7 @@ impl Uploads {
                 self.unknown.insert(generation);
             }
         }
-        self.links[0].send(io, request);
+        self.links[0].send(io, KEY, request);
         self.wants_read = true;
     }
 
@@ -196,7 +186,7 @@ impl ClientFamily for Uploads {
             if let Some(cursor) = &read.cursor {
                 request["cursor"] = json!(cursor);
             }
-            self.links[1].send(io, request);
+            self.links[1].send(io, KEY, request);
         }
     }
 
@@ -204,27 +194,6 @@ impl ClientFamily for Uploads {
     fn receive(&mut self, _io: &mut Io<'_>, client: usize, bytes: &[u8]) -> bool {
         let link = self.links.iter_mut().find(|link| link.client == client);
         link.map(|link| link.received.extend(bytes)).is_some()
-    }
-}
-
-impl Link {
-    /// Sends a request through any node. If that accepts no connection, the next poll says so.
-    fn send(&mut self, io: &mut Io<'_>, mut request: Value) {
-        let via = io.env.rng_now(Family::Wire, self.client, 2).random_range(0..io.hosts.len());
-        (request["bucket"], request["key"]) = (json!("db1"), json!(KEY));
-        io.connections[self.client].value_bytes_max = Some(VALUE_BYTES_MAX);
-        if io.connect(self.client, Some(via)) {
-            io.send(self.client, format!("{request}\n").into());
-        }
-        self.sent_us = Some(io.env.now_us);
-    }
-
-    /// The reply, once the request has ended; null if there was none.
-    fn poll(&mut self, io: &mut Io<'_>) -> Option<Value> {
-        let is_answered = self.received.ends_with(b"\n");
-        self.sent_us.take_if(|at_us| is_answered || !io.keeps_waiting(self.client, *at_us))?;
-        io.hang_up(self.client);
-        Some(serde_json::from_slice(&std::mem::take(&mut self.received)).unwrap_or_default())
     }
 }
 
@@ -251,7 +220,7 @@ fn elements(generation: u64, part: u64) -> impl Iterator<Item = [String; 3]> {
 }
 
 /// The elements in a reply to `GET_PART`.
-fn shown(reply: &Value) -> Vec<[String; 3]> {
+pub(super) fn shown(reply: &Value) -> Vec<[String; 3]> {
     let text = |value: &Value| String::from(value.as_str().unwrap_or_default());
     let kind = || text(&reply["type"]);
     let value: Value = serde_json::from_str(&text(&reply["value"])).unwrap_or_default();

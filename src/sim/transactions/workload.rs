@@ -331,7 +331,7 @@ fn on_read(collection: Collection, result: &Reply, time_us: (u64, u64), facts: &
 }
 
 /// The hash, the set and the counter of a collection.
-fn keys(collection: Collection) -> [String; 3] {
+pub(super) fn keys(collection: Collection) -> [String; 3] {
     ["hash", "set", "count"].map(|kind| match collection {
         Collection::Group(group) => format!("log:{{group{group}}}{kind}"),
         Collection::Hash | Collection::Set => format!("log:{kind}"),

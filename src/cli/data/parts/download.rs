@@ -1,17 +1,13 @@
-//! Reads a large collection with `GET_PART`.
+//! Reads a large collection in parts, from a snapshot if the cluster has them.
 //!
-//! The parts wait in a temporary file until the last has arrived, because the read starts again if
-//! the key is replaced meanwhile. So the output never has a piece of an abandoned read.
+//! The parts are held back until the last has arrived, because a read may have to start again. So
+//! the output never has a piece of an abandoned read.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::OpenOptionsExt;
-
-use peerage_client::{Call, new_request_id};
+use peerage_client::Call;
 use peerage_core::api::collection::Kind;
 use peerage_core::limits::WHOLE_COLLECTION_BYTES_MAX;
 
-use super::Part;
+use super::{Buffer, Part};
 use crate::cli::backup::retry;
 use crate::cli::client::Client;
 use crate::cli::data::pages::Version;
@@ -22,13 +18,22 @@ use crate::cli::output::text;
 const ATTEMPTS_MAX: u32 = 10;
 /// The first of those, which must not repeat elements of a list.
 const EXACT_ATTEMPTS: u32 = 3;
+/// How an older node, and a cluster below feature level 4, refuse a snapshot.
+const NO_SNAPSHOTS: [&str; 3] = ["bad_request", "not_permitted", "not_supported"];
 
 /// The value of a key, in one part or more.
 pub(crate) struct Download {
-    /// The type and the expiry. It has the value too, if that is one part.
+    /// The type and the expiry.
     version: Version,
-    file: Option<File>,
-    lengths: Vec<usize>,
+    parts: Buffer<()>,
+}
+
+/// The result of reading all parts once.
+pub(crate) enum Attempt {
+    /// `None` if the key is gone.
+    Complete(Option<Download>),
+    /// A cursor or its snapshot has stopped being valid.
+    Interrupted,
 }
 
 /// Reads a key, which may hold anything by now; `None` if it is gone. `address` adds the bucket.
@@ -37,47 +42,71 @@ pub(crate) fn download(
     key: &[u8],
     address: &dyn Fn(Call) -> Call,
 ) -> Result<Option<Download>, Failure> {
+    let call = |command| address(Call::read(command).bytes(&[("key", key)]));
+    for _ in 0..ATTEMPTS_MAX {
+        let Some(opened) = retry::call_unless(client, &call("SNAPSHOT_KEY"), &NO_SNAPSHOTS)? else {
+            return download_live(client, key, address);
+        };
+        let id = opened.text("snapshot").unwrap_or_default();
+        let attempt = read_parts(client, &call("SNAPSHOT_PART").text("snapshot", &id));
+        // A snapshot that stays open expires.
+        let _ = client.call(&call("SNAPSHOT_CLOSE").text("snapshot", &id));
+        if let Attempt::Complete(found) = attempt? {
+            return Ok(found);
+        }
+    }
+    Err(Failure::Failed(format!(
+        "the leader of {} changed during each of {ATTEMPTS_MAX} attempts to read it; try again",
+        text::printable_cut(key, 60)
+    )))
+}
+
+/// The same without a snapshot, so the parts may be of different moments.
+pub(crate) fn download_live(
+    client: &mut Client,
+    key: &[u8],
+    address: &dyn Fn(Call) -> Call,
+) -> Result<Option<Download>, Failure> {
     let name = text::printable_cut(key, 60);
-    'attempts: for attempt in 0..ATTEMPTS_MAX {
-        let may_repeat = attempt >= EXACT_ATTEMPTS;
+    for may_repeat in (0..ATTEMPTS_MAX).map(|attempt| attempt >= EXACT_ATTEMPTS) {
         let first = address(Call::read("GET_PART").bytes(&[("key", key)]));
         let first = first.json("may_repeat", &may_repeat.to_string());
-        let (mut call, mut file, mut lengths) = (first.clone(), None, Vec::new());
-        loop {
-            let Some(answer) = retry::call_unless(client, &call, "bad_cursor")? else {
-                continue 'attempts;
-            };
-            let Some(value) = answer.bytes("value").map_err(Failure::unreadable)? else {
-                return Ok(None);
-            };
-            let cursor = answer.text("cursor");
-            // The last elements may have been removed since the previous part.
-            if (cursor.is_some() || file.is_some()) && !matches!(&value[..], b"[]" | b"{}") {
-                append(&mut file, &value).map_err(cannot_buffer)?;
-                lengths.push(value.len());
-            }
-            let Some(cursor) = cursor else {
-                let (kind, expires_ms) = (answer.text("type"), answer.number("expires_ms"));
-                if may_repeat && file.is_some() && kind.as_deref() == Some(Kind::List.name()) {
-                    eprintln!(
-                        "peerage: warning: the list {name} kept changing in its middle; the copy \
-                         may repeat some elements"
-                    );
-                }
-                let value = if file.is_some() { Vec::new() } else { value };
-                return Ok(Some(Download {
-                    version: Version { kind, expires_ms, value },
-                    file,
-                    lengths,
-                }));
-            };
-            call = first.clone().text("cursor", &cursor);
+        let Attempt::Complete(found) = read_parts(client, &first)? else { continue };
+        let is_list = |it: &Download| it.version.kind.as_deref() == Some(Kind::List.name());
+        if may_repeat && found.as_ref().is_some_and(|it| it.parts.len() > 1 && is_list(it)) {
+            eprintln!(
+                "peerage: warning: the list {name} kept changing in its middle; the copy may \
+                 repeat some elements"
+            );
         }
+        return Ok(found);
     }
     Err(Failure::Failed(format!(
         "{name} was replaced during each of {ATTEMPTS_MAX} attempts to read it; pause its writers \
          and try again"
     )))
+}
+
+/// Sends the request for a first part, and follows its cursors.
+pub(crate) fn read_parts(client: &mut Client, first: &Call) -> Result<Attempt, Failure> {
+    let (mut call, mut parts) = (first.clone(), Buffer::new(std::env::temp_dir()));
+    while let Some(answer) = retry::call_unless(client, &call, &["bad_cursor"])? {
+        let Some(value) = answer.bytes("value").map_err(Failure::unreadable)? else {
+            return Ok(Attempt::Complete(None));
+        };
+        let cursor = answer.text("cursor");
+        // The last elements may have been removed since the previous part.
+        if cursor.is_none() && parts.len() == 0 || !matches!(&value[..], b"[]" | b"{}") {
+            parts.push((), &value)?;
+        }
+        let Some(cursor) = cursor else {
+            let (kind, expires_ms) = (answer.text("type"), answer.number("expires_ms"));
+            let version = Version { kind, expires_ms, value: Vec::new() };
+            return Ok(Attempt::Complete(Some(Download { version, parts })));
+        };
+        call = first.clone().text("cursor", &cursor);
+    }
+    Ok(Attempt::Interrupted)
 }
 
 /// Passes on a collection of so many bytes: whole if one reply can hold it, or else part by part.
@@ -99,37 +128,13 @@ pub(crate) fn show(
 impl Download {
     /// Passes on each part in order.
     pub(crate) fn each(
-        self,
+        mut self,
         mut emit: impl FnMut(Part, Version) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let Some(mut file) = self.file else { return emit(Part::ONLY, self.version) };
-        file.rewind().map_err(cannot_buffer)?;
-        let count = self.lengths.len() as u64;
-        for (number, length) in (1..).zip(self.lengths) {
-            let mut value = vec![0; length];
-            file.read_exact(&mut value).map_err(cannot_buffer)?;
-            emit(Part { number, count }, Version { value, ..self.version.clone() })?;
-        }
-        Ok(())
+        let mut part = Part { number: 0, count: self.parts.len() as u64 };
+        self.parts.drain(|(), value| {
+            part.number += 1;
+            emit(part, Version { value, ..self.version.clone() })
+        })
     }
-}
-
-/// The file has no name, so it goes when the process ends.
-fn append(file: &mut Option<File>, bytes: &[u8]) -> io::Result<()> {
-    if let Some(file) = file {
-        return file.write_all(bytes);
-    }
-    let path = std::env::temp_dir().join(format!("peerage-{}", new_request_id()?));
-    let new = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-    fs::remove_file(path)?;
-    file.insert(new).write_all(bytes)
-}
-
-#[expect(clippy::needless_pass_by_value, reason = "it takes the place of the error")]
-fn cannot_buffer(error: io::Error) -> Failure {
-    let folder = std::env::temp_dir();
-    Failure::Failed(format!(
-        "cannot keep a large collection in {}: {error}; set TMPDIR to a directory with room",
-        folder.display()
-    ))
 }

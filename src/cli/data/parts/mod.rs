@@ -2,11 +2,13 @@
 //!
 //! A part is the JSON text of a collection of the same type, with some of the elements.
 
+mod buffer;
 mod download;
 mod split;
 mod upload;
 
-pub(crate) use download::{download, show};
+pub(crate) use buffer::Buffer;
+pub(crate) use download::{Attempt, Download, download, download_live, read_parts, show};
 pub(crate) use upload::{Limits, Upload};
 
 /// The place of a part in a backup or an export.

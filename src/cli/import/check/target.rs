@@ -84,7 +84,7 @@ impl Target {
         while let Some(cursor) = next {
             let scan = Call::scan(cursor, PAGE_KEYS_MAX as u64).text("bucket", bucket);
             let answer =
-                retry::call_unless(&mut self.client, &self.level.apply(scan), "no_bucket")?;
+                retry::call_unless(&mut self.client, &self.level.apply(scan), &["no_bucket"])?;
             let Some(answer) = answer else { break };
             let page = answer.page().map_err(Failure::unreadable)?;
             let keys = page.records.iter().map(|record| &record.key);
@@ -101,7 +101,7 @@ impl Target {
             Ok(answer) => Some(answer),
             Err(Failure::Failed(why)) if why.contains("no permission") => return Ok(None),
             // An import at a low level needs no majority.
-            Err(_) => retry::call_unless(&mut self.client, &call.level(Level::One), "no_bucket")
+            Err(_) => retry::call_unless(&mut self.client, &call.level(Level::One), &["no_bucket"])
                 .map_err(|why| Failure::Failed(format!("cannot count the copied keys: {why}")))?,
         };
         Ok(Some(answer.and_then(|it| it.number("count")).unwrap_or(0)))

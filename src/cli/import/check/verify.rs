@@ -85,7 +85,7 @@ impl<'a> Verifier<'a> {
         let (client, mut answers) = (&mut self.target.client, Vec::new());
         for (outcome, call) in client.pipeline(&calls).into_iter().zip(&calls) {
             let answer =
-                outcome.map(Some).or_else(|_| retry::call_unless(client, call, "no_bucket"))?;
+                outcome.map(Some).or_else(|_| retry::call_unless(client, call, &["no_bucket"]))?;
             answers.push(answer.filter(Answer::is_ok));
         }
         for (line, answers) in batch.iter().zip(answers.chunks(2)) {

@@ -29,7 +29,7 @@ impl PlacedBucket {
         BucketId(self.0 & !SINGLE_PARTITION)
     }
 
-    pub(crate) fn is_single_partition(self) -> bool {
+    pub fn is_single_partition(self) -> bool {
         self.0 & SINGLE_PARTITION != 0
     }
 

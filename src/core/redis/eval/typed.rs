@@ -78,6 +78,7 @@ fn write(
         | Command::GetContents { .. }
         | Command::GetSearchable { .. }
         | Command::GetPart(_)
+        | Command::Snapshot(_)
         | Command::SetPart(_)
         | Command::Convergent(_)
         | Command::Transaction(_)

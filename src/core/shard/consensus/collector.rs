@@ -1,28 +1,32 @@
 //! Decides when the pages of a partition are checked for garbage (`commands/directory.rs`).
 //!
-//! The first reachable replica of a partition with pages sends the requests, one at a time for the
-//! whole shard. It sweeps soon after the partition has changed, and then ever more rarely: a write
-//! that it saw may have reached the leader only later.
+//! The first reachable replica of a partition with pages sends the requests. Collections whose
+//! heads it has seen go are freed at once, in many partitions at a time. A slow sweep of each
+//! directory finds what that misses, as after a restart or a trim. It comes soon after the
+//! partition has changed, and then ever more rarely: a write may reach the leader only later.
 
 use std::collections::BTreeMap;
+use std::mem;
 
-use bytes::Bytes;
-
-use super::commands::{Sweep, Swept};
+use super::commands::{OWNERS_MAX, Sweep, Swept};
 use super::pages::PAGE_BUCKET;
 use super::routing;
 use crate::hash::PartitionId;
+use crate::marks::sometimes;
+use crate::shard::partition::dropped::DroppedHeads;
 use crate::shard::{Context, Seq, Table};
 use crate::time::Mono;
 
-/// Time between two looks at the partitions, in milliseconds.
+/// Time between two looks at the partitions, and the same while heads go, in milliseconds.
 const SURVEY_MS: u64 = 1_000;
+const BUSY_SURVEY_MS: u64 = 100;
 /// The shortest and the longest time between two sweeps of a partition, in milliseconds.
 const INTERVAL_MS_MIN: u64 = 2_000;
 const INTERVAL_MS_MAX: u64 = 600_000;
-/// Pause after a request that found garbage, and after one that did not, in milliseconds.
-const BUSY_PAUSE_MS: u64 = 2;
+/// Pause after a step of a sweep that found nothing, in milliseconds.
 const IDLE_PAUSE_MS: u64 = 100;
+/// The partitions in which a shard frees pages at a time.
+const PARTITIONS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Collector {
@@ -31,12 +35,18 @@ pub(in crate::shard) struct Collector {
     next_survey: Mono,
     /// Whether anything has happened since the last survey.
     has_news: bool,
-    /// The sweep in progress, and where it continues.
-    current: Option<(PartitionId, Bytes)>,
-    /// The end of the pause after the last request.
+    /// The collections that are yet to be checked.
+    dropped: BTreeMap<PartitionId, DroppedHeads>,
+    /// The partition whose turn it was last.
+    last_served: Option<PartitionId>,
+    /// The requests in flight. Each is repeated until it finds no more garbage.
+    running: BTreeMap<PartitionId, Sweep>,
+    /// The sweep in progress, and its next request.
+    current: Option<(PartitionId, Sweep)>,
+    /// Whether that request has found garbage.
+    is_fruitful: bool,
+    /// The end of the pause of the sweeps.
     resume: Option<Mono>,
-    /// Whether a request is in flight.
-    is_waiting: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -58,68 +68,121 @@ impl Collector {
         self.has_news = true;
     }
 
-    /// The request has ended; with `None` it has failed, and the sweep starts again later.
-    pub(super) fn on_answer(&mut self, now: Mono, swept: Option<Swept>) {
-        let is_busy = swept.as_ref().is_some_and(|swept| swept.found_garbage);
-        let (partition, _) = self.current.take().expect("a request belongs to a sweep");
+    pub(super) fn on_timer<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        let now = cx.now.mono;
+        let is_due = self.resume.take_if(|resume| *resume <= now).is_some();
+        self.has_news = now < self.next_survey;
+        if !self.has_news {
+            self.survey(cx);
+        } else if !is_due {
+            return;
+        }
+        self.continue_sweep(cx);
+        self.free_dropped(cx);
+    }
+
+    /// A request has ended; with `None` it has failed, and its work is left to a later sweep.
+    pub(super) fn on_answer<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        partition: PartitionId,
+        swept: Option<Swept>,
+    ) {
+        let request = self.running.remove(&partition).expect("it was sent from here");
+        let is_sweep = request.keys.is_empty();
+        if swept.as_ref().is_some_and(|it| it.found_garbage) {
+            self.is_fruitful |= is_sweep;
+            return self.send(cx, partition, request);
+        }
+        if is_sweep {
+            self.end_step(cx.now.mono, partition, swept);
+        } else if let Some((swept, mut dropped)) = swept.zip(self.dropped.remove(&partition)) {
+            dropped.0.retain(|&generation, key| !request.has_checked(&swept, generation, key));
+            self.dropped.extend((!dropped.0.is_empty()).then_some((partition, dropped)));
+        }
+        if self.current.is_some() {
+            self.continue_sweep(cx);
+        }
+        self.free_dropped(cx);
+    }
+
+    fn send<T: Table>(&mut self, cx: &mut Context<'_, T>, partition: PartitionId, request: Sweep) {
+        self.running.insert(partition, request.clone());
+        routing::sweep(cx, partition, request);
+    }
+
+    /// Sends requests for dropped heads, to each partition in turn.
+    fn free_dropped<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        while self.running.len() < PARTITIONS_MAX {
+            let first = PartitionId(self.last_served.map_or(0, |it| it.0 + 1));
+            let mut waiting = self.dropped.range(first..).chain(self.dropped.range(..first));
+            let next = waiting.find(|(partition, _)| !self.running.contains_key(partition));
+            let Some((&partition, DroppedHeads(heads))) = next else { return };
+            let from = heads.keys().next().expect("no entry is empty").anchor().encode();
+            let keys = heads.values().take(OWNERS_MAX).cloned().collect();
+            sometimes!("the collector checked a collection as soon as its head was dropped");
+            self.last_served = Some(partition);
+            self.send(cx, partition, Sweep { from, keys });
+        }
+    }
+
+    /// Sends the next request of a sweep, if one is due.
+    fn continue_sweep<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        if self.resume.is_some() {
+            return;
+        }
+        if self.current.is_none()
+            && let Some((&partition, schedule)) =
+                self.partitions.iter_mut().min_by_key(|it| it.1.due)
+            && schedule.due <= cx.now.mono
+        {
+            schedule.interval_ms = INTERVAL_MS_MAX.min(2 * schedule.interval_ms);
+            self.current = Some((partition, Sweep::default()));
+        }
+        if let Some((partition, request)) = self.current.clone()
+            && !self.running.contains_key(&partition)
+        {
+            self.send(cx, partition, request);
+        }
+    }
+
+    fn end_step(&mut self, now: Mono, partition: PartitionId, swept: Option<Swept>) {
+        self.current = None;
         if let Some(schedule) = self.partitions.get_mut(&partition) {
             schedule.due = now.plus_ms(schedule.interval_ms);
             if swept.is_none() {
                 schedule.interval_ms = INTERVAL_MS_MIN;
             }
-            self.current = swept.and_then(|swept| swept.next).map(|next| (partition, next));
+            let next = swept.and_then(|swept| swept.next);
+            self.current = next.map(|from| (partition, Sweep { from, keys: Vec::new() }));
         }
-        self.is_waiting = false;
-        self.resume = Some(now.plus_ms(if is_busy { BUSY_PAUSE_MS } else { IDLE_PAUSE_MS }));
+        self.resume =
+            Some(now.plus_ms(if mem::take(&mut self.is_fruitful) { 1 } else { IDLE_PAUSE_MS }));
     }
 
-    /// The next request, if one is due.
-    fn next_request(&mut self, now: Mono) -> Option<(PartitionId, Sweep)> {
-        self.resume.take_if(|resume| *resume <= now);
-        if self.is_waiting || self.resume.is_some() {
-            return None;
+    /// Finds the partitions to sweep, those of them that have changed, and their dropped heads.
+    fn survey<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        let (now, known) = (cx.now.mono, mem::take(&mut self.partitions));
+        let soon = now.plus_ms(INTERVAL_MS_MIN);
+        for owned in cx.partitions.iter().filter(|it| cx.table.count(it.id(), PAGE_BUCKET) > 0) {
+            let Some(quorums) = super::log_quorums(cx, owned.id()) else { continue };
+            if quorums.current.iter().copied().find(|&node| cx.view.reaches(node)) != cx.view.me() {
+                continue;
+            }
+            let changed =
+                Schedule { newest: owned.newest(), interval_ms: INTERVAL_MS_MIN, due: soon };
+            let schedule = match known.get(&owned.id()) {
+                Some(&old) if old.newest == changed.newest => old,
+                Some(old) => Schedule { due: old.due.min(soon), ..changed },
+                None => changed,
+            };
+            self.partitions.insert(owned.id(), schedule);
         }
-        if self.current.is_none() {
-            let first = self.partitions.iter_mut().min_by_key(|(_, schedule)| schedule.due);
-            let (&partition, schedule) = first.filter(|(_, schedule)| schedule.due <= now)?;
-            schedule.interval_ms = INTERVAL_MS_MAX.min(2 * schedule.interval_ms);
-            self.current = Some((partition, Bytes::new()));
+        self.next_survey = now.plus_ms(SURVEY_MS);
+        for owned in cx.partitions.iter_mut().filter(|it| !it.dropped.0.is_empty()) {
+            self.dropped.entry(owned.id()).or_default().extend(mem::take(&mut owned.dropped.0));
+            self.next_survey = now.plus_ms(BUSY_SURVEY_MS);
         }
-        self.is_waiting = true;
-        self.current.clone().map(|(partition, from)| (partition, Sweep { from, keys: Vec::new() }))
-    }
-}
-
-pub(super) fn on_timer<T: Table>(cx: &mut Context<'_, T>, collector: &mut Collector) {
-    let now = cx.now.mono;
-    let is_due = collector.resume.is_some_and(|resume| resume <= now);
-    collector.has_news = now < collector.next_survey;
-    if !collector.has_news {
-        collector.next_survey = now.plus_ms(SURVEY_MS);
-        survey(cx, collector);
-    } else if !is_due {
-        return;
-    }
-    if let Some((partition, sweep)) = collector.next_request(now) {
-        routing::sweep(cx, partition, sweep);
-    }
-}
-
-/// Finds the partitions to sweep, and those of them that have changed.
-fn survey<T: Table>(cx: &mut Context<'_, T>, collector: &mut Collector) {
-    let (now, known) = (cx.now.mono, std::mem::take(&mut collector.partitions));
-    let soon = now.plus_ms(INTERVAL_MS_MIN);
-    for owned in cx.partitions.iter().filter(|it| cx.table.count(it.id(), PAGE_BUCKET) > 0) {
-        let Some(quorums) = super::log_quorums(cx, owned.id()) else { continue };
-        if quorums.current.iter().copied().find(|&node| cx.view.reaches(node)) != cx.view.me() {
-            continue;
-        }
-        let changed = Schedule { newest: owned.newest(), interval_ms: INTERVAL_MS_MIN, due: soon };
-        let schedule = match known.get(&owned.id()) {
-            Some(&old) if old.newest == changed.newest => old,
-            Some(old) => Schedule { due: old.due.min(soon), ..changed },
-            None => changed,
-        };
-        collector.partitions.insert(owned.id(), schedule);
+        self.dropped.retain(|partition, _| self.partitions.contains_key(partition));
     }
 }

@@ -3,6 +3,7 @@
 use super::client::LogClient;
 use super::message::{Body, Envelope, LogEntry};
 use super::quorums::Quorums;
+use super::snapshots::Snapshots;
 use crate::causality::{Actor, Dot, NodeId, Object};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId, Token};
@@ -24,6 +25,7 @@ pub(super) struct Env<'a, 'b, T> {
     pub(super) anti_entropy: &'a mut AntiEntropy,
     pub(super) client: &'a mut LogClient,
     pub(super) fitness: &'a mut Fitness,
+    pub(super) snapshots: &'a mut Snapshots,
     /// Bytes of the result records that the shard's other logs keep in memory.
     pub(super) other_result_bytes: usize,
     /// The same for the results that exist only in memory.
@@ -61,6 +63,10 @@ impl<T: Table> Env<'_, '_, T> {
 
     pub(super) fn has_level_3(&self) -> bool {
         self.cx.view.layout().is_some_and(Layout::has_level_3)
+    }
+
+    pub(super) fn has_snapshots(&self) -> bool {
+        self.snapshots.has(self.partition)
     }
 
     pub(super) fn reaches_majority(&self) -> bool {
@@ -156,13 +162,21 @@ impl<T: Table> Env<'_, '_, T> {
         if self.cx.queues.parked.blocks(key.token) {
             return Fetch::Waiting;
         }
-        if let Some(dot) = self.cx.table.plain_event(key)
+        let is_kept = self.snapshots.needs_page(self.partition, key);
+        if !is_kept
+            && let Some(dot) = self.cx.table.plain_event(key)
             && item.object.supersedes(dot)
         {
             return Fetch::Found(Some(Object::of_event(dot)));
         }
         match self.cx.table.get(key).0 {
-            Lookup::Found(object) => Fetch::Found(Some(object)),
+            Lookup::Found(object) => {
+                if is_kept && let Some((page, &by)) = object.entries.last().zip(item.dots.last()) {
+                    self.snapshots.keep_page(self.partition, key, page, by);
+                    self.snapshots.shrink(self.cx.memory.snapshot_bytes());
+                }
+                Fetch::Found(Some(object))
+            }
             Lookup::Absent => Fetch::Found(Some(Object::default())),
             Lookup::Cold => {
                 self.cx.queues.parked.await_record(key.token);

@@ -14,6 +14,7 @@
 //! | `basis`, `doubt` | a write in one round: checking what it has read; reads that meet a vote |
 //! | `election`, `fitness` | failover; when a node should not lead |
 //! | `pages`, `collector` | the pages of collections; when their garbage is collected |
+//! | `snapshots` | what the log has replaced during a backup |
 //! | `quorums`, `copies` | ring changes; the levels `local` and `each` |
 //! | `results`, `recent` | retries by clients; retries by coordinators |
 //!
@@ -37,6 +38,7 @@ mod pages;
 mod quorums;
 mod recent;
 mod results;
+mod snapshots;
 #[cfg(test)]
 mod tests;
 
@@ -71,6 +73,7 @@ pub use pages::PAGE_BUCKET;
 pub(super) use pages::page_key;
 use quorums::Quorums;
 pub use results::RESULT_BUCKET;
+use snapshots::Snapshots;
 
 /// The consensus logs of which one shard is a replica, and its requests to any log.
 #[derive(Debug, Default)]
@@ -91,6 +94,7 @@ pub(super) struct Consensus {
     /// The same for the results that exist only in memory.
     recent_bytes: usize,
     fitness: Fitness,
+    snapshots: Snapshots,
     /// The size of the pages of collections, if it is not the usual one.
     pub(super) page_bytes: Option<usize>,
     pub(super) replication: Option<Replication>,
@@ -99,7 +103,8 @@ pub(super) struct Consensus {
 
 impl Consensus {
     pub(super) fn deadline(&self) -> Option<Mono> {
-        self.timers.first().map(|&(at, _)| at).into_iter().chain(self.client.deadline()).min()
+        let timer = self.timers.first().map(|&(at, _)| at);
+        [timer, self.client.deadline(), self.snapshots.deadline].into_iter().flatten().min()
     }
 
     pub(super) fn has_work(&self) -> bool {
@@ -192,7 +197,8 @@ impl Consensus {
             self.wake(partition).wake = None;
         }
         client::on_timer(cx, &mut self.client);
-        collector::on_timer(cx, &mut self.client.collector);
+        self.client.collector.on_timer(cx);
+        self.snapshots.expire(cx.now.mono);
     }
 
     /// There is a new view: partitions may have come or gone, and leaders may be unreachable.
@@ -315,6 +321,7 @@ impl Consensus {
             anti_entropy,
             client: &mut self.client,
             fitness: &mut self.fitness,
+            snapshots: &mut self.snapshots,
             other_result_bytes: self.result_bytes,
             other_recent_bytes: self.recent_bytes,
             page_bytes: self.page_bytes.unwrap_or(COLLECTION_PAGE_BYTES),

@@ -82,6 +82,7 @@ fn write_of(command: &Command) -> Result<Option<ConvergentWrite>, Refusal> {
         }
         Command::IncrementFloat { .. } => return Err(needs_order("INCRBYFLOAT").into()),
         Command::Append { .. } => return Err(needs_order("APPEND").into()),
+        Command::Snapshot(_) => return Err(needs_order("a snapshot").into()),
         Command::Get { .. } => return Err(needs_order("WATCH").into()),
         Command::GetMany { .. } | Command::SetMany { .. } | Command::DeleteMany { .. } => {
             return Err(needs_order("MULTI").into());

@@ -9,28 +9,28 @@
 //! | `hand` | finds cold keys, partition by partition |
 //! | `levels` | the consistency levels of evictions and of writes |
 //! | `uses` | tells every replica which keys are read |
+//! | `collecting` | counts the pages that are about to be freed |
 //! | `backpressure` | makes writes wait while eviction is behind |
 
 mod backpressure;
+mod collecting;
 mod hand;
 pub(super) mod levels;
 pub(super) mod uses;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::consensus::{Consensus, routing};
 use super::message::{CallId, Message};
 use super::{Context, IndexEntry, Lookup, Origin, Pressure, Seq, ShardView, Table, Ticket};
-use crate::api::collection::Kind;
-use crate::api::collection::paged::Head;
 use crate::api::{Consistency, Op, Reply, Request, WriteContext};
-use crate::causality::Object;
 use crate::hash::{BucketId, Key, Token};
-use crate::limits::{COLLECTION_PAGE_BYTES, EVICTIONS_MAX, WRITE_TIMEOUT_MS};
+use crate::limits::{EVICTIONS_MAX, WRITE_TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::time::Mono;
 use backpressure::HeldWrites;
+use collecting::{Collecting, Pages};
 use hand::{Found, Hand};
 use uses::Uses;
 
@@ -40,8 +40,6 @@ const CHECK_MS: u64 = 250;
 const PAUSE_MS: u64 = 50;
 /// How long evictions do without the slowest replicas after a failure, in milliseconds.
 const DEGRADED_MS: u64 = 10_000;
-/// How long the pages of an evicted collection are expected to stay, in milliseconds.
-const COLLECTION_MS: u64 = 5_000;
 /// The moves of the hand in one step.
 const MOVES_MAX: usize = 512;
 
@@ -55,8 +53,7 @@ pub(super) struct Evictor {
     deleting: BTreeMap<CallId, Deletion>,
     /// The tokens in `reading` and `deleting`.
     chosen: BTreeSet<Token>,
-    /// The pages of evicted collections, until they should have been collected.
-    collecting: VecDeque<(Mono, Weight)>,
+    collecting: Collecting,
     /// What all of those will free.
     expected: Weight,
     /// The hand rests until then.
@@ -83,7 +80,7 @@ struct Deletion {
     token: Token,
     bucket: BucketId,
     record: Weight,
-    pages: Weight,
+    pages: Pages,
     /// When it is forgotten if no reply has come.
     deadline: Mono,
 }
@@ -130,9 +127,7 @@ impl Evictor {
     pub(super) fn run<T: Table>(&mut self, cx: &mut Context<'_, T>, consensus: &Consensus) {
         let now = cx.now.mono;
         self.uses.send_if_due(cx);
-        while let Some((_, pages)) = self.collecting.pop_front_if(|(until, _)| *until <= now) {
-            self.expected.subtract(pages);
-        }
+        self.expected.subtract(self.collecting.take_freed(cx.table, now));
         while let Some(overdue) = self.deleting.first_entry().filter(|it| it.get().deadline <= now)
         {
             let deletion = overdue.remove();
@@ -146,6 +141,7 @@ impl Evictor {
             is_needed.then(|| now.plus_ms(CHECK_MS)),
             Some(self.resume).filter(|&resume| resume > now),
             self.uses.deadline(),
+            self.collecting.deadline(),
             self.held.deadline(),
         ];
         self.timer = timers.into_iter().flatten().min();
@@ -237,13 +233,13 @@ impl Evictor {
                 self.reading.insert(token, (entry, record));
             }
             Some((key, Lookup::Found(object))) => {
-                let (bucket, pages) = (key.bucket, Weight::of_pages(&object));
+                let (bucket, pages) = (key.bucket, Pages::of(cx.view, &key, &object));
                 let level = levels::of_eviction(cx.view, &key, now < self.degraded_until);
                 let Some(level) = level else { return cx.table.touch(token) };
                 let (call, left_ms) = delete(cx, consensus, key, level);
                 let deadline = now.plus_ms(2 * u64::from(left_ms));
                 self.deleting.insert(call, Deletion { token, bucket, record, pages, deadline });
-                self.expected.add(pages);
+                self.expected.add(pages.weight);
             }
             Some((_, Lookup::Absent | Lookup::Unknown)) | None => return,
         }
@@ -256,21 +252,13 @@ impl Evictor {
         self.expected.subtract(deletion.record);
         if matches!(reply, None | Some(Reply::Fault(_))) {
             sometimes!("an eviction failed");
-            self.expected.subtract(deletion.pages);
+            self.expected.subtract(deletion.pages.weight);
             (self.resume, self.degraded_until) = (now.plus_ms(PAUSE_MS), now.plus_ms(DEGRADED_MS));
             return;
         }
         sometimes!("a key was evicted");
         self.evicted += u64::from(matches!(reply, Some(Reply::Written(it)) if it.existed));
-        if deletion.pages.keys > 0 {
-            let until = now.plus_ms(COLLECTION_MS);
-            match self.collecting.back_mut() {
-                Some((last, pages)) if until.ms_since(*last) < CHECK_MS => {
-                    pages.add(deletion.pages);
-                }
-                Some(_) | None => self.collecting.push_back((until, deletion.pages)),
-            }
-        }
+        self.collecting.push(deletion.pages, now);
     }
 }
 
@@ -302,14 +290,6 @@ fn delete<T: Table>(
 }
 
 impl Weight {
-    /// What the pages of a key's large collections take.
-    fn of_pages(object: &Object) -> Self {
-        let entries = object.entries.iter();
-        let sizes = entries.filter_map(|it| Some(Head::of(it)?.inline_bytes(Kind::of(it))));
-        let bytes: usize = sizes.sum();
-        Self { keys: bytes.div_ceil(COLLECTION_PAGE_BYTES) as u64, bytes: bytes as u64 }
-    }
-
     fn add(&mut self, other: Self) {
         (self.keys, self.bytes) = (self.keys + other.keys, self.bytes + other.bytes);
     }

@@ -6,6 +6,7 @@
 
 mod convergent;
 pub(super) mod dot_log;
+pub(super) mod dropped;
 mod expired;
 pub(super) mod expiry;
 pub(super) mod owned;
@@ -33,6 +34,7 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use dot_log::DotLog;
+use dropped::DroppedHeads;
 pub(super) use write::{Minted, Seen, Write, WriteEffect};
 
 /// Whether a replica may serve its partition.
@@ -81,6 +83,7 @@ pub(super) struct Partition {
     pub(super) missed: Option<(Dot, NodeId)>,
     /// The writes that the log may have acknowledged without this replica having applied them.
     pub(super) doubt: Doubt,
+    pub(super) dropped: DroppedHeads,
     /// The ring epoch in which this shard took the partition over.
     pub(super) since: u32,
 }
@@ -111,6 +114,7 @@ impl Partition {
             has_orphans: false,
             missed: None,
             doubt: Doubt::default(),
+            dropped: DroppedHeads::default(),
             since: 0,
         }
     }
@@ -332,6 +336,7 @@ impl Partition {
         sometimes!("a corrupt record was repaired from other replicas", is_corrupt);
         sometimes!("a rebuilding replica merged a write", !self.is_ready());
         let removed = missing(&held, &merged);
+        self.dropped.note(&key, &held.entries, &merged.entries);
         // Clocks stay as they are, so they cannot tell the other replicas about this removal.
         let is_silent_removal = names_dots && dots.is_empty() && !removed.is_empty();
         for &dot in &dots {
@@ -415,6 +420,7 @@ impl Partition {
         let mut left = self.filled(key.token, stored.clone());
         left.hide_expired(unix_ms);
         let removed = missing(stored, &left);
+        self.dropped.note(&key, &stored.entries, &left.entries);
         self.retries.strip(key.token, &mut left.ctx);
         assert!(removed.iter().all(|&dot| left.ctx.covers(dot)), "a purged value stays covered");
         let object = strip(left, &self.clock);

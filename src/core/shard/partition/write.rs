@@ -233,6 +233,7 @@ impl Partition {
         let by_token = matches!(&seen, Seen::Upto(known) if !known.is_empty());
         let attempts = (entry.is_none() && !is_repeated)
             .then(|| held.delete_attempts(|entry| seen.replaces(entry), &of_token));
+        self.dropped.note(&key, &held.entries, &[]);
         let (held, known, mut gone) = take_seen(held, seen);
         let (held, dropped) = if keeps_losers {
             (held, Vec::new())

@@ -60,6 +60,8 @@ struct Page {
     since: u32,
     filter: Filter,
     deadline: Mono,
+    /// From then on a client's page ends where it is, so that a scan gets on even on a slow disk.
+    cutoff: Mono,
     limit: usize,
     /// The next token to look up in the index.
     cursor: Token,
@@ -211,6 +213,7 @@ impl Pages {
             partition,
             since: owned.since,
             deadline: cx.now.mono.plus_ms(u64::from(left_ms)),
+            cutoff: cx.now.mono.plus_ms(u64::from(left_ms / 3)),
             limit,
             cursor: scan.cursor.max(first),
             last,
@@ -294,6 +297,9 @@ impl Pages {
         id: u64,
         left: &mut usize,
     ) -> Slice {
+        if cx.now.mono > page.cutoff && page.examined > 0 && !page.filter.compares() {
+            page.limit = 0;
+        }
         while *left > 0 {
             if page.ahead.is_empty() {
                 if page.is_full() {

@@ -7,11 +7,11 @@ use rand::RngExt;
 
 use super::harness::world::{Faults, World, delete, get, put};
 use crate::api::{
-    Consistency, Fault, Holding, Op, Page, Read, Replica, Reply, Request, Scan, Variation,
+    Consistency, Expiry, Fault, Holding, Op, Page, Read, Replica, Reply, Request, Scan, Variation,
     WriteContext,
 };
 use crate::hash::{BucketId, CURSOR_MARKS, Key, Token};
-use crate::limits::{PAGE_BYTES_MAX, REPLICA_TIMEOUT_MS};
+use crate::limits::{EXPIRED_KEPT_MS, PAGE_BYTES_MAX, REPLICA_TIMEOUT_MS};
 use crate::shard::tests::LEVELS;
 use crate::time::Mono;
 
@@ -96,6 +96,32 @@ fn a_walk_through_all_nodes_finds_every_key_once_in_token_order() {
         let nobody = world.call(0, Request::new(Op::Count { bucket: BucketId(7) }));
         assert_eq!(nobody, Reply::Fault(Fault::NoBucket));
         world.heal();
+    }
+}
+
+#[test]
+fn a_scan_gets_on_although_the_disk_cannot_read_a_whole_page_in_time() {
+    let mut world = World::new(1, 1, 1, 1, 1, faults(100));
+    let held = fill(&mut world, 600);
+    world.faults.sync_us = 500_000;
+    let (items, pages) = walk(&mut world, Consistency::One, &scan(Token(0), 1_000));
+    assert!(items.iter().map(|(key, _)| key).eq(held.keys()));
+    assert!(pages > 1, "the disk is too fast for this test");
+}
+
+#[test]
+fn a_key_stays_uncounted_while_its_expired_siblings_are_purged_one_by_one() {
+    let (mut world, key) = (World::new(1, 1, 1, 1, 1, faults(100)), Key::plain("key"));
+    for ttl_ms in [1_000, 3_000] {
+        let (value, context) = (ttl_ms.to_string().into(), WriteContext::Token(Bytes::new()));
+        let write = Op::Put { key: key.clone(), value, context, expiry: Expiry::After(ttl_ms) };
+        assert!(world.call(0, Request::new(write)).has_written());
+    }
+    world.run_until(world.now.mono.plus_ms(EXPIRED_KEPT_MS));
+    assert_eq!(world.table(0, &key).holds(&key).entries.len(), 2);
+    for _ in 0..40 {
+        world.run_until(world.now.mono.plus_ms(100));
+        assert_eq!(world.call(0, Request::new(Op::Count { bucket: BucketId(0) })), Reply::Count(0));
     }
 }
 

@@ -7,6 +7,7 @@ mod changes;
 mod conditional;
 mod parts;
 mod siblings;
+mod snapshot;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -82,6 +83,10 @@ pub(super) enum Body {
     PageWithSiblings,
     Changes,
     Part,
+    /// The id of a snapshot.
+    Snapshot,
+    /// What keys held when a snapshot was opened.
+    FormerValues,
     Explain,
     Verified {
         contents: bool,
@@ -237,6 +242,8 @@ impl Writer<'_> {
             | Body::Changes
             | Body::Sizes
             | Body::Part
+            | Body::Snapshot
+            | Body::FormerValues
             | Body::Explain
             | Body::Verified { .. }
             | Body::Conflicts
@@ -257,6 +264,8 @@ impl Writer<'_> {
             }
             (Body::Siblings { .. }, Reply::Read(read)) => self.siblings(&read),
             (Body::Part, Reply::Read(read)) => self.part(&read),
+            (Body::Snapshot, Reply::Count(id)) => self.snapshot(id),
+            (Body::FormerValues, Reply::Page(page)) => self.former_values(&page),
             (Body::Ttl, Reply::Read(read)) => self.ttl(&read, facts.now.unix_ms),
             (Body::Set { previous }, Reply::Written(written)) => {
                 self.raw(r#"{"ok":true,"seq":"#);

@@ -4,6 +4,7 @@ mod changes;
 mod collection;
 mod conditional;
 mod parts;
+mod snapshot;
 
 use std::borrow::Cow;
 
@@ -39,10 +40,15 @@ const LATER: [(&str, &str); 1] =
     [("SUBSCRIBE", "subscribe with the Redis protocol, on the same port")];
 
 /// Commands that the read role may run; the others need at least the write role.
-const READS: [&str; 17] = [
+const READS: [&str; 22] = [
     "GET",
     "CHANGES",
     "GET_PART",
+    "SNAPSHOT_KEY",
+    "SNAPSHOT_PARTITION",
+    "SNAPSHOT_CHANGES",
+    "SNAPSHOT_PART",
+    "SNAPSHOT_CLOSE",
     "TTL",
     "MGET",
     "KEYS",
@@ -60,7 +66,7 @@ const READS: [&str; 17] = [
 ];
 
 /// The commands that a limited token may send, besides AUTH and the searches.
-const IN_SCOPE: [&str; 25] = [
+const IN_SCOPE: [&str; 28] = [
     "APPEND",
     "BUCKETS",
     "BULK_SET",
@@ -85,6 +91,9 @@ const IN_SCOPE: [&str; 25] = [
     "SCAN",
     "SET",
     "SET_PART",
+    "SNAPSHOT_CLOSE",
+    "SNAPSHOT_KEY",
+    "SNAPSHOT_PART",
     "TTL",
 ];
 
@@ -206,6 +215,8 @@ impl<'a> Parser<'a> {
             "SET" => self.set(),
             "GET" => self.get(),
             "GET_PART" => self.get_part(),
+            "SNAPSHOT_KEY" | "SNAPSHOT_PARTITION" | "SNAPSHOT_CHANGES" | "SNAPSHOT_PART"
+            | "SNAPSHOT_CLOSE" => self.snapshot(&command),
             "SET_PART" => self.set_part(),
             "DELETE" => self.delete(),
             "EXPIRE" => self.expire(),

@@ -204,7 +204,7 @@ impl Follower<'_> {
         while let Some(cursor) = next.filter(|_| !sink.is_stopped()) {
             check()?;
             let scan = Call::scan(cursor, PAGE_KEYS_MAX as u64).text("bucket", &bucket);
-            let answer = retry::call_unless(self.client, &scan, "no_bucket");
+            let answer = retry::call_unless(self.client, &scan, &["no_bucket"]);
             let Some(answer) = answer.map_err(io::Error::other)? else { break };
             let page = answer.page().map_err(io::Error::other)?;
             let names = page.records.into_iter().map(|record| record.key);

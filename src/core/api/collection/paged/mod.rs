@@ -13,6 +13,7 @@
 //! | here | loading pages, and finding and reading pairs |
 //! | `changes` | inserting and removing pairs |
 //! | `storage` | from a stored value to the trees and back |
+//! | `read_ahead` | asking for the cold pages that a walk will need |
 //! | `excerpt` | the part that search reads |
 //! | `head`, `page` | the stored forms |
 
@@ -20,6 +21,7 @@ mod changes;
 mod excerpt;
 mod head;
 mod page;
+mod read_ahead;
 mod storage;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -77,6 +79,7 @@ pub(crate) struct Paged {
     detached: Vec<u64>,
     /// About the bytes of the pages that have changed.
     changed_bytes: usize,
+    has_read_ahead: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -259,7 +262,12 @@ impl Paged {
             path.push((number, index));
             let Some(level) = page.level.checked_sub(1) else { return Ok(path) };
             let child = page.child(index);
-            self.load(source, child, level)?;
+            if let Err(miss) = self.load(source, child, level) {
+                if miss == Miss::Cold {
+                    self.read_ahead(source, tree, &path);
+                }
+                return Err(miss);
+            }
             number = child.number;
         }
     }

@@ -48,6 +48,7 @@ impl Paged {
             freed: Vec::new(),
             detached: Vec::new(),
             changed_bytes: 0,
+            has_read_ahead: false,
         };
         let mut rest = if head.is_some() { Bytes::new() } else { payload };
         for tree in (0..TREES_MAX).map(Tree) {

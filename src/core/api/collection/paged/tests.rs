@@ -166,3 +166,28 @@ fn a_lost_stale_or_cut_page_is_damage_and_never_a_shorter_collection() {
         }
     }
 }
+
+#[test]
+fn a_walk_over_cold_pages_starts_again_only_a_few_times() {
+    const LENGTH: usize = 50_000;
+    let (mut pages, mut list) = (Pages::default(), Paged::open(Kind::List, Bytes::new(), 1_024));
+    for rank in 0..LENGTH {
+        let pair = (Bytes::new(), format!("{rank:040}").into());
+        list.insert_at(&mut pages.source(), Tree(0), (rank, &pair)).unwrap();
+    }
+    let head = pages.store(list);
+    assert!(pages.0.len() > 1_000);
+    for is_forward in [true, false] {
+        let mut warm = BTreeSet::new();
+        let ends = |_| {
+            let (mut list, known) = (Paged::open(Kind::List, head.clone(), 1_024), warm.clone());
+            let source = &mut |id| {
+                warm.insert(id);
+                if known.contains(&id) { pages.source()(id) } else { Err(Miss::Cold) }
+            };
+            let mut ranks = (0..LENGTH).map(|it| if is_forward { it } else { LENGTH - 1 - it });
+            ranks.all(|rank| list.get(source, Tree(0), Place::Rank(rank)).is_ok())
+        };
+        assert!((0..30).any(ends), "forward: {is_forward}");
+    }
+}

@@ -27,8 +27,8 @@ use crate::api::transaction::Transaction;
 use crate::api::{Expiry, Fault, Rejection};
 use crate::hash::Key;
 use crate::limits::{
-    BATCH_BYTES_MAX, BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, TRANSACTION_COMMANDS_MAX,
-    TRANSACTION_STEPS_MAX,
+    BATCH_BYTES_MAX, BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, SCRIPT_KEYS_MAX,
+    TRANSACTION_COMMANDS_MAX, TRANSACTION_STEPS_MAX,
 };
 use crate::redis::notifications::KeyEvent;
 use crate::redis::{Arguments, Refusal, aborted, pubsub};
@@ -235,8 +235,12 @@ impl<'k> Keyspace<'k> {
     /// Fails if the changed values are more than one batch may write.
     pub(super) fn check_size(&self) -> Result<(), Fault> {
         let changed = self.keys.values().filter(|state| state.change != Change::None);
-        let bytes: usize =
+        let mut bytes: usize =
             changed.clone().flat_map(|state| &state.stored).map(Stored::written_bytes).sum();
+        if self.keys.len() > BATCH_KEYS_MAX {
+            let written = self.keys.iter().filter(|(_, state)| state.change != Change::None);
+            bytes += written.map(|(key, _)| key.bytes.len()).sum::<usize>();
+        }
         if bytes > BATCH_BYTES_MAX {
             return Err(Fault::BatchTooLarge { keys: changed.count() as u64, bytes: bytes as u64 });
         }
@@ -446,7 +450,7 @@ impl<'k> Keyspace<'k> {
     /// Returns whether the key could be loaded.
     fn load_undeclared(&mut self, key: &Key) -> bool {
         let may_load = self.missing.is_empty()
-            && self.keys.len() < BATCH_KEYS_MAX
+            && self.keys.len() < SCRIPT_KEYS_MAX
             && self.scope.as_ref().is_none_or(|scope| scope.has_key(key));
         let source = self.undeclared.as_mut().filter(|_| may_load);
         let Some((key, stored)) = source.and_then(|read| read(key)) else { return false };
@@ -454,12 +458,12 @@ impl<'k> Keyspace<'k> {
         true
     }
 
-    /// Leaves a doomed run only a few more steps.
+    /// Leaves a doomed run a few more steps, or as many as it has taken.
     fn begin_reconnaissance(&mut self) {
         self.skipped_steps.get_or_insert_with(|| {
             let steps = self.meter.steps();
             let left = TRANSACTION_STEPS_MAX.saturating_sub(steps);
-            let skipped = left.saturating_sub(RECONNAISSANCE_STEPS);
+            let skipped = left.saturating_sub(RECONNAISSANCE_STEPS.max(steps));
             self.meter.set(steps + skipped);
             skipped
         });

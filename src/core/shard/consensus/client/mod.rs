@@ -224,7 +224,9 @@ impl Submission {
         self.attempts += 1;
         // Asking another replica starts a takeover in masterless mode, so the timeout grows there.
         let doublings = if quorums.has_primary { 0 } else { (self.open.len() - 1).min(8) };
-        let again = self.is_repeatable().then(|| now.plus_ms(retry_ms << doublings));
+        // The only replica has not lost a request from its own node, and would do the work twice.
+        let is_local = quorums.is_single() && cx.view.is_me(node);
+        let again = (self.is_repeatable() && !is_local).then(|| now.plus_ms(retry_ms << doublings));
         self.wait_until(client, again);
     }
 

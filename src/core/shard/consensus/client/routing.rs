@@ -50,7 +50,7 @@ pub(super) enum Continuation {
     /// Combines it with what the replicas said about a plain write of that id, if they were asked.
     Outcome { origin: Origin, plain: Option<Settled> },
     /// Tells the collector of pages.
-    Swept,
+    Swept(PartitionId),
     /// Nobody waits for a nudge.
     Nothing,
 }
@@ -80,6 +80,7 @@ impl Consensus {
     fn is_alone_and_quiet<T: Table>(&self, cx: &Context<'_, T>, place: &KeyPlacement) -> bool {
         let log = self.logs.get(&place.partition);
         place.replica_set.len() == 1
+            && !self.snapshots.has(place.partition)
             && cx.view.joint_replicas(place.partition).is_none()
             && cx.view.serves(place.partition)
             && cx.partitions.owned(place.partition).is_some_and(|owned| {
@@ -219,7 +220,7 @@ pub(in crate::shard::consensus) fn sweep<T: Table>(
     sweep: Sweep,
 ) {
     let job = Job::internal(Task::Sweep(sweep), 0);
-    super::submit(cx, (partition, PAGE_READ_TIMEOUT_MS), job, Continuation::Swept);
+    super::submit(cx, (partition, PAGE_READ_TIMEOUT_MS), job, Continuation::Swept(partition));
 }
 
 /// Whether a request is a delete or EXPIRE that needs a majority anyway, and must be ordered
@@ -307,6 +308,11 @@ fn build_job<T: Table>(
     {
         return Err(needs_level(String::from("a collection in parts"), 3));
     }
+    if matches!(&request.op, Op::Conditional(it) if matches!(**it, Command::Snapshot(_)))
+        && !cx.view.has_level_4()
+    {
+        return Err(needs_level(String::from("a snapshot"), 4));
+    }
     let assigns_ids = layout.has_level_3();
     let policy = request.op.bucket().and_then(|bucket| layout.buckets.policy(bucket));
     let bucket_bytes_max = policy.and_then(|policy| policy.value_bytes_max);
@@ -381,6 +387,14 @@ impl Continuation {
                     read.merge =
                         if read.siblings.len() > 1 { cx.view.merge_rule(key) } else { None };
                 }
+                // A snapshot lists other keys than its request names.
+                if let Reply::Page(page) = &mut reply {
+                    for (key, read) in &mut page.items {
+                        if let Some(read) = read.as_mut().filter(|it| it.siblings.len() > 1) {
+                            read.merge = cx.view.merge_rule(key);
+                        }
+                    }
+                }
                 cx.answer(origin, Seq(0), reply);
             }
             Self::Resume(plain) => plain.run(cx),
@@ -392,7 +406,9 @@ impl Continuation {
                 let unsure = plain.filter(|plain| plain.known == Known::Unknown && !is_applied);
                 cx.answer(origin, Seq(0), unsure.map_or(reply, Reply::Outcome));
             }
-            Self::Swept => client.collector.on_answer(cx.now.mono, Swept::in_reply(&reply)),
+            Self::Swept(partition) => {
+                client.collector.on_answer(cx, partition, Swept::in_reply(&reply));
+            }
             Self::Nothing => client.nudges.on_end(),
         }
     }
@@ -421,7 +437,7 @@ impl Continuation {
                 });
                 cx.answer(origin, Seq(0), Reply::Outcome(settled));
             }
-            Self::Swept => client.collector.on_answer(cx.now.mono, None),
+            Self::Swept(partition) => client.collector.on_answer(cx, partition, None),
             Self::Nothing => client.nudges.on_end(),
         }
     }

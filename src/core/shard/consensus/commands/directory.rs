@@ -25,11 +25,12 @@ const OWNERS: Tree = Tree(0);
 /// A page that is to be deleted with everything below it: nothing.
 const GARBAGE: Tree = Tree(1);
 
-/// The keys that one request checks.
-const OWNERS_MAX: usize = 32;
+/// The keys that one request checks if it names them, and if it does not.
+pub(in crate::shard::consensus) const OWNERS_MAX: usize = 256;
+const UNNAMED_OWNERS_MAX: usize = 32;
 /// The pages that one request reads, and after how many deletions it stops.
-const GARBAGE_READS_MAX: usize = 16;
-const DELETIONS_MAX: usize = 128;
+const GARBAGE_READS_MAX: usize = 128;
+const DELETIONS_MAX: usize = 1_024;
 
 /// The anchor of a generation, and the key that owns it.
 type Owner = (PageId, Key);
@@ -47,7 +48,7 @@ pub(super) struct Directory<'a> {
 pub(in crate::shard::consensus) struct Sweep {
     /// Where in the directory it starts.
     pub(in crate::shard::consensus) from: Bytes,
-    /// The owners from there on, once the leader has looked them up.
+    /// The keys to check. Without any, the leader looks up the owners from there on.
     pub(in crate::shard::consensus) keys: Vec<Key>,
 }
 
@@ -108,7 +109,15 @@ impl Directory<'_> {
 
     /// Deletes some garbage. The inner pages below it become garbage in turn.
     fn delete_garbage(&mut self) -> Result<(), Miss> {
-        for (name, _) in self.trees.range(self.source, GARBAGE, 0..GARBAGE_READS_MAX)? {
+        let mut garbage = self.trees.range(self.source, GARBAGE, 0..GARBAGE_READS_MAX)?;
+        // Cold pages are asked for all at once, and do not hold up the others.
+        garbage.retain(|(name, _)| {
+            PageId::decode(name).map(&mut *self.source) != Some(Err(Miss::Cold))
+        });
+        if garbage.is_empty() {
+            return Err(Miss::Cold);
+        }
+        for (name, _) in garbage {
             if self.deleted.len() >= DELETIONS_MAX {
                 break;
             }
@@ -133,16 +142,29 @@ impl Directory<'_> {
     }
 
     /// Some generations from a position on with their keys, and the position after them.
-    fn owners(&mut self, from: &[u8]) -> Result<(Vec<Owner>, Option<Bytes>), Miss> {
+    fn owners(&mut self, from: &[u8], count: usize) -> Result<(Vec<Owner>, Option<Bytes>), Miss> {
         let start = self.trees.rank(self.source, OWNERS, from)?;
-        let mut pairs = self.trees.range(self.source, OWNERS, start..start + OWNERS_MAX + 1)?;
-        let next = pairs.split_off(OWNERS_MAX.min(pairs.len())).pop().map(|(name, _)| name);
+        let mut pairs = self.trees.range(self.source, OWNERS, start..start + count + 1)?;
+        let next = pairs.split_off(count.min(pairs.len())).pop().map(|(name, _)| name);
         let owner = |(name, key): &Pair| PageId::decode(name).zip(postcard::from_bytes(key).ok());
         Ok((pairs.iter().filter_map(owner).collect(), next))
     }
 }
 
 impl Sweep {
+    /// Whether this request, which found no garbage, has dealt with a generation of this key.
+    pub(in crate::shard::consensus) fn has_checked(
+        &self,
+        swept: &Swept,
+        generation: Generation,
+        key: &Key,
+    ) -> bool {
+        self.keys.contains(key) && {
+            let name = generation.anchor().encode();
+            name >= self.from && swept.next.as_ref().is_none_or(|next| name < *next)
+        }
+    }
+
     /// Deletes garbage if there is some, and otherwise checks the next owners. `None` = it has
     /// gained keys that the next round must read. What it saw of its keys must be made permanent.
     pub(in crate::shard::consensus) fn run(
@@ -151,11 +173,12 @@ impl Sweep {
         store: &mut PageSource<'_>,
         is_corrupt: impl Fn(&Key) -> bool,
     ) -> Result<Option<Swept>, Miss> {
+        let count = self.keys.len().clamp(UNNAMED_OWNERS_MAX, OWNERS_MAX);
         let found = Directory::update(workspace, store, |directory| {
             if directory.trees.len(GARBAGE) > 0 {
                 directory.delete_garbage().map(|()| None)
             } else {
-                directory.owners(&self.from).map(Some)
+                directory.owners(&self.from, count).map(Some)
             }
         })?;
         let Some((mut owners, next)) = found else {

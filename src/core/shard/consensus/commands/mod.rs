@@ -15,15 +15,15 @@ mod workspace;
 
 pub(super) use deletions::Deletions;
 use directory::Directory;
-pub(super) use directory::{Sweep, Swept};
+pub(super) use directory::{OWNERS_MAX, Sweep, Swept};
 pub(super) use pages::read_contents;
-pub(super) use parts::{read_part, write_part};
+pub(super) use parts::{charge_part, part_of, read_part, write_part};
 pub(super) use transaction::run as run_transaction;
 pub(super) use workspace::{Room, Workspace};
 
 use super::message::payload_bytes;
 use crate::api::{Command, Condition, Fault, Page, Read, Reply, Written};
-use crate::causality::{decode_context, encode_context};
+use crate::causality::{Object, decode_context, encode_context};
 use crate::hash::{Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::redis::eval::{Environment, typed};
@@ -65,6 +65,7 @@ pub(super) fn needs_values(command: &Command, previous: bool) -> bool {
         | Command::GetContents { .. }
         | Command::GetSearchable { .. }
         | Command::GetPart(_)
+        | Command::Snapshot(_)
         | Command::SetPart(_)
         | Command::Convergent(_)
         | Command::GetMany { .. } => true,
@@ -92,7 +93,12 @@ pub(super) fn answer_too_long() -> Fault {
 }
 
 fn read(workspace: &Workspace, key: &Key) -> Read {
-    let mut object = workspace.object(key).clone();
+    show(workspace, workspace.object(key))
+}
+
+/// What a read of an object returns.
+pub(super) fn show(workspace: &Workspace, object: &Object) -> Read {
+    let mut object = object.clone();
     object.hide_expired(workspace.unix_ms);
     Read {
         context: encode_context(workspace.partition, &object.cover()).into(),

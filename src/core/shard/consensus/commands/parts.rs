@@ -5,7 +5,7 @@ use super::workspace::Effects;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{Head, PageSource, Paged};
 use crate::api::collection::parts::{Part, Position, Reader};
-use crate::api::{Download, Fault, Reply, Upload, Written};
+use crate::api::{Download, Fault, Read, Reply, Upload, Written};
 use crate::causality::encode_context;
 use crate::limits::COLLECTION_PART_BYTES;
 use crate::redis::eval::{Environment, Stop, upload};
@@ -17,12 +17,29 @@ const STEP_BYTES: usize = 4;
 pub(in crate::shard::consensus) fn read_part(
     workspace: &mut Workspace,
     store: &mut PageSource<'_>,
-    Download { key, cursor, bytes, may_repeat }: &Download,
+    download: &Download,
 ) -> Result<Reply, Stop> {
-    let mut read = super::read(workspace, key);
+    let (read, source) =
+        (super::read(workspace, &download.key), &mut |id| workspace.page(store, id));
+    let part = part_of(read, (source, workspace.page_bytes), download)?;
+    Ok(charge_part(workspace, part))
+}
+
+/// Counts the work of reading a part, and returns its reply.
+pub(in crate::shard::consensus) fn charge_part(workspace: &mut Workspace, part: Read) -> Reply {
+    workspace.steps += part.siblings.first().map_or(0, |it| it.payload.len() / STEP_BYTES) as u64;
+    Reply::Read(part)
+}
+
+/// Puts one part in place of the head that a read has found.
+pub(in crate::shard::consensus) fn part_of(
+    mut read: Read,
+    (source, page_bytes): (&mut PageSource<'_>, usize),
+    Download { cursor, bytes, may_repeat, .. }: &Download,
+) -> Result<Read, Stop> {
     read.context.clear();
     read.siblings.truncate(1);
-    let Some(winner) = read.siblings.first_mut() else { return Ok(Reply::Read(read)) };
+    let Some(winner) = read.siblings.first_mut() else { return Ok(read) };
     let lost = || {
         let text = "the key was replaced, or the list has changed in its middle; start again";
         Fault::BadCursor { text: String::from(text) }
@@ -33,18 +50,17 @@ pub(in crate::shard::consensus) fn read_part(
     }
     if let Some(head) = head {
         let reader = Reader {
-            paged: Paged::open(Kind::of(winner), winner.payload.clone(), workspace.page_bytes),
+            paged: Paged::open(Kind::of(winner), winner.payload.clone(), page_bytes),
             head,
-            source: &mut |id| workspace.page(store, id),
+            source,
             bytes: usize::try_from(*bytes).unwrap_or(usize::MAX).clamp(1, COLLECTION_PART_BYTES),
             may_repeat: *may_repeat,
         };
         let Part { payload, next } = reader.read(from)?.ok_or_else(lost)?;
-        workspace.steps += (payload.len() / STEP_BYTES) as u64;
         winner.payload = payload;
         read.context = next.map(|it| it.encode()).unwrap_or_default();
     }
-    Ok(Reply::Read(read))
+    Ok(read)
 }
 
 /// Runs a `Command::SetPart`.

@@ -66,6 +66,8 @@ pub(in crate::shard::consensus) struct Workspace {
     objects: BTreeMap<Key, Object>,
     /// The dots of the writes of each key.
     written: BTreeMap<Key, Vec<Dot>>,
+    /// What the written keys held before; `None` unless a snapshot needs that.
+    pub(in crate::shard::consensus) replaced: Option<BTreeMap<Key, Object>>,
     /// The pages of collections that commands wrote.
     pub(in crate::shard::consensus) pages: Pages,
     pub(in crate::shard::consensus) page_bytes: usize,
@@ -99,6 +101,7 @@ impl Workspace {
             last,
             objects,
             written: BTreeMap::new(),
+            replaced: None,
             pages: Pages::new(),
             page_bytes: COLLECTION_PAGE_BYTES,
             bytes: 0,
@@ -132,8 +135,13 @@ impl Workspace {
         self.objects.get(key).expect("the keys of a command are read before it runs")
     }
 
+    /// What a key held before the entry, while a snapshot is open.
+    pub(in crate::shard::consensus) fn original(&self, key: &Key) -> &Object {
+        self.replaced.as_ref().and_then(|it| it.get(key)).unwrap_or_else(|| self.object(key))
+    }
+
     /// The value of a key: the winner among the versions that have not expired.
-    pub(super) fn value(&self, key: &Key) -> Option<&Entry> {
+    pub(in crate::shard::consensus) fn value(&self, key: &Key) -> Option<&Entry> {
         self.object(key).live_winner(self.unix_ms)
     }
 
@@ -253,6 +261,9 @@ impl Workspace {
     }
 
     fn apply(&mut self, key: &Key, effect: Effect) -> Dot {
+        if let Some(replaced) = self.replaced.as_mut().filter(|_| !key.bucket.is_internal()) {
+            replaced.entry(key.clone()).or_insert_with(|| self.objects[key].clone());
+        }
         match (effect, self.value(key)) {
             (Effect::Delete, _) => self.replace(key, None),
             (Effect::StoreInPages { .. }, _) => unreachable!("its pages are written first"),

@@ -106,6 +106,7 @@ impl Leader {
             && replica.may_lead(env)
             && env.has_applied(head.last)
             && !env.is_full()
+            && !env.has_snapshots()
             && !env.cx.turn_budget.is_spent(env.now())
             && env.cx.table.undurable_bytes() <= UNDURABLE_BYTES_MAX
             && replica.results.load(env, &head);

@@ -1,11 +1,11 @@
 //! Runs the requests of a round in order, and turns their writes and results into an entry.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::Waiter;
 use super::blocked::BlockedClients;
 use super::majority_read::Snapshot;
+use super::{Waiter, snapshot_requests};
 use crate::api::transaction::Wait;
 use crate::api::{Command, Fault, Reply, Transaction};
 use crate::causality::{ActorExt, NodeId, Object, merge};
@@ -47,7 +47,7 @@ pub(super) struct Evaluation<'a> {
 
 impl<'a> Evaluation<'a> {
     pub(super) fn new<T: Table>(
-        env: &Env<'_, '_, T>,
+        env: &mut Env<'_, '_, T>,
         replica: &'a Replica,
         (head, hlc): (Head, Hlc),
         (mut snapshot, is_offer): (Snapshot, bool),
@@ -60,6 +60,10 @@ impl<'a> Evaluation<'a> {
         (workspace.room, workspace.deletions) = (room, deletions);
         workspace.layout = env.cx.view.get().and_then(|view| view.layout.clone());
         workspace.page_bytes = env.page_bytes;
+        if env.has_snapshots() {
+            env.snapshots.begin_round(env.partition, head.id);
+            workspace.replaced = Some(BTreeMap::new());
+        }
         workspace.key_events = env.cx.partitions.stream.wants_key_events.then(Vec::new);
         workspace.common_time = env.cx.clocks.write.common_time(hlc, env.now());
         let (recent, position) = (&replica.follower.recent, (head, env.cx.now.unix_ms));
@@ -186,6 +190,8 @@ impl<'a> Evaluation<'a> {
             Some(commands::read_contents(workspace, store, key, is_for_search))
         } else if let Command::GetPart(download) = command {
             Some(commands::read_part(workspace, &mut |id| pages.read(env, id), download))
+        } else if let Command::Snapshot(request) = command {
+            Some(snapshot_requests::run(env, (workspace, pages), request))
         } else if let Command::SetPart(upload) = command {
             workspace.meets_plain_writes = env.cx.view.orders_writes(&upload.key);
             Some(commands::write_part(workspace, &mut |id| pages.read(env, id), upload))
@@ -264,7 +270,7 @@ impl<'a> Evaluation<'a> {
     /// The entry of the round, unless nothing was written, and the basis of an offer.
     pub(super) fn finish<T: Table>(
         self,
-        env: &Env<'_, '_, T>,
+        env: &mut Env<'_, '_, T>,
         id: EntryId,
     ) -> (Option<LogEntry>, Option<Vec<KeyBasis>>) {
         let Self { mut workspace, head, snapshot, results, seen, mut basis, .. } = self;
@@ -284,7 +290,18 @@ impl<'a> Evaluation<'a> {
                 workspace.write_internal(&key, page);
             }
         }
-        if workspace.last() == head.last && results.is_empty() {
+        let is_empty = workspace.last() == head.last && results.is_empty();
+        if env.has_snapshots() {
+            let position = (workspace.last(), if is_empty { head.id } else { id });
+            let (replaced, bytes_max) = (workspace.replaced.take(), env.cx.memory.snapshot_bytes());
+            env.snapshots.end_round(
+                env.partition,
+                position,
+                &replaced.unwrap_or_default(),
+                bytes_max,
+            );
+        }
+        if is_empty {
             return (None, basis);
         }
         let (window, carrier) = results.write(env, &mut workspace);

@@ -24,6 +24,7 @@ mod paused;
 mod replies;
 mod room;
 mod round;
+mod snapshot_requests;
 mod turns;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -49,6 +49,7 @@ impl Leader {
             && env.now() >= self.next_offer
             && self.member(env.me).status == VoterStatus::Voter
             && !env.is_full()
+            && !env.has_snapshots()
             && env.cx.table.headroom().is_none()
             && waiters.iter().all(|it| needs_only_majority(it) && !it.was_withdrawn)
             && waiters.iter().any(|waiter| waiter.job.task.is_write())

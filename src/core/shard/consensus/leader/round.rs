@@ -39,6 +39,8 @@ pub(super) struct Round {
     snapshot: Snapshot,
     /// Bytes of the values that were read.
     bytes: usize,
+    /// How many of the first keys of the first request are read.
+    gathered: usize,
     /// Keys whose only copy is corrupt.
     corrupt: BTreeSet<Key>,
     /// The time of the round, set when the local reads are done.
@@ -303,7 +305,7 @@ impl Round {
                 commands::needs_values(command, *previous)
                     || !env.quorums.has_primary && !commands::is_blind(command, *previous)
             });
-            if wants_values || matches!(task, Task::Sweep(_)) {
+            if wants_values || matches!(task, Task::Sweep(_)) || env.has_snapshots() {
                 wanted.extend(task.keys().cloned());
             }
         }
@@ -336,7 +338,11 @@ impl Round {
             if count > 0 && self.bytes > 4 * LOG_SLOT_BYTES {
                 break;
             }
-            for key in waiter.job.task.keys() {
+            let skipped = if count == 0 { self.gathered } else { 0 };
+            for (index, key) in waiter.job.task.keys().enumerate().skip(skipped) {
+                if count == 0 && waiting == 0 {
+                    self.gathered = index;
+                }
                 if self.snapshot.objects.contains_key(key) {
                     continue;
                 }

@@ -34,6 +34,12 @@ impl<'a> Stored<'a> {
 impl Writer<'_> {
     /// Writes each key as a plain read shows it, with its expiry, and its siblings if it has any.
     pub(super) fn page_with_siblings(&mut self, page: &Page) {
+        self.items_with_siblings(page);
+        self.close();
+    }
+
+    /// The same, but leaves the reply open for further fields.
+    pub(super) fn items_with_siblings(&mut self, page: &Page) {
         let reads = page.items.iter().filter_map(|(key, read)| Some((key, read.as_ref()?)));
         let items: Vec<_> =
             reads.filter_map(|(key, read)| Some((key, Stored::of(read)?))).collect();
@@ -48,7 +54,6 @@ impl Writer<'_> {
         }
         self.raw("]");
         self.cursor(page.next.cursor());
-        self.close();
     }
 
     /// Writes the fields that follow a key.

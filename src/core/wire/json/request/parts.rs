@@ -15,6 +15,10 @@ const UPLOAD_ID_BYTES_MAX: usize = 64;
 
 impl Parser<'_> {
     pub(super) fn get_part(&self) -> Result<Call, Fault> {
+        self.part_call(Command::GetPart(Box::new(self.download()?)), Body::Part)
+    }
+
+    pub(super) fn download(&self) -> Result<Download, Fault> {
         let key = self.required_key()?;
         let cursor = match self.fields.text(Field::Cursor)? {
             Some(text) => check::from_base64(text.as_bytes()).ok_or_else(check::bad_cursor)?,
@@ -22,8 +26,7 @@ impl Parser<'_> {
         };
         let bytes = check::length(self.value_bytes_max);
         let may_repeat = self.fields.flag(Field::MayRepeat)?;
-        let download = Download { key, cursor, bytes, may_repeat };
-        self.part_call(Command::GetPart(Box::new(download)), Body::Part)
+        Ok(Download { key, cursor, bytes, may_repeat })
     }
 
     pub(super) fn set_part(&mut self) -> Result<Call, Fault> {
@@ -60,7 +63,7 @@ impl Parser<'_> {
         self.part_call(Command::SetPart(Box::new(upload)), Body::Set { previous: false })
     }
 
-    fn part_call(&self, command: Command, body: Body) -> Result<Call, Fault> {
+    pub(super) fn part_call(&self, command: Command, body: Body) -> Result<Call, Fault> {
         let mut request = self.request(Op::Conditional(Box::new(command)))?;
         request.set_timeout(self.fields.timeout_ms()?, PAGE_READ_TIMEOUT_MS);
         Ok(Call::one(request, self.answer(body)?))

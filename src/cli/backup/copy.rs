@@ -1,0 +1,241 @@
+//! Reads the keys of buckets for a backup.
+//!
+//! A range of partitions is scanned while their snapshots are open, and the keys that have changed
+//! meanwhile are then corrected. The range is held back until it is complete, because it is read
+//! again if a snapshot is lost.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::ops::Range;
+use std::path::PathBuf;
+
+use peerage_client::Call;
+use peerage_core::api::PlacedBucket;
+use peerage_core::hash::{BucketId, PartitionId, Token};
+use peerage_core::limits::PAGE_KEYS_MAX;
+
+use super::bucket::Bucket;
+use super::output::Output;
+use super::snapshots::{Placement, Snapshots, Stop, with_advice};
+use super::{keys, plan, retry};
+use crate::cli::client::{Client, ReadLevel};
+use crate::cli::data::pages::{self, FullPage, Large, Stored};
+use crate::cli::data::parts::{self, Buffer, Part};
+use crate::cli::failure::Failure;
+use crate::cli::output::progress::Progress;
+use crate::cli::output::text;
+
+/// About the keys of a range, unless one partition has more.
+const RANGE_KEYS: u64 = 30_000;
+/// The attempts in a row that may lose a snapshot. Each takes half as many partitions.
+const ATTEMPTS_MAX: u32 = 16;
+
+pub(super) struct Copier<'a, W> {
+    pub(super) client: &'a mut Client,
+    pub(super) level: ReadLevel,
+    pub(super) partitions: u16,
+    /// Where a range is held back.
+    pub(super) folder: PathBuf,
+    pub(super) output: Output<W>,
+    pub(super) progress: &'a Progress,
+}
+
+/// What the encoded records of a piece are.
+#[derive(Clone, Copy)]
+enum Piece {
+    Scanned,
+    Corrected,
+    Part(Part),
+}
+
+/// The records of a range, each piece with the index of its bucket.
+struct Held {
+    pieces: Buffer<(usize, Piece)>,
+    /// For each bucket that is complete, the keys whose scanned records are too new.
+    changed: Vec<BTreeSet<Vec<u8>>>,
+    /// The keys that this attempt has scanned, and the most of any attempt.
+    scanned: u64,
+    reported: u64,
+}
+
+impl<W: Write> Copier<'_, W> {
+    /// Copies a bucket without snapshots.
+    pub(super) fn copy_live(&mut self, bucket: &Bucket) -> Result<(), Failure> {
+        self.output.write(bucket, Part::ONLY, &[])?;
+        let mut next = Some(0);
+        while let Some(cursor) = next {
+            let (page, mut large) = (self.scan(&bucket.name, cursor)?, BTreeSet::new());
+            self.progress.advance(page.records.len() as u64, page.records.len() as u64);
+            next = page.next;
+            self.output.write(
+                bucket,
+                Part::ONLY,
+                &whole_records(page, &mut large, self.progress),
+            )?;
+            for key in large {
+                let address = |call: Call| call.text("bucket", &bucket.name);
+                let Some(found) = parts::download_live(self.client, &key, &address)? else {
+                    continue;
+                };
+                found.each(|part, shown| {
+                    self.output.write(bucket, part, &[Stored::of(&key, shown)])
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies buckets that share their snapshots, and have about `count` keys. Several can do so
+    /// only in a cluster with a primary.
+    pub(super) fn copy(&mut self, buckets: &[Bucket], count: u64) -> Result<(), Failure> {
+        let first = self.placement(&buckets[0]);
+        let (samples, mut left) = (first.sample_keys(), first.range());
+        let widest =
+            (u64::from(self.partitions) * RANGE_KEYS / count.max(1)).min(left.len() as u64);
+        let (mut failures, mut reported) = (0, 0);
+        while !left.is_empty() {
+            let width = u16::try_from(widest >> failures).expect("it counts partitions").max(1);
+            let range = left.start..left.end.min(left.start + width);
+            let keys: Vec<String> = samples.range(range.clone()).map(|it| it.1.clone()).collect();
+            let pieces = Buffer::new(self.folder.clone());
+            let mut held = Held { pieces, changed: Vec::new(), scanned: 0, reported };
+            let read = Snapshots::open(self.client, first, &keys).and_then(|mut snapshots| {
+                let read = buckets
+                    .iter()
+                    .try_for_each(|it| self.read(it, &range, &mut snapshots, &mut held));
+                snapshots.close(self.client, first);
+                read
+            });
+            match read {
+                Ok(()) => {
+                    (left.start, failures) = (range.end, failures / 2);
+                    reported = held.reported - held.scanned;
+                    self.release(buckets, held)?;
+                }
+                Err(Stop::SnapshotLost) if failures + 1 < ATTEMPTS_MAX => {
+                    (failures, reported) = (failures + 1, held.reported);
+                }
+                Err(Stop::SnapshotLost) => {
+                    return Err(with_advice(format!(
+                        "the leader of partition {} keeps changing",
+                        range.start
+                    )));
+                }
+                Err(Stop::Failed(failure)) => return Err(failure),
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the keys that a bucket had in a range when its snapshots were opened.
+    fn read(
+        &mut self,
+        bucket: &Bucket,
+        range: &Range<u16>,
+        snapshots: &mut Snapshots,
+        held: &mut Held,
+    ) -> Result<(), Stop> {
+        let (bucket, index, progress) = (self.placement(bucket), held.changed.len(), self.progress);
+        let (mut large, mut changed) = (BTreeSet::new(), BTreeSet::new());
+        let [start, end] =
+            [range.start, range.end - 1].map(|it| PartitionId(it).tokens(self.partitions));
+        let is_within = |cursor: &u64| Token::at_cursor(*cursor) <= Some(end.1);
+        let mut next = Some(start.0.cursor());
+        while let Some(cursor) = next {
+            let mut page = self.scan(bucket.name, cursor)?;
+            next = page.next.filter(is_within);
+            let count = page.records.partition_point(|it| bucket.partition_of(&it.key) < range.end);
+            page.records.truncate(count);
+            held.count(count as u64, progress);
+            held.pieces.push(
+                (index, Piece::Scanned),
+                &keys::encode(&whole_records(page, &mut large, progress)),
+            )?;
+            snapshots.renew(self.client, bucket)?;
+        }
+        snapshots.changes(self.client, bucket, |page, absent| {
+            for key in page.records.iter().map(|it| it.key.clone()).chain(absent) {
+                large.remove(&key);
+                changed.insert(key);
+            }
+            held.pieces.push(
+                (index, Piece::Corrected),
+                &keys::encode(&whole_records(page, &mut large, progress)),
+            )
+        })?;
+        for key in large {
+            snapshots.renew(self.client, bucket)?;
+            let Some(found) = snapshots.download(self.client, bucket, &key)? else { continue };
+            found.each(|part, shown| {
+                held.pieces
+                    .push((index, Piece::Part(part)), &keys::encode(&[Stored::of(&key, shown)]))
+            })?;
+        }
+        held.changed.push(changed);
+        Ok(())
+    }
+
+    /// Writes a range that is complete.
+    fn release(&mut self, buckets: &[Bucket], mut held: Held) -> Result<(), Failure> {
+        held.pieces.drain(|(index, piece), bytes| {
+            let corrupt = || Failure::Failed(String::from("a temporary file is corrupt"));
+            let mut records = keys::decode(&bytes).ok_or_else(corrupt)?;
+            if matches!(piece, Piece::Scanned) {
+                records.retain(|it| !held.changed[index].contains(&it.key));
+            }
+            let part = if let Piece::Part(part) = piece { part } else { Part::ONLY };
+            self.output.write(&buckets[index], part, &records)
+        })
+    }
+
+    fn scan(&mut self, bucket: &str, cursor: u64) -> Result<FullPage, Failure> {
+        let scan = pages::with_siblings(Call::scan(cursor, PAGE_KEYS_MAX as u64));
+        let page = FullPage::of(&retry::call(
+            self.client,
+            &self.level.apply(scan).text("bucket", bucket),
+        )?)?;
+        if page.is_full { Ok(page) } else { Err(plan::too_old()) }
+    }
+
+    fn placement<'b>(&self, bucket: &'b Bucket) -> Placement<'b> {
+        let (name, is_single) = (&bucket.name, bucket.is_single_partition());
+        Placement {
+            name,
+            bucket: PlacedBucket::new(BucketId::named(name), is_single),
+            partitions: self.partitions,
+        }
+    }
+}
+
+impl Held {
+    /// Reports scanned keys, unless an earlier attempt has.
+    fn count(&mut self, keys: u64, progress: &Progress) {
+        self.scanned += keys;
+        let new = self.scanned.saturating_sub(self.reported);
+        self.reported += new;
+        progress.advance(new, new);
+    }
+}
+
+/// The records of a page that have their values. The keys of the others are added to `large`.
+fn whole_records(
+    page: FullPage,
+    large: &mut BTreeSet<Vec<u8>>,
+    progress: &Progress,
+) -> Vec<Stored> {
+    let mut whole = Vec::new();
+    for (index, record) in page.records.into_iter().enumerate() {
+        let left_out = page.large.get(&index);
+        if left_out.is_some_and(|&it| it == Large::Sibling || !record.siblings.is_empty()) {
+            let key = text::printable_cut(&record.key, 60);
+            let why = "has a large collection among its siblings, so some are left out";
+            progress.suspend(|| eprintln!("backup: warning: {key} {why}"));
+        }
+        if matches!(left_out, Some(Large::Shown(_))) {
+            large.insert(record.key);
+        } else {
+            whole.push(record);
+        }
+    }
+    whole
+}

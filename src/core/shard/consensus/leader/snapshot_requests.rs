@@ -1,0 +1,83 @@
+//! Opens, reads and closes the snapshots of a log (`snapshots.rs`) within a round.
+
+use rand::RngExt as _;
+
+use crate::api::collection::paged::Head;
+use crate::api::{Fault, Page, Reply, SnapshotAction, SnapshotRequest};
+use crate::hash::{BucketId, Token};
+use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
+use crate::redis::eval::Stop;
+use crate::shard::Table;
+use crate::shard::consensus::commands::{self, Workspace};
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::message::payload_bytes;
+use crate::shard::consensus::pages::ColdPages;
+use crate::shard::consensus::snapshots::{self, Extent, Former};
+
+pub(super) fn run<T: Table>(
+    env: &mut Env<'_, '_, T>,
+    (workspace, pages): (&mut Workspace, &mut ColdPages),
+    SnapshotRequest { key, action }: &SnapshotRequest,
+) -> Result<Reply, Stop> {
+    let (partition, now) = (env.partition, env.now());
+    match action {
+        SnapshotAction::Open { is_one_key } => {
+            let extent = if *is_one_key {
+                let head = workspace.value(key).and_then(Head::of);
+                Extent::Key(key.clone(), head.map(|it| it.generation))
+            } else if env.quorums.has_primary {
+                Extent::All
+            } else {
+                Extent::Bucket(key.bucket)
+            };
+            let id = env.cx.random.random();
+            env.snapshots.open(partition, id, extent, now);
+            Ok(Reply::Count(id))
+        }
+        SnapshotAction::Changes { id, skipped } => {
+            let former = env.snapshots.former((partition, *id), key, now)?;
+            Ok(Reply::Page(changes(workspace, former, key.bucket, *skipped)))
+        }
+        SnapshotAction::Part { id, download } => {
+            let kept = env.snapshots.former((partition, *id), key, now)?.objects.get(key);
+            let has_changed = kept.is_some();
+            let read = commands::show(workspace, kept.unwrap_or_else(|| workspace.original(key)));
+            let source = &mut |page| {
+                let former = env.snapshots.former((partition, *id), key, now).ok();
+                let kept = former.and_then(|it| it.pages.get(&page)).cloned();
+                kept.map_or_else(|| pages.read(env, page), |page| Ok(Some(page)))
+            };
+            match commands::part_of(read, (source, workspace.page_bytes), download) {
+                // A page that anti-entropy has replaced first was not kept.
+                Err(Stop::Aborted(Fault::Damaged { .. })) if has_changed => {
+                    Err(snapshots::lost().into())
+                }
+                part => Ok(commands::charge_part(workspace, part?)),
+            }
+        }
+        SnapshotAction::Close { id } => {
+            env.snapshots.close(partition, *id);
+            Ok(Reply::Count(*id))
+        }
+    }
+}
+
+/// The next changed keys of a bucket. The cursor counts changes, and is 0 after the newest.
+fn changes(workspace: &Workspace, former: &Former, bucket: BucketId, skipped: u64) -> Page {
+    let rest = usize::try_from(skipped).ok().and_then(|it| former.order.get(it..));
+    let (mut items, mut bytes) = (Vec::new(), 0);
+    for (key, position) in rest.unwrap_or_default().iter().zip(skipped..) {
+        if items.len() == PAGE_KEYS_MAX || bytes > PAGE_BYTES_MAX {
+            return Page {
+                items,
+                next: Token::at_cursor(position).expect("the keys fit in memory"),
+            };
+        }
+        if key.bucket == bucket {
+            let object = &former.objects[key];
+            bytes += key.bytes.len() + payload_bytes(object);
+            items.push((key.clone(), Some(commands::show(workspace, object))));
+        }
+    }
+    Page { items, next: Token(0) }
+}

@@ -1,0 +1,28 @@
+//! The newline-JSON replies about a snapshot.
+
+use super::{Writer, is_text};
+use crate::api::Page;
+use crate::wire::json::text::put_string;
+
+impl Writer<'_> {
+    pub(super) fn snapshot(&mut self, id: u64) {
+        self.raw(r#"{"ok":true,"snapshot":"#);
+        put_string(self.out, &id.to_string());
+        self.close();
+    }
+
+    /// Writes a page as a scan does, and names the keys that had no value.
+    pub(super) fn former_values(&mut self, page: &Page) {
+        self.base64 |= !page.items.iter().all(|(key, _)| is_text(&key.bytes));
+        self.items_with_siblings(page);
+        self.raw(r#","absent":["#);
+        let absent =
+            page.items.iter().filter(|(_, read)| read.iter().all(|it| it.siblings.is_empty()));
+        for (index, (key, _)) in absent.enumerate() {
+            self.comma(index);
+            self.bytes(&key.bytes);
+        }
+        self.raw("]");
+        self.close();
+    }
+}

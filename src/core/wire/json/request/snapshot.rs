@@ -1,0 +1,34 @@
+//! The commands that open, read and close a snapshot.
+
+use super::{AccessExt, Parser, unknown_command};
+use crate::api::{Command, Fault, SnapshotAction, SnapshotRequest};
+use crate::wire::call::Call;
+use crate::wire::json::fields::{Field, bad};
+use crate::wire::json::reply::Body;
+
+impl Parser<'_> {
+    pub(super) fn snapshot(&self, command: &str) -> Result<Call, Fault> {
+        let key = self.required_key()?;
+        self.session.access.scope().map_or(Ok(()), |scope| scope.check_key(&key))?;
+        let (action, body) = match command {
+            "SNAPSHOT_KEY" => (SnapshotAction::Open { is_one_key: true }, Body::Snapshot),
+            "SNAPSHOT_PARTITION" => (SnapshotAction::Open { is_one_key: false }, Body::Snapshot),
+            "SNAPSHOT_CHANGES" => {
+                let (id, skipped) = (self.snapshot_id()?, self.fields.cursor()?);
+                (SnapshotAction::Changes { id, skipped }, Body::FormerValues)
+            }
+            "SNAPSHOT_PART" => (
+                SnapshotAction::Part { id: self.snapshot_id()?, download: self.download()? },
+                Body::Part,
+            ),
+            "SNAPSHOT_CLOSE" => (SnapshotAction::Close { id: self.snapshot_id()? }, Body::Snapshot),
+            _ => return Err(unknown_command(command)),
+        };
+        self.part_call(Command::Snapshot(Box::new(SnapshotRequest { key, action })), body)
+    }
+
+    fn snapshot_id(&self) -> Result<u64, Fault> {
+        let id = self.fields.text(Field::Snapshot)?.and_then(|text| text.parse().ok());
+        id.ok_or_else(|| bad(String::from("snapshot must be the string that opening it returned")))
+    }
+}
