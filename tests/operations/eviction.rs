@@ -153,6 +153,16 @@ fn a_cache_takes_ten_times_the_memory_of_a_node_without_a_refusal() {
 
 #[test]
 fn a_cache_outgrows_the_disk_and_other_buckets_stay_whole() {
+    outgrow_disk("SET", &[]);
+}
+
+#[test]
+fn a_cache_of_large_hashes_frees_their_pages_and_stays_filled() {
+    outgrow_disk("HSET", &[b"body"]);
+}
+
+/// Writes three disks' worth of values with a command, which has these arguments before the value.
+fn outgrow_disk(command: &str, arguments: &[&[u8]]) {
     const MEGABYTES: usize = 32;
     let Some(disk) = SmallDisk::mount(MEGABYTES) else {
         return skip("mounting a small disk needs root");
@@ -166,7 +176,7 @@ fn a_cache_outgrows_the_disk_and_other_buckets_stay_whole() {
     for_keys(&mut node.resp(), "SET", DURABLE, &[&[b'd'; 2_000]]);
     let (mut cache, value) = (in_bucket(&node, "cache"), vec![b'c'; 32 * 1024]);
     for first in (0..rounds(3, 10) * MEGABYTES * 32).step_by(16) {
-        for_keys(&mut cache, "SET", first..first + 16, &[&value]);
+        for_keys(&mut cache, command, first..first + 16, &[arguments, &[&value]].concat());
     }
     assert!(cache.say_with_retries("DBSIZE").int() > 100);
     assert_eq!(count(&mut node.resp(), DURABLE, &[b'd'; 2_000]), DURABLE.len());

@@ -49,6 +49,18 @@ fn a_script_that_passes_a_limit_applies_nothing_and_the_node_keeps_serving() {
 }
 
 #[test]
+fn a_script_deletes_thousands_of_jobs_with_side_keys_that_do_not_exist() {
+    let nodes = cluster(1, 1);
+    let mut client = nodes[0].resp();
+    let sum = |call: &str| {
+        format!("local n = 0 for i = 1, 2000 do local j = '{{k}}' .. i n = n + {call} end return n")
+    };
+    assert_eq!(eval(&mut client, &sum("redis.call('hset', j, 'state', 'done')")).int(), 2_000);
+    let delete = "redis.call('del', j, j .. 'a', j .. 'b', j .. 'c', j .. 'd', j .. 'e')";
+    assert_eq!(eval(&mut client, &sum(delete)).int(), 2_000);
+}
+
+#[test]
 fn a_script_of_any_size_gets_a_reply() {
     let nodes = cluster(1, 1);
     let mut client = nodes[0].resp();

@@ -248,7 +248,10 @@ pub(super) fn check_final_state(world: &mut World) {
     if is_read {
         world.env.books.check("Z1 Z2");
     }
-    if let Some(text) = (0..world.hosts.len()).find_map(|place| stray(world, place)) {
+    // A compaction may remove the file with a delete just before the one with the old value.
+    let any_stray = |world: &World| (0..world.hosts.len()).find_map(|place| stray(world, place));
+    world.wait(|world| any_stray(world).is_none());
+    if let Some(text) = any_stray(world) {
         world.truth.violate(ENDS, text);
     }
 }

@@ -14,7 +14,7 @@ impl Leader {
     pub(super) fn room<T: Table>(&self, env: &Env<'_, '_, T>) -> Room {
         let reached = || env.quorums.members().filter(|&node| env.cx.view.reaches(node));
         let is_quorum_full =
-            !self.has_quorum_with(env, |_| true) && reached().any(|node| self.member(node).is_full);
+            !self.has_quorum_with(env, |_| true) && reached().any(|node| self.is_full(env, node));
         let refusal = if env.cx.table.is_full() {
             Some(Fault::DiskFull)
         } else if env.cx.table.is_out_of_memory() {
@@ -58,8 +58,13 @@ impl Leader {
         suffices: impl Fn(usize) -> bool,
     ) -> bool {
         env.cx.view.reaches(node)
-            && !self.member(node).is_full
+            && !self.is_full(env, node)
             && self.headroom(env, node).is_none_or(suffices)
+    }
+
+    /// A lone leader sends itself no messages, so its own last answer may be old.
+    fn is_full<T: Table>(&self, env: &Env<'_, '_, T>, node: NodeId) -> bool {
+        if node == env.me { env.is_full() } else { self.member(node).is_full }
     }
 
     fn headroom<T: Table>(&self, env: &Env<'_, '_, T>, node: NodeId) -> Option<usize> {
