@@ -1,14 +1,15 @@
 //! Repeats requests while the cluster is overloaded, short of replicas or changing its primary.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use peerage_client::{Answer, Call, Error};
 
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 
-/// Attempts in a row that may fail: about a minute with the pauses below.
-const ATTEMPTS_MAX: u32 = 36;
+/// A request has failed for good after this time, if it has had so many attempts.
+const RETRY_TIME: Duration = Duration::from_mins(1);
+const ATTEMPTS_MIN: u32 = 3;
 /// The first pause in milliseconds; it doubles up to the longest.
 const PAUSE_MS: u64 = 50;
 const PAUSE_MS_MAX: u64 = 2_000;
@@ -29,14 +30,14 @@ pub(super) fn until_done<T>(
     client: &mut Client,
     mut attempt: impl FnMut(&mut Client) -> Result<T, Error>,
 ) -> Result<T, Failure> {
-    let mut failures = 0;
+    let (mut failures, began) = (0, Instant::now());
     loop {
         let error = match attempt(client) {
             Ok(done) => return Ok(done),
             Err(error) => error,
         };
         failures += 1;
-        if failures == ATTEMPTS_MAX
+        if failures >= ATTEMPTS_MIN && began.elapsed() >= RETRY_TIME
             || error.code().is_some_and(|code| !TRANSIENT_CODES.contains(&code))
         {
             return Err(Failure::Failed(error.to_string()));

@@ -16,7 +16,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::text;
 
 /// The requests in one pipeline. Each may start an election.
-const PIPELINE_MAX: usize = 32;
+const PIPELINE_MAX: usize = 128;
 
 /// Why a range of partitions was not copied.
 pub(super) enum Stop {

@@ -39,8 +39,8 @@ Examples:
 With -o csv or -o excel, stdout or a FILE named *.csv gets a table. Otherwise -o is the format of a
 summary. With --json-values every value must be JSON; use it for data stored by
 `import --json-values`. Other values are reported and skipped, and the exit code is 1.
-Values written during the export may or may not be included. An export holds one bucket, and no
-TTLs or siblings; `peerage backup` keeps everything.")]
+Each key is read at its own moment, so an element that moves between keys may be missing or doubled.
+An export holds one bucket, and no TTLs or siblings; `peerage backup` keeps everything.")]
 #[command(mut_arg("level", |it| {
     it.help("Read consistency level [default: the bucket's level, or each with sites]")
 }))]
