@@ -1,8 +1,9 @@
 //! Repeats requests while the cluster is overloaded, short of replicas or changing its primary.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use peerage_client::{Answer, Call, Error};
+use tokio::time::Instant;
 
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::time::Instant;
 
 use peerage_client::{Answer, Call};
 use peerage_core::api::PlacedBucket;
 use peerage_core::limits::SNAPSHOT_IDLE_MS;
+use tokio::time::Instant;
 
 use super::retry;
 use crate::cli::client::Client;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::hash::{BucketId, PartitionId, Token};
+use crate::hash::{BucketId, Key, PartitionId, Token};
 
 /// The memory of one key in bytes, with its share of the tree.
 const KEY_BYTES: usize = 28;
@@ -17,6 +17,9 @@ pub(in crate::shard) struct ExpiredKeys {
 
 impl ExpiredKeys {
     pub(super) fn insert(&mut self, token: Token, place: (PartitionId, BucketId), unix_ms: u64) {
+        if place.1.is_internal() {
+            return;
+        }
         self.remove(token);
         self.keys.insert(token, place);
         *self.counts.entry(place).or_default() += 1;
@@ -29,6 +32,14 @@ impl ExpiredKeys {
             && let Some(place) = self.keys.remove(&token)
         {
             self.counts.entry(place).and_modify(|count| *count -= 1);
+        }
+    }
+
+    /// Removes a key, but not for a hint or a refusal, which has the same token.
+    #[inline]
+    pub(super) fn remove_key(&mut self, key: &Key) {
+        if !key.bucket.is_internal() {
+            self.remove(key.token);
         }
     }
 
@@ -51,5 +62,23 @@ impl ExpiredKeys {
 
     pub(super) fn memory_bytes(&self) -> usize {
         self.keys.len() * KEY_BYTES
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shard::dedup::requests::REFUSED_BUCKET;
+
+    #[test]
+    fn an_internal_record_with_the_same_token_leaves_a_key_expired() {
+        let (mut expired, key, partition) =
+            (ExpiredKeys::default(), Key::plain("k"), PartitionId(0));
+        expired.insert(key.token, (partition, key.bucket), 1);
+        expired.insert(key.token, (partition, REFUSED_BUCKET), 1);
+        expired.remove_key(&Key { bucket: REFUSED_BUCKET, ..key.clone() });
+        assert_eq!(expired.count(partition, key.bucket), 1);
+        expired.remove_key(&key);
+        assert_eq!(expired.count(partition, key.bucket), 0);
     }
 }

@@ -49,12 +49,12 @@ pub(in crate::shard) struct ExpirySchedule {
 
 impl ExpirySchedule {
     /// Schedules the earliest expiry of a record that was written or found at startup.
-    pub(in crate::shard) fn track(&mut self, token: Token, object: &Object) {
-        self.expired.remove(token);
+    pub(in crate::shard) fn track(&mut self, key: &Key, object: &Object) {
+        self.expired.remove_key(key);
         let earliest =
             object.entries.iter().map(|entry| entry.expiry_ms).filter(|&ms| ms != 0).min();
         if let Some(expiry_ms) = earliest {
-            self.schedule_expiry(token, expiry_ms);
+            self.schedule_expiry(key.token, expiry_ms);
         }
     }
 
@@ -72,7 +72,6 @@ impl ExpirySchedule {
     /// Unschedules a token after a delete was put, unless another key has it too. Otherwise deleted
     /// keys would take memory for as long as their TTLs.
     pub(super) fn on_deleted<T: Table>(&mut self, table: &mut T, token: Token) {
-        self.expired.remove(token);
         if !self.due.contains(token) {
             return;
         }
@@ -175,7 +174,11 @@ fn purge_token<T: Table>(cx: &mut Context<'_, T>, token: Token) {
                 cx.partitions.expiring.cold.insert(token);
                 continue;
             }
-            Some((_, Lookup::Absent | Lookup::Unknown)) | None => {
+            Some((key, Lookup::Absent)) => {
+                cx.partitions.expiring.expired.remove_key(&key);
+                continue;
+            }
+            Some((_, Lookup::Unknown)) | None => {
                 cx.partitions.expiring.expired.remove(token);
                 continue;
             }

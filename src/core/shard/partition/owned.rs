@@ -151,7 +151,7 @@ impl Partitions {
         let is_held = |record: &Record| !record.object.entries.is_empty();
         self.batch_logs.extend(logs.map(|record| (record.key.clone(), is_held(record))));
         for record in &mut records {
-            self.expiring.track(record.key.token, &record.object);
+            self.expiring.track(&record.key, &record.object);
             self.unclaimed.remove(&record.key.token);
             let (round, mut spare) = (self.round, self.dot_log_spare);
             let owned = self.owned_mut(record.partition);
@@ -195,6 +195,9 @@ impl Partitions {
     /// Puts a record that is no event and that no other replica is sent, owned or not.
     pub(in crate::shard) fn store_local<T: Table>(&mut self, table: &mut T, record: Record) {
         let (id, token, is_deleted) = (record.partition, record.key.token, record.object.is_void());
+        if is_deleted {
+            self.expiring.expired.remove_key(&record.key);
+        }
         let seq = Self::store_hint(table, record);
         if is_deleted {
             self.expiring.on_deleted(table, token);
