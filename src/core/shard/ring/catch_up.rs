@@ -93,6 +93,8 @@ impl Ring {
         }
         state.logs.retain(|&id, _| cx.partitions.ready(id).is_some());
         (state.is_behind, state.is_watching) = (false, false);
+        // A node that cannot store its start, as on a full disk, has not tried to connect yet.
+        state.started.take_if(|_| view.get().is_none_or(|it| it.actor.is_none()));
         let is_starting = now.ms_since(*state.started.get_or_insert(now)) < LAG_MS_MAX;
         let mut questions = Vec::new();
         for owned in cx.partitions.iter().filter(|it| it.is_ready() && view.serves(it.id())) {

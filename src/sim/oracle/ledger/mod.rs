@@ -467,6 +467,13 @@ impl Ledger {
         })
     }
 
+    /// Whether a corrupt record may have replaced this key. A node knows only the token of that.
+    pub(crate) fn is_behind_corruption(&self, place: Place, key: &Key) -> bool {
+        let corrupted = self.corrupted.get(&place).into_iter().flatten();
+        let lost = corrupted.filter(|(it, _)| it.token == key.token).map(|(_, &lsn)| lsn).max();
+        lost.is_some() && lost >= self.newest_with_lsns(place).get(key).map(|&(lsn, _)| lsn)
+    }
+
     fn newest_with_lsns(&self, place: Place) -> BTreeMap<&Key, (u64, &Record)> {
         let mut newest: BTreeMap<&Key, (u64, &Record)> = BTreeMap::new();
         for (_, segment_file) in self.segment_files_of(place) {
