@@ -4,14 +4,13 @@
 use std::collections::BTreeSet;
 
 use peerage_core::api::Consistency;
-use peerage_core::hash::Key;
+use peerage_core::hash::{BucketId, Key};
 use serde::Deserialize;
 
 use super::io::Io;
 use super::{Answer, Kind, quoted};
 use crate::oracle::converged::await_steady_values;
 use crate::oracle::{GroundTruth, Reach, Scan};
-use crate::ordered::bucket_of;
 use crate::scenario::Answered;
 use crate::search::Probe;
 use crate::world::{Hosts, World};
@@ -217,8 +216,9 @@ pub(crate) fn check_at_rest(world: &mut World) {
     // A purge could come between the reply and the look at the disks.
     let is_steady =
         |key: &&Key| history.events_of(key).iter().all(|&dot| !history.is_expired(key, dot));
-    let causal =
-        final_values.keys().filter(|key| bucket_of(key).is_none() && !ordered.is_ordered(key));
+    let causal = final_values
+        .keys()
+        .filter(|key| key.bucket == BucketId::default() && !ordered.is_ordered(key));
     let explained = causal.filter(is_steady).take(EXPLAINED).cloned();
     queries.extend(explained.map(|key| Query::Explain { key, at_rest: true }));
     let mut scan = Query::scan(100, Consistency::Quorum, world.env.now_us);

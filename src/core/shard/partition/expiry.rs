@@ -157,15 +157,19 @@ fn purge_token<T: Table>(cx: &mut Context<'_, T>, token: Token) {
     }
     let Some(layout) = cx.view.layout() else { return purge_later(cx, token) };
     let partition = token.partition(layout.partitions);
-    let Some(owned) = cx.partitions.owned(partition) else { return };
+    let mut found = Vec::new();
+    cx.table.page(token, token, 1, &mut found);
+    if found.is_empty() {
+        return;
+    }
+    // The partition may come back to this node before its records are deleted.
+    let Some(owned) = cx.partitions.owned(partition) else { return purge_later(cx, token) };
     let is_full = cx.table.undurable_bytes() > UNDURABLE_BYTES_MAX;
     // A rebuilding replica has no clock with which to cover removed versions.
     if !owned.is_ready() || cx.queues.parked.blocks(token) || is_full {
         sometimes!("a purge was postponed because its key was in use", owned.is_ready());
         return purge_later(cx, token);
     }
-    let mut found = Vec::new();
-    cx.table.page(token, token, 1, &mut found);
     let mut records = Records::new();
     for entry in found {
         let (key, object) = match cx.table.read(&entry).0 {

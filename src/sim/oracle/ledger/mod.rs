@@ -454,6 +454,12 @@ impl Ledger {
         records.max_by_key(|(lsn, _)| *lsn).map(|(_, record)| record)
     }
 
+    /// The number of the newest record on the disk of a node.
+    pub(crate) fn last_lsn(&self, place: Place) -> u64 {
+        let records = self.segment_files_of(place).flat_map(|(_, it)| &it.records);
+        records.map(|it| it.lsn).max().unwrap_or(0)
+    }
+
     /// The newest record of each key on the disk of a node.
     pub(crate) fn newest(&self, place: Place) -> BTreeMap<&Key, &Record> {
         self.newest_with_lsns(place).into_iter().map(|(key, (_, record))| (key, record)).collect()
