@@ -215,7 +215,10 @@ fn check_final_state(world: &mut World) {
     }
     converged::await_expected_convergence(world, healed_us);
     world.create_bucket(0, String::from(LAST_BUCKET), None);
-    if !world.wait(|world| world.hosts.iter().all(|host| host.has_bucket(LAST_BUCKET))) {
+    let agrees = |world: &World, place: Place| {
+        world.hosts[place].has_bucket(LAST_BUCKET) || world.operator.is_removed(place)
+    };
+    if !world.wait(|world| all.iter().all(|&place| agrees(world, place))) {
         let text = world.hosts.states();
         return world.truth.violate("V1 a healed cluster agrees on a layout", text);
     }

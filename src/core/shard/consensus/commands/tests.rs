@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::api::transaction::{Impact, Statement, Transaction};
+use crate::api::transaction::{Impact, Listing, Statement, Transaction};
 use crate::api::{Expiry, Rejection};
 use crate::causality::{Actor, Dot, Entry, Object};
 use crate::hash::PartitionId;
@@ -185,4 +185,21 @@ fn on_a_full_disk_a_script_is_refused_only_if_it_stores_something() {
     assert_eq!(script("return redis.call('DEL', KEYS[1])"), (false, false));
     let replace = "redis.call('DEL', KEYS[1]) return redis.call('SADD', KEYS[1], 'a')";
     assert_eq!(script(replace), (true, true));
+}
+
+#[test]
+fn a_script_that_runs_again_does_not_list_a_key_that_has_expired_meanwhile() {
+    for (expiry_ms, count) in [(NOW_MS - 1, 0), (NOW_MS + 1, 1)] {
+        let mut workspace = holding(Some("v"), expiry_ms);
+        let words = ["EVAL", "return #redis.call('KEYS', '*')", "0"];
+        let mut script = crate::redis::transaction::Builder::new(key().bucket).into_single(100);
+        script.statements.push(Statement::new(words.iter().map(|it| it.as_bytes())));
+        let keys = [(key(), (crate::api::collection::Kind::String, expiry_ms))].into();
+        script.listing = Some(Listing { bucket: script.bucket, keys }.into());
+        let first = &mut Some(Environment { unix_ms: NOW_MS - 9, ..workspace.environment() });
+        let reply =
+            run_transaction(&mut workspace, (&mut |_| Ok(None), &mut |_| None), &mut script, first);
+        let result = crate::redis::Evaluated::in_reply(reply.as_ref().unwrap()).unwrap();
+        assert_eq!(result.value, crate::redis::Value::count(count));
+    }
 }

@@ -1,5 +1,7 @@
 //! Runs a Redis transaction on the keys of a log entry. It writes only if all of it ran.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::Workspace;
@@ -40,6 +42,10 @@ pub(in crate::shard::consensus) fn run(
     let value_bytes_max = transaction.value_bytes_max;
     let environment =
         environment.get_or_insert(Environment { value_bytes_max, ..workspace.environment() });
+    // A script keeps the time of its first run, but keys expire by the time of this round.
+    if let Some(listing) = transaction.listing.as_mut().and_then(Arc::get_mut) {
+        listing.keys.retain(|_, (_, expiry_ms)| !(1..=workspace.unix_ms).contains(expiry_ms));
+    }
     let source = &mut |id| workspace.page(store, id);
     let mut late = Vec::new();
     let undeclared = &mut |key: &Key| {
