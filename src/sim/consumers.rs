@@ -233,7 +233,7 @@ fn compare(world: &mut World, index: usize, end_us: u64) -> Result<(), String> {
         let is_allowed = stored.map_or_else(|| held.is_some_and(is_still_served), had_expired);
         // What a lost write had replaced returns without an event.
         let is_it = |it: &Key| {
-            Some(it.bucket) == bucket && json!(BASE64.encode(&it.bytes)).to_string() == *key
+            Some(it.bucket) == bucket && BASE64.encode(&it.bytes) == key.trim_matches('"')
         };
         if held != stored
             && !world.env.books.excuses(LOST_WRITE, world.truth.history.excused_keys().any(is_it))
