@@ -182,7 +182,7 @@ pub(crate) fn add_missing_keys(
     }
     if transaction.keys.len() >= SCRIPT_KEYS_MAX {
         return Err(aborted(format!(
-            "a script may use at most {SCRIPT_KEYS_MAX} keys; call it several times, with fewer keys"
+            "a script may use at most {SCRIPT_KEYS_MAX} keys; call it several times with fewer"
         )));
     }
     // The keys after the first are guesses, so they are no reason to fail.
