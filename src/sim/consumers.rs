@@ -19,7 +19,6 @@ use serde_json::{Value, json};
 
 use super::clients::io::Io;
 use super::world::{Family, Place, SimEvent, SimRng, World};
-use crate::account::LOST_WRITE;
 use crate::clients::family::ClientFamily;
 
 const INVARIANT: &str = "CF1 a consumer of the feed ends equal to the store";
@@ -215,7 +214,6 @@ fn compare(world: &mut World, index: usize, end_us: u64) -> Result<(), String> {
     }
     let stored = scan(world, index)?;
     let copy = &world.clients.consumers.each[index].copy;
-    let bucket = world.clients.consumers.each[index].bucket.map(BucketId::named);
     // A clock that was ahead has reported values as expired that are now visible again.
     let highest_ms = world.truth.history.highest_unix_ms;
     let had_expired = |state: &Value| {
@@ -231,12 +229,7 @@ fn compare(world: &mut World, index: usize, end_us: u64) -> Result<(), String> {
     for key in stored.keys().chain(copy.keys()) {
         let (held, stored) = (copy.get(key).map(|(_, state)| state), stored.get(key));
         let is_allowed = stored.map_or_else(|| held.is_some_and(is_still_served), had_expired);
-        // What a lost write had replaced returns without an event.
-        let is_it = |it: &Key| {
-            Some(it.bucket) == bucket && BASE64.encode(&it.bytes) == key.trim_matches('"')
-        };
         if held != stored
-            && !world.env.books.excuses(LOST_WRITE, world.truth.history.excused_keys().any(is_it))
             && !world.env.books.excuses("clocks disagreed about an expiry", is_allowed)
         {
             return Err(format!("it holds {} and the store {}", json!(held), json!(stored)));

@@ -80,9 +80,7 @@ impl World {
             }
             NodeFault::Backup => {
                 let process = self.hosts[place].process.as_ref();
-                let mut extent = process.map_or_else(Extent::default, Process::extent);
-                // The disk may be ahead of what its process knows, as during recovery.
-                extent.records = extent.records.max(self.truth.ledger.last_lsn(place));
+                let extent = process.map_or_else(Extent::default, Process::extent);
                 self.hosts[place].backup = Some((self.hosts[place].disk.clone(), extent));
             }
             NodeFault::Restore => {

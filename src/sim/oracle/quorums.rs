@@ -128,19 +128,16 @@ fn readable_without<'a>(
 pub(crate) fn await_purges(world: &mut World) {
     world.env.books.check("R1");
     if world.truth.ring.has_changed()
-        && !world.wait_long(PURGE_US, |it| stray(&it.truth, &it.hosts, false).is_none())
+        && !world.wait_long(PURGE_US, |it| stray(&it.truth, &it.hosts).is_none())
     {
-        let Some((place, key)) = stray(&world.truth, &world.hosts, false) else { return };
+        let Some((place, key)) = stray(&world.truth, &world.hosts) else { return };
         let text = format!("n{} still stores it", place + 1);
         world.truth.history.violate("R1 old owners delete their copies", &key, text);
     }
-    let is_left =
-        world.truth.ring.has_changed() && stray(&world.truth, &world.hosts, true).is_some();
-    world.env.books.excuses("an old owner could not read a key to delete it", is_left);
 }
 
-/// A node and a key that it stores without owning it, among the corrupt or the intact ones.
-fn stray(truth: &GroundTruth, hosts: &Hosts, is_corrupt: bool) -> Option<(Place, Key)> {
+/// A node and a key that it stores without owning it.
+fn stray(truth: &GroundTruth, hosts: &Hosts) -> Option<(Place, Key)> {
     let layout = truth.ring.newest.as_ref()?;
     let is_known = |key: &Key, dot| {
         let mut clocks = hosts.processes().filter_map(|it| it.ready_replica(truth.partition(key)));
@@ -154,7 +151,6 @@ fn stray(truth: &GroundTruth, hosts: &Hosts, is_corrupt: bool) -> Option<(Place,
                 && stored.get(key).is_some_and(|siblings| {
                     !siblings.is_empty() && siblings.keys().all(|&dot| is_known(key, dot))
                 })
-                && truth.ledger.is_behind_corruption(place, key) == is_corrupt
         };
         truth.history.keys().find(is_stray).map(|key| (place, key.clone()))
     })

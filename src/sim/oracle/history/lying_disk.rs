@@ -27,10 +27,6 @@ impl History {
         self.excused.len()
     }
 
-    pub(crate) fn excused_keys(&self) -> impl Iterator<Item = &Key> {
-        self.excused.iter()
-    }
-
     /// Whether an intact disk has stored the value of one of these events. If so, another disk's
     /// fault does not excuse its loss.
     pub(super) fn has_copy(&self, partition: PartitionId, dots: &Dots) -> bool {

@@ -454,12 +454,6 @@ impl Ledger {
         records.max_by_key(|(lsn, _)| *lsn).map(|(_, record)| record)
     }
 
-    /// The number of the newest record on the disk of a node.
-    pub(crate) fn last_lsn(&self, place: Place) -> u64 {
-        let records = self.segment_files_of(place).flat_map(|(_, it)| &it.records);
-        records.map(|it| it.lsn).max().unwrap_or(0)
-    }
-
     /// The newest record of each key on the disk of a node.
     pub(crate) fn newest(&self, place: Place) -> BTreeMap<&Key, &Record> {
         self.newest_with_lsns(place).into_iter().map(|(key, (_, record))| (key, record)).collect()
@@ -471,13 +465,6 @@ impl Ledger {
         self.newest_with_lsns(place).into_iter().filter_map(move |(key, (lsn, record))| {
             (corrupted.and_then(|keys| keys.get(key)) <= Some(&lsn)).then_some(record)
         })
-    }
-
-    /// Whether a corrupt record may have replaced this key. A node knows only the token of that.
-    pub(crate) fn is_behind_corruption(&self, place: Place, key: &Key) -> bool {
-        let corrupted = self.corrupted.get(&place).into_iter().flatten();
-        let lost = corrupted.filter(|(it, _)| it.token == key.token).map(|(_, &lsn)| lsn).max();
-        lost.is_some() && lost >= self.newest_with_lsns(place).get(key).map(|&(lsn, _)| lsn)
     }
 
     fn newest_with_lsns(&self, place: Place) -> BTreeMap<&Key, (u64, &Record)> {
