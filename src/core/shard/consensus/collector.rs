@@ -20,6 +20,10 @@ use crate::time::Mono;
 /// Time between two looks at the partitions, and the same while heads go, in milliseconds.
 const SURVEY_MS: u64 = 1_000;
 const BUSY_SURVEY_MS: u64 = 100;
+/// The same while writes may be waiting for the space.
+const URGENT_SURVEY_MS: u64 = 20;
+/// How long after the last dropped head further ones are expected, in milliseconds.
+const BUSY_MS: u64 = 1_000;
 /// The shortest and the longest time between two sweeps of a partition, in milliseconds.
 const INTERVAL_MS_MIN: u64 = 2_000;
 const INTERVAL_MS_MAX: u64 = 600_000;
@@ -33,6 +37,7 @@ pub(in crate::shard) struct Collector {
     /// The partitions that this shard sweeps.
     partitions: BTreeMap<PartitionId, Schedule>,
     next_survey: Mono,
+    busy_until: Mono,
     /// Whether anything has happened since the last survey.
     has_news: bool,
     /// The collections that are yet to be checked.
@@ -71,6 +76,9 @@ impl Collector {
     pub(super) fn on_timer<T: Table>(&mut self, cx: &mut Context<'_, T>) {
         let now = cx.now.mono;
         let is_due = self.resume.take_if(|resume| *resume <= now).is_some();
+        if cx.view.has_evicting_buckets() && cx.table.pressure().is_urgent {
+            self.next_survey = self.next_survey.min(now.plus_ms(URGENT_SURVEY_MS));
+        }
         self.has_news = now < self.next_survey;
         if !self.has_news {
             self.survey(cx);
@@ -178,11 +186,12 @@ impl Collector {
             };
             self.partitions.insert(owned.id(), schedule);
         }
-        self.next_survey = now.plus_ms(SURVEY_MS);
         for owned in cx.partitions.iter_mut().filter(|it| !it.dropped.0.is_empty()) {
             self.dropped.entry(owned.id()).or_default().extend(mem::take(&mut owned.dropped.0));
-            self.next_survey = now.plus_ms(BUSY_SURVEY_MS);
+            self.busy_until = now.plus_ms(BUSY_MS);
         }
+        self.next_survey =
+            now.plus_ms(if now < self.busy_until { BUSY_SURVEY_MS } else { SURVEY_MS });
         self.dropped.retain(|partition, _| self.partitions.contains_key(partition));
     }
 }

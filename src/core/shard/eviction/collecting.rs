@@ -4,10 +4,10 @@ use super::Weight;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Head;
 use crate::causality::Object;
-use crate::hash::{Key, Token};
+use crate::hash::Key;
 use crate::limits::COLLECTION_PAGE_BYTES;
 use crate::shard::consensus::page_key;
-use crate::shard::{ShardView, Table};
+use crate::shard::{Lookup, ShardView, Table};
 use crate::time::Mono;
 
 /// Time between two looks at their anchors, in milliseconds.
@@ -18,11 +18,11 @@ const TIMEOUT_MS: u64 = 30_000;
 const PAGES_PER_MS: u64 = 16;
 
 /// The pages of the collections of one key.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Pages {
     pub(super) weight: Weight,
     /// The page that is deleted first, while it exists.
-    anchor: Option<Token>,
+    anchor: Option<Key>,
 }
 
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ impl Pages {
             let bytes = head.inline_bytes(Kind::of(entry));
             let leaves = bytes.div_ceil(COLLECTION_PAGE_BYTES).min(head.lengths.iter().sum());
             pages.weight.add(Weight { keys: 1 + leaves as u64, bytes: bytes as u64 });
-            pages.anchor = Some(page_key(tokens, head.generation.anchor()).token);
+            pages.anchor = Some(page_key(tokens, head.generation.anchor()));
         }
         pages
     }
@@ -54,21 +54,24 @@ impl Collecting {
     }
 
     pub(super) fn push(&mut self, pages: Pages, now: Mono) {
-        self.pages.extend(pages.anchor.map(|_| (pages, now.plus_ms(TIMEOUT_MS))));
+        self.pages.extend(pages.anchor.is_some().then(|| (pages, now.plus_ms(TIMEOUT_MS))));
     }
 
     /// Forgets the pages that have gone, and returns their weight.
     pub(super) fn take_freed<T: Table>(&mut self, table: &mut T, now: Mono) -> Weight {
-        let (mut freed, mut found) = (Weight::default(), Vec::new());
+        let mut freed = Weight::default();
         if now < self.next_poll {
             return freed;
         }
         self.next_poll = now.plus_ms(POLL_MS);
         for (pages, until) in &mut self.pages {
-            let is_gone = |token: &mut Token| {
-                found.clear();
-                table.page(*token, *token, 1, &mut found);
-                found.is_empty()
+            let is_gone = |key: &mut Key| {
+                table.plain_event(key).is_none()
+                    && match table.get(key).0 {
+                        Lookup::Found(object) => object.entries.is_empty(),
+                        Lookup::Absent | Lookup::Unknown => true,
+                        Lookup::Cold => false,
+                    }
             };
             if pages.anchor.take_if(is_gone).is_some() {
                 *until = now.plus_ms(pages.weight.keys / PAGES_PER_MS);

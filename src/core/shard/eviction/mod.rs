@@ -36,6 +36,8 @@ use uses::Uses;
 
 /// Time between two looks at the pressure on an idle shard, in milliseconds.
 const CHECK_MS: u64 = 250;
+/// The same while writes wait, because no input says that a compaction has made room.
+const HELD_CHECK_MS: u64 = 10;
 /// Pause when there is nothing to evict, and after a failure, in milliseconds.
 const PAUSE_MS: u64 = 50;
 /// How long evictions do without the slowest replicas after a failure, in milliseconds.
@@ -131,7 +133,7 @@ impl Evictor {
         while let Some(overdue) = self.deleting.first_entry().filter(|it| it.get().deadline <= now)
         {
             let deletion = overdue.remove();
-            self.finish(now, &deletion, None);
+            self.finish(now, deletion, None);
         }
         if self.resume <= now {
             self.choose(cx, consensus);
@@ -142,7 +144,7 @@ impl Evictor {
             Some(self.resume).filter(|&resume| resume > now),
             self.uses.deadline(),
             self.collecting.deadline(),
-            self.held.deadline(),
+            self.held.deadline().map(|due| due.min(now.plus_ms(HELD_CHECK_MS))),
         ];
         self.timer = timers.into_iter().flatten().min();
     }
@@ -167,7 +169,7 @@ impl Evictor {
 
     pub(super) fn on_reply(&mut self, now: Mono, call: CallId, reply: &Reply) {
         if let Some(deletion) = self.deleting.remove(&call) {
-            self.finish(now, &deletion, Some(reply));
+            self.finish(now, deletion, Some(reply));
         }
     }
 
@@ -238,8 +240,8 @@ impl Evictor {
                 let Some(level) = level else { return cx.table.touch(token) };
                 let (call, left_ms) = delete(cx, consensus, key, level);
                 let deadline = now.plus_ms(2 * u64::from(left_ms));
-                self.deleting.insert(call, Deletion { token, bucket, record, pages, deadline });
                 self.expected.add(pages.weight);
+                self.deleting.insert(call, Deletion { token, bucket, record, pages, deadline });
             }
             Some((_, Lookup::Absent | Lookup::Unknown)) | None => return,
         }
@@ -247,7 +249,7 @@ impl Evictor {
         self.expected.add(record);
     }
 
-    fn finish(&mut self, now: Mono, deletion: &Deletion, reply: Option<&Reply>) {
+    fn finish(&mut self, now: Mono, deletion: Deletion, reply: Option<&Reply>) {
         self.chosen.remove(&deletion.token);
         self.expected.subtract(deletion.record);
         if matches!(reply, None | Some(Reply::Fault(_))) {

@@ -3,7 +3,7 @@
 use super::Store;
 use super::index::ENTRY_BYTES;
 use crate::limits::{EVICTION_MEMORY_PERCENT, EVICTION_URGENT_PERCENT, EVICTIONS_MAX};
-use crate::shard::Pressure;
+use crate::shard::{Pressure, Table as _};
 use crate::store::format::codec::to_u64;
 
 /// Up to 1/`BATCH_SHARE` of the keys go beyond what is needed, so that evictions share fsyncs.
@@ -20,7 +20,7 @@ impl Store {
         let is_urgent = needed > max / 100 * EVICTION_URGENT_PERCENT
             || self.memory_bytes() + self.budget.charged() > max - max / MARGIN_SHARE
             || self.disk_excess.is_urgent
-            || self.full;
+            || self.is_full();
         Pressure { keys: to_u64(keys), bytes: self.disk_excess.bytes, is_urgent }
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! A delete frees no space until a compaction, and the WAL may take twice its live bytes and some
 //! segments. So eviction does not watch the free space. It keeps the live bytes low enough for
-//! compaction to stay within the space that the WAL has or could take.
+//! compaction to stay within the space that the WAL has or could take. If compaction falls behind
+//! all the same, writes wait for it before the disk is full.
 
 use super::Wal;
 use crate::limits::{EVICTION_DISK_PERCENT, SEGMENT_BYTES_FIRST};
@@ -23,6 +24,8 @@ pub(in crate::store) struct Capacity {
     live_max: Option<u64>,
     /// The excess at that time.
     measured: DiskExcess,
+    /// Whether the disk was then nearly full of records that compaction could still free.
+    pub(in crate::store) is_tight: bool,
 }
 
 impl Wal {
@@ -33,7 +36,7 @@ impl Wal {
             return DiskExcess::default();
         };
         let bytes = self.space().records().saturating_sub(max);
-        let is_urgent = bytes > max / URGENT_SHARE;
+        let is_urgent = bytes > max / URGENT_SHARE || self.maintenance.capacity.is_tight;
         DiskExcess { bytes: bytes.div_ceil(self.config.shards.into()), is_urgent }
     }
 
@@ -45,6 +48,11 @@ impl Wal {
             (room / SEGMENT_SHARE).max(SEGMENT_BYTES_FIRST).min(self.config.segment_bytes);
         let usable = room.saturating_sub(SPARE_SEGMENTS * segment).max(room / 4);
         self.maintenance.capacity.live_max = Some(usable / 100 * EVICTION_DISK_PERCENT);
+        let margin = (SPARE_SEGMENTS * segment).min(room / 4);
+        let is_low = self.maintenance.capacity.is_watched && free < reserve.saturating_add(margin);
+        // The choice of victims depends on it.
+        self.maintenance.capacity.is_tight = is_low;
+        self.maintenance.capacity.is_tight = is_low && self.can_free_space();
         let excess = self.disk_excess();
         std::mem::replace(&mut self.maintenance.capacity.measured, excess) != excess
     }

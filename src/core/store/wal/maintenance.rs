@@ -289,7 +289,7 @@ impl Wal {
 
     /// Whether free space needs checking, because it may have changed.
     fn needs_space_check(&self) -> bool {
-        self.full
+        self.needs_space()
             || self.status.groups != self.maintenance.groups_at_check
             || self.headroom().is_some()
     }
@@ -418,10 +418,19 @@ impl Wal {
     fn room_is_for_compaction(&self) -> bool {
         let active = self.segments.active.and_then(|number| self.segments.files.get(&number));
         let has_time = active.is_some_and(|held| held.end < held.segment.bytes / 2);
-        let continues =
-            || self.maintenance.compaction.is_some() || !self.maintenance.has_no_removals();
-        let waits = self.full && self.maintenance.wanted == 0 && has_time;
-        waits && (continues() || !self.victims(u64::MAX).is_empty())
+        self.full && self.maintenance.wanted == 0 && has_time && self.can_free_space()
+    }
+
+    /// Whether a compaction is under way, or is worth starting.
+    pub(in crate::store) fn can_free_space(&self) -> bool {
+        self.maintenance.compaction.is_some()
+            || !self.maintenance.has_no_removals()
+            || !self.victims(u64::MAX).is_empty()
+    }
+
+    /// Whether writes are refused or delayed for lack of space.
+    pub(in crate::store) fn needs_space(&self) -> bool {
+        self.full || self.maintenance.capacity.is_tight
     }
 
     /// Bytes that a compaction may write.

@@ -88,7 +88,7 @@ impl Wal {
 
     /// Whether space is so scarce that compaction has top priority.
     pub(in crate::store) fn is_under_pressure(&self) -> bool {
-        self.full || self.space().is_scarce()
+        self.needs_space() || self.space().is_scarce()
     }
 
     /// Whether writes outpace compaction, so the next segment must wait (a write stall). Never true
@@ -108,13 +108,17 @@ impl Wal {
     /// Compaction is therefore deferred until most of the space allowed for dead records is used.
     pub(in crate::store) fn idle_due(&self, now: Now) -> Option<Mono> {
         let due = self.idle_at();
-        (due > now.mono && self.space().excess_bytes() == 0 && !self.full).then_some(due)
+        (due > now.mono && self.space().excess_bytes() == 0 && !self.needs_space()).then_some(due)
     }
 
     /// The bytes that a compaction should free. Under write load this is the minimum necessary,
     /// because the segments left alone keep losing live records.
     pub(in crate::store) fn wanted_bytes(&self, now: Now) -> u64 {
-        if self.idle_at() <= now.mono || self.full { u64::MAX } else { self.space().excess_bytes() }
+        if self.idle_at() <= now.mono || self.needs_space() {
+            u64::MAX
+        } else {
+            self.space().excess_bytes()
+        }
     }
 
     /// When to build a sealed segment's sidecar. Under fast overwrites the segment is mostly dead

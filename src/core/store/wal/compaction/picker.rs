@@ -71,7 +71,9 @@ impl Wal {
     /// Whether a sealed segment has enough dead bytes to be worth compacting by itself.
     pub(in crate::store) fn is_mostly_dead(&self, held: &SegmentInfo) -> bool {
         let worth = if self.full { DEAD_PERCENT_FULL } else { DEAD_PERCENT };
-        dead_percent(held) >= worth
+        // Large groups leave the ends of segments unused.
+        let is_sparse = !held.segment.cold && held.live < held.segment.bytes / 100 * (100 - worth);
+        dead_percent(held) >= worth || self.maintenance.capacity.is_tight && is_sparse
     }
 }
 
