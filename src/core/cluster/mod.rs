@@ -243,7 +243,7 @@ impl Cluster {
             ring: ring::Driver::default(),
             rollback: RollbackDetector::new(
                 recovered.rebuild,
-                records,
+                (records, recovered.epoch.map_or(generation, |last| last + 1)..generation),
                 recovered.peer_positions,
                 now.mono,
             ),

@@ -14,7 +14,7 @@
 //! replaced. The hazard is described in Riak's issue `riak_kv` 679; the remedy is ours.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
@@ -63,6 +63,10 @@ pub(crate) struct RollbackDetector {
     /// The WAL position at startup, and now.
     at_start: WalPosition,
     current: WalPosition,
+    /// The epochs between the last one on this disk and that of this start.
+    skipped: Range<u32>,
+    /// A member has seen this node in one of those, so the disk has forgotten a start.
+    has_lost_start: bool,
     /// The deadline of the startup check; `None` once the check is over.
     until: Option<Mono>,
     /// A member reports that this node runs elsewhere, so draw no conclusion before `until`.
@@ -97,7 +101,7 @@ impl RollbackDetector {
     /// The state at startup, for a WAL whose newest record has the number `records`.
     pub(crate) fn new(
         rebuild: RebuildState,
-        records: u64,
+        (records, skipped): (u64, Range<u32>),
         peers: BTreeMap<NodeId, NodePosition>,
         now: Mono,
     ) -> Self {
@@ -106,6 +110,8 @@ impl RollbackDetector {
             rebuild,
             at_start,
             current: at_start,
+            skipped,
+            has_lost_start: false,
             until: Some(now.plus_ms(CHECK_MS)),
             is_disputed: false,
             is_catching_up: false,
@@ -158,7 +164,7 @@ impl RollbackDetector {
         // A position reported by this process may exceed the one found at startup.
         let mine =
             if self.remembered.generation == generation { self.current } else { self.at_start };
-        self.remembered.extent > mine
+        self.remembered.extent > mine || self.has_lost_start && self.is_checking()
     }
 
     /// Records another member's position.
@@ -216,6 +222,7 @@ impl RollbackDetector {
         reported: NodePosition,
     ) {
         self.remembered.raise_to(reported);
+        self.has_lost_start |= self.skipped.contains(&reported.generation);
         self.answered.insert(from);
         self.check(cx);
     }

@@ -64,6 +64,21 @@ fn a_rolled_back_disk_is_detected_rebuilt_and_then_trusted() {
     }
 }
 
+#[test]
+fn a_disk_that_has_forgotten_a_start_is_detected_however_long_its_log_is() {
+    let mut world = bootstrapped(3);
+    world.back_up(1);
+    world.kill(1);
+    world.start(1);
+    world.run_ms(3_000);
+    world.kill(1);
+    world.restore(1);
+    world.nodes[1].records += 1_000;
+    world.start(1);
+    world.run_ms(3_000);
+    assert!(is_rebuilding(&world, 1), "{}", world.describe());
+}
+
 /// A disk is lost while its node is still rebuilding after an earlier loss. Such a start used to
 /// mint dots before the peers had reported how much it had lost (random seed 309).
 #[test]

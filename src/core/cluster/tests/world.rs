@@ -62,7 +62,7 @@ pub(super) struct Node {
     run: u64,
     disk: BTreeMap<u8, Bytes>,
     /// Number of records stored, including replaced ones.
-    records: u64,
+    pub(super) records: u64,
     pub(super) copy: Option<(BTreeMap<u8, Bytes>, u64)>,
     unsynced: VecDeque<(Seq, ControlRecord)>,
     durable: Seq,
