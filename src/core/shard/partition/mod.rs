@@ -76,6 +76,9 @@ pub(super) struct Partition {
     /// While rebuilding: keys with a version that has lost its context and that the sender of a
     /// merged object did not know. Only another replica can say what that version replaced.
     pub(super) unconfirmed: BTreeSet<Key>,
+    /// Those of them that have gained a sibling, which that version may once have replaced. Their
+    /// repair mints an event, because a feed's cursor may already cover the sibling's dot.
+    revived: BTreeSet<Key>,
     /// While rebuilding: it has a version that lost its context and that the replicas asked so far
     /// do not know. Any other holder may be the only one that knows what it replaced.
     pub(super) has_orphans: bool,
@@ -111,6 +114,7 @@ impl Partition {
             tombstones: BTreeMap::new(),
             renewed: BTreeSet::new(),
             unconfirmed: BTreeSet::new(),
+            revived: BTreeSet::new(),
             has_orphans: false,
             missed: None,
             doubt: Doubt::default(),
@@ -308,7 +312,9 @@ impl Partition {
             if planted(Bug::ReplicaOverwrites) { object.clone() } else { merge(&held, &object) };
         if self.has_lost_context(key.token) && held.dots().any(|dot| !object.ctx.covers(dot)) {
             self.unconfirmed.insert(key.clone());
+            self.revived.extend((!missing(&merged, &held).is_empty()).then(|| key.clone()));
         }
+        let is_revived = self.is_ready() && self.actor.is_some() && self.revived.remove(&key);
         if object.ctx.has_retry_markers() {
             let new = merged.entries.iter().filter(|entry| !held.ctx.covers(entry.dot));
             let marked = new.filter_map(Entry::name).filter(|&name| object.ctx.get(name) != 0);
@@ -328,7 +334,7 @@ impl Partition {
             State::Rebuilding if self.comparison.is_none() => merged.entries != held.entries,
             State::Ready | State::Rebuilding => merged != held,
         };
-        if dots.is_empty() && !is_news && !is_corrupt && !is_new_stamp {
+        if dots.is_empty() && !is_news && !is_corrupt && !is_new_stamp && !is_revived {
             sometimes!("a replicated write changed nothing");
             return None;
         }
@@ -357,7 +363,7 @@ impl Partition {
                 && covered <= object.ctx.get(dot.actor)
         };
         let drops_forged = object.dots().any(|dot| dots.contains(&dot) && is_forged_away(dot));
-        if (drops_attempt || drops_forged || is_silent_removal)
+        if (drops_attempt || drops_forged || is_silent_removal || is_revived)
             && self.is_ready()
             && self.actor.is_some()
         {

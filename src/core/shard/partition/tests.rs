@@ -71,6 +71,21 @@ fn a_delete_that_only_a_rebuilding_replica_knows_stays_and_becomes_an_event() {
     assert_eq!((event.dots.len(), event.object.entries.len()), (1, 0));
 }
 
+#[test]
+fn a_sibling_that_returns_in_a_rebuild_becomes_an_event() {
+    let [older, newer] = [1, 2].map(|tag| {
+        let dot = Dot { actor: Actor::new(NodeTag(tag), 1), seq: 1 };
+        Object { ctx: [dot].into_iter().collect(), ..Object::of_event(dot) }
+    });
+    let item = ReplicaItem::of_state(Key::plain("k"), older);
+    let mut rebuilt = Partition { state: State::Rebuilding, ..ready(7) };
+    let both = rebuilt.absorb(Some(newer), item.clone(), false).expect("news").object;
+    rebuilt.adopt(&PartitionClock::new());
+    let event = rebuilt.absorb(Some(both), item.clone(), false).expect("news");
+    assert_eq!((event.dots.len(), event.object.entries.len()), (1, 2));
+    assert!(rebuilt.absorb(Some(event.object), item, false).is_none());
+}
+
 /// An event that arrives out of order lies above the clock's base. A replica whose dot log could
 /// not single out a key's events omitted it, and the session forgot it.
 #[test]
