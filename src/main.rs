@@ -20,7 +20,7 @@ const ALIGNMENT: usize = 16;
 
 /// Whether a plain allocation of `bytes` bytes satisfies the layout's alignment.
 fn is_plain(layout: Layout, bytes: usize) -> bool {
-    layout.align() <= ALIGNMENT.min(bytes)
+    layout.align() <= ALIGNMENT && layout.align() <= bytes
 }
 
 // SAFETY: each call goes to mimalloc, with the promises of its caller; what one of its functions

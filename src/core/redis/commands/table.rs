@@ -60,9 +60,30 @@ pub(crate) fn find(name: &[u8]) -> Option<&'static Command> {
     let lower = lower.get_mut(..name.len())?;
     lower.copy_from_slice(name);
     lower.make_ascii_lowercase();
-    let lower: &[u8] = lower;
-    let index = TABLE.binary_search_by(|command| command.name.as_bytes().cmp(lower)).ok()?;
-    TABLE.get(index)
+    let wanted = prefix(lower);
+    let first = PREFIXES.partition_point(|&it| it < wanted);
+    let rows = TABLE[first..].iter().zip(&PREFIXES[first..]).take_while(|(_, it)| **it == wanted);
+    rows.map(|(command, _)| command).find(|command| command.name.as_bytes() == lower)
+}
+
+/// The [`prefix`] of each row's name. Numbers are quicker to compare than names.
+static PREFIXES: [u64; TABLE.len()] = {
+    let (mut prefixes, mut index) = ([0; TABLE.len()], 0);
+    while index < TABLE.len() {
+        prefixes[index] = prefix(TABLE[index].name.as_bytes());
+        index += 1;
+    }
+    prefixes
+};
+
+/// The first eight bytes of a name, as a number that sorts like them.
+const fn prefix(name: &[u8]) -> u64 {
+    let (mut bytes, mut index) = ([0; 8], 0);
+    while index < bytes.len() && index < name.len() {
+        bytes[index] = name[index];
+        index += 1;
+    }
+    u64::from_be_bytes(bytes)
 }
 
 const fn count<A, B>(lists: &[(A, &[B])]) -> usize {
