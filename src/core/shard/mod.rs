@@ -113,7 +113,8 @@ use replica::range_read::Pages;
 use replica_set::{REPLICA_SET_MAX, ReplicaSet};
 pub use search::{SearchMessage, SearchMessageExt};
 pub use table::{
-    Batch, Group, HandMove, IndexEntry, Lookup, Pressure, Record, Records, Stamp, Table,
+    Batch, Group, HandMove, IndexEntry, Lookup, Pressure, Record, Records, Stamp,
+    TOKEN_TOMBSTONE_BUCKET, Table,
 };
 use view::ShardView;
 use wrong_clock::Clocks;

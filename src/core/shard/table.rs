@@ -8,6 +8,10 @@ use crate::causality::{Dot, Dots, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::seq::Seq;
 
+/// A tombstone in this bucket deletes every older record at its token, except hints. That takes no
+/// name, which a corrupt record has lost. The intact records there must have been deleted before.
+pub const TOKEN_TOMBSTONE_BUCKET: BucketId = BucketId(u32::MAX - 3);
+
 /// The storage of one shard. A put is readable at once and reported durable later.
 pub trait Table {
     /// The latest stored (stripped) object of a key, and the put that the result depends on.

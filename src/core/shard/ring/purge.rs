@@ -11,15 +11,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+
 use super::handover::ASKED_MAX;
 use super::{Coverage, Ring, handover};
 use crate::causality::{NodeId, Object, PartitionClock};
-use crate::hash::{PartitionId, Token};
+use crate::hash::{Key, PartitionId, Token};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::ownership::Ownership;
-use crate::shard::{Context, HINT_BUCKET, Lookup, Record, Table};
+use crate::shard::{Context, HINT_BUCKET, Lookup, Record, TOKEN_TOMBSTONE_BUCKET, Table};
 use crate::time::Mono;
 
 /// Records that are read at a time.
@@ -205,7 +207,7 @@ impl Ring {
     ) -> Option<Token> {
         let purge = self.purges.current.as_mut()?;
         let leftover = self.purges.leftovers.get(&purge.partition)?;
-        let mut found = Vec::new();
+        let (mut found, mut corrupt) = (Vec::new(), BTreeSet::new());
         cx.table.page(from, to, WINDOW, &mut found);
         for entry in &found {
             match cx.table.read(entry).0 {
@@ -220,8 +222,16 @@ impl Ring {
                 Some((_, Lookup::Cold)) => {
                     purge.cold.insert(entry.token);
                 }
-                Some((_, Lookup::Found(_) | Lookup::Absent | Lookup::Unknown)) | None => {}
+                Some((_, Lookup::Unknown)) => {
+                    corrupt.insert(entry.token);
+                }
+                Some((_, Lookup::Found(_) | Lookup::Absent)) | None => {}
             }
+        }
+        for &token in corrupt.difference(&purge.cold).filter(|_| !purge.has_kept) {
+            let key = Key::at(token, TOKEN_TOMBSTONE_BUCKET, Bytes::new());
+            let record = Record::without_event(key, purge.partition, Object::default());
+            cx.partitions.store_local(cx.table, record);
         }
         found.last().map(|entry| entry.token)
     }
@@ -229,8 +239,6 @@ impl Ring {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
     use crate::causality::{Actor, Dot, Entry};
     use crate::time::Hlc;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::sorter::Sorter;
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::shard::{MemoryBudget, REFUSED_BUCKET, Stamp};
+use crate::shard::{HINT_BUCKET, MemoryBudget, REFUSED_BUCKET, Stamp, TOKEN_TOMBSTONE_BUCKET};
 use crate::store::disk::FileName;
 use crate::store::format::codec::to_usize;
 use crate::store::format::commit::Name;
@@ -339,14 +339,17 @@ impl Replay {
     fn add_up(&mut self, drafts: &[Draft], parts: &mut TableParts, live: &mut BTreeMap<u32, u64>) {
         let mut entries = Vec::new();
         for run in drafts.chunk_by(|one, other| one.token == other.token) {
+            let tombstone = run.iter().rposition(|it| it.bucket == TOKEN_TOMBSTONE_BUCKET);
+            let (deleted, run) = run.split_at(tombstone.map_or(0, |at| at + 1));
             if let Some(lost) = lost_of(run) {
                 entries.push(Entry::lost(lost.token));
                 parts.damaged.push(lost.token);
                 self.damage.keys.push((lost.partition, lost.token));
                 continue;
             }
+            let hints = deleted.iter().filter(|it| it.bucket == HINT_BUCKET);
             for draft in
-                run.iter().filter(|it| matches!(it.state, State::Live | State::ContextOnly))
+                hints.chain(run).filter(|it| matches!(it.state, State::Live | State::ContextOnly))
             {
                 count_live(live, draft.place);
                 let has_siblings = draft.state == State::Live;

@@ -37,7 +37,8 @@ use crate::limits::{CACHED_RECORD_BYTES_MAX, HELD_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
 use crate::shard::{
-    Batch, HandMove, IndexEntry, Lookup, Pressure, REFUSED_BUCKET, Record, Seq, Table,
+    Batch, HandMove, IndexEntry, Lookup, Pressure, REFUSED_BUCKET, Record, Seq,
+    TOKEN_TOMBSTONE_BUCKET, Table,
 };
 use budget::Budget;
 use clock_buffer::ClockBuffer;
@@ -564,10 +565,28 @@ impl Store {
         });
     }
 
+    #[cold]
+    fn remove_corrupt(&mut self, token: Token, partition: PartitionId) {
+        while let Some(&entry) = self.index.find(token).iter().find(|it| it.is_corrupt()) {
+            self.index.remove(token, entry.place);
+            self.free(entry.place);
+            let Some(bucket) = self.index.key_bucket(entry) else { continue };
+            for (counts, is_counted) in
+                [(&mut self.counts, entry.is_live()), (&mut self.ttl_counts, entry.has_ttl())]
+            {
+                let count = counts.entry((partition, bucket)).or_default();
+                *count = count.saturating_sub(is_counted.into());
+            }
+        }
+    }
+
     fn put_record(&mut self, record: Box<Record>, seq: Seq) -> Tally {
         let (bytes, gained) = encode_write(&mut self.outgoing.bytes, &record);
         let is_stamped = record.stamp.is_some();
         let Record { key, partition, object, .. } = &*record;
+        if key.bucket == TOKEN_TOMBSTONE_BUCKET {
+            self.remove_corrupt(key.token, *partition);
+        }
         let number = self.pending_first + to_u64(self.pending.len());
         let live = !object.entries.is_empty();
         let entry = Entry::new(key.token, key.mark, Location::pending(number), live);

@@ -6,7 +6,7 @@ use super::disk::MemoryDisk;
 use super::node::{Node, config};
 use crate::causality::{Dot, NodeId};
 use crate::hash::{BucketId, Key};
-use crate::shard::{Lookup, REFUSED_BUCKET, Seq, Table as _};
+use crate::shard::{Lookup, REFUSED_BUCKET, Seq, TOKEN_TOMBSTONE_BUCKET, Table as _};
 use crate::store::{DiskDone, DiskError, FileName, WalError};
 
 const SEGMENT_BYTES: u64 = 4096;
@@ -529,5 +529,28 @@ fn another_key_with_the_same_token_does_not_repair_a_lost_record() {
             node.settle();
             assert_eq!(node.value(&key), Err(()), "after the end, {values} values");
         }
+    }
+}
+
+#[test]
+fn the_tombstone_of_a_token_deletes_a_lost_record_and_what_it_had_replaced() {
+    let mut node = Node::start(config(1, 1 << 16), MemoryDisk::default(), 0);
+    for (number, value) in [(1, b"first"), (1, b"later"), (2, b"other")] {
+        node.put(&key(number), Some(value));
+        node.settle();
+    }
+    node.disk.damage(FileName::Segment(1), |bytes| {
+        let at = bytes.windows(5).position(|window| window == b"later").unwrap();
+        bytes[at] ^= 1;
+    });
+    let mut node = node.crash(false);
+    assert_eq!(node.value(&key(1)), Err(()));
+    node.put(&Key::at(key(1).token, TOKEN_TOMBSTONE_BUCKET, bytes::Bytes::new()), None);
+    for value in [None, Some(b"again".to_vec())] {
+        node.settle();
+        assert_eq!(node.value(&key(1)), Ok(value.clone()));
+        node = node.crash(false);
+        assert_eq!(node.value(&key(1)), Ok(value));
+        node.put(&key(1), Some(b"again"));
     }
 }

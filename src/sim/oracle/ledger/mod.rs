@@ -20,7 +20,9 @@ use crate::world::{Place, SimDisk};
 use file_records::{Clocks, Kept, SegmentFile};
 #[cfg(test)]
 use peerage_core::shard::message::ReplicaItem;
-use peerage_core::shard::{ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, Record, hinted};
+use peerage_core::shard::{
+    ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, HINT_BUCKET, Record, TOKEN_TOMBSTONE_BUCKET, hinted,
+};
 use peerage_core::store::FileName;
 use peerage_core::store::inspect::{Inspected, InspectedKind, InspectedSegment};
 
@@ -479,6 +481,11 @@ impl Ledger {
                 }
             }
         }
+        let tombstones = newest.iter().filter(|(key, _)| key.bucket == TOKEN_TOMBSTONE_BUCKET);
+        let deleted: BTreeMap<_, _> = tombstones.map(|(key, &(lsn, _))| (key.token, lsn)).collect();
+        newest.retain(|key, (lsn, _)| {
+            key.bucket == HINT_BUCKET || deleted.get(&key.token) < Some(lsn)
+        });
         newest
     }
 

@@ -57,6 +57,12 @@ impl Index {
         entry
     }
 
+    /// The bucket of an entry's key, if that has a number.
+    pub(in crate::store) fn key_bucket(&self, entry: Entry) -> Option<BucketId> {
+        let mut numbers = self.bucket_numbers.iter();
+        numbers.find_map(|(&bucket, &number)| (number == entry.bucket_number()).then_some(bucket))
+    }
+
     /// Counts a use of the keys with this token.
     pub(in crate::store) fn touch(&mut self, token: Token) {
         let Some(bucket) = self.bucket_mut(token) else { return };
