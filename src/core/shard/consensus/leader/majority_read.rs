@@ -110,7 +110,9 @@ impl Leader {
         };
         let has_news = self.next_broadcast.is_some_and(|due| due <= env.now());
         let is_simple = env.quorums.target.is_none() && !env.cx.view.has_sites();
-        if is_simple && !has_news && waiters.iter().all(needs_only_majority) {
+        // Only an answer shows that a replica has room again.
+        let has_room = self.members.values().all(|it| !it.is_full && it.headroom.is_none());
+        if is_simple && has_room && !has_news && waiters.iter().all(needs_only_majority) {
             self.skip_slowest(env);
         }
         self.ask(env.now(), snapshot.objects.iter(), Some(env.me))

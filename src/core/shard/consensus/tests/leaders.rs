@@ -37,6 +37,22 @@ fn without_any_room_the_log_still_deletes_and_memory_is_not_needed_for_a_ttl() {
     }
 }
 
+#[test]
+fn a_full_leader_learns_that_a_second_replica_has_room_again() {
+    for seed in 0..8 {
+        let mut world = upgraded_world(seed);
+        for node in [0, 2] {
+            world.table(node, &counter()).full = true;
+        }
+        for _ in 0..3 {
+            assert_eq!(world.call(1, increment()), Reply::Fault(Fault::DiskFull));
+        }
+        world.table(2, &counter()).full = false;
+        let is_served = (0..3).any(|_| !matches!(world.call(1, increment()), Reply::Fault(_)));
+        assert!(is_served, "seed {seed}");
+    }
+}
+
 /// The leader stops or crashes after every number of events, so also in each phase of an entry.
 #[test]
 fn an_increment_without_an_id_is_applied_once_whenever_its_leader_goes() {
