@@ -162,13 +162,50 @@ fn newest_string<'a>(entries: &[&'a Entry]) -> Option<&'a Entry> {
 /// What the shares of one node add up to. There is more than one only after it has lost data.
 fn total_of_node(shares: &[&Entry]) -> i128 {
     let Some(newest) = shares.iter().max_by_key(|entry| entry.dot) else { return 0 };
-    let Share { total, predecessor: (actor, inherited) } = Share::of(newest);
-    let missed = shares.iter().find(|entry| entry.dot.actor == actor && entry.dot != newest.dot);
-    total.wrapping_add(missed.map_or(0, |entry| Share::of(entry).total.wrapping_sub(inherited)))
+    let Share { total, predecessor } = Share::of(newest);
+    // What another share has gained since the two parted, if that point is known. A wiped node may
+    // choose a lower epoch than it had, so either may continue the other.
+    let missed = shares.iter().filter(|it| it.dot.actor != newest.dot.actor).filter_map(|entry| {
+        let other = Share::of(entry);
+        let common = if predecessor.0 == entry.dot.actor || predecessor == other.predecessor {
+            Some(predecessor.1)
+        } else {
+            (other.predecessor.0 == newest.dot.actor).then_some(other.predecessor.1)
+        };
+        Some(other.total.wrapping_sub(common?))
+    });
+    missed.fold(total, i128::wrapping_add)
 }
 
 /// An integer as Redis writes it. It may exceed 64 bits, as a restored sum can.
 fn integer(text: &[u8]) -> Option<i128> {
     let text = str::from_utf8(text).ok().filter(|text| text.len() <= DIGITS_MAX)?;
     text.parse().ok().filter(|number: &i128| number.to_string() == text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::causality::Dot;
+    use crate::time::Hlc;
+
+    fn add(seen: &[&Entry], epoch: u32, by: i64) -> Entry {
+        let actor = Actor::new(NodeTag(1), epoch);
+        Entry::register(Dot { actor, seq: 1 }, Hlc(0), Share::after(seen, actor, by).encode())
+    }
+
+    #[test]
+    fn the_increments_before_and_after_a_loss_of_data_count_in_either_order_of_epochs() {
+        for (before, after) in [(5, 9), (9, 5)] {
+            // What the node got back: none, an older one of that actor, an earlier actor's.
+            for (kept, start) in
+                [(None, 0), (Some(add(&[], before, 1)), 1), (Some(add(&[], 2, 1)), 1)]
+            {
+                let kept = Vec::from_iter(&kept);
+                let both = [&add(&kept, before, 10), &add(&kept, after, 100)];
+                assert_eq!(total_of_node(&both), start + 110);
+                assert_eq!(total_of_node(&[&add(&both, after, 1_000)]), start + 1_110);
+            }
+        }
+    }
 }
