@@ -74,6 +74,11 @@ impl Chain {
         self.drop_oldest(self.links.len(), journal);
     }
 
+    /// Whether only links before the newest list a node.
+    pub(crate) fn has_removed(&self, node: NodeId) -> bool {
+        !self.lists(node) && self.links.iter().any(|link| link.layout.roles.contains_key(&node))
+    }
+
     /// The links from `epoch` on, as far as they are kept.
     pub(crate) fn since(&self, epoch: u64) -> Vec<Arc<Layout>> {
         self.links

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::site_checks::join_objection;
 use crate::causality::NodeId;
 use crate::cluster::bootstrap::intent::Intents;
-use crate::cluster::message::{CODE_CLUSTER_FULL, CODE_NAME_TAKEN};
+use crate::cluster::message::{CODE_CLUSTER_FULL, CODE_NAME_TAKEN, CODE_REMOVED};
 use crate::cluster::ring::{JoinOptions, RingView};
 use crate::cluster::{Context, Layout, Message, Refusal, Role};
 use crate::limits;
@@ -133,7 +133,8 @@ impl Joins {
         id: NodeId,
         newcomer: &Newcomer,
     ) -> Option<Message> {
-        let objection = intents.mode_objection(layout, id);
+        let objection =
+            removal_objection(view.cx, id).or_else(|| intents.mode_objection(layout, id));
         let objection =
             objection.or_else(|| join_objection(layout, &newcomer.role, newcomer.options.replace));
         let verdict = match objection.or_else(|| self.objection(layout, id, newcomer)) {
@@ -185,6 +186,14 @@ impl Joins {
             Refusal::new(CODE_CLUSTER_FULL, text)
         })
     }
+}
+
+/// Refuses a node that was admitted and removed before it heard of either. It would stop at the
+/// layout that removed it, and leave a member that never runs.
+fn removal_objection(cx: &Context, id: NodeId) -> Option<Refusal> {
+    let text = "this node was removed while it was joining; to rejoin, start it with an empty data \
+                directory and a --seed";
+    cx.chain.has_removed(id).then(|| Refusal::new(CODE_REMOVED, text))
 }
 
 /// The status message for a joining node.

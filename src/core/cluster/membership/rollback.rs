@@ -186,7 +186,7 @@ impl RollbackDetector {
         let known = self.peers.get(&node).copied().unwrap_or_default();
         cx.out.send_now(node, Message::Remembers(known));
         self.record_peer(node, NodePosition { generation, extent: WalPosition::default() });
-        if self.until.is_none() {
+        if self.may_report(cx) {
             cx.out.send_now(node, Message::Holds(self.own_position(cx)));
         }
     }
@@ -207,6 +207,11 @@ impl RollbackDetector {
     /// This node's durable WAL position.
     pub(crate) fn wal_position(&self) -> WalPosition {
         self.current
+    }
+
+    /// A report names the epoch. If a crash lost that, the next start would look like a rollback.
+    fn may_report(&self, cx: &Context) -> bool {
+        self.until.is_none() && cx.may_send_hello()
     }
 
     /// The position that this node reports to its peers.
@@ -384,7 +389,7 @@ impl RollbackDetector {
             }
             self.end_check(cx);
         }
-        if self.until.is_none() && now >= self.next_report && self.reported != self.current {
+        if self.may_report(cx) && now >= self.next_report && self.reported != self.current {
             self.next_report = now.plus_ms(REPORT_INTERVAL_MS);
             self.reported = self.current;
             for (node, _) in cx.links.iter().filter(|&(node, _)| cx.chain.lists(node)) {
@@ -419,7 +424,7 @@ impl RollbackDetector {
     pub(crate) fn deadline(&self, cx: &Context, next_ballot: Option<Mono>) -> Option<Mono> {
         cx.chain.newest()?;
         let report =
-            (self.until.is_none() && self.reported != self.current).then_some(self.next_report);
+            (self.may_report(cx) && self.reported != self.current).then_some(self.next_report);
         let store = self.must_store.then_some(self.next_store);
         let vote = next_ballot.filter(|_| self.can_recover_vote(cx));
         [self.until, report, store, vote].into_iter().flatten().min()
