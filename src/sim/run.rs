@@ -219,7 +219,9 @@ fn check_final_state(world: &mut World) {
         world.hosts[place].has_bucket(LAST_BUCKET) || world.operator.is_removed(place)
     };
     if !world.wait(|world| all.iter().all(|&place| agrees(world, place))) {
-        let text = world.hosts.states();
+        let epochs: Vec<_> =
+            world.hosts.iter().map(|host| host.layout().map(|it| it.epoch)).collect();
+        let text = format!("layouts {epochs:?}; {}", world.hosts.states());
         return world.truth.violate("V1 a healed cluster agrees on a layout", text);
     }
     // That agreement also decides a ring change whose outcome was unknown until now.

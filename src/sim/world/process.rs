@@ -549,7 +549,8 @@ impl Process {
     fn run(&mut self, now: Now, found: peerage_core::store::Recovered, out: &mut Vec<Effect>) {
         let setup = &self.setup;
         if !found.damage.slots.is_empty() {
-            let text = String::from("what this node promised its cluster is damaged");
+            let text =
+                format!("what this node promised its cluster is damaged: {:?}", found.damage);
             return out.push(Effect::Ended(text));
         }
         let rebuilding = found.damage.unnamed || !found.damage.partitions.is_empty();

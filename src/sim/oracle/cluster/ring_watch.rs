@@ -98,6 +98,14 @@ pub(crate) fn observe(truth: &mut GroundTruth, hosts: &Hosts, place: Place) {
     if truth.ring.newest.as_ref().is_none_or(|newest| newest.epoch < layout.epoch) {
         let given_up = layout.roles.keys().filter(|&&node| layout.is_given_up(node));
         truth.ring.given_up.extend(given_up);
+        // A forced removal takes one layout, so none shows its members as given up.
+        if let Some(before) = truth.ring.newest.as_ref().filter(|it| it.epoch + 1 == layout.epoch) {
+            let forced = before
+                .roles
+                .keys()
+                .filter(|&&node| !layout.roles.contains_key(&node) && !before.is_leaving(node));
+            truth.ring.given_up.extend(forced);
+        }
         truth.ring.by_epoch.entry(layout.ring_epoch()).or_insert_with(|| Arc::clone(layout));
         truth.ring.newest = Some(Arc::clone(layout));
         truth.note_sites(layout);
