@@ -13,6 +13,9 @@ pub(crate) enum Failure {
     /// The operation failed. Nothing was applied unless the message says otherwise. Exit code 1.
     #[error("{0}")]
     Failed(String),
+    /// A key could not be read because it is damaged; others may be readable. Exit code 1.
+    #[error("{0}")]
+    Damaged(String),
     /// An argument, environment variable or setting is invalid; nothing was done. Exit code 2.
     #[error("{0}")]
     Usage(String),
@@ -29,7 +32,7 @@ impl Failure {
     pub(crate) fn code(&self) -> u8 {
         match self {
             Self::OutputClosed => 0,
-            Self::Failed(_) => 1,
+            Self::Failed(_) | Self::Damaged(_) => 1,
             Self::Usage(_) => 2,
             Self::Unknown(_) => 3,
         }
@@ -55,7 +58,7 @@ impl Failure {
     pub(crate) fn report(&self) -> ExitCode {
         match self {
             Self::OutputClosed => {}
-            Self::Failed(_) | Self::Usage(_) | Self::Unknown(_) => {
+            Self::Failed(_) | Self::Damaged(_) | Self::Usage(_) | Self::Unknown(_) => {
                 logging::error(&self.to_string());
             }
         }

@@ -107,6 +107,8 @@ enum Command {
     Explain(admin::status::Explain),
     /// Check that replicas have converged, and show which ones lag
     Verify(admin::verify::Verify),
+    /// Copy what is left of a damaged collection
+    Salvage(data::salvage::Salvage),
     /// Look up by request id whether a write was applied
     Outcome(data::outcome::Outcome),
     /// List keys that have siblings (concurrent values)
@@ -187,6 +189,7 @@ impl Command {
             Self::Cluster(command) => command.run(),
             Self::Explain(command) => command.run(),
             Self::Verify(command) => command.run(),
+            Self::Salvage(command) => command.run(),
             Self::Outcome(command) => command.run(),
             Self::Conflicts(command) => command.run(),
             Self::Bucket(command) => command.run(),

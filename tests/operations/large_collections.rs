@@ -199,3 +199,73 @@ fn a_backup_and_an_export_of_a_busy_queue_hold_each_job_once() {
     let edits = |_| format!("LINSERT {{q}} AFTER {} x|LREM {{q}} 1 x", jobs[1]);
     run_during(&node, &["backup", "create", "--no-snapshot", path], edits);
 }
+
+/// Makes every page with this text malformed, and leaves the checksum of its record right.
+fn break_pages(node: &Node, text: &[u8]) {
+    const CRC_POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
+    let files = fs::read_dir(&node.data).unwrap().map(|entry| entry.unwrap().path());
+    for path in files.filter(|path| path.extension().is_some_and(|it| it == "seg")) {
+        let mut bytes = fs::read(&path).unwrap();
+        for at in 1..bytes.len() {
+            if bytes[at] == text[0] && bytes[at..].starts_with(text) {
+                // The text follows its length.
+                bytes[at - 1..].iter_mut().zip(CRC_POLYNOMIAL).for_each(|(byte, it)| *byte ^= it);
+            }
+        }
+        fs::write(path, bytes).unwrap();
+    }
+}
+
+#[test]
+fn damaged_collections_are_reported_left_out_of_a_backup_and_salvaged() {
+    // A scan reads the collections itself, or leaves them to be read in parts.
+    for value_bytes_max in ["1MB", "1kB"] {
+        let options = [
+            "--partitions",
+            "4",
+            "--value-bytes-max",
+            value_bytes_max,
+            "--collection-page-bytes",
+            "256",
+        ];
+        let (mut node, folder) = (Node::cluster(1, &options).remove(0), folder());
+        let path = folder.path().join("backup");
+        let backup = path.to_str().unwrap();
+        fill(&node);
+        change(&mut node.resp(), "SET plain value");
+        let before = contents(&node, "LRANGE l 0 -1|PEXPIRETIME l");
+        expect_exit(0, &run(&node, &["verify"]));
+        expect_exit(0, &run(&node, &["backup", "create", backup]));
+        assert!(node.stop().success());
+        break_pages(&node, b"60\xff\0\"");
+        node.start();
+        node.wait_ready();
+
+        // The text of a stream lies within the value of an entry, so its page stays well formed.
+        has(&expect_exit(1, &run(&node, &["verify"])), "found 4 damaged collections");
+        let complete = fs::read(backup).unwrap();
+        for flags in [&[][..], &["--no-snapshot"]] {
+            let output = run(&node, &[&["backup", "create", backup], flags].concat());
+            has(&expect_exit(1, &output), "lacks 4 damaged collections");
+            let listed = cli(&["backup", "verify", &format!("{backup}.incomplete"), "-o", "csv"]);
+            has(&expect_exit(0, &listed), "default,2,");
+            assert_eq!(fs::read(backup).unwrap(), complete);
+        }
+        has(&expect_exit(1, &run(&node, &["salvage", "h", "plain"])), "nothing was applied");
+        has(&expect_exit(1, &run(&node, &["salvage", "plain", "new"])), "nothing was applied");
+        for (key, length) in KEYS.into_iter().zip(["HLEN", "SCARD", "LLEN", "ZCARD"]) {
+            let said = expect_exit(1, &run(&node, &["salvage", key, key, "--replace"]));
+            let left = node.resp().say(&format!("{length} {key}")).int();
+            assert!((114..120).contains(&left), "{key}: {left}");
+            has(&said, &format!("has {left} elements instead of 120"));
+        }
+        let after = contents(&node, "LRANGE l 0 -1|PEXPIRETIME l");
+        let mut original = before[0].array().iter();
+        assert!(after[0].array().iter().all(|element| original.any(|it| it == element)));
+        assert_eq!(after[1], before[1]);
+        change(&mut node.resp(), "XDEL x 60-0");
+        expect_exit(0, &run(&node, &["salvage", "x", "y"]));
+        assert_eq!(contents(&node, "XRANGE y - +"), contents(&node, "XRANGE x - +"));
+        expect_exit(0, &run(&node, &["verify"]));
+    }
+}

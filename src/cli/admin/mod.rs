@@ -12,3 +12,4 @@ pub(super) mod status;
 pub(super) mod token;
 pub(super) mod top;
 pub(super) mod verify;
+mod verify_trees;

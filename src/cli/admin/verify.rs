@@ -8,16 +8,19 @@ use peerage_client::{Answer, Call};
 use peerage_core::hash::SLOTS;
 use serde_json::json;
 
+use super::verify_trees;
 use crate::cli::client::{Client, ClientFlags};
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
-use crate::cli::output::text::counted;
+use crate::cli::output::text::{self, counted};
 use crate::cli::output::{Cell, Format, Printer};
 
 /// Partitions per request.
 const PAGE: u64 = 64;
 /// Default request timeout, in milliseconds.
 const TIMEOUT_MS: u32 = 30_000;
+/// The feature level from which collections have pages.
+const PAGES_LEVEL: u64 = 3;
 /// The state of a replica whose contents differ although its clock does not.
 const DIVERGED: &str = "diverged";
 /// Columns of the table of divergent partitions.
@@ -35,8 +38,9 @@ Examples:
 Compares the clocks of the replicas of every partition. Writes in flight get two seconds to arrive,
 and later writes are ignored. Where the clocks are equal, it reads every key on every replica and
 compares the values. Lists the partitions that differ, when they were last equal, and what each
-replica is missing: events (writes), or keys with --keys or if it has diverged.
-Exit codes: 0 all replicas are equal, 1 some differ or did not answer.")]
+replica is missing: events (writes), or keys with --keys or if it has diverged. If all are equal, it
+reads the pages of every collection, and lists the damaged ones.
+Exit codes: 0 all is well, 1 some replicas differ or did not answer, or a collection is damaged.")]
 pub(crate) struct Verify {
     /// Compare the stored keys instead of the partition clocks
     #[arg(long)]
@@ -54,6 +58,8 @@ struct Findings {
     partitions: u64,
     /// The partitions whose replicas diverge.
     different: Vec<Different>,
+    /// The bucket and key of each damaged collection.
+    damaged: Vec<(String, Vec<u8>)>,
 }
 
 #[derive(Debug)]
@@ -86,8 +92,9 @@ impl Different {
 
 impl Verify {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let mut client = self.client.client_with_timeout(TIMEOUT_MS)?;
-        let length = client.call(&Call::read("STATUS"))?.number("partitions");
+        let mut client = self.client.outside_buckets().client_with_timeout(TIMEOUT_MS)?;
+        let status = client.call(&Call::read("STATUS"))?;
+        let length = status.number("partitions");
         let progress = Progress::of("verify", "partitions", length);
         let (mut findings, mut cursor) = (Findings::default(), 0);
         loop {
@@ -104,6 +111,9 @@ impl Verify {
         progress.finish();
         if !self.keys && !self.clocks {
             findings.compare_contents(&mut client)?;
+            if findings.verdict().is_ok() && status.number("feature_level") >= Some(PAGES_LEVEL) {
+                findings.damaged = verify_trees::damaged(&mut client)?;
+            }
         }
         let unit = if self.keys { "keys" } else { "events" };
         findings.show(self.client.format(), unit, &mut io::stdout().lock())?;
@@ -194,6 +204,12 @@ impl Findings {
         if format == Format::Json {
             return writeln!(out, "{}", self.to_json(unit)).map_err(Failure::output);
         }
+        for (bucket, key) in &self.damaged {
+            eprintln!(
+                "verify: in the bucket {bucket}, the collection {} is damaged",
+                text::printable_cut(key, usize::MAX)
+            );
+        }
         if format == Format::Table {
             let equal = self.partitions - self.different.len() as u64;
             writeln!(out, "{equal} of {} partitions are equal on all replicas", self.partitions)
@@ -251,7 +267,12 @@ impl Findings {
                 "replicas": replicas.collect::<Vec<_>>(),
             })
         });
+        let damaged = self.damaged.iter().map(|(bucket, key)| match str::from_utf8(key) {
+            Ok(key) => json!({ "bucket": bucket, "key": key }),
+            Err(_) => json!({ "bucket": bucket, "key": text::base64(key), "encoding": "base64" }),
+        });
         json!({
+            "damaged": damaged.collect::<Vec<_>>(),
             "equal": self.different.is_empty(),
             "partitions": self.partitions,
             "unit": unit,
@@ -266,6 +287,12 @@ impl Findings {
             let text = "there is no ring yet because the node has not joined a cluster; `peerage \
                         status` shows why";
             return Err(Failure::Failed(String::from(text)));
+        }
+        if !self.damaged.is_empty() {
+            let found = counted(self.damaged.len() as u64, "damaged collection");
+            return Err(Failure::Damaged(format!(
+                "found {found}; `peerage salvage` copies what is left"
+            )));
         }
         if self.different.is_empty() {
             return Ok(());
@@ -325,6 +352,6 @@ mod tests {
     fn the_exit_code_tells_whether_all_is_equal() {
         assert_eq!(findings().verdict().unwrap_err().code(), 1);
         assert_eq!(Findings::default().verdict().unwrap_err().code(), 1);
-        assert!(Findings { partitions: 3, different: Vec::new() }.verdict().is_ok());
+        assert!(Findings { partitions: 3, ..Findings::default() }.verdict().is_ok());
     }
 }

@@ -20,7 +20,7 @@ use super::snapshots::{Placement, Snapshots, Stop, with_advice};
 use super::{keys, plan, retry};
 use crate::cli::client::{Client, ReadLevel};
 use crate::cli::data::pages::{self, FullPage, Large, Stored};
-use crate::cli::data::parts::{self, Buffer, Part};
+use crate::cli::data::parts::{self, Buffer, Download, Part};
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text;
@@ -38,6 +38,8 @@ pub(super) struct Copier<'a, W> {
     pub(super) folder: PathBuf,
     pub(super) output: Output<W>,
     pub(super) progress: &'a Progress,
+    /// The damaged collections that were left out, by bucket and key.
+    pub(super) damaged: BTreeSet<(String, Vec<u8>)>,
 }
 
 /// What the encoded records of a piece are.
@@ -74,7 +76,10 @@ impl<W: Write> Copier<'_, W> {
             )?;
             for key in large {
                 let address = |call: Call| call.text("bucket", &bucket.name);
-                let Some(found) = parts::download_live(self.client, &key, &address)? else {
+                let found = parts::download_live(self.client, &key, &address);
+                let Some(found) =
+                    found.or_else(|why| self.skip_damaged(&bucket.name, &key, why))?
+                else {
                     continue;
                 };
                 found.each(|part, shown| {
@@ -165,7 +170,11 @@ impl<W: Write> Copier<'_, W> {
         })?;
         for key in large {
             snapshots.renew(self.client, bucket)?;
-            let Some(found) = snapshots.download(self.client, bucket, &key)? else { continue };
+            let found = match snapshots.download(self.client, bucket, &key) {
+                Err(Stop::Failed(why)) => self.skip_damaged(bucket.name, &key, why)?,
+                found => found?,
+            };
+            let Some(found) = found else { continue };
             found.each(|part, shown| {
                 held.pieces
                     .push((index, Piece::Part(part)), &keys::encode(&[Stored::of(&key, shown)]))
@@ -173,6 +182,20 @@ impl<W: Write> Copier<'_, W> {
         }
         held.changed.push(changed);
         Ok(())
+    }
+
+    /// Goes on without a collection if the reason for its failure is damage.
+    fn skip_damaged(
+        &mut self,
+        bucket: &str,
+        key: &[u8],
+        failure: Failure,
+    ) -> Result<Option<Download>, Failure> {
+        let Failure::Damaged(why) = failure else { return Err(failure) };
+        if self.damaged.insert((bucket.into(), key.into())) {
+            self.progress.suspend(|| eprintln!("backup: warning: in the bucket {bucket}, {why}"));
+        }
+        Ok(None)
     }
 
     /// Writes a range that is complete.

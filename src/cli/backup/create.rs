@@ -1,5 +1,6 @@
 //! `backup create`: scans every bucket into a file.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -20,6 +21,7 @@ use crate::cli::data::pages;
 use crate::cli::data::parts::Part;
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
+use crate::cli::output::text::counted;
 use crate::cli::settings::home;
 
 /// The feature level that has snapshots.
@@ -44,6 +46,13 @@ pub(super) struct Create {
     client: ClientFlags,
 }
 
+/// A backup that has reached its end.
+struct Written {
+    contents: Contents,
+    /// The number of collections that it lacks.
+    damaged: u64,
+}
+
 impl Create {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let is_stdout = self.path == Path::new("-");
@@ -52,15 +61,20 @@ impl Create {
             return Err(Failure::Usage(String::from(text)));
         }
         let mut client = self.client.outside_buckets().client_with_timeout(TIMEOUT_MS)?;
-        let contents = if is_stdout {
+        let Written { contents, damaged } = if is_stdout {
             self.write(&mut client, io::stdout().lock())?
         } else {
             replace(&self.path, |file| self.write(&mut client, file))?
         };
-        self.client.output.map_or(Ok(()), |format| contents.show(format))
+        self.client.output.map_or(Ok(()), |format| contents.show(format))?;
+        if damaged == 0 {
+            return Ok(());
+        }
+        let left_out = counted(damaged, "damaged collection");
+        Err(Failure::Damaged(format!("the backup lacks {left_out}, but has all other keys")))
     }
 
-    fn write(&self, client: &mut Client, out: impl Write) -> Result<Contents, Failure> {
+    fn write(&self, client: &mut Client, out: impl Write) -> Result<Written, Failure> {
         let status = plan::status(client)?;
         let level = super::level::to_copy(client, "backup", &self.level)?.or(Level::Quorum);
         let has_snapshots = self.has_snapshots(&status, &level);
@@ -87,7 +101,15 @@ impl Create {
         let output = Output::new(BufWriter::new(out), header)?;
         let progress = &Progress::start("backup", Some(total));
         let (partitions, folder) = (status.partitions, self.scratch_folder());
-        let mut copier = Copier { client, level, partitions, folder, output, progress };
+        let mut copier = Copier {
+            client,
+            level,
+            partitions,
+            folder,
+            output,
+            progress,
+            damaged: BTreeSet::new(),
+        };
         if has_snapshots && status.mode == Mode::PrimarySecondary {
             copier.copy(&existing.into_iter().map(|it| it.0).collect::<Vec<_>>(), total)?;
         } else {
@@ -110,7 +132,7 @@ impl Create {
         }
         let contents = copier.output.finish()?;
         eprintln!("backup: {}", progress.finish());
-        Ok(contents)
+        Ok(Written { contents, damaged: copier.damaged.len() as u64 })
     }
 
     /// Whether to read from snapshots. Warns if they are wanted and cannot be had.
@@ -147,8 +169,11 @@ fn target(path: &Path) -> io::Result<PathBuf> {
 }
 
 /// Lets `write` fill `PATH.part`, and renames that to `path` once it is durable. A pipe or a device
-/// is written directly.
-fn replace<T>(path: &Path, write: impl FnOnce(&File) -> Result<T, Failure>) -> Result<T, Failure> {
+/// is written directly. A backup that lacks keys gets another name, as the old one may have them.
+fn replace(
+    path: &Path,
+    write: impl FnOnce(&File) -> Result<Written, Failure>,
+) -> Result<Written, Failure> {
     let cannot = |error| Failure::Usage(format!("cannot create {}: {error}", path.display()));
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
         return write(&File::create(path).map_err(cannot)?);
@@ -157,7 +182,12 @@ fn replace<T>(path: &Path, write: impl FnOnce(&File) -> Result<T, Failure>) -> R
     let part = target.with_added_extension("part");
     let file = create_locked(&part).map_err(cannot)?;
     let written = write(&file).and_then(|done| {
-        file.sync_all().and_then(|()| fs::rename(&part, &target)).map_err(cannot_write)?;
+        let name =
+            if done.damaged > 0 { &target.with_added_extension("incomplete") } else { &target };
+        file.sync_all().and_then(|()| fs::rename(&part, name)).map_err(cannot_write)?;
+        if done.damaged > 0 {
+            eprintln!("backup: wrote {}; {} was not changed", name.display(), path.display());
+        }
         Ok(done)
     });
     let done = written.map_err(|why| {

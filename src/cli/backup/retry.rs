@@ -64,9 +64,20 @@ pub(crate) fn call_unless(
     call: &Call,
     codes: &[&str],
 ) -> Result<Option<Answer>, Failure> {
+    call_or_code(client, call, codes).map(Result::ok)
+}
+
+/// The same, but says which code it was.
+pub(crate) fn call_or_code<'a>(
+    client: &mut Client,
+    call: &Call,
+    codes: &[&'a str],
+) -> Result<Result<Answer, &'a str>, Failure> {
     until_done(client, |client| match once(client, call) {
-        Err(error) if error.code().is_some_and(|code| codes.contains(&code)) => Ok(None),
-        answer => answer.map(Some),
+        Ok(answer) => Ok(Ok(answer)),
+        Err(error) => {
+            codes.iter().find(|&&it| error.code() == Some(it)).map(|&it| Err(it)).ok_or(error)
+        }
     })
 }
 

@@ -133,9 +133,11 @@ impl Snapshots {
     ) -> Result<Option<Download>, Stop> {
         let (_, id) = self.open.get(&bucket.partition_of(key)).ok_or(Stop::SnapshotLost)?;
         let first = bucket.call("SNAPSHOT_PART", key).text("snapshot", id);
-        match parts::read_parts(client, &first).map_err(with_advice)? {
-            Attempt::Complete(found) => Ok(found),
-            Attempt::Interrupted => Err(Stop::SnapshotLost),
+        match parts::read_parts(client, key, &first) {
+            Ok(Attempt::Complete(found)) => Ok(found),
+            Ok(Attempt::Interrupted) => Err(Stop::SnapshotLost),
+            Err(damage @ Failure::Damaged(_)) => Err(damage.into()),
+            Err(why) => Err(with_advice(why).into()),
         }
     }
 

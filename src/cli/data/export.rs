@@ -312,7 +312,7 @@ fn create(path: &Path) -> Result<File, Failure> {
 
 fn interrupted(count: u64, failure: Failure) -> Failure {
     match failure {
-        Failure::Failed(why) => Failure::Failed(format!(
+        Failure::Failed(why) | Failure::Damaged(why) => Failure::Failed(format!(
             "the export stopped after {} and is incomplete: {why}",
             counted(count, "key")
         )),

@@ -419,6 +419,7 @@ fn about(key: &[u8], failure: Failure) -> Failure {
     let name = text::printable_cut(key, 60);
     match failure {
         Failure::Failed(words) => Failure::Failed(format!("{name}: {words}")),
+        Failure::Damaged(words) => Failure::Damaged(words),
         Failure::Usage(words) => Failure::Usage(format!("{name}: {words}")),
         Failure::Unknown(words) => Failure::Unknown(format!("{name}: {words}")),
         Failure::OutputClosed => Failure::OutputClosed,

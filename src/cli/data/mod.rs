@@ -11,5 +11,6 @@ pub(super) mod pages;
 pub(super) mod parts;
 pub(super) mod request_id;
 mod rows;
+pub(super) mod salvage;
 pub(super) mod scan;
 pub(super) mod watch;

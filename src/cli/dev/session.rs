@@ -114,7 +114,7 @@ fn to_json(result: Result<prompt::Reply, Failure>) -> serde_json::Value {
             let code = match failure {
                 Failure::Usage(_) => "not_understood",
                 Failure::Unknown(_) => "outcome_unknown",
-                Failure::Failed(_) | Failure::OutputClosed => "failed",
+                Failure::Failed(_) | Failure::Damaged(_) | Failure::OutputClosed => "failed",
             };
             json!({"ok": false, "code": code, "error": failure.to_string()})
         }

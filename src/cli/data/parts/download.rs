@@ -3,7 +3,7 @@
 //! The parts are held back until the last has arrived, because a read may have to start again. So
 //! the output never has a piece of an abandoned read.
 
-use peerage_client::Call;
+use peerage_client::{Answer, Call};
 use peerage_core::api::collection::Kind;
 use peerage_core::limits::WHOLE_COLLECTION_BYTES_MAX;
 
@@ -48,7 +48,7 @@ pub(crate) fn download(
             return download_live(client, key, address);
         };
         let id = opened.text("snapshot").unwrap_or_default();
-        let attempt = read_parts(client, &call("SNAPSHOT_PART").text("snapshot", &id));
+        let attempt = read_parts(client, key, &call("SNAPSHOT_PART").text("snapshot", &id));
         // A snapshot that stays open expires.
         let _ = client.call(&call("SNAPSHOT_CLOSE").text("snapshot", &id));
         if let Attempt::Complete(found) = attempt? {
@@ -71,7 +71,7 @@ pub(crate) fn download_live(
     for may_repeat in (0..ATTEMPTS_MAX).map(|attempt| attempt >= EXACT_ATTEMPTS) {
         let first = address(Call::read("GET_PART").bytes(&[("key", key)]));
         let first = first.json("may_repeat", &may_repeat.to_string());
-        let Attempt::Complete(found) = read_parts(client, &first)? else { continue };
+        let Attempt::Complete(found) = read_parts(client, key, &first)? else { continue };
         let is_list = |it: &Download| it.version.kind.as_deref() == Some(Kind::List.name());
         if may_repeat && found.as_ref().is_some_and(|it| it.parts.len() > 1 && is_list(it)) {
             eprintln!(
@@ -88,9 +88,13 @@ pub(crate) fn download_live(
 }
 
 /// Sends the request for a first part, and follows its cursors.
-pub(crate) fn read_parts(client: &mut Client, first: &Call) -> Result<Attempt, Failure> {
+pub(crate) fn read_parts(
+    client: &mut Client,
+    key: &[u8],
+    first: &Call,
+) -> Result<Attempt, Failure> {
     let (mut call, mut parts) = (first.clone(), Buffer::new(std::env::temp_dir()));
-    while let Some(answer) = retry::call_unless(client, &call, &["bad_cursor"])? {
+    while let Some(answer) = read_part(client, key, &call)? {
         let Some(value) = answer.bytes("value").map_err(Failure::unreadable)? else {
             return Ok(Attempt::Complete(None));
         };
@@ -107,6 +111,21 @@ pub(crate) fn read_parts(client: &mut Client, first: &Call) -> Result<Attempt, F
         call = first.clone().text("cursor", &cursor);
     }
     Ok(Attempt::Interrupted)
+}
+
+/// Sends the request for one part; `None` if its cursor is no longer valid.
+pub(crate) fn read_part(
+    client: &mut Client,
+    key: &[u8],
+    call: &Call,
+) -> Result<Option<Answer>, Failure> {
+    match retry::call_or_code(client, call, &["bad_cursor", "damaged"])? {
+        Err("damaged") => Err(Failure::Damaged(format!(
+            "the collection {} is damaged; `peerage salvage` copies what is left of it",
+            text::printable_cut(key, 60)
+        ))),
+        answer => Ok(answer.ok()),
+    }
 }
 
 /// Passes on a collection of so many bytes: whole if one reply can hold it, or else part by part.

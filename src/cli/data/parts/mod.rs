@@ -8,7 +8,9 @@ mod split;
 mod upload;
 
 pub(crate) use buffer::Buffer;
-pub(crate) use download::{Attempt, Download, download, download_live, read_parts, show};
+pub(crate) use download::{
+    Attempt, Download, download, download_live, read_part, read_parts, show,
+};
 pub(crate) use upload::{Limits, Upload};
 
 /// The place of a part in a backup or an export.

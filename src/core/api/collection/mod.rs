@@ -6,6 +6,7 @@
 //! value follows in the same form. The other kinds are made of `Trees`. The payload of a large
 //! collection is the head of its pages, and a read that shows it puts the inline form in its place.
 
+pub(crate) mod damage;
 pub(crate) mod list;
 pub mod paged;
 pub(crate) mod parts;

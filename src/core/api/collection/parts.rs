@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::damage::Inspection;
 use super::paged::{Generation, Head, Miss, PageSource, Paged, Place};
 use super::sorted_set::{self, BY_NAME, Member};
 use super::stream::{CONSUMERS, ENTRIES, GROUPS, METADATA, PENDING, PENDING_BY_CONSUMER, Pending};
@@ -33,6 +34,8 @@ enum Left {
     /// An index into the [`trees`] of its kind, and the first and last key to read there. A stream
     /// has the metadata that belongs to that last key.
     Keys { stage: usize, first: Bytes, last: Bytes, metadata: Bytes },
+    /// The rest of a check or a salvage. An older release refuses such a cursor.
+    Inspection(Inspection),
 }
 
 /// The inline form of some elements, and the position after them if more follow.
@@ -53,6 +56,15 @@ pub(crate) struct Reader<'a, 's> {
 }
 
 impl Position {
+    /// The first step of a check or a salvage, of whatever collection the key holds.
+    pub(crate) fn start(step: Inspection) -> Self {
+        Self { generation: Generation::default(), left: Left::Inspection(step) }
+    }
+
+    pub(crate) fn is_start(&self) -> bool {
+        matches!(self.left, Left::Inspection(Inspection::StartCheck | Inspection::StartSalvage))
+    }
+
     pub(crate) fn decode(cursor: &[u8]) -> Option<Self> {
         postcard::from_bytes(cursor).ok()
     }
@@ -66,10 +78,14 @@ impl Reader<'_, '_> {
     /// The first part, or the one at `from`. `None` if the read cannot go on from there.
     pub(crate) fn read(mut self, from: Option<Position>) -> Result<Option<Part>, Miss> {
         let Head { generation, changes, lengths, .. } = self.head;
-        if from.as_ref().is_some_and(|it| it.generation != generation) {
+        if from.as_ref().is_some_and(|it| it.generation != generation && !it.is_start()) {
             return Ok(None);
         }
         match (from.map(|it| it.left), self.paged.kind() == Kind::List) {
+            (Some(Left::Inspection(step)), _) => {
+                let (payload, next) = self.inspect(step)?;
+                Ok(Some(self.part(payload, next.map(Left::Inspection))))
+            }
             (None, true) => self.read_list(0, lengths[0], 0),
             (Some(Left::Ranks { start, end, in_middle }), true) => {
                 let shift = changes.in_middle.saturating_sub(in_middle);

@@ -45,6 +45,8 @@ pub(in crate::wire) struct PageReads {
     /// For each request, the position of the read that it replaces; none if it is the transaction.
     positions: Vec<usize>,
     sent: u32,
+    /// Whether the answer can show a head, as it then does for a broken collection.
+    may_summarize: bool,
     pub(in crate::wire) missing: usize,
 }
 
@@ -113,7 +115,12 @@ impl PageReads {
             commands.push(Command::GetContents { key: key.clone() });
             positions.push(position);
         }
-        let Some(fault) = refusal else { return Self::new(replies, commands, positions) };
+        let Some(fault) = refusal else {
+            return Self {
+                may_summarize: shown.bytes_max < usize::MAX,
+                ..Self::new(replies, commands, positions)
+            };
+        };
         replies.as_mut_slice().fill(Reply::Fault(fault));
         Self::new(replies, Vec::new(), Vec::new())
     }
@@ -125,7 +132,15 @@ impl PageReads {
         };
         let requests: Vec<Request> = commands.into_iter().map(request).collect();
         let (missing, requests) = (requests.len(), requests.into_iter());
-        Self { replies, evaluation: None, requests, positions, sent: 0, missing }
+        Self {
+            replies,
+            evaluation: None,
+            requests,
+            positions,
+            sent: 0,
+            may_summarize: false,
+            missing,
+        }
     }
 
     pub(in crate::wire) fn next_request(&mut self) -> Option<(u32, Box<Request>)> {
@@ -154,6 +169,7 @@ impl PageReads {
             }
             // The change feed goes on without a leader, and shows the head.
             (Reply::Changes(_) | Reply::Fault(_), _) => {}
+            (_, Reply::Fault(Fault::Damaged { .. })) if self.may_summarize => {}
             (first, fault) => *first = fault,
         }
         if let (0, [Reply::Page(page)]) = (self.missing, self.replies.as_mut_slice()) {

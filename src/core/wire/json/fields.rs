@@ -92,11 +92,12 @@ pub(super) enum Field {
     Part,
     Last,
     MayRepeat,
+    Inspect,
     Cancel,
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 70] = [
+const FIELDS: [(Field, &str); 71] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -166,6 +167,7 @@ const FIELDS: [(Field, &str); 70] = [
     (Field::Part, "part"),
     (Field::Last, "last"),
     (Field::MayRepeat, "may_repeat"),
+    (Field::Inspect, "inspect"),
     (Field::Cancel, "cancel"),
 ];
 

@@ -94,7 +94,7 @@ impl Head {
         self.bytes.saturating_sub(if kind == Kind::Set { self.lengths[0] } else { 0 })
     }
 
-    pub(super) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         postcard::to_extend(self, MARKER.to_vec()).expect("it is encoded into memory").into()
     }
 }

@@ -14,6 +14,7 @@
 //! | `changes` | inserting and removing pairs |
 //! | `storage` | from a stored value to the trees and back |
 //! | `read_ahead` | asking for the cold pages that a walk will need |
+//! | `salvage` | reading what is left of broken trees |
 //! | `excerpt` | the part that search reads |
 //! | `head`, `page` | the stored forms |
 
@@ -22,6 +23,7 @@ mod excerpt;
 mod head;
 mod page;
 mod read_ahead;
+pub(super) mod salvage;
 mod storage;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -184,7 +184,7 @@ pub fn children(id: PageId, stored: Bytes) -> Vec<(PageId, bool)> {
 type Root = (Tree, Page, u32);
 
 /// The number of the next page, and the roots that are not empty.
-fn decode_anchor(stored: &Bytes) -> Option<(u64, Vec<Root>)> {
+pub(super) fn decode_anchor(stored: &Bytes) -> Option<(u64, Vec<Root>)> {
     let Anchor { next_page, roots } = postcard::from_bytes(stored).ok()?;
     let used = (0..).map(Tree).zip(roots).filter(|(_, root)| !root.is_empty());
     let decode = |(tree, root)| {

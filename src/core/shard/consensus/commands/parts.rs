@@ -45,7 +45,7 @@ pub(in crate::shard::consensus) fn part_of(
         Fault::BadCursor { text: String::from(text) }
     };
     let (head, from) = (Head::of(winner), Position::decode(cursor));
-    if !cursor.is_empty() && (head.is_none() || from.is_none()) {
+    if !cursor.is_empty() && from.as_ref().is_none_or(|it| head.is_none() && !it.is_start()) {
         return Err(lost().into());
     }
     if let Some(head) = head {

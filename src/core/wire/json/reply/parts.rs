@@ -5,9 +5,10 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::{Writer, is_text};
 use crate::api::Read;
-use crate::api::collection::Kind;
-use crate::api::collection::paged::Head;
+use crate::api::collection::paged::{Head, Paged};
+use crate::api::collection::{Kind, Tree};
 use crate::causality::Entry;
+use crate::limits::COLLECTION_PAGE_BYTES;
 use crate::wire::check;
 use crate::wire::json::text::put_string;
 use crate::wire::shown::plain;
@@ -21,6 +22,11 @@ impl Writer<'_> {
         self.raw(r#"{"ok":true,"value":"#);
         self.bytes(&value);
         self.kind(Some(winner));
+        if Kind::of(winner) != Kind::String {
+            let paged =
+                Paged::open(Kind::of(winner), winner.payload.clone(), COLLECTION_PAGE_BYTES);
+            self.number("length", check::length(paged.len(Tree(0))));
+        }
         if winner.expiry_ms != 0 {
             self.number("expires_ms", winner.expiry_ms);
         }

@@ -3,6 +3,8 @@
 use bytes::Bytes;
 
 use super::{Parser, collection};
+use crate::api::collection::damage::Inspection;
+use crate::api::collection::parts::Position;
 use crate::api::{Command, Download, Fault, Op, Upload};
 use crate::limits::{BATCH_BYTES_MAX, PAGE_READ_TIMEOUT_MS};
 use crate::wire::call::Call;
@@ -22,7 +24,12 @@ impl Parser<'_> {
         let key = self.required_key()?;
         let cursor = match self.fields.text(Field::Cursor)? {
             Some(text) => check::from_base64(text.as_bytes()).ok_or_else(check::bad_cursor)?,
-            None => Bytes::new(),
+            None => match self.fields.text(Field::Inspect)?.as_deref() {
+                Some("check") => Position::start(Inspection::StartCheck).encode(),
+                Some("salvage") => Position::start(Inspection::StartSalvage).encode(),
+                Some(_) => return Err(bad(String::from("inspect must be check or salvage"))),
+                None => Bytes::new(),
+            },
         };
         let bytes = check::length(self.value_bytes_max);
         let may_repeat = self.fields.flag(Field::MayRepeat)?;
