@@ -203,7 +203,7 @@ fn a_backup_and_an_export_of_a_busy_queue_hold_each_job_once() {
 /// Makes every page with this text malformed, and leaves the checksum of its record right.
 fn break_pages(node: &Node, text: &[u8]) {
     const CRC_POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
-    let files = fs::read_dir(&node.data).unwrap().map(|entry| entry.unwrap().path());
+    let files = fs::read_dir(node.data.join("log")).unwrap().map(|entry| entry.unwrap().path());
     for path in files.filter(|path| path.extension().is_some_and(|it| it == "seg")) {
         let mut bytes = fs::read(&path).unwrap();
         for at in 1..bytes.len() {
