@@ -266,11 +266,13 @@ fn a_change_that_waits_for_a_dead_node_says_so_and_goes_on_once_it_is_removed() 
 fn a_node_that_was_removed_before_it_heard_of_its_admission_is_not_admitted_again() {
     let mut world = bootstrapped(3);
     let newcomer = world.add(settings(3, &[0]));
+    // No ring change follows, so the short chain of tests keeps the admission.
+    world.nodes[newcomer].options.auto_join = false;
     world.start(newcomer);
     world.run_ms(1_500);
     world.kill(newcomer);
     world.run_ms(4_000);
-    run(&mut world, 0, Command::ForceRemove(vec![name("n3")])).unwrap();
+    run(&mut world, 0, Command::Remove(name("n3"))).unwrap();
     world.start(newcomer);
     world.run_ms(6_000);
     assert!(refusal_of(&world, newcomer).contains("removed while it was joining"));
