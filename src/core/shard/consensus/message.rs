@@ -298,6 +298,11 @@ impl Append {
 }
 
 impl LogEntry {
+    /// Whether it writes any key.
+    pub(super) fn has_events(&self) -> bool {
+        self.items.iter().any(|item| !item.dots.is_empty())
+    }
+
     /// A replica writes an entry twice: as its vote, and when it applies it.
     pub(super) const WRITES: usize = 2;
 

@@ -180,9 +180,18 @@ impl Campaign {
         let is_alone = has_gap && quorums.is_single() && !replica.follower.is_applying();
         if !is_certain || is_alone || is_cut_short && !has_gap {
             // The entry may have been acknowledged, and nobody can tell any more: keep its writes.
-            replica.follower.learn(entry, env.now());
+            replica.follower.learn(Arc::clone(&entry), env.now());
             replica.follower.apply(env);
-            return Some(restart(env, ballot, Some(head)));
+            let first = restart(env, ballot, Some(head));
+            if quorums.is_single() || !entry.has_events() {
+                return Some(first);
+            }
+            // Replies will show them, so a majority must have them before the log goes on.
+            return Some(Arc::new(LogEntry {
+                head: first.head,
+                items: entry.items.clone(),
+                adds: entry.adds,
+            }));
         }
         let highest = env.owned().clock().highest_of(head.last.actor);
         if quorums.is_single() && applied == highest && applied > head.last.seq {

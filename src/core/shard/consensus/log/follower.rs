@@ -212,6 +212,8 @@ impl Follower {
                 && *ballot >= acceptor.promised()
                 && (env.has_applied(entry.head.before) || planted(Bug::LogAcceptWithGap))
                 && (has_room(env, entry) || must_accept && fits_reserve(env, entry))
+                // The first entry of an actor carries only writes that its leader has kept.
+                && (entry.head.last.seq > 0 || !entry.has_events() || env.apply(entry))
         };
         if let Some(vote) = self.offered.take_if(may_accept) {
             acceptor.accept(env, vote);
