@@ -149,12 +149,12 @@ fn flushes_and_missed_changes_remove_only_keys_that_came_from_redis() {
         |copy: &mut Resp| ["own", "a", "b", "c"].map(|it| copy.say(&format!("EXISTS {it}")).int());
     assert_eq!((keys(&mut copy), copy.say("GET a")), ([1, 1, 0, 1], Value::text("2")));
 
-    // More is written than Redis keeps for a replica that has lost its connection.
-    follower.signal("-STOP");
+    // More is written than Redis keeps for a replica that has lost its connection. The transaction
+    // keeps it from reconnecting in between.
     let filler = format!("SET filler {}", "x".repeat(30_000));
-    send(&mut redis, ["CLIENT KILL TYPE replica", "SELECT 0", "DEL c"]);
+    send(&mut redis, ["MULTI", "CLIENT KILL TYPE replica", "SELECT 0", "DEL c"]);
     send(&mut redis, [&filler; 20]);
-    follower.signal("-CONT");
+    send(&mut redis, ["EXEC"]);
     catch_up(&mut redis);
     has(&text(&redis.say("INFO stats")), "sync_full:2");
     assert_eq!(keys(&mut copy), [1, 1, 0, 0]);
