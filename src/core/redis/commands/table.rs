@@ -62,11 +62,12 @@ pub(crate) fn find(name: &[u8]) -> Option<&'static Command> {
     lower.make_ascii_lowercase();
     let wanted = prefix(lower);
     let first = PREFIXES.partition_point(|&it| it < wanted);
-    let rows = TABLE[first..].iter().zip(&PREFIXES[first..]).take_while(|(_, it)| **it == wanted);
-    rows.map(|(command, _)| command).find(|command| command.name.as_bytes() == lower)
+    let candidates =
+        TABLE[first..].iter().zip(&PREFIXES[first..]).take_while(|(_, it)| **it == wanted);
+    candidates.map(|(command, _)| command).find(|command| command.name.as_bytes() == lower)
 }
 
-/// The [`prefix`] of each row's name. Numbers are quicker to compare than names.
+/// The [`prefix`] of each command's name. Numbers are quicker to compare than names.
 static PREFIXES: [u64; TABLE.len()] = {
     let (mut prefixes, mut index) = ([0; TABLE.len()], 0);
     while index < TABLE.len() {

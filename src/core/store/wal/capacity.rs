@@ -50,7 +50,7 @@ impl Wal {
         self.maintenance.capacity.live_max = Some(usable / 100 * EVICTION_DISK_PERCENT);
         let margin = (SPARE_SEGMENTS * segment).min(room / 4);
         let is_low = self.maintenance.capacity.is_watched && free < reserve.saturating_add(margin);
-        // The choice of victims depends on it.
+        // Set first, because `can_free_space` counts sparse segments only on a tight disk.
         self.maintenance.capacity.is_tight = is_low;
         self.maintenance.capacity.is_tight = is_low && self.can_free_space();
         let excess = self.disk_excess();

@@ -212,7 +212,7 @@ impl Follower {
                 && *ballot >= acceptor.promised()
                 && (env.has_applied(entry.head.before) || planted(Bug::LogAcceptWithGap))
                 && (has_room(env, entry) || must_accept && fits_reserve(env, entry))
-                // The first entry of an actor carries only writes that its leader has kept.
+                // A restarted log begins with recovered writes, which are applied before the vote.
                 && (entry.head.last.seq > 0 || !entry.has_events() || env.apply(entry))
         };
         if let Some(vote) = self.offered.take_if(may_accept) {

@@ -24,11 +24,11 @@ impl Parser<'_> {
         let key = self.required_key()?;
         let cursor = match self.fields.text(Field::Cursor)? {
             Some(text) => check::from_base64(text.as_bytes()).ok_or_else(check::bad_cursor)?,
-            None => match self.fields.text(Field::Inspect)?.as_deref() {
-                Some("check") => Position::start(Inspection::StartCheck).encode(),
-                Some("salvage") => Position::start(Inspection::StartSalvage).encode(),
-                Some(_) => return Err(bad(String::from("inspect must be check or salvage"))),
-                None => Bytes::new(),
+            None => match self.fields.raw(Field::Inspect) {
+                Some(r#""check""#) => Position::start(Inspection::StartCheck).encode(),
+                Some(r#""salvage""#) => Position::start(Inspection::StartSalvage).encode(),
+                // An older client may have a field of this name, with any value.
+                Some(_) | None => Bytes::new(),
             },
         };
         let bytes = check::length(self.value_bytes_max);
