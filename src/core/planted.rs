@@ -342,6 +342,12 @@ bugs! {
     EvictingWriteNotRaised = "evicting-write-not-raised",
     /// A snapshot keeps what the last write of a key replaced, and not the first. M9.
     SnapshotKeepsLaterValue = "snapshot-keeps-later-value",
+    /// The survivor of a forced removal goes on with the pages of an unfinished catch-up. G3.
+    TornTreesKept = "torn-trees-kept",
+    /// The patch of a page stays when the page is deleted. G2.
+    PatchOutlivesPage = "patch-outlives-page",
+    /// A name that a large removal has left in a sorted set passes for a member. G3.
+    StaleNameCounts = "stale-name-counts",
     /// A conversion copies only the first part of a large collection. Z1.
     ConversionCopiesOnePart = "conversion-copies-one-part",
     /// A conversion resumes after the keys whose copy was interrupted. Z1.

@@ -35,6 +35,7 @@ mod clients;
 mod consumers;
 mod convergent;
 mod conversions;
+mod disaster;
 mod faults;
 #[cfg(test)]
 mod healing;

@@ -21,7 +21,8 @@ use super::scenario::{Action, Answered, Expectation, Scenario, Step};
 use super::trace::Trace;
 use super::world::{POLL_US, Place, Process, SETTLING_US, SimEvent, Tally, World};
 use super::{
-    cache, consumers, convergent, conversions, faults, ordered, races, search, transactions,
+    cache, consumers, convergent, conversions, disaster, faults, ordered, races, search,
+    transactions,
 };
 use crate::OptionsExt;
 use crate::faults::Planned;
@@ -126,6 +127,7 @@ pub(super) fn run_phases(world: &mut World) {
     world.clients.json.iter_mut().for_each(|client| client.ordered.finish(ordered));
     ordered.check(history, world.env.tally.clock_jumps == 0);
     world.env.books.check("L1 L2 L3");
+    disaster::strike(world);
     world.note_violations();
 }
 

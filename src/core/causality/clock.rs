@@ -214,6 +214,18 @@ impl PartitionClock {
         self
     }
 
+    /// Keeps only the events of the partition's Paxos log.
+    pub(crate) fn of_logs(mut self) -> Self {
+        self.0.retain(|(actor, _)| actor.is_log());
+        self
+    }
+
+    /// The newest actor of that log, and how far the clock has all its events.
+    pub(crate) fn log_position(&self) -> Dot {
+        let actor = self.newest_log_actor().unwrap_or(Actor(0));
+        Dot { actor, seq: self.base_of(actor) }
+    }
+
     /// The newest actor of the partition's Paxos log that the clock knows.
     pub(crate) fn newest_log_actor(&self) -> Option<Actor> {
         self.0.iter().map(|(actor, _)| *actor).rfind(Actor::is_log)

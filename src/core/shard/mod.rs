@@ -79,7 +79,7 @@ pub use batch::log::BATCH_LOG_BUCKET;
 use batch::log::BatchLogs;
 pub use changes::{ChangesMessage, resetting_cursor, summarize_cursor};
 pub use consensus::{
-    ACCEPTOR_BUCKET, AcceptedEntry, Envelope, EnvelopeExt, PAGE_BUCKET, RESULT_BUCKET,
+    ACCEPTOR_BUCKET, AcceptedEntry, Envelope, EnvelopeExt, PAGE_BUCKET, RESULT_BUCKET, UNDO_BUCKET,
 };
 use consensus::{Consensus, Submitted};
 use context::{Context, Shared};
@@ -405,6 +405,7 @@ impl Shard {
             || self.features.reads.has_work()
             || self.features.observers.notifier.has_work(self.shared.loopback.durable())
             || self.features.consensus.has_work()
+            || !self.shared.partitions.torn.is_empty()
     }
 
     /// Runs background jobs for at most `units` records.

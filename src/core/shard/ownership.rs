@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::anti_entropy::AntiEntropy;
 use super::batch::locks::BatchLocks;
+use super::consensus::undo::UndoLog;
 use super::partition::dot_log::DotLog;
 use super::partition::{Partition, State};
 use super::ring::{Rebuilds, Ring};
@@ -183,6 +184,7 @@ impl Ownership {
             partition.resume_minting(last);
         }
         cx.partitions.own(partition);
+        UndoLog::open(cx, id);
         self.unrecovered.push(id);
     }
 

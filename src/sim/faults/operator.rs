@@ -21,7 +21,7 @@ pub(crate) struct Operator {
     pub(super) removed: BTreeSet<Place>,
     /// Hosts that are to join again once they are removed.
     pub(super) returning: BTreeSet<Place>,
-    is_forced: bool,
+    pub(super) is_forced: bool,
     pub(super) has_commands: bool,
     /// Processes that were started with their original seeds, before every host became a seed.
     pub(super) first_seeds: BTreeMap<Place, u64>,

@@ -138,6 +138,16 @@ impl World {
         self.hosts[place].process.is_some()
     }
 
+    /// Stops nodes for good, whatever the fault budget says.
+    pub(crate) fn destroy(&mut self, places: &[Place]) {
+        self.operator.is_forced = true;
+        for &place in places {
+            self.stop(place);
+            self.truth.ring.departing.insert(place);
+            self.operator.excuse_loss_of(&mut self.truth, &self.hosts, place);
+        }
+    }
+
     fn join(&mut self, place: Place) {
         if self.truth.budget.lost_site == Some(self.truth.sites.of(place)) {
             // Its name is taken until the site is removed.

@@ -2,15 +2,15 @@
 //!
 //! - G1: a replica has every page below each head that it stores, with the same content as the
 //!   other replicas.
-//! - G2: it soon has no other page, apart from those of the directory.
+//! - G2: it soon has no other page, apart from those of the directory, and no undo record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use peerage_core::api::collection::Kind;
-use peerage_core::api::collection::paged::{Head, PageId, children};
+use peerage_core::api::collection::paged::{Head, PageId, Patched, children};
 use peerage_core::hash::{Key, PartitionId};
-use peerage_core::shard::PAGE_BUCKET;
+use peerage_core::shard::{PAGE_BUCKET, UNDO_BUCKET};
 
 use crate::world::{Place, World};
 
@@ -27,6 +27,7 @@ struct Stored {
     pages: BTreeMap<PageId, Bytes>,
     /// The anchors that heads name, each with its key unless the head may have expired.
     anchors: Vec<(PageId, Option<Key>)>,
+    has_undo_log: bool,
 }
 
 /// Waits until the pages are exactly those that are needed.
@@ -59,6 +60,7 @@ fn defect(
         let key = &record.key;
         let stored = partitions.entry(record.partition).or_default();
         for entry in &record.object.entries {
+            stored.has_undo_log |= key.bucket == UNDO_BUCKET;
             let mut head = Head::of(entry);
             if let Some(id) = PageId::decode(&key.bytes).filter(|_| key.bucket == PAGE_BUCKET) {
                 if id == PageId::DIRECTORY {
@@ -100,12 +102,18 @@ impl Stored {
             while let Some(id) = unvisited.pop() {
                 needed.insert(id);
                 if let Some(page) = self.pages.get(&id) {
-                    unvisited.extend(children(id, page.clone()).into_iter().map(|it| it.0));
+                    needed.extend(id.patch());
+                    let patch = id.patch().and_then(|it| self.pages.get(&it)).cloned();
+                    let page = Patched::new(page.clone(), patch).page;
+                    unvisited.extend(children(id, page).into_iter().map(|it| it.0));
                 } else if let Some(key) = owner {
                     let key = key.bytes.escape_ascii();
                     return Some((NO_PAGE_LOST, format!("'{key}' lacks {id:?}")));
                 }
             }
+        }
+        if self.has_undo_log {
+            return Some((NO_PAGE_LEAKED, String::from("the undo log is not empty")));
         }
         let leaked = self.pages.keys().find(|id| !needed.contains(id))?;
         Some((NO_PAGE_LEAKED, format!("nothing refers to {leaked:?}")))

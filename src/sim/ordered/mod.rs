@@ -21,7 +21,9 @@ use bytes::Bytes;
 use peerage_core::api::STAGING_BUCKET;
 use peerage_core::causality::{ActorExt, Dot};
 use peerage_core::hash::{Key, PartitionId};
-use peerage_core::shard::{ACCEPTOR_BUCKET, AcceptedEntry, PAGE_BUCKET, RESULT_BUCKET, Record};
+use peerage_core::shard::{
+    ACCEPTOR_BUCKET, AcceptedEntry, PAGE_BUCKET, RESULT_BUCKET, Record, UNDO_BUCKET,
+};
 
 use super::oracle::ledger::Event;
 use super::oracle::linearizability::{self, Action, Call, Observed};
@@ -71,6 +73,8 @@ pub(super) struct Ordered {
     proposals: BTreeMap<Event, (Rc<AcceptedEntry>, PutId)>,
     /// Writes whose clients were told that they took effect.
     pub(super) acknowledged: usize,
+    /// The former pages that replicas have kept while they caught up.
+    pub(super) undo_records: usize,
 }
 
 impl Ordered {
@@ -97,6 +101,10 @@ impl Ordered {
         record: &Record,
     ) -> bool {
         let (key, partition) = (&record.key, record.partition);
+        if key.bucket == UNDO_BUCKET {
+            self.undo_records += record.object.entries.len();
+            return true;
+        }
         if key.bucket == ACCEPTOR_BUCKET {
             if let Some(slot) = AcceptedEntry::of(record).map(Rc::new) {
                 self.on_proposal(history, partition, &slot, put);

@@ -32,6 +32,8 @@ pub struct Extras {
     pub(crate) subscribers: u8,
     /// The size of the pages of collections; 0 means the usual one.
     pub(crate) page_bytes: usize,
+    /// Whether the run ends with the loss of most replicas of large collections.
+    pub(crate) disaster: bool,
     /// Mean time between graceful stops, in microseconds; 0 means never.
     pub(crate) stop_every_us: u64,
     /// The same for long spells in which one node is sick.

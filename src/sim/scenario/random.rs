@@ -23,6 +23,8 @@ const CACHE_STREAM: u64 = 0x0063_6163_6865_2121;
 const CONVERSION_STREAM: u64 = 0x636f_6e76_6572_7421;
 /// The same for the consumers of the change feed.
 const FEED_STREAM: u64 = 0x6368_616e_6765_7321;
+/// The same for the loss of most replicas at the end.
+const DISASTER_STREAM: u64 = 0x6469_7361_7374_6572;
 /// The sizes of the sites of a seed. The cost of a run grows with the square of its nodes.
 const SITE_SIZES: [&[usize]; 10] = [
     &[3, 3],
@@ -66,6 +68,8 @@ pub impl Scenario {
             options.log.extras.consumers = 3;
             options.log.extras.journal_bytes = [0, 2_000, 16_000][rng.random_range(0..3)];
         }
+        options.log.extras.disaster =
+            Xoshiro256PlusPlus::seed_from_u64(seed ^ DISASTER_STREAM).random_ratio(1, 8);
         Self::of(format!("random seed {seed}"), options)
     }
 }
@@ -170,7 +174,8 @@ mod tests {
 
     #[test]
     fn a_few_hundred_seeds_draw_every_feature_in_both_modes() {
-        let features: [fn(&Options) -> bool; 13] = [
+        let features: [fn(&Options) -> bool; 14] = [
+            |it| it.log.extras.disaster,
             |it| it.pipelines > 0,
             |it| it.search,
             |it| it.log.transactions > 0,

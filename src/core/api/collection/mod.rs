@@ -207,7 +207,7 @@ fn searchable_hash(payload: &[u8]) -> (Bytes, bool) {
 pub(crate) fn length(entry: &Entry) -> Option<usize> {
     let (kind, payload) = (Kind::of(entry), &entry.payload);
     match kind {
-        _ if let Some(head) = Head::of(entry) => Some(head.lengths[0]),
+        _ if let Some(head) = Head::of(entry) => Some(head.elements(kind)),
         Kind::String => None,
         Kind::List => Some(Trees::decode(payload).len(list::ELEMENTS)),
         Kind::SortedSet => Some(Trees::decode(payload).len(sorted_set::BY_NAME)),

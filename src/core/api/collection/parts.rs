@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::damage::Inspection;
 use super::paged::{Generation, Head, Miss, PageSource, Paged, Place};
-use super::sorted_set::{self, BY_NAME, Member};
+use super::sorted_set::{self, BY_NAME, BY_SCORE, Member};
 use super::stream::{CONSUMERS, ENTRIES, GROUPS, METADATA, PENDING, PENDING_BY_CONSUMER, Pending};
 use super::{Kind, Pair, Tree, Trees, encode_members, list, put_part, take_part};
 
@@ -36,6 +36,8 @@ enum Left {
     Keys { stage: usize, first: Bytes, last: Bytes, metadata: Bytes },
     /// The rest of a check or a salvage. An older release refuses such a cursor.
     Inspection(Inspection),
+    /// The next rank by score in one version of a sorted set that has stale names.
+    Scores { rank: usize, version: u32 },
 }
 
 /// The inline form of some elements, and the position after them if more follow.
@@ -86,6 +88,10 @@ impl Reader<'_, '_> {
                 let (payload, next) = self.inspect(step)?;
                 Ok(Some(self.part(payload, next.map(Left::Inspection))))
             }
+            (None, _) if self.paged.has_stale_names() => self.read_scores(0).map(Some),
+            (Some(Left::Scores { rank, version }), _) => {
+                (version == self.head.version).then(|| self.read_scores(rank)).transpose()
+            }
             (None, true) => self.read_list(0, lengths[0], 0),
             (Some(Left::Ranks { start, end, in_middle }), true) => {
                 let shift = changes.in_middle.saturating_sub(in_middle);
@@ -122,6 +128,13 @@ impl Reader<'_, '_> {
         let in_middle = self.head.changes.in_middle;
         let left = Left::Ranks { start: offset(stop), end: offset(end), in_middle };
         Ok(Some(self.part(list::encode(elements.collect()), (stop < end).then_some(left))))
+    }
+
+    fn read_scores(&mut self, start: usize) -> Result<Part, Miss> {
+        let rank = self.paged.rank_after_bytes(self.source, BY_SCORE, (start, self.bytes))?;
+        let payload = self.paged.inline_by_score(self.source, start..rank)?;
+        let left = Left::Scores { rank, version: self.head.version };
+        Ok(self.part(payload, (rank < self.paged.len(BY_SCORE)).then_some(left)))
     }
 
     fn read_trees(&mut self, mut from: Option<Left>) -> Result<Part, Miss> {

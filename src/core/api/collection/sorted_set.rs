@@ -12,6 +12,8 @@ pub(crate) const BY_NAME: Tree = Tree(0);
 /// The key is a score followed by its member, and the value is empty.
 pub(crate) const BY_SCORE: Tree = Tree(1);
 pub(crate) const TREES: [Tree; 2] = [BY_NAME, BY_SCORE];
+/// While [`BY_NAME`] has stale names, the only key is the next one to check.
+pub(crate) const NEXT_NAME: Tree = Tree(2);
 
 const SCORE_BYTES: usize = size_of::<u64>();
 

@@ -33,7 +33,7 @@ pub(super) fn length(
     keyspace: &mut Keyspace<'_>,
     (key, kind): (&Key, Kind),
 ) -> Result<usize, Refusal> {
-    keyspace.open(key, kind, |collection| Ok(collection.len(MEMBERS)))
+    keyspace.open(key, kind, |collection| Ok(collection.len(collection.trees.element_tree())))
 }
 
 /// HDEL and SREM.
@@ -83,7 +83,7 @@ pub(super) fn pick(
     keyspace.open(key, kind, |collection| {
         let mut members = Vec::new();
         for rank in ranks {
-            members.extend(collection.at(MEMBERS, rank)?);
+            members.extend(collection.members(rank..rank + 1)?);
         }
         Ok(members)
     })

@@ -10,7 +10,9 @@ use bytes::Bytes;
 use super::Meter;
 use crate::api::Fault;
 use crate::api::collection::paged::{Changes, Miss, PageSource, Paged, Place};
+use crate::api::collection::sorted_set::{BY_NAME, BY_SCORE, Member};
 use crate::api::collection::{Pair, Tree};
+use crate::planted::{ExtraBug, planted};
 
 /// The steps for finding one key or rank, and for changing a pair there.
 const SEEK_STEPS: u64 = 16;
@@ -83,6 +85,30 @@ impl Cursor<'_> {
             trees.get(source, tree, Place::Key(key))
         };
         Ok(self.run((SEEK_STEPS, key.len()), get)?.map(|(_, value)| value))
+    }
+
+    /// Whether a pair of the first tree is an element, and not a stale name of a sorted set.
+    pub(super) fn is_live(&mut self, name: &[u8], value: &Bytes) -> Result<bool, Fault> {
+        if !self.trees.has_stale_names() || planted(ExtraBug::StaleNameCounts) {
+            return Ok(true);
+        }
+        let member = Member::of(BY_NAME, &(Bytes::copy_from_slice(name), value.clone()));
+        Ok(self.get(BY_SCORE, &member.pair(BY_SCORE).0)?.is_some())
+    }
+
+    /// The value of a member of a hash, set or sorted set.
+    pub(super) fn member(&mut self, name: &[u8]) -> Result<Option<Bytes>, Fault> {
+        let Some(value) = self.get(BY_NAME, name)? else { return Ok(None) };
+        Ok(self.is_live(name, &value)?.then_some(value))
+    }
+
+    /// The names and values of the members with these ranks, in no particular order.
+    pub(super) fn members(&mut self, ranks: Range<usize>) -> Result<Vec<Pair>, Fault> {
+        if !self.trees.has_stale_names() {
+            return self.range(BY_NAME, ranks);
+        }
+        let pairs = self.range(BY_SCORE, ranks)?;
+        Ok(pairs.iter().map(|pair| Member::of(BY_SCORE, pair).pair(BY_NAME)).collect())
     }
 
     pub(super) fn at(&mut self, tree: Tree, rank: usize) -> Result<Option<Pair>, Fault> {

@@ -68,7 +68,11 @@ fn read(
     match collection.changes() {
         Some(changes) => {
             let (ranks, next) = advance(changes, collection.len(MEMBERS), wanted);
-            Ok((next, collection.range(MEMBERS, ranks)?))
+            let mut members = Vec::new();
+            for (name, value) in collection.range(MEMBERS, ranks)? {
+                members.extend(collection.is_live(&name, &value)?.then_some((name, value)));
+            }
+            Ok((next, members))
         }
         None if kind == Kind::SortedSet => {
             let members = collection.all(BY_SCORE)?;

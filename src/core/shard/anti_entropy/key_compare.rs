@@ -28,7 +28,7 @@ use crate::shard::message::{Message, Nack, PageOf, ReadAnswer, ReplicaItem};
 use crate::shard::partition::Partition;
 use crate::shard::replica::range_read::full_page;
 use crate::shard::ring::transfer;
-use crate::shard::{ACCEPTOR_BUCKET, Context, Responder, Seq, Table};
+use crate::shard::{ACCEPTOR_BUCKET, Context, Responder, Seq, Table, UNDO_BUCKET};
 use crate::time::Mono;
 
 /// Maximum number of keys being merged at once.
@@ -532,8 +532,8 @@ impl KeyCompareOp {
             while self.merging.len() < window
                 && let Some(key) = self.left.pop_front()
             {
-                // A vote of the log may be put during a comparison, and no other node's will do.
-                if key.bucket != ACCEPTOR_BUCKET {
+                // These records may be put during a comparison, and no other node's will do.
+                if ![ACCEPTOR_BUCKET, UNDO_BUCKET].contains(&key.bucket) {
                     self.ask(cx, key);
                 }
             }

@@ -106,6 +106,7 @@ pub(super) struct AntiEntropy {
     last_asked: BTreeMap<PartitionId, (NodeId, Mono)>,
     /// Partitions whose keys are being compared.
     comparing: BTreeSet<PartitionId>,
+    attempts: BTreeMap<PartitionId, Attempts>,
     /// Partitions to copy as soon as a comparison ends. Each round rebuilds the list.
     transfers: VecDeque<PartitionId>,
     /// Comparisons that peers asked for while there was no room.
@@ -120,6 +121,15 @@ pub(super) struct AntiEntropy {
     /// When `divergence` was measured, to compute the repair rate.
     measured: Mono,
     sites: Sites,
+}
+
+/// When each kind of key comparison last began. One that keeps failing must not take the turns of
+/// the others, because it may depend on them.
+#[derive(Debug, Default)]
+struct Attempts {
+    partition: Option<Mono>,
+    transfer: Option<Mono>,
+    token: Option<Mono>,
 }
 
 /// A key comparison that has merged a whole partition.
@@ -206,6 +216,7 @@ impl AntiEntropy {
         let all = (partition, NodeId([0; 16]))..=(partition, NodeId([u8::MAX; 16]));
         self.pairs.extract_if(all, |_, _| true).for_each(drop);
         self.own.remove(&partition);
+        self.attempts.remove(&partition);
         self.requested.remove(&partition);
         self.sites.forget(partition);
     }
@@ -305,12 +316,12 @@ impl AntiEntropy {
     /// Starts on the partition's next corrupt token right after one was repaired, so that many
     /// corrupt records do not take one round each.
     fn repair_next_token<T: Table>(&mut self, cx: &mut Context<'_, T>, repaired: Token) {
-        let (Some(layout), Some(me)) = (cx.view.layout(), cx.view.me()) else { return };
+        let Some(layout) = cx.view.layout() else { return };
         let partition = repaired.partition(layout.partitions);
         let (_, last) = partition.tokens(layout.partitions);
         let rest = (Bound::Excluded(repaired), Bound::Included(last));
         if let Some((&next, _)) = cx.repairs.corrupt.range(rest).next() {
-            self.pairs.entry((partition, me)).or_default().compared = None;
+            self.attempts.entry(partition).or_default().token = None;
             self.repair_token(cx, next);
         }
     }
@@ -350,7 +361,8 @@ impl AntiEntropy {
             if cx.view.is_near(from) || !cx.view.is_near(*source) {
                 *source = from;
             }
-        } else if !ring.needs_transfer(cx, partition) {
+        } else if !ring.needs_transfer(cx, partition) || cx.repairs.refused.contains(&partition) {
+            // A source of the transfer may need this replica to catch up before it can be repaired.
             self.compare_keys(cx, partition, Scope::Partition, &[from]);
         }
     }
@@ -365,9 +377,15 @@ impl AntiEntropy {
         others: &[NodeId],
     ) -> bool {
         let most = if matches!(scope, Scope::Token(..)) { COMPARISONS_MAX } else { TRANSFERS_MAX };
-        let is_busy = self.comparing.len() >= most;
-        let Some(me) = cx.view.me().filter(|_| !is_busy) else { return false };
-        let attempted = &mut self.pairs.entry((partition, me)).or_default().compared;
+        if self.comparing.len() >= most || cx.view.me().is_none() {
+            return false;
+        }
+        let attempts = self.attempts.entry(partition).or_default();
+        let attempted = match scope {
+            Scope::Partition => &mut attempts.partition,
+            Scope::Transfer => &mut attempts.transfer,
+            Scope::Token(..) => &mut attempts.token,
+        };
         let is_late = attempted.is_none_or(|attempted| attempted.plus_ms(RETRY_MS) <= cx.now.mono);
         if !is_late || self.comparing.contains(&partition) {
             return false;

@@ -1,10 +1,14 @@
 //! What a consensus log can touch during one step: messages, local reads, and applying entries.
 
+use smallvec::SmallVec;
+
 use super::client::LogClient;
 use super::message::{Body, Envelope, LogEntry};
+use super::pages::{PAGE_BUCKET, is_in_index};
 use super::quorums::Quorums;
 use super::snapshots::Snapshots;
-use crate::causality::{Actor, Dot, NodeId, Object};
+use super::undo::has_head;
+use crate::causality::{Dot, NodeId, Object};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::anti_entropy::AntiEntropy;
@@ -65,6 +69,10 @@ impl<T: Table> Env<'_, '_, T> {
         self.cx.view.layout().is_some_and(Layout::has_level_3)
     }
 
+    pub(super) fn has_level_4(&self) -> bool {
+        self.cx.view.layout().is_some_and(Layout::has_level_4)
+    }
+
     pub(super) fn has_snapshots(&self) -> bool {
         self.snapshots.has(self.partition)
     }
@@ -85,9 +93,7 @@ impl<T: Table> Env<'_, '_, T> {
 
     /// The newest actor of the log that this replica knows, and how far it has applied it.
     pub(super) fn position(&self) -> Dot {
-        let clock = self.owned().clock();
-        let actor = clock.newest_log_actor().unwrap_or(Actor(0));
-        Dot { actor, seq: clock.base_of(actor) }
+        self.owned().clock().log_position()
     }
 
     /// Sends at once.
@@ -131,20 +137,15 @@ impl<T: Table> Env<'_, '_, T> {
 
     /// The same, but leaves it to the caller to put the records in this step.
     pub(super) fn merge(&mut self, entry: &LogEntry) -> (Records, bool) {
-        let (mut records, mut waiting) = (Records::new(), 0);
+        let is_in_order = self.has_applied(entry.head.before)
+            && self.owned().undo.is_whole_before(entry.head.last);
+        let (mut found, mut waiting) = (SmallVec::<[_; 2]>::new(), 0);
         for item in &entry.items {
             if item.dots.iter().all(|&dot| self.owned().clock().contains(dot)) {
                 continue;
             }
-            match self.stored(item) {
-                Fetch::Found(stored) => {
-                    if let Some(entry) = item.object.winner() {
-                        self.cx.clocks.hybrid.observe(entry.hlc, self.cx.now);
-                    }
-
-                    let record = replica::absorb(self.cx, self.partition, stored, item.clone());
-                    records.extend(record.map(Box::new));
-                }
+            match self.stored(item, is_in_order) {
+                Fetch::Found(stored) => found.push((item, stored)),
                 Fetch::Waiting => waiting += 1,
                 Fetch::Corrupt => {}
             }
@@ -152,32 +153,61 @@ impl<T: Table> Env<'_, '_, T> {
                 break;
             }
         }
+        // A part of an entry may tear trees. Pages wait for the last part, which needs no undo.
+        let is_part = is_in_order
+            && waiting > 0
+            && entry.items.iter().any(|item| item.key.bucket == PAGE_BUCKET);
+        if is_part {
+            found.retain(|(item, _)| !self.needs_no_read(item));
+        }
+        let absorb =
+            if is_in_order && !is_part { replica::absorb_in_order } else { replica::absorb };
+        let mut records = Records::new();
+        for (item, stored) in found {
+            if let Some(entry) = item.object.winner() {
+                self.cx.clocks.hybrid.observe(entry.hlc, self.cx.now);
+            }
+            records.extend(absorb(self.cx, self.partition, stored, item.clone()).map(Box::new));
+        }
+        if is_in_order && self.owned().undo.is_torn() {
+            self.on_part_applied(is_part.then_some(entry.head.last));
+        }
         self.is_stalled |= waiting > 0;
         (records, waiting == 0)
     }
 
+    /// Whether an item is a page or a head that can be merged at any time, without the disk.
+    fn needs_no_read(&mut self, ReplicaItem { key, object, .. }: &ReplicaItem) -> bool {
+        (key.bucket == PAGE_BUCKET || has_head(object))
+            && (self.cx.table.plain_event(key).is_some_and(|dot| object.supersedes(dot))
+                && !self.snapshots.needs_page(self.partition, key)
+                || !is_in_index(self.cx.table, key.token))
+    }
+
     /// The stored object that an item is merged with; `None` if the item replaces a corrupt one.
-    fn stored(&mut self, item: &ReplicaItem) -> Fetch<Option<Object>> {
+    fn stored(&mut self, item: &ReplicaItem, is_in_order: bool) -> Fetch<Option<Object>> {
         let key = &item.key;
         if self.cx.queues.parked.blocks(key.token) {
             return Fetch::Waiting;
         }
         let is_kept = self.snapshots.needs_page(self.partition, key);
         if !is_kept
+            && (is_in_order || !self.owned().undo.needs_former(item))
             && let Some(dot) = self.cx.table.plain_event(key)
             && item.object.supersedes(dot)
         {
             return Fetch::Found(Some(Object::of_event(dot)));
         }
-        match self.cx.table.get(key).0 {
-            Lookup::Found(object) => {
-                if is_kept && let Some((page, &by)) = object.entries.last().zip(item.dots.last()) {
-                    self.snapshots.keep_page(self.partition, key, page, by);
-                    self.snapshots.shrink(self.cx.memory.snapshot_bytes());
-                }
-                Fetch::Found(Some(object))
+        let mut keep = |object: Object| {
+            if is_kept && let Some(&by) = item.dots.last() {
+                self.snapshots.keep_page(self.partition, key, object.entries.last(), by);
+                self.snapshots.shrink(self.cx.memory.snapshot_bytes());
             }
-            Lookup::Absent => Fetch::Found(Some(Object::default())),
+            Fetch::Found(Some(object))
+        };
+        match self.cx.table.get(key).0 {
+            Lookup::Found(object) => keep(object),
+            Lookup::Absent => keep(Object::default()),
             Lookup::Cold => {
                 self.cx.queues.parked.await_record(key.token);
                 Fetch::Waiting

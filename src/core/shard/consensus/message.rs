@@ -7,11 +7,13 @@ use serde::{Deserialize, Serialize};
 use super::basis::Basis;
 use super::commands::Sweep;
 use super::copies::Copies;
+use super::leader::Survivor;
 use crate::api::transaction::Arrival;
 use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
 use crate::causality::{Dot, NodeId, Object, PartitionClock};
 use crate::hash::{Fingerprint, Key, PartitionId, Token};
 use crate::redis::Arguments;
+use crate::redis::eval::relocation;
 use crate::shard::message::{CallId, ReplicaItem, Route};
 
 /// A Paxos ballot. Ballots are ordered field by field.
@@ -126,6 +128,10 @@ pub(super) enum Body {
     Decided(EntryId),
     /// A leader's message to itself, which arrives when a put is durable.
     Wake,
+    /// Precedes a `Promise` after a majority was removed by force.
+    Survivor(Box<Survivor>),
+    /// The leader of this ballot runs a large script, and may be silent for seconds.
+    Busy(Ballot),
 }
 
 /// A request as the leader sees it.
@@ -190,6 +196,8 @@ pub(super) enum Done {
     Elsewhere(Option<NodeId>),
     /// This attempt was proposed, and may yet be decided.
     Unknown,
+    /// It is a large script, and its answer follows later. Sent from feature level 4 on.
+    Prolonged,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -286,6 +294,8 @@ pub impl Envelope {
             Body::Verdict { .. } => "log verdict",
             Body::Decided(_) => "log decision",
             Body::Wake => "log wake-up",
+            Body::Survivor(_) => "log survivor",
+            Body::Busy(_) => "log busy",
         }
     }
 }
@@ -349,6 +359,12 @@ impl Task {
 
     pub(super) fn has_script(&self) -> bool {
         matches!(self.command(), Some(Command::Transaction(it)) if it.has_script)
+    }
+
+    /// Whether it is a step of a copy or of the collector, which may read many pages from disk.
+    pub(super) fn is_bulk(&self) -> bool {
+        matches!(self, Self::Sweep(_) | Self::Run(Command::GetPart(_)))
+            || matches!(self, Self::Run(Command::Transaction(it)) if relocation::of(it).is_some())
     }
 
     pub(super) fn command(&self) -> Option<&Command> {

@@ -2,8 +2,8 @@
 //!
 //! The replicas of a partition decide a sequence of entries. An entry is a batch of writes whose
 //! dots belong to a reserved actor and are numbered consecutively. Only decided entries enter the
-//! store, through the ordinary merge. So the store never needs an undo, and anti-entropy is both
-//! the catch-up and the snapshot transfer. docs/conditional-writes.md describes the protocol.
+//! store, through the ordinary merge. So anti-entropy is both the catch-up and the snapshot
+//! transfer. docs/conditional-writes.md describes the protocol.
 //!
 //! | where | what |
 //! | --- | --- |
@@ -14,7 +14,7 @@
 //! | `basis`, `doubt` | a write in one round: checking what it has read; reads that meet a vote |
 //! | `election`, `fitness` | failover; when a node should not lead |
 //! | `pages`, `collector` | the pages of collections; when their garbage is collected |
-//! | `snapshots` | what the log has replaced during a backup |
+//! | `snapshots`, `undo` | what the log has replaced during a backup; and during a catch-up |
 //! | `quorums`, `copies` | ring changes; the levels `local` and `each` |
 //! | `results`, `recent` | retries by clients; retries by coordinators |
 //!
@@ -41,6 +41,7 @@ mod results;
 mod snapshots;
 #[cfg(test)]
 mod tests;
+pub(super) mod undo;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +50,7 @@ use std::mem;
 use super::anti_entropy::AntiEntropy;
 use super::dedup::forwards::Forwards;
 use super::message::{Nack, Route};
+use super::partition::Partition;
 use super::{Context, Message, Seq, Table, replica};
 use crate::api::Replication;
 use crate::causality::NodeId;
@@ -74,6 +76,7 @@ pub(super) use pages::page_key;
 use quorums::Quorums;
 pub use results::RESULT_BUCKET;
 use snapshots::Snapshots;
+pub use undo::UNDO_BUCKET;
 
 /// The consensus logs of which one shard is a replica, and its requests to any log.
 #[derive(Debug, Default)]
@@ -114,6 +117,15 @@ impl Consensus {
     /// The memory of the results that are kept for retries, in bytes.
     pub(super) fn result_bytes(&self) -> usize {
         self.result_bytes
+    }
+
+    /// Wakes the logs whose undo logs have changed.
+    pub(super) fn wake_torn<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        while let Some(partition) = cx.partitions.torn.pop() {
+            if log_quorums(cx, partition).is_some() {
+                self.wake(partition);
+            }
+        }
     }
 
     /// Takes the next log that has something to do in this turn.
@@ -207,6 +219,8 @@ impl Consensus {
             return;
         }
         let has_started = mem::replace(&mut self.has_started, true);
+        let with_undo = cx.partitions.iter().filter(|it| it.undo.length() > 0);
+        cx.partitions.torn = with_undo.map(Partition::id).collect();
         let owned: Vec<_> = cx.partitions.iter().map(|it| (it.id(), it.is_rebuilding())).collect();
         for (partition, is_rebuilding) in owned {
             let Some(quorums) = log_quorums(cx, partition) else { continue };

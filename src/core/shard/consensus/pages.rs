@@ -6,8 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::env::{COLD_READS_MAX, Env, Fetch};
-use crate::api::collection::paged::{Miss, PageId};
+use crate::api::collection::paged::{Miss, PageId, Patched};
+use crate::causality::{ActorExt, Object};
 use crate::hash::{BucketId, Key, Token};
+use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
 use crate::shard::Table;
 
 /// The bucket of pages. It is replicated, and no client can name it.
@@ -35,7 +38,7 @@ impl ColdPages {
         !self.wanted.is_empty()
     }
 
-    /// Reads a page for a run, and notes it if it is cold.
+    /// Reads the record of a page or a patch for a run, and notes it if it is cold.
     pub(super) fn read<T: Table>(
         &mut self,
         env: &mut Env<'_, '_, T>,
@@ -117,9 +120,63 @@ impl ColdPages {
     }
 }
 
-/// Pages are spread over the tokens of their partition, but for the first one.
-pub(in crate::shard) fn page_key((first, last): (Token, Token), id: PageId) -> Key {
-    let key = Key::new(PAGE_BUCKET, id.encode());
+/// The stored pages that the requests of one round have read.
+#[derive(Debug, Default)]
+pub(super) struct ReadPages(BTreeMap<PageId, Patched>);
+
+impl ReadPages {
+    pub(super) fn read<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        cold: &mut ColdPages,
+        id: PageId,
+    ) -> Result<Option<Bytes>, Miss> {
+        if let Some(read) = self.0.get(&id) {
+            return Ok(Some(read.page.clone()));
+        }
+        let read = Patched::read(&mut |id| cold.read(env, id), id)?;
+        Ok(read.map(|read| self.0.entry(id).or_insert(read).page.clone()))
+    }
+
+    /// The records that store the pages which the round has written.
+    pub(super) fn records<T: Table>(&self, env: &mut Env<'_, '_, T>, written: Pages) -> Pages {
+        if written.is_empty() || !env.has_level_4() {
+            return written;
+        }
+        let mut records = Pages::new();
+        for (id, page) in written {
+            if let Some(patch_id) = id.patch() {
+                // A small page is not worth a second entry in the index.
+                let large = page.as_ref().filter(|page| page.len() > env.page_bytes / 8);
+                if let Some(patch) = large.and_then(|page| self.0.get(&id)?.patch_to(page)) {
+                    sometimes!("a change of a page was written as a patch");
+                    records.insert(patch_id, Some(patch));
+                    continue;
+                }
+                let token = env.page_key(patch_id).token;
+                if is_in_index(env.cx.table, token) && !planted(ExtraBug::PatchOutlivesPage) {
+                    records.insert(patch_id, None);
+                }
+            }
+            records.insert(id, page);
+        }
+        records
+    }
+}
+
+/// Whether there is a record at a token. This reads nothing from the disk.
+pub(super) fn is_in_index<T: Table>(table: &mut T, token: Token) -> bool {
+    let mut found = Vec::new();
+    table.page(token, token, 1, &mut found);
+    !found.is_empty()
+}
+
+pub(in crate::shard) fn page_key(tokens: (Token, Token), id: PageId) -> Key {
+    spread(tokens, Key::new(PAGE_BUCKET, id.encode()))
+}
+
+/// Spreads keys over the tokens of a partition, but for the first one.
+pub(super) fn spread((first, last): (Token, Token), key: Key) -> Key {
     Key { token: Token(first.0 + 1 + key.token.0 % (last.0 - first.0)), ..key }
 }
 
@@ -128,7 +185,15 @@ impl<T: Table> Env<'_, '_, T> {
         page_key(self.tokens(), id)
     }
 
-    fn fetch_page(&mut self, id: PageId) -> Fetch<Option<Bytes>> {
+    /// What a write of a page replaces. Only logs write pages, so their dots supersede the old
+    /// record without reading it.
+    pub(super) fn unread_page(&self) -> Object {
+        let mut ctx = self.owned().clock().bases();
+        ctx.retain(|actor, _| actor.is_log());
+        Object { entries: Vec::new(), ctx }
+    }
+
+    pub(super) fn fetch_page(&mut self, id: PageId) -> Fetch<Option<Bytes>> {
         match self.fetch(&self.page_key(id), true) {
             // The entries are ordered by their dots, and so as the log wrote them.
             Fetch::Found(mut object) => Fetch::Found(object.entries.pop().map(|it| it.payload)),

@@ -60,6 +60,10 @@ impl<'a> Quorums<'a> {
         ballot.epoch < 2 * u64::from(self.layout.majority_lost_in(self.partition))
     }
 
+    pub(super) fn has_lost_majority(&self) -> bool {
+        self.layout.majority_lost_in(self.partition) > 0
+    }
+
     /// Every replica, each once.
     pub(super) fn members(&self) -> impl Iterator<Item = NodeId> + use<'a> {
         let (current, target) = (self.current, self.target.unwrap_or_default());

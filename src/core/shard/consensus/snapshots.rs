@@ -143,18 +143,26 @@ impl Snapshots {
             })
     }
 
-    /// Keeps the version of a page that the write `by` replaces.
-    pub(super) fn keep_page(&mut self, partition: PartitionId, key: &Key, page: &Entry, by: Dot) {
-        let Some(id) = PageId::decode(&key.bytes) else { return };
+    /// Keeps the version of a page that the write `by` replaces. An absent patch is kept as empty.
+    pub(super) fn keep_page(
+        &mut self,
+        partition: PartitionId,
+        key: &Key,
+        page: Option<&Entry>,
+        by: Dot,
+    ) {
+        let id = PageId::decode(&key.bytes).filter(|id| page.is_some() || id.patch().is_none());
+        let Some(id) = id else { return };
+        let (dot, payload) = page.map(|it| (it.dot, &it.payload[..])).unwrap_or_default();
         for snapshot in self.open.get_mut(&partition).into_iter().flatten() {
             if snapshot.lacks(id)
-                && snapshot.position.is_some_and(|(since, _)| page.dot <= since && since < by)
+                && snapshot.position.is_some_and(|(since, _)| dot <= since && since < by)
                 && let Some(former) = &mut snapshot.former
             {
                 sometimes!("a snapshot kept a page");
-                former.pages.insert(id, Bytes::copy_from_slice(&page.payload));
-                former.bytes += PAGE_OVERHEAD_BYTES + page.payload.len();
-                self.bytes += PAGE_OVERHEAD_BYTES + page.payload.len();
+                former.pages.insert(id, Bytes::copy_from_slice(payload));
+                former.bytes += PAGE_OVERHEAD_BYTES + payload.len();
+                self.bytes += PAGE_OVERHEAD_BYTES + payload.len();
             }
         }
     }

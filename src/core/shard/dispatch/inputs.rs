@@ -404,6 +404,7 @@ impl Features {
 
     /// Runs the logs that have something to do, until none has.
     fn run_consensus<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        self.consensus.wake_torn(cx);
         while self.consensus.has_work() {
             while let Some(partition) = self.consensus.take_due() {
                 for (from, message) in self.consensus.run(cx, &mut self.anti_entropy, partition) {

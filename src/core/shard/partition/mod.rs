@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Seq;
 use super::anti_entropy::Comparison;
 use super::consensus::Doubt;
+use super::consensus::undo::UndoLog;
 use super::dedup::requests::REFUSED_BUCKET;
 use super::dedup::retry_markers::RetryMarkers;
 use super::message::{ReplicaItem, Witness};
@@ -87,6 +88,7 @@ pub(super) struct Partition {
     /// The writes that the log may have acknowledged without this replica having applied them.
     pub(super) doubt: Doubt,
     pub(super) dropped: DroppedHeads,
+    pub(super) undo: UndoLog,
     /// The ring epoch in which this shard took the partition over.
     pub(super) since: u32,
 }
@@ -119,6 +121,7 @@ impl Partition {
             missed: None,
             doubt: Doubt::default(),
             dropped: DroppedHeads::default(),
+            undo: UndoLog::default(),
             since: 0,
         }
     }

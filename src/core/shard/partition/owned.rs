@@ -34,6 +34,8 @@ pub(in crate::shard) struct Partitions {
     /// Tokens with a corrupt record for which no other replica held a key, and that have not been
     /// written since.
     pub(in crate::shard) unclaimed: BTreeSet<Token>,
+    /// The partitions whose trees were just torn or became whole, until their logs are woken.
+    pub(in crate::shard) torn: Vec<PartitionId>,
     /// The current anti-entropy round, which separates old events from those still in flight.
     pub(in crate::shard) round: u32,
     /// The events that the dot logs may still take until the next round, all together.
@@ -60,6 +62,7 @@ impl Partitions {
             expiring: ExpirySchedule::default(),
             stream: ChangeStream::default(),
             unclaimed: BTreeSet::new(),
+            torn: Vec::new(),
             round: 0,
             dot_log_spare: 0,
             is_settling: false,

@@ -19,6 +19,7 @@ use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, abs
 use crate::api::{BatchKind, Command, Expiry, Fault, Item, Op, Read, Rejection, Reply, Request};
 use crate::cluster::LayoutExt;
 use crate::hash::Key;
+use crate::limits::LARGE_SCRIPT_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::redis::eval::{self, Effect, Environment, Keyspace, Stop, Stored};
 use crate::redis::transaction::{add_missing_keys, check_feature_level, is_unconditional};
@@ -172,6 +173,10 @@ impl TransactionOp {
     pub(super) fn wake(&self) -> Mono {
         match &self.stage {
             Stage::Preparing(preparation) => preparation.resume.unwrap_or(self.deadline),
+            // The log answers by its own deadline, which a large script prolongs.
+            Stage::Committing(None) => {
+                self.deadline.plus_ms(LARGE_SCRIPT_TIMEOUT_MS + u64::from(GRACE_MS))
+            }
             Stage::Committing(_) => self.deadline.plus_ms(GRACE_MS.into()),
             // A broadcast always answers in time.
             Stage::Publishing(_) => Mono(u64::MAX),

@@ -9,11 +9,13 @@ pub(super) mod range_read;
 use sha2::{Digest, Sha256};
 
 use super::batch::log::is_log_of_deletes;
+use super::consensus::{PAGE_BUCKET, undo};
 use super::dispatch::parked::Waiting;
 use super::message::{Message, Nack, ReadAnswer, Recollection, ReplicaItem, Witness};
 use super::{Context, Lookup, Record, Records, Seq, Table, anti_entropy};
 use crate::api::{Cause, Holding, Reply};
 use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock};
+use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
@@ -98,6 +100,26 @@ pub(super) fn on_replicate<T: Table>(cx: &mut Context<'_, T>, from: NodeId, mess
 
 /// Merges an item and records its request id. Returns `None` if nothing changed.
 pub(super) fn absorb<T: Table>(
+    cx: &mut Context<'_, T>,
+    partition: PartitionId,
+    stored: Option<Object>,
+    item: ReplicaItem,
+) -> Option<Record> {
+    let is_of_tree = |stored: &&Object| {
+        (item.key.bucket == PAGE_BUCKET || undo::has_head(stored) || undo::has_head(&item.object))
+            && cx.view.layout().is_some_and(Layout::has_level_4)
+    };
+    let Some(former) = stored.as_ref().filter(is_of_tree).cloned() else {
+        return absorb_in_order(cx, partition, stored, item);
+    };
+    let position = cx.partitions.owned(partition)?.clock().log_position();
+    let record = absorb_in_order(cx, partition, stored, item)?;
+    undo::keep(cx, (&former, position), &record);
+    Some(record)
+}
+
+/// The same for an item that cannot tear the trees of a collection.
+pub(super) fn absorb_in_order<T: Table>(
     cx: &mut Context<'_, T>,
     partition: PartitionId,
     mut stored: Option<Object>,
@@ -289,7 +311,8 @@ fn stored_objects<T: Table>(
         if cx.queues.parked.blocks(item.key.token) {
             return Stored::Blocked(index);
         }
-        let plain = cx.table.plain_event(&item.key);
+        let is_kept = cx.partitions.owned(partition).is_some_and(|it| it.undo.needs_former(item));
+        let plain = cx.table.plain_event(&item.key).filter(|_| !is_kept);
         if let Some(dot) = plain.filter(|&dot| item.object.supersedes(dot)) {
             // A value that is about to be replaced need not be read.
             objects.push(Some(Object::of_event(dot)));

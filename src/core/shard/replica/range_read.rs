@@ -18,6 +18,7 @@ use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::redis::Glob;
 use crate::shard::admin::contents::replace_value_by_digest;
+use crate::shard::consensus::UNDO_BUCKET;
 use crate::shard::message::{CallId, Message, Nack, PageOf};
 use crate::shard::partition::Partition;
 use crate::shard::table::{IndexEntry, Lookup};
@@ -462,7 +463,8 @@ impl Filter {
     /// Tombstones match too, because their contexts are needed to merge pages.
     fn takes(&self, key: &Key, object: &Object) -> bool {
         if self.compares() {
-            return ![REFUSED_BUCKET, HINT_BUCKET, ACCEPTOR_BUCKET].contains(&key.bucket);
+            return ![REFUSED_BUCKET, HINT_BUCKET, ACCEPTOR_BUCKET, UNDO_BUCKET]
+                .contains(&key.bucket);
         }
         key.bucket == self.scan.bucket
             && key.bytes.starts_with(&self.scan.prefix)

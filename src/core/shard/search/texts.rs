@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::IndexFeed;
 use crate::api::collection::Kind;
-use crate::api::collection::paged::{Head, Miss, Paged};
+use crate::api::collection::paged::{Head, Miss, Paged, Patched};
 use crate::causality::Object;
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::COLLECTION_PAGE_BYTES;
@@ -97,10 +97,11 @@ impl TextRead {
         let tokens = self.partition.tokens(layout.ok_or(Miss::Damaged)?.partitions);
         let mut object = self.record(cx, self.key.clone())?;
         for entry in object.entries.iter_mut().filter(|entry| Head::of(entry).is_some()) {
-            let mut source = |id| {
+            let records = &mut |id| {
                 let mut page = self.record(cx, page_key(tokens, id))?;
                 Ok(page.entries.pop().map(|newest| newest.payload))
             };
+            let mut source = |id| Ok(Patched::read(records, id)?.map(|it| it.page));
             let head = entry.payload.clone();
             entry.payload =
                 Paged::open(Kind::of(entry), head, COLLECTION_PAGE_BYTES).excerpt(&mut source)?;

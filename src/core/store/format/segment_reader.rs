@@ -182,6 +182,15 @@ pub(in crate::store) fn first_torn(found: &[Found], contents: &Contents) -> Opti
     Some(at)
 }
 
+/// The offset of a gap that reaches from a synced group into one that may be torn. It counts as
+/// corruption, unless the synced part can be repaired.
+pub(in crate::store) fn hides_torn_start(contents: &Contents) -> Option<u64> {
+    let (gap, proof) =
+        (contents.regions.last()?, contents.records.iter().rfind(|it| it.header.after_sync)?);
+    let next = contents.records.iter().find(|record| record.offset == gap.end)?.header;
+    (!next.starts_group && next.group() >= proof.header.group()).then_some(gap.start)
+}
+
 /// Drops records whose count does not increase, since they cannot belong where they are.
 fn in_order(mut found: Vec<Found>, cold: bool) -> Vec<Found> {
     let mut last = None;

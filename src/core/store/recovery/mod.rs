@@ -576,13 +576,14 @@ impl Recovery {
         })
     }
 
-    /// Works out what a segment holds. If a flipped bit is all that makes its tail look torn, the
-    /// bytes come back repaired, and are written again with the last group.
+    /// Works out what a segment holds. If a flipped bit is all that makes its tail look torn, or
+    /// a torn one look corrupt, the bytes come back repaired and are written again.
     fn resolve(&mut self, scanned: Scanned, expected: Expected) -> (Bytes, Contents) {
         let Scanned { segment, bytes, found, .. } = scanned;
         let tail = if expected.newest { found.clone() } else { Vec::new() };
         let contents = segment_reader::resolve(&segment, &bytes, found, expected);
-        let bad = segment_reader::first_torn(&tail, &contents);
+        let hiding = segment_reader::hides_torn_start(&contents).filter(|_| expected.newest);
+        let bad = hiding.or(segment_reader::first_torn(&tail, &contents));
         let bad = bad.filter(|_| !planted(ExtraBug::RotTakenForTornTail));
         let Some((repaired, offset)) =
             bad.and_then(|offset| bit_repair::repair(&bytes, segment.seed(), offset))

@@ -112,6 +112,25 @@ fn corruption_of_the_last_write_is_detected_once_the_wal_was_idle() {
 }
 
 #[test]
+fn a_flipped_bit_before_a_torn_group_does_not_make_that_group_corrupt() {
+    let mut node = Node::start(config(1, 4096), MemoryDisk::default(), 0);
+    node.put(&key(0), Some(b"synced"));
+    node.settle();
+    let newest = node.wal.appends_to().unwrap();
+    let commit = node.disk.bytes(newest).iter().rposition(|&byte| byte != 0).unwrap();
+    node.put_control(Seq(1), 3, b"promise");
+    node.settle();
+    let torn = node.disk.bytes(newest).windows(7).position(|it| it == b"promise").unwrap();
+    node.disk.damage(newest, |bytes| {
+        bytes[commit] ^= 0x10;
+        bytes[torn..torn + 7].fill(0);
+    });
+    let mut node = Node::start(node.config, node.disk, 1);
+    assert!(node.damage.is_none(), "{:?}", node.damage);
+    assert_eq!((node.value(&key(0)), node.control.get(&3)), (Ok(Some(b"synced".to_vec())), None));
+}
+
+#[test]
 fn unsynced_dots_are_not_in_the_clock_after_power_loss() {
     for durability in [Durability::Interval, Durability::Os] {
         let found = live(durability, 12, |node, history| {

@@ -275,15 +275,15 @@ impl Ledger {
         else {
             return Some(Vec::new());
         };
+        if bytes.end - bytes.start == 1 {
+            // Recovery repairs a flipped bit there.
+            return Some(Vec::new());
+        }
         if segment_file.ends_in_a_hole
             && segment_file.records.last().is_some_and(|last| last.touches(bytes))
         {
             // The two holes would merge, and the torn group would then count as corruption.
             return None;
-        }
-        if bytes.end - bytes.start == 1 {
-            // Recovery repairs a flipped bit there.
-            return Some(Vec::new());
         }
         // A record that is itself corrupted proves nothing.
         let is_left = |record: &&Inspected| !record.touches(bytes);

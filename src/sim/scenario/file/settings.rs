@@ -115,6 +115,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "converters", (0, 8), |o| Slot::Byte(&mut o.log.extras.converters)),
     setting("random", "consumers", (0, 8), |o| Slot::Byte(&mut o.log.extras.consumers)),
     setting("random", "single_partition", ANY, |o| Slot::Flag(&mut o.log.extras.single_partition)),
+    setting("random", "disaster", ANY, |o| Slot::Flag(&mut o.log.extras.disaster)),
     setting("random", "probers", (0, 100), |o| Slot::Byte(&mut o.log.extras.probers)),
     setting("random", "subscribers", (0, 100), |o| Slot::Byte(&mut o.log.extras.subscribers)),
     setting("random", "batches_at_one", (0, 10), |o| Slot::Byte(&mut o.hasty)),

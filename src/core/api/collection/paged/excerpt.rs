@@ -8,23 +8,24 @@ use std::array;
 use bytes::Bytes;
 
 use super::{Head, Miss, PageSource, Paged};
-use crate::api::collection::{Kind, Tree, searchable_hash, searchable_of};
+use crate::api::collection::{Kind, searchable_hash, searchable_of};
 use crate::limits::{INDEXED_BYTES_MAX, INDEXED_PAGES_BYTES_MAX};
-
-/// The tree that has the text, in every kind of collection.
-const TEXT: Tree = Tree(0);
 
 impl Paged {
     /// The excerpt of a stored collection that has pages.
     pub(crate) fn excerpt(&mut self, source: &mut PageSource<'_>) -> Result<Bytes, Miss> {
-        let mut text = Bytes::new();
+        let (tree, mut text) = (self.element_tree(), Bytes::new());
         // Names, ids and binary values take room in the pages, and are not part of the text.
         for bytes in [INDEXED_BYTES_MAX + INDEXED_BYTES_MAX / 4, INDEXED_PAGES_BYTES_MAX] {
-            let count = self.rank_after_bytes(source, TEXT, (0, bytes))?;
-            let ranks = array::from_fn(|tree| if tree == TEXT.0 { 0..count } else { 0..0 });
+            let count = self.rank_after_bytes(source, tree, (0, bytes))?;
+            let part = if self.has_stale_names() {
+                self.inline_by_score(source, 0..count)
+            } else {
+                self.inline_part(source, array::from_fn(|it| 0..if it == 0 { count } else { 0 }))
+            };
             let is_enough;
-            (text, is_enough) = beginning(self.kind, &self.inline_part(source, ranks)?);
-            if is_enough || count == self.len(TEXT) {
+            (text, is_enough) = beginning(self.kind, &part?);
+            if is_enough || count == self.len(tree) {
                 break;
             }
         }

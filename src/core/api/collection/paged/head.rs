@@ -25,7 +25,7 @@ pub struct PageId {
 pub struct Head {
     pub generation: Generation,
     /// Counts the writes. A page has the version of the last write that changed it.
-    pub(super) version: u32,
+    pub(crate) version: u32,
     /// The bytes of all pairs.
     pub(super) bytes: usize,
     /// The number of pairs in each tree.
@@ -64,6 +64,8 @@ impl Generation {
 impl PageId {
     /// The value of a partition's directory. No collection has this generation.
     pub const DIRECTORY: Self = Self { generation: Generation(0, 0), number: u64::MAX };
+    /// Names the replica that rolls the partition's trees back, while it does so.
+    pub(crate) const ROLLBACK: Self = Self { number: u64::MAX - 1, ..Self::DIRECTORY };
 
     /// Bytes that are ordered as the ids are.
     pub(crate) fn encode(self) -> Bytes {

@@ -16,14 +16,17 @@
 //! | `read_ahead` | asking for the cold pages that a walk will need |
 //! | `salvage` | reading what is left of broken trees |
 //! | `excerpt` | the part that search reads |
-//! | `head`, `page` | the stored forms |
+//! | `stale_names` | what a large removal leaves in a sorted set |
+//! | `head`, `page`, `patch` | the stored forms |
 
 mod changes;
 mod excerpt;
 mod head;
 mod page;
+mod patch;
 mod read_ahead;
 pub(super) mod salvage;
+mod stale_names;
 mod storage;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -39,6 +42,7 @@ use super::{Kind, Pair, Tree};
 pub(crate) use head::{Changes, Generation};
 pub use head::{Head, PageId};
 use page::{Child, Page};
+pub use patch::Patched;
 pub use storage::children;
 
 /// The number of the first page below the roots. The anchor is 0, and the roots follow it.

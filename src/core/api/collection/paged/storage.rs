@@ -80,6 +80,9 @@ impl Paged {
 
     /// Its inline form.
     pub(crate) fn inline(&mut self, source: &mut PageSource<'_>) -> Result<Bytes, Miss> {
+        if self.has_stale_names() {
+            return self.inline_by_score(source, 0..usize::MAX);
+        }
         self.inline_part(source, self.head.lengths.map(|length| 0..length))
     }
 

@@ -44,6 +44,8 @@ type KeySource<'a> = dyn FnMut(&Key) -> Option<(Key, Option<Stored>)> + 'a;
 pub(crate) struct Keyspace<'k> {
     environment: Environment,
     keys: BTreeMap<Key, KeyState>,
+    /// Whether it began with more keys than a request may name.
+    is_large: bool,
     /// The missing keys, in the order of their first use.
     missing: Vec<Key>,
     undeclared: Option<&'k mut KeySource<'k>>,
@@ -118,6 +120,7 @@ impl<'k> Keyspace<'k> {
         meter.set(environment.spent_steps);
         Self {
             environment,
+            is_large: states.len() > BATCH_KEYS_MAX,
             keys: states,
             missing: Vec::new(),
             undeclared: None,
@@ -451,6 +454,8 @@ impl<'k> Keyspace<'k> {
     fn load_undeclared(&mut self, key: &Key) -> bool {
         let may_load = self.missing.is_empty()
             && self.keys.len() < SCRIPT_KEYS_MAX
+            // A script that becomes large must first get more time.
+            && (self.is_large || self.keys.len() <= BATCH_KEYS_MAX)
             && self.scope.as_ref().is_none_or(|scope| scope.has_key(key));
         let source = self.undeclared.as_mut().filter(|_| may_load);
         let Some((key, stored)) = source.and_then(|read| read(key)) else { return false };
@@ -458,12 +463,13 @@ impl<'k> Keyspace<'k> {
         true
     }
 
-    /// Leaves a doomed run a few more steps, or as many as it has taken.
+    /// Leaves a doomed run a few more steps, or as many as it has taken. A large one keeps all.
     fn begin_reconnaissance(&mut self) {
         self.skipped_steps.get_or_insert_with(|| {
             let steps = self.meter.steps();
             let left = TRANSACTION_STEPS_MAX.saturating_sub(steps);
-            let skipped = left.saturating_sub(RECONNAISSANCE_STEPS.max(steps));
+            let kept = if self.is_large { left } else { RECONNAISSANCE_STEPS.max(steps) };
+            let skipped = left.saturating_sub(kept);
             self.meter.set(steps + skipped);
             skipped
         });

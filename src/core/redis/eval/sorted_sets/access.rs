@@ -1,4 +1,5 @@
-//! Reads and changes the members of a sorted set. Every change goes to both of its trees.
+//! Reads and changes the members of a sorted set. A change goes to both of its trees, except for
+//! the removal of a large range (`paged/stale_names.rs`).
 
 use std::ops::Range;
 
@@ -6,9 +7,10 @@ use bytes::Bytes;
 
 use crate::api::Fault;
 use crate::api::collection::Kind::SortedSet;
-use crate::api::collection::sorted_set::{self, BY_NAME, BY_SCORE, Member, TREES};
+use crate::api::collection::sorted_set::{self, BY_NAME, BY_SCORE, Member, NEXT_NAME, TREES};
 use crate::api::collection::{Score, Tree};
 use crate::hash::Key;
+use crate::marks::sometimes;
 use crate::redis::Value;
 use crate::redis::eval::{Cursor, Keyspace, Meter, Outcome};
 
@@ -16,7 +18,7 @@ use crate::redis::eval::{Cursor, Keyspace, Meter, Outcome};
 const SORT_STEPS: u64 = 32;
 
 pub(super) fn score(set: &mut Cursor<'_>, name: &[u8]) -> Result<Option<Score>, Fault> {
-    Ok(set.get(BY_NAME, name)?.map(|bytes| sorted_set::score(&bytes)))
+    Ok(set.member(name)?.map(|bytes| sorted_set::score(&bytes)))
 }
 
 /// The members with these ranks in one tree.
@@ -40,8 +42,12 @@ pub(super) fn insert(set: &mut Cursor<'_>, member: &Member) -> Result<(), Fault>
 
 /// Removes a member, and returns whether it was there.
 pub(super) fn remove(set: &mut Cursor<'_>, name: Bytes) -> Result<bool, Fault> {
+    if set.trees.has_stale_names() && set.member(&name)?.is_none() {
+        return Ok(false);
+    }
     let Some(score) = set.remove(BY_NAME, &name)? else { return Ok(false) };
     remove_from(set, BY_SCORE, &Member::of(BY_NAME, &(name, score)))?;
+    clear_if_empty(set, BY_SCORE)?;
     Ok(true)
 }
 
@@ -54,12 +60,46 @@ pub(super) fn remove_range(
     let members: Vec<_> =
         set.take_range(tree, ranks)?.iter().map(|pair| Member::of(tree, pair)).collect();
     let other = if tree == BY_NAME { BY_SCORE } else { BY_NAME };
-    if set.len(tree) == 0 {
-        set.remove_range(other, 0..set.len(other))?;
-    } else {
+    if !clear_if_empty(set, tree)? {
         members.iter().try_for_each(|member| remove_from(set, other, member))?;
     }
     Ok(members)
+}
+
+/// Removes the members with these ranks in one tree. Of a large range it reads only the ends.
+pub(super) fn drop_range(
+    set: &mut Cursor<'_>,
+    tree: Tree,
+    ranks: Range<usize>,
+) -> Result<(), Fault> {
+    if !set.trees.is_large_removal(ranks.len()) {
+        return remove_range(set, tree, ranks).map(drop);
+    }
+    if !set.trees.has_stale_names() && score_at(set, 0)? == score_at(set, set.len(tree) - 1)? {
+        // Both trees have the same order.
+        return TREES.iter().try_for_each(|&tree| set.remove_range(tree, ranks.clone()));
+    }
+    if tree == BY_NAME {
+        return remove_range(set, tree, ranks).map(drop);
+    }
+    sometimes!("a large removal left stale names in a sorted set");
+    set.remove_range(tree, ranks)?;
+    clear_if_empty(set, tree).map(drop)
+}
+
+pub(super) fn score_at(set: &mut Cursor<'_>, rank: usize) -> Result<Score, Fault> {
+    Ok(sorted_set::score(&set.at(BY_SCORE, rank)?.unwrap_or_default().0))
+}
+
+/// Empties all trees if this one is empty, and returns whether it is.
+fn clear_if_empty(set: &mut Cursor<'_>, tree: Tree) -> Result<bool, Fault> {
+    let is_empty = set.len(tree) == 0;
+    for tree in [BY_NAME, BY_SCORE, NEXT_NAME] {
+        if is_empty && set.len(tree) > 0 {
+            set.remove_range(tree, 0..usize::MAX)?;
+        }
+    }
+    Ok(is_empty)
 }
 
 /// Replaces a key of any type by these distinct members, and returns their number.

@@ -9,7 +9,7 @@ use crate::api::collection::Kind::{self, Set, SortedSet};
 use crate::api::collection::Score;
 use crate::api::collection::sorted_set::{self, Member};
 use crate::hash::Key;
-use crate::redis::eval::collections::{MEMBERS, length};
+use crate::redis::eval::collections::length;
 use crate::redis::eval::ranks::CHUNK_PAIRS;
 use crate::redis::eval::sets::Operator;
 use crate::redis::eval::{Keyspace, Outcome, Stored};
@@ -211,7 +211,7 @@ impl Source {
         Ok(Self { key, kind, length, weight: Score::ONE })
     }
 
-    /// Up to `count` members from `start` on in the order of the names, with weighted scores.
+    /// Up to `count` members from `start` on, with weighted scores.
     fn read(
         &self,
         keyspace: &mut Keyspace<'_>,
@@ -219,7 +219,7 @@ impl Source {
         count: usize,
     ) -> Result<Vec<Member>, Refusal> {
         let ranks = start..start + count;
-        let pairs = keyspace.open(&self.key, self.kind, |set| Ok(set.range(MEMBERS, ranks)?))?;
+        let pairs = keyspace.open(&self.key, self.kind, |set| Ok(set.members(ranks)?))?;
         let member = |(name, value): (Bytes, Bytes)| Member {
             name,
             score: self.score(&value).times(self.weight).unwrap_or(Score::ZERO),
@@ -235,7 +235,7 @@ impl Source {
     ) -> Result<Vec<Option<Score>>, Refusal> {
         keyspace.meter().visit(1)?;
         keyspace.open(&self.key, self.kind, |set| {
-            let score = |it: &Member| Ok(set.get(MEMBERS, &it.name)?.map(|it| self.score(&it)));
+            let score = |it: &Member| Ok(set.member(&it.name)?.map(|it| self.score(&it)));
             members.iter().map(score).collect()
         })
     }

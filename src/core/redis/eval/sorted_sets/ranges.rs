@@ -15,6 +15,9 @@ use crate::redis::eval::{Cursor, Keyspace, Meter, Outcome};
 use crate::redis::numbers::double;
 use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
 
+/// The feature level from which all nodes can read a sorted set with stale names.
+const STALE_NAMES_LEVEL: u32 = 4;
+
 /// What the bounds of a range are.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum By {
@@ -69,6 +72,12 @@ impl Bounds {
             Self::Indexes(indexes) => {
                 let length = set.len(BY_SCORE);
                 Ok((BY_SCORE, from.part(0..length, ranks::between(*indexes, length))))
+            }
+            // A range of names is defined only if all scores are equal.
+            Self::Keys(BY_NAME, names) if set.trees.has_stale_names() => {
+                let score = access::score_at(set, 0)?.ordinal().to_be_bytes();
+                let keys = names.each_ref().map(|it| Some([&score[..], it.as_ref()?].concat()));
+                Self::Keys(BY_SCORE, keys).find(set, from)
             }
             Self::Keys(tree, [low, high]) => {
                 let length = set.len(*tree);
@@ -163,9 +172,15 @@ pub(super) fn count(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, by: B
 
 pub(super) fn remove(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, by: By) -> Outcome {
     let bounds = Bounds::parse(arguments, [2, 3], by, &keyspace.meter())?;
+    let may_leave_names = keyspace.feature_level() >= STALE_NAMES_LEVEL;
     keyspace.open(&arguments.key(1)?, SortedSet, |set| {
         let (tree, ranks) = bounds.find(set, End::Front)?;
-        Ok(Value::count(access::remove_range(set, tree, ranks)?.len()))
+        if may_leave_names {
+            access::drop_range(set, tree, ranks.clone())?;
+        } else {
+            access::remove_range(set, tree, ranks.clone())?;
+        }
+        Ok(Value::count(ranks.len()))
     })
 }
 

@@ -21,6 +21,7 @@ use crate::api::{Fault, Rejection, Reply};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::legacy;
+use crate::limits::LARGE_SCRIPT_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::consensus::log::REQUEST_ROUND_TRIPS;
@@ -37,7 +38,8 @@ const RETRY_MS: u64 = 250;
 /// The same for a write whose client did not ask for retries by giving an id. It is longer, because
 /// a retry adds work for a leader that may only be busy.
 const NODE_ID_RETRY_MS: u64 = 500;
-/// The same for a script. It outlasts any script, which so never runs on a second node meanwhile.
+/// The same for a script, and for bulk work, which must not unseat a leader whose disk is slow. It
+/// outlasts any script, which so never runs on a second node meanwhile.
 const SCRIPT_RETRY_MS: u64 = 1_500;
 /// Shortest pause before another attempt, once a request has been passed on twice.
 const BACKOFF_MS: u64 = 20;
@@ -76,6 +78,8 @@ struct Submission {
     open: Vec<(u16, NodeId)>,
     /// Whether an attempt that is not open any more may have been applied.
     is_uncertain: bool,
+    /// Whether it may outlast the results that replicas keep for retries.
+    is_prolonged: bool,
     /// The first attempt that was sent while an earlier one may have been applied.
     first_retry: Option<u16>,
     /// Replicas that were silent or could not lead.
@@ -132,6 +136,7 @@ fn submit<T: Table>(
         attempts: 0,
         open: Vec::new(),
         is_uncertain: false,
+        is_prolonged: false,
         first_retry: None,
         avoid: Vec::new(),
         referrer: None,
@@ -231,7 +236,7 @@ impl Submission {
     }
 
     fn retry_ms(&self) -> u64 {
-        if self.job.task.has_script() {
+        if self.job.task.has_script() || self.job.task.is_bulk() {
             SCRIPT_RETRY_MS
         } else if self.job.has_node_id() {
             NODE_ID_RETRY_MS
@@ -287,7 +292,9 @@ impl Submission {
         let Some(position) = self.open.iter().position(|open| *open == asked) else {
             return client.wait(self);
         };
-        self.open.remove(position);
+        if result != Done::Prolonged {
+            self.open.remove(position);
+        }
         let is_latest = asked.0 + 1 == self.attempts;
         match result {
             Done::Reply(reply) if !self.is_final(asked.0, &reply) && self.may_be_applied() => {
@@ -300,9 +307,17 @@ impl Submission {
                 client.set_leader(self.partition, asked.1);
                 self.continuation.finish(cx, client, &self.job, *reply);
             }
+            Done::Prolonged => {
+                if !std::mem::replace(&mut self.is_prolonged, true) {
+                    self.deadline = self.deadline.plus_ms(LARGE_SCRIPT_TIMEOUT_MS);
+                }
+                self.wait_until(client, None);
+            }
             Done::Refused(fault) => self.on_refusal(cx, client, fault),
             Done::Unknown => self.on_uncertainty(cx, client),
-            Done::Elsewhere(leader) if is_latest => self.on_referral(cx, client, asked.1, leader),
+            Done::Elsewhere(leader) if is_latest || self.is_prolonged && self.open.is_empty() => {
+                self.on_referral(cx, client, asked.1, leader)
+            }
             Done::Elsewhere(_) => client.wait(self),
         }
     }
@@ -382,7 +397,8 @@ impl Submission {
     /// An attempt that is made too late could not be answered, and would leave the outcome unknown.
     fn attempt_in_time<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>, client: &mut LogClient) {
         let now = cx.now.mono;
-        if self.deadline.ms_since(now) > BACKOFF_MS {
+        if self.deadline.ms_since(now) > BACKOFF_MS && !(self.is_prolonged && self.may_be_applied())
+        {
             self.attempt(cx, client);
         } else if now < self.deadline && !self.open.is_empty() {
             self.wait_until(client, None);

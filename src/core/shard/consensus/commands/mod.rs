@@ -16,7 +16,7 @@ mod workspace;
 pub(super) use deletions::Deletions;
 use directory::Directory;
 pub(super) use directory::{OWNERS_MAX, Sweep, Swept};
-pub(super) use pages::read_contents;
+pub(super) use pages::{drop_stale_names, read_contents};
 pub(super) use parts::{charge_part, part_of, read_part, write_part};
 pub(super) use transaction::run as run_transaction;
 pub(super) use workspace::{Room, Workspace};

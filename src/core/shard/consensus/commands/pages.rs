@@ -7,7 +7,7 @@ use super::{Directory, Workspace};
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{Generation, Head, Miss, PageId, PageSource, Paged};
 use crate::api::{Fault, Reply};
-use crate::causality::Dot;
+use crate::causality::{Dot, Entry};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{HIT_COLLECTION_BYTES_MAX, WHOLE_COLLECTION_BYTES_MAX};
 use crate::marks::sometimes;
@@ -105,4 +105,26 @@ pub(in crate::shard::consensus) fn read_contents(
         entry.payload = paged.inline(&mut |id| workspace.page(store, id))?;
     }
     Ok(Reply::Read(read))
+}
+
+/// Deletes some stale names, if a key holds a sorted set with any. Returns whether it has written
+/// the key, or `None` if it waits for pages.
+pub(in crate::shard::consensus) fn drop_stale_names(
+    workspace: &mut Workspace,
+    store: &mut PageSource<'_>,
+    key: &Key,
+) -> Option<bool> {
+    let is_due = |it: &&Entry| Head::of(it).is_some_and(|head| head.has_stale_names(Kind::of(it)));
+    // The write would replace siblings that no client has seen.
+    let value = workspace.value(key).filter(|_| workspace.object(key).entries.len() == 1);
+    let Some(Entry { payload, expiry_ms, .. }) = value.filter(is_due).cloned() else {
+        return Some(false);
+    };
+    let mut collection = Box::new(Paged::open(Kind::SortedSet, payload, workspace.page_bytes));
+    if let Err(miss) = collection.drop_stale_names(&mut |id| workspace.page(store, id)) {
+        return (miss != Miss::Cold).then_some(false);
+    }
+    sometimes!("the collector deleted stale names");
+    let effect = Effect::StoreInPages { collection, expiry_ms };
+    Some(workspace.commit_with_pages(store, [(key.clone(), effect)].into()).is_ok())
 }

@@ -131,7 +131,7 @@ impl Workspace {
         self.objects.insert(key, object);
     }
 
-    pub(super) fn object(&self, key: &Key) -> &Object {
+    pub(in crate::shard::consensus) fn object(&self, key: &Key) -> &Object {
         self.objects.get(key).expect("the keys of a command are read before it runs")
     }
 
@@ -304,6 +304,14 @@ impl Workspace {
     pub(in crate::shard::consensus) fn write_internal(&mut self, key: &Key, value: Option<Bytes>) {
         let entry = value.map(|payload| Entry::register(Dot::default(), self.hlc, payload));
         self.replace(key, entry);
+    }
+
+    /// Gives a key back a version that it once had, under a new dot.
+    pub(in crate::shard::consensus) fn restore(&mut self, key: &Key, entry: Option<Entry>) {
+        match entry {
+            Some(entry) => self.set_entry(key, Entry { rid: 0, path: Bytes::new(), ..entry }),
+            None => self.replace(key, None),
+        };
     }
 
     /// Makes permanent what commands saw of a key that none of them wrote: versions that are not

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::evaluation::Evaluation;
 use super::majority_read::Snapshot;
 use super::replies::{PendingReply, RoundReplies};
-use super::{Leader, Stage, Waiter};
+use super::{Leader, Rollback, Stage, Waiter};
 use crate::api::Reply;
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
@@ -51,7 +51,7 @@ impl Leader {
         self.deletions = evaluation.take_deletions();
         env.cx.turn_budget.spend(env.cx.now.mono, evaluation.steps());
         let Ok(Some(mut reply)) = result else { return AtOnce::Declined };
-        self.on_pages_written(evaluation.pages());
+        self.on_pages_written(evaluation.seal_pages(env));
         let (key_events, id) = (
             evaluation.take_key_events(),
             EntryId { ballot: self.ballot, index: head.id.index + 1 },
@@ -101,6 +101,7 @@ impl Leader {
         let is_free = env.owned().newest() <= env.cx.loopback.durable()
             && Self::is_alone(env)
             && self.is_idle()
+            && matches!(self.rollback, Rollback::Done)
             && self.blocked.is_empty()
             && (replica.highest, env.quorums.lowest_epoch()) == (self.ballot, self.ballot.epoch)
             && replica.may_lead(env)

@@ -11,6 +11,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::rollback::{self, Rollback};
+use super::survivors::{Survivor, Survivors};
 use super::{Leader, POLL_MS, Resign, Stage};
 use crate::causality::{Actor, Dot, NodeId};
 use crate::marks::sometimes;
@@ -31,6 +33,7 @@ pub(super) struct Campaign {
     promises: BTreeMap<NodeId, (Option<Vote>, bool)>,
     /// Requests for missing writes so far. They go to one replica after the other.
     catch_ups: usize,
+    survivors: Survivors,
 }
 
 impl Leader {
@@ -47,6 +50,12 @@ impl Leader {
                 self.members.entry(from).or_default().heard = Some(at);
             }
             campaign.promises.insert(from, promise);
+        }
+    }
+
+    pub(in crate::shard::consensus) fn on_survivor(&mut self, from: NodeId, survivor: Survivor) {
+        if let Stage::Campaign(campaign) = &mut self.stage {
+            campaign.survivors.0.insert(from, survivor);
         }
     }
 
@@ -77,6 +86,7 @@ impl Leader {
         (self.since, self.is_handed_over) = (env.now(), false);
         self.next_broadcast = Some(env.now());
         (self.offer, self.notice) = (None, None);
+        self.rollback = Rollback::Unknown;
         self.abandon_round();
         self.forget_pages();
         self.replies.return_unconfirmed(env);
@@ -113,7 +123,24 @@ impl Leader {
     ) {
         let Stage::Campaign(campaign) = &mut self.stage else { return };
         let is_due = self.next_broadcast.is_none_or(|due| due <= env.now());
-        if let Some(entry) = campaign.first_entry(env, replica, self.ballot, is_due) {
+        let follows_loss = env.quorums.has_lost_majority()
+            && env.has_level_4()
+            && campaign.votes().all(|(_, entry)| env.quorums.precedes_loss(entry.head.id.ballot));
+        if (!follows_loss || campaign.survivors.reconcile(env, (self.ballot, self.since), is_due))
+            && let Some(mut entry) = campaign.first_entry(env, replica, self.ballot, is_due)
+        {
+            if follows_loss
+                && entry.head.last.seq == 0
+                && env.owned().undo.is_torn()
+                && !planted(ExtraBug::TornTreesKept)
+            {
+                self.yields_to = campaign.survivors.better(env);
+                if self.yields_to.is_some() || replica.follower.is_applying() {
+                    self.next_broadcast = Some(env.now().plus_ms(POLL_MS));
+                    return;
+                }
+                entry = rollback::announce(env, &entry);
+            }
             // With two replicas, whatever was acknowledged is applied here too. Asking for no more
             // lets the log move on without a dead second replica.
             let applied = env.owned().clock().base_of(entry.head.last.actor);
@@ -136,6 +163,10 @@ impl Leader {
 }
 
 impl Campaign {
+    fn votes(&self) -> impl Iterator<Item = &Vote> {
+        self.promises.values().filter_map(|(vote, _)| vote.as_ref())
+    }
+
     /// The entry to propose first, once the promises are there and this replica has caught up.
     fn first_entry<T: Table>(
         &mut self,
@@ -152,8 +183,8 @@ impl Campaign {
         if !self.promises.contains_key(&env.me) || !is_certain && !has_all {
             return None;
         }
-        let votes = self.promises.values().filter_map(|(vote, _)| vote.as_ref());
-        let Some((_, entry)) = votes.max_by_key(|vote| (rank(vote), vote.1.items.len())).cloned()
+        let Some((_, entry)) =
+            self.votes().max_by_key(|vote| (rank(vote), vote.1.items.len())).cloned()
         else {
             return Some(restart(env, ballot, None));
         };
@@ -182,6 +213,7 @@ impl Campaign {
             // The entry may have been acknowledged, and nobody can tell any more: keep its writes.
             replica.follower.learn(Arc::clone(&entry), env.now());
             replica.follower.apply(env);
+            env.check_trees(head.last);
             let first = restart(env, ballot, Some(head));
             if quorums.is_single() || !entry.has_events() {
                 return Some(first);

@@ -8,9 +8,9 @@ use super::majority_read::Snapshot;
 use super::{Waiter, snapshot_requests};
 use crate::api::transaction::Wait;
 use crate::api::{Command, Fault, Reply, Transaction};
-use crate::causality::{ActorExt, NodeId, Object, merge};
+use crate::causality::{NodeId, Object, merge};
 use crate::hash::Key;
-use crate::limits::{LOG_SLOT_BYTES, TURN_STEPS};
+use crate::limits::{BATCH_KEYS_MAX, LOG_SLOT_BYTES, TURN_STEPS};
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::eval::{Environment, Stop};
@@ -23,7 +23,7 @@ use crate::shard::consensus::commands::{self, Deletions, Room, Sweep, Workspace}
 use crate::shard::consensus::env::{Env, Fetch};
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::message::{EntryId, Head, LogEntry, Task, payload_bytes};
-use crate::shard::consensus::pages::{ColdPages, Pages};
+use crate::shard::consensus::pages::{ColdPages, Pages, ReadPages};
 use crate::shard::consensus::results::RoundResults;
 use crate::time::Hlc;
 
@@ -37,6 +37,7 @@ pub(super) struct Evaluation<'a> {
     /// What was read, without the objects, which are in the workspace.
     snapshot: Snapshot,
     results: RoundResults<'a>,
+    read_pages: ReadPages,
     /// The keys that commands have looked at.
     seen: BTreeSet<Key>,
     /// The bytes of the keys that were read after the round began; `None` if there are none.
@@ -68,7 +69,8 @@ impl<'a> Evaluation<'a> {
         workspace.common_time = env.cx.clocks.write.common_time(hlc, env.now());
         let (recent, position) = (&replica.follower.recent, (head, env.cx.now.unix_ms));
         let results = RoundResults::new(&replica.results, recent, position, env.has_level_3());
-        Self { workspace, head, snapshot, results, seen: BTreeSet::new(), late_bytes: None, basis }
+        let (read_pages, seen) = Default::default();
+        Self { workspace, head, snapshot, results, read_pages, seen, late_bytes: None, basis }
     }
 
     /// Whether the entry and the turn have room for another request.
@@ -91,8 +93,10 @@ impl<'a> Evaluation<'a> {
         self.workspace.key_events.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// The pages that it has written.
-    pub(super) fn pages(&self) -> &Pages {
+    /// Turns the pages that it has written into records, and returns those. No request may follow.
+    pub(super) fn seal_pages<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> &Pages {
+        let written = std::mem::take(&mut self.workspace.pages);
+        self.workspace.pages = self.read_pages.records(env, written);
         &self.workspace.pages
     }
 
@@ -186,15 +190,23 @@ impl<'a> Evaluation<'a> {
         let workspace = &mut self.workspace;
         if let Command::GetContents { key } | Command::GetSearchable { key } = command {
             let is_for_search = matches!(command, Command::GetSearchable { .. });
-            let store = &mut |id| pages.read(env, id);
+            let store = &mut |id| self.read_pages.read(env, pages, id);
             Some(commands::read_contents(workspace, store, key, is_for_search))
         } else if let Command::GetPart(download) = command {
-            Some(commands::read_part(workspace, &mut |id| pages.read(env, id), download))
+            Some(commands::read_part(
+                workspace,
+                &mut |id| self.read_pages.read(env, pages, id),
+                download,
+            ))
         } else if let Command::Snapshot(request) = command {
             Some(snapshot_requests::run(env, (workspace, pages), request))
         } else if let Command::SetPart(upload) = command {
             workspace.meets_plain_writes = env.cx.view.orders_writes(&upload.key);
-            Some(commands::write_part(workspace, &mut |id| pages.read(env, id), upload))
+            Some(commands::write_part(
+                workspace,
+                &mut |id| self.read_pages.read(env, pages, id),
+                upload,
+            ))
         } else {
             None
         }
@@ -229,7 +241,7 @@ impl<'a> Evaluation<'a> {
             self.basis.iter_mut().for_each(|basis| basis.push(KeyBasis::new(key, &object)));
             Some(object)
         };
-        let store = &mut |id| pages.read(&mut env.borrow_mut(), id);
+        let store = &mut |id| self.read_pages.read(&mut env.borrow_mut(), pages, id);
         match commands::run_transaction(
             &mut self.workspace,
             (store, read_late),
@@ -246,7 +258,10 @@ impl<'a> Evaluation<'a> {
                     return Some(Reply::Fault(fault));
                 }
                 sometimes!("a script waited for the next round to read its keys");
-                environment.as_mut()?.spent_steps += ROUND_STEPS;
+                let spent = &mut environment.as_mut()?.spent_steps;
+                // The runs of a large script are bounded by its time.
+                *spent =
+                    if transaction.keys.len() > BATCH_KEYS_MAX { 0 } else { *spent + ROUND_STEPS };
             }
         }
         None
@@ -259,8 +274,15 @@ impl<'a> Evaluation<'a> {
         (sweep, pages): (&mut Sweep, &mut ColdPages),
         corrupt: &BTreeSet<Key>,
     ) -> Option<Reply> {
-        let store = &mut |id| pages.read(env, id);
-        let swept = sweep.run(&mut self.workspace, store, |key| corrupt.contains(key)).ok()??;
+        let view = env.cx.view;
+        let store = &mut |id| self.read_pages.read(env, pages, id);
+        let mut swept =
+            sweep.run(&mut self.workspace, store, |key| corrupt.contains(key)).ok()??;
+        for key in sweep.keys.iter().filter(|key| !corrupt.contains(key)) {
+            self.workspace.meets_plain_writes = view.orders_writes(key);
+            swept.found_garbage =
+                swept.found_garbage || commands::drop_stale_names(&mut self.workspace, store, key)?;
+        }
         if swept.found_garbage {
             self.seen.extend(sweep.keys.iter().filter(|key| !corrupt.contains(key)).cloned());
         }
@@ -281,12 +303,10 @@ impl<'a> Evaluation<'a> {
             read.is_written = workspace.is_written(&read.key);
         }
         if !workspace.pages.is_empty() {
-            // Only logs write pages, so their dots supersede the old record without reading it.
-            let mut ctx = env.owned().clock().bases();
-            ctx.retain(|actor, _| actor.is_log());
+            let unread = env.unread_page();
             for (id, page) in std::mem::take(&mut workspace.pages) {
                 let key = env.page_key(id);
-                workspace.insert(key.clone(), Object { entries: Vec::new(), ctx: ctx.clone() });
+                workspace.insert(key.clone(), unread.clone());
                 workspace.write_internal(&key, page);
             }
         }

@@ -25,7 +25,12 @@ impl Leader {
         &mut self,
         env: &Env<'_, '_, T>,
     ) -> Option<(Ballot, NodeId)> {
-        let unfit = env.unfit().filter(|_| !planted(ExtraBug::LogLeaderNeverYields));
+        if let Some(successor) = self.yields_to {
+            return Some((self.ballot, successor));
+        }
+        let is_busy = |it: &Unfit| matches!(it, Unfit::Stalled(_)) && env.now() < self.busy_until;
+        let unfit =
+            env.unfit().filter(|it| !is_busy(it) && !planted(ExtraBug::LogLeaderNeverYields));
         let Some((unfit, successor)) = unfit.and_then(|it| Some((it, self.successor(env, it)?)))
         else {
             self.leaves_by = None;

@@ -17,14 +17,17 @@ mod cold;
 mod evaluation;
 mod former;
 mod handoff;
+mod large_scripts;
 mod listing;
 mod majority_read;
 mod offer;
 mod paused;
 mod replies;
+mod rollback;
 mod room;
 mod round;
 mod snapshot_requests;
+mod survivors;
 mod turns;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -37,7 +40,7 @@ use super::message::{
     Append, Ballot, Body, Done, EntryId, LogEntry, Phase, Progress, Task, VoterStatus,
 };
 use super::pages::ColdPages;
-use crate::api::{Command, Lag};
+use crate::api::{Command, Lag, RequestId};
 use crate::causality::NodeId;
 use crate::cluster::Layout;
 use crate::limits::{
@@ -52,11 +55,14 @@ pub(super) use alone::AtOnce;
 use blocked::BlockedClients;
 use campaign::Campaign;
 use former::FormerReplicas;
+pub(super) use large_scripts::BUSY_MS;
 use offer::Offer;
 use paused::PausedRound;
 use replies::Replies;
 pub(super) use replies::{Caller, Waiter};
+use rollback::Rollback;
 use round::Round;
+pub(super) use survivors::Survivor;
 
 /// Time after which replicas that have not answered are asked again, in milliseconds.
 pub(super) const POLL_MS: u64 = 50;
@@ -118,6 +124,13 @@ pub(super) struct Leader {
     is_handed_over: bool,
     /// When it steps down at the latest, if it is finishing its entry in order to do so.
     leaves_by: Option<Mono>,
+    /// Until then a large script may keep it and the other replicas from answering.
+    busy_until: Mono,
+    /// The large scripts that have been given more time.
+    prolonged: Vec<(Caller, Option<RequestId>)>,
+    rollback: Rollback,
+    /// The replica that must lead instead, in order to roll back.
+    yields_to: Option<NodeId>,
 }
 
 #[derive(Debug)]
@@ -185,6 +198,10 @@ impl Leader {
             handover: 0,
             is_handed_over: false,
             leaves_by: None,
+            busy_until: now,
+            prolonged: Vec::new(),
+            rollback: Rollback::Done,
+            yields_to: None,
         };
         leader.begin_ballot(env, replica, false);
         leader
@@ -332,7 +349,7 @@ impl Leader {
                     && now.ms_since(self.last_request) >= GIVE_UP_MS
             }
         };
-        if is_stuck {
+        if is_stuck && now >= self.busy_until {
             replica.back_off(now);
         }
         if replica.may_lead(env) { Ok(()) } else { Err(Resign(None)) }

@@ -72,7 +72,10 @@ impl Leader {
         self.release_held(env.now());
         let Stage::Leading(entry, Phase::Decided) = &self.stage else { return Ok(false) };
         let head = entry.head;
-        if self.round.is_none() && self.queue.is_empty() || replica.follower.is_applying() {
+        if self.rolls_back(env, replica, head)
+            || self.round.is_none() && self.queue.is_empty()
+            || replica.follower.is_applying()
+        {
             return Ok(false);
         }
         if self.offer.is_some()
@@ -200,7 +203,7 @@ impl Leader {
         let read = (std::mem::take(&mut round.snapshot), round.is_offer);
         let mut evaluation = Evaluation::new(env, replica, (head, hlc), read, state);
         let pending = self.run_requests(env, &mut evaluation, &mut round);
-        self.on_pages_written(evaluation.pages());
+        self.on_pages_written(evaluation.seal_pages(env));
         self.deletions = evaluation.take_deletions();
         env.cx.turn_budget.spend(env.cx.now.mono, evaluation.steps());
         let id = EntryId { ballot: self.ballot, index: head.id.index + 1 };
@@ -259,11 +262,14 @@ impl Leader {
             let Some(mut waiter) = self.unless_held(waiter, env.now()) else { continue };
             let caller = waiter.caller;
             let is_late = caller.deadline <= env.now();
-            let result = if is_late {
+            let result = if is_late || self.repeats_prolonged(&waiter.job) {
                 Err(too_slow(env, &self.members))
             } else {
                 evaluation.run(env, &mut waiter, &round.corrupt, &mut self.blocked)
             };
+            if matches!(result, Ok(None)) {
+                self.prolong_if_large(env, &mut waiter);
+            }
             match result {
                 Ok(None) if waiter.pages.is_waiting() => {
                     sometimes!("a request waited for a page while others ran");

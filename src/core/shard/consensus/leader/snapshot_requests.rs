@@ -2,7 +2,7 @@
 
 use rand::RngExt as _;
 
-use crate::api::collection::paged::Head;
+use crate::api::collection::paged::{Head, Patched};
 use crate::api::{Fault, Page, Reply, SnapshotAction, SnapshotRequest};
 use crate::hash::{BucketId, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
@@ -42,11 +42,12 @@ pub(super) fn run<T: Table>(
             let kept = env.snapshots.former((partition, *id), key, now)?.objects.get(key);
             let has_changed = kept.is_some();
             let read = commands::show(workspace, kept.unwrap_or_else(|| workspace.original(key)));
-            let source = &mut |page| {
+            let records = &mut |page| {
                 let former = env.snapshots.former((partition, *id), key, now).ok();
                 let kept = former.and_then(|it| it.pages.get(&page)).cloned();
                 kept.map_or_else(|| pages.read(env, page), |page| Ok(Some(page)))
             };
+            let source = &mut |page| Ok(Patched::read(records, page)?.map(|it| it.page));
             match commands::part_of(read, (source, workspace.page_bytes), download) {
                 // A page that anti-entropy has replaced first was not kept.
                 Err(Stop::Aborted(Fault::Damaged { .. })) if has_changed => {

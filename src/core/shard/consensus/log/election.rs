@@ -33,6 +33,8 @@ pub(in crate::shard::consensus) struct Election {
     heard: Mono,
     /// The replica in whose favour the last leader has stepped down, if it has.
     successor: Option<NodeId>,
+    /// The last leader may be silent until then.
+    pub(super) busy_until: Mono,
     jitter_ms: u64,
     next_poll: Mono,
     supporters: BTreeSet<NodeId>,
@@ -42,7 +44,15 @@ impl Election {
     pub(in crate::shard::consensus) fn new<T: Table>(env: &mut Env<'_, '_, T>) -> Self {
         let (now, jitter_ms) = (env.now(), draw_jitter_ms(env));
         let (last_leader, successor, supporters) = (None, None, BTreeSet::new());
-        Self { last_leader, heard: now, successor, jitter_ms, next_poll: now, supporters }
+        Self {
+            last_leader,
+            heard: now,
+            successor,
+            busy_until: now,
+            jitter_ms,
+            next_poll: now,
+            supporters,
+        }
     }
 
     /// A leader or candidate with the highest ballot has spoken.
@@ -52,7 +62,7 @@ impl Election {
     }
 
     pub(super) fn heard(&self) -> Mono {
-        self.heard
+        self.heard.max(self.busy_until)
     }
 
     /// The leader with the highest ballot has stepped down.
@@ -71,7 +81,8 @@ impl Election {
         &self,
         env: &Env<'_, '_, T>,
     ) -> Option<NodeId> {
-        let is_recent = env.now().ms_since(self.heard) < silence_ms(env);
+        let is_recent =
+            env.now().ms_since(self.heard) < silence_ms(env) || env.now() < self.busy_until;
         self.last_leader.filter(|&node| is_recent && !self.is_gone(env, node))
     }
 
@@ -95,6 +106,7 @@ impl Election {
             (None, Some(node)) if node == env.me => 0,
             (None, Some(_)) => PREFERENCE_MS + self.jitter_ms,
             (Some(node), _) if self.is_gone(env, node) => GONE_TIMEOUT_MS + self.jitter_ms,
+            (Some(_), _) if env.now() < self.busy_until => return false,
             (Some(_) | None, _) => silence_ms(env) + self.jitter_ms,
         };
         let (now, quorums) = (env.now(), env.quorums);

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::acceptor::Acceptor;
-use crate::causality::{Dot, NodeId, Object};
+use crate::causality::{Actor, Dot, NodeId, Object};
 use crate::hash::Key;
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::marks::sometimes;
@@ -176,7 +176,10 @@ impl Follower {
 
     /// Applies the decided entries, as far as their records are in memory.
     pub(in crate::shard::consensus) fn apply<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
-        while self.decided.front().is_some_and(|entry| env.apply(entry)) {
+        while let Some(entry) = self.decided.front()
+            && env.apply(entry)
+        {
+            env.check_trees(entry.head.last);
             self.decided.pop_front();
         }
     }
@@ -189,6 +192,9 @@ impl Follower {
     ) {
         let newest = env.owned().newest();
         self.advance_entries(env, acceptor);
+        if let Some(latest) = self.latest().filter(|it| it.phase != Phase::Establishing) {
+            env.check_trees(latest.decided());
+        }
         // A decided entry that this replica could not accept comes back through anti-entropy.
         let decided = self.latest().filter(|it| it.phase == Phase::Decided).map(|it| it.head.id);
         self.offered.take_if(|(_, entry)| Some(entry.head.id) == decided);
@@ -293,7 +299,7 @@ impl Follower {
             serial: latest.serial,
             status,
             accepted: vote.map(|(_, entry)| entry.head.id.index),
-            applied: env.owned().clock().base_of(latest.head.last.actor),
+            applied: safely_applied(env, latest.head.last.actor),
             is_full: env.is_full(),
             clock: is_behind.then(|| env.owned().clock().clone()),
             objects,
@@ -307,6 +313,15 @@ impl Follower {
             None => Body::Progress(progress),
         };
         env.send_durably(*leader, body);
+    }
+}
+
+/// How far the log is applied here, without what a rollback would take back.
+fn safely_applied<T: Table>(env: &Env<'_, '_, T>, actor: Actor) -> u64 {
+    match env.owned().undo.whole_position() {
+        None => env.owned().clock().base_of(actor),
+        Some(whole) if whole.actor == actor => whole.seq,
+        Some(_) => 0,
     }
 }
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::basis::Basis;
 use super::env::Env;
-use super::leader::{AtOnce, Caller, Leader, POLL_MS, Resign, Waiter};
+use super::leader::{AtOnce, BUSY_MS, Caller, Leader, POLL_MS, Resign, Survivor, Waiter};
 use super::message::{Append, Ballot, Body, Done, Envelope, Phase, Task, VoterStatus};
 use super::quorums::Quorums;
 use super::results::ResultCache;
@@ -85,6 +85,8 @@ pub(super) struct Replica {
     /// It does not try to lead before this time.
     backoff_until: Mono,
     next_nudge: Mono,
+    /// When it asks for the end of the log, if its trees are still torn then.
+    next_torn_check: Option<Mono>,
     /// When it may next ask about its vote on behalf of a read.
     next_inquiry: Mono,
     /// The joint epoch in which it last began to wait for new owners.
@@ -116,6 +118,7 @@ impl ConsensusLog {
         if std::mem::take(&mut self.is_damaged) {
             replica.acceptor.store(env);
         }
+        let tending = env.tend_undo_log().then(|| env.now().plus_ms(POLL_MS));
         while let Some((from, at, envelope)) = self.inbox.pop_front() {
             replica.on_message(env, &mut self.leader, (from, at), envelope.body);
         }
@@ -152,7 +155,8 @@ impl ConsensusLog {
             LastVote::Settled | LastVote::Pending => None,
         };
         let evicting = replica.follower.recent.evict(env.now(), env.other_recent_bytes);
-        [leading, watching, settling, evicting, replica.nudge(env)].into_iter().flatten().min()
+        let (torn, nudging) = (replica.watch_torn_trees(env), replica.nudge(env));
+        [leading, watching, settling, evicting, tending, torn, nudging].into_iter().flatten().min()
     }
 
     /// Lets a lone leader run a request at once. Also returns whether the log has more to do.
@@ -270,6 +274,7 @@ impl Replica {
             following_since: Mono(0),
             backoff_until: Mono(0),
             next_nudge: Mono(0),
+            next_torn_check: None,
             next_inquiry: Mono(0),
             awaits_owners_in: 0,
             handed_over: 0,
@@ -343,19 +348,17 @@ impl Replica {
                 let caller = Caller { node: from, call, deadline: at.plus_ms(left_ms.into()) };
                 self.on_submit(env, leader, Waiter::new(caller, job), &avoid);
             }
-            Body::Poll { position } => {
-                let is_ahead =
-                    self.may_lead(env) && env.unfit().is_none() && env.position() > position;
-                let is_led = leader.is_some() || self.election.live_leader(env).is_some();
-                if !is_ahead && !is_led && env.owned().is_ready() {
-                    env.send(from, Body::Support);
-                }
-            }
+            Body::Poll { position } => self.on_poll(env, from, position, leader.is_some()),
             Body::Support => self.election.on_support(from),
             Body::Prepare { ballot } => self.on_prepare(env, from, ballot),
             Body::Promise { ballot, vote, is_trusted } => {
                 if let Some(leader) = leader {
                     leader.on_promise((from, at), ballot, (vote, is_trusted));
+                }
+            }
+            Body::Survivor(survivor) => {
+                if let Some(leader) = leader {
+                    leader.on_survivor(from, *survivor);
                 }
             }
             Body::Append(append) => self.on_append(env, from, append, None),
@@ -379,7 +382,10 @@ impl Replica {
             Body::Outbid { by } if by > self.highest => {
                 (self.highest, self.following_since) = (by, env.now());
             }
-            Body::Outbid { .. } | Body::Wake => {}
+            Body::Busy(ballot) if ballot == self.highest => {
+                self.election.busy_until = env.now().plus_ms(BUSY_MS);
+            }
+            Body::Outbid { .. } | Body::Busy(_) | Body::Wake => {}
             Body::CatchUp { clock } => {
                 if from == self.highest.node && self.successor().is_none() {
                     self.election.hear(from, env.now());
@@ -396,6 +402,20 @@ impl Replica {
         }
     }
 
+    fn on_poll<T: Table>(
+        &self,
+        env: &mut Env<'_, '_, T>,
+        from: NodeId,
+        position: Dot,
+        leads: bool,
+    ) {
+        let is_ahead = self.may_lead(env) && env.unfit().is_none() && env.position() > position;
+        let is_led = leads || self.election.live_leader(env).is_some();
+        if !is_ahead && !is_led && env.owned().is_ready() {
+            env.send(from, Body::Support);
+        }
+    }
+
     fn on_submit<T: Table>(
         &mut self,
         env: &mut Env<'_, '_, T>,
@@ -406,9 +426,10 @@ impl Replica {
         if leader.is_none() && !env.quorums.has_primary {
             let last = self.successor().unwrap_or(self.highest.node);
             let is_usable = env.quorums.current.contains(&last) && env.cx.view.reaches(last);
-            let is_starting = env.now().ms_since(self.following_since) < NEW_BALLOT_GRACE_MS
+            let is_excused = (env.now().ms_since(self.following_since) < NEW_BALLOT_GRACE_MS
+                || env.now() < self.election.busy_until)
                 && self.election.live_leader(env) == Some(last);
-            if last != env.me && is_usable && (is_starting || !avoid.contains(&last)) {
+            if last != env.me && is_usable && (is_excused || !avoid.contains(&last)) {
                 if self.election.live_leader(env) != Some(last) {
                     // It may have lost its own ballot in a crash, and refer the caller back here.
                     env.send(last, Body::Outbid { by: self.highest });
@@ -456,6 +477,12 @@ impl Replica {
         if status != VoterStatus::NotReady && self.follows(env, from, ballot) {
             self.acceptor.promise(env, ballot);
             let (vote, is_trusted) = (self.acceptor.vote().cloned(), status == VoterStatus::Voter);
+            if env.quorums.has_lost_majority()
+                && env.has_level_4()
+                && let Some(survivor) = Survivor::of(env)
+            {
+                env.send_durably(from, Body::Survivor(Box::new(survivor)));
+            }
             env.send_durably(from, Body::Promise { ballot, vote, is_trusted });
         }
     }
@@ -532,6 +559,22 @@ impl Replica {
     fn needs_ballot(&self, quorums: &Quorums<'_>) -> bool {
         let awaits_handover = quorums.target.is_some() && self.handed_over != quorums.joint_epoch();
         self.acceptor.ticket().is_some() || awaits_handover || self.last_vote == LastVote::Pending
+    }
+
+    /// Only a leader can say where the log ends, and so whether torn trees are whole again. Asks an
+    /// idle log for that, and returns when to check again.
+    fn watch_torn_trees<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<Mono> {
+        let due = self.next_torn_check.take();
+        if !env.owned().undo.is_torn() || env.quorums.has_primary {
+            return None;
+        }
+        let is_due = due.is_some_and(|due| due <= env.now());
+        if is_due && env.reaches_majority() {
+            env.client.nudges.request_after_silence(env.partition);
+        }
+        let interval_ms = u64::from(NUDGE_MS) + REQUEST_ROUND_TRIPS * env.round_trip_ms();
+        self.next_torn_check = due.filter(|_| !is_due).or(Some(env.now().plus_ms(interval_ms)));
+        self.next_torn_check
     }
 
     /// Makes an idle log run a ballot, if this replica needs one. A primary needs no such request.

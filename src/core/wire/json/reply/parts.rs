@@ -5,8 +5,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::{Writer, is_text};
 use crate::api::Read;
+use crate::api::collection::Kind;
 use crate::api::collection::paged::{Head, Paged};
-use crate::api::collection::{Kind, Tree};
 use crate::causality::Entry;
 use crate::limits::COLLECTION_PAGE_BYTES;
 use crate::wire::check;
@@ -25,7 +25,7 @@ impl Writer<'_> {
         if Kind::of(winner) != Kind::String {
             let paged =
                 Paged::open(Kind::of(winner), winner.payload.clone(), COLLECTION_PAGE_BYTES);
-            self.number("length", check::length(paged.len(Tree(0))));
+            self.number("length", check::length(paged.len(paged.element_tree())));
         }
         if winner.expiry_ms != 0 {
             self.number("expires_ms", winner.expiry_ms);
@@ -40,7 +40,7 @@ impl Writer<'_> {
     /// Writes the size of a collection whose members are left out.
     pub(super) fn summary(&mut self, entry: &Entry) {
         if let Some(head) = Head::of(entry) {
-            self.number("length", check::length(head.lengths[0]));
+            self.number("length", check::length(head.elements(Kind::of(entry))));
             self.number("bytes", check::length(head.inline_bytes(Kind::of(entry))));
         }
     }

@@ -1,0 +1,223 @@
+//! Takes torn trees back to their last whole state, after a majority was removed by force.
+//!
+//! The leader writes its undo log (`undo.rs`) as new entries, newest record first, before it runs
+//! any request. From the first entry to the last, a page names that replica, and no other leads.
+//! An interrupted rollback starts again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::Leader;
+use crate::api::collection::paged::{self, Generation, PageId};
+use crate::causality::{Dot, Entry, NodeId};
+use crate::hash::Key;
+use crate::limits::LOG_SLOT_BYTES;
+use crate::marks::sometimes;
+use crate::shard::Table;
+use crate::shard::consensus::commands::Workspace;
+use crate::shard::consensus::env::{COLD_READS_MAX, Env, Fetch};
+use crate::shard::consensus::log::Replica;
+use crate::shard::consensus::message::{EntryId, Head, LogEntry, Phase};
+use crate::shard::consensus::pages::PAGE_BUCKET;
+use crate::shard::consensus::results::encode;
+use crate::shard::consensus::undo::Undo;
+
+/// The most undo records that one entry takes.
+const RECORDS_MAX: usize = 1_024;
+
+#[derive(Debug, Default)]
+pub(super) enum Rollback {
+    /// The ballot has yet to find out whether one is under way.
+    #[default]
+    Unknown,
+    Running(Box<Progress>),
+    Done,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// The records below this number are left.
+    left: u64,
+    /// Those of them that have been read.
+    loaded: BTreeMap<u64, Option<Undo>>,
+    /// The next entry, and the number of its records.
+    draft: Option<Workspace>,
+    records: usize,
+    /// The collections that have come to a key since the trees were whole.
+    arrived: BTreeSet<Generation>,
+    /// The former heads of keys that have lost theirs. They return only to undo a RENAME.
+    departed: BTreeMap<Key, Option<Entry>>,
+}
+
+impl<T: Table> Env<'_, '_, T> {
+    /// The replica whose rollback is under way.
+    pub(in crate::shard::consensus) fn rollback_leader(&mut self) -> Fetch<Option<NodeId>> {
+        if !self.quorums.has_lost_majority() {
+            return Fetch::Found(None);
+        }
+        match self.fetch_page(PageId::ROLLBACK) {
+            Fetch::Found(page) => Fetch::Found(page.and_then(|it| postcard::from_bytes(&it).ok())),
+            Fetch::Waiting => Fetch::Waiting,
+            Fetch::Corrupt => Fetch::Found(None),
+        }
+    }
+}
+
+/// Makes the first entry of a restarted log announce a rollback by this replica.
+pub(super) fn announce<T: Table>(env: &mut Env<'_, '_, T>, first: &LogEntry) -> Arc<LogEntry> {
+    let mut workspace = workspace_after(env, first.head.last);
+    set_leader(env, &mut workspace, Some(env.me));
+    let head = Head { last: workspace.last(), ..first.head };
+    let mut items = workspace.into_items();
+    let marker = items[0].key.clone();
+    items.extend(first.items.iter().filter(|item| item.key != marker).cloned());
+    Arc::new(LogEntry { head, items, adds: first.adds })
+}
+
+impl Leader {
+    /// Goes on with a rollback after the decided entry `head`. Returns whether requests must wait.
+    #[inline]
+    pub(super) fn rolls_back<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        replica: &mut Replica,
+        head: Head,
+    ) -> bool {
+        env.check_trees(head.last);
+        !matches!(self.rollback, Rollback::Done)
+            && env.has_applied(head.last)
+            && !self.advance_rollback(env, replica, head)
+    }
+
+    /// Returns whether there is nothing to do.
+    fn advance_rollback<T: Table>(
+        &mut self,
+        env: &mut Env<'_, '_, T>,
+        replica: &mut Replica,
+        head: Head,
+    ) -> bool {
+        if matches!(self.rollback, Rollback::Unknown) {
+            self.rollback = match env.rollback_leader() {
+                Fetch::Found(None) => Rollback::Done,
+                Fetch::Found(Some(node))
+                    if node != env.me && env.quorums.current.contains(&node) =>
+                {
+                    self.yields_to = Some(node).filter(|&node| env.cx.view.reaches(node));
+                    return false;
+                }
+                Fetch::Found(Some(_)) => {
+                    let left = env.owned().undo.length();
+                    Rollback::Running(Box::new(Progress { left, ..Progress::default() }))
+                }
+                Fetch::Waiting | Fetch::Corrupt => return false,
+            };
+        }
+        let Rollback::Running(progress) = &mut self.rollback else { return true };
+        let mut draft = progress.draft.take().unwrap_or_else(|| workspace_after(env, head.last));
+        let Some(is_last) = progress.fill(env, &mut draft) else {
+            progress.draft = Some(draft);
+            return false;
+        };
+        if is_last {
+            sometimes!("torn trees were rolled back after a forced removal");
+            set_leader(env, &mut draft, None);
+            self.rollback = Rollback::Done;
+        }
+        let id = EntryId { ballot: self.ballot, index: head.id.index + 1 };
+        let head =
+            Head { id, parent: Some(head.id), before: head.last, last: draft.last(), ..head };
+        let entry = LogEntry { head, items: draft.into_items(), adds: false };
+        self.last_request = env.now();
+        self.propose(env, replica, (Arc::new(entry), Phase::Proposed));
+        false
+    }
+}
+
+impl Progress {
+    /// Fills an entry, and returns whether it is the last. `None` = it waits for the disk.
+    fn fill<T: Table>(&mut self, env: &mut Env<'_, '_, T>, draft: &mut Workspace) -> Option<bool> {
+        while let Some(number) = self.left.checked_sub(1) {
+            if self.records >= RECORDS_MAX || draft.bytes() >= LOG_SLOT_BYTES {
+                self.records = 0;
+                return Some(false);
+            }
+            if !self.loaded.contains_key(&number) && !self.load(env) {
+                break;
+            }
+            if let Some(undo) = self.loaded.get(&number)? {
+                read(env, draft, &undo.key)?;
+            }
+            if let Some(undo) = self.loaded.remove(&number).flatten() {
+                self.undo(draft, undo);
+            }
+            (self.left, self.records) = (number, self.records + 1);
+        }
+        self.left = 0;
+        while let Some(first) = self.departed.first_entry() {
+            let head = first.get().as_ref().and_then(paged::Head::of);
+            if head.is_some_and(|head| self.arrived.contains(&head.generation)) {
+                read(env, draft, first.key())?;
+                if draft.value(first.key()).is_none() {
+                    draft.restore(first.key(), first.get().clone());
+                }
+            }
+            first.remove();
+        }
+        Some(true)
+    }
+
+    /// Reads the next records. Returns `false` if all that are left are void.
+    fn load<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> bool {
+        for number in (0..self.left).rev().take(COLD_READS_MAX) {
+            match (!self.loaded.contains_key(&number)).then(|| env.read_undo(number)) {
+                Some(Fetch::Found(None)) => return number + 1 < self.left,
+                Some(Fetch::Found(undo)) => drop(self.loaded.insert(number, undo)),
+                Some(Fetch::Corrupt) => drop(self.loaded.insert(number, None)),
+                Some(Fetch::Waiting) | None => {}
+            }
+        }
+        true
+    }
+
+    fn undo(&mut self, draft: &mut Workspace, Undo { key, former, generation, .. }: Undo) {
+        if key.bucket == PAGE_BUCKET {
+            return draft.restore(&key, former);
+        }
+        let is_torn =
+            |it: &Entry| paged::Head::of(it).is_some_and(|it| Some(it.generation) == generation);
+        self.arrived.extend(generation.filter(|_| !former.as_ref().is_some_and(is_torn)));
+        let object = draft.object(&key);
+        match object.winner().cloned() {
+            Some(winner) if is_torn(&winner) => {
+                self.departed.remove(&key);
+                draft.restore(&key, former.map(|it| Entry { hlc: winner.hlc, ..it }));
+            }
+            // A plain write has replaced the collection since, and stays.
+            winner if object.entries.iter().any(is_torn) => draft.restore(&key, winner),
+            Some(_) | None => drop(self.departed.insert(key, former)),
+        }
+    }
+}
+
+fn workspace_after<T: Table>(env: &mut Env<'_, '_, T>, last: Dot) -> Workspace {
+    Workspace::new(env.partition, (env.cx.now.unix_ms, env.cx.timestamp()), last, BTreeMap::new())
+}
+
+/// Brings a key into the workspace; `None` = it waits for the disk.
+fn read<T: Table>(env: &mut Env<'_, '_, T>, draft: &mut Workspace, key: &Key) -> Option<()> {
+    if !draft.is_written(key) {
+        let object = match env.fetch(key, key.bucket != PAGE_BUCKET) {
+            Fetch::Found(object) => object,
+            Fetch::Corrupt => env.unread_page(),
+            Fetch::Waiting => return None,
+        };
+        draft.insert(key.clone(), object);
+    }
+    Some(())
+}
+
+fn set_leader<T: Table>(env: &Env<'_, '_, T>, draft: &mut Workspace, node: Option<NodeId>) {
+    let key = env.page_key(PageId::ROLLBACK);
+    draft.insert(key.clone(), env.unread_page());
+    draft.write_internal(&key, node.as_ref().map(encode));
+}

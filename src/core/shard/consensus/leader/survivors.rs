@@ -1,0 +1,86 @@
+//! Reconciles the survivors of a lost majority before their log goes on.
+//!
+//! Each may have other pages of the last entries, and one that arrived later would tear the trees
+//! again. So a candidate waits until all have the same, and leaves the lead to the replica that was
+//! whole last, which has every write that a level has promised.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::causality::{Dot, NodeId, PartitionClock};
+use crate::shard::Table;
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::message::{Ballot, Body};
+use crate::shard::consensus::pages::PAGE_BUCKET;
+use crate::time::Mono;
+
+/// How long a candidate waits for a silent survivor, in milliseconds.
+const SILENCE_MS: u64 = 2_000;
+
+/// What a survivor has of the log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::shard::consensus) struct Survivor {
+    events: PartitionClock,
+    /// The last position at which its trees were whole, and whether they still are.
+    whole: (Dot, bool),
+    has_pages: bool,
+    /// It cannot catch up.
+    is_full: bool,
+}
+
+/// The reports of the other survivors.
+#[derive(Debug, Default)]
+pub(super) struct Survivors(pub(super) BTreeMap<NodeId, Survivor>);
+
+impl Survivor {
+    /// `None` until this replica knows whether its trees are whole.
+    pub(in crate::shard::consensus) fn of<T: Table>(env: &Env<'_, '_, T>) -> Option<Self> {
+        let undo = &env.owned().undo;
+        (!undo.is_unread()).then(|| Self {
+            events: env.owned().clock().clone().of_logs(),
+            whole: (undo.whole_position().unwrap_or(env.position()), !undo.is_torn()),
+            has_pages: undo.is_torn() || env.cx.table.count(env.partition, PAGE_BUCKET) > 0,
+            is_full: env.is_full(),
+        })
+    }
+}
+
+impl Survivors {
+    /// Whether the log may go on. If not and a poll `is_due`, it exchanges what is missing.
+    pub(super) fn reconcile<T: Table>(
+        &self,
+        env: &mut Env<'_, '_, T>,
+        (ballot, since): (Ballot, Mono),
+        is_due: bool,
+    ) -> bool {
+        let Some(own) = Survivor::of(env) else { return false };
+        let has_pages = own.has_pages || self.0.values().any(|it| it.has_pages);
+        let is_patient = env.now().ms_since(since) < SILENCE_MS;
+        let is_awaited = |node: &NodeId| {
+            let differs = |other: &Survivor| {
+                !own.is_full && !own.events.includes(&other.events)
+                    || !other.is_full && !other.events.includes(&own.events)
+            };
+            has_pages
+                && *node != env.me
+                && env.cx.view.reaches(*node)
+                && self.0.get(node).map_or(is_patient, differs)
+        };
+        let awaited: Vec<NodeId> = env.quorums.current.iter().copied().filter(is_awaited).collect();
+        for &node in awaited.iter().filter(|_| is_due) {
+            let clock = env.owned().clock().clone();
+            env.send(node, Body::CatchUp { clock });
+            env.send(node, Body::Prepare { ballot });
+        }
+        awaited.is_empty()
+    }
+
+    /// The replica that should lead instead, if this one would have to roll back further.
+    pub(super) fn better<T: Table>(&self, env: &Env<'_, '_, T>) -> Option<NodeId> {
+        let own = (env.owned().undo.whole_position()?, false);
+        let fit = self.0.iter().filter(|(node, it)| !it.is_full && env.cx.view.reaches(**node));
+        let (&node, best) = fit.max_by_key(|(_, it)| it.whole)?;
+        (best.whole > own && node != env.me).then_some(node)
+    }
+}
