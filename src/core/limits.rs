@@ -401,6 +401,8 @@ pub(crate) const LISTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub(crate) const SCRIPT_KEYS_MAX: usize = 500_000;
 /// The time that a script gets once it uses more than [`BATCH_KEYS_MAX`] keys, in milliseconds.
 pub(crate) const LARGE_SCRIPT_TIMEOUT_MS: u64 = 30_000;
+/// The further instructions that it gets for each key.
+pub(crate) const LARGE_SCRIPT_KEY_STEPS: u64 = 300;
 /// Memory that one run of a script may allocate, in bytes.
 pub const SCRIPT_MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Most values that a library function of a script returns. Source: Lua's `LUAI_MAXCSTACK`.

@@ -75,6 +75,55 @@ fn large_collections_answer_as_in_redis_also_from_the_disk() {
     compare(&nodes[0], &reference, READS);
 }
 
+#[test]
+fn a_sorted_set_answers_as_in_redis_after_the_removal_of_a_large_range() {
+    let Some(reference) = Reference::start() else { return };
+    let nodes = cluster(1, 1);
+    let numbers: Vec<usize> = (0..3_600).collect();
+    for numbers in numbers.chunks(BATCH) {
+        let pairs: Vec<_> =
+            numbers.iter().map(|&it| format!("{} {}", it % 9, element(it))).collect();
+        compare(&nodes[0], &reference, &format!("ZADD z {}", pairs.join(" ")));
+    }
+    let [gone, back, kept] = [0, 9, 17].map(element);
+    let reads = format!(
+        "ZCARD z|ZMSCORE z {gone} {back} {kept}|ZRANK z {gone}|ZRANGE z 0 -1|ZLEXCOUNT z (1 [3|\
+         ZINTERCARD 2 z z|ZUNION 1 z|COPY z {{z}}2 REPLACE|ZRANGEBYLEX {{z}}2 [2 +|ZREM z {gone}"
+    );
+    // Within the transaction, the collector cannot have deleted any stale name.
+    let removal = format!("MULTI|ZREMRANGEBYSCORE z 0 7|ZADD z NX 8 {back}|{reads}|EXEC");
+    compare(&nodes[0], &reference, &removal);
+    wait_for("the stale names to go", || {
+        (nodes[0].resp().say_with_retries("MEMORY USAGE z").int() < 800_000).then_some(())
+    });
+    compare(&nodes[0], &reference, &reads);
+}
+
+#[test]
+fn a_small_change_of_a_large_collection_writes_less_than_one_page_of_each_tree() {
+    let nodes = cluster(1, 1);
+    let mut client = nodes[0].resp();
+    let pair =
+        |number: usize| format!("{} member:{:07}", number * 7_919 % 10_007, number * 31 % 5_003);
+    for first in (0..4_000).step_by(200) {
+        let pairs: Vec<String> = (first..first + 200).map(pair).collect();
+        assert_eq!(client.say(&format!("ZADD z {}", pairs.join(" "))).int(), 200);
+    }
+    let appended = || {
+        common::let_pass(std::time::Duration::from_millis(1_200));
+        let info =
+            String::from_utf8_lossy(nodes[0].resp().say("INFO everything").bytes()).into_owned();
+        let line = info.lines().find_map(|line| line.strip_prefix("storage_appended_bytes:"));
+        line.unwrap().parse::<usize>().unwrap()
+    };
+    let before = appended();
+    for number in 4_000..4_300 {
+        assert_eq!(client.say(&format!("ZADD z {}", pair(number))).int(), 1);
+    }
+    let bytes = (appended() - before) / 300;
+    assert!((1..3_000).contains(&bytes), "{bytes}");
+}
+
 /// Scans a collection, and deletes some of what each page has. Returns the members and the pages.
 fn scan(client: &mut Resp, [scan, remove, key]: [&str; 3]) -> (BTreeSet<String>, usize) {
     let (mut cursor, mut seen, mut pages) = (String::from("0"), BTreeSet::new(), 0);

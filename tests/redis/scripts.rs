@@ -30,10 +30,6 @@ fn a_script_that_passes_a_limit_applies_nothing_and_the_node_keeps_serving() {
         ("pcall(function() local t while true do t = {t, t, t, t} end end)", "memory"),
         ("return redis.call('get', 'other')", "'other', which lies in another partition"),
         ("pcall(redis.call, 'del', KEYS[1], 'other')", "another partition"),
-        (
-            "for i = 1, 30000 do redis.call('exists', '{k}a' .. i, '{k}b' .. i, '{k}c' .. i) end",
-            "at most 80000 keys",
-        ),
         ("redis.pcall('dump', KEYS[1])", "DUMP is not supported in a script"),
         ("redis.call('flushall')", "FLUSHALL is not supported in a script"),
         ("redis.call('setrange', KEYS[1], 2e6, 'x')", "the limit is 1048576"),
@@ -50,14 +46,20 @@ fn a_script_that_passes_a_limit_applies_nothing_and_the_node_keeps_serving() {
 
 #[test]
 fn a_script_deletes_thousands_of_jobs_with_side_keys_that_do_not_exist() {
-    let nodes = cluster(1, 1);
+    let (nodes, jobs) = (cluster(1, 1), crate::common::rounds(15_000, 50_000));
     let mut client = nodes[0].resp();
-    let sum = |call: &str| {
-        format!("local n = 0 for i = 1, 2000 do local j = '{{k}}' .. i n = n + {call} end return n")
+    let sum = |(first, last): (usize, usize), call: &str| {
+        format!(
+            "local n = 0 for i = {first}, {last} do local j = '{{k}}' .. i n = n + {call} end return n"
+        )
     };
-    assert_eq!(eval(&mut client, &sum("redis.call('hset', j, 'state', 'done')")).int(), 2_000);
+    for first in (1..jobs).step_by(1_000) {
+        let add = sum((first, first + 999), "redis.call('hset', j, 'state', 'done')");
+        assert_eq!(eval(&mut client, &add).int(), 1_000);
+    }
     let delete = "redis.call('del', j, j .. 'a', j .. 'b', j .. 'c', j .. 'd', j .. 'e')";
-    assert_eq!(eval(&mut client, &sum(delete)).int(), 2_000);
+    assert_eq!(text(&eval(&mut client, &sum((1, jobs), delete))), jobs.to_string());
+    assert_eq!(client.say("DBSIZE").int(), 0);
 }
 
 #[test]

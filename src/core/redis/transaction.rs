@@ -196,3 +196,19 @@ pub(crate) fn add_missing_keys(
     transaction.keys.sort_unstable();
     Ok(missing)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::hash::BucketId;
+
+    #[test]
+    fn a_script_gains_keys_up_to_the_limit_and_is_then_told_to_work_in_parts() {
+        let keys = vec![Key::plain("k"); SCRIPT_KEYS_MAX - 1];
+        let mut script = Transaction { keys, ..Builder::new(BucketId::default()).into_single(1) };
+        let missing = || vec![Key::plain("a"), Key::plain("b")];
+        assert_eq!(add_missing_keys(&mut script, missing(), 1), Ok(vec![Key::plain("a")]));
+        let refusal = add_missing_keys(&mut script, missing(), 1).unwrap_err().to_string();
+        assert!(refusal.contains("at most 500000 keys; call it several times"), "{refusal}");
+    }
+}

@@ -34,6 +34,13 @@ impl Meter {
         if total > TRANSACTION_STEPS_MAX { Err(Self::exhausted()) } else { Ok(()) }
     }
 
+    /// Takes some work back, unless there has been too much already.
+    pub(super) fn refund(&self, steps: u64) {
+        if self.steps() <= TRANSACTION_STEPS_MAX {
+            self.set(self.steps().saturating_sub(steps));
+        }
+    }
+
     #[cold]
     fn exhausted() -> Fault {
         aborted(format!(

@@ -27,8 +27,8 @@ use crate::api::transaction::Transaction;
 use crate::api::{Expiry, Fault, Rejection};
 use crate::hash::Key;
 use crate::limits::{
-    BATCH_BYTES_MAX, BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, SCRIPT_KEYS_MAX,
-    TRANSACTION_COMMANDS_MAX, TRANSACTION_STEPS_MAX,
+    BATCH_BYTES_MAX, BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, LARGE_SCRIPT_KEY_STEPS,
+    SCRIPT_KEYS_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_STEPS_MAX,
 };
 use crate::redis::notifications::KeyEvent;
 use crate::redis::{Arguments, Refusal, aborted, pubsub};
@@ -436,8 +436,14 @@ impl<'k> Keyspace<'k> {
     }
 
     fn read(&mut self, key: &Key) -> &mut KeyState {
+        let refunded = self.is_large.then(|| self.meter.clone());
         let state = self.state(key);
-        state.was_read |= state.change != Change::Value;
+        if state.change != Change::Value
+            && !std::mem::replace(&mut state.was_read, true)
+            && let Some(meter) = refunded
+        {
+            meter.refund(LARGE_SCRIPT_KEY_STEPS);
+        }
         state
     }
 

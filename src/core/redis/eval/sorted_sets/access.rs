@@ -75,7 +75,7 @@ pub(super) fn drop_range(
     if !set.trees.is_large_removal(ranks.len()) {
         return remove_range(set, tree, ranks).map(drop);
     }
-    if !set.trees.has_stale_names() && score_at(set, 0)? == score_at(set, set.len(tree) - 1)? {
+    if tree == BY_NAME && score_at(set, 0)? == score_at(set, set.len(tree) - 1)? {
         // Both trees have the same order.
         return TREES.iter().try_for_each(|&tree| set.remove_range(tree, ranks.clone()));
     }

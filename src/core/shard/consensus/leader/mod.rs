@@ -68,8 +68,9 @@ pub(super) use survivors::Survivor;
 pub(super) const POLL_MS: u64 = 50;
 /// Time after which an entry or a read is sent again, in milliseconds, ...
 const RESEND_MS: u64 = 100;
-/// ... plus one millisecond for so many bytes.
+/// ... plus one millisecond for so many bytes, and one for so many keys.
 const RESEND_BYTES_PER_MS: usize = 16 * 1024;
+const RESEND_KEYS_PER_MS: usize = 50;
 /// How long a commit notice waits for the next entry to carry it, in milliseconds.
 const NOTICE_MS: u64 = 2;
 /// Time after which a leader gives up a campaign, or an entry that nobody waits for.
@@ -474,11 +475,17 @@ impl Leader {
             }
         }
         if !self.is_idle() {
-            self.broadcast_by(now.plus_ms(POLL_MS + env.round_trip_ms()));
+            // A poll may repeat the offer.
+            let work_ms = (self.offered_keys() / RESEND_KEYS_PER_MS) as u64;
+            self.broadcast_by(now.plus_ms(POLL_MS + env.round_trip_ms() + work_ms));
         } else if !env.quorums.has_primary && self.is_applied_by_all(env, &entry) {
             // Only a poll can be left, and it would cost a quiet log one more round per write.
             self.next_broadcast = None;
         }
+    }
+
+    fn offered_keys(&self) -> usize {
+        self.offer.as_ref().map_or(0, |offer| offer.basis.keys.len())
     }
 
     /// Tells the others of a decision, unless the next entry is about to.
@@ -527,18 +534,21 @@ impl Leader {
         entry: &Arc<LogEntry>,
         mut append: Append,
     ) -> Append {
+        let mut keys = self.offered_keys();
         let member = self.members.entry(node).or_default();
         if env.now() < member.resend {
             return append;
         }
         let mut bytes = 0;
         if append.phase != Phase::Decided && member.accepted < Some(entry.head.id.index) {
-            bytes = entry.bytes();
+            (bytes, keys) = (entry.bytes(), keys + entry.items.len());
             append.entry = Some(Arc::clone(entry));
         }
         append.read = self.round.as_ref().and_then(|round| round.read_for(node));
         let earliest = env.cx.latency.earliest_answer(node, env.now());
-        member.resend = earliest.plus_ms(RESEND_MS + (bytes / RESEND_BYTES_PER_MS) as u64);
+        keys += append.read.as_ref().map_or(0, |(_, read)| read.len());
+        let work_ms = bytes / RESEND_BYTES_PER_MS + keys / RESEND_KEYS_PER_MS;
+        member.resend = earliest.plus_ms(RESEND_MS + work_ms as u64);
         append
     }
 

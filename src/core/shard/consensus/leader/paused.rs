@@ -1,7 +1,7 @@
 //! Keeps the majority read of a round whose requests all wait for pages.
 //!
-//! Each level of a cold tree costs a request one round. Between sites, a majority read for each of
-//! them would take far longer than the disk. So the same requests run again on the same read, as if
+//! Each level of a cold tree costs a request one round. A majority read for each of them could
+//! take far longer than the disk. So the same requests run again on the same read, as if
 //! the round had only been slow. That is sound while the log has not moved, and only for requests
 //! that had arrived before the read began.
 

@@ -196,8 +196,9 @@ impl Leader {
         (head, hlc): (Head, Hlc),
     ) {
         round.snapshot.mark_unsettled_writes(env);
-        let may_pause =
-            round.read.is_some() && env.round_trip_ms() > 0 && round.snapshot.listing.is_none();
+        let may_pause = round.read.is_some()
+            && (env.round_trip_ms() > 0 || round.waiters.iter().any(|it| it.pages.bytes > 0))
+            && round.snapshot.listing.is_none();
         let (snapshot, cold) = (may_pause.then(|| round.snapshot.clone()), self.cold.len());
         let state = (self.room(env), std::mem::take(&mut self.deletions));
         let read = (std::mem::take(&mut round.snapshot), round.is_offer);
