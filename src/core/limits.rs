@@ -398,7 +398,7 @@ pub const TURN_STEPS: u64 = 2_000_000;
 /// bytes besides its name.
 pub(crate) const LISTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The keys that a script may use, whether they exist or not.
-pub(crate) const SCRIPT_KEYS_MAX: usize = 500_000;
+pub(crate) const SCRIPT_KEYS_MAX: usize = 750_000;
 /// The time that a script gets once it uses more than [`BATCH_KEYS_MAX`] keys, in milliseconds.
 pub(crate) const LARGE_SCRIPT_TIMEOUT_MS: u64 = 30_000;
 /// The further instructions that it gets for each key.

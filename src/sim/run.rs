@@ -266,7 +266,7 @@ fn check_final_state(world: &mut World) {
     world.run_until(world.env.now_us + STRAGGLERS_US);
     converged::check_converged(world);
     check_expected_values(world);
-    pages::await_collection(world);
+    pages::await_collection(world, 0);
     // A stale copy of an announcement of a stop can outlive the healing, and then makes a node
     // avoid its peer for a few seconds. If that lasts, the checks below fail.
     world.wait(|world| world.hosts.is_one_cluster(&all));

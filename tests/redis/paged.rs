@@ -93,9 +93,9 @@ fn a_sorted_set_answers_as_in_redis_after_the_removal_of_a_large_range() {
     // Within the transaction, the collector cannot have deleted any stale name.
     let removal = format!("MULTI|ZREMRANGEBYSCORE z 0 7|ZADD z NX 8 {back}|{reads}|EXEC");
     compare(&nodes[0], &reference, &removal);
-    wait_for("the stale names to go", || {
-        (nodes[0].resp().say_with_retries("MEMORY USAGE z").int() < 800_000).then_some(())
-    });
+    assert!(nodes[0].resp().say("MEMORY USAGE z").int() < 800_000);
+    let salvaged = common::cli(&["salvage", "z", "z", "--replace", "--addr", &nodes[0].addr()]);
+    assert!(salvaged.status.success(), "{}", common::printed(&salvaged));
     compare(&nodes[0], &reference, &reads);
 }
 

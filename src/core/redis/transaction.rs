@@ -209,6 +209,6 @@ mod tests {
         let missing = || vec![Key::plain("a"), Key::plain("b")];
         assert_eq!(add_missing_keys(&mut script, missing(), 1), Ok(vec![Key::plain("a")]));
         let refusal = add_missing_keys(&mut script, missing(), 1).unwrap_err().to_string();
-        assert!(refusal.contains("at most 500000 keys; call it several times"), "{refusal}");
+        assert!(refusal.contains("at most 750000 keys; call it several times"), "{refusal}");
     }
 }

@@ -14,11 +14,11 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
-use crate::oracle::pages;
+use crate::oracle::{liveness, pages};
 use crate::resp::replies::Reply;
 use crate::resp::{Poll, Words, words};
 use crate::world::{Family, Place, World};
-use model::{Collection, Model};
+use model::{Collection, Model, ROTATED_READS, ROTATION};
 
 const WHOLE: &str = "G3 a forced removal leaves whole collections";
 
@@ -53,9 +53,15 @@ pub(crate) fn strike(world: &mut World) {
     world.env.books.check("G3");
     world.env.options.disk_us = world.env.options.disk_us.min(DISK_US_MAX);
     match disaster.run(world) {
-        Ok(()) => pages::await_collection(world),
+        Ok(()) => pages::await_collection(world, copying_us(world)),
         Err(text) => world.truth.violate(WHOLE, format!("{text}: {}", world.hosts.states())),
     }
+}
+
+/// The time that tiny comparison ranges add to a catch-up and to the copies of a ring change.
+fn copying_us(world: &World) -> u64 {
+    let places: Vec<Place> = (0..world.hosts.len()).collect();
+    3 * liveness::comparison_us(world, &places)
 }
 
 impl Disaster {
@@ -85,13 +91,19 @@ impl Disaster {
     }
 
     fn run(&mut self, world: &mut World) -> Result<(), String> {
+        self.call(world, "all", vec![self.model.fill_rotated()])?;
         (0..PROMISED_WRITES).try_for_each(|_| self.write(world, "all"))?;
         for index in 0..MISSED_WRITES {
             self.survivors.get(index).into_iter().for_each(|&place| world.stop(place));
             self.write(world, "quorum")?;
         }
+        self.call(world, "quorum", ROTATION.map(words).into())?;
         self.interrupt_catch_up(world);
         self.remove_victims(world)?;
+        let found = self.call(world, "quorum", ROTATED_READS.map(words).into())?;
+        if !found.contains(&Reply::Text(String::from("1"))) {
+            return Err(format!("a renamed hash is under neither of its names: {found:?}"));
+        }
         for collection in Collection::BOTH {
             let reply = self.call(world, "quorum", vec![collection.read()])?;
             self.model.go_back(collection, &reply[0], PROMISED_WRITES)?;
@@ -151,7 +163,7 @@ impl Disaster {
         let start = [words(&format!("KV.CONSISTENCY LEVEL {level}")), words("MULTI")];
         let pipeline: Vec<Words> =
             start.into_iter().chain(commands).chain([words("EXEC")]).collect();
-        let end_us = world.env.now_us + PATIENCE_US;
+        let end_us = world.env.now_us + PATIENCE_US + copying_us(world);
         loop {
             match self.attempt(world, &pipeline) {
                 Some(Reply::Array(replies)) => return Ok(replies),

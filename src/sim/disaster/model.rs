@@ -15,6 +15,12 @@ const WRITTEN_NAMES: usize = 12;
 /// The length of a value of the hash if pages have their usual size.
 const VALUE_BYTES: usize = 1_000;
 
+/// Another hash is renamed, and its name is used again. One of the two must keep its fields.
+pub(super) const ROTATION: [&str; 2] =
+    ["RENAMENX log:{disaster}current log:{disaster}former", "HSET log:{disaster}current new 1"];
+pub(super) const ROTATED_READS: [&str; 2] =
+    ["HEXISTS log:{disaster}current 0", "HEXISTS log:{disaster}former 0"];
+
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Collection {
     Hash,
@@ -49,6 +55,11 @@ impl Model {
     pub(super) fn new(page_bytes: usize) -> Self {
         let value_bytes = if page_bytes == 0 { VALUE_BYTES } else { page_bytes / 2 };
         Self { states: [(); 2].map(|()| vec![State::new()]), writes: 0, value_bytes }
+    }
+
+    pub(super) fn fill_rotated(&self) -> Words {
+        let pairs = (0..6).flat_map(|name| [name.to_string(), "v".repeat(self.value_bytes + 1)]);
+        words("HSET log:{disaster}current").into_iter().chain(pairs).collect()
     }
 
     pub(super) fn draw_write(&mut self, random: &mut Xoshiro256PlusPlus) -> Vec<Words> {

@@ -2,7 +2,8 @@
 //!
 //! - G1: a replica has every page below each head that it stores, with the same content as the
 //!   other replicas.
-//! - G2: it soon has no other page, apart from those of the directory, and no undo record.
+//! - G2: it soon has no other page, apart from those of the directory, and no undo record or stale
+//!   name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,12 +29,14 @@ struct Stored {
     /// The anchors that heads name, each with its key unless the head may have expired.
     anchors: Vec<(PageId, Option<Key>)>,
     has_undo_log: bool,
+    has_stale_names: bool,
 }
 
-/// Waits until the pages are exactly those that are needed.
-pub(crate) fn await_collection(world: &mut World) {
+/// Waits until the pages are exactly those that are needed. Replicas may take `copying_us` to
+/// catch up first.
+pub(crate) fn await_collection(world: &mut World, copying_us: u64) {
     world.env.books.check("G1 G2");
-    let end_us = world.env.now_us + COLLECTING_US;
+    let end_us = world.env.now_us + copying_us + COLLECTING_US;
     while let Some((invariant, text)) = first_defect(world) {
         if world.env.now_us >= end_us {
             return world.truth.violate(invariant, text);
@@ -62,6 +65,9 @@ fn defect(
         for entry in &record.object.entries {
             stored.has_undo_log |= key.bucket == UNDO_BUCKET;
             let mut head = Head::of(entry);
+            stored.has_stale_names |= record.object.entries.len() == 1
+                && entry.expiry_ms == 0
+                && head.is_some_and(|it| it.has_stale_names(Kind::of(entry)));
             if let Some(id) = PageId::decode(&key.bytes).filter(|_| key.bucket == PAGE_BUCKET) {
                 if id == PageId::DIRECTORY {
                     head = Head::decode(Kind::List, &entry.payload);
@@ -114,6 +120,9 @@ impl Stored {
         }
         if self.has_undo_log {
             return Some((NO_PAGE_LEAKED, String::from("the undo log is not empty")));
+        }
+        if self.has_stale_names {
+            return Some((NO_PAGE_LEAKED, String::from("a sorted set keeps stale names")));
         }
         let leaked = self.pages.keys().find(|id| !needed.contains(id))?;
         Some((NO_PAGE_LEAKED, format!("nothing refers to {leaked:?}")))

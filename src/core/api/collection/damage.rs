@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::paged::Miss;
 use super::paged::salvage::Progress;
+use super::paged::{Miss, Place};
 use super::parts::Reader;
 use super::sorted_set::{self, BY_NAME, Member};
 use super::stream::{ENTRIES, Id, METADATA, Metadata};
@@ -60,15 +60,26 @@ impl Reader<'_, '_> {
         let distinct = |pairs: Vec<Pair>| BTreeMap::from_iter(pairs).into_iter();
         let payload = match self.paged.kind() {
             Kind::List => list::encode(pairs.into_iter().map(|(_, value)| value).collect()),
-            Kind::SortedSet => sorted_set::encode(
-                &distinct(pairs).map(|it| Member::of(BY_NAME, &it)).collect::<Vec<_>>(),
-            ),
+            Kind::SortedSet => self.sorted_set_of(distinct(pairs))?,
             Kind::Stream => self.stream_of(distinct(pairs).collect())?,
             kind @ (Kind::Hash | Kind::Set | Kind::String) => {
                 encode_members(kind, &pairs.into_iter().collect())
             }
         };
         Ok((payload, next.map(Inspection::Salvage)))
+    }
+
+    /// A sorted set of these names, without those that a removal has left to the collector.
+    fn sorted_set_of(&mut self, pairs: impl Iterator<Item = Pair>) -> Result<Bytes, Miss> {
+        let (tree, mut members, mut result) = (self.paged.element_tree(), Vec::new(), Ok(()));
+        for member in pairs.map(|it| Member::of(BY_NAME, &it)) {
+            match self.paged.get(self.source, tree, Place::Key(&member.pair(tree).0)) {
+                Ok(None) => {}
+                Ok(Some(_)) | Err(Miss::Damaged) => members.push(member),
+                Err(miss) => result = Err(miss),
+            }
+        }
+        result.map(|()| sorted_set::encode(&members))
     }
 
     /// A stream of these entries. It has no groups: with part of their pending entries they would

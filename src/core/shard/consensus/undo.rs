@@ -73,6 +73,8 @@ pub(super) struct Undo {
     pub(super) former: Option<Entry>,
     /// The collection whose head the change has brought.
     pub(super) generation: Option<Generation>,
+    /// Whether the change has brought events. Without any, it may be a plain delete.
+    pub(super) has_events: bool,
 }
 
 impl UndoLog {
@@ -167,7 +169,8 @@ pub(in crate::shard) fn keep<T: Table>(
     }
     log.length += 1;
     sometimes!("a replica kept a former page while it caught up");
-    let undo = Undo { span, key: record.key.clone(), former: former.cloned(), generation };
+    let (key, has_events) = (record.key.clone(), !record.dots.is_empty());
+    let undo = Undo { span, key, former: former.cloned(), generation, has_events };
     let record = undo_record(cx, partition, number, Some(encode(&undo)));
     cx.partitions.store(cx.table, [record].into(), None);
     cx.partitions.torn.extend((!was_torn).then_some(partition));
@@ -187,7 +190,7 @@ fn replaced<'a>(
     let generation = new.find_map(Head::of).map(|head| head.generation);
     let is_dropped = has_head(stored)
         && !has_head(&record.object)
-        && record.dots.iter().any(|dot| dot.actor.is_log());
+        && record.dots.iter().all(|dot| dot.actor.is_log());
     (generation.is_some() || is_dropped).then_some((stored.winner(), generation))
 }
 

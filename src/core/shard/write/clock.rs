@@ -8,7 +8,8 @@
 //! A shard that may not know that clock is *unsure*, and its writes first read a majority and are
 //! timestamped above what they find. It is unsure for a moment after it has noticed a faster clock
 //! or a member has come or gone, and while it is cut off from a member that others can reach. A
-//! wall clock that jumps ahead is followed only when every other node has had time to notice.
+//! wall clock that jumps ahead, or far behind all others, is followed only when every other node has
+//! had time to notice.
 
 use crate::cluster::{Health, View};
 use crate::limits::CLOCK_SKEW_MS_MAX;
@@ -33,6 +34,8 @@ pub(in crate::shard) struct WriteClock {
     origin_us: Option<i64>,
     /// Since when a wall clock has been ahead, and its origin then.
     ahead: Option<(Mono, i64)>,
+    /// Since when this node's wall clock has been too far behind.
+    behind_since: Option<Mono>,
     /// The latest reading of a peer's wall clock, until the next step.
     reported_us: Option<i64>,
     /// The origin of the slowest peer's wall clock, in milliseconds.
@@ -59,7 +62,9 @@ impl WriteClock {
     pub(in crate::shard) fn advance(&mut self, now: Now) {
         let own_us = origin_us(now.unix_ms.saturating_mul(1_000), now.mono);
         if self.origin_us.is_none_or(|origin_us| !is_plausible(origin_us - decay_us(now), now)) {
-            self.set(own_us, now);
+            self.fall_back(own_us, now);
+        } else {
+            self.behind_since = None;
         }
         self.follow(own_us, now);
         if let Some(reported_us) = self.reported_us.take() {
@@ -100,6 +105,18 @@ impl WriteClock {
         let origin_us = self.origin_us.unwrap_or(0) - decay_us(now);
         let unix_us = now.mono.0.saturating_add_signed(origin_us);
         Hlc(Hlc::from_unix_ms(unix_us / 1_000).0 + unix_us % 1_000 * STEPS_PER_US)
+    }
+
+    /// Returns to this node's wall clock. If that is far behind every other, leaders of logs must
+    /// first learn to backdate their writes from it.
+    #[cold]
+    fn fall_back(&mut self, own_us: i64, now: Now) {
+        let is_slowest =
+            self.slowest_ms.is_some_and(|ms| !is_plausible(ms.saturating_mul(1_000), now));
+        let since = *self.behind_since.get_or_insert(now.mono);
+        if self.origin_us.is_none() || !is_slowest || now.mono.ms_since(since) >= NOTICE_MS {
+            self.set(own_us, now);
+        }
     }
 
     /// Follows one wall clock, if it is ahead.
@@ -208,6 +225,18 @@ mod tests {
         assert_eq!(lead_ms(&mut clock, at(4_000, 5_000)), 5_000);
         assert_eq!(lead_ms(&mut clock, at(7_000, 0)), 5_000, "it is not set back with the wall");
         assert!(!clock.is_unsure(at(7_000, 0).mono));
+    }
+
+    #[test]
+    fn a_jump_far_behind_all_others_is_followed_only_when_they_have_noticed_it() {
+        for (others_ms, kept_ms) in [(3_600_000, 3_600_000), (0, 0)] {
+            let (mut clock, slowest_ms) =
+                (WriteClock::default(), Some(at(0, others_ms).origin_ms()));
+            clock.report(ClockRange { fastest_us: 0, slowest_ms });
+            clock.advance(at(0, 3_600_000));
+            assert_eq!(lead_ms(&mut clock, at(1_000, 0)), kept_ms);
+            assert_eq!(lead_ms(&mut clock, at(4_000, 0)), 0);
+        }
     }
 
     #[test]

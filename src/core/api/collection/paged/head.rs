@@ -93,6 +93,9 @@ impl Head {
 
     /// About the length of the inline form, in which a set leaves out its empty values.
     pub(crate) fn inline_bytes(&self, kind: Kind) -> usize {
+        if self.generation != Generation::default() && self.has_stale_names(kind) {
+            return self.live_bytes();
+        }
         self.bytes.saturating_sub(if kind == Kind::Set { self.lengths[0] } else { 0 })
     }
 

@@ -17,7 +17,7 @@ const STEP_PAGES: usize = 8;
 const STEP_BYTES_MIN: usize = 512;
 
 impl Head {
-    pub(crate) fn has_stale_names(&self, kind: Kind) -> bool {
+    pub fn has_stale_names(&self, kind: Kind) -> bool {
         let length = |tree: Tree| self.lengths[tree.0];
         kind == Kind::SortedSet && length(BY_NAME) + length(NEXT_NAME) > length(BY_SCORE)
     }
@@ -25,6 +25,12 @@ impl Head {
     /// The tree that has one pair for each element.
     pub(crate) fn element_tree(&self, kind: Kind) -> Tree {
         if self.has_stale_names(kind) { BY_SCORE } else { Tree(0) }
+    }
+
+    /// About the bytes of a sorted set without its stale names.
+    pub(super) fn live_bytes(&self) -> usize {
+        let (names, members) = (self.lengths[BY_NAME.0], self.lengths[BY_SCORE.0]);
+        (self.bytes / (names + members).max(1)).saturating_mul(2 * members)
     }
 
     pub(crate) fn elements(&self, kind: Kind) -> usize {
@@ -37,6 +43,11 @@ impl Paged {
         self.has_pages && self.head.has_stale_names(self.kind)
     }
 
+    /// Whether it has shrunk since it had this head, counting its stale names.
+    pub(crate) fn is_smaller_than(&self, former: &Head) -> bool {
+        self.head.generation == former.generation && self.head.bytes < former.bytes
+    }
+
     pub(crate) fn element_tree(&self) -> Tree {
         if self.has_pages { self.head.element_tree(self.kind) } else { Tree(0) }
     }
@@ -45,8 +56,7 @@ impl Paged {
     /// ones, more than 4 MiB.
     pub(crate) fn is_large_removal(&self, members: usize) -> bool {
         let name_bytes = self.page_bytes.max(self.head.bytes / self.len(BY_NAME).max(1));
-        let bytes = members.saturating_mul(name_bytes).min(self.head.bytes);
-        self.has_pages && bytes > self.page_bytes.saturating_pow(2)
+        self.has_pages && members.saturating_mul(name_bytes) > self.page_bytes.saturating_pow(2)
     }
 
     /// The inline form of the members of a sorted set that have these ranks by score.

@@ -126,5 +126,9 @@ pub(in crate::shard::consensus) fn drop_stale_names(
     }
     sometimes!("the collector deleted stale names");
     let effect = Effect::StoreInPages { collection, expiry_ms };
-    Some(workspace.commit_with_pages(store, [(key.clone(), effect)].into()).is_ok())
+    // A full node takes it too, because the walk as a whole frees space.
+    let refusal = workspace.room.refusal.take();
+    let result = workspace.commit_with_pages(store, [(key.clone(), effect)].into());
+    workspace.room.refusal = refusal;
+    Some(result.is_ok())
 }

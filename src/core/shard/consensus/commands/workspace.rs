@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 
 use super::Deletions;
 use crate::api::Fault;
+use crate::api::collection::paged::Head;
 use crate::api::collection::{self, Kind};
 use crate::causality::{Dot, Entry, Object, VersionVector, backdated};
 use crate::cluster::{Layout, LayoutExt};
@@ -241,6 +242,14 @@ impl Workspace {
             Effect::Delete => return Growth::None,
             Effect::Store { keeps_value: true, .. } => return Growth::Disk,
             Effect::Store { kind, payload, .. } => (*kind, collection::bytes(*kind, payload)),
+            Effect::StoreInPages { collection, .. }
+                if self
+                    .value(key)
+                    .and_then(Head::of)
+                    .is_some_and(|it| collection.is_smaller_than(&it)) =>
+            {
+                return Growth::None;
+            }
             Effect::StoreInPages { collection, .. } => (collection.kind(), collection.bytes()),
         };
         let is_shrunk =

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::Leader;
 use crate::api::collection::paged::{self, Generation, PageId};
-use crate::causality::{Dot, Entry, NodeId};
+use crate::causality::{ActorExt, Dot, Entry, NodeId, Object};
 use crate::hash::Key;
 use crate::limits::LOG_SLOT_BYTES;
 use crate::marks::sometimes;
@@ -45,7 +45,8 @@ pub(super) struct Progress {
     records: usize,
     /// The collections that have come to a key since the trees were whole.
     arrived: BTreeSet<Generation>,
-    /// The former heads of keys that have lost theirs. They return only to undo a RENAME.
+    /// The former heads of keys that a plain write may have deleted. They return only to undo a
+    /// RENAME.
     departed: BTreeMap<Key, Option<Entry>>,
 }
 
@@ -157,7 +158,7 @@ impl Progress {
             let head = first.get().as_ref().and_then(paged::Head::of);
             if head.is_some_and(|head| self.arrived.contains(&head.generation)) {
                 read(env, draft, first.key())?;
-                if draft.value(first.key()).is_none() {
+                if !has_plain_value(draft.object(first.key())) {
                     draft.restore(first.key(), first.get().clone());
                 }
             }
@@ -179,7 +180,8 @@ impl Progress {
         true
     }
 
-    fn undo(&mut self, draft: &mut Workspace, Undo { key, former, generation, .. }: Undo) {
+    fn undo(&mut self, draft: &mut Workspace, undo: Undo) {
+        let Undo { key, former, generation, has_events, .. } = undo;
         if key.bucket == PAGE_BUCKET {
             return draft.restore(&key, former);
         }
@@ -194,9 +196,20 @@ impl Progress {
             }
             // A plain write has replaced the collection since, and stays.
             winner if object.entries.iter().any(is_torn) => draft.restore(&key, winner),
+            _ if generation.is_none()
+                && has_events
+                && !has_plain_value(object)
+                && !self.departed.contains_key(&key) =>
+            {
+                draft.restore(&key, former);
+            }
             Some(_) | None => drop(self.departed.insert(key, former)),
         }
     }
+}
+
+fn has_plain_value(object: &Object) -> bool {
+    object.dots().any(|dot| !dot.actor.is_log())
 }
 
 fn workspace_after<T: Table>(env: &mut Env<'_, '_, T>, last: Dot) -> Workspace {
