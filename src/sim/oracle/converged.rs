@@ -102,10 +102,9 @@ pub(crate) fn await_expected_convergence(world: &mut World, healed_us: u64) {
 
 /// Waits for the replicas to converge without any reads.
 pub(crate) fn await_convergence(world: &mut World) {
-    // Between sites each tiny range takes a long round trip, and a node compares with one peer
-    // after another.
+    // Each tiny range takes a round trip. Between sites a node compares with each peer in turn.
     let places: Vec<Place> = (0..world.hosts.len()).collect();
-    let peers = if world.truth.sites.is_empty() { 0 } else { places.len() as u64 };
+    let peers = if world.truth.sites.is_empty() { 1 } else { places.len() as u64 };
     let limit_us = HEALING_US + peers * liveness::comparison_us(world, &places);
     let differences = differences_until(world, world.env.now_us + limit_us);
     report_all(world, "C1 replicas converge without reads", differences);

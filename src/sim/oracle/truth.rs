@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use peerage_core::hash::{Key, PartitionId};
+use peerage_core::shard::{ACCEPTOR_BUCKET, AcceptedEntry};
 
 use super::cluster::ring_watch::RingWatch;
 use super::ledger::{Event, Ledger};
@@ -93,7 +94,20 @@ impl GroundTruth {
 
     /// The same, or whether the disk holds the write of this key in a vote.
     pub(crate) fn is_kept(&self, place: Place, event: Event, key: &Key) -> bool {
-        self.is_on_disk(place, event) || self.ordered.has_voted(place, event, key)
+        self.is_on_disk(place, event)
+            || self.ordered.has_voted(place, event, key)
+            || self.has_recovered_vote(place, event, key)
+    }
+
+    /// A vote that reached the disk just before a crash was never reported as durable.
+    fn has_recovered_vote(&self, place: Place, (partition, dot): Event, key: &Key) -> bool {
+        self.ordered.has_unreported_vote(place, (partition, dot))
+            && self
+                .ledger
+                .current(place)
+                .filter(|it| (it.partition, it.key.bucket) == (partition, ACCEPTOR_BUCKET))
+                .filter_map(AcceptedEntry::of)
+                .any(|vote| vote.items.iter().any(|it| it.key == *key && it.dots.contains(&dot)))
     }
 
     /// Records that a node lost data. Its clocks now have gaps that were not there when object

@@ -175,6 +175,12 @@ impl Ordered {
         self.voted.get(&(place, event)) == Some(key)
     }
 
+    /// Whether a node has put a vote with this write, and has not been told that it is durable.
+    pub(super) fn has_unreported_vote(&self, place: Place, (partition, dot): Event) -> bool {
+        let mut votes = self.votes.iter().filter(|(put, it)| (put.0, it.0) == (place, partition));
+        votes.any(|(_, (_, slot))| slot.items.iter().any(|item| item.dots.contains(&dot)))
+    }
+
     pub(super) fn expires(&self, key: &Key, dot: Dot) -> bool {
         self.expiring.contains(&(key.clone(), dot))
     }
