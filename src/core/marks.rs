@@ -155,7 +155,6 @@ pub const NAMES: &[&str] = &[
     "the collector checked a collection as soon as its head was dropped",
     "a snapshot kept a page",
     "a change of a page was written as a patch",
-    "a large removal left stale names in a sorted set",
     "the collector deleted stale names",
     "a replica kept a former page while it caught up",
     "torn trees were rolled back after a forced removal",

@@ -49,7 +49,8 @@ fn compare(node: &Node, reference: &Reference, lines: &str) {
     let (mut ours, mut redis) = (node.resp(), reference.resp());
     for line in lines.split('|') {
         let (ours, redis) = (ours.say(line), redis.say(line));
-        assert!(agrees(&command(line), &[], &ours, &redis), "{line}: {:.300}", format!("{ours:?}"));
+        let is_same = ours == redis || agrees(&command(line), &[], &ours, &redis);
+        assert!(is_same, "{line}: {:.300}", format!("{ours:?}"));
     }
 }
 

@@ -50,7 +50,8 @@ fn a_script_deletes_thousands_of_jobs_with_side_keys_that_do_not_exist() {
     let mut client = nodes[0].resp();
     let sum = |(first, last): (usize, usize), call: &str| {
         format!(
-            "local n = 0 for i = {first}, {last} do local j = '{{k}}' .. i n = n + {call} end return n"
+            "local n = 0 for i = {first}, {last} do local j = '{{k}}' .. i \
+             n = n + {call} end return n"
         )
     };
     for first in (1..jobs).step_by(1_000) {

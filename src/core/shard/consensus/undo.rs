@@ -1,6 +1,6 @@
 //! Keeps the former pages and heads of collections while a replica catches up.
 //!
-//! Anti-entropy brings pages in any order, so until it has finished, the replica's trees are *torn*:
+//! Anti-entropy brings pages in any order, so until it has finished the replica's trees are *torn*:
 //! they are no state of the log. If the other replicas are lost meanwhile, the undo log leads back
 //! to the last state that was whole (`leader/rollback.rs`). Otherwise it is deleted.
 //!

@@ -8,8 +8,8 @@
 //! A shard that may not know that clock is *unsure*, and its writes first read a majority and are
 //! timestamped above what they find. It is unsure for a moment after it has noticed a faster clock
 //! or a member has come or gone, and while it is cut off from a member that others can reach. A
-//! wall clock that jumps ahead, or far behind all others, is followed only when every other node has
-//! had time to notice.
+//! wall clock that jumps ahead, or far behind all others, is followed only when every other node
+//! has had time to notice.
 
 use crate::cluster::{Health, View};
 use crate::limits::CLOCK_SKEW_MS_MAX;

@@ -683,17 +683,17 @@ mod tests {
     }
 
     /// A power loss took the start of a control-plane commit group, and then the preceding record
-    /// rotted. Recovery cannot tell that from a Paxos promise in a dead sector.
+    /// rotted. Recovery repairs one bit, but cannot tell more from a promise in a dead sector.
     #[test]
     fn rot_spares_the_record_before_the_hole_of_a_torn_group() {
         let mut world = worked();
         let (file, offset, length) = world.truth.ledger.all_last(0)[0];
-        let before = offset - 1..offset;
-        assert!(world.truth.ledger.torn_by(0, file, &before).is_some());
+        let (before, bit) = (offset - 8..offset, offset - 1..offset);
         let host = &mut world.hosts[0];
         host.disk.blank(file, &(offset..offset + length));
         world.truth.ledger.rescan(0, host.node, &host.disk);
         assert_eq!(world.truth.ledger.torn_by(0, file, &before), None);
+        assert_eq!(world.truth.ledger.torn_by(0, file, &bit), Some(Vec::new()));
     }
 
     /// Only the newest record of a key counts. If it carries the only copy of an older value,

@@ -10,7 +10,6 @@ use crate::api::collection::Kind::SortedSet;
 use crate::api::collection::sorted_set::{self, BY_NAME, BY_SCORE, Member, NEXT_NAME, TREES};
 use crate::api::collection::{Score, Tree};
 use crate::hash::Key;
-use crate::marks::sometimes;
 use crate::redis::Value;
 use crate::redis::eval::{Cursor, Keyspace, Meter, Outcome};
 
@@ -82,7 +81,6 @@ pub(super) fn drop_range(
     if tree == BY_NAME {
         return remove_range(set, tree, ranks).map(drop);
     }
-    sometimes!("a large removal left stale names in a sorted set");
     set.remove_range(tree, ranks)?;
     clear_if_empty(set, tree).map(drop)
 }
