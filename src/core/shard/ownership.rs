@@ -32,6 +32,8 @@ pub(super) struct Ownership {
     pub(super) unrecovered: Vec<PartitionId>,
     /// The last dot minted in each partition that was given up, in case it comes back.
     minted: BTreeMap<PartitionId, (Option<Actor>, u64)>,
+    /// The clocks of those that were Ready then, which complete the contexts of their records.
+    pub(super) last_clocks: BTreeMap<PartitionId, PartitionClock>,
 }
 
 /// A rollback of this node's disk, after which its partitions are rebuilt.
@@ -48,8 +50,8 @@ impl Ownership {
         rebuilding: bool,
         rebuilds: Rebuilds,
     ) -> Self {
-        let (unrecovered, minted) = (Vec::new(), BTreeMap::new());
-        Self { recovered, rebuilding, rebuilds, loss: None, unrecovered, minted }
+        let (unrecovered, minted, last_clocks) = Default::default();
+        Self { recovered, rebuilding, rebuilds, loss: None, unrecovered, minted, last_clocks }
     }
 
     /// All events that the log claims of a partition that is not owned.
@@ -183,6 +185,7 @@ impl Ownership {
         if let Some(last) = self.minted.remove(&id) {
             partition.resume_minting(last);
         }
+        self.last_clocks.remove(&id);
         cx.partitions.own(partition);
         UndoLog::open(cx, id);
         self.unrecovered.push(id);
@@ -203,6 +206,7 @@ impl Ownership {
         let Some(partition) = cx.partitions.disown(id) else { return };
         self.recovered.entry(id).or_default().join(partition.clock());
         self.minted.insert(id, partition.last_minted());
+        self.last_clocks.extend(partition.is_ready().then(|| (id, partition.clock().clone())));
         self.unrecovered.retain(|&other| other != id);
         anti_entropy.forget(id);
     }

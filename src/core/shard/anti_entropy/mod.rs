@@ -626,10 +626,8 @@ fn reachable_peers(view: &ShardView, partition: PartitionId) -> (Vec<NodeId>, us
     (holders.iter().copied().filter(is_other).collect(), holders.len())
 }
 
-/// Forwards writes whose dots were already known here but that still removed values. Their
-/// messages predate a data loss at their leader, which has since been given those values back.
-/// The other replicas hold the values too, and no clock shows that they are gone.
-pub(super) fn forward_removals<T: Table>(
+/// Sends the other holders what no comparison of clocks would bring them, and awaits no answer.
+pub(super) fn send_to_holders<T: Table>(
     cx: &mut Context<'_, T>,
     partition: PartitionId,
     depends_on: Seq,

@@ -95,7 +95,9 @@ pub(super) fn on_replicate<T: Table>(cx: &mut Context<'_, T>, from: NodeId, mess
         cx.partitions.store(cx.table, records, None)
     };
     acknowledge(cx, from, call, depends_on, None);
-    anti_entropy::forward_removals(cx, partition, depends_on, &late);
+    // These writes had known dots and still removed values. They predate a loss of data at their
+    // leader, which has since been given those values back. The other replicas hold them too.
+    anti_entropy::send_to_holders(cx, partition, depends_on, &late);
 }
 
 /// Merges an item and records its request id. Returns `None` if nothing changed.

@@ -7,7 +7,8 @@
 //! This node's own events are exempt. The handover took its writes to a majority of the owners.
 //! What it minted as a mere holder of the partition names no value, and may reach nobody. The same
 //! holds for what other former holders minted, so events that no owner knows are waived too. A
-//! record with the value of such an event is kept, and the wait begins again.
+//! record with the value of such an event is kept and sent to the owners, and the wait begins
+//! again. It may be the last copy of a write that arrived after the handover.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,13 +16,16 @@ use bytes::Bytes;
 
 use super::handover::ASKED_MAX;
 use super::{Coverage, Ring, handover};
-use crate::causality::{NodeId, Object, PartitionClock};
+use crate::causality::{ActorExt, Dot, NodeId, Object, PartitionClock, fill};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::shard::message::ReplicaItem;
 use crate::shard::ownership::Ownership;
-use crate::shard::{Context, HINT_BUCKET, Lookup, Record, TOKEN_TOMBSTONE_BUCKET, Table};
+use crate::shard::{
+    Context, HINT_BUCKET, Lookup, Record, TOKEN_TOMBSTONE_BUCKET, Table, anti_entropy,
+};
 use crate::time::Mono;
 
 /// Records that are read at a time.
@@ -52,12 +56,20 @@ struct Leftover {
     /// The owners that have sent a clock, and the join of those clocks.
     answered: BTreeSet<NodeId>,
     known: PartitionClock,
+    /// The whole clock, if this process gave the partition up while it was Ready.
+    last_clock: Option<PartitionClock>,
 }
 
 impl Leftover {
-    fn of(stored: PartitionClock) -> Self {
+    fn of(stored: PartitionClock, last_clock: Option<PartitionClock>) -> Self {
         let coverage = Coverage::of(stored.clone());
-        Self { stored, coverage, answered: BTreeSet::new(), known: PartitionClock::new() }
+        Self {
+            stored,
+            coverage,
+            answered: BTreeSet::new(),
+            known: PartitionClock::new(),
+            last_clock,
+        }
     }
 
     fn on_clock(&mut self, node: NodeId, clock: &PartitionClock, owners: usize) {
@@ -75,9 +87,17 @@ impl Leftover {
         object.dots().any(|dot| self.stored.contains(dot) && !self.coverage.goal.contains(dot))
     }
 
+    /// A kept record as the owners can merge it. Only the log spreads its own writes.
+    fn item(&self, key: Key, object: Object) -> Option<ReplicaItem> {
+        let is_plain = |dot: Dot| !dot.actor.is_log() || self.coverage.goal.contains(dot);
+        let may_send = !key.bucket.is_internal() && object.dots().all(is_plain);
+        let clock = self.last_clock.as_ref().filter(|_| may_send)?;
+        Some(ReplicaItem::of_state(key, fill(object, clock)))
+    }
+
     /// Waits for all the stored events again.
     fn restart(&mut self, now: Mono) {
-        *self = Self::of(std::mem::take(&mut self.stored));
+        *self = Self::of(std::mem::take(&mut self.stored), self.last_clock.take());
         self.coverage.ask_at = now.plus_ms(RESTART_MS);
     }
 }
@@ -135,7 +155,9 @@ impl Ring {
                 }
                 if !found.is_empty() {
                     let stored = ownership.stored_clock(id).without_node(view.me.tag());
-                    self.purges.leftovers.insert(id, Leftover::of(stored));
+                    self.purges
+                        .leftovers
+                        .insert(id, Leftover::of(stored, ownership.last_clocks.get(&id).cloned()));
                 }
             }
         }
@@ -214,6 +236,9 @@ impl Ring {
                 Some((key, Lookup::Found(object))) if key.bucket != HINT_BUCKET => {
                     if leftover.needs(&object) {
                         purge.has_kept = true;
+                        let items = leftover.item(key, object);
+                        let (partition, newest) = (purge.partition, cx.partitions.newest);
+                        anti_entropy::send_to_holders(cx, partition, newest, items.as_slice());
                         continue;
                     }
                     let record = Record::without_event(key, purge.partition, Object::default());
@@ -240,7 +265,7 @@ impl Ring {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causality::{Actor, Dot, Entry};
+    use crate::causality::{Actor, Entry, NodeTag};
     use crate::time::Hlc;
 
     fn clock(runs: &[(u64, u64)]) -> PartitionClock {
@@ -257,9 +282,21 @@ mod tests {
     }
 
     #[test]
+    fn a_kept_value_is_sent_only_with_its_whole_context_and_never_for_the_log() {
+        let [plain, other] = [1, 2].map(|tag| Actor::new(NodeTag(tag), 1).0);
+        let stored = clock(&[(plain, 5), (other, 3)]);
+        let item = |last_clock, actor| {
+            Leftover::of(stored.clone(), last_clock).item(Key::plain("k"), value(actor, 5))
+        };
+        assert_eq!(item(Some(stored.clone()), plain).unwrap().object.ctx, stored.bases());
+        assert_eq!(item(Some(stored.clone()), Actor::of_log(1).0), None);
+        assert_eq!(item(None, plain), None);
+    }
+
+    #[test]
     fn only_events_that_no_owner_knows_are_waived_and_their_values_are_kept() {
         let (first, second) = (NodeId([1; 16]), NodeId([2; 16]));
-        let mut leftover = Leftover::of(clock(&[(1, 5), (2, 1)]));
+        let mut leftover = Leftover::of(clock(&[(1, 5), (2, 1)]), None);
         leftover.on_clock(first, &clock(&[(1, 4)]), 2);
         leftover.on_clock(second, &clock(&[(1, 5)]), 2);
         leftover.on_clock(first, &clock(&[(1, 4)]), 2);
