@@ -32,6 +32,8 @@ pub(crate) struct Health {
     /// The process incarnation and the condition of each node, at the last sample.
     nodes: Vec<(u64, Condition)>,
     ring_epoch: u32,
+    /// Whether each node was paused and whether its disk hung. A sick node can gain such a fault.
+    stalls: Vec<[bool; 2]>,
     /// The first sample that equalled the last.
     pub(crate) steady_since_us: u64,
     /// The first and last sample of each period in which all nodes were healthy.
@@ -86,7 +88,12 @@ impl GroundTruth {
         let nodes: Vec<_> = (0..hosts.len()).map(|it| (hosts[it].pid, condition(it))).collect();
         let ring_epoch = self.ring.newest.as_ref().map_or(0, |layout| layout.ring_epoch());
         let (health, now_us) = (&mut self.health, env.now_us);
-        if (&nodes, ring_epoch) != (&health.nodes, health.ring_epoch) {
+        let ends_us = hosts.iter().map(|it| [it.paused_until_us, it.disk_faults.stuck_until_us]);
+        let stalls: Vec<_> = ends_us.map(|ends_us| ends_us.map(|us| us > now_us)).collect();
+        let mut pairs = stalls.iter().flatten().zip(health.stalls.iter().flatten());
+        let has_new_stall = pairs.any(|(is, was)| is > was);
+        health.stalls = stalls;
+        if has_new_stall || (&nodes, ring_epoch) != (&health.nodes, health.ring_epoch) {
             (health.nodes, health.ring_epoch, health.steady_since_us) = (nodes, ring_epoch, now_us);
         }
         if health.is_calm_since(now_us) {
