@@ -316,7 +316,7 @@ impl Submission {
             Done::Refused(fault) => self.on_refusal(cx, client, fault),
             Done::Unknown => self.on_uncertainty(cx, client),
             Done::Elsewhere(leader) if is_latest || self.is_prolonged && self.open.is_empty() => {
-                self.on_referral(cx, client, asked.1, leader)
+                self.on_referral(cx, client, asked.1, leader);
             }
             Done::Elsewhere(_) => client.wait(self),
         }

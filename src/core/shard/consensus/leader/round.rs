@@ -75,10 +75,7 @@ impl Leader {
         if self.rolls_back(env, replica, head)
             || self.round.is_none() && self.queue.is_empty()
             || replica.follower.is_applying()
-        {
-            return Ok(false);
-        }
-        if self.offer.is_some()
+            || self.offer.is_some()
             || self.holds_requests(env)
             || self.round.is_none() && self.awaits_disk(env)
         {
