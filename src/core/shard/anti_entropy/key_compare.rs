@@ -458,7 +458,9 @@ impl KeyCompareOp {
                 of,
                 left_ms: TIMEOUT_MS,
             };
-            cx.send(Seq(0), node, message.settled_if(self.only.is_some(), cx.view));
+            // This replica's own vote may stay open until the record is repaired.
+            let awaits_votes = self.only.is_some() && request_index > 0;
+            cx.send(Seq(0), node, message.settled_if(awaits_votes, cx.view));
         }
         self
     }

@@ -14,6 +14,7 @@ use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::Message;
 use crate::shard::consensus::message::{EntryId, LogEntry};
 use crate::shard::coordinator::rest_ms;
+use crate::shard::message::PageOf;
 use crate::shard::partition::Partition;
 use crate::time::Mono;
 
@@ -58,10 +59,15 @@ impl Doubt {
     }
 
     pub(in crate::shard::consensus) fn holds_up(&self, owned: &Partition, read: &Message) -> bool {
-        self.concerns(
-            owned,
-            if let Message::Read { key, .. } = read { Some(key.token) } else { None },
-        )
+        let token = if let Message::Read { key, .. } = read {
+            Some(key.token)
+        } else if let Message::Page { of: PageOf::Token, scan, .. } = read {
+            // The vote may be undecided until the replica that asks has repaired this token.
+            Some(scan.cursor)
+        } else {
+            None
+        };
+        self.concerns(owned, token)
     }
 
     fn entry_id(&self) -> Option<EntryId> {
