@@ -84,7 +84,7 @@ impl ClientFamily for Probers {
             };
             if let Some(error) = error {
                 io.truth.sample_health(io.env, io.hosts);
-                if is_flawless_since(io, probe.began_us) {
+                if is_flawless_since(io, probe.began_us) && !probe.is_excused(io, &error) {
                     let command = probe.others.last().map_or("INCR", String::as_str);
                     io.truth.violate(
                         FLAWLESS,
@@ -147,6 +147,15 @@ impl Probe {
         places.all(|&it| io.truth.health.of(it) != Condition::Degraded)
             && io.truth.health.of(self.via) == Condition::Healthy
             && is_majority_healthy(io, replicas)
+    }
+
+    /// Whether this is a convergent write that may have reached a node just as that stalled. No
+    /// other node can tell whether it was applied, and repeating it could count it twice.
+    fn is_excused(&self, io: &mut Io<'_>, error: &str) -> bool {
+        let applies = self.others.first().is_some_and(|it| it.starts_with("KV.BUCKET"))
+            && error.starts_with("UNKNOWN")
+            && self.began_us < io.truth.health.stalled_at_us + NOTICE_US;
+        io.env.books.excuses("a sick node stalled with a convergent write in flight", applies)
     }
 
     /// The pipeline of one attempt.

@@ -34,6 +34,8 @@ pub(crate) struct Health {
     ring_epoch: u32,
     /// Whether each node was paused and whether its disk hung. A sick node can gain such a fault.
     stalls: Vec<[bool; 2]>,
+    /// The last sample at which a node had gained one.
+    pub(crate) stalled_at_us: u64,
     /// The first sample that equalled the last.
     pub(crate) steady_since_us: u64,
     /// The first and last sample of each period in which all nodes were healthy.
@@ -91,9 +93,11 @@ impl GroundTruth {
         let ends_us = hosts.iter().map(|it| [it.paused_until_us, it.disk_faults.stuck_until_us]);
         let stalls: Vec<_> = ends_us.map(|ends_us| ends_us.map(|us| us > now_us)).collect();
         let mut pairs = stalls.iter().flatten().zip(health.stalls.iter().flatten());
-        let has_new_stall = pairs.any(|(is, was)| is > was);
+        if pairs.any(|(is, was)| is > was) {
+            health.stalled_at_us = now_us;
+        }
         health.stalls = stalls;
-        if has_new_stall || (&nodes, ring_epoch) != (&health.nodes, health.ring_epoch) {
+        if (&nodes, ring_epoch) != (&health.nodes, health.ring_epoch) {
             (health.nodes, health.ring_epoch, health.steady_since_us) = (nodes, ring_epoch, now_us);
         }
         if health.is_calm_since(now_us) {
