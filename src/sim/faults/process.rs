@@ -82,10 +82,14 @@ impl World {
                 let process = self.hosts[place].process.as_ref();
                 let extent = process.map_or_else(Extent::default, Process::extent);
                 self.hosts[place].backup = Some((self.hosts[place].disk.clone(), extent));
+                self.truth.ledger.note_backup(place);
             }
             NodeFault::Restore => {
                 let backup = self.hosts[place].backup.clone();
-                return backup.is_some_and(|(copy, extent)| self.replace_disk(place, copy, extent));
+                if !backup.is_some_and(|(copy, extent)| self.replace_disk(place, copy, extent)) {
+                    return false;
+                }
+                self.truth.ledger.note_restore(place);
             }
             NodeFault::Clone(of) => {
                 self.clone_directory(place, of);

@@ -49,6 +49,8 @@ pub(crate) struct Ledger {
     dropped: BTreeMap<Place, BTreeSet<Event>>,
     /// The LSN of the newest record of a key that was corrupted on a disk.
     corrupted: BTreeMap<Place, BTreeMap<Key, u64>>,
+    /// The same in the backup of each disk.
+    corrupted_in_backup: BTreeMap<Place, BTreeMap<Key, u64>>,
     /// The highest dot that each process has put of an actor of its own.
     minted: BTreeMap<(u64, PartitionId, Actor), u64>,
 }
@@ -366,6 +368,17 @@ impl Ledger {
         }
         let before = self.held.insert(place, held).unwrap_or_default();
         self.replaced.entry(place).or_default().extend(before);
+    }
+
+    /// A backup copies the corruption of a disk with it.
+    pub(crate) fn note_backup(&mut self, place: Place) {
+        let corrupted = self.corrupted.get(&place).cloned().unwrap_or_default();
+        self.corrupted_in_backup.insert(place, corrupted);
+    }
+
+    /// Must follow [`Self::replace`] if the new disk is that backup.
+    pub(crate) fn note_restore(&mut self, place: Place) {
+        self.corrupted.extend(self.corrupted_in_backup.get(&place).map(|it| (place, it.clone())));
     }
 
     /// Records that a node was removed, so that its disk no longer counts as a copy of anything.
