@@ -1,11 +1,34 @@
 //! Anti-entropy on demand: the Paxos log waits for a replica, so it is sent what it lacks at once.
 
-use super::{AntiEntropy, Pair};
+use super::{AntiEntropy, Pair, Scope};
 use crate::causality::{ActorExt, PartitionClock};
 use crate::shard::anti_entropy::push::PushOp;
 use crate::shard::{Context, Message, Seq, Table};
 
+/// A record that is corrupt everywhere fails each comparison, and must not stop the log for good.
+const MERGE_ATTEMPTS_MAX: u8 = 4;
+
 impl AntiEntropy {
+    /// Compares keys with a replica whatever the clocks say, once for each set of holders. Returns
+    /// whether that is finished.
+    pub(in crate::shard) fn merge_keys<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        pair: Pair,
+    ) -> bool {
+        let (partition, node) = pair;
+        let peer = self.pairs.get(&pair).copied().unwrap_or_default();
+        if peer.is_merged || peer.merge_attempts == MERGE_ATTEMPTS_MAX {
+            return peer.is_merged || !self.comparing.contains(&partition);
+        }
+        if cx.partitions.ready(partition).is_some()
+            && self.compare_keys(cx, partition, Scope::Partition, &[node])
+        {
+            self.pairs.entry(pair).or_default().merge_attempts += 1;
+        }
+        false
+    }
+
     /// Sends a replica the keys of the log's events that its clock lacks, however recent they are.
     /// If their keys are not known any more, it is told to compare keys.
     pub(in crate::shard) fn push_missing<T: Table>(

@@ -480,14 +480,17 @@ impl KeyCompareOp {
         else {
             return false;
         };
+        let is_unknown = |object: &Object| object.dots().any(|dot| !self.known.contains(dot));
+        let mut remains = self.rebuilding.iter().filter_map(|&index| self.lists[index].as_ref());
         let is_orphan = |(key, object): (&Key, &Object)| {
             (owned.has_lost_context(key.token) || owned.unconfirmed.contains(key))
-                && object.dots().any(|dot| !self.known.contains(dot))
+                && is_unknown(object)
         };
         let finds = owned.is_rebuilding()
             && !transfer::living_holders(cx.view, self.partition)
                 .all(|it| self.replicas.contains(&it))
-            && mine.items.iter().any(is_orphan)
+            && (mine.items.iter().any(is_orphan)
+                || remains.any(|list| list.items.values().any(is_unknown)))
             && !planted(ExtraBug::RebuildKeepsOrphans);
         sometimes!("a rebuild waited for every holder", finds);
         owned.has_orphans |= finds;
@@ -623,6 +626,8 @@ impl KeyCompareOp {
         anti_entropy.clear_comparison(cx, self.partition);
         for &other in &self.replicas[1..] {
             anti_entropy.send_clock(cx, (self.partition, other), true);
+            let peer = anti_entropy.pairs.entry((self.partition, other)).or_default();
+            peer.is_merged = peer.merge_attempts > 0;
         }
         let sources = self.is_transfer.then(|| self.replicas[1..].to_vec());
         anti_entropy.finished = Some(FinishedComparison { partition: self.partition, sources });

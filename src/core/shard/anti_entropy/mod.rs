@@ -153,6 +153,7 @@ pub struct Divergence {
 
 /// The anti-entropy state for one partition and peer.
 #[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent of one another")]
 struct PeerState {
     /// When they last compared their clocks.
     compared: Option<Mono>,
@@ -174,6 +175,9 @@ struct PeerState {
     sent: Option<Mono>,
     /// Whether it said that it is rebuilding.
     is_rebuilding: bool,
+    /// The comparisons that [`AntiEntropy::merge_keys`] has begun, and whether one has finished.
+    merge_attempts: u8,
+    is_merged: bool,
     /// The retirement of this node's old actors, if the peer has the same events of them.
     agreed_retirement: Option<Dot>,
     /// The lag of a peer in another site.

@@ -22,7 +22,7 @@ use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::shard::message::ReplicaItem;
 use crate::shard::partition::Partition;
-use crate::shard::{Context, Lookup, Record, Table};
+use crate::shard::{Context, Lookup, Record, Records, Table};
 use crate::time::Hlc;
 
 /// The bucket of undo records. No client can name it, and replicas never compare it.
@@ -30,6 +30,8 @@ pub const UNDO_BUCKET: BucketId = BucketId(u32::MAX - 20);
 
 /// The void records that one put deletes.
 const DELETIONS_MAX: u64 = 1_024;
+/// The search for stray records ends at this number.
+const SEARCHED_MAX: u64 = 1 << 26;
 /// The undo log is given up if the disk has less headroom, because the catch-up needs the space.
 const HEADROOM_BYTES_MIN: usize = 4 * 1024 * 1024;
 
@@ -38,6 +40,8 @@ const HEADROOM_BYTES_MIN: usize = 4 * 1024 * 1024;
 pub(in crate::shard) struct UndoLog {
     /// The number of stored records.
     length: u64,
+    /// No stray record has a lower number.
+    searched: u64,
     state: State,
     /// The keys that have gained a record since the trees were torn or the node was started.
     kept: BTreeSet<(Token, u64)>,
@@ -182,7 +186,9 @@ fn replaced<'a>(
     record: &Record,
 ) -> Option<(Option<&'a Entry>, Option<Generation>)> {
     if record.key.bucket == PAGE_BUCKET {
-        let is_changed = !stored.dots().eq(record.object.dots())
+        // A page that arrives already deleted may still exist on another survivor.
+        let is_deleted_ahead = record.object.entries.is_empty() && !record.object.ctx.is_empty();
+        let is_changed = (is_deleted_ahead || !stored.dots().eq(record.object.dots()))
             && PageId::decode(&record.key.bytes) != Some(PageId::ROLLBACK);
         return is_changed.then_some((stored.entries.last(), None));
     }
@@ -225,7 +231,7 @@ impl<T: Table> Env<'_, '_, T> {
     pub(super) fn tend_undo_log(&mut self) -> bool {
         let UndoLog { length, state, .. } = self.owned().undo;
         match state {
-            _ if length == 0 => return false,
+            _ if length == 0 => return self.delete_strays(),
             State::Unread(_) | State::Torn(_) if self.owned().is_rebuilding() => {
                 void(self.cx, self.partition, State::GivenUp);
             }
@@ -244,7 +250,29 @@ impl<T: Table> Env<'_, '_, T> {
             }
             State::Whole | State::GivenUp | State::Torn(_) => {}
         }
-        self.owned().undo.length > 0 && !self.owned().undo.is_torn()
+        !self.owned().undo.is_torn()
+    }
+
+    /// Deletes some of the records that corruption has left above a gap in the stack. Returns
+    /// whether more may be left.
+    fn delete_strays(&mut self) -> bool {
+        let (partition, from) = (self.partition, self.owned().undo.searched);
+        if from >= SEARCHED_MAX {
+            return false;
+        }
+        if self.cx.table.count(partition, UNDO_BUCKET) == 0 {
+            log_of(self.cx, partition).searched = SEARCHED_MAX;
+            return false;
+        }
+        log_of(self.cx, partition).searched += DELETIONS_MAX;
+        let numbers = from..from + DELETIONS_MAX;
+        let mut records: Records =
+            numbers.map(|number| undo_record(self.cx, partition, number, None)).collect();
+        records.retain(|record| is_in_index(self.cx.table, record.key.token));
+        if !records.is_empty() {
+            self.cx.partitions.store(self.cx.table, records, None);
+        }
+        true
     }
 
     /// `None` is the record that voids the rest.

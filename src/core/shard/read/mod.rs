@@ -46,6 +46,7 @@ const FULL_UP_TO: u32 = 4 * 1024;
 
 /// A read of one key that waits for answers.
 #[derive(Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent of one another")]
 pub(super) struct ReadOp {
     id: OperationId,
     origin: Origin,
@@ -71,6 +72,8 @@ pub(super) struct ReadOp {
     repairing: Option<Object>,
     /// Whether a repair went to a replica whose state is not part of that object.
     has_substitutes: bool,
+    /// Whether a ring change gives the partition holders besides its replicas.
+    has_other_holders: bool,
     /// The result of a strict read, until it is durable in the second replica set of a change.
     confirming: Option<Box<joint::Confirming>>,
     /// For a read before a write, that write; `None` for a client read.
@@ -203,6 +206,7 @@ fn begin_avoiding<T: Table>(
         depends_on: Seq(0),
         repairing: None,
         has_substitutes: false,
+        has_other_holders: cx.view.holders(place.partition).len() > place.replica_set.len(),
         confirming: None,
         pending_write,
         session,

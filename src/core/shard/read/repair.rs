@@ -137,12 +137,22 @@ impl ReadOp {
         cx.send(self.depends_on, self.asked[request_index].node, message);
     }
 
-    /// Whether every replica has reported its state of the key.
+    /// Whether every replica has reported its state of the key, and no other node is needed.
     pub(super) fn has_all_replicas(&self) -> bool {
         let holds = |asked: &&Asked| {
             !matches!(asked.answer, Answer::Waiting | Answer::Lost | Answer::Refused(_))
         };
         !self.has_substitutes
             && self.asked.iter().filter(holds).count() == self.place.replica_set.len()
+            && !(self.has_other_holders && self.has_orphan())
+    }
+
+    /// Whether a replica that lost data has a version that no intact one knows. Any other holder
+    /// may be the only one that knows what it replaced.
+    fn has_orphan(&self) -> bool {
+        let is_known = |dot| {
+            self.count(|it| matches!(it, Answer::Object(object) if object.ctx.covers(dot))) > 0
+        };
+        self.count(|it| matches!(it, Answer::Unknown(left) if !left.dots().all(is_known))) > 0
     }
 }

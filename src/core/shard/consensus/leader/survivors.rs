@@ -73,7 +73,18 @@ impl Survivors {
             env.send(node, Body::CatchUp { clock });
             env.send(node, Body::Prepare { ballot });
         }
-        awaited.is_empty()
+        awaited.is_empty() && (own.is_full || self.merge_deletions(env))
+    }
+
+    /// A torn replica may have the deletion of a page without its event, so that equal clocks do
+    /// not show equal pages. Compares keys with each, and returns whether that is finished.
+    fn merge_deletions<T: Table>(&self, env: &mut Env<'_, '_, T>) -> bool {
+        self.0.iter().all(|(&node, Survivor { whole: (_, is_whole), .. })| {
+            *is_whole
+                || node == env.me
+                || !env.cx.view.reaches(node)
+                || env.anti_entropy.merge_keys(env.cx, (env.partition, node))
+        })
     }
 
     /// The replica that should lead instead, if this one would have to roll back further.
