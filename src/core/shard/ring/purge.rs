@@ -9,6 +9,9 @@
 //! holds for what other former holders minted, so events that no owner knows are waived too. A
 //! record with the value of such an event is kept and sent to the owners, and the wait begins
 //! again. It may be the last copy of a write that arrived after the handover.
+//!
+//! A value that reached an owner only during the wait is sent before it is deleted. It may have
+//! come there from a replica that had lost the record of what it replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,6 +59,8 @@ struct Leftover {
     /// The owners that have sent a clock, and the join of those clocks.
     answered: BTreeSet<NodeId>,
     known: PartitionClock,
+    /// The stored events that were in every clock of an owner.
+    settled: PartitionClock,
     /// The whole clock, if this process gave the partition up while it was Ready.
     last_clock: Option<PartitionClock>,
 }
@@ -64,6 +69,7 @@ impl Leftover {
     fn of(stored: PartitionClock, last_clock: Option<PartitionClock>) -> Self {
         let coverage = Coverage::of(stored.clone());
         Self {
+            settled: stored.clone(),
             stored,
             coverage,
             answered: BTreeSet::new(),
@@ -75,6 +81,7 @@ impl Leftover {
     fn on_clock(&mut self, node: NodeId, clock: &PartitionClock, owners: usize) {
         self.answered.insert(node);
         self.known.join(clock);
+        self.settled = self.settled.common(clock);
         if self.answered.len() >= owners && self.known.lacks(&self.coverage.goal) > 0 {
             sometimes!("an old owner knew events that no owner knew");
             self.coverage.goal = self.stored.common(&self.known);
@@ -87,17 +94,28 @@ impl Leftover {
         object.dots().any(|dot| self.stored.contains(dot) && !self.coverage.goal.contains(dot))
     }
 
-    /// A kept record as the owners can merge it. Only the log spreads its own writes.
+    /// Whether an owner has lacked one of them since the wait began.
+    fn is_late(&self, object: &Object) -> bool {
+        object.dots().any(|dot| self.stored.contains(dot) && !self.settled.contains(dot))
+    }
+
+    /// A record as the owners can merge it. Only the log spreads its own writes.
     fn item(&self, key: Key, object: Object) -> Option<ReplicaItem> {
         let is_plain = |dot: Dot| !dot.actor.is_log() || self.coverage.goal.contains(dot);
         let may_send = !key.bucket.is_internal() && object.dots().all(is_plain);
-        let clock = self.last_clock.as_ref().filter(|_| may_send)?;
-        Some(ReplicaItem::of_state(key, fill(object, clock)))
+        let whole = match &self.last_clock {
+            Some(clock) => fill(object, clock),
+            // The owners have these values, so even a part of the context can only help.
+            None if !self.needs(&object) && object.dots().all(|it| object.ctx.covers(it)) => object,
+            None => return None,
+        };
+        may_send.then(|| ReplicaItem::of_state(key, whole))
     }
 
     /// Waits for all the stored events again.
     fn restart(&mut self, now: Mono) {
-        *self = Self::of(std::mem::take(&mut self.stored), self.last_clock.take());
+        let new = Self::of(std::mem::take(&mut self.stored), self.last_clock.take());
+        *self = Self { settled: std::mem::take(&mut self.settled), ..new };
         self.coverage.ask_at = now.plus_ms(RESTART_MS);
     }
 }
@@ -234,11 +252,14 @@ impl Ring {
         for entry in &found {
             match cx.table.read(entry).0 {
                 Some((key, Lookup::Found(object))) if key.bucket != HINT_BUCKET => {
-                    if leftover.needs(&object) {
-                        purge.has_kept = true;
-                        let items = leftover.item(key, object);
+                    let is_needed = leftover.needs(&object);
+                    if is_needed || leftover.is_late(&object) {
+                        let items = leftover.item(key.clone(), object);
                         let (partition, newest) = (purge.partition, cx.partitions.newest);
                         anti_entropy::send_to_holders(cx, partition, newest, items.as_slice());
+                    }
+                    if is_needed {
+                        purge.has_kept = true;
                         continue;
                     }
                     let record = Record::without_event(key, purge.partition, Object::default());
