@@ -44,6 +44,8 @@ pub(in crate::shard) struct ExpirySchedule {
     planned: (u64, Mono),
     /// Tokens that are due after this time wait for their expiry, and not yet for their purge.
     last_purge_ms: u64,
+    /// The latest time at which a token was postponed.
+    postponed_ms: u64,
     pub(in crate::shard) expired: ExpiredKeys,
 }
 
@@ -103,6 +105,24 @@ impl ExpirySchedule {
         self.due.earliest().map(|at_ms| at_ms.saturating_add(kept_ms(at_ms)))
     }
 
+    fn postpone(&mut self, token: Token, unix_ms: u64, delay_ms: u64) {
+        self.postponed_ms = self.postponed_ms.max(unix_ms);
+        self.schedule(token, unix_ms.saturating_add(delay_ms));
+    }
+
+    /// If the wall clock has gone back, examines again what was judged or postponed by it.
+    fn follow_clock(&mut self, unix_ms: u64) {
+        let mut tokens = self.expired.take_doubtful(unix_ms);
+        if unix_ms.saturating_add(RECHECK_MS) < self.postponed_ms {
+            let near = self.due.iter().filter(|&(_, at_ms)| at_ms <= self.last_purge_ms);
+            tokens.extend(near.map(|(token, _)| token));
+            self.postponed_ms = 0;
+        }
+        for token in tokens {
+            self.schedule(token, 0);
+        }
+    }
+
     fn take_due(&mut self, unix_ms: u64) -> Option<Token> {
         self.due.take_due(unix_ms)
     }
@@ -128,9 +148,7 @@ pub(in crate::shard) fn on_timer<T: Table>(cx: &mut Context<'_, T>) {
     if cx.partitions.expiring.deadline().is_none_or(|deadline| deadline > cx.now.mono) {
         return;
     }
-    for token in cx.partitions.expiring.expired.take_doubtful(cx.now.unix_ms) {
-        cx.partitions.expiring.schedule(token, 0);
-    }
+    cx.partitions.expiring.follow_clock(cx.now.unix_ms);
     if !cx.clocks.check.allows_purge(cx.now) {
         cx.partitions.expiring.planned.0 = 0;
         cx.partitions.expiring.next_check = Some(cx.now.mono.plus_ms(CLOCK_PAUSE_MS));
@@ -245,8 +263,7 @@ fn has_only_expired(object: &Object, unix_ms: u64) -> bool {
 }
 
 fn purge_later<T: Table>(cx: &mut Context<'_, T>, token: Token) {
-    let at_ms = cx.now.unix_ms.saturating_add(EXPIRY_CHECK_MS);
-    cx.partitions.expiring.schedule(token, at_ms);
+    cx.partitions.expiring.postpone(token, cx.now.unix_ms, EXPIRY_CHECK_MS);
 }
 
 fn count(records: &[Box<Record>]) -> u64 {
@@ -270,6 +287,15 @@ mod tests {
         assert_eq!(expiring.take_due(599), None, "later ones are noted when it is looked at");
         assert_eq!(expiring.take_due(600), Some(other));
         assert_eq!(expiring.deadline(), None);
+    }
+
+    #[test]
+    fn a_token_that_a_fast_clock_postponed_is_due_when_the_clock_is_set_back() {
+        let mut expiring = ExpirySchedule::default();
+        expiring.schedule_expiry(Token(2), 900_000);
+        expiring.postpone(Token(1), 600_000, EXPIRY_CHECK_MS);
+        expiring.follow_clock(1_000);
+        assert_eq!([(); 2].map(|()| expiring.take_due(1_000)), [Some(Token(1)), None]);
     }
 
     #[test]
