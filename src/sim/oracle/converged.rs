@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use peerage_core::causality::Dot;
 use peerage_core::hash::{BucketId, Key};
+use peerage_core::shard::Record;
 
 use super::liveness;
 use crate::clients::SCENARIO;
@@ -41,7 +42,7 @@ pub(crate) fn await_steady_values(
     world: &mut World,
     awaits_purges: bool,
 ) -> BTreeMap<Key, Vec<Bytes>> {
-    await_early_purges(world);
+    await_early_purges(world, |record| record.key.bucket == BucketId::default());
     let end_us = world.env.now_us + STEADY_US;
     loop {
         let now_ms = world.hosts[0].clock.unix_ms(world.env.now_us);
@@ -72,7 +73,7 @@ pub(crate) fn await_steady_values(
 }
 
 /// Waits until the values that a replica has purged by a fast clock have expired on the others.
-fn await_early_purges(world: &mut World) {
+pub(super) fn await_early_purges(world: &mut World, is_wanted: impl Fn(&Record) -> bool) {
     let World { env, hosts, truth, .. } = &*world;
     let Some(layout) = hosts[0].layout() else { return };
     let now_ms = hosts[0].clock.unix_ms(env.now_us);
@@ -80,7 +81,7 @@ fn await_early_purges(world: &mut World) {
     let purged = disks.iter().flat_map(BTreeMap::values).filter(|record| {
         let replicas = layout.replica_set(record.partition).iter();
         let mut places = replicas.filter_map(|node| hosts.places.get(node));
-        record.key.bucket == BucketId::default()
+        is_wanted(record)
             && places
                 .any(|&at| disks[at].get(&record.key).is_none_or(|it| it.object.entries.is_empty()))
     });

@@ -13,6 +13,7 @@ use peerage_core::api::collection::paged::{Head, PageId, Patched, children};
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::{PAGE_BUCKET, UNDO_BUCKET};
 
+use super::converged::await_early_purges;
 use crate::world::{Place, World};
 
 const NO_PAGE_LOST: &str = "G1 no page is lost";
@@ -36,10 +37,26 @@ struct Stored {
 /// catch up first.
 pub(crate) fn await_collection(world: &mut World, copying_us: u64) {
     world.env.books.check("G1 G2");
-    let end_us = world.env.now_us + copying_us + COLLECTING_US;
-    while let Some((invariant, text)) = first_defect(world) {
+    if remaining_defect(world, copying_us + COLLECTING_US).is_some_and(|it| it.0 == NO_PAGE_LEAKED)
+    {
+        // The pages of a head that a fast clock has purged stay while other replicas have it.
+        let began_us = world.env.now_us;
+        await_early_purges(world, |it| it.object.entries.iter().any(|it| Head::of(it).is_some()));
+        if world.env.now_us > began_us {
+            remaining_defect(world, COLLECTING_US);
+        }
+    }
+    if let Some((invariant, text)) = first_defect(world) {
+        world.truth.violate(invariant, text);
+    }
+}
+
+fn remaining_defect(world: &mut World, limit_us: u64) -> Option<(&'static str, String)> {
+    let end_us = world.env.now_us + limit_us;
+    loop {
+        let defect = first_defect(world)?;
         if world.env.now_us >= end_us {
-            return world.truth.violate(invariant, text);
+            return Some(defect);
         }
         world.run_until(world.env.now_us + POLL_US);
     }
