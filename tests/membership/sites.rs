@@ -86,3 +86,22 @@ fn a_site_without_replicas_explains_why_the_level_local_fails() {
     assert!(import.wait().unwrap().success(), "{rest:?}");
     assert_eq!(other.resp().say("GET k").bytes(), b"v");
 }
+
+#[test]
+fn status_names_a_site_without_a_majority_and_warns_of_it_beforehand() {
+    let first = Node::cluster(3, &SMALL);
+    let [_one, mut two] = ["us1", "us2"].map(|name| join(name, &first[0], &["--site", "us"]));
+    wait_for_status(&first[0], "the joins", |it| it["members"].get(4).is_some());
+    for name in ["us1", "us2"] {
+        wait_for_status(&first[0], name, |it| member(it, name)["reachable"] == true);
+    }
+    succeed(&first[0], "cluster set-replicas 2 --site us --yes");
+    settle(&first[0], 5);
+    assert!(succeed(&first[0], "status").contains("one failed node stops level local in site us"));
+    succeed(&first[0], "status --check --all-sites");
+
+    two.kill();
+    wait_until_missed(&first[0], "us2");
+    assert!(succeed(&first[0], "status --check").contains("site us has no majority of its own"));
+    refuse(&first[0], "status --check --all-sites", "site us has no majority of its own");
+}

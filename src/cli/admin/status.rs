@@ -48,6 +48,9 @@ pub(crate) struct Status {
     /// Print one sentence, and exit with 1 unless the node can serve quorum requests for every key
     #[arg(long)]
     check: bool,
+    /// With --check, also exit with 1 if any site has no majority of its own or cannot be reached
+    #[arg(long, requires = "check")]
+    all_sites: bool,
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -120,6 +123,10 @@ impl Status {
         };
         if !answer.claim("ready") {
             return Err(Failure::Failed(format!("not ready: {summary}")));
+        }
+        let outages = answer.text("site_outages").unwrap_or_default();
+        if self.all_sites && !outages.is_empty() {
+            return Err(Failure::Failed(format!("this node is ready, but {outages}")));
         }
         writeln!(out, "ready: {summary}").map_err(Failure::output)
     }

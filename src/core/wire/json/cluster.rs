@@ -15,6 +15,7 @@ use crate::cluster::{ClockReport, Health, Layout, Phase};
 use crate::hash::BucketId;
 use crate::limits::MEMORY_WARNING_PERCENT;
 use crate::wire::status::health::ailments;
+use crate::wire::status::outages::{fragile_sites, outages};
 use crate::wire::status::replication;
 use crate::wire::{Condition, Facts, GaugesExt, Readiness, SiteReport};
 
@@ -145,6 +146,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
     let search: Map<String, Value> =
         facts.gauges.index.figures().map(|(name, figure)| (name.into(), figure.into())).collect();
     notes.extend(dropped_note(facts));
+    notes.extend(layout.into_iter().flat_map(fragile_sites));
     let (clocks, lost_lines) = (facts.gauges.clocks(), facts.gauges.log_lines_dropped());
     notes.extend(clocks.notes.iter().cloned());
     if lost_lines > 0 {
@@ -165,6 +167,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
         "ready": readiness.is_ready(),
         "health": readiness.state(),
         "summary": readiness.summary,
+        "site_outages": Some(outages(view).join("; ")).filter(|text| !text.is_empty()),
         "cluster": layout.map(|layout| layout.cluster.to_string()),
         "epoch": layout.map_or(0, |layout| layout.epoch),
         "partitions": layout.map(|layout| layout.partitions),

@@ -5,6 +5,7 @@
 //! stays ready, and only degrades the cluster: it serves reads, and the deletes that make room.
 //! Where requests are served at `local` by default, only the replicas in the node's site count.
 
+use super::outages::{LOG_HAS_STOPPED, outages};
 use crate::api::{Consistency, Mode};
 use crate::causality::NodeId;
 use crate::cluster::ring::Status;
@@ -52,7 +53,15 @@ impl Readiness {
             (Some(absent), Some(worst), _) => format!("{absent}, and {worst}."),
             (None, Some(worst), _) => format!("{everyone}, but {worst}."),
             (Some(absent), ..) if short_partitions(view, layout, None) > 0 => {
-                format!("{absent}, but every key can still be read and written at level local.")
+                format!(
+                    "{absent}; GET, SET and DEL go on here at level local, but {LOG_HAS_STOPPED}."
+                )
+            }
+            (Some(absent), ..)
+                if absent_site(view).is_none()
+                    && let Some(outage) = outages(view).first() =>
+            {
+                format!("{absent}, so {outage}.")
             }
             (Some(absent), ..) => format!("{absent}, but every key can still be read and written."),
             (None, ..) if copies < wanted => {
@@ -131,7 +140,7 @@ fn obstacle(
 }
 
 /// The number of partitions without a reachable majority, of all their replicas or of one site's.
-fn short_partitions(view: &View, layout: &Layout, site: Option<SiteId>) -> usize {
+pub(super) fn short_partitions(view: &View, layout: &Layout, site: Option<SiteId>) -> usize {
     let counts = |node: &&NodeId| site.is_none_or(|site| layout.site_of(**node) == site);
     let lacks_quorum = |replicas: &[NodeId]| {
         let counted = replicas.iter().filter(counts);

@@ -3,5 +3,6 @@
 pub(super) mod conditions;
 pub(super) mod gauges;
 pub(super) mod health;
+pub(super) mod outages;
 pub(super) mod replication;
 pub(super) mod sites;

@@ -75,7 +75,7 @@ function ringChange({ change, queued, waits_for: obstacles }) {
     obstacles.map((obstacle) => notice("warn", `Waiting: ${obstacle}.`)));
 }
 
-function sitesCard({ node, sites }) {
+function sitesCard({ node, sites, site_outages: outages }) {
   if (sites.length === 0) return h("span");
   const rows = sites.map((site) => {
     const kind = site.reachable === site.members ? "good" : site.reachable > 0 ? "warn" : "bad";
@@ -93,6 +93,7 @@ function sitesCard({ node, sites }) {
   const headings = ["Site", "State", "Copies", "Lag", "Round trip", "Sent"];
   return card("Sites", `as seen by ${node}`,
     h("div", { id: "sites" }, table(headings, rows)),
+    outages && notice("warn", sentenceOf(outages)),
     sites.map(({ advice }) => advice && notice("warn", sentenceOf(advice))),
     sites.map((site) => site.if_lost && h("p", {}, `If ${site.name} is lost: ${site.if_lost}.`)));
 }

@@ -29,6 +29,8 @@ pub(super) struct Cluster {
     health: String,
     /// The same in one sentence.
     summary: String,
+    /// What has stopped because a site has no majority or cannot be reached, if anything has.
+    site_outages: Option<String>,
     /// What a node that has not joined is waiting for.
     detail: Option<String>,
     /// The cluster's id.
