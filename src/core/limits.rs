@@ -63,6 +63,8 @@ pub const SIBLINGS_MAX: usize = 64;
 pub const CONVERGENT_ENTRIES_MAX: usize = 32_768;
 /// The same for a write of the whole collection, which must be able to restore such a merge.
 pub const CONVERGENT_RESTORED_ENTRIES_MAX: usize = 524_288;
+/// The writes of one convergent key in a MULTI, times the members of that key.
+pub(crate) const CONVERGENT_BLOCK_WORK_MAX: usize = 1_000_000;
 /// Bytes of siblings, the new value included, beyond which such a write is refused.
 pub const SIBLING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// How long a write that can be acknowledged without a majority of its replicas waits for one to

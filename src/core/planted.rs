@@ -336,6 +336,18 @@ bugs! {
     AddKeepsOldDot = "add-keeps-old-dot",
     /// A read shows a member before its quorum holds it, so the next removal misses it. X2.
     MemberShownBeforeRepair = "member-shown-before-repair",
+    /// A delete removes the shares of a counter without recording how far it has seen them. X1, X3.
+    ResetNotRecorded = "reset-not-recorded",
+    /// An EXPIRE writes a convergent value again, so it outlives a concurrent delete. X3.
+    ExpireRewritesParts = "expire-rewrites-parts",
+    /// A plain EXPIRE does not name the origin of its value, and revives it after a cut. X3.
+    RenewalRevives = "renewal-revives",
+    /// A value is purged although a site that is cut off may have extended it. X3.
+    PurgeIgnoresSites = "purge-ignores-sites",
+    /// A delete at `local` never uses the log, so a write that overlaps it undoes it. X3.
+    LocalDeleteBypassesLog = "local-delete-bypasses-log",
+    /// A SET in a MULTI is backdated, and loses against an earlier SET of another site. X3.
+    BlindSetBackdated = "blind-set-backdated",
     /// An eviction deletes only the versions that its own replica has. Y1.
     EvictionAsksOneReplica = "eviction-asks-one-replica",
     /// A write to an evicting bucket is acknowledged by a minority, which an eviction can miss. Y1.

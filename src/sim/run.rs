@@ -127,6 +127,7 @@ pub(super) fn run_phases(world: &mut World) {
     world.clients.json.iter_mut().for_each(|client| client.ordered.finish(ordered));
     ordered.check(history, world.env.tally.clock_jumps == 0);
     world.env.books.check("L1 L2 L3");
+    convergent::cut::check_cut(world);
     disaster::strike(world);
     world.note_violations();
 }

@@ -13,10 +13,12 @@ use crate::{cluster, command, pipeline};
 /// Commands on the key `$k`, with a name `$n` and a value `$v`.
 const TEMPLATES: &str = "INCR $k | DECR $k | INCRBY $k $v | DECRBY $k $v | SET $k $v | GET $k | \
     MSET $k $v $k $v | MGET $k $k | STRLEN $k | DEL $k | DEL $k $k | TYPE $k | EXISTS $k $k | \
-    TTL $k | SADD $k $n | SADD $k $n $n $n | SREM $k $n | SREM $k $n $n | SMEMBERS $k | SCARD $k | \
+    SADD $k $n | SADD $k $n $n $n | SREM $k $n | SREM $k $n $n | SMEMBERS $k | SCARD $k | \
     SISMEMBER $k $n | SUNION $k $k | HSET $k $n $v | HSET $k $n $v $n $v | HSET $k $n $v $n | \
     HMSET $k $n $v | HDEL $k $n $n | HINCRBY $k $n $v | HINCRBY $k $n $v | HGET $k $n | HLEN $k | \
-    HKEYS $k | HVALS $k | HMGET $k $n $n | KEYS *";
+    HKEYS $k | HVALS $k | HMGET $k $n $n | EXPIREAT $k 9000000000 | EXPIRETIME $k | \
+    EXPIREAT $k 9000000001 NX | EXPIREAT $k 9000000002 GT | EXPIREAT $k $v | PERSIST $k | \
+    SET $k $v EXAT 8000000000 | SET $k $v KEEPTTL | GETEX $k PERSIST | DBSIZE | KEYS *";
 const VALUES: [&str; 8] = ["1", "1", "7", "-3", "0", "x", "007", "9223372036854775807"];
 
 fn convergent_cluster(count: usize) -> Vec<Node> {
@@ -41,13 +43,20 @@ fn sorted(name: &str, mut reply: Value) -> Value {
     reply
 }
 
+fn multi(client: &mut Resp, commands: &[Vec<String>]) -> Vec<Value> {
+    let block = [&[command("MULTI")], commands, &[command("EXEC")]].concat();
+    let reply = pipeline(client, &block).pop();
+    let Some(Value::Array(replies)) = reply else { panic!("{commands:?}: {reply:?}") };
+    replies
+}
+
 #[test]
 fn commands_in_turn_through_any_node_get_the_replies_of_redis() {
     let Some(reference) = Reference::start() else { return };
     let (nodes, mut random) = (convergent_cluster(4), generator());
     let mut clients: Vec<Resp> = nodes.iter().map(|node| at_level(node, "quorum")).collect();
     let (mut redis, templates) = (reference.resp(), TEMPLATES.split('|').collect::<Vec<_>>());
-    for _ in 0..rounds(250, 10_000) {
+    for _ in 0..rounds(500, 10_000) {
         let mut draw = || {
             let mut words = command(templates.choose(&mut random).unwrap());
             for word in &mut words {
@@ -63,7 +72,9 @@ fn commands_in_turn_through_any_node_get_the_replies_of_redis() {
         };
         let commands = [draw(), draw(), draw(), draw()];
         let client = &mut clients[random.random_range(0..nodes.len())];
-        let pairs = pipeline(client, &commands).into_iter().zip(pipeline(&mut redis, &commands));
+        let is_alone = |words: &Vec<String>| ["GETEX", "DBSIZE", "KEYS"].contains(&&*words[0]);
+        let run = if random.random() || commands.iter().any(is_alone) { pipeline } else { multi };
+        let pairs = run(client, &commands).into_iter().zip(run(&mut redis, &commands));
         for (words, (ours, theirs)) in commands.iter().zip(pairs) {
             assert_eq!(sorted(&words[0], ours), sorted(&words[0], theirs), "{words:?}");
         }
@@ -76,14 +87,14 @@ fn what_needs_an_order_is_refused_with_the_way_out() {
     let mut client = database(&nodes[0], 2);
     let refused = "SET k v NX | SETNX k v | GETSET k v | GETDEL k | APPEND k v | INCRBYFLOAT k 1 | \
                    SPOP k | SMOVE k l m | HSETNX k f v | RPUSH k v | BLPOP k 1 | ZADD k 1 m | \
-                   RENAME k l | EVAL return 0 | WATCH k | SET k v EX 9 | EXPIRE k 9 | GETEX k EX 9";
+                   RENAME k l | EVAL return 0 | WATCH k";
     for line in refused.split(" | ") {
         let Value::Error(error) = client.say(line) else { panic!("{line} was served") };
         let has_reason = error.contains("in a convergent bucket");
         assert!(has_reason && error.contains("ordinary bucket"), "{line}: {error}");
     }
-    let block = "UNWATCH | MULTI | INCR k | EXEC | DBSIZE | PUBLISH news m";
-    assert_eq!(replies(&mut client, block), "OK | OK | QUEUED | ERR | 0 | 0");
+    let block = "UNWATCH | MULTI | INCR k | RPUSH l v | EXEC | DBSIZE | PUBLISH news m";
+    assert_eq!(replies(&mut client, block), "OK | OK | QUEUED | QUEUED | ERR | 0 | 0");
 
     for (change, reason) in [
         ("bucket set db2 --linearizable", "cannot be linearizable"),
@@ -99,7 +110,7 @@ fn what_needs_an_order_is_refused_with_the_way_out() {
     assert_eq!(replies(&mut client, growth), "2 | ERR | 0 | 1 | 1");
     let (is_done, printed) = run(&nodes[0], "bucket set db2 --convergent=false");
     assert!(!is_done && printed.contains("not empty, and convergent"), "{printed}");
-    assert_eq!(replies(&mut client, "FLUSHDB"), "OK");
+    assert_eq!(replies(&mut client, "INCR n | FLUSHDB | DBSIZE"), "1 | OK | 0");
     done(&nodes[0], "bucket set db2 --convergent=false");
     assert_eq!(replies(&mut client, "SETNX k v"), "1");
     assert!(!run(&nodes[0], "bucket set db2 --convergent").0);
@@ -129,7 +140,9 @@ fn writes_that_never_met_merge_and_survive_a_restore() {
     let sides = [
         format!("INCR n | SADD s kept | HINCRBY h c 2 | SADD t m | INCRBY big {most} | SREM l m0"),
         format!("INCRBY n 10 | SREM s kept gone | HSET h f new | INCR t | INCRBY big {most}"),
-        String::from("DECRBY n 3 | SADD s lighthouse | HINCRBY h c 3 | SADD l more"),
+        String::from(
+            "DECRBY n 3 | SADD s lighthouse | HINCRBY h c 3 | SADD l more | EXPIREAT l 9000000000",
+        ),
     ];
     let words = ["anchor", "harbour", "compass"];
     for ((node, commands), word) in nodes.iter_mut().zip(&sides).zip(words) {
@@ -148,8 +161,9 @@ fn writes_that_never_met_merge_and_survive_a_restore() {
     Node::wait_connected(&nodes);
 
     let check = |node: &Node| {
-        let reads = "GET n | SMEMBERS s | HGETALL h | TYPE t | GET big | SCARD l";
-        let merged = "108 | [kept lighthouse] | [c 5 f new] | set | 18446744073709551614 | 300";
+        let reads = "GET n | SMEMBERS s | HGETALL h | TYPE t | GET big | SCARD l | EXPIRETIME l";
+        let merged =
+            "108 | [kept lighthouse] | [c 5 f new] | set | 18446744073709551614 | 300 | 9000000000";
         wait_for("the merged values", || {
             (replies(&mut at_level(node, "one"), reads) == merged).then_some(())
         });

@@ -16,9 +16,9 @@ use crate::limits::RETRY_MARKERS_MAX;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::time::Hlc;
 
-/// The `path` of an overwrite: a value with an expiry, written without a context where plain and
-/// conditional writes are put into one order. A value from the log that loses against it is ordered
-/// before it. That loser is never shown, and expires with the overwrite instead of reappearing.
+/// How the `path` of an overwrite begins: a value with a TTL, written without a context where plain
+/// and conditional writes are put into one order. A value from the log that loses against it is
+/// ordered before it. That loser is never shown, and expires with the overwrite.
 const OVERWRITE: &[u8] = &[0];
 /// The lowest `tag` of a part: an entry that makes one convergent value together with the others.
 pub(crate) const PART_TAG_MIN: u8 = 64;
@@ -41,6 +41,7 @@ pub struct Entry {
     pub tag: u8,
     /// The position inside a composite value. For a plain register it is empty, or one zero byte if
     /// the register hides the conditional writes that lose against it, even after it expires.
+    /// After a change of expiry it may also name the write that the value came from.
     pub path: Bytes,
     /// The value itself.
     pub payload: Bytes,
@@ -131,7 +132,12 @@ impl Entry {
 pub impl Entry {
     /// Whether this is an [overwrite](OVERWRITE) that hides `other`.
     fn overwrites(&self, other: &Self) -> bool {
-        other.dot.actor.is_log() && self.path == OVERWRITE && self.rank() > other.rank()
+        other.dot.actor.is_log() && self.path.starts_with(OVERWRITE) && self.rank() > other.rank()
+    }
+
+    /// Whether it goes with the value whose expiry it has changed (`renewal.rs`).
+    fn is_renewal(&self) -> bool {
+        self.origin().is_some()
     }
 }
 
@@ -172,7 +178,10 @@ impl Object {
 
     /// The siblings that have neither expired at `unix_ms` nor been overwritten.
     pub(crate) fn live(&self, unix_ms: u64) -> impl Iterator<Item = &Entry> + Clone {
-        self.entries.iter().filter(move |it| !it.is_expired(unix_ms) && !self.is_overwritten(it))
+        let is_present = self.has_parts().then(|| self.is_present(unix_ms));
+        self.values().filter(move |it| {
+            is_present.unwrap_or_else(|| !it.is_expired(unix_ms) && !self.is_overwritten(it))
+        })
     }
 
     /// Whether a sibling is hidden by an [overwrite](OVERWRITE).
@@ -189,7 +198,7 @@ impl Object {
     /// copies of one value, only the newest is included.
     pub fn visible(&self) -> Vec<&Entry> {
         let mut shown: Vec<&Entry> =
-            self.entries.iter().filter(|entry| !self.is_overwritten(entry)).collect();
+            self.values().filter(|entry| !self.is_overwritten(entry)).collect();
         shown.sort_unstable_by_key(|entry| Reverse(entry.rank()));
         let mut index = 0;
         while let Some((entry, later)) = shown.get(index).zip(shown.get(..index)) {
@@ -220,6 +229,10 @@ impl Object {
     /// Removes the siblings that have expired at `unix_ms`, and those that they had overwritten.
     /// For display only: other replicas still hold them.
     pub fn hide_expired(&mut self, unix_ms: u64) {
+        if self.has_parts() {
+            let is_present = self.is_present(unix_ms);
+            return self.entries.retain(|_| is_present);
+        }
         let expired: Vec<Entry> =
             self.entries.extract_if(.., |it| it.is_expired(unix_ms)).collect();
         self.entries.retain(|entry| !expired.iter().any(|other| other.overwrites(entry)));
@@ -290,6 +303,8 @@ pub fn strip(mut object: Object, clock: &PartitionClock) -> Object {
 pub fn merge(left: &Object, right: &Object) -> Object {
     let mut entries = Vec::with_capacity(left.entries.len().max(right.entries.len()));
     let (mut ours, mut theirs) = (left.entries.iter().peekable(), right.entries.iter().peekable());
+    let is_new_to =
+        |side: &Object, it: &Entry| !side.ctx.covers(it.dot) && !side.has_removed_origin(it);
     loop {
         let order = match (ours.peek(), theirs.peek()) {
             (Some(our), Some(their)) => our.dot.cmp(&their.dot),
@@ -298,8 +313,8 @@ pub fn merge(left: &Object, right: &Object) -> Object {
             (None, None) => break,
         };
         let kept = match order {
-            Ordering::Less => ours.next().filter(|entry| !right.ctx.covers(entry.dot)),
-            Ordering::Greater => theirs.next().filter(|entry| !left.ctx.covers(entry.dot)),
+            Ordering::Less => ours.next().filter(|entry| is_new_to(right, entry)),
+            Ordering::Greater => theirs.next().filter(|entry| is_new_to(left, entry)),
             Ordering::Equal => theirs.next().and(ours.next()),
         };
         entries.extend(kept.cloned());

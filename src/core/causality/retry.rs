@@ -15,7 +15,7 @@
 //! and no value of that name has replaced the request too. It drops the attempts that rank below
 //! one of its values, so the highest value always stays. The scheme is original to Peerage.
 
-use super::{Actor, ActorExt, Dot, Dots, Entry, Object, VersionVector};
+use super::{Actor, ActorExt, Dot, Dots, EXPIRY_TAG, Entry, Object, VersionVector};
 use crate::hash::fold;
 use crate::limits::RETRY_MARKERS_MAX;
 use crate::planted::{ExtraBug, planted};
@@ -56,6 +56,9 @@ impl Entry {
 
     /// Drops the value but preserves the name, which works because the CRC of no bytes is 0.
     pub fn leave_out_value(&mut self) {
+        if self.tag == EXPIRY_TAG {
+            return;
+        }
         self.rid = self.name().map_or(0, |name| name.0);
         self.payload.clear();
         if self.is_part() {

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::api::changes::ChangeBatch;
-use crate::api::convergent::Edit;
 use crate::api::value::Evaluated;
 use crate::api::{
     self, Command, Conflicts, Explained, Fault, Page, Read, Searched, Settled, Verified, Written,
@@ -134,7 +133,7 @@ impl<'de> Deserialize<'de> for api::Reply {
 /// Whether a command is answered with [`api::Reply::Evaluated`], unless it fails.
 pub fn has_result(command: &Command) -> bool {
     if let Command::Convergent(write) = command {
-        return !matches!(write.edit, Edit::Increment(_) | Edit::Replace { .. });
+        return write.edit.has_result();
     }
     matches!(command, Command::Transaction(_) | Command::Broadcast(_))
 }

@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::commands::{self, Command, Control, Group, Route, Shortcut};
 use super::eval::keys::sort;
-use super::options::SetOptions;
+use super::options::{SetOptions, of_setex};
 use super::{Arguments, aborted, needs_level, needs_upgrade};
 use crate::api::transaction::{Impact, Statement, Transaction};
-use crate::api::{Fault, PlacedBucket};
+use crate::api::{Expiry, Fault, PlacedBucket};
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::limits::{
@@ -150,6 +150,25 @@ pub(crate) fn is_unconditional(transaction: &Transaction) -> bool {
         }
     };
     transaction.watched.is_empty() && transaction.statements.iter().all(fits)
+}
+
+/// The keys that a transaction sets before it has looked at them, sorted.
+pub(crate) fn blindly_set_keys(transaction: &Transaction) -> Vec<Bytes> {
+    let watched = transaction.watched.iter().map(|(key, _)| (key.bytes.clone(), false));
+    let mut keys: BTreeMap<Bytes, bool> = watched.collect();
+    for statement in transaction.statements.iter().filter(|_| !transaction.has_script) {
+        let arguments = Arguments::of(statement, transaction.bucket);
+        let Some(command) = commands::find(arguments.at(0)) else { continue };
+        let is_blind = matches!(command.route, Route::Shortcut(Shortcut::Mset))
+            || command.route == Route::Shortcut(Shortcut::Setex) && of_setex(arguments).is_ok()
+            || command.route == Route::Shortcut(Shortcut::Set)
+                && SetOptions::parse(arguments)
+                    .is_ok_and(|it| !it.reads() && it.expiry != Expiry::Kept);
+        for index in command.key_indexes(arguments) {
+            keys.entry(arguments.bytes(index)).or_insert(is_blind);
+        }
+    }
+    keys.into_iter().filter_map(|(key, is_blind)| is_blind.then_some(key)).collect()
 }
 
 /// Fails if the leader of a partition may not know one of the commands.

@@ -103,7 +103,7 @@ impl Document {
         let merged = merged(object);
         let entries = merged.as_ref().map_or(&object.entries[..], std::slice::from_ref);
         let mut values: Vec<(Bytes, u64)> = Vec::with_capacity(entries.len());
-        for entry in entries {
+        for entry in entries.iter().filter(|entry| !entry.is_metadata()) {
             let text = searchable(entry);
             match values.iter_mut().find(|(value, _)| *value == text) {
                 // Equal siblings are one document, which lives as long as any of them.

@@ -130,6 +130,7 @@ impl Shard {
             attempt: Attempt::First,
             done: None,
             keeps_value: false,
+            origin: None,
             keeps_losers: false,
             is_ordered: true,
         };

@@ -7,6 +7,7 @@ use super::anti_entropy::AntiEntropy;
 use super::batch::locks::BatchLocks;
 use super::consensus::undo::UndoLog;
 use super::partition::dot_log::DotLog;
+use super::partition::stability::Stability;
 use super::partition::{Partition, State};
 use super::ring::{Rebuilds, Ring};
 use super::{Context, Table};
@@ -258,6 +259,7 @@ pub(super) fn renumber_replicas<T: Table>(
         if holders != before.holders(owned.id()) {
             owned.dot_log.renumber(&holders, view.me);
             owned.retries.restart_check();
+            owned.stability = Stability::default();
             anti_entropy.forget(owned.id());
         }
     }

@@ -14,11 +14,17 @@ impl ShardView {
     pub(super) fn check_placement(&self, op: &Op) -> Result<(), Fault> {
         let Some(layout) = self.layout_with_changes() else { return Ok(()) };
         if let Op::Conditional(command) = op {
+            // Each write of such a MULTI is checked by its leader.
+            if convergent::is_block(op) && op.bucket().is_some_and(|it| layout.is_convergent(it)) {
+                return Ok(());
+            }
             return self.check_command_placement(command);
         }
         let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
         let mut keys = op.key().into_iter().chain(items.iter().map(|item| &item.key));
-        let fits = |key: &Key| !layout.is_convergent(key.bucket) || !convergent::has_ttl(op);
+        let is_foreign =
+            matches!(op, Op::Expire { .. }) || !self.has_level_4() && convergent::has_ttl(op);
+        let fits = |key: &Key| !layout.is_convergent(key.bucket) || !is_foreign;
         keys.try_for_each(|key| check(layout, key.bucket, |it| it.has_placed(key) && fits(key)))
     }
 

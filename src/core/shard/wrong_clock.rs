@@ -60,7 +60,11 @@ impl<T: Table> Context<'_, T> {
 
     /// Refuses to lead a write that depends on a suspect clock. Another replica may lead it.
     pub(super) fn check_clock(&self, op: &Op) -> Result<(), Fault> {
-        if self.clocks.check.is_suspect(self.now) && depends_on_clock(op) {
+        if depends_on_clock(op) { self.require_trusted_clock() } else { Ok(()) }
+    }
+
+    pub(super) fn require_trusted_clock(&self) -> Result<(), Fault> {
+        if self.clocks.check.is_suspect(self.now) {
             sometimes!("a node with a suspect clock did not lead a write with a TTL");
             return Err(self
                 .view

@@ -3,6 +3,7 @@
 //! `workload` says what they send, and `oracle` what must hold. This file carries the requests.
 //! Their keys are named like those of the log's oracles, so the causal oracle leaves them alone.
 
+pub(super) mod cut;
 mod oracle;
 mod workload;
 
@@ -94,9 +95,10 @@ impl Mergers {
             Some(format!("KV.BUCKET {BUCKET}")),
             Some(format!("KV.CONSISTENCY LEVEL {}", call.scope.level())),
             sent.id.map(|id| format!("KV.ID {id}{first}")),
-            Some(sent.subject.command(&call.action, sent.call)),
         ];
-        let commands: Vec<Words> = lines.iter().flatten().map(|line| words(line)).collect();
+        let lines =
+            lines.into_iter().flatten().chain(sent.subject.commands(&call.action, sent.call));
+        let commands: Vec<Words> = lines.map(|line| words(&line)).collect();
         let has_bucket = io.hosts[via].has_bucket(BUCKET);
         if has_bucket && io.send_resp(self.connections.start + index, via, &commands) {
             self.sent[index] = Some(sent);

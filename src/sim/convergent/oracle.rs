@@ -2,6 +2,7 @@
 //! but the rules of docs/convergent.md.
 //!
 //! - X1: a counter counts no increment twice, every acknowledged one once, and no refused one.
+//!   A reset removes every increment that it must have seen.
 //! - X2: a member or field is there unless a removal may have seen its add, and is gone once a
 //!   removal must have seen it.
 //!
@@ -120,7 +121,9 @@ impl History {
                 let shown = self.subject.shown(reply);
                 (Fate::Done(now_us), shown.map(|shown| call.shown = shown).is_some())
             }
-            Some(_) => (Fate::Done(now_us), true),
+            Some(reply) => {
+                (Fate::Done(now_us), !reply.items().iter().any(|it| matches!(it, Reply::Error(_))))
+            }
         };
         // The refusal of a retry says nothing about the earlier attempts.
         if call.fate == Fate::Unknown && !(is_retry && fate == Fate::Refused) {
@@ -192,14 +195,7 @@ impl History {
         let replaces = |call: &&Call| call.removes(name) || is_field && call.adds(name);
         self.calls.iter().filter(replaces).filter(|it| read.must_see(it)).any(|removal| {
             if is_counter {
-                // A concurrent increment keeps the earlier ones of its node.
-                let races = |other: &Call| {
-                    matches!(other.action, Action::Add(_))
-                        && read.may_see(other)
-                        && !removal.must_see(other)
-                        && !other.must_see(removal)
-                };
-                return removal.must_see(add) && !self.calls.iter().any(races);
+                return removal.must_see(add);
             }
             let has_shown = |it: &Call| removal.must_see(it) && self.sources(it, name) == [index];
             removal.must_see(add) || self.reads().any(has_shown)

@@ -14,6 +14,8 @@ use crate::resp::replies::Reply;
 const WRITES_MAX: u64 = 30;
 /// Names of a set or hash that are in use at a time.
 const NAMES: u64 = 3;
+/// A time that no simulated clock reaches, in seconds since the Unix epoch.
+const FAR_FUTURE_S: u64 = 90_000_000_000;
 
 /// A counter, set or hash. Each has a key of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,8 +123,17 @@ impl Subject {
         format!("log:{:?}{}", self.kind, self.number)
     }
 
-    /// The command of the call with this index.
-    pub(super) fn command(self, action: &Action, call: usize) -> String {
+    /// The commands of the call with this index. Some writes also set an expiry, which never comes.
+    pub(super) fn commands(self, action: &Action, call: usize) -> Vec<String> {
+        let command = self.command(action, call);
+        if *action == Action::Read || !self.number.is_multiple_of(2) || call % 3 != 1 {
+            return vec![command];
+        }
+        let expire = format!("EXPIREAT {} {}", self.key(), FAR_FUTURE_S + call as u64);
+        vec![String::from("MULTI"), command, expire, String::from("EXEC")]
+    }
+
+    fn command(self, action: &Action, call: usize) -> String {
         let key = self.key();
         let each = |names: &[u64], suffix: &str| {
             names.iter().map(|name| format!("{name}{suffix}")).collect::<Vec<_>>().join(" ")

@@ -11,13 +11,17 @@
 //! | 65 | a member | |
 //! | 66 | a field | its value |
 //! | 67 | a field | a [`Share`] of the increments of that field |
+//! | 68 | | an expiry (`causality/parts.rs`) |
+//! | 69 | nothing, or a field | the [`Runs`] that a reset has seen |
+//! | 70, 71 | as for 64 and 67 | a share as [`Runs`], which feature level 4 writes instead |
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::runs::Runs;
 use crate::api::collection::{Kind, encode_members};
-use crate::causality::{Actor, Entry, NodeTag, Object, PART_TAG_MIN};
+use crate::causality::{Actor, EXPIRY_TAG, Entry, NodeTag, Object, PART_TAG_MIN, RESET_TAG};
 
 /// The `path` of the entry that [`merged`] makes. Such an entry is never stored.
 const MERGED: &[u8] = b"merged";
@@ -26,11 +30,16 @@ const DIGITS_MAX: usize = 30;
 
 /// What an entry of a convergent value is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
 pub(crate) enum Part {
-    Share,
+    Share = PART_TAG_MIN,
     Member,
     Field,
     FieldShare,
+    Expiry = EXPIRY_TAG,
+    Reset = RESET_TAG,
+    Runs,
+    FieldRuns,
 }
 
 /// The sum of the increments that one node has led. Only that node replaces its share, and after a
@@ -44,19 +53,31 @@ pub(crate) struct Share {
 }
 
 impl Part {
-    const ALL: [Self; 4] = [Self::Share, Self::Member, Self::Field, Self::FieldShare];
+    const ALL: [Self; 8] = [
+        Self::Share,
+        Self::Member,
+        Self::Field,
+        Self::FieldShare,
+        Self::Expiry,
+        Self::Reset,
+        Self::Runs,
+        Self::FieldRuns,
+    ];
 
     /// `None` for a string.
     pub(crate) fn of(entry: &Entry) -> Option<Self> {
-        Self::ALL.into_iter().find(|part| part.tag() == entry.tag)
+        Self::ALL.get(usize::from(entry.tag.checked_sub(PART_TAG_MIN)?)).copied()
     }
 
     pub(crate) fn tag(self) -> u8 {
-        PART_TAG_MIN + self as u8
+        self as u8
     }
 
-    pub(crate) fn is_share(entry: &Entry) -> bool {
-        matches!(Self::of(entry), Some(Self::Share | Self::FieldShare))
+    fn is_share(entry: &Entry) -> bool {
+        matches!(
+            Self::of(entry),
+            Some(Self::Share | Self::FieldShare | Self::Runs | Self::FieldRuns)
+        )
     }
 }
 
@@ -70,11 +91,6 @@ impl Share {
             (None, []) => Self::default().predecessor,
         };
         Self { total: total_of_node(own).wrapping_add(by.into()), predecessor }
-    }
-
-    /// A share with just this total.
-    pub(crate) fn with_total(total: i128) -> Self {
-        Self { total, ..Self::default() }
     }
 
     pub(crate) fn encode(self) -> Bytes {
@@ -92,24 +108,27 @@ impl Share {
 /// The type of value that an entry belongs to.
 pub(crate) fn kind_of(entry: &Entry) -> Kind {
     match Part::of(entry) {
-        None | Some(Part::Share) => Kind::String,
+        None | Some(Part::Share | Part::Runs | Part::Expiry | Part::Reset) => Kind::String,
         Some(Part::Member) => Kind::Set,
-        Some(Part::Field | Part::FieldShare) => Kind::Hash,
+        Some(Part::Field | Part::FieldShare | Part::FieldRuns) => Kind::Hash,
     }
 }
 
 /// The type of a key. After concurrent writes of different types, a hash hides a set, and both hide
 /// a string. The order is fixed so that no two replicas can each drop what the other keeps.
 pub(crate) fn shown_kind(object: &Object) -> Option<Kind> {
-    let has = |kind: &Kind| object.entries.iter().any(|entry| kind_of(entry) == *kind);
+    let has = |kind: &Kind| object.values().any(|entry| kind_of(entry) == *kind);
     [Kind::Hash, Kind::Set, Kind::String].into_iter().find(has)
 }
 
-/// The entries of one type, by member or field.
+/// The entries of one type, by member or field. Each counter is followed by its resets.
 pub(crate) fn by_name(object: &Object, kind: Kind) -> BTreeMap<&[u8], Vec<&Entry>> {
     let mut named: BTreeMap<&[u8], Vec<&Entry>> = BTreeMap::new();
-    for entry in object.entries.iter().filter(|entry| kind_of(entry) == kind) {
+    for entry in object.values().filter(|entry| kind_of(entry) == kind) {
         named.entry(&entry.path).or_default().push(entry);
+    }
+    for reset in object.entries.iter().filter(|entry| entry.is_reset()) {
+        named.entry(&reset.path).and_modify(|entries| entries.push(reset));
     }
     named
 }
@@ -119,26 +138,36 @@ pub(crate) fn by_name(object: &Object, kind: Kind) -> BTreeMap<&[u8], Vec<&Entry
 pub(crate) fn sum(entries: &[&Entry]) -> Option<i128> {
     let start = newest_string(entries).map_or(Some(0), |entry| integer(&entry.payload))?;
     let mut nodes: BTreeMap<NodeTag, Vec<&Entry>> = BTreeMap::new();
-    for entry in entries.iter().filter(|entry| Part::is_share(entry)) {
+    for entry in of_parts(entries, [Part::Share, Part::FieldShare]) {
         nodes.entry(entry.dot.actor.tag()).or_default().push(entry);
     }
-    Some(nodes.values().map(|shares| total_of_node(shares)).fold(start, i128::wrapping_add))
+    let resets = Runs::of(of_parts(entries, [Part::Reset]));
+    let runs = Runs::of(of_parts(entries, [Part::Runs, Part::FieldRuns])).sum(&resets);
+    let totals = nodes.values().map(|shares| total_of_node(shares));
+    Some(totals.chain([runs]).fold(start, i128::wrapping_add))
+}
+
+pub(crate) fn of_parts<'a, const N: usize>(
+    entries: &[&'a Entry],
+    parts: [Part; N],
+) -> impl Iterator<Item = &'a Entry> {
+    entries.iter().copied().filter(move |entry| parts.iter().any(|part| part.tag() == entry.tag))
 }
 
 /// The one entry that readers see of a convergent value: an ordinary string, set or hash under the
-/// newest dot. `None` if the object has only ordinary siblings.
+/// newest dot. `None` if the object has only ordinary siblings, or only metadata.
 pub(crate) fn merged(object: &Object) -> Option<Entry> {
     let kind = object.has_parts().then(|| shown_kind(object))??;
     let named = by_name(object, kind);
-    let newest = named.values().flatten().max_by_key(|entry| entry.rank())?;
+    let newest = named.values().flatten().max_by_key(|entry| (!entry.is_reset(), entry.rank()))?;
     let payload = if kind == Kind::String {
         value(named.values().next()?)
     } else {
         let pair = |entries: &Vec<&Entry>| (entries[0].path.clone(), value(entries));
         encode_members(kind, &named.values().map(pair).collect())
     };
-    let (tag, path) = (kind.tag(), Bytes::from_static(MERGED));
-    Some(Entry { tag, path, ..Entry::register(newest.dot, newest.hlc, payload) })
+    let (tag, path, expiry_ms) = (kind.tag(), Bytes::from_static(MERGED), object.joint_expiry_ms());
+    Some(Entry { expiry_ms, tag, path, ..Entry::register(newest.dot, newest.hlc, payload) })
 }
 
 /// Whether a reader's entry stands for all the entries of a convergent value.
@@ -156,7 +185,8 @@ fn value(entries: &[&Entry]) -> Bytes {
 }
 
 fn newest_string<'a>(entries: &[&'a Entry]) -> Option<&'a Entry> {
-    entries.iter().copied().filter(|entry| !Part::is_share(entry)).max_by_key(|entry| entry.rank())
+    let strings = entries.iter().filter(|entry| !Part::is_share(entry) && !entry.is_reset());
+    strings.copied().max_by_key(|entry| entry.rank())
 }
 
 /// What the shares of one node add up to. There is more than one only after it has lost data.

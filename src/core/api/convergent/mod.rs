@@ -5,12 +5,13 @@
 //! Zawirski, "Conflict-free Replicated Data Types", SSS 2011.
 
 pub(crate) mod entries;
+pub(crate) mod runs;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::collection::{Kind, Pair};
-use super::{Command, Op, SEVERAL_KEYS};
+use super::{Command, Expiry, OnlyIf, Op, SEVERAL_KEYS};
 use crate::hash::{Fingerprint, Key};
 
 /// A write of a counter, set or hash in a convergent bucket. A coordinator makes it from the
@@ -43,6 +44,13 @@ pub(crate) enum Edit {
         kind: Kind,
         pairs: Vec<Pair>,
     },
+    /// This and the following need feature level 4.
+    Expire(Expiry, OnlyIf),
+    /// Several edits as one write. One that Redis would answer with an error changes nothing.
+    Block(Vec<Self>),
+    /// SET and DEL in a block. Alone they are plain writes.
+    Set(Bytes, Expiry),
+    Delete,
 }
 
 impl ConvergentWrite {
@@ -57,27 +65,54 @@ impl ConvergentWrite {
         let encoded = postcard::to_stdvec(&(self.key.bucket, &self.key.bytes, &self.edit));
         let mut fingerprint = Fingerprint::default();
         fingerprint.add(&encoded.expect("it is encoded into memory"));
-        fingerprint.finish() & !SEVERAL_KEYS
+        // The keys of a MULTI share its id.
+        let flag = if matches!(self.edit, Edit::Block(_)) { SEVERAL_KEYS } else { 0 };
+        fingerprint.finish() & !SEVERAL_KEYS | flag
     }
 }
 
 impl Edit {
-    /// The type that the key has afterwards.
-    pub(crate) fn kind(&self) -> Kind {
+    /// The edits of a block, or just this one.
+    pub(crate) fn steps(&self) -> &[Self] {
+        if let Self::Block(steps) = self { steps } else { std::slice::from_ref(self) }
+    }
+
+    /// The type that a key must have, if it exists.
+    pub(crate) fn needed_kind(&self) -> Option<Kind> {
         match self {
-            Self::Increment(_) => Kind::String,
-            Self::IncrementField(..) => Kind::Hash,
-            Self::Insert { kind, .. } | Self::Remove { kind, .. } | Self::Replace { kind, .. } => {
-                *kind
-            }
+            Self::Increment(_) => Some(Kind::String),
+            Self::IncrementField(..) => Some(Kind::Hash),
+            Self::Insert { kind, .. } | Self::Remove { kind, .. } => Some(*kind),
+            Self::Replace { .. }
+            | Self::Expire(..)
+            | Self::Block(_)
+            | Self::Set(..)
+            | Self::Delete => None,
         }
+    }
+
+    /// Whether it was made from a transaction of one command, and is answered like one.
+    pub(crate) fn has_result(&self) -> bool {
+        matches!(self, Self::Insert { .. } | Self::Remove { .. } | Self::IncrementField(..))
+    }
+
+    pub(crate) fn is_removal(&self) -> bool {
+        matches!(self, Self::Remove { .. } | Self::Delete | Self::Expire(Expiry::At(0), _))
+    }
+
+    /// Whether it sets or changes an expiry.
+    pub(crate) fn has_ttl(&self) -> bool {
+        self.steps().iter().any(|step| {
+            matches!(step, Self::Expire(..) | Self::Set(_, Expiry::After(_) | Expiry::At(_)))
+        })
     }
 
     /// Bytes of its names and values.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Self::Increment(_) => 0,
-            Self::IncrementField(name, _) => name.len(),
+            Self::Increment(_) | Self::Expire(..) | Self::Delete => 0,
+            Self::Block(steps) => steps.iter().map(Self::bytes).sum(),
+            Self::IncrementField(bytes, _) | Self::Set(bytes, _) => bytes.len(),
             Self::Remove { names, .. } => names.iter().map(Bytes::len).sum(),
             Self::Insert { pairs, .. } | Self::Replace { pairs, .. } => {
                 pairs.iter().map(|(name, value)| name.len() + value.len()).sum()

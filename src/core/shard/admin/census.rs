@@ -64,6 +64,9 @@ pub(in crate::shard) fn answer<T: Table>(
     let is_batch = |it: &Operation| matches!(it, Operation::Batch(it) if it.will_write_to(bucket));
     let has_writes =
         has_entries || evictor.is_evicting_from(bucket) || cx.operations.iter().any(is_batch);
-    let has_keys = cx.partitions.iter().any(|it| cx.table.count(it.id(), bucket) > 0);
+    // A deleted convergent counter leaves a record for a while.
+    let expired = cx.view.is_convergent(bucket).then_some(&cx.partitions.expiring.expired);
+    let hidden = |id| expired.map_or(0, |keys| keys.count(id, bucket));
+    let has_keys = cx.partitions.iter().any(|it| cx.table.count(it.id(), bucket) > hidden(it.id()));
     [if has_layout { share } else { 0 }, has_writes.into(), has_keys.into()]
 }

@@ -409,7 +409,10 @@ impl AntiEntropy {
             for (member, &node) in replica_set.iter().enumerate().filter(|it| Some(*it.1) != me) {
                 let pair = (owned.id(), node);
                 let peer_state = self.pairs.entry(pair).or_default();
-                if peer_state.equal != Some(*events) || owned.retries.awaits(member) {
+                if peer_state.equal != Some(*events)
+                    || owned.retries.awaits(member)
+                    || owned.stability.awaits(member)
+                {
                     peer_state.due.get_or_insert(cx.now.mono.plus_ms(GOSSIP_MS));
                     different.push(pair);
                 }
@@ -518,6 +521,7 @@ impl AntiEntropy {
         };
         let owned = cx.partitions.owned_mut(partition).expect("it is owned, see above");
         owned.retries.on_clock(member, theirs);
+        owned.stability.on_clock(member, theirs, cx.now.mono);
         let they_lack = theirs.lacks(owned.clock());
         if they_lack == 0 && we_lack == 0 {
             return self.on_equal(cx, pair);

@@ -238,6 +238,7 @@ impl BatchLocks {
                         attempt,
                         done,
                         keeps_value,
+                        origin: None,
                         keeps_losers,
                         is_ordered,
                     };
@@ -471,6 +472,7 @@ mod tests {
                 attempt: Attempt::First,
                 done,
                 keeps_value,
+                origin: None,
                 keeps_losers,
                 is_ordered: false,
             };

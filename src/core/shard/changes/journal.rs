@@ -197,8 +197,7 @@ impl Entries {
     /// Plans an entry for the moment at which the first value of a key expires.
     pub(super) fn expect_expiry(&mut self, partition: PartitionId, key: &Key, object: &Object) {
         self.expiring.remove(key.token);
-        let expiries = object.entries.iter().map(|entry| entry.expiry_ms);
-        let Some(at_ms) = expiries.filter(|&ms| ms != 0).min() else { return };
+        let Some(at_ms) = object.expiries().min() else { return };
         if !key.bucket.is_internal() && self.expiring.bytes < self.bytes_max / EXPIRING_SHARE {
             self.expiring.insert(Change::new(partition, key, Dots::new(), at_ms));
         }

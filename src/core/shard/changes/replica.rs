@@ -267,7 +267,7 @@ impl PollOp {
         let Some(served) = self.served.get_mut(&id) else { return };
         served.position.scan = next;
         for (key, object) in items {
-            if object.entries.is_empty() || !self.poll.filter.matches(key.bucket, &key.bytes) {
+            if !object.has_value() || !self.poll.filter.matches(key.bucket, &key.bytes) {
                 continue;
             }
             let is_full = self.room == 0 || self.bytes >= CHANGES_BYTES_MAX;

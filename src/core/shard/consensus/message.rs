@@ -164,6 +164,9 @@ pub(super) enum Task {
     RunOrRegister(Command, Box<Registration>),
     /// Looks for pages that no key owns, or deletes some. Sent from feature level 3 on.
     Sweep(Sweep),
+    /// Runs a command unless this time has come, in milliseconds since the Unix epoch. Sent from
+    /// feature level 4 on.
+    RunBefore(Command, u64),
 }
 
 /// What a leader needs to wake a blocked client.
@@ -368,7 +371,9 @@ impl Task {
     }
 
     pub(super) fn command(&self) -> Option<&Command> {
-        if let Self::Run(command) | Self::RunOrRegister(command, _) = self {
+        if let Self::Run(command) | Self::RunOrRegister(command, _) | Self::RunBefore(command, _) =
+            self
+        {
             Some(command)
         } else {
             None

@@ -3,11 +3,14 @@
 //! | where | what |
 //! | --- | --- |
 //! | this file | the coordinator turns a command into a convergent write, or refuses it |
-//! | `plan` | which entries a write replaces and adds |
+//! | `block` | the coordinator's side of a MULTI |
+//! | `plan`, `draft` | which entries an edit replaces and adds; the object after a write |
 //! | `write/convergent.rs` | leading such a write, at most once |
 //! | `api/convergent/` | the request, the entries, and the value that they show |
 
-pub(super) mod plan;
+pub(super) mod block;
+pub(super) mod draft;
+mod plan;
 #[cfg(test)]
 mod tests;
 
@@ -17,9 +20,10 @@ use super::ShardView;
 use crate::api::collection::{Kind, members};
 use crate::api::convergent::Edit;
 use crate::api::{
-    Command, Condition, ConvergentWrite, Expiry, Fault, Op, Request, Transaction, WriteContext,
+    Command, Condition, ConvergentWrite, Expiry, Fault, OnlyIf, Op, Request, Transaction,
+    WriteContext,
 };
-use crate::redis::{Arguments, Refusal, commands};
+use crate::redis::{Arguments, Refusal, commands, needs_level};
 
 /// Fits a request to its bucket, if that is convergent. Whatever would need the log is refused.
 pub(super) fn translate(view: &ShardView, request: &mut Request) -> Result<(), Refusal> {
@@ -27,7 +31,7 @@ pub(super) fn translate(view: &ShardView, request: &mut Request) -> Result<(), R
     let Some(bucket) = request.op.bucket().filter(|&it| layout.is_convergent(it)) else {
         return Ok(());
     };
-    if request.previous && request.op.is_write() && !has_ttl(&request.op) {
+    if request.previous && matches!(request.op, Op::Put { .. } | Op::Delete { .. }) {
         return Err(needs_order("a write that returns the old value").into());
     }
     if let Op::Put { context, expiry, .. } = &mut request.op {
@@ -35,21 +39,34 @@ pub(super) fn translate(view: &ShardView, request: &mut Request) -> Result<(), R
         if matches!(context, WriteContext::Shown(_)) {
             *context = WriteContext::Known;
         }
-        if *expiry == Expiry::Kept {
+        if *expiry == Expiry::Kept && !view.has_level_4() {
             *expiry = Expiry::Never;
         }
     }
-    if has_ttl(&request.op) {
-        return Err(no_ttl().into());
+    let write = if let Op::Conditional(command) = &request.op {
+        write_of(command, request.previous)?
+    } else if let Op::Expire { key, expiry, only_if } = &request.op {
+        let edit = Edit::Expire(*expiry, *only_if);
+        Some(ConvergentWrite { key: key.clone(), edit, bytes_max: u64::MAX })
+    } else {
+        None
+    };
+    let sets_ttl = has_ttl(&request.op) || write.as_ref().is_some_and(|it| it.edit.has_ttl());
+    if !view.has_level_4() && (sets_ttl || is_block(&request.op)) {
+        return Err(needs_level(String::from("a TTL or MULTI in a convergent bucket"), 4).into());
     }
-    if let Op::Conditional(command) = &mut request.op
-        && let Some(mut write) = write_of(command)?
-    {
+    if let Some(mut write) = write {
         let of_bucket = layout.buckets.policy(bucket).and_then(|policy| policy.value_bytes_max);
         write.bytes_max = write.bytes_max.min(of_bucket.map_or(u64::MAX, u64::from));
-        **command = Command::Convergent(Box::new(write));
+        request.op = Op::Conditional(Box::new(Command::Convergent(Box::new(write))));
     }
     Ok(())
+}
+
+/// Whether an operation is a MULTI with keys.
+pub(super) fn is_block(op: &Op) -> bool {
+    let Op::Conditional(command) = op else { return false };
+    matches!(&**command, Command::Transaction(it) if it.is_block && !it.keys.is_empty())
 }
 
 /// Whether an operation sets or changes an expiry.
@@ -61,22 +78,27 @@ pub(super) fn has_ttl(op: &Op) -> bool {
 }
 
 /// The convergent write that does what a command does; `None` if the command can stay as it is.
-fn write_of(command: &Command) -> Result<Option<ConvergentWrite>, Refusal> {
+fn write_of(command: &Command, previous: bool) -> Result<Option<ConvergentWrite>, Refusal> {
     let (key, edit) = match command {
         Command::Convergent(_) | Command::Broadcast(_) | Command::Changes(_) => return Ok(None),
+        Command::Expire { key, expiry, only_if } => (key, Edit::Expire(*expiry, *only_if)),
+        _ if previous && command.is_write() => {
+            return Err(needs_order("a write that returns the old value").into());
+        }
         Command::Transaction(transaction) => return write_of_transaction(transaction),
         Command::Increment { key, by } => (key, Edit::Increment(*by)),
         Command::SetCollection { key, kind, payload, expiry, condition: Condition::Always } => {
-            if *expiry != Expiry::Never {
-                return Err(no_ttl().into());
+            if *expiry == Expiry::Kept {
+                return Err(needs_order("a whole collection that keeps its TTL").into());
             } else if !matches!(kind, Kind::Set | Kind::Hash) {
                 return Err(needs_order(&format!("a value of type {}", kind.name())).into());
             }
             let own = |part: &[u8]| Bytes::copy_from_slice(part);
             let pairs = members(*kind, payload).map(|(name, value)| (own(name), own(value)));
-            (key, Edit::Replace { kind: *kind, pairs: pairs.collect() })
+            let edit = Edit::Replace { kind: *kind, pairs: pairs.collect() };
+            let expire = Edit::Expire(*expiry, OnlyIf::default());
+            (key, if *expiry == Expiry::Never { edit } else { Edit::Block(vec![edit, expire]) })
         }
-        Command::Expire { .. } => return Err(no_ttl().into()),
         Command::Set { .. } | Command::SetCollection { .. } | Command::Delete { .. } => {
             return Err(needs_order("a conditional write").into());
         }
@@ -85,7 +107,7 @@ fn write_of(command: &Command) -> Result<Option<ConvergentWrite>, Refusal> {
         Command::Snapshot(_) => return Err(needs_order("a snapshot").into()),
         Command::Get { .. } => return Err(needs_order("WATCH").into()),
         Command::GetMany { .. } | Command::SetMany { .. } | Command::DeleteMany { .. } => {
-            return Err(needs_order("MULTI").into());
+            return Err(needs_order("an isolated batch").into());
         }
         Command::GetContents { .. }
         | Command::GetSearchable { .. }
@@ -101,11 +123,13 @@ fn write_of(command: &Command) -> Result<Option<ConvergentWrite>, Refusal> {
 
 /// The same for Redis commands. The command table says which of them merge.
 fn write_of_transaction(transaction: &Transaction) -> Result<Option<ConvergentWrite>, Refusal> {
-    if transaction.keys.is_empty() && !transaction.has_script {
+    if !transaction.watched.is_empty() {
+        return Err(needs_order("WATCH").into());
+    } else if (transaction.is_block || transaction.keys.is_empty()) && !transaction.has_script {
         return Ok(None);
     }
     let ([statement], false) = (&transaction.statements[..], transaction.is_block) else {
-        return Err(needs_order("MULTI").into());
+        return Err(needs_order("a script or a scan in a MULTI").into());
     };
     let arguments = Arguments::of(statement, transaction.bucket);
     let Some(parse) = commands::find(arguments.at(0)).and_then(|command| command.edit) else {
@@ -118,14 +142,8 @@ fn write_of_transaction(transaction: &Transaction) -> Result<Option<ConvergentWr
 fn needs_order(what: &str) -> Fault {
     let instead = "it needs one order of all writes, which such a bucket does not have; nothing \
                    was applied; keep this key in an ordinary bucket, or use SET, DEL, INCRBY, \
-                   SADD, SREM, HSET, HDEL or HINCRBY, each by itself";
+                   SADD, SREM, HSET, HDEL, HINCRBY or EXPIRE";
     refusal(what, instead)
-}
-
-fn no_ttl() -> Fault {
-    let instead = "an expiry cannot be ordered with concurrent writes; nothing was applied; keep \
-                   this key in an ordinary bucket, or delete it with DEL";
-    refusal("a TTL", instead)
 }
 
 fn refusal(what: &str, instead: &str) -> Fault {

@@ -8,56 +8,53 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::draft::Leader;
 use crate::api::collection::{Kind, Pair};
 use crate::api::convergent::Edit;
-use crate::api::convergent::entries::{Part, Share, by_name, kind_of, shown_kind, sum};
-use crate::api::{ConvergentWrite, Fault, Rejection};
-use crate::causality::{Actor, Dot, Entry, Object};
-use crate::limits::{CONVERGENT_ENTRIES_MAX, CONVERGENT_RESTORED_ENTRIES_MAX};
+use crate::api::convergent::entries::{Part, Share, by_name, kind_of, of_parts, shown_kind, sum};
+use crate::api::convergent::runs::Runs;
+use crate::api::{Expiry, Fault, OnlyIf, Rejection};
+use crate::causality::{Dot, Entry, Object};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
-use crate::redis::{Refusal, aborted, error};
+use crate::redis::{Refusal, error};
 
-/// The change to one object.
+/// The change that one edit makes to an object.
 #[derive(Debug, Default)]
-pub(in crate::shard) struct Plan {
+pub(super) struct Plan {
     /// Sorted.
-    pub(in crate::shard) replaced: Vec<Dot>,
-    /// The new entries, each with its path and payload.
-    pub(in crate::shard) added: Vec<(Part, Pair)>,
-    /// The new value of a counter, or the number of names that came or went. For a whole
-    /// collection, whether the key existed.
-    pub(in crate::shard) result: i64,
+    pub(super) replaced: Vec<Dot>,
+    /// The shares that the new one goes on from. They are removed without a reset.
+    pub(super) continued: Vec<Dot>,
+    /// The new entries, each with its tag, path and payload, and their expiry.
+    pub(super) added: Vec<(u8, Pair)>,
+    pub(super) expiry_ms: u64,
+    /// The new value of a counter, the number of names that came or went, or whether the expiry
+    /// has changed. For a whole value, whether the key existed.
+    pub(super) result: i64,
 }
 
 type Named<'a> = BTreeMap<&'a [u8], Vec<&'a Entry>>;
 
 impl Plan {
-    /// The plan of a write that `actor` leads.
-    pub(in crate::shard) fn new(
-        write: &ConvergentWrite,
-        held: &Object,
-        actor: Actor,
-    ) -> Result<Self, Refusal> {
-        let (kind, replaces_all) = (write.edit.kind(), matches!(write.edit, Edit::Replace { .. }));
-        if !replaces_all && shown_kind(held).is_some_and(|shown| shown != kind) {
-            return Err(Fault::from(Rejection::WrongType).into());
+    /// The plan for an object that has not expired.
+    pub(super) fn new(edit: &Edit, held: &Object, leader: Leader) -> Result<Self, Refusal> {
+        let mut plan = Self { expiry_ms: held.joint_expiry_ms(), ..Self::default() };
+        let mut named = Named::new();
+        if let Some(kind) = edit.needed_kind() {
+            if shown_kind(held).is_some_and(|shown| shown != kind) {
+                return Err(Fault::from(Rejection::WrongType).into());
+            }
+            plan.replaced.extend(held.values().filter(|it| kind_of(it) != kind).map(|it| it.dot));
+            named = by_name(held, kind);
         }
-        let is_hidden = |entry: &&Entry| replaces_all || kind_of(entry) != kind;
-        let replaced: Vec<Dot> = held.entries.iter().filter(is_hidden).map(|it| it.dot).collect();
-        let mut plan = Self { replaced, ..Self::default() };
-        let mut named = if replaces_all { Named::new() } else { by_name(held, kind) };
-        match &write.edit {
-            Edit::Increment(by) => {
-                plan.increment(&named, (Part::Share, Bytes::new()), actor, *by)?;
-            }
-            Edit::IncrementField(name, by) => {
-                plan.increment(&named, (Part::FieldShare, name.clone()), actor, *by)?;
-            }
-            Edit::Insert { pairs, .. } => plan.insert(&named, kind, pairs),
-            Edit::Replace { pairs, .. } => {
-                plan.insert(&named, kind, pairs);
-                plan.result = (!held.entries.is_empty()).into();
+        match edit {
+            Edit::Increment(by) => plan.increment(&named, None, leader, *by)?,
+            Edit::IncrementField(name, by) => plan.increment(&named, Some(name), leader, *by)?,
+            Edit::Insert { kind, pairs, .. } => plan.insert(&named, *kind, pairs),
+            Edit::Replace { kind, pairs } => {
+                plan.insert(&named, *kind, pairs);
+                plan = Self { added: plan.added, ..Self::deletion(held) };
             }
             Edit::Remove { names, .. } => {
                 for entries in names.iter().filter_map(|name| named.remove(&name[..])) {
@@ -65,48 +62,87 @@ impl Plan {
                     plan.result += 1;
                 }
             }
+            Edit::Expire(expiry, only_if) => plan.expire(held, (*expiry, *only_if), leader),
+            Edit::Set(value, expiry) => {
+                let expiry_ms = plan.resolve(*expiry, leader);
+                let added = vec![(Kind::String.tag(), (Bytes::new(), value.clone()))];
+                plan = Self { added, expiry_ms, ..Self::deletion(held) };
+            }
+            Edit::Delete => plan = Self::deletion(held),
+            Edit::Block(_) => return Err(error("blocks cannot be nested")),
         }
         plan.replaced.sort_unstable();
-        if kind != Kind::String {
-            plan.check_size(write, held)?;
-        }
         Ok(plan)
+    }
+
+    pub(super) fn deletion(held: &Object) -> Self {
+        Self { replaced: held.dots().collect(), result: held.has_value().into(), ..Self::default() }
+    }
+
+    fn resolve(&self, expiry: Expiry, leader: Leader) -> u64 {
+        if expiry == Expiry::Kept { self.expiry_ms } else { expiry.at_leader(leader.unix_ms, None) }
+    }
+
+    /// Replaces the expiries and leaves the value alone, so that it revives nothing.
+    fn expire(&mut self, held: &Object, (expiry, only_if): (Expiry, OnlyIf), leader: Leader) {
+        let (expiry_ms, tag) = (self.resolve(expiry, leader), Part::Expiry.tag());
+        if !held.has_value() || !only_if.allows(self.expiry_ms, expiry_ms) {
+            return;
+        }
+        self.replaced.extend(held.entries.iter().filter(|it| it.tag == tag).map(|it| it.dot));
+        self.added.push((tag, (Bytes::new(), held.expiry_payload())));
+        if planted(ExtraBug::ExpireRewritesParts) {
+            self.replaced = held.dots().collect();
+            self.added
+                .extend(held.values().map(|it| (it.tag, (it.path.clone(), it.payload.clone()))));
+        }
+        (self.expiry_ms, self.result) = (expiry_ms, 1);
     }
 
     /// Replaces the share of the leader's node, and no other.
     fn increment(
         &mut self,
         named: &Named<'_>,
-        (part, name): (Part, Bytes),
-        actor: Actor,
+        field: Option<&Bytes>,
+        leader: Leader,
         by: i64,
     ) -> Result<(), Refusal> {
+        let (name, actor) = (field.cloned().unwrap_or_default(), leader.next.actor);
         let entries = named.get(&name[..]).map_or(&[][..], Vec::as_slice);
         // A merge may have left a sum beyond 64 bits, which an increment can bring back.
         let fits = |sum: i128| i64::try_from(sum).is_ok();
         let before = sum(entries).filter(|&it| fits(it) || fits(it.wrapping_add(by.into())));
-        let before = before.ok_or_else(|| match part {
-            Part::FieldShare => error("hash value is not an integer"),
-            Part::Share | Part::Member | Part::Field => Fault::from(Rejection::NotAnInteger).into(),
+        let before = before.ok_or_else(|| match field {
+            Some(_) => error("hash value is not an integer"),
+            None => Fault::from(Rejection::NotAnInteger).into(),
         })?;
         let after = i64::try_from(before.wrapping_add(by.into())).ok();
         self.result = after.ok_or(Fault::from(Rejection::Overflow))?;
 
-        let shares = entries.iter().copied().filter(|entry| Part::is_share(entry));
+        let part = match (leader.has_level_4, field) {
+            (true, None) => Part::Runs,
+            (true, Some(_)) => Part::FieldRuns,
+            (false, None) => Part::Share,
+            (false, Some(_)) => Part::FieldShare,
+        };
         let takes_all = planted(ExtraBug::CounterTakesAllShares);
-        let own: Vec<&Entry> =
-            shares.filter(|entry| takes_all || entry.dot.actor.tag() == actor.tag()).collect();
+        let is_own = |entry: &&Entry| takes_all || entry.dot.actor.tag() == actor.tag();
+        let mut own: Vec<&Entry> = of_parts(entries, [part]).filter(is_own).collect();
+        self.continued = own.iter().map(|entry| entry.dot).collect();
         let is_restarted = own.iter().any(|entry| entry.dot.actor != actor);
         sometimes!("a counter went on from the share of an earlier actor", is_restarted);
-        let share = if takes_all {
-            Share::with_total(sum(&own).unwrap_or(0) + i128::from(by))
-        } else if is_restarted && planted(ExtraBug::RestartForgetsShare) {
-            Share::with_total(by.into())
+        let taken = if takes_all { sum(&own).unwrap_or(0) } else { 0 };
+        if takes_all || is_restarted && planted(ExtraBug::RestartForgetsShare) {
+            own.clear();
+        }
+        let share = if leader.has_level_4 {
+            let (mut runs, resets) = (Runs::of(own.into_iter()), of_parts(entries, [Part::Reset]));
+            runs.add(leader.next, taken + i128::from(by), &Runs::of(resets));
+            runs.encode()
         } else {
-            Share::after(&own, actor, by)
+            Share::after(&own, actor, by).encode()
         };
-        self.replace(&own);
-        self.added.push((part, (name, share.encode())));
+        self.added.push((part.tag(), (name, share)));
         Ok(())
     }
 
@@ -121,35 +157,11 @@ impl Plan {
                 Some(entries) => self.replace(entries),
                 None => self.result += 1,
             }
-            self.added.push((part, (name, value)));
+            self.added.push((part.tag(), (name, value)));
         }
     }
 
     fn replace(&mut self, entries: &[&Entry]) {
         self.replaced.extend(entries.iter().map(|entry| entry.dot));
-    }
-
-    /// Refuses growth beyond the limits. A merge may pass them, so a collection can always shrink.
-    fn check_size(&self, write: &ConvergentWrite, held: &Object) -> Result<(), Fault> {
-        let size = |name: &Bytes, value: &Bytes| (name.len() + value.len()) as u64;
-        let sizes = |is_counted: &dyn Fn(&Entry) -> bool| -> u64 {
-            let counted = held.entries.iter().filter(|entry| is_counted(entry));
-            counted.map(|entry| size(&entry.path, &entry.payload)).sum()
-        };
-        let kept = sizes(&|entry| self.replaced.binary_search(&entry.dot).is_err());
-        let added: u64 = self.added.iter().map(|(_, (name, value))| size(name, value)).sum();
-        if kept + added > write.bytes_max.max(sizes(&|_| true)) {
-            return Err(Fault::ValueTooLarge { bytes: kept + added, max: write.bytes_max });
-        }
-        let is_whole = matches!(write.edit, Edit::Replace { .. });
-        let most = if is_whole { CONVERGENT_RESTORED_ENTRIES_MAX } else { CONVERGENT_ENTRIES_MAX };
-        let count = held.entries.len() - self.replaced.len() + self.added.len();
-        if count > most.max(held.entries.len()) {
-            return Err(aborted(format!(
-                "a convergent set or hash may have at most {most} members; spread them over \
-                 several keys"
-            )));
-        }
-        Ok(())
     }
 }

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use rand::RngExt as _;
 
-use super::plan::Plan;
+use super::draft::{Draft, Leader};
 use crate::api::collection::{Kind, encode_members};
 use crate::api::convergent::Edit;
 use crate::api::convergent::entries::merged;
-use crate::api::{ConvergentWrite, Fault, Rejection};
+use crate::api::{ConvergentWrite, Expiry, Fault, OnlyIf, Rejection};
 use crate::causality::{Actor, NodeId, NodeTag, Object, PartitionClock, merge};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{CONVERGENT_ENTRIES_MAX, CONVERGENT_RESTORED_ENTRIES_MAX};
@@ -24,6 +24,7 @@ use crate::time::Hlc;
 
 struct Replica {
     actor: Actor,
+    has_level_4: bool,
     partition: Partition,
     stored: Object,
     /// The operations of the model that it knows.
@@ -40,7 +41,13 @@ impl Replica {
             Partition::new(PartitionId(0), PartitionClock::new(), State::Ready, dot_log);
         let actor = Actor::new(NodeTag(node), 1);
         partition.open(Some(actor));
-        Self { actor, partition, stored: Object::default(), known: BTreeSet::new() }
+        Self {
+            actor,
+            has_level_4: true,
+            partition,
+            stored: Object::default(),
+            known: BTreeSet::new(),
+        }
     }
 
     fn restart(&mut self) {
@@ -50,12 +57,14 @@ impl Replica {
 
     fn write(&mut self, edit: Edit, time: usize) -> Result<i64, Fault> {
         let write = ConvergentWrite { key: Key::plain("k"), edit, bytes_max: u64::MAX };
-        let plan = Plan::new(&write, &self.stored, self.actor).map_err(|refusal| {
+        let (next, unix_ms) = (self.partition.peek_dot(), time as u64);
+        let leader = Leader { next, hlc: Hlc(unix_ms), unix_ms, has_level_4: self.has_level_4 };
+        let draft = Draft::new(&write, &self.stored, leader).map_err(|refusal| {
             let Refusal::Fault(fault) = refusal else { panic!("{refusal:?}") };
             fault
         })?;
-        let (result, held) = (plan.result, (write.key, self.stored.clone()));
-        let minted = self.partition.mint_parts(held, plan, None, (Hlc(time as u64), 0));
+        let (result, held) = (draft.result(), (write.key, self.stored.clone()));
+        let minted = self.partition.mint_parts(held, draft, None);
         let WriteEffect::Change(record) = minted.effect else { panic!("a new write is stored") };
         self.stored = record.object;
         Ok(result)
@@ -82,27 +91,37 @@ fn insertion(kind: Kind, name: &str, value: &str) -> Edit {
     Edit::Insert { kind, pairs, is_counted: true }
 }
 
-/// The value that these operations make: the sum of the increments, or for each name the newest add
-/// that no write of that name has seen.
+/// The value that these operations make: the sum of the increments that no reset has seen, or for
+/// each name the newest add that no write of that name has seen.
 fn expected(kind: Kind, operations: &[Operation], known: &BTreeSet<usize>) -> Option<Bytes> {
     let name_of = |index: usize| match &operations[index].0 {
         Edit::Insert { pairs, .. } | Edit::Replace { pairs, .. } => Some(&pairs[0].0),
         Edit::Remove { names, .. } => Some(&names[0]),
-        Edit::Increment(_) | Edit::IncrementField(..) => None,
+        Edit::IncrementField(name, _) => Some(name),
+        Edit::Increment(_) | Edit::Expire(..) | Edit::Block(_) | Edit::Set(..) | Edit::Delete => {
+            None
+        }
     };
     let (mut sum, mut members) = (None, BTreeMap::new());
     for &index in known {
         let replaces = |&later: &usize| {
             let (edit, seen) = &operations[later];
+            let is_by_name = matches!(edit, Edit::Insert { .. } | Edit::Remove { .. });
             seen.contains(&index)
-                && (name_of(later) == name_of(index) || matches!(edit, Edit::Replace { .. }))
+                && (is_by_name && name_of(later) == name_of(index)
+                    || matches!(edit, Edit::Replace { .. } | Edit::Delete))
         };
         match &operations[index].0 {
+            _ if known.iter().any(replaces) => {}
             Edit::Increment(by) | Edit::IncrementField(_, by) => *sum.get_or_insert(0) += by,
             Edit::Insert { pairs, .. } | Edit::Replace { pairs, .. } => {
-                members.extend(pairs.iter().filter(|_| !known.iter().any(replaces)).cloned());
+                members.extend(pairs.iter().cloned());
             }
-            Edit::Remove { .. } => {}
+            Edit::Remove { .. }
+            | Edit::Expire(..)
+            | Edit::Block(_)
+            | Edit::Set(..)
+            | Edit::Delete => {}
         }
     }
     let sum = sum.map(|sum: i64| Bytes::from(sum.to_string()));
@@ -115,16 +134,17 @@ fn expected(kind: Kind, operations: &[Operation], known: &BTreeSet<usize>) -> Op
 
 #[test]
 fn replicas_show_what_the_operations_that_they_know_add_up_to() {
-    let (mut random, rounds) = crate::fuzz::start(150, 20_000);
+    let (mut random, rounds) = crate::fuzz::start(300, 20_000);
     for round in 0..rounds {
         let kind = [Kind::String, Kind::Set, Kind::Hash][round % 3];
-        let mut replicas = [1, 2, 3].map(Replica::new);
+        let has_level_4 = round % 4 > 0;
+        let mut replicas = [1, 2, 3].map(|node| Replica { has_level_4, ..Replica::new(node) });
         let (mut operations, mut messages) = (Vec::<Operation>::new(), Vec::new());
         for time in 1..60 {
             let replica = &mut replicas[random.random_range(0..3)];
             let (name, by) = (random.random_range(0..3).to_string(), random.random_range(-9..9));
             let value = if kind == Kind::Hash { time.to_string() } else { String::new() };
-            let edit = match (random.random_range(0..12), kind) {
+            let edit = match (random.random_range(0..if has_level_4 { 15 } else { 12 }), kind) {
                 (0, _) => {
                     replica.restart();
                     None
@@ -136,8 +156,11 @@ fn replicas_show_what_the_operations_that_they_know_add_up_to() {
                     replica.known.extend(&message.1);
                     None
                 }
+                (12, _) => Some(Edit::Delete),
+                (13, _) => Some(Edit::Expire(Expiry::After(1_000), OnlyIf::default())),
+                (14, Kind::Hash) => Some(Edit::Remove { kind, names: vec!["count".into()] }),
                 (_, Kind::String) => Some(Edit::Increment(by)),
-                (6, Kind::Hash) => Some(Edit::IncrementField("count".into(), by)),
+                (6 | 9, Kind::Hash) => Some(Edit::IncrementField("count".into(), by)),
                 (6, _) => Some(Edit::Replace { kind, pairs: vec![(name.into(), value.into())] }),
                 (7 | 8, _) => Some(Edit::Remove { kind, names: vec![name.into()] }),
                 _ => Some(insertion(kind, &name, &value)),
@@ -149,7 +172,10 @@ fn replicas_show_what_the_operations_that_they_know_add_up_to() {
             }
             messages.push((replica.object(), replica.known.clone()));
             assert_eq!(replica.value(), expected(kind, &operations, &replica.known), "{round}");
-            assert!(kind != Kind::String || replica.stored.entries.len() <= 3, "one share a node");
+            assert!(
+                kind != Kind::String || replica.stored.values().count() <= 3,
+                "one share a node"
+            );
         }
     }
 }
@@ -166,6 +192,37 @@ fn a_node_that_lost_data_neither_drops_nor_repeats_its_later_share() {
     assert_eq!(after.value().unwrap(), "111");
     assert_eq!(after.write(Edit::Increment(1), 4), Ok(112));
     assert_eq!(after.stored.entries.len(), 1);
+}
+
+#[test]
+fn a_reset_is_exact_after_an_upgrade_and_a_thousand_restarts() {
+    let (mut busy, mut other) =
+        (Replica { has_level_4: false, ..Replica::new(1) }, Replica::new(2));
+    for time in 1..=1_000 {
+        assert_eq!(busy.write(Edit::Increment(1), time), Ok(time.try_into().unwrap()));
+        busy.has_level_4 = time > 5;
+        busy.restart();
+    }
+    assert!(busy.stored.entries.iter().map(|it| it.payload.len()).sum::<usize>() < 300);
+    other.receive(busy.object());
+    other.write(Edit::Delete, 1_001).unwrap();
+    busy.write(Edit::Increment(7), 1_002).unwrap();
+    busy.receive(other.object());
+    assert_eq!(busy.value().unwrap(), "7");
+}
+
+#[test]
+fn the_latest_concurrent_expiry_wins_and_a_write_after_it_starts_afresh() {
+    let expire = |at_ms| Edit::Expire(Expiry::At(at_ms), OnlyIf::default());
+    let [mut one, mut other] = [1, 2].map(Replica::new);
+    one.write(Edit::Block(vec![Edit::Increment(5), expire(900)]), 1).unwrap();
+    other.receive(one.object());
+    one.write(expire(200), 2).unwrap();
+    other.write(expire(100), 3).unwrap();
+    other.receive(one.object());
+    assert_eq!([199, 200].map(|at_ms| other.stored.is_present(at_ms)), [true, false]);
+    assert_eq!(other.write(Edit::Increment(1), 200), Ok(1));
+    assert_eq!(other.stored.joint_expiry_ms(), 0);
 }
 
 #[test]

@@ -76,6 +76,9 @@ impl Expiries {
 
 /// When a key becomes absent by itself: `None` if it is absent, or has a value without a TTL.
 fn absent_at_ms(object: &Object) -> Option<u64> {
+    if object.has_parts() {
+        return object.expiries().next();
+    }
     let never = |expiry_ms| if expiry_ms == 0 { u64::MAX } else { expiry_ms };
     object.live(0).map(|entry| never(entry.expiry_ms)).max().filter(|&at_ms| at_ms != u64::MAX)
 }

@@ -6,6 +6,7 @@ use crate::api::{ConvergentWrite, Expiry};
 use crate::causality::Entry;
 use crate::hash::Key;
 use crate::redis::notifications::{KeyEvent, whole_value_event};
+use crate::shard::convergent::draft::{Draft, Outcome};
 use crate::shard::message::ReplicaItem;
 use crate::shard::partition::{Minted, Write, WriteEffect};
 
@@ -43,30 +44,41 @@ impl Intent {
 
 /// The events of one key of a batch.
 pub(in crate::shard) fn of_batch_item(item: &ReplicaItem) -> Vec<KeyEvent> {
-    let own = item.object.entries.iter().find(|entry| item.dots.contains(&entry.dot));
+    let own = item.object.values().find(|entry| item.dots.contains(&entry.dot));
     own.map(|own| stored(&item.key, own, true)).unwrap_or_default()
 }
 
-/// The events of a write in a convergent bucket. `result` is the number in its reply.
-pub(in crate::shard) fn of_convergent(
-    ConvergentWrite { key, edit, .. }: &ConvergentWrite,
-    minted: &Minted,
-    result: i64,
-) -> Vec<KeyEvent> {
-    let kind = edit.kind();
-    let name = match edit {
-        _ if matches!(minted.effect, WriteEffect::Nothing(..)) => return Vec::new(),
-        Edit::Insert { kind: Kind::Set, .. } | Edit::Remove { .. } if result == 0 => {
-            return Vec::new();
+/// The events of a write in a convergent bucket.
+pub(in crate::shard) fn of_convergent(write: &ConvergentWrite, draft: &Draft) -> Vec<KeyEvent> {
+    let steps = write.edit.steps().iter().zip(&draft.outcomes);
+    steps.filter_map(|(edit, it)| Some(of_edit(&write.key, edit, (*it)?))).flatten().collect()
+}
+
+fn of_edit(key: &Key, edit: &Edit, Outcome { result, is_gone }: Outcome) -> Vec<KeyEvent> {
+    let (typed, generic) =
+        (|kind, name| KeyEvent::of_kind(key, kind, name), |name| KeyEvent::generic(key, name));
+    let mut events = match edit {
+        Edit::Insert { kind: Kind::Set, .. } | Edit::Remove { .. } | Edit::Expire(..)
+            if result == 0 =>
+        {
+            Vec::new()
         }
-        Edit::Increment(_) => "incrby",
-        Edit::IncrementField(..) => "hincrby",
-        Edit::Insert { .. } | Edit::Replace { .. } => whole_value_event(kind),
-        Edit::Remove { kind: Kind::Set, .. } => "srem",
-        Edit::Remove { .. } => "hdel",
+        Edit::Expire(..) | Edit::Set(..) if is_gone => Vec::new(),
+        Edit::Delete | Edit::Block(_) => Vec::new(),
+        Edit::Increment(_) => vec![typed(Kind::String, "incrby")],
+        Edit::IncrementField(..) => vec![typed(Kind::Hash, "hincrby")],
+        Edit::Insert { kind, .. } | Edit::Replace { kind, .. } => {
+            vec![typed(*kind, whole_value_event(*kind))]
+        }
+        Edit::Remove { kind: Kind::Set, .. } => vec![typed(Kind::Set, "srem")],
+        Edit::Remove { kind, .. } => vec![typed(*kind, "hdel")],
+        Edit::Expire(Expiry::Never, _) => vec![generic("persist")],
+        Edit::Expire(..) => vec![generic("expire")],
+        Edit::Set(..) if edit.has_ttl() => vec![typed(Kind::String, "set"), generic("expire")],
+        Edit::Set(..) => vec![typed(Kind::String, "set")],
     };
-    let emptied = (minted.siblings == 0).then(|| KeyEvent::generic(key, "del"));
-    [KeyEvent::of_kind(key, kind, name)].into_iter().chain(emptied).collect()
+    events.extend((is_gone && result != 0).then(|| generic("del")));
+    events
 }
 
 fn stored(key: &Key, entry: &Entry, sets_expiry: bool) -> Vec<KeyEvent> {

@@ -2,6 +2,7 @@
 //!
 //! Reads hide expired values. Some time later, each replica independently removes them by its own
 //! clock, if that is trusted. A key is also examined when it expires, so that counts leave it out.
+//! With sites and in convergent buckets, a purge first waits for other replicas (`horizon.rs`).
 //!
 //! This is not a delete and mints no dot. The partition clock still covers the removed
 //! entry, so a replica that still holds it drops it at the next merge. Only the expired version is
@@ -15,8 +16,9 @@
 use std::collections::BTreeSet;
 
 use super::expired::ExpiredKeys;
+use super::horizon::{Horizon, idle_metadata, idle_since_ms};
 use super::schedule::Schedule;
-use crate::causality::Object;
+use crate::causality::{Entry, Object};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{EXPIRED_KEPT_MS, EXPIRED_RECORDS_MAX, EXPIRY_CHECK_MS, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
@@ -51,12 +53,24 @@ pub(in crate::shard) struct ExpirySchedule {
 
 impl ExpirySchedule {
     /// Schedules the earliest expiry of a record that was written or found at startup.
-    pub(in crate::shard) fn track(&mut self, key: &Key, object: &Object) {
+    pub(in crate::shard) fn track(&mut self, Record { key, partition, object, .. }: &Record) {
         self.expired.remove_key(key);
-        let earliest =
-            object.entries.iter().map(|entry| entry.expiry_ms).filter(|&ms| ms != 0).min();
-        if let Some(expiry_ms) = earliest {
+        if let Some(expiry_ms) = object.expiries().min() {
             self.schedule_expiry(key.token, expiry_ms);
+        }
+        if object.entries.iter().any(Entry::is_metadata) {
+            self.schedule_metadata(key.token, object, 0);
+            if !object.has_value() {
+                self.expired.insert(key.token, (*partition, key.bucket), 0);
+            }
+        }
+    }
+
+    /// Schedules the purge of the metadata that is due after `unix_ms`.
+    fn schedule_metadata(&mut self, token: Token, object: &Object, unix_ms: u64) {
+        let times = idle_metadata(object).into_iter().map(|it| idle_since_ms(it) + EXPIRED_KEPT_MS);
+        if let Some(at_ms) = times.filter(|&at_ms| at_ms > unix_ms).min() {
+            self.schedule(token, at_ms);
         }
     }
 
@@ -205,9 +219,9 @@ fn purge_token<T: Table>(cx: &mut Context<'_, T>, token: Token) {
                 continue;
             }
         };
+        let horizon = Horizon::of(cx, partition, (&key, &object));
         let owned = cx.partitions.owned_mut(partition).expect("it is owned, see above");
-        let until_ms = cx.now.unix_ms.saturating_sub(EXPIRED_KEPT_MS);
-        match owned.purged(key.clone(), &object, until_ms) {
+        match owned.purged(key.clone(), &object, &horizon) {
             // On a full disk, do not rewrite a value just to shrink its context.
             Some(record)
                 if cx.table.is_full()
@@ -217,7 +231,7 @@ fn purge_token<T: Table>(cx: &mut Context<'_, T>, token: Token) {
                 purge_later(cx, token);
             }
             Some(record) => records.push(Box::new(record)),
-            None => reschedule(cx, partition, &key, &object),
+            None => reschedule(cx, partition, (&key, &object), horizon.retry_ms),
         }
     }
     if !records.is_empty() {
@@ -236,16 +250,21 @@ fn purge_token<T: Table>(cx: &mut Context<'_, T>, token: Token) {
 fn reschedule<T: Table>(
     cx: &mut Context<'_, T>,
     partition: PartitionId,
-    key: &Key,
-    object: &Object,
+    (key, object): (&Key, &Object),
+    retry_ms: Option<u64>,
 ) {
     let (expiring, unix_ms) = (&mut cx.partitions.expiring, cx.now.unix_ms);
-    for entry in object.entries.iter().filter(|entry| entry.expiry_ms != 0) {
-        if entry.is_expired(unix_ms) {
-            expiring.schedule(key.token, entry.expiry_ms.saturating_add(EXPIRED_KEPT_MS));
-        } else {
-            expiring.schedule_expiry(key.token, entry.expiry_ms);
+    for expiry_ms in object.expiries() {
+        let purge_ms = expiry_ms.saturating_add(EXPIRED_KEPT_MS);
+        if expiry_ms > unix_ms {
+            expiring.schedule_expiry(key.token, expiry_ms);
+        } else if purge_ms > unix_ms {
+            expiring.schedule(key.token, purge_ms);
         }
+    }
+    expiring.schedule_metadata(key.token, object, unix_ms);
+    if let Some(delay_ms) = retry_ms {
+        expiring.postpone(key.token, unix_ms, delay_ms);
     }
     if has_only_expired(object, unix_ms) {
         expiring.expired.insert(key.token, (partition, key.bucket), unix_ms);

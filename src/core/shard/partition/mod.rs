@@ -9,8 +9,10 @@ pub(super) mod dot_log;
 pub(super) mod dropped;
 mod expired;
 pub(super) mod expiry;
+mod horizon;
 pub(super) mod owned;
 pub(super) mod schedule;
+pub(super) mod stability;
 pub(super) mod stream;
 #[cfg(test)]
 mod tests;
@@ -36,6 +38,8 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use dot_log::DotLog;
 use dropped::DroppedHeads;
+use horizon::Horizon;
+use stability::Stability;
 pub(super) use write::{Minted, Seen, Write, WriteEffect};
 
 /// Whether a replica may serve its partition.
@@ -67,6 +71,7 @@ pub(super) struct Partition {
     pub(super) dot_log: DotLog,
     /// The garbage collection state of retry markers.
     pub(super) retries: RetryMarkers,
+    pub(super) stability: Stability,
     /// Set during a key-by-key comparison with other replicas.
     pub(super) comparison: Option<Box<Comparison>>,
     /// Tombstones, indexed by one dot of their context; they can be collected once the clock covers
@@ -112,6 +117,7 @@ impl Partition {
             adopted: Seq(0),
             dot_log,
             retries: RetryMarkers::default(),
+            stability: Stability::default(),
             comparison: None,
             tombstones: BTreeMap::new(),
             renewed: BTreeSet::new(),
@@ -421,13 +427,21 @@ impl Partition {
         }
     }
 
-    /// The key's record without the values that had expired at `unix_ms` and without the context
+    /// The key's record without the values that had expired by a horizon, and without the context
     /// that the clock now covers; `None` if there is nothing to remove. The clock also covers the
     /// removed values, so other replicas cannot bring them back. It may mint a dot, so a record
     /// that removes a value must be put in the same step.
-    pub(super) fn purged(&mut self, key: Key, stored: &Object, unix_ms: u64) -> Option<Record> {
-        let mut left = self.filled(key.token, stored.clone());
-        left.hide_expired(unix_ms);
+    pub(super) fn purged(
+        &mut self,
+        key: Key,
+        stored: &Object,
+        horizon: &Horizon,
+    ) -> Option<Record> {
+        let (mut left, unix_ms) = (self.filled(key.token, stored.clone()), horizon.until_ms);
+        if left.has_value() {
+            left.hide_expired(unix_ms);
+        }
+        left.entries.retain(|entry| horizon.metadata.binary_search(&entry.dot).is_err());
         let removed = missing(stored, &left);
         self.dropped.note(&key, &stored.entries, &left.entries);
         self.retries.strip(key.token, &mut left.ctx);
@@ -444,9 +458,10 @@ impl Partition {
         let cause = if removed.is_empty() { Cause::Notes } else { Cause::Expiry };
         // A loser that goes with an expired overwrite has not expired itself. A replica that got it
         // after purging the overwrite would keep it, so a new dot makes anti-entropy remove it.
-        let is_loser = |entry: &Entry| !entry.is_expired(unix_ms) && removed.contains(&entry.dot);
+        let is_loser =
+            |entry: &Entry| !entry.is_expired(unix_ms) && removed.binary_search(&entry.dot).is_ok();
         let mut dots = Dots::new();
-        if stored.entries.iter().any(is_loser) && self.actor.is_some() {
+        if !stored.has_parts() && stored.entries.iter().any(is_loser) && self.actor.is_some() {
             dots.push(self.next_dot());
         }
         Some(Record { dots, removed, cause, ..Record::without_event(key, self.id, object) })

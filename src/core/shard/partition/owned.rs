@@ -154,7 +154,7 @@ impl Partitions {
         let is_held = |record: &Record| !record.object.entries.is_empty();
         self.batch_logs.extend(logs.map(|record| (record.key.clone(), is_held(record))));
         for record in &mut records {
-            self.expiring.track(&record.key, &record.object);
+            self.expiring.track(record);
             self.unclaimed.remove(&record.key.token);
             let (round, mut spare) = (self.round, self.dot_log_spare);
             let owned = self.owned_mut(record.partition);

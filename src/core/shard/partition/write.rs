@@ -53,6 +53,8 @@ pub(in crate::shard) struct Write {
     pub done: Option<Stamp>,
     /// Whether only the expiry changes, so that a retry can still return the value.
     pub keeps_value: bool,
+    /// For a change of expiry that must not outlive a concurrent removal: the value's first dot.
+    pub origin: Option<Dot>,
     /// Whether losing siblings are kept regardless of their number and age.
     pub keeps_losers: bool,
     /// Whether the key's plain and conditional writes are put into one order.
@@ -186,7 +188,16 @@ impl Seen {
 impl Partition {
     /// Applies a write. The clock contains its dot on return, so its record must be put in the same
     /// step.
-    pub(in crate::shard) fn mint(
+    #[inline]
+    pub(in crate::shard) fn mint(&mut self, stored: Object, write: Write, unix_ms: u64) -> Minted {
+        if stored.has_parts() {
+            self.mint_over_parts(stored, write, unix_ms)
+        } else {
+            self.mint_sibling(stored, write, unix_ms)
+        }
+    }
+
+    pub(super) fn mint_sibling(
         &mut self,
         stored: Object,
         mut write: Write,
@@ -230,6 +241,7 @@ impl Partition {
         if is_ordered && !keeps_losers {
             entry.iter_mut().for_each(Entry::mark_as_overwrite);
         }
+        entry.iter_mut().zip(write.origin).for_each(|(entry, origin)| entry.set_origin(origin));
         let by_token = matches!(&seen, Seen::Upto(known) if !known.is_empty());
         let attempts = (entry.is_none() && !is_repeated)
             .then(|| held.delete_attempts(|entry| seen.replaces(entry), &of_token));
@@ -399,6 +411,6 @@ fn without_losers(
 
 /// Number of siblings that a reader is shown.
 fn visible_count(object: &Object) -> usize {
-    let count = object.entries.len();
-    if count < 2 || object.has_parts() { count.min(1) } else { object.visible().len() }
+    let is_single = object.entries.len() < 2 || object.has_parts();
+    if is_single { object.has_value().into() } else { object.visible().len() }
 }

@@ -345,7 +345,7 @@ impl ScanOp {
                 self.reached = key.token;
                 return true;
             }
-            if object.entries.is_empty() {
+            if !object.has_value() {
                 continue;
             }
             let value: usize = object.entries.iter().map(Entry::bytes).sum();

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | in one partition | at the leader of that partition's log, atomically and in isolation |
 //! | in several partitions | here, if its writes are unconditional; they become one batch |
+//! | in a convergent bucket | at a replica of each key (`convergent/block.rs`) |
 //! | none | here, until a script uses a key; then it starts again at the leader of that key |
 //!
 //! A batch deletes by context: the coordinator first reads those keys from a majority, and the
@@ -26,6 +27,7 @@ use crate::redis::transaction::{add_missing_keys, check_feature_level, is_uncond
 use crate::redis::{Arguments, Evaluated, Value, cannot_list, script};
 use crate::shard::batch::log::Deletion;
 use crate::shard::consensus::routing;
+use crate::shard::convergent::block::Block;
 use crate::shard::coordinator::rest_ms;
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
@@ -58,6 +60,8 @@ pub(in crate::shard) struct TransactionOp {
 enum Stage {
     /// It runs here, once its reads are done and the shard has time for it.
     Preparing(Preparation),
+    /// The keys of a convergent bucket are being read and written.
+    Merging(Box<Block>),
     /// The log or a batch is applying it. The result is known already if it ran here.
     Committing(Option<Evaluated>),
     /// It is committed, and its messages are on their way.
@@ -124,6 +128,13 @@ impl TransactionOp {
         if let Some(wait) = transaction.wait {
             return BlockingOp::begin(cx, origin, request, (transaction, wait));
         }
+        if layout.is_convergent(transaction.bucket.id()) && !transaction.keys.is_empty() {
+            let stage = Stage::Merging(Box::new(Block::new(cx, &mut request, transaction)?));
+            let operation = Self::new(cx, origin, request, stage);
+            let (id, operation) = (operation.id, operation.merge(cx, redis));
+            cx.wait(id, operation.map(RedisOperation::Transaction).map(Operation::Redis));
+            return Ok(());
+        }
         let spans = transaction.spans(layout.partitions);
         if spans
             && (layout.is_linearizable(transaction.bucket.id()) || !is_unconditional(&transaction))
@@ -145,9 +156,9 @@ impl TransactionOp {
             request.op = Op::Conditional(Box::new(Command::Transaction(transaction)));
             return routing::submit_keyed(cx, origin, request);
         }
-        let (id, deadline) = (cx.operations.open(), cx.now.mono.plus_ms(request.left_ms.into()));
-        let stage = Stage::Committing(None);
-        let mut operation = Box::new(Self { id, origin, request, deadline, notices, stage });
+        let mut operation = Self::new(cx, origin, request, Stage::Committing(None));
+        operation.notices = notices;
+        let id = operation.id;
         let operation = if uses_log {
             operation.submit(cx, transaction)?;
             Some(operation)
@@ -170,6 +181,16 @@ impl TransactionOp {
         Ok(())
     }
 
+    fn new<T: Table>(
+        cx: &mut Context<'_, T>,
+        origin: Origin,
+        request: Request,
+        stage: Stage,
+    ) -> Box<Self> {
+        let (id, deadline) = (cx.operations.open(), cx.now.mono.plus_ms(request.left_ms.into()));
+        Box::new(Self { id, origin, request, deadline, notices: Vec::new(), stage })
+    }
+
     pub(super) fn wake(&self) -> Mono {
         match &self.stage {
             Stage::Preparing(preparation) => preparation.resume.unwrap_or(self.deadline),
@@ -177,7 +198,7 @@ impl TransactionOp {
             Stage::Committing(None) => {
                 self.deadline.plus_ms(LARGE_SCRIPT_TIMEOUT_MS + u64::from(GRACE_MS))
             }
-            Stage::Committing(_) => self.deadline.plus_ms(GRACE_MS.into()),
+            Stage::Committing(_) | Stage::Merging(_) => self.deadline.plus_ms(GRACE_MS.into()),
             // A broadcast always answers in time.
             Stage::Publishing(_) => Mono(u64::MAX),
         }
@@ -193,6 +214,10 @@ impl TransactionOp {
         match (&mut self.stage, index, reply) {
             (Stage::Preparing(_), _, Reply::Fault(fault))
             | (Stage::Committing(_), COMMIT, Reply::Fault(fault)) => self.fail(cx, fault),
+            (Stage::Merging(block), FIRST_READ.., reply) => {
+                block.on_reply(cx, index - FIRST_READ, reply);
+                self.merge(cx, redis)
+            }
             (Stage::Preparing(preparation), _, Reply::Read(read)) => {
                 preparation.reads.insert(preparation.keys[index - FIRST_READ].clone(), read);
                 self.prepare(cx, redis)
@@ -232,6 +257,28 @@ impl TransactionOp {
         let request_id = self.request.request_id.unwrap_or_else(|| cx.new_request_id());
         let detail = String::from("the transaction was not confirmed in time");
         self.fail(cx, Fault::OutcomeUnknown { request_id, detail })
+    }
+
+    /// Goes on with a transaction in a convergent bucket.
+    fn merge<T: Table>(
+        mut self: Box<Self>,
+        cx: &mut Context<'_, T>,
+        redis: &mut Redis,
+    ) -> Option<Box<Self>> {
+        let Stage::Merging(mut block) = std::mem::replace(&mut self.stage, Stage::Committing(None))
+        else {
+            unreachable!("the caller matched the stage")
+        };
+        self.request.left_ms = rest_ms(cx.now.mono, self.deadline);
+        match block.advance(cx, &self.request, |cx, index| self.origin_for(cx, FIRST_READ + index))
+        {
+            Some(Ok(result)) => self.publish(cx, redis, result),
+            Some(Err(fault)) => self.fail(cx, fault),
+            None => {
+                self.stage = Stage::Merging(block);
+                Some(self)
+            }
+        }
     }
 
     /// Starts more reads, or runs the transaction once all are done.

@@ -274,14 +274,15 @@ fn check_merge<T: Table>(
         return Err(Nack::Overloaded);
     }
     let is_for_deletes = |item: &ReplicaItem| {
-        item.object.entries.iter().all(|entry| is_log_of_deletes(&item.key, &entry.payload))
+        item.object.values().all(|entry| is_log_of_deletes(&item.key, &entry.payload))
     };
     if items.iter().all(is_for_deletes) {
         return Ok(());
     }
     // A delete may leave siblings, which bring nothing new to a replica that has seen them.
     let is_new = |dot| cause != Cause::Write || !owned.clock().contains(dot);
-    let lacks_space = cx.table.is_full() && items.iter().any(|item| item.object.dots().any(is_new));
+    let lacks_space = cx.table.is_full()
+        && items.iter().flat_map(|item| item.object.values()).any(|it| is_new(it.dot));
     // Memory grows with the keys, so a key that is here may change, for example in its expiry.
     let lacks_memory =
         cx.table.is_out_of_memory() && items.iter().any(|item| adds_key(cx.table, item));

@@ -7,18 +7,22 @@
 //! at most once. Its coordinator never fails over from a silent leader. A client's retry is applied
 //! only after every other replica has fenced its id, and is UNKNOWN if one cannot.
 
+use bytes::Bytes;
+
 use super::lead::{self, Admitted};
 use super::pre_read::{self, Asked};
 use super::{Admission, Goal, Versions};
+use crate::api::collection::Kind;
 use crate::api::convergent::Edit;
-use crate::api::convergent::entries::{by_name, sum};
-use crate::api::{Attempt, ConvergentWrite, Fault, Request, RequestId};
+use crate::api::convergent::entries::{by_name, merged, sum};
+use crate::api::{Attempt, ConvergentWrite, Fault, Rejection, Reply, Request, RequestId};
 use crate::causality::{Dot, Object};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::{Evaluated, Value};
-use crate::shard::convergent::plan::Plan;
+use crate::shard::convergent::block::encode_value;
+use crate::shard::convergent::draft::{Draft, Leader};
 use crate::shard::dedup::late_writes;
 use crate::shard::notifications::plain::of_convergent;
 use crate::shard::{Context, Demand, Table};
@@ -96,58 +100,78 @@ fn commit<T: Table>(
     (request, write): (&Request, &ConvergentWrite),
     Versions { object, depends_on }: Versions,
 ) -> Result<(), Fault> {
-    let (key, time) = (write.key.clone(), (cx.timestamp(), cx.now.unix_ms));
+    let (hlc, unix_ms, has_level_4) = (cx.timestamp(), cx.now.unix_ms, cx.view.has_level_4());
+    if object.expiries().next().is_some() || write.edit.has_ttl() {
+        cx.require_trusted_clock()?;
+    }
+    let mut previous = previous(request, &write.edit, &object, unix_ms)?;
+    let (key, wants_events) = (write.key.clone(), cx.partitions.stream.wants_key_events);
     let owned = cx.partitions.owned_mut(place.partition).expect("a leader owns the partition");
-    let (result, mut minted) = if let Some(stamp) = done {
+    let (result, mut minted, key_events) = if let Some(stamp) = done {
         sometimes!("the retry of a convergent write was answered from memory");
         let result = repeated_result(&write.edit, &object).unwrap_or(stamp.existed.into());
-        (result, owned.repeat_parts(key, object, stamp))
+        previous.take_if(|_| matches!(write.edit, Edit::Block(_)));
+        (result, owned.repeat_parts(key, object, stamp), Vec::new())
     } else {
-        let actor = owned.last_minted().0.expect("the write was admitted");
-        let plan = match Plan::new(write, &object, actor) {
-            Ok(plan) => plan,
+        let leader = Leader { next: owned.peek_dot(), hlc, unix_ms, has_level_4 };
+        let draft = match Draft::new(write, &object, leader) {
+            Ok(draft) if draft.result() == 0 && matches!(write.edit, Edit::Expire(..)) => {
+                let existed = draft.object.has_value();
+                cx.answer(origin, depends_on, Reply::Unchanged { existed, shown: previous });
+                return Ok(());
+            }
+            Ok(draft) => draft,
             Err(refusal) => {
                 let reply = Evaluated::of(Value::Error(refusal.into_line()?)).into_reply();
                 cx.answer(origin, depends_on, reply);
                 return Ok(());
             }
         };
-        (plan.result, owned.mint_parts((key, object), plan, identity, time))
+        let key_events = if wants_events { of_convergent(write, &draft) } else { Vec::new() };
+        (draft.result(), owned.mint_parts((key, object), draft, identity), key_events)
     };
     if let Some(stamp) = minted.stamp() {
         cx.requests.insert(write.key.token, stamp, cx.now.mono);
     }
-    minted.previous = matches!(write.edit, Edit::Increment(_)).then(|| result.to_string().into());
+    let count = matches!(write.edit, Edit::Increment(_)).then(|| result.to_string().into());
+    minted.previous = count.or(previous);
     let evaluated = evaluated(&write.edit, result, (place.partition, minted.dot));
     let request_id = request.request_id.unwrap_or_default();
     let (consistency, left_ms) = (Demand::of_write(request), request.left_ms);
     let (previous, context) = (true, request.context);
     let goal = Goal { origin, place, request_id, needed, consistency, left_ms, previous, context };
-    let is_on = cx.partitions.stream.wants_key_events;
-    let key_events = if is_on { of_convergent(write, &minted, result) } else { Vec::new() };
     super::store_and_replicate(cx, goal, (minted, key_events), evaluated, depends_on);
     Ok(())
 }
 
+/// The old value, if the request asks for it: the string of a GETEX, or what a MULTI runs on.
+fn previous(
+    request: &Request,
+    edit: &Edit,
+    held: &Object,
+    unix_ms: u64,
+) -> Result<Option<Bytes>, Fault> {
+    if !request.previous {
+        return Ok(None);
+    }
+    match held.live_winner(unix_ms).map(|it| merged(held).unwrap_or_else(|| it.clone())) {
+        shown if matches!(edit, Edit::Block(_)) => Ok(Some(encode_value(shown.as_ref()))),
+        Some(entry) if Kind::of(&entry) != Kind::String => Err(Rejection::WrongType.into()),
+        shown => Ok(shown.map(|entry| entry.payload)),
+    }
+}
+
 /// What the retry of an increment returns: the value as it is now.
 fn repeated_result(edit: &Edit, held: &Object) -> Option<i64> {
-    let name: &[u8] = match edit {
-        Edit::Increment(_) => &[],
-        Edit::IncrementField(name, _) => name,
-        Edit::Insert { .. } | Edit::Remove { .. } | Edit::Replace { .. } => return None,
-    };
-    let value = by_name(held, edit.kind()).get(name).and_then(|entries| sum(entries)).unwrap_or(0);
+    let field = if let Edit::IncrementField(name, _) = edit { Some(&name[..]) } else { None };
+    let name = field.or(matches!(edit, Edit::Increment(_)).then_some(&[]))?;
+    let value = by_name(held, edit.needed_kind()?).get(name).and_then(|it| sum(it)).unwrap_or(0);
     Some(i64::try_from(value).unwrap_or(if value < 0 { i64::MIN } else { i64::MAX }))
 }
 
 /// The result of the Redis command that the write was made from, if that travels as a transaction.
 fn evaluated(edit: &Edit, result: i64, event: (PartitionId, Dot)) -> Option<Box<Evaluated>> {
-    let value = match edit {
-        Edit::Replace { .. } | Edit::Increment(_) => return None,
-        Edit::Insert { is_counted: false, .. } => Value::ok(),
-        Edit::Insert { .. } | Edit::Remove { .. } | Edit::IncrementField(..) => {
-            Value::Integer(result)
-        }
-    };
-    Some(Box::new(Evaluated { events: vec![event], ..Evaluated::of(value) }))
+    let is_plain = matches!(edit, Edit::Insert { is_counted: false, .. });
+    let value = if is_plain { Value::ok() } else { Value::Integer(result) };
+    edit.has_result().then(|| Box::new(Evaluated { events: vec![event], ..Evaluated::of(value) }))
 }

@@ -16,7 +16,9 @@ use std::mem;
 use bytes::Bytes;
 
 use super::pre_read::Asked;
-use super::{Admission, Goal, Versions, convergent, decode, parts, pre_read, set_expiry};
+use super::{
+    Admission, Goal, Versions, convergent, decode, local_delete, parts, pre_read, set_expiry,
+};
 use crate::api::collection::Kind;
 use crate::api::convergent::Edit;
 use crate::api::{ConvergentWrite, Expiry, Fault, Op, Rejection, Request, RequestId, WriteContext};
@@ -28,6 +30,7 @@ use crate::planted::{Bug, planted};
 use crate::shard::batch::log;
 use crate::shard::batch::log::{BATCH_LOG_BUCKET, check_replaced, is_log_of_deletes};
 use crate::shard::consensus::routing;
+use crate::shard::coordinator::Routing;
 use crate::shard::coordinator::{KeyPlacement, overloaded};
 use crate::shard::dedup::late_writes;
 use crate::shard::dedup::late_writes::{dated, identity, may_be_done};
@@ -71,11 +74,14 @@ pub(in crate::shard) fn coordinate<T: Table>(
     request: &mut Request,
     asked: Asked,
 ) -> Result<Admission, Fault> {
-    let Some(admitted) = admit(cx, origin, place, request)? else {
+    let Some(mut admitted) = admit(cx, origin, place, request)? else {
         return Ok(Admission::Blocked);
     };
     if ConvergentWrite::of(&request.op).is_some() {
         return convergent::coordinate(cx, &admitted, request, asked);
+    }
+    if let Asked::Unordered(found) = &asked {
+        admitted.seen = Seen::These(found.dots().collect());
     }
     let (found, reads_first) = match consult(cx, &admitted, request, asked)? {
         Consult::EarlierAttempts => {
@@ -91,6 +97,13 @@ pub(in crate::shard) fn coordinate<T: Table>(
     };
     if reads_first {
         return pre_read::begin_pre_read(cx, origin, place, request);
+    }
+    if matches!(request.op, Op::Delete { .. })
+        && admitted.seen == Seen::All
+        && admitted.done.is_none()
+        && local_delete::goes_to_log(cx, Routing { origin, place }, request, &held.object)
+    {
+        return Ok(Admission::Done);
     }
     if matches!(request.op, Op::Expire { .. })
         && admitted.done.is_none()
@@ -166,7 +179,7 @@ fn consult<T: Table>(
     }
     let is_late = || write.needed > 1 && may_be_done(cx, request, &write.place);
     Ok(match asked {
-        Asked::Versions(found) => Consult::Nobody(Some(found)),
+        Asked::Versions(found) | Asked::Unordered(found) => Consult::Nobody(Some(found)),
         Asked::Nothing
             if pre_read::needs_pre_read(cx, request, &write.place, write.keeps_losers)? =>
         {
@@ -188,7 +201,8 @@ fn load<T: Table>(
     let (key, value, _) = parts(&request.op);
     let log = value.filter(|_| key.bucket == BATCH_LOG_BUCKET);
     log::check_batch_log(cx, log)?;
-    let is_deletion = matches!(request.op, Op::Delete { .. });
+    let is_deletion = matches!(request.op, Op::Delete { .. })
+        && !found.iter().flat_map(|it| &it.entries).any(Entry::is_reset);
     // A pre-read's result is stored with the local values, unless all are being deleted.
     let needs_value = log.is_some() || write.done.is_some() || found.is_some() && !is_deletion;
     let replaced = if needs_value { None } else { replaced(cx.table, request, &write.seen) };
@@ -265,6 +279,7 @@ fn prepare<T: Table>(
         attempt: request.attempt,
         done,
         keeps_value: false,
+        origin: None,
         keeps_losers,
         is_ordered,
     };
@@ -322,7 +337,11 @@ fn check_room<T: Table>(table: &T, op: &Op, adds: bool) -> Result<(), Fault> {
         sometimes!("a full disk refused a write");
         return Err(Fault::DiskFull);
     }
-    if adds && table.is_out_of_memory() && !matches!(op, Op::Expire { .. }) {
+    let sets_expiry = || {
+        matches!(op, Op::Expire { .. })
+            || ConvergentWrite::of(op).is_some_and(|write| matches!(write.edit, Edit::Expire(..)))
+    };
+    if adds && table.is_out_of_memory() && !sets_expiry() {
         return Err(Fault::OutOfMemory);
     }
     Ok(())
@@ -345,7 +364,8 @@ fn take_parts(op: &mut Op) -> (Key, Option<Bytes>) {
 fn removes(op: &Op, unix_ms: u64) -> bool {
     let is_past = |expiry: Expiry| matches!(expiry, Expiry::At(at_ms) if at_ms <= unix_ms);
     matches!(op, Op::Delete { .. })
-        || ConvergentWrite::of(op).is_some_and(|write| matches!(write.edit, Edit::Remove { .. }))
+        || ConvergentWrite::of(op)
+            .is_some_and(|write| write.edit.steps().iter().all(Edit::is_removal))
         || matches!(op, Op::Expire { expiry, .. } if is_past(*expiry))
         || matches!(op, Op::Put { key, value, .. } if is_log_of_deletes(key, value))
 }

@@ -10,6 +10,7 @@ pub(super) mod clock;
 pub(super) mod convergent;
 pub(super) mod forward;
 pub(super) mod lead;
+pub(super) mod local_delete;
 pub(super) mod pre_read;
 mod sending;
 pub(super) mod set_expiry;

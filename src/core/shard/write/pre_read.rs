@@ -49,6 +49,8 @@ pub(in crate::shard) enum Asked {
     EarlierAttempts,
     /// The same, plus their merged object for the key.
     Versions(Object),
+    /// The same for a delete at `local` that the log has failed to order. It removes only these.
+    Unordered(Object),
 }
 
 /// A write that is waiting for its read from other replicas.
@@ -85,8 +87,8 @@ impl PreRead {
 /// Whether the pre-read of a write is best effort.
 fn is_best_effort(request: &Request, is_convergent: bool) -> bool {
     let edit = ConvergentWrite::of(&request.op).map(|write| &write.edit);
-    let may_fail =
-        request.level == Consistency::Sloppy && !matches!(edit, Some(Edit::Remove { .. }));
+    let may_fail = request.level == Consistency::Sloppy
+        && !edit.is_some_and(|it| it.steps().iter().any(Edit::is_removal));
     !makes_others_wait(request) && (may_fail || !is_convergent)
 }
 
@@ -217,7 +219,7 @@ pub(in crate::shard) fn resume<T: Table>(
     // The ring may have changed while the write waited.
     let replica_set = cx.view.replica_set(place.partition).unwrap_or(place.replica_set);
     let place = KeyPlacement { replica_set, ..place };
-    let holds_key = makes_others_wait(&request)
+    let holds_key = makes_others_wait(&request) && !matches!(asked, Asked::Unordered(_))
         || asked == Asked::EarlierAttempts && !super::convergent::is_retry(&request);
     let admission = if request.left_ms == 0 {
         // The client has timed out and may have retried at another replica.
@@ -235,6 +237,11 @@ pub(in crate::shard) fn resume<T: Table>(
             request.left_ms = request.left_ms.min(LATE_MS);
             let pre_read = PreRead { origin, request, place, asked };
             cx.park(token, Waiting::PreRead(pre_read));
+        }
+        Err(fault) if matches!(asked, Asked::Unordered(_)) => {
+            let request_id = request.request_id.unwrap_or_else(|| cx.new_request_id());
+            let detail = format!("neither the log nor this site confirmed it ({})", fault.code());
+            cx.fail(origin, Fault::OutcomeUnknown { request_id, detail });
         }
         Err(fault) => late_writes::fail_or_forward(cx, Routing { origin, place }, request, fault),
     }
@@ -319,12 +326,14 @@ impl PendingWrite {
         matches!(self.request.op, Op::Delete { .. })
             || !self.applied_by.is_empty()
             || self.is_convergent
-                && edit.is_none_or(|it| matches!(it, Edit::Remove { .. } | Edit::Replace { .. }))
+                && edit.is_none_or(|it| it.is_removal() || it.needed_kind().is_none())
     }
 
-    /// Whether the write needs only dots, not values.
+    /// Whether the write needs only dots, not values. The reset of a counter records its shares.
     pub(in crate::shard) fn needs_no_value(&self) -> bool {
-        matches!(self.request.op, Op::Delete { .. }) && !self.request.previous
+        matches!(self.request.op, Op::Delete { .. })
+            && !self.request.previous
+            && !self.is_convergent
     }
 
     /// Resumes the write with the object that a quorum returned.

@@ -3,14 +3,15 @@
 //! The leader first reads from the other replicas (`pre_read.rs`), then decides in one step from
 //! its own copy and clock. The value keeps its timestamp, so a concurrent write through another
 //! leader wins. Concurrent changes of its expiry give it the same fingerprint, so they read as one
-//! value.
+//! value. With sites it also names its origin, so that it revives nothing (`causality/renewal.rs`).
 
 use super::{Goal, Versions};
 use crate::api::{Expiry, OnlyIf, Reply};
 use crate::causality::Entry;
 use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
 use crate::shard::partition::{Seen, Write};
-use crate::shard::{Context, Late, Table};
+use crate::shard::{Context, Late, Quorum, Table};
 
 /// Changes the expiry of the key's live winner, if the condition allows it.
 pub(super) fn set_expiry<T: Table>(
@@ -38,6 +39,16 @@ pub(super) fn set_expiry<T: Table>(
         write.value = Some(renewed.payload.clone());
         (write.hlc, write.rid) = (renewed.hlc, stored.renewed_fingerprint(renewed));
         write.expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
+        // A leader with a slower clock may renew a newer sibling, and each would remove the other.
+        let is_newest = stored.winner().is_some_and(|newest| newest.hlc == renewed.hlc);
+        let quorum = Quorum::new(cx.view, goal.consistency, &goal.place.replica_set);
+        if cx.view.has_renewals()
+            && is_newest
+            && (goal.consistency.is_by_site() || quorum.is_majority())
+            && !planted(ExtraBug::RenewalRevives)
+        {
+            write.origin = renewed.origin().or(Some(renewed.dot));
+        }
         let is_deletion = (1..=unix_ms).contains(&expiry_ms);
         if write.keeps_losers && !is_deletion {
             // Replace all copies of this value, but no concurrent sibling.

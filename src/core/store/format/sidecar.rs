@@ -199,7 +199,9 @@ impl Summary {
             self.overhead += place.read_bytes();
         }
         let ends = entries.iter().map(|entry| entry.expiry_ms).filter(|&ms| ms != 0);
-        if let Some(expiry_ms) = record.object.ctx.has_retry_markers().then_some(0).or(ends.min()) {
+        let has_garbage =
+            record.object.ctx.has_retry_markers() || record.object.has_only_metadata();
+        if let Some(expiry_ms) = has_garbage.then_some(0).or(ends.min()) {
             self.expiring.push((record.partition, header.token, expiry_ms));
         }
         if let Some(stamp) = record.stamp {

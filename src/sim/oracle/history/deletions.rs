@@ -9,7 +9,7 @@
 //! documented there, excuses a value that was attempted twice; such keys are counted.
 
 use bytes::Bytes;
-use peerage_core::causality::{Dot, Entry, Object};
+use peerage_core::causality::{Dot, Entry, EntryExt, Object};
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::limits::RETRY_MARKERS_MAX;
 
@@ -71,7 +71,26 @@ impl History {
         let is_marked =
             |one: &&Dot| facts.entries.get(one).is_some_and(|it| facts.notes.deletes(it));
         let mut taken = retried.filter(is_named).flatten().filter(is_marked);
-        facts.deleted.contains(&dot) || taken.any(knows)
+        facts.deleted.contains(&dot)
+            || taken.any(knows)
+            || self.void_renewals(partition, facts).any(knows)
+    }
+
+    /// The changes of expiry whose value a delete or another value has replaced. They count as
+    /// ordered before that write (docs/sites.md).
+    fn void_renewals<'a>(
+        &'a self,
+        partition: PartitionId,
+        facts: &'a Facts,
+    ) -> impl Iterator<Item = &'a Dot> {
+        let renewals = facts.entries.values().filter(|entry| entry.is_renewal());
+        let is_void = move |entry: &&Entry| {
+            let copies = || facts.by_value.get(&entry.payload).into_iter().flatten();
+            let events = facts.dots.iter().filter_map(|it| self.events.get(&(partition, *it)));
+            let mut others = events.filter(|event| event.value.as_ref() != Some(&entry.payload));
+            others.any(|it| !it.past.contains(&entry.dot) && copies().any(|&dot| it.may_know(dot)))
+        };
+        renewals.filter(is_void).map(|entry| &entry.dot)
     }
 
     /// Whether an event went with a retried write. Such a write is gone as a whole if one of its

@@ -11,7 +11,8 @@
 //! | a scan or a count | plain | plain; with a primary, after the log is applied on a majority |
 //!
 //! Deletes and EXPIRE stay plain where `ShardView::orders_writes` is false, except for an EXPIRE of
-//! a value that came from the log. So they do at `local`, like `KEEPTTL` and a past expiry.
+//! a value that came from the log. So they do at `local`, like `KEEPTTL` and a past expiry. There a
+//! delete of a value from the log tries the log first (`write/local_delete.rs`).
 
 use super::LogClient;
 use crate::api::collection::KindExt;
@@ -35,6 +36,7 @@ use crate::shard::dedup::late_writes::identity;
 use crate::shard::read::count::CountOp;
 use crate::shard::read::scan::ScanOp;
 use crate::shard::search::SearchOp;
+use crate::shard::write::local_delete::LocalDelete;
 use crate::shard::{Context, Demand, Origin, Quorum, Seq, ShardView, Table, Ticket, write};
 use crate::time::Mono;
 
@@ -47,6 +49,8 @@ pub(super) enum Continuation {
     Resume(Plain),
     /// Sends it on, but takes the plain path if the log refuses for lack of a majority.
     AnswerOrFallBack(Plain),
+    /// Sends it on, but deletes within the site if the log fails in any way.
+    AnswerOrDelete(Box<LocalDelete>),
     /// Combines it with what the replicas said about a plain write of that id, if they were asked.
     Outcome { origin: Origin, plain: Option<Settled> },
     /// Tells the collector of pages.
@@ -157,6 +161,20 @@ pub(in crate::shard) fn submit_keyed<T: Table>(
     let (left_ms, seen) = (request.left_ms, request.session.as_ref().map(|it| it.seen.clone()));
     let (place, job) = build_job(cx, origin, request)?;
     super::submit(cx, (place.partition, left_ms), job, Continuation::Answer { origin, seen });
+    Ok(())
+}
+
+/// Sends a delete at `local` to the log, which must run it within `left_ms` or not at all.
+pub(in crate::shard) fn submit_local_delete<T: Table>(
+    cx: &mut Context<'_, T>,
+    delete: Box<LocalDelete>,
+    left_ms: u32,
+) -> Result<(), Fault> {
+    let (place, mut job) = build_job(cx, delete.routing.origin, (*delete.request).clone())?;
+    if let Task::Run(command) = job.task {
+        job.task = Task::RunBefore(command, cx.timestamp().unix_ms() + u64::from(left_ms));
+    }
+    super::submit(cx, (place.partition, left_ms), job, Continuation::AnswerOrDelete(delete));
     Ok(())
 }
 
@@ -398,6 +416,7 @@ impl Continuation {
                 cx.answer(origin, Seq(0), reply);
             }
             Self::Resume(plain) => plain.run(cx),
+            Self::AnswerOrDelete(delete) => cx.answer(delete.routing.origin, Seq(0), reply),
             Self::AnswerOrFallBack(plain) => {
                 cx.answer(Origin::Client(plain.ticket), Seq(0), reply);
             }
@@ -422,6 +441,7 @@ impl Continuation {
     ) {
         match self {
             Self::Answer { origin, .. } => cx.fail(origin, fault),
+            Self::AnswerOrDelete(delete) => delete.fall_back(cx),
             Self::AnswerOrFallBack(plain) if matches!(fault, Fault::Unavailable { .. }) => {
                 debug_assert_eq!(fault.outcome(), Outcome::Refused, "the log did not apply it");
                 plain.run(cx);

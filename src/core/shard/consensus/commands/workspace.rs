@@ -80,6 +80,8 @@ pub(in crate::shard::consensus) struct Workspace {
     pub(in crate::shard::consensus) room: Room,
     /// Whether the keys of the current command are ordered with plain writes.
     pub(in crate::shard::consensus) meets_plain_writes: bool,
+    /// The keys that it sets without looking at them, sorted. Those rank like plain writes.
+    pub(in crate::shard::consensus) blind: Vec<Bytes>,
     pub(in crate::shard::consensus) deletions: Deletions,
     /// The keyspace events of the current command; `None` if they are not wanted.
     pub(in crate::shard::consensus) key_events: Option<Vec<KeyEvent>>,
@@ -110,6 +112,7 @@ impl Workspace {
             adds: false,
             room: Room::default(),
             meets_plain_writes: false,
+            blind: Vec::new(),
             deletions: Deletions::default(),
             key_events: None,
         }
@@ -291,7 +294,8 @@ impl Workspace {
     fn set(&mut self, key: &Key, kind: Kind, payload: Bytes, expiry_ms: u64) -> Dot {
         let mut hlc = self.hlc;
         if self.meets_plain_writes && !planted(ExtraBug::LogWriteTakesOwnTimestamp) {
-            let oldest = backdated(self.common_time);
+            let is_blind = self.blind.binary_search(&key.bytes).is_ok();
+            let oldest = if is_blind { self.hlc } else { backdated(self.common_time) };
             let object = self.objects.get_mut(key).expect("a key is read before it is written");
             hlc = object.winner().map_or(oldest, |read| read.hlc.max(oldest));
             // Another attempt of what was read must not come back on top of this write.

@@ -15,7 +15,7 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::eval::{Environment, Stop};
 use crate::redis::notifications::KeyEvent;
-use crate::redis::transaction::add_missing_keys;
+use crate::redis::transaction::{add_missing_keys, blindly_set_keys};
 use crate::redis::{Evaluated, Value};
 use crate::shard::Table;
 use crate::shard::consensus::basis::KeyBasis;
@@ -122,7 +122,10 @@ impl<'a> Evaluation<'a> {
             return Ok(Some(reply));
         }
         let (command, registration) = match &mut job.task {
-            Task::Run(command) => (command, None),
+            Task::RunBefore(_, at_ms) if env.cx.timestamp().unix_ms() >= *at_ms => {
+                return Err(Fault::TimedOut);
+            }
+            Task::Run(command) | Task::RunBefore(command, _) => (command, None),
             Task::RunOrRegister(command, registration) => (command, Some(&**registration)),
             Task::Outcome { key, id } => {
                 return Ok(Some(Reply::Outcome(self.results.outcome((*id, key.token)))));
@@ -223,6 +226,9 @@ impl<'a> Evaluation<'a> {
         let (view, quorums, partition) = (env.cx.view, env.quorums, env.partition);
         let is_ordered = transaction.keys.iter().all(|key| view.orders_writes(key));
         self.workspace.meets_plain_writes = is_ordered;
+        if transaction.is_block && view.has_sites() && !planted(ExtraBug::BlindSetBackdated) {
+            self.workspace.blind = blindly_set_keys(transaction);
+        }
         let is_current = quorums.has_primary || quorums.is_single() || self.basis.is_some();
         let env = RefCell::new(env);
         let read_late = &mut |key: &Key| {
@@ -242,12 +248,14 @@ impl<'a> Evaluation<'a> {
             Some(object)
         };
         let store = &mut |id| self.read_pages.read(&mut env.borrow_mut(), pages, id);
-        match commands::run_transaction(
+        let result = commands::run_transaction(
             &mut self.workspace,
             (store, read_late),
             transaction,
             environment,
-        ) {
+        );
+        self.workspace.blind.clear();
+        match result {
             Ok(reply) => return Some(reply),
             Err(Stop::Aborted(fault)) => return Some(Reply::Fault(fault)),
             // Waiting for the disk is not the script's work, and takes time.

@@ -106,7 +106,8 @@ impl Leader {
         waiters: &[Waiter],
     ) -> MajorityRead {
         let needs_only_majority = |Waiter { job, .. }: &Waiter| {
-            matches!(job.task, Task::Run(_)) && job.copies.number() <= env.quorums.majority()
+            matches!(job.task, Task::Run(_) | Task::RunBefore(..))
+                && job.copies.number() <= env.quorums.majority()
         };
         let has_news = self.next_broadcast.is_some_and(|due| due <= env.now());
         let is_simple = env.quorums.target.is_none() && !env.cx.view.has_sites();

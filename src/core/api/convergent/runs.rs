@@ -1,0 +1,139 @@
+//! Shares of a counter that a reset can cut at an exact point.
+//!
+//! A *run* is the sum of one actor's increments since it last found its share gone. A node's share
+//! lists its runs, one for each start. A write that removes a share leaves a *reset* with the runs as
+//! it saw them. If a concurrent increment brings the share back, only what came later counts.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::entries::Part;
+use crate::causality::{Actor, Dot, Entry, RESET_TAG};
+use crate::planted::{ExtraBug, planted};
+use crate::time::Hlc;
+
+/// The most runs of one node. A reset is exact unless the node restarts so often before it arrives.
+const RUNS_MAX: usize = 16;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Run {
+    /// The numbers of the dots of its first and last increment.
+    span: (u64, u64),
+    total: i128,
+    /// What the earlier runs that it has absorbed were worth.
+    carried: i128,
+}
+
+/// The newest run of each actor.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Runs(BTreeMap<Actor, Run>);
+
+impl Runs {
+    /// The runs in some shares or resets.
+    pub(crate) fn of<'a>(entries: impl Iterator<Item = &'a Entry>) -> Self {
+        let mut runs = Self::default();
+        let decoded = entries.filter_map(|it| postcard::from_bytes::<Self>(&it.payload).ok());
+        for (actor, run) in decoded.flat_map(|it| it.0) {
+            let known = runs.0.entry(actor).or_default();
+            *known = std::cmp::max_by_key(*known, run, |it| it.span);
+        }
+        runs
+    }
+
+    /// What the runs are worth after these resets.
+    pub(crate) fn sum(&self, resets: &Self) -> i128 {
+        let rests = self.0.iter().filter_map(|(&actor, run)| resets.rest(actor, run));
+        rests.fold(0, i128::wrapping_add)
+    }
+
+    /// Adds the increment with this dot to the runs of its node.
+    pub(crate) fn add(&mut self, Dot { actor, seq }: Dot, by: i128, resets: &Self) {
+        self.0.retain(|&actor, run| resets.rest(actor, run).is_some());
+        if self.0.len() >= RUNS_MAX
+            && !self.0.contains_key(&actor)
+            && let Some((oldest, run)) = self.0.pop_first()
+            && let Some(next) = self.0.values_mut().next()
+        {
+            next.carried = next.carried.wrapping_add(resets.rest(oldest, &run).unwrap_or(0));
+        }
+        let run = self.0.entry(actor).or_insert(Run { span: (seq, seq), ..Run::default() });
+        (run.span.1, run.total) = (seq, run.total.wrapping_add(by));
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        postcard::to_stdvec(self).expect("it is encoded into memory").into()
+    }
+
+    /// What these resets leave of a run; `None` if they have seen all of it.
+    fn rest(&self, actor: Actor, run: &Run) -> Option<i128> {
+        match self.0.get(&actor) {
+            Some(seen) if seen.span >= run.span => None,
+            Some(seen) if seen.span.0 == run.span.0 => Some(run.total.wrapping_sub(seen.total)),
+            Some(_) | None => Some(run.total.wrapping_add(run.carried)),
+        }
+    }
+
+    /// Forgets the oldest runs of each node beyond what two of its shares can have.
+    fn shorten(&mut self) {
+        let actors: Vec<Actor> = self.0.keys().copied().collect();
+        for of_node in actors.chunk_by(|one, other| one.tag() == other.tag()) {
+            for actor in of_node.iter().rev().skip(2 * RUNS_MAX) {
+                self.0.remove(actor);
+            }
+        }
+    }
+}
+
+/// Whether removing an entry needs [`record_resets`].
+pub(crate) fn has_runs(entry: &Entry) -> bool {
+    matches!(Part::of(entry), Some(Part::Runs | Part::FieldRuns | Part::Reset))
+}
+
+/// Adds to `entries` a reset for each counter of which shares are `gone`, in place of its earlier
+/// ones. Other resets are put back, because only a purge knows when they are of no more use.
+pub(crate) fn record_resets(
+    entries: &mut Vec<Entry>,
+    gone: Vec<Entry>,
+    (hlc, unix_ms): (Hlc, u64),
+    mut next_dot: impl FnMut() -> Dot,
+) {
+    let mut counters: BTreeMap<Bytes, Vec<Entry>> = BTreeMap::new();
+    for entry in gone.into_iter().filter(has_runs) {
+        if entry.is_reset() {
+            entries.push(entry);
+        } else if !planted(ExtraBug::ResetNotRecorded) {
+            counters.entry(entry.path.clone()).or_default().push(entry);
+        }
+    }
+    entries.retain(|entry| {
+        let counter = entry.is_reset().then(|| counters.get_mut(&entry.path)).flatten();
+        counter.map(|seen| seen.push(entry.clone())).is_none()
+    });
+    for (path, seen) in counters {
+        let mut runs = Runs::of(seen.iter());
+        runs.shorten();
+        let reset = Entry::register(next_dot(), hlc, runs.encode());
+        entries.push(Entry { tag: RESET_TAG, path, expiry_ms: unix_ms.max(1), ..reset });
+    }
+    entries.sort_by_key(|entry| entry.dot);
+}
+
+/// The resets that cut none of the shares among these entries.
+pub(crate) fn idle_resets(entries: &[Entry]) -> Vec<&Entry> {
+    let mut resets: Vec<&Entry> = entries.iter().filter(|entry| entry.is_reset()).collect();
+    if resets.is_empty() {
+        return resets;
+    }
+    let mut shares: BTreeMap<&[u8], Vec<&Entry>> = BTreeMap::new();
+    for entry in entries.iter().filter(|entry| has_runs(entry) && !entry.is_reset()) {
+        shares.entry(&entry.path).or_default().push(entry);
+    }
+    resets.retain(|&reset| {
+        let live = Runs::of(shares.get(&reset.path[..]).into_iter().flatten().copied());
+        let seen = Runs::of([reset].into_iter());
+        live.0.iter().all(|(actor, run)| seen.0.get(actor).is_none_or(|it| it.span.0 < run.span.0))
+    });
+    resets
+}

@@ -1,0 +1,81 @@
+//! When a convergent value expires. It does so as a whole, whatever its single entries say.
+//!
+//! Two kinds of part are *metadata*, and no value: the expiry that an EXPIRE has set, and the record
+//! of a counter's reset. A key that has nothing else is absent. `api/convergent/` has the other parts.
+
+use bytes::Bytes;
+
+use super::{Dot, Entry, Object, PART_TAG_MIN};
+
+pub(crate) const EXPIRY_TAG: u8 = PART_TAG_MIN + 4;
+pub(crate) const RESET_TAG: u8 = PART_TAG_MIN + 5;
+
+impl Entry {
+    pub(crate) fn is_metadata(&self) -> bool {
+        matches!(self.tag, EXPIRY_TAG | RESET_TAG)
+    }
+
+    pub(crate) fn is_reset(&self) -> bool {
+        self.tag == RESET_TAG
+    }
+
+    /// Whether this expiry was set on a key that held the string with this dot.
+    fn has_seen(&self, string: Dot) -> bool {
+        postcard::from_bytes::<Vec<Dot>>(&self.payload).is_ok_and(|seen| seen.contains(&string))
+    }
+}
+
+impl Object {
+    /// The entries without the metadata.
+    pub(crate) fn values(&self) -> impl Iterator<Item = &Entry> + Clone {
+        self.entries.iter().filter(|entry| !entry.is_metadata())
+    }
+
+    pub(crate) fn has_value(&self) -> bool {
+        self.values().next().is_some()
+    }
+
+    pub(crate) fn has_only_metadata(&self) -> bool {
+        !self.entries.is_empty() && !self.has_value()
+    }
+
+    /// The payload of a new expiry: the dots of the strings that it applies to.
+    pub(crate) fn expiry_payload(&self) -> Bytes {
+        let dots: Vec<Dot> = self.strings().map(|entry| entry.dot).collect();
+        postcard::to_stdvec(&dots).expect("it is encoded into memory").into()
+    }
+
+    /// When a convergent value expires; 0 means never. Of concurrent expiries the latest wins.
+    ///
+    /// A string keeps the expiry of its SET until an EXPIRE has seen it. Any other part has the
+    /// expiry of its key when it was written, which counts if a delete has taken the rest.
+    pub(crate) fn joint_expiry_ms(&self) -> u64 {
+        let expiries = || self.entries.iter().filter(|entry| entry.tag == EXPIRY_TAG);
+        let of_strings = self.strings().map(|string| {
+            latest(expiries().filter(|expiry| expiry.has_seen(string.dot))).unwrap_or(string)
+        });
+        let decisive = latest(of_strings).or_else(|| latest(expiries()));
+        decisive.or_else(|| latest(self.values())).map_or(0, |entry| entry.expiry_ms)
+    }
+
+    /// Whether a convergent value exists at this time.
+    pub(crate) fn is_present(&self, unix_ms: u64) -> bool {
+        self.has_value() && !(1..=unix_ms).contains(&self.joint_expiry_ms())
+    }
+
+    /// The times at which some value of any key expires.
+    pub(crate) fn expiries(&self) -> impl Iterator<Item = u64> {
+        let has_parts = self.has_parts();
+        let joint = (has_parts && self.has_value()).then(|| self.joint_expiry_ms());
+        let single = self.entries.iter().take_while(move |_| !has_parts).map(|it| it.expiry_ms);
+        single.chain(joint).filter(|&at_ms| at_ms != 0)
+    }
+
+    fn strings(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| !entry.is_part())
+    }
+}
+
+fn latest<'a>(entries: impl Iterator<Item = &'a Entry>) -> Option<&'a Entry> {
+    entries.max_by_key(|entry| (entry.expiry_ms == 0, entry.expiry_ms))
+}

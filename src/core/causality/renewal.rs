@@ -1,0 +1,65 @@
+//! Renewals: how a change of expiry avoids reviving a value that another site has removed.
+//!
+//! A plain EXPIRE writes the value again under a new dot, which a concurrent delete has not seen.
+//! So the copy names its *origin*, the dot under which the value was first written. An object that
+//! has seen the origin, and has neither it nor a renewal of it, has removed the value. Every renewal
+//! is dropped where it meets such an object.
+//!
+//! A purge looks like such a removal, so it waits for the other sites (`partition/stability.rs`).
+
+use super::{Actor, Dot, Entry, Object};
+
+/// The first byte of the `path` of a renewal that is no overwrite. The origin follows it.
+const NO_OVERWRITE: u8 = 1;
+
+impl Entry {
+    /// The dot under which its value was first written, if it is a renewal.
+    pub(crate) fn origin(&self) -> Option<Dot> {
+        let ([actor, seq], []) = self.path.get(1..)?.as_chunks() else { return None };
+        let (actor, seq) = (Actor(u64::from_le_bytes(*actor)), u64::from_le_bytes(*seq));
+        (!self.is_part()).then_some(Dot { actor, seq })
+    }
+
+    pub(crate) fn set_origin(&mut self, Dot { actor, seq }: Dot) {
+        let first = [self.path.first().copied().unwrap_or(NO_OVERWRITE)];
+        self.path = [first.as_slice(), &actor.0.to_le_bytes(), &seq.to_le_bytes()].concat().into();
+    }
+}
+
+impl Object {
+    /// Whether it has removed the value that an entry renews.
+    pub(super) fn has_removed_origin(&self, entry: &Entry) -> bool {
+        entry.origin().is_some_and(|origin| {
+            self.supersedes(origin) && self.entries.iter().all(|it| it.origin() != Some(origin))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::causality::{merge, put};
+    use crate::time::Hlc;
+
+    /// `held` after a write by `leader`, which has an origin if it is a renewal.
+    fn written(held: &Object, leader: u64, value: Option<&str>, origin: Option<Dot>) -> Object {
+        let dot = Dot { actor: Actor(leader), seq: held.ctx.get(Actor(leader)) + 1 };
+        let mut entry = value.map(|it| Entry::register(dot, Hlc(1), it.to_owned().into()));
+        entry.iter_mut().zip(origin).for_each(|(entry, origin)| entry.set_origin(origin));
+        put(held.clone(), dot, &held.dots().collect(), entry).object
+    }
+
+    #[test]
+    fn renewals_outlive_each_other_but_no_removal_in_any_order_of_merges() {
+        let first = written(&Object::default(), 1, Some("old"), None);
+        let renewed = |held, leader| written(held, leader, Some("old"), first.dots().next());
+        let (one, other) = (renewed(&first, 2), renewed(&first, 3));
+        assert_eq!(merge(&one, &other).entries.len(), 2);
+        assert_eq!(merge(&first, &renewed(&one, 2)).entries.len(), 1);
+        for (seen, value) in [(&first, None), (&one, None), (&first, Some("new"))] {
+            let removed = written(seen, 4, value, None);
+            assert_eq!(merge(&merge(&one, &other), &removed).entries, removed.entries);
+            assert_eq!(merge(&one, &merge(&removed, &other)).entries, removed.entries);
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! A delete at `local` of a value that the log has written.
+//!
+//! On the plain path it would miss a write of the log that is under way, and that write contains the
+//! old value. So it goes through the log, and stays in its site only if the log does not answer. The
+//! log then refuses it after a deadline, so that a late attempt cannot remove later writes.
+
+use super::pre_read::{self, Asked};
+use crate::api::{Attempt, Request};
+use crate::causality::{ActorExt, Object};
+use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
+use crate::shard::consensus::routing;
+use crate::shard::coordinator::Routing;
+use crate::shard::coordinator::rest_ms;
+use crate::shard::dedup::late_writes::may_be_done;
+use crate::shard::{Context, Demand, Quorum, Table};
+use crate::time::Mono;
+
+/// The most time that is kept for the plain path, in milliseconds.
+const FALLBACK_MS: u32 = 700;
+
+/// A delete that waits for the log.
+#[derive(Debug)]
+pub(in crate::shard) struct LocalDelete {
+    pub(in crate::shard) routing: Routing,
+    pub(in crate::shard) request: Box<Request>,
+    /// The versions that its site had, with their full context.
+    found: Object,
+    deadline: Mono,
+}
+
+/// Sends a delete without a context to the log, if that must and can order it.
+pub(super) fn goes_to_log<T: Table>(
+    cx: &mut Context<'_, T>,
+    routing: Routing,
+    request: &Request,
+    held: &Object,
+) -> bool {
+    let (key, place) = (super::parts(&request.op).0, &routing.place);
+    if !Demand::of_write(request).is_local() || !cx.view.has_level_4() {
+        return false;
+    }
+    let owned = cx.partitions.owned(place.partition).expect("a leader owns the partition");
+    // Only the log knows whether it has applied an earlier attempt.
+    let may_repeat = owned.clock().newest_log_actor().is_some()
+        && (request.attempt == Attempt::Again || may_be_done(cx, request, place));
+    let needs_log = held.dots().any(|dot| dot.actor.is_log() || may_repeat)
+        && cx.view.orders_writes(key)
+        && Quorum::majority(&place.replica_set).is_reachable(cx.view)
+        && !planted(ExtraBug::LocalDeleteBypassesLog);
+    if !needs_log {
+        return false;
+    }
+    let (found, left_ms) = (owned.filled(key.token, held.clone()), request.left_ms);
+    let (request, deadline) = (Box::new(request.clone()), cx.now.mono.plus_ms(left_ms.into()));
+    let delete = Box::new(LocalDelete { routing, request, found, deadline });
+    routing::submit_local_delete(cx, delete, left_ms - FALLBACK_MS.min(left_ms / 2)).is_ok()
+}
+
+impl LocalDelete {
+    /// Deletes what it had found, on the plain path.
+    pub(in crate::shard) fn fall_back<T: Table>(mut self, cx: &mut Context<'_, T>) {
+        sometimes!("a delete stayed in its site because the log did not answer");
+        self.request.left_ms = rest_ms(cx.now.mono, self.deadline);
+        pre_read::resume(cx, self.routing, self.request, Asked::Unordered(self.found));
+    }
+}
