@@ -27,6 +27,7 @@ storage waiting storage/expiry.sh
 storage waiting storage/healing.sh
 sites   busy    sites/faults.py
 sites   busy    sites/prediction.py
+sites   busy    sessions.sh
 tools   waiting dev.sh
 tools   busy    page/page.sh'
 script_seconds_max=$(size 1200 7200)
