@@ -340,7 +340,7 @@ bugs! {
     ResetNotRecorded = "reset-not-recorded",
     /// An EXPIRE writes a convergent value again, so it outlives a concurrent delete. X3.
     ExpireRewritesParts = "expire-rewrites-parts",
-    /// A plain EXPIRE does not name the origin of its value, and revives it after a cut. X3.
+    /// An EXPIRE does not name the origin of its value, and revives it after a cut. X3.
     RenewalRevives = "renewal-revives",
     /// A value is purged although a site that is cut off may have extended it. X3.
     PurgeIgnoresSites = "purge-ignores-sites",

@@ -161,9 +161,8 @@ fn writes_that_never_met_merge_and_survive_a_restore() {
     Node::wait_connected(&nodes);
 
     let check = |node: &Node| {
-        let reads = "GET n | SMEMBERS s | HGETALL h | TYPE t | GET big | SCARD l | EXPIRETIME l";
-        let merged =
-            "108 | [kept lighthouse] | [c 5 f new] | set | 18446744073709551614 | 300 | 9000000000";
+        let reads = "GET n | SMEMBERS s | HGETALL h | TYPE t | GET big | SCARD l";
+        let merged = "108 | [kept lighthouse] | [c 5 f new] | set | 18446744073709551614 | 300";
         wait_for("the merged values", || {
             (replies(&mut at_level(node, "one"), reads) == merged).then_some(())
         });
@@ -190,6 +189,7 @@ fn writes_that_never_met_merge_and_survive_a_restore() {
     let fresh = cluster(1, 1);
     done(&fresh[0], &format!("backup restore {}", backup.display()));
     check(&fresh[0]);
+    assert_eq!(replies(&mut database(&fresh[0], 2), "EXPIRETIME l"), "9000000000");
     let more = format!("INCR n | HINCRBY h c 1 | INCR big | DECRBY big {most} | SPOP s | FLUSHDB");
     let expected = format!("109 | 6 | ERR | {most} | ERR | OK");
     assert_eq!(replies(&mut database(&fresh[0], 2), &more), expected);

@@ -1,10 +1,12 @@
 //! When a convergent value expires. It does so as a whole, whatever its single entries say.
 //!
-//! Two kinds of part are *metadata*, and no value: the expiry that an EXPIRE has set, and the record
-//! of a counter's reset. A key that has nothing else is absent. `api/convergent/` has the other parts.
+//! Two kinds of part are *metadata*, and no value: the expiry that an EXPIRE has set, and the
+//! record of a counter's reset. A key that has nothing else is absent. `api/convergent/` has the
+//! other parts.
 
 use bytes::Bytes;
 
+use super::renewal::encode_dot;
 use super::{Dot, Entry, Object, PART_TAG_MIN};
 
 pub(crate) const EXPIRY_TAG: u8 = PART_TAG_MIN + 4;
@@ -21,7 +23,7 @@ impl Entry {
 
     /// Whether this expiry was set on a key that held the string with this dot.
     fn has_seen(&self, string: Dot) -> bool {
-        postcard::from_bytes::<Vec<Dot>>(&self.payload).is_ok_and(|seen| seen.contains(&string))
+        self.payload.as_chunks().0.contains(&encode_dot(string))
     }
 }
 
@@ -41,8 +43,7 @@ impl Object {
 
     /// The payload of a new expiry: the dots of the strings that it applies to.
     pub(crate) fn expiry_payload(&self) -> Bytes {
-        let dots: Vec<Dot> = self.strings().map(|entry| entry.dot).collect();
-        postcard::to_stdvec(&dots).expect("it is encoded into memory").into()
+        self.strings().flat_map(|entry| encode_dot(entry.dot)).collect()
     }
 
     /// When a convergent value expires; 0 means never. Of concurrent expiries the latest wins.

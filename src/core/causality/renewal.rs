@@ -1,13 +1,14 @@
 //! Renewals: how a change of expiry avoids reviving a value that another site has removed.
 //!
-//! A plain EXPIRE writes the value again under a new dot, which a concurrent delete has not seen.
+//! An EXPIRE writes the value again under a new dot, which a concurrent delete has not seen.
 //! So the copy names its *origin*, the dot under which the value was first written. An object that
-//! has seen the origin, and has neither it nor a renewal of it, has removed the value. Every renewal
-//! is dropped where it meets such an object.
+//! has seen the origin, and has neither it nor a renewal of it, has removed the value. Every
+//! renewal is dropped where it meets such an object.
 //!
 //! A purge looks like such a removal, so it waits for the other sites (`partition/stability.rs`).
 
 use super::{Actor, Dot, Entry, Object};
+use crate::planted::{ExtraBug, planted};
 
 /// The first byte of the `path` of a renewal that is no overwrite. The origin follows it.
 const NO_OVERWRITE: u8 = 1;
@@ -20,19 +21,31 @@ impl Entry {
         (!self.is_part()).then_some(Dot { actor, seq })
     }
 
-    pub(crate) fn set_origin(&mut self, Dot { actor, seq }: Dot) {
+    pub(crate) fn set_origin(&mut self, origin: Dot) {
         let first = [self.path.first().copied().unwrap_or(NO_OVERWRITE)];
-        self.path = [first.as_slice(), &actor.0.to_le_bytes(), &seq.to_le_bytes()].concat().into();
+        self.path = [first.as_slice(), &encode_dot(origin)].concat().into();
     }
 }
 
 impl Object {
+    /// The origin for a renewal of its live winner. There is none if a newer sibling has expired: a
+    /// leader with a slower clock may renew that one, and each renewal would remove the other.
+    pub(crate) fn origin_for(&self, renewed: &Entry) -> Option<Dot> {
+        (self.winner()?.hlc == renewed.hlc && !planted(ExtraBug::RenewalRevives))
+            .then(|| renewed.origin().unwrap_or(renewed.dot))
+    }
+
     /// Whether it has removed the value that an entry renews.
     pub(super) fn has_removed_origin(&self, entry: &Entry) -> bool {
         entry.origin().is_some_and(|origin| {
             self.supersedes(origin) && self.entries.iter().all(|it| it.origin() != Some(origin))
         })
     }
+}
+
+/// The actor and then the number, little-endian.
+pub(super) fn encode_dot(Dot { actor, seq }: Dot) -> [u8; 16] {
+    (u128::from(seq) << 64 | u128::from(actor.0)).to_le_bytes()
 }
 
 #[cfg(test)]

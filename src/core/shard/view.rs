@@ -183,9 +183,8 @@ impl ShardView {
             && !self.keeps_losers(key)
     }
 
-    /// Whether a plain change of expiry may name its origin (`causality/renewal.rs`).
     pub(super) fn has_renewals(&self) -> bool {
-        self.layout().is_some_and(|layout| layout.names_sites() && layout.has_level_4())
+        self.layout().is_some_and(Layout::has_renewals)
     }
 
     pub(super) fn is_convergent(&self, bucket: BucketId) -> bool {

@@ -25,7 +25,10 @@ const STRINGS: [&str; 6] = [
     "SET K old | EXPIRE K 9000 | EXPIRE K 9001 | GET K = old",
     "SET K old | SET K earlier | MULTI; SET K later; EXEC | GET K = later",
 ];
-const OF_LOG: [&str; 1] = ["HSET K f old | DEL K | EXISTS K | EXISTS K = 0"];
+const OF_LOG: [&str; 2] = [
+    "HSET K f old | DEL K | EXISTS K | EXISTS K = 0",
+    "HSET K f old | DEL K | EXPIRE K 9000 | EXISTS K = 0",
+];
 const CONVERGENT: [&str; 8] = [
     "INCRBY K 100 | INCR K | DEL K | GET K = 1",
     "INCRBY K 100 | INCR K | SET K 10; INCRBY K 20 | GET K = 31",
@@ -93,8 +96,8 @@ pub(crate) fn check_cut(world: &mut World) {
         case.check(world, (late, "all"));
     }
     world.env.books.check("X3");
-    // Only the MULTI of an ordinary bucket needs a majority in the cut.
-    if cases.len() + 2 < self::cases().len() {
+    // Two cases need a majority in the cut, and two need true time; one needs both.
+    if cases.len() + 3 < self::cases().len() {
         world.env.books.skip("X3");
     }
 }

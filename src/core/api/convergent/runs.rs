@@ -1,8 +1,8 @@
 //! Shares of a counter that a reset can cut at an exact point.
 //!
 //! A *run* is the sum of one actor's increments since it last found its share gone. A node's share
-//! lists its runs, one for each start. A write that removes a share leaves a *reset* with the runs as
-//! it saw them. If a concurrent increment brings the share back, only what came later counts.
+//! lists its runs, one for each start. A write that removes a share leaves a *reset* with the runs
+//! as it saw them. If a concurrent increment brings the share back, only what came later counts.
 
 use std::collections::BTreeMap;
 

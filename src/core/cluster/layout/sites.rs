@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Layout, Owners, Role, RoleExt, placement};
 use crate::causality::NodeId;
+use crate::cluster::LayoutExt;
 use crate::hash::PartitionId;
 use crate::limits::{REPLICA_SET_MAX, REPLICAS_MAX, SITE_NAME_BYTES_MAX, SITES_MAX};
 
@@ -71,6 +72,11 @@ impl Layout {
     /// Whether any member is outside the site `default`.
     pub(crate) fn names_sites(&self) -> bool {
         !self.extension.sites.is_empty()
+    }
+
+    /// Whether a change of expiry names its origin (`causality/renewal.rs`).
+    pub(crate) fn has_renewals(&self) -> bool {
+        self.names_sites() && self.has_level_4()
     }
 
     /// The names of all sites, joined by commas.

@@ -129,8 +129,7 @@ impl ExplainOp {
 
 fn holding(object: &Object, cause: Cause) -> Holding {
     let mut siblings: Vec<_> = object
-        .entries
-        .iter()
+        .values()
         .map(|entry| {
             let bytes = u64::try_from(
                 entry.payload.len() + if entry.is_part() { entry.path.len() } else { 0 },

@@ -226,6 +226,17 @@ fn the_latest_concurrent_expiry_wins_and_a_write_after_it_starts_afresh() {
 }
 
 #[test]
+fn the_extension_of_a_purged_value_is_answered_with_an_event() {
+    let [mut purged, mut late] = [1, 2].map(Replica::new);
+    late.write(insertion(Kind::Set, "m", ""), 1).unwrap();
+    purged.receive(late.object());
+    purged.stored = Object::default();
+    late.write(Edit::Expire(Expiry::At(900), OnlyIf::default()), 2).unwrap();
+    purged.receive(late.object());
+    assert_eq!(late.partition.clock().lacks(purged.partition.clock()), 1);
+}
+
+#[test]
 fn concurrent_types_have_a_fixed_order_and_the_next_write_drops_the_hidden_one() {
     let [mut hash, mut set, mut counter] = [1, 2, 3].map(Replica::new);
     hash.write(insertion(Kind::Hash, "f", "v"), 1).unwrap();
@@ -237,7 +248,7 @@ fn concurrent_types_have_a_fixed_order_and_the_next_write_drops_the_hidden_one()
     counter.receive(hash.object());
     assert_eq!(counter.value(), hash.value());
     assert_eq!(counter.write(Edit::Remove { kind: Kind::Hash, names: vec!["f".into()] }, 5), Ok(1));
-    assert_eq!(merge(&counter.object(), &set.object()).entries, []);
+    assert!(!merge(&counter.object(), &set.object()).has_value());
 }
 
 #[test]

@@ -353,7 +353,8 @@ impl Partition {
         let removed = missing(&held, &merged);
         self.dropped.note(&key, &held.entries, &merged.entries);
         // Clocks stay as they are, so they cannot tell the other replicas about this removal.
-        let is_silent_removal = names_dots && dots.is_empty() && !removed.is_empty();
+        let is_silent_removal = names_dots && dots.is_empty() && !removed.is_empty()
+            || may_extend_purged(&held, &object, &dots);
         for &dot in &dots {
             self.clock.add(dot);
             if Some(dot.actor) == self.actor {
@@ -531,6 +532,15 @@ fn drops_attempt(held: &Object, sent: &Object, new: &[Dot]) -> bool {
     } else {
         sent.entries.iter().any(|entry| held.ctx.deletes(entry) && new.contains(&entry.dot))
     }
+}
+
+/// Whether `sent` may extend a value that is gone here. A purge has no event that would tell it so.
+fn may_extend_purged(held: &Object, sent: &Object, new: &[Dot]) -> bool {
+    let is_gone = |entry: &Entry| held.ctx.covers(entry.origin().unwrap_or(entry.dot));
+    let may_extend = |entry: &Entry| {
+        (entry.is_part() || entry.origin().is_some()) && new.binary_search(&entry.dot).is_ok()
+    };
+    !held.has_value() && sent.entries.iter().any(may_extend) && sent.values().any(is_gone)
 }
 
 /// Whether merging two objects drops an attempt that one of them has replaced without seeing it.

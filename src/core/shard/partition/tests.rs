@@ -184,10 +184,9 @@ fn a_purged_value_does_not_return_from_a_replica_that_holds_it() {
     let minted = leader.mint(Object::default(), write("v", Expiry::After(50)), 100);
     let item = replicated(&leader, &minted);
     let key = Key::plain("k");
-    assert!(leader.purged(key.clone(), &stored(&minted), &super::Horizon::at(149)).is_none());
-    let purge = leader
-        .purged(key.clone(), &stored(&minted), &super::Horizon::at(150))
-        .expect("it has expired");
+    assert!(leader.purged(key.clone(), &stored(&minted), &Horizon::at(149)).is_none());
+    let purge =
+        leader.purged(key.clone(), &stored(&minted), &Horizon::at(150)).expect("it has expired");
     assert!(purge.object.is_void(), "its event is covered by the clock");
     assert_eq!((purge.dots.len(), purge.removed), (0, [minted.dot].into()));
     let at_late = late.absorb(Some(Object::default()), item.clone(), false);
@@ -219,17 +218,14 @@ fn the_purge_of_a_hidden_loser_is_an_event() {
     };
 
     let at_early = receive(&mut early, Object::default(), &overwrite);
-    let at_early = early
-        .purged(key.clone(), &at_early, &super::Horizon::at(150))
-        .expect("it has expired")
-        .object;
+    let at_early =
+        early.purged(key.clone(), &at_early, &Horizon::at(150)).expect("it has expired").object;
     let at_early = receive(&mut early, at_early, &loser);
     assert_eq!(at_early.dots().collect::<Vec<_>>(), [loser.dot]);
 
     let at_late = receive(&mut late, Object::default(), &overwrite);
     let at_late = receive(&mut late, at_late, &loser);
-    let purge =
-        late.purged(key.clone(), &at_late, &super::Horizon::at(150)).expect("it has expired");
+    let purge = late.purged(key.clone(), &at_late, &Horizon::at(150)).expect("it has expired");
     assert_eq!((purge.dots.len(), purge.removed.len()), (1, 2));
     let synced = early.absorb(Some(at_early), late.item(&purge), false).expect("it is news to it");
     assert!(synced.object.entries.is_empty());
@@ -242,15 +238,14 @@ fn a_write_concurrent_with_a_purge_survives() {
     let at_other = other.absorb(Some(Object::default()), replicated(&one, &old), false);
     let at_other = at_other.expect("it is news to it").object;
     let key = Key::plain("k");
-    let purge =
-        one.purged(key.clone(), &stored(&old), &super::Horizon::at(150)).expect("it has expired");
+    let purge = one.purged(key.clone(), &stored(&old), &Horizon::at(150)).expect("it has expired");
     // The other replica's clock is slow, so it sees the old value as live and replaces it.
     let new = other.mint(at_other, write("new", Expiry::Never), 120);
     assert!(new.existed);
     let merged =
         one.absorb(Some(purge.object), replicated(&other, &new), false).expect("it is news to it");
     assert_eq!(merged.object.dots().collect::<Vec<_>>(), [new.dot]);
-    assert!(one.purged(key, &merged.object, &super::Horizon::at(u64::MAX)).is_none());
+    assert!(one.purged(key, &merged.object, &Horizon::at(u64::MAX)).is_none());
 }
 
 #[test]

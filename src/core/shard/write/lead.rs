@@ -91,6 +91,16 @@ pub(in crate::shard) fn coordinate<T: Table>(
         Consult::Nobody(found) => (found, false),
     };
     let has_read = found.is_some();
+    let goes_to_log = |cx: &mut Context<'_, T>, found: &Object| {
+        matches!(request.op, Op::Delete { .. })
+            && admitted.seen == Seen::All
+            && admitted.done.is_none()
+            && local_delete::goes_to_log(cx, Routing { origin, place }, request, found)
+    };
+    // A wait for the disk would shorten the time that is left for the log.
+    if found.as_ref().is_some_and(|found| goes_to_log(cx, found)) {
+        return Ok(Admission::Done);
+    }
     // Also before a pre-read: a write that this replica must refuse costs the others nothing.
     let Some(held) = load(cx, &admitted, request, found)? else {
         return Ok(Admission::Blocked);
@@ -98,11 +108,7 @@ pub(in crate::shard) fn coordinate<T: Table>(
     if reads_first {
         return pre_read::begin_pre_read(cx, origin, place, request);
     }
-    if matches!(request.op, Op::Delete { .. })
-        && admitted.seen == Seen::All
-        && admitted.done.is_none()
-        && local_delete::goes_to_log(cx, Routing { origin, place }, request, &held.object)
-    {
+    if goes_to_log(cx, &held.object) {
         return Ok(Admission::Done);
     }
     if matches!(request.op, Op::Expire { .. })

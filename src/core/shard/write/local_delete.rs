@@ -1,18 +1,19 @@
 //! A delete at `local` of a value that the log has written.
 //!
-//! On the plain path it would miss a write of the log that is under way, and that write contains the
-//! old value. So it goes through the log, and stays in its site only if the log does not answer. The
-//! log then refuses it after a deadline, so that a late attempt cannot remove later writes.
+//! On the plain path it would miss a write of the log that is under way, and that write contains
+//! the old value. So it goes through the log, and stays in its site only if the log does not
+//! answer. The log then refuses it after a deadline, so that a late attempt cannot remove later
+//! writes.
 
 use super::pre_read::{self, Asked};
 use crate::api::{Attempt, Request};
-use crate::causality::{ActorExt, Object};
+use crate::causality::{ActorExt, Object, fill_from_siblings};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::consensus::routing;
 use crate::shard::coordinator::Routing;
 use crate::shard::coordinator::rest_ms;
-use crate::shard::dedup::late_writes::may_be_done;
+use crate::shard::dedup::late_writes::{delayed_since, may_be_done};
 use crate::shard::{Context, Demand, Quorum, Table};
 use crate::time::Mono;
 
@@ -24,34 +25,37 @@ const FALLBACK_MS: u32 = 700;
 pub(in crate::shard) struct LocalDelete {
     pub(in crate::shard) routing: Routing,
     pub(in crate::shard) request: Box<Request>,
-    /// The versions that its site had, with their full context.
+    /// The versions that its site had.
     found: Object,
     deadline: Mono,
 }
 
-/// Sends a delete without a context to the log, if that must and can order it.
+/// Sends a delete without a context to the log, if that must and can order it. `found` is what its
+/// pre-read has returned, or what this replica stores.
 pub(super) fn goes_to_log<T: Table>(
     cx: &mut Context<'_, T>,
     routing: Routing,
     request: &Request,
-    held: &Object,
+    found: &Object,
 ) -> bool {
     let (key, place) = (super::parts(&request.op).0, &routing.place);
     if !Demand::of_write(request).is_local() || !cx.view.has_level_4() {
         return false;
     }
     let owned = cx.partitions.owned(place.partition).expect("a leader owns the partition");
-    // Only the log knows whether it has applied an earlier attempt.
+    // Only the log knows whether it has applied another attempt.
     let may_repeat = owned.clock().newest_log_actor().is_some()
-        && (request.attempt == Attempt::Again || may_be_done(cx, request, place));
-    let needs_log = held.dots().any(|dot| dot.actor.is_log() || may_repeat)
+        && (request.attempt == Attempt::Again
+            || may_be_done(cx, request, place)
+            || delayed_since(cx.now.unix_ms, request).is_some());
+    let needs_log = (may_repeat || found.dots().any(|dot| dot.actor.is_log()))
         && cx.view.orders_writes(key)
         && Quorum::majority(&place.replica_set).is_reachable(cx.view)
         && !planted(ExtraBug::LocalDeleteBypassesLog);
     if !needs_log {
         return false;
     }
-    let (found, left_ms) = (owned.filled(key.token, held.clone()), request.left_ms);
+    let (found, left_ms) = (fill_from_siblings(found.clone()), request.left_ms);
     let (request, deadline) = (Box::new(request.clone()), cx.now.mono.plus_ms(left_ms.into()));
     let delete = Box::new(LocalDelete { routing, request, found, deadline });
     routing::submit_local_delete(cx, delete, left_ms - FALLBACK_MS.min(left_ms / 2)).is_ok()

@@ -9,7 +9,6 @@ use super::{Goal, Versions};
 use crate::api::{Expiry, OnlyIf, Reply};
 use crate::causality::Entry;
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
 use crate::shard::partition::{Seen, Write};
 use crate::shard::{Context, Late, Quorum, Table};
 
@@ -39,15 +38,9 @@ pub(super) fn set_expiry<T: Table>(
         write.value = Some(renewed.payload.clone());
         (write.hlc, write.rid) = (renewed.hlc, stored.renewed_fingerprint(renewed));
         write.expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
-        // A leader with a slower clock may renew a newer sibling, and each would remove the other.
-        let is_newest = stored.winner().is_some_and(|newest| newest.hlc == renewed.hlc);
         let quorum = Quorum::new(cx.view, goal.consistency, &goal.place.replica_set);
-        if cx.view.has_renewals()
-            && is_newest
-            && (goal.consistency.is_by_site() || quorum.is_majority())
-            && !planted(ExtraBug::RenewalRevives)
-        {
-            write.origin = renewed.origin().or(Some(renewed.dot));
+        if cx.view.has_renewals() && (goal.consistency.is_by_site() || quorum.is_majority()) {
+            write.origin = stored.origin_for(renewed);
         }
         let is_deletion = (1..=unix_ms).contains(&expiry_ms);
         if write.keeps_losers && !is_deletion {

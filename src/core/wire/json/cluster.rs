@@ -167,7 +167,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
         "ready": readiness.is_ready(),
         "health": readiness.state(),
         "summary": readiness.summary,
-        "site_outages": Some(outages(view).join("; ")).filter(|text| !text.is_empty()),
+        "site_outages": outages(view, facts.gauges).into_iter().reduce(|all, it| all + "; " + &it),
         "cluster": layout.map(|layout| layout.cluster.to_string()),
         "epoch": layout.map_or(0, |layout| layout.epoch),
         "partitions": layout.map(|layout| layout.partitions),

@@ -59,7 +59,7 @@ impl Readiness {
             }
             (Some(absent), ..)
                 if absent_site(view).is_none()
-                    && let Some(outage) = outages(view).first() =>
+                    && let Some(outage) = outages(view, gauges).first() =>
             {
                 format!("{absent}, so {outage}.")
             }
@@ -141,10 +141,18 @@ fn obstacle(
 
 /// The number of partitions without a reachable majority, of all their replicas or of one site's.
 pub(super) fn short_partitions(view: &View, layout: &Layout, site: Option<SiteId>) -> usize {
+    partitions_without_majority(layout, site, &|node| view.reaches(node))
+}
+
+pub(super) fn partitions_without_majority(
+    layout: &Layout,
+    site: Option<SiteId>,
+    is_up: &dyn Fn(NodeId) -> bool,
+) -> usize {
     let counts = |node: &&NodeId| site.is_none_or(|site| layout.site_of(**node) == site);
     let lacks_quorum = |replicas: &[NodeId]| {
         let counted = replicas.iter().filter(counts);
-        counted.clone().filter(|&&node| view.reaches(node)).count() <= counted.count() / 2
+        counted.clone().filter(|&&node| is_up(node)).count() <= counted.count() / 2
     };
     let is_short = |&id: &_| {
         // A site that is being removed has no part in the new replica set.

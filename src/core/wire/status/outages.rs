@@ -1,22 +1,30 @@
 //! What has stopped in a cluster with sites, and what a single failure would stop.
 
-use super::health::short_partitions;
+use super::health::{partitions_without_majority, short_partitions};
 use crate::cluster::{Layout, LayoutSitesExt, SiteId, View};
+use crate::wire::{Condition, Gauges};
 
 pub(super) const LOG_HAS_STOPPED: &str =
     "commands that need the log, such as INCR and HSET, are refused outside convergent buckets";
 
 /// What has stopped, as far as this node can tell. Each is a clause.
-pub(in crate::wire) fn outages(view: &View) -> Vec<String> {
+pub(in crate::wire) fn outages(view: &View, gauges: &Gauges) -> Vec<String> {
     let Some(layout) = view.layout.as_deref().filter(|it| it.has_sites()) else {
         return Vec::new();
     };
-    let sites = layout
-        .sites()
-        .filter(|&site| copies(layout, site) > 0 && short_partitions(view, layout, Some(site)) > 0);
+    let conditions = gauges.member_conditions(view.me);
+    let is_fit = |node| {
+        let has = |condition| conditions.get(&node).is_some_and(|it| it.has(condition));
+        view.reaches(node) && !Condition::ALL.into_iter().any(has)
+    };
+    let sites = layout.sites().filter(|&site| {
+        copies(layout, site) > 0 && partitions_without_majority(layout, Some(site), &is_fit) > 0
+    });
     let of_sites = sites.map(|site| {
         let name = layout.site_name(site);
-        if layout.members_of(site).iter().any(|&node| view.reaches(node)) {
+        if short_partitions(view, layout, Some(site)) == 0 {
+            format!("site {name} has no majority of its own that can store new values")
+        } else if layout.members_of(site).iter().any(|&node| view.reaches(node)) {
             format!("site {name} has no majority of its own, and refuses requests at level local")
         } else {
             format!("site {name} is down or cut off")

@@ -282,7 +282,14 @@ impl Workspace {
             // The value keeps its timestamp, so that a concurrent plain write wins over it.
             (Effect::Store { keeps_value: true, payload, expiry_ms, .. }, Some(old)) => {
                 let (rid, path) = (old.mark(), Bytes::new());
-                self.set_entry(key, Entry { expiry_ms, rid, path, payload, ..old.clone() })
+                let mut entry = Entry { expiry_ms, rid, path, payload, ..old.clone() };
+                if self.meets_plain_writes
+                    && self.layout.as_deref().is_some_and(Layout::has_renewals)
+                    && let Some(origin) = self.object(key).origin_for(old)
+                {
+                    entry.set_origin(origin);
+                }
+                self.set_entry(key, entry)
             }
             (Effect::Store { kind, payload, expiry_ms, .. }, _) => {
                 self.set(key, kind, payload, expiry_ms)
