@@ -120,6 +120,7 @@ impl Entry {
     fn is_copy_of(&self, other: &Self) -> bool {
         self.is_attempt_of(other.fingerprint(), &other.payload)
             || other.is_attempt_of(self.fingerprint(), &self.payload)
+            || self.payload == other.payload && (self.renames(other) || other.renames(self))
     }
 
     /// Whether it was written by the request `rid` with the value `payload`.

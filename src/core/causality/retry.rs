@@ -23,6 +23,8 @@ use crate::planted::{ExtraBug, planted};
 /// Sequence numbers that no real actor will ever reach.
 const RETRIED: u64 = 0xffff_ffff_0000_0001;
 pub(super) const DELETED: u64 = RETRIED + 1;
+/// So many retried changes of expiry apart, two copies of a value still read as one.
+const RENAMES_MAX: usize = 16;
 
 impl Actor {
     /// The name shared by all attempts of the request with fingerprint `rid` that writes `payload`.
@@ -52,6 +54,12 @@ impl Entry {
     /// The name shared with the other attempts of the same request, if there can be any.
     pub fn name(&self) -> Option<Actor> {
         (self.rid != 0).then(|| Actor::of_attempts(self.rid, &self.payload))
+    }
+
+    /// Whether changes of expiry have derived its fingerprint from that of `other`.
+    pub(super) fn renames(&self, other: &Self) -> bool {
+        let derived = std::iter::successors(Some(other.fingerprint()), |&rid| Some(renamed(rid)));
+        derived.take(RENAMES_MAX).any(|rid| rid == self.rid)
     }
 
     /// Drops the value but preserves the name, which works because the CRC of no bytes is 0.
@@ -224,6 +232,18 @@ mod tests {
         let merged = merge(&merge(&first, &other), &retried(&other, 2, 8, "later"));
         let values: Vec<_> = merged.entries.iter().map(|it| &it.payload).collect();
         assert_eq!(values, ["first", "later"]);
+    }
+
+    #[test]
+    fn two_changes_of_expiry_read_as_one_value_if_only_one_knew_of_its_retry() {
+        let first = retried(&Object::default(), 1, 7, "v");
+        let copy = |leader, rid| Entry {
+            dot: Dot { actor: Actor(leader), seq: 1 },
+            rid,
+            ..first.entries[0].clone()
+        };
+        let entries = vec![copy(2, 7), copy(3, first.renewed_fingerprint(&first.entries[0]))];
+        assert_eq!(Object { entries, ..Object::default() }.visible().len(), 1);
     }
 
     #[test]
