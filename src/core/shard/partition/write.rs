@@ -138,6 +138,10 @@ impl Write {
             .map(|value| Actor::of_attempts(self.rid, value))
     }
 
+    fn deletes_named_siblings(&self) -> bool {
+        self.value.is_none() && matches!(&self.seen, Seen::These(dots) if !dots.is_empty())
+    }
+
     /// Makes a write without a context hide all versions that are `held`, for good.
     ///
     /// It is stamped later than each of them, even one that a wrong clock dated in the future. If
@@ -227,7 +231,8 @@ impl Partition {
         let of_token = write.seen.take_retry_markers();
         let dot = self.next_dot();
         let shown = held.live_winner(unix_ms);
-        let (existed, expiry_ms) = (shown.is_some(), write.expiry.at_leader(unix_ms, shown));
+        let existed = shown.is_some() || write.deletes_named_siblings();
+        let expiry_ms = write.expiry.at_leader(unix_ms, shown);
         write.overwrite(&held, expiry_ms);
         write.seen.include_attempts(&held);
         let Write { key, value, seen, hlc, rid, identity, keeps_losers, is_ordered, .. } = write;

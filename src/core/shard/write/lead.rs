@@ -81,7 +81,7 @@ pub(in crate::shard) fn coordinate<T: Table>(
         return convergent::coordinate(cx, &admitted, request, asked);
     }
     if let Asked::Unordered(found) = &asked {
-        admitted.seen = Seen::These(found.dots().collect());
+        admitted.seen = local_delete::seen(found, cx.now.unix_ms);
     }
     let (found, reads_first) = match consult(cx, &admitted, request, asked)? {
         Consult::EarlierAttempts => {

@@ -14,6 +14,7 @@ use crate::shard::consensus::routing;
 use crate::shard::coordinator::Routing;
 use crate::shard::coordinator::rest_ms;
 use crate::shard::dedup::late_writes::{delayed_since, may_be_done};
+use crate::shard::partition::Seen;
 use crate::shard::{Context, Demand, Quorum, Table};
 use crate::time::Mono;
 
@@ -59,6 +60,16 @@ pub(super) fn goes_to_log<T: Table>(
     let (request, deadline) = (Box::new(request.clone()), cx.now.mono.plus_ms(left_ms.into()));
     let delete = Box::new(LocalDelete { routing, request, found, deadline });
     routing::submit_local_delete(cx, delete, left_ms - FALLBACK_MS.min(left_ms / 2)).is_ok()
+}
+
+/// What the plain path then removes. Naming a live value makes the reply say that the key existed,
+/// even if the log has deleted it meanwhile without confirming that.
+pub(super) fn seen(found: &Object, unix_ms: u64) -> Seen {
+    if found.live_winner(unix_ms).is_some() {
+        Seen::These(found.dots().collect())
+    } else {
+        Seen::Upto(found.dots().collect())
+    }
 }
 
 impl LocalDelete {
