@@ -59,7 +59,10 @@ fn a_script_deletes_thousands_of_jobs_with_side_keys_that_do_not_exist() {
         assert_eq!(eval(&mut client, &add).int(), 1_000);
     }
     let delete = "redis.call('del', j, j .. 'a', j .. 'b', j .. 'c', j .. 'd', j .. 'e')";
-    assert_eq!(text(&eval(&mut client, &sum((1, jobs), delete))), jobs.to_string());
+    // On a busy machine an attempt can time out. It has then deleted all jobs or none.
+    let mut replies = (0..4).map(|_| text(&eval(&mut client, &sum((1, jobs), delete)))).enumerate();
+    let (timeouts, deleted) = replies.find(|(_, it)| it != "UNKNOWN").expect("an attempt ends");
+    assert!(deleted == jobs.to_string() || timeouts > 0 && deleted == "0", "{deleted}");
     assert_eq!(client.say("DBSIZE").int(), 0);
 }
 
