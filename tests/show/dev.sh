@@ -51,17 +51,21 @@ wait_ready "${ports[1]}" "$(time_limit 15)"
 for number in $(seq 40); do expect "$number" cli 2 get "key-$number" >/dev/null; done
 expect OK cli 2 set back yes
 expect yes cli 4 get back
+# Placement is random, and a side without a replica of the key would refuse its write.
+for key in lunch{1..100}; do
+    [[ $(ask "${ports[0]}" '{"cmd":"EXPLAIN","key":"'"$key"'"}') != *'"name":"n1"'* ]] || break
+done
 say "partition 1 2 | 3 4 5"
 expect 3 unreachable 1
 expect 2 unreachable 4
-say "@1 set lunch soup"
-say "@4 set lunch pasta"
+say "@1 set $key soup"
+say "@4 set $key pasta"
 say "heal"
 expect OK cli 1 set healed yes
 expect yes cli 5 get healed
-expect 2 bash -c "redis-cli -p ${ports[1]} kv.get lunch | grep -c 'soup\|pasta'"
+expect 2 bash -c "redis-cli -p ${ports[1]} kv.get $key | grep -c 'soup\|pasta'"
 wait_connected
-say "explain lunch"
+say "explain $key"
 say "status"
 echo quit >&8
 exec 8>&-
