@@ -59,11 +59,13 @@ pub const LOSER_AGE_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 /// context, or its bucket has the view `siblings`, or a merge rule fits its key.
 pub const SIBLINGS_MAX: usize = 64;
 /// Members of a convergent set, or fields and shares of a convergent hash, up to which a write may
-/// grow it. A merge may leave more.
+/// grow it below feature level 4. A merge may leave more.
 pub const CONVERGENT_ENTRIES_MAX: usize = 32_768;
 /// The same for a write of the whole collection, which must be able to restore such a merge.
 pub const CONVERGENT_RESTORED_ENTRIES_MAX: usize = 524_288;
-/// The writes of one convergent key in a MULTI, times the members of that key.
+/// The records over which a large convergent set or hash is spread.
+pub(crate) const CONVERGENT_CHUNKS: u16 = 16_384;
+/// The writes of one convergent key in a MULTI, times the members in its own record.
 pub(crate) const CONVERGENT_BLOCK_WORK_MAX: usize = 1_000_000;
 /// Bytes of siblings, the new value included, beyond which such a write is refused.
 pub const SIBLING_BYTES_MAX: usize = 16 * 1024 * 1024;

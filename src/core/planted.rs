@@ -338,6 +338,10 @@ bugs! {
     MemberShownBeforeRepair = "member-shown-before-repair",
     /// A delete removes the shares of a counter without recording how far it has seen them. X1, X3.
     ResetNotRecorded = "reset-not-recorded",
+    /// The delete of a split collection leaves no cut, so a concurrent add revives members. X2, X3.
+    SpanNotCut = "span-not-cut",
+    /// A node that has restarted drops its earlier adds to a split collection with the next. X2.
+    RestartForgetsSpan = "restart-forgets-span",
     /// An EXPIRE writes a convergent value again, so it outlives a concurrent delete. X3.
     ExpireRewritesParts = "expire-rewrites-parts",
     /// An EXPIRE does not name the origin of its value, and revives it after a cut. X3.

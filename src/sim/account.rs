@@ -147,7 +147,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("N1 N2", options.pipelines > 0),
         ("F1 F2 F3", options.search),
         ("K1", extras.racers > 0),
-        ("X1 X2", extras.mergers > 0 && is_causal),
+        ("X1 X2 X4", extras.mergers > 0 && is_causal),
         ("X3", books.checked.contains("X3")),
         ("Y1", extras.cachers > 0),
         ("Z1 Z2", extras.converters > 0),

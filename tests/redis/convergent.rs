@@ -56,13 +56,15 @@ fn commands_in_turn_through_any_node_get_the_replies_of_redis() {
     let (nodes, mut random) = (convergent_cluster(4), generator());
     let mut clients: Vec<Resp> = nodes.iter().map(|node| at_level(node, "quorum")).collect();
     let (mut redis, templates) = (reference.resp(), TEMPLATES.split('|').collect::<Vec<_>>());
+    // A collection with this member is split.
+ let long = "l".repeat(5_000);
     for _ in 0..rounds(500, 10_000) {
         let mut draw = || {
             let mut words = command(templates.choose(&mut random).unwrap());
             for word in &mut words {
                 let choices: &[&str] = match word.as_str() {
                     "$k" => &["a", "b", "c", "d"],
-                    "$n" => &["m", "n", "", "\0"],
+                    "$n" => &["m", "n", "", "\0", &long],
                     "$v" => &VALUES,
                     _ => continue,
                 };
@@ -106,7 +108,7 @@ fn what_needs_an_order_is_refused_with_the_way_out() {
         assert!(!is_done && printed.contains(reason), "{change}: {printed}");
     }
     done(&nodes[0], "bucket set db2 --value-bytes-max 8");
-    let growth = "SADD k 1234 5678 | SADD k 9 | SADD k 1234 | SREM k 1234 | SADD k 9";
+    let growth = "SADD k 1234 5678 | SADD k 9 123456789 | SADD k 1234 | SREM k 1234 | SADD k 9";
     assert_eq!(replies(&mut client, growth), "2 | ERR | 0 | 1 | 1");
     let (is_done, printed) = run(&nodes[0], "bucket set db2 --convergent=false");
     assert!(!is_done && printed.contains("not empty, and convergent"), "{printed}");
@@ -178,6 +180,9 @@ fn writes_that_never_met_merge_and_survive_a_restore() {
     wait_for("the search to find the set", || {
         run(&nodes[1], "search lighthouse --bucket db2").1.contains("kept").then_some(())
     });
+    wait_for("the search to find the split set", || {
+        run(&nodes[1], "search more --bucket db2 -o jsonl").1.contains(r#""key":"l""#).then_some(())
+    });
     for word in words {
         let hits = done(&nodes[1], &format!("search {word} --bucket db2 --fresh -o jsonl"));
         assert_eq!(hits.contains(r#""key":"p""#), word == "compass", "{word}: {hits}");
@@ -197,4 +202,53 @@ fn writes_that_never_met_merge_and_survive_a_restore() {
     std::fs::write(&export, lines).unwrap();
     done(&fresh[0], &format!("import {} --bucket db2", export.display()));
     check(&fresh[0]);
+}
+
+fn number(client: &mut Resp, line: &str) -> usize {
+    replies(client, line).parse().unwrap_or_else(|_| panic!("{line}"))
+}
+
+#[test]
+fn a_member_of_a_large_set_is_written_alone_and_every_reader_sees_them_all() {
+    const MEMBERS: usize = 33_000;
+    let mut nodes = convergent_cluster(1);
+    let mut client = database(&nodes[0], 2);
+    let names: Vec<String> = (0..MEMBERS).map(|number| format!("{number:040}")).collect();
+    for some in names.chunks(200) {
+        assert_eq!(number(&mut client, &format!("SADD s {}", some.join(" "))), some.len());
+    }
+    let appended = |node: &Node| {
+        let info = text(&node.resp().say("INFO"));
+        let line = info.lines().find_map(|line| line.strip_prefix("storage_appended_bytes:"));
+        line.unwrap().trim().parse::<usize>().unwrap()
+    };
+    nodes[0].stop();
+    nodes[0].start();
+    let (mut client, before) = (database(&nodes[0], 2), appended(&nodes[0]));
+    let point = "SADD s lighthouse | SMISMEMBER s lighthouse none | SREM s lighthouse | DBSIZE";
+    (0..20).for_each(|_| assert_eq!(replies(&mut client, point), "1 | [1 0] | 1 | 1"));
+    assert!(appended(&nodes[0]) - before < 40 * 5_000);
+
+    let scanned = |client: &mut Resp| {
+        let (mut cursor, mut found) = (String::from("0"), Vec::new());
+        while found.is_empty() || cursor != "0" {
+            let reply = client.say(&format!("SSCAN s {cursor} COUNT 500"));
+            let Value::Array(page) = reply else { panic!("{reply:?}") };
+            let [next, Value::Array(members)] = &page[..] else { panic!("{page:?}") };
+            assert!(members.len() < 5_000 && found.len() + members.len() > 0);
+            cursor = text(next);
+            found.extend(members.iter().map(text));
+        }
+        found.sort();
+        found
+    };
+    assert!(scanned(&mut client) == names);
+    assert_eq!(replies(&mut client, "EXPIREAT s 9000000000"), "1");
+    let folder = folder();
+    let backup = folder.path().join("backup");
+    done(&nodes[0], &format!("backup create {}", backup.display()));
+    assert_eq!(replies(&mut client, "DEL s | SADD s new | SMEMBERS s | DEL s"), "1 | 1 | [new] | 1");
+    done(&nodes[0], &format!("backup restore {}", backup.display()));
+    assert!(scanned(&mut client) == names);
+    assert_eq!(replies(&mut client, "EXPIRETIME s"), "9000000000");
 }

@@ -78,7 +78,7 @@ impl KeyWriter<'_> {
     ) -> Result<bool, Failure> {
         if part.is_first() && expires_ms.is_none_or(|ms| ms > self.now_ms) {
             let kind = kind.as_deref().unwrap_or_default();
-            *upload = Some(Upload::new(key, kind, &self.plan.limits())?);
+            *upload = Some(Upload::new((Some(&self.bucket.name), key), kind, &self.plan.limits())?);
         }
         let address = |call| {
             expires_ms

@@ -260,7 +260,7 @@ impl Set {
             let limits = Limits::of(&mut client)?;
             if limits.needs_parts(self.client.bucket.as_deref(), &text) {
                 let address = |call| self.with_ttl(self.level.apply(call));
-                let mut upload = Upload::new(&key, kind, &limits)?;
+                let mut upload = Upload::new((self.client.bucket.as_deref(), &key), kind, &limits)?;
                 while !text.is_empty() {
                     upload.write(&mut client, &text, &address)?;
                     text = read()?;

@@ -56,7 +56,8 @@ impl Salvage {
         let Attempt::Complete(Some(found)) = parts::read_parts(client, &key, &first)? else {
             return Err(refusal("the key was replaced or deleted meanwhile"));
         };
-        let mut upload = Upload::new(&new_key, &kind, &Limits::of(client)?)?;
+        let mut upload =
+            Upload::new((self.client.bucket.as_deref(), &new_key), &kind, &Limits::of(client)?)?;
         found.each(|_, part| match &part.value[..] {
             b"[]" | b"{}" => Err(refusal("no element is left")),
             text => upload.write(client, text, &|call| call),

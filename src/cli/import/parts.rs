@@ -42,7 +42,8 @@ pub(super) fn send(
     let (mut upload, first_line) = match before {
         Some(before) => (before.upload, before.first_line),
         None if part.is_first() => {
-            (Upload::new(key, line.kind.unwrap_or_default(), &Limits::of(client)?)?, number)
+            let kind = line.kind.unwrap_or_default();
+            (Upload::new((line.bucket.as_deref(), key), kind, &Limits::of(client)?)?, number)
         }
         None => {
             let text = format!("part {} does not follow a stored part of its key", part.number);

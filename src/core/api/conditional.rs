@@ -149,6 +149,8 @@ pub enum Command {
     Changes(Box<Changes>),
     /// Opens, reads or closes a snapshot. It needs feature level 4.
     Snapshot(Box<SnapshotRequest>),
+    /// Like `GetContents`, for some members of a large convergent collection. It uses no log.
+    GetMembers(Box<super::MemberRead>),
 }
 
 /// What must be true of a key for a write to take effect. An expired value counts as absent.
@@ -270,6 +272,7 @@ impl Command {
             | Self::GetContents { key }
             | Self::GetSearchable { key } => Some(key),
             Self::Snapshot(request) => Some(&request.key),
+            Self::GetMembers(read) => Some(&read.key),
             Self::GetPart(download) => Some(&download.key),
             Self::SetPart(upload) => Some(&upload.key),
             Self::Convergent(write) => Some(&write.key),
@@ -323,6 +326,7 @@ impl Command {
             | Self::GetSearchable { .. }
             | Self::GetPart(_)
             | Self::Snapshot(_)
+            | Self::GetMembers(_)
             | Self::SetPart(_)
             | Self::Convergent(_)
             | Self::GetMany { .. }
@@ -368,6 +372,7 @@ impl Command {
                 | Self::GetSearchable { .. }
                 | Self::GetPart(_)
                 | Self::Snapshot(_)
+                | Self::GetMembers(_)
                 | Self::Changes(_)
         )
     }

@@ -24,5 +24,5 @@ pub use context::{ContextError, decode_context, encode_context};
 pub use dot::{Actor, ActorExt, Dot, Dots, NodeId, NodeTag, VersionVector};
 pub(crate) use object::PART_TAG_MIN;
 pub use object::{Entry, EntryExt, Object, Put, fill, fill_from_siblings, merge, put, strip};
-pub(crate) use parts::{EXPIRY_TAG, RESET_TAG};
+pub(crate) use parts::{CUT_TAG, EXPIRY_TAG, RESET_TAG, TALLY_TAG};
 pub use session::{Ring, SessionPart, SessionToken};

@@ -88,7 +88,15 @@ impl Entry {
 
     /// The bytes that it counts for in a budget. Parts are many, and may have no payload.
     pub(crate) fn bytes(&self) -> usize {
-        self.payload.len() + if self.is_part() { PART_BYTES + self.path.len() } else { 0 }
+        if self.is_part() {
+            Self::part_bytes(&self.path, &self.payload)
+        } else {
+            self.payload.len()
+        }
+    }
+
+    pub(crate) fn part_bytes(path: &[u8], payload: &[u8]) -> usize {
+        PART_BYTES + path.len() + payload.len()
     }
 
     /// The order of siblings, in which the last one wins.

@@ -1,8 +1,8 @@
 //! When a convergent value expires. It does so as a whole, whatever its single entries say.
 //!
-//! Two kinds of part are *metadata*, and no value: the expiry that an EXPIRE has set, and the
-//! record of a counter's reset. A key that has nothing else is absent. `api/convergent/` has the
-//! other parts.
+//! Some parts are *metadata*, and no value: the expiry that an EXPIRE has set, the record of what a
+//! reset has seen, and the tally of a split collection. A key that has nothing else is absent.
+//! `api/convergent/` has the other parts.
 
 use bytes::Bytes;
 
@@ -11,14 +11,17 @@ use super::{Dot, Entry, Object, PART_TAG_MIN};
 
 pub(crate) const EXPIRY_TAG: u8 = PART_TAG_MIN + 4;
 pub(crate) const RESET_TAG: u8 = PART_TAG_MIN + 5;
+pub(crate) const CUT_TAG: u8 = PART_TAG_MIN + 10;
+pub(crate) const TALLY_TAG: u8 = PART_TAG_MIN + 11;
 
 impl Entry {
     pub(crate) fn is_metadata(&self) -> bool {
-        matches!(self.tag, EXPIRY_TAG | RESET_TAG)
+        matches!(self.tag, EXPIRY_TAG | RESET_TAG | CUT_TAG | TALLY_TAG)
     }
 
+    /// Whether it records what a removal has seen, of a counter or of a split collection.
     pub(crate) fn is_reset(&self) -> bool {
-        self.tag == RESET_TAG
+        matches!(self.tag, RESET_TAG | CUT_TAG)
     }
 
     /// Whether this expiry was set on a key that held the string with this dot.

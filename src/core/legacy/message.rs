@@ -187,6 +187,7 @@ pub enum RingMessage {
     Changes(Box<ChangesMessage>),
     Settled(#[serde(deserialize_with = "never_nested")] Box<Message>),
     Confirm(Box<crate::shard::Confirmation>),
+    Chunks(Box<crate::shard::ChunkRequest>),
 }
 
 impl Message {
@@ -290,24 +291,25 @@ macro_rules! convert {
 impl From<Own> for Message {
     fn from(message: Own) -> Self {
         convert!(message: Own {
-            Own::Fenced { epoch, message } => {
-                Self::Ring(RingMessage::Fenced { epoch, message: Box::new((*message).into()) })
-            }
-            Own::AskDigests { call, partition, cursor } => {
-                Self::Ring(RingMessage::AskDigests { call, partition, cursor })
-            }
-            Own::Settled(message) => Self::Ring(RingMessage::Settled(Box::new((*message).into()))),
-            Own::Confirm(message) => Self::Ring(RingMessage::Confirm(message)),
-            Own::Relay(relay) => Self::Ring(RingMessage::Relay(relay)),
-            Own::Used { partition, tokens } => Self::Ring(RingMessage::Used { partition, tokens }),
-            Own::Changes(message) => Self::Ring(RingMessage::Changes(message)),
-            Own::Ring(message) => Self::Ring(match message {
-                OwnRing::AskClock { partition } => RingMessage::AskClock { partition },
-                OwnRing::Clock { partition, clock } => RingMessage::Clock { partition, clock },
-                OwnRing::AskRequests(page) => RingMessage::AskRequests(page),
-                OwnRing::Requests(requests) => RingMessage::Requests(requests),
-            }),
-        })
+                    Own::Fenced { epoch, message } => {
+                        Self::Ring(RingMessage::Fenced { epoch, message: Box::new((*message).into()) })
+                    }
+                    Own::AskDigests { call, partition, cursor } => {
+                        Self::Ring(RingMessage::AskDigests { call, partition, cursor })
+                    }
+                    Own::Settled(message) => Self::Ring(RingMessage::Settled(Box::new((*message).into()))),
+                    Own::Confirm(message) => Self::Ring(RingMessage::Confirm(message)),
+        Own::Chunks(request) => Self::Ring(RingMessage::Chunks(request)),
+                    Own::Relay(relay) => Self::Ring(RingMessage::Relay(relay)),
+                    Own::Used { partition, tokens } => Self::Ring(RingMessage::Used { partition, tokens }),
+                    Own::Changes(message) => Self::Ring(RingMessage::Changes(message)),
+                    Own::Ring(message) => Self::Ring(match message {
+                        OwnRing::AskClock { partition } => RingMessage::AskClock { partition },
+                        OwnRing::Clock { partition, clock } => RingMessage::Clock { partition, clock },
+                        OwnRing::AskRequests(page) => RingMessage::AskRequests(page),
+                        OwnRing::Requests(requests) => RingMessage::Requests(requests),
+                    }),
+                })
     }
 }
 
@@ -336,6 +338,7 @@ impl From<RingMessage> for Own {
             }
             RingMessage::Settled(message) => Self::Settled(Box::new((*message).into())),
             RingMessage::Confirm(message) => Self::Confirm(message),
+            RingMessage::Chunks(request) => Self::Chunks(request),
             RingMessage::Relay(relay) => Self::Relay(relay),
             RingMessage::Used { partition, tokens } => Self::Used { partition, tokens },
             RingMessage::Changes(message) => Self::Changes(message),

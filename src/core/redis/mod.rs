@@ -27,6 +27,7 @@ pub mod pubsub;
 pub(crate) mod script;
 pub(crate) mod sentinel;
 pub(crate) mod transaction;
+pub(crate) mod wanted;
 
 pub use crate::api::value::Evaluated;
 pub(crate) use crate::api::value::{Type, Value};

@@ -113,7 +113,7 @@ impl Document {
                 None => values.push((text, entry.expiry_ms)),
             }
         }
-        let has_head = object.entries.iter().any(|entry| Head::of(entry).is_some());
+        let has_head = entries.iter().any(|entry| Head::of(entry).is_some());
         Self { key, values, has_head }
     }
 

@@ -7,6 +7,7 @@ use super::admin::explain::ExplainOp;
 use super::admin::verify_clocks::VerifyClocksOp;
 use super::changes::ChangesOp;
 use super::consensus::routing;
+use super::convergent::chunks::reading;
 use super::dedup::outcome::OutcomeOp;
 use super::dispatch::Features;
 use super::dispatch::parked::{Queue, Waiting};
@@ -93,6 +94,8 @@ impl Features {
             // A client may repeat the write under the id that an unknown outcome gives it.
             request.request_id = request.request_id.or_else(|| Some(cx.new_request_id()));
             write::begin(cx, ticket, request)
+        } else if reading::takes(cx.view, &request.op) {
+            reading::begin(cx, Origin::Client(ticket), &request)
         } else if self.consensus.takes(cx, &request) {
             routing::begin(cx, ticket, request)
         } else {

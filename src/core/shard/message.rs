@@ -301,6 +301,8 @@ pub enum Message {
     Settled(Box<Self>),
     /// A request to confirm the versions of several keys, or its response.
     Confirm(Box<super::Confirmation>),
+    /// Reads chunks of a large convergent collection. Sent from feature level 4 on.
+    Chunks(Box<super::ChunkRequest>),
     /// Any other message, with the ring epoch of the shard that sent it.
     Fenced {
         /// The ring epoch; never 0.
@@ -496,6 +498,7 @@ impl Message {
         match self {
             Self::Forward { request, .. } => Some(request.left_ms),
             Self::Settled(message) => message.left_ms(),
+            Self::Chunks(request) => Some(request.left_ms),
             Self::Replicate { left_ms, .. }
             | Self::ReplicateBatch { left_ms, .. }
             | Self::Read { left_ms, .. }
@@ -512,6 +515,7 @@ impl Message {
         match self {
             Self::Forward { request, .. } => request.left_ms = left,
             Self::Settled(message) => message.set_left_ms(left),
+            Self::Chunks(request) => request.left_ms = left,
             Self::Replicate { left_ms, .. }
             | Self::ReplicateBatch { left_ms, .. }
             | Self::Read { left_ms, .. }
@@ -558,6 +562,7 @@ impl Message {
             Self::Fenced { message, .. } | Self::Settled(message) => message.route(),
             Self::Changes(message) => message.route(),
             Self::Confirm(message) => message.route(),
+            Self::Chunks(request) => Route::Partition(request.partition),
             Self::Relay(relay) => Route::Partition(relay.partition),
         }
     }

@@ -83,6 +83,8 @@ pub use consensus::{
 };
 use consensus::{Consensus, Submitted};
 use context::{Context, Shared};
+pub use convergent::chunks::serving::ChunkRequest;
+use convergent::chunks::sweeper::Sweeper;
 use dedup::forwards::Forwards;
 pub use dedup::requests::REFUSED_BUCKET;
 use dedup::requests::RequestTable;
@@ -347,6 +349,7 @@ impl Shard {
             consensus: Consensus::default(),
             redis: Redis::new(shards),
             evictor: Evictor::default(),
+            sweeper: Sweeper::default(),
             observers: Observers::new(),
         };
         Self { shared, features }
@@ -395,6 +398,7 @@ impl Shard {
             self.features.consensus.deadline(),
             self.features.evictor.deadline(),
             self.features.reads.deadline(),
+            self.features.sweeper.deadline(),
         ];
         due.into_iter().flatten().min()
     }
@@ -507,6 +511,7 @@ impl Shard {
     /// Sets the size of the pages of collections, so that small collections have deep trees.
     pub fn set_page_bytes(&mut self, bytes: Option<usize>) {
         self.features.consensus.page_bytes = bytes;
+        self.shared.partitions.chunked.page_bytes = bytes;
     }
 
     /// Sets the size of the change feed's journal, so that a few writes overflow it.

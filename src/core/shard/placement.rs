@@ -4,6 +4,7 @@
 //! The coordinator checks every request. Whoever gives a write its dot checks it again, because the
 //! coordinator may not have had the newest layout.
 
+use super::convergent::chunks::reading::reads_members;
 use super::{ShardView, convergent, conversion};
 use crate::api::{Command, Fault, Op, PlacedBucket};
 use crate::cluster::Layout;
@@ -14,8 +15,9 @@ impl ShardView {
     pub(super) fn check_placement(&self, op: &Op) -> Result<(), Fault> {
         let Some(layout) = self.layout_with_changes() else { return Ok(()) };
         if let Op::Conditional(command) = op {
-            // Each write of such a MULTI is checked by its leader.
-            if convergent::is_block(op) && op.bucket().is_some_and(|it| layout.is_convergent(it)) {
+            // Each write of such a MULTI is checked by its leader, and a read of members needs no log.
+            let is_exempt = convergent::is_block(op) || reads_members(command);
+            if is_exempt && op.bucket().is_some_and(|it| layout.is_convergent(it)) {
                 return Ok(());
             }
             return self.check_command_placement(command);

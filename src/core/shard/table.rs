@@ -45,6 +45,12 @@ pub trait Table {
     /// caller must page again from its token.
     fn read(&mut self, entry: &IndexEntry) -> (Option<(Key, Lookup)>, Seq);
 
+    /// Whether the index knows that an entry from `page` is the current record of a key outside
+    /// `bucket`. `false` implies nothing.
+    fn is_outside(&self, _entry: &IndexEntry, _bucket: BucketId) -> bool {
+        false
+    }
+
     /// Tokens whose records were found corrupt since the last call, or at startup.
     fn take_damaged(&mut self) -> Vec<Token>;
 

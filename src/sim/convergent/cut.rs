@@ -29,7 +29,11 @@ const OF_LOG: [&str; 2] = [
     "HSET K f old | DEL K | EXISTS K | EXISTS K = 0",
     "HSET K f old | DEL K | EXPIRE K 9000 | EXISTS K = 0",
 ];
-const CONVERGENT: [&str; 8] = [
+const CONVERGENT: [&str; 12] = [
+    "INCRBY K 100 | INCR K | MSET K 10 log:other 1 | GET K = 11",
+    "HINCRBY K f 100 | HINCRBY K f 1 | DEL K | HGET K f = 1",
+    "SADD K m | SADD K n | DEL K | SCARD K = 1",
+    "SADD K m n | SREM K m | SREM K n | SCARD K = 0",
     "INCRBY K 100 | INCR K | DEL K | GET K = 1",
     "INCRBY K 100 | INCR K | SET K 10; INCRBY K 20 | GET K = 31",
     "HINCRBY K f 100 | HINCRBY K f 1 | HDEL K f | HGET K f = 1",

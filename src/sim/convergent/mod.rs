@@ -3,6 +3,7 @@
 //! `workload` says what they send, and `oracle` what must hold. This file carries the requests.
 //! Their keys are named like those of the log's oracles, so the causal oracle leaves them alone.
 
+mod chunks;
 pub(super) mod cut;
 mod oracle;
 mod workload;
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use peerage_core::api::RequestId;
+use peerage_core::api::{RequestId, chunk_owner};
 use peerage_core::causality::Dot;
 use peerage_core::hash::{BucketId, Key, PartitionId};
 use peerage_core::shard::Record;
@@ -162,8 +163,10 @@ impl ClientFamily for Mergers {
 
     /// Notes the events in a record that a node puts.
     fn observe(&mut self, record: &Record, _now_us: u64) {
-        if !self.connections.is_empty() && record.key.bucket == BucketId::named(BUCKET) {
-            let events = self.events.entry(Bytes::copy_from_slice(&record.key.bytes)).or_default();
+        let owner = chunk_owner(&record.key);
+        let key = owner.as_ref().unwrap_or(&record.key);
+        if !self.connections.is_empty() && key.bucket == BucketId::named(BUCKET) {
+            let events = self.events.entry(Bytes::copy_from_slice(&key.bytes)).or_default();
             events.extend(record.dots.iter().map(|&dot| (record.partition, dot)));
         }
     }
@@ -223,4 +226,5 @@ pub(super) fn check_final_state(world: &mut World) {
             world.truth.history.violate(invariant, &key, text);
         }
     }
+    chunks::await_sweeps(world);
 }

@@ -118,7 +118,7 @@ impl History {
                 (Fate::Refused, !defects.iter().any(|defect| line.contains(defect)))
             }
             Some(reply) if call.action == Action::Read => {
-                let shown = self.subject.shown(reply);
+                let shown = self.subject.shown(index, reply);
                 (Fate::Done(now_us), shown.map(|shown| call.shown = shown).is_some())
             }
             Some(reply) => {

@@ -141,6 +141,11 @@ impl Subject {
         match (self.kind, action) {
             (Kind::Counter, Action::Read) => format!("GET {key}"),
             (Kind::FieldCounter, Action::Read) => format!("HGET {key} n"),
+            (Kind::Set | Kind::Hash, Action::Read) if is_by_name(call) => {
+                let verb = if self.kind == Kind::Set { "SMISMEMBER" } else { "HMGET" };
+                let names: Vec<u64> = (0..WRITES_MAX / 4 + NAMES).collect();
+                format!("{verb} {key} {}", each(&names, ""))
+            }
             (Kind::Set, Action::Read) => format!("SMEMBERS {key}"),
             (Kind::Hash, Action::Read) => format!("HGETALL {key}"),
             (Kind::Counter, Action::Add(names)) => format!("INCRBY {key} {}", amount(names[0])),
@@ -154,16 +159,26 @@ impl Subject {
             (Kind::Set, Action::Remove(name)) => format!("SREM {key} {name}"),
             (_, Action::Remove(name)) => format!("HDEL {key} {name}"),
             (Kind::Counter, Action::Clear) if call.is_multiple_of(2) => format!("SET {key} 0"),
-            (Kind::FieldCounter, Action::Clear) => format!("HDEL {key} n"),
+            (Kind::FieldCounter, Action::Clear) if call.is_multiple_of(2) => {
+                format!("HDEL {key} n")
+            }
             (_, Action::Clear) => format!("DEL {key}"),
         }
     }
 
     /// Decodes the reply to a read; `None` if no writes of this workload can lead to it.
-    pub(super) fn shown(self, reply: &Reply) -> Option<Shown> {
+    pub(super) fn shown(self, call: usize, reply: &Reply) -> Option<Shown> {
         match (self.kind, reply) {
             (Kind::Counter | Kind::FieldCounter, Reply::Null) => Some(Shown::new()),
             (Kind::Counter | Kind::FieldCounter, Reply::Text(text)) => counts(text.parse().ok()?),
+            (Kind::Set, Reply::Array(flags)) if is_by_name(call) => {
+                let members = (0..).zip(flags).filter(|(_, flag)| flag.number() == Some(1_u64));
+                Some(members.map(|(name, _)| (name, None)).collect())
+            }
+            (Kind::Hash, Reply::Array(calls)) if is_by_name(call) => {
+                let fields = (0..).zip(calls).filter(|(_, call)| **call != Reply::Null);
+                fields.map(|(name, call)| Some((name, Some(call.number()?)))).collect()
+            }
             (Kind::Set, Reply::Array(members)) => {
                 members.iter().map(|member| Some((member.number()?, None))).collect()
             }
@@ -174,6 +189,11 @@ impl Subject {
             _ => None,
         }
     }
+}
+
+/// Whether a read asks for every possible name, instead of for the whole collection.
+fn is_by_name(call: usize) -> bool {
+    call.is_multiple_of(3)
 }
 
 fn amount(increment: u64) -> i128 {

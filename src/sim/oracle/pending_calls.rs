@@ -73,6 +73,7 @@ impl PendingCalls {
             | Message::Fenced { .. }
             | Message::Settled(_)
             | Message::Confirm(_)
+            | Message::Chunks(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }
             | Message::Used { .. }
@@ -169,6 +170,7 @@ impl PendingCalls {
             | Message::Ring(_)
             | Message::Settled(_)
             | Message::Confirm(_)
+            | Message::Chunks(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }
             | Message::Used { .. }

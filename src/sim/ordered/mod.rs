@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use peerage_core::api::CHUNK_BUCKET;
 use peerage_core::api::STAGING_BUCKET;
 use peerage_core::causality::{ActorExt, Dot};
 use peerage_core::hash::{Key, PartitionId};
@@ -81,7 +82,7 @@ impl Ordered {
     pub(super) fn is_ordered(&self, key: &Key) -> bool {
         self.has_primary
             || bucket_of(key).is_some()
-            || key.bucket == STAGING_BUCKET
+            || [STAGING_BUCKET, CHUNK_BUCKET].contains(&key.bucket)
             || self.has_user_keys && !key.bucket.is_internal()
     }
 
@@ -129,7 +130,9 @@ impl Ordered {
         if is_upload {
             self.upload_expiries_ms.extend(record.object.entries.iter().map(|it| it.expiry_ms));
         }
-        let is_ordered = is_upload || !key.bucket.is_internal() && self.is_ordered(key);
+        let is_ordered = is_upload
+            || key.bucket == CHUNK_BUCKET
+            || !key.bucket.is_internal() && self.is_ordered(key);
         if is_ordered {
             self.stored_keys.insert(key.clone());
             let expiring = record.object.entries.iter().filter(|entry| entry.expiry_ms != 0);

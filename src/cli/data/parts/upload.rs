@@ -12,9 +12,13 @@ use super::split::Splitter;
 use crate::cli::backup::retry;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
+use crate::cli::output::text;
 
 /// The stored form of a collection can be so many times as long as its JSON text.
 const STORED_GROWTH: usize = 4;
+
+/// The size of a part in a convergent bucket, where each member may rewrite a record of its own.
+const CONVERGENT_PART_BYTES: usize = 8 * 1024;
 
 /// What a cluster accepts.
 #[derive(Debug)]
@@ -22,18 +26,20 @@ pub(crate) struct Limits {
     pub(crate) value_bytes_max: usize,
     /// The same for the buckets that have a limit of their own.
     pub(crate) buckets: BTreeMap<String, usize>,
-    /// The buckets whose collections are never in parts.
+    /// The buckets in which each part is stored at once.
     pub(crate) convergent: BTreeSet<String>,
     pub(crate) feature_level: u32,
 }
 
-/// A collection that is being written. Its key does not change before [`Upload::finish`].
+/// A collection that is being written. Its key does not change before [`Upload::finish`], except in
+/// a convergent bucket.
 #[derive(Debug)]
 pub(crate) struct Upload {
     key: Vec<u8>,
     kind: String,
     id: RequestId,
     splitter: Splitter,
+    is_convergent: bool,
     sent: u64,
     /// The newest part, which may be the last.
     held: Option<Vec<u8>>,
@@ -65,21 +71,27 @@ impl Limits {
         let bucket = bucket.unwrap_or(DEFAULT_BUCKET);
         let of_bucket = self.buckets.get(bucket);
         let bytes_max = self.value_bytes_max.min(of_bucket.copied().unwrap_or(usize::MAX));
-        self.feature_level >= 3
-            && !self.convergent.contains(bucket)
+        self.feature_level >= if self.convergent.contains(bucket) { 4 } else { 3 }
             && text.len() > bytes_max / STORED_GROWTH
     }
 }
 
 impl Upload {
-    pub(crate) fn new(key: &[u8], kind: &str, limits: &Limits) -> Result<Self, Failure> {
-        let part_bytes = limits.value_bytes_max.min(COLLECTION_PART_BYTES);
+    pub(crate) fn new(
+        (bucket, key): (Option<&str>, &[u8]),
+        kind: &str,
+        limits: &Limits,
+    ) -> Result<Self, Failure> {
+        let is_convergent = limits.convergent.contains(bucket.unwrap_or(DEFAULT_BUCKET));
+        let part_bytes = if is_convergent { CONVERGENT_PART_BYTES } else { COLLECTION_PART_BYTES };
+        let part_bytes = limits.value_bytes_max.min(part_bytes);
         let splitter = Splitter::new(kind == Kind::Stream.name(), part_bytes);
         Ok(Self {
             key: key.into(),
             kind: kind.into(),
             id: new_id()?,
             splitter,
+            is_convergent,
             sent: 0,
             held: None,
         })
@@ -116,6 +128,13 @@ impl Upload {
 
     /// Frees the space of the parts after one has failed. If this fails too, they expire.
     fn cancel(&self, client: &mut Client, address: &dyn Fn(Call) -> Call) {
+        if self.is_convergent {
+            if self.sent > 1 {
+                let key = text::printable_cut(&self.key, 60);
+                eprintln!("peerage: warning: {key} now holds only some of the new members");
+            }
+            return;
+        }
         let call = Call::write("SET_PART").bytes(&[("key", &self.key)]).json("cancel", "true");
         drop(client.call(&address(self.numbered(call))));
     }
@@ -129,11 +148,14 @@ impl Upload {
     fn next_call(&mut self, part: &[u8]) -> Result<Call, Failure> {
         self.sent += 1;
         let call = Call::write("SET_PART").bytes(&[("key", &self.key), ("value", part)]);
-        Ok(self.numbered(call).request_id(new_id()?))
+        let call = self.numbered(call);
+        // A convergent part can be repeated as it is, and a retry with an id needs every replica.
+        Ok(if self.is_convergent { call } else { call.request_id(new_id()?) })
     }
 
     fn invalid(&self, why: &str) -> Failure {
-        Failure::Failed(format!("the value is no {}: {why}; nothing was applied", self.kind))
+        let applied = if self.is_convergent && self.sent > 0 { "its beginning" } else { "nothing" };
+        Failure::Failed(format!("the value is no {}: {why}; {applied} was applied", self.kind))
     }
 }
 

@@ -14,14 +14,20 @@
 //! | 68 | | an expiry (`causality/parts.rs`) |
 //! | 69 | nothing, or a field | the [`Runs`] that a reset has seen |
 //! | 70, 71 | as for 64 and 67 | a share as [`Runs`], which feature level 4 writes instead |
+//! | 72, 73 | | a span of a split set or hash (`spans.rs`) |
+//! | 74, 75 | | a cut, and a tally |
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
 use super::runs::Runs;
-use crate::api::collection::{Kind, encode_members};
-use crate::causality::{Actor, EXPIRY_TAG, Entry, NodeTag, Object, PART_TAG_MIN, RESET_TAG};
+use super::spans::{estimate, is_span, is_split};
+use crate::api::collection::paged::Head;
+use crate::api::collection::{Kind, Pair, encode_members};
+use crate::causality::{
+    Actor, CUT_TAG, EXPIRY_TAG, Entry, NodeTag, Object, PART_TAG_MIN, RESET_TAG, TALLY_TAG,
+};
 
 /// The `path` of the entry that [`merged`] makes. Such an entry is never stored.
 const MERGED: &[u8] = b"merged";
@@ -40,6 +46,10 @@ pub(crate) enum Part {
     Reset = RESET_TAG,
     Runs,
     FieldRuns,
+    MemberSpan,
+    FieldSpan,
+    Cut = CUT_TAG,
+    Tally = TALLY_TAG,
 }
 
 /// The sum of the increments that one node has led. Only that node replaces its share, and after a
@@ -53,7 +63,7 @@ pub(crate) struct Share {
 }
 
 impl Part {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 12] = [
         Self::Share,
         Self::Member,
         Self::Field,
@@ -62,6 +72,10 @@ impl Part {
         Self::Reset,
         Self::Runs,
         Self::FieldRuns,
+        Self::MemberSpan,
+        Self::FieldSpan,
+        Self::Cut,
+        Self::Tally,
     ];
 
     /// `None` for a string.
@@ -108,9 +122,12 @@ impl Share {
 /// The type of value that an entry belongs to.
 pub(crate) fn kind_of(entry: &Entry) -> Kind {
     match Part::of(entry) {
-        None | Some(Part::Share | Part::Runs | Part::Expiry | Part::Reset) => Kind::String,
-        Some(Part::Member) => Kind::Set,
-        Some(Part::Field | Part::FieldShare | Part::FieldRuns) => Kind::Hash,
+        None
+        | Some(Part::Share | Part::Runs | Part::Expiry | Part::Reset | Part::Cut | Part::Tally) => {
+            Kind::String
+        }
+        Some(Part::Member | Part::MemberSpan) => Kind::Set,
+        Some(Part::Field | Part::FieldShare | Part::FieldRuns | Part::FieldSpan) => Kind::Hash,
     }
 }
 
@@ -122,15 +139,25 @@ pub(crate) fn shown_kind(object: &Object) -> Option<Kind> {
 }
 
 /// The entries of one type, by member or field. Each counter is followed by its resets.
-pub(crate) fn by_name(object: &Object, kind: Kind) -> BTreeMap<&[u8], Vec<&Entry>> {
+pub(crate) fn by_name<'a>(
+    entries: impl Iterator<Item = &'a Entry> + Clone,
+    kind: Kind,
+) -> BTreeMap<&'a [u8], Vec<&'a Entry>> {
     let mut named: BTreeMap<&[u8], Vec<&Entry>> = BTreeMap::new();
-    for entry in object.values().filter(|entry| kind_of(entry) == kind) {
+    for entry in
+        entries.clone().filter(|it| kind_of(it) == kind && !it.is_metadata() && !is_span(it))
+    {
         named.entry(&entry.path).or_default().push(entry);
     }
-    for reset in object.entries.iter().filter(|entry| entry.is_reset()) {
+    for reset in entries.filter(|entry| entry.tag == RESET_TAG) {
         named.entry(&reset.path).and_modify(|entries| entries.push(reset));
     }
     named
+}
+
+/// The members or fields that these entries make, in order and with their values.
+pub(crate) fn pairs<'a>(entries: impl Iterator<Item = &'a Entry> + Clone, kind: Kind) -> Vec<Pair> {
+    by_name(entries, kind).values().map(|it| (it[0].path.clone(), value(it))).collect()
 }
 
 /// The newest string among the entries of a counter or field, plus their shares. `None` if that
@@ -155,16 +182,17 @@ pub(crate) fn of_parts<'a, const N: usize>(
 }
 
 /// The one entry that readers see of a convergent value: an ordinary string, set or hash under the
-/// newest dot. `None` if the object has only ordinary siblings, or only metadata.
+/// newest dot. A split collection is shown as a head with its estimated size. `None` if the object
+/// has only ordinary siblings, or only metadata.
 pub(crate) fn merged(object: &Object) -> Option<Entry> {
     let kind = object.has_parts().then(|| shown_kind(object))??;
-    let named = by_name(object, kind);
-    let newest = named.values().flatten().max_by_key(|entry| (!entry.is_reset(), entry.rank()))?;
-    let payload = if kind == Kind::String {
-        value(named.values().next()?)
+    let newest = object.values().filter(|it| kind_of(it) == kind).max_by_key(|it| it.rank())?;
+    let payload = if is_split(object) {
+        Head::of_size(estimate(object, kind).unsigned().map(|it| it.max(1))).encode()
+    } else if kind == Kind::String {
+        pairs(object.entries.iter(), kind).into_iter().next()?.1
     } else {
-        let pair = |entries: &Vec<&Entry>| (entries[0].path.clone(), value(entries));
-        encode_members(kind, &named.values().map(pair).collect())
+        encode_members(kind, &pairs(object.entries.iter(), kind).into_iter().collect())
     };
     let (tag, path, expiry_ms) = (kind.tag(), Bytes::from_static(MERGED), object.joint_expiry_ms());
     Some(Entry { expiry_ms, tag, path, ..Entry::register(newest.dot, newest.hlc, payload) })

@@ -4,8 +4,10 @@
 //! of a write. Source: the counter and the observed-remove set of Shapiro, Preguica, Baquero and
 //! Zawirski, "Conflict-free Replicated Data Types", SSS 2011.
 
+pub(crate) mod chunks;
 pub(crate) mod entries;
 pub(crate) mod runs;
+pub(crate) mod spans;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -20,7 +22,7 @@ use crate::hash::{Fingerprint, Key};
 pub struct ConvergentWrite {
     pub(crate) key: Key,
     pub(crate) edit: Edit,
-    /// The size to which it may grow a collection.
+    /// The longest member that it may store. Below feature level 4, that limits the collection.
     pub(crate) bytes_max: u64,
 }
 
@@ -51,6 +53,8 @@ pub(crate) enum Edit {
     /// SET and DEL in a block. Alone they are plain writes.
     Set(Bytes, Expiry),
     Delete,
+    /// Changes nothing. The replies to its block need these members of the old value, or else all.
+    Read(Option<Vec<Bytes>>),
 }
 
 impl ConvergentWrite {
@@ -77,6 +81,23 @@ impl Edit {
         if let Self::Block(steps) = self { steps } else { std::slice::from_ref(self) }
     }
 
+    /// The members or fields that it names.
+    pub(crate) fn names(&self) -> Vec<&Bytes> {
+        match self {
+            Self::Block(steps) => steps.iter().flat_map(Self::names).collect(),
+            Self::IncrementField(name, _) => vec![name],
+            Self::Remove { names, .. } | Self::Read(Some(names)) => names.iter().collect(),
+            Self::Insert { pairs, .. } | Self::Replace { pairs, .. } => {
+                pairs.iter().map(|(name, _)| name).collect()
+            }
+            Self::Increment(_)
+            | Self::Expire(..)
+            | Self::Set(..)
+            | Self::Delete
+            | Self::Read(None) => Vec::new(),
+        }
+    }
+
     /// The type that a key must have, if it exists.
     pub(crate) fn needed_kind(&self) -> Option<Kind> {
         match self {
@@ -87,6 +108,7 @@ impl Edit {
             | Self::Expire(..)
             | Self::Block(_)
             | Self::Set(..)
+            | Self::Read(_)
             | Self::Delete => None,
         }
     }
@@ -108,12 +130,14 @@ impl Edit {
     }
 
     /// Bytes of its names and values.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         match self {
-            Self::Increment(_) | Self::Expire(..) | Self::Delete => 0,
+            Self::Increment(_) | Self::Expire(..) | Self::Delete | Self::Read(None) => 0,
             Self::Block(steps) => steps.iter().map(Self::bytes).sum(),
             Self::IncrementField(bytes, _) | Self::Set(bytes, _) => bytes.len(),
-            Self::Remove { names, .. } => names.iter().map(Bytes::len).sum(),
+            Self::Remove { names, .. } | Self::Read(Some(names)) => {
+                names.iter().map(Bytes::len).sum()
+            }
             Self::Insert { pairs, .. } | Self::Replace { pairs, .. } => {
                 pairs.iter().map(|(name, value)| name.len() + value.len()).sum()
             }

@@ -3,6 +3,9 @@
 //! A *run* is the sum of one actor's increments since it last found its share gone. A node's share
 //! lists its runs, one for each start. A write that removes a share leaves a *reset* with the runs
 //! as it saw them. If a concurrent increment brings the share back, only what came later counts.
+//!
+//! A delete of a split hash does not read its chunks, so their resets are recorded afterwards. For
+//! that, a share in a chunk is followed by its [`History`].
 
 use std::collections::BTreeMap;
 
@@ -10,12 +13,18 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::entries::Part;
+use super::spans::{self, is_cut, is_span};
 use crate::causality::{Actor, Dot, Entry, RESET_TAG};
 use crate::planted::{ExtraBug, planted};
 use crate::time::Hlc;
 
 /// The most runs of one node. A reset is exact unless the node restarts so often before it arrives.
 const RUNS_MAX: usize = 16;
+/// The most totals in a history.
+const HISTORY_MAX: usize = 32;
+
+/// The earlier totals of each actor's run, each after the increment with that number.
+type History = BTreeMap<Actor, Vec<(u64, i128)>>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Run {
@@ -88,11 +97,55 @@ impl Runs {
 
 /// Whether removing an entry needs [`record_resets`].
 pub(crate) fn has_runs(entry: &Entry) -> bool {
-    matches!(Part::of(entry), Some(Part::Runs | Part::FieldRuns | Part::Reset))
+    matches!(Part::of(entry), Some(Part::Runs | Part::FieldRuns))
+        || entry.is_reset()
+        || is_span(entry)
+}
+
+/// The payload of a share in a chunk, which goes on from the `former` one.
+pub(crate) fn with_history(share: &[u8], former: &Entry) -> Bytes {
+    let (runs, mut history) = decode_with_history(former);
+    let (actor, run) = (former.dot.actor, runs.0.get(&former.dot.actor));
+    history.entry(actor).or_default().extend(run.map(|run| (run.span.1, run.total)));
+    history.retain(|_, totals| !totals.is_empty());
+    if history.values().map(Vec::len).sum::<usize>() > HISTORY_MAX
+        && let Some(oldest) = history.values_mut().next()
+    {
+        oldest.remove(0);
+    }
+    postcard::to_extend(&history, share.to_vec()).expect("it is encoded into memory").into()
+}
+
+fn decode_with_history(share: &Entry) -> (Runs, History) {
+    let (runs, rest) = postcard::take_from_bytes(&share.payload).unwrap_or_default();
+    (runs, postcard::from_bytes(rest).unwrap_or_default())
+}
+
+/// The shares of a chunk as they were when their key was deleted, unless a reset has seen as much.
+pub(super) fn deleted_runs(entries: &[Entry], is_live: impl Fn(Dot) -> bool) -> Vec<Entry> {
+    let deleted = |share: &Entry| {
+        let mut runs = Runs::of([share].into_iter());
+        runs.0.retain(|&actor, run| {
+            let is_dead = |seq| !is_live(Dot { actor, seq });
+            if !is_dead(run.span.0) {
+                return false;
+            }
+            let totals = decode_with_history(share).1.remove(&actor).into_iter().flatten();
+            let mut totals = totals.chain([(run.span.1, run.total)]);
+            let last = totals.rfind(|&(seq, _)| seq >= run.span.0 && is_dead(seq));
+            let Some(last) = last else { return false };
+            (run.span.1, run.total) = last;
+            let resets = entries.iter().filter(|it| it.is_reset() && it.path == share.path);
+            Runs::of(resets).rest(actor, run).is_some()
+        });
+        (!runs.0.is_empty()).then(|| Entry { payload: runs.encode(), ..share.clone() })
+    };
+    entries.iter().filter(|entry| entry.tag == Part::FieldRuns.tag()).filter_map(deleted).collect()
 }
 
 /// Adds to `entries` a reset for each counter of which shares are `gone`, in place of its earlier
-/// ones. Other resets are put back, because only a purge knows when they are of no more use.
+/// ones, and likewise a cut for each span. Other resets and cuts are put back, because only a purge
+/// knows when they are of no more use.
 pub(crate) fn record_resets(
     entries: &mut Vec<Entry>,
     gone: Vec<Entry>,
@@ -100,15 +153,18 @@ pub(crate) fn record_resets(
     mut next_dot: impl FnMut() -> Dot,
 ) {
     let mut counters: BTreeMap<Bytes, Vec<Entry>> = BTreeMap::new();
+    let mut removed_spans = Vec::new();
     for entry in gone.into_iter().filter(has_runs) {
         if entry.is_reset() {
             entries.push(entry);
+        } else if is_span(&entry) {
+            removed_spans.extend((!planted(ExtraBug::SpanNotCut)).then_some(entry));
         } else if !planted(ExtraBug::ResetNotRecorded) {
             counters.entry(entry.path.clone()).or_default().push(entry);
         }
     }
     entries.retain(|entry| {
-        let counter = entry.is_reset().then(|| counters.get_mut(&entry.path)).flatten();
+        let counter = (entry.tag == RESET_TAG).then(|| counters.get_mut(&entry.path)).flatten();
         counter.map(|seen| seen.push(entry.clone())).is_none()
     });
     for (path, seen) in counters {
@@ -117,20 +173,27 @@ pub(crate) fn record_resets(
         let reset = Entry::register(next_dot(), hlc, runs.encode());
         entries.push(Entry { tag: RESET_TAG, path, expiry_ms: unix_ms.max(1), ..reset });
     }
+    for span in removed_spans {
+        let cut = Entry::register(next_dot(), hlc, spans::cut(entries, &span));
+        entries.push(Entry { tag: Part::Cut.tag(), expiry_ms: unix_ms.max(1), ..cut });
+    }
     entries.sort_by_key(|entry| entry.dot);
 }
 
-/// The resets that cut none of the shares among these entries.
+/// The resets and cuts that concern none of the shares and spans among these entries.
 pub(crate) fn idle_resets(entries: &[Entry]) -> Vec<&Entry> {
     let mut resets: Vec<&Entry> = entries.iter().filter(|entry| entry.is_reset()).collect();
     if resets.is_empty() {
         return resets;
     }
     let mut shares: BTreeMap<&[u8], Vec<&Entry>> = BTreeMap::new();
-    for entry in entries.iter().filter(|entry| has_runs(entry) && !entry.is_reset()) {
+    for entry in entries.iter().filter(|it| has_runs(it) && !it.is_reset() && !is_span(it)) {
         shares.entry(&entry.path).or_default().push(entry);
     }
     resets.retain(|&reset| {
+        if is_cut(reset) {
+            return !spans::has_span_of(entries, reset);
+        }
         let live = Runs::of(shares.get(&reset.path[..]).into_iter().flatten().copied());
         let seen = Runs::of([reset].into_iter());
         live.0.iter().all(|(actor, run)| seen.0.get(actor).is_none_or(|it| it.span.0 < run.span.0))

@@ -19,7 +19,7 @@ pub(super) mod lcs;
 pub(super) mod lists;
 mod ranks;
 pub(crate) mod relocation;
-mod scans;
+pub(super) mod scans;
 pub(super) mod sets;
 pub(super) mod sorted_sets;
 pub(crate) mod streams;

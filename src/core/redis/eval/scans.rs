@@ -14,6 +14,7 @@ use crate::api::Fault;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Changes;
 use crate::api::collection::sorted_set::{self, BY_SCORE, Member};
+use crate::api::convergent::chunks::Wanted;
 use crate::redis::numbers::double;
 use crate::redis::{Arguments, Glob, Refusal, Value, bad_cursor, syntax_error};
 
@@ -57,6 +58,12 @@ pub(super) fn scan(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, kind: 
         }
         Ok(page(next, items))
     })
+}
+
+/// The page of a large convergent collection, whose cursor is the number of a chunk.
+pub(in crate::redis) fn wanted_page(arguments: Arguments<'_>) -> Wanted {
+    let from = arguments.cursor(2).and_then(|it| u16::try_from(it).ok()).unwrap_or(u16::MAX);
+    Wanted::Page { from, count: Options::parse(arguments, Kind::Hash).map_or(1, |it| it.count) }
 }
 
 /// The next cursor and the members of a page.

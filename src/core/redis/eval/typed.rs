@@ -79,6 +79,7 @@ fn write(
         | Command::GetSearchable { .. }
         | Command::GetPart(_)
         | Command::Snapshot(_)
+        | Command::GetMembers(_)
         | Command::SetPart(_)
         | Command::Convergent(_)
         | Command::Transaction(_)

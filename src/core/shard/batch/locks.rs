@@ -147,7 +147,13 @@ fn check_part<T: Table>(cx: &Context<'_, T>, work: &HoldWork) -> Result<(), Faul
             if undurable > REPLICATED_BYTES_MAX {
                 return too_much();
             }
-            let has_values = items.iter().any(|(_, item)| !item.object.entries.is_empty());
+            // The removal of a convergent member comes with the members that stay.
+            let has_values = items.iter().any(|(partition, item)| {
+                let is_known = |dot| {
+                    cx.partitions.owned(*partition).is_some_and(|it| it.clock().contains(dot))
+                };
+                item.object.values().any(|entry| !entry.is_part() || !is_known(entry.dot))
+            });
             if has_values && cx.table.is_full() {
                 return Err(Fault::DiskFull);
             }
@@ -420,6 +426,8 @@ impl Change {
     /// empty slice of it would still pin the whole buffer.
     fn drop_replaced_payloads(&self, stored: &mut Object) {
         match self {
+            // The reset of a convergent value records what it has seen.
+            _ if stored.has_parts() => {}
             // If an earlier attempt of this request was applied, the object stays as it is.
             Self::Put(_, write) if write.done.is_some() => {}
             Self::Put(_, write) => {

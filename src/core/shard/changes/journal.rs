@@ -11,8 +11,8 @@ use smallvec::SmallVec;
 
 use super::cursor::Position;
 use super::watchers::Watchers;
-use crate::api::Cause;
 use crate::api::changes::KeyFilter;
+use crate::api::{Cause, chunk_owner};
 use crate::causality::{Dots, NodeId, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{EXPIRED_KEPT_MS, EXPIRY_CHECK_MS, JOURNAL_KEPT_MS};
@@ -191,7 +191,12 @@ impl Entries {
         // A purge is dated by the latest expiry that it can have removed.
         let age_ms = if *cause == Cause::Expiry { EXPIRED_KEPT_MS } else { 0 };
         let at_ms = now.unix_ms.saturating_sub(age_ms);
-        self.push(Change::new(*partition, key, dots.clone(), at_ms), now.mono);
+        // Repair may deliver a chunk after its head has been reported.
+        let owner = chunk_owner(key);
+        self.push(
+            Change::new(*partition, owner.as_ref().unwrap_or(key), dots.clone(), at_ms),
+            now.mono,
+        );
     }
 
     /// Plans an entry for the moment at which the first value of a key expires.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::cursor::{Bookmark, Position};
 use super::journal::{Change, Entries};
 use super::{ChangesOperation, Envelope, Journal, Poll, Progress, Refusal, Start, keep_journal};
-use crate::api::{Read, Scan};
+use crate::api::{Read, Scan, is_split};
 use crate::causality::{Entry, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{CHANGES_BYTES_MAX, EXPIRED_KEPT_MS};
@@ -421,7 +421,13 @@ fn item<T: Table>(
         journal.expect_expiry(id, &key, &object);
     }
     let merge = if object.entries.len() > 1 { cx.view.merge_rule(&key) } else { None };
-    let read = (!object.entries.is_empty()).then(|| Read::of(shown(&object), merge));
+    let mut read = (!object.entries.is_empty()).then(|| Read::of(shown(&object), merge));
+    // The members are read later, and must then be no older than the cursor.
+    if let Some((read, owned)) = read.as_mut().zip(cx.partitions.owned(id))
+        && is_split(&object)
+    {
+        read.unsettled = owned.clock().clone();
+    }
     (key, read)
 }
 

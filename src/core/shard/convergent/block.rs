@@ -9,8 +9,10 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use rand::RngExt as _;
 
+use super::chunks::reading;
 use super::needs_order;
 use crate::api::convergent::Edit;
+use crate::api::convergent::chunks::{MemberRead, Wanted, is_chunked};
 use crate::api::{
     Command, ConvergentWrite, Expiry, Fault, Op, Outcome, Reply, Request, RequestId, Transaction,
 };
@@ -19,6 +21,7 @@ use crate::hash::{Key, PartitionId};
 use crate::redis::commands::{self, Group, Route, Shortcut};
 use crate::redis::eval::{self, Environment, Keyspace, Stop, Stored};
 use crate::redis::options::{self, SetOptions};
+use crate::redis::wanted::wanted_members;
 use crate::redis::{Arguments, Evaluated};
 use crate::shard::write::forward::ForwardOp;
 use crate::shard::{Context, Origin, Quorum, Table, read};
@@ -35,6 +38,8 @@ pub(in crate::shard) struct Block {
     left: VecDeque<(usize, Vec<Edit>)>,
     /// The requests in flight, and whether each is a write.
     waiting: BTreeMap<usize, bool>,
+    /// What the replies need of each key, if that is a large collection.
+    wanted: Vec<Option<Wanted>>,
     /// What each key held before.
     found: BTreeMap<usize, Option<Entry>>,
     events: Vec<(PartitionId, Dot)>,
@@ -42,9 +47,12 @@ pub(in crate::shard) struct Block {
     may_be_applied: bool,
 }
 
-/// The form in which a leader returns the value that it found.
-pub(in crate::shard) fn encode_value(value: Option<&Entry>) -> Bytes {
-    postcard::to_stdvec(&value).expect("it is encoded into memory").into()
+/// The form in which a leader returns the value that it found, and the events of its write.
+pub(in crate::shard) fn encode_found(
+    value: Option<&Entry>,
+    events: &[(PartitionId, Dot)],
+) -> Bytes {
+    postcard::to_stdvec(&(value, events)).expect("it is encoded into memory").into()
 }
 
 impl Block {
@@ -64,6 +72,7 @@ impl Block {
         let (seed, level) = (cx.random.random(), cx.view.require_layout()?.feature_level);
         let block = Self {
             environment: Environment::new(&transaction, cx.now.unix_ms, seed, level),
+            wanted: wanted_members(&transaction),
             transaction,
             id: *request.request_id.get_or_insert_with(|| cx.new_request_id()),
             left: left.into(),
@@ -108,12 +117,20 @@ impl Block {
             self.fault.get_or_insert(fault);
         } else if let Reply::Read(read) = reply {
             let is_live = |entry: &Entry| !entry.is_expired(cx.now.unix_ms);
-            self.found.insert(index, read.siblings.into_iter().find(is_live));
+            let value = read.siblings.into_iter().find(is_live);
+            let needs_members =
+                value.as_ref().is_some_and(is_chunked) && self.wanted[index].is_some();
+            if self.found.insert(index, value).is_none() && needs_members {
+                self.left.push_front((index, Vec::new()));
+            }
         } else if let Some(written) = reply.written() {
-            let value = written.previous.as_ref().and_then(|it| postcard::from_bytes(it).ok());
-            self.found.extend(value.map(|value| (index, value)));
-            let place = cx.view.place(&self.transaction.keys[index]);
-            self.events.extend(place.map(|place| (place.partition, written.dot)));
+            let found = written.previous.as_ref().and_then(|it| postcard::from_bytes(it).ok());
+            if let Some((value, mut events)) = found {
+                self.found.insert(index, value);
+                self.events.append(&mut events);
+            } else if let Ok(place) = cx.view.place(&self.transaction.keys[index]) {
+                self.events.push((place.partition, written.dot));
+            }
             self.may_be_applied = true;
         }
     }
@@ -123,15 +140,21 @@ impl Block {
         cx: &mut Context<'_, T>,
         (origin, template): (Origin, &Request),
         index: usize,
-        edits: Vec<Edit>,
+        mut edits: Vec<Edit>,
     ) -> Result<(), Fault> {
-        let key = self.transaction.keys[index].clone();
+        let (key, wanted) = (self.transaction.keys[index].clone(), self.wanted[index].clone());
         if template.left_ms == 0 {
             return Err(Fault::TimedOut);
         } else if edits.is_empty() {
-            let get = Request { op: Op::Get { key }, request_id: None, ..template.clone() };
-            return read::begin(cx, origin, &Request { session: None, ..get });
+            let get = |op| Request { op, request_id: None, session: None, ..template.clone() };
+            let Some(wanted) = wanted.filter(|_| self.found.contains_key(&index)) else {
+                return read::begin(cx, origin, &get(Op::Get { key }));
+            };
+            let command = Command::GetMembers(Box::new(MemberRead { key, wanted }));
+            return reading::begin(cx, origin, &get(Op::Conditional(Box::new(command))));
         }
+        let names = |wanted| if let Wanted::Names(names) = wanted { Some(names) } else { None };
+        edits.extend(wanted.map(names).map(Edit::Read));
         let (place, bytes_max) = (cx.view.place(&key)?, self.transaction.value_bytes_max);
         let write = Box::new(ConvergentWrite { key, edit: Edit::Block(edits), bytes_max });
         let op = Op::Conditional(Box::new(Command::Convergent(write)));

@@ -1,14 +1,17 @@
 //! Carries out the edits of a convergent write on a copy of its leader's object.
 
+use std::collections::BTreeMap;
+
+use super::chunks::writing::Chunks;
 use super::plan::Plan;
 use crate::api::collection::Kind;
 use crate::api::convergent::Edit;
 use crate::api::convergent::entries::kind_of;
-use crate::api::convergent::runs::record_resets;
 use crate::api::{ConvergentWrite, Fault};
-use crate::causality::{Dot, Entry, Object, VersionVector};
+use crate::causality::{Dot, Dots, Entry, Object, VersionVector};
 use crate::limits::{
     CONVERGENT_BLOCK_WORK_MAX, CONVERGENT_ENTRIES_MAX, CONVERGENT_RESTORED_ENTRIES_MAX,
+    VALUE_BYTES_CEILING,
 };
 use crate::marks::sometimes;
 use crate::redis::{Refusal, aborted};
@@ -28,6 +31,11 @@ pub(in crate::shard) struct Leader {
 #[derive(Debug)]
 pub(in crate::shard) struct Draft {
     pub(in crate::shard) object: Object,
+    /// The chunks that it names, each with the dots of its changes. The other dots are the head's.
+    pub(in crate::shard) chunks: BTreeMap<u16, (Object, Dots)>,
+    /// As in [`Chunks`].
+    pub(super) is_rest_empty: bool,
+    pub(super) head_bytes_max: usize,
     pub(in crate::shard) leader: Leader,
     /// For each edit, what it did; `None` for one in a block that was refused.
     pub(in crate::shard) outcomes: Vec<Option<Outcome>>,
@@ -42,7 +50,7 @@ pub(in crate::shard) struct Outcome {
 }
 
 impl Leader {
-    fn take_dot(&mut self) -> Dot {
+    pub(super) fn take_dot(&mut self) -> Dot {
         let after = Dot { seq: self.next.seq + 1, ..self.next };
         std::mem::replace(&mut self.next, after)
     }
@@ -51,10 +59,17 @@ impl Leader {
 impl Draft {
     pub(in crate::shard) fn new(
         write: &ConvergentWrite,
-        held: &Object,
+        (held, chunks): (&Object, &Chunks),
         leader: Leader,
     ) -> Result<Self, Refusal> {
-        let mut draft = Self { object: held.clone(), leader, outcomes: Vec::new() };
+        let mut draft = Self {
+            object: held.clone(),
+            chunks: chunks.named.iter().map(|(&at, it)| (at, (it.clone(), Dots::new()))).collect(),
+            is_rest_empty: chunks.is_rest_empty,
+            head_bytes_max: chunks.head_bytes_max,
+            leader,
+            outcomes: Vec::new(),
+        };
         draft.drop_expired();
         let has_expired = held.has_value() && !draft.object.has_value();
         sometimes!("a convergent write found its key expired", has_expired);
@@ -66,10 +81,8 @@ impl Draft {
                 return Err(aborted(String::from(text)).into());
             }
             work += draft.object.entries.len();
-            let outcome = match Plan::new(step, &draft.object, draft.leader) {
-                Ok(plan) => {
-                    let result = plan.result;
-                    draft.apply(plan);
+            let outcome = match draft.edit(step) {
+                Ok(result) => {
                     draft.drop_expired();
                     Some(Outcome { result, is_gone: !draft.object.has_value() })
                 }
@@ -78,8 +91,28 @@ impl Draft {
             };
             draft.outcomes.push(outcome);
         }
-        check_size(write, held, &draft.object)?;
+        if leader.has_level_4 {
+            check_members(write)?;
+            let chunks = chunks.named.values().zip(draft.chunks.values().map(|it| &it.0));
+            chunks.chain([(held, &draft.object)]).try_for_each(check_record)?;
+        } else {
+            check_size(write, held, &draft.object)?;
+        }
         Ok(draft)
+    }
+
+    /// Returns [`Plan::result`].
+    fn edit(&mut self, edit: &Edit) -> Result<i64, Refusal> {
+        if !self.chunks.is_empty() {
+            if let Edit::Replace { kind, ref pairs } = *edit {
+                let existed = self.apply(Plan::deletion(&self.object));
+                let insert = Edit::Insert { kind, pairs: pairs.clone(), is_counted: false };
+                return self.edit_members(&insert, kind).map(|_| existed);
+            } else if let Some(kind @ (Kind::Set | Kind::Hash)) = edit.needed_kind() {
+                return self.edit_members(edit, kind);
+            }
+        }
+        Ok(self.apply(Plan::new(edit, (&self.object, &[]), self.leader)?))
     }
 
     /// The result of the first edit.
@@ -87,32 +120,58 @@ impl Draft {
         self.outcomes.first().copied().flatten().map_or(0, |outcome| outcome.result)
     }
 
-    /// Deletes a value that has expired, and the expiry of one that is gone.
+    /// Deletes a value that has expired or lost its last member, and the expiry of one that is gone.
     fn drop_expired(&mut self) {
         if !self.object.has_parts() {
             self.object.hide_expired(self.leader.unix_ms);
-        } else if !self.object.is_present(self.leader.unix_ms) {
+        } else if !self.object.is_present(self.leader.unix_ms) || self.is_emptied() {
             self.apply(Plan::deletion(&self.object));
         }
     }
 
-    fn apply(&mut self, Plan { replaced, continued, added, expiry_ms, .. }: Plan) {
-        let Self { object, leader, .. } = self;
-        if added.is_empty() && !replaced.is_empty() && replaced.len() == object.entries.len() {
+    fn apply(&mut self, mut plan: Plan) -> i64 {
+        let (object, added) = (&mut self.object, std::mem::take(&mut plan.added));
+        if added.is_empty()
+            && !object.entries.is_empty()
+            && plan.replaced.len() == object.entries.len()
+        {
             object.delete_attempts(|_| true, &VersionVector::new());
         }
-        let (entries, time) = (&mut object.entries, (leader.hlc, leader.unix_ms));
-        entries.retain(|entry| !continued.contains(&entry.dot));
-        let gone = entries.extract_if(.., |it| replaced.binary_search(&it.dot).is_ok()).collect();
-        for (tag, (path, payload)) in added {
-            let entry = Entry::register(leader.take_dot(), leader.hlc, payload);
-            entries.push(Entry { expiry_ms, tag, path, ..entry });
-        }
-        record_resets(entries, gone, time, || leader.take_dot());
+        plan.apply(&mut object.entries, (added, plan.expiry_ms), &mut self.leader);
+        plan.result
     }
 }
 
-/// Refuses growth beyond the limits. A merge may pass them, so a collection can always shrink.
+fn check_members(write: &ConvergentWrite) -> Result<(), Fault> {
+    let longest = |step: &Edit| {
+        if let Edit::Insert { pairs, .. } | Edit::Replace { pairs, .. } = step {
+            pairs.iter().map(|(name, value)| name.len().max(value.len())).max()
+        } else {
+            matches!(step, Edit::IncrementField(..)).then(|| step.bytes())
+        }
+    };
+    let bytes = write.edit.steps().iter().filter_map(longest).max().unwrap_or(0) as u64;
+    if bytes > write.bytes_max {
+        Err(Fault::ValueTooLarge { bytes, max: write.bytes_max })
+    } else {
+        Ok(())
+    }
+}
+
+/// Refuses to let several members grow one record beyond the longest value.
+fn check_record((before, after): (&Object, &Object)) -> Result<(), Fault> {
+    let [had, bytes] = [before, after].map(|object| {
+        let members = object.values().filter(|entry| kind_of(entry) != Kind::String);
+        members.map(Entry::bytes).sum::<usize>()
+    });
+    if bytes > VALUE_BYTES_CEILING.max(had) && after.values().nth(1).is_some() {
+        return Err(Fault::ValueTooLarge { bytes: bytes as u64, max: VALUE_BYTES_CEILING as u64 });
+    }
+    Ok(())
+}
+
+/// Refuses growth beyond the limits of a collection that cannot be split. A merge may pass them, so
+/// a collection can always shrink.
 fn check_size(write: &ConvergentWrite, before: &Object, after: &Object) -> Result<(), Fault> {
     let [(had_count, had_bytes), (count, bytes)] = [before, after].map(|object| {
         let members = object.values().filter(|entry| kind_of(entry) != Kind::String);

@@ -5,10 +5,12 @@
 //! | this file | the coordinator turns a command into a convergent write, or refuses it |
 //! | `block` | the coordinator's side of a MULTI |
 //! | `plan`, `draft` | which entries an edit replaces and adds; the object after a write |
+//! | `chunks` | large sets and hashes |
 //! | `write/convergent.rs` | leading such a write, at most once |
 //! | `api/convergent/` | the request, the entries, and the value that they show |
 
 pub(super) mod block;
+pub(super) mod chunks;
 pub(super) mod draft;
 mod plan;
 #[cfg(test)]
@@ -16,11 +18,12 @@ mod tests;
 
 use bytes::Bytes;
 
+use self::chunks::reading::reads_members;
 use super::ShardView;
-use crate::api::collection::{Kind, members};
+use crate::api::collection::{Kind, Pair, members};
 use crate::api::convergent::Edit;
 use crate::api::{
-    Command, Condition, ConvergentWrite, Expiry, Fault, OnlyIf, Op, Request, Transaction,
+    Command, Condition, ConvergentWrite, Expiry, Fault, OnlyIf, Op, Request, Transaction, Upload,
     WriteContext,
 };
 use crate::redis::{Arguments, Refusal, commands, needs_level};
@@ -44,6 +47,10 @@ pub(super) fn translate(view: &ShardView, request: &mut Request) -> Result<(), R
         }
     }
     let write = if let Op::Conditional(command) = &request.op {
+        let has_parts = reads_members(command) || matches!(**command, Command::SetPart(_));
+        if has_parts && !view.has_level_4() {
+            return Err(needs_level(String::from("a convergent collection in parts"), 4).into());
+        }
         write_of(command, request.previous)?
     } else if let Op::Expire { key, expiry, only_if } = &request.op {
         let edit = Edit::Expire(*expiry, *only_if);
@@ -80,7 +87,13 @@ pub(super) fn has_ttl(op: &Op) -> bool {
 /// The convergent write that does what a command does; `None` if the command can stay as it is.
 fn write_of(command: &Command, previous: bool) -> Result<Option<ConvergentWrite>, Refusal> {
     let (key, edit) = match command {
-        Command::Convergent(_) | Command::Broadcast(_) | Command::Changes(_) => return Ok(None),
+        Command::Convergent(_)
+        | Command::Broadcast(_)
+        | Command::Changes(_)
+        | Command::GetContents { .. }
+        | Command::GetSearchable { .. }
+        | Command::GetPart(_)
+        | Command::GetMembers(_) => return Ok(None),
         Command::Expire { key, expiry, only_if } => (key, Edit::Expire(*expiry, *only_if)),
         _ if previous && command.is_write() => {
             return Err(needs_order("a write that returns the old value").into());
@@ -88,16 +101,14 @@ fn write_of(command: &Command, previous: bool) -> Result<Option<ConvergentWrite>
         Command::Transaction(transaction) => return write_of_transaction(transaction),
         Command::Increment { key, by } => (key, Edit::Increment(*by)),
         Command::SetCollection { key, kind, payload, expiry, condition: Condition::Always } => {
-            if *expiry == Expiry::Kept {
-                return Err(needs_order("a whole collection that keeps its TTL").into());
-            } else if !matches!(kind, Kind::Set | Kind::Hash) {
-                return Err(needs_order(&format!("a value of type {}", kind.name())).into());
-            }
-            let own = |part: &[u8]| Bytes::copy_from_slice(part);
-            let pairs = members(*kind, payload).map(|(name, value)| (own(name), own(value)));
-            let edit = Edit::Replace { kind: *kind, pairs: pairs.collect() };
-            let expire = Edit::Expire(*expiry, OnlyIf::default());
-            (key, if *expiry == Expiry::Never { edit } else { Edit::Block(vec![edit, expire]) })
+            let edit = Edit::Replace { kind: *kind, pairs: pairs_of(*kind, payload)? };
+            (
+                key,
+                match expiry_of_whole(*expiry)? {
+                    Some(expire) => Edit::Block(vec![edit, expire]),
+                    None => edit,
+                },
+            )
         }
         Command::Set { .. } | Command::SetCollection { .. } | Command::Delete { .. } => {
             return Err(needs_order("a conditional write").into());
@@ -109,16 +120,48 @@ fn write_of(command: &Command, previous: bool) -> Result<Option<ConvergentWrite>
         Command::GetMany { .. } | Command::SetMany { .. } | Command::DeleteMany { .. } => {
             return Err(needs_order("an isolated batch").into());
         }
-        Command::GetContents { .. }
-        | Command::GetSearchable { .. }
-        | Command::GetPart(_)
-        | Command::SetPart(_) => {
-            let instead = "such a collection is one record; use GET, or SET with its type";
-            return Err(refusal("a collection in parts", instead).into());
-        }
+        Command::SetPart(upload) => return Ok(Some(write_of_part(upload)?)),
     };
     // The codec has checked the size of a whole collection.
     Ok(Some(ConvergentWrite { key: key.clone(), edit, bytes_max: u64::MAX }))
+}
+
+/// The first part of an upload replaces the key, and the others add to it.
+fn write_of_part(upload: &Upload) -> Result<ConvergentWrite, Fault> {
+    if upload.is_cancelled {
+        return Err(refusal(
+            "cancelling an upload",
+            "its parts are stored; use DEL to remove them",
+        ));
+    }
+    let (kind, pairs) = (upload.kind, pairs_of(upload.kind, &upload.payload)?);
+    let mut edits = vec![if upload.is_first {
+        Edit::Replace { kind, pairs }
+    } else {
+        Edit::Insert { kind, pairs, is_counted: false }
+    }];
+    edits.extend(expiry_of_whole(upload.finish.unwrap_or(Expiry::Never))?);
+    Ok(ConvergentWrite {
+        key: upload.key.clone(),
+        edit: Edit::Block(edits),
+        bytes_max: upload.bytes_max,
+    })
+}
+
+fn pairs_of(kind: Kind, payload: &[u8]) -> Result<Vec<Pair>, Fault> {
+    if !matches!(kind, Kind::Set | Kind::Hash) {
+        return Err(needs_order(&format!("a value of type {}", kind.name())));
+    }
+    let own = |part: &[u8]| Bytes::copy_from_slice(part);
+    Ok(members(kind, payload).map(|(name, value)| (own(name), own(value))).collect())
+}
+
+/// The edit that follows the write of a whole collection, if it has an expiry.
+fn expiry_of_whole(expiry: Expiry) -> Result<Option<Edit>, Fault> {
+    if expiry == Expiry::Kept {
+        return Err(needs_order("a whole collection that keeps its TTL"));
+    }
+    Ok((expiry != Expiry::Never).then(|| Edit::Expire(expiry, OnlyIf::default())))
 }
 
 /// The same for Redis commands. The command table says which of them merge.

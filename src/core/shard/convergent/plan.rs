@@ -12,7 +12,7 @@ use super::draft::Leader;
 use crate::api::collection::{Kind, Pair};
 use crate::api::convergent::Edit;
 use crate::api::convergent::entries::{Part, Share, by_name, kind_of, of_parts, shown_kind, sum};
-use crate::api::convergent::runs::Runs;
+use crate::api::convergent::runs::{Runs, record_resets};
 use crate::api::{Expiry, Fault, OnlyIf, Rejection};
 use crate::causality::{Dot, Entry, Object};
 use crate::marks::sometimes;
@@ -32,13 +32,19 @@ pub(super) struct Plan {
     /// The new value of a counter, the number of names that came or went, or whether the expiry
     /// has changed. For a whole value, whether the key existed.
     pub(super) result: i64,
+    pub(super) is_increment: bool,
 }
 
 type Named<'a> = BTreeMap<&'a [u8], Vec<&'a Entry>>;
 
 impl Plan {
-    /// The plan for an object that has not expired.
-    pub(super) fn new(edit: &Edit, held: &Object, leader: Leader) -> Result<Self, Refusal> {
+    /// The plan for an object that has not expired, and for the entries of its chunks that the
+    /// edit names.
+    pub(super) fn new(
+        edit: &Edit,
+        (held, in_chunks): (&Object, &[Entry]),
+        leader: Leader,
+    ) -> Result<Self, Refusal> {
         let mut plan = Self { expiry_ms: held.joint_expiry_ms(), ..Self::default() };
         let mut named = Named::new();
         if let Some(kind) = edit.needed_kind() {
@@ -46,7 +52,7 @@ impl Plan {
                 return Err(Fault::from(Rejection::WrongType).into());
             }
             plan.replaced.extend(held.values().filter(|it| kind_of(it) != kind).map(|it| it.dot));
-            named = by_name(held, kind);
+            named = by_name(held.entries.iter().chain(in_chunks), kind);
         }
         match edit {
             Edit::Increment(by) => plan.increment(&named, None, leader, *by)?,
@@ -69,6 +75,7 @@ impl Plan {
                 plan = Self { added, expiry_ms, ..Self::deletion(held) };
             }
             Edit::Delete => plan = Self::deletion(held),
+            Edit::Read(_) => {}
             Edit::Block(_) => return Err(error("blocks cannot be nested")),
         }
         plan.replaced.sort_unstable();
@@ -77,6 +84,23 @@ impl Plan {
 
     pub(super) fn deletion(held: &Object) -> Self {
         Self { replaced: held.dots().collect(), result: held.has_value().into(), ..Self::default() }
+    }
+
+    /// Removes from one record what the plan replaces, and adds these entries with an expiry.
+    pub(super) fn apply(
+        &self,
+        entries: &mut Vec<Entry>,
+        (added, expiry_ms): (Vec<(u8, Pair)>, u64),
+        leader: &mut Leader,
+    ) {
+        entries.retain(|entry| !self.continued.contains(&entry.dot));
+        let gone =
+            entries.extract_if(.., |it| self.replaced.binary_search(&it.dot).is_ok()).collect();
+        for (tag, (path, payload)) in added {
+            let entry = Entry::register(leader.take_dot(), leader.hlc, payload);
+            entries.push(Entry { expiry_ms, tag, path, ..entry });
+        }
+        record_resets(entries, gone, (leader.hlc, leader.unix_ms), || leader.take_dot());
     }
 
     fn resolve(&self, expiry: Expiry, leader: Leader) -> u64 {
@@ -143,6 +167,7 @@ impl Plan {
             Share::after(&own, actor, by).encode()
         };
         self.added.push((part.tag(), (name, share)));
+        self.is_increment = true;
         Ok(())
     }
 

@@ -8,13 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use rand::RngExt as _;
 
+use super::chunks::writing::Chunks;
+use crate::api::convergent::chunks::{chunk_key, chunk_of, members_in, number_at, with_members};
+use crate::api::convergent::spans::{Spans, is_split};
 use super::draft::{Draft, Leader};
 use crate::api::collection::{Kind, encode_members};
 use crate::api::convergent::Edit;
 use crate::api::convergent::entries::merged;
 use crate::api::{ConvergentWrite, Expiry, Fault, OnlyIf, Rejection};
 use crate::causality::{Actor, NodeId, NodeTag, Object, PartitionClock, merge};
-use crate::hash::{Key, PartitionId};
+use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{CONVERGENT_ENTRIES_MAX, CONVERGENT_RESTORED_ENTRIES_MAX};
 use crate::redis::Refusal;
 use crate::shard::message::ReplicaItem;
@@ -27,6 +30,9 @@ struct Replica {
     has_level_4: bool,
     partition: Partition,
     stored: Object,
+    chunks: BTreeMap<u16, Object>,
+    /// The size at which it splits a collection.
+    head_bytes_max: Option<usize>,
     /// The operations of the model that it knows.
     known: BTreeSet<usize>,
 }
@@ -46,7 +52,7 @@ impl Replica {
             has_level_4: true,
             partition,
             stored: Object::default(),
-            known: BTreeSet::new(),
+chunks: BTreeMap::new(), head_bytes_max: None,            known: BTreeSet::new(),
         }
     }
 
@@ -59,12 +65,18 @@ impl Replica {
         let write = ConvergentWrite { key: Key::plain("k"), edit, bytes_max: u64::MAX };
         let (next, unix_ms) = (self.partition.peek_dot(), time as u64);
         let leader = Leader { next, hlc: Hlc(unix_ms), unix_ms, has_level_4: self.has_level_4 };
-        let draft = Draft::new(&write, &self.stored, leader).map_err(|refusal| {
+        let (head, mut chunks) = (self.object(), Chunks::default());
+        if let Some(bytes) = self.head_bytes_max {
+            let numbers = write.edit.names().into_iter().map(|name| chunk_of(name));
+            (chunks.named, chunks.head_bytes_max) = (numbers.map(|it| (it, self.chunk(it))).collect(), bytes);
+        }
+        let draft = Draft::new(&write, (&head, &chunks), leader).map_err(|refusal| {
             let Refusal::Fault(fault) = refusal else { panic!("{refusal:?}") };
             fault
         })?;
-        let (result, held) = (draft.result(), (write.key, self.stored.clone()));
-        let minted = self.partition.mint_parts(held, draft, None);
+        let (result, held) = (draft.result(), (write.key, &head, &chunks));
+        let (minted, records) = self.partition.mint_parts(held, draft, None);
+self.chunks.extend(records.into_iter().map(|it| (number_at(it.key.token), it.object)));
         let WriteEffect::Change(record) = minted.effect else { panic!("a new write is stored") };
         self.stored = record.object;
         Ok(result)
@@ -81,7 +93,41 @@ impl Replica {
         }
     }
 
+    fn chunk(&self, number: u16) -> Object {
+        self.partition.filled(Token(0), self.chunks.get(&number).cloned().unwrap_or_default())
+    }
+
+    fn all_chunks(&self) -> Vec<(u16, Object)> {
+        self.chunks.keys().map(|&number| (number, self.chunk(number))).collect()
+    }
+
+    fn receive_chunks(&mut self, chunks: Vec<(u16, Object)>) {
+        for (number, chunk) in chunks {
+            let (before, spans) = (self.chunk(number), Spans::of(&self.object()));
+            let item = ReplicaItem::of_state(chunk_key(&Key::plain("k"), number), chunk);
+            if let Some(mut record) = self.partition.absorb(Some(before.clone()), item, false) {
+                self.partition.keep_resets(&mut record, (&before, &spans), (Hlc(0), 1));
+                self.chunks.insert(number, record.object);
+            }
+        }
+    }
+
+    fn sweep(&mut self) {
+        let spans = Spans::of(&self.object());
+        for chunk in self.chunks.values_mut() {
+            let record = self.partition.rewrite((Key::plain("k"), chunk), |entries, next_dot| {
+                spans.sweep(entries, (Hlc(0), 1), next_dot);
+                true
+            });
+            *chunk = record.unwrap().object;
+        }
+    }
+
     fn value(&self) -> Option<Bytes> {
+        if is_split(&self.stored) {
+            let members = members_in(&self.object(), self.chunks.values().cloned(), |_| true);
+            return Some(with_members(&self.stored, members)?.payload).filter(|it| !it.is_empty());
+        }
         merged(&self.stored).map(|entry| entry.payload)
     }
 }
@@ -98,7 +144,7 @@ fn expected(kind: Kind, operations: &[Operation], known: &BTreeSet<usize>) -> Op
         Edit::Insert { pairs, .. } | Edit::Replace { pairs, .. } => Some(&pairs[0].0),
         Edit::Remove { names, .. } => Some(&names[0]),
         Edit::IncrementField(name, _) => Some(name),
-        Edit::Increment(_) | Edit::Expire(..) | Edit::Block(_) | Edit::Set(..) | Edit::Delete => {
+        Edit::Increment(_) | Edit::Expire(..) | Edit::Block(_) | Edit::Set(..) | Edit::Read(_) | Edit::Delete => {
             None
         }
     };
@@ -121,7 +167,7 @@ fn expected(kind: Kind, operations: &[Operation], known: &BTreeSet<usize>) -> Op
             | Edit::Expire(..)
             | Edit::Block(_)
             | Edit::Set(..)
-            | Edit::Delete => {}
+            | Edit::Read(_) | Edit::Delete => {}
         }
     }
     let sum = sum.map(|sum: i64| Bytes::from(sum.to_string()));
@@ -134,11 +180,12 @@ fn expected(kind: Kind, operations: &[Operation], known: &BTreeSet<usize>) -> Op
 
 #[test]
 fn replicas_show_what_the_operations_that_they_know_add_up_to() {
-    let (mut random, rounds) = crate::fuzz::start(300, 20_000);
+    let (mut random, rounds) = crate::fuzz::start(900, 20_000);
     for round in 0..rounds {
         let kind = [Kind::String, Kind::Set, Kind::Hash][round % 3];
         let has_level_4 = round % 4 > 0;
-        let mut replicas = [1, 2, 3].map(|node| Replica { has_level_4, ..Replica::new(node) });
+let head_bytes_max = [None, None, Some(0), Some(70)][round % 4];
+        let mut replicas = [1, 2, 3].map(|node| Replica { has_level_4, head_bytes_max, ..Replica::new(node) });
         let (mut operations, mut messages) = (Vec::<Operation>::new(), Vec::new());
         for time in 1..60 {
             let replica = &mut replicas[random.random_range(0..3)];
@@ -147,12 +194,13 @@ fn replicas_show_what_the_operations_that_they_know_add_up_to() {
             let edit = match (random.random_range(0..if has_level_4 { 15 } else { 12 }), kind) {
                 (0, _) => {
                     replica.restart();
-                    None
+replica.sweep();                    None
                 }
                 (1..6, _) if !messages.is_empty() => {
-                    let message: &(Object, BTreeSet<usize>) =
+                    let message: &(Object, BTreeSet<usize>, Vec<_>) =
                         &messages[random.random_range(0..messages.len())];
                     replica.receive(message.0.clone());
+replica.receive_chunks(message.2.clone());
                     replica.known.extend(&message.1);
                     None
                 }
@@ -170,7 +218,7 @@ fn replicas_show_what_the_operations_that_they_know_add_up_to() {
                 operations.push((edit, replica.known.clone()));
                 replica.known.insert(operations.len() - 1);
             }
-            messages.push((replica.object(), replica.known.clone()));
+            messages.push((replica.object(), replica.known.clone(), replica.all_chunks()));
             assert_eq!(replica.value(), expected(kind, &operations, &replica.known), "{round}");
             assert!(
                 kind != Kind::String || replica.stored.values().count() <= 3,
@@ -252,10 +300,10 @@ fn concurrent_types_have_a_fixed_order_and_the_next_write_drops_the_hidden_one()
 }
 
 #[test]
-fn a_merge_may_pass_the_limit_on_members_and_then_only_growth_is_refused() {
+fn below_level_4_a_merge_may_pass_the_limit_on_members_and_then_only_growth_is_refused() {
     let pairs = |count| (0..count).map(|it: usize| (it.to_string().into(), Bytes::new())).collect();
     let whole = |count| Edit::Replace { kind: Kind::Set, pairs: pairs(count) };
-    let [mut full, mut other] = [1, 2].map(Replica::new);
+    let [mut full, mut other] = [1, 2].map(|it| Replica { has_level_4: false, ..Replica::new(it) });
     assert!(full.write(whole(CONVERGENT_RESTORED_ENTRIES_MAX + 1), 1).is_err());
     full.write(whole(CONVERGENT_ENTRIES_MAX), 1).unwrap();
     assert!(full.write(insertion(Kind::Set, "more", ""), 2).is_err());
@@ -263,4 +311,45 @@ fn a_merge_may_pass_the_limit_on_members_and_then_only_growth_is_refused() {
     full.receive(other.object());
     assert_eq!(full.write(insertion(Kind::Set, "more", ""), 3), Ok(0));
     assert_eq!(full.stored.entries.len(), CONVERGENT_ENTRIES_MAX + 1);
+}
+
+fn splitting(node: u32) -> Replica {
+    Replica { head_bytes_max: Some(0), ..Replica::new(node) }
+}
+
+#[test]
+fn a_field_is_there_whichever_record_of_its_overwrite_arrives_first() {
+    for is_head_first in [false, true] {
+        let [mut reader, mut writer] = [1, 2].map(splitting);
+        reader.write(insertion(Kind::Hash, "f", "old"), 1).unwrap();
+        writer.receive(reader.object());
+        writer.receive_chunks(reader.all_chunks());
+        writer.write(insertion(Kind::Hash, "f", "new"), 2).unwrap();
+        if is_head_first {
+            reader.receive(writer.object());
+        } else {
+            reader.receive_chunks(writer.all_chunks());
+        }
+        reader.sweep();
+        assert!(reader.value().unwrap().ends_with(if is_head_first { b"old" } else { b"new" }));
+    }
+}
+
+#[test]
+fn the_delete_of_a_split_hash_resets_a_busy_field_exactly_and_restarts_leave_nothing() {
+    let [mut busy, mut other] = [1, 2].map(splitting);
+    for time in 1..=1_000 {
+        busy.write(Edit::IncrementField("f".into(), 1), time).unwrap();
+        if time < 700 {
+            busy.restart();
+        } else if time == 800 {
+            other.receive(busy.object());
+            other.receive_chunks(busy.all_chunks());
+            other.write(Edit::Delete, time).unwrap();
+        }
+    }
+    assert_eq!(busy.stored.entries.len(), 2, "a span and a tally");
+    other.receive(busy.object());
+    other.receive_chunks(busy.all_chunks());
+    assert_eq!(other.value().unwrap(), "\x01f\x03200");
 }

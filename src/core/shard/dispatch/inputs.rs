@@ -15,6 +15,8 @@ use crate::shard::batch::locks::{Address, BatchLocks};
 use crate::shard::batch::log::BatchLogs;
 use crate::shard::batch::log_recovery::LogRecoveryOp;
 use crate::shard::consensus::Consensus;
+use crate::shard::convergent::chunks::serving;
+use crate::shard::convergent::chunks::sweeper::Sweeper;
 use crate::shard::dedup::forwards::Forwards;
 use crate::shard::dedup::outcome;
 use crate::shard::dedup::outcome::Inquiry;
@@ -52,6 +54,7 @@ pub(in crate::shard) struct Features {
     pub(in crate::shard) consensus: Consensus,
     pub(in crate::shard) redis: Redis,
     pub(in crate::shard) evictor: Evictor,
+    pub(in crate::shard) sweeper: Sweeper,
     pub(in crate::shard) observers: Observers,
 }
 
@@ -81,6 +84,7 @@ impl Features {
         self.run_loopback(cx);
         self.run_evictor(cx);
         self.repair_found_corruption(cx);
+        self.sweeper.take_news(cx);
         self.observers.catch_up(cx);
     }
 
@@ -94,6 +98,7 @@ impl Features {
         self.run_evictor(cx);
         self.observers.with(cx, |cx, it| notifications::run(cx, &mut it.notifier, &mut self.redis));
         self.run_loopback(cx);
+        self.sweeper.take_news(cx);
         self.observers.catch_up(cx);
     }
 
@@ -141,6 +146,7 @@ impl Features {
         self.bootstrap.on_timer(cx);
         self.batch_logs.on_timer(cx);
         expiry::on_timer(cx);
+        self.sweeper.on_timer(cx);
         self.observers.with(cx, |cx, it| notifications::run(cx, &mut it.notifier, &mut self.redis));
         self.anti_entropy.on_timer(cx, &self.ring);
         self.hints.on_timer(cx);
@@ -228,6 +234,7 @@ impl Features {
                     self.on_message(cx, from, message);
                 }
             }
+            Message::Chunks(request) => serving::on_request(cx, from, request),
             Message::Relay(relay) => self.on_relay(cx, from, *relay),
             // The fence unwraps a message once, and no shard wraps one twice.
             Message::Fenced { .. } => {}
@@ -267,6 +274,7 @@ impl Features {
         }
         self.observers.with(cx, |cx, it| notifications::on_fetched(cx, &mut it.notifier, token));
         expiry::on_fetched(cx, token);
+        self.sweeper.on_fetched(cx, token);
         self.evictor.on_fetched(cx, &self.consensus, token);
         self.consensus.client.start_submitted(cx);
         self.hints.resume_recovery(cx, token);

@@ -24,6 +24,7 @@ use super::batch::BatchOp;
 use super::batch::log_recovery::LogRecoveryOp;
 use super::batch::logged::LoggedBatchOp;
 use super::changes::ChangesOperation;
+use super::convergent::chunks::gather::GatherOp;
 use super::conversion::ConversionOp;
 use super::dedup::outcome::OutcomeOp;
 use super::hints::Handoff;
@@ -57,6 +58,8 @@ pub(super) enum Operation {
     Write(WriteOp),
     /// A read of one key.
     Read(Box<ReadOp>),
+    /// A read of the chunks of a large convergent collection.
+    Gather(Box<GatherOp>),
     /// One page of a scan.
     Scan(Box<ScanOp>),
     /// A count of all keys.
@@ -101,6 +104,7 @@ impl Operation {
             Self::Forward(op) => op.wake(),
             Self::Write(op) => op.wake(),
             Self::Read(op) => op.wake(),
+            Self::Gather(op) => op.wake(),
             Self::Scan(op) => op.wake(),
             Self::Count(op) => op.wake(),
             Self::Define(op) => op.wake(),
@@ -175,6 +179,7 @@ impl Features {
             (Operation::Read(op), Message::ReplicateAck { refusal, .. }) => {
                 op.on_ack(cx, responder, refusal).map(Operation::Read)
             }
+            (Operation::Gather(op), message) => return op.on_answer(cx, responder, message),
             (Operation::Scan(op), message @ Message::PageReply { .. }) => {
                 op.on_page(cx, responder, message).map(Operation::Scan)
             }
@@ -225,6 +230,7 @@ impl Features {
             Operation::Forward(op) => op.on_timer(cx).map(Operation::Forward),
             Operation::Write(op) => op.on_timer(cx).map(Operation::Write),
             Operation::Read(op) => op.on_timer(cx).map(Operation::Read),
+            Operation::Gather(op) => return op.on_timer(cx),
             Operation::Scan(op) => op.on_timer(cx).map(Operation::Scan),
             Operation::Count(op) => op.on_timer(cx).map(Operation::Count),
             Operation::Define(op) => return op.on_timer(cx),
@@ -261,6 +267,7 @@ impl Features {
             Operation::Forward(op) => op.on_view_change(cx).map(Operation::Forward),
             Operation::Write(op) => op.on_view_change(cx).map(Operation::Write),
             Operation::Read(op) => op.on_view_change(cx).map(Operation::Read),
+            Operation::Gather(op) => return op.advance(cx),
             Operation::Scan(op) => op.on_view_change(cx).map(Operation::Scan),
             Operation::Count(op) => op.on_view_change(cx).map(Operation::Count),
             Operation::Define(op) => op.on_view_change(cx).map(Operation::Define),
@@ -300,6 +307,7 @@ impl Features {
                 Operation::Write(op) => op.on_ring_change(cx),
                 Operation::Batch(op) => op.on_ring_change(cx),
                 Operation::Read(op) => op.on_ring_change(cx),
+                Operation::Gather(op) => op.begin_round(cx),
                 Operation::Scan(op) => op.on_ring_change(cx),
                 Operation::Count(op) => op.on_ring_change(cx),
                 Operation::Forward(mut op) => {

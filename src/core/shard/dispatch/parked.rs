@@ -129,6 +129,11 @@ impl Parked {
         !self.queues.is_empty() && self.queues.contains_key(&token)
     }
 
+    /// Whether a batch has locked this token.
+    pub(in crate::shard) fn is_held(&self, token: Token) -> bool {
+        self.queues.get(&token).is_some_and(|queue| queue.held)
+    }
+
     /// Blocks a token until its record has been read from disk.
     pub(in crate::shard) fn await_record(&mut self, token: Token) {
         self.queues.entry(token).or_default().cold = true;

@@ -64,7 +64,7 @@ fn of_edit(key: &Key, edit: &Edit, Outcome { result, is_gone }: Outcome) -> Vec<
             Vec::new()
         }
         Edit::Expire(..) | Edit::Set(..) if is_gone => Vec::new(),
-        Edit::Delete | Edit::Block(_) => Vec::new(),
+        Edit::Delete | Edit::Block(_) | Edit::Read(_) => Vec::new(),
         Edit::Increment(_) => vec![typed(Kind::String, "incrby")],
         Edit::IncrementField(..) => vec![typed(Kind::Hash, "hincrby")],
         Edit::Insert { kind, .. } | Edit::Replace { kind, .. } => {

@@ -16,6 +16,7 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::prefetch;
 use crate::shard::Seq;
 use crate::shard::batch::log::BATCH_LOG_BUCKET;
+use crate::shard::convergent::chunks::owners::Owners;
 use crate::shard::dedup::requests::WriteIdentity;
 use crate::shard::table::{Batch, Group, Record, Records, Table};
 
@@ -31,6 +32,7 @@ pub(in crate::shard) struct Partitions {
     /// The purge schedule for all stored records.
     pub(in crate::shard) expiring: ExpirySchedule,
     pub(in crate::shard) stream: ChangeStream,
+    pub(in crate::shard) chunked: Owners,
     /// Tokens with a corrupt record for which no other replica held a key, and that have not been
     /// written since.
     pub(in crate::shard) unclaimed: BTreeSet<Token>,
@@ -61,6 +63,7 @@ impl Partitions {
             batch_logs: Vec::new(),
             expiring: ExpirySchedule::default(),
             stream: ChangeStream::default(),
+            chunked: Owners::default(),
             unclaimed: BTreeSet::new(),
             torn: Vec::new(),
             round: 0,
@@ -120,6 +123,7 @@ impl Partitions {
             self.by_index.resize_with(index + 1, || None);
         }
         self.stream.pending.push(Changed::Owned(partition.id(), partition.clock().clone()));
+        self.chunked.new_partitions.push(partition.id());
         let before = self.by_index[index].replace(partition);
         assert!(before.is_none(), "a partition is taken over once");
     }
@@ -155,6 +159,7 @@ impl Partitions {
         self.batch_logs.extend(logs.map(|record| (record.key.clone(), is_held(record))));
         for record in &mut records {
             self.expiring.track(record);
+            self.chunked.track(record);
             self.unclaimed.remove(&record.key.token);
             let (round, mut spare) = (self.round, self.dot_log_spare);
             let owned = self.owned_mut(record.partition);

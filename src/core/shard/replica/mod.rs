@@ -12,8 +12,9 @@ use super::batch::log::is_log_of_deletes;
 use super::consensus::{PAGE_BUCKET, undo};
 use super::dispatch::parked::Waiting;
 use super::message::{Message, Nack, ReadAnswer, Recollection, ReplicaItem, Witness};
-use super::{Context, Lookup, Record, Records, Seq, Table, anti_entropy};
-use crate::api::{Cause, Holding, Reply};
+use super::{Context, Lookup, Record, Records, Seq, Table, anti_entropy, batch};
+use crate::api::convergent::runs::has_runs;
+use crate::api::{CHUNK_BUCKET, Cause, Holding, Reply};
 use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId};
@@ -56,6 +57,15 @@ pub(super) fn on_replicate<T: Table>(cx: &mut Context<'_, T>, from: NodeId, mess
     let repairs_lost = repair.then_some(from);
     let (stored, depends_on) = match stored_objects(cx, partition, &items, repairs_lost) {
         Stored::All(stored, depends_on) => (stored, depends_on),
+        // A batch keeps each record that it has read, so it needs no room for them in the cache.
+        Stored::Blocked(_)
+            if matches!(cause, Cause::Write | Cause::ReadRepair)
+                && !repair
+                && items.get(1).is_some_and(|item| item.key.bucket == CHUNK_BUCKET) =>
+        {
+            let items = items.into_iter().map(|item| (partition, item)).collect();
+            return batch::on_replicate(cx, from, call, left_ms, items);
+        }
         Stored::Blocked(index) => {
             let token = items[index].key.token;
             let message = Message::Replicate { call, partition, left_ms, items, repair, cause };
@@ -107,6 +117,9 @@ pub(super) fn absorb<T: Table>(
     stored: Option<Object>,
     item: ReplicaItem,
 ) -> Option<Record> {
+    if item.key.bucket == CHUNK_BUCKET {
+        return absorb_chunk(cx, partition, stored, item);
+    }
     let is_of_tree = |stored: &&Object| {
         (item.key.bucket == PAGE_BUCKET || undo::has_head(stored) || undo::has_head(&item.object))
             && cx.view.layout().is_some_and(Layout::has_level_4)
@@ -117,6 +130,23 @@ pub(super) fn absorb<T: Table>(
     let position = cx.partitions.owned(partition)?.clock().log_position();
     let record = absorb_in_order(cx, partition, stored, item)?;
     undo::keep(cx, (&former, position), &record);
+    Some(record)
+}
+
+fn absorb_chunk<T: Table>(
+    cx: &mut Context<'_, T>,
+    partition: PartitionId,
+    stored: Option<Object>,
+    item: ReplicaItem,
+) -> Option<Record> {
+    let counters = stored.as_ref().filter(|it| it.values().any(has_runs)).cloned();
+    let mut record = absorb_in_order(cx, partition, stored, item)?;
+    if let Some(before) = counters
+        && let Some(spans) = cx.partitions.chunked.spans_of(&record.key).cloned()
+    {
+        let time = (cx.timestamp(), cx.now.unix_ms);
+        cx.partitions.owned_mut(partition)?.keep_resets(&mut record, (&before, &spans), time);
+    }
     Some(record)
 }
 
@@ -380,6 +410,10 @@ pub(super) fn refuse_message<T: Table>(
     message: &Message,
     why: Nack,
 ) {
+    let no_page = |call| {
+        let (items, known) = (Vec::new(), PartitionClock::new());
+        Message::PageReply { call, items, known, next: None, refusal: Some(why) }
+    };
     let answer = match *message.unfenced().1 {
         Message::Forward { call, .. } => {
             let reply = Box::new(Reply::Fault(cx.view.fault_of(why)));
@@ -391,10 +425,8 @@ pub(super) fn refuse_message<T: Table>(
         Message::Read { call, .. } => {
             Message::ReadReply { call, answer: ReadAnswer::Refused(why), witness: None }
         }
-        Message::Page { call, .. } => {
-            let (items, known) = (Vec::new(), PartitionClock::new());
-            Message::PageReply { call, items, known, next: None, refusal: Some(why) }
-        }
+        Message::Page { call, .. } => no_page(call),
+        Message::Chunks(ref request) => no_page(request.call),
         Message::Count { call, .. } => Message::CountReply { call, count: None, events: 0 },
         Message::Outcome { call, .. } => {
             Message::OutcomeReply { call, answer: Recollection::Unsure }

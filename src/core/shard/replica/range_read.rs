@@ -1,6 +1,6 @@
 //! Range reads on one replica: a background job builds a page record by record.
 //!
-//! The index holds only tokens, so a page reads every record in its range and filters afterwards.
+//! The index holds no names, so a page reads every record of its bucket and filters afterwards.
 //! Cold records are fetched a few at a time while other inputs and pages proceed. A page ends on a
 //! token boundary: when it is full, when it has examined enough records that it should report
 //! progress, or at the end of the partition.
@@ -413,7 +413,11 @@ impl Page {
         let Some(last) = found.last() else { return false };
         // The next token overflows if this partition ends the ring.
         let next = last.token.0.checked_add(1).map(Token);
-        self.ahead.extend(found.into_iter().map(|entry| (entry, Prefetched::Unread)));
+        let bucket = Some(self.filter.scan.bucket).filter(|_| !self.filter.compares());
+        self.ahead.extend(found.into_iter().map(|entry| {
+            let is_skipped = bucket.is_some_and(|it| table.is_outside(&entry, it));
+            (entry, if is_skipped { Prefetched::Read(None) } else { Prefetched::Unread })
+        }));
         match next {
             Some(next) => self.cursor = next,
             None => self.last = Token(0),

@@ -19,6 +19,7 @@ use bytes::Bytes;
 
 use super::handover::ASKED_MAX;
 use super::{Coverage, Ring, handover};
+use crate::api::CHUNK_BUCKET;
 use crate::causality::{ActorExt, Dot, NodeId, Object, PartitionClock, fill};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::UNDURABLE_BYTES_MAX;
@@ -102,7 +103,8 @@ impl Leftover {
     /// A record as the owners can merge it. Only the log spreads its own writes.
     fn item(&self, key: Key, object: Object) -> Option<ReplicaItem> {
         let is_plain = |dot: Dot| !dot.actor.is_log() || self.coverage.goal.contains(dot);
-        let may_send = !key.bucket.is_internal() && object.dots().all(is_plain);
+        let may_send = (!key.bucket.is_internal() || key.bucket == CHUNK_BUCKET)
+            && object.dots().all(is_plain);
         let whole = match &self.last_clock {
             Some(clock) => fill(object, clock),
             // The owners have these values, so even a part of the context can only help.

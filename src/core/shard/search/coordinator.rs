@@ -39,6 +39,7 @@ use crate::search::protocol::{
 use crate::search::selection::Details;
 use crate::shard::admin::buckets::DefineOp;
 use crate::shard::consensus::routing;
+use crate::shard::convergent::chunks::reading;
 use crate::shard::coordinator::{left_ms, overloaded};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
@@ -564,6 +565,10 @@ impl SearchOp {
         }
         let node = cx.view.me().ok_or_else(|| cx.view.no_cluster())?;
         let call = cx.operations.call(self.id, self.last_index);
+        if reading::takes(cx.view, &read.op) {
+            (read.level, read.r, read.w) = (self.read.level, self.read.r, self.read.w);
+            return reading::begin(cx, Origin::Peer { node, call }, &read);
+        }
         routing::submit_keyed(cx, Origin::Peer { node, call }, read)
     }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::SearchOperation;
 use super::texts::{self, TextRead};
+use crate::api::chunk_owner;
 use crate::api::search::IndexSettings;
 use crate::api::search::fields::FieldChoice;
 use crate::causality::{Object, PartitionClock};
@@ -62,8 +63,12 @@ impl IndexFeed {
         let Record { key, partition, object, dots, .. } = record;
         self.texts.iter_mut().for_each(|read| read.on_put(&key));
         if self.partitions.contains(&partition) {
-            let is_indexed = self.buckets.contains_key(&key.bucket);
-            let document = is_indexed.then(|| Document::new(key, &object));
+            let owner = chunk_owner(&key);
+            let is_indexed = self.buckets.contains_key(&owner.as_ref().unwrap_or(&key).bucket);
+            let document = is_indexed.then(|| match owner {
+                Some(key) => Document { key, values: Vec::new(), has_head: true },
+                None => Document::new(key, &object),
+            });
             self.queue.push_back((seq, Feed::Change { partition, dots, document }));
         }
     }

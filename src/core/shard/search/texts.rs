@@ -8,11 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::IndexFeed;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{Head, Miss, Paged, Patched};
+use crate::api::convergent::chunks::{chunk_key, members_in, searchable};
+use crate::api::convergent::spans::{Size, is_split};
 use crate::causality::Object;
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::COLLECTION_PAGE_BYTES;
+use crate::limits::{COLLECTION_PAGE_BYTES, HIT_COLLECTION_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::search::{Document, Feed};
 use crate::shard::consensus::page_key;
+use crate::shard::convergent::chunks::loader::stored_numbers;
 use crate::shard::{Context, Lookup, Seq, Table};
 use crate::time::Mono;
 
@@ -96,6 +99,9 @@ impl TextRead {
         let layout = cx.view.layout().filter(|_| cx.partitions.ready(self.partition).is_some());
         let tokens = self.partition.tokens(layout.ok_or(Miss::Damaged)?.partitions);
         let mut object = self.record(cx, self.key.clone())?;
+        if is_split(&object) {
+            return self.document_of_chunks(cx, object);
+        }
         for entry in object.entries.iter_mut().filter(|entry| Head::of(entry).is_some()) {
             let records = &mut |id| {
                 let mut page = self.record(cx, page_key(tokens, id))?;
@@ -107,6 +113,31 @@ impl TextRead {
                 Paged::open(Kind::of(entry), head, COLLECTION_PAGE_BYTES).excerpt(&mut source)?;
         }
         Ok(Document::new(self.key.clone(), &object))
+    }
+
+    /// The same for a split convergent collection.
+    fn document_of_chunks<T: Table>(
+        &mut self,
+        cx: &mut Context<'_, T>,
+        head: Object,
+    ) -> Result<Document, Miss> {
+        let head =
+            cx.partitions.ready(self.partition).ok_or(Miss::Damaged)?.filled(self.key.token, head);
+        let (mut next, mut members, mut size) = (Some(0), Vec::new(), Size::default());
+        while let Some(from) = next.filter(|_| !size.exceeds(HIT_COLLECTION_BYTES_MAX)) {
+            let numbers;
+            (numbers, next) = stored_numbers(cx.table, &self.key, (from, PAGE_KEYS_MAX));
+            // Ask for all the cold ones before giving up.
+            let chunks: Vec<_> =
+                numbers.iter().map(|&it| self.record(cx, chunk_key(&self.key, it))).collect();
+            let chunks = chunks.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter();
+            let found =
+                members_in(&head, chunks, |it| it >= from && next.is_none_or(|end| it < end));
+            size = size.plus(Size::of(&found));
+            members.extend(found);
+        }
+        let entries = searchable(&head, members).into_iter().collect();
+        Ok(Document::new(self.key.clone(), &Object { entries, ..Object::default() }))
     }
 
     fn record<T: Table>(&mut self, cx: &mut Context<'_, T>, key: Key) -> Result<Object, Miss> {

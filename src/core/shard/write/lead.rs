@@ -192,7 +192,9 @@ fn consult<T: Table>(
             Consult::Versions
         }
         Asked::Nothing | Asked::Unanswered if is_late() => Consult::EarlierAttempts,
-        Asked::Nothing | Asked::Unanswered | Asked::EarlierAttempts => Consult::Nobody(None),
+        Asked::Nothing | Asked::Unanswered | Asked::EarlierAttempts | Asked::Chunks(_) => {
+            Consult::Nobody(None)
+        }
     })
 }
 
@@ -370,8 +372,9 @@ fn take_parts(op: &mut Op) -> (Key, Option<Bytes>) {
 fn removes(op: &Op, unix_ms: u64) -> bool {
     let is_past = |expiry: Expiry| matches!(expiry, Expiry::At(at_ms) if at_ms <= unix_ms);
     matches!(op, Op::Delete { .. })
-        || ConvergentWrite::of(op)
-            .is_some_and(|write| write.edit.steps().iter().all(Edit::is_removal))
+        || ConvergentWrite::of(op).is_some_and(|write| {
+            write.edit.steps().iter().all(|it| it.is_removal() || matches!(it, Edit::Read(_)))
+        })
         || matches!(op, Op::Expire { expiry, .. } if is_past(*expiry))
         || matches!(op, Op::Put { key, value, .. } if is_log_of_deletes(key, value))
 }

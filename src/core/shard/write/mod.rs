@@ -26,7 +26,7 @@ use super::message::{Message, Nack, ReplicaItem};
 use super::notifications::{self, plain::Intent};
 use super::partition::{Minted, Write, WriteEffect};
 use super::{
-    Context, Demand, Late, Origin, Quorum, Responder, Seq, ShardView, Table, Ticket, relay,
+    Context, Demand, Late, Origin, Quorum, Records, Responder, Seq, ShardView, Table, Ticket, relay,
 };
 use crate::api::{
     Consistency, ConvergentWrite, Fault, Op, Reply, Request, RequestId, WriteContext, Written,
@@ -53,7 +53,7 @@ pub(super) struct WriteOp {
     partition: PartitionId,
     consistency: Demand,
     /// What the replicas merge. It is kept for those that a ring change may add.
-    item: Box<ReplicaItem>,
+    items: Vec<ReplicaItem>,
     deadline: Mono,
     depends_on: Seq,
     written: Written,
@@ -85,10 +85,20 @@ pub(super) struct Goal {
 }
 
 /// The versions of a key that a write meets at its leader.
-struct Versions {
-    object: Object,
+pub(super) struct Versions {
+    pub(super) object: Object,
     /// The put that they depend on.
-    depends_on: Seq,
+    pub(super) depends_on: Seq,
+}
+
+/// What only a convergent write has.
+#[derive(Debug, Default)]
+struct Extras {
+    /// The result of the Redis command that it was made from.
+    result: Option<Box<Evaluated>>,
+    /// The chunks that are stored with its key, and those that are replicated with it.
+    records: Records,
+    items: Vec<ReplicaItem>,
 }
 
 /// The result of trying to coordinate a write on this replica.
@@ -185,7 +195,7 @@ fn apply<T: Table>(
         cx.requests.insert(token, stamp, cx.now.mono);
     }
     let key_events = intent.map(|it| it.events(&minted, cx.now.unix_ms)).unwrap_or_default();
-    store_and_replicate(cx, goal, (minted, key_events), None, stored_at);
+    store_and_replicate(cx, goal, (minted, key_events), Extras::default(), stored_at);
 }
 
 /// Stores a minted write, sends it to the other replicas, and replies once a quorum has it.
@@ -193,7 +203,7 @@ fn store_and_replicate<T: Table>(
     cx: &mut Context<'_, T>,
     goal: Goal,
     (minted, key_events): (Minted, Vec<KeyEvent>),
-    result: Option<Box<Evaluated>>,
+    Extras { result, mut records, mut items }: Extras,
     stored_at: Seq,
 ) {
     let Goal { origin, place, request_id, needed, consistency, left_ms, previous, context } = goal;
@@ -225,7 +235,8 @@ fn store_and_replicate<T: Table>(
         WriteEffect::Change(record) => {
             let owned = cx.partitions.owned(place.partition).expect("it minted this");
             let item = has_others.then(|| owned.item(&record));
-            (cx.partitions.store(cx.table, [record].into(), None), item)
+            records.push(record);
+            (cx.partitions.store(cx.table, records, None), item)
         }
         WriteEffect::Nothing(item, Some(marked)) if !cx.table.is_full() => {
             (cx.partitions.store(cx.table, [marked].into(), None), Some(*item))
@@ -236,26 +247,26 @@ fn store_and_replicate<T: Table>(
     let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
     let id = cx.operations.open();
     let replicas = if has_others { other_holders(cx.view, partition) } else { Acks::default() };
-    let item = match item {
-        Some(item) if needed > 1 || is_joint => Box::new(item),
-        item => {
-            if let Some(item) = item {
-                let item = &item;
-                Sending { id, partition, replicas: &replicas, item, depends_on, left_ms }
-                    .replicate(cx, false);
-            }
-            notifications::announce(cx, depends_on, key_events);
-            let reply = Reply::of_write(written, result);
-            return cx.answer_by(origin, depends_on, reply, deadline, Late::Unknown(request_id));
+    if let Some(item) = item {
+        items.reserve_exact(1);
+        items.insert(0, item);
+    }
+    if !has_others || needed <= 1 && !is_joint {
+        if has_others {
+            Sending { id, partition, replicas: &replicas, items: &items, depends_on, left_ms }
+                .replicate(cx, false);
         }
-    };
+        notifications::announce(cx, depends_on, key_events);
+        let reply = Reply::of_write(written, result);
+        return cx.answer_by(origin, depends_on, reply, deadline, Late::Unknown(request_id));
+    }
     let operation = WriteOp {
         id,
         origin,
         request_id,
         partition,
         consistency,
-        item,
+        items,
         deadline,
         depends_on,
         written,
@@ -286,17 +297,16 @@ impl WriteOp {
                 .view
                 .layout()
                 .is_some_and(|layout| layout.roles.len() > self.replicas.0.len() + 1);
-        self.fallbacks = may_fall_back.then(|| {
-            Fallbacks::new(id, self.partition, (*self.item).clone(), self.replicas.0.len(), now)
-        });
+        self.fallbacks = may_fall_back
+            .then(|| Box::new(Fallbacks::new(id, self.partition, self.replicas.0.len(), now)));
         // Do not wait for unreachable replicas if a fallback node can take their place.
         let operation = if may_fall_back { self.on_view_change(cx) } else { self.advance(cx) };
         cx.wait(id, operation.map(Operation::Write));
     }
 
     fn sending(&self, now: Mono) -> Sending<'_> {
-        let Self { id, partition, ref replicas, ref item, depends_on, deadline, .. } = *self;
-        Sending { id, partition, replicas, item, depends_on, left_ms: left_ms(now, deadline) }
+        let Self { id, partition, ref replicas, ref items, depends_on, deadline, .. } = *self;
+        Sending { id, partition, replicas, items, depends_on, left_ms: left_ms(now, deadline) }
     }
 
     /// Starts again if the partition has other holders now. Acknowledgements stay valid.
@@ -408,7 +418,13 @@ impl WriteOp {
         }
         let mut waiting = 0;
         if let Some(fallbacks) = &mut self.fallbacks {
-            fallbacks.ask(cx, &self.replicas.0, missing, self.depends_on, self.deadline);
+            fallbacks.ask(
+                cx,
+                (&self.replicas.0, &self.items),
+                missing,
+                self.depends_on,
+                self.deadline,
+            );
             waiting += fallbacks.acks.count(Ack::Waiting);
         }
         if hinted + waiting < self.missing(cx.view, &[Ack::Durable, Ack::Waiting]) {

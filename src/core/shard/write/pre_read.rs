@@ -22,14 +22,15 @@
 use super::{Admission, Versions, lead, parts};
 use crate::api::convergent::Edit;
 use crate::api::{
-    Attempt, Cause, Consistency, ConvergentWrite, Expiry, Fault, Op, Request, RequestId,
-    WriteContext,
+    Attempt, CHUNK_BUCKET, Cause, Consistency, ConvergentWrite, Expiry, Fault, Op, Request,
+    RequestId, WriteContext,
 };
 use crate::causality::{Actor, NodeId, Object, merge};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::PRE_READ_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
+use crate::shard::convergent::chunks::writing::Gathered;
 use crate::shard::coordinator::{KeyPlacement, Routing, rest_ms};
 use crate::shard::dedup::late_writes;
 use crate::shard::dedup::late_writes::{LATE_MS, delayed_since};
@@ -51,6 +52,8 @@ pub(in crate::shard) enum Asked {
     Versions(Object),
     /// The same for a delete at `local` that the log has failed to order. It removes only these.
     Unordered(Object),
+    /// The same for a split convergent collection, with the chunks that the write needs.
+    Chunks(Box<Gathered>),
 }
 
 /// A write that is waiting for its read from other replicas.
@@ -72,8 +75,8 @@ pub(in crate::shard) struct PendingWrite {
 pub(in crate::shard) struct PreRead {
     pub(in crate::shard) origin: Origin,
     pub(in crate::shard) request: Box<Request>,
-    place: KeyPlacement,
-    asked: Asked,
+    pub(super) place: KeyPlacement,
+    pub(super) asked: Asked,
 }
 
 impl PreRead {
@@ -85,7 +88,7 @@ impl PreRead {
 }
 
 /// Whether the pre-read of a write is best effort.
-fn is_best_effort(request: &Request, is_convergent: bool) -> bool {
+pub(in crate::shard) fn is_best_effort(request: &Request, is_convergent: bool) -> bool {
     let edit = ConvergentWrite::of(&request.op).map(|write| &write.edit);
     let may_fail = request.level == Consistency::Sloppy
         && !edit.is_some_and(|it| it.steps().iter().any(Edit::is_removal));
@@ -197,7 +200,11 @@ pub(in crate::shard) fn read_for_batch<T: Table>(
 
 /// How long a best-effort pre-read waits for a majority. A write that cannot be acknowledged
 /// without one gains nothing by giving up early.
-fn pre_read_ms(view: &ShardView, request: &Request, place: &KeyPlacement) -> Result<u32, Fault> {
+pub(in crate::shard) fn pre_read_ms(
+    view: &ShardView,
+    request: &Request,
+    place: &KeyPlacement,
+) -> Result<u32, Fault> {
     let replica_set = &place.replica_set;
 
     let is_sloppy = request.level == Consistency::Sloppy && view.has_fallbacks(replica_set);
@@ -248,7 +255,7 @@ pub(in crate::shard) fn resume<T: Table>(
 }
 
 /// Merges the local object with the one found on other replicas.
-pub(super) fn merge_pre_read<T: Table>(
+pub(in crate::shard) fn merge_pre_read<T: Table>(
     cx: &mut Context<'_, T>,
     partition: PartitionId,
     key: &Key,
@@ -261,7 +268,7 @@ pub(super) fn merge_pre_read<T: Table>(
         let owned = cx.partitions.owned(partition).expect("a leader owns the partition");
         return Versions { object: merge(&owned.filled(key.token, local.object), &found), ..local };
     }
-    if cx.view.is_convergent(key.bucket) {
+    if key.bucket == CHUNK_BUCKET || cx.view.is_convergent(key.bucket) {
         // The context matters even if no entry changes: a third replica may hold what it covers.
         let owned = cx.partitions.owned(partition).expect("a leader owns the partition");
         let object = merge(&owned.filled(key.token, local.object.clone()), &found);

@@ -19,7 +19,7 @@ pub(super) struct Sending<'a> {
     pub(super) id: OperationId,
     pub(super) partition: PartitionId,
     pub(super) replicas: &'a Acks,
-    pub(super) item: &'a ReplicaItem,
+    pub(super) items: &'a [ReplicaItem],
     pub(super) depends_on: Seq,
     pub(super) left_ms: u32,
 }
@@ -32,7 +32,7 @@ impl Sending<'_> {
         if !view.has_sites() {
             return;
         }
-        let payload = Payload::Items(vec![self.item.clone()], Cause::Write);
+        let payload = Payload::Items(self.items.to_vec(), Cause::Write);
         let mut relay = Relay::new(self.partition, self.left_ms, payload);
         for (index, node) in self.waiting().filter(|_| awaits_relays) {
             relay.await_ack(node, cx.operations.call(self.id, index));
@@ -47,7 +47,7 @@ impl Sending<'_> {
         is_sent: impl Fn(NodeId) -> bool,
     ) {
         for (index, node) in self.waiting().filter(|&(_, node)| is_sent(node)) {
-            let (call, items) = (cx.operations.call(self.id, index), vec![self.item.clone()]);
+            let (call, items) = (cx.operations.call(self.id, index), self.items.to_vec());
             let message = Message::merge(call, self.partition, self.left_ms, items, Cause::Write);
             cx.send(self.depends_on, node, message);
         }

@@ -7,6 +7,8 @@
 //! acknowledged write. If no replica is reachable, the write is refused. With several sites, a
 //! hint stays in the leader's site and is for a replica there.
 
+use std::collections::BTreeSet;
+
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::limits::REPLICA_TIMEOUT_MS;
@@ -18,12 +20,18 @@ use crate::shard::message::{Message, Nack, ReplicaItem};
 use crate::shard::{Context, Seq, ShardView, Table};
 use crate::time::Mono;
 
+/// What each item of a write adds to the request index of its hint.
+const ITEM_STRIDE: usize = 64;
+/// A write with more items than request indexes gets no hints.
+const ITEMS_MAX: usize = (1 << u16::BITS) / ITEM_STRIDE;
+
 /// The fallback state of one sloppy write.
 #[derive(Debug)]
 pub(super) struct Fallbacks {
     id: OperationId,
     partition: PartitionId,
-    item: ReplicaItem,
+    /// The hints that are not acknowledged yet: the request index of each node, and the item.
+    awaited: BTreeSet<(usize, usize)>,
     /// Number of other replicas; request indexes for fallbacks start here.
     replicas: usize,
     /// The fallback nodes that were asked.
@@ -38,16 +46,19 @@ pub(super) struct Fallbacks {
 
 impl Fallbacks {
     /// The state for a write that was just sent to `replicas` other replicas.
-    pub(super) fn new(
-        id: OperationId,
-        partition: PartitionId,
-        item: ReplicaItem,
-        replicas: usize,
-        now: Mono,
-    ) -> Box<Self> {
+    pub(super) fn new(id: OperationId, partition: PartitionId, replicas: usize, now: Mono) -> Self {
         let (acks, targets, next_check) =
             (Acks::default(), Vec::new(), now.plus_ms(REPLICA_TIMEOUT_MS));
-        Box::new(Self { id, partition, item, replicas, acks, targets, late: 0, next_check })
+        Self {
+            id,
+            partition,
+            awaited: BTreeSet::new(),
+            replicas,
+            acks,
+            targets,
+            late: 0,
+            next_check,
+        }
     }
 
     /// When to next check for overdue requests.
@@ -57,7 +68,10 @@ impl Fallbacks {
 
     /// Records a fallback node's acknowledgement or refusal.
     pub(super) fn on_ack(&mut self, request_index: usize, from: NodeId, refusal: Option<Nack>) {
-        if let Some(ack) = self.acks.get_mut(request_index.wrapping_sub(self.replicas), from) {
+        let (index, item) = (request_index % ITEM_STRIDE, request_index / ITEM_STRIDE);
+        let Some(ack) = self.acks.get_mut(index.wrapping_sub(self.replicas), from) else { return };
+        self.awaited.remove(&(index, item));
+        if refusal.is_some() || self.awaited.range((index, 0)..(index + 1, 0)).next().is_none() {
             ack.record(refusal);
         }
     }
@@ -75,7 +89,7 @@ impl Fallbacks {
     pub(super) fn ask<T: Table>(
         &mut self,
         cx: &mut Context<'_, T>,
-        replicas: &[(NodeId, Ack)],
+        (replicas, items): (&[(NodeId, Ack)], &[ReplicaItem]),
         missing: usize,
         depends_on: Seq,
         deadline: Mono,
@@ -84,27 +98,30 @@ impl Fallbacks {
         let is_likely = |(index, ack): (usize, &Ack)| index >= late && *ack == Ack::Waiting;
         let acks = replicas.iter().chain(&self.acks.0).map(|(_, ack)| ack);
         let likely = acks.enumerate().filter(|&(index, ack)| is_likely((index, ack))).count();
-        if likely >= missing {
+        if likely >= missing || items.len() > ITEMS_MAX {
             return;
         }
         let was_asked = |node: &NodeId| self.acks.0.iter().any(|(other, _)| other == node);
         let left = cx.view.fallbacks(self.partition).into_iter();
         let left: Vec<NodeId> = left
             .filter(|node| cx.view.reaches(*node) && !was_asked(node))
-            .take(missing - likely)
+            .take((missing - likely).min(ITEM_STRIDE - self.replicas - self.targets.len()))
             .collect();
         for node in left {
             let Some(target) = self.target(cx.view, replicas) else { return };
             sometimes!("a hint was sent for a replica that did not acknowledge a write");
             let request_index = self.replicas + self.targets.len();
-            let message = Message::Hint {
-                call: cx.operations.call(self.id, request_index),
-                partition: self.partition,
-                left_ms: left_ms(cx.now.mono, deadline),
-                target,
-                item: Box::new(self.item.clone()),
-            };
-            cx.send(depends_on, node, message);
+            for (number, item) in items.iter().enumerate() {
+                let message = Message::Hint {
+                    call: cx.operations.call(self.id, request_index + number * ITEM_STRIDE),
+                    partition: self.partition,
+                    left_ms: left_ms(cx.now.mono, deadline),
+                    target,
+                    item: Box::new(item.clone()),
+                };
+                cx.send(depends_on, node, message);
+                self.awaited.insert((request_index, number));
+            }
             self.acks.0.push((node, Ack::Waiting));
             self.targets.push(target);
             self.next_check = cx.now.mono.plus_ms(REPLICA_TIMEOUT_MS);

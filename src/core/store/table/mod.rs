@@ -737,6 +737,10 @@ impl Table for Store {
         (Some((key, Lookup::Cold)), Seq(0))
     }
 
+    fn is_outside(&self, entry: &IndexEntry, bucket: BucketId) -> bool {
+ self.index.is_outside(entry, bucket)
+}
+
     fn take_damaged(&mut self) -> Vec<Token> {
         std::mem::take(&mut self.damaged)
     }

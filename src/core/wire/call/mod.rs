@@ -68,6 +68,7 @@ pub struct Call {
     pub(super) slot: Option<u16>,
     /// The level and the bucket that the connection had for a Redis command.
     pub(super) consistency: (Option<Consistency>, BucketId),
+    level: pages::Level,
     /// What the slow log would show of it.
     pub(super) excerpt: Excerpt,
     /// The SETs that it stands for, if they were applied directly.
@@ -189,6 +190,7 @@ impl Call {
             decoded_at,
             slot: None,
             consistency: (None, BucketId::default()),
+            level: pages::Level::default(),
             excerpt: Excerpt::None,
             sets: None,
         }
@@ -208,15 +210,19 @@ impl Call {
     pub(super) fn one(request: Request, answer: Answer) -> Self {
         let request = Box::new(request);
         let asked = witness::asked(std::slice::from_ref(&request));
-        Self::new(Work::One(One::Asks(request)), answer, asked)
+        Self {
+            level: pages::Level::of(&request),
+            ..Self::new(Work::One(One::Asks(request)), answer, asked)
+        }
     }
 
     /// A call that needs a reply to each of `requests`.
     pub(super) fn many(requests: Vec<Request>, answer: Answer) -> Self {
         let missing = requests.len();
         let (asked, replies) = (witness::asked(&requests), requests.iter().map(|_| None).collect());
+        let level = requests.first().map(pages::Level::of).unwrap_or_default();
         let many = Many::new(requests, replies, missing);
-        Self::new(Work::Many(Box::new(many)), answer, asked)
+        Self { level, ..Self::new(Work::Many(Box::new(many)), answer, asked) }
     }
 
     /// A call that scans the ring page by page.
@@ -309,6 +315,9 @@ impl Call {
         let keys = many.requests.as_slice().iter().filter_map(|request| request.op.key());
         let has_one_log =
             has_primary || keys.clone().all(|it| layout.is_single_partition(it.bucket));
+        if keys.clone().next().is_some_and(|key| layout.is_convergent(key.bucket)) {
+            return;
+        }
         let mut partitions = keys.map(|key| key.token.partition(layout.partitions));
         let first = partitions.next();
         if has_one_log || many.is_isolated() && partitions.all(|other| Some(other) == first) {
@@ -492,10 +501,12 @@ impl Call {
             (None, 1)
         };
         let replies = work.into_replies();
-        self.work = Work::Pages(Box::new(match (transaction, shown) {
+        let reads = match (transaction, shown) {
             (Some(transaction), _) => PageReads::of_transaction(replies, transaction, partitions),
             (None, shown) => PageReads::of_values(replies, shown.expect("it shows a head")),
-        }));
+        };
+        let asked = self.asked.as_deref().unwrap_or_default();
+        self.work = Work::Pages(Box::new(reads.at(self.level, asked)));
     }
 
     /// Keeps a reply. Returns how many of its bytes are dropped.
@@ -663,12 +674,21 @@ impl Replies {
 
     /// Runs a transaction on the reads of its keys, unless one of them has failed.
     pub(super) fn evaluate(self, evaluation: Evaluation, now: Now) -> Self {
+        let is_page = matches!(evaluation, Evaluation::OnPage(_));
         let transaction = match evaluation {
-            Evaluation::Here(transaction) => transaction,
+            Evaluation::Here(transaction) | Evaluation::OnPage(transaction) => transaction,
             Evaluation::Done(reply) => return Self::One(Box::new(reply)),
         };
         let fault = match self.reads().map(|reads| eval::run_on_reads(&transaction, &reads, now)) {
-            Ok(Ok(value)) => return Self::Evaluated(Box::new(value)),
+            Ok(Ok(mut value)) => {
+                if is_page
+                    && let (Value::Array(page), [Reply::Read(read)]) = (&mut value, self.as_slice())
+                    && let Some(cursor) = page.first_mut()
+                {
+                    *cursor = Value::Bulk(read.context.clone());
+                }
+                return Self::Evaluated(Box::new(value));
+            }
             Ok(Err(Stop::Aborted(fault))) => fault,
             Ok(Err(Stop::Cold | Stop::Missing(_) | Stop::Unlisted)) => {
                 aborted(String::from("a key expired while the others were read; retry"))

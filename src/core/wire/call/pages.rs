@@ -3,17 +3,23 @@
 //! Only the leader of its partition reads the pages. A transaction within one partition is sent
 //! there and runs again. Otherwise the leader returns each such collection in its inline form,
 //! which takes the place of the head in the first replies.
+//!
+//! A large convergent collection has no leader. The members that the answer needs are read from its
+//! replicas, at the level of the first step.
 
 use std::vec;
 
 use super::Replies;
+use super::witness::Asked;
 use crate::api::collection::paged::Head;
 use crate::api::collection::{self, Kind};
-use crate::api::{Command, Fault, Op, Read, Reply, Request, Transaction};
-use crate::causality::Entry;
+use crate::api::convergent::chunks::{MemberRead, Wanted, is_chunked};
+use crate::api::{Command, Consistency, Fault, Op, Read, Reply, Request, Transaction};
+use crate::causality::{Entry, Ring, SessionPart};
 use crate::hash::{Key, Token};
 use crate::limits::{ANSWER_BYTES_MAX, PAGE_READ_TIMEOUT_MS, WHOLE_COLLECTION_BYTES_MAX};
 use crate::redis::eval::{self, Stop};
+use crate::redis::wanted::wanted_members;
 use crate::time::{Mono, Now};
 
 /// The values that an answer shows.
@@ -27,11 +33,21 @@ pub(in crate::wire) struct Shown<'a> {
     pub(in crate::wire) bytes_max: usize,
 }
 
+/// The level of a call's requests.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::wire) struct Level {
+    consistency: Consistency,
+    by_policy: bool,
+    numbers: [Option<u8>; 2],
+}
+
 /// How the replies to a call become the result of its transaction.
 #[derive(Debug)]
 pub(in crate::wire) enum Evaluation {
     /// It runs on them.
     Here(Transaction),
+    /// The same for SSCAN or HSCAN, whose read has one page and the next cursor.
+    OnPage(Transaction),
     /// The leader has run it.
     Done(Reply),
 }
@@ -48,6 +64,16 @@ pub(in crate::wire) struct PageReads {
     /// Whether the answer can show a head, as it then does for a broken collection.
     may_summarize: bool,
     pub(in crate::wire) missing: usize,
+}
+
+impl Level {
+    pub(in crate::wire) fn of(request: &Request) -> Self {
+        Self {
+            consistency: request.level,
+            by_policy: request.by_policy,
+            numbers: [request.r, request.w],
+        }
+    }
 }
 
 impl<'a> Shown<'a> {
@@ -78,6 +104,9 @@ impl PageReads {
         transaction: Transaction,
         partitions: u16,
     ) -> Self {
+        if reads(&replies).any(|read| read.is_some_and(has_chunks)) {
+            return Self::of_members(replies, transaction);
+        }
         // The clock is not needed to see whether the heads are enough, as they are for LLEN.
         let now = Now { mono: Mono(0), unix_ms: 0 };
         let reads = replies.reads().ok();
@@ -91,6 +120,40 @@ impl PageReads {
         } else {
             Self::new(replies, vec![Command::Transaction(transaction)], Vec::new())
         }
+    }
+
+    /// The same in a convergent bucket.
+    fn of_members(replies: Replies, transaction: Transaction) -> Self {
+        let (mut commands, mut positions, mut is_page) = (Vec::new(), Vec::new(), false);
+        let keys = transaction.keys.iter().cloned().zip(wanted_members(&transaction));
+        for (position, (read, (key, wanted))) in reads(&replies).zip(keys).enumerate() {
+            let Some(wanted) = wanted.filter(|_| read.is_some_and(has_chunks)) else { continue };
+            is_page |= matches!(wanted, Wanted::Page { .. });
+            commands.push(Command::GetMembers(Box::new(MemberRead { key, wanted })));
+            positions.push(position);
+        }
+        let evaluation = if is_page { Evaluation::OnPage } else { Evaluation::Here }(transaction);
+        Self { evaluation: Some(evaluation), ..Self::new(replies, commands, positions) }
+    }
+
+    /// Gives the reads of convergent collections a level, and the events that they must reflect.
+    pub(in crate::wire) fn at(mut self, mut level: Level, asked: &[Asked]) -> Self {
+        if let [Reply::Changes(_)] = self.replies.as_slice() {
+            level = Level { consistency: Consistency::One, ..Level::default() };
+        }
+        let found: Vec<Option<&Read>> = reads(&self.replies).collect();
+        for (request, &position) in self.requests.as_mut_slice().iter_mut().zip(&self.positions) {
+            let Some(read) = found.get(position).copied().flatten().filter(|it| has_chunks(it))
+            else {
+                continue;
+            };
+            let mut seen = read.unsettled.clone();
+            asked.get(position).into_iter().for_each(|(_, session)| seen.join(session));
+            (request.level, request.by_policy) = (level.consistency, level.by_policy);
+            [request.r, request.w] = level.numbers;
+            request.session = Some(Box::new(SessionPart { ring: Ring::default(), seen }));
+        }
+        self
     }
 
     /// For replies whose values are shown.
@@ -178,6 +241,24 @@ impl PageReads {
     }
 }
 
+fn has_chunks(read: &Read) -> bool {
+    read.siblings.first().is_some_and(is_chunked)
+}
+
+/// The read at each position of the replies.
+fn reads(replies: &Replies) -> impl Iterator<Item = Option<&Read>> {
+    replies.as_slice().iter().flat_map(|reply| {
+        let items = if let Reply::Page(page) = reply {
+            &page.items
+        } else if let Reply::Changes(batch) = reply {
+            &batch.items
+        } else {
+            return vec![if let Reply::Read(read) = reply { Some(read) } else { None }];
+        };
+        items.iter().map(|(_, read)| read.as_ref()).collect()
+    })
+}
+
 /// The siblings of each key in a reply, with the key if the reply names it.
 fn items(reply: &Reply) -> smallvec::SmallVec<[(Option<&Key>, &[Entry]); 1]> {
     fn siblings(read: Option<&Read>) -> &[Entry] {
@@ -218,7 +299,7 @@ fn replace_item(items: &mut [(Key, Option<Read>)], position: usize, new: Read) {
 
 /// A session must remember the versions that the leader has shown.
 fn replace(old: &mut Read, mut new: Read) {
-    new.unsettled = std::mem::take(&mut old.unsettled);
+    new.unsettled.join(&old.unsettled);
     new.siblings.iter().for_each(|entry| new.unsettled.add(entry.dot));
     *old = new;
 }

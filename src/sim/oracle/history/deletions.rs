@@ -86,7 +86,19 @@ impl History {
         let renewals = facts.entries.values().filter(|entry| entry.is_renewal());
         let is_void = move |entry: &&Entry| {
             let copies = || facts.by_value.get(&entry.payload).into_iter().flatten();
-            let events = facts.dots.iter().filter_map(|it| self.events.get(&(partition, *it)));
+            let own = self.events.get(&(partition, entry.dot));
+            // Two renewals must not remove each other.
+            let is_rival = |dot: &Dot| {
+                let other = facts.entries.get(dot).filter(|it| it.is_renewal());
+                let mut copies =
+                    other.and_then(|it| facts.by_value.get(&it.payload)).into_iter().flatten();
+                own.is_some_and(|own| copies.any(|copy| own.past.contains(copy)))
+            };
+            let events = facts
+                .dots
+                .iter()
+                .filter(|it| !is_rival(it))
+                .filter_map(|it| self.events.get(&(partition, *it)));
             let mut others = events.filter(|event| event.value.as_ref() != Some(&entry.payload));
             others.any(|it| !it.past.contains(&entry.dot) && copies().any(|&dot| it.may_know(dot)))
         };

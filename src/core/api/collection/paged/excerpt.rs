@@ -44,6 +44,11 @@ fn beginning(kind: Kind, payload: &Bytes) -> (Bytes, bool) {
 }
 
 impl Head {
+    /// The excerpt of a collection with this head, which begins like an inline one.
+    pub(crate) fn with_text_of(&self, kind: Kind, inline: &Bytes) -> Bytes {
+        [self.encode(), beginning(kind, inline).0].concat().into()
+    }
+
     /// The text in an excerpt that begins with this head. A stored head has none.
     pub(in crate::api::collection) fn text_in(&self, excerpt: &Bytes) -> Bytes {
         excerpt.slice(self.encode().len().min(excerpt.len())..)

@@ -81,6 +81,12 @@ impl PageId {
 }
 
 impl Head {
+    /// A head that only tells the size of a set or hash, and names no pages.
+    pub(crate) fn of_size([members, bytes]: [usize; 2]) -> Self {
+        let lengths = std::array::from_fn(|tree| if tree == 0 { members } else { 0 });
+        Self { bytes, lengths, ..Self::default() }
+    }
+
     /// The head that a version of a key holds, if that is a paged collection.
     pub fn of(entry: &Entry) -> Option<Self> {
         Self::decode(Kind::of(entry), &entry.payload)

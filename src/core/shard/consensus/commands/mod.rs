@@ -66,6 +66,7 @@ pub(super) fn needs_values(command: &Command, previous: bool) -> bool {
         | Command::GetSearchable { .. }
         | Command::GetPart(_)
         | Command::Snapshot(_)
+        | Command::GetMembers(_)
         | Command::SetPart(_)
         | Command::Convergent(_)
         | Command::GetMany { .. } => true,

@@ -63,6 +63,14 @@ impl Index {
         numbers.find_map(|(&bucket, &number)| (number == entry.bucket_number()).then_some(bucket))
     }
 
+    /// See [`Table::is_outside`](crate::shard::Table::is_outside).
+    pub(in crate::store) fn is_outside(&self, entry: &IndexEntry, bucket: BucketId) -> bool {
+        let inside = [0, self.bucket_numbers.get(&bucket).copied().unwrap_or(0)];
+        self.find(entry.token).iter().any(|it| {
+            it.place.0 == entry.place && !it.is_corrupt() && !inside.contains(&it.bucket_number())
+        })
+    }
+
     /// Counts a use of the keys with this token.
     pub(in crate::store) fn touch(&mut self, token: Token) {
         let Some(bucket) = self.bucket_mut(token) else { return };
@@ -134,6 +142,16 @@ mod tests {
             hand = moved.next;
         }
         cold
+    }
+
+    #[test]
+    fn the_index_tells_which_records_a_scan_of_a_bucket_need_not_read() {
+        let mut index = Index::default();
+        put(&mut index, 1, CACHE);
+        let mut found = Vec::new();
+        index.page(token(1), token(1), 1, &mut found);
+        assert_eq!([CACHE, BucketId(8)].map(|it| index.is_outside(&found[0], it)), [false, true]);
+        assert!(!index.is_outside(&IndexEntry { place: 0, ..found[0] }, BucketId(8)));
     }
 
     #[test]
