@@ -57,7 +57,7 @@ fn commands_in_turn_through_any_node_get_the_replies_of_redis() {
     let mut clients: Vec<Resp> = nodes.iter().map(|node| at_level(node, "quorum")).collect();
     let (mut redis, templates) = (reference.resp(), TEMPLATES.split('|').collect::<Vec<_>>());
     // A collection with this member is split.
- let long = "l".repeat(5_000);
+    let long = "l".repeat(5_000);
     for _ in 0..rounds(500, 10_000) {
         let mut draw = || {
             let mut words = command(templates.choose(&mut random).unwrap());
@@ -247,7 +247,10 @@ fn a_member_of_a_large_set_is_written_alone_and_every_reader_sees_them_all() {
     let folder = folder();
     let backup = folder.path().join("backup");
     done(&nodes[0], &format!("backup create {}", backup.display()));
-    assert_eq!(replies(&mut client, "DEL s | SADD s new | SMEMBERS s | DEL s"), "1 | 1 | [new] | 1");
+    assert_eq!(
+        replies(&mut client, "DEL s | SADD s new | SMEMBERS s | DEL s"),
+        "1 | 1 | [new] | 1"
+    );
     done(&nodes[0], &format!("backup restore {}", backup.display()));
     assert!(scanned(&mut client) == names);
     assert_eq!(replies(&mut client, "EXPIRETIME s"), "9000000000");

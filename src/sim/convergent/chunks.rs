@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use peerage_core::api::{chunk_owner, is_split};
 use peerage_core::hash::Key;
 
+use crate::account::LOST_WRITE;
 use crate::world::{Place, World};
 
 const SWEPT: &str = "X4 chunks and their heads agree";
@@ -22,15 +23,25 @@ pub(super) fn await_sweeps(world: &mut World) {
     }
     world.env.books.check("X4");
     let end_us = world.env.now_us + SWEEPING_US;
-    while let Some((key, text)) = (0..world.hosts.len()).find_map(|place| defect(world, place)) {
-        if world.env.now_us >= end_us {
-            return world.truth.history.violate(SWEPT, &key, text);
+    while let defects @ [_, ..] = &defects(world)[..] {
+        if world.env.now_us < end_us {
+            world.run_until(world.env.now_us + POLL_US);
+            continue;
         }
-        world.run_until(world.env.now_us + POLL_US);
+        for (key, text) in defects {
+            if !world.env.books.excuses(LOST_WRITE, super::has_lost_events(world, key)) {
+                world.truth.history.violate(SWEPT, key, text.clone());
+            }
+        }
+        return;
     }
 }
 
-fn defect(world: &World, place: Place) -> Option<(Key, String)> {
+fn defects(world: &World) -> Vec<(Key, String)> {
+    (0..world.hosts.len()).filter_map(|place| defects_at(world, place)).flatten().collect()
+}
+
+fn defects_at(world: &World, place: Place) -> Option<Vec<(Key, String)>> {
     let host = &world.hosts[place];
     let (layout, mut heads, mut owners) = (host.layout()?, BTreeSet::new(), BTreeSet::new());
     for record in world.truth.ledger.current(place) {
@@ -41,7 +52,10 @@ fn defect(world: &World, place: Place) -> Option<(Key, String)> {
             heads.extend(is_split(&record.object).then(|| record.key.clone()));
         }
     }
-    let key = heads.symmetric_difference(&owners).next()?;
-    let what = if heads.contains(key) { "a head without chunks" } else { "chunks without a head" };
-    Some((key.clone(), format!("n{} has {what}", place + 1)))
+    let defect = |key: &Key| {
+        let what =
+            if heads.contains(key) { "a head without chunks" } else { "chunks without a head" };
+        (key.clone(), format!("n{} has {what}", place + 1))
+    };
+    Some(heads.symmetric_difference(&owners).map(defect).collect())
 }

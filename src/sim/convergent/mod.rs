@@ -215,16 +215,21 @@ pub(super) fn check_final_state(world: &mut World) {
         }
         Some(subject.key())
     });
-    let Mergers { histories, events, .. } = &world.clients.mergers;
+    let Mergers { histories, .. } = &world.clients.mergers;
     for (subject, history) in histories.iter().filter(|_| is_read) {
         world.env.books.check("X1 X2");
         let key = Key::plain(subject.key());
-        let mut events = events.get(&key.bytes).into_iter().flatten();
-        let has_lost_events = events.any(|&event| world.truth.history.is_lost(event));
+        let has_lost_events = has_lost_events(world, &key);
         world.env.books.excuses(LOST_WRITE, has_lost_events && history.check(false).is_err());
         if let Err((invariant, text)) = history.check(has_lost_events) {
             world.truth.history.violate(invariant, &key, text);
         }
     }
     chunks::await_sweeps(world);
+}
+
+/// Whether a fault has destroyed the last copy of an event of a key or its chunks.
+fn has_lost_events(world: &World, key: &Key) -> bool {
+    let mut events = world.clients.mergers.events.get(&key.bytes).into_iter().flatten();
+    events.any(|&event| world.truth.history.is_lost(event))
 }

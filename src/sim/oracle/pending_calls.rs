@@ -103,6 +103,7 @@ impl PendingCalls {
     }
 
     /// The claims that an outgoing message makes about its sender.
+    #[expect(clippy::too_many_lines, reason = "it is one table")]
     pub(crate) fn statements(&mut self, to: NodeId, message: Message) -> Vec<Statement> {
         match message {
             Message::Replicate { partition, items, .. } => {

@@ -68,13 +68,12 @@ impl WriteObserver {
         // corruption here.
         let actor = hosts[place].actor();
         truth.note_time(hosts, env.now_us);
+        check_no_gap(truth, hosts, (place, pid), batch);
         let (mut stored, mut dropped, mut kept) = (Vec::new(), Vec::new(), Vec::new());
         for record in &batch.records {
             env.note(place, "put", &record.key.bytes);
             ordered::void_lost_writes(truth, hosts, put, record);
             let is_ordered = truth.ordered.observe(&mut truth.history, &truth.values, put, record);
-
-            check_no_gap(truth, hosts, (place, pid), record);
             let minted = record.dots.iter().find(|dot| Some(dot.actor) == actor);
             // A node that gets a partition back is also sent the events that it minted there.
             let is_back = |dot: &Dot| {
@@ -209,15 +208,13 @@ fn has_jumped_ahead(host: &Host) -> bool {
     u64::try_from(host.clock.skew_ms).is_ok_and(|ahead| ahead > LOSER_AGE_MS_MAX)
 }
 
-/// Checks that a node has stored every dot that it minted before those of this record.
-fn check_no_gap(
-    truth: &mut GroundTruth,
-    hosts: &Hosts,
-    (place, pid): (Place, u64),
-    record: &Record,
-) {
+/// Checks that a node has stored every dot that it minted before those of this atomic put.
+fn check_no_gap(truth: &mut GroundTruth, hosts: &Hosts, (place, pid): (Place, u64), batch: &Batch) {
     let actor = hosts[place].actor();
-    for &dot in record.dots.iter().filter(|dot| Some(dot.actor) == actor) {
+    let dots = batch.records.iter().flat_map(|it| it.dots.iter().map(move |&dot| (dot, it)));
+    let mut own: Vec<_> = dots.filter(|(dot, _)| Some(dot.actor) == actor).collect();
+    own.sort_by_key(|&(dot, _)| dot);
+    for (dot, record) in own {
         if truth.ledger.skips_a_dot(pid, (record.partition, dot)) {
             let text = format!("n{} stored {dot}, but not the dot before it", place + 1);
             truth.history.violate("D3 every dot is stored", &record.key, text);

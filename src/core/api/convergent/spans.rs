@@ -64,10 +64,20 @@ impl Spans {
 
     /// Whether the entry of a chunk with this dot counts.
     pub(crate) fn is_live(&self, dot: Dot) -> bool {
-        let mut cuts = self.cuts.iter().filter(|cut| cut.contains(dot));
-        let holds =
-            |span: &Span| span.contains(dot) && cuts.clone().all(|it| it.first != span.first);
-        self.open.iter().any(holds) || !self.context.covers(dot) && cuts.next().is_none()
+        self.holds(dot) || !self.context.covers(dot) && !self.cuts.iter().any(|it| it.contains(dot))
+    }
+
+    /// The same, if the head knows of its write.
+    pub(crate) fn holds(&self, dot: Dot) -> bool {
+        let is_cut =
+            |span: &Span| self.cuts.iter().any(|it| it.first == span.first && it.contains(dot));
+        self.open.iter().any(|span| span.contains(dot) && !is_cut(span))
+    }
+
+    /// Whether something may have been deleted since an `earlier` state of the head.
+    pub(crate) fn has_lost_since(&self, earlier: &Self) -> bool {
+        earlier.open.iter().any(|old| self.open.iter().all(|new| new.first != old.first))
+            || self.cuts.iter().any(|cut| !earlier.cuts.contains(cut))
     }
 
     /// A dot that is live until the collection is deleted or replaced.

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use rand::RngExt as _;
 
 use super::chunks::writing::Chunks;
-use crate::api::convergent::chunks::{chunk_key, chunk_of, members_in, number_at, with_members};
-use crate::api::convergent::spans::{Spans, is_split};
 use super::draft::{Draft, Leader};
 use crate::api::collection::{Kind, encode_members};
 use crate::api::convergent::Edit;
+use crate::api::convergent::chunks::{chunk_key, chunk_of, members_in, number_at, with_members};
 use crate::api::convergent::entries::merged;
+use crate::api::convergent::spans::{Spans, is_split};
 use crate::api::{ConvergentWrite, Expiry, Fault, OnlyIf, Rejection};
 use crate::causality::{Actor, NodeId, NodeTag, Object, PartitionClock, merge};
 use crate::hash::{Key, PartitionId, Token};
@@ -52,7 +52,9 @@ impl Replica {
             has_level_4: true,
             partition,
             stored: Object::default(),
-chunks: BTreeMap::new(), head_bytes_max: None,            known: BTreeSet::new(),
+            chunks: BTreeMap::new(),
+            head_bytes_max: None,
+            known: BTreeSet::new(),
         }
     }
 
@@ -68,7 +70,8 @@ chunks: BTreeMap::new(), head_bytes_max: None,            known: BTreeSet::new()
         let (head, mut chunks) = (self.object(), Chunks::default());
         if let Some(bytes) = self.head_bytes_max {
             let numbers = write.edit.names().into_iter().map(|name| chunk_of(name));
-            (chunks.named, chunks.head_bytes_max) = (numbers.map(|it| (it, self.chunk(it))).collect(), bytes);
+            (chunks.named, chunks.head_bytes_max) =
+                (numbers.map(|it| (it, self.chunk(it))).collect(), bytes);
         }
         let draft = Draft::new(&write, (&head, &chunks), leader).map_err(|refusal| {
             let Refusal::Fault(fault) = refusal else { panic!("{refusal:?}") };
@@ -76,7 +79,7 @@ chunks: BTreeMap::new(), head_bytes_max: None,            known: BTreeSet::new()
         })?;
         let (result, held) = (draft.result(), (write.key, &head, &chunks));
         let (minted, records) = self.partition.mint_parts(held, draft, None);
-self.chunks.extend(records.into_iter().map(|it| (number_at(it.key.token), it.object)));
+        self.chunks.extend(records.into_iter().map(|it| (number_at(it.key.token), it.object)));
         let WriteEffect::Change(record) = minted.effect else { panic!("a new write is stored") };
         self.stored = record.object;
         Ok(result)
@@ -144,9 +147,12 @@ fn expected(kind: Kind, operations: &[Operation], known: &BTreeSet<usize>) -> Op
         Edit::Insert { pairs, .. } | Edit::Replace { pairs, .. } => Some(&pairs[0].0),
         Edit::Remove { names, .. } => Some(&names[0]),
         Edit::IncrementField(name, _) => Some(name),
-        Edit::Increment(_) | Edit::Expire(..) | Edit::Block(_) | Edit::Set(..) | Edit::Read(_) | Edit::Delete => {
-            None
-        }
+        Edit::Increment(_)
+        | Edit::Expire(..)
+        | Edit::Block(_)
+        | Edit::Set(..)
+        | Edit::Read(_)
+        | Edit::Delete => None,
     };
     let (mut sum, mut members) = (None, BTreeMap::new());
     for &index in known {
@@ -167,7 +173,8 @@ fn expected(kind: Kind, operations: &[Operation], known: &BTreeSet<usize>) -> Op
             | Edit::Expire(..)
             | Edit::Block(_)
             | Edit::Set(..)
-            | Edit::Read(_) | Edit::Delete => {}
+            | Edit::Read(_)
+            | Edit::Delete => {}
         }
     }
     let sum = sum.map(|sum: i64| Bytes::from(sum.to_string()));
@@ -184,8 +191,9 @@ fn replicas_show_what_the_operations_that_they_know_add_up_to() {
     for round in 0..rounds {
         let kind = [Kind::String, Kind::Set, Kind::Hash][round % 3];
         let has_level_4 = round % 4 > 0;
-let head_bytes_max = [None, None, Some(0), Some(70)][round % 4];
-        let mut replicas = [1, 2, 3].map(|node| Replica { has_level_4, head_bytes_max, ..Replica::new(node) });
+        let head_bytes_max = [None, None, Some(0), Some(70)][round % 4];
+        let mut replicas =
+            [1, 2, 3].map(|node| Replica { has_level_4, head_bytes_max, ..Replica::new(node) });
         let (mut operations, mut messages) = (Vec::<Operation>::new(), Vec::new());
         for time in 1..60 {
             let replica = &mut replicas[random.random_range(0..3)];
@@ -194,13 +202,14 @@ let head_bytes_max = [None, None, Some(0), Some(70)][round % 4];
             let edit = match (random.random_range(0..if has_level_4 { 15 } else { 12 }), kind) {
                 (0, _) => {
                     replica.restart();
-replica.sweep();                    None
+                    replica.sweep();
+                    None
                 }
                 (1..6, _) if !messages.is_empty() => {
                     let message: &(Object, BTreeSet<usize>, Vec<_>) =
                         &messages[random.random_range(0..messages.len())];
                     replica.receive(message.0.clone());
-replica.receive_chunks(message.2.clone());
+                    replica.receive_chunks(message.2.clone());
                     replica.known.extend(&message.1);
                     None
                 }

@@ -4,7 +4,7 @@ use super::dot_log::{ReplicaMask, bit};
 use super::stability::Stability;
 use crate::api::Consistency;
 use crate::api::convergent::runs::idle_resets;
-use crate::causality::{Dot, Entry, NodeId, Object};
+use crate::causality::{Dot, Entry, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{EXPIRED_KEPT_MS, EXPIRY_CHECK_MS};
 use crate::marks::sometimes;
@@ -74,6 +74,28 @@ impl Horizon {
             cx.repairs.wake(now.mono);
         }
         horizon
+    }
+}
+
+/// The events that every holder has, and up to which this replica has all of theirs.
+pub(in crate::shard) fn stable_events<T: Table>(
+    cx: &mut Context<'_, T>,
+    partition: PartitionId,
+) -> PartitionClock {
+    let Some(owned) = cx.partitions.owned_mut(partition) else { return PartitionClock::new() };
+    let (checks, others) = (&mut owned.stability.of_all, owned.dot_log.others);
+    checks.advance(&owned.clock, cx.now, |answered| answered & others == others);
+    checks.stable.clone()
+}
+
+/// Starts a check that adds the current events to those.
+pub(in crate::shard) fn request_stability<T: Table>(
+    cx: &mut Context<'_, T>,
+    partition: PartitionId,
+) {
+    if let Some(owned) = cx.partitions.owned_mut(partition) {
+        owned.stability.of_all.request(&owned.clock, cx.now);
+        cx.repairs.wake(cx.now.mono);
     }
 }
 

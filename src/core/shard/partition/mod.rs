@@ -9,7 +9,7 @@ pub(super) mod dot_log;
 pub(super) mod dropped;
 mod expired;
 pub(super) mod expiry;
-mod horizon;
+pub(super) mod horizon;
 pub(super) mod owned;
 pub(super) mod schedule;
 pub(super) mod stability;

@@ -157,9 +157,9 @@ impl Partitions {
         let logs = records.iter().filter(|record| record.key.bucket == BATCH_LOG_BUCKET);
         let is_held = |record: &Record| !record.object.entries.is_empty();
         self.batch_logs.extend(logs.map(|record| (record.key.clone(), is_held(record))));
+        self.chunked.track(&records);
         for record in &mut records {
             self.expiring.track(record);
-            self.chunked.track(record);
             self.unclaimed.remove(&record.key.token);
             let (round, mut spare) = (self.round, self.dot_log_spare);
             let owned = self.owned_mut(record.partition);

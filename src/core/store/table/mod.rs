@@ -738,8 +738,8 @@ impl Table for Store {
     }
 
     fn is_outside(&self, entry: &IndexEntry, bucket: BucketId) -> bool {
- self.index.is_outside(entry, bucket)
-}
+        self.index.is_outside(entry, bucket)
+    }
 
     fn take_damaged(&mut self) -> Vec<Token> {
         std::mem::take(&mut self.damaged)

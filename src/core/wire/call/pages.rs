@@ -219,6 +219,11 @@ impl PageReads {
             self.evaluation = Some(Evaluation::Done(reply));
             return;
         };
+        // The next poll of the change feed finds a replica that can answer.
+        let may_pass = matches!(
+            reply,
+            Reply::Fault(Fault::Unavailable { .. } | Fault::Stale { .. } | Fault::TimedOut)
+        ) && reads(&self.replies).nth(position).flatten().is_some_and(has_chunks);
         let first = match self.replies.as_mut_slice() {
             [only] => Some(only),
             many => many.get_mut(position),
@@ -231,7 +236,7 @@ impl PageReads {
                 list.items.get_mut(position).expect("a position is that of a key").1 = new.siblings;
             }
             // The change feed goes on without a leader, and shows the head.
-            (Reply::Changes(_) | Reply::Fault(_), _) => {}
+            (Reply::Changes(_) | Reply::Fault(_), _) if !may_pass => {}
             (_, Reply::Fault(Fault::Damaged { .. })) if self.may_summarize => {}
             (first, fault) => *first = fault,
         }

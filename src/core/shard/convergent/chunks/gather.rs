@@ -22,7 +22,7 @@ use crate::shard::acks::{Ack, Acks};
 use crate::shard::coordinator::{Routing, left_ms, unavailable};
 use crate::shard::dispatch::Operation;
 use crate::shard::dispatch::operations::OperationId;
-use crate::shard::message::{Message, ReplicaItem};
+use crate::shard::message::{Message, Nack, ReplicaItem};
 use crate::shard::{Context, Demand, Quorum, Responder, Seq, ShardView, Table};
 use crate::time::Mono;
 
@@ -248,6 +248,10 @@ impl GatherOp {
         let (asked, needed) = (&self.round.asked, self.quorum(cx.view).size());
         let fault = if self.has_quorum(cx.view, &[Ack::Durable]) {
             Fault::Stale { detail: String::from("the replicas that answered are behind") }
+        } else if cx.view.replicas(self.routing.place.partition).len() == 1
+            && asked.count(Ack::Refused(Nack::Rebuilding)) > 0
+        {
+            Fault::Damaged { damaged: 1 }
         } else {
             unavailable(needed, asked.count(Ack::Durable), &asked.problems(cx.view))
         };

@@ -1,14 +1,17 @@
-//! The collections that have chunks on a shard, and which of them have changed.
+//! The collections that have chunks on a shard, and which of them need a sweep.
+//!
+//! A collection does after a delete, after a chunk has arrived that its head does not account for,
+//! and after as many changes as it has members. So sweeps add a constant to the cost of a write.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::api::convergent::spans::{Spans, is_cut, is_span, is_split, tallied};
+use crate::api::convergent::spans::{Spans, is_cut, is_span};
 use crate::api::{CHUNK_BUCKET, chunk_owner};
 use crate::hash::{Key, PartitionId};
 use crate::limits::COLLECTION_PAGE_BYTES;
-use crate::shard::Record;
+use crate::shard::{Record, Records};
 use crate::time::Mono;
 
 #[derive(Debug, Default)]
@@ -16,7 +19,7 @@ pub(in crate::shard) struct Owners {
     /// The size of the pages of collections, if it is not the usual one.
     pub(in crate::shard) page_bytes: Option<usize>,
     pub(super) known: BTreeMap<Key, Owner>,
-    /// The keys that the sweeper has yet to schedule, and whether each may have lost many members.
+    /// The keys that the sweeper has yet to schedule, and whether each was deleted.
     pub(super) changed: Vec<(Key, bool)>,
     /// The partitions whose chunks the sweeper has yet to look for.
     pub(in crate::shard) new_partitions: Vec<PartitionId>,
@@ -24,10 +27,11 @@ pub(in crate::shard) struct Owners {
 
 #[derive(Debug, Default)]
 pub(super) struct Owner {
-    /// Those of the last head that was put.
-    spans: Spans,
-    /// The members that the last sweep has found in the chunks.
-    pub(super) members: u64,
+    /// Those of the last head that was put or read.
+    pub(super) spans: Spans,
+    /// The members that the last sweep has found in the chunks, and the changes since it began.
+    pub(super) members: usize,
+    pub(super) changes: usize,
     pub(super) due: Option<Mono>,
 }
 
@@ -42,31 +46,39 @@ impl Owners {
         self.known.get(&chunk_owner(chunk)?).map(|owner| &owner.spans)
     }
 
-    /// Notes a record that is being put.
+    /// Notes the records of a put.
     #[inline]
-    pub(in crate::shard) fn track(&mut self, record: &Record) {
-        if !self.known.is_empty() || record.key.bucket == CHUNK_BUCKET || record.object.has_parts()
-        {
-            self.track_part(record);
+    pub(in crate::shard) fn track(&mut self, records: &Records) {
+        let matters = |it: &Record| it.key.bucket == CHUNK_BUCKET || it.object.has_parts();
+        if !self.known.is_empty() || records.iter().any(|record| matters(record)) {
+            records.iter().for_each(|record| self.track_head(record));
+            records.iter().for_each(|record| self.track_chunk(record));
         }
     }
 
-    fn track_part(&mut self, Record { key, object, dots, .. }: &Record) {
-        if let Some(key) = chunk_owner(key) {
-            if self.known.get(&key).is_none_or(|owner| owner.due.is_none()) {
-                self.changed.push((key, false));
-            }
-        } else if self.known.contains_key(key)
-            || object.entries.iter().any(|entry| is_span(entry) || is_cut(entry))
+    fn track_head(&mut self, Record { key, object, .. }: &Record) {
+        if !self.known.contains_key(key)
+            && !object.entries.iter().any(|it| is_span(it) || is_cut(it))
         {
-            // The key may be a slice of a large request.
-            let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key };
-            let owner = self.known.entry(key.clone()).or_default();
-            owner.spans = Spans::of(object);
-            let has_shrunk = !is_split(object)
-                || tallied(&object.entries).unsigned()[0] as u64 <= owner.members / 2
-                || object.entries.iter().any(|entry| is_cut(entry) && dots.contains(&entry.dot));
-            self.changed.push((key, has_shrunk));
+            return;
+        }
+        // The key may be a slice of a large request.
+        let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key };
+        let owner = self.known.entry(key.clone()).or_default();
+        let earlier = std::mem::replace(&mut owner.spans, Spans::of(object));
+        let is_deleted = owner.spans.has_lost_since(&earlier);
+        if is_deleted || owner.members == 0 {
+            self.changed.push((key, is_deleted));
+        }
+    }
+
+    fn track_chunk(&mut self, Record { key, object, dots, removed, .. }: &Record) {
+        let Some(key) = chunk_owner(key) else { return };
+        let owner = self.known.entry(key.clone()).or_default();
+        owner.changes += dots.len().max(removed.len());
+        let is_stray = object.values().any(|entry| !owner.spans.holds(entry.dot));
+        if owner.due.is_none() && (is_stray || owner.changes >= owner.members) {
+            self.changed.push((key, false));
         }
     }
 }

@@ -1,8 +1,7 @@
 //! Removes from chunks what was deleted with their head.
 //!
-//! A *sweep* reads one collection from this replica, a slice at a time. It is due soon after a
-//! delete, and after any other change once a time has passed that grows with the collection. It
-//! also corrects the tally, and removes the spans of chunks that have no member left.
+//! A *sweep* reads one collection from this replica, a slice at a time. It also corrects the tally,
+//! and removes the spans of chunks that have no member left. `owners.rs` says when one is due.
 //!
 //! Its changes have dots, so anti-entropy spreads them. Every replica sweeps, but those after the
 //! first of a site wait, and then usually find nothing to do.
@@ -11,6 +10,7 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use super::loader::{Load, Loaded, Loader, Miss, stored_numbers};
+use super::owners::Owners;
 use super::survey::Survey;
 use crate::api::CHUNK_BUCKET;
 use crate::api::collection::Kind;
@@ -23,6 +23,7 @@ use crate::causality::{Object, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{PAGE_BYTES_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
+use crate::shard::partition::horizon;
 use crate::shard::{Context, Records, Table};
 use crate::time::Mono;
 
@@ -32,8 +33,6 @@ const SLICE_PAUSE_MS: u64 = 4;
 /// The time until a sweep after a delete, and after any other change, in milliseconds.
 const URGENT_DELAY_MS: u64 = 100;
 const DELAY_MS: u64 = 1_000;
-/// What each member adds to the latter.
-const MEMBER_DELAY_MS: u64 = 10;
 /// The head start of a site's first replica, and the pause after a failure, in milliseconds.
 const RETRY_MS: u64 = 5_000;
 
@@ -54,6 +53,8 @@ struct Sweep {
     /// The ring epoch since which the shard owns that partition, and its clock at the start.
     since: u32,
     clock: PartitionClock,
+    /// The events up to which it then had everything that any holder has.
+    stable: PartitionClock,
     next: u16,
     loader: Loader,
     found: Size,
@@ -86,10 +87,7 @@ impl Sweeper {
             }
         }
         while let Some((key, is_urgent)) = cx.partitions.chunked.changed.pop() {
-            let members = cx.partitions.chunked.known.get(&key).map_or(0, |owner| owner.members);
-            let delay_ms =
-                if is_urgent { URGENT_DELAY_MS } else { DELAY_MS + members * MEMBER_DELAY_MS };
-            self.schedule(cx, key, delay_ms);
+            self.schedule(cx, key, if is_urgent { URGENT_DELAY_MS } else { DELAY_MS });
         }
     }
 
@@ -141,15 +139,17 @@ impl Sweeper {
 
     fn next_sweep<T: Table>(&mut self, cx: &mut Context<'_, T>) -> Option<Sweep> {
         let (_, key) = self.queue.pop_first()?;
-        cx.partitions.chunked.known.get_mut(&key)?.due = None;
+        let owner = cx.partitions.chunked.known.get_mut(&key)?;
+        (owner.due, owner.changes) = (None, 0);
         let partition = cx.view.place(&key).ok()?.partition;
         let Some(owned) = cx.partitions.owned(partition) else {
             cx.partitions.chunked.known.remove(&key);
             return None;
         };
         let (since, clock) = (owned.since, owned.clock().clone());
+        let stable = horizon::stable_events(cx, partition);
         let (loader, found) = Default::default();
-        Some(Sweep { key, partition, since, clock, next: 0, loader, found })
+        Some(Sweep { key, partition, since, clock, stable, next: 0, loader, found })
     }
 }
 
@@ -197,27 +197,32 @@ impl Sweep {
     /// Brings the head in line with what the chunks hold.
     fn finish<T: Table>(&mut self, cx: &mut Context<'_, T>, head: &Object) -> Slice {
         let (found, tally) = (mem::take(&mut self.found), tallied(&head.entries));
-        let known = &mut cx.partitions.chunked.known;
+        let Owners { known, changed, .. } = &mut cx.partitions.chunked;
         let owner = known.entry(self.key.clone()).or_default();
-        owner.members = found.members.unsigned_abs();
-        let is_quiet = owner.due.is_none();
-        if !head.entries.iter().any(is_span) {
-            // Members without a span are newer than the head, and may yet turn out to be deleted.
-            if is_quiet && found.members == 0 {
+        (owner.spans, [owner.members, _]) = (Spans::of(head), found.unsigned());
+        let (is_quiet, is_empty) = (owner.changes == 0, found.members == 0);
+        if !is_quiet && owner.changes >= owner.members {
+            changed.push((self.key.clone(), false));
+        }
+        let mut spans = head.entries.iter().filter(|entry| is_span(entry)).peekable();
+        if spans.peek().is_none() {
+            if is_quiet && is_empty && owner.due.is_none() {
                 known.remove(&self.key);
             }
-            return if found.members == 0 { Slice::Done } else { Slice::Failed };
+            // Members without a span are newer than the head, and may yet turn out to be deleted.
+            return if is_empty { Slice::Done } else { Slice::Failed };
         }
-        let (is_empty, is_far_off) =
-            (found.members == 0, !(found.bytes / 2..=2 * found.bytes).contains(&tally.bytes));
-        let is_wrong = is_empty || found != tally && (is_quiet || is_far_off);
-        if !is_wrong || !head.is_present(cx.now.unix_ms) {
+        // An event that the clock lacked may be an add, unless no holder has it.
+        let has_all_adds =
+            owner.spans.are_within(&self.clock) || spans.all(|it| self.stable.contains(it.dot));
+        let is_far_off = !(found.bytes / 2..=2 * found.bytes).contains(&tally.bytes);
+        let is_wrong = if is_quiet { has_all_adds && found != tally } else { is_far_off };
+        let may_write = head.is_present(cx.now.unix_ms) && !cx.table.is_full();
+        if is_empty && !(has_all_adds && may_write) {
+            horizon::request_stability(cx, self.partition);
+            return Slice::Failed;
+        } else if !(is_empty || is_wrong && may_write) {
             return Slice::Done;
-        }
-        // The adds that its chunks may have missed rule out a removal, and spoil an exact count.
-        if (is_empty || is_quiet) && !Spans::of(head).are_within(&self.clock) || cx.table.is_full()
-        {
-            return if is_empty { Slice::Failed } else { Slice::Done };
         }
         sometimes!("the sweeper found that concurrent removals had emptied a collection", is_empty);
         let time = (cx.timestamp(), cx.now.unix_ms);

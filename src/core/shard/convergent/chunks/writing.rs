@@ -199,7 +199,7 @@ impl Chunks {
         match &self.rest {
             Some(rest) => members.extend(rest.iter().cloned()),
             None if reads_all(edit) => {
-                members = members_in(head, self.named.values().cloned(), |_| true)
+                members = members_in(head, self.named.values().cloned(), |_| true);
             }
             None => members.push(placeholder(edit.names().into_iter())),
         }
