@@ -224,6 +224,7 @@ fn a_member_of_a_large_set_is_written_alone_and_every_reader_sees_them_all() {
     };
     nodes[0].stop();
     nodes[0].start();
+    nodes[0].wait_ready();
     let (mut client, before) = (database(&nodes[0], 2), appended(&nodes[0]));
     let point = "SADD s lighthouse | SMISMEMBER s lighthouse none | SREM s lighthouse | DBSIZE";
     (0..20).for_each(|_| assert_eq!(replies(&mut client, point), "1 | [1 0] | 1 | 1"));

@@ -15,7 +15,7 @@ impl ShardView {
     pub(super) fn check_placement(&self, op: &Op) -> Result<(), Fault> {
         let Some(layout) = self.layout_with_changes() else { return Ok(()) };
         if let Op::Conditional(command) = op {
-            // Each write of such a MULTI is checked by its leader, and a read of members needs no log.
+            // Each write of such a MULTI is checked by its leader. Reading members needs no log.
             let is_exempt = convergent::is_block(op) || reads_members(command);
             if is_exempt && op.bucket().is_some_and(|it| layout.is_convergent(it)) {
                 return Ok(());

@@ -115,7 +115,8 @@ pub(crate) fn with_members(head: &Object, members: Vec<Pair>) -> Option<Entry> {
     Some(Entry { payload, ..entry })
 }
 
-/// The entry that search sees, given all members, or more than fit into a hit from the first chunks.
+/// The entry that search sees. `members` are all of them, or those of the first chunks if these
+/// already fill a hit.
 pub(crate) fn searchable(head: &Object, mut members: Vec<Pair>) -> Option<Entry> {
     if !Size::of(&members).exceeds(HIT_COLLECTION_BYTES_MAX) {
         return with_members(head, members);

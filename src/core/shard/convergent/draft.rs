@@ -120,7 +120,7 @@ impl Draft {
         self.outcomes.first().copied().flatten().map_or(0, |outcome| outcome.result)
     }
 
-    /// Deletes a value that has expired or lost its last member, and the expiry of one that is gone.
+    /// Deletes a value that has expired or lost its last member, and a deleted value's expiry.
     fn drop_expired(&mut self) {
         if !self.object.has_parts() {
             self.object.hide_expired(self.leader.unix_ms);

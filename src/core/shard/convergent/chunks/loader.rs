@@ -1,7 +1,7 @@
 //! Reads the head and some chunks of a collection from this replica, as of one instant.
 //!
-//! The cache may not hold them all at once. So an attempt that meets a cold record keeps the others,
-//! and the next one uses those that the index still points to.
+//! The cache may not hold them all at once. So an attempt that meets a cold record keeps the
+//! others, and the next one uses those that the index still points to.
 
 use std::collections::BTreeMap;
 
