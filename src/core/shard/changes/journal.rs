@@ -79,6 +79,8 @@ struct Floor {
     at_ms: u64,
     /// The offset after the last entry that was dropped.
     offset: u64,
+    /// Whether a position from another journal has gone on in this one since `offset`.
+    has_newcomers: bool,
 }
 
 /// Keys that will expire. A key that does not fit here is reported when it is purged.
@@ -109,19 +111,29 @@ impl Journal {
 
     /// The shard has taken over a partition, so no earlier offset says anything about it.
     pub(in crate::shard) fn on_owned(&mut self, id: PartitionId, clock: &PartitionClock) {
-        let Some(entries) = &mut self.active else { return };
-        let nothing = Key { token: Token(0), bucket: PAGE_BUCKET, bytes: Bytes::new(), mark: 0 };
-        entries.push(Change::new(id, &nothing, Dots::new(), 0), self.now.mono);
-        let floor = Floor { offset: entries.end(), ..Floor::new(clock.clone(), self.now) };
-        entries.floors.insert(id, floor);
+        if let Some(entries) = &mut self.active {
+            entries.start_over(id, Floor::new(clock.clone(), self.now), self.now.mono);
+        }
     }
 
-    /// The clock of a partition has gained events that no record carries. What they changed here is
-    /// in the journal, but only an offset finds it.
-    pub(in crate::shard) fn on_adopted(&mut self, id: PartitionId, clock: &PartitionClock) {
-        if let Some(floor) = self.active.as_mut().and_then(|it| it.floors.get_mut(&id)) {
-            let new = Floor::new(clock.clone(), self.now);
-            (floor.clock, floor.at_ms) = (new.clock, floor.at_ms.max(new.at_ms));
+    /// The clock of a partition may have gained events that no record carries. What they changed
+    /// here is in the journal, but only an offset finds it. A position that came from another
+    /// journal may have skipped it, because repair can remove a value long before its event
+    /// arrives. So then no offset holds any more.
+    pub(in crate::shard) fn on_adopted(
+        &mut self,
+        id: PartitionId,
+        clock: &PartitionClock,
+        has_grown: bool,
+    ) {
+        let Some(entries) = &mut self.active else { return };
+        let Some(floor) = entries.floors.get_mut(&id) else { return };
+        let mut new = Floor::new(clock.clone(), self.now);
+        new.at_ms = new.at_ms.max(floor.at_ms);
+        if has_grown && floor.has_newcomers {
+            entries.start_over(id, new, self.now.mono);
+        } else {
+            (floor.clock, floor.at_ms) = (new.clock, new.at_ms);
         }
     }
 
@@ -199,6 +211,13 @@ impl Entries {
         );
     }
 
+    /// Gives a partition a floor that lies above every offset so far.
+    fn start_over(&mut self, id: PartitionId, floor: Floor, now: Mono) {
+        let nothing = Key { token: Token(0), bucket: PAGE_BUCKET, bytes: Bytes::new(), mark: 0 };
+        self.push(Change::new(id, &nothing, Dots::new(), 0), now);
+        self.floors.insert(id, Floor { offset: self.end(), ..floor });
+    }
+
     /// Plans an entry for the moment at which the first value of a key expires.
     pub(super) fn expect_expiry(&mut self, partition: PartitionId, key: &Key, object: &Object) {
         self.expiring.remove(key.token);
@@ -253,11 +272,13 @@ impl Entries {
         (bookmark.journal == self.id && is_held).then_some(bookmark.offset)
     }
 
-    /// Whether it holds every change that a position from another journal has not covered.
-    pub(super) fn reaches(&self, id: PartitionId, position: &Position) -> bool {
-        self.floors.get(&id).is_some_and(|floor| {
-            floor.at_ms <= position.bookmark.settled_ms && position.reported.includes(&floor.clock)
-        })
+    /// Takes a position from another journal, if this holds every change that it has not covered.
+    pub(super) fn take_over(&mut self, id: PartitionId, position: &Position) -> bool {
+        let Some(floor) = self.floors.get_mut(&id) else { return false };
+        let reaches =
+            floor.at_ms <= position.bookmark.settled_ms && position.reported.includes(&floor.clock);
+        floor.has_newcomers |= reaches;
+        reaches
     }
 }
 
@@ -266,7 +287,7 @@ impl Floor {
     /// counts as missing.
     fn new(clock: PartitionClock, now: Now) -> Self {
         let at_ms = if clock.is_empty() { 0 } else { now.unix_ms.saturating_sub(EXPIRED_KEPT_MS) };
-        Self { clock, at_ms, offset: 0 }
+        Self { clock, at_ms, ..Self::default() }
     }
 }
 
@@ -311,5 +332,36 @@ impl Expiring {
     fn take_due(&mut self, unix_ms: u64) -> Option<Change> {
         let &(_, token) = self.due.first().filter(|(at_ms, _)| *at_ms <= unix_ms)?;
         self.remove(token)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::cursor::Bookmark;
+    use super::*;
+    use crate::causality::{Actor, Dot, NodeTag};
+
+    #[test]
+    fn an_adopted_clock_voids_offsets_once_a_position_has_come_from_another_journal() {
+        let (id, mut journal, mut clock) = (PartitionId(0), Journal::new(), PartitionClock::new());
+        journal.start(7, 1_000, vec![(id, clock.clone())]);
+        let bookmark = Bookmark { node: NodeTag(1), journal: 7, offset: 0, settled_ms: 0 };
+        let mut position = Position { reported: clock.clone(), seen: None, bookmark, scan: None };
+        let dot = |seq| Dot { actor: Actor::new(NodeTag(2), 1), seq };
+        let offset = |it: &Journal, at: &Position| it.active.as_ref().unwrap().offset_of(id, at);
+
+        clock.add(dot(1));
+        journal.on_adopted(id, &clock, true);
+        assert_eq!(offset(&journal, &position), Some(0));
+
+        position.reported = clock.clone();
+        assert!(journal.active.as_mut().unwrap().take_over(id, &position));
+        journal.on_adopted(id, &clock, false);
+        assert_eq!(offset(&journal, &position), Some(0));
+
+        clock.add(dot(2));
+        journal.on_adopted(id, &clock, true);
+        assert_eq!(offset(&journal, &position), None);
+        assert!(!journal.active.as_mut().unwrap().take_over(id, &position));
     }
 }

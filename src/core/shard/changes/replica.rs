@@ -97,7 +97,7 @@ impl PollOp {
         mut poll: Poll,
     ) {
         keep_journal(cx, journal);
-        let Some((me, entries)) = cx.view.me().zip(journal.active.as_deref()) else {
+        let Some((me, entries)) = cx.view.me().zip(journal.active.as_deref_mut()) else {
             return;
         };
         // Every value that expired before this time has been purged, and so is in the journal.
@@ -337,7 +337,7 @@ impl PollOp {
 impl Served {
     fn admit<T: Table>(
         cx: &Context<'_, T>,
-        journal: &Entries,
+        journal: &mut Entries,
         end: Bookmark,
         id: PartitionId,
         start: Start,
@@ -358,7 +358,7 @@ impl Served {
             return Err(Refusal::Behind);
         }
         let offset = journal.offset_of(id, &position);
-        if offset.is_none() && !journal.reaches(id, &position) {
+        if offset.is_none() && !journal.take_over(id, &position) {
             return Err(Refusal::Forgotten);
         }
         sometimes!("a change feed went on in another journal", offset.is_none());

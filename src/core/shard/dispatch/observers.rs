@@ -63,8 +63,8 @@ impl Observers {
                 }
             }
             Changed::Owned(id, clock) => self.journal.on_owned(id, &clock),
-            Changed::Adopted(seq, id, clock) => {
-                self.journal.on_adopted(id, &clock);
+            Changed::Adopted { seq, id, clock, has_grown } => {
+                self.journal.on_adopted(id, &clock, has_grown);
                 self.feed.on_adopted(seq, id, clock);
             }
             Changed::Acknowledged(seq, events) => self.notifier.on_acknowledged(cx, seq, events),

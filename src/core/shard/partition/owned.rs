@@ -243,11 +243,12 @@ impl Partitions {
         known: &PartitionClock,
     ) {
         let partition = self.owned_mut(id).expect("a partition that is compared is owned here");
+        let has_grown = !partition.clock().includes(known);
         partition.adopt(known);
         let seq = table.adopt(id, partition.clock());
         partition.on_adopted(seq);
         let clock = partition.clock().clone();
-        self.stream.pending.push(Changed::Adopted(seq, id, clock));
+        self.stream.pending.push(Changed::Adopted { seq, id, clock, has_grown });
     }
 
     /// Replaces old actors in a partition's clock, and persists that.

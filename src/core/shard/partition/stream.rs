@@ -22,8 +22,14 @@ pub(in crate::shard) enum Changed {
     Put(Seq, Records),
     /// The shard has taken over a partition.
     Owned(PartitionId, PartitionClock),
-    /// The clock of a partition has gained events that no record carries.
-    Adopted(Seq, PartitionId, PartitionClock),
+    /// A partition has adopted other replicas' clocks. If its own has grown, no record carries the
+    /// new events.
+    Adopted {
+        seq: Seq,
+        id: PartitionId,
+        clock: PartitionClock,
+        has_grown: bool,
+    },
     /// A write with these keyspace events is acknowledged once the put is durable.
     Acknowledged(Seq, Vec<KeyEvent>),
 }
