@@ -7,7 +7,8 @@ use super::plan::Plan;
 use crate::api::collection::Kind;
 use crate::api::convergent::Edit;
 use crate::api::convergent::entries::kind_of;
-use crate::api::{ConvergentWrite, Fault};
+use crate::api::convergent::spans::is_split;
+use crate::api::{ConvergentWrite, Fault, Rejection};
 use crate::causality::{Dot, Dots, Entry, Object, VersionVector};
 use crate::limits::{
     CONVERGENT_BLOCK_WORK_MAX, CONVERGENT_ENTRIES_MAX, CONVERGENT_RESTORED_ENTRIES_MAX,
@@ -85,6 +86,17 @@ impl Draft {
                 Ok(result) => {
                     draft.drop_expired();
                     Some(Outcome { result, is_gone: !draft.object.has_value() })
+                }
+                // The coordinator works out the replies, and might acknowledge this step.
+                Err(Refusal::Fault(fault))
+                    if matches!(write.edit, Edit::Block(_))
+                        && fault == Rejection::WrongType.into()
+                        && is_split(&draft.object)
+                        && chunks.may_seem_empty(&write.edit) =>
+                {
+                    let text = "the MULTI writes another type to a convergent collection, and the \
+                                replicas cannot tell yet whether that is empty; retry, or use DEL";
+                    return Err(aborted(String::from(text)).into());
                 }
                 Err(_) if matches!(write.edit, Edit::Block(_)) => None,
                 Err(refusal) => return Err(refusal),

@@ -2,7 +2,9 @@
 //!
 //! Each round asks enough replicas for one page and merges their answers, as a scan does. As in the
 //! read of one key, members are shown only once a majority has them, and a session's events must be
-//! among the answers. A round has an operation id of its own, so late answers match nothing.
+//! among the answers. A write that may take the last member asks further replicas until their
+//! clocks show that no add is missing. A round has an operation id of its own, so late answers
+//! match nothing.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +14,11 @@ use super::reading::Reading;
 use super::serving::ChunkRequest;
 use super::writing::Writing;
 use crate::api::convergent::chunks::{chunk_key, number_at};
+use crate::api::convergent::spans::Spans;
 use crate::api::{Cause, Fault, Request};
-use crate::causality::{NodeId, Object, PartitionClock};
+use crate::causality::{NodeId, Object, PartitionClock, merge};
 use crate::hash::Key;
-use crate::limits::REPLICA_TIMEOUT_MS;
+use crate::limits::{PAGE_READ_TIMEOUT_MS, REPLICA_TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::acks::{Ack, Acks};
@@ -59,12 +62,14 @@ struct Round {
     next_ask: Mono,
     /// Set while `asked` awaits the acknowledgements of this page's repair.
     repairing: Option<Page>,
+    /// Set once it has a quorum, and only waits a little for a further replica.
+    is_probing: bool,
 }
 
 impl Round {
     fn new(id: OperationId, left: Vec<NodeId>) -> Self {
         let (asked, pages, next_ask) = (Acks::default(), BTreeMap::new(), Mono(u64::MAX));
-        Self { id, left, asked, pages, next_ask, repairing: None }
+        Self { id, left, asked, pages, next_ask, repairing: None, is_probing: false }
     }
 }
 
@@ -131,13 +136,17 @@ impl GatherOp {
         let now = cx.now.mono;
         if now >= self.deadline {
             return self.fail(cx);
-        } else if self.round.left.is_empty() {
+        } else if self.round.left.is_empty() && !self.round.is_probing {
             return self.begin_round(cx);
         }
         for &(node, ack) in &self.round.asked.0 {
             if ack == Ack::Waiting && !cx.view.is_me(node) {
                 cx.latency.avoid(node, now);
             }
+        }
+        if self.round.is_probing {
+            let page = Page::merged(self.round.pages.values());
+            return self.take(cx, page);
         }
         self.ask_one(cx);
         self.advance(cx);
@@ -156,7 +165,9 @@ impl GatherOp {
                 return self.take(cx, page);
             } else if !self.is_behind_session() {
                 let page = Page::merged(self.round.pages.values());
-                return self.repair(cx, page);
+                if !self.may_miss_adds(&page) || !self.probe(cx) {
+                    return self.repair(cx, page);
+                }
             } else if self.round.asked.count(Ack::Waiting) == 0 && !self.ask_one(cx) {
                 self.round.next_ask = cx.now.mono.plus_ms(CATCH_UP_MS);
             }
@@ -180,6 +191,34 @@ impl GatherOp {
         let overdue = cx.latency.earliest_answer(node, now).plus_ms(REPLICA_TIMEOUT_MS);
         round.next_ask = if round.left.is_empty() { self.deadline } else { overdue };
         cx.send(Seq(0), node, Message::Chunks(Box::new(request)));
+        true
+    }
+
+    /// Whether a write needs to know all members, and the clocks of a page have a gap that may be
+    /// an add. Usually it is an event that only anti-entropy spreads, such as one of the sweeper.
+    fn may_miss_adds(&self, page: &Page) -> bool {
+        matches!(self.purpose, Purpose::Write(_))
+            && self.progress.range.is_some()
+            && !Spans::of(&merge(&self.progress.head, &page.head)).are_within(&page.known)
+    }
+
+    /// Asks one more healthy replica, or goes on waiting for it. Returns `false` if there is none.
+    fn probe<T: Table>(&mut self, cx: &mut Context<'_, T>) -> bool {
+        if self.round.is_probing && self.round.asked.0.last().is_some_and(|it| it.1 == Ack::Waiting)
+        {
+            return true;
+        }
+        let (now, latency) = (cx.now.mono, &cx.latency);
+        let patience = now.plus_ms(REPLICA_TIMEOUT_MS);
+        self.round.left.retain(|&node| {
+            cx.view.is_near(node)
+                && !latency.is_avoided(node, now)
+                && !latency.is_unresponsive(node, now)
+        });
+        if patience >= self.deadline || !self.ask_one(cx) {
+            return false;
+        }
+        (self.round.is_probing, self.round.next_ask) = (true, patience);
         true
     }
 
@@ -217,6 +256,10 @@ impl GatherOp {
     }
 
     fn take<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>, page: Page) {
+        // A client's read of all members may take as long as it makes progress.
+        if page.next.is_some() && matches!(self.purpose, Purpose::Read(Reading::Members(_))) {
+            self.deadline = self.deadline.max(cx.now.mono.plus_ms(PAGE_READ_TIMEOUT_MS.into()));
+        }
         match self.progress.take(page) {
             Ok(()) => self.begin_round(cx),
             Err(fault) => self.finish(cx, Some(fault)),

@@ -192,6 +192,12 @@ fn merged<T: Table>(
 }
 
 impl Chunks {
+    /// Whether [`Self::shown`] lets a MULTI take the last member of a split collection, although
+    /// its leader cannot rule out others and so keeps the key.
+    pub(in crate::shard) fn may_seem_empty(&self, edit: &Edit) -> bool {
+        !self.is_rest_empty && self.rest.as_ref().map_or_else(|| reads_all(edit), Vec::is_empty)
+    }
+
     /// As much of a split collection as the replies to a MULTI need.
     pub(in crate::shard) fn shown(&self, head: &Object, edit: &Edit) -> Option<Entry> {
         let mut members =
