@@ -265,7 +265,7 @@ pub(super) fn describe_refusal(why: Nack) -> &'static str {
     match why {
         Nack::Overloaded => "is overloaded",
         Nack::DiskFull => "has a full disk",
-        Nack::Rebuilding => "is being rebuilt after data loss",
+        Nack::Rebuilding => "is starting or being rebuilt after data loss",
         Nack::NotOwner => "is not a replica of the key in its layout",
         Nack::Expired => "received the request after its deadline",
         Nack::Stopping => "is shutting down",

@@ -409,7 +409,7 @@ pub enum Nack {
     Overloaded,
     /// The disk is full.
     DiskFull,
-    /// The partition is being rebuilt after corruption.
+    /// The partition is being rebuilt after corruption, or its node is still starting.
     Rebuilding,
     /// The receiver does not own the partition according to its layout.
     NotOwner,

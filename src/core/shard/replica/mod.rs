@@ -269,8 +269,11 @@ pub(super) fn read_local<T: Table>(
             return Local::Blocked;
         }
     };
-    if !owned.is_ready() {
+    if owned.is_rebuilding() {
         return Local::Answer(ReadAnswer::Unknown(owned.filled(key.token, stored)), depends_on);
+    } else if !owned.is_ready() {
+        // It is starting, and nothing says so far that it has lost anything.
+        return Local::Answer(ReadAnswer::Refused(Nack::Rebuilding), Seq(0));
     }
     if !wants_context && stored.entries.len() == 1 {
         return Local::Answer(ReadAnswer::Object(stored), depends_on);
