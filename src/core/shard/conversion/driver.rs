@@ -177,7 +177,14 @@ impl ConversionOp {
         let failing_ms = now.ms_since(*self.failing_since.get_or_insert(now));
         (self.id, self.batch_keys) = (cx.operations.open(), KEYS_MIN);
         if failing_ms >= CHECKPOINT_MS {
-            let why = missing_member(cx.view).unwrap_or_else(|| fault.to_string());
+            // The advice in the text of an unknown outcome is meant for a client.
+            let why = missing_member(cx.view).unwrap_or_else(|| {
+                if let Fault::OutcomeUnknown { detail, .. } = fault {
+                    format!("a write is being retried, because {detail}")
+                } else {
+                    fault.to_string()
+                }
+            });
             if self.stage != Stage::Cleaning
                 && matches!(fault, Fault::DiskFull | Fault::OutOfMemory | Fault::Damaged { .. })
             {
