@@ -362,3 +362,14 @@ fn the_delete_of_a_split_hash_resets_a_busy_field_exactly_and_restarts_leave_not
     other.receive_chunks(busy.all_chunks());
     assert_eq!(other.value().unwrap(), "\x01f\x03200");
 }
+
+#[test]
+fn a_block_that_changes_the_type_is_refused_whole_unless_the_key_is_known_to_be_empty() {
+    let mut replica = splitting(1);
+    replica.write(insertion(Kind::Hash, "f", "v"), 1).unwrap();
+    let removal = Edit::Remove { kind: Kind::Hash, names: vec!["f".into()] };
+    let block = Edit::Block(vec![removal, insertion(Kind::Set, "m", ""), Edit::Read(None)]);
+    let fault = replica.write(block, 2).unwrap_err();
+    assert!(fault.to_string().contains("cannot tell yet"), "{fault}");
+    assert_eq!(replica.value().unwrap(), "\x01f\x01v");
+}
