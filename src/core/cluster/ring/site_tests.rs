@@ -241,7 +241,7 @@ fn promises_meet_every_majority_from_before_a_forced_removal() {
         let mut layout = cluster(&mut Xoshiro256PlusPlus::seed_from_u64(0), &[5], replicas);
         let lost = layout.replica_set(PartitionId(0))[..forced].iter().copied().collect();
         layout.force_out(&lost, 0);
-        assert_eq!(layout.log_promises(PartitionId(0)), promises, "{forced} of {replicas}");
+        assert_eq!(layout.witnesses_needed(PartitionId(0)), promises, "{forced} of {replicas}");
     }
 }
 
@@ -250,12 +250,12 @@ fn the_survivors_of_a_lost_site_all_promise_and_all_copy() {
     let mut layout = cluster(&mut Xoshiro256PlusPlus::seed_from_u64(0), &[3, 3], 3);
     let (id, before) = (PartitionId(0), tables_beside(&layout, "eu"));
     layout.force_out(&layout.members_of(site(&layout, "eu")), 0);
-    assert_eq!((layout.names_sites(), layout.replicas, layout.log_promises(id)), (false, 3, 3));
+    assert_eq!((layout.names_sites(), layout.replicas, layout.witnesses_needed(id)), (false, 3, 3));
     layout.begin(layout.next_change(|_| true).unwrap(), 1);
     assert!(layout.roles.keys().all(|&node| layout.must_receive(node, id)));
     assert_eq!(layout.awaited(|_| None).len(), 3);
     layout.advance(2);
     layout.advance(3);
-    assert_eq!((layout.is_changing(), layout.log_promises(id)), (false, 2));
+    assert_eq!((layout.is_changing(), layout.witnesses_needed(id)), (false, 2));
     assert_eq!(tables_beside(&layout, "eu"), before);
 }

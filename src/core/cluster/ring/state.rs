@@ -130,7 +130,7 @@ impl Layout {
     ///
     /// New owners must. So must the remaining owners of a set that shrinks until it tolerates
     /// fewer failures, as a whole or in their site, or that loses a site, and all owners after a
-    /// forced removal in a cluster with sites.
+    /// forced removal, if the cluster has sites or the set stays short.
     pub(crate) fn must_receive(&self, node: NodeId, partition: PartitionId) -> bool {
         if self.stage() != Some(Stage::Joint) {
             return false;
@@ -152,12 +152,18 @@ impl Layout {
         let loses_site = self.has_sites()
             && old.iter().any(|&it| self.in_site(target, self.site_of(it)).is_empty());
         let has_source = || old.iter().any(|&other| other != node && !self.is_given_up(other));
-        may_miss || loses_site || !old.contains(&node) || self.is_reconciling() && has_source()
+        let stays_short = self.extension.ring.is_short && target.len() < usize::from(self.replicas);
+        let reconciles = self.is_reconciling() || stays_short && self.reconciles_short_sets();
+        may_miss || loses_site || !old.contains(&node) || reconciles && has_source()
     }
 
-    /// How many replicas must promise a ballot of a partition's log: enough to meet every majority,
-    /// also of the replica set before a forced removal that is not reconciled yet.
-    pub(crate) fn log_promises(&self, partition: PartitionId) -> usize {
+    fn reconciles_short_sets(&self) -> bool {
+        self.has_level_4() && !self.has_sites()
+    }
+
+    /// How many replicas must promise a ballot of a partition's log, or be the sources of its copy:
+    /// enough to meet every majority, also of the replica set before a recent forced removal.
+    pub(crate) fn witnesses_needed(&self, partition: PartitionId) -> usize {
         let set = self.replica_set(partition);
         let ring = &self.extension.ring;
         let former = ring.sites.former_replicas.or(ring.is_short.then_some(self.replicas));

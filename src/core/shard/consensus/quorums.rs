@@ -92,7 +92,7 @@ impl<'a> Quorums<'a> {
     /// The number of promises that meets every majority. For an even number of replicas it is less
     /// than a majority, so one of two replicas can give the other its vote back.
     pub(super) fn promises(&self) -> usize {
-        self.layout.log_promises(self.partition)
+        self.layout.witnesses_needed(self.partition)
     }
 
     /// The number of current replicas for which `holds` is true.

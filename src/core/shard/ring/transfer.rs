@@ -242,7 +242,12 @@ pub(in crate::shard) fn sources<T: Table>(
     let mut sources: Vec<NodeId> =
         replicas.iter().copied().filter(|&node| node != me && cx.view.reaches(node)).collect();
     let counts_itself = replicas.contains(&me) && cx.partitions.owned(id)?.is_ready();
-    let mut needed = (meets_every_majority(replicas.len()) - usize::from(counts_itself)).max(1);
+    // After a forced removal, a write may be on fewer than a majority of the survivors.
+    let layout = cx.view.layout()?;
+    let is_change = layout.must_receive(me, id) && (counts_itself || !replicas.contains(&me));
+    let enough =
+        if is_change { layout.witnesses_needed(id) } else { meets_every_majority(replicas.len()) };
+    let mut needed = (enough - usize::from(counts_itself)).max(1);
     if planted(Bug::OneSourceTooFew) && !replicas.contains(&me) {
         needed = (needed - 1).max(1);
         sources.truncate(needed);
