@@ -219,6 +219,7 @@ fn purge_token<T: Table>(cx: &mut Context<'_, T>, token: Token) {
                 continue;
             }
         };
+        cx.partitions.chunked.on_examined(&key, &object);
         let horizon = Horizon::of(cx, partition, (&key, &object));
         let owned = cx.partitions.owned_mut(partition).expect("it is owned, see above");
         match owned.purged(key.clone(), &object, &horizon) {

@@ -18,6 +18,7 @@ use super::record::{
     Clocks, HEADER_BYTES, Header, Kind, decode_clock, decode_control, decode_write,
 };
 use super::segment::{FORMAT, SEGMENT_HEADER_BYTES, Segment};
+use crate::api::convergent::spans::is_span;
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::planted::{Bug, planted};
@@ -78,7 +79,7 @@ pub(in crate::store) struct Summary {
     pub(in crate::store) control: BTreeMap<u8, Control>,
     /// The LSN and location of each partition's newest clock snapshot.
     pub(in crate::store) clock_records: BTreeMap<PartitionId, (u64, Location)>,
-    /// Keys with a TTL and their earliest expiry time; 0 for keys with retry markers.
+    /// Keys with a TTL and their earliest expiry time; 0 for keys to examine at startup.
     pub(in crate::store) expiring: Vec<(PartitionId, Token, u64)>,
     /// Idempotency records, each with the LSN and token of its WAL record.
     pub(in crate::store) stamps: Vec<(PartitionId, u64, Token, Stamp)>,
@@ -203,6 +204,10 @@ impl Summary {
             record.object.ctx.has_retry_markers() || record.object.has_only_metadata();
         if let Some(expiry_ms) = has_garbage.then_some(0).or(ends.min()) {
             self.expiring.push((record.partition, header.token, expiry_ms));
+        }
+        // Nothing else leads the sweeper to a split collection whose chunks are all gone.
+        if !has_garbage && entries.iter().any(is_span) {
+            self.expiring.push((record.partition, header.token, 0));
         }
         if let Some(stamp) = record.stamp {
             self.stamps.push((record.partition, header.lsn, header.token, stamp));

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::api::convergent::spans::{Spans, is_cut, is_span};
 use crate::api::{CHUNK_BUCKET, chunk_owner};
+use crate::causality::Object;
 use crate::hash::{Key, PartitionId};
 use crate::limits::COLLECTION_PAGE_BYTES;
 use crate::shard::{Record, Records};
@@ -53,6 +54,13 @@ impl Owners {
         if !self.known.is_empty() || records.iter().any(|record| matters(record)) {
             records.iter().for_each(|record| self.track_head(record));
             records.iter().for_each(|record| self.track_chunk(record));
+        }
+    }
+
+    /// Notes a stored record. After a restart, this finds the heads that have no chunk left.
+    pub(in crate::shard) fn on_examined(&mut self, key: &Key, object: &Object) {
+        if object.entries.iter().any(is_span) && !self.known.contains_key(key) {
+            self.changed.push((Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key }, false));
         }
     }
 
