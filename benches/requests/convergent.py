@@ -50,7 +50,8 @@ def measure_sadd() -> None:
 
 
 def simulate(sites: int) -> None:
-    text = f'nodes = {3 * sites}\nduration = "20s"\n[[bucket]]\nname = "db1"\nconvergent = true\n'
+    text = f'name = "convergent writes"\nnodes = {3 * sites}\nduration = "20s"\n'
+    text += '[[bucket]]\nname = "db1"\nconvergent = true\n'
     for site in range(sites) if sites > 1 else []:
         nodes = [f"n{3 * site + number}" for number in (1, 2, 3)]
         text += f'[[site]]\nname = "s{site}"\nnodes = {json.dumps(nodes)}\nlatency = "40ms"\n'
