@@ -226,7 +226,10 @@ impl Disks<'_> {
             if self.truth.ledger.is_settled(place, file, last)
                 && self.may_damage(place, file, &bytes)
             {
+                let mut changed = bytes.clone();
                 if target == RotTarget::Sector {
+                    // A record that has only zeros in the sector stays intact.
+                    changed = self.hosts[place].disk.nonzero(file, &bytes);
                     self.hosts[place].disk.blank(file, &bytes);
                 } else {
                     self.hosts[place].disk.rot(file, offset, rng.random());
@@ -234,7 +237,7 @@ impl Disks<'_> {
                 // Recovery discards what looks like a torn tail, and no node can detect that loss.
                 self.truth.ledger.note_false_ack(place, &torn);
                 self.truth.history.note_lost(place, torn);
-                self.truth.ledger.note_corruption(place, file, &bytes);
+                self.truth.ledger.note_corruption(place, file, &changed);
                 self.env.tally.rotten_bits += 1;
                 self.env.trace.note(
                     self.env.now_us,

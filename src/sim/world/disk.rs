@@ -236,6 +236,15 @@ impl SimDisk {
         }
     }
 
+    /// The part of a byte range that zeroing would change: from its first other byte to its last.
+    pub(crate) fn nonzero(&mut self, file: FileName, bytes: &Range<u64>) -> Range<u64> {
+        let Ok(inode) = self.inode(file) else { return 0..0 };
+        let byte = |offset: u64| inode.cache.get(usize::try_from(offset).ok()?);
+        let mut found = bytes.clone().filter(|&offset| byte(offset).is_some_and(|&it| it != 0));
+        let Some(first) = found.next() else { return 0..0 };
+        first..found.next_back().unwrap_or(first) + 1
+    }
+
     /// Zeroes a byte range, in both images.
     pub fn blank(&mut self, file: FileName, bytes: &Range<u64>) {
         let Ok(inode) = self.inode(file) else { return };
@@ -599,6 +608,7 @@ mod tests {
         for op in [write(512, &[7; 1_024]), DiskOp::Sync { file: FILE }] {
             assert!(disk.perform(op, &mut rng).is_ok());
         }
+        assert_eq!(disk.nonzero(FILE, &(256..2_048)), 512..1_536);
         disk.blank(FILE, &(512..1_024));
         disk.lose_power(Unsynced::Random, &mut rng);
         let after = contents(&mut disk, &mut rng).expect("its name was synced");
