@@ -252,7 +252,11 @@ fn a_member_of_a_large_set_is_written_alone_and_every_reader_sees_them_all() {
         replies(&mut client, "DEL s | SADD s new | SMEMBERS s | DEL s"),
         "1 | 1 | [new] | 1"
     );
+    // Each chunk is written about once. The sweeper also removes the former members meanwhile.
+    let before = appended(&nodes[0]);
     done(&nodes[0], &format!("backup restore {}", backup.display()));
+    let restored = appended(&nodes[0]) - before;
+    assert!(restored < 190 * MEMBERS, "{restored} bytes");
     assert!(scanned(&mut client) == names);
     assert_eq!(replies(&mut client, "EXPIRETIME s"), "9000000000");
 }

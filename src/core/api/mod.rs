@@ -46,7 +46,7 @@ pub use changes::Changes;
 pub use conditional::{Command, Condition, Lag, Mode, Rejection, Replication};
 pub use consistency::Consistency;
 pub use convergent::ConvergentWrite;
-pub use convergent::chunks::{CHUNK_BUCKET, MemberRead, chunk_owner};
+pub use convergent::chunks::{CHUNK_BUCKET, MemberRead, chunk_of, chunk_owner};
 pub use convergent::spans::is_split;
 pub use expiry::{ENDS, EXPIRY_MS_MAX, Expiry, OnlyIf, TTL_WORDS};
 pub use fault::{Fault, Outcome};

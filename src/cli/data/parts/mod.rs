@@ -4,6 +4,7 @@
 
 mod buffer;
 mod download;
+mod regroup;
 mod split;
 mod upload;
 

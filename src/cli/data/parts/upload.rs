@@ -8,6 +8,7 @@ use peerage_core::api::collection::{Kind, KindExt};
 use peerage_core::hash::DEFAULT_BUCKET;
 use peerage_core::limits::COLLECTION_PART_BYTES;
 
+use super::regroup::Regrouper;
 use super::split::Splitter;
 use crate::cli::backup::retry;
 use crate::cli::client::Client;
@@ -19,6 +20,8 @@ const STORED_GROWTH: usize = 4;
 
 /// The size of a part in a convergent bucket, where each member may rewrite a record of its own.
 const CONVERGENT_PART_BYTES: usize = 8 * 1024;
+
+const INCOMPLETE: &str = "its JSON text is incomplete";
 
 /// What a cluster accepts.
 #[derive(Debug)]
@@ -38,6 +41,8 @@ pub(crate) struct Upload {
     key: Vec<u8>,
     kind: String,
     id: RequestId,
+    /// Orders the members of a convergent set or hash before they are cut into parts.
+    regrouper: Option<Regrouper>,
     splitter: Splitter,
     is_convergent: bool,
     sent: u64,
@@ -90,6 +95,7 @@ impl Upload {
             key: key.into(),
             kind: kind.into(),
             id: new_id()?,
+            regrouper: Kind::from_name(kind).filter(|_| is_convergent).and_then(Regrouper::new),
             splitter,
             is_convergent,
             sent: 0,
@@ -99,6 +105,25 @@ impl Upload {
 
     /// Takes more of the JSON text. `address` adds the bucket and the level to a request.
     pub(crate) fn write(
+        &mut self,
+        client: &mut Client,
+        text: &[u8],
+        address: &dyn Fn(Call) -> Call,
+    ) -> Result<(), Failure> {
+        if self.regrouper.is_none() {
+            return self.send_parts(client, text, address);
+        }
+        for &byte in text {
+            let ready = self.regrouper.as_mut().map_or(Ok(None), |it| it.push(byte));
+            if let Some(text) = ready.map_err(|why| self.invalid(why))? {
+                self.send_parts(client, &text, address)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the parts that a text completes, except for the newest.
+    fn send_parts(
         &mut self,
         client: &mut Client,
         text: &[u8],
@@ -120,8 +145,12 @@ impl Upload {
         client: &mut Client,
         address: &dyn Fn(Call) -> Call,
     ) -> Result<Answer, Failure> {
+        if let Some(regrouper) = self.regrouper.take() {
+            let rest = regrouper.finish().ok_or_else(|| self.invalid(INCOMPLETE))?;
+            self.send_parts(client, &rest, address)?;
+        }
         let last = self.held.take().filter(|_| self.splitter.is_complete());
-        let last = last.ok_or_else(|| self.invalid("its JSON text is incomplete"))?;
+        let last = last.ok_or_else(|| self.invalid(INCOMPLETE))?;
         let call = address(self.next_call(&last)?.json("last", "true"));
         retry::write(client, &call).inspect_err(|_| self.cancel(client, address))
     }

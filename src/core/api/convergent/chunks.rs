@@ -52,7 +52,7 @@ pub(crate) enum Wanted {
 }
 
 /// The chunk of a member.
-pub(crate) fn chunk_of(name: &[u8]) -> u16 {
+pub fn chunk_of(name: &[u8]) -> u16 {
     crc16(name) % CONVERGENT_CHUNKS
 }
 
