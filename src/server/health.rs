@@ -4,9 +4,11 @@
 //! The shards and the log only leave figures and times here. The control thread judges them, so a
 //! thread that hangs is noticed too.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use peerage_core::causality::NodeId;
 use peerage_core::cluster::LayoutExt;
 use peerage_core::limits::{DISK_STALLED_MS, MEMORY_WARNING_PERCENT, SHARD_STUCK_MS, SWEEP_MS};
 use peerage_core::shard::ShardId;
@@ -16,6 +18,7 @@ use tokio::time::{Duration, sleep};
 
 use super::os::process;
 use super::shared::Shared;
+use super::threads::shard::Mail;
 use crate::log_target::log;
 
 /// A shard that has refused values is out of memory while it is this full, in thousandths. Below
@@ -102,9 +105,16 @@ impl Since {
 
 /// Reviews the node's health a few times a second, forever.
 pub(super) async fn watch(shared: Arc<Shared>) {
+    let mut told = BTreeSet::new();
     loop {
         review(&shared);
-        exchange(&shared);
+        let sick = exchange(&shared);
+        if sick != told {
+            for mailbox in &shared.shards {
+                mailbox.post(Mail::Sick(sick.clone()), 0);
+            }
+            told = sick;
+        }
         shared.stats.gauges.set_process(process::sample(&shared.config.data_dir));
         // A compaction may have freed memory, which an idle shard would not notice.
         for (shard, mailbox) in shared.health.shards.iter().zip(&shared.shards) {
@@ -144,10 +154,11 @@ pub(super) fn review(shared: &Shared) {
 }
 
 /// Sends the node's conditions over each link that has not carried them, and collects the peers'.
-fn exchange(shared: &Shared) {
+/// Returns the members that are sick.
+fn exchange(shared: &Shared) -> BTreeSet<NodeId> {
     let own = shared.stats.gauges.conditions();
     let may_send = shared.view.borrow().layout.as_ref().is_some_and(|it| it.has_level_3());
-    let reported = shared.peers.change(|peers| {
+    let reported: BTreeMap<_, _> = shared.peers.change(|peers| {
         let links = peers.values().filter_map(|links| links.control.as_ref());
         for link in links.clone().filter(|link| may_send && link.protocol >= 3) {
             if link.conditions_sent.load(Relaxed) != own.0
@@ -159,7 +170,11 @@ fn exchange(shared: &Shared) {
         let all = links.map(|link| (link.node, Conditions(link.conditions_received.load(Relaxed))));
         all.filter(|(_, conditions)| conditions.0 != 0).collect()
     });
+    let all = reported.clone().into_iter().chain([(shared.view.borrow().me, own)]);
     shared.stats.gauges.set_member_conditions(reported);
+    // Memory fills and frees too often, and on all nodes alike, to send clients elsewhere.
+    let is_sick = |it: Conditions| it.iter().any(|condition| condition != Condition::OutOfMemory);
+    all.filter(|it| is_sick(it.1)).map(|it| it.0).collect()
 }
 
 #[cfg(test)]

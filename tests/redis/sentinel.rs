@@ -1,7 +1,8 @@
 //! Every node as a Sentinel. `tests/show/sentinel.sh` has the client libraries.
 
 use crate::cases::{replies, text};
-use crate::common::{Node, wait_for};
+use crate::common::disk::SmallDisk;
+use crate::common::{Node, skip, wait_for};
 
 /// The node that a Sentinel names, once that is running and has the role.
 fn master(nodes: &mut [Node], sentinel: usize) -> usize {
@@ -47,4 +48,42 @@ fn a_sentinel_names_a_live_master_and_announces_the_next() {
             (replies(&mut client, steps) == "NOQUORUM | nil").then_some(())
         });
     }
+}
+
+#[test]
+fn a_sentinel_turns_away_from_a_full_disk_and_announces_it() {
+    let Some(disks) = (0..3).map(|_| SmallDisk::mount(24)).collect::<Option<Vec<_>>>() else {
+        return skip("mounting a small disk needs root");
+    };
+    let mut nodes = Node::several(3);
+    let seeds: Vec<u16> = nodes.iter().map(|node| node.cluster_port).collect();
+    for (index, node) in nodes.iter_mut().enumerate() {
+        node.data = disks[index].path().join("data");
+        node.options(&["--partitions=16", "--segment-bytes", "1MiB"]);
+        node.seed(seeds[(index + 1) % 3]);
+        node.start();
+    }
+    Node::wait_connected(&nodes);
+    assert_eq!(replies(&mut nodes[0].resp(), "CONFIG SET sentinel-name shop"), "OK");
+    let full = master(&mut nodes, 0);
+    let witness = (full + 1) % 3;
+    assert_eq!(master(&mut nodes, witness), full);
+    let (mut client, mut subscriber) = (nodes[witness].resp(), nodes[witness].resp());
+    subscriber.say("SUBSCRIBE +switch-master");
+
+    let filler = disks[full].path().join("filler");
+    assert!(std::fs::write(&filler, vec![0; 24 << 20]).is_err());
+    let (value, mut count) = (vec![b'v'; 100_000], 0);
+    wait_for("another master", || {
+        count += 1;
+        client.call(&[b"SET", format!("k{}", count % 20).as_bytes(), &value]);
+        (master(&mut nodes, witness) != full).then_some(())
+    });
+    let message = text(&subscriber.reply());
+    let former = format!("[message +switch-master shop 127.0.0.1 {} ", nodes[full].port);
+    assert!(message.starts_with(&former), "{message}");
+    wait_for("the full node to name another", || (master(&mut nodes, full) != full).then_some(()));
+
+    std::fs::remove_file(filler).unwrap();
+    wait_for("the former master", || (master(&mut nodes, witness) == full).then_some(()));
 }

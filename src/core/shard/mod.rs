@@ -171,6 +171,9 @@ pub enum Input {
         /// The digest of each partition.
         digests: Arc<[(PartitionId, u64)]>,
     },
+    /// The members, maybe this node too, that now report a full or hung disk or a stuck shard. It
+    /// changes only which node is named to Sentinel clients and in messages.
+    Sick(BTreeSet<NodeId>),
 }
 
 impl Input {
@@ -189,7 +192,8 @@ impl Input {
             | Self::Fetched { .. }
             | Self::Durable { .. }
             | Self::View(_)
-            | Self::Digests { .. } => None,
+            | Self::Digests { .. }
+            | Self::Sick(_) => None,
         }
     }
 }
@@ -375,6 +379,9 @@ impl Shard {
         self.shared.clocks.advance(now);
         let before =
             if let Input::View(view) = &input { self.shared.view.replace(view) } else { None };
+        if let Input::Sick(nodes) = &input {
+            self.shared.view.sick.clone_from(nodes);
+        }
         let mut cx = self.shared.context(now, table, out);
         self.features.on_input(&mut cx, input, before.as_deref());
         cx.end_step();

@@ -1,6 +1,7 @@
 //! What a shard derives from the cluster view: where keys live, which nodes can be reached, and
 //! which policies and features apply.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::ReplicaSet;
@@ -14,21 +15,26 @@ use crate::hash::{BucketId, Key, PartitionId};
 
 /// The newest view that a shard has been given. It is empty until the first one arrives.
 #[derive(Debug, Default)]
-pub(super) struct ShardView(Option<Arc<View>>, SiteIndex);
+pub(super) struct ShardView {
+    view: Option<Arc<View>>,
+    sites: SiteIndex,
+    /// See [`Input::Sick`](super::Input::Sick).
+    pub(super) sick: BTreeSet<NodeId>,
+}
 
 impl ShardView {
     /// Takes a new view, and returns the one before.
     pub(super) fn replace(&mut self, view: &Arc<View>) -> Option<Arc<View>> {
-        self.1 = SiteIndex::of(view);
-        self.0.replace(Arc::clone(view))
+        self.sites = SiteIndex::of(view);
+        self.view.replace(Arc::clone(view))
     }
 
     pub(super) fn sites(&self) -> &SiteIndex {
-        &self.1
+        &self.sites
     }
 
     pub(super) fn get(&self) -> Option<&View> {
-        self.0.as_deref()
+        self.view.as_deref()
     }
 
     pub(super) fn me(&self) -> Option<NodeId> {

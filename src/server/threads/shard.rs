@@ -70,6 +70,8 @@ pub(crate) enum Mail {
     ClockRange(ClockRange),
     /// The round-trip times to other sites.
     RoundTrips(RoundTrips),
+    /// See [`Input::Sick`].
+    Sick(BTreeSet<NodeId>),
     /// The node is stopping. The shard drops the sender once it has handed its logs over.
     Stop(mpsc::Sender<()>),
     /// A peer's partition digests.
@@ -330,6 +332,7 @@ impl Shell {
             Mail::Clock(check) => worker.set_clock_check(check),
             Mail::ClockRange(range) => worker.report_clocks(range),
             Mail::RoundTrips(round_trips) => worker.set_round_trips(round_trips),
+            Mail::Sick(nodes) => self.inbox.borrow_mut().push_back(Input::Sick(nodes)),
             Mail::Stop(waiting) => {
                 worker.begin_stop();
                 self.stopping.replace(Some(waiting));

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use rand::RngExt;
 
-use super::missing_member;
 use super::tasks::{Batch, PagedCopy, Task};
+use super::{missing_member, sick_member};
 use crate::api::conversion::{ConversionStep, Progress, Stage};
 use crate::api::search::Definition;
 use crate::api::{Consistency, Fault, Op, Page, PlacedBucket, Reply, Request, Variation};
@@ -178,7 +178,8 @@ impl ConversionOp {
         (self.id, self.batch_keys) = (cx.operations.open(), KEYS_MIN);
         if failing_ms >= CHECKPOINT_MS {
             // The advice in the text of an unknown outcome is meant for a client.
-            let why = missing_member(cx.view).unwrap_or_else(|| {
+            let why = missing_member(cx.view).or_else(|| sick_member(cx.view));
+            let why = why.unwrap_or_else(|| {
                 if let Fault::OutcomeUnknown { detail, .. } = fault {
                     format!("a write is being retried, because {detail}")
                 } else {
@@ -225,6 +226,7 @@ impl ConversionOp {
             } else {
                 "a node has run out of disk space or memory"
             });
+            let why = sick_member(cx.view).unwrap_or(why);
             return Ok(State::Proposing(ConversionStep::Cancel { epoch: Some(self.epoch), why }));
         }
         if has_writes || confirmed != cx.view.require_layout()?.roles.len() {

@@ -106,6 +106,11 @@ fn missing_member(view: &ShardView) -> Option<String> {
     Some(format!("{} cannot be reached", view.name(*node)))
 }
 
+fn sick_member(view: &ShardView) -> Option<String> {
+    let name = view.name(*view.sick.first()?);
+    Some(format!("{name} has a full or unresponsive disk, or a stuck shard; see `peerage status`"))
+}
+
 fn paused() -> Fault {
     let detail = String::from("the bucket is being converted; nothing was applied; retry later");
     Fault::Unavailable { needed: 1, answered: 0, detail }

@@ -80,6 +80,7 @@ impl Features {
             Input::Durable { upto } => cx.loopback.on_durable(upto),
             Input::View(view) => self.on_view(cx, before, &view),
             Input::Digests { node, digests } => self.anti_entropy.on_digests(cx, node, &digests),
+            Input::Sick(_) => sentinel::on_view(cx, &mut self.redis, &self.consensus),
         }
         self.run_loopback(cx);
         self.run_evictor(cx);

@@ -27,7 +27,7 @@ pub(super) struct Sentinel {
     pub(super) is_used: bool,
 }
 
-/// Chooses again, because other nodes may be reachable.
+/// Chooses again, because other nodes may be reachable or healthy.
 pub(in crate::shard) fn on_view<T: Table>(
     cx: &mut Context<'_, T>,
     redis: &mut Redis,
@@ -92,10 +92,22 @@ fn choose(
     let first = reached.min_by_key(|&node| !view.is_near(node));
     let has_majority = Quorum::majority(replicas).is_reachable(view);
     if has_majority && layout.is_single_partition(BucketId::default()) {
-        return leader.or(first);
+        return leader.or(first).map(|node| or_healthy(view, layout, replicas, node));
     }
     // Other partitions may work, unless this node is cut off from its site.
     let near = layout.roles.keys().filter(|&&node| view.is_near(node));
     let is_connected = 2 * near.clone().filter(|&&node| view.reaches(node)).count() > near.count();
-    first.or(view.me()).filter(|_| has_majority || is_connected)
+    let chosen = first.or(view.me()).filter(|_| has_majority || is_connected)?;
+    Some(or_healthy(view, layout, replicas, chosen))
+}
+
+/// Replaces a sick node by a healthy one of this site, if there is one. Replicas come first.
+fn or_healthy(view: &ShardView, layout: &Layout, replicas: &[NodeId], node: NodeId) -> NodeId {
+    if !view.sick.contains(&node) {
+        return node;
+    }
+    let mut others = replicas.iter().chain(layout.roles.keys()).copied();
+    others
+        .find(|it| !view.sick.contains(it) && view.reaches(*it) && view.is_near(*it))
+        .unwrap_or(node)
 }
