@@ -37,7 +37,8 @@ const CHECK_MS: u64 = 2_000;
 const EPOCHS_AHEAD: RangeInclusive<u32> = 1 << 10..=1 << 16;
 /// Minimum interval between reports of this node's WAL position, in milliseconds.
 const REPORT_INTERVAL_MS: u64 = 1_000;
-/// Minimum interval between writes of the peers' WAL positions to disk, in milliseconds.
+/// Minimum interval between writes of the peers' WAL positions to disk, in milliseconds. A peer's
+/// new epoch and its first position in that epoch are written at once.
 const STORE_INTERVAL_MS: u64 = 5_000;
 /// Minimum growth of a peer's WAL before its position is persisted again. Persisting writes a
 /// record too, so idle nodes would otherwise keep each other writing forever.
@@ -81,6 +82,8 @@ pub(crate) struct RollbackDetector {
     /// The other members' known positions; `stored` holds those that were persisted.
     peers: BTreeMap<NodeId, NodePosition>,
     stored: BTreeMap<NodeId, NodePosition>,
+    /// The peers that have reported no position since their epoch was learned.
+    starting: BTreeSet<NodeId>,
     /// A peer's position has changed enough to be persisted.
     must_store: bool,
     next_store: Mono,
@@ -120,6 +123,7 @@ impl RollbackDetector {
             remembered: NodePosition::default(),
             stored: peers.clone(),
             peers,
+            starting: BTreeSet::new(),
             must_store: false,
             next_store: now,
             reported: WalPosition::default(),
@@ -157,25 +161,35 @@ impl RollbackDetector {
 
     pub(crate) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
         self.peers.retain(|&node, _| keeps(node));
+        self.starting.retain(|&node| keeps(node));
     }
 
     /// Whether a peer remembers a later WAL position than this disk has.
     fn is_rolled_back(&self, generation: u32) -> bool {
-        // A position reported by this process may exceed the one found at startup.
-        let mine =
-            if self.remembered.generation == generation { self.current } else { self.at_start };
+        // A position reported by this process may exceed the one found at startup. During the
+        // check it has reported none, but a start that the disk forgot may have had the same epoch.
+        let may_be_own = self.remembered.generation == generation && !self.is_checking();
+        let mine = if may_be_own { self.current } else { self.at_start };
         self.remembered.extent > mine || self.has_lost_start && self.is_checking()
     }
 
     /// Records another member's position.
-    fn record_peer(&mut self, node: NodeId, reported: NodePosition) {
-        let now = self.peers.entry(node).or_default();
-        now.raise_to(reported);
+    fn record_peer(&mut self, node: NodeId, reported: NodePosition, now: Mono) {
+        let known = self.peers.entry(node).or_default();
+        known.raise_to(reported);
         let before = self.stored.get(&node).copied().unwrap_or_default();
-        let gained = now.extent.records.saturating_sub(before.extent.records);
-        let is_new_epoch =
-            (now.generation, now.extent.since) != (before.generation, before.extent.since);
-        self.must_store |= is_new_epoch || gained >= STORE_RECORDS_MIN;
+        let gained = known.extent.records.saturating_sub(before.extent.records);
+        self.must_store |= gained >= STORE_RECORDS_MIN;
+        if (known.generation, known.extent.since) != (before.generation, before.extent.since) {
+            self.starting.insert(node);
+            self.store_soon(now);
+        }
+    }
+
+    /// Persists the peers' positions at the next tick. A backup of a stopped node is then known to
+    /// be outdated as soon as that node has run again.
+    fn store_soon(&mut self, now: Mono) {
+        (self.must_store, self.next_store) = (true, now);
     }
 
     /// After a handshake, sends a member its last known position and this node's own.
@@ -185,7 +199,8 @@ impl RollbackDetector {
         }
         let known = self.peers.get(&node).copied().unwrap_or_default();
         cx.out.send_now(node, Message::Remembers(known));
-        self.record_peer(node, NodePosition { generation, extent: WalPosition::default() });
+        let greeted = NodePosition { generation, extent: WalPosition::default() };
+        self.record_peer(node, greeted, cx.now.mono);
         if self.may_report(cx) {
             cx.out.send_now(node, Message::Holds(self.own_position(cx)));
         }
@@ -194,7 +209,10 @@ impl RollbackDetector {
     /// Records a member's report of its WAL position.
     pub(crate) fn on_peer_position(&mut self, cx: &Context, from: NodeId, reported: NodePosition) {
         if cx.chain.lists(from) {
-            self.record_peer(from, reported);
+            self.record_peer(from, reported, cx.now.mono);
+            if reported.extent != WalPosition::default() && self.starting.remove(&from) {
+                self.store_soon(cx.now.mono);
+            }
         }
     }
 

@@ -137,6 +137,34 @@ fn peer_positions_survive_a_restart() {
     assert!(!is_rebuilding(&world, 0), "{}", world.describe());
 }
 
+/// With a clock that is behind, the forgotten start and the next one choose the same epoch.
+#[test]
+fn a_short_run_is_remembered_by_peers_that_crash_with_it() {
+    for behind_ms in [0, 60_000] {
+        let mut world = bootstrapped(3);
+        world.run_ms(10_000);
+        // This write makes the peers persist their positions just before the start.
+        world.write(1, 100);
+        world.run_ms(1_100);
+        world.kill(1);
+        world.back_up(1);
+        world.nodes[1].behind_ms = behind_ms;
+        world.start(1);
+        world.run_ms(0);
+        world.write(1, 3);
+        world.run_ms(2_000);
+        (0..3).for_each(|node| world.kill(node));
+        world.restore(1);
+        (0..3).for_each(|node| world.start(node));
+        // The log outgrows the forgotten one before any peer answers.
+        world.run_ms(0);
+        world.write(1, 10);
+        world.run_ms(3_000);
+        assert!(is_rebuilding(&world, 1), "{behind_ms}: {}", world.describe());
+        assert!(!is_rebuilding(&world, 0) && !is_rebuilding(&world, 2), "{}", world.describe());
+    }
+}
+
 /// The disk is restored twice and the clock is set back with it. Each start could reuse a forgotten
 /// epoch and mint its dots again.
 #[test]
