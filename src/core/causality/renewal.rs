@@ -3,7 +3,8 @@
 //! An EXPIRE writes the value again under a new dot, which a concurrent delete has not seen.
 //! So the copy names its *origin*, the dot under which the value was first written. An object that
 //! has seen the origin, and has neither it nor a renewal of it, has removed the value. Every
-//! renewal is dropped where it meets such an object.
+//! renewal is dropped where it meets such an object. The attempts of a retried write are one value,
+//! so the renewal of any of them counts.
 //!
 //! A purge looks like such a removal, so it waits for the other sites (`partition/stability.rs`).
 
@@ -21,6 +22,16 @@ impl Entry {
         (!self.is_part()).then_some(Dot { actor, seq })
     }
 
+    /// Whether both renew one value: under the same dot, or as two attempts of one request.
+    fn renews_same_value(&self, other: &Self) -> bool {
+        // A copy without its payload keeps only its name.
+        let is_same_request = || {
+            self.name().is_some() && self.name() == other.name()
+                || self.payload == other.payload && (self.renames(other) || other.renames(self))
+        };
+        self.origin().is_some() && (self.origin() == other.origin() || is_same_request())
+    }
+
     pub(crate) fn set_origin(&mut self, origin: Dot) {
         let first = [self.path.first().copied().unwrap_or(NO_OVERWRITE)];
         self.path = [first.as_slice(), &encode_dot(origin)].concat().into();
@@ -36,9 +47,9 @@ impl Object {
     }
 
     /// Whether it has removed the value that an entry renews.
-    pub(super) fn has_removed_origin(&self, entry: &Entry) -> bool {
+    pub(crate) fn has_removed_origin(&self, entry: &Entry) -> bool {
         entry.origin().is_some_and(|origin| {
-            self.supersedes(origin) && self.entries.iter().all(|it| it.origin() != Some(origin))
+            self.supersedes(origin) && !self.entries.iter().any(|it| it.renews_same_value(entry))
         })
     }
 }
@@ -74,5 +85,26 @@ mod tests {
             assert_eq!(merge(&merge(&one, &other), &removed).entries, removed.entries);
             assert_eq!(merge(&one, &merge(&removed, &other)).entries, removed.entries);
         }
+    }
+
+    /// Each site renews its own attempt, and then drops the other site's as replaced.
+    #[test]
+    fn renewals_of_two_attempts_of_one_write_do_not_remove_each_other() {
+        let [one, other] = [(1, 2), (2, 1)].map(|(leader, other_leader)| {
+            let attempt = written(&Object::default(), leader, Some("value"), None);
+            let mut renewed = written(&attempt, leader, Some("value"), attempt.dots().next());
+            renewed.entries[0].rid = 7;
+            renewed.ctx.raise(Actor(other_leader), 1);
+            renewed
+        });
+        assert_eq!(merge(&one, &other).entries.len(), 2);
+
+        let mut renamed = other.clone();
+        renamed.ctx.add_retry_marker(other.entries[0].name().unwrap());
+        renamed.entries[0].rid = renamed.renewed_fingerprint(&other.entries[0]);
+        assert!(merge(&one, &renamed).entries.contains(&renamed.entries[0]));
+
+        let deleted = written(&other, 2, None, None);
+        assert!(merge(&one, &deleted).entries.is_empty());
     }
 }

@@ -30,7 +30,7 @@ use super::message::{ReplicaItem, Witness};
 use super::table::Record;
 use crate::api::Cause;
 use crate::causality::{
-    Actor, Dot, Dots, Entry, NodeId, Object, PartitionClock, VersionVector, fill,
+    Actor, ActorExt, Dot, Dots, Entry, NodeId, Object, PartitionClock, VersionVector, fill,
     fill_from_siblings, merge, strip,
 };
 use crate::hash::{Key, PartitionId, Token};
@@ -352,8 +352,10 @@ impl Partition {
         sometimes!("a rebuilding replica merged a write", !self.is_ready());
         let removed = missing(&held, &merged);
         self.dropped.note(&key, &held.entries, &merged.entries);
-        // Clocks stay as they are, so they cannot tell the other replicas about this removal.
-        let is_silent_removal = names_dots && dots.is_empty() && !removed.is_empty()
+        // Clocks cannot tell the other replicas about this removal. They stay as they are, or else
+        // the key already claimed the new events, so those replicas may have them without it.
+        let is_claimed = |dot: &Dot| !dot.actor.is_log() && held.ctx.covers(*dot);
+        let is_silent_removal = names_dots && !removed.is_empty() && dots.iter().all(is_claimed)
             || may_extend_purged(&held, &object, &dots);
         for &dot in &dots {
             self.clock.add(dot);
@@ -543,11 +545,13 @@ fn may_extend_purged(held: &Object, sent: &Object, new: &[Dot]) -> bool {
     !held.has_value() && sent.entries.iter().any(may_extend) && sent.values().any(is_gone)
 }
 
-/// Whether merging two objects drops an attempt that one of them has replaced without seeing it.
+/// Whether merging two objects drops an attempt, or the renewal of one, that one of them has
+/// replaced without seeing it.
 fn replaces_attempt(held: &Object, sent: &Object) -> bool {
     let drops = |one: &Object, other: &Object| {
         let is_unseen = |it: &&Entry| !one.ctx.covers(it.dot) && !one.ctx.deletes(it);
-        other.entries.iter().filter(is_unseen).any(|it| one.has_replaced(it, other))
+        let mut unseen = other.entries.iter().filter(is_unseen);
+        unseen.any(|it| one.has_replaced(it, other) || one.has_removed_origin(it))
     };
     (held.ctx.has_retry_markers() || sent.ctx.has_retry_markers())
         && (drops(held, sent) || drops(sent, held))
