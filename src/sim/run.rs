@@ -208,6 +208,23 @@ pub(super) fn schedule_work(world: &mut World) {
     world.with_clients(Clients::start);
 }
 
+/// Creates a bucket, and returns whether all members learn of it. The ballot may first decide the
+/// removal of the node that was asked, which then ends with the request, so the next one is asked.
+fn agrees_on_last_bucket(world: &mut World) -> bool {
+    let agrees = |world: &World, place: Place| {
+        world.hosts[place].has_bucket(LAST_BUCKET) || world.operator.is_removed(place)
+    };
+    for via in 0..world.hosts.len() {
+        world.create_bucket(via, String::from(LAST_BUCKET), None);
+        if world.wait(|world| (0..world.hosts.len()).all(|place| agrees(world, place))) {
+            return true;
+        } else if !world.operator.is_removed(via) {
+            break;
+        }
+    }
+    false
+}
+
 /// The final checks: reads every key from all replicas and compares it with its history.
 fn check_final_state(world: &mut World) {
     let healed_us = world.env.now_us;
@@ -217,18 +234,15 @@ fn check_final_state(world: &mut World) {
         return world.truth.violate("V1 a healed cluster is live", text);
     }
     converged::await_expected_convergence(world, healed_us);
-    world.create_bucket(0, String::from(LAST_BUCKET), None);
-    let agrees = |world: &World, place: Place| {
-        world.hosts[place].has_bucket(LAST_BUCKET) || world.operator.is_removed(place)
-    };
-    if !world.wait(|world| all.iter().all(|&place| agrees(world, place))) {
+    if !agrees_on_last_bucket(world) {
         let epochs: Vec<_> =
             world.hosts.iter().map(|host| host.layout().map(|it| it.epoch)).collect();
         let text = format!("layouts {epochs:?}; {}", world.hosts.states());
         return world.truth.violate("V1 a healed cluster agrees on a layout", text);
     }
     // That agreement also decides a ring change whose outcome was unknown until now.
-    if !world.operator.is_settled(&world.truth, &world.hosts) {
+    let has_left = all.iter().any(|&place| world.operator.is_removed(place));
+    if has_left || !world.operator.is_settled(&world.truth, &world.hosts) {
         faults::finish_ring_changes(world);
         world.wait(|world| world.hosts.is_one_cluster(&all));
     }
