@@ -47,7 +47,7 @@ impl Now {
 /// The extremes of the other members' wall clocks, each as its reading at monotonic time 0.
 #[derive(Clone, Copy, Debug)]
 pub struct ClockRange {
-    /// A lower bound of the fastest one, in microseconds.
+    /// A lower bound of the fastest one, in microseconds; `i64::MIN` without new answers.
     pub(crate) fastest_us: i64,
     /// The slowest one in milliseconds, if any has been read accurately.
     pub(crate) slowest_ms: Option<i64>,

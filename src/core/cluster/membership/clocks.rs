@@ -57,6 +57,8 @@ pub(crate) struct Clocks {
     has_report: bool,
     /// The least origin that the fastest clock in this round's answers can have, in microseconds.
     fastest_us: Option<i64>,
+    /// The origin of the slowest clock that the shards know of, in milliseconds.
+    slowest_ms: Option<i64>,
     /// The clocks of the last round, until the shell has passed them on.
     new_range: Option<ClockRange>,
     /// Changed round-trip times, until the shell has passed them on.
@@ -85,6 +87,7 @@ impl Clocks {
             report: ClockReport::default(),
             has_report: false,
             fastest_us: None,
+            slowest_ms: None,
             new_range: None,
             new_round_trips: None,
         }
@@ -162,12 +165,23 @@ impl Clocks {
             }
         }
         let origins = self.origins(cx);
-        let slowest_ms = origins.values().min().copied();
-        self.new_range =
-            self.fastest_us.take().map(|fastest_us| ClockRange { fastest_us, slowest_ms });
+        self.update_range(origins.values().min().copied());
         self.update_check(cx, &origins);
         self.update_round_trips(cx);
         self.update_report(cx, &origins);
+    }
+
+    /// Tells the shards of new answers. They hear at once of a slow clock that counts again: its
+    /// node has returned, and leaders of logs must backdate their writes from it.
+    fn update_range(&mut self, slowest_ms: Option<i64>) {
+        let is_slower = |ms: i64| {
+            self.slowest_ms.is_none_or(|told| ms.saturating_add_unsigned(CHANGE_MS_MIN) < told)
+        };
+        let unanswered = slowest_ms.is_some_and(is_slower).then_some(i64::MIN);
+        if let Some(fastest_us) = self.fastest_us.take().or(unanswered) {
+            self.slowest_ms = slowest_ms;
+            self.new_range = Some(ClockRange { fastest_us, slowest_ms });
+        }
     }
 
     fn update_round_trips(&mut self, cx: &mut Context) {
@@ -329,5 +343,19 @@ mod tests {
         assert_eq!(clocks.peers[&node].reading, None);
         clocks.on_answer(node, asked, 9_000, asked.plus_ms(200));
         assert_eq!(clocks.peers[&node].reading, Some((7_900, asked.plus_ms(200))));
+    }
+
+    #[test]
+    fn the_shards_hear_of_a_slow_clock_that_returns_before_it_answers_again() {
+        let mut clocks = Clocks::new(Mono(0));
+        let mut round = |fastest_us, slowest_ms| {
+            clocks.fastest_us = fastest_us;
+            clocks.update_range(Some(slowest_ms));
+            clocks.take_range().and_then(|range| range.slowest_ms)
+        };
+        assert_eq!(round(Some(0), -900_000), Some(-900_000));
+        assert_eq!(round(None, -900_000), None);
+        assert_eq!(round(Some(0), 0), Some(0));
+        assert_eq!(round(None, -900_000), Some(-900_000));
     }
 }
