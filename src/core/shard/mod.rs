@@ -171,8 +171,8 @@ pub enum Input {
         /// The digest of each partition.
         digests: Arc<[(PartitionId, u64)]>,
     },
-    /// The members, maybe this node too, that now report a full or hung disk or a stuck shard. It
-    /// changes only which node is named to Sentinel clients and in messages.
+    /// The members that report a full or hung disk or a stuck shard, including this node. Only the
+    /// choice of the Sentinel master and the reason for a delayed conversion depend on it.
     Sick(BTreeSet<NodeId>),
 }
 

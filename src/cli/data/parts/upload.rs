@@ -183,7 +183,7 @@ impl Upload {
     }
 
     fn invalid(&self, why: &str) -> Failure {
-        let applied = if self.is_convergent && self.sent > 0 { "its beginning" } else { "nothing" };
+        let applied = if self.is_convergent && self.sent > 0 { "part of it" } else { "nothing" };
         Failure::Failed(format!("the value is no {}: {why}; {applied} was applied", self.kind))
     }
 }

@@ -171,8 +171,8 @@ impl Clocks {
         self.update_report(cx, &origins);
     }
 
-    /// Tells the shards of new answers. They hear at once of a slow clock that counts again: its
-    /// node has returned, and leaders of logs must backdate their writes from it.
+    /// Sends the shards the range of clocks after new answers. It also does so without any if a
+    /// member with a slower clock is reachable again, because leaders must backdate from its clock.
     fn update_range(&mut self, slowest_ms: Option<i64>) {
         let is_slower = |ms: i64| {
             self.slowest_ms.is_none_or(|told| ms.saturating_add_unsigned(CHANGE_MS_MIN) < told)

@@ -352,8 +352,8 @@ impl Partition {
         sometimes!("a rebuilding replica merged a write", !self.is_ready());
         let removed = missing(&held, &merged);
         self.dropped.note(&key, &held.entries, &merged.entries);
-        // Clocks cannot tell the other replicas about this removal. They stay as they are, or else
-        // the key already claimed the new events, so those replicas may have them without it.
+        // Anti-entropy would not spread this removal if it brings no new dot. The same holds if the
+        // key's context already covered the new dots: other replicas may have them and the sibling.
         let is_claimed = |dot: &Dot| !dot.actor.is_log() && held.ctx.covers(*dot);
         let is_silent_removal = names_dots && !removed.is_empty() && dots.iter().all(is_claimed)
             || may_extend_purged(&held, &object, &dots);
