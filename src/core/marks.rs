@@ -78,6 +78,7 @@ pub const NAMES: &[&str] = &[
     "the sweeper removed deleted members from chunks",
     "the sweeper found that concurrent removals had emptied a collection",
     "a delete stayed in its site because the log did not answer",
+    "a purge waited for the clocks of other members",
     "a purge waited for the writes of other replicas",
     "the retry of a convergent write was answered from memory",
     "the retry of a convergent write was applied behind a fence",

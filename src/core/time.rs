@@ -44,13 +44,47 @@ impl Now {
     }
 }
 
-/// The extremes of the other members' wall clocks, each as its reading at monotonic time 0.
+/// The other members' wall clocks, each as its reading at monotonic time 0.
 #[derive(Clone, Copy, Debug)]
 pub struct ClockRange {
     /// A lower bound of the fastest one, in microseconds; `i64::MIN` without new answers.
     pub(crate) fastest_us: i64,
     /// The slowest one in milliseconds, if any has been read accurately.
     pub(crate) slowest_ms: Option<i64>,
+    pub(crate) median: MedianClock,
+}
+
+/// The latest time that a majority of the known wall clocks has reached, the local one included.
+///
+/// It holds the [origins](Now::origin_ms) of the two clocks between which the local one would be
+/// that median, so it stays right when the local clock jumps.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MedianClock {
+    low_ms: Option<i64>,
+    high_ms: Option<i64>,
+}
+
+impl MedianClock {
+    /// `origins` are those of the other members, sorted.
+    pub(crate) fn of(origins: &[i64]) -> Self {
+        let middle = origins.len() / 2;
+        let low_ms = middle.checked_sub(1).map(|below| origins[below]);
+        Self { low_ms, high_ms: origins.get(middle).copied() }
+    }
+
+    /// Its reading in milliseconds since the Unix epoch.
+    pub(crate) fn unix_ms(self, now: Now) -> u64 {
+        let read = |origin_ms| (now.mono.0 / 1_000).saturating_add_signed(origin_ms);
+        now.unix_ms.clamp(self.low_ms.map_or(0, read), self.high_ms.map_or(u64::MAX, read))
+    }
+
+    /// Whether it reads within `ms` of the other, whatever the local clock says.
+    pub(crate) fn is_near(self, other: Self, ms: u64) -> bool {
+        let is_near = |one: Option<i64>, other: Option<i64>| {
+            one.zip(other).map_or(one == other, |(one, other)| one.abs_diff(other) <= ms)
+        };
+        is_near(self.low_ms, other.low_ms) && is_near(self.high_ms, other.high_ms)
+    }
 }
 
 /// What the other members' clocks say about the local wall clock.

@@ -479,9 +479,10 @@ impl Shard {
         self.shared.clocks.check = check;
     }
 
-    /// Takes what the control plane has read of the other members' clocks (`write/clock.rs`).
+    /// Takes what the control plane has read of the other members' clocks (`wrong_clock.rs`).
     pub(crate) fn report_clocks(&mut self, range: ClockRange) {
         self.shared.clocks.write.report(range);
+        self.shared.clocks.median = range.median;
     }
 
     /// Takes the round-trip times to other sites, by which timeouts are extended.

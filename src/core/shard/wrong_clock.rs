@@ -3,15 +3,19 @@
 //! Writes are timestamped by the fastest clock (`write/clock.rs`). Expiry follows the local one. So
 //! a node whose clock a majority contradicts is *suspect*: it purges nothing, leads no write that
 //! sets or judges an expiry, and leads no partition's log. Other replicas take over.
+//!
+//! A purge cannot be undone, so it also waits for the median of the clocks. That protects values
+//! where no majority agrees, as with two members.
 
 use super::write::clock::WriteClock;
 use super::{Context, Table};
 use crate::api::{Expiry, Fault, Op};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::Key;
+use crate::limits::CLOCK_WARNING_MS;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
-use crate::time::{ClockCheck, Hlc, HlcClock, Now};
+use crate::time::{ClockCheck, Hlc, HlcClock, MedianClock, Now};
 
 /// The clocks of one shard.
 #[derive(Debug, Default)]
@@ -22,6 +26,7 @@ pub(super) struct Clocks {
     pub(super) write: WriteClock,
     /// What the control plane knows about this node's wall clock.
     pub(super) check: ClockCheck,
+    pub(super) median: MedianClock,
 }
 
 impl Clocks {
@@ -31,6 +36,16 @@ impl Clocks {
             self.hybrid.reset();
         }
         self.write.advance(now);
+    }
+
+    /// The time by which this shard purges, in milliseconds since the Unix epoch.
+    pub(super) fn purge_ms(&self, now: Now) -> u64 {
+        now.unix_ms.min(self.median.unix_ms(now).saturating_add(CLOCK_WARNING_MS))
+    }
+
+    /// The time by which this or another replica may have purged.
+    pub(super) fn any_purge_ms(&self, now: Now) -> u64 {
+        now.unix_ms.max(self.median.unix_ms(now))
     }
 }
 

@@ -443,14 +443,15 @@ impl Control {
     /// Passes what the control plane knows about clocks to the shards and the gauges.
     fn publish_clocks(&self) {
         let mut cluster = self.cluster.borrow_mut();
-        if let Some(check) = cluster.take_clock_check() {
-            for mailbox in &self.shared.shards {
-                mailbox.post(Mail::Clock(check), 0);
-            }
-        }
+        // The check may allow purges, which must then go by the new range.
         if let Some(range) = cluster.take_clock_range() {
             for mailbox in &self.shared.shards {
                 mailbox.post(Mail::ClockRange(range), 0);
+            }
+        }
+        if let Some(check) = cluster.take_clock_check() {
+            for mailbox in &self.shared.shards {
+                mailbox.post(Mail::Clock(check), 0);
             }
         }
         if let Some(round_trips) = cluster.take_round_trips() {

@@ -21,6 +21,10 @@ const HEALING_US: u64 = 30_000_000;
 const STEADY_US: u64 = 600_000_000;
 /// The longest wait for a value that one replica has purged early, in milliseconds.
 const EARLY_MS: u64 = 3_600_000;
+/// Time limit for a replica to purge the metadata of an absent key after another has.
+const METADATA_US: u64 = 30_000_000;
+/// The tags of that metadata: an expiry, a reset, a cut and a tally.
+const METADATA_TAGS: [u8; 4] = [68, 69, 74, 75];
 /// Polling interval for comparing the disks.
 const POLL_US: u64 = 1_000_000;
 
@@ -124,8 +128,29 @@ fn differences_until(world: &mut World, end_us: u64) -> Vec<(Key, String)> {
 
 /// Compares the disks of each key's replica set.
 pub(crate) fn check_converged(world: &mut World) {
-    let differences = differences(world, true);
-    report_all(world, "C1 replicas that were read are equal", differences);
+    const EQUAL: &str = "C1 replicas that were read are equal";
+    let (mut purging, others): (Vec<_>, _) =
+        differences(world, true).into_iter().partition(|(key, _)| has_only_metadata(world, key));
+    report_all(world, EQUAL, others);
+    // Each replica purges metadata at its own time, so the comparison may fall between two purges.
+    let end_us = world.env.now_us + METADATA_US;
+    while world.env.books.excuses("replicas were purging an absent key", !purging.is_empty())
+        && world.env.now_us < end_us
+    {
+        world.run_until(world.env.now_us + POLL_US);
+        let mut left = differences(world, true);
+        left.retain(|(key, _)| purging.iter().any(|(awaited, _)| awaited == key));
+        purging = left;
+    }
+    report_all(world, EQUAL, purging);
+}
+
+/// Whether no disk holds anything of a key but the metadata of a convergent value.
+fn has_only_metadata(world: &World, key: &Key) -> bool {
+    (0..world.hosts.len())
+        .filter_map(|place| world.truth.ledger.newest(place).remove(key))
+        .flat_map(|record| &record.object.entries)
+        .all(|entry| METADATA_TAGS.contains(&entry.tag))
 }
 
 fn report_all(world: &mut World, invariant: &'static str, differences: Vec<(Key, String)>) {

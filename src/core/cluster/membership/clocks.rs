@@ -15,7 +15,7 @@ use super::round_trips::{RoundTrips, Samples};
 use crate::causality::NodeId;
 use crate::cluster::{Context, Message, Severity};
 use crate::limits::{CLOCK_SKEW_MS_MAX, CLOCK_WARNING_MS};
-use crate::time::{ClockCheck, ClockRange, Mono, Now};
+use crate::time::{ClockCheck, ClockRange, MedianClock, Mono, Now};
 
 /// Time between two questions to a member, in milliseconds.
 const INTERVAL_MS: u64 = 2_000;
@@ -59,6 +59,8 @@ pub(crate) struct Clocks {
     fastest_us: Option<i64>,
     /// The origin of the slowest clock that the shards know of, in milliseconds.
     slowest_ms: Option<i64>,
+    /// The median that the shards know of.
+    median: MedianClock,
     /// The clocks of the last round, until the shell has passed them on.
     new_range: Option<ClockRange>,
     /// Changed round-trip times, until the shell has passed them on.
@@ -88,6 +90,7 @@ impl Clocks {
             has_report: false,
             fastest_us: None,
             slowest_ms: None,
+            median: MedianClock::default(),
             new_range: None,
             new_round_trips: None,
         }
@@ -165,23 +168,32 @@ impl Clocks {
             }
         }
         let origins = self.origins(cx);
-        self.update_range(origins.values().min().copied());
-        self.update_check(cx, &origins);
+        let mut sorted: Vec<i64> = origins.values().copied().collect();
+        sorted.sort_unstable();
+        self.update_range(&sorted);
+        self.update_check(cx, &sorted);
         self.update_round_trips(cx);
         self.update_report(cx, &origins);
     }
 
     /// Sends the shards the range of clocks after new answers. It also does so without any if a
-    /// member with a slower clock is reachable again, because leaders must backdate from its clock.
-    fn update_range(&mut self, slowest_ms: Option<i64>) {
+    /// member with a slower clock is reachable again, because leaders must backdate from its clock,
+    /// and if the median has moved.
+    fn update_range(&mut self, origins: &[i64]) {
+        let (slowest_ms, median) = (origins.first().copied(), MedianClock::of(origins));
         let is_slower = |ms: i64| {
             self.slowest_ms.is_none_or(|told| ms.saturating_add_unsigned(CHANGE_MS_MIN) < told)
         };
         let unanswered = slowest_ms.is_some_and(is_slower).then_some(i64::MIN);
-        if let Some(fastest_us) = self.fastest_us.take().or(unanswered) {
+        let fastest_us = self.fastest_us.take().or(unanswered);
+        if fastest_us.is_some() {
             self.slowest_ms = slowest_ms;
-            self.new_range = Some(ClockRange { fastest_us, slowest_ms });
+        } else if median.is_near(self.median, CHANGE_MS_MIN) {
+            return;
         }
+        self.median = median;
+        let fastest_us = fastest_us.unwrap_or(i64::MIN);
+        self.new_range = Some(ClockRange { fastest_us, slowest_ms: self.slowest_ms, median });
     }
 
     fn update_round_trips(&mut self, cx: &mut Context) {
@@ -210,18 +222,18 @@ impl Clocks {
             .collect()
     }
 
-    fn update_check(&mut self, cx: &Context, origins: &BTreeMap<NodeId, i64>) {
+    fn update_check(&mut self, cx: &Context, origins: &[i64]) {
         let (members, own) = (cx.member_count(), cx.now.origin_ms());
         let majority = members / 2 + 1;
-        let mut origins: Vec<i64> = origins.values().copied().collect();
-        origins.sort_unstable();
         let agreeing = origins.iter().filter(|it| it.abs_diff(own) <= CLOCK_SKEW_MS_MAX).count();
-        let may_be_judged = members > majority
+        // One of two members cannot be outvoted, but the other's clock decides when it purges.
+        let is_alone = self.peers.values().all(|peer| peer.reading.is_none());
+        let may_be_judged = (members > majority || is_alone)
             && cx.is_at_level_2()
             && agreeing + 1 < majority
             && cx.now.mono.ms_since(self.started) < READING_MS_MAX;
         let unjudged = if may_be_judged { ClockCheck::Pending } else { ClockCheck::Unjudged };
-        let check = trusted_range(&origins, majority).unwrap_or(unjudged);
+        let check = trusted_range(origins, majority).unwrap_or(unjudged);
         let is_same = match (self.check, check) {
             (ClockCheck::Between(old_low, old_high), ClockCheck::Between(low, high)) => {
                 old_low.abs_diff(low).max(old_high.abs_diff(high)) <= CHANGE_MS_MIN
@@ -334,6 +346,29 @@ mod tests {
     }
 
     #[test]
+    fn the_median_is_the_latest_time_that_a_majority_of_the_clocks_has_reached() {
+        let clocks = [1_000, 5_000, 5_000, 9_000, 70_000, 80_000];
+        for (chosen, own) in (0..1 << clocks.len()).flat_map(|it| clocks.map(|own| (it, own))) {
+            let others = clocks.iter().enumerate().filter(|(index, _)| chosen >> index & 1 == 1);
+            let others: Vec<i64> = others.map(|(_, &origin)| origin).collect();
+            let all = [&others[..], &[own]].concat();
+            let is_reached = |at: &i64| 2 * all.iter().filter(|&it| it >= at).count() > all.len();
+            let expected = all.iter().copied().filter(is_reached).max().unwrap().unsigned_abs() + 7;
+            let now = Now { mono: Mono(7_000), unix_ms: own.unsigned_abs() + 7 };
+            assert_eq!(MedianClock::of(&others).unix_ms(now), expected, "{own} and {others:?}");
+        }
+    }
+
+    #[test]
+    fn the_shards_stop_following_the_clock_of_a_member_that_has_gone() {
+        let mut clocks = Clocks::new(Mono(0));
+        clocks.update_range(&[-900_000]);
+        assert_eq!(clocks.take_range().unwrap().median, MedianClock::of(&[-900_000]));
+        clocks.update_range(&[]);
+        assert_eq!(clocks.take_range().unwrap().median, MedianClock::default());
+    }
+
+    #[test]
     fn only_a_prompt_answer_to_the_last_question_is_a_reading() {
         let (node, asked) = (NodeId([1; 16]), Mono(0).plus_ms(1_000));
         let mut clocks = Clocks::new(Mono(0));
@@ -350,7 +385,7 @@ mod tests {
         let mut clocks = Clocks::new(Mono(0));
         let mut round = |fastest_us, slowest_ms| {
             clocks.fastest_us = fastest_us;
-            clocks.update_range(Some(slowest_ms));
+            clocks.update_range(&[slowest_ms]);
             clocks.take_range().and_then(|range| range.slowest_ms)
         };
         assert_eq!(round(Some(0), -900_000), Some(-900_000));

@@ -33,6 +33,9 @@ const EXPIRIES_MAX: usize = 1_024;
 pub(in crate::shard) struct Journal {
     /// The time of the current step.
     pub(in crate::shard) now: Now,
+    /// Dates the changes without dots, in milliseconds since the Unix epoch. It is ahead of a slow
+    /// local clock, because repair and ring changes bring in what other replicas have purged.
+    pub(in crate::shard) dated_ms: u64,
     /// Replaces the size of the journal, so that the simulator can overflow it.
     pub(in crate::shard) bytes_max: Option<usize>,
     /// When this shard last told every node that somebody watches.
@@ -94,7 +97,7 @@ struct Expiring {
 impl Journal {
     pub(in crate::shard) fn new() -> Self {
         let now = Now { mono: Mono(0), unix_ms: 0 };
-        Self { now, bytes_max: None, announced: None, active: None }
+        Self { now, dated_ms: 0, bytes_max: None, announced: None, active: None }
     }
 
     pub(in crate::shard) fn is_active(&self) -> bool {
@@ -105,14 +108,14 @@ impl Journal {
     #[inline]
     pub(in crate::shard) fn track(&mut self, record: &Record) {
         if let Some(entries) = &mut self.active {
-            entries.track(record, self.now);
+            entries.track(record, self.dated_ms, self.now.mono);
         }
     }
 
     /// The shard has taken over a partition, so no earlier offset says anything about it.
     pub(in crate::shard) fn on_owned(&mut self, id: PartitionId, clock: &PartitionClock) {
         if let Some(entries) = &mut self.active {
-            entries.start_over(id, Floor::new(clock.clone(), self.now), self.now.mono);
+            entries.start_over(id, Floor::new(clock.clone(), self.dated_ms), self.now.mono);
         }
     }
 
@@ -128,7 +131,7 @@ impl Journal {
     ) {
         let Some(entries) = &mut self.active else { return };
         let Some(floor) = entries.floors.get_mut(&id) else { return };
-        let mut new = Floor::new(clock.clone(), self.now);
+        let mut new = Floor::new(clock.clone(), self.dated_ms);
         new.at_ms = new.at_ms.max(floor.at_ms);
         if has_grown && floor.has_newcomers {
             entries.start_over(id, new, self.now.mono);
@@ -163,7 +166,7 @@ impl Journal {
         bytes_max: usize,
         clocks: Vec<(PartitionId, PartitionClock)>,
     ) {
-        let floor = |(id, clock)| (id, Floor::new(clock, self.now));
+        let floor = |(id, clock)| (id, Floor::new(clock, self.dated_ms));
         self.active = Some(Box::new(Entries {
             id,
             queue: VecDeque::new(),
@@ -194,7 +197,7 @@ impl Journal {
 }
 
 impl Entries {
-    fn track(&mut self, record: &Record, now: Now) {
+    fn track(&mut self, record: &Record, unix_ms: u64, now: Mono) {
         let Record { key, partition, object, dots, removed, cause, .. } = record;
         self.expect_expiry(*partition, key, object);
         if dots.is_empty() && (removed.is_empty() || key.bucket.is_internal()) {
@@ -202,13 +205,10 @@ impl Entries {
         }
         // A purge is dated by the latest expiry that it can have removed.
         let age_ms = if *cause == Cause::Expiry { EXPIRED_KEPT_MS } else { 0 };
-        let at_ms = now.unix_ms.saturating_sub(age_ms);
+        let at_ms = unix_ms.saturating_sub(age_ms);
         // Repair may deliver a chunk after its head has been reported.
         let owner = chunk_owner(key);
-        self.push(
-            Change::new(*partition, owner.as_ref().unwrap_or(key), dots.clone(), at_ms),
-            now.mono,
-        );
+        self.push(Change::new(*partition, owner.as_ref().unwrap_or(key), dots.clone(), at_ms), now);
     }
 
     /// Gives a partition a floor that lies above every offset so far.
@@ -285,8 +285,8 @@ impl Entries {
 impl Floor {
     /// The floor of a partition whose past is unknown. Any value that may have been purged by now
     /// counts as missing.
-    fn new(clock: PartitionClock, now: Now) -> Self {
-        let at_ms = if clock.is_empty() { 0 } else { now.unix_ms.saturating_sub(EXPIRED_KEPT_MS) };
+    fn new(clock: PartitionClock, unix_ms: u64) -> Self {
+        let at_ms = if clock.is_empty() { 0 } else { unix_ms.saturating_sub(EXPIRED_KEPT_MS) };
         Self { clock, at_ms, ..Self::default() }
     }
 }

@@ -33,6 +33,7 @@ impl Observers {
         work: impl FnOnce(&mut Context<'_, T>, &mut Self) -> R,
     ) -> R {
         self.catch_up(cx);
+        self.journal.dated_ms = cx.clocks.any_purge_ms(cx.now);
         let result = work(cx, self);
         cx.partitions.stream.wants_records = self.wants_records();
         result
@@ -47,6 +48,9 @@ impl Observers {
     pub(in crate::shard) fn catch_up<T: Table>(&mut self, cx: &mut Context<'_, T>) {
         self.journal.now = cx.now;
         if !cx.partitions.stream.pending.is_empty() {
+            if self.journal.is_active() {
+                self.journal.dated_ms = cx.clocks.any_purge_ms(cx.now);
+            }
             for changed in mem::take(&mut cx.partitions.stream.pending) {
                 self.on_change(cx, changed);
             }

@@ -2,7 +2,7 @@
 //!
 //! Reads hide expired values. Some time later, each replica independently removes them by its own
 //! clock, if that is trusted. A key is also examined when it expires, so that counts leave it out.
-//! With sites and in convergent buckets, a purge first waits for other replicas (`horizon.rs`).
+//! A purge may first have to wait for other replicas and their clocks (`horizon.rs`).
 //!
 //! This is not a delete and mints no dot. The partition clock still covers the removed
 //! entry, so a replica that still holds it drops it at the next merge. Only the expired version is

@@ -1,4 +1,5 @@
-//! What a purge may remove of a key whose fate may depend on writes that have not arrived.
+//! What a purge may remove of a key. It waits for the clocks of other members, and for writes that
+//! have not arrived if the key's fate may depend on them.
 
 use super::dot_log::{ReplicaMask, bit};
 use super::stability::Stability;
@@ -13,6 +14,8 @@ use crate::shard::{Context, Demand, Quorum, Table};
 
 /// The longest pause before a purge that has to wait is attempted again, in milliseconds.
 const RETRY_MS_MAX: u64 = 600_000;
+/// The same for one that waits for a slower clock, which may be corrected at any time.
+const CLOCK_RETRY_MS_MAX: u64 = 30_000;
 
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Horizon {
@@ -36,8 +39,19 @@ impl Horizon {
         (key, object): (&Key, &Object),
     ) -> Self {
         let (view, now) = (cx.view, cx.now);
-        let due_ms = now.unix_ms.saturating_sub(EXPIRED_KEPT_MS);
+        let purge_ms = cx.clocks.purge_ms(now);
+        let due_ms = purge_ms.saturating_sub(EXPIRED_KEPT_MS);
         let mut horizon = Self::at(due_ms);
+        if purge_ms < now.unix_ms {
+            let is_early =
+                |at_ms: u64| due_ms < at_ms && at_ms.saturating_add(EXPIRED_KEPT_MS) <= now.unix_ms;
+            let idle = idle_metadata(object).into_iter().map(idle_since_ms);
+            if let Some(at_ms) = object.expiries().chain(idle).filter(|&it| is_early(it)).min() {
+                sometimes!("a purge waited for the clocks of other members");
+                horizon.retry_ms =
+                    Some((at_ms - due_ms).clamp(EXPIRY_CHECK_MS, CLOCK_RETRY_MS_MAX));
+            }
+        }
         let may_be_extended =
             view.is_convergent(key.bucket) || view.has_renewals() && !key.bucket.is_internal();
         if !may_be_extended && !object.has_parts() {

@@ -177,8 +177,13 @@ fn is_plausible(other_us: i64, now: Now) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::time::MedianClock;
 
     const START_MS: u64 = 1_767_225_600_000;
+
+    fn range(fastest_us: i64, slowest_ms: Option<i64>) -> ClockRange {
+        ClockRange { fastest_us, slowest_ms, median: MedianClock::default() }
+    }
 
     /// The moment `ms` after the start, on a node whose wall clock is `ahead_ms` ahead.
     fn at(ms: u64, ahead_ms: u64) -> Now {
@@ -198,7 +203,7 @@ mod tests {
         let (mut clock, now) = (WriteClock::default(), at(5_000, 0));
         let own = Hlc::from_unix_ms(now.unix_ms);
         for (lag_ms, expected_lag_ms) in [(0, 0), (40_000, 0), (3_600_000, 3_600_000)] {
-            clock.report(ClockRange { fastest_us: 0, slowest_ms: Some(now.origin_ms() - lag_ms) });
+            clock.report(range(0, Some(now.origin_ms() - lag_ms)));
             assert_eq!(clock.common_time(own, now.mono).unix_ms(), now.unix_ms - expected_lag_ms);
         }
     }
@@ -208,7 +213,7 @@ mod tests {
         let mut clock = WriteClock::default();
         for ms in (0..100_000).step_by(1_900) {
             let fastest_us = origin_us(at(ms, 0).unix_ms * 1_000, at(ms, 0).mono);
-            clock.report(ClockRange { fastest_us, slowest_ms: None });
+            clock.report(range(fastest_us, None));
             assert_eq!(lead_ms(&mut clock, at(ms, 0)), 0);
             assert!(!clock.is_unsure(at(ms, 0).mono));
         }
@@ -232,7 +237,7 @@ mod tests {
         for (others_ms, kept_ms) in [(3_600_000, 3_600_000), (0, 0)] {
             let (mut clock, slowest_ms) =
                 (WriteClock::default(), Some(at(0, others_ms).origin_ms()));
-            clock.report(ClockRange { fastest_us: 0, slowest_ms });
+            clock.report(range(0, slowest_ms));
             clock.advance(at(0, 3_600_000));
             assert_eq!(lead_ms(&mut clock, at(1_000, 0)), kept_ms);
             assert_eq!(lead_ms(&mut clock, at(4_000, 0)), 0);
