@@ -7,7 +7,8 @@
 //! records how new its ids may have been, and answers their retries as unknown.
 //!
 //! Only first attempts that wrote something are kept here. The result of a retry is a record
-//! (`results.rs`), because it must stop a first attempt that arrives much later.
+//! (`results.rs`), because it must stop a first attempt that arrives much later. So is that of a
+//! delete at `local`, which two replicas may submit without knowing of each other.
 
 use std::collections::VecDeque;
 use std::sync::LazyLock;

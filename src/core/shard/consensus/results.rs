@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::commands::{self, Workspace};
 use super::env::{COLD_READS_MAX, Env, Fetch};
-use super::message::{Head, Job, Window};
+use super::message::{Head, Job, Task, Window};
 use super::recent::{self, RecentResults};
 use crate::api::{Command, Fault, Known, Reply, RequestId, Settled};
 use crate::causality::{Actor, Dot, Object};
@@ -308,7 +308,9 @@ impl<'a> RoundResults<'a> {
     /// Records the result of a write that was just evaluated, if it has an id.
     pub(super) fn remember(&mut self, job: &Job, reply: &Reply) {
         let (Some(id), Some(command)) = (job.id, job.task.command()) else { return };
-        if self.uses_recent && job.has_node_id() && !job.is_retry {
+        // Two replicas may each submit a forwarded delete at `local` as a first attempt.
+        let may_have_rival = job.is_retry || matches!(job.task, Task::RunBefore(..));
+        if self.uses_recent && job.has_node_id() && !may_have_rival {
             if !reply.has_written() {
                 return;
             }

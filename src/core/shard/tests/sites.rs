@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use super::harness::world::{Faults, World, delete, expire, get, node_id, put};
 use crate::api::{
-    BatchKind, Command, Consistency, Expiry, Fault, Item, OnlyIf, Op, Reply, Request, WriteContext,
+    BatchKind, Command, Consistency, Expiry, Fault, Item, OnlyIf, Op, Reply, Request, RequestId,
+    WriteContext,
 };
 use crate::causality::{PartitionClock, SessionToken};
-use crate::cluster::{LEVEL_3, Layout, qualified_zone};
+use crate::cluster::{LEVEL_3, LEVEL_4, Layout, qualified_zone};
 use crate::hash::{BucketId, Key};
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
@@ -93,6 +94,22 @@ fn a_site_that_is_cut_off_serves_every_plain_request_without_delay() {
             }
         }
     }
+}
+
+#[test]
+fn a_delete_at_local_that_two_replicas_send_to_the_log_is_applied_once() {
+    let (mut world, key) = (world(2, 3, 1), Key::plain("k"));
+    Arc::make_mut(&mut world.layout).feature_level = LEVEL_4;
+    world.publish();
+    assert!(world.call(0, increment(&key)).has_written());
+    let request_id = Some(RequestId::of_node(world.now.unix_ms, 7));
+    let attempt = local(Request { request_id, ..delete(&key) });
+    for ticket in [1, 2].map(|node| world.ask(node, 0, attempt.clone())) {
+        world.run_until(world.now.mono.plus_ms(100));
+        let reply = &world.replies[&ticket];
+        assert!(matches!(reply, Reply::Written(it) if it.existed), "{reply:?}");
+    }
+    assert_eq!(holders(&mut world, &key, "1"), []);
 }
 
 #[test]
