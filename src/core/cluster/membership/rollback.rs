@@ -5,8 +5,11 @@
 //!
 //! After a start, the node runs this check until enough members have answered.
 //! Meanwhile it mints no dots, counts towards no read and does not vote. If a peer knew a later
-//! position, the node takes a new epoch and rebuilds its partitions from the other replicas. It
-//! votes again only after a ballot of its own has recovered any Paxos promises that it lost
+//! position, the node takes a new epoch and rebuilds its partitions from the other replicas. The
+//! check then waits for all members, because any of them may know a higher forgotten epoch. A node
+//! that stayed below that would take its next start for another rollback.
+//!
+//! It votes again only after a ballot of its own has recovered any Paxos promises that it lost
 //! (`Proposal::recover`). If a peer reports that the node is already running elsewhere, the check
 //! stays open: this process may be a clone, and whatever it stored would be lost with it.
 //!
@@ -68,6 +71,8 @@ pub(crate) struct RollbackDetector {
     skipped: Range<u32>,
     /// A member has seen this node in one of those, so the disk has forgotten a start.
     has_lost_start: bool,
+    /// This start has found a rollback.
+    has_found_loss: bool,
     /// The deadline of the startup check; `None` once the check is over.
     until: Option<Mono>,
     /// A member reports that this node runs elsewhere, so draw no conclusion before `until`.
@@ -115,6 +120,7 @@ impl RollbackDetector {
             current: at_start,
             skipped,
             has_lost_start: false,
+            has_found_loss: false,
             until: Some(now.plus_ms(CHECK_MS)),
             is_disputed: false,
             is_catching_up: false,
@@ -303,7 +309,9 @@ impl RollbackDetector {
     }
 
     fn conclude(&mut self, cx: &mut Context) {
-        let Some(link) = cx.chain.newest().filter(|_| !self.is_disputed) else { return };
+        if cx.chain.newest().is_none() || self.is_disputed {
+            return;
+        }
         let is_rolled_back = self.is_rolled_back(cx.generation);
         let is_behind = self.remembered.generation > cx.generation;
         let is_checking = self.until.is_some();
@@ -311,23 +319,31 @@ impl RollbackDetector {
             return self.end_check(cx);
         }
         if is_checking && (is_rolled_back || is_behind) {
-            return self.begin_rebuild(cx);
-        }
-        if is_behind {
+            self.begin_rebuild(cx);
+        } else if is_behind {
             // Only a clone of this disk can have started later, and the reported position may be
             // the clone's.
             let text = "a copy of this node's data directory has run elsewhere, and the members \
                         consider that copy newer; restart this node to supersede it";
             return cx.warn_once(&Refusal::new(CODE_IDENTITY_IN_USE, text));
-        }
-        if is_rolled_back {
+        } else if is_rolled_back {
             sometimes!("a rollback was detected after the startup check");
             let text = "this node's data directory is older than what the other members know of \
                         it, and they were unreachable at startup; restart the node to rebuild it \
                         from them";
             return cx.refuse(Refusal::new(CODE_MEMORY_LOST, text));
         }
+        if self.has_enough_answers(cx) {
+            self.end_check(cx);
+        }
+    }
+
+    fn has_enough_answers(&self, cx: &Context) -> bool {
+        let Some(link) = cx.chain.newest() else { return false };
         let peers = link.layout.roles.len().saturating_sub(1);
+        if self.has_found_loss {
+            return link.layout.roles.keys().all(|it| *it == cx.me || self.answered.contains(it));
+        }
         // Enough members to intersect every majority, so one knows of anything that a majority
         // stored.
         let enough = link.layout.roles.len() - link.layout.roles.len() / 2;
@@ -342,9 +358,7 @@ impl RollbackDetector {
         let has_nearby = !link.layout.has_sites()
             || site.iter().filter(|node| answered.contains(node)).count() >= enough_nearby
             || planted(ExtraBug::RollbackCheckedByOtherSite);
-        if answered.len() >= peers.min(enough) && has_nearby && !waits && !self.awaits_seed {
-            self.end_check(cx);
-        }
+        answered.len() >= peers.min(enough) && has_nearby && !waits && !self.awaits_seed
     }
 
     fn end_check(&mut self, cx: &mut Context) {
@@ -367,8 +381,10 @@ impl RollbackDetector {
         let text = "this node's data directory is older than what the other members know of it: \
                     it was wiped or restored from a backup. Rebuilding from the other members; \
                     until that finishes, this node serves none of its data and does not vote";
-        cx.out.warn(text);
-        self.end_check(cx);
+        if !std::mem::replace(&mut self.has_found_loss, true) {
+            cx.out.warn(text);
+        }
+        (self.skipped, self.has_lost_start) = (0..0, false);
     }
 
     /// Switches to an unused epoch. Links are reset, because peers learn the epoch from the
@@ -427,6 +443,7 @@ impl RollbackDetector {
         let is_rolled_back = !has_consented || self.is_rolled_back(cx.generation);
         if is_rolled_back && !planted(Bug::ZombieIncarnation) {
             self.begin_rebuild(cx);
+            self.conclude(cx);
         } else {
             self.skip_check();
         }

@@ -188,6 +188,36 @@ fn epochs_stay_unique_when_disk_and_clock_go_back() {
     assert!(world.reaches(0, 1));
 }
 
+/// Only node 2 knows the high epochs of the rebuilds that the disk has forgotten.
+#[test]
+fn a_late_answer_raises_the_epoch_of_a_rebuild_so_that_none_follows() {
+    let mut world = bootstrapped(3);
+    world.back_up(1);
+    world.write(1, 10);
+    world.run_ms(2_000);
+    let restore = |world: &mut World, ms| {
+        world.kill(1);
+        world.restore(1);
+        world.start(1);
+        world.run_ms(ms);
+        assert!(is_rebuilding(world, 1), "{}", world.describe());
+    };
+    world.cut(0, 1);
+    (0..10).for_each(|_| restore(&mut world, 3_000));
+    let forgotten = world.view(1).actor;
+    world.heal();
+    world.freeze(2, 1_000);
+    restore(&mut world, 600);
+    world.run_ms(3_000);
+    assert!(world.view(1).actor > forgotten, "{}", world.describe());
+    world.rebuild(1);
+    world.run_ms(2_000);
+    world.kill(1);
+    world.start(1);
+    world.run_ms(3_000);
+    assert_eq!(world.view(1).recall, RollbackStatus::Whole);
+}
+
 /// The first peer to answer reveals the rollback, but has missed the node's latest starts.
 #[test]
 fn epochs_stay_unique_when_the_first_responder_is_stale() {
