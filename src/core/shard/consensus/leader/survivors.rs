@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::causality::{Dot, NodeId, PartitionClock};
-use crate::shard::Table;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::message::{Ballot, Body};
 use crate::shard::consensus::pages::PAGE_BUCKET;
+use crate::shard::{Quorum, Table};
 use crate::time::Mono;
 
 /// How long a candidate waits for a silent survivor, in milliseconds.
@@ -56,6 +56,11 @@ impl Survivors {
     ) -> bool {
         let Some(own) = Survivor::of(env) else { return false };
         let has_pages = own.has_pages || self.0.values().any(|it| it.has_pages);
+        // A promise outlasts its link. Going on with that alone would leave out a survivor that the
+        // entry needs anyway, and no later ballot reconciles them.
+        if has_pages && !Quorum::majority(env.quorums.current).is_reachable(env.cx.view) {
+            return false;
+        }
         let is_patient = env.now().ms_since(since) < SILENCE_MS;
         let is_awaited = |node: &NodeId| {
             let differs = |other: &Survivor| {
