@@ -109,7 +109,7 @@ fn a_delete_at_local_that_two_replicas_send_to_the_log_is_applied_once() {
         let reply = &world.replies[&ticket];
         assert!(matches!(reply, Reply::Written(it) if it.existed), "{reply:?}");
     }
-    assert_eq!(holders(&mut world, &key, "1"), []);
+    assert_eq!(holders(&mut world, &key, "1").len(), 0);
 }
 
 #[test]
