@@ -13,7 +13,8 @@
 //! Only deletes and the log flag markers. If every write did, two requests applied in opposite
 //! orders on two replicas would remove each other and leave nothing. But an object with a marker
 //! and no value of that name has replaced the request too. It drops the attempts that rank below
-//! one of its values, so the highest value always stays. The scheme is original to Peerage.
+//! one of its values, so the highest value always stays. Of two requests that may have replaced each
+//! other, the higher one stays too. The scheme is original to Peerage.
 
 use super::{Actor, ActorExt, Dot, Dots, EXPIRY_TAG, Entry, Object, VersionVector};
 use crate::hash::fold;
@@ -152,8 +153,15 @@ impl Object {
                     .filter(is_attempt)
                     .filter(has_same_value)
                     .any(|it| self.supersedes(it.dot));
+        // What replaced it here may have been replaced by it there, and a higher value may then be
+        // a mere sibling.
+        let may_be_mutual = |it: &Entry| {
+            it.rank() < attempt.rank()
+                && other.ctx.marks(it)
+                && other.entries.iter().all(|theirs| theirs.rid != it.rid)
+        };
         let is_successor = |it: &Entry| {
-            it.rank() > attempt.rank()
+            it.rank() > attempt.rank() && !self.entries.iter().any(may_be_mutual)
                 || !other.supersedes(it.dot)
                     && (it.dot.actor.is_log() || it.rid == renamed(attempt.rid))
         };
@@ -232,6 +240,17 @@ mod tests {
         let merged = merge(&merge(&first, &other), &retried(&other, 2, 8, "later"));
         let values: Vec<_> = merged.entries.iter().map(|it| &it.payload).collect();
         assert_eq!(values, ["first", "later"]);
+    }
+
+    #[test]
+    fn a_concurrent_value_does_not_make_two_requests_in_opposite_orders_remove_each_other() {
+        let one = retried(&retried(&Object::default(), 1, 7, "b"), 1, 8, "c");
+        let other = retried(&retried(&Object::default(), 2, 8, "c"), 2, 7, "b");
+        let one = merge(&one, &retried(&Object::default(), 3, 9, "concurrent"));
+        for merged in [merge(&one, &other), merge(&other, &one)] {
+            let values: Vec<_> = merged.entries.iter().map(|it| &it.payload).collect();
+            assert_eq!(values, ["b", "concurrent"]);
+        }
     }
 
     #[test]
