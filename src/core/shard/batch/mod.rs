@@ -462,7 +462,7 @@ impl BatchOp {
         refusal: Option<Nack>,
     ) -> Option<Box<Self>> {
         if let Stage::Reading(reads) = &mut self.stage {
-            if let Err(fault) = reads.on_ack(cx.view) {
+            if let Err(fault) = reads.on_ack(cx.view, refusal) {
                 (*self).refuse(cx, fault);
                 return None;
             }

@@ -13,7 +13,7 @@ use crate::hash::Key;
 use crate::limits::PRE_READ_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
 use crate::shard::coordinator::rest_ms;
-use crate::shard::message::CallId;
+use crate::shard::message::{CallId, Nack};
 use crate::shard::write::pre_read;
 use crate::shard::{Context, Demand, Origin, Quorum, ReplicaSet, ShardView, Table};
 use crate::time::Mono;
@@ -36,6 +36,8 @@ pub(super) struct PreReads {
     /// The quorums that the batch needs.
     consistency: Demand,
     replica_sets: Vec<ReplicaSet>,
+    /// Whether the batch must win over every write that a majority has acknowledged.
+    must_win: bool,
 }
 
 impl PreReads {
@@ -75,18 +77,33 @@ impl PreReads {
         let (_, replica_sets) = super::common_replicas(cx.view, request).ok()?;
         let (request_id, consistency) = (request.request_id, Demand::of_write(request));
         let majority = pre_read::majority_for(request);
-        let reads =
-            Self { left, in_flight: 0, until, request_id, majority, consistency, replica_sets };
+        let must_win =
+            !is_replay && pre_read::needs_majority(cx.view, request, &replica_set).ok()?;
+        let reads = Self {
+            left,
+            in_flight: 0,
+            until,
+            request_id,
+            majority,
+            consistency,
+            replica_sets,
+            must_win,
+        };
         (Quorum::new(cx.view, majority, &replica_set).size() > 1).then_some(reads)
     }
 
     /// One read has ended. Fails if the batch's quorum has become unreachable. Otherwise the quorum
     /// could return and acknowledge the batch, although an unread value has a later timestamp.
-    pub(super) fn on_ack(&mut self, view: &ShardView) -> Result<(), Fault> {
+    /// For the same reason it fails if a leader that is unsure of its clock could not read.
+    pub(super) fn on_ack(&mut self, view: &ShardView, refusal: Option<Nack>) -> Result<(), Fault> {
         self.in_flight -= 1;
         let mut quorums =
             self.replica_sets.iter().map(|set| Quorum::new(view, self.consistency, set));
-        quorums.try_for_each(|quorum| quorum.check_reachable(view))
+        quorums.try_for_each(|quorum| quorum.check_reachable(view))?;
+        if self.must_win && refusal == Some(Nack::Rebuilding) {
+            return Err(view.unavailable_here("cannot read the keys from a majority yet"));
+        }
+        Ok(())
     }
 
     /// Starts more reads, which report to `call`. Returns whether all are over.

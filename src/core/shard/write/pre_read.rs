@@ -13,6 +13,8 @@
 //!
 //! Any other plain write makes that read only if its timestamp might lose against an acknowledged
 //! write: its leader is unsure of its clock (`clock.rs`), or it was forwarded and has come late.
+//! An unsure leader refuses a write to a majority if no majority serves that read, because replicas
+//! that are starting or rebuilding serve no reads and still acknowledge writes.
 //!
 //! At `local`, every one of these reads asks a majority of the leader's site.
 //!
@@ -35,7 +37,7 @@ use crate::shard::coordinator::{KeyPlacement, Routing, rest_ms};
 use crate::shard::dedup::late_writes;
 use crate::shard::dedup::late_writes::{LATE_MS, delayed_since};
 use crate::shard::dispatch::parked::Waiting;
-use crate::shard::message::{Message, ReplicaItem};
+use crate::shard::message::{Message, Nack, ReplicaItem};
 use crate::shard::{Context, Demand, Origin, Quorum, Seq, ShardView, Table, read, replica};
 use crate::time::Mono;
 
@@ -205,13 +207,20 @@ pub(in crate::shard) fn pre_read_ms(
     request: &Request,
     place: &KeyPlacement,
 ) -> Result<u32, Fault> {
-    let replica_set = &place.replica_set;
-
-    let is_sloppy = request.level == Consistency::Sloppy && view.has_fallbacks(replica_set);
-    if !is_sloppy && Quorum::of_write(view, request, replica_set)?.is_majority() {
+    if needs_majority(view, request, &place.replica_set)? {
         return Ok(request.left_ms);
     }
     Ok(request.left_ms.div_ceil(2).min(PRE_READ_TIMEOUT_MS))
+}
+
+/// Whether only a majority of the replicas can acknowledge a write.
+pub(in crate::shard) fn needs_majority(
+    view: &ShardView,
+    request: &Request,
+    replica_set: &[NodeId],
+) -> Result<bool, Fault> {
+    let is_sloppy = request.level == Consistency::Sloppy && view.has_fallbacks(replica_set);
+    Ok(!is_sloppy && Quorum::of_write(view, request, replica_set)?.is_majority())
 }
 
 /// Resumes a write after the other replicas have answered, or after a later wait for its
@@ -352,7 +361,7 @@ impl PendingWrite {
         found: Object,
     ) {
         if self.is_for_batch() {
-            return self.notify_batch(cx, routing, Some(found));
+            return self.notify_batch(cx, routing, Ok(found));
         }
         let request = self.resume(cx.now.mono, deadline);
         resume(cx, routing, request, Asked::Versions(found));
@@ -366,11 +375,15 @@ impl PendingWrite {
         deadline: Mono,
         fault: Fault,
     ) {
+        let may_lose = matches!(fault, Fault::Unavailable { .. } | Fault::Damaged { .. })
+            && self.request.op.key().is_some_and(|key| cx.is_timestamp_uncertain(key));
         if self.is_for_batch() {
-            return self.notify_batch(cx, routing, None);
+            return self.notify_batch(cx, routing, Err(may_lose.then_some(Nack::Rebuilding)));
         }
         let token = self.token();
-        let may_fail = is_best_effort(&self.request, self.is_convergent);
+        let replica_set = &routing.place.replica_set;
+        let may_fail = is_best_effort(&self.request, self.is_convergent)
+            && !(may_lose && needs_majority(cx.view, &self.request, replica_set) == Ok(true));
         let request = self.resume(cx.now.mono, deadline);
         if makes_others_wait(&request) {
             cx.fail(routing.origin, fault);
@@ -392,7 +405,7 @@ impl PendingWrite {
         deadline: Mono,
     ) {
         if self.is_for_batch() {
-            return self.notify_batch(cx, routing, None);
+            return self.notify_batch(cx, routing, Err(None));
         }
         let token = self.token();
         let request = self.resume(cx.now.mono, deadline);
@@ -408,18 +421,19 @@ impl PendingWrite {
     }
 
     /// Acknowledges the read to its batch, once this node's replica has merged what was `found`.
+    /// Without an object, a refusal says that the timestamp of the batch may be too early.
     fn notify_batch<T: Table>(
         self,
         cx: &mut Context<'_, T>,
         Routing { origin, place }: Routing,
-        found: Option<Object>,
+        found: Result<Object, Option<Nack>>,
     ) {
         let (Origin::Peer { call, .. }, Op::Get { key }) = (origin, self.request.op) else {
             unreachable!("a batch reads on behalf of its own operation");
         };
         let message = match found {
-            None => Message::ReplicateAck { call, refusal: None },
-            Some(object) => Message::Replicate {
+            Err(refusal) => Message::ReplicateAck { call, refusal },
+            Ok(object) => Message::Replicate {
                 call,
                 partition: place.partition,
                 left_ms: self.request.left_ms,

@@ -1,7 +1,10 @@
 //! A plain write races with an increment, at every distance in events and through every node.
 
 use super::{count, counter, increment, pass, upgraded_world, value};
-use crate::api::{Attempt, BatchKind, Expiry, Item, Op, Reply, Request, RequestId, WriteContext};
+use crate::api::{
+    Attempt, BatchKind, Consistency, Expiry, Item, Op, Outcome, Reply, Request, RequestId,
+    WriteContext,
+};
 use crate::shard::tests::harness::world::{delete, put};
 
 /// The results of the race: the reply to `plain`, that to the increment of a counter at 1, and the
@@ -57,6 +60,24 @@ fn an_increment_that_lost_against_a_set_does_not_return_when_that_expires() {
         Request::new(Op::Put { key: counter(), value, context, expiry })
     };
     check(&races(set), [(2, None), (101, None)]);
+}
+
+/// Node 1 would acknowledge the write, but cannot say whether it held a later one.
+#[test]
+fn a_leader_that_is_unsure_of_its_clock_does_not_write_past_a_failed_read() {
+    let batch = Op::Batch { items: vec![Item::new(counter(), "7")], kind: BatchKind::Any };
+    for request in [put(&counter(), "7", WriteContext::Known), Request::new(batch)] {
+        let mut world = upgraded_world(1);
+        world.crash(2);
+        world.restart_rebuilding(1);
+        let reply = world.call(0, request.clone());
+        assert!(
+            matches!(&reply, Reply::Fault(it) if it.outcome() == Outcome::Refused),
+            "{reply:?}"
+        );
+        assert_eq!(value(&mut world, 0).as_deref(), Some("1"));
+        assert!(world.call(0, Request { level: Consistency::One, ..request }).has_written());
+    }
 }
 
 /// The first attempt reaches only the `holders`, and the second leader hears only from node 1.
