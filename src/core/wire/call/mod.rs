@@ -321,6 +321,7 @@ impl Call {
         let mut partitions = keys.map(|key| key.token.partition(layout.partitions));
         let first = partitions.next();
         if has_one_log || many.is_isolated() && partitions.all(|other| Some(other) == first) {
+            many.make_strict(layout);
             self.read_as_snapshot();
             self.delete_as_batch();
         }
@@ -761,6 +762,18 @@ impl Many {
     /// Whether its reads must see one instant if their keys share a partition.
     fn is_isolated(&self) -> bool {
         self.transaction.as_ref().is_some_and(|transaction| transaction.is_block)
+    }
+
+    /// A transaction that reads one key needs no log. At `quorum` it still must not show a write
+    /// that a later read misses.
+    fn make_strict(&mut self, layout: &Layout) {
+        if self.is_isolated()
+            && let [read] = self.requests.as_mut_slice()
+            && layout.buckets.apply_policy(read).is_ok()
+            && (read.level, read.r) == (Consistency::Quorum, None)
+        {
+            read.level = Consistency::Strict;
+        }
     }
 
     /// Follows an EXPLAIN with a read if the key may be a collection: the log wrote it, or it
