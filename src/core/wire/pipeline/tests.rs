@@ -8,7 +8,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::api::RequestId;
+use crate::api::{Consistency, RequestId};
 use crate::cluster::{ClusterId, Layout, Phase, Recall, Role};
 use crate::hash::Key;
 use crate::time::Mono;
@@ -122,6 +122,20 @@ fn a_script_is_ordered_with_every_command_on_its_partition() {
     let later = "SET {a}2 v|GET {a}3|EVAL_RO s 1 {a}4|EVAL s 1 {c}1|GET {a}5";
     let waves = on_single_node().waves(&format!("{first}|{later}").replace("EVAL", "EVALSHA"));
     assert_eq!(waves, [vec![0], vec![1], vec![2, 3, 4, 6], vec![5], vec![7]]);
+}
+
+#[test]
+fn a_transaction_that_reads_one_key_is_strict_at_quorum_and_keeps_other_levels() {
+    for (level, commands, expected) in [
+        ("quorum", "MULTI|GET a|TTL a|EXEC", Consistency::Strict),
+        ("quorum", "GET a", Consistency::Quorum),
+        ("one", "MULTI|GET a|EXEC", Consistency::One),
+    ] {
+        let mut driver = on_single_node();
+        driver.send(&format!("KV.CONSISTENCY LEVEL {level}|{commands}"));
+        let (_, request) = driver.pipeline.next_request().unwrap();
+        assert_eq!(request.consistency(), expected, "{commands} at {level}");
+    }
 }
 
 #[test]
