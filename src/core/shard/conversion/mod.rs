@@ -17,7 +17,7 @@ use super::{Context, Lookup, ShardView, Table};
 use crate::api::conversion::{ConversionStep, Stage};
 use crate::api::search::Definition;
 use crate::api::{Attempt, Command, Fault, Op, Request};
-use crate::cluster::Layout;
+use crate::cluster::{Layout, RollbackStatus};
 use crate::hash::{BucketId, Key};
 use crate::redis::eval::relocation;
 pub(super) use driver::{ConversionOp, on_view};
@@ -85,9 +85,12 @@ pub(super) fn amend_census<T: Table>(
         matches!(it, Operation::LogRecovery(_))
             || matches!(it, Operation::LoggedBatch(batch) if batch.writes_to(bucket))
     };
+    // A shard looks for its batch logs only after the rollback check.
+    let is_starting = cx.view.get().is_some_and(|view| view.recall == RollbackStatus::Asking);
     *writes += i64::from(
         conversion.stage == Stage::Draining
-            && (cx.operations.iter().any(may_write)
+            && (is_starting
+                || cx.operations.iter().any(may_write)
                 || hints.held().any(|(_, held)| held.hints > 0)
                 || logs.keys().any(|log| may_write_to(cx.table, log, bucket))),
     );
