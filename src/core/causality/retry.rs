@@ -13,8 +13,8 @@
 //! Only deletes and the log flag markers. If every write did, two requests applied in opposite
 //! orders on two replicas would remove each other and leave nothing. But an object with a marker
 //! and no value of that name has replaced the request too. It drops the attempts that rank below
-//! one of its values, so the highest value always stays. Of two requests that may have replaced each
-//! other, the higher one stays too. The scheme is original to Peerage.
+//! one of its values, so the highest value always stays. Of two requests that may have replaced
+//! each other, the higher one stays too. The scheme is original to Peerage.
 
 use super::{Actor, ActorExt, Dot, Dots, EXPIRY_TAG, Entry, Object, VersionVector};
 use crate::hash::fold;
@@ -244,9 +244,11 @@ mod tests {
 
     #[test]
     fn a_concurrent_value_does_not_make_two_requests_in_opposite_orders_remove_each_other() {
-        let one = retried(&retried(&Object::default(), 1, 7, "b"), 1, 8, "c");
-        let other = retried(&retried(&Object::default(), 2, 8, "c"), 2, 7, "b");
-        let one = merge(&one, &retried(&Object::default(), 3, 9, "concurrent"));
+        // Actors without a node tag would be those of a log.
+        let [n1, n2, n3] = [1, 2, 3].map(|tag| tag << 32);
+        let one = retried(&retried(&Object::default(), n1, 7, "b"), n1, 8, "c");
+        let other = retried(&retried(&Object::default(), n2, 8, "c"), n2, 7, "b");
+        let one = merge(&one, &retried(&Object::default(), n3, 9, "concurrent"));
         for merged in [merge(&one, &other), merge(&other, &one)] {
             let values: Vec<_> = merged.entries.iter().map(|it| &it.payload).collect();
             assert_eq!(values, ["b", "concurrent"]);
