@@ -153,8 +153,8 @@ impl Object {
                     .filter(is_attempt)
                     .filter(has_same_value)
                     .any(|it| self.supersedes(it.dot));
-        // What replaced it here may have been replaced by it there, and a higher value may then be
-        // a mere sibling.
+        // Two replicas may have applied `attempt` and a lower request in opposite orders. A higher
+        // value here may then be concurrent, so its rank does not show that it replaced `attempt`.
         let may_be_mutual = |it: &Entry| {
             it.rank() < attempt.rank()
                 && other.ctx.marks(it)

@@ -226,7 +226,7 @@ impl Clocks {
         let (members, own) = (cx.member_count(), cx.now.origin_ms());
         let majority = members / 2 + 1;
         let agreeing = origins.iter().filter(|it| it.abs_diff(own) <= CLOCK_SKEW_MS_MAX).count();
-        // One of two members cannot be outvoted, but the other's clock decides when it purges.
+        // With two members neither can be suspect, but purges must wait for the peer's clock.
         let is_alone = self.peers.values().all(|peer| peer.reading.is_none());
         let may_be_judged = (members > majority || is_alone)
             && cx.is_at_level_2()

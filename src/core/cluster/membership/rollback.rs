@@ -9,7 +9,7 @@
 //! check then waits for all members, because any of them may know a higher forgotten epoch. A node
 //! that stayed below that would take its next start for another rollback.
 //!
-//! It votes again only after a ballot of its own has recovered any Paxos promises that it lost
+//! The node votes again only after its own ballot has recovered any Paxos promises that it lost
 //! (`Proposal::recover`). If a peer reports that the node is already running elsewhere, the check
 //! stays open: this process may be a clone, and whatever it stored would be lost with it.
 //!

@@ -3,9 +3,11 @@
 //! Like a single write with a TTL (`write/pre_read.rs`), such an item must supersede the values
 //! that its leader has missed, or they would reappear when it expires. So before the leader locks
 //! any key, it reads those keys from a majority and merges the results into its own replicas. The
-//! reads are best effort, and each ends with one `ReplicateAck` to the batch. A leader that is
-//! unsure of its timestamps (`write/clock.rs`) reads every key, as does one in a convergent bucket.
-//! So does one that may be the second leader, and it learns from the read of an earlier attempt.
+//! reads are best effort, and each ends with one `ReplicateAck` to the batch.
+//!
+//! A leader reads every key in a convergent bucket, and if it may be the second leader: the read
+//! then reveals an earlier attempt. So does a leader that is unsure of its timestamps
+//! (`write/clock.rs`), and it refuses a batch that needs a majority if a read fails.
 
 use crate::api::{Attempt, BatchKind, Consistency, Expiry, Fault, Item, Op, Request, RequestId};
 use crate::causality::Actor;

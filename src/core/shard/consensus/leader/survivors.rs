@@ -56,8 +56,8 @@ impl Survivors {
     ) -> bool {
         let Some(own) = Survivor::of(env) else { return false };
         let has_pages = own.has_pages || self.0.values().any(|it| it.has_pages);
-        // A promise outlasts its link. Going on with that alone would leave out a survivor that the
-        // entry needs anyway, and no later ballot reconciles them.
+        // A survivor that promised may have crashed since. If the first entry needs its vote, wait
+        // for it now, because no later ballot reconciles the survivors.
         if has_pages && !Quorum::majority(env.quorums.current).is_reachable(env.cx.view) {
             return false;
         }
