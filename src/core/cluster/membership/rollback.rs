@@ -89,6 +89,8 @@ pub(crate) struct RollbackDetector {
     stored: BTreeMap<NodeId, NodePosition>,
     /// The peers that have reported no position since their epoch was learned.
     starting: BTreeSet<NodeId>,
+    /// The newest epoch in which each peer has sent a report, which it does only after its check.
+    checked: BTreeMap<NodeId, u32>,
     /// A peer's position has changed enough to be persisted.
     must_store: bool,
     next_store: Mono,
@@ -130,6 +132,7 @@ impl RollbackDetector {
             stored: peers.clone(),
             peers,
             starting: BTreeSet::new(),
+            checked: BTreeMap::new(),
             must_store: false,
             next_store: now,
             reported: WalPosition::default(),
@@ -165,9 +168,16 @@ impl RollbackDetector {
         self.until.is_some()
     }
 
+    /// Whether a peer has yet to show that it has finished its own check.
+    pub(crate) fn is_checking_at(&self, node: NodeId) -> bool {
+        let checked = self.checked.get(&node);
+        self.peers.get(&node).is_some_and(|known| checked < Some(&known.generation))
+    }
+
     pub(crate) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
         self.peers.retain(|&node, _| keeps(node));
         self.starting.retain(|&node| keeps(node));
+        self.checked.retain(|&node, _| keeps(node));
     }
 
     /// Whether a peer remembers a later WAL position than this disk has.
@@ -216,6 +226,8 @@ impl RollbackDetector {
     pub(crate) fn on_peer_position(&mut self, cx: &Context, from: NodeId, reported: NodePosition) {
         if cx.chain.lists(from) {
             self.record_peer(from, reported, cx.now.mono);
+            let checked = self.checked.entry(from).or_default();
+            *checked = reported.generation.max(*checked);
             if reported.extent != WalPosition::default() && self.starting.remove(&from) {
                 self.store_soon(cx.now.mono);
             }

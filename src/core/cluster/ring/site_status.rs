@@ -17,7 +17,7 @@ impl RingView<'_> {
             u16::try_from(members.iter().filter(|&&node| holds(node)).count()).unwrap_or(u16::MAX)
         };
         let copies = layout.partition_ids().map(|id| {
-            let is_copy = |node: &&NodeId| members.contains(node) && self.is_complete(**node, id);
+            let is_copy = |node: &&NodeId| members.contains(node) && self.is_serving(**node, id);
             layout.replica_set(id).iter().filter(is_copy).count()
         });
         SiteStatus {

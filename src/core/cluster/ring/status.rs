@@ -16,7 +16,7 @@ impl RingView<'_> {
         let layout = self.cx.chain.layout()?;
         let complete = layout.partition_ids().map(|id| {
             let replicas = layout.replica_set(id).iter().copied();
-            replicas.filter(|&node| self.is_complete(node, id)).collect()
+            replicas.filter(|&node| self.is_serving(node, id)).collect()
         });
         let (copies, zones) = layout.fewest_copies(complete);
         let mut members: Vec<MemberStatus> =

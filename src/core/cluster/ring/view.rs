@@ -13,6 +13,7 @@ pub(crate) struct RingView<'a> {
     pub(crate) cx: &'a Context,
     gossip: &'a Gossip,
     detector: &'a FailureDetector,
+    rollback: &'a RollbackDetector,
     /// A member that has just started has no links yet, and would take all others for dead.
     pub(super) is_starting: bool,
 }
@@ -22,10 +23,10 @@ impl<'a> RingView<'a> {
         cx: &'a Context,
         gossip: &'a Gossip,
         detector: &'a FailureDetector,
-        rollback: &RollbackDetector,
+        rollback: &'a RollbackDetector,
     ) -> Self {
         let is_starting = cx.chain.newest().is_some() && rollback.is_checking();
-        Self { cx, gossip, detector, is_starting }
+        Self { cx, gossip, detector, rollback, is_starting }
     }
 
     pub(super) fn report_of(&self, node: NodeId) -> Option<&Report> {
@@ -35,6 +36,11 @@ impl<'a> RingView<'a> {
     /// Whether a replica answers, and is not rebuilding the partition.
     pub(super) fn is_complete(&self, node: NodeId, id: PartitionId) -> bool {
         self.cx.is_up(node) && !self.report_of(node).is_some_and(|it| it.is_rebuilding(id))
+    }
+
+    /// Whether a replica is complete, and has started far enough to serve reads.
+    pub(super) fn is_serving(&self, node: NodeId, id: PartitionId) -> bool {
+        self.is_complete(node, id) && !self.rollback.is_checking_at(node)
     }
 
     pub(super) fn health(&self, node: NodeId) -> Health {

@@ -1,6 +1,7 @@
 //! Rollback detection: nodes whose disks were wiped or restored from a backup.
 
 use super::membership::bootstrapped;
+use super::ring::status;
 use super::world::{World, settings};
 use crate::cluster::{Phase, RollbackStatus};
 
@@ -31,6 +32,21 @@ fn the_startup_check_times_out_after_two_seconds() {
     assert_eq!(world.view(1).recall, RollbackStatus::Asking);
     world.run_ms(200);
     assert_eq!(world.view(1).recall, RollbackStatus::Whole);
+}
+
+/// Readiness rests on this count, and a node serves no reads during its check.
+#[test]
+fn a_peer_counts_as_a_copy_only_after_its_check() {
+    let mut world = bootstrapped(3);
+    world.write(1, 10);
+    (1..3).for_each(|node| world.kill(node));
+    world.run_ms(5_000);
+    world.start(1);
+    world.run_ms(1_500);
+    assert!(world.reaches(0, 1) && world.view(1).recall == RollbackStatus::Asking);
+    assert_eq!(status(&mut world, 0).copies, 1);
+    world.run_ms(1_000);
+    assert_eq!(status(&mut world, 0).copies, 2);
 }
 
 #[test]

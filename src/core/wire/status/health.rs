@@ -131,7 +131,7 @@ fn obstacle(
         let place = if is_local { IN_THIS_SITE } else { "" };
         Some(format!("{short} of {} partitions have no quorum{place}", layout.partitions))
     } else if is_rebuilding {
-        Some(String::from("some partitions have no quorum until their replicas are rebuilt"))
+        Some(String::from("some partitions have no quorum while replicas start or are rebuilt"))
     } else if layout.mode() == Mode::PrimarySecondary && !has_primary {
         Some(String::from("there is no primary"))
     } else {
