@@ -605,7 +605,13 @@ impl Pending {
         io.env.tally.count(answer.fate());
         if let Some((expected, invariant)) = &self.expect
             && !answer.is(expected)
-            && !liveness::retry_if_slow_disk(io.env, io.truth, invariant, &self.kind, answer)
+            && !liveness::retry_if_delayed(
+                io.env,
+                (io.hosts, io.truth),
+                invariant,
+                &self.kind,
+                answer,
+            )
         {
             let text = format!("expected the reply {expected}, got {}", bytes.escape_ascii());
             io.truth.history.violate(invariant, &self.kind.key(), text);

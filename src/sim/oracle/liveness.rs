@@ -165,11 +165,11 @@ pub(super) fn probe(truth: &GroundTruth, key: Key) -> Request {
     Request::Set { key, value, context: Context::Absent, ttl_us: 0 }
 }
 
-/// Queues a retry of a checker request that timed out on slow disks, if time remains. Returns
-/// whether it did.
-pub(crate) fn retry_if_slow_disk(
-    env: &Env,
-    truth: &mut GroundTruth,
+/// Queues a retry of a checker request that timed out on slow disks or behind a log, if time
+/// remains. Returns whether it did.
+pub(crate) fn retry_if_delayed(
+    env: &mut Env,
+    (hosts, truth): (&Hosts, &mut GroundTruth),
     invariant: &str,
     kind: &Kind,
     answer: &Answer,
@@ -177,7 +177,11 @@ pub(crate) fn retry_if_slow_disk(
     let is_late = answer.code.as_deref().is_some_and(|code| LATE.contains(&code));
     let is_slow = env.options.disk_us >= SLOW_DISK_US;
     let is_of_checker = [MAJORITY_IS_LIVE, SITE_IS_LIVE].contains(&invariant);
-    if !is_of_checker || !is_slow || !is_late || env.now_us >= truth.retries.until_us {
+    if !is_of_checker || !is_late || env.now_us >= truth.retries.until_us {
+        return false;
+    }
+    let waits = || matches!(kind, Kind::Read { key, .. } if awaits_catch_up(truth, hosts, key));
+    if !is_slow && !env.books.excuses("a read waited for a voter to catch up", waits()) {
         return false;
     }
     let request = match kind {
@@ -192,6 +196,16 @@ pub(crate) fn retry_if_slow_disk(
     };
     truth.retries.requests.push(request);
     true
+}
+
+/// Whether a replica has an open vote on a key, while a running one is behind it. The write may
+/// have been acknowledged, and the log cannot decide it before enough replicas have caught up.
+fn awaits_catch_up(truth: &GroundTruth, hosts: &Hosts, key: &Key) -> bool {
+    let partition = truth.partition(key);
+    let processes = || hosts.iter().filter_map(|host| host.process.as_ref());
+    let clocks = || processes().filter_map(|it| Some((it, it.ready_replica(partition)?.1)));
+    let mut voters = clocks().filter(|(it, _)| it.is_in_doubt(partition, key.token));
+    voters.any(|(_, ahead)| clocks().any(|(_, behind)| behind.lacks(ahead) > 0))
 }
 
 /// Whether the core contains a majority of a key's replica set, not counting replicas that have
