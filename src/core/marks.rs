@@ -264,6 +264,7 @@ pub const NAMES: &[&str] = &[
     "a frame was refused by its checksum",
     // Ring changes.
     "a message waited for the layout of its sender",
+    "a read waited for the ring epoch of its session",
     "a write in flight went on with other replicas",
     "a read in flight started again with other replicas",
     "a new owner received a partition",

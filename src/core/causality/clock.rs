@@ -214,6 +214,12 @@ impl PartitionClock {
         self
     }
 
+    /// Drops the events of one actor.
+    pub(super) fn without_actor(mut self, dropped: Actor) -> Self {
+        self.0.retain(|(actor, _)| *actor != dropped);
+        self
+    }
+
     /// Keeps only the events of the partition's Paxos log.
     pub(crate) fn of_logs(mut self) -> Self {
         self.0.retain(|(actor, _)| actor.is_log());

@@ -17,6 +17,10 @@
 //! of word w is event 64 w + b. The token lists only events that some replica may lack, so it stays
 //! nearly empty for a client that reads data with no recent writes. The empty token starts a
 //! session. Source: the session guarantees of Terry et al., PDIS 1994.
+//!
+//! A former replica may lack events that the token no longer lists. So the token also has the
+//! newest ring epoch in which the session has read, and a node at an earlier one refuses its reads.
+//! Inside a clock, that epoch is the base of `RING_ACTOR`. The encoding has it in partition 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +33,10 @@ use crate::hash::{PartitionId, Token, crc16};
 use crate::limits::SESSION_ENTRIES_MAX;
 
 const FORMAT: u8 = 1;
+
+/// The actor whose events are ring epochs. It has the tag of the logs, and an epoch that none
+/// of them reaches.
+const RING_ACTOR: Actor = Actor(0xffff_ffff);
 
 /// Identifies the ring that a session belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +52,7 @@ pub struct Ring {
 pub struct SessionToken {
     ring: Ring,
     seen: BTreeMap<PartitionId, PartitionClock>,
+    ring_epoch: u32,
 }
 
 /// The part of a session that a single-key request needs.
@@ -53,6 +62,24 @@ pub struct SessionPart {
     pub ring: Ring,
     /// The events seen in the key's partition.
     pub seen: PartitionClock,
+}
+
+impl PartitionClock {
+    /// Adds a ring epoch to the events of a session.
+    pub(crate) fn add_ring_epoch(&mut self, epoch: u32) {
+        if epoch > 0 {
+            self.add_part(RING_ACTOR, epoch.into(), &[]);
+        }
+    }
+
+    /// The ring epoch among the events of a session; 0 if there is none.
+    pub(crate) fn ring_epoch(&self) -> u32 {
+        u32::try_from(self.base_of(RING_ACTOR)).unwrap_or(u32::MAX)
+    }
+
+    pub(crate) fn without_ring_epoch(self) -> Self {
+        self.without_actor(RING_ACTOR)
+    }
 }
 
 impl SessionToken {
@@ -83,14 +110,18 @@ impl SessionToken {
         let place = place.filter(|_| !self.is_new());
         let partition = place.map(|place| place.partition(self.ring.partitions));
         let seen = partition.and_then(|partition| self.seen.get(&partition).cloned());
-        SessionPart { ring: self.ring, seen: seen.unwrap_or_default() }
+        let mut seen = seen.unwrap_or_default();
+        seen.add_ring_epoch(self.ring_epoch);
+        SessionPart { ring: self.ring, seen }
     }
 
     /// Records that the client has seen these events, and binds the session to `ring`.
     pub fn record(&mut self, ring: Ring, partition: PartitionId, seen: &PartitionClock) {
         self.ring = ring;
-        if !seen.is_empty() {
-            self.seen.entry(partition).or_default().join(seen);
+        self.ring_epoch = self.ring_epoch.max(seen.ring_epoch());
+        let events = seen.clone().without_ring_epoch();
+        if !events.is_empty() {
+            self.seen.entry(partition).or_default().join(&events);
         }
     }
 
@@ -108,7 +139,7 @@ impl SessionToken {
         sent: &PartitionClock,
         unsettled: &PartitionClock,
     ) {
-        if self.seen.get(&partition) == Some(sent) {
+        if self.seen.get(&partition) == Some(&sent.clone().without_ring_epoch()) {
             self.seen.remove(&partition);
         }
         self.record(ring, partition, unsettled);
@@ -124,6 +155,7 @@ impl SessionToken {
             return false;
         }
         self.ring = other.ring;
+        self.ring_epoch = self.ring_epoch.max(other.ring_epoch);
         for (&partition, seen) in &other.seen {
             self.record(other.ring, partition, seen);
         }
@@ -135,7 +167,11 @@ impl SessionToken {
         if self.is_new() {
             return Vec::new();
         }
-        let parts = || self.seen.values().flat_map(PartitionClock::parts);
+        let mut clocks = self.seen.clone();
+        if self.ring_epoch > 0 {
+            clocks.entry(PartitionId(0)).or_default().add_ring_epoch(self.ring_epoch);
+        }
+        let parts = || clocks.values().flat_map(PartitionClock::parts);
         let actors: BTreeSet<Actor> = parts().map(|(actor, ..)| actor).collect();
         let actors: Vec<Actor> = actors.into_iter().collect();
         let mut token = vec![FORMAT];
@@ -145,8 +181,8 @@ impl SessionToken {
         for actor in &actors {
             token.extend_from_slice(&actor.0.to_le_bytes());
         }
-        push_length(&mut token, self.seen.len());
-        for (partition, seen) in &self.seen {
+        push_length(&mut token, clocks.len());
+        for (partition, seen) in &clocks {
             token.extend_from_slice(&partition.0.to_le_bytes());
             push_length(&mut token, seen.actors());
             for (actor, base, above) in seen.parts() {
@@ -186,6 +222,8 @@ impl SessionToken {
             let actor = Actor(u64::from_le_bytes(*take::<8>(&mut rest).ok()?));
             push_ascending(&mut actors, actor, |actor| actor.0)?;
         }
+        let ring = Ring { cluster, partitions };
+        let mut session = Self { ring, ..Self::default() };
         let mut seen = BTreeMap::new();
         for _ in 0..take_varint(&mut rest).ok()? {
             let partition = PartitionId(u16::from_le_bytes(*take::<2>(&mut rest).ok()?));
@@ -194,8 +232,8 @@ impl SessionToken {
             }
             seen.insert(partition, take_seen(&actors, &mut rest)?);
         }
-        let ring = Ring { cluster, partitions };
-        rest.is_empty().then_some(Self { ring, seen })
+        seen.iter().for_each(|(&partition, seen)| session.record(ring, partition, seen));
+        rest.is_empty().then_some(session)
     }
 }
 
@@ -281,6 +319,25 @@ mod tests {
         assert_eq!(session.part(Some(place(3))).seen, seen(&[(8, 1)]));
         session.settle(RING, three, &sent, &seen(&[(8, 2)]));
         assert_eq!(session.part(Some(place(3))).seen, seen(&[(8, 1), (8, 2)]));
+    }
+
+    #[test]
+    fn the_newest_ring_epoch_outlasts_the_events_and_reaches_every_request() {
+        let at = |epoch| {
+            let mut clock = PartitionClock::new();
+            clock.add_ring_epoch(epoch);
+            clock
+        };
+        let mut session = session();
+        for (partition, epoch) in [(3, 8), (12, 5)] {
+            let sent = session.part(Some(place(partition.into()))).seen;
+            session.settle(RING, PartitionId(partition), &sent, &at(epoch));
+        }
+        assert!(session.seen().is_empty());
+        let mut joined = SessionToken::default();
+        assert!(joined.join(&SessionToken::decode(&session.encode()).unwrap()));
+        assert_eq!(joined, session);
+        assert_eq!([joined.part(Some(place(7))).seen, joined.part(None).seen], [at(8), at(8)]);
     }
 
     #[test]

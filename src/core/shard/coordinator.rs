@@ -64,6 +64,10 @@ impl Features {
             let waiting = Waiting::Client { ticket, request };
             return cx.park_in(token, waiting, Queue::PreRead);
         }
+        if request.session.is_some() && check_session(cx.view, &request).is_ok() {
+            let Some(passed) = self.ring.pass_session(cx, ticket, request) else { return };
+            request = passed;
+        }
         let settled = check_session(cx.view, &request).and_then(|()| match cx.view.layout() {
             Some(layout) => {
                 conversion::check_request(layout, &request)?;

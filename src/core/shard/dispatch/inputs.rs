@@ -395,10 +395,14 @@ impl Features {
         for (ticket, request) in self.bootstrap.take_ready(cx) {
             self.on_client(cx, ticket, request);
         }
+        for (ticket, request) in self.ring.release_reads(cx) {
+            self.on_client(cx, ticket, request);
+        }
     }
 
     /// Runs the round of ring changes, if it is due.
     fn on_ring_timer<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+        self.ring.expire_reads(cx);
         if !self.ring.begin_round(cx.now.mono) {
             return;
         }

@@ -224,7 +224,11 @@ pub(super) fn session_clocks<T: Table>(
 ) -> (Option<Box<Witness>>, Seq) {
     match (session, cx.partitions.owned(partition)) {
         (Some(seen), Some(owned)) => {
-            let (witness, depends_on) = owned.witness(key, seen);
+            let (mut witness, depends_on) = owned.witness(key, seen);
+            // Older coordinators would wait for the epoch as for an event.
+            if cx.view.has_level_4() {
+                witness.unsettled.add_ring_epoch(cx.view.ring_epoch());
+            }
             (Some(Box::new(witness)), depends_on)
         }
         _ => (None, Seq(0)),

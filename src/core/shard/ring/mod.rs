@@ -10,7 +10,7 @@ mod handover;
 mod message;
 mod purge;
 mod rebuilds;
-
+mod sessions;
 pub(super) mod transfer;
 
 use std::collections::BTreeSet;
@@ -33,6 +33,7 @@ use handover::Handovers;
 pub use message::{Requests, RequestsPage, RingMessage};
 use purge::Purges;
 pub(super) use rebuilds::Rebuilds;
+use sessions::HeldRead;
 use transfer::Transfers;
 
 /// The shortest time between two rounds of the work below, in milliseconds.
@@ -44,6 +45,7 @@ const RETRY_MS: u64 = 1_000;
 #[derive(Debug, Default)]
 pub(super) struct Ring {
     fence: Fence,
+    held_reads: Vec<HeldRead>,
     pub(super) transfers: Transfers,
     handovers: Handovers,
     purges: Purges,
@@ -83,7 +85,7 @@ impl Ring {
     }
 
     pub(super) fn deadline(&self) -> Option<Mono> {
-        self.next_round
+        self.held_reads.iter().map(HeldRead::refused_at).chain(self.next_round).min()
     }
 
     /// Drops the progress of the last ring epoch.

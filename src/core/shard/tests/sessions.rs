@@ -97,6 +97,18 @@ fn a_read_waits_for_the_events_of_its_session_and_fails_as_stale_without_them() 
     assert_eq!(value(&world.replies[&ticket]), Some(&b"new"[..]));
 }
 
+#[test]
+fn a_node_behind_the_ring_epoch_of_a_session_refuses_its_reads_and_takes_its_writes() {
+    let (mut world, key) = (cut_off(), Key::plain("k"));
+    let mut seen = PartitionClock::new();
+    seen.add_ring_epoch(1);
+    let refused = world.call(0, after(&world, &seen, get(&key)));
+    let Reply::Fault(Fault::Stale { detail }) = refused else { panic!("{refused:?}") };
+    assert!(detail.contains("missed a change of the ring"), "{detail}");
+    let write = after(&world, &seen, put(&key, "new", WriteContext::Known));
+    assert!(world.call(0, write).has_written());
+}
+
 /// After a network partition, each side has events that the other lacks and no replica has them
 /// all. Reads used to fail until anti-entropy had run, although the answers together held
 /// everything.
