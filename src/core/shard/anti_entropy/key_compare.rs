@@ -120,6 +120,8 @@ pub(super) struct ListedPage {
 struct List {
     /// Objects as stored (with stripped contexts), without values.
     items: BTreeMap<Key, Object>,
+    /// The replica's clock, which covers what was stripped. It may be newer than the first.
+    known: PartitionClock,
     /// The first token after the listing; `None` at the end of the partition.
     next: Option<Token>,
     /// Whether the objects have their values and full contexts.
@@ -247,7 +249,7 @@ impl KeyCompareOp {
         // A replica that is rebuilding names no clock, and cannot vouch for its contexts.
         let is_complete = self.is_bulk && request_index == SOURCE && !known.is_empty();
         self.lists[request_index] =
-            Some(List { items: items.into_iter().collect(), next, is_complete });
+            Some(List { items: items.into_iter().collect(), known, next, is_complete });
         if self.lists.iter().any(Option::is_none) {
             return Some(self);
         }
@@ -365,12 +367,12 @@ impl KeyCompareOp {
                 && 4 * missing >= source.items.len();
             return;
         }
-        let (listed, nothing) = (source.items.len(), Object::default());
+        let listed = source.items.len();
         let mut items = Vec::new();
         self.left.retain(|key| {
             let is_best = |object: &&Object| {
-                let mut theirs = others.iter().flatten().map(|list| list.items.get(key));
-                !theirs.any(|it| knows_more(it.unwrap_or(&nothing), object, &self.known, &clock))
+                let mut theirs = others.iter().flatten();
+                !theirs.any(|list| list.knows_more(key, object, &self.known, &clock))
             };
             if mine.items.contains_key(key) || source.items.get(key).is_none_or(|it| !is_best(&it))
             {
@@ -512,9 +514,8 @@ impl KeyCompareOp {
         for theirs in lists {
             for key in mine.items.keys().chain(theirs.items.keys()).filter(is_listed) {
                 let here = mine.items.get(key).unwrap_or(&nothing);
-                let there = theirs.items.get(key).unwrap_or(&nothing);
                 let has_lost_context = !here.ctx.is_empty() && owned.has_lost_context(key.token);
-                if has_lost_context || knows_more(there, here, &self.known, &clock) {
+                if has_lost_context || theirs.knows_more(key, here, &self.known, &clock) {
                     differing.insert(key.clone());
                 }
             }
@@ -634,24 +635,30 @@ impl KeyCompareOp {
     }
 }
 
-/// Whether another replica holds a version that this one lacks, has superseded a version that this
-/// one holds, or has a context that no clock covers. The last case arises when a client that had
-/// seen more than its leader deletes the key. With only the delete's dot, the deleted value would
-/// survive here or be resurrected.
-fn knows_more(
-    there: &Object,
-    here: &Object,
-    known: &PartitionClock,
-    clock: &VersionVector,
-) -> bool {
-    let has = |object: &Object, dot: Dot| object.dots().any(|it| it == dot);
-    let beyond = if planted(Bug::ResidueNotCompared) { &VersionVector::new() } else { &there.ctx };
-    let is_gone = |dot| !has(there, dot) && (known.contains(dot) || beyond.covers(dot));
-    let is_news = |(actor, seq)| {
-        let dot = Dot { actor, seq };
-        !clock.covers(dot) && !here.ctx.covers(dot)
-    };
-    there.dots().any(|dot| !has(here, dot))
-        || here.dots().any(is_gone)
-        || beyond.iter().any(is_news)
+impl List {
+    /// Whether its replica holds a version of a key that this one lacks, has superseded a version
+    /// that this one holds, or has a context that no clock covers. The last case arises when a
+    /// client that had seen more than its leader deletes the key. With only the delete's dot, the
+    /// deleted value would survive here or be resurrected.
+    fn knows_more(
+        &self,
+        key: &Key,
+        here: &Object,
+        adopted: &PartitionClock,
+        clock: &VersionVector,
+    ) -> bool {
+        let nothing = Object::default();
+        let there = self.items.get(key).unwrap_or(&nothing);
+        let has = |object: &Object, dot: Dot| object.dots().any(|it| it == dot);
+        let beyond = if planted(Bug::ResidueNotCompared) { &nothing.ctx } else { &there.ctx };
+        let is_known = |dot| adopted.contains(dot) || self.known.contains(dot);
+        let is_gone = |dot| !has(there, dot) && (is_known(dot) || beyond.covers(dot));
+        let is_news = |(actor, seq)| {
+            let dot = Dot { actor, seq };
+            !clock.covers(dot) && !here.ctx.covers(dot)
+        };
+        there.dots().any(|dot| !has(here, dot))
+            || here.dots().any(is_gone)
+            || beyond.iter().any(is_news)
+    }
 }

@@ -279,6 +279,51 @@ fn a_late_message_between_two_key_listings_resurrects_no_value() {
     check_void(&mut world, &late);
 }
 
+/// The second node has a delete without the write that it deleted. That write arrives after the
+/// first range, so the clock of that range does not explain why the last one lacks the key.
+#[test]
+fn a_key_comparison_sees_a_delete_whose_context_its_source_strips_meanwhile() {
+    let (mut world, keys) = (World::new(7, 3, 1, 3, 1, CALM), keys(40));
+    world.sync = SyncConfig { dots_named: 0, range_keys: 1, ..world.sync };
+    for node in 0..3 {
+        world.crash(node);
+        world.restart(node);
+    }
+    world.run();
+    let last = keys.iter().max_by_key(|key| key.token).unwrap();
+    for key in keys.iter().filter(|key| *key != last) {
+        world.call(0, put(key, "stays", WriteContext::Known));
+    }
+    world.run();
+    let mut write_without = |absent: [(usize, usize); 2], request| {
+        (world.cut, world.loses_syncs) = (absent.into(), true);
+        world.publish();
+        world.call(0, request);
+        world.table(0, last).holds(last)
+    };
+    let object = write_without([(0, 1), (1, 2)], put(last, "old", WriteContext::Known));
+    write_without([(0, 2), (1, 2)], delete(last));
+    world.crash(0);
+    world.cut.clear();
+    world.loses_syncs = false;
+    world.publish();
+    let first = keys.iter().map(|key| key.token).min().unwrap();
+    let has_begun = |world: &World| {
+        let owned = world.nodes[2].units[0].shard.shared.partitions.owned(PartitionId(0));
+        owned.unwrap().comparison.as_ref().is_some_and(|it| it.known_of(first).is_some())
+    };
+    while !has_begun(&world) {
+        assert!(world.step_once(), "the keys are compared");
+    }
+    let (dots, from) = (object.dots().collect(), world.nodes[2].id);
+    let items = vec![ReplicaItem { key: last.clone(), object, dots, stamp: None }];
+    let message = Message::merge(CallId(0), PartitionId(0), 1_000, items, Cause::Write);
+    world.replicates.insert((from, CallId(0)), Vec::new());
+    world.step(1, 0, Input::Peer { from, message });
+    world.run();
+    assert!(world.table(2, last).holds(last).entries.is_empty());
+}
+
 /// The third node cannot accept one key until all other replicas are up. That key was resent
 /// forever, and the key comparison for events missing from the dot log never started.
 #[test]
