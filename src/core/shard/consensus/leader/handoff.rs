@@ -68,12 +68,15 @@ impl Leader {
     /// The most advanced of the other replicas, if enough of them are better off than this one.
     fn successor<T: Table>(&self, env: &Env<'_, '_, T>, unfit: Unfit) -> Option<NodeId> {
         let own = self.member(env.me);
+        let has_room = |it: Member| it.answered > 0 && it.heard.is_some() && !it.is_full;
         let is_better = |member: Member| match unfit {
             Unfit::Stopping => true,
-            Unfit::Full => member.answered > 0 && member.heard.is_some() && !member.is_full,
+            Unfit::Full => has_room(member),
             Unfit::Stalled(since) => {
                 let is_campaign = matches!(self.stage, Stage::Campaign(_));
+                // A put that does not fit stalls the disk, while a log that writes nothing answers.
                 member.heard >= Some(since) && (is_campaign || member.answered > own.answered)
+                    || env.is_full() && has_room(member)
             }
         };
         let is_healthy =

@@ -1,9 +1,9 @@
 //! Leaders that are full, stop or crash, and what they leave behind.
 
-use super::{count, counter, increment, leaders, pass, upgraded_world, value};
-use crate::api::{Command, Condition, Expiry, Fault, OnlyIf, Op, Reply, Request};
+use super::{count, counter, increment, leaders, pass, upgraded_world, upgraded_world_of, value};
+use crate::api::{Command, Condition, Expiry, Fault, OnlyIf, Op, Reply, Request, WriteContext};
 use crate::hash::{Key, Token};
-use crate::shard::tests::harness::world::{delete, expire};
+use crate::shard::tests::harness::world::{delete, expire, put};
 use crate::shard::{ACCEPTOR_BUCKET, Input};
 
 #[test]
@@ -17,6 +17,21 @@ fn a_leader_without_room_hands_over_and_no_request_fails() {
         }
         assert_eq!(leaders(&world), [1]);
     }
+}
+
+/// The put that hangs belongs to another partition, so the leader still answers itself in time.
+#[test]
+fn a_full_leader_hands_over_also_if_its_disk_has_stalled() {
+    let mut world = upgraded_world_of(1, 2);
+    let mut keys = (0..).map(|number| Key::plain(format!("k{number}")));
+    let other = keys.find(|key| world.place(key).0 != world.place(&counter()).0).unwrap();
+    let sync_us = std::mem::replace(&mut world.faults.sync_us, 1 << 40);
+    world.ask(0, 0, put(&other, "hangs", WriteContext::Known));
+    world.faults.sync_us = sync_us;
+    world.table(0, &counter()).full = true;
+    pass(&mut world, 5_000);
+    assert_eq!(count(&world.call(1, increment())), 2);
+    assert_ne!(leaders(&world), [0]);
 }
 
 #[test]

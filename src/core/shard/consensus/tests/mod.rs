@@ -26,8 +26,12 @@ fn world(sync_us: u64) -> World {
 
 /// The same at the newest level, with a counter of 1 whose log node 0 leads, and settled clocks.
 fn upgraded_world(seed: u64) -> World {
+    upgraded_world_of(seed, 1)
+}
+
+fn upgraded_world_of(seed: u64, partitions: u16) -> World {
     let faults = Faults { delay_us: 200, sync_us: 200, ..Faults::default() };
-    let mut world = World::new(seed, 3, 1, 3, 1, faults);
+    let mut world = World::new(seed, 3, 1, 3, partitions, faults);
     Arc::make_mut(&mut world.layout).feature_level = LEVEL_3;
     world.publish();
     assert_eq!(count(&world.call(0, increment())), 1);
