@@ -5,8 +5,8 @@
 //! A write that removes a span leaves a *cut* with the range that it saw. If a concurrent add
 //! brings the span back, only what came later counts.
 //!
-//! Repair may deliver a chunk before its head. A write gives its span a lower dot than its entries,
-//! so an entry that the head's context does not cover is newer than the head, and counts.
+//! Repair may deliver a chunk that is newer than its head. A write gives its span a lower dot than
+//! its entries, so an entry that the head's context does not cover is such a newer one, and counts.
 //!
 //! Each node also keeps a *tally* of what it has added and removed. Their sum is only an estimate,
 //! because concurrent writes of one member are counted twice. The sweeper corrects it.

@@ -16,6 +16,7 @@ use std::mem;
 
 use super::push::listed_bytes;
 use super::{AntiEntropy, FinishedComparison, MESSAGE_BYTES};
+use crate::api::convergent::chunks::{CHUNK_BUCKET, chunk_owner};
 use crate::api::{Cause, Scan};
 use crate::causality::{Dot, NodeId, Object, PartitionClock, VersionVector, merge};
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -81,6 +82,8 @@ pub(in crate::shard) struct KeyCompareOp {
     lists: Vec<Option<List>>,
     /// Differing keys that are still to be merged.
     left: VecDeque<Key>,
+    /// Differing chunks, which are merged once their heads are.
+    chunks: Vec<Key>,
     /// Keys being merged, by request group.
     merging: BTreeMap<usize, Merging>,
     /// The size of the largest object that was read, in bytes.
@@ -178,6 +181,7 @@ impl KeyCompareOp {
             has_begun: false,
             lists: Vec::new(),
             left: only.into_iter().flat_map(|(_, keys)| keys).cloned().collect(),
+            chunks: Vec::new(),
             merging: BTreeMap::new(),
             largest_bytes: 0,
             group: 0,
@@ -521,6 +525,11 @@ impl KeyCompareOp {
             }
         }
         mine.items.values().flat_map(Object::dots).for_each(|dot| self.held.add(dot));
+        // A member that is shown before its head has arrived would outlast a DEL.
+        if self.only.is_none() && owned.is_ready() {
+            self.chunks = differing.extract_if(.., |key| key.bucket == CHUNK_BUCKET).collect();
+            differing.extend(self.chunks.iter().filter_map(chunk_owner));
+        }
         differing.retain(|key| !planted(Bug::ClockBeforeData) && !self.left.contains(key));
         self.left.extend(differing);
     }
@@ -545,6 +554,10 @@ impl KeyCompareOp {
             }
             if !self.merging.is_empty() || self.copying.is_some() {
                 return Some(self);
+            }
+            if !self.chunks.is_empty() {
+                self.left.extend(mem::take(&mut self.chunks));
+                continue;
             }
             if let Some(token) = self.only {
                 sometimes!("a corrupt token was repaired from all other replicas");

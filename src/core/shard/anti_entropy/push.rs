@@ -9,6 +9,7 @@ use std::mem;
 
 use super::{AntiEntropy, Pair};
 use crate::api::Cause;
+use crate::api::convergent::chunks::CHUNK_BUCKET;
 use crate::causality::{Dot, Object};
 use crate::hash::Key;
 use crate::limits::WRITE_TIMEOUT_MS;
@@ -81,8 +82,10 @@ impl PushOp {
         cx: &mut Context<'_, T>,
         anti_entropy: &mut AntiEntropy,
         pair: Pair,
-        changes: Vec<Change>,
+        mut changes: Vec<Change>,
     ) {
+        // A member that is shown before its head has arrived would outlast a DEL.
+        changes.sort_by_key(|change| change.key.bucket == CHUNK_BUCKET);
         let id = cx.operations.open();
         let sending = Self {
             id,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::harness::world::{Faults, World, delete, put};
+use crate::api::convergent::chunks::chunk_key;
 use crate::api::{Cause, Compared, Consistency, Fate, Holding, Op, Reply, Request, WriteContext};
 use crate::causality::{Actor, Dot, Entry, NodeTag, Object};
 use crate::cluster::{RollbackStatus, View};
@@ -322,6 +323,36 @@ fn a_key_comparison_sees_a_delete_whose_context_its_source_strips_meanwhile() {
     world.step(1, 0, Input::Peer { from, message });
     world.run();
     assert!(world.table(2, last).holds(last).entries.is_empty());
+}
+
+#[test]
+fn the_head_of_a_collection_is_repaired_before_its_chunks() {
+    for is_compared in [false, true] {
+        let (mut world, head) = (World::new(7, 3, 1, 3, 1, CALM), Key::plain("set"));
+        world.faults.delay_us = 0;
+        if is_compared {
+            world.sync = SyncConfig { dots_named: 0, range_keys: 1, ..world.sync };
+        }
+        for node in 0..3 {
+            world.crash(node);
+            world.restart(node);
+        }
+        world.run();
+        world.cut.extend([(0, 2), (1, 2)]);
+        world.publish();
+        let keys = [chunk_key(&head, 0), head.clone(), chunk_key(&head, 16_000)];
+        assert!(keys[0].token < head.token);
+        for key in &keys {
+            assert!(world.call(0, put(key, "new", WriteContext::Known)).has_written());
+        }
+        world.run();
+        let before = world.table(2, &head).log_len();
+        world.cut.clear();
+        world.publish();
+        world.run();
+        assert_eq!(world.table(2, &head).log_from(before)[0].1.key, head, "{is_compared}");
+        check_equal(&mut world, &keys);
+    }
 }
 
 /// The third node cannot accept one key until all other replicas are up. That key was resent
