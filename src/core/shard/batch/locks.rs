@@ -438,6 +438,9 @@ impl Change {
                     stored.entries.iter_mut().filter(is_replaced).for_each(empty);
                 }
             }
+            // A retry marker names an attempt by its value.
+            Self::Merge(_, item)
+                if stored.ctx.has_retry_markers() || item.object.ctx.has_retry_markers() => {}
             Self::Merge(_, item) => {
                 for entry in &mut stored.entries {
                     let stays = item.object.dots().any(|dot| dot == entry.dot);
@@ -491,5 +494,24 @@ mod tests {
         };
         assert_eq!(left(Some(stamp)), "later");
         assert_eq!(left(None), "");
+    }
+
+    /// Without its value, the replaced sibling would pass for an attempt of the other one.
+    #[test]
+    fn a_merge_keeps_a_sibling_whose_request_id_was_reused_for_the_value_that_it_replaces() {
+        let entry = |actor, rid, value: &'static str| {
+            let dot = Dot { actor: Actor(actor), seq: 1 };
+            Entry { rid, ..Entry::register(dot, Hlc(actor), value.into()) }
+        };
+        let [first, reused, later] =
+            [entry(1, 7, "first"), entry(2, 7, "other"), entry(3, 8, "new")];
+        let ctx = [first.dot, reused.dot].into_iter().collect();
+        let sent =
+            Object { ctx: [reused.dot, later.dot].into_iter().collect(), entries: vec![later] };
+        let mut stored = Object { entries: vec![first.clone(), reused], ctx };
+        stored.ctx.add_retry_marker(first.name().unwrap());
+        let item = ReplicaItem::of_state(Key::plain("k"), sent.clone());
+        Change::Merge(PartitionId(0), item).drop_replaced_payloads(&mut stored);
+        assert!(crate::causality::merge(&stored, &sent).entries.contains(&first));
     }
 }
