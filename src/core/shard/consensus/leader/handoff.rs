@@ -18,6 +18,8 @@ use crate::shard::consensus::message::{Ballot, Phase};
 const FINISH_MS: u64 = 500;
 /// How long a new leader without room waits to hear whether the others have any, in milliseconds.
 const INQUIRY_MS: u64 = 200;
+/// After a stall of so many milliseconds, any replica that answers is taken for a better leader.
+const HUNG_MS: u64 = 2_000;
 
 impl Leader {
     /// Its ballot and its successor, if it is to step down now.
@@ -74,9 +76,11 @@ impl Leader {
             Unfit::Full => has_room(member),
             Unfit::Stalled(since) => {
                 let is_campaign = matches!(self.stage, Stage::Campaign(_));
-                // A put that does not fit stalls the disk, while a log that writes nothing answers.
-                member.heard >= Some(since) && (is_campaign || member.answered > own.answered)
-                    || env.is_full() && has_room(member)
+                // Its own replica goes on answering if the put is of another partition, while the
+                // requests wait for a record or are refused for lack of room.
+                let hangs = self.has_requests() && env.now().ms_since(since) >= HUNG_MS;
+                let is_ahead = is_campaign || hangs || member.answered > own.answered;
+                member.heard >= Some(since) && is_ahead || env.is_full() && has_room(member)
             }
         };
         let is_healthy =

@@ -29,7 +29,7 @@ fn a_full_leader_hands_over_also_if_its_disk_has_stalled() {
     world.ask(0, 0, put(&other, "hangs", WriteContext::Known));
     world.faults.sync_us = sync_us;
     world.table(0, &counter()).full = true;
-    pass(&mut world, 5_000);
+    pass(&mut world, 1_000);
     assert_eq!(count(&world.call(1, increment())), 2);
     assert_ne!(leaders(&world), [0]);
 }
