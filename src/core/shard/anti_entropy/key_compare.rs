@@ -421,6 +421,10 @@ impl KeyCompareOp {
         if let Some(token) = self.only {
             let keys = self.left.into_iter().chain(self.merging.into_values().map(|it| it.key));
             cx.repairs.corrupt.entry(token).or_default().extend(keys);
+            // The rounds of an idle shard have stopped by the time that a comparison times out.
+            if !cx.repairs.refused.contains(&self.partition) {
+                cx.repairs.wake(cx.now.mono);
+            }
         }
         None
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::harness::world::{Faults, World, delete, put};
+use super::harness::world::{Faults, World, delete, get, put};
 use crate::api::convergent::chunks::chunk_key;
 use crate::api::{Cause, Compared, Consistency, Fate, Holding, Op, Reply, Request, WriteContext};
 use crate::causality::{Actor, Dot, Entry, NodeTag, Object};
@@ -441,6 +441,21 @@ fn a_corrupt_record_is_repaired_without_any_read() {
     world.run();
     assert!(keys.iter().all(|key| !world.table(1, key).is_corrupt(key)));
     check_equal(&mut world, &keys);
+}
+
+#[test]
+fn the_repair_of_a_corrupt_record_is_repeated_after_its_messages_were_lost() {
+    let keys = keys(1);
+    let mut world = world_in_which_a_node_missed(&keys, |_, _| {});
+    world.run();
+    world.faults.lost = 100;
+    world.table(1, &keys[0]).damage(&keys[0]);
+    world.call(1, Request { level: Consistency::One, ..get(&keys[0]) });
+    world.run_until(world.now.mono.plus_ms(2_000));
+    assert!(world.table(1, &keys[0]).is_corrupt(&keys[0]));
+    world.faults.lost = 0;
+    world.run();
+    assert!(!world.table(1, &keys[0]).is_corrupt(&keys[0]));
 }
 
 /// Two of three replicas lost data; neither may wait for the other to finish rebuilding.
