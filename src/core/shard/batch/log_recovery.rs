@@ -67,8 +67,11 @@ impl LogRecoveryOp {
         }
     }
 
-    /// Asks for the next page.
+    /// Asks for the next page. Ends if the partition has moved, because its new owners scan it.
     pub(in crate::shard) fn ask<T: Table>(mut self, cx: &mut Context<'_, T>) {
+        if cx.partitions.owned(self.partition).is_none() {
+            return;
+        }
         let scan = full_page(BATCH_LOG_BUCKET, self.from, false);
         let (partition, left_ms) = (self.partition, READ_TIMEOUT_MS);
         let call = cx.operations.call(self.id, 0);
