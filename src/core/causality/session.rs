@@ -232,7 +232,9 @@ impl SessionToken {
             }
             seen.insert(partition, take_seen(&actors, &mut rest)?);
         }
-        seen.iter().for_each(|(&partition, seen)| session.record(ring, partition, seen));
+        for (partition, seen) in seen {
+            session.record(ring, partition, &seen);
+        }
         rest.is_empty().then_some(session)
     }
 }
