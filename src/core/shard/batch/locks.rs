@@ -499,9 +499,9 @@ mod tests {
     /// Without its value, the replaced sibling would pass for an attempt of the other one.
     #[test]
     fn a_merge_keeps_a_sibling_whose_request_id_was_reused_for_the_value_that_it_replaces() {
-        let entry = |actor, rid, value: &'static str| {
-            let dot = Dot { actor: Actor(actor), seq: 1 };
-            Entry { rid, ..Entry::register(dot, Hlc(actor), value.into()) }
+        let entry = |node: u64, rid, value: &'static str| {
+            let dot = Dot { actor: Actor(node << 32), seq: 1 };
+            Entry { rid, ..Entry::register(dot, Hlc(node), value.into()) }
         };
         let [first, reused, later] =
             [entry(1, 7, "first"), entry(2, 7, "other"), entry(3, 8, "new")];
