@@ -34,8 +34,8 @@ use crate::limits::SESSION_ENTRIES_MAX;
 
 const FORMAT: u8 = 1;
 
-/// The actor whose events are ring epochs. It has the tag of the logs, and an epoch that none
-/// of them reaches.
+/// The actor whose events are ring epochs. No node has its tag, and no Paxos log reaches its
+/// generation.
 const RING_ACTOR: Actor = Actor(0xffff_ffff);
 
 /// Identifies the ring that a session belongs to.

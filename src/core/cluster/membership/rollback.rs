@@ -168,7 +168,7 @@ impl RollbackDetector {
         self.until.is_some()
     }
 
-    /// Whether a peer has yet to show that it has finished its own check.
+    /// Whether a peer may still be running its startup check.
     pub(crate) fn is_checking_at(&self, node: NodeId) -> bool {
         let checked = self.checked.get(&node);
         self.peers.get(&node).is_some_and(|known| checked < Some(&known.generation))

@@ -34,7 +34,7 @@ fn the_startup_check_times_out_after_two_seconds() {
     assert_eq!(world.view(1).recall, RollbackStatus::Whole);
 }
 
-/// Readiness rests on this count, and a node serves no reads during its check.
+/// Readiness depends on this count, and a node serves no reads during its startup check.
 #[test]
 fn a_peer_counts_as_a_copy_only_after_its_check() {
     let mut world = bootstrapped(3);

@@ -123,7 +123,7 @@ pub(super) struct ListedPage {
 struct List {
     /// Objects as stored (with stripped contexts), without values.
     items: BTreeMap<Key, Object>,
-    /// The replica's clock, which covers what was stripped. It may be newer than the first.
+    /// The replica's clock when it listed this range. It covers the stripped contexts.
     known: PartitionClock,
     /// The first token after the listing; `None` at the end of the partition.
     next: Option<Token>,

@@ -76,8 +76,8 @@ impl Leader {
             Unfit::Full => has_room(member),
             Unfit::Stalled(since) => {
                 let is_campaign = matches!(self.stage, Stage::Campaign(_));
-                // Its own replica goes on answering if the put is of another partition, while the
-                // requests wait for a record or are refused for lack of room.
+                // If the stalled put belongs to another partition, the leader's own replica still
+                // answers in time, although requests wait for the disk or are refused.
                 let hangs = self.has_requests() && env.now().ms_since(since) >= HUNG_MS;
                 let is_ahead = is_campaign || hangs || member.answered > own.answered;
                 member.heard >= Some(since) && is_ahead || env.is_full() && has_room(member)
