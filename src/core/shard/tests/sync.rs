@@ -38,6 +38,14 @@ fn world_in_which_a_node_missed(keys: &[Key], write: impl Fn(&mut World, &Key)) 
     world
 }
 
+fn restart_all(world: &mut World) {
+    for node in 0..3 {
+        world.crash(node);
+        world.restart(node);
+    }
+    world.run();
+}
+
 fn check_equal(world: &mut World, keys: &[Key]) {
     for key in keys {
         let first = world.table(0, key).holds(key).entries;
@@ -202,11 +210,7 @@ fn a_write_from_before_a_data_loss_removes_a_value_on_all_replicas() {
 /// that has been in flight since before the delete.
 fn world_with_a_late_message(mut world: World) -> (World, Key, Message) {
     let keys = keys(40);
-    for node in 0..3 {
-        world.crash(node);
-        world.restart(node);
-    }
-    world.run();
+    restart_all(&mut world);
     world.cut.extend([(0, 2), (1, 2)]);
     world.publish();
     for key in &keys {
@@ -286,11 +290,7 @@ fn a_late_message_between_two_key_listings_resurrects_no_value() {
 fn a_key_comparison_sees_a_delete_whose_context_its_source_strips_meanwhile() {
     let (mut world, keys) = (World::new(7, 3, 1, 3, 1, CALM), keys(40));
     world.sync = SyncConfig { dots_named: 0, range_keys: 1, ..world.sync };
-    for node in 0..3 {
-        world.crash(node);
-        world.restart(node);
-    }
-    world.run();
+    restart_all(&mut world);
     let last = keys.iter().max_by_key(|key| key.token).unwrap();
     for key in keys.iter().filter(|key| *key != last) {
         world.call(0, put(key, "stays", WriteContext::Known));
@@ -333,11 +333,7 @@ fn the_head_of_a_collection_is_repaired_before_its_chunks() {
         if is_compared {
             world.sync = SyncConfig { dots_named: 0, range_keys: 1, ..world.sync };
         }
-        for node in 0..3 {
-            world.crash(node);
-            world.restart(node);
-        }
-        world.run();
+        restart_all(&mut world);
         world.cut.extend([(0, 2), (1, 2)]);
         world.publish();
         let keys = [chunk_key(&head, 0), head.clone(), chunk_key(&head, 16_000)];
