@@ -14,11 +14,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
+use super::listing::{List, lost_removals};
 use super::push::listed_bytes;
 use super::{AntiEntropy, FinishedComparison, MESSAGE_BYTES};
 use crate::api::convergent::chunks::{CHUNK_BUCKET, chunk_owner};
 use crate::api::{Cause, Scan};
-use crate::causality::{Dot, NodeId, Object, PartitionClock, VersionVector, merge};
+use crate::causality::{Dot, NodeId, Object, PartitionClock, merge};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::marks::sometimes;
@@ -118,24 +119,13 @@ pub(super) struct ListedPage {
     pub(super) next: Option<Token>,
 }
 
-/// One replica's listing of a range.
-#[derive(Debug)]
-struct List {
-    /// Objects as stored (with stripped contexts), without values.
-    items: BTreeMap<Key, Object>,
-    /// The replica's clock when it listed this range. It covers the stripped contexts.
-    known: PartitionClock,
-    /// The first token after the listing; `None` at the end of the partition.
-    next: Option<Token>,
-    /// Whether the objects have their values and full contexts.
-    is_complete: bool,
-}
-
 /// A differing key that is being merged.
 #[derive(Debug)]
 struct Merging {
     key: Key,
     merged: Object,
+    /// The versions that any of the other replicas holds.
+    seen: BTreeSet<Dot>,
     /// Replicas that have not sent their object yet.
     asked: BTreeSet<usize>,
 }
@@ -261,6 +251,11 @@ impl KeyCompareOp {
         if self.finds_orphans(cx) {
             return self.give_up(cx, anti_entropy);
         }
+        if let Some(owned) = cx.partitions.owned_mut(self.partition).filter(|_| self.only.is_none())
+        {
+            let sources: Vec<_> = self.lists.iter().flatten().skip(1).collect();
+            owned.unconfirmed.extend(lost_removals(&sources).cloned());
+        }
         self.find_differences(cx);
         self.copy_listed(cx, anti_entropy);
         self.advance(cx, anti_entropy)
@@ -295,6 +290,7 @@ impl KeyCompareOp {
         let bytes = MESSAGE_BYTES + listed_bytes(&merging.key, &object);
         cx.repairs.rate_limit.spend(cx.now.mono, bytes);
         self.largest_bytes = self.largest_bytes.max(bytes);
+        merging.seen.extend(object.dots());
         merging.merged = merge(&merging.merged, &object);
         self.progress(cx);
         self.store(cx, group);
@@ -600,7 +596,8 @@ impl KeyCompareOp {
             cx.send(Seq(0), node, message.settled_if(self.only.is_some(), cx.view));
         }
         let asked = (1..self.replicas.len()).collect();
-        self.merging.insert(self.group, Merging { key, merged: Object::default(), asked });
+        let (merged, seen) = (Object::default(), BTreeSet::new());
+        self.merging.insert(self.group, Merging { key, merged, seen, asked });
     }
 
     /// Stores a merged key once every participant has sent its object.
@@ -610,11 +607,14 @@ impl KeyCompareOp {
         };
         let (key, object) = (merging.key.clone(), mem::take(&mut merging.merged));
         self.is_claimed |= !object.entries.is_empty();
-        // This replica may have passed on a version that the repair removes. With its dot named,
-        // the removal becomes an event, which anti-entropy spreads.
+        // This replica may have passed on a version that the repair removes, or another one may
+        // still hold it. With its dot named, the removal becomes an event, which anti-entropy
+        // spreads.
         let listed = self.lists.iter().flatten().next().filter(|_| self.only.is_some());
         let held = listed.and_then(|list| list.items.get(&key));
-        let dots = held.into_iter().flat_map(Object::dots).collect();
+        let stale =
+            merging.seen.iter().filter(|&&dot| self.only.is_some() && object.supersedes(dot));
+        let dots = held.into_iter().flat_map(Object::dots).chain(stale.copied()).collect();
         let message = Message::Replicate {
             call: cx.operations.call(self.id, group * REQUESTS_PER_GROUP),
             partition: self.partition,
@@ -649,33 +649,5 @@ impl KeyCompareOp {
         }
         let sources = self.is_transfer.then(|| self.replicas[1..].to_vec());
         anti_entropy.finished = Some(FinishedComparison { partition: self.partition, sources });
-    }
-}
-
-impl List {
-    /// Whether its replica holds a version of a key that this one lacks, has superseded a version
-    /// that this one holds, or has a context that no clock covers. The last case arises when a
-    /// client that had seen more than its leader deletes the key. With only the delete's dot, the
-    /// deleted value would survive here or be resurrected.
-    fn knows_more(
-        &self,
-        key: &Key,
-        here: &Object,
-        adopted: &PartitionClock,
-        clock: &VersionVector,
-    ) -> bool {
-        let nothing = Object::default();
-        let there = self.items.get(key).unwrap_or(&nothing);
-        let has = |object: &Object, dot: Dot| object.dots().any(|it| it == dot);
-        let beyond = if planted(Bug::ResidueNotCompared) { &nothing.ctx } else { &there.ctx };
-        let is_known = |dot| adopted.contains(dot) || self.known.contains(dot);
-        let is_gone = |dot| !has(there, dot) && (is_known(dot) || beyond.covers(dot));
-        let is_news = |(actor, seq)| {
-            let dot = Dot { actor, seq };
-            !clock.covers(dot) && !here.ctx.covers(dot)
-        };
-        there.dots().any(|dot| !has(here, dot))
-            || here.dots().any(is_gone)
-            || beyond.iter().any(is_news)
     }
 }

@@ -17,6 +17,7 @@ mod catch_up;
 mod compared_range;
 mod digests;
 mod key_compare;
+mod listing;
 mod push;
 mod rate_limit;
 mod retirement;

@@ -80,7 +80,8 @@ pub(super) struct Partition {
     /// While rebuilding: the tokens written since the data loss.
     renewed: BTreeSet<Token>,
     /// While rebuilding: keys with a version that has lost its context and that the sender of a
-    /// merged object did not know. Only another replica can say what that version replaced.
+    /// merged object did not know. Only another replica can say what that version replaced. A
+    /// comparison adds the keys on which its sources differ although no clock shows it.
     pub(super) unconfirmed: BTreeSet<Key>,
     /// Those of them that have gained a sibling, which that version may once have replaced. Their
     /// repair mints an event, because a feed's cursor may already cover the sibling's dot.
@@ -421,11 +422,13 @@ impl Partition {
         }
     }
 
-    /// Gives a key a new event if this replica has removed a version that `theirs` still holds.
+    /// Gives a key a new event if this replica has removed a version that `theirs` holds or names.
     /// After a loss of data, the event of that removal may be in no clock.
     pub(super) fn reissue_removal(&self, stored: &Object, theirs: &mut ReplicaItem) {
         let held = self.filled(theirs.key.token, stored.clone());
-        if self.why_not_minting().is_none() && theirs.object.dots().any(|it| held.supersedes(it)) {
+        let is_removed = theirs.object.dots().any(|dot| held.supersedes(dot))
+            || theirs.dots.iter().any(|&dot| held.supersedes(dot));
+        if is_removed && self.why_not_minting().is_none() {
             theirs.dots.extend(self.actor.map(|actor| Dot { actor, seq: self.minted + 1 }));
         }
     }

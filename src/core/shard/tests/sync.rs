@@ -206,6 +206,37 @@ fn a_write_from_before_a_data_loss_removes_a_value_on_all_replicas() {
     assert_eq!(held(&mut world), [1; 3]);
 }
 
+/// An interrupted key comparison gave one replica a delete without its event, and the leader of the
+/// delete then lost its clock. The third replica kept the value, with equal clocks everywhere.
+#[test]
+fn a_delete_that_is_in_no_clock_reaches_every_replica_after_a_rebuild() {
+    let key = Key::plain("k");
+    let mut world = World::new(7, 3, 2, 3, 4, CALM);
+    world.call(1, put(&key, "old", WriteContext::Known));
+    world.run();
+    let old = world.table(0, &key).holds(&key);
+    world.cut.extend([(0, 1), (0, 2)]);
+    world.publish();
+    let reply = world.call(0, Request { level: Consistency::One, ..delete(&key) });
+    let Reply::Written(written) = reply else { panic!("{reply:?}") };
+    world.run();
+    let object = Object { entries: Vec::new(), ctx: old.dots().chain([written.dot]).collect() };
+    let (partition, from) = (world.place(&key).0, world.nodes[0].id);
+    let items = vec![ReplicaItem::of_state(key.clone(), object)];
+    let message = Message::merge(CallId(0), partition, 1_000, items, Cause::Comparison);
+    world.replicates.insert((from, CallId(0)), Vec::new());
+    world.step(1, usize::from(partition.0) % 2, Input::Peer { from, message });
+    world.run();
+    let held =
+        |world: &mut World| [0, 1, 2].map(|node| world.table(node, &key).holds(&key).entries.len());
+    assert_eq!(held(&mut world), [0, 0, 1]);
+    world.restart_rebuilding(0);
+    world.cut.clear();
+    world.publish();
+    world.run();
+    assert_eq!(held(&mut world), [0; 3]);
+}
+
 /// The third node missed all keys, and the delete of one of them. Returns that key and a message
 /// that has been in flight since before the delete.
 fn world_with_a_late_message(mut world: World) -> (World, Key, Message) {
