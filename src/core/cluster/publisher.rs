@@ -65,8 +65,12 @@ impl Publisher {
         gossip: &Gossip,
         detector: &FailureDetector,
     ) -> BTreeMap<NodeId, Member> {
+        // A disk from a backup may have forgotten a layout that moved keys. A request under the old
+        // one would find them absent, so it must not go to a member that had a newer layout.
+        let own = cx.chain.durable(&cx.journal).map_or(u64::MAX, |link| link.layout.epoch);
+        let is_ahead = |node| cx.links.peer(node).is_some_and(|it| it.hello.layout_epoch > own);
         let known = |node: NodeId, name: &str, cluster_addr: &str, client_addr: &str| {
-            let reachable = cx.links.reaches(node);
+            let reachable = cx.links.reaches(node) && !is_ahead(node);
             let before = self.published.as_ref().and_then(|view| view.members.get(&node));
             let since = before.filter(|before| before.reachable == reachable);
             let told = gossip.facts.addresses(node);

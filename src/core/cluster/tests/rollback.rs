@@ -138,6 +138,27 @@ fn an_epoch_is_not_announced_before_it_is_durable() {
     }
 }
 
+#[test]
+fn a_restored_node_routes_nothing_to_its_peers_under_a_layout_that_they_have_replaced() {
+    let mut world = bootstrapped(3);
+    world.back_up(1);
+    let late = world.add(settings(3, &[0]));
+    world.start(late);
+    world.run_ms(8_000);
+    let epoch = |world: &World| world.layout(1).map(|layout| layout.epoch);
+    let newest = epoch(&world);
+    world.kill(1);
+    world.restore(1);
+    world.start(1);
+    world.run_ms(1);
+    assert!(epoch(&world) < newest);
+    for _ in 0..3_000 {
+        world.run_ms(1);
+        assert!(epoch(&world) == newest || !world.reaches(1, 0), "{}", world.describe());
+    }
+    assert!(world.reaches(1, 0));
+}
+
 /// The peers restart in the same power failure, and still remember the log position.
 #[test]
 fn peer_positions_survive_a_restart() {
