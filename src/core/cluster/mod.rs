@@ -379,7 +379,6 @@ impl Cluster {
         let Some(NextLink { layout, forced_voters }) = next.or(ring) else { return };
         match forced_voters {
             None => self.consensus.propose_change(&mut self.cx, layout),
-            Some(voters) if voters.is_empty() => self.on_chosen(&Arc::new(layout)),
             Some(voters) => self.consensus.propose_forced(&mut self.cx, layout, voters),
         }
     }

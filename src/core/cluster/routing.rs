@@ -148,7 +148,9 @@ impl Cluster {
         let is_free = match self.cx.chain.newest() {
             // A node that has asked to join a cluster may already be a member of it.
             None => self.bootstrap.join_target().is_none(),
-            Some(_) => self.rollback.may_vote(),
+            Some(link) if link.layout.voters.contains(&self.cx.me) => self.rollback.may_vote(),
+            // It is asked only if all survivors are, so any other one remembers what it forgot.
+            Some(_) => !self.rollback.is_checking(),
         };
         Consensus::is_acceptor(&mut self.cx, from, instance) && is_free
     }

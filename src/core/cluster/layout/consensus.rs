@@ -121,7 +121,7 @@ impl Consensus {
         self.begin(cx, proposal, false);
     }
 
-    /// Proposes a layout to all of the surviving voters, who are no majority.
+    /// Proposes a layout to all of the surviving members, who include no majority of the voters.
     pub(crate) fn propose_forced(
         &mut self,
         cx: &mut Context,
@@ -192,11 +192,12 @@ impl Consensus {
         self.not_before = cx.now.mono.plus_ms(pause);
     }
 
-    /// Whether this node is an acceptor for a request of `from` on the epoch `instance`.
+    /// Whether this node is an acceptor for a request of `from` on the epoch `instance`. Only a
+    /// forced removal asks members that are no voters.
     pub(crate) fn is_acceptor(cx: &mut Context, from: NodeId, instance: u64) -> bool {
         is_next_epoch(cx, from, instance)
             && cx.chain.layout().is_none_or(|layout| {
-                layout.voters.contains(&cx.me) && layout.roles.contains_key(&from)
+                layout.roles.contains_key(&cx.me) && layout.roles.contains_key(&from)
             })
     }
 

@@ -12,8 +12,8 @@ use super::{
 use crate::api::Mode;
 use crate::causality::NodeId;
 use crate::cluster::{
-    LEVEL_MAX, Layout, LayoutAdviceExt, LayoutRingExt, LayoutSitesExt, Owners, Refusal, RoleExt,
-    SiteId,
+    LEVEL_4, LEVEL_MAX, Layout, LayoutAdviceExt, LayoutRingExt, LayoutSitesExt, Owners, Refusal,
+    RoleExt, SiteId,
 };
 use crate::limits::REPLICAS_MAX;
 
@@ -22,7 +22,7 @@ use crate::limits::REPLICAS_MAX;
 pub(crate) struct Prepared {
     pub(super) layout: Layout,
     pub(crate) plan: Plan,
-    /// For a forced removal without a majority: the surviving voters, all of whom must agree.
+    /// For a forced removal without a majority: the surviving members, all of whom must agree.
     pub(super) forced_voters: Option<BTreeSet<NodeId>>,
 }
 
@@ -59,7 +59,7 @@ impl RingView<'_> {
         let mut forced_voters = None;
         match self.check_majority(now) {
             Err(_) if is_forced => {
-                forced_voters = Some(self.surviving_voters(now, &next)?);
+                forced_voters = Some(self.survivors(now, &next)?);
             }
             Err(refusal) if !plan.is_noop => return Err(refusal),
             Ok(()) | Err(_) => {}
@@ -239,17 +239,22 @@ impl RingView<'_> {
         Err(Refusal::new(CODE_NO_MAJORITY, text))
     }
 
-    /// The voters that a forced removal keeps. One that is silent may know of a later layout.
-    fn surviving_voters(&self, now: &Layout, next: &Layout) -> Result<BTreeSet<NodeId>, Refusal> {
-        let voters = now.voters.iter().copied().filter(|node| next.roles.contains_key(node));
-        let voters: BTreeSet<NodeId> = voters.collect();
-        let silent = now.names(voters.iter().filter(|&&node| !self.cx.is_up(node)));
+    /// The members that must accept a forced removal: all that it keeps, because the lost majority
+    /// may have told any one of them of a later layout.
+    fn survivors(&self, now: &Layout, next: &Layout) -> Result<BTreeSet<NodeId>, Refusal> {
+        let is_alive = |&node: &NodeId| self.cx.is_up(node) || !now.is_given_up(node);
+        let mut survivors: BTreeSet<NodeId> = next.roles.keys().copied().filter(is_alive).collect();
+        let silent = now.names(survivors.iter().filter(|&&node| !self.cx.is_up(node)));
         if silent.is_empty() {
-            return Ok(voters);
+            // An earlier release answers a ballot only if it is a voter.
+            survivors.retain(|&node| {
+                now.voters.contains(&node) || self.cx.highest_level_of(node) >= Some(LEVEL_4)
+            });
+            return Ok(survivors);
         }
         let text = format!(
-            "without a majority every remaining voter must agree, and {silent} cannot be reached; \
-             bring them back, or name them too in `peerage cluster force-remove`"
+            "without a majority every remaining member must agree, and {silent} cannot be \
+             reached; bring them back, or name them too in `peerage cluster force-remove`"
         );
         Err(Refusal::new(CODE_MEMBER_DOWN, text))
     }

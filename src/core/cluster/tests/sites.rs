@@ -52,6 +52,29 @@ fn sites(world: &mut World) -> Vec<String> {
     sites.map(|it| format!("{}:{}/{}", it.name, it.replicas, it.voters)).collect()
 }
 
+/// No member of the new site is a voter yet, and one of them has missed the last layout.
+#[test]
+fn a_forced_removal_continues_from_the_newest_layout_that_any_survivor_has() {
+    let mut world = start(&["eu"; 3], 3);
+    let (behind, informed) = (join(&mut world, "us"), join(&mut world, "us"));
+    kill(&mut world, [behind]);
+    run(&mut world, 0, set_replicas("eu", 2)).unwrap();
+    world.run_ms(1_000);
+    let missed = world.layout(informed).unwrap().epoch;
+    kill(&mut world, [0, 1, 2, informed]);
+    world.start(behind);
+    world.run_ms(3_000);
+    let refusal = run(&mut world, behind, remove_site("eu", true)).unwrap_err();
+    assert_eq!(refusal.code, ring::CODE_MEMBER_DOWN);
+    world.start(informed);
+    world.run_ms(3_000);
+    run(&mut world, behind, remove_site("eu", true)).unwrap();
+    world.run_ms(1_000);
+    assert!(world.layout(behind).unwrap().epoch > missed);
+    assert_eq!(world.layout(behind), world.layout(informed));
+    assert_eq!(world.layout(informed).unwrap().roles.len(), 2);
+}
+
 #[test]
 fn a_cluster_without_sites_gains_one_and_loses_it_again() {
     let mut world = bootstrapped(3);
