@@ -105,6 +105,11 @@ impl ClockCheck {
         matches!(self, Self::Between(low, high) if !(low..=high).contains(&now.origin_ms()))
     }
 
+    /// Whether a majority agrees with this reading of the clock.
+    pub(crate) fn confirms(self, now: Now) -> bool {
+        matches!(self, Self::Between(..)) && !self.is_suspect(now)
+    }
+
     /// Whether values may be purged by this reading of the clock.
     pub(crate) fn allows_purge(self, now: Now) -> bool {
         self != Self::Pending && !self.is_suspect(now)

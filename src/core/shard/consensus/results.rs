@@ -10,6 +10,9 @@
 //! retry would be unknown until that time has come. Its result is a record. A corrupt record may
 //! have held any such id, so all retries of coordinators are unknown until the request in it must
 //! have timed out.
+//!
+//! A leader with a fast clock may record that ids of the far future were dropped. A later leader
+//! whose clock a majority confirms moves that time back to the present.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -29,7 +32,7 @@ use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::Table;
 use crate::shard::message::ReplicaItem;
-use crate::time::Mono;
+use crate::time::{Mono, Now};
 
 /// The bucket of result records. It is replicated, and no client can name it.
 pub const RESULT_BUCKET: BucketId = BucketId(u32::MAX - 17);
@@ -79,8 +82,11 @@ pub(super) struct ResultCache {
     bytes: usize,
     /// Ids up to this time may have been in a corrupt record.
     gap_ms: u64,
-    /// When a corrupt record was found, as long as a coordinator may retry a write in it.
+    /// When a corrupt record was found or a time corrected, as long as a coordinator may retry a
+    /// write from before.
     recent_gap: Option<Mono>,
+    /// What replaces the window's `forgotten_ms`, until an entry changes that or deletes a record.
+    correction: Option<(Window, u64)>,
 }
 
 #[derive(Debug)]
@@ -145,7 +151,30 @@ impl ResultCache {
             }
             self.push(found.unwrap_or_default(), env.now());
         }
+        self.correction.take_if(|(wrong, _)| {
+            (wrong.forgotten_ms, wrong.oldest) != (window.forgotten_ms, window.oldest)
+        });
+        if env.cx.clocks.check.confirms(env.cx.now) {
+            self.correct(&window, env.cx.now);
+        }
         true
+    }
+
+    /// Moves the times of dropped ids back from the far future. `now` must be right.
+    fn correct(&mut self, window: &Window, now: Now) {
+        let latest_ms = now.unix_ms.saturating_add(ID_LEAD_MS_MAX);
+        if self.forgotten_ms(window).max(self.gap_ms) > latest_ms {
+            let newest_ms = Some(window.newest_ms).filter(|&ms| ms <= latest_ms);
+            let present_ms = now.unix_ms.max(newest_ms.unwrap_or(0));
+            self.correction = Some((*window, present_ms));
+            self.gap_ms = self.gap_ms.min(present_ms);
+            self.recent_gap = Some(now.mono);
+        }
+    }
+
+    /// Records that were deleted held ids up to this time.
+    fn forgotten_ms(&self, window: &Window) -> u64 {
+        self.correction.map_or(window.forgotten_ms, |(_, right_ms)| right_ms)
     }
 
     /// Adds the results of an entry to it, deletes old records, and returns the new window.
@@ -156,6 +185,7 @@ impl ResultCache {
         fresh: &Results,
         mut window: Window,
     ) -> Window {
+        window.forgotten_ms = self.forgotten_ms(&window);
         let mut bytes = self.bytes;
         let others = env.other_result_bytes;
         let bytes_max = env.cx.memory.result_bytes();
@@ -351,7 +381,7 @@ impl<'a> RoundResults<'a> {
     /// Whether the result of an id may have been dropped. `None` if the id carries no time.
     fn may_have_dropped(&self, id: RequestId) -> Option<bool> {
         let in_memory = if id.is_given() { 0 } else { self.recent.forgotten_ms(&self.head) };
-        let recorded = self.head.window.forgotten_ms.max(self.cache.gap_ms);
+        let recorded = self.cache.forgotten_ms(&self.head.window).max(self.cache.gap_ms);
         // Half the limit, because the id has aged since its first attempt.
         let is_uncounted = is_ahead(id, self.unix_ms, ID_LEAD_MS_MAX / 2);
         let may_be_in_gap = !id.is_given() && self.cache.recent_gap.is_some();

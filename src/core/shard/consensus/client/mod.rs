@@ -407,11 +407,21 @@ impl Submission {
         }
     }
 
-    fn give_up<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>, client: &mut LogClient) {
-        if !self.open.is_empty() {
-            client.leaders.remove(&self.partition);
+    /// Keeps the next request from spending its time on the same silent replica.
+    fn pass_over_silent(&self, client: &mut LogClient, quorums: &Quorums<'_>) {
+        let mut asked = self.open.iter().map(|&(_, node)| node);
+        let Some(silent) = asked.next() else { return };
+        if client.leaders.get(&self.partition).is_none_or(|&leader| leader == silent) {
+            match asked.find(|&node| node != silent).filter(|_| !quorums.has_primary) {
+                Some(next) => client.set_leader(self.partition, next),
+                None => _ = client.leaders.remove(&self.partition),
+            }
         }
+    }
+
+    fn give_up<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>, client: &mut LogClient) {
         let quorums = self.quorums(cx.view);
+        self.pass_over_silent(client, &quorums);
         let is_unanswered = self.is_uncertain || !self.open.is_empty();
         if is_unanswered
             && !quorums.has_primary
@@ -446,7 +456,7 @@ impl Submission {
 
 impl Job {
     /// A job that is no client's command.
-    fn internal(task: Task, copies: u8) -> Self {
+    pub(super) fn internal(task: Task, copies: u8) -> Self {
         let copies = Copies::Any(copies);
         Self { task, id: None, is_retry: false, previous: false, has_session: false, copies }
     }

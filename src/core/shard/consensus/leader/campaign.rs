@@ -33,6 +33,8 @@ pub(super) struct Campaign {
     promises: BTreeMap<NodeId, (Option<Vote>, bool)>,
     /// Requests for missing writes so far. They go to one replica after the other.
     catch_ups: usize,
+    /// A replica that holds the writes that this one lacks.
+    source: Option<NodeId>,
     survivors: Survivors,
 }
 
@@ -150,6 +152,10 @@ impl Leader {
             self.replies.keep_only(env, entry.head.id);
             return self.propose(env, replica, (entry, Phase::Establishing));
         }
+        if env.is_full() {
+            // It would refuse the writes that it must apply before it can lead.
+            self.yields_to = campaign.source;
+        }
         if is_due {
             self.next_broadcast = Some(env.now().plus_ms(POLL_MS + env.round_trip_ms()));
             let quorums = env.quorums;
@@ -258,6 +264,7 @@ impl Campaign {
         let others = self.promises.iter().filter(|(node, _)| **node != env.me);
         let mut sources: Vec<_> = others.map(|(node, (vote, _))| (!holds(vote), *node)).collect();
         sources.sort_unstable();
+        self.source = sources.first().filter(|(lacks, _)| !lacks).map(|&(_, node)| node);
         if let Some(&(_, node)) = sources.get(self.catch_ups % sources.len().max(1)) {
             let clock = env.owned().clock().clone();
             env.send(node, Body::CatchUp { clock });

@@ -130,7 +130,7 @@ pub(super) struct Leader {
     /// The large scripts that have been given more time.
     prolonged: Vec<(Caller, Option<RequestId>)>,
     rollback: Rollback,
-    /// The replica that must lead instead, in order to roll back.
+    /// The replica that must lead instead, to roll back or because this one cannot catch up.
     yields_to: Option<NodeId>,
 }
 

@@ -1,10 +1,19 @@
 //! Leaders that are full, stop or crash, and what they leave behind.
 
+use std::sync::Arc;
+
 use super::{count, counter, increment, leaders, pass, upgraded_world, upgraded_world_of, value};
-use crate::api::{Command, Condition, Expiry, Fault, OnlyIf, Op, Reply, Request, WriteContext};
-use crate::hash::{Key, Token};
-use crate::shard::tests::harness::world::{delete, expire, put};
-use crate::shard::{ACCEPTOR_BUCKET, Input};
+use crate::api::{
+    Attempt, Command, Condition, Expiry, Fault, OnlyIf, Op, Reply, Request, RequestId, WriteContext,
+};
+use crate::cluster::LEVEL_3;
+use crate::hash::{Key, PartitionId, Token};
+use crate::limits::REQUEST_MEMORY_MS;
+use crate::shard::consensus::message::{Body, Envelope, Job, Task};
+use crate::shard::message::CallId;
+use crate::shard::tests::harness::world::{Faults, World, delete, expire, node_id, put};
+use crate::shard::{ACCEPTOR_BUCKET, Input, Message};
+use crate::time::ClockCheck;
 
 #[test]
 fn a_leader_without_room_hands_over_and_no_request_fails() {
@@ -17,6 +26,45 @@ fn a_leader_without_room_hands_over_and_no_request_fails() {
         }
         assert_eq!(leaders(&world), [1]);
     }
+}
+
+/// A coordinator has given up on both other replicas, so the full one does not decline to lead.
+#[test]
+fn a_full_candidate_that_is_behind_yields_to_a_replica_that_is_not() {
+    let mut world = upgraded_world(1);
+    world.table(0, &counter()).full = true;
+    for expected in 2..5 {
+        assert_eq!(count(&world.call(1, increment())), expected);
+    }
+    pass(&mut world, 2_000);
+    let job = Job::internal(Task::Barrier, 0);
+    let avoid = vec![node_id(1), node_id(2)];
+    let body = Body::Submit { call: CallId(0), left_ms: 1_000, avoid, job };
+    let message = Message::Consensus(Box::new(Envelope { partition: PartitionId(0), body }));
+    world.step(0, 0, Input::Peer { from: node_id(2), message });
+    pass(&mut world, 100);
+    assert!(world.sent.contains_key("log catch-up"), "{:?}", world.sent);
+    assert!(!leaders(&world).contains(&0));
+    assert_eq!(count(&world.call(2, increment())), 5);
+}
+
+/// The coordinator is not the shard of the log, so it hears nothing from the new leader. Its time
+/// suffices to reach the second replica, but not for the answer.
+#[test]
+fn a_request_that_timed_out_keeps_the_next_one_from_the_silent_replica() {
+    let faults = Faults { delay_us: 40_000, sync_us: 200, ..Faults::default() };
+    let mut world = World::new(1, 3, 2, 3, 1, faults);
+    Arc::make_mut(&mut world.layout).feature_level = LEVEL_3;
+    world.publish();
+    world.cut.extend([(0, 1), (0, 2)]);
+    let replies = [(); 2].map(|()| {
+        let ticket = world.ask(2, 1, Request { left_ms: 1_525, ..increment() });
+        while !world.replies.contains_key(&ticket) {
+            assert!(world.step_once());
+        }
+        world.replies[&ticket].clone()
+    });
+    assert!(matches!(replies, [Reply::Fault(_), Reply::Written(_)]), "{replies:?}");
 }
 
 /// The put that hangs belongs to another partition, so the leader still answers itself in time.
@@ -130,4 +178,39 @@ fn an_applied_entry_drops_its_values_and_the_next_leader_continues_from_it() {
         let large = Key::plain("large");
         assert_eq!(world.table(2, &large).holds(&large).entries[0].payload.len(), bytes);
     }
+}
+
+#[test]
+fn results_that_a_fast_clock_dropped_do_not_block_new_ids_once_a_majority_confirms_the_time() {
+    let with_new_id = |world: &mut World| {
+        pass(world, 10);
+        let request_id = Some(RequestId::of_time(world.now.unix_ms, 7));
+        Request { request_id, attempt: Attempt::Again, ..increment() }
+    };
+    let call_with_new_id = |world: &mut World| {
+        let request = with_new_id(world);
+        world.call(1, request)
+    };
+    let is_unknown = |reply: Reply| matches!(reply, Reply::Fault(Fault::OutcomeUnknown { .. }));
+    let mut world = upgraded_world(1);
+    let early = with_new_id(&mut world);
+    assert_eq!(count(&world.call(1, early.clone())), 2);
+    world.clock_lead_ms = 3_600_000;
+    assert_eq!(count(&call_with_new_id(&mut world)), 3);
+    assert_eq!(count(&call_with_new_id(&mut world)), 4);
+    pass(&mut world, REQUEST_MEMORY_MS);
+    assert_eq!(count(&call_with_new_id(&mut world)), 5);
+
+    world.clock_lead_ms = 0;
+    assert!(is_unknown(call_with_new_id(&mut world)), "this clock may be the wrong one");
+    let origin = world.now.origin_ms();
+    let confirmed = ClockCheck::Between(origin - 1_000, origin + 1_000);
+    world.nodes[0].units[0].shard.set_clock_check(confirmed);
+    assert!(is_unknown(world.call(1, early.clone())));
+    assert_eq!(count(&call_with_new_id(&mut world)), 6);
+
+    world.crash(0);
+    pass(&mut world, 2_000);
+    assert_eq!(count(&call_with_new_id(&mut world)), 7, "the correction is in the log");
+    assert!(is_unknown(world.call(1, early)));
 }

@@ -109,6 +109,8 @@ pub(in crate::shard) struct Open {
 pub(in crate::shard) struct World {
     pub nodes: Vec<Node>,
     pub now: Now,
+    /// How far all wall clocks are ahead, in milliseconds.
+    pub clock_lead_ms: u64,
     pub faults: Faults,
     pub random: Xoshiro256PlusPlus,
     pub oracle: Oracle,
@@ -157,6 +159,7 @@ impl World {
         let mut world = Self {
             nodes: Vec::new(),
             now: Now { mono: Mono(1_000_000), unix_ms: 1_700_000_001_000 },
+            clock_lead_ms: 0,
             faults,
             random,
             oracle: Oracle::default(),
@@ -361,7 +364,7 @@ impl World {
     fn set_now(&mut self, at: Mono) {
         let passed = at.0.saturating_sub(self.now.mono.0);
         self.now.mono = Mono(self.now.mono.0 + passed);
-        self.now.unix_ms = 1_700_000_000_000 + self.now.mono.0 / 1_000;
+        self.now.unix_ms = 1_700_000_000_000 + self.clock_lead_ms + self.now.mono.0 / 1_000;
     }
 
     fn advance(&mut self, at: Mono) {
