@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use super::model::{Cell, Command};
+use super::model::{Cell, Command, Expiry, Value};
 use crate::oracle::order::{Specification, Timing};
 
 /// Calls that a violation shows before the one that has no place.
@@ -59,10 +59,28 @@ struct Search {
     unknown: Vec<usize>,
     /// The most by which two clocks differ.
     skew_us: u64,
+    losers: Vec<Loser>,
+}
+
+/// A plain `SET`, and the value of a concurrent one with a TTL that may hide it.
+#[derive(Clone, Debug)]
+pub(super) struct Loser {
+    pub(super) call: Call,
+    pub(super) winner: u64,
 }
 
 /// Describes the calls that no order explains, if there are any.
-pub(super) fn check(mut calls: Vec<Call>, clock_error_us: u64) -> Result<(), String> {
+pub(super) fn check(calls: Vec<Call>, clock_error_us: u64) -> Result<(), String> {
+    check_with_losers(calls, Vec::new(), clock_error_us)
+}
+
+/// The same, but a node that takes a winner for expired may show its loser, while other nodes still
+/// show the winner.
+pub(super) fn check_with_losers(
+    mut calls: Vec<Call>,
+    losers: Vec<Loser>,
+    clock_error_us: u64,
+) -> Result<(), String> {
     calls.sort_by_key(|call| call.began_us);
     let latest = |call: &Call| {
         let overlaps = |write: &&Call| !write.is_read() && write.began_us <= call.ended_us;
@@ -77,7 +95,7 @@ pub(super) fn check(mut calls: Vec<Call>, clock_error_us: u64) -> Result<(), Str
         unknown: unknown.iter().map(|it| vec![span(it)]).collect(),
     };
     let skew_us = clock_error_us.saturating_mul(2).saturating_add(CLOCK_STEP_US);
-    timing.search(&Search { calls, completed, unknown, skew_us })
+    timing.search(&Search { calls, completed, unknown, skew_us, losers })
 }
 
 impl Call {
@@ -131,18 +149,34 @@ impl Specification for Search {
 }
 
 impl Search {
+    /// When a TTL that this call sets runs out.
+    fn expiry(&self, call: &Call, ms: u64) -> Expiry {
+        let first_us = (call.began_us + ms * 1_000).saturating_sub(self.skew_us);
+        (first_us, call.ended_us.saturating_add(ms * 1_000).saturating_add(self.skew_us))
+    }
+
+    /// What a node may find in place of this value once it has expired.
+    fn after_expiry<'a>(&'a self, cell: &'a Cell) -> impl Iterator<Item = Cell> + 'a {
+        let is_hidden = move |loser: &&Loser| {
+            cell.as_ref().is_some_and(|(value, _)| *value == Value::Number(loser.winner))
+        };
+        let shown = self.losers.iter().filter(is_hidden).map(move |Loser { call, .. }| {
+            let mut cell = None;
+            call.commands[0].run(&mut cell, &|ms| self.expiry(call, ms));
+            cell
+        });
+        std::iter::once(None).chain(shown)
+    }
+
     /// The states after a call that fit its replies. It may have found the value expired or not.
     fn place(&self, state: &State, index: usize) -> Vec<State> {
         let call = &self.calls[index];
         let expiry = state.cell.as_ref().and_then(|(_, expiry)| *expiry);
         let is_alive = expiry.is_none_or(|(_, last_us)| call.began_us <= last_us);
         let has_expired = expiry.is_some_and(|(first_us, _)| first_us <= call.ended_us);
-        let found =
-            is_alive.then(|| state.cell.clone()).into_iter().chain(has_expired.then_some(None));
-        let new_expiry = |ms: u64| {
-            let first_us = (call.began_us + ms * 1_000).saturating_sub(self.skew_us);
-            (first_us, call.ended_us.saturating_add(ms * 1_000).saturating_add(self.skew_us))
-        };
+        let expired = self.after_expiry(&state.cell).filter(|_| has_expired);
+        let found = is_alive.then(|| state.cell.clone()).into_iter().chain(expired);
+        let new_expiry = |ms: u64| self.expiry(call, ms);
         let after = |found: Cell| {
             let (mut state, mut cell) = (state.clone(), found.clone());
             match call.role {
@@ -247,6 +281,24 @@ mod tests {
         for wrong in [read(4, "nil"), read(7, "7")] {
             assert!(!holds(&wrong) && check(wrong, 1_000_000).is_ok());
         }
+    }
+
+    #[test]
+    fn a_loser_shows_beside_its_winner_only_where_that_may_have_expired() {
+        let loser = call(0, 1, Set(6, None), "OK");
+        let history = |shown| {
+            let winner = call(0, 1, Set(7, Some(5_000)), "OK");
+            vec![loser.clone(), winner, call(4, 4, Get, shown), call(5, 5, Increment, "8")]
+        };
+        let holds = |shown, clock_error_us| {
+            let losers = vec![Loser { call: loser.clone(), winner: 7 }];
+            check_with_losers(history(shown), losers, clock_error_us).is_ok()
+        };
+        assert!(check(history("6"), 1_000_000).is_err());
+        assert_eq!(
+            [holds("6", 1_000_000), holds("6", 0), holds("5", 1_000_000)],
+            [true, false, false]
+        );
     }
 
     #[test]

@@ -29,11 +29,12 @@ use super::resp::Poll;
 use super::resp::replies::Reply;
 use super::world::{Family, SimEvent, SimRng, World};
 use crate::clients::family::{self, ClientFamily};
-use checker::{Call, Outcome, Role};
+use checker::{Call, Loser, Outcome, Role};
 use model::{Command, WRONG_TYPE};
 use partitioner::Partitioner;
 use workload::{BRIEF_TTL_MS, Form, Operation, RaceKey, Workload};
 
+const EARLY_LOSER: &str = "clocks disagreed on the expiry of a value with a sibling";
 const ONE_ORDER: &str = "K1 the writes of a key have one order";
 /// How the names of the racers' keys begin.
 const PREFIX: &str = "log:{race";
@@ -137,22 +138,32 @@ impl Races {
         }
     }
 
+    /// If a call is a plain `SET`: the values of the concurrent ones that have a brief TTL.
+    fn winners<'a>(&'a self, key: RaceKey, call: &'a Call) -> impl Iterator<Item = u64> + 'a {
+        let is_plain = move |value: u64| self.plain.contains(value.to_string().as_bytes());
+        self.calls[&key].iter().filter_map(move |other| {
+            let (&[Command::Set(value, _)], &[Command::Set(winner, Some(..=BRIEF_TTL_MS))]) =
+                (&call.commands[..], &other.commands[..])
+            else {
+                return None;
+            };
+            let overlaps = other.began_us <= call.ended_us && call.began_us <= other.ended_us;
+            (overlaps && winner != value && is_plain(winner) && is_plain(value)).then_some(winner)
+        })
+    }
+
+    /// The plain writes of a key that may lie hidden beside a value with a brief TTL.
+    fn losers(&self, key: RaceKey) -> Vec<Loser> {
+        let pairs = self.calls[&key].iter().flat_map(|call| {
+            self.winners(key, call).map(|winner| Loser { call: call.clone(), winner })
+        });
+        pairs.collect()
+    }
+
     /// Every call that may have affected a key.
     fn history(&self, key: RaceKey) -> Vec<Call> {
         let own = &self.calls[&key];
-        let is_repeated = |call: &&Call| {
-            let [Command::Set(value, _)] = call.commands[..] else { return false };
-            let hides_briefly = |other: &Call| {
-                let [Command::Set(winner, Some(..=BRIEF_TTL_MS))] = other.commands[..] else {
-                    return false;
-                };
-                winner != value
-                    && self.plain.contains(winner.to_string().as_bytes())
-                    && other.began_us <= call.ended_us
-                    && call.began_us <= other.ended_us
-            };
-            self.plain.contains(value.to_string().as_bytes()) && own.iter().any(hides_briefly)
-        };
+        let is_repeated = |call: &&Call| self.winners(key, call).next().is_some();
         let repeat = |call: &Call| {
             let label = format!("{}, perhaps again,", call.label);
             Call { ended_us: u64::MAX, outcome: Outcome::Unknown, label, ..call.clone() }
@@ -349,9 +360,10 @@ pub(super) fn check_final_state(world: &mut World) {
     }
     for key in keys {
         world.env.books.check("K1");
-        if let Err(text) =
-            checker::check(world.clients.races.history(key), world.truth.health.clock_error_us)
-        {
+        let (races, error_us) = (&world.clients.races, world.truth.health.clock_error_us);
+        let Err(text) = checker::check(races.history(key), error_us) else { continue };
+        let lenient = checker::check_with_losers(races.history(key), races.losers(key), error_us);
+        if !world.env.books.excuses(EARLY_LOSER, lenient.is_ok()) {
             world.truth.history.violate(ONE_ORDER, &Key::plain(key.name()), text);
         }
     }
