@@ -105,6 +105,8 @@ impl World {
         self.env.network.faults.straggler = 0;
         self.env.network.faults.stale = 0;
         self.env.network.faults.queue = 0;
+        // A fast clock may have expired a value since the oracle last read it.
+        self.truth.note_time(&self.hosts, self.env.now_us);
         let mut settled_us = self.env.now_us;
         for place in 0..self.hosts.len() {
             let host = &self.hosts[place];
