@@ -149,7 +149,8 @@ impl Cluster {
             // A node that has asked to join a cluster may already be a member of it.
             None => self.bootstrap.join_target().is_none(),
             Some(link) if link.layout.voters.contains(&self.cx.me) => self.rollback.may_vote(),
-            // It is asked only if all survivors are, so any other one remembers what it forgot.
+            // A non-voter takes part only in unanimous ballots, so the other acceptors remember any
+            // promise that it has lost.
             Some(_) => !self.rollback.is_checking(),
         };
         Consensus::is_acceptor(&mut self.cx, from, instance) && is_free

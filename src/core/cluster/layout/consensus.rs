@@ -121,7 +121,7 @@ impl Consensus {
         self.begin(cx, proposal, false);
     }
 
-    /// Proposes a layout to all of the surviving members, who include no majority of the voters.
+    /// Proposes a layout to all surviving members, when a majority of the voters is lost.
     pub(crate) fn propose_forced(
         &mut self,
         cx: &mut Context,
@@ -193,7 +193,7 @@ impl Consensus {
     }
 
     /// Whether this node is an acceptor for a request of `from` on the epoch `instance`. Only a
-    /// forced removal asks members that are no voters.
+    /// forced removal asks members that are not voters.
     pub(crate) fn is_acceptor(cx: &mut Context, from: NodeId, instance: u64) -> bool {
         is_next_epoch(cx, from, instance)
             && cx.chain.layout().is_none_or(|layout| {

@@ -246,7 +246,7 @@ impl RingView<'_> {
         let mut survivors: BTreeSet<NodeId> = next.roles.keys().copied().filter(is_alive).collect();
         let silent = now.names(survivors.iter().filter(|&&node| !self.cx.is_up(node)));
         if silent.is_empty() {
-            // An earlier release answers a ballot only if it is a voter.
+            // A node of an earlier release answers ballots only if it is a voter.
             survivors.retain(|&node| {
                 now.voters.contains(&node) || self.cx.highest_level_of(node) >= Some(LEVEL_4)
             });

@@ -82,10 +82,10 @@ pub(super) struct ResultCache {
     bytes: usize,
     /// Ids up to this time may have been in a corrupt record.
     gap_ms: u64,
-    /// When a corrupt record was found or a time corrected, as long as a coordinator may retry a
-    /// write from before.
+    /// When a corrupt record was found or `forgotten_ms` was corrected. It is kept for as long as a
+    /// coordinator may retry an earlier write.
     recent_gap: Option<Mono>,
-    /// What replaces the window's `forgotten_ms`, until an entry changes that or deletes a record.
+    /// A window and its corrected `forgotten_ms`, until an entry stores that or deletes a record.
     correction: Option<(Window, u64)>,
 }
 
