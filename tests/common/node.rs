@@ -176,8 +176,8 @@ impl Node {
         matches!(status, Some(None))
     }
 
-    /// Waits until the node serves reads, which shows that it is a member and reaches a replica
-    /// set.
+    /// Waits until the node has started and serves reads, which shows that it is a member and
+    /// reaches a replica set.
     pub(crate) fn wait_ready(&self) {
         self.wait_ready_at_most(TIMEOUT);
     }
@@ -189,7 +189,10 @@ impl Node {
             let mut client = Json::try_open(self.port)?;
             let reply = client.try_call(&json!({"cmd": "GET", "key": "is the node ready"}))?;
             let answered = reply["ok"] == true || reply["error"] == "Key not found";
-            answered.then_some(())
+            // A node that is starting can already read from the other replicas.
+            let status = client.try_call(&json!({"cmd": "STATUS"}))?;
+            let is_starting = status["summary"].to_string().contains("still starting");
+            (answered && !is_starting).then_some(())
         });
     }
 

@@ -95,6 +95,22 @@ fn a_lone_node_answers_both_protocols() {
     node.shutdown();
 }
 
+#[test]
+fn a_lone_node_accepts_the_first_write_after_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let restart = || start(&folder.path().join("n1"), vec![], &LinkControl::default());
+    let mut node = restart();
+    wait_until(&node, "its cluster", is_ready);
+    for count in 1..=20 {
+        node.kill();
+        node = restart();
+        assert!(is_ready(&node.view()), "start {count} ended before its epoch was durable");
+        let mut client = LineClient::to(node.client_addr());
+        assert_eq!(client.ask("SET k v"), "+OK");
+        assert_eq!(client.ask("INCR starts"), format!(":{count}"));
+    }
+}
+
 /// Free ports, for nodes that must know one another before they start. Another process could take
 /// one in between; the kernel hands them out in turn, so it does not happen in practice.
 fn free_ports(count: usize) -> Vec<u16> {

@@ -18,7 +18,8 @@ use peerage_core::api::search::Definition;
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::message::CODE_REMOVED;
 use peerage_core::cluster::{
-    Claim, Cluster, ClusterExt, Hello, Input, LayoutRingExt, Message, Output, Phase, Severity,
+    Claim, Cluster, ClusterExt, Hello, Input, LayoutRingExt, Message, Output, Phase, Recall,
+    Severity, View,
 };
 use peerage_core::hash::PartitionId;
 use peerage_core::limits::KEEPALIVE_MS;
@@ -66,6 +67,8 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 const FLUSH_PAUSE_MS: u64 = 5;
 /// The longest wait for the shards to hand their logs over at shutdown.
 const HANDOFF_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest wait for the first fsync at startup. After it, clients can at least read.
+const EPOCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time that a removed node stays, so that its last messages and replies are sent.
 const REMOVED_GRACE: Duration = Duration::from_secs(1);
 
@@ -161,10 +164,11 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<(
             }
         };
         control.step(Input::Tick);
-        let _ = started.send(Ok(()));
         panic::spawn(shared, "stopping", stop(Rc::clone(&control), announced));
         panic::spawn(shared, "the control plane", read_mail(Rc::clone(&control)));
         panic::spawn(shared, "the control plane", run_timers(Rc::clone(&control)));
+        wait_for_epoch_if_alone(shared).await;
+        let _ = started.send(Ok(()));
         panic::spawn(shared, "pausing", super::pause::obey(Arc::clone(shared)));
         panic::spawn(shared, "the warning task", warn_each_minute(Arc::clone(shared)));
         panic::spawn(shared, "the health watch", health::watch(Arc::clone(shared)));
@@ -184,6 +188,21 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<(
     // A lookup that hangs must not hold up the end.
     runtime.shutdown_background();
     Ok(())
+}
+
+/// The only member of a cluster has no peers to ask, so it could serve reads at once, but it can
+/// write only when the epoch of this start is durable. Its clients wait in the backlog until then.
+async fn wait_for_epoch_if_alone(shared: &Shared) {
+    let awaits_epoch = |view: &View| {
+        let is_alone = view.layout.as_ref().is_some_and(|layout| layout.roles.len() == 1);
+        is_alone && view.actor.is_none() && view.recall != Recall::Asking
+    };
+    let mut views = shared.view.subscribe();
+    tokio::select! {
+        _ = views.wait_for(|view| !awaits_epoch(view)) => {}
+        () = shared.stage_reached(Stage::Ended) => {}
+        () = sleep(EPOCH_TIMEOUT) => {}
+    }
 }
 
 impl Sockets {

@@ -107,7 +107,9 @@ fn obstacle(
     gauges: &Gauges,
     ring: Option<&Status>,
 ) -> Option<String> {
-    if view.recall == Recall::Asking {
+    // A member with peers reaches none of them before the epoch of its start is durable.
+    let awaits_epoch = view.actor.is_none() && layout.roles.len() == 1;
+    if view.recall == Recall::Asking || awaits_epoch {
         return Some(String::from("this node is still starting"));
     }
     if gauges.conditions().has(Condition::ShardStuck) {
@@ -215,4 +217,41 @@ fn absent_site(view: &View) -> Option<&str> {
         layout.roles.keys().all(|&node| view.reaches(node) != (layout.site_of(node) == site))
     };
     layout.sites().find(is_absent).map(|site| layout.site_name(site))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::causality::Actor;
+    use crate::cluster::{ClusterId, Role};
+    use crate::wire::testing::ME;
+
+    #[test]
+    fn a_lone_node_is_not_ready_before_it_can_write() {
+        let role = Role {
+            name: String::from("n1"),
+            public_key: [1; 32],
+            zone: String::from("z1"),
+            capacity: 100,
+            cluster_addr: String::from("127.0.0.1:7379"),
+            client_addr: String::from("127.0.0.1:6379"),
+        };
+        let layout = Layout::bootstrap(ClusterId([7; 16]), 4, 1, BTreeMap::from([(ME, role)]));
+        let mut view = View {
+            me: ME,
+            name: String::from("n1"),
+            actor: None,
+            phase: Phase::Member,
+            recall: Recall::Whole,
+            layout: Some(Arc::new(layout)),
+            members: BTreeMap::new(),
+        };
+        let obstacle = |view: &View| Readiness::of(view, &Gauges::default(), None).obstacle;
+        assert_eq!(obstacle(&view).as_deref(), Some("this node is still starting"));
+        view.actor = Some(Actor::new(ME.tag(), 2));
+        assert_eq!(obstacle(&view), None);
+    }
 }
