@@ -107,7 +107,8 @@ fn obstacle(
     gauges: &Gauges,
     ring: Option<&Status>,
 ) -> Option<String> {
-    // A member with peers reaches none of them before the epoch of its start is durable.
+    // A node cannot write until its new epoch is durable. In a larger cluster it does not connect
+    // to its peers until then, which the quorum check below reports.
     let awaits_epoch = view.actor.is_none() && layout.roles.len() == 1;
     if view.recall == Recall::Asking || awaits_epoch {
         return Some(String::from("this node is still starting"));
