@@ -3,6 +3,29 @@
 //! Data commands use the newline-JSON protocol like any other client, with no special access.
 //! Results go to stdout, everything else to stderr. Exit codes: 0 success, 1 the operation failed,
 //! 2 bad usage, 3 the outcome of a write is unknown.
+//!
+//! # Connecting
+//!
+//! A command tries the nodes of `--addr` in order. `PEERAGE_TOKEN` can hold the access token, which
+//! is never an argument because other users could read it. A read fails over to the next address
+//! whenever a node does not answer. A write fails over if it was certainly not applied. `set`,
+//! `del`, `incr`, `append` and `bulk` also fail over after a lost reply, because they send a
+//! request id (`--request-id`, or a generated one). `import` sends no ids. All follow a redirect to
+//! the primary.
+//!
+//! # Exit codes
+//!
+//! | code | meaning |
+//! | --- | --- |
+//! | 0 | success |
+//! | 1 | no such key, an unmet condition, or a failure; the message says what was applied |
+//! | 2 | invalid arguments, variables or settings file; nothing was done |
+//! | 3 | it is unknown whether the write was applied |
+//!
+//! With exit code 3 the message gives the write's id. While nodes remember it, you can safely
+//! repeat the command with `--request-id ID`. Alternatively, `peerage outcome ID KEY` exits with 0
+//! if the write was applied, 1 if it was not and never will be, and 3 if that is still unknown.
+//! Asking cancels a write that has not been applied.
 
 mod admin;
 mod backup;
@@ -269,24 +292,6 @@ mod tests {
         let serve = cli.find_subcommand_mut("serve").unwrap();
         for flag in serve.get_arguments().filter_map(clap::Arg::get_long) {
             let name = format!("PEERAGE_{}", flag.replace('-', "_").to_uppercase());
-            assert!(known.contains(&name), "{name}");
-        }
-    }
-
-    #[test]
-    fn every_setting_of_the_documents_has_the_variable_that_they_name() {
-        let known = known_variables(Cli::command());
-        let page = include_str!("../../docs/settings.md");
-        let table = page.split("| setting | default |").nth(1).expect("there is a table").lines();
-        let rows = table.skip(2).take_while(|line| line.starts_with("| `"));
-        let names = rows.map(|row| {
-            let named = row.split_once("`PEERAGE_").map(|(_, rest)| format!("PEERAGE_{rest}"));
-            let named = named.unwrap_or_else(|| format!("PEERAGE_{}", row[3..].to_uppercase()));
-            named.split('`').next().expect("a split has a first part").to_owned()
-        });
-        let names: Vec<String> = names.collect();
-        assert!(names.len() > 20, "{names:?}");
-        for name in names {
             assert!(known.contains(&name), "{name}");
         }
     }

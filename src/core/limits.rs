@@ -1,116 +1,247 @@
-//! All fixed limits of Peerage, each with its unit, default and rationale.
+//! All fixed limits of Peerage, each with its unit and what happens when it is reached.
 //!
-//! At least one test reaches each limit, and the manual in docs/ describes what happens there.
-//! Settings that an operator can change are in [`crate::config`]; these limits cannot be changed.
+//! docs/limits.md is generated from the headings and comments here. At least one test reaches each
+//! limit. Settings that an operator can change are in [`crate::config`].
+//!
+//! # Reaching a limit
+//!
+//! A limit cannot be changed, unless it is described as a default. Reaching one never loses an
+//! acknowledged write, except that losing siblings are trimmed and evicting buckets drop keys.
+
+// # Keys, values and requests
 
 /// Longest key, in bytes. Longer ones are refused with `key_too_large`.
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 /// Longest value by default, in bytes; `--value-bytes-max` may raise it up to
-/// [`VALUE_BYTES_CEILING`].
+/// [`VALUE_BYTES_CEILING`]. Longer values are refused with `value_too_large`.
 pub const VALUE_BYTES_MAX_DEFAULT: usize = 1024 * 1024;
 /// The longest value that any setting may allow, in bytes. A record must fit a segment many times.
 pub const VALUE_BYTES_CEILING: usize = 16 * 1024 * 1024;
-/// Most keys of one atomic batch.
+/// Most keys of one atomic batch or transaction, and of a `DEL` that is atomic. More are refused
+/// with `batch_too_large`.
 pub const BATCH_KEYS_MAX: usize = 10_000;
-/// Most bytes (keys and values) of one atomic batch.
+/// Most bytes (keys and values) of one atomic batch. It also bounds the commands, writes, changed
+/// pages, messages and reply of a transaction, which allows about 8,000 scattered changes to a
+/// large collection.
 pub const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Total bytes of the batches that one shard runs at a time: its clients', replicated ones, and
-/// forwarded ones that it coordinates. More are refused with `overloaded`; one batch always fits.
-pub const BATCHES_BYTES_MAX: usize = 4 * BATCH_BYTES_MAX;
-/// Deepest nesting of a JSON request.
-pub const JSON_DEPTH_MAX: usize = 32;
-/// Bytes allowed in a JSON line for names and keys, on top of eight times the longest value
-/// (escapes may need six).
-pub const JSON_LINE_BYTES_EXTRA: usize = 64 * 1024;
 /// Bytes of keys and values that one reply may hold; larger results must be requested in parts.
 pub const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Keys of one page of a scan.
+pub const PAGE_KEYS_MAX: usize = 1_000;
+/// Bytes of one page of a scan; a page ends after the token that reaches it.
+pub const PAGE_BYTES_MAX: usize = 256 * 1024;
 /// Most keys that one command may name. A key takes about 256 bytes until its reply is written, so
 /// this follows from the bound on replies.
 pub const COMMAND_KEYS_MAX: usize = ANSWER_BYTES_MAX / 256;
-/// Most elements of one RESP command.
-pub const RESP_ARRAY_MAX: usize = 1024 * 1024;
-/// Longest argument that a RESP client may announce and that is still read (and dropped) instead of
-/// closing the connection, in bytes: the limit of Redis.
-pub const RESP_BULK_BYTES_MAX: usize = 512 * 1024 * 1024;
-/// Bytes of names and keys that a RESP command may have beside its values.
-pub const RESP_NAMES_BYTES_MAX: usize = 64 * 1024;
-/// Longest inline command (a line that is neither JSON nor a RESP array), in bytes.
-pub const INLINE_BYTES_MAX: usize = 64 * 1024;
-/// Longest frame between nodes, in bytes. A key is always sent whole, including the siblings that
-/// all of its replicas accepted concurrently.
-pub const FRAME_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// The same for replica sets that span several sites, which are larger. Links accept this much.
-pub(crate) const LINK_FRAME_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
-/// Longest client context token, in bytes.
+/// Keys that newline-JSON's KEYS returns for a `cursor` without a `limit`.
+pub const KEYS_LIMIT_DEFAULT: usize = 10_000;
+/// Longest client context token, in bytes. A longer one is refused with `bad_context`.
 pub const CONTEXT_BYTES_MAX: usize = 16 * 1024;
-/// Most entries in a session's clock: one for each actor of each partition that it read.
+/// Most entries in a session's clock: one for each actor of each partition that it read. A larger
+/// session is refused with `bad_session`.
 pub const SESSION_ENTRIES_MAX: usize = 32 * 1024;
-/// Retry markers on a key beyond which its coordinator adds no more.
-pub const RETRY_MARKERS_MAX: usize = 256;
-/// Retry markers per partition that a replica checks for garbage collection at a time.
-pub const RETRY_MARKERS_WATCHED_MAX: usize = 512;
-/// Losing siblings that a key keeps in a bucket whose reads return only the winner.
-pub const LOSERS_MAX: usize = 8;
-/// Bytes of losers that a key keeps in such a bucket. The newest is kept whatever its size.
-pub const LOSER_BYTES_MAX: usize = 64 * 1024;
-/// Age at which a losing sibling may be dropped, in milliseconds: seven days.
-pub const LOSER_AGE_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
-/// Siblings of a key. A write that would make more is refused if it may drop none: it carries a
-/// context, or its bucket has the view `siblings`, or a merge rule fits its key.
-pub const SIBLINGS_MAX: usize = 64;
+/// Keys for which a connection remembers the context that it read. A write of a forgotten key
+/// replaces everything that its leader holds.
+pub const SESSION_SHOWN_KEYS_MAX: usize = 64;
+/// How long a connection remembers such a context, in milliseconds.
+pub const SESSION_SHOWN_MS: u64 = 60_000;
+/// Most buckets besides `default`; every layout lists them all. More are refused with `bad_bucket`.
+pub const BUCKETS_MAX: usize = 1_000;
+/// Most merge rules for the concurrent values of a bucket. More are refused with `bad_bucket`.
+pub const RULES_MAX: usize = 100;
+
+// # Transactions, scripts and subscriptions
+
+/// Most commands of one transaction, and most messages that it may publish. Beyond that, nothing is
+/// applied.
+pub const TRANSACTION_COMMANDS_MAX: usize = 100_000;
+/// Work after which a script or transaction is aborted, in Lua instructions: at most about 1 s.
+/// Commands, library functions and slow instructions count as several.
+pub const TRANSACTION_STEPS_MAX: u64 = 20_000_000;
+/// Memory for the keys of a bucket that a transaction or script lists, in bytes. A key takes 100
+/// bytes besides its name. Beyond that, nothing is applied.
+pub(crate) const LISTED_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The keys that a script may use, whether they exist or not. Beyond that, nothing is applied.
+pub(crate) const SCRIPT_KEYS_MAX: usize = 750_000;
+/// The time that a script gets once it uses more than [`BATCH_KEYS_MAX`] keys, in milliseconds.
+/// Other requests of its shard wait, and may time out.
+pub(crate) const LARGE_SCRIPT_TIMEOUT_MS: u64 = 30_000;
+/// The further instructions that such a script gets for each key.
+pub(crate) const LARGE_SCRIPT_KEY_STEPS: u64 = 300;
+/// Memory that one run of a script may allocate, in bytes. Beyond that, nothing is applied.
+pub const SCRIPT_MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Deepest nesting of tables in the result of a script. Beyond that, nothing is applied.
+pub(crate) const SCRIPT_RESULT_DEPTH_MAX: usize = 64;
+/// Deepest nesting that `cjson` and `cmsgpack` follow. Each level takes space on the stack.
+pub(crate) const SCRIPT_NESTING_MAX: usize = 200;
+/// Most values that a library function of a script returns; `struct` and `cmsgpack` return 500
+/// fewer. Source: Lua's `LUAI_MAXCSTACK`.
+pub(crate) const SCRIPT_VALUES_MAX: usize = 8_000;
+/// Lua instructions, or the same work in commands, in one turn of a shard. Further transactions
+/// wait for the next turn.
+pub const TURN_STEPS: u64 = 2_000_000;
+/// Bytes of scripts that a shard caches for `EVALSHA`. The oldest are dropped. The cache takes at
+/// most 1/16 of the shard's memory.
+pub const SCRIPT_CACHE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The time after which a blocked client looks at its keys again although nothing woke it, in
+/// milliseconds. That renews its registration at the leader.
+pub const BLOCKED_RENEWAL_MS: u32 = 3_000;
+/// Bytes of later commands that are read ahead behind a blocking command. Beyond them it stops
+/// waiting, because the node could not tell whether its client has gone.
+pub const BLOCKED_INPUT_BYTES_MAX: usize = 1024 * 1024;
+/// Most registrations of blocked clients in one partition, counting each key. Further clients are
+/// not woken, and notice a write at their next renewal.
+pub(crate) const BLOCKED_KEYS_MAX: usize = 65_536;
+/// Unread bytes at which a subscriber is disconnected.
+pub const SUBSCRIBER_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Memory for the subscriptions of one connection, in bytes: about 25,000 channels or 450 patterns.
+/// A command that needs more subscribes to nothing.
+pub const SUBSCRIPTION_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Most bytes of the names that PUBSUB CHANNELS or NUMPAT collects, with 16 more for each name.
+/// Beyond that, the command fails.
+pub(crate) const TOPIC_LIST_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// How long `PUBLISH` waits for other nodes to count its receivers, in milliseconds.
+pub const BROADCAST_TIMEOUT_MS: u32 = 500;
+/// Most keyspace events that wait for the disk at one shard. Further ones are dropped.
+pub(crate) const KEY_EVENTS_QUEUED_MAX: usize = 262_144;
+/// The numbered databases of `SELECT`.
+pub const DATABASES: usize = 16;
+
+// # Collections
+
+/// Bytes at which a page of a collection is split. A collection of up to two pages is one value.
+pub(crate) const COLLECTION_PAGE_BYTES: usize = 2 * 1024;
+/// Bytes of a collection that a read shows whole, where no command can ask for a range of it. A
+/// larger collection must be read in parts.
+pub const WHOLE_COLLECTION_BYTES_MAX: usize = ANSWER_BYTES_MAX / 2;
+/// The size above which `summarize` leaves out a collection, unless values must be smaller.
+pub(crate) const SUMMARY_THRESHOLD_BYTES: usize = 1024 * 1024;
+/// The size of the parts in which a large collection is copied, unless values must be smaller.
+pub const COLLECTION_PART_BYTES: usize = 256 * 1024;
+/// The JSON text of one collection that `import` takes from Redis or from an RDB file. A larger
+/// collection is listed as left out.
+pub const IMPORTED_COLLECTION_BYTES_MAX: usize = 1024 * 1024 * 1024;
+/// Memory for the names of the changed keys that `import --follow` has yet to copy. When it is
+/// full, every key is copied again.
+pub const FOLLOWED_KEYS_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Members of a convergent set, or fields and shares of a convergent hash, up to which a write may
 /// grow it below feature level 4. A merge may leave more.
 pub const CONVERGENT_ENTRIES_MAX: usize = 32_768;
 /// The same for a write of the whole collection, which must be able to restore such a merge.
 pub const CONVERGENT_RESTORED_ENTRIES_MAX: usize = 524_288;
+/// The writes of one convergent key in a MULTI, times the members in its own record. Beyond that,
+/// the MULTI is aborted.
+pub(crate) const CONVERGENT_BLOCK_WORK_MAX: usize = 1_000_000;
 /// The records over which a large convergent set or hash is spread.
 pub(crate) const CONVERGENT_CHUNKS: u16 = 16_384;
-/// The writes of one convergent key in a MULTI, times the members in its own record.
-pub(crate) const CONVERGENT_BLOCK_WORK_MAX: usize = 1_000_000;
+/// The time after its newest part at which an unfinished upload is dropped.
+pub(crate) const UPLOAD_IDLE_MS: u64 = 600_000;
+/// The former values and pages that the snapshots of a shard may hold, in bytes. They take at most
+/// a quarter as much as the shard's memory, outside the budget. At the limit the largest snapshot
+/// fails, and so does its backup.
+pub(crate) const SNAPSHOT_BYTES_MAX: usize = 1024 * 1024 * 1024;
+/// Time without a request after which a snapshot is dropped, in milliseconds.
+pub const SNAPSHOT_IDLE_MS: u64 = 120_000;
+/// The open snapshots of one partition. Beyond that, the one that has been idle longest is dropped.
+pub(crate) const SNAPSHOTS_MAX: usize = 16;
+/// Time in which the leader of a partition must answer a read of pages, in milliseconds.
+pub(crate) const PAGE_READ_TIMEOUT_MS: u32 = 5_000;
+
+// # Siblings, retries and expiry
+
+/// Siblings of a key. A write that would make more is refused if it may drop none: it carries a
+/// context, or its bucket has the view `siblings`, or a merge rule fits its key.
+pub const SIBLINGS_MAX: usize = 64;
 /// Bytes of siblings, the new value included, beyond which such a write is refused.
 pub const SIBLING_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Losing siblings that a key keeps in a bucket whose reads return only the winner. A write without
+/// a context token drops the oldest.
+pub const LOSERS_MAX: usize = 8;
+/// Bytes of losers that a key keeps in such a bucket. The newest is kept whatever its size.
+pub const LOSER_BYTES_MAX: usize = 64 * 1024;
+/// Age at which a losing sibling may be dropped, in milliseconds: seven days.
+pub const LOSER_AGE_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
+/// The deduplication window: how long a node remembers a client's request id, in milliseconds. It
+/// is long enough for every retry.
+pub const REQUEST_MEMORY_MS: u64 = 600_000;
+/// Most request ids that a node remembers across its shards: about 128 bytes each, 48 MiB. If more
+/// arrive within ten minutes, the oldest are evicted. They take at most 1/8 of a shard's memory.
+/// The retry of a forgotten id is a new write.
+pub const REQUESTS_REMEMBERED: usize = 384 * 1024;
+/// The deduplication window for parts of logged batches, in milliseconds. Their number has the same
+/// limit as request ids. Across a restart, the window is that of request ids.
+pub const LOGGED_BATCH_DEDUP_MS: u64 = 86_400_000;
+/// The deduplication window for forwarded writes without a request id, in milliseconds: the longest
+/// client timeout.
+pub const FORWARDED_DEDUP_MS: u64 = TIMEOUT_MS_MAX as u64;
+/// Most such forwarded writes that a node remembers across its shards: about 128 bytes each, 16
+/// MiB. They take at most 1/12 of a shard's memory.
+pub const FORWARDED_DEDUP_MAX: usize = 128 * 1024;
+/// Most refusal records per shard: requests that it must no longer coordinate, because a client
+/// asked for their outcome. At the limit, an outcome is `unknown` instead of `not_applied`.
+pub const REFUSAL_RECORDS_MAX: usize = 65_536;
+/// Retry markers on a key beyond which its coordinator adds no more. The first attempt of a further
+/// retry can outlive a delete.
+pub const RETRY_MARKERS_MAX: usize = 256;
+/// Retry markers per partition that a replica checks for garbage collection at a time.
+pub const RETRY_MARKERS_WATCHED_MAX: usize = 512;
+/// How long a replica keeps an expired value before purging it, in milliseconds. It exceeds normal
+/// clock skew, so that no replica purges a value that another one still serves.
+pub const EXPIRED_KEPT_MS: u64 = 50_000;
+/// Longest interval between checks for expired values, in milliseconds. With [`EXPIRED_KEPT_MS`],
+/// every expired value is purged within a minute.
+pub const EXPIRY_CHECK_MS: u64 = 5_000;
+/// Most keys examined for expiry in one turn.
+pub const EXPIRED_RECORDS_MAX: usize = 256;
+
+// # Timeouts
+
+/// Default read timeout, in milliseconds.
+pub const READ_TIMEOUT_MS: u32 = 1_000;
+/// Default write timeout, in milliseconds. A write that has started by then ends with
+/// `outcome_unknown`.
+pub const WRITE_TIMEOUT_MS: u32 = 2_000;
+/// The most that the default read and write timeouts grow to between distant sites, in
+/// milliseconds. The Rust client waits 4 s for a reply.
+pub(crate) const DISTANT_TIMEOUT_MS_MAX: u32 = 3_500;
+/// Longest timeout that a client may request, in milliseconds. A request beyond that gets
+/// `bad_request`.
+pub const TIMEOUT_MS_MAX: u32 = 60_000;
+/// Longest wait for a replica before the next one is tried, in milliseconds. A `sloppy` write is
+/// then stored as a hint.
+pub const REPLICA_TIMEOUT_MS: u64 = 200;
+/// Longest wait before a hedged read is sent to another replica, in milliseconds.
+pub const HEDGE_MS_MAX: u64 = 50;
 /// How long a write that can be acknowledged without a majority of its replicas waits for one to
 /// answer its pre-read, in milliseconds.
 pub(crate) const PRE_READ_TIMEOUT_MS: u32 = 500;
-/// Most buckets besides `default`; every layout lists them all.
-pub const BUCKETS_MAX: usize = 1_000;
-/// Most merge rules for the concurrent values of a bucket.
-pub const RULES_MAX: usize = 100;
+/// Default timeout for a layout change, in milliseconds; its voters may need several attempts.
+pub const CHANGE_TIMEOUT_MS: u32 = 10_000;
+/// Default timeout for verifying replicas, in milliseconds.
+pub const VERIFY_TIMEOUT_MS: u32 = 10_000;
 
-/// Inputs that one turn of a shard takes at most; more wait for the next turn.
-pub const TURN_INPUTS_MAX: usize = 1_024;
-/// Inputs that wait at a shard before connections stop being read.
-pub const INBOX_INPUTS_MAX: usize = 8_192;
-/// Bytes that wait at a shard before connections stop being read.
-pub const INBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Bytes put by one shard that are not yet durable; above it client writes are refused.
-pub const UNDURABLE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Messages from other nodes that wait at a shard for the layout of their sender.
-pub const FENCED_MESSAGES_MAX: usize = 4_096;
-/// How long such a message waits, in milliseconds. A layout usually arrives within a few.
-pub const FENCED_WAIT_MS: u64 = 1_000;
-/// Inputs of one shard that wait for a disk read or for a key locked by a batch.
-pub const PARKED_INPUTS_MAX: usize = 1_024;
-/// Requests of one connection that may be in flight.
-pub const CONNECTION_REQUESTS_MAX: usize = 1_024;
-/// Unread reply bytes of one connection before it is no longer read from.
-pub const CONNECTION_REPLY_BYTES_MAX: usize = 1024 * 1024;
-/// Unsent reply bytes that the kernel buffers per connection, on top of those in flight. It is
-/// small because all connections share the kernel's memory.
-pub const UNSENT_BYTES_MAX: u32 = 64 * 1024;
-/// Most arguments in a command from an unauthenticated client, if a token is required.
-pub const UNAUTHENTICATED_ARGUMENTS_MAX: usize = 10;
-/// Longest argument, line or inline command from an unauthenticated client, in bytes.
-pub const UNAUTHENTICATED_BYTES_MAX: usize = 16 * 1024;
-/// Unread reply bytes of an unauthenticated client before it is no longer read from.
-pub const UNAUTHENTICATED_REPLY_BYTES_MAX: usize = 1024;
-/// Failed authentications from one address within [`AUTH_FAILURES_MS`] before it is locked out.
-pub const AUTH_FAILURES_MAX: u32 = 5;
-/// The window for counting failed authentications, and the lockout time, in milliseconds.
-pub const AUTH_FAILURES_MS: u64 = 60_000;
-/// Bytes of the buckets, prefixes and channels of one token, as the tokens file spells them.
-pub const SCOPE_BYTES_MAX: usize = 4 * 1024;
-/// Default limit on a node's client connections.
+// # Protocol parsing
+
+/// Deepest nesting of a JSON request. A request beyond that gets `bad_request`.
+pub const JSON_DEPTH_MAX: usize = 32;
+/// Bytes allowed in a JSON line for names and keys, on top of eight times the longest value
+/// (escapes may need six). A longer line is refused, and the connection stays open.
+pub const JSON_LINE_BYTES_EXTRA: usize = 64 * 1024;
+/// Longest argument that a RESP client may announce and that is still read (and dropped) instead of
+/// closing the connection, in bytes: the limit of Redis.
+pub const RESP_BULK_BYTES_MAX: usize = 512 * 1024 * 1024;
+/// Bytes of names and keys that a RESP command may have beside its values.
+pub const RESP_NAMES_BYTES_MAX: usize = 64 * 1024;
+/// Most elements of one RESP command. Beyond that, the connection closes.
+pub const RESP_ARRAY_MAX: usize = 1024 * 1024;
+/// Longest inline command (a line that is neither JSON nor a RESP array), in bytes. Beyond that,
+/// the connection closes.
+pub const INLINE_BYTES_MAX: usize = 64 * 1024;
+
+// # Client connections
+
+/// Default limit on a node's client connections. A further client gets an error and is
+/// disconnected.
 pub const CONNECTIONS_MAX_DEFAULT: usize = 10_000;
 /// Most connections that any setting may allow.
 pub const CONNECTIONS_CEILING: usize = 100_000;
@@ -118,14 +249,40 @@ pub const CONNECTIONS_CEILING: usize = 100_000;
 pub const CONNECTIONS_PER_ADDRESS_MAX: usize = 1_000;
 /// Extra connections reserved for loopback, so that an operator can always connect.
 pub const CONNECTIONS_RESERVED: usize = 16;
-/// Idle time before TCP keepalive probes a client, in milliseconds. Without a response, the
-/// connection closes after the same time again.
-pub const KEEPALIVE_MS: u64 = 300_000;
+/// Clients over the connection limit that are sent an error at one time; further ones are closed
+/// silently.
+pub const REFUSALS_MAX: usize = 64;
+/// Timeouts for a rejected client to reveal its protocol and to read the error, in milliseconds
+/// each.
+pub const REFUSAL_MS: u64 = 500;
+/// Requests of one connection that may be in flight. The connection is then not read until some are
+/// answered.
+pub const CONNECTION_REQUESTS_MAX: usize = 1_024;
+/// Most pipelined commands that share one commit.
+pub(crate) const RUN_COMMANDS_MAX: usize = 128;
+/// Most bytes of those commands, and of their replies.
+pub(crate) const RUN_BYTES_MAX: usize = 1024 * 1024;
+/// Unread reply bytes of one connection before it is no longer read from.
+pub const CONNECTION_REPLY_BYTES_MAX: usize = 1024 * 1024;
+/// Unsent reply bytes that the kernel buffers per connection, on top of those in flight. It is
+/// small because all connections share the kernel's memory.
+pub const UNSENT_BYTES_MAX: u32 = 64 * 1024;
+/// Default memory limit for a node's client buffers (partial requests, unread replies), in bytes.
+pub const CLIENT_BYTES_MAX_DEFAULT: usize = 256 * 1024 * 1024;
+/// Smallest configurable memory limit for client buffers, in bytes.
+pub const CLIENT_BYTES_MIN: usize = 16 * 1024 * 1024;
+/// Under memory pressure, connections that hold buffers and have stalled for this many milliseconds
+/// are closed, largest first.
+pub const PRESSURE_STALL_MS: u64 = 1_000;
+/// Size of one socket read under memory pressure, in bytes.
+pub const PRESSURE_READ_BYTES: usize = 4 * 1024;
 /// Default timeout for a connection's first request, in milliseconds.
 pub const FIRST_REQUEST_MS_DEFAULT: u64 = 60_000;
 /// Default authentication timeout, in milliseconds.
 pub const AUTH_MS_DEFAULT: u64 = 10_000;
-/// Default timeout from a request's first byte to its last, in milliseconds.
+/// Default timeout from a request's first byte to its last, in milliseconds. It also applies
+/// between the commands of an open MULTI above 4 KiB, and to the TLS handshake, headers and body of
+/// an HTTP request.
 pub const REQUEST_MS_DEFAULT: u64 = 30_000;
 /// Default timeout for a client to read its replies, in milliseconds.
 pub const UNREAD_MS_DEFAULT: u64 = 30_000;
@@ -136,24 +293,71 @@ pub const CLIENT_TIMEOUT_MS_CEILING: u64 = 24 * 3600 * 1000;
 pub const SLOW_BYTES_PER_MS: u64 = 16;
 /// Interval between sweeps of the connection reaper, in milliseconds.
 pub const SWEEP_MS: u64 = 250;
-/// Default memory limit for a node's client buffers (partial requests, unread replies), in bytes.
-pub const CLIENT_BYTES_MAX_DEFAULT: usize = 256 * 1024 * 1024;
-/// Smallest configurable memory limit for client buffers, in bytes.
-pub const CLIENT_BYTES_MIN: usize = 16 * 1024 * 1024;
-/// Under memory pressure, connections that hold buffers and have stalled for this many milliseconds
-/// are closed, largest first.
-pub const PRESSURE_STALL_MS: u64 = 1_000;
-/// Size of one socket read under memory pressure, in bytes.
-pub const PRESSURE_READ_BYTES: usize = 4 * 1024;
+/// Idle time before TCP keepalive probes a client, in milliseconds. Without a response, the
+/// connection closes after the same time again.
+pub const KEEPALIVE_MS: u64 = 300_000;
+/// Most arguments in a command from an unauthenticated client, if a token is required. Beyond that,
+/// the connection closes.
+pub const UNAUTHENTICATED_ARGUMENTS_MAX: usize = 10;
+/// Longest argument, line or inline command from an unauthenticated client, in bytes.
+pub const UNAUTHENTICATED_BYTES_MAX: usize = 16 * 1024;
+/// Unread reply bytes of an unauthenticated client before it is no longer read from.
+pub const UNAUTHENTICATED_REPLY_BYTES_MAX: usize = 1024;
+/// Bytes of the buckets, prefixes and channels of one token, as the tokens file spells them.
+pub const SCOPE_BYTES_MAX: usize = 4 * 1024;
+/// Failed authentications from one address within [`AUTH_FAILURES_MS`] before it is locked out.
+pub const AUTH_FAILURES_MAX: u32 = 5;
+/// The window for counting failed authentications, and the lockout time, in milliseconds.
+pub const AUTH_FAILURES_MS: u64 = 60_000;
+/// Bytes of the entries in the slow log of a node, whatever number its setting allows. The oldest
+/// are dropped.
+pub(crate) const SLOW_LOG_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Sampled keys, and sampled commands, that a node keeps of one window for `peerage top`. At the
+/// limit, the sampling rate is halved.
+pub(crate) const TOP_SAMPLES_MAX: usize = 2_048;
+/// Bytes of the keys or names in those samples.
+pub(crate) const TOP_SAMPLE_BYTES_MAX: usize = 512 * 1024;
+
+// # HTTP
+
+/// Connections to the HTTP port, besides those reserved for loopback. They take at most a quarter
+/// of the descriptors for clients. Further ones get status 503.
+pub const HTTP_CONNECTIONS_MAX: usize = 1_024;
+/// Connections to the HTTP port from one address.
+pub const HTTP_CONNECTIONS_PER_ADDRESS_MAX: usize = 256;
+/// Bytes of an HTTP request line and its headers: room for the longest key and context, encoded.
+/// Beyond that or 100 headers, the status is 431.
+pub const HTTP_HEAD_BYTES_MAX: usize = 64 * 1024;
+/// Bytes of all HTTP bodies that are being received or wait to be read. They are outside the memory
+/// budget. Further requests get status 503. One body may be as long as the largest value, and that
+/// of a batch eight times as long, up to 64 MiB.
+pub const HTTP_BUFFER_BYTES_MAX: usize = 128 * 1024 * 1024;
+
+// # Shards and memory
+
+/// Shards of one node: a call id holds the shard in eight bits, and 64 cores are served.
+pub const SHARDS_MAX: u16 = 64;
+/// Inputs that one turn of a shard takes at most; more wait for the next turn.
+pub const TURN_INPUTS_MAX: usize = 1_024;
+/// Inputs that wait at a shard before connections stop being read.
+pub const INBOX_INPUTS_MAX: usize = 8_192;
+/// Bytes that wait at a shard before connections stop being read.
+pub const INBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Bytes put by one shard that are not yet durable; above it client writes are refused.
+pub const UNDURABLE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Inputs of one shard that wait for a disk read or for a key locked by a batch. More are refused
+/// with `overloaded`.
+pub const PARKED_INPUTS_MAX: usize = 1_024;
+/// Total bytes of the batches that one shard runs at a time: its clients', replicated ones, and
+/// forwarded ones that it coordinates. More are refused with `overloaded`; one batch always fits.
+pub const BATCHES_BYTES_MAX: usize = 4 * BATCH_BYTES_MAX;
 /// Default memory budget, as a percentage of the machine's memory or the cgroup limit;
 /// `--memory-bytes` overrides it.
 pub const MEMORY_PERCENT: u64 = 60;
+/// Smallest memory budget, in bytes.
+pub const MEMORY_BYTES_MIN: u64 = 64 * 1024 * 1024;
 /// How full the memory for keys is, in percent, when a node starts to warn.
 pub const MEMORY_WARNING_PERCENT: u64 = 85;
-/// Time without a turn or a sweep after which a shard counts as stuck, in milliseconds.
-pub const SHARD_STUCK_MS: u64 = 10_000;
-/// Duration of one WAL write or fsync after which the disk is reported as stalled, in milliseconds.
-pub const DISK_STALLED_MS: u64 = 5_000;
 /// How full a shard's memory for keys is, in percent, when it starts to evict.
 pub(crate) const EVICTION_MEMORY_PERCENT: usize = 80;
 /// The same when writes start to wait for evictions.
@@ -162,51 +366,75 @@ pub(crate) const EVICTION_URGENT_PERCENT: usize = 88;
 pub(crate) const EVICTION_DISK_PERCENT: u64 = 40;
 /// Evictions that one shard has under way.
 pub(crate) const EVICTIONS_MAX: usize = 512;
-/// Writes that wait for evictions at one shard.
+/// Writes that wait for evictions at one shard. Further ones do not wait, and may be refused.
 pub(crate) const EVICTION_HELD_WRITES_MAX: usize = 16_384;
-/// Smallest memory budget, in bytes.
-pub const MEMORY_BYTES_MIN: u64 = 64 * 1024 * 1024;
-/// Clients over the connection limit that are sent an error at one time; further ones are closed
-/// silently.
-pub const REFUSALS_MAX: usize = 64;
-/// Timeouts for a rejected client to reveal its protocol and to read the error, in milliseconds
-/// each.
-pub const REFUSAL_MS: u64 = 500;
+/// Time without a turn or a sweep after which a shard counts as stuck, in milliseconds.
+pub const SHARD_STUCK_MS: u64 = 10_000;
+/// Duration of one WAL write or fsync after which the disk is reported as stalled, in milliseconds.
+pub const DISK_STALLED_MS: u64 = 5_000;
+/// Value caches take at most 1/`CACHE_SHARE` of the stores' memory budget.
+pub const CACHE_SHARE: usize = 4;
+/// Longest record that a cache takes, in bytes.
+pub const CACHED_RECORD_BYTES_MAX: usize = 4 * 1024;
+/// Not used, and kept for programs that name it. The tail cache takes half of the cache memory.
+pub const TAIL_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Bytes of records read from disk that a shard pins outside its cache while more reads are in
+/// flight; the previous generation may hold as much again. All records that one peer message needs
+/// should fit.
+pub const HELD_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Log lines that wait for stderr, and status lines that wait for stdout. More are dropped.
 pub const OUTPUT_LINES_MAX: usize = 1_024;
-/// Most connections to the cluster port that have not finished the handshake.
-pub const PENDING_HANDSHAKES_MAX: usize = 256;
-/// Bytes queued for one peer link.
+
+// # Cluster
+
+/// Nodes of one cluster.
+pub const NODES_MAX: usize = 1_000;
+/// Nodes that vote on the next layout.
+pub const VOTERS_MAX: usize = 7;
+/// Default replication factor, chosen at cluster bootstrap.
+pub const REPLICAS_DEFAULT: u8 = 3;
+/// Largest replication factor.
+pub const REPLICAS_MAX: u8 = 7;
+/// The most replicas of a partition in all sites together: five sites of three, or three of five.
+pub(crate) const REPLICA_SET_MAX: u8 = 15;
+/// The most sites of a cluster.
+pub(crate) const SITES_MAX: usize = 15;
+/// Longest name of a site, in bytes.
+pub(crate) const SITE_NAME_BYTES_MAX: usize = 32;
+/// Default number of ring partitions, chosen at cluster bootstrap.
+pub const PARTITIONS_DEFAULT: u16 = 1_024;
+/// Most partitions: one for each Redis hash slot.
+pub const PARTITIONS_MAX: u16 = 16_384;
+/// Longest frame between nodes, in bytes. A key is always sent whole, including the siblings that
+/// all of its replicas accepted concurrently.
+pub const FRAME_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// The same for replica sets that span several sites, which are larger. Links accept this much.
+pub(crate) const LINK_FRAME_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
+/// Bytes queued for one peer link. Further messages are dropped, and requests that need them time
+/// out.
 pub const LINK_QUEUE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Keys for which a connection remembers the context it read (docs/consistency.md, rule 2 of
-/// contexts).
-pub const SESSION_SHOWN_KEYS_MAX: usize = 64;
-/// How long a connection remembers such a context, in milliseconds.
-pub const SESSION_SHOWN_MS: u64 = 60_000;
-
-/// The deduplication window: how long a node remembers a client's request id, in milliseconds. It
-/// is long enough for every retry.
-pub const REQUEST_MEMORY_MS: u64 = 600_000;
-/// Most request ids that a node remembers across its shards: about 128 bytes each, 48 MiB. If more
-/// arrive within ten minutes, the oldest are evicted.
-pub const REQUESTS_REMEMBERED: usize = 384 * 1024;
-
-/// The deduplication window for parts of logged batches, in milliseconds. Their number has the same
-/// limit as request ids.
-pub const LOGGED_BATCH_DEDUP_MS: u64 = 86_400_000;
-/// The deduplication window for forwarded writes without a request id, in milliseconds: the longest
-/// client timeout.
-pub const FORWARDED_DEDUP_MS: u64 = TIMEOUT_MS_MAX as u64;
-/// Most such forwarded writes that a node remembers across its shards: about 128 bytes each, 16
-/// MiB.
-pub const FORWARDED_DEDUP_MAX: usize = 128 * 1024;
-
-/// Most refusal records per shard: requests that it must no longer coordinate, because a client
-/// asked for their outcome. At the limit, an outcome is `unknown` instead of `not_applied`.
-pub const REFUSAL_RECORDS_MAX: usize = 65_536;
-
+/// Messages from other nodes that wait at a shard for the layout of their sender. Further ones are
+/// dropped.
+pub const FENCED_MESSAGES_MAX: usize = 4_096;
+/// How long such a message waits, in milliseconds. A layout usually arrives within a few.
+pub const FENCED_WAIT_MS: u64 = 1_000;
+/// Most connections to the cluster port that have not finished the handshake. The oldest from the
+/// address with the most is then closed.
+pub const PENDING_HANDSHAKES_MAX: usize = 256;
+/// Default limit on a node's stored hints (hinted handoff), in bytes. Further hints are refused, so
+/// a write that needs them is not acknowledged.
+pub const HINT_BYTES_DEFAULT: u64 = 256 * 1024 * 1024;
+/// Minimum bytes charged per hint: about the memory that its key takes. The list of hints takes at
+/// most a quarter of a shard's memory.
+pub const HINT_BYTES_MIN: u64 = 256;
+/// Distance between two members' clocks beyond which they warn, in milliseconds.
+pub(crate) const CLOCK_WARNING_MS: u64 = 5_000;
+/// Distance from the clocks of a majority beyond which a node's clock is suspect, in milliseconds.
+/// Up to it, [`EXPIRED_KEPT_MS`] keeps a node from purging early.
+pub(crate) const CLOCK_SKEW_MS_MAX: u64 = EXPIRED_KEPT_MS;
 /// Most entries in a node's dot log, about 100 bytes each. Anti-entropy uses it to send a replica
-/// only the keys that it missed; older writes need a key-by-key comparison.
+/// only the keys that it missed; older writes need a key-by-key comparison. There is at most one
+/// entry for each 2 KiB of the memory budget.
 pub const DOT_LOG_ENTRIES_MAX: usize = 256 * 1024;
 /// Minimum size of one partition's dot log, however many partitions there are.
 pub const DOT_LOG_ENTRIES_MIN: usize = 64;
@@ -218,74 +446,155 @@ pub const SYNC_BYTES_PER_S_DEFAULT: u64 = 16 * 1024 * 1024;
 /// might never converge.
 pub const SYNC_BYTES_PER_S_MIN: u64 = 64 * 1024;
 
-/// Default limit on a node's stored hints (hinted handoff), in bytes. Further hints are refused, so
-/// a write that needs them is not acknowledged.
-pub const HINT_BYTES_DEFAULT: u64 = 256 * 1024 * 1024;
-/// Minimum bytes charged per hint: about the memory that its key takes.
-pub const HINT_BYTES_MIN: u64 = 256;
+// # Consensus log
 
-/// Default read timeout, in milliseconds.
-pub const READ_TIMEOUT_MS: u32 = 1_000;
-/// Default timeout for verifying replicas, in milliseconds.
-pub const VERIFY_TIMEOUT_MS: u32 = 10_000;
-/// Default timeout for a layout change, in milliseconds; its voters may need several attempts.
-pub const CHANGE_TIMEOUT_MS: u32 = 10_000;
-/// Default write timeout, in milliseconds.
-pub const WRITE_TIMEOUT_MS: u32 = 2_000;
-/// The most that the two defaults above grow to between distant sites, in milliseconds. The Rust
-/// client waits 4 s for a reply.
-pub(crate) const DISTANT_TIMEOUT_MS_MAX: u32 = 3_500;
-/// Longest timeout that a client may request, in milliseconds.
-pub const TIMEOUT_MS_MAX: u32 = 60_000;
-/// Longest wait for a replica before the next one is tried, in milliseconds.
-pub const REPLICA_TIMEOUT_MS: u64 = 200;
-/// Longest wait before a hedged read is sent to another replica, in milliseconds.
-pub const HEDGE_MS_MAX: u64 = 50;
-/// Keys of one page of a scan.
-pub const PAGE_KEYS_MAX: usize = 1_000;
-/// Bytes of one page of a scan; a page ends after the token that reaches it.
-pub const PAGE_BYTES_MAX: usize = 256 * 1024;
-/// Keys that KEYS returns unless the request says otherwise.
-pub const KEYS_LIMIT_DEFAULT: usize = 10_000;
+/// Requests that share one entry of a partition's consensus log.
+pub const LOG_SLOT_REQUESTS_MAX: usize = 1_024;
+/// Bytes of keys and values after which an entry takes no further request.
+pub const LOG_SLOT_BYTES: usize = 1024 * 1024;
+/// Requests that wait at the leader of one consensus log. More are refused with `overloaded`.
+pub const LOG_QUEUE_REQUESTS_MAX: usize = 65_536;
+/// Bytes of those requests.
+pub const LOG_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Memory for the results that the logs of one shard keep for retries, in bytes. They take at most
+/// 1/8 of the shard's memory, and the oldest are dropped.
+pub const LOG_RESULT_BYTES_MAX: usize = 48 * 1024 * 1024;
+/// How long a log keeps a result although other logs need the memory, in milliseconds.
+pub const LOG_RESULT_MS_MIN: u64 = 10_000;
+/// How long replicas keep the result of a write without a request id, in milliseconds. A
+/// coordinator's later retry has an unknown outcome.
+pub(crate) const LOG_RECENT_MS: u64 = WRITE_TIMEOUT_MS as u64 + 1_000;
+/// Most bytes of such results in one shard.
+pub(crate) const LOG_RECENT_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Time without a new entry after which a replica drops the values of its last one, or asks for its
+/// fate, in milliseconds.
+pub(crate) const LOG_QUIET_MS: u64 = 700;
+/// Time after which a leader whose put is not durable takes its disk for stalled, in milliseconds.
+/// The node then hands over its consensus logs.
+pub(crate) const LOG_DISK_STALL_MS: u64 = 500;
+/// The deletes that the leaders of all partitions together remember for WATCH. EXEC fails if an
+/// absent key was watched before the oldest of them.
+pub(crate) const LOG_DELETIONS_MAX: usize = 65_536;
+/// Time between two heartbeats of a primary, in milliseconds.
+pub const HEARTBEAT_MS: u64 = 100;
+/// Silence of the primary after which a secondary seeks an election, in milliseconds.
+pub const ELECTION_TIMEOUT_MS: u64 = 700;
+/// Time without an answer from a majority after which a primary steps down, in milliseconds.
+pub const PRIMARY_SILENCE_MS: u64 = 2_000;
 
-/// Shards of one node: a call id holds the shard in eight bits, and 64 cores are served.
-pub const SHARDS_MAX: u16 = 64;
-/// Nodes that vote on the next layout.
-pub const VOTERS_MAX: usize = 7;
-/// Default replication factor, chosen at cluster bootstrap.
-pub const REPLICAS_DEFAULT: u8 = 3;
-/// Largest replication factor.
-pub const REPLICAS_MAX: u8 = 7;
+// # Search
 
-/// The most replicas of a partition in all sites together: five sites of three, or three of five.
-pub(crate) const REPLICA_SET_MAX: u8 = 15;
+/// Most buckets with a search index. More are refused with `bad_bucket`.
+pub const SEARCH_BUCKETS_MAX: usize = 64;
+/// Hits that a search returns by default.
+pub const SEARCH_HITS_DEFAULT: usize = 10;
+/// Most hits or terms in one reply. A request beyond that gets `bad_request`.
+pub const SEARCH_HITS_MAX: usize = 1_000;
+/// Default timeout of a search, in milliseconds. It is below what clients wait for a reply.
+pub const SEARCH_TIMEOUT_MS: u32 = 3_000;
+/// Longest query, in bytes. A request beyond that gets `bad_request`.
+pub const QUERY_BYTES_MAX: usize = 4 * 1024;
+/// Deepest nesting of brackets in a query. A request beyond that gets `bad_request`.
+pub const QUERY_DEPTH_MAX: usize = 32;
+/// Most conditions on fields in a query. A request beyond that gets `bad_request`.
+pub(crate) const QUERY_CONDITIONS_MAX: usize = 64;
+/// Most fields in one list: those that a bucket searches or embeds, or that a search counts. A
+/// request beyond that gets `bad_request`.
+pub(crate) const FIELD_LIST_MAX: usize = 32;
+/// Most field names of one value that are indexed. The rest is searched only by its words.
+pub(crate) const FIELD_NAMES_MAX: usize = 256;
+/// Most values of all fields of one value that are indexed. The rest is searched only by its words.
+pub(crate) const FIELD_VALUES_MAX: usize = 4_096;
+/// Deepest nesting of objects and arrays whose contents are indexed as fields. The rest is searched
+/// only by its words.
+pub(crate) const FIELD_DEPTH_MAX: usize = 16;
+/// Longest path of a field, in bytes.
+pub(crate) const FIELD_PATH_BYTES_MAX: usize = 255;
+/// Bytes at the start of a string by which it is sorted and compared in ranges.
+pub(crate) const FIELD_TEXT_BYTES_MAX: usize = 128;
+/// Most values of a field whose counts one node reports to the coordinator. The rarest are left
+/// out, with a warning.
+pub(crate) const COUNTED_VALUES_MAX: usize = 10_000;
+/// Bytes at the start of a value that are indexed.
+pub const INDEXED_BYTES_MAX: usize = 1024 * 1024;
+/// Bytes at the start of a value that are embedded: more than the model's 256 tokens.
+pub const EMBEDDED_BYTES_MAX: usize = 2 * 1024;
+/// Bytes at the start of a paged collection from which its indexed text is taken.
+pub(crate) const INDEXED_PAGES_BYTES_MAX: usize = 4 * INDEXED_BYTES_MAX;
+/// Bytes of a paged collection that a hit shows. A sorted set stores each member twice. A larger
+/// collection is shown as `null`.
+pub(crate) const HIT_COLLECTION_BYTES_MAX: usize = 2 * INDEXED_BYTES_MAX;
+/// Time from a write to a paged collection until the index reads it, in milliseconds.
+pub(crate) const INDEX_COLLECTION_DELAY_MS: u64 = 500;
+/// Failed attempts to read a paged collection after which searches skip it.
+pub(crate) const INDEX_COLLECTION_ATTEMPTS_MAX: u32 = 60;
+/// Changed paged collections that wait for a node's index. After an overflow, the affected
+/// partitions are indexed again.
+pub(crate) const INDEX_COLLECTIONS_MAX: usize = 32 * 1024;
+/// Bytes at the start of a word that are indexed.
+pub const WORD_BYTES_MAX: usize = 128;
+/// Bytes of changes that wait for a node's index, capped at an eighth of its store memory. After an
+/// overflow, the affected partitions are indexed again.
+pub const INDEX_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Requests that wait for a node's index. Further ones go to another replica.
+pub const INDEX_REQUESTS_MAX: usize = 1_024;
+/// Longest time from indexing a change to committing it, in milliseconds.
+pub const INDEX_COMMIT_MS: u64 = 1_000;
+/// Changes after which the index commits early; tantivy keeps each delete in memory until then.
+pub const INDEX_COMMIT_CHANGES: usize = 5_000;
+/// Bytes of changes that are indexed before waiting requests are answered.
+pub const INDEX_SLICE_BYTES: usize = 128 * 1024;
+/// Partitions that a node's index walks at once.
+pub const INDEX_WALKS_MAX: usize = 8;
+/// Memory of tantivy's writer, in bytes.
+pub const INDEX_WRITER_BYTES: usize = 16 * 1024 * 1024;
+/// Bytes of the index files that stay in memory while the disk is full. If a commit does not fit,
+/// the index is rebuilt once there is space.
+pub const INDEX_OVERFLOW_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Bytes of one such file. A larger merge is put off.
+pub const INDEX_OVERFLOW_FILE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The most sites of a cluster.
-pub(crate) const SITES_MAX: usize = 15;
+// # Change feed
 
-/// Longest name of a site, in bytes.
-pub(crate) const SITE_NAME_BYTES_MAX: usize = 32;
-/// Default number of ring partitions, chosen at cluster bootstrap.
-pub const PARTITIONS_DEFAULT: u16 = 1_024;
-/// Most partitions: one for each Redis hash slot.
-pub const PARTITIONS_MAX: u16 = 16_384;
-/// Nodes of one cluster.
-pub const NODES_MAX: usize = 1_000;
+/// Events in one reply of the change feed by default.
+pub(crate) const CHANGES_EVENTS_DEFAULT: u32 = 1_000;
+/// Most events in one such reply.
+pub(crate) const CHANGES_EVENTS_MAX: u32 = 10_000;
+/// The bytes of keys and values after which a shard ends its part of such a reply.
+pub(crate) const CHANGES_BYTES_MAX: usize = 1024 * 1024;
+/// Longest wait for a change, in milliseconds. A request beyond that gets `bad_request`.
+pub(crate) const CHANGES_WAIT_MS_MAX: u32 = 30_000;
+/// Memory of a node for the journals of the change feed, in bytes. They take at most 1/8 of the
+/// shards' memory, at about 190 bytes a write. A consumer that needs a dropped change continues on
+/// another replica, or gets a `reset`.
+pub(crate) const JOURNAL_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// How long a journal is kept after the last request of any feed, in milliseconds.
+pub(crate) const JOURNAL_KEPT_MS: u64 = 3_600_000;
+/// Bytes of the id of a server-sent event. Proxies usually allow 8 KiB for all headers together. A
+/// longer cursor is replaced by a summary.
+pub const EVENT_ID_BYTES_MAX: usize = 6 * 1024;
+/// How long a feed waits for replicas that are behind its cursor before it resets their partition,
+/// in milliseconds. Anti-entropy runs several rounds in that time.
+pub(crate) const FEED_STALL_MS: u64 = 3_000;
+
+// # Storage
 
 /// Bytes to which WAL segments grow with the store, unless `--segment-bytes` says otherwise.
 pub const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
-/// Segment size of a small store in bytes, unless `--segment-bytes` is smaller.
-pub const SEGMENT_BYTES_FIRST: u64 = 8 * 1024 * 1024;
 /// Smallest segment size in bytes; headers and directory fsyncs would dominate smaller ones.
 pub const SEGMENT_BYTES_MIN: u64 = 1024 * 1024;
 /// Largest segment size in bytes. Record offsets have 28 bits in units of 8 bytes, and recovery
 /// reads the newest segment whole.
 pub const SEGMENT_BYTES_CEILING: u64 = 1024 * 1024 * 1024;
+/// Segment size of a small store in bytes, unless `--segment-bytes` is smaller.
+pub const SEGMENT_BYTES_FIRST: u64 = 8 * 1024 * 1024;
 /// Most bytes in one group commit.
 pub const SYNC_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Interval between fsyncs at the durability level `interval`, in milliseconds.
 pub const SYNC_INTERVAL_MS: u64 = 50;
-/// Segments that are kept in reserve so that deletes and compaction work on a full disk.
+/// Segments that are kept in reserve so that deletes and compaction work on a full disk. The
+/// reserve is 5 % of the file system, up to 1 GiB, if that is more. New values are refused with
+/// `disk_full` when only the reserve is free.
 pub const RESERVE_SEGMENTS: u64 = 2;
 /// A full node may store one part in this many of a segment to catch up with logs that need it.
 pub(crate) const CATCH_UP_SEGMENT_SHARE: u64 = 2;
@@ -295,229 +604,6 @@ pub(crate) const HEADROOM_BYTES_AMPLE: usize = 3 * BATCH_BYTES_MAX;
 pub const SCRUB_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Write-idle time after which non-urgent compactions run, in milliseconds.
 pub const COMPACTION_IDLE_MS: u64 = 10_000;
-/// Value caches take at most 1/`CACHE_SHARE` of the stores' memory budget.
-pub const CACHE_SHARE: usize = 4;
-/// Not used, and kept for programs that name it. The tail cache takes half of the cache memory.
-pub const TAIL_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Longest record that a cache takes, in bytes.
-pub const CACHED_RECORD_BYTES_MAX: usize = 4 * 1024;
-/// Bytes of records read from disk that a shard pins outside its cache while more reads are in
-/// flight; the previous generation may hold as much again. All records that one peer message needs
-/// should fit.
-pub const HELD_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// Most keyspace events that wait for the disk at one shard. Further ones are dropped.
-pub(crate) const KEY_EVENTS_QUEUED_MAX: usize = 262_144;
-/// How long a replica keeps an expired value before purging it, in milliseconds. It exceeds normal
-/// clock skew, so that no replica purges a value that another one still serves.
-pub const EXPIRED_KEPT_MS: u64 = 50_000;
-/// Distance from the clocks of a majority beyond which a node's clock is suspect, in milliseconds.
-/// Up to it, the grace period above keeps a node from purging early.
-pub(crate) const CLOCK_SKEW_MS_MAX: u64 = EXPIRED_KEPT_MS;
-/// Distance between two members' clocks beyond which they warn, in milliseconds.
-pub(crate) const CLOCK_WARNING_MS: u64 = 5_000;
-/// Longest interval between checks for expired values, in milliseconds. With the grace period
-/// above, every expired value is purged within a minute.
-pub const EXPIRY_CHECK_MS: u64 = 5_000;
-/// Most keys examined for expiry in one turn.
-pub const EXPIRED_RECORDS_MAX: usize = 256;
-
-/// Requests that share one entry of a partition's consensus log.
-pub const LOG_SLOT_REQUESTS_MAX: usize = 1_024;
-/// Bytes of keys and values after which an entry takes no further request.
-pub const LOG_SLOT_BYTES: usize = 1024 * 1024;
-/// Bytes at which a page of a collection is split. A collection of up to two pages is one value.
-pub(crate) const COLLECTION_PAGE_BYTES: usize = 2 * 1024;
-/// Bytes of a collection that a read shows whole, where no command can ask for a range of it.
-pub const WHOLE_COLLECTION_BYTES_MAX: usize = ANSWER_BYTES_MAX / 2;
-/// Time in which the leader of a partition must answer a read of pages, in milliseconds.
-pub(crate) const PAGE_READ_TIMEOUT_MS: u32 = 5_000;
-/// The size of the parts in which a large collection is copied, unless values must be smaller.
-pub const COLLECTION_PART_BYTES: usize = 256 * 1024;
-/// The JSON text of one collection that `import` takes from Redis or from an RDB file.
-pub const IMPORTED_COLLECTION_BYTES_MAX: usize = 1024 * 1024 * 1024;
-/// Memory for the names of the changed keys that `import --follow` has yet to copy.
-pub const FOLLOWED_KEYS_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// The size above which `summarize` leaves out a collection, unless values must be smaller.
-pub(crate) const SUMMARY_THRESHOLD_BYTES: usize = 1024 * 1024;
-/// The time after its newest part at which an unfinished upload is dropped.
-pub(crate) const UPLOAD_IDLE_MS: u64 = 600_000;
-/// The former values and pages that the snapshots of a shard may hold, in bytes.
-pub(crate) const SNAPSHOT_BYTES_MAX: usize = 1024 * 1024 * 1024;
-/// Time without a request after which a snapshot is dropped, in milliseconds.
-pub const SNAPSHOT_IDLE_MS: u64 = 120_000;
-/// The open snapshots of one partition.
-pub(crate) const SNAPSHOTS_MAX: usize = 16;
-/// Requests that wait at the leader of one consensus log. More are refused with `overloaded`.
-pub const LOG_QUEUE_REQUESTS_MAX: usize = 65_536;
-/// Bytes of those requests.
-pub const LOG_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Memory for the results that the logs of one shard keep for retries, in bytes.
-pub const LOG_RESULT_BYTES_MAX: usize = 48 * 1024 * 1024;
-/// How long a log keeps a result although other logs need the memory, in milliseconds.
-pub const LOG_RESULT_MS_MIN: u64 = 10_000;
-/// How long replicas keep the result of a write without a request id, in milliseconds, ...
-pub(crate) const LOG_RECENT_MS: u64 = WRITE_TIMEOUT_MS as u64 + 1_000;
-/// ... and the most bytes of such results in one shard.
-pub(crate) const LOG_RECENT_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The deletes that the leaders of all partitions together remember for WATCH.
-pub(crate) const LOG_DELETIONS_MAX: usize = 65_536;
-/// Time without a new entry after which a replica drops the values of its last one, or asks for its
-/// fate, in milliseconds.
-pub(crate) const LOG_QUIET_MS: u64 = 700;
-/// Time after which a leader whose put is not durable takes its disk for stalled, in milliseconds.
-pub(crate) const LOG_DISK_STALL_MS: u64 = 500;
-/// Time between two heartbeats of a primary, in milliseconds.
-pub const HEARTBEAT_MS: u64 = 100;
-/// Silence of the primary after which a secondary seeks an election, in milliseconds.
-pub const ELECTION_TIMEOUT_MS: u64 = 700;
-/// Time without an answer from a majority after which a primary steps down, in milliseconds.
-pub const PRIMARY_SILENCE_MS: u64 = 2_000;
-
-/// The numbered databases of `SELECT`.
-pub const DATABASES: usize = 16;
-/// Most commands of one transaction, and most messages that it may publish.
-pub const TRANSACTION_COMMANDS_MAX: usize = 100_000;
-/// Most pipelined commands that share one commit.
-pub(crate) const RUN_COMMANDS_MAX: usize = 128;
-/// Most bytes of those commands, and of their replies.
-pub(crate) const RUN_BYTES_MAX: usize = 1024 * 1024;
-/// The time after which a blocked client looks at its keys again although nothing woke it, in
-/// milliseconds. That renews its registration at the leader.
-pub const BLOCKED_RENEWAL_MS: u32 = 3_000;
-/// Most registrations of blocked clients in one partition, counting each key. Further clients are
-/// not woken, and notice a write at their next renewal.
-pub(crate) const BLOCKED_KEYS_MAX: usize = 65_536;
-/// Bytes of later commands that are read ahead behind a blocking command. Beyond them it stops
-/// waiting, because the node could not tell whether its client has gone.
-pub const BLOCKED_INPUT_BYTES_MAX: usize = 1024 * 1024;
-/// Most bytes of the names that PUBSUB CHANNELS or NUMPAT collects, with 16 more for each name.
-pub(crate) const TOPIC_LIST_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Work after which a script or transaction is aborted, in Lua instructions: at most about 1 s.
-/// Commands, library functions and slow instructions count as several.
-pub const TRANSACTION_STEPS_MAX: u64 = 20_000_000;
-/// Such work in one turn of a shard after which further transactions wait for the next turn.
-pub const TURN_STEPS: u64 = 2_000_000;
-/// Memory for the keys of a bucket that a transaction or script lists, in bytes. A key takes 100
-/// bytes besides its name.
-pub(crate) const LISTED_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The keys that a script may use, whether they exist or not.
-pub(crate) const SCRIPT_KEYS_MAX: usize = 750_000;
-/// The time that a script gets once it uses more than [`BATCH_KEYS_MAX`] keys, in milliseconds.
-pub(crate) const LARGE_SCRIPT_TIMEOUT_MS: u64 = 30_000;
-/// The further instructions that it gets for each key.
-pub(crate) const LARGE_SCRIPT_KEY_STEPS: u64 = 300;
-/// Memory that one run of a script may allocate, in bytes.
-pub const SCRIPT_MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Most values that a library function of a script returns. Source: Lua's `LUAI_MAXCSTACK`.
-pub(crate) const SCRIPT_VALUES_MAX: usize = 8_000;
-/// Deepest nesting of tables in the result of a script.
-pub(crate) const SCRIPT_RESULT_DEPTH_MAX: usize = 64;
-/// Deepest nesting that `cjson` and `cmsgpack` follow. Each level takes space on the stack.
-pub(crate) const SCRIPT_NESTING_MAX: usize = 200;
-/// Bytes of scripts that a shard caches for `EVALSHA`. The oldest are dropped.
-pub const SCRIPT_CACHE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// How long `PUBLISH` waits for other nodes to count its receivers, in milliseconds.
-pub const BROADCAST_TIMEOUT_MS: u32 = 500;
-/// Unread bytes at which a subscriber is disconnected.
-pub const SUBSCRIBER_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Memory for the subscriptions of one connection, in bytes: about 25,000 channels or 450 patterns.
-pub const SUBSCRIPTION_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// Events in one reply of the change feed, by default and at most.
-pub(crate) const CHANGES_EVENTS_DEFAULT: u32 = 1_000;
-pub(crate) const CHANGES_EVENTS_MAX: u32 = 10_000;
-/// The bytes of keys and values after which a shard ends its part of such a reply.
-pub(crate) const CHANGES_BYTES_MAX: usize = 1024 * 1024;
-/// Longest wait for a change, in milliseconds.
-pub(crate) const CHANGES_WAIT_MS_MAX: u32 = 30_000;
-/// Memory of a node for the journals of the change feed, in bytes.
-pub(crate) const JOURNAL_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// How long a journal is kept after the last request of any feed, in milliseconds.
-pub(crate) const JOURNAL_KEPT_MS: u64 = 3_600_000;
-/// How long a feed waits for replicas that are behind its cursor before it resets their partition,
-/// in milliseconds. Anti-entropy runs several rounds in that time.
-pub(crate) const FEED_STALL_MS: u64 = 3_000;
-/// Bytes of the id of a server-sent event. Proxies usually allow 8 KiB for all headers together.
-pub const EVENT_ID_BYTES_MAX: usize = 6 * 1024;
-
-/// Most buckets with a search index.
-pub const SEARCH_BUCKETS_MAX: usize = 64;
-/// Default timeout of a search, in milliseconds. It is below what clients wait for a reply.
-pub const SEARCH_TIMEOUT_MS: u32 = 3_000;
-/// Hits that a search returns by default.
-pub const SEARCH_HITS_DEFAULT: usize = 10;
-/// Most hits or terms in one reply.
-pub const SEARCH_HITS_MAX: usize = 1_000;
-/// Longest query, in bytes.
-pub const QUERY_BYTES_MAX: usize = 4 * 1024;
-/// Deepest nesting of brackets in a query.
-pub const QUERY_DEPTH_MAX: usize = 32;
-/// Most conditions on fields in a query.
-pub(crate) const QUERY_CONDITIONS_MAX: usize = 64;
-/// Deepest nesting of objects and arrays whose contents are indexed as fields.
-pub(crate) const FIELD_DEPTH_MAX: usize = 16;
-/// Most field names of one value that are indexed.
-pub(crate) const FIELD_NAMES_MAX: usize = 256;
-/// Most values of all fields of one value that are indexed.
-pub(crate) const FIELD_VALUES_MAX: usize = 4_096;
-/// Longest path of a field, in bytes.
-pub(crate) const FIELD_PATH_BYTES_MAX: usize = 255;
-/// Bytes at the start of a string by which it is sorted and compared in ranges.
-pub(crate) const FIELD_TEXT_BYTES_MAX: usize = 128;
-/// Most fields in one list: those that a bucket searches or embeds, or that a search counts.
-pub(crate) const FIELD_LIST_MAX: usize = 32;
-/// Most values of a field whose counts one node reports to the coordinator.
-pub(crate) const COUNTED_VALUES_MAX: usize = 10_000;
-/// Bytes at the start of a value that are indexed.
-pub const INDEXED_BYTES_MAX: usize = 1024 * 1024;
-/// Bytes at the beginning of a paged collection from which that text is taken.
-pub(crate) const INDEXED_PAGES_BYTES_MAX: usize = 4 * INDEXED_BYTES_MAX;
-/// Bytes of a paged collection that a hit shows. A sorted set stores each member twice.
-pub(crate) const HIT_COLLECTION_BYTES_MAX: usize = 2 * INDEXED_BYTES_MAX;
-/// Time from a write to a paged collection until the index reads it, in milliseconds.
-pub(crate) const INDEX_COLLECTION_DELAY_MS: u64 = 500;
-/// Failed attempts to read a paged collection after which searches skip it.
-pub(crate) const INDEX_COLLECTION_ATTEMPTS_MAX: u32 = 60;
-/// Changed paged collections that wait for a node's index.
-pub(crate) const INDEX_COLLECTIONS_MAX: usize = 32 * 1024;
-/// Bytes at the start of a value that are embedded: more than the model's 256 tokens.
-pub const EMBEDDED_BYTES_MAX: usize = 2 * 1024;
-/// Bytes at the start of a word that are indexed.
-pub const WORD_BYTES_MAX: usize = 128;
-/// Bytes of changes that wait for a node's index, capped at an eighth of its store memory.
-pub const INDEX_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Requests that wait for a node's index.
-pub const INDEX_REQUESTS_MAX: usize = 1_024;
-/// Bytes of changes that are indexed before waiting requests are answered.
-pub const INDEX_SLICE_BYTES: usize = 128 * 1024;
-/// Partitions that a node's index walks at once.
-pub const INDEX_WALKS_MAX: usize = 8;
-/// Longest time from indexing a change to committing it, in milliseconds.
-pub const INDEX_COMMIT_MS: u64 = 1_000;
-/// Changes after which the index commits early; tantivy keeps each delete in memory until then.
-pub const INDEX_COMMIT_CHANGES: usize = 5_000;
-/// Memory of tantivy's writer, in bytes.
-pub const INDEX_WRITER_BYTES: usize = 16 * 1024 * 1024;
-/// Bytes of the index files that stay in memory while the disk is full, in all and of each.
-pub const INDEX_OVERFLOW_BYTES_MAX: usize = 64 * 1024 * 1024;
-pub const INDEX_OVERFLOW_FILE_BYTES_MAX: usize = 8 * 1024 * 1024;
-
-/// Connections to the HTTP port, besides those reserved for loopback.
-pub const HTTP_CONNECTIONS_MAX: usize = 1_024;
-/// Those of them that one address may have.
-pub const HTTP_CONNECTIONS_PER_ADDRESS_MAX: usize = 256;
-/// Bytes of an HTTP request line and its headers: room for the longest key and context, encoded.
-pub const HTTP_HEAD_BYTES_MAX: usize = 64 * 1024;
-/// Bytes of all HTTP bodies that are being received or wait to be read.
-pub const HTTP_BUFFER_BYTES_MAX: usize = 128 * 1024 * 1024;
-
-/// Bytes of the entries in the slow log of a node, whatever number its setting allows.
-pub(crate) const SLOW_LOG_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Sampled keys, and sampled commands, that a node keeps of one window for `peerage top`.
-pub(crate) const TOP_SAMPLES_MAX: usize = 2_048;
-/// Bytes of the keys or names in those samples.
-pub(crate) const TOP_SAMPLE_BYTES_MAX: usize = 512 * 1024;
 
 // The released names.
 #[doc(hidden)]

@@ -3,6 +3,22 @@
 //! Clients get at most a quarter (partial requests, unread replies), which the reaper enforces. The
 //! rest is for the stores (index, caches, pending puts). Above that, new values are refused with
 //! `out_of_memory`, while reads and deletes continue. Source of the default: ours.
+//!
+//! The shards share the stores' part equally. A shard's part holds:
+//!
+//! * the index, at 37 bytes a key, and the expiry schedule, at 20 bytes for a key with a TTL;
+//! * filters and bitmaps for compaction: 2.5 bytes a record, and 1/64 of the WAL written since
+//!   startup, up to 1/16 of the budget;
+//! * request ids, results for retries, cached scripts and the list of hints, within their limits;
+//! * the search index, up to half; together with the previous item at most two thirds are counted;
+//! * writes on their way to disk;
+//! * value caches, which get a quarter, and at most half of what the rest leaves.
+//!
+//! Outside the budget a node uses about 10 MB for threads, up to one segment during compaction, and
+//! up to 5 % of the budget (at least 6 MB) for recent writes that another replica may lack.
+//!
+//! Log replay needs more than a running node: about 45 bytes for each key in the log, 18 more with
+//! a TTL, and about four segments. A deleted key counts until compaction has dropped its tombstone.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

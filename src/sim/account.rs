@@ -1,5 +1,14 @@
 //! What a run really did: the invariants that it checked, the faults that it injected, and what it
 //! excused. "No violation" means little without that.
+//!
+//! The summary of `peerage sim run --seeds N` has three tables, which `-o json` gives as `account`.
+//! They count the runs that checked or skipped each invariant of their features; the faults planned
+//! and injected, and the runs with any; and the runs in which an oracle excused something, by
+//! reason.
+//!
+//! `.ci/floors.py` fails if an invariant is checked in less than 95 % of its runs, or a fault is
+//! injected in less than 3 % of all runs. A scenario of this repository fails its test if one of
+//! its faults is not injected.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -141,7 +141,7 @@ pub enum Answer {
     Values(Vec<String>),
     /// The write is durable on as many replicas as its consistency level requires.
     Done,
-    /// The request was not applied; the string is the error code (see docs/protocols.md).
+    /// The request was not applied; the string is the error code (see docs/errors.md).
     Refused(String),
     /// The outcome is unknown: a write may or may not have been applied. For a read it is harmless.
     Unknown,

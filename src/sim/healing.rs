@@ -1,5 +1,5 @@
 //! Measures the time and traffic that anti-entropy needs after a network partition heals.
-//! `PEERAGE_FULL=1` uses the sizes of docs/consistency.md.
+//! `PEERAGE_FULL=1` makes 10,000 writes on each side.
 
 use std::collections::BTreeMap;
 

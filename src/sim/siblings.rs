@@ -1,5 +1,5 @@
 //! Clients that write with contexts: how many siblings they make, and that none is dropped.
-//! `PEERAGE_FULL=1` uses the sizes of docs/testing.md.
+//! `PEERAGE_FULL=1` runs them at full size.
 
 use std::collections::BTreeSet;
 

@@ -29,11 +29,6 @@ fn config_shows_units_and_the_home_directory_resolved_as_a_file_that_reads_back(
     ] {
         has(&shown, &format!("\n{line}\n"));
     }
-    let documented = include_str!("../../docs/settings.md").split("| setting |").nth(1).unwrap();
-    for row in documented.lines().skip(2).take_while(|line| line.starts_with("| `")) {
-        let name = row.split('`').nth(1).unwrap();
-        assert!(shown.lines().any(|line| line.split(' ').take(2).any(|it| it == name)), "{name}");
-    }
     fs::write(&file, &shown).unwrap();
     assert_eq!(expect_exit(0, &config("check", &[])), format!("# the settings are valid\n{shown}"));
     assert!(!home.join("data").exists());

@@ -4,6 +4,14 @@
 #   tests/show/run.sh [GROUP ...]      clients queues sites storage records tools; default all
 #
 # The output of a script is shown only if it fails; the others still run.
+#
+#   PEERAGE_FULL=1    runs them at full size
+#   PEERAGE_TIMED=1   also checks the time limits that their headers state
+#   PEERAGE_CLIENTS   a directory that keeps the libraries from pip and npm between runs
+#   PEERAGE_PLANTED   a binary with planted bugs, so that page.sh draws real violations
+#
+# They need Python 3.11 and the Debian packages python3-venv, redis-tools, ruby-sidekiq, iproute2,
+# strace, procps and chromium.
 set -euo pipefail
 source "$(dirname "$0")/../harness/lib.sh"
 

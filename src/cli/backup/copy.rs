@@ -3,6 +3,11 @@
 //! A range of partitions is scanned while their snapshots are open, and the keys that have changed
 //! meanwhile are then corrected. The range is held back until it is complete, because it is read
 //! again if a snapshot is lost.
+//!
+//! A range is read up to 16 times. Its keys wait in a temporary file beside the backup, or for a
+//! pipe in `TMPDIR`. Each bucket in use takes one scan of all records, so the time grows with keys
+//! times buckets. If a key has siblings and one of them is a large collection, the backup may hold
+//! only the value that a read shows, and warns of that.
 
 use std::collections::BTreeSet;
 use std::io::Write;

@@ -9,6 +9,13 @@
 //!
 //! The chain starts with the SHA-256 of the signature and ends with an `End` frame, so a frame that
 //! is altered, missing, repeated or out of place is noticed, and so is a truncated file.
+//!
+//! The signature is the 17 bytes `PEERAGE-BACKUP 1\n`. The chain detects accidents, and is no proof
+//! of who wrote the file.
+//!
+//! A `Header` frame has the fields `version`, `cluster` and `started_ms`. A `Bucket` frame has
+//! `name` and `settings`, as BUCKETS lists them, or null for a Redis database that has none. The
+//! parts of a collection are numbered from 1 and follow each other in order.
 
 use std::io::{self, Read, Write};
 

@@ -1,7 +1,7 @@
 //! `backup`: copies a running cluster into one file, checks such a file, and restores it.
 //!
-//! All three stream, and use only the newline-JSON protocol. docs/backup.md has the format and the
-//! guarantees.
+//! All three stream, and use only the newline-JSON protocol. `file.rs` and `keys.rs` have the
+//! format, and docs/backup.md the guarantees.
 
 mod bucket;
 mod copy;

@@ -1,4 +1,16 @@
 //! What a restore will do to a cluster, worked out before anything is written.
+//!
+//! In these cases `restore` says what will happen and asks first. Without a terminal it needs
+//! `--yes`.
+//!
+//! * A bucket already holds keys. It then keeps its own `single_partition` and `convergent`; if
+//!   only the target is convergent, the restore is refused.
+//! * A bucket's settings or merge rules change to those of the backup.
+//! * A convergent bucket becomes an ordinary one, in primary-secondary mode.
+//! * A key with siblings keeps only the value that a read showed, because one is a collection or
+//!   because the target orders all writes (primary-secondary, single-partition or already
+//!   linearizable).
+//! * A bucket's `r` or `w` is lowered to the replicas of this cluster.
 
 use std::collections::BTreeMap;
 

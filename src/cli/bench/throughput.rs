@@ -1,4 +1,16 @@
 //! `bench throughput`: closed-loop load for each data set size, operation and protocol.
+//!
+//! The columns of the result:
+//!
+//! * `keys`: keys loaded beforehand and chosen uniformly; with 0, requests choose from a million
+//!   absent keys.
+//! * `ops_per_s`, `keys_per_s`: requests and keys per second; they differ for batches.
+//! * `p50_us` to `max_us`: latency in microseconds, to three significant digits.
+//! * `server_cpu_us`: CPU time per request over all nodes, from `/proc`; empty if that is
+//!   unavailable.
+//! * `generator`: utilisation of the single-threaded load generator; near 100 % it is the
+//!   bottleneck.
+//! * `absent`, `failed`: reads that found nothing, and requests that failed.
 
 use std::io::{self, Write};
 use std::time::Duration;

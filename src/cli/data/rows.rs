@@ -2,6 +2,11 @@
 //!
 //! CSV has columns for types only if it needs them, so that a table of strings keeps the three
 //! columns that programs rely on. Its rows wait in memory until that is known.
+//!
+//! In `csv` and `excel`, `scan` adds the columns `peerage_type` and `peerage_part` if its result
+//! has a collection or exceeds 64 MiB, and writes a row that would look empty in base64. `import`
+//! recognises `excel` by its header and byte order mark, and removes the apostrophes before
+//! formulas. `--apostrophes keep` or `remove` decides for any table.
 
 use std::io::{self, StdoutLock};
 

@@ -1,5 +1,12 @@
 //! Reads the lines of the prompt, from a terminal or a pipe, and prints their results as text or
 //! as one JSON object each.
+//!
+//! # Scripting the prompt
+//!
+//! With `-o json`, `dev` prints one object when it is ready and one for each line of input. Each
+//! has `ok` and `nodes`. A reply adds `output` and the `values` of `get`, or `error` and a `code`:
+//! `not_understood`, `failed` or `outcome_unknown`. The Python package wraps this as a pytest
+//! fixture.
 
 use std::io::{self, BufRead, IsTerminal, Write as _};
 use std::sync::Mutex;

@@ -1,4 +1,16 @@
 //! Imports the lines of a collection that comes in parts.
+//!
+//! ```json
+//! {"key":"jobs","part_value":"[\"a\",\"b\"]","collection":"list","part":1,"parts":2}
+//! {"key":"jobs","part_value":"[\"c\"]","collection":"list","part":2,"parts":2}
+//! ```
+//!
+//! `import` needs these lines in order, with no other key between them. It replaces the key in one
+//! step after the last, whose `ttl` counts. If a part is missing or invalid, or the import is
+//! interrupted, the key stays as it was, and the line to resume from is that of part 1 or an
+//! earlier one. A single line may also hold a collection above `value_bytes_max`.
+//!
+//! In a table, the column `peerage_part` has a text such as `1 of 3` instead.
 
 use peerage_client::Call;
 

@@ -1,5 +1,20 @@
 //! Tells from the start of a JSON file what its objects are: keys with values, ordinary records, or
 //! one object that maps keys to values.
+//!
+//! If the header has no `value`, or no record in the first 64 KiB has one, each record is stored
+//! whole under its `key`, or else its `id`, or under `--key-column`. `--records` asks for this in
+//! any file.
+//!
+//! With `json`, the default, a JSON record is stored compactly, and the row `7,Ada` under the
+//! header `id,name` becomes `{"id":"7","name":"Ada"}`. With `hash`, each column or non-null member
+//! becomes a field.
+//!
+//! Fields named `ttl`, `bucket`, `type` or `encoding` are then ordinary data, unless `--ttl-column`
+//! or `--bucket-column` names one. A row with too few fields is invalid.
+//!
+//! A file that is a single object, such as `{"name":"Alice","k1":"v1"}`, gives one key for each
+//! member. If a member is called `key`, `id` or `value`, the object could be a record: add
+//! `--object` to store its members. With both `key` and `value` it is read as a record otherwise.
 
 use std::fmt;
 

@@ -4,6 +4,32 @@
 //! all of them in base64 and adds `"encoding":"base64"`, as the protocol does.
 //!
 //! Source of the CSV rules: RFC 4180.
+//!
+//! # Output
+//!
+//! Results go to stdout; messages and progress go to stderr. `--output` takes `table`, `json` (one
+//! array), `jsonl` (one object per line), `csv` or `excel`. The default is a table on a terminal
+//! and `jsonl` elsewhere, with these exceptions:
+//!
+//! * `get` prints the value itself, byte for byte if stdout is not a terminal.
+//! * `set`, `del` and `bulk` print a sentence, and `outcome` prints one word.
+//! * `incr` and `append` print a number, and `--get` prints the old value.
+//!
+//! With `-o json`, `status`, `ring` and `explain` print the node's whole reply.
+//!
+//! Keys and values are bytes. A result that is valid UTF-8 is printed as text. Any other is printed
+//! as base64 with `"encoding":"base64"` (in CSV, in the last column). `--base64` does the same for
+//! input.
+//!
+//! `csv` is byte-exact, for programs. A spreadsheet would run a cell that starts with `=`, `+`, `-`
+//! or `@` as a formula, so `csv` warns when it has written one. `excel` is CSV for spreadsheets: it
+//! puts an apostrophe before such a cell, which keeps it text, and adds a byte order mark and CRLF.
+//!
+//! `get` and `scan --values` print a collection above 32 MiB in parts, one on each line or row; a
+//! table has only the first. `mget` and `get --siblings` refuse it, and `conflicts` shows one above
+//! 1 MiB as `null`. `set --type` takes a collection of any size, also as the lines that `get` has
+//! printed, unless it is given a condition, a context or a request id. A large stream must have its
+//! fields in the order in which `get` prints them.
 
 pub(super) mod progress;
 pub(super) mod spreadsheet;

@@ -1,5 +1,36 @@
 //! Node settings. In order of precedence: flags, environment variables, the TOML file, and the
 //! defaults of [`Config`].
+//!
+//! # Giving a setting
+//!
+//! `peerage serve` takes each setting from the first of these that sets it:
+//!
+//! 1. a flag, such as `--data-dir`;
+//! 2. an environment variable, such as `PEERAGE_DATA_DIR`;
+//! 3. the TOML file given by `--config`, which uses the names in the table;
+//! 4. the default.
+//!
+//! ```toml
+//! data_dir = "/var/lib/peerage"
+//! port = 6379
+//! seeds = ["127.0.0.1:7380"]
+//! memory_bytes = "2GiB"
+//! ```
+//!
+//! A size is in bytes or has a unit: `kB`, `MB` and `GB` are powers of 1,000, and `KiB`, `MiB` and
+//! `GiB` of 1,024. A duration is in milliseconds or like `500ms`, `30s`, `2min` and `1h`. A leading
+//! `~/` is the home directory, unless the path exists as written.
+//!
+//! The settings, secret and token files may be UTF-8, with or without a byte order mark, or UTF-16
+//! with one. They need no final newline.
+//!
+//! `peerage config show` takes the same flags, variables and file as `serve`, and prints the
+//! effective settings as a settings file. `peerage config check` also validates them and the files
+//! that they name, and exits with 2 if `serve` would refuse them. Neither touches the data
+//! directory.
+//!
+//! `PEERAGE_CLUSTER_SECRET` can hold the secret itself, in place of a file. `PEERAGE_LOG` sets the
+//! log level, such as `debug`.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};

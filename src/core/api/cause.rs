@@ -1,4 +1,14 @@
 //! Version provenance for EXPLAIN: how a version reached a replica, and whether it is still live.
+//!
+//! EXPLAIN reports what each replica holds of a key. A replica's `state` is `present`, `absent`,
+//! `unknown` (corrupt) or `no_answer`. `came` says how its newest record of the key arrived:
+//! `led here`, `write` (from the leader), `read repair`, `sync` (anti-entropy), `comparison` (key
+//! by key) or `hint`. It is `expiry` if the record purged another version, `notes` if it changed
+//! only retry markers or the context, and `unknown` if it predates this field.
+//!
+//! `versions` lists each version that any replica holds, with `dot`, `written_ms`, `leader`,
+//! `held_by`, `fate` and `why`. The fate is `shown` (the winner), `sibling`, or `replaced` (its
+//! holders have missed a later write or delete).
 
 use std::collections::BTreeMap;
 

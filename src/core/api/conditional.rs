@@ -170,10 +170,12 @@ pub enum Condition {
 }
 
 /// Why a command of the log was refused. Nothing was applied.
+///
+/// The messages about numbers and types are those of Redis.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Rejection {
-    /// The stored value is not a 64-bit integer. The wording here and below is that of Redis.
+    /// The stored value is not a 64-bit integer.
     #[error("value is not an integer or out of range")]
     NotAnInteger,
     /// The result does not fit 64 bits.
@@ -185,7 +187,8 @@ pub enum Rejection {
     /// The result is not finite.
     #[error("increment would produce NaN or Infinity")]
     NotFinite,
-    /// The keys of one command lie in several partitions.
+    /// The keys of one command lie in several partitions. Give them one `{tag}`, or use a
+    /// single-partition bucket.
     #[error(
         "the keys lie in different partitions, so they cannot be handled atomically; give them \
          one {{tag}}; nothing was applied. To use any keys together, keep them in one partition \
@@ -193,7 +196,8 @@ pub enum Rejection {
          start a new cluster with `--redis-mode standalone`"
     )]
     SeveralPartitions,
-    /// A secondary that redirects was sent a write.
+    /// A secondary that redirects was sent a write. Send it to the primary. A Redis client in
+    /// cluster mode gets `MOVED`.
     #[error("Not primary")]
     NotPrimary {
         /// The name of the primary.

@@ -2,7 +2,11 @@
 //!
 //! An expiry time is absolute and stored in the version, so all replicas agree on it. The leader of
 //! the write converts a relative TTL using its own clock. A value is expired from its expiry time
-//! on, inclusive. `docs/consistency.md` says whose clock decides.
+//! on, inclusive.
+//!
+//! The node that answers decides by its own clock whether a value has expired. A hidden value is
+//! still part of the context that a read returns, so a write with that context replaces it. A write
+//! that was retried through a second leader has two expiry times and may expire at either.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,13 @@
 //! Request errors. Each has a stable code and a message that says what happened and what to do.
+//!
+//! # Outcomes
+//!
+//! Error codes are stable; the texts beside them may change. After `outcome_unknown` or
+//! `undecided`, the request may have been applied or may still be. Every other code means that the
+//! request was not applied and never will be.
+//!
+//! Newline-JSON and HTTP return the code in the field `code`. The Redis protocol has only a prefix
+//! and a text.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -21,7 +30,7 @@ pub enum Outcome {
 /// nothing was applied and nothing will be.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum Fault {
-    /// The bytes are not a request of this protocol.
+    /// The request is malformed, or a part of it has the wrong type or range.
     #[error("{text}")]
     BadRequest {
         /// The problem with the request.
@@ -41,7 +50,7 @@ pub enum Fault {
         /// The key's length in bytes.
         bytes: u64,
     },
-    /// The value is too long.
+    /// The value exceeds `value_bytes_max` of the node or of its bucket.
     #[error(
         "the value is {bytes} bytes long; the limit is {max} (set by serve --value-bytes-max or \
          by the bucket)"
@@ -64,31 +73,33 @@ pub enum Fault {
         /// Bytes of its keys and values.
         bytes: u64,
     },
-    /// A batch names one key twice.
+    /// A `distinct` batch names one key twice.
     #[error("the batch names one key twice: {key}")]
     DuplicateKey {
         /// The key, printable.
         key: String,
     },
-    /// The batch must be isolated, but no single node replicates all its keys.
+    /// The batch must be isolated, but no single node replicates all its keys. Give them one
+    /// `{tag}`.
     #[error(
         "the batch cannot be isolated because its keys belong to different replica sets; give the \
          keys the same {{tag}}, or do not require isolation"
     )]
     NotOneGroup,
-    /// The context token cannot be used.
+    /// The context is corrupt, or belongs to another partition. Read the key again.
     #[error("{text}; read the key again and use the context token from that reply")]
     BadContext {
         /// The reason.
         text: String,
     },
-    /// The session token cannot be used.
+    /// The session token is corrupt, too large or from another cluster. Start a new session.
     #[error("{text}; start a new session with an empty token")]
     BadSession {
         /// The reason.
         text: String,
     },
-    /// The replicas that answered lack events that the session has seen.
+    /// The replicas that answered lack writes that the session has seen. Retry, or read without the
+    /// session.
     #[error(
         "the replicas that answered have not caught up with this session ({detail}); retry, or \
          read without the session"
@@ -97,7 +108,7 @@ pub enum Fault {
         /// The replicas that did not answer, and why.
         detail: String,
     },
-    /// r or w is 0 or above the number of replicas of the key.
+    /// `r` or `w` is 0 or above the number of replicas of the key.
     #[error("{which}={number} is out of range: the replication factor of this key is {row}")]
     BadLevel {
         /// `r` or `w`.
@@ -107,7 +118,7 @@ pub enum Fault {
         /// Size of the replica set.
         row: u8,
     },
-    /// The cursor is not one that a scan returned.
+    /// This cluster did not return the cursor, or it no longer applies. Start again.
     #[error("invalid cursor: {text}")]
     BadCursor {
         /// The reason.
@@ -122,7 +133,7 @@ pub enum Fault {
         /// The reused id.
         request_id: RequestId,
     },
-    /// The request id is fenced: its outcome was queried before this attempt arrived.
+    /// The request id is fenced: its outcome was queried before this attempt arrived. Use a new id.
     #[error(
         "this attempt was not applied: the outcome of request id {request_id} has already been \
          queried, which blocks further attempts; use a new id for a new write"
@@ -131,7 +142,8 @@ pub enum Fault {
         /// The fenced id.
         request_id: RequestId,
     },
-    /// Too few replicas can be reached, are ready, or answered.
+    /// Too few replicas can be reached, are ready, or answered. Retry, lower the consistency level,
+    /// or bring the named nodes back.
     #[error("too few replicas answered ({answered} of {needed} required): {detail}")]
     Unavailable {
         /// Number of replicas required.
@@ -141,13 +153,13 @@ pub enum Fault {
         /// The replicas that did not answer, why, and what to do.
         detail: String,
     },
-    /// This node is not yet part of a cluster.
+    /// This node is not yet part of a cluster. `peerage status` says what it waits for.
     #[error("this node has not joined a cluster yet: {detail}")]
     NoCluster {
         /// The condition that the node is waiting for.
         detail: String,
     },
-    /// The node is overloaded and sheds the request.
+    /// The node is overloaded and sheds the request. Retry after `retry_after_ms`.
     #[error("this node is overloaded ({what}); retry in {retry_after_ms} ms")]
     Overloaded {
         /// The limit that was reached.
@@ -155,19 +167,20 @@ pub enum Fault {
         /// When a retry may succeed, in milliseconds.
         retry_after_ms: u32,
     },
-    /// The disk of a replica that must take part is full.
+    /// The disk of a replica that must take part is full. Reads and deletes still work.
     #[error(
         "the disk is full; nothing was applied; new values are refused until space is freed, but \
          reads and deletes still work"
     )]
     DiskFull,
-    /// The memory budget is used up.
+    /// The memory budget is used up. Delete keys, or raise `memory_bytes`.
     #[error(
         "the memory budget is exhausted; nothing was applied; new values are refused, but reads \
          and deletes still work"
     )]
     OutOfMemory,
-    /// Every replica that could answer holds a corrupt record of this key.
+    /// Every replica that could answer holds a corrupt record of this key. Restore or rewrite the
+    /// key.
     #[error(
         "the record of this key is corrupt on {damaged} of its replicas, and too few others can \
          serve it"
@@ -176,7 +189,8 @@ pub enum Fault {
         /// Number of replicas with a corrupt record.
         damaged: u8,
     },
-    /// One more sibling would exceed the bucket's limit on sibling count or total size.
+    /// One more sibling would exceed the bucket's limit on sibling count or total size. Read the
+    /// siblings, and write their merge with that context.
     #[error(
         "the key has reached its sibling limit ({siblings} unresolved); nothing was applied; read \
          it and write with its context"
@@ -185,7 +199,7 @@ pub enum Fault {
         /// The current number of siblings.
         siblings: u32,
     },
-    /// The cluster has no such bucket.
+    /// The cluster has no such bucket, or this node has not learned of it yet.
     #[error(
         "no such bucket; see `peerage bucket list`, or run `peerage bucket create` (a new bucket \
          takes a moment to reach all nodes)"
@@ -200,10 +214,11 @@ pub enum Fault {
     /// The request timed out before anything was applied.
     #[error("the request timed out; nothing was applied")]
     TimedOut,
-    /// The node is stopping.
+    /// The node is stopping. Try another one.
     #[error("this node is shutting down; retry on another node")]
     ShuttingDown,
-    /// The write may have been applied.
+    /// The write may have been applied. If you gave it a request id, retry under that id; otherwise
+    /// read the key first.
     #[error(
         "the write may or may not have been applied ({detail}); {advice} (request id {request_id})",
         advice = advice(*request_id, detail)

@@ -1,4 +1,19 @@
 //! The results of VERIFY, which checks whether the replicas of partitions agree.
+//!
+//! VERIFY compares the clocks of up to 256 partitions per request. For each it reports whether the
+//! replicas are equal, when they last were (`equal_ms`; 0 means not since startup), and each
+//! replica's state: `equal`, `behind`, `rebuilding` or `no_answer`. `lacks` counts the writes that
+//! a replica still lacks two seconds after another was known to have them. The cursor is 0 at the
+//! end of the ring. VERIFY has its own default timeout.
+//!
+//! With `"keys":true` it reads and compares every key of one partition instead, and `lacks` counts
+//! keys. This finds corruption that clocks cannot show. Keys that are being written may be counted
+//! too.
+//!
+//! With `"contents":true` it also reads every key, but counts only those that have diverged: a
+//! replica holds another value under the same dot, or other siblings under the same vector clock,
+//! than most replicas do. Writes in flight cause neither. The cursor is then a slot, a large
+//! partition takes several requests, and the reply has `"contents":true`.
 
 use serde::{Deserialize, Serialize};
 

@@ -10,6 +10,10 @@
 //! | 2 | CRC16/XMODEM of the preceding bytes, little-endian |
 //!
 //! The empty token is valid and covers no versions.
+//!
+//! A token is refused with `bad_context` if it is corrupt, belongs to another partition, or names
+//! writes that its leader has not yet made. Other forgeries cannot be detected: the key may lose
+//! the versions that the token claims to have seen. No other key is affected.
 
 use super::{Actor, VersionVector};
 use crate::encoding::put_varint;

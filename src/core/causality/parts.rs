@@ -3,6 +3,18 @@
 //! Some parts are *metadata*, and no value: the expiry that an EXPIRE has set, the record of what a
 //! reset has seen, and the tally of a split collection. A key that has nothing else is absent.
 //! `api/convergent/` has the other parts.
+//!
+//! A write to an expired key first deletes the old value. An increment or add that outlives a `DEL`
+//! keeps the key's former TTL.
+//!
+//! If one side of a cut extends a key that expires on the other, the key is back after the cut. But
+//! if the other side has written to it since the expiry, the contents that had expired there stay
+//! deleted.
+//!
+//! So an expired key is purged only once the replica has caught up with a majority of every site. A
+//! write that has reached no site's majority by then, for example at level `one`, comes too late. A
+//! late extension is lost with the key, and a late increment can bring back its node's earlier
+//! ones.
 
 use bytes::Bytes;
 

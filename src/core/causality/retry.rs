@@ -15,6 +15,21 @@
 //! and no value of that name has replaced the request too. It drops the attempts that rank below
 //! one of its values, so the highest value always stays. Of two requests that may have replaced
 //! each other, the higher one stays too. The scheme is original to Peerage.
+//!
+//! Retry markers do not cover these cases:
+//!
+//! * A plain overwrite never removes an attempt with a later timestamp than its own. That takes a
+//!   wrong clock on the replica that was cut off.
+//! * A key holds a limited number of markers. The first attempt of any further retry **can outlive
+//!   a delete**.
+//! * So can a write that had no acknowledged attempt before the delete began, or that the client
+//!   resent without an id or under a new one. These cannot be told from concurrent writes.
+//! * A DELETE with a context flags the markers that its leader holds and those that the context
+//!   names. A leader that missed the retry may have neither. The same applies to a DELETE at level
+//!   `one`, and to any leader while the retry is on less than a majority.
+//!
+//! A DELETE without a context at level `all` needs no marker: it reads every replica that answers
+//! in time, and is refused while one is down.
 
 use super::{Actor, ActorExt, Dot, Dots, EXPIRY_TAG, Entry, Object, VersionVector};
 use crate::hash::fold;

@@ -2,6 +2,21 @@
 //!
 //! Their handlers never wait, as inside MULTI. A direct call that finds nothing gets the result
 //! [`Value::Blocked`], and is run again when a key changes; see `shard/redis/blocking.rs`.
+//!
+//! The longest waiter is served first, whichever node it uses. Waiting times are compared by the
+//! nodes' clocks, to the millisecond. A client loses its turn if the leader changes at that moment
+//! or its node takes over 100 ms to respond, so one that has gone delays the others once by 100 ms.
+//! A command that does not block, such as `LPOP`, can come first.
+//!
+//! * A wait survives a new leader or ring. After a lost wake-up, the client notices the write at
+//!   its next renewal.
+//! * Pops try keys of several partitions in order, one at a time. Such clients are woken in order,
+//!   but may be served in any. `BLMOVE`, `XREADGROUP` and `XREAD BLOCK` reply `CROSSSLOT`.
+//! * A key that changes its type ends the wait with `WRONGTYPE`; after a plain `SET`, at the next
+//!   renewal.
+//! * A graceful stop, a revoked token or too many queued commands end it as a timeout does.
+//! * A blocking command takes no request id. After an unknown outcome the element may have been
+//!   popped; `BLMOVE` and consumer groups lose nothing then.
 
 use super::commands::{self, Command};
 use super::eval::Keyspace;

@@ -1,6 +1,19 @@
 //! Keyspace notifications: the setting that selects them, and the events themselves.
 //!
 //! Source: `notify-keyspace-events` of Redis 7.
+//!
+//! The channels are `__keyspace@DB__:KEY` and `__keyevent@DB__:EVENT`. DB is the number of the
+//! database, or the name of another bucket, with `=` before a name that consists of digits.
+//!
+//! The events have the names of Redis 7.0, with these differences:
+//!
+//! * `FLUSHDB`, `FLUSHALL`, an eviction and a `SET` with a past expiry send `del` for each key that
+//!   they remove. There is no `evicted`, so the class `e` selects nothing.
+//! * A collection stored whole, by an import, a restore or newline-JSON, sends one `hset`, `sadd`,
+//!   `rpush`, `zadd` or `xadd`.
+//! * A convergent write sends its command's event, such as `incrby`; merging sends none.
+//! * An `LTRIM` that removes nothing sends no event. `MSET` sends one event for a repeated key.
+//! * `LMOVE` and its relatives between two keys send the pop before the push.
 
 use std::fmt;
 use std::str::FromStr;

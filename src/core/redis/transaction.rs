@@ -1,4 +1,15 @@
 //! Collects commands into a [`Transaction`], and decides whether one can run across partitions.
+//!
+//! Across partitions a transaction may only read, or only write unconditionally. The unconditional
+//! writes are `SET` without a condition or `GET`, `SETEX`, `PSETEX`, `MSET`, `DEL`, `UNLINK`, and
+//! `EXPIRE` or `PERSIST` of a key that the transaction has set. A `DEL` counts its keys by a
+//! majority read, and then deletes each through its log. If another node completes the batch after
+//! a crash, that removes only the versions that were counted. A linearizable bucket refuses writes
+//! across partitions.
+//!
+//! A transaction that deletes or keeps a TTL across partitions takes no id, nor does a script that
+//! uses keys and declares none, unless its bucket or the cluster has one partition. One that uses
+//! no key at all runs again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

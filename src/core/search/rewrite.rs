@@ -2,6 +2,18 @@
 //!
 //! What has one likely meaning is rewritten, and what has two gets a warning. Only the coordinator
 //! does this, so the indexes of all versions read the same query.
+//!
+//! | typed | is read as |
+//! | --- | --- |
+//! | `&&`, `\|\|` | `AND`, `OR` |
+//! | `a:1 and b:2`, `a:1 or b:2`, `not a:1`, `!a:1` | the operator in upper case |
+//! | `city:='New York'`; typographic quotation marks | straight double quotation marks |
+//! | `city:-London`, `city:!London` | `NOT city:London`, with a warning; `size:-5` is a number |
+//! | an en dash or a minus sign before a word | `-` |
+//! | `city IN (a,b)`, `fox^2` | words, with a warning |
+//! | `cat or dog`, `cat !dog` | words, with a warning in the mode `text` |
+//! | `city:London,Paris`, `city:Lon%`, `city:null` | that text, with a warning |
+//! | `city:=New York`, `size:>1 <5` | a condition and a word, with a warning |
 
 use std::collections::BTreeSet;
 

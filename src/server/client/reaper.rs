@@ -4,6 +4,41 @@
 //! holders have, once they have been stalled for a second: it refuses their partial requests, and
 //! closes them if they read no replies. Between sweeps, a node over its budget applies backpressure
 //! and answers reads of large values with `overloaded`.
+//!
+//! # Client buffers
+//!
+//! Memory grows with the bytes received, never with a length that a client announces. All
+//! connections share `client_bytes_max`; a pending reply counts as the size of its connection's
+//! last replies.
+//!
+//! * Above half of `client_bytes_max`, the node applies backpressure. It reads only from
+//!   connections that hold at most 4 KiB, 4 KiB and one request at a time. A thread that is within
+//!   its share of that half is exempt.
+//! * Connections that hold more and have stalled for a second then lose that memory, largest first.
+//!   A partial request is answered with `overloaded`, an open transaction fails at EXEC, and the
+//!   connection stays open. A client that reads no replies is disconnected.
+//! * A large write counts as twice its size until it is answered. Under backpressure, each thread
+//!   lets one large request arrive at a time. The others wait their turn, and do not count as
+//!   stalled while large writes keep arriving, at a megabyte in three seconds or faster.
+//! * At the full limit, a reply over 4 KiB is refused with `overloaded` and its connection waits.
+//!   Its other pending requests are refused too, so that no connection holds memory while waiting
+//!   for more.
+//! * One request of a node at a time may take the buffers over the limit, so any request up to
+//!   `client_bytes_max` gets through. A larger one gets an error that says so; nothing is applied,
+//!   and the connection stays open.
+//!
+//! # Long pipelines
+//!
+//! Some libraries write a whole pipeline before they read anything. When a client has read nothing
+//! for a quarter to half a second, the node reads ahead and buffers for it, until the buffers of
+//! all clients reach half of `client_bytes_max`. A pipeline needs about twice the size of its
+//! requests or of its replies, whichever is smaller, and up to as much again in spare buffer
+//! capacity.
+//!
+//! Beyond that the node discards the rest of the pipeline. The client gets the replies to the
+//! commands that ran, then one `overloaded` error that names `client_bytes_max`, and the connection
+//! is closed. No command after the last reply was applied. If memory is still short before the
+//! client has read that far, the connection is closed at once.
 
 use std::cmp::Reverse;
 use std::rc::Rc;

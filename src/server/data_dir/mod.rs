@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `LOCK` | locked while a process uses the directory; its text names the process |
 //! | `identity` | the node's key pair and name |
-//! | `wal/` | the log engine's files |
+//! | `log/` | the log engine's files |
 //! | `index/` | the search index, which is derived from the log |
 
 pub(super) mod files;

@@ -1,4 +1,16 @@
 //! Errors as `application/problem+json` (RFC 9457), with the codes of the other protocols.
+//!
+//! # Other codes
+//!
+//! | code | meaning |
+//! | --- | --- |
+//! | `not_found` | The key does not exist. The Redis protocol returns null instead. |
+//! | `condition_failed` | A write's condition is not met. The Redis protocol returns null or 0. |
+//! | `tls_required` | The node requires TLS, and closes the connection. |
+//! | `cross_origin` | HTTP only: a page of another website has sent the request. |
+//! | `unknown_host` | HTTP only: the node does not know the `Host`; add it to `http_hosts`. |
+//! | `no_route` | HTTP only: there is no such path. |
+//! | `bad_method` | HTTP only: the path has no such method. |
 
 use axum::Json;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};

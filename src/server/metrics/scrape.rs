@@ -1,7 +1,29 @@
-//! Collects every metric of a node for `/metrics`. docs/monitoring.md lists them.
+//! Collects every metric of a node for `/metrics`. docs/metrics.md is generated from them.
 //!
 //! Invariant: labels hold command names, error codes and the names of nodes and sites, and never
 //! keys or values.
+//!
+//! # Reading the metrics
+//!
+//! Every metric describes the node that is scraped, and counters restart when it starts. The
+//! metrics of TLS exist only on a node with a certificate, and those with `peer_site` have samples
+//! only in a cluster with sites.
+//!
+//! | label | values |
+//! | --- | --- |
+//! | `command` | the lower-case name, from its first use on; `other` for an unknown command |
+//! | `outcome` | `ok`, `refused` or `unknown`, as the client was told; a missing key is `ok` |
+//! | `code` | an error code; a command such as MGET counts once for each key |
+//! | `port` | `client` or `http` |
+//! | `reason` | `limit`, `timeout` or `memory` |
+//! | `use` | `store`, `clients`, `search`, or `reserved` for what clients may still take |
+//!
+//! An HTTP request counts as the newline-JSON command that it runs, such as `set` or `bulk_set`,
+//! unless it is refused before that.
+//!
+//! A shard reads the clock once for each batch of requests. A duration therefore leaves out the
+//! work of the last batch, and a read that needs no other node and no disk shows only its wait in
+//! the queue.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;

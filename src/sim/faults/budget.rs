@@ -11,6 +11,10 @@
 //! majority of one site.
 //!
 //! Source of the rule: the fault atlas of Alagappan et al., "Protocol-Aware Recovery", FAST 2018.
+//!
+//! Corruption also never erases a batch log or a vote of a partition's log without trace; a lone
+//! replica's writes through the log are its votes. It also spares the record just before a torn
+//! group, which recovery could not tell from the tear.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

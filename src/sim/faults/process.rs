@@ -1,4 +1,10 @@
 //! Process faults, clock faults and operator actions.
+//!
+//! What a cloned node acknowledges at level `one` is lost with its disk, and if the original is
+//! also unreachable the two cannot be told apart. The simulator therefore makes a clone only while
+//! the network is whole and every node reaches the original. It ends the clone at the next fault,
+//! or as soon as the original stops or a node no longer reaches it. The oracle ignores the clone's
+//! disk, so any write that a clone acknowledges to a peer is a violation.
 
 use peerage_core::api::BucketChange;
 use peerage_core::cluster;

@@ -9,6 +9,11 @@
 //!
 //! With sites the default level is `local`, which also needs a majority in the node's own site.
 //! While that site has none, the prober asks for `quorum`, which must succeed without it.
+//!
+//! The bound of V2 is 8 s. It demands nothing while messages are lost or late, the ring is
+//! changing, all disks are slow, or a replica's clock is more than 20 s off. V5 applies without
+//! sites, once nothing has changed for 3 s. If the sick node is then also paused or stuck, a
+//! convergent write of the next 3 s may end as unknown; the summary counts such runs.
 
 use std::ops::Range;
 

@@ -8,6 +8,8 @@
 //! either write, which is counted as an exemption.
 //!
 //! Racers start together in bursts, and move on to new keys often, which keeps histories short.
+//!
+//! A value may also expire early or late by twice the run's largest clock error.
 
 mod checker;
 mod model;

@@ -1,5 +1,16 @@
 //! What the clients of a run saw, by command, site and phase. The text, the JSON and the page all
 //! show this one value.
+//!
+//! Clients never retry, and give up after 10 s unless the command blocks.
+//!
+//! * refused: no node or quorum could serve it, and nothing was applied.
+//! * unknown: it may have been applied.
+//! * error: a healthy cluster rejects it too, as with `CROSSSLOT`. Unsupported commands are also
+//!   named.
+//! * p50, p99, max: the latency of successes.
+//! * outage: from a refused or unknown request until that command is next served in that site and
+//!   bucket. Other keys do not end it while failures are at most 2 s apart.
+//! * final values: up to 1,000 keys after healing, those with siblings first.
 
 use std::collections::BTreeMap;
 

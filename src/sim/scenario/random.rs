@@ -2,6 +2,18 @@
 //!
 //! A seed draws a few features and not all. That keeps it cheap, and keeps one workload from hiding
 //! the bugs of another. Each further workload replaces a part of the plain clients' load.
+//!
+//! The plain workload mixes reads, writes and batches of 1 to 40 keys at all levels, with some
+//! values that span many sectors. In half of the seeds clients send each write two or three times
+//! through different nodes, and then ask for its outcome or reuse its id. Most seeds also scan,
+//! count and explain keys, during the faults and again at the end. A few seeds concentrate on one
+//! theme so that rare conditions coincide: batches on full disks, corruption at the end of the log,
+//! wiped and cloned disks, or deletes across a network partition.
+//!
+//! A seed with sites has four to nine nodes, and 1 to 120 ms between the sites. Three quarters of
+//! its plain clients mostly use `local` and `each`. Sites are cut off, lose power, are added, get
+//! other replication factors, and are removed, alive or after their loss. In a quarter of these
+//! seeds nothing else goes wrong, so that the oracles of availability apply throughout.
 
 use peerage_core::api::Mode;
 use rand::rngs::Xoshiro256PlusPlus;

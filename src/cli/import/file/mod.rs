@@ -3,6 +3,21 @@
 //! A file in which a late fault casts doubt on earlier records is read to its end first: one with a
 //! checksum, a table, a JSON array or a JSON object. Of a long pipe without a checksum, only the
 //! records that fit in memory are checked.
+//!
+//! What bad input leads to:
+//!
+//! * an invalid record: it is reported by its line; the others are stored, and the exit code is 1.
+//! * an ambiguous table, such as one without the named columns or with a TTL of `3.600`; a
+//!   malformed array or object; a truncated or corrupt gzip file: nothing is stored, and the
+//!   message names the cause.
+//! * a quoted cell that spans lines which look like rows: a warning in CSV; in TSV nothing is
+//!   stored. `--quotes` decides.
+//! * a JSON line or a row over about 96 MiB, or a row over 16,384 fields: refused, in bounded
+//!   memory.
+//! * 128 MiB without a valid record, before or after unpacking: reading stops.
+//!
+//! A pipe with gzip or RDB is kept for that, in `TMPDIR` if it exceeds 32 MiB. Of any other pipe
+//! only the first 32 MiB of records are checked; a later error stops the import where it is.
 
 pub(super) mod array;
 pub(super) mod gzip;

@@ -1,6 +1,12 @@
 //! Reads the RDB files of Redis and Valkey, one key at a time.
 //!
 //! The checksum comes last, so a file must be read to its end before any key of it is trusted.
+//!
+//! Files of Redis 6.2, 7.0, 7.4 and 8.8 and of Valkey 9.1 are tested. The zipmaps of Redis 2.4 and
+//! the hash templates of Redis 8.10 are read too, but tested only with constructed files. Expiry
+//! times are kept to the millisecond, and keys that have expired are skipped. For a Redis Cluster,
+//! import the file of each primary. Slots that a Valkey server was still receiving are left out of
+//! its file, because their owner's file has them.
 
 mod packed;
 mod reader;

@@ -4,6 +4,19 @@
 //! The read of a tree ends where the tree ended when that read began, so it does not chase a
 //! producer. A stream yields its groups before its entries, so a copy may deliver an entry again,
 //! but never lacks one that it counts as pending.
+//!
+//! Without a snapshot, the parts are of different moments:
+//!
+//! * An element that stays is copied once and in its place, with a value or score that it had
+//!   meanwhile. Others may be missing, and one that moves within a list may appear twice.
+//! * Nothing beyond the old end is copied, so a busy producer cannot prolong the read.
+//! * A deleted or emptied key is left out. A replaced key is read again; the command fails after 10
+//!   attempts.
+//! * `LREM` or `LINSERT` in the middle of a list restarts the read up to three times. It then
+//!   continues with a warning, and may repeat up to two elements for each one inserted or removed.
+//! * A consumer group has its position from the start and pending entries from later, so entries
+//!   may be delivered again, but none is skipped. A group that is created or moved (`XGROUP SETID`)
+//!   meanwhile may be missing, or lack pending entries.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,11 @@
 //!
 //! A score is stored as its [ordinal](Score::ordinal) in eight big-endian bytes, so that bytes
 //! compare as scores do.
+//!
+//! The first maps each member to its score. In the second the key is the score followed by the
+//! member, and the value is empty. A score is the eight big-endian bytes of an IEEE 754 double,
+//! with all bits inverted if it is below zero and the sign bit set otherwise, so that bytes compare
+//! as scores do.
 
 use bytes::Bytes;
 

@@ -4,6 +4,32 @@
 //! stored. The key's own record is the *head*. It keeps the members that it had before the split,
 //! because a member that moved would escape a concurrent removal. It also says which entries of the
 //! chunks count (`spans.rs`). Source: Brown and Lakhani, "Big(ger) Sets", 2016.
+//!
+//! A member's chunk is its CRC16 modulo 16,384. The chunk's name is that number (u16), the bucket
+//! (u32), both big-endian, and the key. Its token is the key's, with the number in bits 16 to 29,
+//! and below them the number XOR bits 2 to 9 of the key's fingerprint. A span holds the first and
+//! last dot of a node's entries in chunks, and a cut those of a span that was deleted. A tally
+//! holds a number of members and of bytes. A share in a chunk may be followed by a map from actors
+//! to their last totals, each with the number of its dot. All of these are postcard.
+//!
+//! A collection that grew below feature level 4 is one record, and stays so until it is exported
+//! and imported.
+//!
+//! A large collection differs from a small one in these ways:
+//!
+//! * If concurrent removals take its last members, the empty key exists for some seconds more. The
+//!   same can happen while a replica that has written to it is unreachable. During that time, a
+//!   `MULTI` that would give the key another type is refused.
+//! * The `length` in a summary or in `explain` is an estimate after concurrent writes of one
+//!   member.
+//! * `SET_PART` replaces the key with its first part and adds the others, so an import or restore
+//!   that fails leaves some of the members, without the TTL. It cannot be cancelled.
+//! * Repair sends the key's record before its chunks, but a chunk may have gained a member in
+//!   between. If a read shows that member before its write arrives, a `DEL` still counts as
+//!   concurrent with it.
+//! * A `DEL` or `SET` resets a field exactly if a replica has that write together with the share
+//!   that it saw, or with one at most 32 increments later. Otherwise some deleted increments count
+//!   again.
 
 use std::collections::BTreeMap;
 

@@ -16,6 +16,11 @@
 //! | 70, 71 | as for 64 and 67 | a share as [`Runs`], which feature level 4 writes instead |
 //! | 72, 73 | | a span of a split set or hash (`spans.rs`) |
 //! | 74, 75 | | a cut, and a tally |
+//!
+//! A `Share` is three postcard varints: its total, the actor that it continues, and that actor's
+//! total then. Tags 69 to 71 hold a postcard map from actors to runs: the numbers of the first and
+//! last dot, the total, and the sum of the runs that it has absorbed. A reset has its own time as
+//! its expiry. Tag 68 lists the dots of the strings that it applies to, each as two u64.
 
 use std::collections::BTreeMap;
 

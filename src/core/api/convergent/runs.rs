@@ -6,6 +6,15 @@
 //!
 //! A delete of a split hash does not read its chunks, so their resets are recorded afterwards. For
 //! that, a share in a chunk is followed by its [`History`].
+//!
+//! A reset is hidden, and is purged after a minute, but not before every replica has it, so deleted
+//! counters take space while a node is away. A reset is exact unless a node goes on counting
+//! through 16 restarts before it hears of it, or the reset has a context token that covers
+//! increments which its leader has not received.
+//!
+//! A counter has one share for each node that has led an increment. A share takes about 15 bytes
+//! for each of that node's last 16 starts. The share of a node that has left the cluster stays
+//! until the key is set or deleted.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,32 @@
 //! An id that starts with its creation time (UUID version 7, RFC 9562) lets a node tell whether it
 //! would still remember that id. Ids that nodes generate for clients have a distinct format: no
 //! client can have sent one before, so nodes do not record them.
+//!
+//! # Retries of plain writes
+//!
+//! A replica that has applied or received the write returns the first result. Outside convergent
+//! buckets, a replica that has not seen the id applies the write again. Both attempts carry the
+//! same fingerprint, so reads return them as one value, and a write that sees both leaves one. The
+//! replica first asks the others about the id if the request deletes without a context, changes an
+//! expiry, or has an id over a second old. This stops an attempt that was stuck in a paused node
+//! from undoing later writes. It does not ask for a batch, or at level `one`.
+//!
+//! `BULK_SET`, MSET and a multi-key `DEL` use one id for all their keys.
+//!
+//! In a cluster, every write of a value with an id counts as a retry and leaves a retry marker.
+//! Removing the marker costs each replica a second record. Avoid that with `"first_try":true` or
+//! `KV.ID id FIRST`, which promise that the id is new and will not be resent once acknowledged. The
+//! Python client and the command line do so automatically, and the Rust client with `.first_try()`.
+//! Set it on keys that are written many times a second, or first attempts use up their markers.
+//!
+//! An id identifies one operation. A replica that remembers it refuses a different key, value or
+//! command with `request_id_reused`. The exception is another key of a delete or a batch, which
+//! counts as part of the same command. A plain `SET` is not checked against the ids of writes that
+//! went through the log. Use time-ordered ids (UUID version 7).
+//!
+//! If the client gives no id, the node makes one, and returns it only if the outcome is unknown.
+//! Such an id is remembered for at most `FORWARDED_DEDUP_MS`. After that a retry is recognised only
+//! while the first attempt's value still exists.
 
 use std::fmt;
 

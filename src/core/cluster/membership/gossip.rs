@@ -6,6 +6,13 @@
 //!
 //! A layout holds the addresses that a member joined with, and gossip carries the current ones.
 //! Gossip is lost at a restart, so from feature level 2 on the differences are also journalled.
+//!
+//! ```text
+//! A -> B  GossipSyn      epoch and hash of A's layout, and a checksum of A's gossip state
+//! B -> A  GossipSynAck   only if B's checksum differs: generation and version for each node
+//! A -> B  GossipAck      what B lacks, oldest first, at most 60 KiB; and where A is behind
+//! B -> A  GossipAck      what A lacks
+//! ```
 
 use std::collections::BTreeMap;
 

@@ -15,6 +15,19 @@
 //!
 //! Invariant: a [`WalPosition`] reported to peers is durable on that disk, unless the disk was
 //! replaced. The hazard is described in Riak's issue `riak_kv` 679; the remedy is ours.
+//!
+//! Members store each other's positions when a node starts, and then every five seconds. So if all
+//! of them crash, they may not notice a restore from a snapshot of the last seconds before the
+//! crash.
+//!
+//! # Cloned nodes
+//!
+//! A clone is a second process with the same identity. A node that is linked to one refuses the
+//! other with `identity_cloned`. The refused process leads no write and counts towards no read. It
+//! stops when it meets the original, or after being refused for 3 s. The process that started first
+//! always continues, even if the clone linked first during a network partition. A clone that
+//! reaches no node continues alone after two seconds, under a random epoch far ahead, so that its
+//! dots cannot collide with the original's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};

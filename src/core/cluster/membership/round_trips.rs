@@ -3,6 +3,19 @@
 //! The comparison of clocks supplies a sample every two seconds. An estimate is the lower of the
 //! last two, so one pause of either node changes nothing. Members of this node's own site have no
 //! estimate, and so a cluster without sites keeps its fixed timeouts.
+//!
+//! An estimate is at most 500 ms, and timeouts allow a quarter more.
+//!
+//! | timeout | grows by |
+//! | --- | --- |
+//! | hedging a read, asking another replica, resending a log entry | one round trip |
+//! | finding a node unreachable, electing a primary, a layout proposal | two round trips |
+//! | asking another replica to lead a log | six round trips |
+//!
+//! A command that needs the log can take six round trips, and a transaction that deletes across
+//! partitions nine. So the default timeout of a request, 1 s for reads and 2 s for writes, is
+//! raised to ten round trips to the farthest site, up to 3.5 s. A timeout that the client sets does
+//! not grow.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -17,6 +17,12 @@
 //!
 //! Source: three-pass mutual authentication with a keyed check value, ISO/IEC 9798-4. Here the
 //! dialler proves itself first, so that a port scanner learns nothing.
+//!
+//! The HMAC covers, in order: the text `peerage cluster secret, proof 1`; the proof's number (1, 2
+//! or 3); nonce D; nonce A; the dialler; and the answerer, which is empty in the opening. A node is
+//! encoded as two flag bytes (present, in a cluster), its id and its cluster id, with zeros for
+//! what is absent. The Hello must match what was proved. Any failure gets the same Refusal,
+//! `no_proof`, and closes the connection; until then the peer has seen only a nonce.
 
 use std::fmt;
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The cluster is at feature level 1, which has no ring changes.
+/// The cluster's feature level is too low: ring changes need level 2, and sites level 3.
 pub const CODE_NOT_UPGRADED: &str = "not_upgraded";
 /// A member runs a version without the newest feature level, or cannot be asked for its version.
 pub const CODE_OLD_MEMBER: &str = "old_member";
@@ -20,7 +20,8 @@ pub const CODE_MEMBER_ALIVE: &str = "member_alive";
 pub const CODE_MEMBER_DOWN: &str = "member_down";
 /// Too few voters can be reached to decide anything.
 pub const CODE_NO_MAJORITY: &str = "no_majority";
-/// The replication factor is out of range, or too small for the policy of a bucket.
+/// The replication factor is out of range, above the nodes of its site, or too small for the policy
+/// of a bucket; or its site is not named.
 pub const CODE_BAD_REPLICAS: &str = "bad_replicas";
 /// There is no change to cancel, or it is too far along.
 pub const CODE_CANNOT_CANCEL: &str = "cannot_cancel";

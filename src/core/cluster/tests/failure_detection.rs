@@ -1,5 +1,6 @@
 //! Failure detection: how fast joins and deaths spread, what that costs, and that there are no
-//! false positives. `PEERAGE_FULL=1` uses the sizes and durations in `docs/testing.md`.
+//! false positives. `PEERAGE_FULL=1` runs up to 500 nodes, and ten for 24 virtual hours. That takes
+//! about 40 minutes.
 
 use rand::RngExt;
 

@@ -4,6 +4,16 @@
 //! under `eval/`. Direct calls, MULTI and Lua all run that handler. COMMAND, HELP, access control,
 //! metrics and protocol detection read the same rows. Arities and key positions are those of Redis
 //! 7.4, so that cluster-aware clients find the keys of a command.
+//!
+//! # Using the commands
+//!
+//! A connection starts in RESP2, and `HELLO 3` switches to RESP3. Options and numbers are parsed as
+//! in Redis. `INFO` and `HELLO` report `peerage_version`, and `redis_version:7.2.4` for clients
+//! that detect features by it.
+//!
+//! A write that depends on the old value needs a majority of the key's replicas, and its keys must
+//! share a partition. Reads may span partitions. The commands that begin with `KV.` are Peerage's
+//! own.
 
 mod control;
 mod refused;

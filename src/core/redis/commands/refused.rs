@@ -1,4 +1,10 @@
 //! The commands of Redis and its modules that are not served, each with a reason or an alternative.
+//!
+//! # Unsupported commands
+//!
+//! These commands apply nothing, and reply `-ERR NAME is not supported` with a reason. If a plain
+//! Redis 7.2 lacks it too, the error begins with `-ERR unknown command 'NAME'`, so that libraries
+//! fall back.
 
 use super::Verdict::{self, Later, Never};
 use super::{Command, Route};

@@ -138,21 +138,6 @@ mod tests {
     }
 
     #[test]
-    fn the_documentation_names_every_command_and_every_reason() {
-        let document = include_str!("../../../../docs/protocols.md");
-        for command in &TABLE {
-            let name = format!("`{}`", command.name.to_ascii_uppercase());
-            assert!(document.contains(&name), "{name}");
-            if let Route::Refused(Verdict::Later(why) | Verdict::Never(why)) = command.route {
-                let row = document.lines().find(|line| {
-                    line.starts_with('|') && line.contains(&name) && line.contains(why)
-                });
-                assert!(row.is_some(), "{name}: {why}");
-            }
-        }
-    }
-
-    #[test]
     fn every_refusal_says_why_and_every_served_command_what_it_does() {
         for command in &TABLE {
             if let Route::Refused(Verdict::Later(why) | Verdict::Never(why)) = command.route {

@@ -13,6 +13,39 @@
 //! | `vm/` | the interpreter, and the view into it that the prices are computed from |
 //! | `library/` | `redis`, `cjson`, `cmsgpack`, `struct`, `bit` and `math.random` |
 //! | `convert`, `numbers` | arguments and replies |
+//!
+//! # What a script can rely on
+//!
+//! A key that is not declared is read when the script uses it. If it is on disk, or the leader must
+//! read a majority first, the script runs again with the same time and random numbers, and the
+//! partition's other requests wait. All runs count towards its work limit. In an ordinary bucket of
+//! a masterless cluster, a script whose first key depends on `TIME` or `math.random` must declare a
+//! key or give that one a fixed `{tag}`.
+//!
+//! Scripts have `string`, `table`, `math`, `cjson` without its settings, `cmsgpack`, `struct` and
+//! `bit`; `redis.call`, `pcall`, `error_reply`, `status_reply`, `sha1hex` and `setresp`; and the
+//! commands that `MULTI` accepts. They lack files, the network, the OS, loading code, coroutines,
+//! `collectgarbage`, `redis.acl_check_cmd`, and `redis.set_repl` other than `REPL_ALL`. `redis.log`
+//! does nothing.
+//!
+//! * `#!lua flags=no-writes` refuses write commands; `EVAL_RO` needs that flag in any script with
+//!   such a line. Other flags of Redis 7 are ignored.
+//! * Results may be `{double=}`, `{big_number=}`, `{verbatim_string=}`, `{map=}`, `{set=}` and,
+//!   after `redis.setresp(3)`, booleans.
+//! * An ordinary error ends the script and keeps its earlier writes, as in Redis.
+//! * A key of another partition, an unsupported command or a limit aborts the script and its
+//!   transaction, even in `pcall`. Nothing is applied.
+//! * `KEYS`, `SCAN`, `DBSIZE` and `RANDOMKEY` need a primary or a single-partition database.
+//! * `PUBLISH` returns 0, and is sent after the commit.
+//!
+//! Where Redis passes a number that does not fit to C, as in `string.rep('x', 2^32)` or
+//! `string.find(s, p, 0/0)`, Peerage raises `number out of range`. `math.random` has another
+//! sequence in every run unless the script seeds it.
+//!
+//! Memory is not reclaimed during a run, so build long strings with `table.concat`. A script with
+//! more than about 15,000 different names and constants is too slow to compile; pass such data in
+//! `ARGV`. Lua 5.1 hashes at most 32 bytes of a string, so tens of thousands of long strings that
+//! differ in only a few bytes are slow to make, and can pass the limit.
 
 #![allow(
     clippy::cast_possible_truncation,

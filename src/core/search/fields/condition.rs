@@ -2,6 +2,23 @@
 //!
 //! A condition that cannot mean what it seems to gives an error. One that no value of the field can
 //! match, such as a word in a field of numbers, gives a warning.
+//!
+//! * Names are case-sensitive. An array matches if one of its elements does. `null` and `[]` count
+//!   as absent, and `true` and `false` as strings.
+//! * A field may have numbers, dates and text in different values. A range matches only its own
+//!   kind. A string that is a JSON number or an ISO 8601 date counts as one, so hashes have ranges
+//!   too. Numbers are compared exactly, and a time without an offset is in UTC. `1,219.99`, `$5`
+//!   and the empty string are text; comparing or sorting a field that mixes text with numbers or
+//!   dates gets a warning.
+//! * Conditions combine with words, OR, NOT and brackets, and add nothing to the score. In the mode
+//!   `any`, a condition without AND or OR beside it is required.
+//! * If no value has the field, `name:value` is searched as words, with a warning. URLs and times
+//!   of day get none. In a query that only excludes, such as `-deleted:*`, it stays a condition.
+//! * A malformed condition, such as `size:=>9`, `size:>1,000` or `date:>2024-13-45`, is a
+//!   `bad_request`. `size: 900` and a condition that no value of the field can match get a warning.
+//! * Fields beyond the limits cannot be queried, but their words are still found.
+//!   `peerage index status` counts such values in `beyond_limits`, and searches by field warn of
+//!   them.
 
 use std::ops::Bound;
 

@@ -3,6 +3,21 @@
 //! The list identifies a lost record: its key, and the dots it added to its partition's clock. The
 //! dots matter because contexts are stored without the events that the clock covers. If the clock
 //! forgot an event, the contexts of other keys would be incomplete.
+//!
+//! The body begins with a checksum of the records' checksums, in order (4 bytes). For each record
+//! it then has the LSN (u64), token (u64), partition (u16), kind (u8) and slot (u8). For a Write or
+//! Forget, the dots that it gained follow, encoded as in the record.
+//!
+//! Hot records are counted by LSN, which increases by one per record, Commits included, across all
+//! hot segments. Cold records are counted by position. A Commit with count c and n entries covers
+//! records c - n to c - 1. A gap in the count is therefore a lost record, even if its bytes are
+//! zeros.
+//!
+//! The group is the unit of atomicity: records that were put together, even by several shards, are
+//! in one group. With durability `always`, a group is written only after the previous one is
+//! fsynced. With `interval` and `os` it may follow unsynced groups, and flag 1 is then clear. A new
+//! segment is started only when everything before it is fsynced. After 10 ms without a write, a
+//! group of one Noop follows, so that the last synced group is not the last in the log.
 
 use std::ops::AddAssign;
 

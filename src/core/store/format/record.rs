@@ -6,8 +6,114 @@
 //! that one fsync made durable together. The group ends with a Commit that lists all of them, so
 //! recovery can tell a torn tail from corruption and can identify corrupt records.
 //!
-//! Byte tables: docs/file-format.md. Source: ours; the torn-tail rule is that of Alagappan et al.,
-//! "Protocol-Aware Recovery", FAST 2018.
+//! Source: ours; the torn-tail rule is that of Alagappan et al., "Protocol-Aware Recovery",
+//! FAST 2018.
+//!
+//! # The header
+//!
+//! | offset | length | meaning |
+//! | --- | --- | --- |
+//! | 0 | 4 | checksum of the rest of the record, including padding |
+//! | 4 | 4 | length of header, body and padding |
+//! | 8 | 8 | LSN; compaction preserves it |
+//! | 16 | 8 | token of the key, or 0 |
+//! | 24 | 4 | bucket of the key, or 0 |
+//! | 28 | 4 | position from 0: in its group (hot), or in the file (cold) |
+//! | 32 | 2 | partition, or 0 |
+//! | 34 | 2 | length of the key |
+//! | 36 | 1 | kind |
+//! | 37 | 1 | flags: 1 = all earlier groups were durable, 2 = first of its group |
+//! | 38 | 1 | the slot of a Control record, or the origin of a Write or Forget |
+//! | 39 | 1 | length of the padding, 0 to 7 |
+//! | 40 | | the body, then zeros as padding |
+//!
+//! The seed of the checksum is `salt ^ segment number ^ (offset / 8).rotate_left(4)`. The origins
+//! are 0 unknown, 1 led here, 2 sent by its leader, 3 read repair, 4 anti-entropy, 5 key
+//! comparison, 6 expiry, 7 hint, and 8 a change of the context only.
+//!
+//! | kind | name | body |
+//! | --- | --- | --- |
+//! | 1 | Write | a key with all its siblings and its context |
+//! | 2 | Forget | a tombstone: the same with no state, so the key need not be stored |
+//! | 3 | `ClockAdopt` | a partition's clock, after a compaction, a key comparison or a retirement |
+//! | 4 | Control | control-plane state; the newest record of each slot is current |
+//! | 5 | Stamp | the stamp of a request whose record compaction dropped; only in cold segments |
+//! | 13 | Commit | the end of a group |
+//! | 14 | Noop | nothing, or zeros |
+//!
+//! The highest bucket numbers are internal:
+//!
+//! | `u32::MAX` minus | holds |
+//! | --- | --- |
+//! | 0 | batch logs |
+//! | 1 | refusal records of request ids |
+//! | 2 | hints |
+//! | 3 | tombstones of whole tokens; each deletes every older record there except hints |
+//! | 16 | each partition's Paxos promise and last accepted entry |
+//! | 17 | the results of writes through the consensus log, for retries |
+//! | 18 | the pages of collections |
+//! | 19 | unfinished uploads, each with an expiry, in the hash slot of its target key |
+//! | 20 | the undo log of a catch-up |
+//! | 21 | the chunks of large convergent collections |
+//!
+//! # Write and Forget
+//!
+//! | part | meaning |
+//! | --- | --- |
+//! | key | its bytes; the length is in the header |
+//! | varint n, n dots | dots that the partition's clock gains |
+//! | varint n, n dots | the stored causal context: the highest counter of each actor |
+//! | varint n, n entries | the siblings, sorted by dot |
+//! | stamp | only if the client gave the request an id |
+//!
+//! In the context, the counter `0xffffffff00000001` denotes a retry marker, whose actor is the
+//! request's fingerprint. The next counter denotes a marker whose value is deleted.
+//!
+//! An entry is one sibling:
+//!
+//! | part | meaning |
+//! | --- | --- |
+//! | u8 | tag: 0 string, 1 hash, 2 set, 3 list, 4 sorted set, 5 stream; 64 to 75 convergent |
+//! | u8 | flags: 1 = added by this change, 2 = expiry, 4 = request id, 8 = path |
+//! | dot | the write; with flag 1, instead a varint index into the dots gained |
+//! | u64 | hybrid timestamp |
+//! | u64 | with flag 2: expiry time, in milliseconds since the Unix epoch |
+//! | u64 | with flag 4: the XOR of the two halves of the request id |
+//! | varint n, n bytes | with flag 8: path |
+//! | varint n, n bytes | payload, as `api/collection/` and `api/convergent/` describe it |
+//!
+//! From feature level 3, a path of one zero byte marks a value that hides the losing siblings from
+//! the consensus log, also after it expires. From level 4, that byte or a 1 may be followed by two
+//! u64: the dot of the value whose expiry this entry has changed.
+//!
+//! A *stamp* is the idempotency record of a request:
+//!
+//! | part | meaning |
+//! | --- | --- |
+//! | u128 | the request id |
+//! | u64 | when its leader wrote it, in milliseconds since the Unix epoch |
+//! | dot | the resulting write |
+//! | u64 | a fingerprint that detects reuse of the id for another request |
+//! | u8 | flags: 1 = a live value existed before, 2 = part of a logged batch |
+//!
+//! Stamps are kept for `REQUEST_MEMORY_MS` from when this process received or recovered the record.
+//! If compaction drops the record sooner, it writes a Stamp record with the same LSN, token and
+//! partition.
+//!
+//! A *hint* is a Write in a partition that this node does not own. Its token is the original key's.
+//! Its key is the target replica's id (16 bytes), the bucket (u32) and the original key. Its value
+//! is, in postcard encoding: 1, the object with its full context, the dots that the replica lacks,
+//! and their stamps. Its own dot has an actor that no node uses, and enters no clock. A Forget
+//! removes it once every replica has the write.
+//!
+//! # `ClockAdopt`
+//!
+//! The body is a sequence of (actor, base, sequence of (word, bits)) in postcard encoding. All of
+//! the actor's dots up to *base* are known. If bit b of word w is set, dot 64 w + b is known too.
+//! The clock includes every record of the partition up to the `ClockAdopt`'s own LSN.
+//!
+//! A partition's clock is the union of its Writes, Forgets and `ClockAdopt` records, plus what
+//! Commits say about lost records. Clock and data therefore cannot diverge.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -604,7 +710,7 @@ mod tests {
         assert_eq!(commit.crc_of_crcs, crc32c::crc32c(&crcs));
     }
 
-    /// The layout of docs/file-format.md, byte by byte. A change of these bytes is a new format.
+    /// The layout in this file's header, byte by byte. A change of these bytes is a new format.
     #[test]
     fn a_record_has_the_documented_bytes() {
         let mut bytes = BytesMut::new();

@@ -5,7 +5,66 @@
 //! MANIFEST stops listing it. So after any crash the listed segments are complete files, and
 //! unlisted files can be discarded. MANIFEST is replaced atomically by a rename.
 //!
-//! Byte tables: docs/file-format.md.
+//! The next segment is zero-filled in small steps while the current one fills, so that log fsyncs
+//! do not wait for it; at full speed if no write is waiting for an fsync. A cold segment is only
+//! preallocated, because it is written once.
+//!
+//! # A segment
+//!
+//! | offset | length | meaning |
+//! | --- | --- | --- |
+//! | 0 | 8 | magic `PEERSEG1` |
+//! | 8 | 2 | format, 2 |
+//! | 10 | 2 | flags: 1 = cold |
+//! | 12 | 4 | segment number |
+//! | 16 | 8 | creation time, in milliseconds since the Unix epoch |
+//! | 24 | 8 | lower bound on the LSNs of its key records |
+//! | 32 | 16 | node id |
+//! | 48 | 4 | random salt |
+//! | 52 | 8 | zero |
+//! | 60 | 4 | checksum of bytes 0 to 59 |
+//! | 64 | | records, each a multiple of eight bytes long; then zeros |
+//!
+//! A segment's size depends on the store, and may be less if the disk is full. A larger commit
+//! group gets a segment of its own size; a prepared segment that is too short for it is skipped
+//! permanently. No segment exceeds 2 GiB. MANIFEST repeats the salt, so records can be verified
+//! even if the header is corrupt.
+//!
+//! # MANIFEST
+//!
+//! The file holds two copies of the list, one after the other. If one fails its checksum, that is
+//! logged, the other is used, and the file is rewritten.
+//!
+//! | offset | length | meaning |
+//! | --- | --- | --- |
+//! | 0 | 8 | magic `PEERMAN1` |
+//! | 8 | 2 | format, 2 to 4 |
+//! | 10 | 2 | 1; 0 in older files, which hold one copy |
+//! | 12 | 4 | number of entries |
+//! | 16 | 16 | node id |
+//! | 32 | 48 each | entries |
+//! | at the end | 4 | checksum of everything before |
+//!
+//! An entry:
+//!
+//! | offset | length | meaning |
+//! | --- | --- | --- |
+//! | 0 | 4 | segment number |
+//! | 4 | 4 | salt of the segment |
+//! | 8 | 8 | 1 = cold, 0 = hot |
+//! | 16 | 8 | length of the file |
+//! | 24 | 8 | hot: LSN of its first record, or 0 if it is not yet in use. Cold: 0 |
+//! | 32 | 8 | the count after its last record, or 0 if it is not yet sealed |
+//! | 40 | 8 | lower bound on the LSNs of its key records |
+//!
+//! A listed segment that is missing stays listed, as proof of the loss. If it was the end of the
+//! log, LSNs continue in a new segment, above the highest that a cold segment kept. MANIFEST
+//! records where that segment begins before anything is written to it.
+//!
+//! If MANIFEST is missing, or neither copy verifies in four reads, recovery reads every segment
+//! file and trusts its header. Without MANIFEST, a gap left by compaction looks like a lost or
+//! truncated file. So unless files and records are numbered from 1 without a gap, the node assumes
+//! that data is lost. The new MANIFEST records that by listing a nonexistent segment 0.
 
 use bytes::BufMut;
 

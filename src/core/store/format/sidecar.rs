@@ -4,8 +4,55 @@
 //! it may be missing at any time. It is trusted only if its checksum is valid and it matches the
 //! sealed segment in MANIFEST exactly: node, number, salt, length, first and last record. The
 //! segment is sealed and fsynced before its sidecar is started, so a sidecar is never ahead of the
-//! WAL. Byte table: docs/file-format.md. Source: ours, in the manner of the hint files of Bitcask
-//! (Sheehy and Smith, 2010).
+//! WAL. Source: ours, in the manner of the hint files of Bitcask (Sheehy and Smith, 2010).
+//!
+//! A sidecar is written in place and fsynced; its checksum shows whether it is complete. Corruption
+//! in a segment that has a sidecar is found by the scrub or by a read, not at startup.
+//!
+//! # Format
+//!
+//! | offset | length | meaning |
+//! | --- | --- | --- |
+//! | 0 | 8 | magic `PEERIDX1` |
+//! | 8 | 2 | format, 2 |
+//! | 10 | 2 | 1 = the segment is cold |
+//! | 12 | 4 | segment number |
+//! | 16 | 16 | node id |
+//! | 32 | 4 | salt of the segment |
+//! | 36 | 4 | zero |
+//! | 40 | 32 | the last four fields of the segment's MANIFEST entry |
+//! | 72 | 8 | zero |
+//! | 80 | 40 each | entries, one per Write and Forget, in segment order |
+//! | | | trailer, in postcard encoding |
+//! | | 4 | length of the trailer |
+//! | at the end | 4 | checksum of everything before |
+//!
+//! An entry:
+//!
+//! | offset | length | meaning |
+//! | --- | --- | --- |
+//! | 0 | 8 | token of the key |
+//! | 8 | 8 | LSN |
+//! | 16 | 8 | fingerprint: bytes 8 to 15 of the SHA-256 of bucket and key; lowest 2 bits zero |
+//! | 24 | 8 | location: segment (24 bits), offset / 8 (28), size class (12) |
+//! | 32 | 4 | bucket |
+//! | 36 | 2 | partition |
+//! | 38 | 2 | 1 = with siblings, 2 = without, 3 = Forget |
+//!
+//! The trailer holds, in order:
+//!
+//! 1. the offset at which the records end, and the number of entries;
+//! 2. the bytes of Commits and Forgets if the segment is cold, else 0;
+//! 3. the highest timestamp, and the number of records;
+//! 4. for each partition, what its records add to its clock;
+//! 5. the newest `ClockAdopt` of each partition (LSN, location);
+//! 6. the newest control record of each slot (LSN, location, body);
+//! 7. for each record with a TTL: partition, token and earliest expiry time; the time 0 marks a
+//!    record to examine at startup, such as the head of a large convergent collection;
+//! 8. for each record with a request id: partition, LSN, token and stamp;
+//! 9. for each refusal record of a request id: partition, token, key, LSN, and whether it is in
+//!    force;
+//! 10. the lowest LSN.
 
 use std::collections::BTreeMap;
 

@@ -5,6 +5,42 @@
 //! and corrupt bytes are never overwritten. A segment with missing records is re-read until two
 //! reads agree, in case of a transient read error. A segment that cannot be read whole is read in
 //! chunks, and an unreadable chunk counts as a gap.
+//!
+//! Sealed segments are loaded from their sidecars where those verify. In every other segment each
+//! record is verified; after bad bytes, reading resumes at the next multiple of eight that
+//! verifies. "Flag 1" below is the flag by which a record proves that all earlier groups were
+//! durable.
+//!
+//! The last group (with `interval` or `os`, possibly several) is not proven durable, so it is
+//! rewritten and fsynced. The directory is then fsynced before any stray file is removed, because a
+//! crashed process may have left renames in the page cache only.
+//!
+//! **Torn tail.** A gap, or a group without its Commit, is a torn tail if no later group has a
+//! record with flag 1. That group and everything after it are discarded, and zeroed before anything
+//! is appended. If the fsync of those zeros fails, the old bytes may return, so a record that
+//! follows a Commit is accepted only if it is the first of its group.
+//!
+//! Before it discards a tail, recovery tests whether one flipped bit explains the first bad record.
+//! If the group is then complete, the bit is repaired and logged. A record over 4 KiB with a blank
+//! sector is not repaired, because a torn one could pass by chance. The same test applies to a gap
+//! that reaches from the last synced group into the next, which would otherwise make a torn group
+//! count as corrupt.
+//!
+//! Worse damage in the very last group looks like a torn tail, so nothing on disk may depend on it.
+//! Compaction's output enters MANIFEST, and its inputs are deleted, only when a later synced record
+//! proves every record that it depends on. That record must be 4 KiB further on (or an eighth of a
+//! segment, if less) or in another segment, so that one bad sector cannot take both. In an idle log
+//! a Noop of zeros fills the gap.
+//!
+//! **Corruption.** Any other bad bytes are logged with file, offset and length. They are never
+//! overwritten, and their segment is never compacted.
+//!
+//! * If a Commit lists the lost record, its key reads as unknown until a record with a higher LSN
+//!   exists. The clock keeps the lost record's dots, because other keys' stored contexts omit what
+//!   the clock covers.
+//! * A lost Commit alone loses no data.
+//! * If nothing lists what was lost, that is logged, and every partition is rebuilt from other
+//!   nodes.
 
 pub(super) mod replay;
 mod sorter;

@@ -4,6 +4,10 @@
 //! and all later control records wait until a MANIFEST of the new format is durable. Shards write
 //! nothing new before their layout is durable, so a WAL never holds anything newer than its
 //! MANIFEST says.
+//!
+//! Slot 15 announces format 3, and slot 13 format 4. Slot 12 announces feature level 4, at which
+//! clocks and contexts may hold retired actors; earlier releases refuse a WAL that has such a
+//! record.
 
 use super::Wal;
 use super::queue::Put;

@@ -5,6 +5,10 @@
 //! a compaction. So segments are a small fraction of the store, and grow with it up to the
 //! configured size. Only a store under half that size may exceed the target: a few large segments
 //! take little disk space, and its records then rarely need to be copied.
+//!
+//! A new segment is 1/24 of the live bytes, between a minimum and `segment_bytes`, and at most an
+//! eighth of `memory_bytes`. An overwritten store smaller than half of that limit gets full-size
+//! segments, which leave almost nothing to copy, if the disk has room for four.
 
 use super::Wal;
 use crate::limits::{RESERVE_SEGMENTS, SEGMENT_BYTES_FIRST};

@@ -6,6 +6,21 @@
 //! enough, the next segment is withheld until compaction catches up, which applies backpressure to
 //! writes. Source: ours, after the write stalls of LSM trees (Luo and Carey, "On Performance
 //! Stability in LSM-based Storage Systems", 2019).
+//!
+//! When compaction runs:
+//!
+//! * Under writes, it starts when segments and sidecars come within four segments (or a sixth of
+//!   the live bytes) of the target, and exceed 1.5 times the live bytes plus three segments. It
+//!   takes as many segments as it needs, most dead bytes first, down to 30 % dead.
+//! * After `COMPACTION_IDLE_MS` without a write, it takes every segment that is 40 % dead. After 30
+//!   s it also takes the active segment, if that is mostly dead.
+//!
+//! A step moves 64 KiB to 1 MiB, and the pause after it is three times as long as the step. Pauses
+//! stop once segments exceed twice the live bytes plus four segments. During a write stall,
+//! compaction must read and move four segments' worth for each new segment.
+//!
+//! A sidecar is written after a minute, after `COMPACTION_IDLE_MS` without a write, or at once if
+//! over 384 MiB of segments lack one. A segment that is 40 % dead by then gets none.
 
 use super::{SegmentInfo, Wal};
 use crate::store::format::codec::{to_u64, to_usize};

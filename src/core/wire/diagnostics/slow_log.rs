@@ -2,6 +2,18 @@
 //!
 //! A fast command only reads one atomic. Invariant: the entries take at most
 //! [`SLOW_LOG_BYTES_MAX`], whatever the settings are.
+//!
+//! As in Redis, an entry has an id, the Unix time, the microseconds, up to 32 words of up to 128
+//! bytes, and the client's address and name. The differences:
+//!
+//! * The time runs from the request to its reply. It includes waiting for replicas, for the disk,
+//!   for earlier commands of the pipeline, and for a client that does not read its replies.
+//! * `EXEC` has the time of its whole transaction, and is followed by the keys. The commands of a
+//!   script have no entries.
+//! * A newline-JSON or HTTP request shows its command and keys. An HTTP client has the port 0.
+//! * Blocking commands such as `BLPOP` are left out, and so are Redis commands that were refused
+//!   before they ran.
+//! * All arguments of `AUTH`, `HELLO` and `KV.SESSION` show as `(redacted)`.
 
 use core::net::SocketAddr;
 use std::collections::VecDeque;

@@ -2,6 +2,36 @@
 //!
 //! They need no shard, so their calls are ready at once. A shell that has a control plane takes the
 //! request from the oldest call, and encodes that call only when it has handed the answer back.
+//!
+//! The fields of the `plan` in the reply to a `CLUSTER_` command:
+//!
+//! * `summary`, `warnings`: text for people.
+//! * `changes_nothing`: the cluster is already as asked.
+//! * `partitions`, `moves`, `bytes`: partitions of the ring, partition replicas to copy, and their
+//!   estimated size (null if this node owns no data).
+//! * `copies`, `zones`: afterwards, the fewest copies of a key and the fewest zones that they span.
+//! * `sites`: `name`, and the replication factor `before` and `after`; empty without sites.
+//! * `members`: `name`, `site`, `zone`, partitions `before` and `after`, and how many it
+//!   `receives`.
+//! * `partitions_lost`, `partitions_at_risk`: partitions that lose every copy; others that lose a
+//!   majority, of all replicas or of those in one site.
+//!
+//! A member's `STATUS` reply describes the ring with these fields:
+//!
+//! * `feature_level`: 1 to 4.
+//! * `replicas`: the replication factor; with sites, the sum of theirs.
+//! * `sites`: for each its `name`, its factor `replicas`, the numbers of `members`, of `reachable`
+//!   ones and of `voters`, its `copies`, and the texts `if_lost` and `advice`, or null; empty
+//!   without sites.
+//! * `copies`, `zones`: the fewest complete, reachable copies of any key, and the fewest zones that
+//!   they span.
+//! * `owners`: members that own partitions.
+//! * `change`: null, or `what`, `phase`, and the partition replicas `done` of a `total`.
+//! * `queued`, `waits_for`: lists of text.
+//! * `settled`: no change is running or queued, and no reachable member is rebuilding or catching
+//!   up.
+//! * in `members`: `site`, `zone`, `ring`, `voter`, `rebuilding`, `catching_up`: whether it cannot
+//!   vote in some log yet, and `leftover`: partitions that it has yet to delete.
 
 use bytes::{Bytes, BytesMut};
 use serde::Deserialize;

@@ -2,6 +2,9 @@
 //!
 //! In a reply with `"encoding":"base64"`, every key and value is base64, either because the request
 //! asked for it or because one of them is not UTF-8.
+//!
+//! `seq` counts the writes that a node has answered, starting from its start time in milliseconds
+//! times 4096. So it increases across restarts and stays below 2^53.
 
 mod changes;
 mod conditional;

@@ -10,7 +10,7 @@
 //! | 1 | protocol version of the payload |
 //! | 2 | flags: 1 on a request for a quorum read, from version 4 on |
 //! | 8 | call id, shared by a request and its response; 0 if there is no response |
-//! | 4 | reserved for the layout epoch, 0 |
+//! | 4 | the sender's ring epoch in a message between shards; otherwise 0 |
 //! | 4 | remaining timeout in milliseconds; 0 if it does not apply |
 //! | n | payload |
 //!
@@ -21,6 +21,23 @@
 //! can still report that to each other.
 //!
 //! A malformed frame is an error, never a panic: the shell closes the link and counts it.
+//!
+//! | kind | frame | payload |
+//! | --- | --- | --- |
+//! | 1, 2, 62 | hello, its answer, a refusal | `greeting.rs` |
+//! | 3 | a message of the control plane | postcard |
+//! | 4, 5 | challenge, proof | `entry.rs` |
+//! | 9 | conditions | from bit 0: disk full, out of memory, disk stalled, shard stuck |
+//! | 10 | compressed frames, at most 16 MiB | `compression.rs` |
+//! | 11 | locations | postcard: node ids, each with `IP:PORT` as text |
+//! | 13 | usage | postcard: a request, or keys, memory, disk and request counters |
+//! | 19 | a shard's message without a kind of its own | postcard |
+//! | 20, 21 | a forwarded write, its reply | `value.rs` |
+//! | 22, 23, 43 | a replicated write, its acknowledgement, a replicated batch | `value.rs` |
+//! | 24, 25 | a read, its reply | `value.rs` |
+//!
+//! A link uses the highest version that both sides speak. `golden_v1.txt` holds the bytes of
+//! version 1, and a test compares the code with them.
 
 mod compression;
 mod conditions;

@@ -3,6 +3,20 @@
 //! The calls keep their requests and their places in the queues of the locks. So after a refusal,
 //! which has applied nothing, they go on as if the run had never been tried, and each meets its own
 //! limits and gets its own error.
+//!
+//! If the outcome of a run is unknown, so is that of every write in it, under one request id.
+//!
+//! A run may contain:
+//!
+//! * writes of collections, integer counters, and `MULTI` without `WATCH`;
+//! * scripts of users without a scope, until such a run of that connection is aborted, as by an
+//!   undeclared key;
+//! * `SET` with at most `EX` or `PX`, `DEL` and `EXPIRE` of one key without options, and reads of
+//!   one key. These need `sloppy` or `quorum` and all replicas reachable, without sites, kept
+//!   siblings or a merge rule.
+//!
+//! It never contains a key's last `SET`, a `GET` after its last write, or a command with a request
+//! id, a session or a convergent bucket.
 
 use std::collections::BTreeMap;
 

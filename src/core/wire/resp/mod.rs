@@ -1,4 +1,4 @@
-//! RESP2 and RESP3: bytes to commands, commands to calls, replies to bytes (docs/protocols.md).
+//! RESP2 and RESP3: bytes to commands, commands to calls, replies to bytes (docs/commands.md).
 //!
 //! Source: the Redis serialization protocol specification, versions 2 and 3.
 

@@ -3,6 +3,14 @@
 //! Only `MOVED` makes a client in cluster mode fetch the slot map again, and other clients expect
 //! `READONLY`. Nothing on a connection says for certain which kind it is, because libraries fetch
 //! the map on another one. So `MOVED` is for the connections that may act on an outdated map.
+//!
+//! That is a connection which:
+//!
+//! * has sent `CLUSTER`, `READONLY`, `READWRITE` or `ASKING`;
+//! * was in use while another node was the primary; or
+//! * was already refused once, if the cluster is past its first term.
+//!
+//! So a client with an outdated map sees at most one `-READONLY` on each new connection.
 
 use crate::api::{Fault, Op, PlacedBucket, Rejection, Reply, Request};
 use crate::causality::NodeId;

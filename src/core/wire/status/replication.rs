@@ -1,4 +1,8 @@
 //! A node's role in a primary-secondary cluster, as PING, INFO and STATUS report it.
+//!
+//! `lag_writes` counts the committed writes that a secondary has not applied, and is empty if the
+//! secondary has not answered in this term. `silent_ms` is the time since it last answered the
+//! primary. Each node also logs every change of primary.
 
 use serde_json::{Value, json};
 

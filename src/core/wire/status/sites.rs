@@ -1,5 +1,13 @@
 //! What a node knows about each site: how far it lags, its round-trip time, and the bytes sent to
 //! it. STATUS and the metrics both report these figures.
+//!
+//! The lag counts the writes on that node which no replica in the other site has, and the time
+//! since that site began to lack them. These writes are at risk if the node's own site is lost. In
+//! a site with more nodes than replicas, each node sees only its own partitions.
+//!
+//! For an unreachable site the lag is every write since the cut or since this node's restart, and
+//! the unconfirmed ones of the 1.5 s before. For a reachable site it is what the last comparison of
+//! clocks found missing for over about 2.5 s; under load that can take 40 s to show.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,4 +1,29 @@
 //! The change feed over HTTP: one long poll, or with `Accept: text/event-stream` a stream of them.
+//!
+//! In a stream:
+//!
+//! * Each batch ends with a `cursor` event. A client that reconnects with the last id as
+//!   `Last-Event-ID`, as `EventSource` does, resumes there. It may apply each event as it arrives.
+//! * A client that is cut off within the first batch of a snapshot, or within a batch that has a
+//!   `reset`, gets a `reset` of all slots.
+//! * An idle stream gets a cursor every 10 s.
+//! * If any key or value of a batch is not UTF-8, all its events have `"encoding":"base64"`.
+//! * A failure, a shutdown or a revoked token ends the stream with
+//!   `{"event":"error","problem":{...}}`.
+//! * `EventSource` gives up at any status but 200. So a GET that would get a 5xx or 429 gets 200
+//!   and that `error` event, and the browser retries. A proxy that reaches no node must close the
+//!   connection instead of answering 502, or the page must open a new `EventSource`.
+//! * The node asks for a batch only when the client has read the previous one, and closes the
+//!   connection of a client that reads nothing for `unread_ms`.
+//!
+//! An id is limited to fit a proxy's usual 8 KiB of headers. It is the cursor if that fits, and
+//! otherwise a summary of it, which is also accepted as `cursor`. A summary differs in these ways:
+//!
+//! * To resume, it needs a replica of every partition, and a node newer than release 0.1.2.
+//! * If the replica that served a partition has restarted or is down, the partition is reset if it
+//!   or one of a few neighbours has been written since. With more than 4,096 partitions or about
+//!   150 shards in the cluster, that holds at every reconnection.
+//! * With another cluster, bucket or prefix it gets a `reset` of all slots, not `bad_cursor`.
 
 use std::convert::Infallible;
 use std::fmt::Write as _;

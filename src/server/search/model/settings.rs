@@ -1,6 +1,16 @@
 //! How a model must be run, according to the files that Hugging Face's libraries save with it.
 //!
 //! Whatever would make the encoder's vectors differ from those libraries' is refused.
+//!
+//! `config.json` and `model.safetensors` must hold the `model_type` `bert` (not `RoBERTa`, `MPNet`
+//! or a decoder), with absolute positions and GELU or `ReLU`. `tokenizer.json` must mark the start
+//! and end of a text. These files are optional:
+//!
+//! * `1_Pooling/config.json` chooses mean pooling, the default, or CLS.
+//! * `sentence_bert_config.json` sets `do_lower_case` and `max_seq_length`, by default the
+//!   tokenizer's limit or 256.
+//! * `modules.json` may name Transformer, Pooling and Normalize.
+//! * `config_sentence_transformers.json` must have no default prompt.
 
 use std::io::ErrorKind;
 use std::path::Path;

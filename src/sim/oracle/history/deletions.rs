@@ -5,8 +5,8 @@
 //! not seen yet. The other invariants consider only what the coordinator knew, and would miss this.
 //!
 //! A delete that saw one attempt of a request may remove the other attempts too, and must do so if
-//! the request was acknowledged (see docs/consistency.md). The limit on retry markers per key,
-//! documented there, excuses a value that was attempted twice; such keys are counted.
+//! the request was acknowledged (see `causality/retry.rs` in the core). The limit on retry markers
+//! per key, documented there, excuses a value that was attempted twice; such keys are counted.
 
 use bytes::Bytes;
 use peerage_core::causality::{Dot, Entry, EntryExt, Object};

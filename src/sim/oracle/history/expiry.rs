@@ -32,9 +32,9 @@ impl History {
     }
 
     /// Marks an event and its duplicates as expired. A value that was written twice has two expiry
-    /// times, one by each coordinator's clock, and may expire at either (docs/consistency.md): a
-    /// read returns the later of two attempts. The same holds if a retry goes through a coordinator
-    /// that has missed a change of the value's expiry; that change superseded the earlier expiry.
+    /// times, one by each coordinator's clock, and may expire at either: a read returns the later
+    /// of two attempts. The same holds if a retry goes through a coordinator that has missed a
+    /// change of the value's expiry; that change superseded the earlier expiry.
     fn end(&mut self, (partition, dot): Event) {
         for dot in self.others_of((partition, dot)).into_iter().chain([dot]) {
             let Some(minted) = self.events.get(&(partition, dot)) else { continue };

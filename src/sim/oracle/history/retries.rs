@@ -3,7 +3,7 @@
 //! Invariant A1: a coordinator that remembers an id, even from before a restart, executes one
 //! request under it, once. The exception is a logged batch, which is executed whatever else its id
 //! has been used for meanwhile. Two coordinators may each execute the request, and reads then
-//! return one of the two results (docs/protocols.md, "Request ids").
+//! return one of the two results (docs/protocols.md#request-ids).
 
 use peerage_core::api::RequestId;
 use peerage_core::causality::Dot;

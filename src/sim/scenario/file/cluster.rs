@@ -1,4 +1,16 @@
 //! Parses the `[[bucket]]` and `[[zone]]` tables of a scenario file.
+//!
+//! # Buckets and zones
+//!
+//! A `[[bucket]]` has a `name`, where `db1` is database 1. It takes the policies `level`, `r`, `w`,
+//! `view`, `value_bytes_max`, `linearizable`, `single_partition`, `convergent`, `evict` and
+//! `search`, and `merge` rules such as `merge."cart/" = "union"`. A `[[zone]]` has a `name` and its
+//! `nodes`.
+//!
+//! A bucket, a zone, a site's own `replicas`, a Redis command or recorded traffic makes the run a
+//! rehearsal. A rehearsal defaults to 1,024 partitions, and sends steps such as `set` as Redis
+//! commands. Disks, messages, convergence and your expectations are checked, but replies are not
+//! compared with a model. It cannot have random clients or contexts, and cannot be shrunk.
 
 use peerage_core::api::{Consistency, Merge, is_bucket_name};
 use peerage_core::hash::DEFAULT_BUCKET;

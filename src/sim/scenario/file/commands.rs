@@ -1,4 +1,24 @@
 //! Parses the steps that send Redis commands, and adds typed steps to the same workload.
+//!
+//! # Redis commands
+//!
+//! A step with a `command` takes these fields:
+//!
+//! * `command`: a line as for redis-cli, or a list of them from `MULTI` to `EXEC`. `${n}` counts
+//!   the repetitions, and `${n%100}` wraps around.
+//! * `at`: when it is sent; optional if it repeats.
+//! * `rate` or `every`, and `for`: repeats it so often per second, or at this interval; by default
+//!   until the end.
+//! * `via`: a node, a site or a list; the client picks a node that is up. Default: all.
+//! * `client`: a name; its steps share one connection and wait for each other. Without one, the
+//!   step has a pool of 512.
+//! * `database` or `bucket`, and `level`: those of the connection.
+//! * `expect`: `"ok"`, `"refused"`, `"unknown"`, `"error"`, or a list of them.
+//! * `reply`: the exact reply: a string, an integer, `false` for nil, or a list.
+//! * `error`: how the error begins.
+//!
+//! The table `[traffic]` replays the saved output of `redis-cli monitor`. It takes `file`, relative
+//! to the scenario, and `via`.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! Scenario files in TOML.
 //!
 //! Parsing is a pure function of the text. It returns a scenario, or all errors with their line
-//! numbers. Serialising is its inverse, so scenarios round-trip. docs/simulations.md describes the
-//! format.
+//! numbers. Serialising is its inverse, so scenarios round-trip. docs/scenario-fields.md is
+//! generated from the headers and tables of this folder.
 
 mod check;
 mod cluster;

@@ -51,108 +51,206 @@ const USUAL_EVERY_US: u64 = 5_000_000;
 const USUAL_PROBABILITY: u32 = 10_000;
 
 /// Every setting that a file can contain. A round-trip test of random scenarios ensures that no
-/// randomised option is missing.
+/// randomised option is missing. docs/scenario-fields.md shows the comment above each row.
 pub(super) const SETTINGS: &[Setting] = &[
+    // The number of nodes.
     setting("", "nodes", (1, 16), |o| Slot::Size(&mut o.nodes)),
+    // The random seed.
     setting("", "seed", (0, u64::MAX), |o| Slot::Long(&mut o.seed)),
+    // How many nodes, the last ones, join during the workload; one with a `join` step waits for it.
     setting("", "newcomers", (0, 15), |o| Slot::Size(&mut o.newcomers)),
+    // How long steps and random clients run after bootstrap.
     setting("", "duration", (1_000, TIME_US_MAX), |o| Slot::Time(&mut o.duration_us)),
+    // The replication factor, of each site if there are any.
     setting("cluster", "n", (1, 7), |o| Slot::Byte(&mut o.replicas)),
+    // Ring partitions, a power of two.
     setting("cluster", "partitions", (1, limits::PARTITIONS_MAX as u64), |o| {
         Slot::Short(&mut o.partitions)
     }),
+    // `masterless`, or `primary-secondary`, which ignores `n` and `partitions` and prefers `n1` as
+    // primary.
     setting("cluster", "mode", ANY, |o| Slot::Mode(&mut o.log.mode)),
+    // Shards per node.
     setting("cluster", "shards", (1, 3), |o| Slot::Short(&mut o.shards)),
+    // The gossip interval, in whole milliseconds.
     setting("cluster", "gossip", (10_000, 2_000_000), |o| Slot::Time(&mut o.gossip_us)),
+    // The log segment size.
     setting("cluster", "segment_bytes", (16 * 1024, 1 << 30), |o| Slot::Long(&mut o.segment_bytes)),
+    // The record cache of each node.
     setting("cluster", "cache_bytes", ANY, |o| Slot::Size(&mut o.cache_bytes)),
+    // The size of the pages of collections; 0 is that of a real node.
     setting("cluster", "page_bytes", (0, 65_536), |o| Slot::Size(&mut o.log.extras.page_bytes)),
+    // The size of each shard's journal for the change feed; 0 is that of a real node.
     setting("cluster", "journal_bytes", (0, 65_536), |o| {
         Slot::Size(&mut o.log.extras.journal_bytes)
     }),
+    // Entries in a node's dot log, which names the keys of recent writes for anti-entropy.
     setting("cluster", "dot_log_entries", ANY, |o| Slot::Size(&mut o.dots_named)),
+    // Keys per step of a key-by-key comparison.
     setting("cluster", "range_keys", (1, limits::PAGE_KEYS_MAX as u64), |o| {
         Slot::Short(&mut o.range_keys)
     }),
+    // Each node's space for hints.
     setting("cluster", "hint_bytes", ANY, |o| Slot::Long(&mut o.hint_bytes)),
+    // Message latency, such as `"1ms..20ms"`.
     setting("network", "delay", ANY_TIME, |o| {
         Slot::Times(&mut o.network.delay_min_us, &mut o.network.delay_max_us)
     }),
+    // Probability that a message is lost.
     setting("network", "loss", ANY, |o| Slot::Probability(&mut o.network.loss)),
+    // Probability that a message is duplicated.
     setting("network", "dup", ANY, |o| Slot::Probability(&mut o.network.dup)),
+    // Probability that a bit of a message is flipped.
     setting("network", "corrupt", ANY, |o| Slot::Probability(&mut o.network.corrupt)),
+    // Probability that a copy arrives up to 15 s later, even if the original was lost.
     setting("network", "stale", ANY, |o| Slot::Probability(&mut o.network.stale)),
+    // Messages in flight between two nodes, beyond which they are dropped; 0 is unlimited.
     setting("network", "queue", ANY, |o| Slot::Long(&mut o.network.queue)),
+    // Probability that a message is very late.
     setting("network", "straggler", ANY, |o| Slot::Probability(&mut o.network.straggler)),
+    // The largest multiple of the latency that a straggler takes.
     setting("network", "straggler_factor", (1, 10_000), |o| {
         Slot::Long(&mut o.network.straggler_factor)
     }),
+    // The longest latency of an operation.
     setting("disk", "delay", (1, TIME_US_MAX), |o| Slot::Time(&mut o.disk_us)),
+    // Probability that a read fails.
     setting("disk", "read_error", ANY, |o| Slot::Probability(&mut o.disk.read_error)),
+    // Probability that a write fails.
     setting("disk", "write_error", ANY, |o| Slot::Probability(&mut o.disk.write_error)),
+    // Probability that an fsync fails.
     setting("disk", "sync_error", ANY, |o| Slot::Probability(&mut o.disk.sync_error)),
+    // Probability of a transient bit flip in a read.
     setting("disk", "read_flip", ANY, |o| Slot::Probability(&mut o.disk.read_flip)),
+    // Probability that creating a file fails with "too many open files".
     setting("disk", "open_error", ANY, |o| Slot::Probability(&mut o.disk.open_error)),
+    // Whether any subset of unsynced directory changes may survive a power loss.
     setting("disk", "reorder_directory_ops", ANY, |o| Slot::Flag(&mut o.disk.names_reorder)),
+    // The disk size in bytes.
     setting("disk", "capacity", ANY, |o| Slot::Long(&mut o.disk.capacity)),
+    // Random clients.
     setting("random", "clients", (0, 1_000), |o| Slot::Size(&mut o.clients)),
+    // How many of the random clients mostly use `local`, and sometimes `each`, in place of `sloppy`
+    // and `strict`.
     setting("random", "local_clients", (0, 64), |o| {
         Slot::Byte(&mut o.log.extras.random_local_clients)
     }),
+    // Further clients that send RESP pipelines on keys of their own, and compare each reply with a
+    // sequential model.
     setting("random", "pipelines", (0, 100), |o| Slot::Byte(&mut o.pipelines)),
+    // The total request rate while replies are immediate.
     setting("random", "ops_per_s", (1, 1_000_000), |o| Slot::Long(&mut o.ops_per_s)),
+    // Operations in ten that switch to another node.
     setting("random", "switch_node", (0, 10), |o| Slot::Byte(&mut o.roams)),
+    // Keys that the random clients compete for.
     setting("random", "keys", (1, 1_000_000), |o| Slot::Size(&mut o.keys)),
+    // Reads in ten that are followed at once by a delete of the key.
     setting("random", "delete_after_read", (0, 10), |o| Slot::Byte(&mut o.regrets)),
+    // Whether some keys are hot.
     setting("random", "skewed", ANY, |o| Slot::Flag(&mut o.skewed)),
+    // Whether clients move on to new keys, leaving the old ones to anti-entropy.
     setting("random", "sliding_keys", ANY, |o| Slot::Flag(&mut o.moves_on)),
+    // Percentage of operations that are batches.
     setting("random", "batch_percent", (0, 100), |o| Slot::Byte(&mut o.bulks)),
+    // In masterless mode, the percentage of operations that are on keys of the log.
     setting("random", "conditional", (0, 100), |o| Slot::Byte(&mut o.log.conditional)),
+    // Further clients that run transactions and scripts on hashes, sets and strings, joined by one
+    // that uploads collections in parts and one that copies snapshots.
     setting("random", "transactions", (0, 100), |o| Slot::Byte(&mut o.log.transactions)),
+    // Further clients that race plain and log writes on the same keys (K1).
     setting("random", "racers", (0, 8), |o| Slot::Byte(&mut o.log.extras.racers)),
+    // Further clients that write the counters, sets and hashes of a convergent bucket at mixed
+    // levels, mostly `local` with sites.
     setting("random", "mergers", (0, 8), |o| Slot::Byte(&mut o.log.extras.mergers)),
+    // Further clients that write and read an evicting bucket of which each shard keeps three keys.
     setting("random", "cachers", (0, 8), |o| Slot::Byte(&mut o.log.extras.cachers)),
+    // Further clients of a bucket that an operator converts back and forth.
     setting("random", "converters", (0, 8), |o| Slot::Byte(&mut o.log.extras.converters)),
+    // Further clients that keep a copy of a bucket by following the change feed.
     setting("random", "consumers", (0, 8), |o| Slot::Byte(&mut o.log.extras.consumers)),
+    // Whether an operator makes the racers' databases single partitions while they run.
     setting("random", "single_partition", ANY, |o| Slot::Flag(&mut o.log.extras.single_partition)),
+    // Whether, after all other checks, most replicas of two large collections are lost during a
+    // catch-up and removed by force.
     setting("random", "disaster", ANY, |o| Slot::Flag(&mut o.log.extras.disaster)),
+    // Further clients that require a healthy majority to serve writes through the log (V2).
     setting("random", "probers", (0, 100), |o| Slot::Byte(&mut o.log.extras.probers)),
+    // Further clients that subscribe to the messages of one publisher.
     setting("random", "subscribers", (0, 100), |o| Slot::Byte(&mut o.log.extras.subscribers)),
+    // Batches in ten that wait for one replica only.
     setting("random", "batches_at_one", (0, 10), |o| Slot::Byte(&mut o.hasty)),
+    // Percentage of writes with a TTL.
     setting("random", "ttl_percent", (0, 100), |o| Slot::Byte(&mut o.ends)),
+    // The longest such TTL.
     setting("random", "ttl", (1_000, TIME_US_MAX), |o| Slot::Time(&mut o.ttl_us)),
+    // How many times each write is sent, under one id and through successive nodes.
     setting("random", "attempts", (1, 10), |o| Slot::Byte(&mut o.tries)),
+    // Whether clients use sessions, and mostly use level `one`.
     setting("random", "sessions", ANY, |o| Slot::Flag(&mut o.sessions)),
+    // Whether one more client turns search on and searches throughout the run.
     setting("random", "search", ANY, |o| Slot::Flag(&mut o.search)),
+    // Node crashes during bootstrap.
     setting("random", "bootstrap_crashes", (0, 1_000), |o| Slot::Size(&mut o.birth_crashes)),
+    // Whether some nodes stay down at the end until a healed majority has answered.
     setting("random", "majority_first", ANY, |o| Slot::Flag(&mut o.core_first)),
+    // Mean time between faults: a process crashes and restarts.
     setting("random", "crash_every", EVERY, |o| Slot::Time(&mut o.crash_every_us)),
+    // Mean time between faults: one, some or all nodes lose power.
     setting("random", "power_loss_every", EVERY, |o| Slot::Time(&mut o.power_every_us)),
+    // Mean time between faults: a temporary network partition.
     setting("random", "partition_every", EVERY, |o| Slot::Time(&mut o.partition_every_us)),
+    // Mean time between faults: for up to 14 s a site is cut off, in one or both directions, or has
+    // no power.
     setting("random", "site_cut_every", EVERY, |o| Slot::Time(&mut o.log.extras.site_cut_every_us)),
+    // Mean time between faults: a site gets another replication factor, or is removed, alive or
+    // after its loss, and may be added again.
     setting("random", "site_change_every", EVERY, |o| {
         Slot::Time(&mut o.log.extras.site_change_every_us)
     }),
+    // Mean time between faults: a node stops gracefully and restarts.
     setting("random", "stop_every", EVERY, |o| Slot::Time(&mut o.log.extras.stop_every_us)),
+    // Mean time between faults: for 10 to 14 s one node has a full disk, a stuck disk or full
+    // memory, or is paused, stopped or dead.
     setting("random", "sickness_every", EVERY, |o| Slot::Time(&mut o.log.extras.sickness_every_us)),
+    // Mean time between faults: a node pauses.
     setting("random", "pause_every", EVERY, |o| Slot::Time(&mut o.pause_every_us)),
+    // Mean time between faults: a wall clock jumps, drifts or stops.
     setting("random", "clock_every", EVERY, |o| Slot::Time(&mut o.clock_every_us)),
+    // Mean time between faults: a link is clogged, or a message is truncated.
     setting("random", "link_every", EVERY, |o| Slot::Time(&mut o.link_every_us)),
+    // Mean time between faults: a node slows down.
     setting("random", "slow_node_every", EVERY, |o| Slot::Time(&mut o.slow_node_every_us)),
+    // Mean time between faults: a node restarts with another number of shards.
     setting("random", "settings_every", EVERY, |o| Slot::Time(&mut o.settings_every_us)),
+    // Mean time between faults: a disk is wiped or restored from a backup, a node is cloned, or a
+    // segment is deleted.
     setting("random", "operator_every", EVERY, |o| Slot::Time(&mut o.operator_every_us)),
+    // Mean time between faults: a bucket is created, which changes the layout.
     setting("random", "layout_every", EVERY, |o| Slot::Time(&mut o.layout_every_us)),
+    // Mean time between faults: a node joins, is removed or is replaced, or the replication factor
+    // changes; half of the time with a crash, a pause or a network partition.
     setting("random", "ring_every", EVERY, |o| Slot::Time(&mut o.ring_every_us)),
+    // How long faults last before bootstrap.
     setting("random", "bootstrap_faults", EVERY, |o| Slot::Time(&mut o.birth_trouble_us)),
+    // Mean time between faults: a bit flips on disk.
     setting("random", "rot_every", EVERY, |o| Slot::Time(&mut o.rot_every_us)),
+    // Mean time between faults: a disk operation fails.
     setting("random", "disk_error_every", EVERY, |o| Slot::Time(&mut o.disk_error_every_us)),
+    // Mean time between faults: a disk write reports success but is lost or misdirected.
     setting("random", "bad_write_every", EVERY, |o| Slot::Time(&mut o.astray_every_us)),
+    // Mean time between faults: a disk is temporarily full.
     setting("random", "disk_full_every", EVERY, |o| Slot::Time(&mut o.disk_full_every_us)),
+    // Mean time between faults: a disk is temporarily slow or stuck.
     setting("random", "slow_disk_every", EVERY, |o| Slot::Time(&mut o.slow_disk_every_us)),
+    // Mean time between faults: a client sends half a request.
     setting("random", "client_every", EVERY, |o| Slot::Time(&mut o.client_every_us)),
+    // Writes in a thousand that carry a forged context.
     setting("random", "forged_contexts", (0, 1_000), |o| Slot::Short(&mut o.forgeries)),
+    // Operations in a thousand that are scans, counts or EXPLAINs.
     setting("random", "scans", (0, 1_000), |o| Slot::Short(&mut o.looks)),
+    // Values in a thousand that are large, up to 9 KiB.
     setting("random", "large", (0, 1_000), |o| Slot::Short(&mut o.large)),
+    // The largest clock jump, in either direction.
     setting("random", "clock_jump", ANY, |o| Slot::Jump(&mut o.clock_jump_ms)),
 ];
 
@@ -237,13 +335,6 @@ pub(super) fn written(options: &Options) -> BTreeMap<&'static str, Vec<String>> 
         }
     }
     lines
-}
-
-/// The section and name of every setting.
-#[cfg(test)]
-pub(super) fn names() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let old = RENAMED.iter().map(|(old, _)| ("renamed", *old));
-    SETTINGS.iter().map(|setting| (setting.section, setting.name)).chain(old)
 }
 
 impl Setting {

@@ -1,4 +1,25 @@
 //! Parses and writes the `[[site]]` tables of a scenario file.
+//!
+//! # Sites
+//!
+//! A file has up to four `[[site]]` tables, and then every node must be in one.
+//!
+//! | field | meaning |
+//! | --- | --- |
+//! | `name` | up to 16 letters, digits, `-` and `_`; required |
+//! | `nodes` | its nodes; required |
+//! | `latency` | the added one-way delay to other sites, up to 1 s; the larger of two applies |
+//! | `replicas` | its own replication factor |
+//!
+//! In a step, the name of a site stands for all its nodes in a list, as in
+//! `groups = [["eu"], ["us"]]`, and for its first node elsewhere. A site whose nodes are all
+//! `newcomers` gets its replicas soon after the last has started, unless a `set_replicas` step
+//! names it. At the end a lost site is removed, and a removed one is added again.
+//!
+//! On a `log:` key, give `delete` and `expire` the level `quorum`: at `local` they bypass the log,
+//! and are not linearizable.
+//!
+//! A client that uses `local` or `each` cannot also use `sloppy` or `strict`.
 
 use peerage_core::limits::REPLICAS_MAX;
 

@@ -1,4 +1,79 @@
 //! Parses the steps, requests and expectations of a scenario file.
+//!
+//! # Other settings
+//!
+//! | field | meaning |
+//! | --- | --- |
+//! | `name` | the scenario's title; required |
+//! | `clients` | the only client names that steps may use; by default any |
+//! | `planted` | a bug to plant, in a build with the feature `planted-bugs` |
+//! | `level` in `[cluster]` | the default consistency level: `sloppy`, or with sites `local` |
+//! | `faults` in `[random]` | random faults by name, such as `["crash", "dup"]` |
+//!
+//! A fault that is only named in `faults` occurs every 5 s (`"crash"`) or in 1 % of messages
+//! (`"dup"`). `"astray"` is an older name of `"bad_write"`.
+//!
+//! # Faults
+//!
+//! Each `[[step]]` has `do` and `at`, a time between bootstrap and `duration`. A field that takes
+//! one of several words defaults to the first. `crash`, `stop`, `power_loss`, `partition`,
+//! `one_way`, `clock` and `drift` take an optional `for`, after which they are undone.
+//!
+//! A fault is not injected if it would void the guarantees, if its node is down, or if nothing
+//! triggers it before the run ends. The verdict lists such steps.
+//!
+//! # Requests
+//!
+//! | `do` | effect | fields |
+//! | --- | --- | --- |
+//! | `get` | reads a key | `key`, `siblings` |
+//! | `set` | writes a key | `key`, `value`, `size`, `context`, `ttl` |
+//! | `delete` | deletes a key | `key`, `context` |
+//! | `expire` | changes a TTL, or without `ttl` removes it | `key`, `ttl`, `only_if` |
+//! | `bulk` | writes an atomic batch | `items`, `isolated`, `ttl` |
+//! | `scan` | scans all keys, each page through the next node | `limit`, by default 10 |
+//! | `count` | counts the keys | |
+//! | `explain` | runs EXPLAIN, and checks its report | `key` |
+//! | `set_if_absent` | writes a key if it is absent | `key`, `value`, `ttl` |
+//! | `set_if_match` | writes a key if it is as this client last read it | `key`, `value`, `ttl` |
+//! | `delete_if_match` | deletes a key on the same condition | `key` |
+//! | `getset` | writes a key and returns the old value | `key`, `value` |
+//! | `getdel` | deletes a key and returns the old value | `key` |
+//! | `incr` | adds one to a counter | `key` |
+//! | `mget` | reads several keys at once | `keys` |
+//!
+//! `siblings = true` returns all values and a context. `size` pads a value with dots. `only_if` is
+//! `"nx"`, `"xx"`, `"gt"`, `"lt"` or `"xx lt"`. `items` is a list such as `[["KEY", "VALUE"]]`,
+//! where an item may add a size. With `isolated`, a batch that cannot be isolated is refused.
+//!
+//! These steps name their `client`. They may set `via` (the coordinator), `level` and `expect`. The
+//! expected reply is `"ok"`, `"refused"` (and never applied), `"unknown"`, or for a read a list of
+//! values, which is empty for an absent key. A client that is still waiting for a reply sends its
+//! next request once it has one. Each write of a key must have a distinct value, which is how the
+//! oracle identifies it.
+//!
+//! The steps from `set_if_absent` to `mget` are checked for linearizability in primary-secondary
+//! mode, or if their key starts with `log:`, or with `lin:` to put it in a linearizable bucket. The
+//! two `_if_match` steps need such a key. With any other key, the rest make the run a rehearsal.
+//!
+//! A write's `context` is `"absent"` (the default), `"empty"`, or `"last_read"`: the token of this
+//! client's last read of the key with `siblings`, even if stale or used. Forged tokens are
+//! `"other_cluster"`, `"other_key"`, `"future"` (for writes yet to happen) and `"damaged"` (one
+//! character changed).
+//!
+//! Versions that a forged token covers may be lost. All other versions and keys are checked as
+//! usual.
+//!
+//! # Expectations
+//!
+//! At the end the simulator repairs all links, clocks and disks, and starts every node. It lets
+//! ring changes finish, and removed nodes join again as new ones. It then checks each `[[expect]]`.
+//! `at = "end"` is optional and is the only time allowed.
+//!
+//! | `check` | passes if | fields |
+//! | --- | --- | --- |
+//! | `converged` | all replicas of every key agree within this time of the repair | `within` |
+//! | `siblings` | the key holds exactly these values; `[]` means absent | `key`, `values` |
 
 use std::collections::{BTreeMap, BTreeSet};
 

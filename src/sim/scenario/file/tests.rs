@@ -427,15 +427,3 @@ fn a_setting_under_both_its_names_is_refused() {
     let text = "name = 'x'\n[random]\nends = 1\nttl_percent = 2";
     check_refused(text, &[(3, "`ends` is an older name of `ttl_percent`")]);
 }
-
-#[test]
-fn the_reference_names_every_setting_and_every_step() {
-    let reference = include_str!("../../../../docs/simulations.md");
-    for (section, name) in settings::names() {
-        let known = reference.contains(&format!("`{name}`"));
-        assert!(known, "[{section}] {name} is not in docs/simulations.md");
-    }
-    for word in super::steps::words() {
-        assert!(reference.contains(&format!("`{word}`")), "{word} is not in docs/simulations.md");
-    }
-}

@@ -4,6 +4,19 @@
 //! repeat, and works for commands that Peerage lacks or whose keys lie in several partitions.
 //! Invariant: a key is read after the last change that its batch has for it, so once a batch is
 //! stored, the copy is at least as new as the offsets at which it was taken.
+//!
+//! * Redis makes one snapshot at the start. Each change to a collection dumps all of it, at most 20
+//!   times a second, so a large and busy one raises the lag and slows Redis.
+//! * Until the cut-over, keys arrive in any order, and transactions are not atomic.
+//! * `WAIT` and `INFO replication` count the import as a replica. It reports one byte beyond what
+//!   Peerage has stored, so that `FAILOVER` cannot choose it.
+//! * `FLUSHDB`, `FLUSHALL` and `SWAPDB` are followed: **flushing Redis deletes the keys that this
+//!   run copied**, and no others.
+//! * A lost connection resumes from Redis's backlog, or else copies everything again.
+//! * A shutdown, a failover or a new primary stops the import with exit code 1. Slots may move
+//!   between existing primaries; after an atomic migration everything may be copied again.
+//! * The import also holds the names of changed keys and the collections in flight in memory,
+//!   besides about 25 bytes a key.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

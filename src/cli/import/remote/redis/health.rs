@@ -2,6 +2,23 @@
 //!
 //! Redis counts the replies that wait for a client towards `maxmemory`, and makes room for them by
 //! evicting keys or refusing writes. So the replies in flight take only a share of what is free.
+//!
+//! The import measures values first, and stays within the server's *room*: its free memory,
+//! `client-output-buffer-limit` or `maxmemory-clients`, whichever is least.
+//!
+//! * A pipeline asks for an eighth of the room, and at most 8 MiB.
+//! * A value above half of the room is read in pieces. Without `--follow` it is read twice, and
+//!   left out if it keeps changing.
+//! * A collection is left out if its elements average over half of the room, or a quarter in a
+//!   stream.
+//! * The import stops if Redis evicts a key or has less than 128 KiB free.
+//! * `--follow` does not start if a new replication backlog would take over half of the free
+//!   memory.
+//!
+//! Redis does not tell the size of single elements. A collection that exceeds the room is therefore
+//! read as if each had 1 MiB, which is slow; a few larger ones among small ones can still exceed
+//! it. Nor does Redis tell who caused an eviction. To copy a cache that is always full, raise its
+//! `maxmemory`, or accept evictions and refused writes with `--allow-eviction`.
 
 use std::io;
 

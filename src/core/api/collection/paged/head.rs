@@ -1,4 +1,36 @@
 //! The head of a paged collection, which is the value of its key, and the names of its pages.
+//!
+//! From feature level 3 on, the payload of a collection is a head if it starts with the bytes
+//! `80 00`. Varints follow: the two numbers of the generation, the version, the bytes of all pairs,
+//! the number of pairs in each of six trees, and four counters of changes for scans (added,
+//! removed, moved at the front in zigzag form, changed in the middle). The trees are the sequences
+//! of the inline form; a hash or set has one, with empty values in a set.
+//!
+//! The key of a page is its generation and its number, as three big-endian u64. Its token is that
+//! of an ordinary key, reduced to the range of its partition without the first token.
+//!
+//! * Page 0, the anchor, holds the next page number as a varint. The six roots follow, each as a
+//!   varint length and a page, or as the length 0.
+//! * Any other page holds its level (u8, 0 for a leaf), the version of the head that last changed
+//!   it (u32), and its pairs.
+//! * Page 2^64 - 1 of generation 0 is the directory: a collection of two trees, inline or as a
+//!   head.
+//!
+//! In an inner page the key of a pair is a separator, and the value describes a child: its number
+//! (6 bytes), its version (4), and the pairs (6) and bytes (6) below it. The directory's first tree
+//! maps the key of each anchor to the key that owns it (varints for the token, the bucket and the
+//! length, then the bytes). The second lists pages that are to be deleted with everything below
+//! them.
+//!
+//! Feature level 4 adds three forms:
+//!
+//! * A page may have a *patch*, whose number is the page's plus 2^62. It holds the CRC32C of the
+//!   stored page, then splices that apply in order: three varints (offset, bytes removed, bytes
+//!   inserted) and the inserted bytes.
+//! * A sorted set may have *stale names*, which its second tree lacks and which do not count. Its
+//!   third tree then holds the next name that the collector checks.
+//! * While a replica rolls trees back, the page with generation 0 and number 2^64 - 2 holds its
+//!   node id.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

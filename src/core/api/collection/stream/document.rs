@@ -1,6 +1,17 @@
 //! A whole stream as one JSON object: what other protocols show, and what a backup restores.
 //!
 //! Strings are written and read as bytes, so nothing is lost if they are not UTF-8.
+//!
+//! ```json
+//! {"entries": [{"id": "5-0", "fields": [["job", "resize"]]}],
+//!  "last_id": "5-0", "max_deleted_id": "0-0", "entries_added": 1,
+//!  "groups": [{"name": "workers", "last_delivered_id": "5-0", "entries_read": 1,
+//!              "consumers": [{"name": "w1", "seen_ms": 1700000000000,
+//!                             "pending": [{"id": "5-0", "delivered_ms": 1700000000000,
+//!                                          "deliveries": 1}]}]}]}
+//! ```
+//!
+//! To store a stream in this form, only `entries` is required. Their ids must ascend.
 
 use std::collections::BTreeMap;
 

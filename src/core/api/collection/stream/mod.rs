@@ -3,6 +3,18 @@
 //! Numbers take eight bytes, big-endian, so ids sort as their keys do and an update keeps the size
 //! of a pair. A name that is followed by more of a key has a varint length, so the pairs of one
 //! group or consumer are adjacent. A damaged pair is read as some value, never as a panic.
+//!
+//! An id is two numbers, times are milliseconds since the Unix epoch, and empty trees at the end
+//! are left out.
+//!
+//! | tree | key | value |
+//! | --- | --- | --- |
+//! | entries | id | each field and its value, with varint lengths |
+//! | metadata, one pair | empty | last id, highest deleted id, entries ever added |
+//! | groups | group | last delivered id, entries read (all ones = unknown) |
+//! | consumers | group, consumer | time last seen |
+//! | pending entries | group, id | time of delivery, number of deliveries, consumer |
+//! | the same, by consumer | group, consumer, id | empty |
 
 mod document;
 

@@ -6,6 +6,10 @@
 //! | `ranges`, `pops` | commands on ranges of ranks, scores or names; on the two ends |
 //! | `combine` | unions, intersections and differences |
 //! | `access`, `reply` | keeping both trees in step; members and scores in replies |
+//!
+//! Scores have 17 significant digits, as in Redis 7.0. A score of `-0` always becomes `0`, as it
+//! does only in Redis's small sets. A `BYLEX` range over different scores, which Redis leaves
+//! unspecified, selects by name.
 
 mod access;
 mod combine;

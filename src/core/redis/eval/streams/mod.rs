@@ -1,6 +1,17 @@
 //! The commands on streams and their consumer groups.
 //!
 //! No handler waits: with `BLOCK`, a read that finds nothing replies null, as it does in MULTI.
+//!
+//! Streams follow Redis 7.0, with these differences:
+//!
+//! * Generated ids and delivery times come from the leader's clock. Ids ascend even if it goes
+//!   back.
+//! * Trimming with `~` removes a multiple of 100 entries, or all.
+//! * An `XREADGROUP` that returns nothing writes nothing, except that a read of pending entries
+//!   creates its consumer, or renews a `seen-time` that is 10 seconds old.
+//! * A consumer's `inactive` and `active-time` equal its `idle` and `seen-time`.
+//! * `BLOCK` in a script or `MULTI` does not wait.
+//! * `radix-tree-keys` and `radix-tree-nodes` are derived from the length; there is no such tree.
 
 mod claims;
 mod entries;

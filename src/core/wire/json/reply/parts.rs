@@ -1,4 +1,9 @@
 //! The newline-JSON replies that show a part of a large collection, or only its size.
+//!
+//! With `"summarize":true`, GET, SCAN and CONFLICTS leave out a collection in pages that is above 1
+//! MiB or above `value_bytes_max`. Its value is then the text `null`, beside its `length` in
+//! elements and its `bytes`. Other paged collections among the same siblings are left out too, as
+//! is a damaged one.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

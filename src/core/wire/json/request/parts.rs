@@ -1,4 +1,16 @@
 //! `GET_PART` and `SET_PART`, which read and write a collection of any size.
+//!
+//! `GET_PART` does not read a snapshot. It returns `bad_cursor` if the key was replaced since the
+//! previous part, or if a list has changed in its middle. With `"may_repeat":true` the read of such
+//! a list resumes early enough to miss no element.
+//!
+//! With `"inspect":"check"` it reads every page but returns only the whole `length`, or fails as
+//! `damaged`. With `"inspect":"salvage"` it returns what is left.
+//!
+//! `SET_PART` leaves the key alone until the last part. The newest part may be sent again; the last
+//! one needs a request id for that. A part whose predecessor is missing gets `aborted`, as does one
+//! for an upload that has been idle too long. Each part of a stream must name the groups and
+//! consumers of its pending entries. A convergent bucket stores each part at once.
 
 use bytes::Bytes;
 

@@ -1,4 +1,20 @@
 //! The commands that open, read and close a snapshot.
+//!
+//! A snapshot shows what the log of one partition had written when it was opened. It needs a
+//! majority and feature level 4. Every command has a `key`, which selects the partition and need
+//! not exist; the last three also have the `snapshot` that was returned.
+//!
+//! * `SNAPSHOT_KEY`: opens a snapshot of the key, and returns `{"ok":true,"snapshot":ID}`.
+//! * `SNAPSHOT_PARTITION`: the same for its bucket's keys in that partition, or with a primary for
+//!   all keys.
+//! * `SNAPSHOT_CHANGES`: lists the bucket's keys that have changed since, with a `cursor`: their
+//!   former values in `items`, as in a summarised SCAN with siblings, and the new keys in `absent`.
+//! * `SNAPSHOT_PART`: like `GET_PART`, for the former value.
+//! * `SNAPSHOT_CLOSE`: frees it.
+//!
+//! To copy a partition, open it, scan it at `quorum`, and then apply the changes. A snapshot that
+//! has expired or lost its leader gives `bad_cursor`, and one that has outgrown its memory gives
+//! `aborted`. A token with a scope can open only single keys.
 
 use super::{AccessExt, Parser, unknown_command};
 use crate::api::{Command, Fault, SnapshotAction, SnapshotRequest};

@@ -3,6 +3,11 @@
 //! A command becomes a [`ClientQuery`], which the shell runs on the connections of all its threads.
 //! Nothing is decoded behind it until it is answered. Without the admin role it reaches only the
 //! connections that use the caller's token.
+//!
+//! A line has the fields of Redis 7.0 except `rbs` and `rbp`, and also `lib-name` and `lib-ver`.
+//! `user` is the name of the token; `KILL USER` with an unknown name closes nothing. The flags are
+//! `N`, `P`, `x` and `b`. If a client is unblocked while it is already taking an element, it gets
+//! that element.
 
 use core::net::SocketAddr;
 use std::collections::BTreeSet;

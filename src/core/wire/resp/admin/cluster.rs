@@ -6,6 +6,14 @@
 //! only a secondary with `--redirect` ever redirects.
 //!
 //! Source: the Redis Cluster specification, and the replies of Redis 7.
+//!
+//! `CLUSTER NODES` lists every member as a master, with the slots for which it is the first
+//! replica. In primary-secondary mode the primary is the master of all slots. valkey-glide in
+//! cluster mode assumes that a node belongs to only one shard, so with more than N nodes some of
+//! its requests also take the extra hop.
+//!
+//! `COUNTKEYSINSLOT` and `GETKEYSINSLOT` query the whole cluster. `cluster_state` is `ok` while the
+//! node reaches a majority of every slot's replicas.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -1,5 +1,19 @@
 //! The reply to INFO. A field has the name and the meaning that it has in Redis; one that a node
 //! cannot measure is left out.
+//!
+//! These fields mean something else here:
+//!
+//! * `used_memory`, `used_memory_peak`: the store and the client buffers, sampled a few times a
+//!   second.
+//! * `maxmemory`, `maxmemory_policy`: the memory budget; `allkeys-lfu` if the selected database
+//!   evicts, otherwise `noeviction`. `CONFIG GET` says the same.
+//! * `aof_current_size`, `aof_rewrite_in_progress`, `aof_last_write_status`: the bytes of the log;
+//!   a compaction; `err` while the disk is full.
+//! * `keyspace_hits`, `keyspace_misses`: keys read outside scripts and writing transactions.
+//! * `expires` of a database: its keys with a TTL. After a restart, a key whose TTL was removed may
+//!   count until it is written again.
+//! * `cmdstat_*`: `usec` runs from the request to its reply; `rejected_calls` applied nothing, and
+//!   `failed_calls` have an unknown outcome.
 
 use std::fmt::Write;
 
