@@ -6,6 +6,7 @@
 
 mod rules;
 mod scan;
+mod shard_layers;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -8,13 +8,15 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use super::commands::{OWNERS_MAX, Sweep, Swept};
-use super::pages::PAGE_BUCKET;
-use super::routing;
+use super::client::routing;
+use super::commands::{OWNERS_MAX, Swept, has_checked};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
-use crate::shard::partition::dropped::DroppedHeads;
-use crate::shard::{Context, Seq, Table};
+use crate::seq::Seq;
+use crate::shard::calls::Context;
+use crate::shard::protocol::PAGE_BUCKET;
+use crate::shard::protocol::consensus::Sweep;
+use crate::shard::replica::partition::dropped::DroppedHeads;
 use crate::time::Mono;
 
 /// Time between two looks at the partitions, and the same while heads go, in milliseconds.
@@ -33,7 +35,7 @@ const IDLE_PAUSE_MS: u64 = 100;
 const PARTITIONS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
-pub(in crate::shard) struct Collector {
+pub(crate) struct Collector {
     /// The partitions that this shard sweeps.
     partitions: BTreeMap<PartitionId, Schedule>,
     next_survey: Mono,
@@ -73,7 +75,7 @@ impl Collector {
         self.has_news = true;
     }
 
-    pub(super) fn on_timer<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    pub(super) fn on_timer(&mut self, cx: &mut Context<'_>) {
         let now = cx.now.mono;
         let is_due = self.resume.take_if(|resume| *resume <= now).is_some();
         if cx.view.has_evicting_buckets() && cx.table.pressure().is_urgent {
@@ -90,9 +92,9 @@ impl Collector {
     }
 
     /// A request has ended; with `None` it has failed, and its work is left to a later sweep.
-    pub(super) fn on_answer<T: Table>(
+    pub(super) fn on_answer(
         &mut self,
-        cx: &mut Context<'_, T>,
+        cx: &mut Context<'_>,
         partition: PartitionId,
         swept: Option<Swept>,
     ) {
@@ -105,7 +107,7 @@ impl Collector {
         if is_sweep {
             self.end_step(cx.now.mono, partition, swept);
         } else if let Some((swept, mut dropped)) = swept.zip(self.dropped.remove(&partition)) {
-            dropped.0.retain(|&generation, key| !request.has_checked(&swept, generation, key));
+            dropped.0.retain(|&generation, key| !has_checked(&request, &swept, generation, key));
             self.dropped.extend((!dropped.0.is_empty()).then_some((partition, dropped)));
         }
         if self.current.is_some() {
@@ -114,13 +116,13 @@ impl Collector {
         self.free_dropped(cx);
     }
 
-    fn send<T: Table>(&mut self, cx: &mut Context<'_, T>, partition: PartitionId, request: Sweep) {
+    fn send(&mut self, cx: &mut Context<'_>, partition: PartitionId, request: Sweep) {
         self.running.insert(partition, request.clone());
         routing::sweep(cx, partition, request);
     }
 
     /// Sends requests for dropped heads, to each partition in turn.
-    fn free_dropped<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    fn free_dropped(&mut self, cx: &mut Context<'_>) {
         while self.running.len() < PARTITIONS_MAX {
             let first = PartitionId(self.last_served.map_or(0, |it| it.0 + 1));
             let mut waiting = self.dropped.range(first..).chain(self.dropped.range(..first));
@@ -135,7 +137,7 @@ impl Collector {
     }
 
     /// Sends the next request of a sweep, if one is due.
-    fn continue_sweep<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    fn continue_sweep(&mut self, cx: &mut Context<'_>) {
         if self.resume.is_some() {
             return;
         }
@@ -169,7 +171,7 @@ impl Collector {
     }
 
     /// Finds the partitions to sweep, those of them that have changed, and their dropped heads.
-    fn survey<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    fn survey(&mut self, cx: &mut Context<'_>) {
         let (now, known) = (cx.now.mono, mem::take(&mut self.partitions));
         let soon = now.plus_ms(INTERVAL_MS_MIN);
         for owned in cx.partitions.iter().filter(|it| cx.table.count(it.id(), PAGE_BUCKET) > 0) {

@@ -3,28 +3,30 @@
 use smallvec::SmallVec;
 
 use super::client::LogClient;
-use super::message::{Body, Envelope, LogEntry};
-use super::pages::{PAGE_BUCKET, is_in_index};
+use super::fitness::Fitness;
 use super::quorums::Quorums;
 use super::snapshots::Snapshots;
-use super::undo::has_head;
 use crate::causality::{Dot, NodeId, Object};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId, Token};
-use crate::shard::anti_entropy::AntiEntropy;
-use crate::shard::consensus::fitness::Fitness;
-use crate::shard::message::{Message, ReadAnswer, ReplicaItem};
-use crate::shard::partition::Partition;
-use crate::shard::replica::Local;
-use crate::shard::{Context, Lookup, Quorum, Records, Seq, Table, replica};
+use crate::seq::Seq;
+use crate::shard::calls::Context;
+use crate::shard::protocol::consensus::{Body, Envelope, LogEntry};
+use crate::shard::protocol::{Message, PAGE_BUCKET, ReadAnswer, ReplicaItem};
+use crate::shard::replica::partition::undo::has_head;
+use crate::shard::replica::{Lookup, Partition, Records, is_in_index};
+use crate::shard::replication::anti_entropy::AntiEntropy;
+use crate::shard::replication::serve;
+use crate::shard::replication::serve::Local;
+use crate::shard::view::Quorum;
 use crate::time::Mono;
 
 /// Records that one pass asks the disk for.
 pub(super) const COLD_READS_MAX: usize = 32;
 
 /// The surroundings of the log of one partition, of which this shard is a replica.
-pub(super) struct Env<'a, 'b, T> {
-    pub(super) cx: &'a mut Context<'b, T>,
+pub(super) struct Env<'a, 'b> {
+    pub(super) cx: &'a mut Context<'b>,
     /// Sends other replicas the decided writes that they lack.
     pub(super) anti_entropy: &'a mut AntiEntropy,
     pub(super) client: &'a mut LogClient,
@@ -50,7 +52,7 @@ pub(super) enum Fetch<V> {
     Corrupt,
 }
 
-impl<T: Table> Env<'_, '_, T> {
+impl Env<'_, '_> {
     pub(super) fn now(&self) -> Mono {
         self.cx.now.mono
     }
@@ -115,7 +117,7 @@ impl<T: Table> Env<'_, '_, T> {
     /// usually saves the read from disk.
     pub(super) fn fetch(&mut self, key: &Key, needs_value: bool) -> Fetch<Object> {
         let full_up_to = if needs_value { u32::MAX } else { 0 };
-        match replica::read_local(self.cx, self.partition, key, full_up_to, true) {
+        match serve::read_local(self.cx, self.partition, key, full_up_to, true) {
             Local::Answer(ReadAnswer::Object(object), _) => Fetch::Found(object),
             Local::Answer(..) => Fetch::Corrupt,
             Local::Blocked => {
@@ -160,8 +162,7 @@ impl<T: Table> Env<'_, '_, T> {
         if is_part {
             found.retain(|(item, _)| !self.needs_no_read(item));
         }
-        let absorb =
-            if is_in_order && !is_part { replica::absorb_in_order } else { replica::absorb };
+        let absorb = if is_in_order && !is_part { serve::absorb_in_order } else { serve::absorb };
         let mut records = Records::new();
         for (item, stored) in found {
             if let Some(entry) = item.object.winner() {

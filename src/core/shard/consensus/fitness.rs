@@ -5,7 +5,6 @@
 //! if no other replica will.
 
 use super::env::Env;
-use crate::shard::Table;
 use crate::time::Mono;
 
 /// Why a node should not lead.
@@ -24,7 +23,7 @@ pub(super) struct Fitness {
     pub(super) is_stopping: bool,
 }
 
-impl<T: Table> Env<'_, '_, T> {
+impl Env<'_, '_> {
     pub(super) fn unfit(&self) -> Option<Unfit> {
         if let Some(since) = self.cx.stalled_since() {
             Some(Unfit::Stalled(since))

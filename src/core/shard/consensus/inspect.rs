@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use super::log::acceptor::Acceptor;
-use super::message::Ballot;
 use super::results;
 use crate::api::RequestId;
 use crate::causality::Dot;
-use crate::shard::Record;
-use crate::shard::message::ReplicaItem;
+use crate::shard::protocol::ReplicaItem;
+use crate::shard::protocol::consensus::Ballot;
+use crate::shard::replica::Record;
 
 /// An entry that a replica has accepted.
 #[derive(Clone, Debug)]

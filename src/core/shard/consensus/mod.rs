@@ -3,7 +3,7 @@
 //! The replicas of a partition decide a sequence of entries. An entry is a batch of writes whose
 //! dots belong to a reserved actor and are numbered consecutively. Only decided entries enter the
 //! store, through the ordinary merge. So anti-entropy is both the catch-up and the snapshot
-//! transfer. docs/conditional-writes.md describes the protocol.
+//! transfer.
 //!
 //! | where | what |
 //! | --- | --- |
@@ -21,18 +21,50 @@
 //! Messages are queued as they arrive and handled at the end of the turn, so that the requests of
 //! one turn share an entry. Source: Lamport, "Paxos Made Simple", 2001; the pre-vote is from
 //! Ongaro, "Consensus: Bridging Theory and Practice", 2014.
+//!
+//! # One entry
+//!
+//! 1. A request goes to the replica that led the partition last. If that one cannot be reached, the
+//!    next replica collects promises, catches up to the last entry and proposes it again.
+//! 2. The leader takes all waiting requests and reads their keys from a majority, whose answers
+//!    also confirm its ballot. Within one site it asks the fastest majority, and the others after
+//!    50 ms.
+//! 3. It runs the commands in order, in memory. If a command saw a value that is not on a majority,
+//!    the entry writes that value back.
+//! 4. A replica accepts the entry once it has applied all earlier ones, and syncs its vote at every
+//!    durability level.
+//! 5. When a majority has accepted, the entry is decided and the leader replies.
+//!
+//! That is two round trips and one sync for all requests of an entry. A primary skips the read, and
+//! with three replicas the leader usually has it checked together with the vote.
+//!
+//! # One order per key
+//!
+//! Plain writes bypass the log. In a bucket with the view `winner`, five rules still order them
+//! with it:
+//!
+//! 1. Whatever depends on the old value uses the log.
+//! 2. The leader checks its copy against a majority, so it sees every plain write that was
+//!    acknowledged before those that it acts on.
+//! 3. A value from the log inherits the timestamp of the version that it replaces, raised to a
+//!    minute ago if it is older. So a plain write that the log missed wins, unless it had already
+//!    lost to that version. The loser stays hidden when the winner expires. If the slowest clock is
+//!    more than `CLOCK_SKEW_MS_MAX` behind, that clock measures the minute.
+//! 4. A replica or coordinator that has not learned an entry's fate asks after `LOG_QUIET_MS`, and
+//!    a replica also after a restart.
+//! 5. Plain writes are timestamped by the fastest clock, so a later one wins through any node.
+//!
+//! Expiry is not decided by consensus: the leader judges it by its own clock.
 
 mod basis;
 mod client;
 mod collector;
-mod commands;
-mod copies;
+pub(crate) mod commands;
 mod env;
 mod fitness;
 mod inspect;
 mod leader;
 mod log;
-mod message;
 mod nudges;
 mod pages;
 mod quorums;
@@ -41,48 +73,44 @@ mod results;
 mod snapshots;
 #[cfg(test)]
 mod tests;
-pub(super) mod undo;
+mod undo;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use super::anti_entropy::AntiEntropy;
-use super::dedup::forwards::Forwards;
-use super::message::{Nack, Route};
-use super::partition::Partition;
-use super::{Context, Message, Seq, Table, replica};
 use crate::api::Replication;
 use crate::causality::NodeId;
 use crate::cluster::Layout;
 use crate::hash::{BucketId, PartitionId, Token};
 use crate::limits::{COLLECTION_PAGE_BYTES, LOG_QUEUE_REQUESTS_MAX};
 use crate::marks::sometimes;
+use crate::seq::Seq;
+use crate::shard::calls::{Context, refuse_message};
+use crate::shard::protocol::consensus::{Body, Done, Envelope};
+use crate::shard::protocol::{ACCEPTOR_BUCKET, Message, Nack, Route};
+use crate::shard::replica::Partition;
+use crate::shard::replica::forwards::Forwards;
+use crate::shard::replica::partition::doubt::Doubt;
+use crate::shard::replication::anti_entropy::AntiEntropy;
+use crate::shard::replication::ring::ConsensusLogs;
 use crate::time::Mono;
 use client::LogClient;
-pub(super) use client::{Submitted, routing};
+pub(crate) use client::routing;
 use env::Env;
 use fitness::Fitness;
 pub use inspect::AcceptedEntry;
 use leader::POLL_MS;
 use log::ConsensusLog;
-pub use log::acceptor::ACCEPTOR_BUCKET;
-pub(super) use log::doubt::Doubt;
-pub(super) use message::Registration;
-use message::{Body, Done};
-pub use message::{Envelope, EnvelopeExt};
-pub use pages::PAGE_BUCKET;
-pub(super) use pages::page_key;
+pub(crate) use pages::page_key;
 use quorums::Quorums;
-pub use results::RESULT_BUCKET;
 use snapshots::Snapshots;
-pub use undo::UNDO_BUCKET;
 
 /// The consensus logs of which one shard is a replica, and its requests to any log.
 #[derive(Debug, Default)]
-pub(super) struct Consensus {
+pub(crate) struct Consensus {
     logs: BTreeMap<PartitionId, Box<ConsensusLog>>,
-    pub(super) client: LogClient,
+    pub(crate) client: LogClient,
     /// Logs that have something to do in this turn.
     due: BTreeSet<PartitionId>,
     /// Logs that wait for a record from the disk.
@@ -99,28 +127,28 @@ pub(super) struct Consensus {
     fitness: Fitness,
     snapshots: Snapshots,
     /// The size of the pages of collections, if it is not the usual one.
-    pub(super) page_bytes: Option<usize>,
-    pub(super) replication: Option<Replication>,
-    pub(super) has_replication_news: bool,
+    pub(crate) page_bytes: Option<usize>,
+    pub(crate) replication: Option<Replication>,
+    pub(crate) has_replication_news: bool,
 }
 
 impl Consensus {
-    pub(super) fn deadline(&self) -> Option<Mono> {
+    pub(crate) fn deadline(&self) -> Option<Mono> {
         let timer = self.timers.first().map(|&(at, _)| at);
         [timer, self.client.deadline(), self.snapshots.deadline].into_iter().flatten().min()
     }
 
-    pub(super) fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         !self.due.is_empty() || self.client.nudges.can_start()
     }
 
     /// The memory of the results that are kept for retries, in bytes.
-    pub(super) fn result_bytes(&self) -> usize {
+    pub(crate) fn result_bytes(&self) -> usize {
         self.result_bytes
     }
 
     /// Wakes the logs whose undo logs have changed.
-    pub(super) fn wake_torn<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    pub(crate) fn wake_torn(&mut self, cx: &mut Context<'_>) {
         while let Some(partition) = cx.partitions.torn.pop() {
             if log_quorums(cx, partition).is_some() {
                 self.wake(partition);
@@ -129,27 +157,23 @@ impl Consensus {
     }
 
     /// Takes the next log that has something to do in this turn.
-    pub(super) fn take_due(&mut self) -> Option<PartitionId> {
+    pub(crate) fn take_due(&mut self) -> Option<PartitionId> {
         self.due.pop_first()
     }
 
     /// Makes every log that is led here look for a successor.
-    pub(super) fn begin_stop(&mut self) {
+    pub(crate) fn begin_stop(&mut self) {
         self.fitness.is_stopping = true;
         self.due.extend(self.logs.keys());
     }
 
-    pub(super) fn is_ready_to_stop(&self) -> bool {
+    pub(crate) fn is_ready_to_stop(&self) -> bool {
         self.due.is_empty() && !self.logs.values().any(|log| log.is_handing_off())
     }
 
     /// Whether some log has an entry with writes to a bucket that are not applied here. It is
     /// nudged, because an entry whose leader has gone stays undecided until another one leads.
-    pub(super) fn finish_writes_to<T: Table>(
-        &mut self,
-        cx: &mut Context<'_, T>,
-        bucket: BucketId,
-    ) -> bool {
+    pub(crate) fn finish_writes_to(&mut self, cx: &mut Context<'_>, bucket: BucketId) -> bool {
         let mut has_writes = false;
         for (&id, log) in &self.logs {
             if cx.partitions.owned(id).is_some_and(|owned| log.writes_to(bucket, owned.clock())) {
@@ -161,7 +185,7 @@ impl Consensus {
     }
 
     /// A record has come from the disk.
-    pub(super) fn on_fetched(&mut self) {
+    pub(crate) fn on_fetched(&mut self) {
         self.due.append(&mut self.stalled);
     }
 
@@ -171,9 +195,9 @@ impl Consensus {
         self.logs.entry(partition).or_default()
     }
 
-    pub(super) fn on_message<T: Table>(
+    pub(crate) fn on_message(
         &mut self,
-        cx: &mut Context<'_, T>,
+        cx: &mut Context<'_>,
         forwards: &mut Forwards,
         from: NodeId,
         envelope: Box<Envelope>,
@@ -201,7 +225,7 @@ impl Consensus {
         }
     }
 
-    pub(super) fn on_timer<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    pub(crate) fn on_timer(&mut self, cx: &mut Context<'_>) {
         while let Some(&(at, partition)) = self.timers.first()
             && at <= cx.now.mono
         {
@@ -214,7 +238,7 @@ impl Consensus {
     }
 
     /// There is a new view: partitions may have come or gone, and leaders may be unreachable.
-    pub(super) fn on_view<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    pub(crate) fn on_view(&mut self, cx: &mut Context<'_>) {
         if !cx.view.layout().is_some_and(Layout::has_level_2) {
             return;
         }
@@ -247,7 +271,7 @@ impl Consensus {
     }
 
     /// A record is corrupt. An acceptor record is written again, or the replica loses its vote.
-    pub(super) fn on_corruption<T: Table>(&mut self, cx: &Context<'_, T>, token: Token) {
+    pub(crate) fn on_corruption(&mut self, cx: &Context<'_>, token: Token) {
         let Some(layout) = cx.view.layout() else { return self.damaged.push(token) };
         let partition = token.partition(layout.partitions);
         if partition.tokens(layout.partitions).0 == token && log_quorums(cx, partition).is_some() {
@@ -256,7 +280,7 @@ impl Consensus {
     }
 
     /// The node that probably leads a log.
-    pub(super) fn leader_of(&self, partition: PartitionId, me: Option<NodeId>) -> Option<NodeId> {
+    pub(crate) fn leader_of(&self, partition: PartitionId, me: Option<NodeId>) -> Option<NodeId> {
         match &self.replication {
             Some(replication) => replication.primary,
             None if self.logs.get(&partition).is_some_and(|log| log.has_leader()) => me,
@@ -264,28 +288,10 @@ impl Consensus {
         }
     }
 
-    /// Whether this replica waits to be readmitted as a voter.
-    pub(super) fn lacks_vote(&self, partition: PartitionId) -> bool {
-        self.logs.get(&partition).is_some_and(|log| log.lacks_vote())
-    }
-
-    /// Whether a ring change must wait, because the new replica set does not hold the log yet.
-    pub(super) fn awaits_handover<T: Table>(
-        &self,
-        cx: &Context<'_, T>,
-        partition: PartitionId,
-    ) -> bool {
-        let joint = log_quorums(cx, partition).filter(|quorums| quorums.target.is_some());
-        joint.is_some_and(|quorums| {
-            let log = self.logs.get(&partition);
-            !log.is_some_and(|log| log.is_handed_over(quorums.joint_epoch()))
-        })
-    }
-
     /// Returns a request for a quorum read, unless it has to wait for the fate of a vote.
-    pub(super) fn unless_in_doubt<T: Table>(
+    pub(crate) fn unless_in_doubt(
         &mut self,
-        cx: &mut Context<'_, T>,
+        cx: &mut Context<'_>,
         from: NodeId,
         message: Message,
     ) -> Option<Message> {
@@ -299,15 +305,15 @@ impl Consensus {
         if reads.len() < LOG_QUEUE_REQUESTS_MAX {
             reads.push(&owned.doubt, from, message, cx.now.mono);
         } else {
-            replica::refuse_message(cx, from, &message, Nack::Overloaded);
+            refuse_message(cx, from, &message, Nack::Overloaded);
         }
         None
     }
 
     /// Lets a log handle its messages and do what is due. Returns the reads that it held up.
-    pub(super) fn run<T: Table>(
+    pub(crate) fn run(
         &mut self,
-        cx: &mut Context<'_, T>,
+        cx: &mut Context<'_>,
         anti_entropy: &mut AntiEntropy,
         partition: PartitionId,
     ) -> Vec<(NodeId, Message)> {
@@ -382,13 +388,27 @@ impl Consensus {
 }
 
 /// The quorums of a partition's log, if this shard is one of its replicas.
-fn log_quorums<'a, T: Table>(cx: &Context<'a, T>, partition: PartitionId) -> Option<Quorums<'a>> {
+fn log_quorums<'a>(cx: &Context<'a>, partition: PartitionId) -> Option<Quorums<'a>> {
     cx.view.layout().filter(|layout| layout.has_level_2())?;
     let (quorums, me) = (Quorums::of(cx.view, partition)?, cx.view.me()?);
     let is_member = quorums.members().any(|node| node == me);
     (is_member && cx.partitions.owned(partition).is_some()).then_some(quorums)
 }
 
-fn send_to_log<T: Table>(cx: &mut Context<'_, T>, to: NodeId, it: Envelope) {
+fn send_to_log(cx: &mut Context<'_>, to: NodeId, it: Envelope) {
     cx.send(Seq(0), to, Message::Consensus(Box::new(it)));
+}
+
+impl ConsensusLogs for Consensus {
+    fn lacks_vote(&self, partition: PartitionId) -> bool {
+        self.logs.get(&partition).is_some_and(|log| log.lacks_vote())
+    }
+
+    fn awaits_handover(&self, cx: &Context<'_>, partition: PartitionId) -> bool {
+        let joint = log_quorums(cx, partition).filter(|quorums| quorums.target.is_some());
+        joint.is_some_and(|quorums| {
+            let log = self.logs.get(&partition);
+            !log.is_some_and(|log| log.is_handed_over(quorums.joint_epoch()))
+        })
+    }
 }

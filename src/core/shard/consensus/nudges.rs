@@ -5,17 +5,18 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use super::Consensus;
+use super::client::routing;
 use super::log::ConsensusLog;
 use crate::hash::PartitionId;
-use crate::shard::consensus::{Consensus, routing};
-use crate::shard::{Context, Table};
+use crate::shard::calls::Context;
 
 /// The nudges of one shard that may be in flight.
 const RUNNING_MAX: usize = 32;
 
 /// The partitions that wait for their nudge, each once, in the order in which they asked.
 #[derive(Debug, Default)]
-pub(in crate::shard) struct Nudges {
+pub(crate) struct Nudges {
     queue: VecDeque<PartitionId>,
     queued: BTreeSet<PartitionId>,
     /// Those of them that a coordinator asked for, whatever the local replica needs.
@@ -37,7 +38,7 @@ impl Nudges {
         self.request(partition);
     }
 
-    pub(in crate::shard) fn can_start(&self) -> bool {
+    pub(crate) fn can_start(&self) -> bool {
         self.running < RUNNING_MAX && !self.queue.is_empty()
     }
 
@@ -49,7 +50,7 @@ impl Nudges {
 
 impl Consensus {
     /// Sends the next nudge that its log still needs, if there is room. Returns whether it did.
-    pub(in crate::shard) fn start_nudge<T: Table>(&mut self, cx: &mut Context<'_, T>) -> bool {
+    pub(crate) fn start_nudge(&mut self, cx: &mut Context<'_>) -> bool {
         while self.client.nudges.can_start()
             && let Some(partition) = self.client.nudges.queue.pop_front()
         {

@@ -8,13 +8,12 @@ use bytes::Bytes;
 use super::env::{COLD_READS_MAX, Env, Fetch};
 use crate::api::collection::paged::{Miss, PageId, Patched};
 use crate::causality::{ActorExt, Object};
-use crate::hash::{BucketId, Key, Token};
+use crate::hash::{Key, Token};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
-use crate::shard::Table;
-
-/// The bucket of pages. It is replicated, and no client can name it.
-pub const PAGE_BUCKET: BucketId = BucketId(u32::MAX - 18);
+use crate::shard::protocol::PAGE_BUCKET;
+use crate::shard::protocol::buckets::spread;
+use crate::shard::replica::is_in_index;
 
 /// The most that a leader keeps of the pages that its requests have loaded.
 const KEPT_BYTES_MAX: usize = 32 * 1024;
@@ -39,9 +38,9 @@ impl ColdPages {
     }
 
     /// Reads the record of a page or a patch for a run, and notes it if it is cold.
-    pub(super) fn read<T: Table>(
+    pub(super) fn read(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         id: PageId,
     ) -> Result<Option<Bytes>, Miss> {
         if let Some(page) = self.loaded.get(&id) {
@@ -59,12 +58,7 @@ impl ColdPages {
     }
 
     /// Takes the wanted pages that are in memory now. `reads` counts those that are on their way.
-    pub(super) fn load<T: Table>(
-        &mut self,
-        env: &mut Env<'_, '_, T>,
-        reads: &mut usize,
-        bytes_max: usize,
-    ) {
+    pub(super) fn load(&mut self, env: &mut Env<'_, '_>, reads: &mut usize, bytes_max: usize) {
         let mut done = Vec::new();
         self.awaits_repair = false;
         for &id in &self.wanted {
@@ -125,9 +119,9 @@ impl ColdPages {
 pub(super) struct ReadPages(BTreeMap<PageId, Patched>);
 
 impl ReadPages {
-    pub(super) fn read<T: Table>(
+    pub(super) fn read(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         cold: &mut ColdPages,
         id: PageId,
     ) -> Result<Option<Bytes>, Miss> {
@@ -139,7 +133,7 @@ impl ReadPages {
     }
 
     /// The records that store the pages which the round has written.
-    pub(super) fn records<T: Table>(&self, env: &mut Env<'_, '_, T>, written: Pages) -> Pages {
+    pub(super) fn records(&self, env: &mut Env<'_, '_>, written: Pages) -> Pages {
         if written.is_empty() || !env.has_level_4() {
             return written;
         }
@@ -164,23 +158,11 @@ impl ReadPages {
     }
 }
 
-/// Whether there is a record at a token. This reads nothing from the disk.
-pub(super) fn is_in_index<T: Table>(table: &mut T, token: Token) -> bool {
-    let mut found = Vec::new();
-    table.page(token, token, 1, &mut found);
-    !found.is_empty()
-}
-
-pub(in crate::shard) fn page_key(tokens: (Token, Token), id: PageId) -> Key {
+pub(crate) fn page_key(tokens: (Token, Token), id: PageId) -> Key {
     spread(tokens, Key::new(PAGE_BUCKET, id.encode()))
 }
 
-/// Spreads keys over the tokens of a partition, but for the first one.
-pub(super) fn spread((first, last): (Token, Token), key: Key) -> Key {
-    Key { token: Token(first.0 + 1 + key.token.0 % (last.0 - first.0)), ..key }
-}
-
-impl<T: Table> Env<'_, '_, T> {
+impl Env<'_, '_> {
     pub(super) fn page_key(&self, id: PageId) -> Key {
         page_key(self.tokens(), id)
     }

@@ -9,13 +9,14 @@
 //! The epoch of a ballot is twice the ring epoch, plus one if the ballot is joint. So each of these
 //! stages outbids all leaders of the stages before it.
 
-use super::copies::Copies;
-use super::message::Ballot;
 use crate::causality::NodeId;
 use crate::cluster::ring::Stage;
 use crate::cluster::{Layout, LayoutExt, LayoutRingExt};
 use crate::hash::PartitionId;
-use crate::shard::{Quorum, ShardView};
+use crate::shard::protocol::consensus::Ballot;
+use crate::shard::protocol::copies::Copies;
+use crate::shard::replica::partition::doubt::REPLICAS_MIN;
+use crate::shard::view::{Quorum, ShardView};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Quorums<'a> {
@@ -77,7 +78,7 @@ impl<'a> Quorums<'a> {
 
     /// Whether votes can stand in for values (`log/doubt.rs`).
     pub(super) fn has_doubts(&self) -> bool {
-        !self.has_primary && self.current.len() >= super::log::doubt::REPLICAS_MIN
+        !self.has_primary && self.current.len() >= REPLICAS_MIN
     }
 
     /// Whether the replica set is not changing, and all nodes know the short ways to a decision.
@@ -118,7 +119,7 @@ impl<'a> Quorums<'a> {
         holds: impl Fn(NodeId) -> bool,
     ) -> bool {
         let target = self.target.filter(|_| ballot.epoch == self.joint_epoch());
-        let quorum = copies.by_site(view, caller, self.current);
+        let quorum = quorum_by_site(copies, view, caller, self.current);
         quorum.is_none_or(|quorum| quorum.joint_with(target).is_met(holds))
     }
 
@@ -136,5 +137,19 @@ impl<'a> Quorums<'a> {
         self.target.is_some_and(|target| {
             Quorum::majority(target).is_met(&holds) && Quorum::each(view, target).is_met(&holds)
         })
+    }
+}
+
+/// The quorum by site that a request from `caller` needs, if any.
+pub(crate) fn quorum_by_site<'a>(
+    copies: Copies,
+    view: &'a ShardView,
+    caller: NodeId,
+    replicas: &'a [NodeId],
+) -> Option<Quorum<'a>> {
+    match copies {
+        Copies::Any(_) => None,
+        Copies::Local => Some(Quorum::near(view, caller, replicas)),
+        Copies::Each => Some(Quorum::each(view, replicas)),
     }
 }

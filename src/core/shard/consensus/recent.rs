@@ -15,13 +15,14 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 
-use super::message::{EntryId, Head, LogEntry};
-use super::results::{RESULT_BUCKET, created_ms, encode};
+use super::results::created_ms;
 use crate::api::RequestId;
 use crate::causality::{Dot, Entry, Object};
 use crate::hash::{Key, Token};
 use crate::limits::{LOG_RECENT_BYTES_MAX, LOG_RECENT_MS};
-use crate::shard::message::ReplicaItem;
+use crate::shard::protocol::buckets::encode;
+use crate::shard::protocol::consensus::{EntryId, Head, LogEntry};
+use crate::shard::protocol::{RESULT_BUCKET, ReplicaItem};
 use crate::time::{Hlc, Mono};
 
 /// The memory that an entry's results take besides their encoding, in bytes.

@@ -13,29 +13,33 @@
 //!
 //! A leader with a fast clock may record that ids of the far future were dropped. A later leader
 //! whose clock a majority confirms moves that time back to the present.
+//!
+//! A cluster of one or two nodes has no such majority of other members, so there writes with a
+//! time-ordered id are unknown until that time has passed.
+//!
+//! Old results are deleted only when the partition is next written. Until then the result of a
+//! `GETDEL` or `GETSET` still contains the old value.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::commands::{self, Workspace};
+use super::commands::Workspace;
 use super::env::{COLD_READS_MAX, Env, Fetch};
-use super::message::{Head, Job, Task, Window};
-use super::recent::{self, RecentResults};
+use super::recent::RecentResults;
+use super::{commands, recent};
 use crate::api::{Command, Fault, Known, Reply, RequestId, Settled};
 use crate::causality::{Actor, Dot, Object};
-use crate::hash::{BucketId, Fingerprint, Key, Token, fold};
+use crate::hash::{Fingerprint, Key, Token, fold};
 use crate::legacy;
 use crate::limits::{LOG_RESULT_MS_MIN, REQUEST_MEMORY_MS, TIMEOUT_MS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
-use crate::shard::Table;
-use crate::shard::message::ReplicaItem;
+use crate::shard::protocol::buckets::encode;
+use crate::shard::protocol::consensus::{Head, Job, Task, Window};
+use crate::shard::protocol::{RESULT_BUCKET, ReplicaItem};
 use crate::time::{Mono, Now};
-
-/// The bucket of result records. It is replicated, and no client can name it.
-pub const RESULT_BUCKET: BucketId = BucketId(u32::MAX - 17);
 
 /// The memory that a result takes besides its reply, in bytes.
 const RESULT_OVERHEAD_BYTES: usize = 200;
@@ -118,7 +122,7 @@ impl ResultCache {
     }
 
     /// Brings the cache up to an entry that is applied here. Returns whether that is finished.
-    pub(super) fn load<T: Table>(&mut self, env: &mut Env<'_, '_, T>, head: &Head) -> bool {
+    pub(super) fn load(&mut self, env: &mut Env<'_, '_>, head: &Head) -> bool {
         let window = head.window;
         if self.actor != head.last.actor || self.next_number() < window.oldest {
             *self = Self { actor: head.last.actor, first: window.oldest, ..Self::default() };
@@ -178,9 +182,9 @@ impl ResultCache {
     }
 
     /// Adds the results of an entry to it, deletes old records, and returns the new window.
-    fn write<T: Table>(
+    fn write(
         &self,
-        env: &Env<'_, '_, T>,
+        env: &Env<'_, '_>,
         workspace: &mut Workspace,
         fresh: &Results,
         mut window: Window,
@@ -251,7 +255,7 @@ impl ResultCache {
     }
 
     /// Records are spread over the tokens of their partition, but for the first one.
-    fn key<T: Table>(&self, env: &Env<'_, '_, T>, number: u64) -> Key {
+    fn key(&self, env: &Env<'_, '_>, number: u64) -> Key {
         let (first, last) = env.tokens();
         let token = Token(first.0 + 1 + fold(self.actor.0, number) % (last.0 - first.0));
         let bytes = [self.actor.0.to_be_bytes(), number.to_be_bytes()].concat();
@@ -356,9 +360,9 @@ impl<'a> RoundResults<'a> {
     }
 
     /// Writes the records of the entry. Returns its window, and the item for the other results.
-    pub(super) fn write<T: Table>(
+    pub(super) fn write(
         self,
-        env: &Env<'_, '_, T>,
+        env: &Env<'_, '_>,
         workspace: &mut Workspace,
     ) -> (Window, Option<ReplicaItem>) {
         let earlier = self.head.window;
@@ -456,21 +460,15 @@ pub(super) fn created_ms(id: RequestId) -> Option<u64> {
     id.unix_ms().or_else(|| id.unix_ms_of_node())
 }
 
-pub(super) fn encode(value: &impl Serialize) -> Bytes {
-    // Most are short, and then take one allocation of the right size.
-    if let Ok(short) = postcard::to_slice(value, &mut [0; 192]) {
-        return Bytes::copy_from_slice(short);
-    }
-    postcard::to_stdvec(value).expect("a result can be encoded into memory").into()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::api::transaction::{Broadcast, Scope};
     use crate::redis::{Evaluated, Value};
-    use crate::shard::consensus::copies::Copies;
-    use crate::shard::consensus::message::{Ballot, EntryId, Task};
+    use crate::shard::protocol::consensus::Ballot;
+    use crate::shard::protocol::consensus::EntryId;
+    use crate::shard::protocol::consensus::Task;
+    use crate::shard::protocol::copies::Copies;
 
     /// The leader looks at it, to wake a client that is still blocked.
     #[test]

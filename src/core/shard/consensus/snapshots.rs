@@ -11,8 +11,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::message::{EntryId, payload_bytes};
-use super::pages::PAGE_BUCKET;
 use crate::api::Fault;
 use crate::api::collection::paged::{Generation, PageId};
 use crate::causality::{Dot, Entry, Object};
@@ -21,6 +19,8 @@ use crate::limits::{SNAPSHOT_IDLE_MS, SNAPSHOTS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::aborted;
+use crate::shard::protocol::PAGE_BUCKET;
+use crate::shard::protocol::consensus::{EntryId, payload_bytes};
 use crate::time::Mono;
 
 /// The memory that a kept key or page takes besides its name and contents, in bytes.
@@ -240,7 +240,7 @@ pub(super) fn lost() -> Fault {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::consensus::message::Ballot;
+    use crate::shard::protocol::consensus::Ballot;
 
     const PARTITION: PartitionId = PartitionId(0);
 

@@ -3,69 +3,62 @@
 //! The order of the calls is part of a shard's behaviour: it decides the order of its messages and
 //! of its random draws.
 
+use super::observers::Observers;
 use crate::causality::NodeId;
 use crate::cluster::{Layout, RollbackStatus, View};
 use crate::hash::Token;
 use crate::marks::sometimes;
-use crate::shard::admin::bootstrap::Bootstrap;
-use crate::shard::admin::verify_keys::listing;
-use crate::shard::admin::{explain, verify_clocks};
-use crate::shard::anti_entropy::AntiEntropy;
-use crate::shard::batch::locks::{Address, BatchLocks};
-use crate::shard::batch::log::BatchLogs;
-use crate::shard::batch::log_recovery::LogRecoveryOp;
+use crate::shard::calls::{Context, Event, Queue, Waiting, parked, refuse_message};
 use crate::shard::consensus::Consensus;
-use crate::shard::convergent::chunks::serving;
-use crate::shard::convergent::chunks::sweeper::Sweeper;
-use crate::shard::dedup::forwards::Forwards;
-use crate::shard::dedup::outcome;
-use crate::shard::dedup::outcome::Inquiry;
-use crate::shard::dispatch::observers::Observers;
-use crate::shard::dispatch::parked;
-use crate::shard::dispatch::parked::{Queue, Waiting};
-use crate::shard::eviction::{Evictor, uses};
-use crate::shard::hints::{Hints, Offer};
-use crate::shard::message::{CallId, Message, Nack, Relay};
-use crate::shard::ownership::Ownership;
-use crate::shard::partition::expiry;
-use crate::shard::read::confirm::SharedReads;
-use crate::shard::read::count;
-use crate::shard::redis::{Redis, sentinel};
-use crate::shard::replica::range_read::Pages;
-use crate::shard::ring::{Ring, fence};
-use crate::shard::search::feed;
-use crate::shard::{
-    Context, Input, Table, batch, changes, conversion, notifications, ownership, replica, search,
-};
+use crate::shard::features::admin::bootstrap::Bootstrap;
+use crate::shard::features::admin::verify_keys::listing;
+use crate::shard::features::admin::{explain, verify_clocks};
+use crate::shard::features::eviction::{Evictor, uses};
+use crate::shard::features::redis::{Redis, sentinel};
+use crate::shard::features::search::feed;
+use crate::shard::features::{changes, conversion, notifications, search};
+use crate::shard::protocol::relay::Relay;
+use crate::shard::protocol::{CallId, Input, Message, Nack};
+use crate::shard::replica::forwards::Forwards;
+use crate::shard::replication::anti_entropy::AntiEntropy;
+use crate::shard::replication::batch::locks::{Address, BatchLocks};
+use crate::shard::replication::batch::log::BatchLogs;
+use crate::shard::replication::batch::log_recovery::LogRecoveryOp;
+use crate::shard::replication::convergent::chunks::serving;
+use crate::shard::replication::convergent::chunks::sweeper::Sweeper;
+use crate::shard::replication::dedup::outcome;
+use crate::shard::replication::dedup::outcome::Inquiry;
+use crate::shard::replication::hints::{Hints, Offer};
+use crate::shard::replication::ownership::Ownership;
+use crate::shard::replication::read::confirm::SharedReads;
+use crate::shard::replication::read::count;
+use crate::shard::replication::ring::{Ring, fence};
+use crate::shard::replication::serve::range_read::Pages;
+use crate::shard::replication::{batch, expiry, ownership, relay, serve};
 
 /// The features of a shard that have state of their own. Only the router sees all of them.
 #[derive(Debug)]
-pub(in crate::shard) struct Features {
-    pub(in crate::shard) bootstrap: Bootstrap,
-    pub(in crate::shard) ownership: Ownership,
-    pub(in crate::shard) forwards: Forwards,
-    pub(in crate::shard) locks: BatchLocks,
-    pub(in crate::shard) batch_logs: BatchLogs,
-    pub(in crate::shard) pages: Pages,
-    pub(in crate::shard) reads: SharedReads,
-    pub(in crate::shard) anti_entropy: AntiEntropy,
-    pub(in crate::shard) hints: Hints,
-    pub(in crate::shard) ring: Ring,
-    pub(in crate::shard) consensus: Consensus,
-    pub(in crate::shard) redis: Redis,
-    pub(in crate::shard) evictor: Evictor,
-    pub(in crate::shard) sweeper: Sweeper,
-    pub(in crate::shard) observers: Observers,
+pub(crate) struct Features {
+    pub(crate) bootstrap: Bootstrap,
+    pub(crate) ownership: Ownership,
+    pub(crate) forwards: Forwards,
+    pub(crate) locks: BatchLocks,
+    pub(crate) batch_logs: BatchLogs,
+    pub(crate) pages: Pages,
+    pub(crate) reads: SharedReads,
+    pub(crate) anti_entropy: AntiEntropy,
+    pub(crate) hints: Hints,
+    pub(crate) ring: Ring,
+    pub(crate) consensus: Consensus,
+    pub(crate) redis: Redis,
+    pub(crate) evictor: Evictor,
+    pub(crate) sweeper: Sweeper,
+    pub(crate) observers: Observers,
 }
 
 impl Features {
     /// Routes one input. `before` is the view that an [`Input::View`] has replaced.
-    pub(in crate::shard) fn on_input<T: Table>(
-        &mut self,
-        cx: &mut Context<'_, T>,
-        input: Input,
-        before: Option<&View>,
-    ) {
+    pub(crate) fn on_input(&mut self, cx: &mut Context<'_>, input: Input, before: Option<&View>) {
         match input {
             Input::Tick => self.on_tick(cx),
             Input::Client { ticket, mut request } => {
@@ -90,7 +83,7 @@ impl Features {
     }
 
     /// Runs a slice of the range reads, and then the consensus logs.
-    pub(in crate::shard) fn work<T: Table>(&mut self, cx: &mut Context<'_, T>, units: u32) {
+    pub(crate) fn work(&mut self, cx: &mut Context<'_>, units: u32) {
         self.reads.work(cx);
         self.pages.work(cx, units);
         self.run_loopback(cx);
@@ -105,7 +98,7 @@ impl Features {
 
     /// Lets writes go on that have waited for evictions, and starts further evictions.
     #[inline]
-    fn run_evictor<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    fn run_evictor(&mut self, cx: &mut Context<'_>) {
         if self.evictor.is_off(cx.view) {
             return;
         }
@@ -118,7 +111,7 @@ impl Features {
     }
 
     /// Schedules the repair of newly found corruption, even if no client reads those keys.
-    fn repair_found_corruption<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    fn repair_found_corruption(&mut self, cx: &mut Context<'_>) {
         for token in cx.table.take_damaged() {
             self.consensus.on_corruption(cx, token);
             cx.repairs.add_corrupt(cx.now.mono, token, None);
@@ -127,7 +120,7 @@ impl Features {
 
     /// `benches/counts.py` leaves this function out by its name.
     #[inline(never)]
-    fn on_tick<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    fn on_tick(&mut self, cx: &mut Context<'_>) {
         let now = cx.now.mono;
         while let Some(waiting) =
             cx.queues.parked.take_due(now).or_else(|| cx.queues.behind.take_due(now))
@@ -140,7 +133,7 @@ impl Features {
             }
         }
         while let Some((id, operation)) = cx.operations.take_due(cx.now.mono) {
-            self.on_timer(cx, id, operation);
+            self.resume(cx, id, operation, Event::Timer);
             self.consensus.client.start_submitted(cx);
         }
         self.reads.review(cx);
@@ -157,7 +150,7 @@ impl Features {
         self.consensus.on_timer(cx);
     }
 
-    fn on_peer<T: Table>(&mut self, cx: &mut Context<'_, T>, from: NodeId, message: Message) {
+    fn on_peer(&mut self, cx: &mut Context<'_>, from: NodeId, message: Message) {
         let Some(message) = self.ring.pass_fence(cx, from, message) else { return };
         if let Message::Forward { call, .. } = &message
             && !self.forwards.is_news(from, *call)
@@ -171,16 +164,16 @@ impl Features {
 
     /// Dispatches a new or previously parked message to its handler.
     #[expect(clippy::too_many_lines, reason = "it is one table")]
-    fn on_message<T: Table>(&mut self, cx: &mut Context<'_, T>, from: NodeId, message: Message) {
+    fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: Message) {
         if message.left_ms() == Some(0) {
-            return replica::refuse_message(cx, from, &message, Nack::Expired);
+            return refuse_message(cx, from, &message, Nack::Expired);
         }
         match message {
             Message::Forward { call, partition, request } => {
                 self.on_forward(cx, from, call, partition, request);
             }
-            Message::Replicate { .. } => replica::on_replicate(cx, from, message),
-            Message::Read { .. } => replica::on_read(cx, from, message),
+            Message::Replicate { .. } => serve::on_replicate(cx, from, message),
+            Message::Read { .. } => serve::on_read(cx, from, message),
             Message::ForwardReply { call, reply }
                 if self.evictor.awaits(call) && cx.view.is_me(from) =>
             {
@@ -261,13 +254,13 @@ impl Features {
         }
     }
 
-    fn on_relay<T: Table>(&mut self, cx: &mut Context<'_, T>, from: NodeId, relay: Relay) {
-        if let Some((asker, message)) = relay.on_receive(cx, from) {
+    fn on_relay(&mut self, cx: &mut Context<'_>, from: NodeId, relay: Relay) {
+        if let Some((asker, message)) = relay::on_receive(relay, cx, from) {
             self.on_message(cx, asker, message);
         }
     }
 
-    fn on_fetched<T: Table>(&mut self, cx: &mut Context<'_, T>, token: Token) {
+    fn on_fetched(&mut self, cx: &mut Context<'_>, token: Token) {
         self.pages.on_fetched(cx, token);
         if cx.queues.parked.fetched(token) {
             sometimes!("a cold record was fetched and its parked inputs resumed");
@@ -287,7 +280,7 @@ impl Features {
 
     /// Handles this shard's messages to itself whose puts are durable, and reruns the inputs that
     /// waited for newly released keys.
-    fn run_loopback<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    fn run_loopback(&mut self, cx: &mut Context<'_>) {
         loop {
             self.consensus.client.start_submitted(cx);
             if let Some((token, queue)) = cx.queues.freed.pop_front() {
@@ -303,7 +296,7 @@ impl Features {
     }
 
     /// Reruns a token's waiting inputs in order, until one blocks it again.
-    fn rerun_parked<T: Table>(&mut self, cx: &mut Context<'_, T>, token: Token, queue: Queue) {
+    fn rerun_parked(&mut self, cx: &mut Context<'_>, token: Token, queue: Queue) {
         let mut inputs = cx.queues.of(queue).take(token);
         // Run merges first, so that a leader learns if another replica has since applied its write.
         inputs.make_contiguous().sort_by_key(|(.., waiting)| !waiting.is_merge());
@@ -319,10 +312,7 @@ impl Features {
                     message.set_left_ms(left_ms);
                     self.on_message(cx, from, message);
                 }
-                Waiting::PreRead(mut pre_read) => {
-                    pre_read.request.left_ms = left_ms;
-                    pre_read.resume(cx);
-                }
+                Waiting::Suspended(request) => request.resume(cx, left_ms),
                 Waiting::Part { batch } => self.locks.lock_keys(cx, batch),
             }
             self.consensus.client.start_submitted(cx);
@@ -334,7 +324,7 @@ impl Features {
     }
 
     /// Tells every feature of the view that has just replaced `before`.
-    fn on_view<T: Table>(&mut self, cx: &mut Context<'_, T>, before: Option<&View>, view: &View) {
+    fn on_view(&mut self, cx: &mut Context<'_>, before: Option<&View>, view: &View) {
         let is_lost = self.ownership.notice_data_loss(view);
         cx.clocks.write.on_view(before, view, cx.now.mono);
         let was_checking_rollback =
@@ -366,7 +356,9 @@ impl Features {
             cx.requests.may_lack_until(layout.ring_changed_unix_ms());
             self.ring.on_new_epoch(cx);
             self.hints.restart_handoffs();
-            self.on_ring_change(cx);
+            for id in cx.operations.ids() {
+                self.notify(cx, id, Event::RingChange);
+            }
         }
         self.anti_entropy.retire_actors(cx);
         self.ring.touch();
@@ -383,7 +375,7 @@ impl Features {
         self.reads.review(cx);
         sentinel::on_view(cx, &mut self.redis, &self.consensus);
         for id in cx.operations.ids() {
-            self.on_view_change(cx, id);
+            self.notify(cx, id, Event::ViewChange);
             self.consensus.client.start_submitted(cx);
         }
         conversion::on_view(cx, self.consensus.page_bytes);
@@ -401,7 +393,7 @@ impl Features {
     }
 
     /// Runs the round of ring changes, if it is due.
-    fn on_ring_timer<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    fn on_ring_timer(&mut self, cx: &mut Context<'_>) {
         self.ring.expire_reads(cx);
         if !self.ring.begin_round(cx.now.mono) {
             return;
@@ -416,7 +408,7 @@ impl Features {
     }
 
     /// Runs the logs that have something to do, until none has.
-    fn run_consensus<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    fn run_consensus(&mut self, cx: &mut Context<'_>) {
         self.consensus.wake_torn(cx);
         while self.consensus.has_work() {
             while let Some(partition) = self.consensus.take_due() {

@@ -1,361 +1,417 @@
-//! Routes inputs to features (`inputs.rs`) and responses and timers to the operations in flight,
-//! and queues inputs that must wait.
-//!
-//! An operation is a state machine that waits in [`operations::Operations`] for a response or for
-//! its timer. Given one, it returns itself to wait again, or nothing once it has replied. So each
-//! request is answered exactly once.
+//! Layer 8: the `Shard`, which owns the state of all features and routes each input to them.
 
+pub(crate) mod direct;
 mod inputs;
-pub(super) mod latency;
-pub(super) mod loopback;
-pub(super) mod observers;
-pub(super) mod operations;
-pub(super) mod parked;
+pub(crate) mod observers;
+mod requests;
+mod responses;
 
-use super::admin::buckets::DefineOp;
-use super::admin::explain::ExplainOp;
-use super::admin::partitioning::PartitioningOp;
-use super::admin::propagation::PropagationOp;
-use super::admin::verify_clocks;
-use super::admin::verify_clocks::VerifyClocksOp;
-use super::admin::verify_keys::VerifyKeysOp;
-use super::anti_entropy::{KeyCompareOp, PushOp};
-use super::batch::BatchOp;
-use super::batch::log_recovery::LogRecoveryOp;
-use super::batch::logged::LoggedBatchOp;
-use super::changes::ChangesOperation;
-use super::convergent::chunks::gather::GatherOp;
-use super::conversion::ConversionOp;
-use super::dedup::outcome::OutcomeOp;
-use super::hints::Handoff;
-use super::message::{CallId, Message};
-use super::read::ReadOp;
-use super::read::count::CountOp;
-use super::read::scan::ScanOp;
-use super::redis::RedisOperation;
-use super::search::SearchOperation;
-use super::write::WriteOp;
-use super::write::forward::ForwardOp;
-use super::{Context, Responder, Seq, Table};
-use crate::causality::NodeId;
-use crate::marks::sometimes;
-use crate::time::Mono;
-pub(super) use inputs::Features;
-use operations::OperationId;
+use std::collections::{BTreeSet, VecDeque};
+use std::mem;
 
-/// An operation that waits for answers.
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
+
+use crate::api::Replication;
+use crate::causality::{NodeId, PartitionClock};
+use crate::cluster::RoundTrips;
+use crate::cluster::ring::ShardReport;
+use crate::hash::{PartitionId, Token};
+use crate::limits::{CATCH_UP_SEGMENT_SHARE, FORWARDED_DEDUP_MAX, REQUESTS_REMEMBERED, SHARDS_MAX};
+use crate::prefetch;
+use crate::redis::notifications::EventFlags;
+use crate::redis::pubsub::{Change, Delivery, Subscriber};
+use crate::search::Job;
+use crate::seq::Seq;
+use crate::shard::calls::Operations;
+use crate::shard::calls::context::{Shared, TurnBudget};
+use crate::shard::calls::disk_health::DiskHealth;
+use crate::shard::calls::latency::Latency;
+use crate::shard::calls::loopback::Loopback;
+use crate::shard::calls::parked::WaitQueues;
+use crate::shard::consensus::Consensus;
+use crate::shard::features::admin::bootstrap::Bootstrap;
+use crate::shard::features::eviction::Evictor;
+use crate::shard::features::notifications::Notifier;
+use crate::shard::features::redis::Redis;
+use crate::shard::features::{changes, redis};
+use crate::shard::protocol::{Counters, Input, Output, Recovered, ShardId, Ticket};
+use crate::shard::replica::clocks::Clocks;
+use crate::shard::replica::forwards::Forwards;
+use crate::shard::replica::memory::{MemoryBudget, MemoryUse};
+use crate::shard::replica::partition::owned::Partitions;
+use crate::shard::replica::repairs::RepairSchedule;
+use crate::shard::replica::requests::RequestTable;
+use crate::shard::replica::{Partition, Table};
+use crate::shard::replication::anti_entropy::{AntiEntropy, Divergence, SiteLags, SyncConfig};
+use crate::shard::replication::batch::locks::BatchLocks;
+use crate::shard::replication::batch::log::BatchLogs;
+use crate::shard::replication::convergent::chunks::sweeper::Sweeper;
+use crate::shard::replication::hints::{HintBytes, Hints, HintsHeld};
+use crate::shard::replication::ownership::Ownership;
+use crate::shard::replication::read::confirm::SharedReads;
+use crate::shard::replication::ring::{Rebuilds, Ring};
+use crate::shard::replication::serve::range_read::Pages;
+use crate::shard::view::ShardView;
+use crate::time::{ClockCheck, ClockRange, Mono, Now};
+pub(crate) use inputs::Features;
+use observers::Observers;
+
+/// The data plane of one core.
 #[derive(Debug)]
-pub(super) enum Operation {
-    /// A batch that this node coordinates or merges.
-    Batch(Box<BatchOp>),
-    /// A batch that uses a batch log.
-    LoggedBatch(Box<LoggedBatchOp>),
-    /// The startup scan for batch logs.
-    LogRecovery(LogRecoveryOp),
-    /// A write forwarded to another replica.
-    Forward(Box<ForwardOp>),
-    /// A write that this replica coordinates.
-    Write(WriteOp),
-    /// A read of one key.
-    Read(Box<ReadOp>),
-    /// A read of the chunks of a large convergent collection.
-    Gather(Box<GatherOp>),
-    /// One page of a scan.
-    Scan(Box<ScanOp>),
-    /// A count of all keys.
-    Count(Box<CountOp>),
-    /// A bucket change that is not in the layout yet.
-    Define(Box<DefineOp>),
-    /// The same, if it says whether the bucket is a single partition, or convergent.
-    Partitioning(Box<PartitioningOp>),
-    /// A bucket change that other nodes may not have yet.
-    Propagation(Box<PropagationOp>),
-    /// One stage of a bucket's conversion.
-    Conversion(Box<ConversionOp>),
-    /// An EXPLAIN request.
-    Explain(Box<ExplainOp>),
-    /// A VERIFY request that compares clocks.
-    VerifyClocks(Box<VerifyClocksOp>),
-    /// A VERIFY request that compares keys.
-    VerifyKeys(Box<VerifyKeysOp>),
-    /// A query for the outcome of a write.
-    Outcome(Box<OutcomeOp>),
-    /// An anti-entropy push.
-    Push(PushOp),
-    /// An anti-entropy key comparison.
-    KeyCompare(Box<KeyCompareOp>),
-    /// A hinted handoff.
-    Handoff(Handoff),
-    /// A search, or a page of keys for the search index.
-    Search(SearchOperation),
-    /// A transaction or a broadcast.
-    Redis(RedisOperation),
-    /// A request of the change feed, or a shard's part of one.
-    Changes(ChangesOperation),
+pub struct Shard {
+    pub(super) shared: Shared,
+    pub(super) features: Features,
 }
 
-impl Operation {
-    /// The time of the next timer event.
-    pub(super) fn wake(&self) -> Mono {
-        match self {
-            Self::Batch(op) => op.wake(),
-            Self::LoggedBatch(op) => op.wake(),
-            Self::LogRecovery(op) => op.wake(),
-            Self::Forward(op) => op.wake(),
-            Self::Write(op) => op.wake(),
-            Self::Read(op) => op.wake(),
-            Self::Gather(op) => op.wake(),
-            Self::Scan(op) => op.wake(),
-            Self::Count(op) => op.wake(),
-            Self::Define(op) => op.wake(),
-            Self::Partitioning(op) => op.wake(),
-            Self::Propagation(op) => op.wake(),
-            Self::Conversion(op) => op.wake(),
-            Self::Explain(op) => op.wake(),
-            Self::VerifyClocks(op) => op.wake(),
-            Self::VerifyKeys(op) => op.wake(),
-            Self::Outcome(op) => op.wake(),
-            Self::Search(op) => op.wake(),
-            Self::Redis(op) => op.wake(),
-            Self::Changes(op) => op.wake(),
-            Self::Push(op) => op.wake(),
-            Self::KeyCompare(op) => op.wake(),
-            Self::Handoff(op) => op.wake(),
+/// The configuration and recovered state with which a shard starts.
+#[derive(Debug, Default)]
+pub struct ShardConfig {
+    /// The shard's index within its node.
+    pub shard: ShardId,
+    /// Number of shards of its node, 1 to 64.
+    pub shards: u16,
+    /// The seed of the shard's random number generator.
+    pub seed: u64,
+    /// The node's anti-entropy settings.
+    pub sync: SyncConfig,
+    /// The state recovered from the log.
+    pub recovered: Recovered,
+    /// The limit on hint size for the whole node, in bytes.
+    pub hint_bytes: HintBytes,
+}
+
+impl Shard {
+    /// Creates a shard from its recovered state. It refuses all requests until the first view
+    /// arrives.
+    ///
+    /// # Panics
+    /// When the shard index or the shard count is out of range.
+    pub fn new(config: ShardConfig) -> Self {
+        let ShardConfig { shard, shards, seed, sync, mut recovered, hint_bytes } = config;
+        assert!(shards >= 1, "a node has at least one shard");
+        assert!(shards <= SHARDS_MAX, "a node has at most {SHARDS_MAX} shards");
+        let [lasting, forwarded] =
+            [REQUESTS_REMEMBERED, FORWARDED_DEDUP_MAX].map(|all| all / usize::from(shards));
+        let (ring, rebuilds) = (Ring::new(&mut recovered), Rebuilds::new(&mut recovered));
+        let requests = RequestTable::new(lasting, forwarded, &mut recovered);
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut partitions = Partitions::new(shard.0, shards);
+        for (token, expiry_ms) in recovered.expiring {
+            partitions.expiring.schedule_expiry(token, expiry_ms);
+        }
+        let shared = Shared {
+            id: shard,
+            memory: MemoryBudget::default(),
+            view: ShardView::default(),
+            partitions,
+            clocks: Clocks::default(),
+            operations: Operations::new(shard, random.random()),
+            random,
+            submitted: VecDeque::new(),
+            queues: WaitQueues::default(),
+            loopback: Loopback::default(),
+            latency: Latency::default(),
+            disk: DiskHealth::default(),
+            requests,
+            repairs: RepairSchedule::new(sync.bytes_per_s / u64::from(shards)),
+            turn_budget: TurnBudget::default(),
+            counters: Counters::default(),
+            non_replica_requests: 0,
+        };
+        let features = Features {
+            bootstrap: Bootstrap::default(),
+            ownership: Ownership::new(recovered.clocks, recovered.rebuilding, rebuilds),
+            forwards: Forwards::default(),
+            locks: BatchLocks::default(),
+            batch_logs: BatchLogs::default(),
+            pages: Pages::default(),
+            reads: SharedReads::default(),
+            anti_entropy: AntiEntropy::new(sync),
+            hints: Hints::new(hint_bytes.0 / u64::from(shards)),
+            ring,
+            consensus: Consensus::default(),
+            redis: Redis::new(shards),
+            evictor: Evictor::default(),
+            sweeper: Sweeper::default(),
+            observers: Observers::new(),
+        };
+        Self { shared, features }
+    }
+
+    /// Prefetches the partition state needed for these upcoming accesses. The flag is true for
+    /// reads.
+    pub(crate) fn prefetch(&self, keys: &[(Token, bool)]) {
+        let Some(layout) = self.shared.view.layout() else { return };
+        let partition = |(token, _): &(Token, bool)| token.partition(layout.partitions);
+        for id in keys.iter().map(partition) {
+            self.shared.partitions.prefetch(id);
+            prefetch::fetch(layout.replica_set(id));
+        }
+        let written = keys.iter().filter(|(_, is_read)| !is_read).map(partition);
+        written
+            .filter_map(|id| self.shared.partitions.owned(id))
+            .for_each(|it| it.clock().prefetch());
+    }
+
+    /// Handles one input and appends the resulting output to `out`.
+    pub fn step(&mut self, now: Now, input: Input, table: &mut dyn Table, out: &mut Output) {
+        self.shared.clocks.advance(now);
+        let before =
+            if let Input::View(view) = &input { self.shared.view.replace(view) } else { None };
+        if let Input::Sick(nodes) = &input {
+            self.shared.view.sick.clone_from(nodes);
+        }
+        let mut cx = self.shared.context(now, table, out);
+        self.features.on_input(&mut cx, input, before.as_deref());
+        cx.end_step();
+    }
+
+    /// When a `Tick` is due at the latest.
+    pub fn deadline(&self) -> Option<Mono> {
+        let due = [
+            self.features.bootstrap.deadline,
+            self.shared.operations.deadline(),
+            self.shared.queues.parked.deadline(),
+            self.shared.queues.behind.deadline(),
+            self.features.batch_logs.deadline(),
+            self.shared.partitions.expiring.deadline(),
+            self.features.observers.notifier.deadline(),
+            self.shared.repairs.deadline(),
+            self.features.hints.deadline(),
+            self.features.observers.feed.deadline(),
+            self.features.observers.journal.deadline(),
+            self.features.ring.deadline(),
+            self.features.consensus.deadline(),
+            self.features.evictor.deadline(),
+            self.features.reads.deadline(),
+            self.features.sweeper.deadline(),
+        ];
+        due.into_iter().flatten().min()
+    }
+
+    /// Whether a background job has work for [`Shard::work`].
+    pub fn has_work(&self) -> bool {
+        self.features.pages.has_work()
+            || self.features.reads.has_work()
+            || self.features.observers.notifier.has_work(self.shared.loopback.durable())
+            || self.features.consensus.has_work()
+            || !self.shared.partitions.torn.is_empty()
+    }
+
+    /// Runs background jobs for at most `units` records.
+    pub fn work(&mut self, now: Now, table: &mut dyn Table, out: &mut Output, units: u32) {
+        let mut cx = self.shared.context(now, table, out);
+        self.features.work(&mut cx, units);
+        cx.end_step();
+    }
+
+    /// The shard's counters since startup.
+    pub fn counters(&self) -> Counters {
+        self.shared.counters
+    }
+
+    /// Number of batch logs on this shard, for batches in progress or awaiting replay.
+    pub fn logged_batches(&self) -> usize {
+        self.features.batch_logs.len()
+    }
+
+    /// The number of blocked clients that wait for a wake-up, with no command under way.
+    pub(crate) fn sleeping_clients(&self) -> usize {
+        redis::sleeping_clients(&self.shared.operations)
+    }
+
+    /// The number of unfinished operations and jobs, and the number of parked inputs.
+    pub fn waiting(&self) -> (usize, usize) {
+        let jobs = self.features.pages.len() + self.features.locks.len();
+        (
+            self.shared.operations.len() + jobs,
+            self.shared.queues.parked.len() + self.shared.queues.behind.len(),
+        )
+    }
+
+    /// Returns and resets the number of client requests for keys that this node does not replicate.
+    pub fn take_non_replica_requests(&mut self) -> u64 {
+        mem::take(&mut self.shared.non_replica_requests)
+    }
+
+    /// Lowers the shard's limits to fit a budget. Call it before the first step.
+    pub(crate) fn fit_memory(&mut self, budget: MemoryBudget) {
+        self.shared.memory = budget;
+
+        self.shared.requests.limit(budget.requests(1), budget.forwarded_requests());
+        self.features.redis.limit_scripts(budget.script_bytes());
+    }
+
+    /// The memory that the shard uses besides its table. O(members).
+    pub(crate) fn memory_use(&self) -> MemoryUse {
+        let remembered = self.shared.requests.memory_bytes()
+            + self.features.consensus.result_bytes()
+            + self.features.redis.script_bytes()
+            + self.features.observers.notifier.memory_bytes()
+            + self.features.observers.journal.memory_bytes()
+            + self.features.hints.memory_bytes();
+        MemoryUse { schedule: self.shared.partitions.expiring.memory_bytes(), remembered }
+    }
+
+    /// Takes what the control plane knows about this node's clock.
+    pub(crate) fn set_clock_check(&mut self, check: ClockCheck) {
+        self.shared.clocks.check = check;
+    }
+
+    /// Takes what the control plane has read of the other members' clocks (`wrong_clock.rs`).
+    pub(crate) fn report_clocks(&mut self, range: ClockRange) {
+        self.shared.clocks.write.report(range);
+        self.shared.clocks.median = range.median;
+    }
+
+    /// Takes the round-trip times to other sites, by which timeouts are extended.
+    pub(crate) fn set_round_trips(&mut self, round_trips: RoundTrips) {
+        self.shared.latency.round_trips = round_trips;
+    }
+
+    /// How far the other sites are behind this shard, if that has changed since the last call.
+    pub(crate) fn take_site_lags(&mut self) -> Option<SiteLags> {
+        self.features.anti_entropy.take_site_lags()
+    }
+
+    /// Names what the log has lost, so that one loss causes one rebuild. Call it before the first
+    /// step.
+    pub fn set_loss_fingerprint(&mut self, loss: Option<u64>) {
+        self.features.ownership.rebuilds.loss = loss;
+    }
+
+    /// Gives the shard its part of the disk's reserve for catch-ups, which depends on the size of
+    /// the log's segments.
+    pub fn set_segment_bytes(&mut self, bytes: u64) {
+        let share = bytes / CATCH_UP_SEGMENT_SHARE / u64::from(self.shared.partitions.shards());
+        self.shared.disk.reserve_bytes = usize::try_from(share).unwrap_or(usize::MAX);
+    }
+
+    /// Selects the keyspace events that it publishes. Call it before the first step.
+    pub fn set_keyspace_events(&mut self, flags: EventFlags) {
+        let (partitions, observers) = (&mut self.shared.partitions, &mut self.features.observers);
+        observers.notifier = Notifier::new(flags, partitions.expiring.expiries());
+        partitions.stream.wants_key_events = flags.is_on();
+        partitions.stream.wants_records = observers.wants_records();
+    }
+
+    /// Sets the size of the pages of collections, so that small collections have deep trees.
+    pub fn set_page_bytes(&mut self, bytes: Option<usize>) {
+        self.features.consensus.page_bytes = bytes;
+        self.shared.partitions.chunked.page_bytes = bytes;
+    }
+
+    /// Sets the size of the change feed's journal, so that a few writes overflow it.
+    pub fn set_journal_bytes(&mut self, bytes: Option<usize>) {
+        self.features.observers.journal.bytes_max = bytes;
+    }
+
+    /// Makes the shard evict as soon as it has more than so many evictable keys.
+    pub fn set_evictable_keys_max(&mut self, keys: Option<u64>) {
+        self.features.evictor.keys_max = keys;
+    }
+
+    pub(crate) fn has_evicting_buckets(&self) -> bool {
+        self.shared.view.has_evicting_buckets()
+    }
+
+    /// The keys that this shard has evicted since startup.
+    pub(crate) fn evicted(&self) -> u64 {
+        self.features.evictor.evicted
+    }
+
+    /// Makes a secondary refuse writes with the name of the primary, instead of forwarding them.
+    pub fn set_redirect(&mut self, redirects: bool) {
+        self.features.consensus.client.redirects = redirects;
+    }
+
+    /// Makes this shard hand the logs that it leads to other replicas, because its node is about to
+    /// stop. It serves requests as before.
+    pub(crate) fn begin_stop(&mut self) {
+        self.features.consensus.begin_stop();
+    }
+
+    /// After [`Shard::begin_stop`]: whether every log that can be handed over has been.
+    pub(crate) fn is_ready_to_stop(&self) -> bool {
+        self.features.consensus.is_ready_to_stop()
+    }
+
+    /// What this shard knows about the primary. `None` in masterless mode, on every shard but the
+    /// first, and on a node that holds no data.
+    pub fn replication(&self) -> Option<&Replication> {
+        self.features.consensus.replication.as_ref()
+    }
+
+    /// Whether [`Shard::replication`] has changed since the last call.
+    pub fn take_replication_changed(&mut self) -> bool {
+        mem::take(&mut self.features.consensus.has_replication_news)
+    }
+
+    /// Makes the blocked requests with these tickets reply at the next timer event, or as soon as
+    /// their attempt has ended.
+    pub(crate) fn end_waits(&mut self, tickets: &BTreeSet<Ticket>) {
+        if !tickets.is_empty() {
+            redis::end_waits(&mut self.shared.operations, tickets);
+            changes::end_waits(&mut self.shared.operations, tickets);
         }
     }
-}
 
-impl Features {
-    /// Routes a response to its operation. Responses to finished operations are dropped.
-    #[expect(clippy::too_many_lines, reason = "it is one table")]
-    fn on_answer<T: Table>(
-        &mut self,
-        cx: &mut Context<'_, T>,
-        from: NodeId,
-        call: CallId,
-        message: Message,
-    ) {
-        let (id, index) = OperationId::of_call(call);
-        let Some(operation) = cx.operations.take(id) else {
-            sometimes!("a response arrived for a finished operation");
-            return on_stray_answer(cx, from, id, &message);
-        };
-        let (index, is_local) = (usize::from(index), cx.view.is_me(from));
-        let responder = Responder { request_index: index, from };
-        let operation = match (operation, message) {
-            (Operation::Forward(op), Message::ForwardReply { reply, .. }) => {
-                op.on_reply(cx, responder, *reply).map(Operation::Forward)
-            }
-            (Operation::LoggedBatch(op), Message::ForwardReply { reply, .. }) if is_local => {
-                op.on_reply(cx, &mut self.batch_logs, index, *reply).map(Operation::LoggedBatch)
-            }
-            (Operation::Partitioning(op), Message::ForwardReply { reply, .. }) if is_local => {
-                op.on_census(cx, index, &reply).map(Operation::Partitioning)
-            }
-            (Operation::Propagation(op), message) if is_local => op.on_census(cx, &message),
-            (Operation::Conversion(op), Message::ForwardReply { reply, .. }) if is_local => {
-                return op.on_reply(cx, index, *reply);
-            }
-            (Operation::LogRecovery(op), Message::PageReply { items, next, refusal, .. })
-                if is_local =>
-            {
-                return op.on_page(cx, &mut self.batch_logs, items, next, refusal.is_some());
-            }
-            (Operation::Batch(op), Message::Held { refusal, .. }) if is_local => {
-                op.on_held(cx, index, refusal).map(Operation::Batch)
-            }
-            (Operation::Batch(op), Message::Applied { items, .. }) if is_local => {
-                op.on_applied(cx, items).map(Operation::Batch)
-            }
-            (Operation::Batch(op), Message::ReplicateAck { refusal, .. }) => {
-                op.on_ack(cx, responder, refusal).map(Operation::Batch)
-            }
-            (Operation::Write(op), Message::ReplicateAck { refusal, .. }) => {
-                op.on_ack(cx, responder, refusal).map(Operation::Write)
-            }
-            (Operation::Read(op), Message::ReadReply { answer, witness, .. }) => {
-                op.on_answer(cx, responder, answer, witness).map(Operation::Read)
-            }
-            (Operation::Read(op), Message::ReplicateAck { refusal, .. }) => {
-                op.on_ack(cx, responder, refusal).map(Operation::Read)
-            }
-            (Operation::Gather(op), message) => return op.on_answer(cx, responder, message),
-            (Operation::Scan(op), message @ Message::PageReply { .. }) => {
-                op.on_page(cx, responder, message).map(Operation::Scan)
-            }
-            (Operation::Count(op), Message::CountReply { count, events, .. }) => {
-                op.on_count(cx, responder, count, events).map(Operation::Count)
-            }
-            (Operation::Explain(op), Message::ExplainReply { holding, .. }) => {
-                op.on_versions(cx, responder, holding).map(explaining)
-            }
-            (Operation::Outcome(op), Message::OutcomeReply { answer, .. }) => {
-                op.on_response(cx, responder, answer).map(inquiring)
-            }
-            (operation @ (Operation::VerifyClocks(_) | Operation::VerifyKeys(_)), message) => {
-                verify_clocks::on_answer(cx, operation, responder, message)
-            }
-            (Operation::Redis(op), it) => op.on_answer(cx, &mut self.redis, (index, from), it),
-            (Operation::Changes(op), message) => self
-                .observers
-                .with(cx, |cx, it| op.on_answer(cx, &mut it.journal, responder, message)),
-            (Operation::Search(op), message) => {
-                self.observers.with(cx, |cx, it| op.on_answer(cx, &mut it.feed, responder, message))
-            }
-            (Operation::Handoff(op), Message::ReplicateAck { refusal, .. }) => {
-                op.on_ack(cx, &mut self.hints, responder, refusal).map(Operation::Handoff)
-            }
-            (operation @ (Operation::Push(_) | Operation::KeyCompare(_)), message) => {
-                let operation = self.anti_entropy.on_answer(cx, operation, responder, message);
-                self.on_comparison_finished(cx);
-                operation
-            }
-            // Ignore a response of the wrong type: it is forged, or the peer has a bug.
-            (operation, _) => Some(operation),
-        };
-        cx.wait(id, operation);
+    /// Changes the subscriptions of a connection.
+    pub(crate) fn change_subscription(&mut self, subscriber: Subscriber, change: Change) {
+        self.features.redis.subscriptions.change(subscriber, change);
     }
 
-    /// Fires an operation's timer.
-    fn on_timer<T: Table>(
-        &mut self,
-        cx: &mut Context<'_, T>,
-        id: OperationId,
-        operation: Operation,
-    ) {
-        let operation = match operation {
-            Operation::Batch(op) => op.on_timer(cx).map(Operation::Batch),
-            Operation::LoggedBatch(op) => op.on_timer(cx).map(Operation::LoggedBatch),
-            Operation::LogRecovery(op) => return op.ask(cx),
-            Operation::Forward(op) => op.on_timer(cx).map(Operation::Forward),
-            Operation::Write(op) => op.on_timer(cx).map(Operation::Write),
-            Operation::Read(op) => op.on_timer(cx).map(Operation::Read),
-            Operation::Gather(op) => return op.on_timer(cx),
-            Operation::Scan(op) => op.on_timer(cx).map(Operation::Scan),
-            Operation::Count(op) => op.on_timer(cx).map(Operation::Count),
-            Operation::Define(op) => return op.on_timer(cx),
-            Operation::Partitioning(op) => op.on_timer(cx).map(Operation::Partitioning),
-            Operation::Propagation(op) => op.on_timer(cx).map(Operation::Propagation),
-            Operation::Conversion(op) => return op.on_timer(cx),
-            Operation::Explain(op) => op.on_timer(cx).map(explaining),
-            Operation::VerifyClocks(op) => op.on_timer(cx).map(Operation::VerifyClocks),
-            Operation::VerifyKeys(op) => op.on_timer(cx).map(Operation::VerifyKeys),
-            Operation::Outcome(op) => op.on_timer(cx).map(inquiring),
-            Operation::Search(op) => self.observers.with(cx, |cx, it| op.resume(cx, &mut it.feed)),
-            Operation::Changes(op) => {
-                self.observers.with(cx, |cx, it| op.resume(cx, &mut it.journal))
-            }
-            Operation::Redis(op) => op.on_timer(cx, &mut self.redis),
-            Operation::Push(op) => op.on_timer(cx, &mut self.anti_entropy).map(Operation::Push),
-            Operation::KeyCompare(op) => {
-                op.on_timer(cx, &mut self.anti_entropy).map(Operation::KeyCompare)
-            }
-            Operation::Handoff(op) => op.on_timer(cx, &mut self.hints).map(Operation::Handoff),
-        };
-        cx.wait(id, operation);
+    /// Takes the messages for this shard's subscribers, in the order of their publication.
+    pub(crate) fn take_deliveries(&mut self) -> Vec<Delivery> {
+        self.features.redis.subscriptions.take_deliveries()
     }
 
-    /// Tells an operation that the set of reachable nodes may have changed.
-    fn on_view_change<T: Table>(&mut self, cx: &mut Context<'_, T>, id: OperationId) {
-        let Some(operation) = cx.operations.take(id) else { return };
-        let operation = match operation {
-            Operation::Batch(op) => op.on_view_change(cx).map(Operation::Batch),
-            // Their sub-operations are notified directly.
-            Operation::LoggedBatch(_) | Operation::LogRecovery(_) | Operation::Propagation(_) => {
-                Some(operation)
-            }
-            Operation::Forward(op) => op.on_view_change(cx).map(Operation::Forward),
-            Operation::Write(op) => op.on_view_change(cx).map(Operation::Write),
-            Operation::Read(op) => op.on_view_change(cx).map(Operation::Read),
-            Operation::Gather(op) => return op.advance(cx),
-            Operation::Scan(op) => op.on_view_change(cx).map(Operation::Scan),
-            Operation::Count(op) => op.on_view_change(cx).map(Operation::Count),
-            Operation::Define(op) => op.on_view_change(cx).map(Operation::Define),
-            Operation::Partitioning(op) => op.advance(cx).map(Operation::Partitioning),
-            Operation::Conversion(op) => {
-                op.is_current(cx.view).then_some(Operation::Conversion(op))
-            }
-            Operation::Explain(op) => op.on_view_change(cx).map(explaining),
-            Operation::VerifyClocks(op) => op.on_view_change(cx).map(Operation::VerifyClocks),
-            Operation::VerifyKeys(op) => op.on_view_change(cx).map(Operation::VerifyKeys),
-            Operation::Outcome(op) => op.on_view_change(cx).map(inquiring),
-            Operation::Search(op) => self.observers.with(cx, |cx, it| op.resume(cx, &mut it.feed)),
-            Operation::Changes(op) => {
-                self.observers.with(cx, |cx, it| op.resume(cx, &mut it.journal))
-            }
-            Operation::Redis(op) => op.on_view_change(cx),
-            Operation::Push(op) => {
-                op.on_view_change(cx, &mut self.anti_entropy).map(Operation::Push)
-            }
-            Operation::KeyCompare(op) => {
-                op.on_view_change(cx, &mut self.anti_entropy).map(Operation::KeyCompare)
-            }
-            Operation::Handoff(op) => {
-                op.on_view_change(cx, &mut self.hints).map(Operation::Handoff)
-            }
-        };
-        cx.wait(id, operation);
+    /// This shard's hint statistics for each target node.
+    pub fn hints(&self) -> impl Iterator<Item = (NodeId, HintsHeld)> + '_ {
+        self.features.hints.held()
     }
 
-    /// Called when a view brings a new ring epoch, before any message of that epoch is handled.
-    /// Operations in flight go on with the new replica sets.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others count no quorum")]
-    fn on_ring_change<T: Table>(&mut self, cx: &mut Context<'_, T>) {
-        for id in cx.operations.ids() {
-            let Some(operation) = cx.operations.take(id) else { continue };
-            match operation {
-                Operation::Write(op) => op.on_ring_change(cx),
-                Operation::Batch(op) => op.on_ring_change(cx),
-                Operation::Read(op) => op.on_ring_change(cx),
-                Operation::Gather(op) => op.begin_round(cx),
-                Operation::Scan(op) => op.on_ring_change(cx),
-                Operation::Count(op) => op.on_ring_change(cx),
-                Operation::Forward(mut op) => {
-                    op.on_ring_change(cx.view);
-                    cx.wait(id, Some(Operation::Forward(op)));
-                }
-                Operation::Outcome(mut op) => {
-                    op.on_ring_change(cx.view);
-                    cx.wait(id, Some(Operation::Outcome(op)));
-                }
-                Operation::KeyCompare(op) => op.abandon(cx, &mut self.anti_entropy),
-                other => cx.wait(id, Some(other)),
-            }
-        }
+    /// The totals over all targets, if they changed since the last call.
+    pub fn take_hint_update(&mut self) -> Option<HintsHeld> {
+        self.features.hints.take_changed()
     }
 
-    /// Passes on the result of a key comparison that has just ended, and starts the next ones.
-    fn on_comparison_finished<T: Table>(&mut self, cx: &mut Context<'_, T>) {
-        let Some(finished) = self.anti_entropy.take_finished() else { return };
-        self.ownership.report_rebuilt(cx);
-        if let Some(sources) = finished.sources {
-            self.ownership.on_keys_copied(cx, finished.partition, &sources);
-            self.ring.on_keys_copied(cx, finished.partition, &sources);
-        }
-        self.anti_entropy.start_comparisons(cx, &self.ring);
+    /// The shard's progress if it has changed, and the put that must be durable before the control
+    /// plane hears of it.
+    pub(crate) fn take_report(&mut self) -> Option<(Seq, ShardReport)> {
+        self.features.ring.take_report()
     }
-}
 
-/// Handles a response to a finished operation. Only a granted lock needs action: the batch's
-/// `Release` overtook its `Hold`, so the lock must be released again.
-fn on_stray_answer<T: Table>(
-    cx: &mut Context<'_, T>,
-    from: NodeId,
-    id: OperationId,
-    message: &Message,
-) {
-    if let Message::Held { partition, refusal: None, .. } = *message
-        && cx.view.is_me(from)
-    {
-        let batch = cx.operations.call(id, 0).0;
-        cx.send_local(Seq(0), Message::Release { partition, batch });
+    /// The ring epoch of the current view.
+    pub fn ring_epoch(&self) -> u32 {
+        self.shared.view.ring_epoch()
     }
-}
 
-fn explaining(operation: ExplainOp) -> Operation {
-    Operation::Explain(Box::new(operation))
-}
+    /// The clock of a replica that answers reads, for the simulator's oracles.
+    pub fn ready_clock(&self, id: PartitionId) -> Option<&PartitionClock> {
+        self.shared.partitions.ready(id).map(Partition::clock)
+    }
 
-fn inquiring(operation: OutcomeOp) -> Operation {
-    Operation::Outcome(Box::new(operation))
+    /// Whether a quorum read of a key would wait for the log, for the simulator's oracles.
+    pub fn is_in_doubt(&self, id: PartitionId, token: Token) -> bool {
+        self.shared.partitions.owned(id).is_some_and(|it| it.doubt.concerns(it, Some(token)))
+    }
+
+    /// How far the other replicas are behind this shard.
+    pub fn divergence(&self) -> Divergence {
+        self.features.anti_entropy.divergence
+    }
+
+    /// Makes requests wait until the node has a cluster, instead of being refused at once.
+    pub fn set_awaits_bootstrap(&mut self, awaits: bool) {
+        self.features.bootstrap.is_awaited = awaits;
+    }
+
+    /// Takes the jobs for the index whose puts are durable. The shell must queue them before it
+    /// delivers the messages and replies of the same turn: then every write that this node has
+    /// acknowledged is ahead of any later search.
+    pub(crate) fn take_index_jobs(&mut self, durable: Seq) -> Vec<Job> {
+        self.features.observers.feed.take(durable)
+    }
 }

@@ -4,33 +4,33 @@
 
 use std::mem;
 
-use crate::shard::changes::Journal;
-use crate::shard::notifications::Notifier;
-use crate::shard::partition::stream::Changed;
-use crate::shard::search::IndexFeed;
-use crate::shard::{Context, Table};
+use crate::shard::calls::Context;
+use crate::shard::features::changes::Journal;
+use crate::shard::features::notifications::Notifier;
+use crate::shard::features::search::IndexFeed;
+use crate::shard::replica::partition::stream::Changed;
 
 /// Within a step, use them only through [`Observers::with`].
 #[derive(Debug)]
-pub(in crate::shard) struct Observers {
+pub(crate) struct Observers {
     /// The changes that the search index has not been given yet.
-    pub(in crate::shard) feed: IndexFeed,
+    pub(crate) feed: IndexFeed,
     /// The recent changes, for the change feed.
-    pub(in crate::shard) journal: Journal,
-    pub(in crate::shard) notifier: Notifier,
+    pub(crate) journal: Journal,
+    pub(crate) notifier: Notifier,
 }
 
 impl Observers {
-    pub(in crate::shard) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { feed: IndexFeed::default(), journal: Journal::new(), notifier: Notifier::default() }
     }
 
     /// Lends the observers to `work`, which may start or stop one but must not put anything.
     #[inline]
-    pub(in crate::shard) fn with<T: Table, R>(
+    pub(crate) fn with<R>(
         &mut self,
-        cx: &mut Context<'_, T>,
-        work: impl FnOnce(&mut Context<'_, T>, &mut Self) -> R,
+        cx: &mut Context<'_>,
+        work: impl FnOnce(&mut Context<'_>, &mut Self) -> R,
     ) -> R {
         self.catch_up(cx);
         self.journal.dated_ms = cx.clocks.any_purge_ms(cx.now);
@@ -39,13 +39,13 @@ impl Observers {
         result
     }
 
-    pub(in crate::shard) fn wants_records(&self) -> bool {
+    pub(crate) fn wants_records(&self) -> bool {
         self.feed.is_active() || self.journal.is_active() || self.notifier.expiries.is_some()
     }
 
     /// Gives the observers the time and the pending changes.
     #[inline]
-    pub(in crate::shard) fn catch_up<T: Table>(&mut self, cx: &mut Context<'_, T>) {
+    pub(crate) fn catch_up(&mut self, cx: &mut Context<'_>) {
         self.journal.now = cx.now;
         if !cx.partitions.stream.pending.is_empty() {
             if self.journal.is_active() {
@@ -57,7 +57,7 @@ impl Observers {
         }
     }
 
-    fn on_change<T: Table>(&mut self, cx: &Context<'_, T>, changed: Changed) {
+    fn on_change(&mut self, cx: &Context<'_>, changed: Changed) {
         match changed {
             Changed::Put(seq, records) => {
                 for record in records {

@@ -11,7 +11,7 @@ use crate::api::{
 };
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::{LOSERS_MAX, SIBLING_BYTES_MAX, SIBLINGS_MAX};
-use crate::shard::{Input, Ticket};
+use crate::shard::protocol::{Input, Ticket};
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
 

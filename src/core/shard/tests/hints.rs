@@ -6,7 +6,9 @@ use bytes::Bytes;
 use super::harness::world::{Faults, World, get, node_id, put};
 use crate::api::{Consistency, Fault, Op, Outcome, Reply, Request, WriteContext, Written};
 use crate::hash::{Key, PartitionId};
-use crate::shard::{HINT_BUCKET, HintsHeld, Table};
+use crate::shard::protocol::HINT_BUCKET;
+use crate::shard::replica::Table;
+use crate::shard::replication::hints::HintsHeld;
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
 

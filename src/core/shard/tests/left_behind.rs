@@ -10,7 +10,7 @@ use crate::api::{
 };
 use crate::causality::Object;
 use crate::hash::Key;
-use crate::shard::{Lookup, Table};
+use crate::shard::replica::{Lookup, Table};
 
 fn key() -> Key {
     Key::plain("k")

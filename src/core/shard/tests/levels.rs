@@ -1,10 +1,10 @@
 //! Every combination of consistency level, reachable replicas and replica set size, against a
 //! counting oracle.
 
+use super::LEVELS;
 use super::harness::world::{Faults, World, delete, get, node_id, put};
 use crate::api::{Consistency, Expiry, Fault, Op, Outcome, Reply, Request, WriteContext};
 use crate::hash::Key;
-use crate::shard::tests::LEVELS;
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
 /// Up to five replicas, and one node that owns nothing.

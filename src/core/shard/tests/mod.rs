@@ -16,7 +16,8 @@ mod sync;
 mod verify;
 mod writes;
 
-use crate::api::Consistency::{self, All, One, Quorum, Sloppy, Strict};
+use crate::api::Consistency;
+use crate::api::Consistency::{All, One, Quorum, Sloppy, Strict};
 
 /// The levels that differ in a cluster without sites.
 const LEVELS: [Consistency; 5] = [One, Sloppy, Quorum, Strict, All];

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use rand::RngExt;
 
+use super::LEVELS;
 use super::harness::world::{Faults, World, delete, get, put};
 use crate::api::{
     Consistency, Expiry, Fault, Holding, Op, Page, Read, Replica, Reply, Request, Scan, Variation,
@@ -12,7 +13,6 @@ use crate::api::{
 };
 use crate::hash::{BucketId, CURSOR_MARKS, Key, Token};
 use crate::limits::{EXPIRED_KEPT_MS, PAGE_BYTES_MAX, REPLICA_TIMEOUT_MS};
-use crate::shard::tests::LEVELS;
 use crate::time::Mono;
 
 fn scan(cursor: Token, limit: u32) -> Scan {

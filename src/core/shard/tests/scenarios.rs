@@ -10,8 +10,9 @@ use crate::api::{
 use crate::causality::{Actor, Object, VersionVector, encode_context};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{LOSER_AGE_MS_MAX, LOSERS_MAX, PARKED_INPUTS_MAX, UNDURABLE_BYTES_MAX};
-use crate::shard::message::{CallId, Message, ReplicaItem};
-use crate::shard::{Input, Lookup, Output, Shard, ShardConfig, Table, Ticket};
+use crate::shard::dispatch::{Shard, ShardConfig};
+use crate::shard::protocol::{CallId, Input, Message, Output, ReplicaItem, Ticket};
+use crate::shard::replica::{Lookup, Table};
 use crate::time::{Mono, Now};
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };

@@ -10,6 +10,7 @@ use crate::api::{
 use crate::causality::{PartitionClock, SessionToken};
 use crate::cluster::{LEVEL_3, LEVEL_4, Layout, qualified_zone};
 use crate::hash::{BucketId, Key};
+use crate::shard::view::ShardView;
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
 
@@ -216,7 +217,7 @@ fn local_is_refused_in_a_site_without_replicas() {
 /// An evicting bucket drops a `w` below a majority, and must not get `local` back by that.
 #[test]
 fn two_numbers_replace_a_level_that_counts_by_site() {
-    let mut view = crate::shard::ShardView::default();
+    let mut view = ShardView::default();
     view.replace(&Arc::new(world(2, 3, 8).view(0)));
     for (r, level) in [(None, Consistency::Local), (Some(1), Consistency::Quorum)] {
         let mut request = Request { r, w: Some(1), ..local(set(&Key::plain("key"), "value")) };

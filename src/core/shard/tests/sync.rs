@@ -10,8 +10,8 @@ use crate::api::{Cause, Compared, Consistency, Fate, Holding, Op, Reply, Request
 use crate::causality::{Actor, Dot, Entry, NodeTag, Object};
 use crate::cluster::{RollbackStatus, View};
 use crate::hash::{Key, PartitionId};
-use crate::shard::message::{CallId, Message, ReplicaItem};
-use crate::shard::{Input, SyncConfig};
+use crate::shard::protocol::{CallId, Input, Message, ReplicaItem};
+use crate::shard::replication::anti_entropy::SyncConfig;
 use crate::time::{Hlc, SKEW_MS_MAX};
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };

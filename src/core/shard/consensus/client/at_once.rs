@@ -1,15 +1,16 @@
 //! Hands a request straight to the leader, where this shard has the only replica of its partition.
 
 use super::Submission;
-use super::routing::Continuation;
 use crate::api::{Command, RequestId};
 use crate::limits::COLLECTION_PAGE_BYTES;
-use crate::shard::anti_entropy::AntiEntropy;
+use crate::shard::calls::Context;
+use crate::shard::calls::log_requests::Continuation;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::{AtOnce, Caller, Waiter};
-use crate::shard::consensus::message::{Job, Task};
 use crate::shard::consensus::{Consensus, log_quorums};
-use crate::shard::{Context, Late, Origin, Table};
+use crate::shard::protocol::consensus::{Job, Task};
+use crate::shard::protocol::{Late, Origin};
+use crate::shard::replication::anti_entropy::AntiEntropy;
 
 impl Submission {
     /// Who waits for it, if its reply needs no further work.
@@ -27,13 +28,13 @@ impl Consensus {
     /// Starts the requests that a client's request has submitted. `has_id` says that the client
     /// named an id, which it may send again.
     #[inline]
-    pub(in crate::shard) fn start<T: Table>(
+    pub(crate) fn start(
         &mut self,
-        cx: &mut Context<'_, T>,
+        cx: &mut Context<'_>,
         anti_entropy: &mut AntiEntropy,
         has_id: bool,
     ) {
-        while let Some(mut submission) = cx.submitted.0.pop_front() {
+        while let Some(mut submission) = cx.submitted.pop_front().map(Submission::new) {
             let is_alone = !has_id && cx.view.replicas(submission.partition).len() == 1;
             let origin = is_alone.then(|| submission.plain_origin()).flatten();
             match origin.and_then(|origin| {
@@ -58,9 +59,9 @@ impl Consensus {
         }
     }
 
-    fn run_at_once<T: Table>(
+    fn run_at_once(
         &mut self,
-        cx: &mut Context<'_, T>,
+        cx: &mut Context<'_>,
         anti_entropy: &mut AntiEntropy,
         submission: &mut Submission,
     ) -> Option<AtOnce> {

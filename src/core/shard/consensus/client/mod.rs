@@ -7,15 +7,15 @@
 //! attempt was answered so; otherwise the outcome is unknown.
 
 mod at_once;
-pub(in crate::shard) mod routing;
+pub(crate) mod routing;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt;
 
 use super::collector::Collector;
-use super::copies::Copies;
-use super::message::{Body, Done, Envelope, Job, Task};
+use super::log::REQUEST_ROUND_TRIPS;
+use super::nudges::Nudges;
 use super::quorums::Quorums;
 use crate::api::{Fault, Rejection, Reply};
 use crate::causality::NodeId;
@@ -24,14 +24,12 @@ use crate::legacy;
 use crate::limits::LARGE_SCRIPT_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
-use crate::shard::consensus::log::REQUEST_ROUND_TRIPS;
-use crate::shard::consensus::nudges::Nudges;
-use crate::shard::coordinator::{byte, rest_ms};
-use crate::shard::dispatch::operations::OperationId;
-use crate::shard::message::CallId;
-use crate::shard::{Context, Quorum, ShardView, Table};
+use crate::shard::calls::log_requests::{Continuation, LogRequest};
+use crate::shard::calls::{Context, OperationId};
+use crate::shard::protocol::consensus::{Body, Done, Envelope, Job};
+use crate::shard::protocol::{CallId, byte, remaining_ms_floor};
+use crate::shard::view::{Quorum, ShardView};
 use crate::time::Mono;
-use routing::Continuation;
 
 /// Time after which a silent leader is asked again, in milliseconds.
 const RETRY_MS: u64 = 250;
@@ -48,7 +46,7 @@ const MARGIN_MS: u32 = 150;
 
 /// The requests that one shard has submitted to consensus logs.
 #[derive(Debug, Default)]
-pub(in crate::shard) struct LogClient {
+pub(crate) struct LogClient {
     pub(super) nudges: Nudges,
     pub(super) collector: Collector,
     pending: BTreeMap<OperationId, Box<Submission>>,
@@ -56,12 +54,8 @@ pub(in crate::shard) struct LogClient {
     /// The node that led each partition last, as far as this shard knows.
     pub(super) leaders: BTreeMap<PartitionId, NodeId>,
     /// Whether a secondary refuses writes instead of forwarding them.
-    pub(in crate::shard) redirects: bool,
+    pub(crate) redirects: bool,
 }
-
-/// The requests that features have submitted, and that the [`LogClient`] has not started yet.
-#[derive(Debug, Default)]
-pub(in crate::shard) struct Submitted(VecDeque<Box<Submission>>);
 
 /// A request on its way through the log.
 #[derive(Debug)]
@@ -92,13 +86,13 @@ struct Submission {
 impl LogClient {
     /// Makes the first attempt of each request that was submitted since the last call.
     #[inline]
-    pub(in crate::shard) fn start_submitted<T: Table>(&mut self, cx: &mut Context<'_, T>) {
-        while let Some(submission) = cx.submitted.0.pop_front() {
+    pub(crate) fn start_submitted(&mut self, cx: &mut Context<'_>) {
+        while let Some(submission) = cx.submitted.pop_front().map(Submission::new) {
             submission.attempt(cx, self);
         }
     }
 
-    pub(in crate::shard) fn deadline(&self) -> Option<Mono> {
+    pub(crate) fn deadline(&self) -> Option<Mono> {
         self.timers.first().map(|&(at, _)| at).into_iter().chain(self.collector.deadline()).min()
     }
 
@@ -118,35 +112,8 @@ impl LogClient {
     }
 }
 
-/// Queues a request for the leader of a partition. The router starts it in the same step.
-fn submit<T: Table>(
-    cx: &mut Context<'_, T>,
-    (partition, left_ms): (PartitionId, u32),
-    job: Job,
-    continuation: Continuation,
-) {
-    let deadline = cx.now.mono.plus_ms(left_ms.into());
-    let submission = Box::new(Submission {
-        id: cx.operations.open(),
-        partition,
-        job,
-        continuation,
-        deadline,
-        wake: deadline,
-        attempts: 0,
-        open: Vec::new(),
-        is_uncertain: false,
-        is_prolonged: false,
-        first_retry: None,
-        avoid: Vec::new(),
-        referrer: None,
-        refusal: None,
-    });
-    cx.submitted.0.push_back(submission);
-}
-
-pub(super) fn on_answer<T: Table>(
-    cx: &mut Context<'_, T>,
+pub(super) fn on_answer(
+    cx: &mut Context<'_>,
     client: &mut LogClient,
     from: NodeId,
     call: CallId,
@@ -158,7 +125,7 @@ pub(super) fn on_answer<T: Table>(
     }
 }
 
-pub(super) fn on_timer<T: Table>(cx: &mut Context<'_, T>, client: &mut LogClient) {
+pub(super) fn on_timer(cx: &mut Context<'_>, client: &mut LogClient) {
     while let Some(&(at, id)) = client.timers.first()
         && at <= cx.now.mono
     {
@@ -168,7 +135,7 @@ pub(super) fn on_timer<T: Table>(cx: &mut Context<'_, T>, client: &mut LogClient
 }
 
 /// Stops waiting for leaders that cannot be reached any more.
-pub(super) fn on_view<T: Table>(cx: &mut Context<'_, T>, client: &mut LogClient) {
+pub(super) fn on_view(cx: &mut Context<'_>, client: &mut LogClient) {
     let is_cut_off = |it: &Submission| it.open.iter().any(|&(_, node)| !cx.view.reaches(node));
     let pending = client.pending.values();
     let ids: Vec<_> = pending.filter(|it| is_cut_off(it)).map(|it| it.id).collect();
@@ -180,6 +147,26 @@ pub(super) fn on_view<T: Table>(cx: &mut Context<'_, T>, client: &mut LogClient)
 }
 
 impl Submission {
+    fn new(request: LogRequest) -> Box<Self> {
+        let LogRequest { id, partition, job, continuation, deadline } = request;
+        Box::new(Self {
+            id,
+            partition,
+            job,
+            continuation,
+            deadline,
+            wake: deadline,
+            attempts: 0,
+            open: Vec::new(),
+            is_uncertain: false,
+            is_prolonged: false,
+            first_retry: None,
+            avoid: Vec::new(),
+            referrer: None,
+            refusal: None,
+        })
+    }
+
     /// Whether a second attempt cannot apply it twice.
     fn is_repeatable(&self) -> bool {
         !self.job.task.is_write() || self.job.id.is_some()
@@ -202,7 +189,7 @@ impl Submission {
             && !self.may_be_applied()
     }
 
-    fn attempt<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>, client: &mut LogClient) {
+    fn attempt(mut self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient) {
         let (now, quorums) = (cx.now.mono, self.quorums(cx.view));
         let is_nudge = matches!(self.continuation, Continuation::Nothing);
         let quorum = if is_nudge { Quorum::one } else { Quorum::majority }(quorums.current);
@@ -210,7 +197,7 @@ impl Submission {
             return self.on_refusal(cx, client, without_level_advice(fault));
         }
         let node = self.choose(cx, client, &quorums);
-        let left_ms = rest_ms(now, self.deadline);
+        let left_ms = remaining_ms_floor(now, self.deadline);
         // Once all attempts have been turned away, the next one is a first attempt again.
         self.first_retry = self.may_be_applied().then(|| self.first_retry.unwrap_or(self.attempts));
         let round_trips = &cx.latency.round_trips;
@@ -253,12 +240,7 @@ impl Submission {
     }
 
     /// The replica to ask. At least one can be reached.
-    fn choose<T: Table>(
-        &mut self,
-        cx: &Context<'_, T>,
-        client: &LogClient,
-        quorums: &Quorums<'_>,
-    ) -> NodeId {
+    fn choose(&mut self, cx: &Context<'_>, client: &LogClient, quorums: &Quorums<'_>) -> NodeId {
         let me = cx.view.me().filter(|_| quorums.has_primary);
         let leader = client.leaders.get(&self.partition).copied();
         let is_usable = |node: &NodeId| quorums.current.contains(node) && cx.view.reaches(*node);
@@ -282,9 +264,9 @@ impl Submission {
         client.wait(self);
     }
 
-    fn on_answer<T: Table>(
+    fn on_answer(
         mut self: Box<Self>,
-        cx: &mut Context<'_, T>,
+        cx: &mut Context<'_>,
         client: &mut LogClient,
         asked: (u16, NodeId),
         result: Done,
@@ -305,7 +287,7 @@ impl Submission {
                     legacy::decode_result(&mut reply);
                 }
                 client.set_leader(self.partition, asked.1);
-                self.continuation.finish(cx, client, &self.job, *reply);
+                routing::finish(self.continuation, cx, client, &self.job, *reply);
             }
             Done::Prolonged => {
                 if !std::mem::replace(&mut self.is_prolonged, true) {
@@ -322,9 +304,9 @@ impl Submission {
         }
     }
 
-    fn on_referral<T: Table>(
+    fn on_referral(
         mut self: Box<Self>,
-        cx: &mut Context<'_, T>,
+        cx: &mut Context<'_>,
         client: &mut LogClient,
         from: NodeId,
         leader: Option<NodeId>,
@@ -356,26 +338,17 @@ impl Submission {
     }
 
     /// An attempt may have been applied, and no answer will say so.
-    fn on_uncertainty<T: Table>(
-        mut self: Box<Self>,
-        cx: &mut Context<'_, T>,
-        client: &mut LogClient,
-    ) {
+    fn on_uncertainty(mut self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient) {
         self.is_uncertain = true;
         if self.is_repeatable() { self.retry(cx, client) } else { self.give_up(cx, client) }
     }
 
-    fn on_refusal<T: Table>(
-        mut self: Box<Self>,
-        cx: &mut Context<'_, T>,
-        client: &mut LogClient,
-        fault: Fault,
-    ) {
+    fn on_refusal(mut self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient, fault: Fault) {
         self.refusal = Some(fault);
         if self.open.is_empty() { self.give_up(cx, client) } else { self.wait_until(client, None) }
     }
 
-    fn retry<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>, client: &mut LogClient) {
+    fn retry(self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient) {
         if self.attempts < 3 {
             return self.attempt_in_time(cx, client);
         }
@@ -383,7 +356,7 @@ impl Submission {
         self.wait_until(client, Some(cx.now.mono.plus_ms(pause_ms)));
     }
 
-    fn on_timer<T: Table>(mut self: Box<Self>, cx: &mut Context<'_, T>, client: &mut LogClient) {
+    fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient) {
         if let Some(&(attempt, node)) = self.open.last()
             && attempt + 1 == self.attempts
             && (self.open.len() > 1 || self.quorums(cx.view).has_primary)
@@ -395,7 +368,7 @@ impl Submission {
     }
 
     /// An attempt that is made too late could not be answered, and would leave the outcome unknown.
-    fn attempt_in_time<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>, client: &mut LogClient) {
+    fn attempt_in_time(self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient) {
         let now = cx.now.mono;
         if self.deadline.ms_since(now) > BACKOFF_MS && !(self.is_prolonged && self.may_be_applied())
         {
@@ -419,7 +392,7 @@ impl Submission {
         }
     }
 
-    fn give_up<T: Table>(self: Box<Self>, cx: &mut Context<'_, T>, client: &mut LogClient) {
+    fn give_up(self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient) {
         let quorums = self.quorums(cx.view);
         self.pass_over_silent(client, &quorums);
         let is_unanswered = self.is_uncertain || !self.open.is_empty();
@@ -450,15 +423,7 @@ impl Submission {
                 Fault::Unavailable { needed: byte(quorums.majority()), answered: 0, detail }
             })
         };
-        self.continuation.fail(cx, client, fault);
-    }
-}
-
-impl Job {
-    /// A job that is no client's command.
-    pub(super) fn internal(task: Task, copies: u8) -> Self {
-        let copies = Copies::Any(copies);
-        Self { task, id: None, is_retry: false, previous: false, has_session: false, copies }
+        routing::fail(self.continuation, cx, client, fault);
     }
 }
 

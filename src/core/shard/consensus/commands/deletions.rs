@@ -13,7 +13,7 @@ use crate::limits::LOG_DELETIONS_MAX;
 const DELETIONS_MIN: usize = 64;
 
 #[derive(Debug, Default)]
-pub(in crate::shard::consensus) struct Deletions {
+pub(crate) struct Deletions {
     /// Every delete after this dot is listed.
     since: Dot,
     /// The numbers of their dots, oldest first, and their keys.
@@ -23,7 +23,7 @@ pub(in crate::shard::consensus) struct Deletions {
 
 impl Deletions {
     /// For a leader that continues after the dot `since`, in a ring of so many partitions.
-    pub(in crate::shard::consensus) fn new(since: Dot, partitions: u16) -> Self {
+    pub(crate) fn new(since: Dot, partitions: u16) -> Self {
         let capacity = (LOG_DELETIONS_MAX / usize::from(partitions)).max(DELETIONS_MIN);
         Self { since, keys: VecDeque::new(), capacity }
     }
@@ -38,7 +38,7 @@ impl Deletions {
     }
 
     /// Forgets the deletes after a dot, whose entry was withdrawn.
-    pub(in crate::shard::consensus) fn truncate(&mut self, last: Dot) {
+    pub(crate) fn truncate(&mut self, last: Dot) {
         while self.keys.pop_back_if(|(seq, _)| *seq > last.seq).is_some() {}
         self.since.seq = self.since.seq.min(last.seq);
     }

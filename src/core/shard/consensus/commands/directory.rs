@@ -6,9 +6,8 @@
 //! the top down. The directory is a collection itself, whose value is a page.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
-use super::Workspace;
+use super::workspace::Workspace;
 use crate::api::Reply;
 use crate::api::collection::paged::{
     Generation, Head, Miss, PageId, PageSource, Paged, Place, children,
@@ -18,7 +17,8 @@ use crate::causality::Dot;
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
-use crate::shard::consensus::results::encode;
+use crate::shard::protocol::buckets::encode;
+use crate::shard::protocol::consensus::Sweep;
 
 /// The anchor of a generation: its key.
 const OWNERS: Tree = Tree(0);
@@ -26,7 +26,7 @@ const OWNERS: Tree = Tree(0);
 const GARBAGE: Tree = Tree(1);
 
 /// The keys that one request checks if it names them, and if it does not.
-pub(in crate::shard::consensus) const OWNERS_MAX: usize = 256;
+pub(crate) const OWNERS_MAX: usize = 256;
 const UNNAMED_OWNERS_MAX: usize = 32;
 /// The pages that one request reads, and after how many deletions it stops.
 const GARBAGE_READS_MAX: usize = 128;
@@ -43,21 +43,12 @@ pub(super) struct Directory<'a> {
     deleted: Vec<PageId>,
 }
 
-/// One request of the collector.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::shard::consensus) struct Sweep {
-    /// Where in the directory it starts.
-    pub(in crate::shard::consensus) from: Bytes,
-    /// The keys to check. Without any, the leader looks up the owners from there on.
-    pub(in crate::shard::consensus) keys: Vec<Key>,
-}
-
 /// What became of a [`Sweep`].
 #[derive(Debug)]
-pub(in crate::shard::consensus) struct Swept {
+pub(crate) struct Swept {
     /// Where the next one starts; `None` at the end of the directory.
-    pub(in crate::shard::consensus) next: Option<Bytes>,
-    pub(in crate::shard::consensus) found_garbage: bool,
+    pub(crate) next: Option<Bytes>,
+    pub(crate) found_garbage: bool,
 }
 
 impl Directory<'_> {
@@ -151,67 +142,60 @@ impl Directory<'_> {
     }
 }
 
-impl Sweep {
-    /// Whether this request, which found no garbage, has dealt with a generation of this key.
-    pub(in crate::shard::consensus) fn has_checked(
-        &self,
-        swept: &Swept,
-        generation: Generation,
-        key: &Key,
-    ) -> bool {
-        self.keys.contains(key) && {
-            let name = generation.anchor().encode();
-            name >= self.from && swept.next.as_ref().is_none_or(|next| name < *next)
-        }
-    }
-
-    /// Deletes garbage if there is some, and otherwise checks the next owners. `None` = it has
-    /// gained keys that the next round must read. What it saw of its keys must be made permanent.
-    pub(in crate::shard::consensus) fn run(
-        &mut self,
-        workspace: &mut Workspace,
-        store: &mut PageSource<'_>,
-        is_corrupt: impl Fn(&Key) -> bool,
-    ) -> Result<Option<Swept>, Miss> {
-        let count = self.keys.len().clamp(UNNAMED_OWNERS_MAX, OWNERS_MAX);
-        let found = Directory::update(workspace, store, |directory| {
-            if directory.trees.len(GARBAGE) > 0 {
-                directory.delete_garbage().map(|()| None)
-            } else {
-                directory.owners(&self.from, count).map(Some)
-            }
-        })?;
-        let Some((mut owners, next)) = found else {
-            return Ok(Some(Swept { next: Some(self.from.clone()), found_garbage: true }));
-        };
-        if self.keys.is_empty() && !owners.is_empty() {
-            self.keys = owners.into_iter().map(|(_, key)| key).collect();
-            return Ok(None);
-        }
-        // An owner that has changed since the keys were chosen waits for the next sweep.
-        owners.retain(|(anchor, key)| {
-            self.keys.contains(key) && !is_corrupt(key) && !workspace.names(key, anchor.generation)
-        });
-        Directory::update(workspace, store, |directory| {
-            owners.iter().try_for_each(|&(anchor, _)| {
-                let owner = directory.trees.remove(directory.source, OWNERS, &anchor.encode())?;
-                owner.map_or(Ok(()), |_| directory.add_garbage(anchor))
-            })
-        })?;
-        let found_garbage = !owners.is_empty();
-        Ok(Some(Swept {
-            next: if found_garbage { Some(self.from.clone()) } else { next },
-            found_garbage,
-        }))
+/// Whether a sweep, which found no garbage, has dealt with a generation of this key.
+pub(crate) fn has_checked(sweep: &Sweep, swept: &Swept, generation: Generation, key: &Key) -> bool {
+    sweep.keys.contains(key) && {
+        let name = generation.anchor().encode();
+        name >= sweep.from && swept.next.as_ref().is_none_or(|next| name < *next)
     }
 }
 
+/// Deletes garbage if there is some, and otherwise checks the next owners. `None` = it has
+/// gained keys that the next round must read. What it saw of its keys must be made permanent.
+pub(crate) fn run_sweep(
+    sweep: &mut Sweep,
+    workspace: &mut Workspace,
+    store: &mut PageSource<'_>,
+    is_corrupt: impl Fn(&Key) -> bool,
+) -> Result<Option<Swept>, Miss> {
+    let count = sweep.keys.len().clamp(UNNAMED_OWNERS_MAX, OWNERS_MAX);
+    let found = Directory::update(workspace, store, |directory| {
+        if directory.trees.len(GARBAGE) > 0 {
+            directory.delete_garbage().map(|()| None)
+        } else {
+            directory.owners(&sweep.from, count).map(Some)
+        }
+    })?;
+    let Some((mut owners, next)) = found else {
+        return Ok(Some(Swept { next: Some(sweep.from.clone()), found_garbage: true }));
+    };
+    if sweep.keys.is_empty() && !owners.is_empty() {
+        sweep.keys = owners.into_iter().map(|(_, key)| key).collect();
+        return Ok(None);
+    }
+    // An owner that has changed since the keys were chosen waits for the next sweep.
+    owners.retain(|(anchor, key)| {
+        sweep.keys.contains(key) && !is_corrupt(key) && !workspace.names(key, anchor.generation)
+    });
+    Directory::update(workspace, store, |directory| {
+        owners.iter().try_for_each(|&(anchor, _)| {
+            let owner = directory.trees.remove(directory.source, OWNERS, &anchor.encode())?;
+            owner.map_or(Ok(()), |_| directory.add_garbage(anchor))
+        })
+    })?;
+    let found_garbage = !owners.is_empty();
+    Ok(Some(Swept {
+        next: if found_garbage { Some(sweep.from.clone()) } else { next },
+        found_garbage,
+    }))
+}
+
 impl Swept {
-    pub(in crate::shard::consensus) fn into_reply(self) -> Reply {
+    pub(crate) fn into_reply(self) -> Reply {
         Reply::Unchanged { existed: self.found_garbage, shown: self.next }
     }
 
-    pub(in crate::shard::consensus) fn in_reply(reply: &Reply) -> Option<Self> {
+    pub(crate) fn in_reply(reply: &Reply) -> Option<Self> {
         let Reply::Unchanged { existed, shown } = reply else { return None };
         Some(Self { next: shown.clone(), found_garbage: *existed })
     }

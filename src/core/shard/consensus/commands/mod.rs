@@ -13,20 +13,18 @@ mod tests;
 mod transaction;
 mod workspace;
 
-pub(super) use deletions::Deletions;
-use directory::Directory;
-pub(super) use directory::{OWNERS_MAX, Sweep, Swept};
-pub(super) use pages::{drop_stale_names, read_contents};
-pub(super) use parts::{charge_part, part_of, read_part, write_part};
-pub(super) use transaction::run as run_transaction;
-pub(super) use workspace::{Room, Workspace};
-
-use super::message::payload_bytes;
 use crate::api::{Command, Condition, Fault, Page, Read, Reply, Written};
 use crate::causality::{Object, decode_context, encode_context};
 use crate::hash::{Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::redis::eval::{Environment, typed};
+use crate::shard::protocol::consensus::payload_bytes;
+pub(super) use deletions::Deletions;
+pub(super) use directory::{OWNERS_MAX, Swept, has_checked, run_sweep};
+pub(super) use pages::{drop_stale_names, read_contents};
+pub(super) use parts::{charge_part, part_of, read_part, write_part};
+pub(super) use transaction::run as run_transaction;
+pub(super) use workspace::{Room, Workspace};
 
 /// Runs a command that is no transaction. `previous` asks for the old value.
 pub(super) fn run(workspace: &mut Workspace, command: &Command, previous: bool) -> Reply {

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::workspace::Effects;
-use super::{Directory, Workspace};
+use super::directory::Directory;
+use super::workspace::{Effects, Workspace};
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{Generation, Head, Miss, PageId, PageSource, Paged};
 use crate::api::{Fault, Reply};
@@ -83,7 +83,7 @@ impl Workspace {
 }
 
 /// Reads a key, with each paged collection in its inline form, or for search as an excerpt.
-pub(in crate::shard::consensus) fn read_contents(
+pub(crate) fn read_contents(
     workspace: &mut Workspace,
     store: &mut PageSource<'_>,
     key: &Key,
@@ -109,7 +109,7 @@ pub(in crate::shard::consensus) fn read_contents(
 
 /// Deletes some stale names, if a key holds a sorted set with any. Returns whether it has written
 /// the key, or `None` if it waits for pages.
-pub(in crate::shard::consensus) fn drop_stale_names(
+pub(crate) fn drop_stale_names(
     workspace: &mut Workspace,
     store: &mut PageSource<'_>,
     key: &Key,

@@ -1,7 +1,6 @@
 //! Reads and writes one part of a collection.
 
-use super::Workspace;
-use super::workspace::Effects;
+use super::workspace::{Effects, Workspace};
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{Head, PageSource, Paged};
 use crate::api::collection::parts::{Part, Position, Reader};
@@ -14,7 +13,7 @@ use crate::redis::eval::{Environment, Stop, upload};
 const STEP_BYTES: usize = 4;
 
 /// Runs a `Command::GetPart`.
-pub(in crate::shard::consensus) fn read_part(
+pub(crate) fn read_part(
     workspace: &mut Workspace,
     store: &mut PageSource<'_>,
     download: &Download,
@@ -26,13 +25,13 @@ pub(in crate::shard::consensus) fn read_part(
 }
 
 /// Counts the work of reading a part, and returns its reply.
-pub(in crate::shard::consensus) fn charge_part(workspace: &mut Workspace, part: Read) -> Reply {
+pub(crate) fn charge_part(workspace: &mut Workspace, part: Read) -> Reply {
     workspace.steps += part.siblings.first().map_or(0, |it| it.payload.len() / STEP_BYTES) as u64;
     Reply::Read(part)
 }
 
 /// Puts one part in place of the head that a read has found.
-pub(in crate::shard::consensus) fn part_of(
+pub(crate) fn part_of(
     mut read: Read,
     (source, page_bytes): (&mut PageSource<'_>, usize),
     Download { cursor, bytes, may_repeat, .. }: &Download,
@@ -64,7 +63,7 @@ pub(in crate::shard::consensus) fn part_of(
 }
 
 /// Runs a `Command::SetPart`.
-pub(in crate::shard::consensus) fn write_part(
+pub(crate) fn write_part(
     workspace: &mut Workspace,
     store: &mut PageSource<'_>,
     part: &Upload,

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Workspace;
-use super::workspace::Effects;
+use super::workspace::{Effects, Workspace};
 use crate::api::Reply;
 use crate::api::collection::paged::PageSource;
 use crate::api::transaction::{Transaction, absent_at};
@@ -13,15 +12,15 @@ use crate::causality::{Dot, Object};
 use crate::hash::Key;
 use crate::limits::TRANSACTION_STEPS_MAX;
 use crate::marks::sometimes;
-use crate::redis::eval::{self, Environment, Stop};
-use crate::redis::{Evaluated, Value, aborted};
+use crate::redis::eval::{Environment, Stop};
+use crate::redis::{Evaluated, Value, aborted, eval};
 
 /// Reads a key that a script has not declared, if that can be done at once.
 type LateRead<'a> = dyn FnMut(&Key) -> Option<Object> + 'a;
 
 /// `environment` is set by the first run, and carries the time, the random seed and the work so far
 /// into the runs that follow missing keys. The transaction gains the keys that it has `read_late`.
-pub(in crate::shard::consensus) fn run(
+pub(crate) fn run(
     workspace: &mut Workspace,
     (store, read_late): (&mut PageSource<'_>, &mut LateRead<'_>),
     transaction: &mut Transaction,

@@ -15,10 +15,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::Deletions;
-use crate::api::Fault;
+use super::deletions::Deletions;
+use crate::api::collection::Kind;
 use crate::api::collection::paged::Head;
-use crate::api::collection::{self, Kind};
+use crate::api::{Fault, collection};
 use crate::causality::{Dot, Entry, Object, VersionVector, backdated};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId, fold};
@@ -27,7 +27,7 @@ use crate::planted::{ExtraBug, planted};
 use crate::redis::eval::{Effect, Environment, Keyspace, Stored};
 use crate::redis::notifications::KeyEvent;
 use crate::shard::consensus::pages::Pages;
-use crate::shard::message::ReplicaItem;
+use crate::shard::protocol::ReplicaItem;
 use crate::time::Hlc;
 
 /// What one command does to its keys.
@@ -44,23 +44,23 @@ enum Growth {
 
 /// What an entry may store.
 #[derive(Debug, Default)]
-pub(in crate::shard::consensus) struct Room {
+pub(crate) struct Room {
     /// Why new values are refused now, if they are.
-    pub(in crate::shard::consensus) refusal: Option<Fault>,
+    pub(crate) refusal: Option<Fault>,
     /// The most bytes of values and pages, if a disk is nearly full.
-    pub(in crate::shard::consensus) bytes_max: Option<usize>,
+    pub(crate) bytes_max: Option<usize>,
 }
 
 #[derive(Debug)]
-pub(in crate::shard::consensus) struct Workspace {
+pub(crate) struct Workspace {
     pub(super) partition: PartitionId,
     /// For the feature level and the merge rules.
-    pub(in crate::shard::consensus) layout: Option<Arc<Layout>>,
+    pub(crate) layout: Option<Arc<Layout>>,
     /// The leader's wall clock, by which values expire.
     pub(super) unix_ms: u64,
     hlc: Hlc,
     /// The time from which values are backdated.
-    pub(in crate::shard::consensus) common_time: Hlc,
+    pub(crate) common_time: Hlc,
     /// The last dot that was given out.
     last: Dot,
     /// What was read of each key, with its full context, and the writes since.
@@ -68,28 +68,28 @@ pub(in crate::shard::consensus) struct Workspace {
     /// The dots of the writes of each key.
     written: BTreeMap<Key, Vec<Dot>>,
     /// What the written keys held before; `None` unless a snapshot needs that.
-    pub(in crate::shard::consensus) replaced: Option<BTreeMap<Key, Object>>,
+    pub(crate) replaced: Option<BTreeMap<Key, Object>>,
     /// The pages of collections that commands wrote.
-    pub(in crate::shard::consensus) pages: Pages,
-    pub(in crate::shard::consensus) page_bytes: usize,
+    pub(crate) pages: Pages,
+    pub(crate) page_bytes: usize,
     /// Bytes of the values that commands wrote, and of the results of transactions.
     pub(super) bytes: usize,
     /// The work of transactions.
-    pub(in crate::shard::consensus) steps: u64,
+    pub(crate) steps: u64,
     adds: bool,
-    pub(in crate::shard::consensus) room: Room,
+    pub(crate) room: Room,
     /// Whether the keys of the current command are ordered with plain writes.
-    pub(in crate::shard::consensus) meets_plain_writes: bool,
+    pub(crate) meets_plain_writes: bool,
     /// The keys that it sets without looking at them, sorted. Those rank like plain writes.
-    pub(in crate::shard::consensus) blind: Vec<Bytes>,
-    pub(in crate::shard::consensus) deletions: Deletions,
+    pub(crate) blind: Vec<Bytes>,
+    pub(crate) deletions: Deletions,
     /// The keyspace events of the current command; `None` if they are not wanted.
-    pub(in crate::shard::consensus) key_events: Option<Vec<KeyEvent>>,
+    pub(crate) key_events: Option<Vec<KeyEvent>>,
 }
 
 impl Workspace {
     /// A workspace whose first write comes after the dot `last`.
-    pub(in crate::shard::consensus) fn new(
+    pub(crate) fn new(
         partition: PartitionId,
         (unix_ms, hlc): (u64, Hlc),
         last: Dot,
@@ -118,43 +118,43 @@ impl Workspace {
         }
     }
 
-    pub(in crate::shard::consensus) fn last(&self) -> Dot {
+    pub(crate) fn last(&self) -> Dot {
         self.last
     }
 
-    pub(in crate::shard::consensus) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Whether a command stored a value.
-    pub(in crate::shard::consensus) fn adds(&self) -> bool {
+    pub(crate) fn adds(&self) -> bool {
         self.adds
     }
 
-    pub(in crate::shard::consensus) fn insert(&mut self, key: Key, object: Object) {
+    pub(crate) fn insert(&mut self, key: Key, object: Object) {
         self.objects.insert(key, object);
     }
 
-    pub(in crate::shard::consensus) fn object(&self, key: &Key) -> &Object {
+    pub(crate) fn object(&self, key: &Key) -> &Object {
         self.objects.get(key).expect("the keys of a command are read before it runs")
     }
 
     /// What a key held before the entry, while a snapshot is open.
-    pub(in crate::shard::consensus) fn original(&self, key: &Key) -> &Object {
+    pub(crate) fn original(&self, key: &Key) -> &Object {
         self.replaced.as_ref().and_then(|it| it.get(key)).unwrap_or_else(|| self.object(key))
     }
 
     /// The value of a key: the winner among the versions that have not expired.
-    pub(in crate::shard::consensus) fn value(&self, key: &Key) -> Option<&Entry> {
+    pub(crate) fn value(&self, key: &Key) -> Option<&Entry> {
         self.object(key).live_winner(self.unix_ms)
     }
 
-    pub(in crate::shard::consensus) fn is_written(&self, key: &Key) -> bool {
+    pub(crate) fn is_written(&self, key: &Key) -> bool {
         self.written.contains_key(key)
     }
 
     /// The number of elements that blocked clients can take from a key.
-    pub(in crate::shard::consensus) fn poppable(&self, key: &Key) -> usize {
+    pub(crate) fn poppable(&self, key: &Key) -> usize {
         let value =
             self.value(key).filter(|it| matches!(Kind::of(it), Kind::List | Kind::SortedSet));
         value.and_then(collection::length).unwrap_or(0)
@@ -321,13 +321,13 @@ impl Workspace {
     }
 
     /// Writes or deletes a key of the log's own, which a full disk takes too.
-    pub(in crate::shard::consensus) fn write_internal(&mut self, key: &Key, value: Option<Bytes>) {
+    pub(crate) fn write_internal(&mut self, key: &Key, value: Option<Bytes>) {
         let entry = value.map(|payload| Entry::register(Dot::default(), self.hlc, payload));
         self.replace(key, entry);
     }
 
     /// Gives a key back a version that it once had, under a new dot.
-    pub(in crate::shard::consensus) fn restore(&mut self, key: &Key, entry: Option<Entry>) {
+    pub(crate) fn restore(&mut self, key: &Key, entry: Option<Entry>) {
         match entry {
             Some(entry) => self.set_entry(key, Entry { rid: 0, path: Bytes::new(), ..entry }),
             None => self.replace(key, None),
@@ -337,7 +337,7 @@ impl Workspace {
     /// Makes permanent what commands saw of a key that none of them wrote: versions that are not
     /// on a majority yet are written back, and expired ones are deleted, so that a later leader
     /// with another majority or a slower clock cannot see an older state.
-    pub(in crate::shard::consensus) fn settle(&mut self, key: &Key, is_on_majority: bool) {
+    pub(crate) fn settle(&mut self, key: &Key, is_on_majority: bool) {
         let unix_ms = self.unix_ms;
         let has_expired = self.object(key).entries.iter().any(|entry| entry.is_expired(unix_ms));
         if (has_expired || !is_on_majority) && !self.written.contains_key(key) {
@@ -346,7 +346,7 @@ impl Workspace {
     }
 
     /// One item for each key that was written.
-    pub(in crate::shard::consensus) fn into_items(mut self) -> Vec<ReplicaItem> {
+    pub(crate) fn into_items(mut self) -> Vec<ReplicaItem> {
         let item = |(key, dots)| {
             let object = self.objects.remove(&key).expect("what was written is in the workspace");
             ReplicaItem { key, object, dots, stamp: None }

@@ -10,22 +10,24 @@ use std::sync::Arc;
 
 use super::evaluation::Evaluation;
 use super::majority_read::Snapshot;
-use super::replies::{PendingReply, RoundReplies};
-use super::{Leader, Rollback, Stage, Waiter};
+use super::replies::{PendingReply, RoundReplies, Waiter};
+use super::rollback::Rollback;
+use super::{Leader, Stage};
 use crate::api::Reply;
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
-use crate::shard::consensus::commands::{self, Room};
+use crate::shard::consensus::commands;
+use crate::shard::consensus::commands::Room;
 use crate::shard::consensus::env::{Env, Fetch};
 use crate::shard::consensus::log::Replica;
-use crate::shard::consensus::message::{EntryId, Head, LogEntry, Phase, Window};
-use crate::shard::{Table, notifications};
+use crate::shard::protocol::consensus::{EntryId, Head, LogEntry, Phase, Window};
+use crate::shard::replication::key_events;
 
 /// The most keys of a request that runs at once.
 const KEYS_MAX: usize = 8;
 
 /// What became of a request that was to run at once.
-pub(in crate::shard::consensus) enum AtOnce {
+pub(crate) enum AtOnce {
     /// Nothing; it must be submitted.
     Declined,
     /// It is applied, and this may be sent once the partition's newest put is durable.
@@ -35,9 +37,9 @@ pub(in crate::shard::consensus) enum AtOnce {
 }
 
 impl Leader {
-    pub(in crate::shard::consensus) fn run_at_once<T: Table>(
+    pub(crate) fn run_at_once(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         replica: &mut Replica,
         waiter: &mut Waiter,
     ) -> AtOnce {
@@ -85,14 +87,14 @@ impl Leader {
             written.acks_home = 1;
         }
         let depends_on = env.owned().newest();
-        notifications::announce(env.cx, depends_on, key_events);
+        key_events::announce(env.cx, depends_on, key_events);
         AtOnce::Answered(reply)
     }
 
     /// The last entry and the keys of a request, if nothing stands in its way.
-    fn read_at_once<T: Table>(
+    fn read_at_once(
         &self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         replica: &mut Replica,
         waiter: &Waiter,
     ) -> Option<(Head, Snapshot)> {
@@ -123,16 +125,16 @@ impl Leader {
         Some((head, snapshot))
     }
 
-    pub(super) fn is_alone<T: Table>(env: &Env<'_, '_, T>) -> bool {
+    pub(super) fn is_alone(env: &Env<'_, '_>) -> bool {
         env.quorums.is_single()
             && env.quorums.allows_shortcuts()
             && env.cx.table.headroom().is_none()
     }
 
     /// Decides and applies the entry that follows `parent`. Returns whether all of it is applied.
-    pub(super) fn decide_alone<T: Table>(
+    pub(super) fn decide_alone(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         replica: &mut Replica,
         (parent, entry): (Head, &Arc<LogEntry>),
         pending: &[PendingReply],

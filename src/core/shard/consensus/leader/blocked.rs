@@ -16,8 +16,8 @@ use crate::causality::NodeId;
 use crate::hash::Token;
 use crate::limits::{BLOCKED_KEYS_MAX, BLOCKED_RENEWAL_MS};
 use crate::planted::{ExtraBug, planted};
-use crate::shard::consensus::message::Registration;
-use crate::shard::message::CallId;
+use crate::shard::protocol::CallId;
+use crate::shard::protocol::consensus::Registration;
 use crate::time::Mono;
 
 /// How long woken clients have to take what they were woken for, in milliseconds.

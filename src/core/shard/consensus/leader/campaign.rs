@@ -11,19 +11,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::rollback::{self, Rollback};
-use super::survivors::{Survivor, Survivors};
-use super::{Leader, POLL_MS, Resign, Stage};
+use super::rollback::Rollback;
+use super::survivors::Survivors;
+use super::{Leader, POLL_MS, Resign, Stage, rollback};
 use crate::causality::{Actor, Dot, NodeId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
-use crate::shard::Table;
 use crate::shard::consensus::commands::Deletions;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::log::acceptor::rank;
-use crate::shard::consensus::message::{
-    Ballot, Body, EntryId, Head, LogEntry, Phase, Vote, VoterStatus, Window,
+use crate::shard::protocol::consensus::{
+    Ballot, Body, EntryId, Head, LogEntry, Phase, Survivor, Vote, VoterStatus, Window,
 };
 use crate::time::Mono;
 
@@ -39,7 +38,7 @@ pub(super) struct Campaign {
 }
 
 impl Leader {
-    pub(in crate::shard::consensus) fn on_promise(
+    pub(crate) fn on_promise(
         &mut self,
         (from, at): (NodeId, Mono),
         ballot: Ballot,
@@ -55,16 +54,16 @@ impl Leader {
         }
     }
 
-    pub(in crate::shard::consensus) fn on_survivor(&mut self, from: NodeId, survivor: Survivor) {
+    pub(crate) fn on_survivor(&mut self, from: NodeId, survivor: Survivor) {
         if let Stage::Campaign(campaign) = &mut self.stage {
             campaign.survivors.0.insert(from, survivor);
         }
     }
 
     /// Starts phase 1 with a ballot above every one that this replica knows.
-    pub(super) fn begin_ballot<T: Table>(
+    pub(super) fn begin_ballot(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         replica: &mut Replica,
         wants_joint: bool,
     ) {
@@ -96,9 +95,9 @@ impl Leader {
 
     /// Takes a new ballot when the ring has changed, when a new replica set is ready for a joint
     /// ballot, or when a replica needs its vote back.
-    pub(super) fn renew_ballot<T: Table>(
+    pub(super) fn renew_ballot(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         replica: &mut Replica,
     ) -> Result<(), Resign> {
         let is_outdated = self.ballot.epoch < env.quorums.lowest_epoch();
@@ -118,11 +117,7 @@ impl Leader {
         Ok(())
     }
 
-    pub(super) fn advance_campaign<T: Table>(
-        &mut self,
-        env: &mut Env<'_, '_, T>,
-        replica: &mut Replica,
-    ) {
+    pub(super) fn advance_campaign(&mut self, env: &mut Env<'_, '_>, replica: &mut Replica) {
         let Stage::Campaign(campaign) = &mut self.stage else { return };
         let is_due = self.next_broadcast.is_none_or(|due| due <= env.now());
         let follows_loss = env.quorums.has_lost_majority()
@@ -174,9 +169,9 @@ impl Campaign {
     }
 
     /// The entry to propose first, once the promises are there and this replica has caught up.
-    fn first_entry<T: Table>(
+    fn first_entry(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         replica: &mut Replica,
         ballot: Ballot,
         is_due: bool,
@@ -258,7 +253,7 @@ impl Campaign {
     }
 
     /// Asks a replica that accepted the entry, and so holds all earlier ones.
-    fn ask_for_missing<T: Table>(&mut self, env: &mut Env<'_, '_, T>, id: EntryId) {
+    fn ask_for_missing(&mut self, env: &mut Env<'_, '_>, id: EntryId) {
         let holds =
             |vote: &Option<Vote>| vote.as_ref().is_some_and(|(_, entry)| entry.head.id == id);
         let others = self.promises.iter().filter(|(node, _)| **node != env.me);
@@ -274,7 +269,7 @@ impl Campaign {
 }
 
 /// The first entry under a new actor, after the entry `last` if there was one.
-fn restart<T: Table>(env: &Env<'_, '_, T>, ballot: Ballot, last: Option<Head>) -> Arc<LogEntry> {
+fn restart(env: &Env<'_, '_>, ballot: Ballot, last: Option<Head>) -> Arc<LogEntry> {
     let known = env.position().actor.max(last.map_or(Actor(0), |head| head.last.actor));
     let unix_ms = env.cx.now.unix_ms;
     // By the time too, because this replica may not have heard of the newest actor.

@@ -5,14 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use super::replies::too_slow;
-use super::{Leader, Waiter};
+use super::Leader;
+use super::replies::{Waiter, too_slow};
 use crate::api::Fault;
 use crate::limits::{ANSWER_BYTES_MAX, LOG_QUEUE_BYTES_MAX};
-use crate::shard::Table;
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::message::Done;
 use crate::shard::consensus::pages::{ColdPages, Pages};
+use crate::shard::protocol::consensus::Done;
 
 /// The most that one request may load.
 const LOADED_BYTES_MAX: usize = ANSWER_BYTES_MAX + ANSWER_BYTES_MAX / 4;
@@ -28,7 +27,7 @@ impl Leader {
     }
 
     /// Loads pages, oldest request first, and queues the requests that have all of theirs.
-    pub(super) fn load_cold_pages<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+    pub(super) fn load_cold_pages(&mut self, env: &mut Env<'_, '_>) {
         let (mut reads, mut bytes, mut ready) = (0, 0, Vec::new());
         for mut waiter in std::mem::take(&mut self.cold) {
             let bytes_max = if self.cold.is_empty() {
@@ -74,7 +73,7 @@ impl Leader {
     }
 }
 
-fn refusal<T: Table>(env: &Env<'_, '_, T>, waiter: &Waiter) -> Option<Fault> {
+fn refusal(env: &Env<'_, '_>, waiter: &Waiter) -> Option<Fault> {
     if waiter.pages.bytes > LOADED_BYTES_MAX {
         let text = format!(
             "the request would read more than {LOADED_BYTES_MAX} bytes of pages; nothing was \

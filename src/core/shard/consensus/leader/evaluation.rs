@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::blocked::BlockedClients;
 use super::majority_read::Snapshot;
-use super::{Waiter, snapshot_requests};
+use super::replies::Waiter;
+use super::snapshot_requests;
 use crate::api::transaction::Wait;
 use crate::api::{Command, Fault, Reply, Transaction};
 use crate::causality::{NodeId, Object, merge};
@@ -17,14 +18,15 @@ use crate::redis::eval::{Environment, Stop};
 use crate::redis::notifications::KeyEvent;
 use crate::redis::transaction::{add_missing_keys, blindly_set_keys};
 use crate::redis::{Evaluated, Value};
-use crate::shard::Table;
-use crate::shard::consensus::basis::KeyBasis;
-use crate::shard::consensus::commands::{self, Deletions, Room, Sweep, Workspace};
+use crate::shard::consensus::commands;
+use crate::shard::consensus::commands::{Deletions, Room, Workspace};
 use crate::shard::consensus::env::{Env, Fetch};
 use crate::shard::consensus::log::Replica;
-use crate::shard::consensus::message::{EntryId, Head, LogEntry, Task, payload_bytes};
 use crate::shard::consensus::pages::{ColdPages, Pages, ReadPages};
 use crate::shard::consensus::results::RoundResults;
+use crate::shard::protocol::consensus::{
+    EntryId, Head, KeyBasis, LogEntry, Sweep, Task, payload_bytes,
+};
 use crate::time::Hlc;
 
 /// The steps that a script is charged for each further round, which bounds their number.
@@ -47,8 +49,8 @@ pub(super) struct Evaluation<'a> {
 }
 
 impl<'a> Evaluation<'a> {
-    pub(super) fn new<T: Table>(
-        env: &mut Env<'_, '_, T>,
+    pub(super) fn new(
+        env: &mut Env<'_, '_>,
         replica: &'a Replica,
         (head, hlc): (Head, Hlc),
         (mut snapshot, is_offer): (Snapshot, bool),
@@ -94,7 +96,7 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Turns the pages that it has written into records, and returns those. No request may follow.
-    pub(super) fn seal_pages<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> &Pages {
+    pub(super) fn seal_pages(&mut self, env: &mut Env<'_, '_>) -> &Pages {
         let written = std::mem::take(&mut self.workspace.pages);
         self.workspace.pages = self.read_pages.records(env, written);
         &self.workspace.pages
@@ -107,9 +109,9 @@ impl<'a> Evaluation<'a> {
 
     /// Evaluates one request. An error refuses this attempt only, and is not remembered. `None` =
     /// it has gained keys that the next round must read, or waits for pages.
-    pub(super) fn run<T: Table>(
+    pub(super) fn run(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         Waiter { job, environment, caller, pages, .. }: &mut Waiter,
         corrupt: &BTreeSet<Key>,
         blocked: &mut BlockedClients,
@@ -184,9 +186,9 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Runs a command that is no transaction, if it may need pages.
-    fn run_on_pages<T: Table>(
+    fn run_on_pages(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         command: &Command,
         pages: &mut ColdPages,
     ) -> Option<Result<Reply, Stop>> {
@@ -217,9 +219,9 @@ impl<'a> Evaluation<'a> {
 
     /// Runs a transaction. A key that it has not declared is read at once if this replica has it in
     /// memory and no majority read is needed first. Otherwise the next round reads it.
-    fn run_transaction<T: Table>(
+    fn run_transaction(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         transaction: &mut Transaction,
         (environment, pages): (&mut Option<Environment>, &mut ColdPages),
     ) -> Option<Reply> {
@@ -276,16 +278,17 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Runs a request of the collector. A key that it saw without a head must stay so.
-    fn sweep<T: Table>(
+    fn sweep(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         (sweep, pages): (&mut Sweep, &mut ColdPages),
         corrupt: &BTreeSet<Key>,
     ) -> Option<Reply> {
         let view = env.cx.view;
         let store = &mut |id| self.read_pages.read(env, pages, id);
         let mut swept =
-            sweep.run(&mut self.workspace, store, |key| corrupt.contains(key)).ok()??;
+            commands::run_sweep(sweep, &mut self.workspace, store, |key| corrupt.contains(key))
+                .ok()??;
         for key in sweep.keys.iter().filter(|key| !corrupt.contains(key)) {
             self.workspace.meets_plain_writes = view.orders_writes(key);
             swept.found_garbage =
@@ -298,9 +301,9 @@ impl<'a> Evaluation<'a> {
     }
 
     /// The entry of the round, unless nothing was written, and the basis of an offer.
-    pub(super) fn finish<T: Table>(
+    pub(super) fn finish(
         self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         id: EntryId,
     ) -> (Option<LogEntry>, Option<Vec<KeyBasis>>) {
         let Self { mut workspace, head, snapshot, results, seen, mut basis, .. } = self;

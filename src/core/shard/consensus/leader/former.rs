@@ -11,27 +11,28 @@ use crate::causality::NodeId;
 use crate::cluster::LayoutRingExt;
 use crate::cluster::ring::{Stage, meets_every_majority};
 use crate::planted::{ExtraBug, planted};
-use crate::shard::consensus::copies::Copies;
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::message::Body;
-use crate::shard::{ShardView, Table};
+use crate::shard::consensus::quorums::quorum_by_site;
+use crate::shard::protocol::consensus::Body;
+use crate::shard::protocol::copies::Copies;
+use crate::shard::view::ShardView;
 use crate::time::Mono;
 
 #[derive(Debug, Default)]
-pub(in crate::shard::consensus) struct FormerReplicas {
+pub(crate) struct FormerReplicas {
     /// The newest ring epoch that each has reported.
     epochs: BTreeMap<NodeId, u32>,
     next_request: Mono,
 }
 
 impl FormerReplicas {
-    pub(in crate::shard::consensus) fn on_epoch(&mut self, from: NodeId, epoch: u32) {
+    pub(crate) fn on_epoch(&mut self, from: NodeId, epoch: u32) {
         let known = self.epochs.entry(from).or_default();
         *known = epoch.max(*known);
     }
 
     /// Asks those that are not known to have heard of the move.
-    pub(super) fn ask<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+    pub(super) fn ask(&mut self, env: &mut Env<'_, '_>) {
         let view = env.cx.view;
         let Some(former) = awaited(env).filter(|_| env.now() >= self.next_request) else { return };
         for &node in former {
@@ -43,9 +44,9 @@ impl FormerReplicas {
     }
 
     /// Whether enough of them know of the move to reply to a request from `caller`.
-    pub(super) fn allow_reply<T: Table>(
+    pub(super) fn allow_reply(
         &self,
-        env: &Env<'_, '_, T>,
+        env: &Env<'_, '_>,
         (caller, copies): (NodeId, Copies),
     ) -> bool {
         let view = env.cx.view;
@@ -53,8 +54,7 @@ impl FormerReplicas {
         awaited(env).is_none_or(|former| {
             let informed = former.iter().filter(|&&node| is_informed(node)).count();
             informed >= meets_every_majority(former.len())
-                && copies
-                    .by_site(view, caller, former)
+                && quorum_by_site(copies, view, caller, former)
                     .is_none_or(|it| !it.has_members() || it.is_met(is_informed))
         })
     }
@@ -65,7 +65,7 @@ impl FormerReplicas {
 }
 
 /// The old replica set, if plain reads have just moved away from it.
-fn awaited<'a, T: Table>(env: &Env<'_, 'a, T>) -> Option<&'a [NodeId]> {
+fn awaited<'a>(env: &Env<'_, 'a>) -> Option<&'a [NodeId]> {
     let view = env.cx.view;
     let applies = view.layout()?.stage() == Some(Stage::Moved)
         && !env.quorums.has_primary

@@ -4,15 +4,22 @@
 //! the best leader for reads and deletes. It first finishes the entry in flight, so that no outcome
 //! becomes unknown. Then it names the most advanced replica as its successor, which need not wait
 //! for a timeout. Source: leadership transfer in Ongaro, "Consensus: Bridging Theory and Practice".
+//!
+//! If the stalled write belongs to another partition, a leader that has room steps down after two
+//! seconds. A full candidate that has missed writes cannot catch up, and yields to a replica that
+//! has them.
+//!
+//! If no majority has room, the leader stays and refuses what stores a value. It runs a transaction
+//! or script first, so one that only reads, deletes or removes members succeeds. Changing an expiry
+//! needs disk space but no memory.
 
 use super::{Leader, Member, Stage};
 use crate::causality::NodeId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
-use crate::shard::Table;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::fitness::Unfit;
-use crate::shard::consensus::message::{Ballot, Phase};
+use crate::shard::protocol::consensus::{Ballot, Phase};
 
 /// How long a leader tries to finish its entry before it steps down anyway, in milliseconds.
 const FINISH_MS: u64 = 500;
@@ -23,10 +30,7 @@ const HUNG_MS: u64 = 2_000;
 
 impl Leader {
     /// Its ballot and its successor, if it is to step down now.
-    pub(in crate::shard::consensus) fn hand_off<T: Table>(
-        &mut self,
-        env: &Env<'_, '_, T>,
-    ) -> Option<(Ballot, NodeId)> {
+    pub(crate) fn hand_off(&mut self, env: &Env<'_, '_>) -> Option<(Ballot, NodeId)> {
         if let Some(successor) = self.yields_to {
             return Some((self.ballot, successor));
         }
@@ -54,12 +58,12 @@ impl Leader {
     }
 
     /// Whether it is finishing its entry in order to step down.
-    pub(in crate::shard::consensus) fn is_leaving(&self) -> bool {
+    pub(crate) fn is_leaving(&self) -> bool {
         self.leaves_by.is_some()
     }
 
     /// Whether requests stay queued, because a successor may soon run them.
-    pub(super) fn holds_requests<T: Table>(&self, env: &Env<'_, '_, T>) -> bool {
+    pub(super) fn holds_requests(&self, env: &Env<'_, '_>) -> bool {
         let is_unheard = |node| env.cx.view.reaches(node) && self.member(node).answered == 0;
         let is_inquiring = env.is_full()
             && env.now().ms_since(self.since) < INQUIRY_MS + 2 * env.round_trip_ms()
@@ -68,7 +72,7 @@ impl Leader {
     }
 
     /// The most advanced of the other replicas, if enough of them are better off than this one.
-    fn successor<T: Table>(&self, env: &Env<'_, '_, T>, unfit: Unfit) -> Option<NodeId> {
+    fn successor(&self, env: &Env<'_, '_>, unfit: Unfit) -> Option<NodeId> {
         let own = self.member(env.me);
         let has_room = |it: Member| it.answered > 0 && it.heard.is_some() && !it.is_full;
         let is_better = |member: Member| match unfit {

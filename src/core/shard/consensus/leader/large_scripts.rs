@@ -3,14 +3,14 @@
 //! Reading them and running the script can take seconds, in which the leader is silent. So it tells
 //! the coordinator to wait, and the other replicas not to take over.
 
-use super::{Leader, Waiter};
+use super::Leader;
+use super::replies::Waiter;
 use crate::limits::{BATCH_KEYS_MAX, LARGE_SCRIPT_TIMEOUT_MS, TURN_STEPS};
-use crate::shard::Table;
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::message::{Body, Done, Job};
+use crate::shard::protocol::consensus::{Body, Done, Job};
 
 /// How long a leader may be silent after it has announced a run, in milliseconds.
-pub(in crate::shard::consensus) const BUSY_MS: u64 = 10_000;
+pub(crate) const BUSY_MS: u64 = 10_000;
 
 impl Leader {
     /// Whether a job is a coordinator's retry of a script that was prolonged. It must not run,
@@ -20,11 +20,7 @@ impl Leader {
     }
 
     /// Call it when a request has to run again.
-    pub(super) fn prolong_if_large<T: Table>(
-        &mut self,
-        env: &mut Env<'_, '_, T>,
-        waiter: &mut Waiter,
-    ) {
+    pub(super) fn prolong_if_large(&mut self, env: &mut Env<'_, '_>, waiter: &mut Waiter) {
         if waiter.job.task.keys().nth(BATCH_KEYS_MAX).is_none() || !env.has_level_4() {
             return;
         }

@@ -15,8 +15,8 @@ use crate::limits::LISTED_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::redis::{aborted, cannot_list};
 use crate::shard::consensus::env::{COLD_READS_MAX, Env};
-use crate::shard::consensus::message::Task;
-use crate::shard::{IndexEntry, Lookup, Table};
+use crate::shard::protocol::consensus::Task;
+use crate::shard::replica::{IndexEntry, Lookup};
 
 /// Index entries fetched at a time.
 const LOOK_AHEAD: usize = 256;
@@ -56,7 +56,7 @@ impl Lister {
         })
     }
 
-    pub(super) fn advance<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Progress {
+    pub(super) fn advance(&mut self, env: &mut Env<'_, '_>) -> Progress {
         if !self.listing.bucket.is_single_partition() && !env.quorums.has_primary {
             return Progress::Refused(cannot_list());
         }
@@ -108,7 +108,7 @@ impl Lister {
         Arc::new(self.listing)
     }
 
-    fn next_entry<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<IndexEntry> {
+    fn next_entry(&mut self, env: &mut Env<'_, '_>) -> Option<IndexEntry> {
         if self.unread.is_empty() {
             let (last, mut entries) = (self.listing.bucket.confine(Token::MAX), Vec::new());
             env.cx.table.page(self.cursor?, last, LOOK_AHEAD, &mut entries);

@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::{Leader, Waiter};
+use super::Leader;
+use super::replies::Waiter;
 use crate::api::transaction::Listing;
 use crate::causality::{ActorExt, Dot, Entry, NodeId, Object, merge};
 use crate::hash::Key;
@@ -19,8 +20,8 @@ use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::message::{Done, ReadSet, Task};
-use crate::shard::{Lookup, Table};
+use crate::shard::protocol::consensus::{Done, ReadSet, Task};
+use crate::shard::replica::Lookup;
 use crate::time::Mono;
 
 /// How long a round waits for a site that only some of its requests need, in milliseconds. It
@@ -55,7 +56,7 @@ pub(super) struct MajorityRead {
 impl Snapshot {
     /// Adds retry markers for the plain writes that no majority holds. A second leader of such a
     /// write may meet no replica that knows its id, and must not repeat what the log has replaced.
-    pub(super) fn mark_unsettled_writes<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+    pub(super) fn mark_unsettled_writes(&mut self, env: &mut Env<'_, '_>) {
         let view = env.cx.view;
         for key in self.unsettled.iter().filter(|key| view.orders_writes(key)) {
             let Some(object) = self.objects.get_mut(key) else { continue };
@@ -99,9 +100,9 @@ impl MajorityRead {
 
 impl Leader {
     /// Asks the other replicas for the keys that were read here.
-    pub(super) fn begin_read<T: Table>(
+    pub(super) fn begin_read(
         &mut self,
-        env: &Env<'_, '_, T>,
+        env: &Env<'_, '_>,
         snapshot: &Snapshot,
         waiters: &[Waiter],
     ) -> MajorityRead {
@@ -121,7 +122,7 @@ impl Leader {
 
     /// Sends the next broadcast only to the majority that answered the last one first, if it did.
     /// Should one of them fail to answer, the poll that follows asks the others.
-    fn skip_slowest<T: Table>(&mut self, env: &Env<'_, '_, T>) {
+    fn skip_slowest(&mut self, env: &Env<'_, '_>) {
         let others = env.quorums.current.iter().copied().filter(|&node| node != env.me);
         let is_responsive = |&node: &NodeId| {
             self.member(node).confirmed == self.serial && env.cx.view.reaches(node)
@@ -139,9 +140,9 @@ impl Leader {
 
     /// Merges the answers once they suffice. Returns whether the snapshot is complete. A request
     /// that wants more replicas than a majority is waited for briefly.
-    pub(super) fn advance_read<T: Table>(
+    pub(super) fn advance_read(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         read: &mut MajorityRead,
         (snapshot, waiters): (&mut Snapshot, &mut Vec<Waiter>),
     ) -> bool {
@@ -177,7 +178,7 @@ impl Leader {
 
     /// Whether too many replicas have answered its broadcast without the keys, as they do if a
     /// record is corrupt, locked, too large or still on disk.
-    pub(super) fn is_withheld<T: Table>(&self, env: &Env<'_, '_, T>, read: &MajorityRead) -> bool {
+    pub(super) fn is_withheld(&self, env: &Env<'_, '_>, read: &MajorityRead) -> bool {
         !env.quorums.is_quorum(self.ballot, |node| {
             let is_awaited = self.member(node).answered < read.serial && env.cx.view.reaches(node);
             read.has_answered(node) || is_awaited
@@ -186,9 +187,9 @@ impl Leader {
 
     /// Whether the answers cover the sites that the requests need. A request goes back to its
     /// coordinator if its sites cannot be reached, or stay silent while it holds up others.
-    fn has_read_sites<T: Table>(
+    fn has_read_sites(
         &self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         read: &MajorityRead,
         waiters: &mut Vec<Waiter>,
     ) -> bool {
@@ -222,9 +223,9 @@ impl Leader {
     }
 
     /// Merges the answers to the first read. Returns the keys that need a second one.
-    fn merge_answers<T: Table>(
+    fn merge_answers(
         &self,
-        env: &Env<'_, '_, T>,
+        env: &Env<'_, '_>,
         read: &MajorityRead,
         snapshot: &mut Snapshot,
     ) -> Vec<Key> {

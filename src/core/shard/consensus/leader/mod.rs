@@ -27,7 +27,7 @@ mod rollback;
 mod room;
 mod round;
 mod snapshot_requests;
-mod survivors;
+pub(super) mod survivors;
 mod turns;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -36,9 +36,6 @@ use std::sync::Arc;
 use super::commands::Deletions;
 use super::env::Env;
 use super::log::Replica;
-use super::message::{
-    Append, Ballot, Body, Done, EntryId, LogEntry, Phase, Progress, Task, VoterStatus,
-};
 use super::pages::ColdPages;
 use crate::api::{Command, Lag, RequestId};
 use crate::causality::NodeId;
@@ -48,8 +45,11 @@ use crate::limits::{
 };
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
-use crate::shard::coordinator::overloaded;
-use crate::shard::{Seq, Table};
+use crate::seq::Seq;
+use crate::shard::protocol::consensus::{
+    Append, Ballot, Body, Done, EntryId, LogEntry, Phase, Progress, Task, VoterStatus,
+};
+use crate::shard::protocol::overloaded;
 use crate::time::Mono;
 pub(super) use alone::AtOnce;
 use blocked::BlockedClients;
@@ -62,7 +62,6 @@ use replies::Replies;
 pub(super) use replies::{Caller, Waiter};
 use rollback::Rollback;
 use round::Round;
-pub(super) use survivors::Survivor;
 
 /// Time after which replicas that have not answered are asked again, in milliseconds.
 pub(super) const POLL_MS: u64 = 50;
@@ -165,7 +164,7 @@ pub(super) struct Resign(pub(super) Option<NodeId>);
 
 impl Leader {
     /// Begins a campaign.
-    pub(super) fn new<T: Table>(env: &mut Env<'_, '_, T>, replica: &mut Replica) -> Self {
+    pub(super) fn new(env: &mut Env<'_, '_>, replica: &mut Replica) -> Self {
         let now = env.now();
         let mut leader = Self {
             ballot: Ballot::default(),
@@ -209,7 +208,7 @@ impl Leader {
     }
 
     /// Queues a request.
-    pub(super) fn submit<T: Table>(&mut self, env: &mut Env<'_, '_, T>, waiter: Waiter) {
+    pub(super) fn submit(&mut self, env: &mut Env<'_, '_>, waiter: Waiter) {
         self.last_request = env.now();
         self.has_watchers |= matches!(waiter.job.task, Task::Run(Command::Get { .. }));
         let is_full = self.queue.len() + self.cold.len() + self.held.len()
@@ -227,9 +226,9 @@ impl Leader {
         }
     }
 
-    pub(super) fn on_progress<T: Table>(
+    pub(super) fn on_progress(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         from: NodeId,
         progress: Progress,
         headroom: Option<usize>,
@@ -258,9 +257,9 @@ impl Leader {
     }
 
     /// Does everything that can be done now.
-    pub(super) fn advance<T: Table>(
+    pub(super) fn advance(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         replica: &mut Replica,
     ) -> Result<(), Resign> {
         self.check_leadership(env, replica)?;
@@ -317,16 +316,12 @@ impl Leader {
     }
 
     /// Whether the replicas for which `holds` is true are a quorum of this ballot.
-    fn has_quorum<T: Table>(&self, env: &Env<'_, '_, T>, holds: impl Fn(Member) -> bool) -> bool {
+    fn has_quorum(&self, env: &Env<'_, '_>, holds: impl Fn(Member) -> bool) -> bool {
         env.quorums.is_quorum(self.ballot, |node| holds(self.member(node)))
     }
 
     /// Steps down if it was outbid, may not lead any more, or gets nowhere.
-    fn check_leadership<T: Table>(
-        &self,
-        env: &Env<'_, '_, T>,
-        replica: &mut Replica,
-    ) -> Result<(), Resign> {
+    fn check_leadership(&self, env: &Env<'_, '_>, replica: &mut Replica) -> Result<(), Resign> {
         if replica.highest > self.ballot {
             sometimes!("the leader of a log was outbid");
             return Err(Resign(Some(replica.highest.node)));
@@ -357,9 +352,9 @@ impl Leader {
     }
 
     /// Proposes an entry.
-    fn propose<T: Table>(
+    fn propose(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         replica: &mut Replica,
         (entry, phase): (Arc<LogEntry>, Phase),
     ) {
@@ -400,7 +395,7 @@ impl Leader {
     }
 
     /// Commits the newest entry once a quorum has accepted it.
-    fn decide<T: Table>(&mut self, env: &mut Env<'_, '_, T>, replica: &mut Replica) {
+    fn decide(&mut self, env: &mut Env<'_, '_>, replica: &mut Replica) {
         let Stage::Leading(entry, Phase::Establishing | Phase::Proposed) = &self.stage else {
             return;
         };
@@ -424,7 +419,7 @@ impl Leader {
         self.stage = Stage::Leading(Arc::new(entry.without_values()), Phase::Decided);
     }
 
-    fn check_handover<T: Table>(&mut self, env: &Env<'_, '_, T>) {
+    fn check_handover(&mut self, env: &Env<'_, '_>) {
         let holds_log = |node| {
             let member = self.member(node);
             member.accepted.is_some() && member.applied >= self.handover
@@ -443,7 +438,7 @@ impl Leader {
     }
 
     /// Sends the state of the log to every replica, if that is due.
-    fn broadcast<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+    fn broadcast(&mut self, env: &mut Env<'_, '_>) {
         let Stage::Leading(entry, phase) = &self.stage else { return };
         let (entry, phase, now) = (Arc::clone(entry), *phase, env.now());
         self.announce_decision(env, phase);
@@ -489,7 +484,7 @@ impl Leader {
     }
 
     /// Tells the others of a decision, unless the next entry is about to.
-    fn announce_decision<T: Table>(&mut self, env: &mut Env<'_, '_, T>, phase: Phase) {
+    fn announce_decision(&mut self, env: &mut Env<'_, '_>, phase: Phase) {
         let Some(id) = self.notice.take().filter(|_| phase == Phase::Decided) else { return };
         let (quorums, me) = (env.quorums, env.me);
         for node in quorums.members().filter(|&node| node != me) {
@@ -502,7 +497,7 @@ impl Leader {
         }
     }
 
-    fn send_append<T: Table>(&self, env: &mut Env<'_, '_, T>, node: NodeId, append: Append) {
+    fn send_append(&self, env: &mut Env<'_, '_>, node: NodeId, append: Append) {
         match &self.offer {
             Some(offer)
                 if node != env.me && (append.entry.is_some() || append.phase == Phase::Decided) =>
@@ -519,7 +514,7 @@ impl Leader {
     }
 
     /// Whether every replica has applied the newest entry and answered what it was last sent.
-    fn is_applied_by_all<T: Table>(&self, env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
+    fn is_applied_by_all(&self, env: &Env<'_, '_>, entry: &LogEntry) -> bool {
         env.quorums.members().map(|node| self.member(node)).all(|member| {
             member.confirmed.max(member.skipped) == self.serial
                 && member.applied >= entry.head.last.seq
@@ -527,9 +522,9 @@ impl Leader {
     }
 
     /// Adds the entry or the read that a replica has not answered, unless it was just sent.
-    fn append_for<T: Table>(
+    fn append_for(
         &mut self,
-        env: &Env<'_, '_, T>,
+        env: &Env<'_, '_>,
         node: NodeId,
         entry: &Arc<LogEntry>,
         mut append: Append,
@@ -553,7 +548,7 @@ impl Leader {
     }
 
     /// The lag of each secondary behind the dot number `upto`.
-    fn lags<T: Table>(&self, env: &Env<'_, '_, T>, upto: u64) -> Vec<Lag> {
+    fn lags(&self, env: &Env<'_, '_>, upto: u64) -> Vec<Lag> {
         let lag = |node| {
             let member = self.member(node);
             let writes = (member.answered > 0).then(|| upto.saturating_sub(member.applied));

@@ -7,21 +7,25 @@
 //! If a replica disagrees first, the leader withdraws the entry. The third one may have voted for
 //! it, so an empty entry at the next position outranks it. Once that is decided, the requests run
 //! again with a majority read.
+//!
+//! After a disagreement, all requests of the partition read a majority for 200 ms. A leader also
+//! reads first during a ring change or a backup, when it is short of space, and at the levels
+//! `all`, `local` and `each`.
 
 use std::sync::Arc;
 
-use super::{Leader, Stage, Waiter};
+use super::replies::Waiter;
+use super::{Leader, POLL_MS, Stage};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
-use crate::shard::consensus::basis::Basis;
-use crate::shard::consensus::copies::Copies;
+use crate::seq::Seq;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
-use crate::shard::consensus::message::{
-    Ballot, Body, EntryId, Head, LogEntry, Phase, Progress, VoterStatus,
-};
 use crate::shard::consensus::recent;
-use crate::shard::{Seq, Table};
+use crate::shard::protocol::consensus::{
+    Ballot, Basis, Body, EntryId, Head, LogEntry, Phase, Progress, VoterStatus,
+};
+use crate::shard::protocol::copies::Copies;
 
 /// How long a leader reads a majority first after a withdrawal, in milliseconds.
 const PAUSE_MS: u64 = 200;
@@ -39,7 +43,7 @@ pub(super) struct Offer {
 
 impl Leader {
     /// Whether a round of these requests may be offered.
-    pub(super) fn may_offer<T: Table>(&self, env: &Env<'_, '_, T>, waiters: &[Waiter]) -> bool {
+    pub(super) fn may_offer(&self, env: &Env<'_, '_>, waiters: &[Waiter]) -> bool {
         let needs_only_majority = |Waiter { job, .. }: &Waiter| {
             job.task.command().is_some() && matches!(job.copies, Copies::Any(..=2))
         };
@@ -57,7 +61,7 @@ impl Leader {
 
     /// Whether the next round would be an offer that has to wait for this replica's disk. It then
     /// begins later instead, so that it takes more requests and none is in doubt if the disk hangs.
-    pub(super) fn awaits_disk<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> bool {
+    pub(super) fn awaits_disk(&mut self, env: &mut Env<'_, '_>) -> bool {
         let (newest, durable) = (env.owned().newest(), env.cx.loopback.durable());
         let is_offer = |next: &Waiter| {
             self.may_offer(env, std::slice::from_ref(next))
@@ -70,18 +74,13 @@ impl Leader {
             self.awaited_put = Some(newest);
             env.send_durably(env.me, Body::Wake);
             // A handoff needs to know that the others are better off.
-            self.broadcast_by(env.now().plus_ms(super::POLL_MS));
+            self.broadcast_by(env.now().plus_ms(POLL_MS));
         }
         self.awaited_put.take_if(|put| *put <= durable);
         self.awaited_put.is_some()
     }
 
-    pub(in crate::shard::consensus) fn on_verdict(
-        &mut self,
-        ballot: Ballot,
-        serial: u64,
-        agrees: bool,
-    ) {
+    pub(crate) fn on_verdict(&mut self, ballot: Ballot, serial: u64, agrees: bool) {
         if let Some(offer) = &mut self.offer
             && (ballot, serial) == (self.ballot, offer.basis.serial)
         {
@@ -90,11 +89,7 @@ impl Leader {
     }
 
     /// Acts on the first answer to the offer.
-    pub(super) fn advance_offer<T: Table>(
-        &mut self,
-        env: &mut Env<'_, '_, T>,
-        replica: &mut Replica,
-    ) {
+    pub(super) fn advance_offer(&mut self, env: &mut Env<'_, '_>, replica: &mut Replica) {
         let (Some(offer), Stage::Leading(entry, phase)) = (&self.offer, &self.stage) else {
             return;
         };
@@ -119,12 +114,7 @@ impl Leader {
     }
 
     /// Casts the deciding vote. It counts once it is durable, like any other.
-    fn vote<T: Table>(
-        &mut self,
-        env: &mut Env<'_, '_, T>,
-        replica: &mut Replica,
-        entry: Arc<LogEntry>,
-    ) {
+    fn vote(&mut self, env: &mut Env<'_, '_>, replica: &mut Replica, entry: Arc<LogEntry>) {
         sometimes!("a log entry was decided in one round");
         self.replies.confirm_offer();
         let (head, kept) = (entry.head, Arc::new(entry.without_values()));
@@ -147,9 +137,9 @@ impl Leader {
         env.send_durably(env.me, Body::Progress(progress));
     }
 
-    fn withdraw<T: Table>(
+    fn withdraw(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         replica: &mut Replica,
         parent: Head,
         has_entry: bool,

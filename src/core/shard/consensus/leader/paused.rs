@@ -7,10 +7,11 @@
 
 use std::collections::BTreeSet;
 
+use super::Leader;
 use super::majority_read::{MajorityRead, Snapshot};
-use super::{Leader, Waiter};
+use super::replies::Waiter;
 use crate::hash::Key;
-use crate::shard::consensus::message::EntryId;
+use crate::shard::protocol::consensus::EntryId;
 use crate::time::Hlc;
 
 /// A round that was read, and has written nothing.

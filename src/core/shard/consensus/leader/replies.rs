@@ -14,30 +14,30 @@ use crate::causality::{Dot, NodeId};
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::eval::Environment;
 use crate::redis::notifications::KeyEvent;
-use crate::shard::consensus::copies::Copies;
+use crate::seq::Seq;
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::message::{Body, Done, EntryId, Job, reads};
 use crate::shard::consensus::pages::ColdPages;
-use crate::shard::coordinator::byte;
-use crate::shard::message::{CallId, Message};
-use crate::shard::{Seq, Table, notifications};
+use crate::shard::protocol::consensus::{Body, Done, EntryId, Job, reads};
+use crate::shard::protocol::copies::Copies;
+use crate::shard::protocol::{CallId, Message, byte};
+use crate::shard::replication::key_events;
 use crate::time::Mono;
 
 /// The coordinator that waits for a request.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::shard::consensus) struct Caller {
-    pub(in crate::shard::consensus) node: NodeId,
-    pub(in crate::shard::consensus) call: CallId,
-    pub(in crate::shard::consensus) deadline: Mono,
+pub(crate) struct Caller {
+    pub(crate) node: NodeId,
+    pub(crate) call: CallId,
+    pub(crate) deadline: Mono,
 }
 
 /// A request that has not been evaluated.
 #[derive(Debug)]
-pub(in crate::shard::consensus) struct Waiter {
-    pub(in crate::shard::consensus) caller: Caller,
-    pub(in crate::shard::consensus) job: Job,
+pub(crate) struct Waiter {
+    pub(crate) caller: Caller,
+    pub(crate) job: Job,
     /// Set once a transaction has run and missed keys.
-    pub(in crate::shard::consensus) environment: Option<Environment>,
+    pub(crate) environment: Option<Environment>,
     pub(super) pages: ColdPages,
     /// The majority read of the last round in which it waited for pages.
     pub(super) read_serial: Option<u64>,
@@ -80,17 +80,13 @@ pub(super) struct Replies(Vec<RoundReplies>);
 type Answers = Vec<(Caller, Done)>;
 
 impl Caller {
-    pub(in crate::shard::consensus) fn answer<T: Table>(
-        self,
-        env: &mut Env<'_, '_, T>,
-        result: Done,
-    ) {
+    pub(crate) fn answer(self, env: &mut Env<'_, '_>, result: Done) {
         env.send(self.node, Body::Done { call: self.call, result });
     }
 }
 
 impl Waiter {
-    pub(in crate::shard::consensus) fn new(caller: Caller, mut job: Job) -> Self {
+    pub(crate) fn new(caller: Caller, mut job: Job) -> Self {
         job.task.find_group();
         Self {
             caller,
@@ -157,13 +153,13 @@ impl Replies {
     }
 
     /// A new ballot cannot confirm what was read in the old one: those requests start again.
-    pub(super) fn return_unconfirmed<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+    pub(super) fn return_unconfirmed(&mut self, env: &mut Env<'_, '_>) {
         let answers = self.abandon(Some(env.me), |round| !round.is_safe && round.entry.is_none());
         answer_all(env, answers);
     }
 
     /// A new ballot has recovered this entry. The fate of another undecided one is not known.
-    pub(super) fn keep_only<T: Table>(&mut self, env: &mut Env<'_, '_, T>, id: EntryId) {
+    pub(super) fn keep_only(&mut self, env: &mut Env<'_, '_>, id: EntryId) {
         let answers = self.abandon(Some(env.me), |round| !round.is_safe && round.entry != Some(id));
         answer_all(env, answers);
         self.confirm_offer();
@@ -186,11 +182,7 @@ impl Replies {
 
 impl Leader {
     /// Steps down, and tells every caller what is known.
-    pub(in crate::shard::consensus) fn resign<T: Table>(
-        mut self,
-        env: &mut Env<'_, '_, T>,
-        next: Option<NodeId>,
-    ) {
+    pub(crate) fn resign(mut self, env: &mut Env<'_, '_>, next: Option<NodeId>) {
         self.blocked.wake_all();
         self.wake_clients(env);
         answer_all(env, self.into_answers(next));
@@ -198,7 +190,7 @@ impl Leader {
 
     /// Tells the coordinators of woken clients. Their commands queue behind the write that woke
     /// them, so that need not be decided yet.
-    pub(super) fn wake_clients<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+    pub(super) fn wake_clients(&mut self, env: &mut Env<'_, '_>) {
         for (node, call) in self.blocked.advance(env.now()) {
             env.cx.send(
                 Seq(0),
@@ -209,7 +201,7 @@ impl Leader {
     }
 
     /// What its callers are told when it steps down.
-    pub(in crate::shard::consensus) fn into_answers(mut self, next: Option<NodeId>) -> Answers {
+    pub(crate) fn into_answers(mut self, next: Option<NodeId>) -> Answers {
         self.abandon_round();
         self.forget_pages();
         let mut answers = self.replies.abandon(next, |_| true);
@@ -218,7 +210,7 @@ impl Leader {
     }
 
     /// Sends the replies that have become safe.
-    pub(super) fn release_replies<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+    pub(super) fn release_replies(&mut self, env: &mut Env<'_, '_>) {
         if self.has_requests() {
             self.former_replicas.ask(env);
         }
@@ -257,7 +249,7 @@ impl Leader {
     }
 
     /// Answers the requests whose time is up.
-    pub(super) fn sweep<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+    pub(super) fn sweep(&mut self, env: &mut Env<'_, '_>) {
         let now = env.now();
         self.refuse_late_in_round(env);
         let mut queued_bytes = 0;
@@ -284,14 +276,9 @@ impl Leader {
 }
 
 impl PendingReply {
-    pub(super) fn send<T: Table>(
-        self,
-        env: &mut Env<'_, '_, T>,
-        copies: usize,
-        mut depends_on: Seq,
-    ) {
+    pub(super) fn send(self, env: &mut Env<'_, '_>, copies: usize, mut depends_on: Seq) {
         let Self { caller, mut reply, has_session, key_events, .. } = self;
-        notifications::announce(env.cx, depends_on, key_events);
+        key_events::announce(env.cx, depends_on, key_events);
         if let Reply::Written(written) | Reply::Evaluated { written: Some(written), .. } =
             &mut *reply
         {
@@ -309,10 +296,7 @@ impl PendingReply {
 }
 
 /// The refusal of a request that the leader could not handle in time.
-pub(super) fn too_slow<T: Table>(
-    env: &Env<'_, '_, T>,
-    members: &BTreeMap<NodeId, Member>,
-) -> Fault {
+pub(super) fn too_slow(env: &Env<'_, '_>, members: &BTreeMap<NodeId, Member>) -> Fault {
     let name = env.cx.view.name(env.me);
     let is_full = |node: &NodeId| {
         if *node == env.me { env.is_full() } else { members.get(node).is_some_and(|it| it.is_full) }
@@ -326,7 +310,7 @@ pub(super) fn too_slow<T: Table>(
     Fault::Unavailable { needed: byte(env.quorums.majority()), answered: 1, detail }
 }
 
-fn answer_all<T: Table>(env: &mut Env<'_, '_, T>, answers: Answers) {
+fn answer_all(env: &mut Env<'_, '_>, answers: Answers) {
     for (caller, result) in answers {
         caller.answer(env, result);
     }

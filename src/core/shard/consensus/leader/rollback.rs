@@ -8,19 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Leader;
-use crate::api::collection::paged::{self, Generation, PageId};
+use crate::api::collection::paged;
+use crate::api::collection::paged::{Generation, PageId};
 use crate::causality::{ActorExt, Dot, Entry, NodeId, Object};
 use crate::hash::Key;
 use crate::limits::LOG_SLOT_BYTES;
 use crate::marks::sometimes;
-use crate::shard::Table;
 use crate::shard::consensus::commands::Workspace;
 use crate::shard::consensus::env::{COLD_READS_MAX, Env, Fetch};
 use crate::shard::consensus::log::Replica;
-use crate::shard::consensus::message::{EntryId, Head, LogEntry, Phase};
-use crate::shard::consensus::pages::PAGE_BUCKET;
-use crate::shard::consensus::results::encode;
-use crate::shard::consensus::undo::Undo;
+use crate::shard::protocol::PAGE_BUCKET;
+use crate::shard::protocol::buckets::encode;
+use crate::shard::protocol::consensus::{EntryId, Head, LogEntry, Phase};
+use crate::shard::replication::undo::Undo;
 
 /// The most undo records that one entry takes.
 const RECORDS_MAX: usize = 1_024;
@@ -50,9 +50,9 @@ pub(super) struct Progress {
     departed: BTreeMap<Key, Option<Entry>>,
 }
 
-impl<T: Table> Env<'_, '_, T> {
+impl Env<'_, '_> {
     /// The replica whose rollback is under way.
-    pub(in crate::shard::consensus) fn rollback_leader(&mut self) -> Fetch<Option<NodeId>> {
+    pub(crate) fn rollback_leader(&mut self) -> Fetch<Option<NodeId>> {
         if !self.quorums.has_lost_majority() {
             return Fetch::Found(None);
         }
@@ -65,7 +65,7 @@ impl<T: Table> Env<'_, '_, T> {
 }
 
 /// Makes the first entry of a restarted log announce a rollback by this replica.
-pub(super) fn announce<T: Table>(env: &mut Env<'_, '_, T>, first: &LogEntry) -> Arc<LogEntry> {
+pub(super) fn announce(env: &mut Env<'_, '_>, first: &LogEntry) -> Arc<LogEntry> {
     let mut workspace = workspace_after(env, first.head.last);
     set_leader(env, &mut workspace, Some(env.me));
     let head = Head { last: workspace.last(), ..first.head };
@@ -78,9 +78,9 @@ pub(super) fn announce<T: Table>(env: &mut Env<'_, '_, T>, first: &LogEntry) -> 
 impl Leader {
     /// Goes on with a rollback after the decided entry `head`. Returns whether requests must wait.
     #[inline]
-    pub(super) fn rolls_back<T: Table>(
+    pub(super) fn rolls_back(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         replica: &mut Replica,
         head: Head,
     ) -> bool {
@@ -91,9 +91,9 @@ impl Leader {
     }
 
     /// Returns whether there is nothing to do.
-    fn advance_rollback<T: Table>(
+    fn advance_rollback(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         replica: &mut Replica,
         head: Head,
     ) -> bool {
@@ -136,7 +136,7 @@ impl Leader {
 
 impl Progress {
     /// Fills an entry, and returns whether it is the last. `None` = it waits for the disk.
-    fn fill<T: Table>(&mut self, env: &mut Env<'_, '_, T>, draft: &mut Workspace) -> Option<bool> {
+    fn fill(&mut self, env: &mut Env<'_, '_>, draft: &mut Workspace) -> Option<bool> {
         while let Some(number) = self.left.checked_sub(1) {
             if self.records >= RECORDS_MAX || draft.bytes() >= LOG_SLOT_BYTES {
                 self.records = 0;
@@ -168,7 +168,7 @@ impl Progress {
     }
 
     /// Reads the next records. Returns `false` if all that are left are void.
-    fn load<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> bool {
+    fn load(&mut self, env: &mut Env<'_, '_>) -> bool {
         for number in (0..self.left).rev().take(COLD_READS_MAX) {
             match (!self.loaded.contains_key(&number)).then(|| env.read_undo(number)) {
                 Some(Fetch::Found(None)) => return number + 1 < self.left,
@@ -212,12 +212,12 @@ fn has_plain_value(object: &Object) -> bool {
     object.dots().any(|dot| !dot.actor.is_log())
 }
 
-fn workspace_after<T: Table>(env: &mut Env<'_, '_, T>, last: Dot) -> Workspace {
+fn workspace_after(env: &mut Env<'_, '_>, last: Dot) -> Workspace {
     Workspace::new(env.partition, (env.cx.now.unix_ms, env.cx.timestamp()), last, BTreeMap::new())
 }
 
 /// Brings a key into the workspace; `None` = it waits for the disk.
-fn read<T: Table>(env: &mut Env<'_, '_, T>, draft: &mut Workspace, key: &Key) -> Option<()> {
+fn read(env: &mut Env<'_, '_>, draft: &mut Workspace, key: &Key) -> Option<()> {
     if !draft.is_written(key) {
         let object = match env.fetch(key, key.bucket != PAGE_BUCKET) {
             Fetch::Found(object) => object,
@@ -229,7 +229,7 @@ fn read<T: Table>(env: &mut Env<'_, '_, T>, draft: &mut Workspace, key: &Key) ->
     Some(())
 }
 
-fn set_leader<T: Table>(env: &Env<'_, '_, T>, draft: &mut Workspace, node: Option<NodeId>) {
+fn set_leader(env: &Env<'_, '_>, draft: &mut Workspace, node: Option<NodeId>) {
     let key = env.page_key(PageId::ROLLBACK);
     draft.insert(key.clone(), env.unread_page());
     draft.write_internal(&key, node.as_ref().map(encode));

@@ -5,13 +5,12 @@
 use super::Leader;
 use crate::api::Fault;
 use crate::causality::NodeId;
-use crate::shard::Table;
 use crate::shard::consensus::commands::Room;
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::message::LogEntry;
+use crate::shard::protocol::consensus::LogEntry;
 
 impl Leader {
-    pub(super) fn room<T: Table>(&self, env: &Env<'_, '_, T>) -> Room {
+    pub(super) fn room(&self, env: &Env<'_, '_>) -> Room {
         let reached = || env.quorums.members().filter(|&node| env.cx.view.reaches(node));
         let is_quorum_full =
             !self.has_quorum_with(env, |_| true) && reached().any(|node| self.is_full(env, node));
@@ -35,39 +34,30 @@ impl Leader {
     }
 
     /// Whether replicas without room must accept an entry too.
-    pub(super) fn must_accept<T: Table>(&self, env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
+    pub(super) fn must_accept(&self, env: &Env<'_, '_>, entry: &LogEntry) -> bool {
         !env.quorums.is_quorum(self.ballot, |node| {
             let has_accepted = self.member(node).accepted >= Some(entry.head.id.index);
             self.has_room(env, node, |headroom| has_accepted || entry.fits(headroom))
         })
     }
 
-    fn has_quorum_with<T: Table>(
-        &self,
-        env: &Env<'_, '_, T>,
-        suffices: impl Fn(usize) -> bool,
-    ) -> bool {
+    fn has_quorum_with(&self, env: &Env<'_, '_>, suffices: impl Fn(usize) -> bool) -> bool {
         env.quorums.is_quorum(self.ballot, |node| self.has_room(env, node, &suffices))
     }
 
     /// Whether a replica is reachable, is not full, and has headroom that is ample or `suffices`.
-    fn has_room<T: Table>(
-        &self,
-        env: &Env<'_, '_, T>,
-        node: NodeId,
-        suffices: impl Fn(usize) -> bool,
-    ) -> bool {
+    fn has_room(&self, env: &Env<'_, '_>, node: NodeId, suffices: impl Fn(usize) -> bool) -> bool {
         env.cx.view.reaches(node)
             && !self.is_full(env, node)
             && self.headroom(env, node).is_none_or(suffices)
     }
 
     /// A lone leader sends itself no messages, so its own last answer may be old.
-    fn is_full<T: Table>(&self, env: &Env<'_, '_, T>, node: NodeId) -> bool {
+    fn is_full(&self, env: &Env<'_, '_>, node: NodeId) -> bool {
         if node == env.me { env.is_full() } else { self.member(node).is_full }
     }
 
-    fn headroom<T: Table>(&self, env: &Env<'_, '_, T>, node: NodeId) -> Option<usize> {
+    fn headroom(&self, env: &Env<'_, '_>, node: NodeId) -> Option<usize> {
         if node == env.me { env.cx.table.headroom() } else { self.member(node).headroom }
     }
 }

@@ -13,21 +13,19 @@ use super::listing::{Lister, Progress};
 use super::majority_read::{MajorityRead, Snapshot};
 use super::offer::Offer;
 use super::paused::PausedRound;
-use super::replies::{PendingReply, RoundReplies, too_slow};
-use super::{Leader, Resign, Stage, Waiter};
+use super::replies::{PendingReply, RoundReplies, Waiter, too_slow};
+use super::{Leader, Resign, Stage};
 use crate::api::Fault;
 use crate::causality::{NodeId, Object};
 use crate::hash::Key;
 use crate::limits::{ANSWER_BYTES_MAX, LOG_SLOT_BYTES, LOG_SLOT_REQUESTS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::Table;
-use crate::shard::consensus::basis::Basis;
 use crate::shard::consensus::commands;
 use crate::shard::consensus::env::{COLD_READS_MAX, Env, Fetch};
 use crate::shard::consensus::log::Replica;
-use crate::shard::consensus::message::{
-    Done, EntryId, Head, Job, Phase, ReadSet, Task, payload_bytes,
+use crate::shard::protocol::consensus::{
+    Basis, Done, EntryId, Head, Job, Phase, ReadSet, Task, payload_bytes,
 };
 use crate::time::Hlc;
 
@@ -64,9 +62,9 @@ enum Gathered {
 
 impl Leader {
     /// Moves the current round on, or begins one. Returns whether to call it again.
-    pub(super) fn advance_round<T: Table>(
+    pub(super) fn advance_round(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         replica: &mut Replica,
     ) -> Result<bool, Resign> {
         self.release_held(env.now());
@@ -156,7 +154,7 @@ impl Leader {
     /// Refuses the requests of the current round whose time is up. The others keep their read,
     /// unless the keys of the late ones may be what holds it up. No new request joins them. In a
     /// steady stream some request is always about to expire, and the round must still end.
-    pub(super) fn refuse_late_in_round<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+    pub(super) fn refuse_late_in_round(&mut self, env: &mut Env<'_, '_>) {
         let Some(mut round) = self.round.take() else { return };
         let (now, count) = (env.now(), round.waiters.len());
         for waiter in round.waiters.extract_if(.., |waiter| waiter.caller.deadline <= now) {
@@ -170,7 +168,7 @@ impl Leader {
         self.round = Some(round).filter(|round| !round.waiters.is_empty());
     }
 
-    fn take_requests<T: Table>(&mut self, env: &Env<'_, '_, T>) -> Round {
+    fn take_requests(&mut self, env: &Env<'_, '_>) -> Round {
         let (mut waiters, mut bytes) = (Vec::new(), 0);
         while waiters.len() < LOG_SLOT_REQUESTS_MAX
             && bytes < LOG_SLOT_BYTES
@@ -185,9 +183,9 @@ impl Leader {
     }
 
     /// Runs the requests of a round, and proposes what they wrote.
-    fn evaluate<T: Table>(
+    fn evaluate(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         replica: &mut Replica,
         mut round: Round,
         (head, hlc): (Head, Hlc),
@@ -244,9 +242,9 @@ impl Leader {
     }
 
     /// Runs as many requests as fit into the entry, and returns their replies.
-    fn run_requests<T: Table>(
+    fn run_requests(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         evaluation: &mut Evaluation<'_>,
         round: &mut Round,
     ) -> Vec<PendingReply> {
@@ -301,7 +299,7 @@ impl Leader {
 }
 
 impl Round {
-    fn new<T: Table>(env: &Env<'_, '_, T>, waiters: Vec<Waiter>) -> Self {
+    fn new(env: &Env<'_, '_>, waiters: Vec<Waiter>) -> Self {
         let mut wanted = BTreeSet::new();
         for Job { task, previous, .. } in waiters.iter().map(|waiter| &waiter.job) {
             // What a majority lacks may have to be written back, values included.
@@ -329,7 +327,7 @@ impl Round {
     }
 
     /// Reads the keys here. What was read stays while other records come from the disk.
-    fn gather<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Gathered {
+    fn gather(&mut self, env: &mut Env<'_, '_>) -> Gathered {
         match self.lister.as_mut().map(|lister| lister.advance(env)) {
             None => {}
             Some(Progress::Done) => self.snapshot.listing = self.lister.take().map(Lister::finish),
@@ -376,14 +374,14 @@ impl Round {
 }
 
 /// Reads a key. Siblings are always read with their values, because some may be written back.
-fn fetch<T: Table>(env: &mut Env<'_, '_, T>, key: &Key, needs_value: bool) -> Fetch<Object> {
+fn fetch(env: &mut Env<'_, '_>, key: &Key, needs_value: bool) -> Fetch<Object> {
     let fetched = env.fetch(key, needs_value);
     let has_siblings = matches!(&fetched, Fetch::Found(object) if object.entries.len() > 1);
     if has_siblings && !needs_value { env.fetch(key, true) } else { fetched }
 }
 
 /// Leaves the log to another replica, because a record is corrupt here.
-fn step_down<T: Table>(env: &Env<'_, '_, T>, replica: &mut Replica) -> Resign {
+fn step_down(env: &Env<'_, '_>, replica: &mut Replica) -> Resign {
     replica.back_off(env.now());
     Resign(None)
 }

@@ -6,55 +6,40 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
-use crate::causality::{Dot, NodeId, PartitionClock};
+use crate::causality::NodeId;
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::message::{Ballot, Body};
-use crate::shard::consensus::pages::PAGE_BUCKET;
-use crate::shard::{Quorum, Table};
+use crate::shard::protocol::PAGE_BUCKET;
+use crate::shard::protocol::consensus::{Ballot, Body, Survivor};
+use crate::shard::view::Quorum;
 use crate::time::Mono;
 
 /// How long a candidate waits for a silent survivor, in milliseconds.
 const SILENCE_MS: u64 = 2_000;
 
-/// What a survivor has of the log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::shard::consensus) struct Survivor {
-    events: PartitionClock,
-    /// The last position at which its trees were whole, and whether they still are.
-    whole: (Dot, bool),
-    has_pages: bool,
-    /// It cannot catch up.
-    is_full: bool,
-}
-
 /// The reports of the other survivors.
 #[derive(Debug, Default)]
 pub(super) struct Survivors(pub(super) BTreeMap<NodeId, Survivor>);
 
-impl Survivor {
-    /// `None` until this replica knows whether its trees are whole.
-    pub(in crate::shard::consensus) fn of<T: Table>(env: &Env<'_, '_, T>) -> Option<Self> {
-        let undo = &env.owned().undo;
-        (!undo.is_unread()).then(|| Self {
-            events: env.owned().clock().clone().of_logs(),
-            whole: (undo.whole_position().unwrap_or(env.position()), !undo.is_torn()),
-            has_pages: undo.is_torn() || env.cx.table.count(env.partition, PAGE_BUCKET) > 0,
-            is_full: env.is_full(),
-        })
-    }
+/// `None` until this replica knows whether its trees are whole.
+pub(crate) fn own_report(env: &Env<'_, '_>) -> Option<Survivor> {
+    let undo = &env.owned().undo;
+    (!undo.is_unread()).then(|| Survivor {
+        events: env.owned().clock().clone().of_logs(),
+        whole: (undo.whole_position().unwrap_or(env.position()), !undo.is_torn()),
+        has_pages: undo.is_torn() || env.cx.table.count(env.partition, PAGE_BUCKET) > 0,
+        is_full: env.is_full(),
+    })
 }
 
 impl Survivors {
     /// Whether the log may go on. If not and a poll `is_due`, it exchanges what is missing.
-    pub(super) fn reconcile<T: Table>(
+    pub(super) fn reconcile(
         &self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         (ballot, since): (Ballot, Mono),
         is_due: bool,
     ) -> bool {
-        let Some(own) = Survivor::of(env) else { return false };
+        let Some(own) = own_report(env) else { return false };
         let has_pages = own.has_pages || self.0.values().any(|it| it.has_pages);
         // A survivor that promised may have crashed since. If the first entry needs its vote, wait
         // for it now, because no later ballot reconciles the survivors.
@@ -83,7 +68,7 @@ impl Survivors {
 
     /// A torn replica may have the deletion of a page without its event, so that equal clocks do
     /// not show equal pages. Compares keys with each, and returns whether that is finished.
-    fn merge_deletions<T: Table>(&self, env: &mut Env<'_, '_, T>) -> bool {
+    fn merge_deletions(&self, env: &mut Env<'_, '_>) -> bool {
         self.0.iter().all(|(&node, Survivor { whole: (_, is_whole), .. })| {
             *is_whole
                 || node == env.me
@@ -93,7 +78,7 @@ impl Survivors {
     }
 
     /// The replica that should lead instead, if this one would have to roll back further.
-    pub(super) fn better<T: Table>(&self, env: &Env<'_, '_, T>) -> Option<NodeId> {
+    pub(super) fn better(&self, env: &Env<'_, '_>) -> Option<NodeId> {
         let own = (env.owned().undo.whole_position()?, false);
         let fit = self.0.iter().filter(|(node, it)| !it.is_full && env.cx.view.reaches(**node));
         let (&node, best) = fit.max_by_key(|(_, it)| it.whole)?;

@@ -1,11 +1,12 @@
 //! Holds back the blocking commands that arrive before those of clients that have waited longer.
 //! `blocked` decides whose turn it is.
 
+use super::Leader;
 use super::blocked::BlockedClients;
-use super::{Leader, Waiter};
+use super::replies::Waiter;
 use crate::causality::NodeId;
 use crate::marks::sometimes;
-use crate::shard::consensus::message::{Registration, Task};
+use crate::shard::protocol::consensus::{Registration, Task};
 use crate::time::Mono;
 
 impl Leader {

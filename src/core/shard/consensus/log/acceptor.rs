@@ -8,9 +8,15 @@
 //! that is new to it) has no vote. It draws a random ticket, and votes again once a leader presents
 //! that ticket. Such a leader began its ballot after the loss, with promises from enough other
 //! replicas to meet every majority, so it knows everything that the forgotten votes could decide.
+//!
+//! If so many replicas lose their records that the rest do not meet every majority, the log waits
+//! for all replicas and continues from what is left. Acknowledged writes can be lost then.
+//!
+//! The log does not survive a loss that leaves no trace, such as a disk that drops its last synced
+//! write before a crash. If that takes a vote, and the other replica that voted misses the next
+//! election, an entry can be decided twice, and the keys of both versions can lose their values.
 
-use std::sync::Arc;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use rand::RngExt;
@@ -18,22 +24,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Cause;
 use crate::causality::{Actor, Dot, Entry, Object, VersionVector};
-use crate::hash::{BucketId, Key, Token};
+use crate::hash::{Key, Token};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::message::{Ballot, LogEntry, Vote, VoterStatus};
-use crate::shard::{Lookup, Record, Table};
+use crate::shard::protocol::ACCEPTOR_BUCKET;
+use crate::shard::protocol::consensus::{Ballot, LogEntry, Vote, VoterStatus};
+use crate::shard::replica::{Lookup, Record};
 use crate::time::{Hlc, Mono};
-
-/// The bucket of acceptor records. No client can name it, and replicas never compare it.
-pub const ACCEPTOR_BUCKET: BucketId = BucketId(u32::MAX - 16);
 
 /// What a typical record takes besides its keys and values, in bytes.
 const RECORD_OVERHEAD_BYTES: usize = 320;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(in crate::shard::consensus) struct Acceptor {
+pub(crate) struct Acceptor {
     promised: Ballot,
     vote: Option<Vote>,
     is_lost: bool,
@@ -46,7 +50,7 @@ pub(in crate::shard::consensus) struct Acceptor {
 
 impl Acceptor {
     /// Reads the record. `None` = it is being read from disk.
-    pub(in crate::shard::consensus) fn load<T: Table>(env: &mut Env<'_, '_, T>) -> Option<Self> {
+    pub(crate) fn load(env: &mut Env<'_, '_>) -> Option<Self> {
         let key = key(env);
         let found: Option<Self> = match env.cx.table.get(&key).0 {
             Lookup::Absent => Some(Self::default()),
@@ -71,27 +75,24 @@ impl Acceptor {
         Some(acceptor)
     }
 
-    pub(in crate::shard::consensus) fn promised(&self) -> Ballot {
+    pub(crate) fn promised(&self) -> Ballot {
         self.promised
     }
 
-    pub(in crate::shard::consensus) fn vote(&self) -> Option<&Vote> {
+    pub(crate) fn vote(&self) -> Option<&Vote> {
         self.vote.as_ref()
     }
 
-    pub(in crate::shard::consensus) fn voted_at(&self) -> Mono {
+    pub(crate) fn voted_at(&self) -> Mono {
         self.voted_at
     }
 
     /// The ticket that readmits it, if it has no vote.
-    pub(in crate::shard::consensus) fn ticket(&self) -> Option<u64> {
+    pub(crate) fn ticket(&self) -> Option<u64> {
         self.is_lost.then_some(self.ticket)
     }
 
-    pub(in crate::shard::consensus) fn status<T: Table>(
-        &self,
-        env: &Env<'_, '_, T>,
-    ) -> VoterStatus {
+    pub(crate) fn status(&self, env: &Env<'_, '_>) -> VoterStatus {
         if env.owned().is_ready() {
             self.ticket().map_or(VoterStatus::Voter, |ticket| VoterStatus::Lost { ticket })
         } else {
@@ -100,7 +101,7 @@ impl Acceptor {
     }
 
     /// Gives up its vote, durably: the record may say less than this replica once promised.
-    pub(in crate::shard::consensus) fn lose<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+    pub(crate) fn lose(&mut self, env: &mut Env<'_, '_>) {
         if !self.is_lost && !planted(Bug::LogVoteAfterLoss) {
             self.is_lost = true;
             self.ticket = env.cx.random.random();
@@ -109,11 +110,7 @@ impl Acceptor {
     }
 
     /// Takes its vote back under a ballot that presented its ticket.
-    pub(in crate::shard::consensus) fn readmit<T: Table>(
-        &mut self,
-        env: &mut Env<'_, '_, T>,
-        ballot: Ballot,
-    ) {
+    pub(crate) fn readmit(&mut self, env: &mut Env<'_, '_>, ballot: Ballot) {
         sometimes!("a replica that had lost its log record got its vote back");
         self.is_lost = false;
         self.promised = ballot;
@@ -121,11 +118,7 @@ impl Acceptor {
     }
 
     /// Promises to reject lower ballots.
-    pub(in crate::shard::consensus) fn promise<T: Table>(
-        &mut self,
-        env: &mut Env<'_, '_, T>,
-        ballot: Ballot,
-    ) {
+    pub(crate) fn promise(&mut self, env: &mut Env<'_, '_>, ballot: Ballot) {
         assert!(ballot >= self.promised, "a promise is never taken back");
         if ballot > self.promised {
             self.promised = ballot;
@@ -134,11 +127,7 @@ impl Acceptor {
     }
 
     /// Accepts an entry, unless it has accepted this one or a later one.
-    pub(in crate::shard::consensus) fn accept<T: Table>(
-        &mut self,
-        env: &mut Env<'_, '_, T>,
-        vote: Vote,
-    ) {
+    pub(crate) fn accept(&mut self, env: &mut Env<'_, '_>, vote: Vote) {
         assert!(vote.0 >= self.promised, "a promise is never taken back");
         if self.vote.as_ref().is_none_or(|old| rank(old) < rank(&vote)) {
             self.promised = vote.0;
@@ -150,9 +139,9 @@ impl Acceptor {
     /// Casts the vote that decides an entry, and applies the entry in the same put. `kept` is all
     /// that remains of it if that succeeds. With `is_implied`, the applied writes are proof enough
     /// of the vote, and the record is left as it is. Returns whether the entry is applied.
-    pub(in crate::shard::consensus) fn decide<T: Table>(
+    pub(crate) fn decide(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         (ballot, entry): Vote,
         kept: Arc<LogEntry>,
         is_implied: bool,
@@ -176,7 +165,7 @@ impl Acceptor {
     }
 
     /// Keeps only the head of its entry, which is applied here or can no longer be chosen.
-    pub(in crate::shard::consensus) fn drop_values<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+    pub(crate) fn drop_values(&mut self, env: &mut Env<'_, '_>) {
         if let Some((_, entry)) = &mut self.vote {
             *entry = Arc::new(entry.without_values());
             self.store(env);
@@ -184,12 +173,12 @@ impl Acceptor {
     }
 
     /// Writes the record. Everything that this replica sends afterwards waits for the sync.
-    pub(in crate::shard::consensus) fn store<T: Table>(&self, env: &mut Env<'_, '_, T>) {
+    pub(crate) fn store(&self, env: &mut Env<'_, '_>) {
         let record = self.record(env);
         env.cx.partitions.store(env.cx.table, [record].into(), None);
     }
 
-    fn record<T: Table>(&self, env: &Env<'_, '_, T>) -> Box<Record> {
+    fn record(&self, env: &Env<'_, '_>) -> Box<Record> {
         let bytes = RECORD_OVERHEAD_BYTES + self.vote.as_ref().map_or(0, |(_, it)| it.bytes());
         let payload = postcard::to_extend(self, Vec::with_capacity(bytes))
             .expect("a record can be encoded into memory");
@@ -201,12 +190,12 @@ impl Acceptor {
 }
 
 /// The order in which a new leader prefers votes.
-pub(in crate::shard::consensus) fn rank((ballot, entry): &Vote) -> (Ballot, u64) {
+pub(crate) fn rank((ballot, entry): &Vote) -> (Ballot, u64) {
     (*ballot, entry.head.id.index)
 }
 
 /// The record lies at the first token of its partition.
-fn key<T: Table>(env: &Env<'_, '_, T>) -> Key {
+fn key(env: &Env<'_, '_>) -> Key {
     static KEY: LazyLock<Key> = LazyLock::new(|| Key::at(Token(0), ACCEPTOR_BUCKET, Bytes::new()));
     Key { token: env.tokens().0, ..KEY.clone() }
 }

@@ -11,9 +11,8 @@ use rand::RngExt;
 
 use crate::causality::{Dot, NodeId};
 use crate::limits::ELECTION_TIMEOUT_MS;
-use crate::shard::Table;
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::message::Body;
+use crate::shard::protocol::consensus::Body;
 use crate::time::Mono;
 
 /// The timeout where the primary is known to be gone, in milliseconds.
@@ -26,7 +25,7 @@ const UNFIT_DELAY_MS: u64 = 1_500;
 const JITTER_MS: u64 = 200;
 
 #[derive(Debug)]
-pub(in crate::shard::consensus) struct Election {
+pub(crate) struct Election {
     /// The leader or candidate that spoke last.
     last_leader: Option<NodeId>,
     /// When that was, or when this replica started.
@@ -41,7 +40,7 @@ pub(in crate::shard::consensus) struct Election {
 }
 
 impl Election {
-    pub(in crate::shard::consensus) fn new<T: Table>(env: &mut Env<'_, '_, T>) -> Self {
+    pub(crate) fn new(env: &mut Env<'_, '_>) -> Self {
         let (now, jitter_ms) = (env.now(), draw_jitter_ms(env));
         let (last_leader, successor, supporters) = (None, None, BTreeSet::new());
         Self {
@@ -56,7 +55,7 @@ impl Election {
     }
 
     /// A leader or candidate with the highest ballot has spoken.
-    pub(in crate::shard::consensus) fn hear(&mut self, from: NodeId, now: Mono) {
+    pub(crate) fn hear(&mut self, from: NodeId, now: Mono) {
         (self.last_leader, self.heard, self.successor) = (Some(from), now, None);
         self.supporters.clear();
     }
@@ -66,27 +65,19 @@ impl Election {
     }
 
     /// The leader with the highest ballot has stepped down.
-    pub(in crate::shard::consensus) fn on_hand_off(
-        &mut self,
-        from: NodeId,
-        successor: NodeId,
-        now: Mono,
-    ) {
+    pub(crate) fn on_hand_off(&mut self, from: NodeId, successor: NodeId, now: Mono) {
         self.hear(from, now);
         self.successor = Some(successor);
     }
 
     /// The other node that leads or campaigns, as far as this replica can tell.
-    pub(in crate::shard::consensus) fn live_leader<T: Table>(
-        &self,
-        env: &Env<'_, '_, T>,
-    ) -> Option<NodeId> {
+    pub(crate) fn live_leader(&self, env: &Env<'_, '_>) -> Option<NodeId> {
         let is_recent =
             env.now().ms_since(self.heard) < silence_ms(env) || env.now() < self.busy_until;
         self.last_leader.filter(|&node| is_recent && !self.is_gone(env, node))
     }
 
-    pub(in crate::shard::consensus) fn on_support(&mut self, from: NodeId) {
+    pub(crate) fn on_support(&mut self, from: NodeId) {
         if !self.supporters.is_empty() {
             self.supporters.insert(from);
         }
@@ -94,12 +85,7 @@ impl Election {
 
     /// Polls the others when the timeout has passed. Returns whether enough of them agree.
     /// `is_first` says that the cluster has had no election yet.
-    pub(in crate::shard::consensus) fn is_won<T: Table>(
-        &mut self,
-        env: &mut Env<'_, '_, T>,
-        position: Dot,
-        is_first: bool,
-    ) -> bool {
+    pub(crate) fn is_won(&mut self, env: &mut Env<'_, '_>, position: Dot, is_first: bool) -> bool {
         let preferred = env.cx.view.layout().and_then(|layout| layout.extension.first_primary);
         let timeout_ms = match (self.last_leader, preferred.filter(|_| is_first)) {
             _ if env.quorums.is_single() => 0,
@@ -134,7 +120,7 @@ impl Election {
     }
 
     /// Whether the last leader certainly does not lead any more, or cannot be followed from here.
-    fn is_gone<T: Table>(&self, env: &Env<'_, '_, T>, node: NodeId) -> bool {
+    fn is_gone(&self, env: &Env<'_, '_>, node: NodeId) -> bool {
         self.successor.is_some()
             || node == env.me
             || !env.cx.view.reaches(node)
@@ -144,12 +130,12 @@ impl Election {
 
 /// For how long a leader may be silent, in milliseconds. Between sites, the retransmission of one
 /// lost packet takes two round trips.
-fn silence_ms<T: Table>(env: &Env<'_, '_, T>) -> u64 {
+fn silence_ms(env: &Env<'_, '_>) -> u64 {
     ELECTION_TIMEOUT_MS + 2 * env.round_trip_ms()
 }
 
 /// Candidates must begin further apart than a poll takes, or they outbid each other.
-fn draw_jitter_ms<T: Table>(env: &mut Env<'_, '_, T>) -> u64 {
+fn draw_jitter_ms(env: &mut Env<'_, '_>) -> u64 {
     let spread_ms = JITTER_MS + 2 * env.round_trip_ms();
     env.cx.random.random_range(0..spread_ms)
 }

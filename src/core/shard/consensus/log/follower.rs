@@ -14,15 +14,14 @@ use crate::hash::Key;
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::Table;
-use crate::shard::consensus::basis::Basis;
+use crate::shard::consensus::basis;
 use crate::shard::consensus::env::{COLD_READS_MAX, Env, Fetch};
-use crate::shard::consensus::message::{
-    Append, Ballot, Body, EntryId, Head, LogEntry, Phase, Progress, ReadSet, Vote, VoterStatus,
-    payload_bytes,
-};
 use crate::shard::consensus::recent::RecentResults;
-use crate::shard::replica::REPLICATED_BYTES_MAX;
+use crate::shard::protocol::consensus::{
+    Append, Ballot, Basis, Body, EntryId, Head, LogEntry, Phase, Progress, ReadSet, Vote,
+    VoterStatus, payload_bytes,
+};
+use crate::shard::replication::serve::REPLICATED_BYTES_MAX;
 use crate::time::Mono;
 
 /// Decided entries that wait for the disk. Older ones are dropped and come back by anti-entropy.
@@ -31,7 +30,7 @@ const DECIDED_MAX: usize = 8;
 const CATCH_UP_MS: u64 = 40;
 
 #[derive(Debug, Default)]
-pub(in crate::shard::consensus) struct Follower {
+pub(crate) struct Follower {
     /// The newest `Append`, without its entry and its read.
     latest: Option<(NodeId, Append)>,
     /// The newest entry that was proposed, while it is neither accepted nor applied.
@@ -42,7 +41,7 @@ pub(in crate::shard::consensus) struct Follower {
     decided: VecDeque<Arc<LogEntry>>,
     /// The newest entry that was queued there.
     learned: Option<Head>,
-    pub(in crate::shard::consensus) recent: RecentResults,
+    pub(crate) recent: RecentResults,
     read: Option<Read>,
     must_answer: bool,
     next_catch_up: Mono,
@@ -71,23 +70,23 @@ struct Read {
 
 impl Follower {
     /// Whether decided entries wait to be applied.
-    pub(in crate::shard::consensus) fn is_applying(&self) -> bool {
+    pub(crate) fn is_applying(&self) -> bool {
         !self.decided.is_empty()
     }
 
     /// The newest entry that this replica has learned to be decided.
-    pub(in crate::shard::consensus) fn learned(&self) -> Option<Head> {
+    pub(crate) fn learned(&self) -> Option<Head> {
         self.learned
     }
 
-    pub(in crate::shard::consensus) fn latest(&self) -> Option<&Append> {
+    pub(crate) fn latest(&self) -> Option<&Append> {
         self.latest.as_ref().map(|(_, append)| append)
     }
 
     /// Takes in an `Append` whose ballot is not below the promise.
-    pub(in crate::shard::consensus) fn on_append<T: Table>(
+    pub(crate) fn on_append(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         acceptor: &mut Acceptor,
         from: NodeId,
         (mut append, basis): (Append, Option<Arc<Basis>>),
@@ -136,12 +135,7 @@ impl Follower {
     }
 
     /// Applies an entry that its leader says is decided.
-    pub(in crate::shard::consensus) fn on_decided<T: Table>(
-        &mut self,
-        env: &mut Env<'_, '_, T>,
-        acceptor: &Acceptor,
-        id: EntryId,
-    ) {
+    pub(crate) fn on_decided(&mut self, env: &mut Env<'_, '_>, acceptor: &Acceptor, id: EntryId) {
         self.learn_by_id(env, acceptor, id);
         if let Some((_, latest)) = &mut self.latest
             && (latest.ballot, latest.head.id) == (id.ballot, id)
@@ -152,7 +146,7 @@ impl Follower {
     }
 
     /// Queues an entry that is known to be decided.
-    pub(in crate::shard::consensus) fn learn(&mut self, entry: Arc<LogEntry>, now: Mono) {
+    pub(crate) fn learn(&mut self, entry: Arc<LogEntry>, now: Mono) {
         self.recent.learn(&entry, now);
         if self.learned.replace(entry.head) != Some(entry.head) {
             if self.decided.len() == DECIDED_MAX {
@@ -162,7 +156,7 @@ impl Follower {
         }
     }
 
-    fn learn_by_id<T: Table>(&mut self, env: &Env<'_, '_, T>, acceptor: &Acceptor, id: EntryId) {
+    fn learn_by_id(&mut self, env: &Env<'_, '_>, acceptor: &Acceptor, id: EntryId) {
         let is_named = |(_, entry): &&Vote| entry.head.id == id;
         let accepted = acceptor.vote().filter(is_named);
         let Some((_, entry)) = accepted.or(self.offered.as_ref().filter(is_named)) else { return };
@@ -175,7 +169,7 @@ impl Follower {
     }
 
     /// Applies the decided entries, as far as their records are in memory.
-    pub(in crate::shard::consensus) fn apply<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+    pub(crate) fn apply(&mut self, env: &mut Env<'_, '_>) {
         while let Some(entry) = self.decided.front()
             && env.apply(entry)
         {
@@ -185,11 +179,7 @@ impl Follower {
     }
 
     /// Does what can be done, and answers the leader if there is news.
-    pub(in crate::shard::consensus) fn advance<T: Table>(
-        &mut self,
-        env: &mut Env<'_, '_, T>,
-        acceptor: &mut Acceptor,
-    ) {
+    pub(crate) fn advance(&mut self, env: &mut Env<'_, '_>, acceptor: &mut Acceptor) {
         let newest = env.owned().newest();
         self.advance_entries(env, acceptor);
         if let Some(latest) = self.latest().filter(|it| it.phase != Phase::Establishing) {
@@ -205,7 +195,7 @@ impl Follower {
         }
     }
 
-    fn advance_entries<T: Table>(&mut self, env: &mut Env<'_, '_, T>, acceptor: &mut Acceptor) {
+    fn advance_entries(&mut self, env: &mut Env<'_, '_>, acceptor: &mut Acceptor) {
         self.apply(env);
         let must_accept = self.latest().is_some_and(|latest| latest.must_accept);
         let is_voter = acceptor.status(env) == VoterStatus::Voter;
@@ -226,12 +216,12 @@ impl Follower {
         }
     }
 
-    fn advance_check<T: Table>(&mut self, env: &mut Env<'_, '_, T>) {
+    fn advance_check(&mut self, env: &mut Env<'_, '_>) {
         let Some(check) = self.check.as_mut().filter(|it| env.has_applied(it.after)) else {
             return;
         };
         let Some(agrees) =
-            check.checked.as_mut().and_then(|checked| check.basis.check(env, checked))
+            check.checked.as_mut().and_then(|checked| basis::check(&check.basis, env, checked))
         else {
             return;
         };
@@ -243,7 +233,7 @@ impl Follower {
         self.check.take_if(|_| agrees);
     }
 
-    fn advance_read<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<(u64, Vec<Object>)> {
+    fn advance_read(&mut self, env: &mut Env<'_, '_>) -> Option<(u64, Vec<Object>)> {
         let mut read = self.read.take()?;
         let mut waiting = 0;
         let mut bytes: usize = read.objects.iter().flatten().map(payload_bytes).sum();
@@ -268,9 +258,9 @@ impl Follower {
         Some((read.serial, read.objects.into_iter().flatten().collect()))
     }
 
-    fn answer<T: Table>(
+    fn answer(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         acceptor: &Acceptor,
         objects: Option<(u64, Vec<Object>)>,
     ) {
@@ -317,7 +307,7 @@ impl Follower {
 }
 
 /// How far the log is applied here, without what a rollback would take back.
-fn safely_applied<T: Table>(env: &Env<'_, '_, T>, actor: Actor) -> u64 {
+fn safely_applied(env: &Env<'_, '_>, actor: Actor) -> u64 {
     match env.owned().undo.whole_position() {
         None => env.owned().clock().base_of(actor),
         Some(whole) if whole.actor == actor => whole.seq,
@@ -326,7 +316,7 @@ fn safely_applied<T: Table>(env: &Env<'_, '_, T>, actor: Actor) -> u64 {
 }
 
 /// Reads a key, and leaves out the values that the leader holds already.
-fn fetch_missing<T: Table>(env: &mut Env<'_, '_, T>, key: &Key, known: &[Dot]) -> Fetch<Object> {
+fn fetch_missing(env: &mut Env<'_, '_>, key: &Key, known: &[Dot]) -> Fetch<Object> {
     let mut fetched = env.fetch(key, false);
     if matches!(&fetched, Fetch::Found(object) if object.dots().any(|dot| !known.contains(&dot))) {
         fetched = env.fetch(key, true);
@@ -339,20 +329,20 @@ fn fetch_missing<T: Table>(env: &mut Env<'_, '_, T>, key: &Key, known: &[Dot]) -
     fetched
 }
 
-fn has_room<T: Table>(env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
+fn has_room(env: &Env<'_, '_>, entry: &LogEntry) -> bool {
     let fits = || !env.is_full() && reported_headroom(env).is_none_or(|bytes| entry.fits(bytes));
     env.cx.table.undurable_bytes() <= REPLICATED_BYTES_MAX && (!entry.adds || fits())
 }
 
 /// Whether a replica that is short of space may still accept an entry. One that does not fit on the
 /// disk would block all writes of the node, so a large entry waits for a compaction instead.
-fn fits_reserve<T: Table>(env: &Env<'_, '_, T>, entry: &LogEntry) -> bool {
+fn fits_reserve(env: &Env<'_, '_>, entry: &LogEntry) -> bool {
     const SMALL_ENTRY_BYTES: usize = 256 * 1024;
     !entry.adds
         || reported_headroom(env).is_none_or(|bytes| entry.bytes() <= bytes + SMALL_ENTRY_BYTES)
 }
 
 /// The headroom of this disk, if it is low and the feature level allows reporting it.
-fn reported_headroom<T: Table>(env: &Env<'_, '_, T>) -> Option<usize> {
+fn reported_headroom(env: &Env<'_, '_>) -> Option<usize> {
     env.cx.table.headroom().filter(|_| env.has_level_3())
 }

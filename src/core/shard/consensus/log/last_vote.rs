@@ -8,13 +8,12 @@
 use std::sync::Arc;
 
 use super::acceptor::{Acceptor, rank};
-use super::doubt::Doubt;
 use super::follower::Follower;
 use crate::limits::LOG_QUIET_MS;
 use crate::planted::{ExtraBug, planted};
-use crate::shard::Table;
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::message::{Phase, Vote};
+use crate::shard::protocol::consensus::{Phase, Vote};
+use crate::shard::replica::partition::doubt::Doubt;
 use crate::time::Mono;
 
 /// A larger entry drops its values as soon as it is applied. A smaller one waits, because the next
@@ -23,7 +22,7 @@ const SMALL_ENTRY_BYTES: usize = 16 * 1024;
 
 /// The state of the last vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::shard::consensus) enum LastVote {
+pub(crate) enum LastVote {
     /// There is none, or it holds no values.
     #[default]
     Settled,
@@ -34,8 +33,8 @@ pub(in crate::shard::consensus) enum LastVote {
 }
 
 /// Drops the values of the last vote if that is due, and returns its state.
-pub(in crate::shard::consensus) fn settle<T: Table>(
-    env: &mut Env<'_, '_, T>,
+pub(crate) fn settle(
+    env: &mut Env<'_, '_>,
     acceptor: &mut Acceptor,
     follower: &Follower,
 ) -> LastVote {

@@ -5,7 +5,6 @@
 //! that can be reached. In primary-secondary mode only an election makes a leader.
 
 pub(super) mod acceptor;
-pub(super) mod doubt;
 pub(super) mod election;
 pub(super) mod follower;
 pub(super) mod last_vote;
@@ -13,10 +12,8 @@ pub(super) mod last_vote;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::basis::Basis;
 use super::env::Env;
-use super::leader::{AtOnce, BUSY_MS, Caller, Leader, POLL_MS, Resign, Survivor, Waiter};
-use super::message::{Append, Ballot, Body, Done, Envelope, Phase, Task, VoterStatus};
+use super::leader::{AtOnce, BUSY_MS, Caller, Leader, POLL_MS, Resign, Waiter, survivors};
 use super::quorums::Quorums;
 use super::results::ResultCache;
 use crate::api::{Lag, Replication};
@@ -24,10 +21,12 @@ use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::BucketId;
 use crate::limits::LOG_QUEUE_REQUESTS_MAX;
 use crate::marks::sometimes;
-use crate::shard::Table;
+use crate::shard::protocol::consensus::{
+    Append, Ballot, Basis, Body, Done, Envelope, Phase, Task, VoterStatus,
+};
+use crate::shard::replica::partition::doubt::HeldReads;
 use crate::time::Mono;
 use acceptor::Acceptor;
-use doubt::HeldReads;
 use election::Election;
 use follower::Follower;
 use last_vote::LastVote;
@@ -107,7 +106,7 @@ impl ConsensusLog {
     }
 
     /// Handles the messages that came, and does what is due. Returns when to call it again.
-    pub(super) fn advance<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<Mono> {
+    pub(super) fn advance(&mut self, env: &mut Env<'_, '_>) -> Option<Mono> {
         if self.replica.is_none() {
             self.replica = Acceptor::load(env).map(|acceptor| Replica::new(env, acceptor));
         }
@@ -160,9 +159,9 @@ impl ConsensusLog {
     }
 
     /// Lets a lone leader run a request at once. Also returns whether the log has more to do.
-    pub(super) fn run_at_once<T: Table>(
+    pub(super) fn run_at_once(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         waiter: &mut Waiter,
     ) -> (AtOnce, bool) {
         let (Some(leader), Some(replica)) = (&mut self.leader, &mut self.replica) else {
@@ -233,7 +232,7 @@ impl ConsensusLog {
     }
 
     /// What this node says about the primary.
-    pub(super) fn replication<T: Table>(&self, env: &Env<'_, '_, T>) -> Replication {
+    pub(super) fn replication(&self, env: &Env<'_, '_>) -> Replication {
         let Some(replica) = &self.replica else { return Replication::default() };
         let primary = match &self.leader {
             Some(leader) => leader.is_established().then_some(env.me),
@@ -262,7 +261,7 @@ impl ConsensusLog {
 }
 
 impl Replica {
-    fn new<T: Table>(env: &mut Env<'_, '_, T>, acceptor: Acceptor) -> Self {
+    fn new(env: &mut Env<'_, '_>, acceptor: Acceptor) -> Self {
         Self {
             highest: acceptor.promised(),
             acceptor,
@@ -282,7 +281,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn may_lead<T: Table>(&self, env: &Env<'_, '_, T>) -> bool {
+    pub(super) fn may_lead(&self, env: &Env<'_, '_>) -> bool {
         let quorums = &env.quorums;
         let newest = quorums.target.map_or(quorums.lowest_epoch(), |_| quorums.joint_epoch());
         quorums.current.contains(&env.me)
@@ -299,11 +298,7 @@ impl Replica {
     }
 
     /// Lets this replica's leader work. Returns it, unless it has stepped down.
-    fn lead<T: Table>(
-        &mut self,
-        env: &mut Env<'_, '_, T>,
-        mut leader: Box<Leader>,
-    ) -> Option<Box<Leader>> {
+    fn lead(&mut self, env: &mut Env<'_, '_>, mut leader: Box<Leader>) -> Option<Box<Leader>> {
         let mut handoff = leader.hand_off(env);
         if handoff.is_none() {
             if let Err(Resign(next)) = leader.advance(env, self) {
@@ -336,9 +331,9 @@ impl Replica {
         self.handed_off.filter(|(ballot, _)| *ballot == self.highest).map(|(_, node)| node)
     }
 
-    fn on_message<T: Table>(
+    fn on_message(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         leader: &mut Option<Box<Leader>>,
         (from, at): (NodeId, Mono),
         body: Body,
@@ -402,13 +397,7 @@ impl Replica {
         }
     }
 
-    fn on_poll<T: Table>(
-        &self,
-        env: &mut Env<'_, '_, T>,
-        from: NodeId,
-        position: Dot,
-        leads: bool,
-    ) {
+    fn on_poll(&self, env: &mut Env<'_, '_>, from: NodeId, position: Dot, leads: bool) {
         let is_ahead = self.may_lead(env) && env.unfit().is_none() && env.position() > position;
         let is_led = leads || self.election.live_leader(env).is_some();
         if !is_ahead && !is_led && env.owned().is_ready() {
@@ -416,9 +405,9 @@ impl Replica {
         }
     }
 
-    fn on_submit<T: Table>(
+    fn on_submit(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         leader: &mut Option<Box<Leader>>,
         waiter: Waiter,
         avoid: &[NodeId],
@@ -452,12 +441,7 @@ impl Replica {
     }
 
     /// Whether a ballot may be followed. If not, its leader is told.
-    fn follows<T: Table>(
-        &mut self,
-        env: &mut Env<'_, '_, T>,
-        from: NodeId,
-        ballot: Ballot,
-    ) -> bool {
+    fn follows(&mut self, env: &mut Env<'_, '_>, from: NodeId, ballot: Ballot) -> bool {
         if ballot < self.highest {
             env.send(from, Body::Outbid { by: self.highest });
             return false;
@@ -472,14 +456,14 @@ impl Replica {
         true
     }
 
-    fn on_prepare<T: Table>(&mut self, env: &mut Env<'_, '_, T>, from: NodeId, ballot: Ballot) {
+    fn on_prepare(&mut self, env: &mut Env<'_, '_>, from: NodeId, ballot: Ballot) {
         let status = self.acceptor.status(env);
         if status != VoterStatus::NotReady && self.follows(env, from, ballot) {
             self.acceptor.promise(env, ballot);
             let (vote, is_trusted) = (self.acceptor.vote().cloned(), status == VoterStatus::Voter);
             if env.quorums.has_lost_majority()
                 && env.has_level_4()
-                && let Some(survivor) = Survivor::of(env)
+                && let Some(survivor) = survivors::own_report(env)
             {
                 env.send_durably(from, Body::Survivor(Box::new(survivor)));
             }
@@ -487,9 +471,9 @@ impl Replica {
         }
     }
 
-    fn on_append<T: Table>(
+    fn on_append(
         &mut self,
-        env: &mut Env<'_, '_, T>,
+        env: &mut Env<'_, '_>,
         from: NodeId,
         mut append: Append,
         basis: Option<Arc<Basis>>,
@@ -509,11 +493,7 @@ impl Replica {
 
     /// Reads have waited for the fate of a vote `since` then. Asks the leader about it, and takes
     /// over from one that stays silent.
-    fn hasten_decision<T: Table>(
-        &mut self,
-        env: &mut Env<'_, '_, T>,
-        since: Mono,
-    ) -> Option<Box<Leader>> {
+    fn hasten_decision(&mut self, env: &mut Env<'_, '_>, since: Mono) -> Option<Box<Leader>> {
         let (now, distance_ms) = (env.now(), 2 * env.round_trip_ms());
         if now.ms_since(since) < POLL_MS + distance_ms || !env.reaches_majority() {
             return None;
@@ -534,7 +514,7 @@ impl Replica {
     }
 
     /// Keeps the results in memory, so that a failover need not read them, and watches the primary.
-    fn act_as_secondary<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<Box<Leader>> {
+    fn act_as_secondary(&mut self, env: &mut Env<'_, '_>) -> Option<Box<Leader>> {
         let decided = self.follower.latest().filter(|latest| latest.phase == Phase::Decided);
         if let Some(head) = decided.map(|latest| latest.head).or(self.follower.learned())
             && env.owned().is_ready()
@@ -550,7 +530,7 @@ impl Replica {
     }
 
     /// How far this replica gets without help: what it has applied, and the entry that it accepted.
-    fn position<T: Table>(&self, env: &Env<'_, '_, T>) -> Dot {
+    fn position(&self, env: &Env<'_, '_>) -> Dot {
         let head = self.acceptor.vote().map(|(_, entry)| entry.head);
         let accepted = head.filter(|head| env.has_applied(head.before)).map(|head| head.last);
         env.position().max(accepted.unwrap_or_default())
@@ -563,7 +543,7 @@ impl Replica {
 
     /// Only a leader can say where the log ends, and so whether torn trees are whole again. Asks an
     /// idle log for that, and returns when to check again.
-    fn watch_torn_trees<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<Mono> {
+    fn watch_torn_trees(&mut self, env: &mut Env<'_, '_>) -> Option<Mono> {
         let due = self.next_torn_check.take();
         if !env.owned().undo.is_torn() || env.quorums.has_primary {
             return None;
@@ -579,7 +559,7 @@ impl Replica {
 
     /// Makes an idle log run a ballot, if this replica needs one. A primary needs no such request.
     /// Returns when to check again.
-    fn nudge<T: Table>(&mut self, env: &mut Env<'_, '_, T>) -> Option<Mono> {
+    fn nudge(&mut self, env: &mut Env<'_, '_>) -> Option<Mono> {
         let quorums = env.quorums;
         if quorums.has_primary || !self.needs_ballot(&quorums) {
             return None;
@@ -607,6 +587,6 @@ impl Replica {
     }
 }
 
-fn has_suspect_clock<T: Table>(env: &Env<'_, '_, T>) -> bool {
+fn has_suspect_clock(env: &Env<'_, '_>) -> bool {
     env.cx.clocks.check.is_suspect(env.cx.now)
 }

@@ -9,10 +9,9 @@ use crate::api::{
 use crate::cluster::LEVEL_3;
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::REQUEST_MEMORY_MS;
-use crate::shard::consensus::message::{Body, Envelope, Job, Task};
-use crate::shard::message::CallId;
+use crate::shard::protocol::consensus::{Body, Envelope, Job, Task};
+use crate::shard::protocol::{ACCEPTOR_BUCKET, CallId, Input, Message};
 use crate::shard::tests::harness::world::{Faults, World, delete, expire, node_id, put};
-use crate::shard::{ACCEPTOR_BUCKET, Input, Message};
 use crate::time::ClockCheck;
 
 #[test]

@@ -6,14 +6,13 @@ mod one_round;
 
 use std::sync::Arc;
 
-use super::Envelope;
 use super::leader::POLL_MS;
-use super::message::{Ballot, Body};
 use crate::api::{Command, Expiry, OnlyIf, Op, Reply, Request, RequestId, WriteContext};
 use crate::cluster::{LEVEL_2, LEVEL_3};
 use crate::hash::{Key, PartitionId};
+use crate::shard::protocol::consensus::{Ballot, Body, Envelope};
+use crate::shard::protocol::{Input, Message};
 use crate::shard::tests::harness::world::{Faults, World, expire, get, node_id, put};
-use crate::shard::{Input, Message};
 
 /// Three nodes with one partition, at the feature level that has the log.
 fn world(sync_us: u64) -> World {

@@ -6,12 +6,12 @@ use crate::api::{Attempt, Consistency, Item, Op, Outcome, Reply, Request};
 use crate::causality::{Actor, Dot, NodeId, Object};
 use crate::cluster::LayoutSitesExt;
 use crate::hash::{Key, PartitionId};
-use crate::shard::message::{CallId, ReadAnswer, ReplicaItem};
-use crate::shard::{EnvelopeExt, Message, Ticket};
+use crate::shard::protocol::consensus::EnvelopeExt;
+use crate::shard::protocol::{CallId, Message, ReadAnswer, ReplicaItem, Ticket};
 
 impl World {
     /// An acknowledgement is sent only after the data is durable.
-    pub(in crate::shard::tests) fn check_ack(&self, from: usize, to: NodeId, call: CallId) {
+    pub(crate) fn check_ack(&self, from: usize, to: NodeId, call: CallId) {
         let Some(items) = self.replicates.get(&(to, call)) else {
             // A relayed write that nobody waits for is acknowledged to its receiver itself.
             return assert!(self.layout.has_sites() && to == node_id(from), "nobody asked");
@@ -25,7 +25,7 @@ impl World {
         }
     }
 
-    pub(in crate::shard) fn is_durable_at(&self, node: usize, key: &Key, dot: Dot) -> bool {
+    pub(crate) fn is_durable_at(&self, node: usize, key: &Key, dot: Dot) -> bool {
         let (partition, _) = self.place(key);
         let units = &self.nodes[node].units;
         units[usize::from(partition.0) % units.len()].table.is_durable(partition, dot)
@@ -39,13 +39,7 @@ impl World {
 
     /// A write is acknowledged only when it is durable on the required number of replicas, counting
     /// hints for a sloppy write.
-    pub(in crate::shard::tests) fn check_durable(
-        &self,
-        key: &Key,
-        request: &Request,
-        dot: Dot,
-        kept: usize,
-    ) {
+    pub(crate) fn check_durable(&self, key: &Key, request: &Request, dot: Dot, kept: usize) {
         let (partition, replica_set) = self.place(key);
         let needed = required(request, request.w, replica_set.len());
         // A retry may find that its first attempt was replaced, and then stores only that fact.
@@ -64,7 +58,7 @@ impl World {
     }
 
     /// O1: nothing leaves a node before the put that it depends on is durable.
-    pub(in crate::shard::tests) fn check_departure(&self, from: usize, message: &Message) {
+    pub(crate) fn check_departure(&self, from: usize, message: &Message) {
         let of_node = |key: &Key, object: &Object| {
             let (partition, _) = self.place(key);
             let units = &self.nodes[from].units;
@@ -103,7 +97,7 @@ impl World {
         }
     }
 
-    pub(in crate::shard::tests) fn on_reply(&mut self, ticket: Ticket, reply: Reply) {
+    pub(crate) fn on_reply(&mut self, ticket: Ticket, reply: Reply) {
         let open = self.open.remove(&ticket).expect("a ticket is answered once");
         if let (
             Op::Put { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. },
@@ -182,7 +176,7 @@ impl World {
     }
 
     /// Reads every key through every node until no replica is stale, then compares with the oracle.
-    pub(in crate::shard) fn check_converged(&mut self, keys: &[Key]) {
+    pub(crate) fn check_converged(&mut self, keys: &[Key]) {
         for round in 0..2 {
             for key in keys {
                 for node in 0..self.nodes.len() {
@@ -213,18 +207,14 @@ impl World {
 }
 
 /// The replicas that a request with this `r` or `w` needs. The tests of sites check their own.
-pub(in crate::shard::tests) fn required(
-    request: &Request,
-    number: Option<u8>,
-    replicas: usize,
-) -> usize {
+pub(crate) fn required(request: &Request, number: Option<u8>, replicas: usize) -> usize {
     let level = request.level;
     let is_by_site = matches!(level, Consistency::Local | Consistency::Each);
     number.map_or(if is_by_site { 1 } else { level.level().required(replicas) }, usize::from)
 }
 
 /// The dots that are durable where this item was acknowledged.
-pub(in crate::shard::tests) fn merged(item: &ReplicaItem) -> (Key, Vec<Dot>) {
+pub(crate) fn merged(item: &ReplicaItem) -> (Key, Vec<Dot>) {
     let dots = item.dots.iter().copied().chain(item.object.dots());
     (item.key.clone(), dots.collect())
 }
@@ -242,7 +232,7 @@ fn fate(reply: &Reply) -> (Fate, Option<Dot>) {
 }
 
 /// The name under which messages of a kind are counted.
-pub(in crate::shard::tests) fn kind(message: &Message) -> &'static str {
+pub(crate) fn kind(message: &Message) -> &'static str {
     match message {
         Message::Forward { .. } => "forward",
         Message::Replicate { repair: true, .. } => "repair",

@@ -4,4 +4,4 @@ pub(super) mod judge;
 pub(super) mod oracle;
 pub(super) mod random;
 pub(super) mod table;
-pub(in crate::shard) mod world;
+pub(crate) mod world;

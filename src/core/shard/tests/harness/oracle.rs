@@ -8,14 +8,14 @@ use bytes::Bytes;
 use crate::causality::{Actor, Dot, Entry};
 use crate::hash::{Key, PartitionId};
 use crate::limits::LOSERS_MAX;
-use crate::shard::Record;
+use crate::shard::replica::Record;
 
 /// An event of one partition.
-pub(in crate::shard) type Event = (PartitionId, Dot);
+pub(crate) type Event = (PartitionId, Dot);
 
 /// The outcome reported to a write's client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::shard) enum Fate {
+pub(crate) enum Fate {
     Open,
     Acknowledged { members: usize },
     Refused,
@@ -38,7 +38,7 @@ struct Written {
 
 /// All events of a run.
 #[derive(Debug, Default)]
-pub(in crate::shard) struct Oracle {
+pub(crate) struct Oracle {
     events: BTreeMap<Event, Minted>,
     /// By value, which is unique.
     writes: BTreeMap<Bytes, Written>,
@@ -47,12 +47,12 @@ pub(in crate::shard) struct Oracle {
 
 impl Oracle {
     /// A client is about to write `value`, having seen these events and their past.
-    pub(in crate::shard) fn begin(&mut self, value: &Bytes, seen: Option<BTreeSet<Dot>>) {
+    pub(crate) fn begin(&mut self, value: &Bytes, seen: Option<BTreeSet<Dot>>) {
         self.writes.insert(value.clone(), Written { seen, fate: Fate::Open });
     }
 
     /// A table was given a record: where its leader minted a dot, this is a new event.
-    pub(in crate::shard) fn on_record(&mut self, record: &Record, actor: Actor) {
+    pub(crate) fn on_record(&mut self, record: &Record, actor: Actor) {
         let Some(&dot) = record.dots.iter().find(|dot| dot.actor == actor) else { return };
         let event = (record.partition, dot);
         let value = record.object.entries.iter().find(|entry| entry.dot == dot);
@@ -87,7 +87,7 @@ impl Oracle {
     }
 
     /// Forgets the event of a record that a crash lost before it was durable.
-    pub(in crate::shard) fn on_lost(&mut self, record: &Record, actor: Actor) {
+    pub(crate) fn on_lost(&mut self, record: &Record, actor: Actor) {
         for &dot in record.dots.iter().filter(|dot| dot.actor == actor) {
             self.events.remove(&(record.partition, dot));
             let acknowledged = self.acknowledged.get(&record.key);
@@ -99,13 +99,13 @@ impl Oracle {
     }
 
     /// The dots that wrote a value: one for each attempt.
-    pub(in crate::shard) fn dots_of(&self, value: &Bytes) -> impl Iterator<Item = Dot> {
+    pub(crate) fn dots_of(&self, value: &Bytes) -> impl Iterator<Item = Dot> {
         let attempts = self.events.iter().filter(move |(_, it)| it.value.as_ref() == Some(value));
         attempts.map(|((_, dot), _)| *dot)
     }
 
     /// Records the outcome reported to a client.
-    pub(in crate::shard) fn record_reply(
+    pub(crate) fn record_reply(
         &mut self,
         key: &Key,
         value: Option<&Bytes>,
@@ -121,18 +121,13 @@ impl Oracle {
     }
 
     /// Waives a key's acknowledged writes after its last copy was destroyed.
-    pub(in crate::shard) fn excuse(&mut self, key: &Key) {
+    pub(crate) fn excuse(&mut self, key: &Key) {
         self.acknowledged.remove(key);
     }
 
     /// The acknowledged events whose write quorum intersects every read of `members` out of
     /// `replica_set` replicas.
-    pub(in crate::shard) fn visible(
-        &self,
-        key: &Key,
-        replica_set: usize,
-        members: usize,
-    ) -> BTreeSet<Dot> {
+    pub(crate) fn visible(&self, key: &Key, replica_set: usize, members: usize) -> BTreeSet<Dot> {
         let acknowledged = self.acknowledged.get(key).into_iter().flatten();
         acknowledged
             .filter(|&(_, &written)| written + members > replica_set)
@@ -141,7 +136,7 @@ impl Oracle {
     }
 
     /// A read that began when `visible` was acknowledged showed `siblings`.
-    pub(in crate::shard) fn check_read(
+    pub(crate) fn check_read(
         &self,
         partition: PartitionId,
         siblings: &[Entry],
@@ -182,12 +177,7 @@ impl Oracle {
     }
 
     /// After convergence, a read must return exactly the values that were not replaced.
-    pub(in crate::shard) fn check_converged(
-        &self,
-        key: &Key,
-        partition: PartitionId,
-        siblings: &[Entry],
-    ) {
+    pub(crate) fn check_converged(&self, key: &Key, partition: PartitionId, siblings: &[Entry]) {
         let shown: BTreeSet<&Bytes> = siblings.iter().map(|entry| &entry.payload).collect();
         assert_eq!(shown.len(), siblings.len(), "a retry shows twice: {siblings:?}");
         let mut twins: BTreeMap<&Bytes, (usize, usize)> = BTreeMap::new();
@@ -211,7 +201,7 @@ impl Oracle {
     }
 
     /// Every event of a key, for a message of failure.
-    pub(in crate::shard) fn trace(&self, key: &Key) -> String {
+    pub(crate) fn trace(&self, key: &Key) -> String {
         let events = self.events.iter().filter(|(_, minted)| minted.key == *key);
         let lines = events.map(|((_, dot), minted)| {
             let fate = minted.value.as_ref().and_then(|value| self.writes.get(value));
@@ -221,7 +211,7 @@ impl Oracle {
     }
 
     /// Checks that no refused write minted a dot.
-    pub(in crate::shard) fn check_refusals(&self) {
+    pub(crate) fn check_refusals(&self) {
         for (event, minted) in &self.events {
             let write = minted.value.as_ref().and_then(|value| self.writes.get(value));
             let refused = write.is_some_and(|write| write.fate == Fate::Refused);

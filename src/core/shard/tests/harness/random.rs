@@ -10,7 +10,7 @@ use super::world::{Faults, World, delete, get, put};
 use crate::api::{Op, Reply, Request, WriteContext};
 use crate::causality::{Dot, decode_context};
 use crate::hash::{Key, PartitionId};
-use crate::shard::Ticket;
+use crate::shard::protocol::Ticket;
 use crate::shard::tests::LEVELS;
 use crate::time::Mono;
 

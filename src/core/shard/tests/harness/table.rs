@@ -10,41 +10,42 @@ use rand::{RngExt, SeedableRng};
 use crate::api::Cause;
 use crate::causality::{Dot, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::shard::{
-    Batch, Group, IndexEntry, Lookup, REFUSED_BUCKET, Record, Recovered, Seq, Table, hinted,
-};
+use crate::seq::Seq;
+use crate::shard::protocol::{REFUSED_BUCKET, Recovered};
+use crate::shard::replica::{Batch, Group, IndexEntry, Lookup, Record, Table};
+use crate::shard::replication::hints::hinted;
 
 /// Storage of one shard of the test world.
 #[derive(Debug)]
-pub(in crate::shard) struct MemoryTable {
+pub(crate) struct MemoryTable {
     objects: BTreeMap<Key, (Object, Seq)>,
     /// Every record that was put, in order.
     log: Vec<(Seq, Record)>,
     /// Clocks adopted from other replicas, in order.
     adopted: Vec<(Seq, PartitionId, PartitionClock)>,
     /// Puts since the last restart that are parts of groups.
-    pub(in crate::shard) groups: Vec<(Seq, Group)>,
+    pub(crate) groups: Vec<(Seq, Group)>,
     next: u64,
-    pub(in crate::shard) durable: Seq,
+    pub(crate) durable: Seq,
     damaged: BTreeSet<Key>,
     /// Tokens of corrupt records not yet reported to the shard.
     found: Vec<Token>,
     /// Percentage of reads of durable records that are cold.
-    pub(in crate::shard) cold_percent: u32,
+    pub(crate) cold_percent: u32,
     /// Number of partitions in the ring.
-    pub(in crate::shard) partitions: u16,
+    pub(crate) partitions: u16,
     fetching: BTreeSet<Token>,
     warm: BTreeSet<Token>,
     /// Tokens whose disk reads the world has not picked up yet.
-    pub(in crate::shard) asked: Vec<Token>,
-    pub(in crate::shard) full: bool,
-    pub(in crate::shard) out_of_memory: bool,
-    pub(in crate::shard) undurable_extra: usize,
+    pub(crate) asked: Vec<Token>,
+    pub(crate) full: bool,
+    pub(crate) out_of_memory: bool,
+    pub(crate) undurable_extra: usize,
     random: Xoshiro256PlusPlus,
 }
 
 impl MemoryTable {
-    pub(in crate::shard) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self {
             objects: BTreeMap::new(),
             log: Vec::new(),
@@ -67,63 +68,63 @@ impl MemoryTable {
     }
 
     /// The newest put.
-    pub(in crate::shard) fn newest(&self) -> Seq {
+    pub(crate) fn newest(&self) -> Seq {
         Seq(self.next)
     }
 
     /// How many records of a key made an event, here or elsewhere.
-    pub(in crate::shard) fn events_of(&self, key: &Key) -> usize {
+    pub(crate) fn events_of(&self, key: &Key) -> usize {
         self.log.iter().filter(|(_, record)| record.key == *key && !record.dots.is_empty()).count()
     }
 
     /// Everything up to `upto` is on stable storage.
-    pub(in crate::shard) fn sync(&mut self, upto: Seq) {
+    pub(crate) fn sync(&mut self, upto: Seq) {
         self.durable = self.durable.max(upto);
     }
 
     /// The record of `token` is in memory until the next eviction.
-    pub(in crate::shard) fn fetched(&mut self, token: Token) {
+    pub(crate) fn fetched(&mut self, token: Token) {
         self.fetching.remove(&token);
         self.warm.insert(token);
     }
 
     /// Evicts all fetched records, so that they may go cold again.
-    pub(in crate::shard) fn evict(&mut self) {
+    pub(crate) fn evict(&mut self) {
         self.warm.clear();
     }
 
     /// Corrupts the durable record of a key.
-    pub(in crate::shard) fn damage(&mut self, key: &Key) {
+    pub(crate) fn damage(&mut self, key: &Key) {
         assert!(self.objects.contains_key(key), "only a record that is there can be damaged");
         self.damaged.insert(key.clone());
         self.found.push(key.token);
     }
 
     /// Whether there is corruption not yet reported to the shard.
-    pub(in crate::shard) fn has_found_damage(&self) -> bool {
+    pub(crate) fn has_found_damage(&self) -> bool {
         !self.found.is_empty()
     }
 
-    pub(in crate::shard) fn is_corrupt(&self, key: &Key) -> bool {
+    pub(crate) fn is_corrupt(&self, key: &Key) -> bool {
         self.damaged.contains(key)
     }
 
     /// Records from `from` on.
-    pub(in crate::shard) fn log_from(&self, from: usize) -> &[(Seq, Record)] {
+    pub(crate) fn log_from(&self, from: usize) -> &[(Seq, Record)] {
         &self.log[from..]
     }
 
-    pub(in crate::shard) fn log_len(&self) -> usize {
+    pub(crate) fn log_len(&self) -> usize {
         self.log.len()
     }
 
     /// The current object of a key, durable or not.
-    pub(in crate::shard) fn holds(&self, key: &Key) -> Object {
+    pub(crate) fn holds(&self, key: &Key) -> Object {
         self.objects.get(key).map_or_else(Object::default, |(object, _)| object.clone())
     }
 
     /// The object of a key that would survive a crash.
-    pub(in crate::shard) fn holds_durably(&self, key: &Key) -> Object {
+    pub(crate) fn holds_durably(&self, key: &Key) -> Object {
         self.log
             .iter()
             .rev()
@@ -132,7 +133,7 @@ impl MemoryTable {
     }
 
     /// Whether a record or an adopted clock with this dot would survive a crash.
-    pub(in crate::shard) fn is_durable(&self, partition: PartitionId, dot: Dot) -> bool {
+    pub(crate) fn is_durable(&self, partition: PartitionId, dot: Dot) -> bool {
         let is_in_record = self.log.iter().any(|(seq, record)| {
             *seq <= self.durable && record.partition == partition && record.dots.contains(&dot)
         });
@@ -143,7 +144,7 @@ impl MemoryTable {
     }
 
     /// Whether a hint with this dot would survive a crash.
-    pub(in crate::shard) fn keeps(&self, partition: PartitionId, dot: Dot) -> bool {
+    pub(crate) fn keeps(&self, partition: PartitionId, dot: Dot) -> bool {
         self.log.iter().any(|(seq, record)| {
             *seq <= self.durable
                 && record.partition == partition
@@ -152,7 +153,7 @@ impl MemoryTable {
     }
 
     /// Drops undurable puts and returns the state that recovery would find.
-    pub(in crate::shard) fn crash(&mut self) -> Recovered {
+    pub(crate) fn crash(&mut self) -> Recovered {
         let durable = self.durable;
         self.log.retain(|(seq, _)| *seq <= durable);
         self.objects.clear();
@@ -198,12 +199,12 @@ impl MemoryTable {
 
 impl MemoryTable {
     /// Silently replaces the value of a key, and keeps its dot.
-    pub(in crate::shard) fn alter(&mut self, key: &Key, value: &'static str) {
+    pub(crate) fn alter(&mut self, key: &Key, value: &'static str) {
         self.objects.get_mut(key).expect("it holds the key").0.entries[0].payload = value.into();
     }
 
     /// Silently loses a key, as if it had never been put.
-    pub(in crate::shard) fn lose(&mut self, key: &Key) {
+    pub(crate) fn lose(&mut self, key: &Key) {
         self.objects.remove(key).expect("it holds the key");
     }
 }

@@ -19,13 +19,13 @@ use crate::api::{BucketChange, Cause, Expiry, Item, OnlyIf, Op, Reply, Request, 
 use crate::causality::{Actor, Dot, NodeId};
 use crate::cluster::{Health, Layout, Member, Phase, RollbackStatus, View};
 use crate::hash::{Key, PartitionId, Token};
-use crate::shard::message::{CallId, Route};
-use crate::shard::relay::Payload;
+use crate::seq::Seq;
+use crate::shard::dispatch::{Shard, ShardConfig};
+use crate::shard::protocol::relay::{Payload, RelayExt};
+use crate::shard::protocol::{CallId, Input, Message, Output, Recovered, Route, ShardId, Ticket};
+use crate::shard::replication::anti_entropy::SyncConfig;
+use crate::shard::replication::hints::HintBytes;
 use crate::shard::tests::ring::layout;
-use crate::shard::{
-    HintBytes, Input, Message, Output, Recovered, RelayExt, Seq, Shard, ShardConfig, ShardId,
-    SyncConfig, Ticket,
-};
 use crate::time::{Mono, Now};
 
 /// Bytes of a frame before its message.
@@ -35,7 +35,7 @@ const GOSSIP_US: u64 = 500_000;
 
 /// The faults to inject.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::shard) struct Faults {
+pub(crate) struct Faults {
     /// Percentage of messages between nodes that are lost.
     pub lost: u32,
     /// Percentage of messages between nodes that arrive twice.
@@ -49,7 +49,7 @@ pub(in crate::shard) struct Faults {
 }
 
 #[derive(Debug)]
-pub(in crate::shard) struct Node {
+pub(crate) struct Node {
     pub id: NodeId,
     pub epoch: u32,
     pub is_up: bool,
@@ -58,7 +58,7 @@ pub(in crate::shard) struct Node {
 
 /// A shard, its table, and the output that is waiting for durability.
 #[derive(Debug)]
-pub(in crate::shard) struct Unit {
+pub(crate) struct Unit {
     pub shard: Shard,
     pub table: MemoryTable,
     held: VecDeque<(Seq, Outgoing)>,
@@ -78,7 +78,7 @@ impl Unit {
 }
 
 /// The dots that a Replicate asks to be made durable, by key.
-pub(in crate::shard::tests) type Merged = Vec<(Key, Vec<Dot>)>;
+pub(crate) type Merged = Vec<(Key, Vec<Dot>)>;
 
 #[derive(Debug)]
 enum Outgoing {
@@ -98,15 +98,15 @@ enum Event {
 
 /// A request that was not answered yet.
 #[derive(Clone, Debug)]
-pub(in crate::shard) struct Open {
+pub(crate) struct Open {
     pub node: usize,
     pub request: Request,
     pub due: Mono,
-    pub(in crate::shard::tests) visible: BTreeSet<Dot>,
+    pub(crate) visible: BTreeSet<Dot>,
 }
 
 #[derive(Debug)]
-pub(in crate::shard) struct World {
+pub(crate) struct World {
     pub nodes: Vec<Node>,
     pub now: Now,
     /// How far all wall clocks are ahead, in milliseconds.
@@ -134,19 +134,19 @@ pub(in crate::shard) struct World {
     /// Number of records corrupted.
     pub damages: u64,
     /// The dots of each `Replicate` message in flight.
-    pub(in crate::shard::tests) replicates: BTreeMap<(NodeId, CallId), Merged>,
+    pub(crate) replicates: BTreeMap<(NodeId, CallId), Merged>,
     /// Messages that crossed a link, by kind.
     pub sent: BTreeMap<&'static str, u64>,
 }
 
-pub(in crate::shard) fn node_id(index: usize) -> NodeId {
+pub(crate) fn node_id(index: usize) -> NodeId {
     let byte = u8::try_from(index + 1).expect("test worlds are small");
     NodeId([byte; 16])
 }
 
 impl World {
     /// An established cluster of `nodes` nodes with `shards` shards each, all reachable.
-    pub(in crate::shard) fn new(
+    pub(crate) fn new(
         seed: u64,
         nodes: usize,
         shards: u16,
@@ -209,7 +209,7 @@ impl World {
     }
 
     /// Publishes each node's current view of reachability.
-    pub(in crate::shard) fn publish(&mut self) {
+    pub(crate) fn publish(&mut self) {
         for index in 0..self.nodes.len() {
             self.publish_to(index);
         }
@@ -225,7 +225,7 @@ impl World {
         }
     }
 
-    pub(in crate::shard) fn view(&self, index: usize) -> View {
+    pub(crate) fn view(&self, index: usize) -> View {
         let others = (0..self.nodes.len()).filter(|&other| other != index);
         let members = others.map(|other| {
             let reachable = self.nodes[other].is_up && self.connects(index, other);
@@ -250,30 +250,30 @@ impl World {
         }
     }
 
-    pub(in crate::shard) fn connects(&self, one: usize, other: usize) -> bool {
+    pub(crate) fn connects(&self, one: usize, other: usize) -> bool {
         !self.cut.contains(&(one.min(other), one.max(other)))
     }
 
-    pub(in crate::shard) fn place(&self, key: &Key) -> (PartitionId, Vec<usize>) {
+    pub(crate) fn place(&self, key: &Key) -> (PartitionId, Vec<usize>) {
         let partition = key.token.partition(self.layout.partitions);
         let replica_set = self.layout.replica_set(partition).iter();
         (partition, replica_set.map(|node| usize::from(node.0[0]) - 1).collect())
     }
 
     /// The table of a node that holds a key.
-    pub(in crate::shard) fn table(&mut self, node: usize, key: &Key) -> &mut MemoryTable {
+    pub(crate) fn table(&mut self, node: usize, key: &Key) -> &mut MemoryTable {
         let (partition, _) = self.place(key);
         let shards = self.nodes[node].units.len();
         &mut self.nodes[node].units[usize::from(partition.0) % shards].table
     }
 
     /// A client sends a request to a shard of a node that is up.
-    pub(in crate::shard) fn ask(&mut self, node: usize, shard: usize, request: Request) -> Ticket {
+    pub(crate) fn ask(&mut self, node: usize, shard: usize, request: Request) -> Ticket {
         self.ask_having_seen(node, shard, request, None)
     }
 
     /// Like `ask`, for a client whose token covers these events and their past.
-    pub(in crate::shard) fn ask_having_seen(
+    pub(crate) fn ask_having_seen(
         &mut self,
         node: usize,
         shard: usize,
@@ -315,7 +315,7 @@ impl World {
     }
 
     /// Runs until nothing is due before `until`.
-    pub(in crate::shard) fn run_until(&mut self, until: Mono) {
+    pub(crate) fn run_until(&mut self, until: Mono) {
         while let Some(at) = self.next_at().filter(|&at| at <= until) {
             self.advance(at);
         }
@@ -323,7 +323,7 @@ impl World {
     }
 
     /// Runs until the world is idle.
-    pub(in crate::shard) fn run(&mut self) {
+    pub(crate) fn run(&mut self) {
         let mut steps = 0;
         while let Some(at) = self.next_at() {
             self.advance(at);
@@ -333,7 +333,7 @@ impl World {
     }
 
     /// Runs one more event. Returns `false` if the world is idle.
-    pub(in crate::shard) fn step_once(&mut self) -> bool {
+    pub(crate) fn step_once(&mut self) -> bool {
         let Some(at) = self.next_at() else { return false };
         self.set_now(at);
         let due = self.queue.first_entry().filter(|entry| entry.key().0 <= at.0);
@@ -345,7 +345,7 @@ impl World {
     }
 
     /// Asks and runs until the reply.
-    pub(in crate::shard) fn call(&mut self, node: usize, request: Request) -> Reply {
+    pub(crate) fn call(&mut self, node: usize, request: Request) -> Reply {
         let ticket = self.ask(node, 0, request);
         while !self.replies.contains_key(&ticket) {
             let at = self.next_at().expect("every request is answered");
@@ -441,7 +441,7 @@ impl World {
     }
 
     /// Hands one input to a shard, as a worker's event loop does.
-    pub(in crate::shard) fn step(&mut self, node: usize, shard: usize, input: Input) {
+    pub(crate) fn step(&mut self, node: usize, shard: usize, input: Input) {
         self.step_or_work(node, shard, Some(input));
     }
 
@@ -564,7 +564,7 @@ impl World {
     }
 
     /// A message leaves a node.
-    pub(in crate::shard) fn transmit(&mut self, from: usize, to: NodeId, message: Message) {
+    pub(crate) fn transmit(&mut self, from: usize, to: NodeId, message: Message) {
         self.check_departure(from, &message);
         match &message {
             Message::Replicate { call, items, .. } => {
@@ -617,7 +617,7 @@ impl World {
     }
 
     /// Kills a node, which loses its undurable puts and all waiting work.
-    pub(in crate::shard) fn crash(&mut self, node: usize) {
+    pub(crate) fn crash(&mut self, node: usize) {
         let actor = Actor::new(self.nodes[node].id.tag(), self.nodes[node].epoch);
         self.nodes[node].is_up = false;
         for unit in &self.nodes[node].units {
@@ -648,12 +648,12 @@ impl World {
     }
 
     /// Restarts a node from its disk under a new actor.
-    pub(in crate::shard) fn restart(&mut self, node: usize) {
+    pub(crate) fn restart(&mut self, node: usize) {
         self.start(node, false);
     }
 
     /// Restarts a node whose log has lost unknown records.
-    pub(in crate::shard) fn restart_rebuilding(&mut self, node: usize) {
+    pub(crate) fn restart_rebuilding(&mut self, node: usize) {
         self.crash(node);
         self.start(node, true);
     }
@@ -672,7 +672,7 @@ impl World {
     }
 
     /// Removes all faults and lets everything in flight finish.
-    pub(in crate::shard) fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.cut.clear();
         self.faults.lost = 0;
         self.faults.doubled = 0;
@@ -693,21 +693,21 @@ impl World {
 }
 
 /// A PUT with the default level.
-pub(in crate::shard) fn put(key: &Key, value: impl Into<Bytes>, context: WriteContext) -> Request {
+pub(crate) fn put(key: &Key, value: impl Into<Bytes>, context: WriteContext) -> Request {
     Request::new(Op::Put { key: key.clone(), value: value.into(), context, expiry: Expiry::Never })
 }
 
 /// An EXPIRE with the default level.
-pub(in crate::shard) fn expire(key: &Key, expiry: Expiry, only_if: OnlyIf) -> Request {
+pub(crate) fn expire(key: &Key, expiry: Expiry, only_if: OnlyIf) -> Request {
     Request::new(Op::Expire { key: key.clone(), expiry, only_if })
 }
 
 /// A GET with the default level.
-pub(in crate::shard) fn get(key: &Key) -> Request {
+pub(crate) fn get(key: &Key) -> Request {
     Request::new(Op::Get { key: key.clone() })
 }
 
 /// A DELETE with the default level.
-pub(in crate::shard) fn delete(key: &Key) -> Request {
+pub(crate) fn delete(key: &Key) -> Request {
     Request::new(Op::Delete { key: key.clone(), context: WriteContext::Known })
 }

@@ -8,9 +8,8 @@ use rand::RngExt;
 use crate::api::{Attempt, BatchKind, Consistency, Fault, Item, Op, Reply, Request, WriteContext};
 use crate::hash::Key;
 use crate::limits::{BATCH_BYTES_MAX, BATCHES_BYTES_MAX};
-use crate::shard::message::{CallId, HoldWork};
+use crate::shard::protocol::{CallId, HoldWork, Input, Message, ShardId, Ticket};
 use crate::shard::tests::harness::world::{Faults, World, get, node_id, put};
-use crate::shard::{Input, Message, ShardId, Ticket};
 use crate::time::Mono;
 
 fn keys(count: usize) -> Vec<Key> {

@@ -7,8 +7,10 @@ use bytes::Bytes;
 
 use crate::api::{BatchKind, Fault, Item, Op, Reply, Request, RequestId, WriteContext};
 use crate::hash::{Key, PartitionId};
-use crate::shard::Table;
-use crate::shard::batch::log::{BATCH_LOG_BUCKET, BatchLog};
+use crate::shard::protocol::BATCH_LOG_BUCKET;
+use crate::shard::replica::Table;
+use crate::shard::replication::batch::log::BatchLog;
+use crate::shard::tests::harness::table::MemoryTable;
 use crate::shard::tests::harness::world::{Faults, World, delete, get, put};
 use crate::time::Mono;
 
@@ -50,7 +52,7 @@ fn versions(world: &mut World, node: usize) -> BTreeSet<String> {
 /// Number of batch logs on all nodes.
 fn logs(world: &World) -> u64 {
     let units = world.nodes.iter().flat_map(|node| &node.units);
-    let of = |table: &crate::shard::tests::harness::table::MemoryTable| -> u64 {
+    let of = |table: &MemoryTable| -> u64 {
         (0..PARTITIONS).map(|id| table.count(PartitionId(id), BATCH_LOG_BUCKET)).sum()
     };
     units.map(|unit| of(&unit.table)).sum()

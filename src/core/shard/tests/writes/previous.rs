@@ -4,8 +4,7 @@ use bytes::Bytes;
 
 use crate::api::{Reply, Request, RequestId, WriteContext};
 use crate::hash::Key;
-use crate::shard::Input;
-use crate::shard::message::{CallId, Message};
+use crate::shard::protocol::{CallId, Input, Message};
 use crate::shard::tests::harness::world::{Faults, World, delete, get, node_id, put};
 use crate::time::Mono;
 

@@ -5,33 +5,32 @@ use crate::api::{
     BatchKind, Fault, Item, Known, Op, Read, Reply, Request, RequestId, WriteContext, Written,
 };
 use crate::hash::Key;
-use crate::shard::message::CallId;
+use crate::shard::protocol::{CallId, Input, Message};
 use crate::shard::tests::harness::world::{Faults, World, delete, get, node_id, put};
-use crate::shard::{Input, Message};
 
-pub(in crate::shard::tests) const CALM: Faults =
+pub(crate) const CALM: Faults =
     Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
 
 /// Three nodes that hold every key.
-pub(in crate::shard::tests) fn three_nodes() -> World {
+pub(crate) fn three_nodes() -> World {
     World::new(1, 3, 1, 3, 1, CALM)
 }
 
-pub(in crate::shard::tests) fn with_id(id: u128, request: Request) -> Request {
+pub(crate) fn with_id(id: u128, request: Request) -> Request {
     Request { request_id: Some(RequestId(id)), ..request }
 }
 
-pub(in crate::shard::tests) fn written(reply: Reply) -> Written {
+pub(crate) fn written(reply: Reply) -> Written {
     let Reply::Written(written) = reply else { panic!("{reply:?}") };
     written
 }
 
-pub(in crate::shard::tests) fn values(reply: Reply) -> Vec<Vec<u8>> {
+pub(crate) fn values(reply: Reply) -> Vec<Vec<u8>> {
     let Reply::Read(Read { siblings, .. }) = reply else { panic!("{reply:?}") };
     siblings.into_iter().map(|entry| entry.payload.to_vec()).collect()
 }
 
-pub(in crate::shard::tests) fn code(reply: Reply) -> &'static str {
+pub(crate) fn code(reply: Reply) -> &'static str {
     let Reply::Fault(fault) = reply else { panic!("{reply:?}") };
     assert_ne!(fault, Fault::TimedOut);
     fault.code()

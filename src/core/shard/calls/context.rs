@@ -1,0 +1,247 @@
+//! The state that all features of a shard share, and the context through which they borrow it.
+//!
+//! The context holds no feature. A function that takes only a context can read and write records,
+//! send messages, park inputs and start operations; whatever else it touches is in its signature.
+//!
+//! Requests for a log and changes for the observers are only queued here, and the router hands them
+//! to their features. The table of request ids and the repair schedule are shared like the records:
+//! every write path checks the first before it writes, and any read may add to the second.
+
+use std::collections::VecDeque;
+
+use rand::RngExt;
+use rand::rngs::Xoshiro256PlusPlus;
+
+use super::disk_health::DiskHealth;
+use super::latency::Latency;
+use super::log_requests::LogRequest;
+use super::loopback::Loopback;
+use super::operations::{Next, Operation, OperationId, Operations};
+use super::parked;
+use super::parked::{Queue, WaitQueues, Waiting};
+use crate::api::{Fault, Reply, RequestId};
+use crate::causality::NodeId;
+use crate::hash::{Key, Token};
+use crate::limits::{READ_TIMEOUT_MS, TURN_STEPS};
+use crate::marks::sometimes;
+use crate::seq::Seq;
+use crate::shard::protocol::{Counters, Late, Message, Nack, Origin, Output, Route, ShardId};
+use crate::shard::replica::Table;
+use crate::shard::replica::clocks::Clocks;
+use crate::shard::replica::memory::MemoryBudget;
+use crate::shard::replica::partition::owned::Partitions;
+use crate::shard::replica::repairs::RepairSchedule;
+use crate::shard::replica::requests::RequestTable;
+use crate::shard::view::{KeyPlacement, ReplicaSet, ShardView};
+use crate::time::{Mono, Now};
+
+/// The shared state between steps.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) id: ShardId,
+    pub(crate) memory: MemoryBudget,
+    pub(crate) view: ShardView,
+    pub(crate) partitions: Partitions,
+    pub(crate) clocks: Clocks,
+    pub(crate) random: Xoshiro256PlusPlus,
+    pub(crate) operations: Operations,
+    pub(crate) submitted: VecDeque<LogRequest>,
+    pub(crate) queues: WaitQueues,
+    pub(crate) loopback: Loopback,
+    pub(crate) latency: Latency,
+    pub(crate) disk: DiskHealth,
+    pub(crate) requests: RequestTable,
+    pub(crate) repairs: RepairSchedule,
+    pub(crate) turn_budget: TurnBudget,
+    pub(crate) counters: Counters,
+    /// Client requests for keys that this node does not replicate, since the count was last taken.
+    pub(crate) non_replica_requests: u64,
+}
+
+/// The shared state during one step, with the time, the storage and the output of that step. Each
+/// part is borrowed by itself, so a function can use several at once.
+pub(crate) struct Context<'a> {
+    pub(crate) now: Now,
+    pub(crate) table: &'a mut dyn Table,
+    pub(crate) out: &'a mut Output,
+    pub(crate) id: ShardId,
+    pub(crate) memory: MemoryBudget,
+    pub(crate) view: &'a ShardView,
+    pub(crate) partitions: &'a mut Partitions,
+    pub(crate) clocks: &'a mut Clocks,
+    pub(crate) random: &'a mut Xoshiro256PlusPlus,
+    pub(crate) operations: &'a mut Operations,
+    pub(crate) submitted: &'a mut VecDeque<LogRequest>,
+    pub(crate) queues: &'a mut WaitQueues,
+    pub(crate) loopback: &'a mut Loopback,
+    pub(crate) latency: &'a mut Latency,
+    pub(crate) disk: &'a mut DiskHealth,
+    pub(crate) requests: &'a mut RequestTable,
+    pub(crate) repairs: &'a mut RepairSchedule,
+    pub(crate) turn_budget: &'a mut TurnBudget,
+    pub(crate) counters: &'a mut Counters,
+    non_replica_requests: &'a mut u64,
+}
+
+impl Shared {
+    #[inline]
+    pub(crate) fn context<'a>(
+        &'a mut self,
+        now: Now,
+        table: &'a mut dyn Table,
+        out: &'a mut Output,
+    ) -> Context<'a> {
+        Context {
+            now,
+            table,
+            out,
+            id: self.id,
+            memory: self.memory,
+            view: &self.view,
+            partitions: &mut self.partitions,
+            clocks: &mut self.clocks,
+            random: &mut self.random,
+            operations: &mut self.operations,
+            submitted: &mut self.submitted,
+            queues: &mut self.queues,
+            loopback: &mut self.loopback,
+            latency: &mut self.latency,
+            disk: &mut self.disk,
+            requests: &mut self.requests,
+            repairs: &mut self.repairs,
+            turn_budget: &mut self.turn_budget,
+            counters: &mut self.counters,
+            non_replica_requests: &mut self.non_replica_requests,
+        }
+    }
+}
+
+impl Context<'_> {
+    /// Times the disk, and schedules an anti-entropy round if anything was put.
+    pub(crate) fn end_step(&mut self) {
+        self.time_disk();
+        if self.partitions.take_changed() {
+            self.repairs.wake(self.now.mono);
+        }
+    }
+
+    /// Sends to a shard: of another node, another one of this node, or this one itself.
+    pub(crate) fn send(&mut self, depends_on: Seq, to: NodeId, message: Message) {
+        let shard = match message.route() {
+            Route::Partition(id) => self.partitions.shard_of(id),
+            Route::Shard(shard) => shard.0,
+        };
+        if self.view.is_me(to) && shard == self.id.0 {
+            self.loopback.push(depends_on, message);
+        } else {
+            sometimes!("a message crossed to another shard of its node", self.view.is_me(to));
+            self.out.messages.push((depends_on, to, message.fenced(self.view.ring_epoch())));
+        }
+    }
+
+    /// Sends to a shard of this node.
+    pub(crate) fn send_local(&mut self, depends_on: Seq, message: Message) {
+        let me = self.view.me().expect("a shard that has work to do knows its node");
+        self.send(depends_on, me, message);
+    }
+
+    /// Sends a reply to its client, or to the shard that forwarded the request.
+    pub(crate) fn answer(&mut self, origin: Origin, depends_on: Seq, reply: Reply) {
+        // Boxed because it is moved many times on its way out.
+        let reply = Box::new(reply);
+        match origin {
+            Origin::Client(ticket) => self.out.replies.push((depends_on, ticket, reply)),
+            Origin::Peer { node, call } => {
+                self.send(depends_on, node, Message::ForwardReply { call, reply });
+            }
+        }
+    }
+
+    /// Sends a reply once its put is durable, or `late` if that has not happened by `deadline`. A
+    /// peer that forwarded the request enforces its own deadline.
+    pub(crate) fn answer_by(
+        &mut self,
+        origin: Origin,
+        depends_on: Seq,
+        reply: Reply,
+        deadline: Mono,
+        late: Late,
+    ) {
+        if let Origin::Client(ticket) = origin
+            && depends_on > Seq(0)
+        {
+            self.out.late.push((ticket, deadline, late));
+        }
+        self.answer(origin, depends_on, reply);
+    }
+
+    /// Replies with a fault.
+    pub(crate) fn fail(&mut self, origin: Origin, fault: Fault) {
+        self.answer(origin, Seq(0), Reply::Fault(fault));
+    }
+
+    /// Keeps an operation that has not ended until its next response or timer.
+    pub(crate) fn wait<O: Operation>(&mut self, id: OperationId, operation: Next<O>) {
+        if let Some(operation) = operation {
+            self.operations.wait(id, operation.wake(), operation);
+        }
+    }
+
+    /// Parks an input under a blocked token.
+    pub(crate) fn park(&mut self, token: Token, waiting: Waiting) {
+        self.park_in(token, waiting, Queue::Record);
+    }
+
+    /// The same in either queue. If too many inputs wait, this one is refused.
+    pub(crate) fn park_in(&mut self, token: Token, waiting: Waiting, queue: Queue) {
+        let left_ms = match &waiting {
+            Waiting::Client { request, .. } => request.left_ms,
+            Waiting::Suspended(request) => request.left_ms(),
+            Waiting::Peer { message, .. } => message.left_ms().unwrap_or(READ_TIMEOUT_MS),
+            Waiting::Part { .. } => unreachable!("the batch locks park their own parts"),
+        };
+        let deadline = self.now.mono.plus_ms(u64::from(left_ms));
+        if let Err(waiting) = self.queues.of(queue).park(token, deadline, waiting) {
+            parked::refuse_waiting(self, *waiting, Nack::Overloaded);
+        }
+    }
+
+    /// Like `place`, and counts the request if a client asked a node that is not a replica of the
+    /// key.
+    #[inline]
+    pub(crate) fn place_for(&mut self, origin: Origin, key: &Key) -> Result<KeyPlacement, Fault> {
+        let layout = self.view.require_layout()?;
+        let partition = key.token.partition(layout.partitions);
+        let replicas = layout.replica_set(partition);
+        let is_held = self.view.me().is_some_and(|me| replicas.contains(&me));
+        *self.non_replica_requests += u64::from(!is_held && matches!(origin, Origin::Client(_)));
+        Ok(KeyPlacement { partition, replica_set: ReplicaSet::new(replicas) })
+    }
+
+    /// Generates an id for a request whose client gave none.
+    pub(crate) fn new_request_id(&mut self) -> RequestId {
+        // The leader may use the id's time as the write's timestamp, so it must be later than every
+        // timestamp that this node has seen.
+        RequestId::of_node(self.clocks.hybrid.tick(self.now).unix_ms(), self.random.random())
+    }
+}
+
+/// The steps that transactions have run for in the current turn. Once there were enough, the next
+/// transactions wait for a later turn, so that a queue of slow scripts cannot stall the shard.
+#[derive(Debug, Default)]
+pub(crate) struct TurnBudget {
+    /// Time stands still during a turn, so it names the turn.
+    turn: Mono,
+    steps: u64,
+}
+
+impl TurnBudget {
+    pub(crate) fn is_spent(&self, now: Mono) -> bool {
+        self.turn == now && self.steps >= TURN_STEPS
+    }
+
+    pub(crate) fn spend(&mut self, now: Mono, steps: u64) {
+        let before = if self.turn == now { self.steps } else { 0 };
+        *self = Self { turn: now, steps: before.saturating_add(steps) };
+    }
+}

@@ -1,0 +1,264 @@
+//! Requests for the consensus log. Any feature may queue one here, and the router hands it to
+//! `consensus/client/` in the same step.
+
+use super::context::Context;
+use super::operations::OperationId;
+use super::plan::changes_through_log;
+use crate::api::collection::KindExt;
+use crate::api::{
+    Attempt, Command, Condition, Consistency, Fault, Known, Op, Rejection, Reply, Request,
+    RequestId, Settled, WriteContext,
+};
+use crate::causality::{Object, PartitionClock, decode_context};
+use crate::cluster::{Layout, LayoutExt};
+use crate::hash::{Key, PartitionId};
+use crate::redis::needs_level;
+use crate::seq::Seq;
+use crate::shard::protocol::consensus::{Job, Registration, Task};
+use crate::shard::protocol::copies::Copies;
+use crate::shard::protocol::{Origin, Ticket, byte};
+use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing};
+use crate::time::Mono;
+
+/// A request that a feature has submitted, and that has not been sent to a leader yet.
+#[derive(Debug)]
+pub(crate) struct LogRequest {
+    pub(crate) id: OperationId,
+    pub(crate) partition: PartitionId,
+    pub(crate) job: Job,
+    pub(crate) continuation: Continuation,
+    pub(crate) deadline: Mono,
+}
+
+/// What the coordinator does with the result of a request.
+#[derive(Debug)]
+pub(crate) enum Continuation {
+    /// Sends it on. A session that reads must also remember what it had seen before.
+    Answer { origin: Origin, seen: Option<PartitionClock> },
+    /// Runs this scan or count, now that a majority has applied the log.
+    Resume(Plain),
+    /// Sends it on, but takes the plain path if the log refuses for lack of a majority.
+    AnswerOrFallBack(Plain),
+    /// Sends it on, but deletes within the site if the log fails in any way.
+    AnswerOrDelete(Box<LocalDelete>),
+    /// Combines it with what the replicas said about a plain write of that id, if they were asked.
+    Outcome { origin: Origin, plain: Option<Settled> },
+    /// Tells the collector of pages.
+    Swept(PartitionId),
+    /// Nobody waits for a nudge.
+    Nothing,
+}
+
+/// A client's request, kept for the plain path.
+#[derive(Debug)]
+pub(crate) struct Plain {
+    pub(crate) ticket: Ticket,
+    pub(crate) request: Box<Request>,
+    pub(crate) deadline: Mono,
+    pub(crate) begin: Begin,
+}
+
+/// Starts a request on the plain path.
+pub(crate) type Begin = fn(&mut Context<'_>, Ticket, Box<Request>) -> Result<(), Fault>;
+
+/// A delete that waits for the log.
+#[derive(Debug)]
+pub(crate) struct LocalDelete {
+    pub(crate) routing: Routing,
+    pub(crate) request: Box<Request>,
+    /// The versions that its site had.
+    pub(crate) found: Object,
+    pub(crate) deadline: Mono,
+}
+
+/// Queues a request for the leader of a partition. The router starts it in the same step.
+pub(crate) fn submit(
+    cx: &mut Context<'_>,
+    (partition, left_ms): (PartitionId, u32),
+    job: Job,
+    continuation: Continuation,
+) {
+    let deadline = cx.now.mono.plus_ms(left_ms.into());
+    let id = cx.operations.open();
+    cx.submitted.push_back(LogRequest { id, partition, job, continuation, deadline });
+}
+
+/// Sends a read or write of keys through the log of their partition.
+pub(crate) fn submit_keyed(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    request: Request,
+) -> Result<(), Fault> {
+    let (left_ms, seen) = (request.left_ms, request.session.as_ref().map(|it| it.seen.clone()));
+    let (place, job) = build_job(cx, origin, request)?;
+    submit(cx, (place.partition, left_ms), job, Continuation::Answer { origin, seen });
+    Ok(())
+}
+
+/// Sends a delete at `local` to the log, which must run it within `left_ms` or not at all.
+pub(crate) fn submit_local_delete(
+    cx: &mut Context<'_>,
+    delete: Box<LocalDelete>,
+    left_ms: u32,
+) -> Result<(), Fault> {
+    let (place, mut job) = build_job(cx, delete.routing.origin, (*delete.request).clone())?;
+    if let Task::Run(command) = job.task {
+        job.task = Task::RunBefore(command, cx.timestamp().unix_ms() + u64::from(left_ms));
+    }
+    submit(cx, (place.partition, left_ms), job, Continuation::AnswerOrDelete(delete));
+    Ok(())
+}
+
+/// Sends a blocking command to the log of its partition.
+pub(crate) fn submit_blocking(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    request: Request,
+    registration: Registration,
+) -> Result<(), Fault> {
+    let left_ms = request.left_ms;
+    let (place, mut job) = build_job(cx, origin, request)?;
+    if let Task::Run(command) = job.task {
+        job.task = Task::RunOrRegister(command, Box::new(registration));
+    }
+    submit(cx, (place.partition, left_ms), job, Continuation::Answer { origin, seen: None });
+    Ok(())
+}
+
+/// Answers OUTCOME for a write that may have gone through the log. `plain` is what the replicas
+/// know about a plain write of that id.
+pub(crate) fn ask_for_outcome(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    (id, key, left_ms): (RequestId, Key, u32),
+    plain: Option<Settled>,
+) {
+    let has_log = cx.view.layout().is_some_and(Layout::has_level_2);
+    match (cx.view.place(&key), plain) {
+        (_, Some(plain)) if !has_log || plain.known == Known::Applied => {
+            cx.answer(origin, Seq(0), Reply::Outcome(plain));
+        }
+        (Ok(place), plain) => {
+            let job = Job::internal(Task::Outcome { key, id }, 0);
+            submit(cx, (place.partition, left_ms), job, Continuation::Outcome { origin, plain });
+        }
+        (Err(fault), _) => cx.fail(origin, fault),
+    }
+}
+
+/// Checks a request, and turns it into a job for the leader.
+pub(crate) fn build_job(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    request: Request,
+) -> Result<(KeyPlacement, Job), Fault> {
+    let layout = cx.view.upgraded_layout("a conditional write")?;
+    if let Op::Conditional(command) = &request.op
+        && let Command::SetCollection { kind, .. } = **command
+        && kind.feature_level() > layout.feature_level
+    {
+        // An older leader could not decode the job.
+        return Err(needs_level(format!("a value of type {}", kind.name()), kind.feature_level()));
+    }
+    if let Op::Conditional(command) = &request.op
+        && matches!(**command, Command::GetPart(_) | Command::SetPart(_))
+        && !layout.has_level_3()
+    {
+        return Err(needs_level(String::from("a collection in parts"), 3));
+    }
+    if matches!(&request.op, Op::Conditional(it) if matches!(**it, Command::Snapshot(_)))
+        && !cx.view.has_level_4()
+    {
+        return Err(needs_level(String::from("a snapshot"), 4));
+    }
+    let assigns_ids = layout.has_level_3();
+    let policy = request.op.bucket().and_then(|bucket| layout.buckets.policy(bucket));
+    let bucket_bytes_max = policy.and_then(|policy| policy.value_bytes_max);
+    let place = place_all(cx, origin, &request.op)?;
+    let mut copies = Quorum::of_write(cx.view, &request, &place.replica_set)?;
+    let readers = Quorum::of_read(cx.view, &request, &place.replica_set)?;
+    if changes_through_log(cx, &request) {
+        // The leader reads as many replicas as must apply the write.
+        copies = copies.at_least(readers.size());
+        copies.check_reachable(cx.view)?;
+    }
+    let demand = if request.op.is_write() { Demand::of_write } else { Demand::of_read }(&request);
+    if demand.is_by_site() {
+        Quorum::new(cx.view, demand, &place.replica_set).check_reachable(cx.view)?;
+    }
+    let mut command = command(request.op, place.partition)?;
+    if let (Command::Append { bytes_max, .. }, Some(max)) = (&mut command, bucket_bytes_max) {
+        *bytes_max = (*bytes_max).min(max.into());
+    }
+    if let (Command::SetPart(upload), Some(max)) = (&mut command, bucket_bytes_max) {
+        upload.bytes_max = upload.bytes_max.min(max.into());
+    }
+    let is_write = command.is_write();
+    let wants_more = is_write && copies.size() > Quorum::majority(&place.replica_set).size();
+    let copies = if wants_more { byte(copies.size()) } else { u8::from(!cx.view.has_primary()) };
+    let own_id = || (is_write && assigns_ids).then(|| cx.new_request_id());
+    let id = request.request_id.filter(|_| is_write).or_else(own_id);
+    let job = Job {
+        task: Task::Run(command),
+        id,
+        is_retry: request.attempt == Attempt::Again,
+        previous: request.previous,
+        has_session: request.session.is_some(),
+        copies: copies_for(demand, copies),
+    };
+    Ok((place, job))
+}
+
+/// The one partition in which all keys of an operation lie.
+fn place_all(cx: &mut Context<'_>, origin: Origin, op: &Op) -> Result<KeyPlacement, Fault> {
+    let command = if let Op::Conditional(command) = op { Some(&**command) } else { None };
+    let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
+    let many = command.into_iter().flat_map(Command::keys).chain(items.iter().map(|it| &it.key));
+    let mut keys = op.key().into_iter().chain(many);
+    let no_key = || Fault::BadRequest { text: String::from("the request names no key") };
+    let place = cx.place_for(origin, keys.next().ok_or_else(no_key)?)?;
+    let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
+    if keys.any(|key| key.token.partition(partitions) != place.partition) {
+        return Err(Rejection::SeveralPartitions.into());
+    }
+    Ok(place)
+}
+
+/// The command that does what an operation does. The log leaves no siblings, so a write replaces
+/// every version whatever its context says.
+fn command(op: Op, partition: PartitionId) -> Result<Command, Fault> {
+    if let Op::Put { context: WriteContext::Token(token), .. }
+    | Op::Delete { context: WriteContext::Token(token), .. } = &op
+    {
+        decode_context(partition, token)
+            .map_err(|error| Fault::BadContext { text: error.to_string() })?;
+    }
+    let condition = Condition::Always;
+    Ok(match op {
+        Op::Conditional(command) => *command,
+        Op::Get { key } => Command::Get { key },
+        Op::Put { key, value, expiry, .. } => Command::Set { key, value, expiry, condition },
+        Op::Delete { key, .. } => Command::Delete { key, condition },
+        Op::Expire { key, expiry, only_if } => Command::Expire { key, expiry, only_if },
+        Op::Batch { items, .. } => Command::SetMany { items },
+        Op::Scan(_)
+        | Op::Count { .. }
+        | Op::Explain { .. }
+        | Op::Outcome { .. }
+        | Op::Conflicts { .. }
+        | Op::Verify { .. }
+        | Op::Search(_)
+        | Op::Define(_) => unreachable!("only reads and writes of keys become commands"),
+    })
+}
+
+/// What a request needs; `number` applies unless it counts replicas by site.
+pub(crate) fn copies_for(demand: Demand, number: u8) -> Copies {
+    if demand.is_local() {
+        Copies::Local
+    } else if demand.level == Consistency::Each {
+        Copies::Each
+    } else {
+        Copies::Any(number)
+    }
+}

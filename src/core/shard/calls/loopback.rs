@@ -1,0 +1,51 @@
+//! Messages that a shard sends to itself. Like any other message, each is delivered only after the
+//! put that it depends on is durable.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::marks::sometimes;
+use crate::seq::Seq;
+use crate::shard::protocol::Message;
+
+/// The queue of a shard's messages to itself.
+#[derive(Debug, Default)]
+pub(crate) struct Loopback {
+    /// Messages to handle in this step, if their put is durable.
+    pending: VecDeque<(Seq, Message)>,
+    /// Messages whose put is not durable yet, by that put and then by arrival.
+    deferred: BTreeMap<(Seq, u64), Message>,
+    arrivals: u64,
+    durable: Seq,
+}
+
+impl Loopback {
+    pub(crate) fn push(&mut self, depends_on: Seq, message: Message) {
+        self.pending.push_back((depends_on, message));
+    }
+
+    /// The newest put that is known to be durable.
+    pub(crate) fn durable(&self) -> Seq {
+        self.durable
+    }
+
+    /// Records that every put up to `upto` is durable, and releases the messages that waited.
+    pub(crate) fn on_durable(&mut self, upto: Seq) {
+        self.durable = self.durable.max(upto);
+        let later = self.deferred.split_off(&(Seq(self.durable.0 + 1), 0));
+        let ready = std::mem::replace(&mut self.deferred, later);
+        self.pending.extend(ready.into_iter().map(|((seq, _), message)| (seq, message)));
+    }
+
+    /// Takes the next message that may be delivered.
+    pub(crate) fn pop(&mut self) -> Option<Message> {
+        while let Some((seq, message)) = self.pending.pop_front() {
+            if seq <= self.durable {
+                return Some(message);
+            }
+            sometimes!("a loopback message waited for the disk");
+            self.arrivals += 1;
+            self.deferred.insert((seq, self.arrivals), message);
+        }
+        None
+    }
+}

@@ -1,0 +1,17 @@
+//! Layer 4: the context of a step, and the ways to wait for replicas, the disk and timers.
+
+mod acks;
+pub(crate) mod context;
+pub(crate) mod disk_health;
+pub(crate) mod latency;
+pub(crate) mod log_requests;
+pub(crate) mod loopback;
+pub(crate) mod operations;
+pub(crate) mod parked;
+pub(crate) mod plan;
+mod timestamps;
+
+pub(crate) use acks::{Ack, Acks};
+pub(crate) use context::Context;
+pub(crate) use operations::{Event, Next, Operation, OperationId, Operations, Responder};
+pub(crate) use parked::{Queue, Suspended, Waiting, refuse_message};

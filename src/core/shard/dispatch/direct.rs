@@ -1,0 +1,189 @@
+//! The short path for GET and SET on the only replica of a key, which has no quorum to collect.
+//!
+//! A connection with nothing in flight calls its shard directly, without a request or a reply. The
+//! shard declines whatever is not plain, and that command then takes the ordinary path.
+
+use bytes::Bytes;
+
+use super::Shard;
+use crate::api::collection::Kind;
+use crate::api::{Attempt, Expiry, Policy, Reply, RequestId, WriteContext};
+use crate::causality::{Entry, Object};
+use crate::cluster::LayoutExt;
+use crate::hash::{BucketId, Key, PartitionId, Token, slot};
+use crate::limits::{UNDURABLE_BYTES_MAX, WRITE_TIMEOUT_MS};
+use crate::planted::{Bug, planted};
+use crate::shard::protocol::{Late, Origin, Output, Ticket};
+use crate::shard::replica::partition::{Seen, Write, WriteEffect};
+use crate::shard::replica::{Lookup, Table};
+use crate::time::Now;
+
+/// A command must take the ordinary path. Nothing was changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Declined;
+
+/// A shard with its store, as a connection sees it between two turns.
+pub trait Direct {
+    /// Whether the keys of a bucket may be used directly. The other methods rely on this.
+    fn admits(&mut self, now: Now, bucket: BucketId) -> bool;
+
+    /// Whether a key of this name belongs to this shard. That is known without hashing it.
+    fn owns(&self, name: &[u8]) -> bool;
+
+    /// The string that a key holds, if it has no siblings and is durable and in memory.
+    fn get(&mut self, now: Now, key: &Key) -> Result<Option<Entry>, Declined>;
+
+    /// Stores a string without an expiry.
+    fn set(
+        &mut self,
+        now: Now,
+        key: &Key,
+        value: Bytes,
+        context: &WriteContext,
+    ) -> Result<(), Declined>;
+
+    /// Replies to a ticket once all that was set is durable. A turn must follow.
+    fn acknowledge(&mut self, now: Now, ticket: Ticket);
+}
+
+impl Shard {
+    pub(crate) fn admits_direct(&mut self, now: Now, bucket: BucketId) -> bool {
+        let view = &self.shared.view;
+        let Some(layout) = view.layout().filter(|it| it.replica_set(PartitionId(0)).len() == 1)
+        else {
+            return false;
+        };
+        self.shared.clocks.advance(now);
+        layout.has_level_3()
+            && !view.has_primary()
+            && !self.features.bootstrap.is_awaited
+            && self.features.evictor.is_off(view)
+            && layout.buckets.exists(bucket)
+            && layout.buckets.policy_in_effect(bucket) == Policy::default()
+            && !layout.extension.partitioning.changed.contains(&bucket)
+            && layout.conversion(bucket).is_none()
+            && !layout.is_linearizable(bucket)
+            && !layout.is_convergent(bucket)
+    }
+
+    pub(crate) fn owns_name(&self, name: &[u8]) -> bool {
+        let (partitions, view) = (&self.shared.partitions, &self.shared.view);
+        view.layout().is_some_and(|layout| {
+            partitions.shards() == 1 && layout.roles.len() == 1
+                || partitions
+                    .owned(Token::of_slot(slot(name)).0.partition(layout.partitions))
+                    .is_some()
+        })
+    }
+
+    pub(crate) fn get_direct(
+        &self,
+        now: Now,
+        table: &mut dyn Table,
+        key: &Key,
+    ) -> Result<Option<Entry>, Declined> {
+        self.direct_partition(key)?;
+        let (lookup, depends_on) = table.get(key);
+        let mut entries = in_memory(lookup)?.entries;
+        let (entry, has_siblings) = (entries.pop(), !entries.is_empty());
+        let is_durable =
+            depends_on <= self.shared.loopback.durable() || planted(Bug::ReplyBeforeDurable);
+        if has_siblings
+            || !is_durable
+            || entry.as_ref().is_some_and(|it| it.is_part() || Kind::of(it) != Kind::String)
+        {
+            return Err(Declined);
+        }
+        Ok(entry.filter(|entry| !entry.is_expired(now.unix_ms)))
+    }
+
+    pub(crate) fn set_direct(
+        &mut self,
+        now: Now,
+        (table, out): (&mut dyn Table, &mut Output),
+        (key, value): (&Key, Bytes),
+        context: &WriteContext,
+    ) -> Result<(), Declined> {
+        let partition = self.direct_partition(key)?;
+        let mut cx = self.shared.context(now, table, out);
+        let has_room = cx.table.undurable_bytes() <= UNDURABLE_BYTES_MAX
+            && !cx.table.is_full()
+            && !cx.table.is_out_of_memory();
+        if !has_room || cx.partitions.stream.wants_key_events || cx.view.merge_rule(key).is_some() {
+            return Err(Declined);
+        }
+        let stored = match cx.table.plain_event(key) {
+            Some(dot) => Object::of_event(dot),
+            None => in_memory(cx.table.get(key).0)?,
+        };
+        if *context != WriteContext::Known
+            && stored.dots().any(|dot| *context != WriteContext::Shown(dot))
+        {
+            return Err(Declined);
+        }
+        let write = Write {
+            key: key.clone(),
+            value: Some(value),
+            expiry: Expiry::Never,
+            seen: Seen::All,
+            hlc: cx.timestamp(),
+            rid: 0,
+            identity: None,
+            attempt: Attempt::First,
+            done: None,
+            keeps_value: false,
+            origin: None,
+            keeps_losers: false,
+            is_ordered: true,
+        };
+        let owned = cx.partitions.owned_mut(partition).filter(|it| it.why_not_minting().is_none());
+        let WriteEffect::Change(record) =
+            owned.ok_or(Declined)?.mint(stored, write, now.unix_ms).effect
+        else {
+            unreachable!("a write without an id is no retry");
+        };
+        cx.partitions.store(cx.table, [record].into(), None);
+        Ok(())
+    }
+
+    pub(crate) fn acknowledge_direct(
+        &mut self,
+        now: Now,
+        (table, out): (&mut dyn Table, &mut Output),
+        ticket: Ticket,
+    ) {
+        let mut cx = self.shared.context(now, table, out);
+        let reply = Reply::BatchWritten { count: 0, isolated: false, events: Vec::new() };
+        let (depends_on, deadline) =
+            (cx.partitions.newest, now.mono.plus_ms(WRITE_TIMEOUT_MS.into()));
+        cx.answer_by(
+            Origin::Client(ticket),
+            depends_on,
+            reply,
+            deadline,
+            Late::Unknown(RequestId(0)),
+        );
+        self.features.observers.catch_up(&mut cx);
+        cx.end_step();
+    }
+
+    /// The partition of a key that is stored only here, and for which nothing waits.
+    fn direct_partition(&self, key: &Key) -> Result<PartitionId, Declined> {
+        let (shared, queues) = (&self.shared, &self.shared.queues);
+        let partition = key.token.partition(shared.view.layout().ok_or(Declined)?.partitions);
+        let is_free = matches!(shared.view.replicas(partition), &[only] if shared.view.is_me(only))
+            && shared.view.joint_replicas(partition).is_none()
+            && shared.partitions.ready(partition).is_some()
+            && !queues.parked.blocks(key.token)
+            && !queues.behind.blocks(key.token);
+        is_free.then_some(partition).ok_or(Declined)
+    }
+}
+
+fn in_memory(lookup: Lookup) -> Result<Object, Declined> {
+    match lookup {
+        Lookup::Found(object) => Ok(object),
+        Lookup::Absent => Ok(Object::default()),
+        Lookup::Cold | Lookup::Unknown => Err(Declined),
+    }
+}

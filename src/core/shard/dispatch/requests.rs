@@ -1,0 +1,229 @@
+//! The entry point for client requests and forwarded writes.
+
+use super::inputs::Features;
+use crate::api::transaction::Notice;
+use crate::api::{Changes, Command, ConvergentWrite, Fault, Op, Reply, Request};
+use crate::causality::NodeId;
+use crate::hash::{BucketId, PartitionId};
+use crate::limits::TIMEOUT_MS_MAX;
+use crate::redis::{Evaluated, Refusal, Value};
+use crate::seq::Seq;
+use crate::shard::calls::{Context, Queue, Waiting};
+use crate::shard::consensus::routing;
+use crate::shard::features::admin::buckets::DefineOp;
+use crate::shard::features::admin::census;
+use crate::shard::features::admin::explain::ExplainOp;
+use crate::shard::features::admin::verify_clocks::VerifyClocksOp;
+use crate::shard::features::changes::ChangesOp;
+use crate::shard::features::conversion;
+use crate::shard::features::eviction::levels;
+use crate::shard::features::redis::{BroadcastOp, is_for_redis};
+use crate::shard::features::search::SearchOp;
+use crate::shard::protocol::{CallId, Nack, Origin, Ticket};
+use crate::shard::replication::convergent::chunks::reading;
+use crate::shard::replication::dedup::outcome::OutcomeOp;
+use crate::shard::replication::read::count::CountOp;
+use crate::shard::replication::read::scan::ScanOp;
+use crate::shard::replication::write::pre_read::Asked;
+use crate::shard::replication::write::{Admission, lead};
+use crate::shard::replication::{batch, convergent, write};
+use crate::shard::view::ShardView;
+use crate::shard::view::conversion::check_request;
+
+impl Features {
+    /// Handles a client request. Every path from here produces exactly one reply.
+    pub(crate) fn on_client(
+        &mut self,
+        cx: &mut Context<'_>,
+        ticket: Ticket,
+        mut request: Box<Request>,
+    ) {
+        request.left_ms = request.left_ms.min(TIMEOUT_MS_MAX);
+        if request.left_ms == 0 {
+            return cx.fail(Origin::Client(ticket), Fault::TimedOut);
+        }
+        if self.bootstrap.is_awaited {
+            return self.bootstrap.wait(cx, ticket, request);
+        }
+        if let Some(token) = cx.queues.blocking_write(&request) {
+            let waiting = Waiting::Client { ticket, request };
+            return cx.park_in(token, waiting, Queue::PreRead);
+        }
+        if request.session.is_some() && check_session(cx.view, &request).is_ok() {
+            let Some(passed) = self.ring.pass_session(cx, ticket, request) else { return };
+            request = passed;
+        }
+        let settled = check_session(cx.view, &request).and_then(|()| match cx.view.layout() {
+            Some(layout) => {
+                check_request(layout, &request)?;
+                layout.buckets.apply_policy(&mut request)?;
+                cx.view.resolve_level(&mut request);
+                levels::raise_write(cx.view, &mut request);
+                check_database(cx.view, &request)
+            }
+            None => Ok(()),
+        });
+        let checked = settled
+            .map_err(Refusal::from)
+            .and_then(|()| convergent::translate(cx.view, &mut request))
+            .and_then(|()| Ok(cx.view.check_placement(&request.op)?));
+        if let Err(refusal) = checked {
+            let error = |line| Evaluated::of(Value::Error(line)).into_reply();
+            let reply = refusal.into_line().map_or_else(Reply::Fault, error);
+            return cx.answer(Origin::Client(ticket), Seq(0), reply);
+        }
+        let has_id = request.request_id.is_some();
+        let done = if is_for_redis(&request) {
+            self.redis.begin(cx, Origin::Client(ticket), *request)
+        } else if let Some(changes) = Changes::of(&request.op) {
+            self.observers.with(cx, |cx, it| {
+                ChangesOp::begin(cx, &mut it.journal, ticket, changes.clone(), request.left_ms)
+            })
+        } else if ConvergentWrite::of(&request.op).is_some() {
+            // A client may repeat the write under the id that an unknown outcome gives it.
+            request.request_id = request.request_id.or_else(|| Some(cx.new_request_id()));
+            write::begin(cx, ticket, request)
+        } else if reading::takes(cx.view, &request.op) {
+            reading::begin(cx, Origin::Client(ticket), &request)
+        } else if self.consensus.takes(cx, &request) {
+            routing::begin(cx, ticket, request, begin_after_log)
+        } else {
+            self.begin_plain(cx, ticket, request)
+        };
+        if let Err(fault) = done {
+            cx.fail(Origin::Client(ticket), fault);
+        }
+        self.consensus.start(cx, &mut self.anti_entropy, has_id);
+    }
+
+    /// Starts a request that does not go through the log of a partition.
+    fn begin_plain(
+        &mut self,
+        cx: &mut Context<'_>,
+        ticket: Ticket,
+        request: Box<Request>,
+    ) -> Result<(), Fault> {
+        match &request.op {
+            Op::Put { .. } | Op::Delete { .. } | Op::Expire { .. } => {
+                write::begin(cx, ticket, request)
+            }
+            Op::Get { .. } => self.reads.begin(cx, ticket, request),
+            Op::Batch { .. } => batch::begin(cx, Origin::Client(ticket), *request),
+            Op::Scan(_) | Op::Conflicts { .. } => ScanOp::begin(cx, ticket, *request),
+            Op::Count { .. } => CountOp::begin(cx, ticket, &request),
+            Op::Explain { .. } => ExplainOp::begin(cx, ticket, *request),
+            Op::Verify { .. } => VerifyClocksOp::begin(cx, &self.anti_entropy, ticket, &request),
+            Op::Outcome { .. } => OutcomeOp::begin(cx, ticket, *request),
+            Op::Define(_) => DefineOp::begin(cx, ticket, *request),
+            Op::Search(_) => SearchOp::begin(cx, ticket, *request),
+            Op::Conditional(_) => unreachable!("a conditional write always uses the log"),
+        }
+    }
+
+    /// Coordinates a write that another shard forwarded to this replica.
+    pub(crate) fn on_forward(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        call: CallId,
+        partition: PartitionId,
+        mut request: Box<Request>,
+    ) {
+        let origin = Origin::Peer { node: from, call };
+        let admission = match &request.op {
+            Op::Put { .. } | Op::Delete { .. } | Op::Expire { .. } => {
+                lead_forwarded(cx, origin, partition, &mut request)
+            }
+            op if ConvergentWrite::of(op).is_some() => {
+                lead_forwarded(cx, origin, partition, &mut request)
+            }
+            Op::Conditional(command) if let Command::Broadcast(broadcast) = &**command => {
+                let (redis, left_ms) = (&mut self.redis, request.left_ms);
+                if let [Notice::Census { bucket, epoch }] = broadcast.notices[..] {
+                    let shard = (&mut self.consensus, &self.evictor, redis.shards);
+                    let mut sums = census::answer(cx, shard, (bucket, epoch));
+                    conversion::amend_census(
+                        cx,
+                        (&self.batch_logs, &self.hints),
+                        bucket,
+                        &mut sums,
+                    );
+                    BroadcastOp::begin_with_sums(cx, (redis, origin), broadcast, left_ms, sums)
+                } else {
+                    BroadcastOp::begin(cx, redis, origin, broadcast, left_ms)
+                }
+                .map(|()| Admission::Done)
+            }
+            Op::Batch { .. } => {
+                batch::on_forward(cx, origin, (*request).clone()).map(|()| Admission::Done)
+            }
+            Op::Get { .. }
+            | Op::Scan(_)
+            | Op::Count { .. }
+            | Op::Explain { .. }
+            | Op::Verify { .. }
+            | Op::Outcome { .. }
+            | Op::Search(_)
+            | Op::Define(_)
+            | Op::Conditional(_)
+            | Op::Conflicts { .. } => {
+                Err(Fault::BadRequest { text: String::from("only writes are forwarded") })
+            }
+        };
+        write::park_or_fail(cx, origin, partition, request, admission);
+    }
+}
+
+/// Leads the write of one key, which its sender has placed in `partition`.
+fn lead_forwarded(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    partition: PartitionId,
+    request: &mut Request,
+) -> Result<Admission, Fault> {
+    let place = cx.view.place(write::parts(&request.op).0)?;
+    if place.partition != partition {
+        return Err(cx.view.fault_of(Nack::NotOwner));
+    }
+    lead::coordinate(cx, origin, place, request, Asked::Nothing)
+}
+
+/// Refuses a session token from another cluster, whose events do not exist here.
+fn check_session(view: &ShardView, request: &Request) -> Result<(), Fault> {
+    let Some(session) = &request.session else { return Ok(()) };
+    let is_new = session.ring.partitions == 0;
+    if is_new || view.layout().is_none_or(|layout| layout.ring() == session.ring) {
+        return Ok(());
+    }
+    let text = String::from("the session token belongs to another cluster");
+    Err(Fault::BadSession { text })
+}
+
+/// Refuses a write to a numbered database while nodes of the first release may be members.
+fn check_database(view: &ShardView, request: &Request) -> Result<(), Fault> {
+    let Some(layout) = view.layout().filter(|layout| !layout.has_level_2()) else {
+        return Ok(());
+    };
+    let is_implicit = |bucket: BucketId| !bucket.is_internal() && !layout.buckets.has(bucket);
+    if request.op.is_write() && request.op.bucket().is_some_and(is_implicit) {
+        view.upgraded_layout("a write to the databases 1 to 15")?;
+    }
+    Ok(())
+}
+
+/// Starts a request that has waited for the consensus log, or that the log has refused.
+fn begin_after_log(
+    cx: &mut Context<'_>,
+    ticket: Ticket,
+    request: Box<Request>,
+) -> Result<(), Fault> {
+    if matches!(request.op, Op::Put { .. }) {
+        write::begin(cx, ticket, request)
+    } else if matches!(request.op, Op::Count { .. }) {
+        CountOp::begin(cx, ticket, &request)
+    } else if matches!(request.op, Op::Search(_)) {
+        SearchOp::begin(cx, ticket, *request)
+    } else {
+        ScanOp::begin(cx, ticket, *request)
+    }
+}

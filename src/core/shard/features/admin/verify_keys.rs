@@ -1,0 +1,394 @@
+//! VERIFY by keys: checks whether the replicas of a partition hold the same versions of every key.
+//!
+//! Range by range, each replica lists its keys and dots, with a digest of each value. Below feature
+//! level 3 it sends the values instead. For keys whose dots differ, each replica then reports its
+//! versions and vector clock, which shows which replica is behind. This finds what a clock
+//! comparison cannot: bit rot, or a clock that claims more than its replica holds.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::contents;
+use super::contents::Version;
+use crate::api::{Compared, Fault, Holding, Reply, Standing, Verified};
+use crate::causality::{Dot, NodeId, Object};
+use crate::cluster::LayoutExt;
+use crate::hash::{BucketId, Key, PartitionId, SLOTS, Token};
+use crate::limits::WRITE_TIMEOUT_MS;
+use crate::seq::Seq;
+use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
+use crate::shard::protocol::{CallId, Message, Origin, PageOf};
+use crate::shard::replication::anti_entropy::AntiEntropy;
+use crate::shard::replication::serve::range_read;
+use crate::shard::replication::serve::range_read::full_page;
+use crate::shard::view::{REPLICA_SET_MAX, ReplicaSet};
+use crate::time::{Hlc, Mono};
+
+/// Delay before differing keys are rechecked, in milliseconds.
+const SETTLING_MS: u64 = 2_000;
+/// Timeout for one listing, which may have to be read from a slow disk.
+const TIMEOUT_MS: u32 = 5 * WRITE_TIMEOUT_MS;
+/// Maximum number of keys to recheck. Beyond that, it is only known that the listings differ.
+const SUSPECTS_MAX: usize = 1_000;
+/// Request indexes per key: one for each replica.
+const REQUESTS_PER_ITEM: usize = REPLICA_SET_MAX;
+/// Listings after which a comparison of contents ends at the next hash slot, to stay within its
+/// timeout.
+const LISTINGS_MAX: u32 = if cfg!(test) { 1 } else { 64 };
+
+/// Which differences a comparison reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Depth {
+    /// All that are still there after a delay.
+    Keys,
+    /// Only those that no write in flight explains. It needs no delay, and its cursors are hash
+    /// slots.
+    Contents,
+}
+
+/// A key comparison that is waiting for replicas.
+#[derive(Debug)]
+pub(crate) struct VerifyKeysOp {
+    id: OperationId,
+    origin: Origin,
+    deadline: Mono,
+    wake: Mono,
+    partition: PartitionId,
+    replica_set: ReplicaSet,
+    /// Each replica's listing of the current range: keys with their dots, and where it stops.
+    lists: Vec<Option<List>>,
+    standings: Vec<Standing>,
+    /// Keys that differed, with each replica's report from the recheck.
+    suspects: BTreeMap<Key, Vec<Option<Holding>>>,
+    stage: Stage,
+    equal_ms: u64,
+    depth: Depth,
+    /// Whether the replicas send digests instead of values.
+    has_digests: bool,
+    /// Where the current range begins, and how many ranges have been listed.
+    cursor: Token,
+    listings: u32,
+    /// The cursor of the reply.
+    next: Option<PartitionId>,
+}
+
+type List = (BTreeMap<Key, Vec<Version>>, Option<Token>);
+/// A listing as a replica sends it.
+type Listed = (Vec<(Key, Object)>, Option<Token>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Listing,
+    Settling,
+    Asking,
+}
+
+impl Operation for VerifyKeysOp {
+    type Owner = ();
+
+    fn wake(&self) -> Mono {
+        self.wake.min(self.deadline)
+    }
+
+    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+        match event {
+            Event::Answer(by, Message::PageReply { items, next, refusal, .. }) => {
+                self.on_page(cx, by, refusal.is_none().then_some((items, next)))
+            }
+            Event::Answer(by, Message::ExplainReply { holding, .. }) => {
+                self.on_versions(cx, by, holding)
+            }
+            Event::Timer => self.on_timer(cx),
+            Event::ViewChange => self.on_view_change(cx),
+
+            Event::Answer(..) | Event::RingChange => Some(self),
+        }
+    }
+}
+
+impl VerifyKeysOp {
+    /// Begins to compare the keys of a partition.
+    pub(super) fn begin(
+        cx: &mut Context<'_>,
+        anti_entropy: &AntiEntropy,
+        origin: Origin,
+        deadline: Mono,
+        depth: Depth,
+        from: PartitionId,
+    ) -> Result<(), Fault> {
+        let layout = cx.view.require_layout()?;
+        let units = if depth == Depth::Contents { SLOTS } else { layout.partitions };
+        let cursor = from.tokens(units).0;
+        let partition = cursor.partition(layout.partitions);
+        let next = partition.tokens(layout.partitions).1.0.checked_add(1);
+        let (next, has_digests) = (next.map(|it| Token(it).partition(units)), layout.has_level_3());
+        let replica_set = cx.view.replica_set(partition).ok_or_else(|| cx.view.no_cluster())?;
+        let standing = |&node: &NodeId| {
+            if cx.view.reaches(node) { Standing::Equal } else { Standing::Silent }
+        };
+        let standings = replica_set.iter().map(standing).collect();
+        let operation = Self {
+            id: cx.operations.open(),
+            origin,
+            deadline,
+            wake: deadline,
+            partition,
+            standings,
+            replica_set,
+            lists: Vec::new(),
+            suspects: BTreeMap::new(),
+            stage: Stage::Listing,
+            equal_ms: anti_entropy.equal_ms(cx.view, partition),
+            depth,
+            has_digests,
+            cursor,
+            listings: 0,
+            next,
+        };
+        let id = operation.id;
+        let operation = if depth == Depth::Contents && replica_set.len() == 1 {
+            Box::new(operation).finish(cx)
+        } else {
+            Box::new(operation).list(cx, cursor)
+        };
+        cx.wait(id, operation);
+        Ok(())
+    }
+
+    /// Whether a replica still takes part: it is reachable and answering.
+    fn counts(&self, replica: usize) -> bool {
+        matches!(self.standings[replica], Standing::Equal | Standing::Behind(_))
+    }
+
+    fn list(mut self: Box<Self>, cx: &mut Context<'_>, cursor: Token) -> Next<Self> {
+        self.wake = cx.now.mono.plus_ms(u64::from(TIMEOUT_MS));
+        (self.cursor, self.listings) = (cursor, self.listings + 1);
+        self.lists = self.replica_set.iter().map(|_| None).collect();
+        for (replica, &node) in
+            self.replica_set.iter().enumerate().filter(|(it, _)| self.counts(*it))
+        {
+            let (call, partition) = (cx.operations.call(self.id, replica), self.partition);
+            let message = if self.has_digests {
+                Message::AskDigests { call, partition, cursor }
+            } else {
+                listing(call, partition, cursor)
+            };
+            cx.send(Seq(0), node, message);
+        }
+        self.advance(cx)
+    }
+
+    /// Records a replica's listing; `None` if it refused.
+    fn on_page(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        Responder { request_index: replica, from }: Responder,
+        page: Option<Listed>,
+    ) -> Next<Self> {
+        if self.stage != Stage::Listing || self.replica_set.get(replica) != Some(&from) {
+            return Some(self);
+        }
+        match page {
+            Some((items, next)) => {
+                let versions = |(key, mut object): (Key, Object)| {
+                    if !self.has_digests {
+                        object.entries.iter_mut().for_each(range_read::replace_value_by_digest);
+                    }
+                    (key, object.entries.into_iter().map(Version::of).collect())
+                };
+                let listed = items.into_iter().filter(|(_, object)| !object.entries.is_empty());
+                self.lists[replica] = Some((listed.map(versions).collect(), next));
+            }
+            None => self.standings[replica] = Standing::Rebuilding,
+        }
+        self.advance(cx)
+    }
+
+    /// Records a replica's report on a key that differed.
+    fn on_versions(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        Responder { request_index, from }: Responder,
+        holding: Holding,
+    ) -> Next<Self> {
+        let (index, replica) =
+            (request_index / REQUESTS_PER_ITEM, request_index % REQUESTS_PER_ITEM);
+        if self.stage == Stage::Asking
+            && self.replica_set.get(replica) == Some(&from)
+            && let Some(answers) = self.suspects.values_mut().nth(index)
+        {
+            answers[replica] = Some(holding);
+        }
+        self.advance(cx)
+    }
+
+    /// Starts the recheck, or times out silent replicas.
+    fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        if self.stage == Stage::Settling && cx.now.mono < self.deadline {
+            return self.ask(cx);
+        }
+        for replica in 0..self.replica_set.len() {
+            if self.counts(replica) && self.is_waited_for(replica) {
+                self.standings[replica] = Standing::Silent;
+            }
+        }
+        if cx.now.mono >= self.deadline {
+            // The remaining keys were not compared, so no replica may be reported as equal.
+            self.standings.iter_mut().for_each(|it| *it = Standing::Silent);
+            return self.finish(cx);
+        }
+        self.advance(cx)
+    }
+
+    /// Stops waiting for replicas that became unreachable.
+    fn on_view_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        for (standing, &node) in self.standings.iter_mut().zip(self.replica_set.iter()) {
+            if !cx.view.reaches(node) {
+                *standing = Standing::Silent;
+            }
+        }
+        self.advance(cx)
+    }
+
+    fn is_waited_for(&self, replica: usize) -> bool {
+        match self.stage {
+            Stage::Listing => self.lists[replica].is_none(),
+            Stage::Settling => false,
+            Stage::Asking => self.suspects.values().any(|answers| answers[replica].is_none()),
+        }
+    }
+
+    fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let mut replicas = 0..self.replica_set.len();
+        let is_open = replicas.any(|replica| self.counts(replica) && self.is_waited_for(replica));
+        if is_open || self.stage == Stage::Settling {
+            return Some(self);
+        }
+        if self.stage == Stage::Asking {
+            self.count_differences();
+            return self.finish(cx);
+        }
+        let next = self.find_suspects(cx.now.unix_ms);
+        if let Some(next) = next {
+            return self.list(cx, next);
+        }
+        if self.suspects.is_empty() {
+            return self.finish(cx);
+        }
+        if self.depth == Depth::Contents {
+            return self.ask(cx);
+        }
+        self.stage = Stage::Settling;
+        self.wake = cx.now.mono.plus_ms(SETTLING_MS);
+        Some(self)
+    }
+
+    /// Records the differing keys of this range. Returns the start of the next range.
+    fn find_suspects(&mut self, unix_ms: u64) -> Option<Token> {
+        let lists = std::mem::take(&mut self.lists).into_iter().enumerate();
+        let counted = lists.filter(|(replica, _)| self.counts(*replica));
+        let lists: Vec<(usize, List)> = counted.filter_map(|(at, it)| Some((at, it?))).collect();
+        let next = lists.iter().filter_map(|(_, (_, next))| *next).min();
+        let may_stop = self.depth == Depth::Contents && self.listings >= LISTINGS_MAX;
+        let stop = next.map(Token::slot).filter(|&slot| may_stop && slot > self.cursor.slot());
+        let end = stop.map(|slot| Token::of_slot(slot).0).or(next);
+        let keys = lists.iter().flat_map(|(_, (keys, _))| keys.keys());
+        let keys: BTreeSet<&Key> =
+            keys.filter(|key| end.is_none_or(|end| key.token < end)).collect();
+        for key in keys {
+            let held =
+                lists.iter().map(|(_, (keys, _))| keys.get(key).map_or(&[][..], Vec::as_slice));
+            let held: Vec<&[Version]> = held.collect();
+            if held.windows(2).all(|pair| pair[0] == pair[1]) {
+                continue;
+            }
+            // Replicas remove an expired value at different times, and without a write.
+            let expires = |it: &Version| (1..=unix_ms + SETTLING_MS).contains(&it.expiry_ms);
+            let mut is_counted =
+                self.depth == Depth::Contents && held.iter().copied().flatten().any(expires);
+            for ((replica, _), mine) in lists.iter().zip(&held) {
+                if contents::has_other_value(mine, &held) {
+                    self.standings[*replica] =
+                        Standing::Behind(self.standings[*replica].lacks() + 1);
+                    is_counted = true;
+                }
+            }
+            if !is_counted && self.suspects.len() < SUSPECTS_MAX {
+                self.suspects.insert(key.clone(), vec![None; self.replica_set.len()]);
+            }
+        }
+        self.next = stop.map(PartitionId).or(self.next);
+        next.filter(|_| stop.is_none())
+    }
+
+    fn ask(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        self.stage = Stage::Asking;
+        self.wake = cx.now.mono.plus_ms(u64::from(TIMEOUT_MS));
+        for (index, key) in self.suspects.keys().enumerate() {
+            for (replica, &node) in
+                self.replica_set.iter().enumerate().filter(|(it, _)| self.counts(*it))
+            {
+                let call = cx.operations.call(self.id, index * REQUESTS_PER_ITEM + replica);
+                let (partition, key) = (self.partition, key.clone());
+                cx.send(Seq(0), node, Message::Explain { call, partition, key });
+            }
+        }
+        self.advance(cx)
+    }
+
+    /// Counts, for each replica, the keys on which it is behind.
+    fn count_differences(&mut self) {
+        for answers in self.suspects.values() {
+            for (replica, answer) in answers.iter().enumerate() {
+                let others = answers.iter().flatten();
+                let is_behind = answer.as_ref().is_some_and(|mine| match self.depth {
+                    Depth::Keys => others.clone().any(|other| is_behind(mine, other)),
+                    Depth::Contents => contents::has_other_siblings(mine, others.clone()),
+                });
+                if is_behind {
+                    self.standings[replica] = Standing::Behind(self.standings[replica].lacks() + 1);
+                }
+            }
+        }
+        let is_equal = self.standings.iter().all(|it| *it == Standing::Equal);
+        if is_equal && self.depth == Depth::Keys && self.suspects.len() >= SUSPECTS_MAX {
+            // More keys may differ, and those were not rechecked.
+            self.standings.fill(Standing::Silent);
+        }
+    }
+
+    fn finish(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let names = self.replica_set.iter().map(|&node| cx.view.name(node));
+        let replicas = names.zip(self.standings.iter().copied()).collect();
+        let mut compared =
+            Compared { partition: self.partition, equal_ms: self.equal_ms, replicas };
+        if compared.is_equal() {
+            compared.equal_ms = cx.now.unix_ms;
+        }
+        let reply = Reply::Verified(Verified { partitions: vec![compared], next: self.next });
+        cx.answer(self.origin, Seq(0), reply);
+        None
+    }
+}
+
+/// The request for a page of a replica's keys with their values.
+pub(crate) fn listing(call: CallId, partition: PartitionId, cursor: Token) -> Message {
+    let scan = full_page(BucketId(0), cursor, true);
+    Message::Page { call, partition, scan, of: PageOf::Replica, left_ms: TIMEOUT_MS }
+}
+
+/// Whether a replica has never seen a version that another holds, holds a version that the other
+/// has superseded, or cannot read its own record. Equal clocks with different siblings mean that
+/// one of the two lost data; there is no way to tell which, so both count as behind.
+fn is_behind(mine: &Holding, other: &Holding) -> bool {
+    let Holding::Versions { siblings: mine, vector_clock: known, .. } = mine else { return true };
+    let Holding::Versions { siblings: theirs, vector_clock, .. } = other else { return false };
+    let beyond = |held: &[(Dot, Hlc, u64)], other: &[(Dot, Hlc, u64)]| -> Vec<Dot> {
+        let dots = held.iter().map(|sibling| sibling.0);
+        dots.filter(|&dot| other.iter().all(|sibling| sibling.0 != dot)).collect()
+    };
+    let (lacked, stale) = (beyond(theirs, mine), beyond(mine, theirs));
+    let is_torn = known == vector_clock && lacked.len() + stale.len() > 0;
+    is_torn
+        || lacked.into_iter().any(|dot| !known.covers(dot))
+        || stale.into_iter().any(|dot| vector_clock.covers(dot))
+}

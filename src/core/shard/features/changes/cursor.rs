@@ -1,0 +1,305 @@
+//! The cursor of a feed: a consumer's position in each partition.
+//!
+//! It is encoded as varints. Actors and bookmarks repeat across partitions, so each is written once
+//! and then named by its number. A digest over the cluster, the bucket and the prefix ends it. The
+//! digest has no secret, so decoding also bounds every number: a cursor that somebody has computed
+//! can misplace only that consumer's own feed.
+//!
+//! Earlier releases must read it during an upgrade. So the tag of the feed shares a number with the
+//! time at which it caught up, which they use only for pacing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::api::Fault;
+use crate::api::changes::KeyFilter;
+use crate::causality::{Actor, NodeTag, PartitionClock};
+use crate::cluster::ClusterId;
+use crate::encoding::{put_varint, varint};
+use crate::hash;
+use crate::hash::{Fingerprint, Token};
+use crate::limits::PARTITIONS_MAX;
+use crate::shard::protocol::changes::{Bookmark, Position};
+
+const FORMAT: u64 = 1;
+const DIGEST_BYTES: usize = 12;
+/// No event has a higher number. It leaves room to add up the events of a clock.
+const EVENT_MAX: u64 = 1 << 48;
+/// Set in a time that has the tag of a feed above its `TIME_BITS` lowest bits.
+const TAGGED: u64 = 1 << 63;
+const TIME_BITS: u32 = 16;
+const TIME_MASK: u64 = (1 << TIME_BITS) - 1;
+
+/// Where a consumer is in the whole feed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Cursor {
+    /// The partition of the first position.
+    pub(super) first: u16,
+    pub(super) positions: Vec<Position>,
+    /// The [`feed_tag`] of the request that it answered; earlier releases leave it out.
+    pub(super) feed: Option<u64>,
+    /// When it was issued, in milliseconds since the Unix epoch, if it had caught up then; else 0.
+    /// Only the lowest bits are encoded.
+    pub(super) caught_up_ms: u64,
+    /// Since when the replicas of some partition have been behind it; 0 if they are not.
+    pub(super) stalled_ms: u64,
+}
+
+impl Cursor {
+    pub(super) fn encode(&self, cluster: ClusterId, filter: &KeyFilter) -> Vec<u8> {
+        let mut writer = Writer::default();
+        let count = self.positions.len() as u64;
+        let tag = self.feed.map_or(0, |feed| TAGGED | feed << TIME_BITS);
+        let time = tag | self.caught_up_ms & TIME_MASK;
+        writer.put(&[FORMAT, self.first.into(), count, time, self.stalled_ms]);
+        self.positions.iter().for_each(|position| writer.position(position));
+        let digest = digest(cluster, filter, &writer.out);
+        writer.out.extend(digest);
+        writer.out
+    }
+
+    pub(super) fn decode(
+        bytes: &[u8],
+        cluster: ClusterId,
+        filter: &KeyFilter,
+    ) -> Result<Self, Fault> {
+        let body =
+            bytes.split_last_chunk().filter(|(it, end)| digest(cluster, filter, it) == **end);
+        body.and_then(|_| Self::decode_unverified(bytes)).ok_or_else(|| {
+            let text = "it is damaged, or belongs to another cluster, bucket or prefix; start \
+                        again without a cursor";
+            Fault::BadCursor { text: text.to_owned() }
+        })
+    }
+
+    pub(super) fn decode_unverified(bytes: &[u8]) -> Option<Self> {
+        let (rest, _) = bytes.split_last_chunk::<DIGEST_BYTES>()?;
+        Reader { rest, actors: Vec::new(), bookmarks: Vec::new() }.cursor()
+    }
+
+    /// The milliseconds since it caught up, if it has. They wrap after about a minute.
+    pub(super) fn idle_ms(&self, unix_ms: u64) -> Option<u64> {
+        let then = self.caught_up_ms;
+        (then != 0).then(|| (unix_ms & TIME_MASK).abs_diff(then & TIME_MASK))
+    }
+}
+
+/// Identifies the keys that a request follows, which also depend on the scope of its token.
+pub(super) fn feed_tag(cluster: ClusterId, filter: &KeyFilter) -> u64 {
+    let KeyFilter { bucket, prefix, allowed } = filter;
+    let prefixes = if filter.matches(*bucket, prefix) {
+        BTreeSet::from([prefix])
+    } else {
+        allowed.iter().filter(|it| it.starts_with(prefix)).collect()
+    };
+    let mut tag = Fingerprint::default();
+    tag.add(&cluster.0);
+    tag.add(&bucket.0.to_le_bytes());
+    for prefix in prefixes {
+        tag.add(prefix);
+    }
+    tag.finish() >> (TIME_BITS + 1)
+}
+
+fn digest(cluster: ClusterId, filter: &KeyFilter, body: &[u8]) -> [u8; DIGEST_BYTES] {
+    let (bucket, prefix) = (filter.bucket.0.to_le_bytes(), hash::digest(&filter.prefix));
+    let digest = hash::digest(&[&cluster.0[..], &bucket, &prefix, body].concat());
+    *digest.first_chunk().expect("a digest has 32 bytes")
+}
+
+#[derive(Default)]
+struct Writer {
+    out: Vec<u8>,
+    actors: BTreeMap<Actor, u64>,
+    bookmarks: BTreeMap<Bookmark, u64>,
+}
+
+impl Writer {
+    fn position(&mut self, position: &Position) {
+        let Position { reported, seen, bookmark, scan } = position;
+        let (number, is_new) = number_of(&mut self.bookmarks, *bookmark);
+        self.put(&[number << 2 | u64::from(seen.is_some()) << 1 | u64::from(scan.is_some())]);
+        if is_new {
+            let Bookmark { node, journal, offset, settled_ms } = *bookmark;
+            self.put(&[node.0.into(), journal, offset, settled_ms]);
+        }
+        self.clock(reported);
+        if let Some(seen) = seen {
+            self.clock(seen);
+        }
+        if let Some(token) = scan {
+            self.put(&[token.0]);
+        }
+    }
+
+    fn clock(&mut self, clock: &PartitionClock) {
+        self.put(&[clock.actors() as u64]);
+        for (actor, base, above) in clock.parts() {
+            let (number, is_new) = number_of(&mut self.actors, actor);
+            self.put(&[number << 1 | u64::from(!above.is_empty())]);
+            if is_new {
+                self.put(&[actor.0]);
+            }
+            self.put(&[base]);
+            if !above.is_empty() {
+                self.put(&[above.len() as u64]);
+                for &(word, bits) in above {
+                    self.put(&[word, bits]);
+                }
+            }
+        }
+    }
+
+    fn put(&mut self, numbers: &[u64]) {
+        for &number in numbers {
+            put_varint(&mut self.out, number);
+        }
+    }
+}
+
+/// The number of a value in the order of first use, and whether this is that use.
+fn number_of<K: Ord>(known: &mut BTreeMap<K, u64>, value: K) -> (u64, bool) {
+    let next = known.len() as u64;
+    let number = *known.entry(value).or_insert(next);
+    (number, number == next)
+}
+
+struct Reader<'a> {
+    rest: &'a [u8],
+    actors: Vec<Actor>,
+    bookmarks: Vec<Bookmark>,
+}
+
+impl Reader<'_> {
+    fn cursor(mut self) -> Option<Cursor> {
+        self.number().filter(|&format| format == FORMAT)?;
+        let first = u16::try_from(self.number()?).ok()?;
+        let count = self.at_most(PARTITIONS_MAX.into())?;
+        let (time, stalled_ms) = (self.number()?, self.number()?);
+        let feed = time.checked_sub(TAGGED).map(|tagged| tagged >> TIME_BITS);
+        let caught_up_ms = time & TIME_MASK;
+        let positions = (0..count).map(|_| self.position()).collect::<Option<_>>()?;
+        self.rest.is_empty().then_some(Cursor { first, positions, feed, caught_up_ms, stalled_ms })
+    }
+
+    fn position(&mut self) -> Option<Position> {
+        let head = self.number()?;
+        let number = usize::try_from(head >> 2).ok()?;
+        if number == self.bookmarks.len() {
+            let node = NodeTag(u32::try_from(self.number()?).ok()?);
+            let (journal, offset, settled_ms) = (self.number()?, self.number()?, self.number()?);
+            self.bookmarks.push(Bookmark { node, journal, offset, settled_ms });
+        }
+        let (bookmark, reported) = (*self.bookmarks.get(number)?, self.clock()?);
+        let seen = if head & 2 == 0 { None } else { Some(self.clock()?) };
+        let scan = if head & 1 == 0 { None } else { Some(Token(self.number()?)) };
+        Some(Position { reported, seen, bookmark, scan })
+    }
+
+    /// Actors and words must ascend, which keeps the work linear.
+    fn clock(&mut self) -> Option<PartitionClock> {
+        let (mut clock, mut last) = (PartitionClock::new(), None);
+        for _ in 0..self.number()? {
+            let head = self.number()?;
+            let number = usize::try_from(head >> 1).ok()?;
+            if number == self.actors.len() {
+                let actor = Actor(self.number()?);
+                self.actors.push(actor);
+            }
+            let actor = *self.actors.get(number).filter(|&&actor| Some(actor) > last)?;
+            let base = self.at_most(EVENT_MAX)?;
+            let words = if head & 1 == 0 { 0 } else { self.number()? };
+            let word = |_| Some((self.at_most(EVENT_MAX / 64)?, self.number()?));
+            let above: Vec<(u64, u64)> = (0..words).map(word).collect::<Option<_>>()?;
+            if !above.is_sorted_by(|a, b| a.0 < b.0) || above.iter().any(|(_, bits)| *bits == 0) {
+                return None;
+            }
+            clock.add_part(actor, base, &above);
+            last = Some(actor);
+        }
+        Some(clock)
+    }
+
+    fn at_most(&mut self, max: u64) -> Option<u64> {
+        self.number().filter(|&number| number <= max)
+    }
+
+    fn number(&mut self) -> Option<u64> {
+        let (number, length) = varint(self.rest)?;
+        self.rest = self.rest.get(length..)?;
+        Some(number)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::causality::Dot;
+    use crate::hash::BucketId;
+
+    const CLUSTER: ClusterId = ClusterId([7; 16]);
+
+    fn filter(bucket: u32, prefix: &'static str) -> KeyFilter {
+        KeyFilter { bucket: BucketId(bucket), prefix: Bytes::from(prefix), allowed: Vec::new() }
+    }
+
+    fn sample() -> Cursor {
+        let position = |number: u64| {
+            let mut reported = PartitionClock::new();
+            for seq in [1, 2, 3, 70 + number, 900] {
+                reported.add(Dot { actor: Actor(u64::MAX - seq % 2), seq });
+            }
+            let bookmark = Bookmark { journal: number % 2, offset: 9, ..Bookmark::default() };
+            let seen = (number == 1).then(|| reported.clone());
+            Position { reported, seen, bookmark, scan: (number == 2).then_some(Token(u64::MAX)) }
+        };
+        let positions = (0..4).map(position).collect();
+        Cursor { first: 3, positions, feed: Some(4), caught_up_ms: 5, stalled_ms: 6 }
+    }
+
+    #[test]
+    fn a_cursor_is_valid_only_unchanged_and_for_its_own_feed() {
+        let own = filter(1, "a");
+        let bytes = sample().encode(CLUSTER, &own);
+        assert_eq!(Cursor::decode(&bytes, CLUSTER, &own), Ok(sample()));
+        assert!(Cursor::decode(&bytes, ClusterId([8; 16]), &own).is_err());
+        assert!(Cursor::decode(&bytes, CLUSTER, &filter(2, "a")).is_err());
+        assert!(Cursor::decode(&bytes, CLUSTER, &filter(1, "ab")).is_err());
+        for index in 0..bytes.len() {
+            let mut changed = bytes.clone();
+            changed[index] ^= 1;
+            assert!(Cursor::decode(&changed, CLUSTER, &own).is_err());
+            assert!(Cursor::decode(&bytes[..index], CLUSTER, &own).is_err());
+        }
+    }
+
+    #[test]
+    fn extreme_numbers_under_a_correct_digest_overflow_nothing() {
+        let own = filter(1, "");
+        let bytes = sample().encode(CLUSTER, &own);
+        let mut rest = &bytes[..bytes.len() - DIGEST_BYTES];
+        let mut numbers = Vec::new();
+        while let Some((number, length)) = varint(rest) {
+            numbers.push(number);
+            rest = &rest[length..];
+        }
+        let mut refused = 0;
+        for index in 0..numbers.len() {
+            for extreme in [0, EVENT_MAX / 64, EVENT_MAX, u64::MAX - 1, u64::MAX] {
+                let (mut writer, mut changed) = (Writer::default(), numbers.clone());
+                changed[index] = extreme;
+                writer.put(&changed);
+                let forged = [&writer.out[..], &digest(CLUSTER, &own, &writer.out)].concat();
+                let Ok(cursor) = Cursor::decode(&forged, CLUSTER, &own) else {
+                    refused += 1;
+                    continue;
+                };
+                for clock in cursor.positions.iter().map(Position::required) {
+                    assert!(clock.events() < 4 * EVENT_MAX && clock.includes(clock));
+                }
+            }
+        }
+        assert!(refused > numbers.len());
+    }
+}

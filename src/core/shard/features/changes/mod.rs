@@ -1,0 +1,99 @@
+//! The change feed: which keys have changed since a cursor, and what they hold now.
+//!
+//! | where | what |
+//! | --- | --- |
+//! | `cursor` | a consumer's position in each partition, and its encoding |
+//! | `summary` | a cursor of bounded length, for the ids of server-sent events |
+//! | `journal` | the recent changes of a shard, kept only while somebody watches |
+//! | `watchers` | the waiting requests that a shard wakes |
+//! | `replica` | answers for the partitions of one shard |
+//! | `coordinator` | asks one replica of each partition, and waits |
+//!
+//! Invariants. A position's clock holds only events whose keys the consumer was sent. A replica
+//! continues from a position only if it has every event that the consumer may have seen, so a key
+//! never goes back to an older state unannounced, and only if it can name every change since. If no
+//! replica can, the partition is reset and sent again. Nothing is sent before it is durable.
+
+mod coordinator;
+mod cursor;
+mod journal;
+mod replica;
+mod summary;
+mod watchers;
+
+use std::collections::BTreeMap;
+
+use rand::RngExt;
+
+use crate::causality::NodeId;
+use crate::hash::PartitionId;
+use crate::seq::Seq;
+use crate::shard::calls::Context;
+use crate::shard::protocol::ShardId;
+use crate::shard::protocol::changes::{ChangesMessage, Envelope, Poll, Start};
+pub(crate) use coordinator::{ChangesOp, end_waits};
+pub(crate) use journal::Journal;
+use replica::PollOp;
+pub use summary::{resetting_cursor, summarize_cursor};
+
+/// Handles a message that answers no call.
+pub(crate) fn on_message(
+    cx: &mut Context<'_>,
+    journal: &mut Journal,
+    from: NodeId,
+    message: ChangesMessage,
+) {
+    if cx.view.layout().is_none() {
+        return;
+    }
+    match message.0 {
+        Envelope::Poll(poll) => divide(cx, from, poll),
+        Envelope::Part(asker, poll) if cx.view.is_me(from) => {
+            PollOp::begin(cx, journal, asker, poll);
+        }
+        Envelope::Keep(None) => {
+            for shard in (0..cx.partitions.shards()).map(ShardId) {
+                cx.send_local(Seq(0), Envelope::Keep(Some(shard)).into());
+            }
+        }
+        Envelope::Keep(Some(_)) => keep_journal(cx, journal),
+        Envelope::Part(..) | Envelope::Answer { .. } | Envelope::Wake { .. } => {}
+    }
+}
+
+/// Notes the keys that have expired, and wakes the requests that wait for what has changed.
+pub(crate) fn on_timer(cx: &mut Context<'_>, journal: &mut Journal) {
+    for (node, call) in journal.on_timer() {
+        cx.send(Seq(0), node, Envelope::Wake { call }.into());
+    }
+}
+
+/// Gives each shard its partitions of a poll. Only a node knows how many shards it has.
+fn divide(cx: &mut Context<'_>, asker: NodeId, mut poll: Poll) {
+    let total = poll.partitions.len();
+    let mut parts: BTreeMap<u16, Vec<(PartitionId, Start)>> = BTreeMap::new();
+    for (id, start) in std::mem::take(&mut poll.partitions) {
+        parts.entry(cx.partitions.shard_of(id)).or_default().push((id, start));
+    }
+    for partitions in parts.into_values() {
+        let limit = share(poll.limit, partitions.len(), total);
+        let part = Poll { limit, partitions, ..poll.clone() };
+        cx.send_local(Seq(0), Envelope::Part(asker, part).into());
+    }
+}
+
+/// The part of `limit` for some of `total` partitions; at least 1.
+fn share(limit: u32, partitions: usize, total: usize) -> u32 {
+    let share = (limit as usize).saturating_mul(partitions) / total.max(1);
+    u32::try_from(share).unwrap_or(limit).max(1)
+}
+
+/// Starts this shard's journal, or extends its life.
+fn keep_journal(cx: &mut Context<'_>, journal: &mut Journal) {
+    if !journal.extend() {
+        let bytes_max = cx.memory.journal_bytes(cx.partitions.shards());
+        let clocks = cx.partitions.iter().map(|owned| (owned.id(), owned.clock().clone()));
+        let clocks: Vec<_> = clocks.collect();
+        journal.start(cx.random.random(), bytes_max, clocks);
+    }
+}

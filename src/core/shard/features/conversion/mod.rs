@@ -1,0 +1,75 @@
+//! Converts a bucket that has keys to or from a single partition, while the bucket is paused.
+//!
+//! The layout holds the [`Stage`]. The first reachable member works through it (`driver.rs`) with
+//! scans and log writes at the level `all` (`tasks.rs`). This file keeps everything else out.
+//!
+//! Invariants: a stage begins its work only when every shard has its layout and no earlier write is
+//! under way. Nothing is deleted before all keys are copied. So the keys that a stage reads never
+//! change, and any node may repeat any part of it, also while another node does.
+
+mod driver;
+mod tasks;
+
+use crate::api::Fault;
+use crate::api::conversion::{ConversionStep, Stage};
+use crate::api::search::Definition;
+use crate::cluster::RollbackStatus;
+use crate::hash::{BucketId, Key};
+use crate::shard::calls::Context;
+use crate::shard::replica::{Lookup, Table};
+use crate::shard::replication::batch::log::{BatchLog, BatchLogs};
+use crate::shard::replication::batch::log_recovery::LogRecoveryOp;
+use crate::shard::replication::batch::logged::LoggedBatchOp;
+use crate::shard::replication::hints::Hints;
+use crate::shard::view::ShardView;
+pub(crate) use driver::on_view;
+
+/// Refuses to pause a bucket for a conversion that could not go on.
+pub(crate) fn check_begin(view: &ShardView, definition: &Definition) -> Result<(), Fault> {
+    let begins = matches!(definition.conversion.as_deref(), Some(ConversionStep::Begin { .. }));
+    let Some(problem) = missing_member(view).filter(|_| begins) else { return Ok(()) };
+    Err(Fault::BadBucket {
+        text: format!("a conversion needs every node, and {problem}; nothing was changed"),
+    })
+}
+
+/// During a conversion, a census also waits for batch logs and hints, and its last number says
+/// whether the shard is full.
+pub(crate) fn amend_census(
+    cx: &mut Context<'_>,
+    (logs, hints): (&BatchLogs, &Hints),
+    bucket: BucketId,
+    [_, writes, is_full]: &mut [i64; 3],
+) {
+    let Some(conversion) = cx.view.layout().and_then(|it| it.conversion(bucket)) else { return };
+    *is_full = (cx.table.is_full() || cx.table.is_out_of_memory()).into();
+
+    // A shard looks for its batch logs only after the rollback check.
+    let is_starting = cx.view.get().is_some_and(|view| view.recall == RollbackStatus::Asking);
+    *writes += i64::from(
+        conversion.stage == Stage::Draining
+            && (is_starting
+                || cx.operations.iter::<LogRecoveryOp>().next().is_some()
+                || cx.operations.iter::<LoggedBatchOp>().any(|it| it.writes_to(bucket))
+                || hints.held().any(|(_, held)| held.hints > 0)
+                || logs.keys().any(|log| may_write_to(cx.table, log, bucket))),
+    );
+}
+
+fn may_write_to(table: &mut dyn Table, log: &Key, bucket: BucketId) -> bool {
+    let Lookup::Found(object) = table.get(log).0 else { return true };
+    object.entries.iter().filter_map(|entry| BatchLog::decode(&entry.payload)).any(|batch| {
+        batch.items.iter().any(|it| it.key.bucket == bucket)
+            || batch.deletions.iter().any(|it| it.key.bucket == bucket)
+    })
+}
+
+fn missing_member(view: &ShardView) -> Option<String> {
+    let node = view.layout()?.roles.keys().find(|&&node| !view.reaches(node))?;
+    Some(format!("{} cannot be reached", view.name(*node)))
+}
+
+fn sick_member(view: &ShardView) -> Option<String> {
+    let name = view.name(*view.sick.first()?);
+    Some(format!("{name} has a full or unresponsive disk, or a stuck shard; see `peerage status`"))
+}

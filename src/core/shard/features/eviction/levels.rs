@@ -1,0 +1,53 @@
+//! The consistency levels that keep an eviction from revealing an older value.
+//!
+//! A delete removes the versions that it has read. If it missed an older one, that would be the
+//! key's value afterwards. So every write of an evicting bucket needs a majority of all replicas,
+//! without hints, and an eviction reads a majority. While it can it reads every replica, to find
+//! also the writes that were never acknowledged or are older than the policy.
+
+use crate::api::{Consistency, Request};
+use crate::hash::{BucketId, Key, PartitionId};
+use crate::planted::{ExtraBug, planted};
+use crate::shard::view::{Quorum, ShardView};
+
+/// Raises a write of an evicting bucket to `quorum`.
+#[inline]
+pub(crate) fn raise_write(view: &ShardView, request: &mut Request) {
+    if !view.has_evicting_buckets()
+        || !request.op.is_write()
+        || !request.op.bucket().is_some_and(|bucket| view.evicts(bucket))
+        || planted(ExtraBug::EvictingWriteNotRaised)
+    {
+        return;
+    }
+    if matches!(request.consistency(), Consistency::One | Consistency::Sloppy | Consistency::Local)
+    {
+        request.set_consistency(Consistency::Quorum);
+    }
+    let minority = 1..=view.replicas(PartitionId(0)).len() / 2;
+    request.w.take_if(|w| minority.contains(&usize::from(*w)));
+}
+
+/// The level at which a key can be evicted now, if it can.
+pub(super) fn of_eviction(view: &ShardView, key: &Key, is_degraded: bool) -> Option<Consistency> {
+    in_partition(view, view.place(key).ok()?.partition, key.bucket, is_degraded)
+}
+
+/// The same for the keys that a bucket has in a partition. `is_degraded` = some replica is slow.
+pub(super) fn in_partition(
+    view: &ShardView,
+    id: PartitionId,
+    bucket: BucketId,
+    is_degraded: bool,
+) -> Option<Consistency> {
+    let layout = view.layout()?;
+    let is_closed = layout.extension.partitioning.closed.contains(&bucket)
+        || layout.conversion(bucket).is_some();
+    if !view.evicts(bucket) || is_closed || !view.serves(id) {
+        return None;
+    }
+    if !is_degraded && view.holders(id).into_iter().all(|node| view.reaches(node)) {
+        return Some(Consistency::All);
+    }
+    Quorum::majority(view.replicas(id)).is_reachable(view).then_some(Consistency::Quorum)
+}

@@ -1,0 +1,297 @@
+//! Evicts the coldest keys of the evicting buckets when memory or disk space runs short.
+//!
+//! An eviction is an ordinary delete, which this shard sends on its own behalf. So it reaches every
+//! replica and survives restarts as any delete does. Invariants: a key is deleted only if its
+//! record names an evicting bucket, and only at a level that meets every acknowledged write.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `hand` | finds cold keys, partition by partition |
+//! | `levels` | the consistency levels of evictions and of writes |
+//! | `uses` | tells every replica which keys are read |
+//! | `collecting` | counts the pages that are about to be freed |
+//! | `backpressure` | makes writes wait while eviction is behind |
+
+mod backpressure;
+mod collecting;
+mod hand;
+pub(crate) mod levels;
+pub(crate) mod uses;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::api::{Consistency, Op, Reply, Request, WriteContext};
+use crate::hash::{BucketId, Key, Token};
+use crate::limits::{EVICTIONS_MAX, WRITE_TIMEOUT_MS};
+use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
+use crate::seq::Seq;
+use crate::shard::calls::{Context, log_requests};
+use crate::shard::consensus::Consensus;
+use crate::shard::protocol::{CallId, Message, Origin, Ticket};
+use crate::shard::replica::{IndexEntry, Lookup, Pressure};
+use crate::shard::view::ShardView;
+use crate::time::Mono;
+use backpressure::HeldWrites;
+use collecting::{Collecting, Pages};
+use hand::{Found, Hand};
+use uses::Uses;
+
+/// Time between two looks at the pressure on an idle shard, in milliseconds.
+const CHECK_MS: u64 = 250;
+/// The same while writes wait, because no input says that a compaction has made room.
+const HELD_CHECK_MS: u64 = 10;
+/// Pause when there is nothing to evict, and after a failure, in milliseconds.
+const PAUSE_MS: u64 = 50;
+/// How long evictions do without the slowest replicas after a failure, in milliseconds.
+const DEGRADED_MS: u64 = 10_000;
+/// The moves of the hand in one step.
+const MOVES_MAX: usize = 512;
+
+#[derive(Debug, Default)]
+pub(crate) struct Evictor {
+    hand: Hand,
+    uses: Uses,
+    held: HeldWrites,
+    /// The chosen keys whose records are being read, for their names.
+    reading: BTreeMap<Token, (IndexEntry, Weight)>,
+    deleting: BTreeMap<CallId, Deletion>,
+    /// The tokens in `reading` and `deleting`.
+    chosen: BTreeSet<Token>,
+    collecting: Collecting,
+    /// What all of those will free.
+    expected: Weight,
+    /// The hand rests until then.
+    resume: Mono,
+    degraded_until: Mono,
+    /// Whether there is pressure and no key that could be evicted.
+    is_stuck: bool,
+    timer: Option<Mono>,
+    /// The keys evicted since startup.
+    pub(crate) evicted: u64,
+    /// A limit on the shard's evictable keys, with which the simulator creates pressure.
+    pub(crate) keys_max: Option<u64>,
+}
+
+/// An amount of memory, as a number of keys, and of disk space.
+#[derive(Clone, Copy, Debug, Default)]
+struct Weight {
+    keys: u64,
+    bytes: u64,
+}
+
+#[derive(Debug)]
+struct Deletion {
+    token: Token,
+    bucket: BucketId,
+    record: Weight,
+    pages: Pages,
+    /// When it is forgotten if no reply has come.
+    deadline: Mono,
+}
+
+impl Evictor {
+    pub(crate) fn deadline(&self) -> Option<Mono> {
+        self.timer
+    }
+
+    /// Whether it has nothing to do, as in a cluster without evicting buckets.
+    #[inline]
+    pub(crate) fn is_off(&self, view: &ShardView) -> bool {
+        self.timer.is_none() && !view.has_evicting_buckets()
+    }
+
+    /// Notes the keys that a request uses. Returns it unless it must wait for evictions.
+    pub(crate) fn admit(
+        &mut self,
+        cx: &mut Context<'_>,
+        ticket: Ticket,
+        request: Box<Request>,
+    ) -> Option<Box<Request>> {
+        if self.is_off(cx.view) {
+            return Some(request);
+        }
+        self.uses.note(cx, &request.op);
+        if self.is_behind(cx) {
+            self.held.hold(cx.now.mono, ticket, request)
+        } else {
+            Some(request)
+        }
+    }
+
+    /// The next write that need not wait any longer.
+    pub(crate) fn release(&mut self, cx: &Context<'_>) -> Option<(Ticket, Box<Request>)> {
+        let is_due = self.held.deadline()? <= cx.now.mono;
+        if is_due || !self.is_behind(cx) { self.held.release(cx.now.mono) } else { None }
+    }
+
+    /// Starts as many evictions as the pressure calls for.
+    pub(crate) fn run(&mut self, cx: &mut Context<'_>, consensus: &Consensus) {
+        let now = cx.now.mono;
+        self.uses.send_if_due(cx);
+        self.expected.subtract(self.collecting.take_freed(cx.table, now));
+        while let Some(overdue) = self.deleting.first_entry().filter(|it| it.get().deadline <= now)
+        {
+            let deletion = overdue.remove();
+            self.finish(now, deletion, None);
+        }
+        if self.resume <= now {
+            self.choose(cx, consensus);
+        }
+        let is_needed = cx.view.has_evicting_buckets() || !self.deleting.is_empty();
+        let timers = [
+            is_needed.then(|| now.plus_ms(CHECK_MS)),
+            Some(self.resume).filter(|&resume| resume > now),
+            self.uses.deadline(),
+            self.collecting.deadline(),
+            self.held.deadline().map(|due| due.min(now.plus_ms(HELD_CHECK_MS))),
+        ];
+        self.timer = timers.into_iter().flatten().min();
+    }
+
+    /// Goes on with a key whose record was just read from disk.
+    pub(crate) fn on_fetched(&mut self, cx: &mut Context<'_>, consensus: &Consensus, token: Token) {
+        if let Some((entry, record)) = self.reading.remove(&token) {
+            self.chosen.remove(&token);
+            self.expected.subtract(record);
+            self.evict(cx, consensus, entry, record);
+        }
+    }
+
+    pub(crate) fn awaits(&self, call: CallId) -> bool {
+        self.deleting.contains_key(&call)
+    }
+
+    pub(crate) fn on_reply(&mut self, now: Mono, call: CallId, reply: &Reply) {
+        if let Some(deletion) = self.deleting.remove(&call) {
+            self.finish(now, deletion, Some(reply));
+        }
+    }
+
+    /// Whether a key of this bucket is being deleted.
+    pub(crate) fn is_evicting_from(&self, bucket: BucketId) -> bool {
+        self.deleting.values().any(|deletion| deletion.bucket == bucket)
+    }
+
+    fn is_behind(&self, cx: &Context<'_>) -> bool {
+        !self.is_stuck && cx.view.has_evicting_buckets() && self.pressure(cx).is_urgent
+    }
+
+    fn pressure(&self, cx: &Context<'_>) -> Pressure {
+        let mut pressure = cx.table.pressure();
+        if let Some(max) = self.keys_max {
+            let buckets = cx.view.evicting_buckets();
+            let counts = cx.partitions.iter().map(|it| hand::count(cx.table, it.id(), &buckets));
+            let excess = counts.sum::<u64>().saturating_sub(max);
+            pressure.keys += excess;
+            pressure.is_urgent |= excess > max;
+        }
+        pressure
+    }
+
+    fn choose(&mut self, cx: &mut Context<'_>, consensus: &Consensus) {
+        let (now, pressure) = (cx.now.mono, self.pressure(cx));
+        self.is_stuck &= pressure.keys > 0 || pressure.bytes > 0;
+        for _ in 0..MOVES_MAX {
+            let Weight { keys, bytes } = self.expected;
+            if keys >= pressure.keys && bytes >= pressure.bytes
+                || self.chosen.len() >= EVICTIONS_MAX
+            {
+                return;
+            }
+            let found = self.hand.advance(cx);
+            self.is_stuck = matches!(found, Found::NoKeys);
+            match found {
+                Found::Cold(entry, bytes) => {
+                    self.evict(cx, consensus, entry, Weight { keys: 1, bytes });
+                }
+                Found::Nothing => {}
+                Found::End => break,
+                Found::NoKeys => return self.resume = now.plus_ms(PAUSE_MS),
+            }
+        }
+        self.resume = now.plus_ms(1);
+    }
+
+    /// Reads the name of a cold key, and sends its delete. A key that is in use is left alone.
+    fn evict(
+        &mut self,
+        cx: &mut Context<'_>,
+        consensus: &Consensus,
+        entry: IndexEntry,
+        record: Weight,
+    ) {
+        let (token, now) = (entry.token, cx.now.mono);
+        if self.chosen.contains(&token) || cx.queues.parked.blocks(token) {
+            return;
+        }
+        match cx.table.read(&entry).0 {
+            Some((_, Lookup::Cold)) => {
+                self.reading.insert(token, (entry, record));
+            }
+            Some((key, Lookup::Found(object))) => {
+                let (bucket, pages) = (key.bucket, Pages::of(cx.view, &key, &object));
+                let level = levels::of_eviction(cx.view, &key, now < self.degraded_until);
+                let Some(level) = level else { return cx.table.touch(token) };
+                let (call, left_ms) = delete(cx, consensus, key, level);
+                let deadline = now.plus_ms(2 * u64::from(left_ms));
+                self.expected.add(pages.weight);
+                self.deleting.insert(call, Deletion { token, bucket, record, pages, deadline });
+            }
+            Some((_, Lookup::Absent | Lookup::Unknown)) | None => return,
+        }
+        self.chosen.insert(token);
+        self.expected.add(record);
+    }
+
+    fn finish(&mut self, now: Mono, deletion: Deletion, reply: Option<&Reply>) {
+        self.chosen.remove(&deletion.token);
+        self.expected.subtract(deletion.record);
+        if matches!(reply, None | Some(Reply::Fault(_))) {
+            sometimes!("an eviction failed");
+            self.expected.subtract(deletion.pages.weight);
+            (self.resume, self.degraded_until) = (now.plus_ms(PAUSE_MS), now.plus_ms(DEGRADED_MS));
+            return;
+        }
+        sometimes!("a key was evicted");
+        self.evicted += u64::from(matches!(reply, Some(Reply::Written(it)) if it.existed));
+        self.collecting.push(deletion.pages, now);
+    }
+}
+
+/// Sends a delete, whose reply comes as a `ForwardReply`. Returns its call and its timeout.
+fn delete(
+    cx: &mut Context<'_>,
+    consensus: &Consensus,
+    key: Key,
+    level: Consistency,
+) -> (CallId, u32) {
+    let partition = cx.view.place(&key).expect("its level came from the layout").partition;
+    let (id, left_ms) =
+        (cx.operations.open(), cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS, false));
+    let call = cx.operations.call(id, 0);
+    let op = Op::Delete { key, context: WriteContext::Known };
+    let is_alone = planted(ExtraBug::EvictionAsksOneReplica);
+    let level = if is_alone { Consistency::One } else { level };
+    let request = Request { level, left_ms, by_policy: false, ..Request::new(op) };
+    if !is_alone && consensus.takes(cx, &request) {
+        let node = cx.view.me().expect("a shard with a layout knows its node");
+        let origin = Origin::Peer { node, call };
+        if let Err(fault) = log_requests::submit_keyed(cx, origin, request) {
+            cx.fail(origin, fault);
+        }
+    } else {
+        cx.send_local(Seq(0), Message::Forward { call, partition, request: Box::new(request) });
+    }
+    (call, left_ms)
+}
+
+impl Weight {
+    fn add(&mut self, other: Self) {
+        (self.keys, self.bytes) = (self.keys + other.keys, self.bytes + other.bytes);
+    }
+
+    fn subtract(&mut self, other: Self) {
+        (self.keys, self.bytes) = (self.keys - other.keys, self.bytes - other.bytes);
+    }
+}

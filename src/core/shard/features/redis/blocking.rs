@@ -1,0 +1,211 @@
+//! Coordinates one attempt of a blocking command, and the wait that follows it.
+//!
+//! The command runs through the log. If it finds nothing, the leader registers the client in that
+//! same step, and this operation holds the reply back until the leader wakes it. It then replies
+//! [`Value::Blocked`], and the connection sends the command again if its client is still there. So
+//! nothing is ever popped on a client's behalf while it sleeps.
+//!
+//! A registration is soft state. The wait also ends when the reachable nodes change and after
+//! [`BLOCKED_RENEWAL_MS`], so a wake-up that is lost with a leader only delays the client.
+
+use std::collections::BTreeSet;
+
+use crate::api::transaction::{Arrival, Statement, Transaction, Wait};
+use crate::api::{Command, Fault, Op, Reply, Request};
+use crate::limits::{BLOCKED_RENEWAL_MS, WRITE_TIMEOUT_MS};
+use crate::marks::sometimes;
+use crate::redis::blocking::Part;
+use crate::redis::{Evaluated, Value, blocking};
+use crate::seq::Seq;
+use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Operations, log_requests};
+use crate::shard::protocol::consensus::Registration;
+use crate::shard::protocol::{Message, Origin, Ticket, remaining_ms_floor};
+use crate::time::Mono;
+
+/// The request index of the attempts, which are made one at a time.
+const ATTEMPT: usize = 0;
+/// The request index under which leaders wake the client.
+pub(super) const WAKE_UP: usize = 1;
+/// The pause after the log has refused a client that is already waiting, in milliseconds.
+const RETRY_MS: u64 = 100;
+
+#[derive(Debug)]
+pub(crate) struct BlockingOp {
+    id: OperationId,
+    origin: Origin,
+    /// The options of the client's request.
+    request: Request,
+    /// The command as its next attempt is to be.
+    statement: Statement,
+    /// The parts that have not been tried, the next one last.
+    parts: Vec<Part>,
+    is_split: bool,
+    timeout_ms: u64,
+    began: (Mono, Arrival),
+    /// Whether an earlier attempt has found nothing.
+    has_waited: bool,
+    is_woken: bool,
+    deadline: Mono,
+    /// Set once all parts have been tried: when the wait ends by itself.
+    waits_until: Option<Mono>,
+}
+
+impl Operation for BlockingOp {
+    type Owner = ();
+
+    fn wake(&self) -> Mono {
+        self.waits_until.unwrap_or(Mono(u64::MAX))
+    }
+
+    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+        match event {
+            Event::Answer(by, Message::ForwardReply { .. }) if by.request_index == WAKE_UP => {
+                self.on_wake_up(cx)
+            }
+            Event::Answer(by, Message::ForwardReply { reply, .. }) if cx.view.is_me(by.from) => {
+                self.on_reply(cx, *reply)
+            }
+            Event::Timer | Event::ViewChange => self.on_wake_up(cx),
+            Event::Answer(..) | Event::RingChange => Some(self),
+        }
+    }
+}
+
+impl BlockingOp {
+    pub(super) fn begin(
+        cx: &mut Context<'_>,
+        origin: Origin,
+        request: Request,
+        (mut transaction, wait): (Transaction, Wait),
+    ) -> Result<(), Fault> {
+        if request.request_id.is_some() {
+            let what = String::from("a request id on a blocking command");
+            let instead =
+                String::from("use the form that does not block, or send it without an id");
+            return Err(Fault::NotSupported { what, instead });
+        }
+        let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
+        let mut parts = blocking::parts(&transaction, partitions)?;
+        parts.reverse();
+        let id = cx.operations.open();
+        let serial = cx.operations.call(id, WAKE_UP).0;
+        let began = match wait.began {
+            Some((us, arrival)) => (Mono(us), arrival),
+            None => (cx.now.mono, Arrival { time: cx.timestamp(), serial }),
+        };
+        let operation = Box::new(Self {
+            id,
+            origin,
+            deadline: cx.now.mono.plus_ms(request.left_ms.into()),
+            request,
+            statement: transaction.statements.remove(0),
+            is_split: parts.len() > 1,
+            parts,
+            timeout_ms: wait.timeout_ms,
+            began,
+            has_waited: wait.began.is_some(),
+            is_woken: false,
+            waits_until: None,
+        });
+        let operation = operation.try_next_part(cx);
+        cx.wait(id, operation);
+        Ok(())
+    }
+
+    fn on_reply(mut self: Box<Self>, cx: &mut Context<'_>, reply: Reply) -> Next<Self> {
+        if let Reply::Fault(fault) = reply {
+            return self.on_fault(cx, fault);
+        }
+        let Some(Value::Blocked(statement, _)) = Evaluated::in_reply(&reply).map(|it| &it.value)
+        else {
+            sometimes!("a blocked client was served", self.has_waited);
+            cx.answer(self.origin, Seq(0), reply);
+            return None;
+        };
+        if !self.is_split {
+            self.statement.clone_from(statement);
+        }
+        self.try_next_part(cx)
+    }
+
+    /// A key may have changed, or the wait has lasted long enough.
+    fn on_wake_up(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        if self.waits_until.is_none() {
+            self.is_woken = true;
+            return Some(self);
+        }
+        let value = if cx.now.mono >= self.timeout() {
+            Value::NullArray
+        } else {
+            let began = Some((self.began.0.0, self.began.1));
+            Value::Blocked(Box::new(self.statement), Wait { timeout_ms: self.timeout_ms, began })
+        };
+        cx.answer(self.origin, Seq(0), Evaluated::of(value).into_reply());
+        None
+    }
+
+    fn try_next_part(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let now = cx.now.mono;
+        let Some(Part { transaction, tokens, is_reader, is_ordered }) = self.parts.pop() else {
+            let pause_ms = if self.is_woken { 0 } else { BLOCKED_RENEWAL_MS.into() };
+            return self.pause(cx, pause_ms);
+        };
+        let node = cx.view.me().expect("a shard that runs a transaction knows its node");
+        let origin = Origin::Peer { node, call: cx.operations.call(self.id, ATTEMPT) };
+        let left_ms = remaining_ms_floor(now, self.deadline);
+        let registration = Registration {
+            call: cx.operations.call(self.id, WAKE_UP),
+            since: self.began.1,
+            lease_ms: left_ms.min(remaining_ms_floor(now, self.timeout())),
+            tokens,
+            is_reader,
+            is_ordered,
+            group: None,
+        };
+        let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
+        let left_ms = left_ms.min(cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS, false));
+        let request = Request { op, left_ms, ..self.request.clone() };
+        match log_requests::submit_blocking(cx, origin, request, registration) {
+            Ok(()) => Some(self),
+            Err(fault) => self.on_fault(cx, fault),
+        }
+    }
+
+    /// A client that is waiting already sits out an election or a moment of overload.
+    fn on_fault(self: Box<Self>, cx: &mut Context<'_>, fault: Fault) -> Next<Self> {
+        let is_passing = matches!(fault, Fault::Unavailable { .. } | Fault::Overloaded { .. });
+        if self.has_waited && is_passing && cx.now.mono < self.timeout() {
+            return self.pause(cx, RETRY_MS);
+        }
+        cx.fail(self.origin, fault);
+        None
+    }
+
+    fn pause(mut self: Box<Self>, cx: &mut Context<'_>, ms: u64) -> Next<Self> {
+        let until = cx.now.mono.plus_ms(ms).min(self.deadline).min(self.timeout());
+        self.waits_until = Some(until);
+        if until <= cx.now.mono { self.on_wake_up(cx) } else { Some(self) }
+    }
+
+    /// When the client stops waiting.
+    fn timeout(&self) -> Mono {
+        let timeout_us =
+            if self.timeout_ms == 0 { u64::MAX } else { self.timeout_ms.saturating_mul(1_000) };
+        Mono(self.began.0.0.saturating_add(timeout_us))
+    }
+}
+
+/// Counts the clients that have found nothing, and have not been woken since.
+pub(crate) fn sleeping_clients(operations: &Operations) -> usize {
+    operations.iter::<BlockingOp>().filter(|it| it.waits_until.is_some()).count()
+}
+
+/// Ends the waits of the requests with these tickets, as a wake-up would.
+pub(crate) fn end_waits(operations: &mut Operations, tickets: &BTreeSet<Ticket>) {
+    let is_listed =
+        |it: &BlockingOp| matches!(it.origin, Origin::Client(ticket) if tickets.contains(&ticket));
+    operations.update(is_listed, |it| {
+        it.is_woken = true;
+        it.waits_until = it.waits_until.map(|_| it.began.0);
+    });
+}

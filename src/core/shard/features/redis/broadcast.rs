@@ -1,0 +1,264 @@
+//! Takes notices to every shard of a node or of the cluster, and adds up the answers.
+//!
+//! The coordinator forwards them to the other shards of its node, and to the first shard of every
+//! other node, which does the same for its node. Nothing is sent twice, so a published message
+//! arrives at most once, and the messages of one coordinator arrive in order. A node that does not
+//! answer in time is left out of the sums.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::Redis;
+use crate::api::transaction::{Broadcast, Notice, Scope};
+use crate::api::{Command, Fault, Op, Reply, Request};
+use crate::causality::NodeId;
+use crate::cluster::LayoutExt;
+use crate::hash::{BucketId, PartitionId};
+use crate::legacy;
+use crate::limits::{BROADCAST_TIMEOUT_MS, TOPIC_LIST_BYTES_MAX};
+use crate::redis::{Evaluated, Value, needs_level, pubsub};
+use crate::seq::Seq;
+use crate::shard::calls::{Context, Event, Next, Operation};
+use crate::shard::protocol::{Message, Origin};
+use crate::shard::replica::Table;
+use crate::time::Mono;
+
+/// A broadcast that waits for other shards.
+#[derive(Debug)]
+pub(crate) struct BroadcastOp {
+    origin: Origin,
+    /// One for each notice.
+    totals: Vec<Total>,
+    /// The node of each request that has no answer yet, by request index.
+    waiting: BTreeMap<usize, NodeId>,
+    deadline: Mono,
+}
+
+/// The answers to one notice, combined.
+#[derive(Debug)]
+enum Total {
+    Sum(i64),
+    /// With their bytes in a reply.
+    Names(BTreeSet<Bytes>, usize),
+    /// The names have passed [`TOPIC_LIST_BYTES_MAX`]. It travels as a null.
+    TooManyNames,
+}
+
+impl Redis {
+    fn on_notice(&mut self, cx: &Context<'_>, notice: &Notice) -> Total {
+        let answer = match notice {
+            Notice::Publish { channel, message } => {
+                self.subscriptions.publish(channel, message, None) as u64
+            }
+            Notice::KeyEvent { about, channel, message } => {
+                self.subscriptions.publish(channel, message, Some(about)) as u64
+            }
+            Notice::NameMaster => {
+                self.sentinel.is_used = true;
+                let id = self.sentinel.master.map(|node| Bytes::copy_from_slice(&node.0));
+                return Total::of_names(id.iter());
+            }
+            Notice::SwitchMaster(message) => {
+                let channel = Bytes::from_static(crate::redis::sentinel::SWITCH_MASTER);
+                if self.sentinel.is_used || self.subscriptions.count(&channel) > 0 {
+                    self.subscriptions.publish(&channel, message, None);
+                }
+                0
+            }
+            Notice::CountSubscribers(channel) => self.subscriptions.count(channel) as u64,
+            Notice::LoadScript(source) => self.scripts.insert(source).into(),
+            Notice::HasScript(digest) => self.scripts.get(digest).is_some().into(),
+            Notice::FlushScripts => {
+                self.scripts.clear();
+                0
+            }
+            // `census::answer` answers it.
+            Notice::Census { .. } => 0,
+            Notice::CountKeys(bucket) => {
+                count_live(cx, *bucket, |table, id, it| table.count(id, it))
+            }
+            Notice::CountKeysWithTtl(bucket) => {
+                count_live(cx, *bucket, |table, id, it| table.count_with_ttl(id, it))
+            }
+            Notice::ListChannels(pattern) => {
+                return Total::of_names(self.subscriptions.channels(pattern.as_deref()));
+            }
+            Notice::ListPatterns => return Total::of_names(self.subscriptions.patterns()),
+        };
+        Total::Sum(i64::try_from(answer).unwrap_or(i64::MAX))
+    }
+}
+
+/// One of the table's counts for the whole shard, without the keys that have expired.
+fn count_live(
+    cx: &Context<'_>,
+    bucket: BucketId,
+    count: fn(&dyn Table, PartitionId, BucketId) -> u64,
+) -> u64 {
+    let expired = &cx.partitions.expiring.expired;
+    let live = |id| count(cx.table, id, bucket).saturating_sub(expired.count(id, bucket));
+    cx.partitions.iter().map(|it| live(it.id())).sum()
+}
+
+impl Total {
+    fn of_names<'a>(names: impl Iterator<Item = &'a Bytes>) -> Self {
+        let mut total = Self::Names(BTreeSet::new(), 0);
+        names.for_each(|name| total.add(Value::bulk(name)));
+        total
+    }
+
+    /// Adds the answer of another shard, or one name.
+    fn add(&mut self, answer: Value) {
+        let size = answer.bytes();
+        match (&mut *self, answer) {
+            (Self::Sum(sum), Value::Integer(more)) => *sum = sum.saturating_add(more),
+            (Self::Names(..), Value::Set(names)) => names.into_iter().for_each(|it| self.add(it)),
+            (Self::Names(names, bytes), Value::Bulk(name)) => {
+                *bytes += if names.insert(name) { size } else { 0 };
+                if *bytes > TOPIC_LIST_BYTES_MAX {
+                    *self = Self::TooManyNames;
+                }
+            }
+            (Self::Names(..), Value::Null) => *self = Self::TooManyNames,
+            _ => {}
+        }
+    }
+
+    fn into_value(self) -> Value {
+        match self {
+            Self::Sum(sum) => Value::Integer(sum),
+            Self::Names(names, _) => Value::Set(names.into_iter().map(Value::Bulk).collect()),
+            Self::TooManyNames => Value::Null,
+        }
+    }
+}
+
+impl Operation for BroadcastOp {
+    type Owner = ();
+
+    fn wake(&self) -> Mono {
+        self.deadline
+    }
+
+    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+        match event {
+            Event::Answer(by, Message::ForwardReply { reply, .. }) => {
+                self.on_reply(cx, (by.request_index, by.from), *reply)
+            }
+            Event::Timer => {
+                self.finish(cx);
+                None
+            }
+            Event::ViewChange => self.advance(cx),
+            Event::Answer(..) | Event::RingChange => Some(self),
+        }
+    }
+}
+
+impl BroadcastOp {
+    pub(crate) fn begin(
+        cx: &mut Context<'_>,
+        redis: &mut Redis,
+        origin: Origin,
+        broadcast: &Broadcast,
+        left_ms: u32,
+    ) -> Result<(), Fault> {
+        Self::relay(cx, (redis, origin), broadcast, left_ms, |cx, redis| {
+            broadcast.notices.iter().map(|notice| redis.on_notice(cx, notice)).collect()
+        })
+    }
+
+    /// The same for a broadcast to which this shard's answers are known.
+    pub(crate) fn begin_with_sums(
+        cx: &mut Context<'_>,
+        (redis, origin): (&mut Redis, Origin),
+        broadcast: &Broadcast,
+        left_ms: u32,
+        sums: [i64; 3],
+    ) -> Result<(), Fault> {
+        Self::relay(cx, (redis, origin), broadcast, left_ms, |_, _| sums.map(Total::Sum).into())
+    }
+
+    /// Passes a broadcast on. `answer` gives this shard's own answers.
+    fn relay(
+        cx: &mut Context<'_>,
+        (redis, origin): (&mut Redis, Origin),
+        Broadcast { scope, notices }: &Broadcast,
+        left_ms: u32,
+        answer: impl FnOnce(&mut Context<'_>, &mut Redis) -> Vec<Total>,
+    ) -> Result<(), Fault> {
+        let view = cx.view.get().ok_or_else(|| cx.view.no_cluster())?;
+        // Partition p belongs to shard p mod S, so the partition s stands for the shard s.
+        let mut targets = Vec::new();
+        if *scope == Scope::Cluster {
+            let layout = cx.view.upgraded_layout("publishing a message or loading a script")?;
+            let lists = |it: &Notice| matches!(it, Notice::ListChannels(_) | Notice::ListPatterns);
+            if !layout.has_level_3() && notices.iter().any(lists) {
+                return Err(needs_level(String::from("listing channels or patterns"), 3));
+            }
+            let is_sharded = |notice: &Notice| {
+                let Notice::Publish { channel, .. } = notice else { return false };
+                pubsub::is_sharded(channel)
+            };
+            if !layout.has_level_4() && notices.iter().any(is_sharded) {
+                return Err(needs_level(String::from("SPUBLISH"), 4));
+            }
+            let others = view.members.keys().filter(|&&node| node != view.me && view.reaches(node));
+            targets.extend(others.map(|&node| (node, PartitionId(0), Scope::Node)));
+        }
+        if *scope != Scope::Shard {
+            let others = (0..redis.shards).filter(|&shard| shard != cx.id.0);
+            targets.extend(others.map(|shard| (view.me, PartitionId(shard), Scope::Shard)));
+        }
+        let distance_ms = cx.latency.round_trips.farthest_ms(targets.iter().map(|it| it.0));
+        let distance_ms = u32::try_from(distance_ms).expect("round trips are bounded");
+        let (id, left_ms) = (cx.operations.open(), left_ms.min(BROADCAST_TIMEOUT_MS + distance_ms));
+        let mut waiting = BTreeMap::new();
+        for (index, (node, partition, scope)) in targets.into_iter().enumerate() {
+            let command = Command::Broadcast(Broadcast { scope, notices: notices.clone() });
+            let request = Request::new(Op::Conditional(Box::new(command)));
+            // The next level gives up earlier, so that its sums arrive in time.
+            let request = Box::new(Request { left_ms: left_ms - left_ms / 4, ..request });
+            let call = cx.operations.call(id, index);
+            cx.send(Seq(0), node, Message::Forward { call, partition, request });
+            waiting.insert(index, node);
+        }
+        let totals = answer(cx, redis);
+        let deadline = cx.now.mono.plus_ms(left_ms.into());
+        let operation = Box::new(Self { origin, totals, waiting, deadline }).advance(cx);
+        cx.wait(id, operation);
+        Ok(())
+    }
+
+    fn on_reply(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        (index, from): (usize, NodeId),
+        mut reply: Reply,
+    ) -> Next<Self> {
+        if self.waiting.get(&index) == Some(&from) {
+            self.waiting.remove(&index);
+            legacy::decode_result(&mut reply);
+            let theirs = Evaluated::in_reply(&reply).map(Evaluated::answers).unwrap_or_default();
+            for (total, answer) in self.totals.iter_mut().zip(theirs) {
+                total.add(answer.clone());
+            }
+        }
+        self.advance(cx)
+    }
+
+    /// Replies once every shard that can be reached has answered.
+    fn advance(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        if self.waiting.values().any(|&node| cx.view.reaches(node)) {
+            return Some(self);
+        }
+        self.finish(cx);
+        None
+    }
+
+    pub(super) fn finish(self, cx: &mut Context<'_>) {
+        let totals = Value::Array(self.totals.into_iter().map(Total::into_value).collect());
+        cx.answer(self.origin, Seq(0), Evaluated::of(totals).into_reply());
+    }
+}

@@ -1,0 +1,78 @@
+//! The coordinator's side of Redis transactions, scripts and publish/subscribe.
+//!
+//! | where | what |
+//! | --- | --- |
+//! | `transaction` | sends a transaction to the log of its partition, or writes it as a batch |
+//! | `blocking` | makes one attempt of a blocking command, and waits |
+//! | `broadcast` | takes published messages and scripts to every shard of every node |
+//! | `sentinel` | chooses the master that Sentinel clients are sent to |
+//! | `subscriptions`, `scripts` | what a shard keeps for its own connections, in memory only |
+
+mod blocking;
+mod broadcast;
+mod scripts;
+pub(crate) mod sentinel;
+mod subscriptions;
+mod transaction;
+
+use crate::api::{Command, Fault, Op, Request};
+use crate::hash::BucketId;
+use crate::shard::calls::Context;
+use crate::shard::protocol::Origin;
+pub(crate) use blocking::{end_waits, sleeping_clients};
+pub(crate) use broadcast::BroadcastOp;
+use scripts::Scripts;
+use subscriptions::Subscriptions;
+use transaction::TransactionOp;
+
+/// The state of one shard.
+#[derive(Debug)]
+pub(crate) struct Redis {
+    /// The number of shards of this node.
+    pub(crate) shards: u16,
+    pub(crate) subscriptions: Subscriptions,
+    scripts: Scripts,
+    sentinel: sentinel::Sentinel,
+}
+
+impl Redis {
+    pub(crate) fn new(shards: u16) -> Self {
+        let (subscriptions, scripts) = (Subscriptions::default(), Scripts::default());
+        Self { shards, subscriptions, scripts, sentinel: sentinel::Sentinel::default() }
+    }
+
+    /// Sets the size of the script cache, in bytes.
+    pub(crate) fn limit_scripts(&mut self, bytes: usize) {
+        self.scripts.bytes_max = bytes;
+    }
+
+    /// The memory of the cached scripts, in bytes.
+    pub(crate) fn script_bytes(&self) -> usize {
+        self.scripts.bytes
+    }
+
+    /// Starts a transaction or a broadcast.
+    pub(crate) fn begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        mut request: Request,
+    ) -> Result<(), Fault> {
+        // The rest of the request serves as a template for its parts.
+        let op = std::mem::replace(&mut request.op, Op::Count { bucket: BucketId::default() });
+        let Op::Conditional(command) = op else { unreachable!("the caller matched it") };
+        if let Command::Broadcast(broadcast) = &*command {
+            return BroadcastOp::begin(cx, self, origin, broadcast, request.left_ms);
+        }
+        let Command::Transaction(transaction) = *command else {
+            unreachable!("the caller matched it")
+        };
+        TransactionOp::begin(cx, self, origin, request, transaction)
+    }
+}
+
+/// Whether a request is one for [`Redis::begin`].
+pub(crate) fn is_for_redis(request: &Request) -> bool {
+    matches!(&request.op, Op::Conditional(command)
+        if matches!(**command, Command::Transaction(_) | Command::Broadcast(_)))
+}

@@ -1,0 +1,110 @@
+//! The subscriptions of the connections of one shard, and the messages that wait for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use crate::hash::BucketId;
+use crate::redis::Glob;
+use crate::redis::pubsub::{Change, Delivery, Subscriber, Topic, is_sharded};
+
+#[derive(Debug, Default)]
+pub(crate) struct Subscriptions {
+    channels: BTreeMap<Bytes, BTreeSet<Subscriber>>,
+    patterns: BTreeMap<Bytes, (Glob, BTreeSet<Subscriber>)>,
+    topics: BTreeMap<Subscriber, BTreeSet<Topic>>,
+    /// The shell takes these after every turn.
+    deliveries: Vec<Delivery>,
+}
+
+impl Subscriptions {
+    pub(crate) fn change(&mut self, subscriber: Subscriber, change: Change) {
+        match change {
+            Change::Subscribe(topic) => {
+                let subscribers = match &topic {
+                    Topic::Channel(name) => self.channels.entry(name.clone()).or_default(),
+                    Topic::Pattern(name) => {
+                        let compiled = || (Glob::new(name), BTreeSet::new());
+                        &mut self.patterns.entry(name.clone()).or_insert_with(compiled).1
+                    }
+                };
+                subscribers.insert(subscriber);
+                self.topics.entry(subscriber).or_default().insert(topic);
+            }
+            Change::Unsubscribe(topic) => {
+                self.topics.entry(subscriber).or_default().remove(&topic);
+                self.remove(subscriber, &topic);
+            }
+            Change::Leave => {
+                for topic in self.topics.remove(&subscriber).unwrap_or_default() {
+                    self.remove(subscriber, &topic);
+                }
+            }
+        }
+    }
+
+    /// Queues a message for every subscription that it matches, and returns their number.
+    pub(super) fn publish(
+        &mut self,
+        channel: &Bytes,
+        message: &Bytes,
+        about: Option<&(BucketId, Bytes)>,
+    ) -> usize {
+        let exact = self.channels.get(channel).map(|subscribers| (None, subscribers));
+        let matching = self
+            .patterns
+            .iter()
+            .filter(|(_, (glob, _))| !is_sharded(channel) && glob.matches(channel));
+        let matching = matching.map(|(pattern, (_, subscribers))| (Some(pattern), subscribers));
+        let mut receivers = 0;
+        for (pattern, subscribers) in exact.into_iter().chain(matching) {
+            receivers += subscribers.len();
+            self.deliveries.push(Delivery {
+                subscribers: subscribers.iter().copied().collect(),
+                pattern: pattern.cloned(),
+                channel: channel.clone(),
+                message: message.clone(),
+                about: about.cloned(),
+            });
+        }
+        receivers
+    }
+
+    /// The subscribers of a channel, without those of patterns.
+    pub(super) fn count(&self, channel: &Bytes) -> usize {
+        self.channels.get(channel).map_or(0, BTreeSet::len)
+    }
+
+    /// The channels that have a subscriber and match the pattern, if there is one.
+    pub(super) fn channels(&self, pattern: Option<&[u8]>) -> impl Iterator<Item = &Bytes> {
+        let glob = pattern.map(Glob::new);
+        let wants_sharded = pattern.is_some_and(is_sharded);
+        let names = self.channels.keys().filter(move |name| is_sharded(name) == wants_sharded);
+        names.filter(move |name| glob.as_ref().is_none_or(|it| it.matches(name)))
+    }
+
+    /// The patterns that have a subscriber.
+    pub(super) fn patterns(&self) -> impl Iterator<Item = &Bytes> {
+        self.patterns.keys()
+    }
+
+    pub(crate) fn take_deliveries(&mut self) -> Vec<Delivery> {
+        std::mem::take(&mut self.deliveries)
+    }
+
+    fn remove(&mut self, subscriber: Subscriber, topic: &Topic) {
+        let was_last = |all: &mut BTreeSet<Subscriber>| all.remove(&subscriber) && all.is_empty();
+        match topic {
+            Topic::Channel(name) => {
+                if self.channels.get_mut(name).is_some_and(was_last) {
+                    self.channels.remove(name);
+                }
+            }
+            Topic::Pattern(name) => {
+                if self.patterns.get_mut(name).is_some_and(|(_, all)| was_last(all)) {
+                    self.patterns.remove(name);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,440 @@
+//! Coordinates a transaction: decides where it runs, and publishes its messages after the commit.
+//!
+//! | keys | where it runs |
+//! | --- | --- |
+//! | in one partition | at the leader of that partition's log, atomically and in isolation |
+//! | in several partitions | here, if its writes are unconditional; they become one batch |
+//! | in a convergent bucket | at a replica of each key (`convergent/block.rs`) |
+//! | none | here, until a script uses a key; then it starts again at the leader of that key |
+//!
+//! A batch deletes by context: the coordinator first reads those keys from a majority, and the
+//! batch log stores their contexts. So a replay deletes the same versions, and no later ones.
+
+use std::collections::BTreeMap;
+
+use rand::RngExt;
+
+use super::Redis;
+use super::blocking::BlockingOp;
+use super::broadcast::BroadcastOp;
+use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, absent_at};
+use crate::api::{BatchKind, Command, Expiry, Fault, Item, Op, Read, Rejection, Reply, Request};
+use crate::cluster::LayoutExt;
+use crate::hash::Key;
+use crate::limits::LARGE_SCRIPT_TIMEOUT_MS;
+use crate::marks::sometimes;
+use crate::redis::eval::{Effect, Environment, Keyspace, Stop, Stored};
+use crate::redis::transaction::{add_missing_keys, check_feature_level, is_unconditional};
+use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, script};
+use crate::seq::Seq;
+use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
+use crate::shard::protocol::{Message, Origin, remaining_ms_floor};
+use crate::shard::replication::batch::log::Deletion;
+use crate::shard::replication::convergent::block::Block;
+use crate::shard::replication::{batch, read};
+use crate::shard::view::Demand;
+use crate::time::Mono;
+
+/// Reads in flight at a time; far fewer than may wait for the disk at a shard.
+const READS_MAX: usize = 128;
+/// How long a part of the work may outlast the deadline, so that its own verdict arrives first.
+const GRACE_MS: u32 = 20;
+/// The request indexes of the commit and of the broadcast. Those of the reads follow.
+const COMMIT: usize = 0;
+const BROADCAST: usize = 1;
+const FIRST_READ: usize = 2;
+
+#[derive(Debug)]
+pub(crate) struct TransactionOp {
+    id: OperationId,
+    origin: Origin,
+    /// The options of the client's request.
+    request: Request,
+    deadline: Mono,
+    /// Scripts that this shard has seen for the first time.
+    notices: Vec<Notice>,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// It runs here, once its reads are done and the shard has time for it.
+    Preparing(Preparation),
+    /// The keys of a convergent bucket are being read and written.
+    Merging(Box<Block>),
+    /// The log or a batch is applying it. The result is known already if it ran here.
+    Committing(Option<Evaluated>),
+    /// It is committed, and its messages are on their way.
+    Publishing(Evaluated),
+}
+
+#[derive(Debug)]
+struct Preparation {
+    transaction: Transaction,
+    /// The keys that are read first, by request index, and how many of the reads have begun.
+    keys: Vec<Key>,
+    asked: usize,
+    reads: BTreeMap<Key, Read>,
+    /// When to try again, if the shard had no time for it.
+    resume: Option<Mono>,
+}
+
+impl Redis {
+    /// Caches the scripts that a transaction carries, and attaches those that it names. Returns the
+    /// notices for the new ones; `None` if it is a single EVALSHA of an unknown script.
+    fn resolve_scripts(&mut self, transaction: &mut Transaction) -> Option<Vec<Notice>> {
+        let (scripts, mut notices) = (&mut self.scripts, Vec::new());
+        let is_single = !transaction.is_block && !transaction.is_run();
+        for statement in &mut transaction.statements {
+            let arguments = Arguments::of(statement, transaction.bucket);
+            if script::has_source(arguments) && scripts.insert(arguments.at(1)) {
+                notices.push(Notice::LoadScript(arguments.bytes(1)));
+            } else if script::has_digest(arguments) {
+                statement.script = scripts.get(arguments.at(1)).cloned();
+                if statement.script.is_none() && is_single {
+                    return None;
+                }
+            }
+        }
+        Some(notices)
+    }
+}
+
+/// The keys that a batch must read first, found by running it on absent keys.
+fn keys_to_read(transaction: &Transaction, unix_ms: u64) -> Result<Vec<Key>, Fault> {
+    let environment = Environment::new(transaction, unix_ms, 0, u32::MAX);
+    let mut keyspace = Keyspace::new(environment, transaction.keys.iter().map(|key| (key, None)));
+    if let Err(Stop::Aborted(fault)) = eval::run(&mut keyspace, transaction) {
+        return Err(fault);
+    }
+    Ok(keyspace.dependencies().cloned().collect())
+}
+
+impl Operation for TransactionOp {
+    type Owner = Redis;
+
+    fn wake(&self) -> Mono {
+        match &self.stage {
+            Stage::Preparing(preparation) => preparation.resume.unwrap_or(self.deadline),
+            // The log answers by its own deadline, which a large script prolongs.
+            Stage::Committing(None) => {
+                self.deadline.plus_ms(LARGE_SCRIPT_TIMEOUT_MS + u64::from(GRACE_MS))
+            }
+            Stage::Committing(_) | Stage::Merging(_) => self.deadline.plus_ms(GRACE_MS.into()),
+            // A broadcast always answers in time.
+            Stage::Publishing(_) => Mono(u64::MAX),
+        }
+    }
+
+    fn on_event(
+        self: Box<Self>,
+        cx: &mut Context<'_>,
+        redis: &mut Redis,
+        event: Event,
+    ) -> Next<Self> {
+        match event {
+            Event::Answer(by, Message::ForwardReply { reply, .. }) if cx.view.is_me(by.from) => {
+                self.on_reply(cx, redis, by.request_index, *reply)
+            }
+            Event::Timer => self.on_timer(cx, redis),
+            Event::Answer(..) | Event::ViewChange | Event::RingChange => Some(self),
+        }
+    }
+}
+
+impl TransactionOp {
+    pub(super) fn begin(
+        cx: &mut Context<'_>,
+        redis: &mut Redis,
+        origin: Origin,
+        mut request: Request,
+        mut transaction: Transaction,
+    ) -> Result<(), Fault> {
+        let layout = cx.view.upgraded_layout("a transaction, script, hash or set")?;
+        check_feature_level(&transaction, layout.feature_level)?;
+        if let Some(max) =
+            layout.buckets.policy(transaction.bucket.id()).and_then(|it| it.value_bytes_max)
+        {
+            transaction.value_bytes_max = transaction.value_bytes_max.min(max.into());
+        }
+        if let Some(wait) = transaction.wait {
+            return BlockingOp::begin(cx, origin, request, (transaction, wait));
+        }
+        if layout.is_convergent(transaction.bucket.id()) && !transaction.keys.is_empty() {
+            let stage = Stage::Merging(Box::new(Block::new(cx, &mut request, transaction)?));
+            let operation = Self::new(cx, origin, request, stage);
+            let (id, operation) = (operation.id, operation.merge(cx, redis));
+            cx.wait(id, operation);
+            return Ok(());
+        }
+        let spans = transaction.spans(layout.partitions);
+        if spans
+            && (layout.is_linearizable(transaction.bucket.id()) || !is_unconditional(&transaction))
+        {
+            return Err(Rejection::SeveralPartitions.into());
+        }
+        if !layout.has_level_3() {
+            // An older leader knows only that an absent key has no versions.
+            let watched = transaction.watched.iter_mut().map(|(_, versions)| versions);
+            watched.filter(|versions| absent_at(versions).is_some()).for_each(Vec::clear);
+        }
+        let Some(notices) = redis.resolve_scripts(&mut transaction) else {
+            let result = Evaluated::of(Value::Error(script::NO_SCRIPT.to_owned()));
+            cx.answer(origin, Seq(0), result.into_reply());
+            return Ok(());
+        };
+        let uses_log = !spans && !transaction.keys.is_empty();
+        if uses_log && !transaction.may_publish() {
+            request.op = Op::Conditional(Box::new(Command::Transaction(transaction)));
+            return log_requests::submit_keyed(cx, origin, request);
+        }
+        let mut operation = Self::new(cx, origin, request, Stage::Committing(None));
+        operation.notices = notices;
+        let id = operation.id;
+        let operation = if uses_log {
+            operation.submit(cx, transaction)?;
+            Some(operation)
+        } else {
+            let keys = if spans { keys_to_read(&transaction, cx.now.unix_ms)? } else { Vec::new() };
+            if !keys.is_empty() && operation.request.request_id.is_some() {
+                return Err(Fault::NotSupported {
+                    what: String::from(
+                        "a request id on a transaction that deletes across partitions",
+                    ),
+                    instead: String::from("give its keys one {tag}, or send it without an id"),
+                });
+            }
+            let (asked, reads, resume) = (0, BTreeMap::new(), None);
+            operation.stage =
+                Stage::Preparing(Preparation { transaction, keys, asked, reads, resume });
+            operation.prepare(cx, redis)
+        };
+        cx.wait(id, operation);
+        Ok(())
+    }
+
+    fn new(cx: &mut Context<'_>, origin: Origin, request: Request, stage: Stage) -> Box<Self> {
+        let (id, deadline) = (cx.operations.open(), cx.now.mono.plus_ms(request.left_ms.into()));
+        Box::new(Self { id, origin, request, deadline, notices: Vec::new(), stage })
+    }
+
+    fn on_reply(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        redis: &mut Redis,
+        index: usize,
+        reply: Reply,
+    ) -> Next<Self> {
+        match (&mut self.stage, index, reply) {
+            (Stage::Preparing(_), _, Reply::Fault(fault))
+            | (Stage::Committing(_), COMMIT, Reply::Fault(fault)) => self.fail(cx, fault),
+            (Stage::Merging(block), FIRST_READ.., reply) => {
+                block.on_reply(cx, index - FIRST_READ, reply);
+                self.merge(cx, redis)
+            }
+            (Stage::Preparing(preparation), _, Reply::Read(read)) => {
+                preparation.reads.insert(preparation.keys[index - FIRST_READ].clone(), read);
+                self.prepare(cx, redis)
+            }
+            (Stage::Committing(Some(result)), COMMIT, Reply::BatchWritten { events, .. }) => {
+                let result =
+                    Evaluated { events, ..std::mem::replace(result, Evaluated::of(Value::Null)) };
+                self.publish(cx, redis, result)
+            }
+            (Stage::Committing(None), COMMIT, Reply::Evaluated { result, .. }) => {
+                self.publish(cx, redis, *result)
+            }
+            (Stage::Committing(None), COMMIT, reply) => {
+                cx.answer(self.origin, Seq(0), reply);
+                None
+            }
+            (Stage::Publishing(result), BROADCAST, reply) => {
+                let receivers =
+                    Evaluated::in_reply(&reply).map(Evaluated::sums).unwrap_or_default();
+                let mut result = std::mem::replace(result, Evaluated::of(Value::Null));
+                result.count_receivers(&receivers);
+                cx.answer(self.origin, Seq(0), result.into_reply());
+                None
+            }
+            _ => Some(self),
+        }
+    }
+
+    fn on_timer(self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis) -> Next<Self> {
+        if matches!(self.stage, Stage::Preparing(_)) {
+            return self.prepare(cx, redis);
+        }
+        let request_id = self.request.request_id.unwrap_or_else(|| cx.new_request_id());
+        let detail = String::from("the transaction was not confirmed in time");
+        self.fail(cx, Fault::OutcomeUnknown { request_id, detail })
+    }
+
+    /// Goes on with a transaction in a convergent bucket.
+    fn merge(mut self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis) -> Next<Self> {
+        let Stage::Merging(mut block) = std::mem::replace(&mut self.stage, Stage::Committing(None))
+        else {
+            unreachable!("the caller matched the stage")
+        };
+        self.request.left_ms = remaining_ms_floor(cx.now.mono, self.deadline);
+        match block.advance(cx, &self.request, |cx, index| self.origin_for(cx, FIRST_READ + index))
+        {
+            Some(Ok(result)) => self.publish(cx, redis, result),
+            Some(Err(fault)) => self.fail(cx, fault),
+            None => {
+                self.stage = Stage::Merging(block);
+                Some(self)
+            }
+        }
+    }
+
+    /// Starts more reads, or runs the transaction once all are done.
+    fn prepare(mut self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis) -> Next<Self> {
+        let Stage::Preparing(mut it) = std::mem::replace(&mut self.stage, Stage::Committing(None))
+        else {
+            unreachable!("the caller matched the stage")
+        };
+        if remaining_ms_floor(cx.now.mono, self.deadline) == 0 {
+            return self.fail(cx, Fault::TimedOut);
+        }
+        while it.asked < it.keys.len().min(it.reads.len() + READS_MAX) {
+            let get = Request::new(Op::Get { key: it.keys[it.asked].clone() });
+            let left_ms = remaining_ms_floor(cx.now.mono, self.deadline);
+            let get =
+                Demand::of_write(&self.request).majority().applied_to(Request { left_ms, ..get });
+            if let Err(fault) = read::begin(cx, self.origin_for(cx, FIRST_READ + it.asked), &get) {
+                return self.fail(cx, fault);
+            }
+            it.asked += 1;
+        }
+        it.resume = cx.turn_budget.is_spent(cx.now.mono).then(|| cx.now.mono.plus_ms(1));
+        if it.reads.len() < it.keys.len() || it.resume.is_some() {
+            self.stage = Stage::Preparing(it);
+            return Some(self);
+        }
+        match self.run_here(cx, it) {
+            Ok(None) => Some(self),
+            Ok(Some(result)) => self.publish(cx, redis, result),
+            Err(fault) => self.fail(cx, fault),
+        }
+    }
+
+    /// Runs the transaction, and starts the batch of its writes. Returns its result if it has none.
+    fn run_here(
+        &mut self,
+        cx: &mut Context<'_>,
+        Preparation { mut transaction, reads, .. }: Preparation,
+    ) -> Result<Option<Evaluated>, Fault> {
+        let layout = cx.view.layout().expect("the transaction began with a layout");
+        let environment = Environment::new(
+            &transaction,
+            cx.now.unix_ms,
+            cx.random.random(),
+            layout.feature_level,
+        );
+        let stored = |key| reads.get(key).and_then(|read| Stored::of(&read.siblings, read.merge));
+        let mut keyspace =
+            Keyspace::new(environment, transaction.keys.iter().map(|key| (key, stored(key))));
+        let value = eval::run(&mut keyspace, &transaction);
+        cx.turn_budget.spend(cx.now.mono, keyspace.steps());
+        let value = match value {
+            Ok(value) => value,
+            Err(Stop::Aborted(fault)) => return Err(fault),
+            Err(Stop::Cold) => unreachable!("a batch looks into no collection"),
+            // Its retry could begin with another key, and so miss the first result.
+            Err(Stop::Missing(_)) if self.request.request_id.is_some() && layout.partitions > 1 => {
+                return Err(Fault::NotSupported {
+                    what: String::from("a request id on a script that declares none of its keys"),
+                    instead: String::from("declare one in KEYS, or send it without an id"),
+                });
+            }
+            Err(Stop::Unlisted) if cx.view.has_primary() => {
+                // Any key takes it to the primary.
+                transaction.keys.push(transaction.bucket.key(bytes::Bytes::new()));
+                return self.submit(cx, transaction).map(|()| None);
+            }
+            Err(Stop::Unlisted) => return Err(cannot_list()),
+            Err(Stop::Missing(keys)) => {
+                add_missing_keys(&mut transaction, keys, layout.partitions)?;
+                return self.submit(cx, transaction).map(|()| None);
+            }
+        };
+        let result = Evaluated { published: keyspace.take_published(), ..Evaluated::of(value) };
+        let (mut items, mut deletions) = (Vec::new(), Vec::new());
+        for (key, effect) in keyspace.into_effects() {
+            match (effect, reads.get(&key)) {
+                (Effect::Store { payload, expiry_ms, .. }, _) => {
+                    let expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
+                    items.push(Item { key, value: payload, expiry });
+                }
+                (Effect::StoreInPages { .. }, _) => unreachable!("only a leader has pages"),
+                (Effect::Delete, Some(read)) if read.siblings.is_empty() => {}
+                (Effect::Delete, Some(read)) => {
+                    deletions.push(Deletion { key, context: read.context.clone() });
+                }
+                // Its expiry has passed during the reads. An expired value deletes too.
+                (Effect::Delete, None) => {
+                    items.push(Item { expiry: Expiry::At(1), ..Item::new(key, "") });
+                }
+            }
+        }
+        if items.is_empty() && deletions.is_empty() {
+            return Ok(Some(result));
+        }
+        debug_assert_ne!(transaction.impact, Impact::Reads, "only writes change keys");
+        sometimes!("a transaction deleted across partitions", !deletions.is_empty());
+        let request = self.request(cx, Op::Batch { items, kind: BatchKind::Any });
+        batch::begin_with_deletions(cx, self.origin_for(cx, COMMIT), request, deletions)?;
+        self.stage = Stage::Committing(Some(result));
+        Ok(None)
+    }
+
+    /// Sends the transaction to the log of its partition.
+    fn submit(&self, cx: &mut Context<'_>, transaction: Transaction) -> Result<(), Fault> {
+        let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
+        log_requests::submit_keyed(cx, self.origin_for(cx, COMMIT), self.request(cx, op))
+    }
+
+    /// Sends the messages and the new scripts of a committed transaction, and then replies.
+    fn publish(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        redis: &mut Redis,
+        mut result: Evaluated,
+    ) -> Next<Self> {
+        let published = std::mem::take(&mut result.published).into_iter();
+        let published = published.map(|(channel, message)| Notice::Publish { channel, message });
+        let notices: Vec<Notice> = published.chain(self.notices.drain(..)).collect();
+        if !notices.is_empty() {
+            let broadcast = Broadcast { scope: Scope::Cluster, notices };
+            let left_ms = remaining_ms_floor(cx.now.mono, self.deadline).max(GRACE_MS);
+            if BroadcastOp::begin(cx, redis, self.origin_for(cx, BROADCAST), &broadcast, left_ms)
+                .is_ok()
+            {
+                self.stage = Stage::Publishing(result);
+                return Some(self);
+            }
+        }
+        cx.answer(self.origin, Seq(0), result.into_reply());
+        None
+    }
+
+    /// The origin of a request whose reply comes back to this operation.
+    fn origin_for(&self, cx: &Context<'_>, index: usize) -> Origin {
+        let node = cx.view.me().expect("a shard that runs a transaction knows its node");
+        Origin::Peer { node, call: cx.operations.call(self.id, index) }
+    }
+
+    /// A request with the client's options and the remaining timeout.
+    fn request(&self, cx: &Context<'_>, op: Op) -> Request {
+        Request {
+            op,
+            left_ms: remaining_ms_floor(cx.now.mono, self.deadline),
+            ..self.request.clone()
+        }
+    }
+
+    fn fail(&self, cx: &mut Context<'_>, fault: Fault) -> Next<Self> {
+        cx.fail(self.origin, fault);
+        None
+    }
+}

@@ -1,0 +1,625 @@
+//! The coordinator of a search. It runs the steps that its request needs, in this order:
+//!
+//! 1. For a fresh search, learn which writes must be seen (`freshness`).
+//! 2. Ask a cover of the ring (`cover`) which names in the search are fields, and make the plan.
+//! 3. Read the key whose value is the subject, and have this node embed the subject. Without step
+//!    2 this comes first, so that a missing model is reported at once.
+//! 4. Count: sum the BM25 statistics over a cover.
+//! 5. Rank with those sums, so that scores do not depend on where the data lies.
+//! 6. Check the best candidates with ordinary reads, at the level of the request (`hits`). The
+//!    members of a paged collection take a second read, from the leader of its partition.
+//! 7. Have this node's index match the values that were read, and cut snippets from them.
+
+use std::collections::BTreeSet;
+
+use super::cover::{Cover, Timing};
+use super::freshness::Freshness;
+use super::hits::{Checker, Order};
+use crate::api::collection::paged::Head;
+use crate::api::collection::searchable;
+use crate::api::search::fields::Refinement;
+use crate::api::search::{
+    Goal, Hits, IndexKind, IndexSettings, Results, SCORE_ONE, Search, Searched, Subject,
+};
+use crate::api::{Command, Fault, Op, Reply, Request};
+use crate::causality::{Entry, NodeId, SessionPart};
+use crate::cluster::{Layout, LayoutExt};
+use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
+use crate::limits::{DATABASES, EMBEDDED_BYTES_MAX, REPLICA_TIMEOUT_MS};
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::redis::needs_level;
+use crate::search::analyzer::{truncated, words};
+use crate::search::fields::{Record, Schema};
+use crate::search::plan::{Plan, field_names};
+use crate::search::protocol::{
+    Candidate, Embedding, Findings, IndexAnswer, IndexRead, IndexRequest, Scope, Statistics, Task,
+};
+use crate::search::selection::Details;
+use crate::seq::Seq;
+use crate::shard::calls::{
+    Context, Event, Next, Operation, OperationId, Responder, log_requests, plan,
+};
+use crate::shard::features::admin::buckets::DefineOp;
+use crate::shard::protocol::search::Envelope;
+use crate::shard::protocol::{Message, Origin, Ticket, overloaded, remaining_ms_ceil};
+use crate::shard::replication::convergent::chunks::reading;
+use crate::shard::replication::read;
+use crate::shard::view::{Demand, ShardView};
+use crate::time::Mono;
+
+/// Hybrid ranking scales the scores of at least this many candidates of each kind.
+const HYBRID_DEPTH: usize = 100;
+/// If too many candidates fail the check, the ranking is repeated once, this much deeper.
+const DEEPER: usize = 5;
+/// A search ends before its request indexes run out. One step uses at most 1,000.
+const REQUESTS_MAX: usize = 60_000;
+
+/// A search that waits for answers.
+#[derive(Debug)]
+pub(crate) struct SearchOp {
+    id: OperationId,
+    origin: Origin,
+    search: Search,
+    /// The client's request, as a template for reads.
+    read: Request,
+    settings: IndexSettings,
+    /// The names that have yet to be looked up as fields.
+    names: BTreeSet<String>,
+    plan: Plan,
+    /// Whether the cover has yet to learn which writes must be seen.
+    needs_clocks: bool,
+    timing: Timing,
+    unix_ms: u64,
+    /// The index of the last request that was sent. All requests for clocks share index 0.
+    last_index: usize,
+    /// The indexes of the reads that ask a leader for paged collections.
+    second_reads: BTreeSet<usize>,
+    phase: Phase,
+    cover: Cover,
+    embedding: Option<Embedding>,
+    statistics: Statistics,
+    /// Whether the ranking has been repeated.
+    is_deeper: bool,
+    checker: Checker,
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// Waits for the answer to the last request, which went to this node.
+    Local,
+    Clocks(Freshness),
+    /// Waits for a cover of the ring to do a task.
+    Scatter(Task, Box<Findings>),
+    /// Waits for the reads of candidates.
+    Check,
+    Done(Results),
+}
+
+impl Operation for SearchOp {
+    type Owner = ();
+
+    fn wake(&self) -> Mono {
+        let due = match &self.phase {
+            Phase::Clocks(freshness) => Some(freshness.wake()),
+            Phase::Scatter(..) => self.cover.wake(),
+            Phase::Local | Phase::Check | Phase::Done(_) => None,
+        };
+        due.map_or(self.timing.deadline, |due| due.min(self.timing.deadline))
+    }
+
+    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+        match event {
+            Event::Answer(by, Message::Search(message)) => {
+                let Envelope::Answer { answer, .. } = message.0 else {
+                    unreachable!("only answers are routed by operations");
+                };
+                self.on_index_answer(cx, by, answer)
+            }
+            Event::Answer(by, Message::ForwardReply { reply, .. }) if cx.view.is_me(by.from) => {
+                self.on_read(cx, by.request_index, *reply)
+            }
+            Event::Timer | Event::ViewChange => self.advance(cx),
+            Event::Answer(..) | Event::RingChange => Some(self),
+        }
+    }
+}
+
+impl SearchOp {
+    pub(crate) fn begin(
+        cx: &mut Context<'_>,
+        ticket: Ticket,
+        request: Request,
+    ) -> Result<(), Fault> {
+        let demand = Demand::of_read(&request);
+        let Op::Search(search) = request.op else { unreachable!("the caller matched a search") };
+        if let Goal::Define(definition) = search.goal {
+            return DefineOp::start(cx, ticket, definition, request.left_ms);
+        }
+        let layout = cx.view.require_layout()?;
+        let (settings, partitions) = (settings_for(layout, &search)?, layout.partitions);
+        let has_fields = layout.has_level_3();
+        let mut plan = Plan::default();
+        plan.selection.schema = has_fields.then(Schema::new);
+        plan.selection.choice = layout.field_choice(search.bucket);
+        let (now, timeout_ms) = (cx.now.mono, u64::from(request.left_ms));
+        let timing = Timing {
+            deadline: now.plus_ms(timeout_ms),
+            reply_timeout_ms: (timeout_ms / 4).max(REPLICA_TIMEOUT_MS),
+            partial_from: search.allow_partial.then(|| now.plus_ms(timeout_ms / 2)),
+        };
+        let mut cover = Cover::new(partitions, timing, demand);
+        for (&id, seen) in &search.seen {
+            cover.require(id, seen);
+        }
+        let excluded = if let Goal::Meaning { subject: Subject::Key(key), .. } = &search.goal {
+            Some(key.clone())
+        } else {
+            None
+        };
+        let id = cx.operations.open();
+        let mut operation = Box::new(Self {
+            id,
+            origin: Origin::Client(ticket),
+            read: Request { op: Op::Count { bucket: search.bucket }, context: false, ..request },
+            checker: Checker::new(search.limit, excluded),
+            names: if has_fields {
+                field_names(&search, &plan.selection.choice)
+            } else {
+                BTreeSet::new()
+            },
+            needs_clocks: search.fresh,
+            search: *search,
+            settings,
+            plan,
+            timing,
+            unix_ms: cx.now.unix_ms,
+            last_index: 0,
+            second_reads: BTreeSet::new(),
+            phase: Phase::Local,
+            cover,
+            embedding: None,
+            statistics: Statistics::default(),
+            is_deeper: false,
+        });
+        if operation.names.is_empty() {
+            operation.start(cx, has_fields.then(Details::default))?;
+        } else {
+            operation.begin_rounds(cx.view)?;
+        }
+        let operation = operation.advance(cx);
+        cx.wait(id, operation);
+        Ok(())
+    }
+
+    fn on_index_answer(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        Responder { request_index, from }: Responder,
+        answer: IndexAnswer,
+    ) -> Next<Self> {
+        let is_awaited = request_index == self.last_index && cx.view.is_me(from);
+        let mut result = Ok(());
+        match (&mut self.phase, answer) {
+            (Phase::Clocks(freshness), IndexAnswer::Clocks(clocks)) => {
+                freshness.on_answer(from, clocks);
+            }
+            (Phase::Scatter(_, sum), IndexAnswer::Read { refused, findings }) => {
+                if self.cover.on_answer(Responder { request_index, from }, &refused) {
+                    sum.add(*findings);
+                }
+            }
+            (Phase::Scatter(_, sum), IndexAnswer::ReadInDetail { refused, findings }) => {
+                if self.cover.on_answer(Responder { request_index, from }, &refused) {
+                    sum.add(Findings { details: findings.1, ..findings.0 });
+                }
+            }
+            (Phase::Local, IndexAnswer::Embedded(embedding)) if is_awaited => {
+                result = self.on_embedded(cx.view, embedding);
+            }
+            (Phase::Local, IndexAnswer::Described(descriptions)) if is_awaited => {
+                self.checker.on_described(descriptions);
+                self.phase = Phase::Check;
+            }
+            (Phase::Local, IndexAnswer::Rebuilding) if is_awaited => {
+                self.phase = Phase::Done(Results::Rebuilding);
+            }
+            // An answer to an earlier step.
+            (_, _) => {}
+        }
+        self.proceed(cx, result)
+    }
+
+    /// A read has ended: that of a candidate, or that of the subject.
+    fn on_read(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        request_index: usize,
+        reply: Reply,
+    ) -> Next<Self> {
+        let values = if let Reply::Read(mut read) = reply {
+            read.siblings.retain(|entry| !entry.is_expired(cx.now.unix_ms));
+            // Of concurrent SETs in a convergent bucket, only the winner is the key's value.
+            if cx.view.is_convergent(self.search.bucket) {
+                read.siblings.truncate(1);
+            }
+            Ok(read.siblings)
+        } else if let Reply::Fault(fault) = reply {
+            Err(fault)
+        } else {
+            unreachable!("a read is answered by values or a fault")
+        };
+        let is_second = self.second_reads.remove(&request_index);
+        let result = match (self.checker.end_read(request_index), values) {
+            (Some(candidate), Ok(values)) if is_second => {
+                self.checker.on_values(candidate, values);
+                Ok(())
+            }
+            (Some(candidate), Ok(values)) => self.on_candidate(cx, candidate, values),
+            (Some(candidate), Err(fault)) => self.on_unreadable(cx.view, &candidate.key, fault),
+            (None, Err(fault)) => Err(fault),
+            (None, Ok(values)) if !is_second && values.first().and_then(Head::of).is_some() => {
+                let key = self.search.goal.subject_key().expect("it was read");
+                self.read_collection(cx, key.clone())
+            }
+            (None, Ok(values)) => self.on_subject(cx, values.first()),
+        };
+        self.proceed(cx, result)
+    }
+
+    /// Sends whatever is due, and replies once the search has ended.
+    fn advance(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        self.proceed(cx, Ok(()))
+    }
+
+    fn proceed(mut self: Box<Self>, cx: &mut Context<'_>, so_far: Result<(), Fault>) -> Next<Self> {
+        let reply = match (so_far.and_then(|()| self.run(cx)), &mut self.phase) {
+            (Err(fault), _) => Reply::Fault(fault),
+            (Ok(()), Phase::Done(results)) => {
+                let results = std::mem::replace(results, Results::NoKey);
+                let (missing, warnings) =
+                    (self.cover.missing(), std::mem::take(&mut self.plan.warnings));
+                Reply::Searched(Box::new(Searched { results, missing, warnings }))
+            }
+            (Ok(()), _) => return Some(self),
+        };
+        cx.answer(self.origin, Seq(0), reply);
+        None
+    }
+
+    /// Goes from phase to phase until one has to wait.
+    fn run(&mut self, cx: &mut Context<'_>) -> Result<(), Fault> {
+        let now = cx.now.mono;
+        loop {
+            let is_late = now >= self.timing.deadline;
+            match &mut self.phase {
+                Phase::Done(_) => return Ok(()),
+                _ if self.last_index > REQUESTS_MAX => return Err(overloaded("search retries")),
+                Phase::Clocks(freshness) if is_late => return Err(freshness.fault(cx.view)),
+                Phase::Scatter(..) if is_late && !self.cover.is_complete() => {
+                    return Err(self.cover.fault(cx.view));
+                }
+                Phase::Local | Phase::Check if is_late => return Err(Fault::TimedOut),
+                Phase::Local => return Ok(()),
+                Phase::Check if self.checker.is_reading() => return Ok(()),
+                Phase::Check => self.check(cx)?,
+                Phase::Clocks(freshness) => {
+                    let Some(nodes) =
+                        freshness.advance(cx.view, now, self.timing, &mut self.cover)?
+                    else {
+                        self.scatter(self.first_task());
+                        continue;
+                    };
+                    for node in nodes {
+                        self.ask(cx, 0, node, IndexRequest::Clocks);
+                    }
+                    return Ok(());
+                }
+                Phase::Scatter(..) => {
+                    self.assign(cx)?;
+                    if !self.cover.is_complete() {
+                        return Ok(());
+                    }
+                    self.on_gathered(cx)?;
+                }
+            }
+        }
+    }
+
+    /// Makes the plan, and takes its first step. `found` is `None` below feature level 3.
+    fn start(&mut self, cx: &mut Context<'_>, found: Option<Details>) -> Result<(), Fault> {
+        let settings = (self.settings.language, self.plan.selection.choice.clone());
+        let plan = Plan::new(&self.search, settings, found);
+        self.plan = plan.map_err(|text| Fault::BadRequest { text })?;
+        if let Some(text) = self.plan.question.take() {
+            self.embed(cx, &text);
+        } else if let Some(key) = self.search.goal.subject_key().cloned() {
+            self.last_index += 1;
+            self.phase = Phase::Local;
+            return self.read_key(cx, self.last_index, key);
+        } else if self.search.goal == Goal::Rebuild {
+            self.ask_here(cx, IndexRequest::Rebuild);
+        } else {
+            return self.begin_rounds(cx.view);
+        }
+        Ok(())
+    }
+
+    fn on_candidate(
+        &mut self,
+        cx: &mut Context<'_>,
+        candidate: Candidate,
+        values: Vec<Entry>,
+    ) -> Result<(), Fault> {
+        self.checker.reserve(&values)?;
+        if values.iter().all(|entry| Head::of(entry).is_none()) {
+            self.checker.on_values(candidate, values);
+        } else if let Err(fault) = self.read_collection(cx, candidate.key.clone()) {
+            self.on_unreadable(cx.view, &candidate.key, fault)?;
+        } else {
+            self.checker.begin_read(self.last_index, candidate);
+        }
+        Ok(())
+    }
+
+    fn on_subject(&mut self, cx: &mut Context<'_>, value: Option<&Entry>) -> Result<(), Fault> {
+        match value.map(|entry| Record::new(&searchable(entry), &self.plan.selection.choice)) {
+            None => self.phase = Phase::Done(Results::NoKey),
+            Some(Some(record)) => self.embed(cx, record.embedded()),
+            Some(None) => {
+                let text = "the value of the key is not UTF-8, so it has no embedding".to_owned();
+                return Err(Fault::BadRequest { text });
+            }
+        }
+        Ok(())
+    }
+
+    fn embed(&mut self, cx: &mut Context<'_>, text: &str) {
+        let text = truncated(text, EMBEDDED_BYTES_MAX).to_owned();
+        self.ask_here(cx, IndexRequest::Embed(self.settings.embedder, text));
+    }
+
+    fn on_embedded(
+        &mut self,
+        view: &ShardView,
+        embedding: Result<Embedding, String>,
+    ) -> Result<(), Fault> {
+        let embedding = embedding.map_err(|instead| {
+            let node = view.me().map(|me| view.name(me)).unwrap_or_default();
+            Fault::NotSupported { what: format!("search by meaning on {node}"), instead }
+        })?;
+        if matches!(self.search.goal, Goal::Embedding(_)) {
+            self.phase = Phase::Done(Results::Vector(embedding.vector));
+            return Ok(());
+        }
+        self.embedding = Some(embedding);
+        self.begin_rounds(view)
+    }
+
+    fn begin_rounds(&mut self, view: &ShardView) -> Result<(), Fault> {
+        if std::mem::take(&mut self.needs_clocks) {
+            self.phase = Phase::Clocks(Freshness::new(view, &self.cover, &self.read)?);
+        } else {
+            self.scatter(self.first_task());
+        }
+        Ok(())
+    }
+
+    fn first_task(&self) -> Task {
+        match (&self.search.goal, &self.plan.query) {
+            _ if !self.names.is_empty() => Task::Fields(self.names.clone()),
+            (Goal::Terms { prefix, after }, _) => {
+                let prefix = words(prefix).map(|word| word.text).collect();
+                // One more than the limit tells whether another page follows.
+                Task::Terms { prefix, after: after.clone(), limit: self.search.limit + 1 }
+            }
+            (Goal::Text(_) | Goal::Hybrid(_), Some(query)) if self.plan.is_scored => {
+                Task::Count(query.clone())
+            }
+            (_, _) => self.rank_task(),
+        }
+    }
+
+    fn rank_task(&self) -> Task {
+        let threshold =
+            if let Goal::Meaning { threshold, .. } = self.search.goal { threshold } else { None };
+        let depth = match self.order() {
+            _ if matches!(self.search.goal, Goal::TermFrequency(_)) => 0,
+            Order::Text | Order::Meaning => 2 * self.search.limit + 1,
+            Order::Hybrid(_) => (2 * self.search.limit).max(HYBRID_DEPTH),
+        };
+        Task::Rank {
+            text: self.plan.query.clone().map(|query| (query, self.statistics.clone())),
+            meaning: self.embedding.clone().map(|it| (it, threshold.unwrap_or(-2 * SCORE_ONE))),
+            depth: if self.is_deeper { depth.max(HYBRID_DEPTH) * DEEPER } else { depth },
+        }
+    }
+
+    fn order(&self) -> Order {
+        match (&self.embedding, &self.plan.query) {
+            (None, _) => Order::Text,
+            (Some(_), None) => Order::Meaning,
+            (Some(_), Some(_)) => Order::Hybrid(self.settings.embedder),
+        }
+    }
+
+    fn scatter(&mut self, task: Task) {
+        self.cover.restart();
+        self.phase = Phase::Scatter(task, Box::default());
+    }
+
+    /// Sends the task of this round for the partitions that nobody is working on.
+    fn assign(&mut self, cx: &mut Context<'_>) -> Result<(), Fault> {
+        let Phase::Scatter(task, _) = &self.phase else { unreachable!("a round is under way") };
+        let is_fresh = self.search.fresh || self.read.session.is_some();
+        let (bucket, settings, unix_ms) = (self.search.bucket, self.settings, self.unix_ms);
+        for assignment in self.cover.assign(cx.view, cx.now.mono, &mut self.last_index)? {
+            let (partitions, prefixes) = (assignment.partitions, self.search.prefixes.clone());
+            let selection = self.plan.selection.clone();
+            let read = IndexRead {
+                scope: Scope { bucket, settings, partitions, unix_ms, prefixes, selection },
+                task: task.clone(),
+                fresh: is_fresh && assignment.is_new,
+                wanted: assignment.wanted,
+            };
+            self.ask(cx, assignment.request_index, assignment.node, read.into());
+        }
+        Ok(())
+    }
+
+    /// Every partition has been searched in this round, or is left out.
+    fn on_gathered(&mut self, cx: &mut Context<'_>) -> Result<(), Fault> {
+        let Phase::Scatter(task, findings) = std::mem::replace(&mut self.phase, Phase::Check)
+        else {
+            unreachable!("a round is under way");
+        };
+        match task {
+            Task::Fields(_) => {
+                sometimes!("a search looked up its fields");
+                self.names.clear();
+                return self.start(cx, Some(findings.details));
+            }
+            Task::Count(_) => {
+                self.statistics = findings.statistics;
+                self.scatter(self.rank_task());
+            }
+            Task::Terms { .. } => {
+                let (terms, limit) = (findings.statistics.terms, self.search.limit);
+                let has_more = terms.len() > limit;
+                self.phase =
+                    Phase::Done(Results::Terms(terms.into_iter().take(limit).collect(), has_more));
+            }
+            Task::Rank { depth: 0, .. } => {
+                self.phase = Phase::Done(Results::Frequency(findings.by_text.total));
+            }
+            Task::Rank { depth, .. } => self.checker.rank(*findings, depth, self.order()),
+        }
+        Ok(())
+    }
+
+    /// No read is under way: describes what was read, reads on, ranks again or finishes.
+    fn check(&mut self, cx: &mut Context<'_>) -> Result<(), Fault> {
+        let candidates = self.checker.to_describe();
+        if !candidates.is_empty() {
+            let (query, language) = (self.plan.query.clone(), self.settings.language);
+            let selection = Box::new(self.plan.selection.clone());
+            self.ask_here(cx, IndexRequest::Describe { query, language, candidates, selection });
+            return Ok(());
+        }
+        let reads = self.checker.next_reads(&mut self.last_index);
+        if reads.is_empty() && self.checker.wants_more() && !self.is_deeper {
+            self.is_deeper = true;
+            self.scatter(self.rank_task());
+        } else if reads.is_empty() {
+            sometimes!("a search was answered");
+            let cursor = self.checker.end_of_page().and_then(|end| self.plan.cursor(&end));
+            let (hits, details) = self.checker.finish();
+            let counts = self.plan.counts(details);
+            self.phase = Phase::Done(Results::Hits(Hits { cursor, counts, ..hits }));
+        }
+        for (request_index, key) in reads {
+            if let Err(fault) = self.read_key(cx, request_index, key.clone()) {
+                self.checker.end_read(request_index);
+                self.on_unreadable(cx.view, &key, fault)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A candidate cannot be checked, so it cannot be shown.
+    fn on_unreadable(&mut self, view: &ShardView, key: &Key, fault: Fault) -> Result<(), Fault> {
+        if !self.search.allow_partial || matches!(fault, Fault::BadLevel { .. }) {
+            return Err(fault);
+        }
+        self.cover.leave_out(view.place(key)?.partition);
+        Ok(())
+    }
+
+    /// Reads a key as the client's GET would. The reply comes to [`SearchOp::on_read`].
+    fn read_key(&self, cx: &mut Context<'_>, request_index: usize, key: Key) -> Result<(), Fault> {
+        let seen = self.search.seen.get(&cx.view.place(&key)?.partition);
+        let session = self.read.session.as_ref().map(|session| {
+            Box::new(SessionPart { ring: session.ring, seen: seen.cloned().unwrap_or_default() })
+        });
+        let left_ms = self.read_timeout_ms(cx.now.mono);
+        let mut read = Request { op: Op::Get { key }, session, left_ms, ..self.read.clone() };
+        if planted(Bug::HitCheckedOnOneReplica) {
+            (read.r, read.session) = (Some(1), None);
+        }
+        let node = cx.view.me().ok_or_else(|| cx.view.no_cluster())?;
+        let call = cx.operations.call(self.id, request_index);
+        if plan::uses_log(cx, &read) {
+            log_requests::submit_keyed(cx, Origin::Peer { node, call }, read)
+        } else {
+            read::begin(cx, Origin::Peer { node, call }, &read)
+        }
+    }
+
+    /// Reads a key again under the next request index, with the contents of its paged collection.
+    fn read_collection(&mut self, cx: &mut Context<'_>, key: Key) -> Result<(), Fault> {
+        self.last_index += 1;
+        self.second_reads.insert(self.last_index);
+        let op = Op::Conditional(Box::new(Command::GetSearchable { key }));
+        let mut read = Request { left_ms: self.read_timeout_ms(cx.now.mono), ..Request::new(op) };
+        if Demand::of_read(&self.read).is_by_site() {
+            read.set_consistency(self.read.consistency());
+        }
+        let node = cx.view.me().ok_or_else(|| cx.view.no_cluster())?;
+        let call = cx.operations.call(self.id, self.last_index);
+        if reading::takes(cx.view, &read.op) {
+            (read.level, read.r, read.w) = (self.read.level, self.read.r, self.read.w);
+            return reading::begin(cx, Origin::Peer { node, call }, &read);
+        }
+        log_requests::submit_keyed(cx, Origin::Peer { node, call }, read)
+    }
+
+    fn read_timeout_ms(&self, now: Mono) -> u32 {
+        let left_ms = remaining_ms_ceil(now, self.timing.deadline);
+        // A partial answer needs time to go on after a read has failed.
+        if self.search.allow_partial { left_ms.div_ceil(2) } else { left_ms }
+    }
+
+    /// Asks the index of this node, and waits for its answer.
+    fn ask_here(&mut self, cx: &mut Context<'_>, request: IndexRequest) {
+        let me = cx.view.me().expect("a shard that has a layout knows its node");
+        self.last_index += 1;
+        self.phase = Phase::Local;
+        self.ask(cx, self.last_index, me, request);
+    }
+
+    fn ask(&self, cx: &mut Context<'_>, request_index: usize, node: NodeId, request: IndexRequest) {
+        let call = cx.operations.call(self.id, request_index);
+        let left_ms = remaining_ms_ceil(cx.now.mono, self.timing.deadline);
+        cx.send(Seq(0), node, Envelope::Request { call, left_ms, request }.into());
+    }
+}
+
+/// The settings of the bucket, or a refusal that names the command that makes the search possible.
+fn settings_for(layout: &Layout, search: &Search) -> Result<IndexSettings, Fault> {
+    if !search.prefixes.is_empty() && !layout.has_level_3() {
+        return Err(needs_level(String::from("a search of a user with key prefixes"), 3));
+    }
+    if search.refinement != Refinement::default() && !layout.has_level_3() {
+        return Err(needs_level(String::from("a search with a filter, sort, cursor or counts"), 3));
+    }
+    let settings = layout.extension.indexes.of(search.bucket);
+    let needed = match search.goal {
+        Goal::Embedding(_) | Goal::Rebuild | Goal::Define(_) => return Ok(settings),
+        Goal::Text(_) | Goal::TermFrequency(_) | Goal::Terms { .. } => IndexKind::Text,
+        Goal::Hybrid(_) | Goal::Meaning { .. } => IndexKind::Semantic,
+    };
+    if settings.kind == needed || settings.kind == IndexKind::Semantic {
+        return Ok(settings);
+    }
+    let databases = (1..DATABASES).map(|number| format!("db{number}"));
+    let mut names = layout.buckets.by_name().into_keys().chain(databases);
+    let name = names.find(|name| BucketId::named(name) == search.bucket);
+    let (name, kind) = (name.as_deref().unwrap_or(DEFAULT_BUCKET), needed.name());
+    let upgrade = if layout.has_level_2() { "" } else { "`peerage cluster upgrade` and then " };
+    Err(Fault::NotSupported {
+        what: format!("{kind} search in the bucket {name}"),
+        instead: format!(
+            "it has no {kind} index; run {upgrade}`peerage bucket set {name} --search {kind}`"
+        ),
+    })
+}

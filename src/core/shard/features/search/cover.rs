@@ -1,0 +1,353 @@
+//! Assigns each partition of a search to exactly one of its replicas.
+//!
+//! A cover uses few nodes, and this node first. A partition that a node refuses, or whose node
+//! stays silent, goes to another replica; when all have refused, they are asked again after a
+//! pause. An abandoned request is forgotten, so a late answer to it cannot count a partition twice.
+
+use std::collections::BTreeMap;
+
+use crate::api::Fault;
+use crate::causality::{NodeId, PartitionClock};
+use crate::hash::PartitionId;
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::search::protocol::{Clocks, Refusal};
+use crate::shard::calls::Responder;
+use crate::shard::view::{Demand, Quorum, ShardView};
+use crate::time::Mono;
+
+/// The first pause before replicas that refused are asked again, in milliseconds. It doubles.
+const PAUSE_MS_MIN: u64 = 10;
+const PAUSE_MS_MAX: u64 = 320;
+
+/// The time limits of a search.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Timing {
+    pub(super) deadline: Mono,
+    /// How long a node may be silent before another one is asked, in milliseconds.
+    pub(super) reply_timeout_ms: u64,
+    /// From when on an incomplete answer is better than waiting; `None` = the client wants none.
+    pub(super) partial_from: Option<Mono>,
+}
+
+/// Who searches which partition, through all rounds of one search.
+#[derive(Debug)]
+pub(super) struct Cover {
+    timing: Timing,
+    /// By partition number.
+    partitions: Vec<Progress>,
+    /// The unanswered requests, by their index.
+    requests: BTreeMap<usize, Outstanding>,
+    /// Which replicas may search a partition.
+    one: Demand,
+    retry_at: Option<Mono>,
+    pause_ms: u64,
+}
+
+/// The request that one node is to be sent.
+#[derive(Debug)]
+pub(super) struct Assignment {
+    pub(super) request_index: usize,
+    pub(super) node: NodeId,
+    pub(super) partitions: Vec<PartitionId>,
+    /// Whether the node has not yet answered for some of them in this search.
+    pub(super) is_new: bool,
+    /// The events that it must have, and is not known to.
+    pub(super) wanted: Clocks,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Progress {
+    state: State,
+    /// The replicas that refused since the last pause.
+    tried: Vec<NodeId>,
+    last_refusal: Option<(NodeId, Refusal)>,
+    /// The replica that answered in an earlier round.
+    served_by: Option<NodeId>,
+    /// The events that the search must see, and the replicas that are known to have them.
+    wanted: PartitionClock,
+    holders: Vec<NodeId>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    Unassigned,
+    Asked,
+    Answered,
+    /// Left out of a partial answer.
+    Missing,
+}
+
+#[derive(Debug)]
+struct Outstanding {
+    node: NodeId,
+    partitions: Vec<PartitionId>,
+    /// When the node counts as silent.
+    due: Mono,
+}
+
+impl Timing {
+    pub(super) fn settles_for_less(&self, now: Mono) -> bool {
+        self.partial_from.is_some_and(|from| from <= now)
+    }
+}
+
+impl Cover {
+    pub(super) fn new(partitions: u16, timing: Timing, read: Demand) -> Self {
+        let partitions = vec![Progress::default(); usize::from(partitions)];
+        Self {
+            timing,
+            partitions,
+            requests: BTreeMap::new(),
+            one: read.one(),
+            retry_at: None,
+            pause_ms: PAUSE_MS_MIN,
+        }
+    }
+
+    /// All partitions of the ring.
+    pub(super) fn ids(&self) -> impl Iterator<Item = PartitionId> + use<> {
+        (0..).map(PartitionId).take(self.partitions.len())
+    }
+
+    /// Requires the replica that searches a partition to have these events.
+    pub(super) fn require(&mut self, id: PartitionId, events: &PartitionClock) {
+        if let Some(progress) = self.partitions.get_mut(usize::from(id.0)) {
+            progress.wanted.join(events);
+            progress.holders.clear();
+        }
+    }
+
+    /// Records the clock of a replica, after all calls of [`Cover::require`].
+    pub(super) fn record_clock(&mut self, id: PartitionId, node: NodeId, clock: &PartitionClock) {
+        let progress = self.progress(id);
+        if clock.lacks(&progress.wanted) == 0 {
+            progress.holders.push(node);
+        }
+    }
+
+    pub(super) fn leave_out(&mut self, id: PartitionId) {
+        sometimes!("a partial search left a partition out");
+        self.progress(id).state = State::Missing;
+    }
+
+    pub(super) fn missing(&self) -> Vec<PartitionId> {
+        self.in_state(State::Missing).collect()
+    }
+
+    /// Begins another round over all partitions that are not left out.
+    pub(super) fn restart(&mut self) {
+        for progress in self.partitions.iter_mut().filter(|it| it.state == State::Answered) {
+            progress.state = State::Unassigned;
+        }
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.partitions.iter().all(|it| matches!(it.state, State::Answered | State::Missing))
+    }
+
+    pub(super) fn wake(&self) -> Option<Mono> {
+        self.requests.values().map(|request| request.due).chain(self.retry_at).min()
+    }
+
+    /// Records an answer. Returns whether it counts.
+    pub(super) fn on_answer(
+        &mut self,
+        Responder { request_index, from }: Responder,
+        refused: &[(PartitionId, Refusal)],
+    ) -> bool {
+        if self.requests.get(&request_index).is_none_or(|request| request.node != from) {
+            return planted(Bug::SearchCountsTwice);
+        }
+        let request = self.requests.remove(&request_index).expect("it was just found");
+        let refused: BTreeMap<PartitionId, Refusal> = refused.iter().copied().collect();
+        for id in request.partitions {
+            let progress = self.progress(id);
+            if let Some(&refusal) = refused.get(&id) {
+                progress.refuse(from, refusal);
+            } else {
+                (progress.state, progress.served_by) = (State::Answered, Some(from));
+            }
+        }
+        true
+    }
+
+    /// Assigns the partitions that nobody is working on. Fails if one has no reachable replica.
+    pub(super) fn assign(
+        &mut self,
+        view: &ShardView,
+        now: Mono,
+        next_index: &mut usize,
+    ) -> Result<Vec<Assignment>, Fault> {
+        self.abandon_silent(view, now);
+        if self.retry_at.take_if(|at| *at <= now).is_some() {
+            self.pause_ms = (2 * self.pause_ms).min(PAUSE_MS_MAX);
+            let waiting = self.partitions.iter_mut().filter(|it| it.state == State::Unassigned);
+            waiting.for_each(|progress| progress.tried.clear());
+        }
+        let mut offers: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
+        for id in self.in_state(State::Unassigned).collect::<Vec<_>>() {
+            let candidates = self.candidates(view, id);
+            if candidates.is_empty() {
+                self.on_stuck(view, now, id)?;
+            }
+            for node in candidates {
+                offers.entry(node).or_default().push(id);
+            }
+        }
+        let mut assignments = Vec::new();
+        while let Some((&node, _)) =
+            offers.iter().max_by_key(|&(&node, ids)| (view.is_me(node), ids.len()))
+        {
+            let partitions = offers.remove(&node).expect("it was just found");
+            *next_index += 1;
+            assignments.push(self.hand_over(now, *next_index, node, partitions));
+            offers.retain(|_, ids| {
+                ids.retain(|&id| self.progress(id).state == State::Unassigned);
+                !ids.is_empty()
+            });
+        }
+        Ok(assignments)
+    }
+
+    /// Why the search is incomplete.
+    pub(super) fn fault(&self, view: &ShardView) -> Fault {
+        let waiting = self.in_state(State::Unassigned).chain(self.in_state(State::Asked));
+        let waiting: Vec<PartitionId> = waiting.collect();
+        let refusals = waiting.iter().map(|id| self.partitions[usize::from(id.0)].last_refusal);
+        let silent = self.requests.values().map(|request| (request.node, Refusal::Silent));
+        let reasons: BTreeMap<NodeId, Refusal> = silent.chain(refusals.flatten()).collect();
+        let problems = reasons.iter().map(|(&node, refusal)| {
+            let what = match refusal {
+                Refusal::Indexing => {
+                    "is still building its index (`peerage status` shows progress)"
+                }
+                Refusal::DiskFull => "is still building its index, because its disk is full",
+                Refusal::Stale => "lacks writes that the search must see",
+                Refusal::Model => {
+                    "lacks the embedding model (run `peerage model fetch` with its --model-dir)"
+                }
+                Refusal::Silent => "did not answer in time",
+            };
+            format!("{} {what}", view.name(node))
+        });
+        incomplete(waiting.len(), &problems.collect::<Vec<_>>(), (0, 1))
+    }
+
+    fn hand_over(
+        &mut self,
+        now: Mono,
+        request_index: usize,
+        node: NodeId,
+        partitions: Vec<PartitionId>,
+    ) -> Assignment {
+        let (mut is_new, mut wanted) = (false, Clocks::new());
+        for &id in &partitions {
+            let progress = self.progress(id);
+            progress.state = State::Asked;
+            if progress.served_by != Some(node) {
+                is_new = true;
+                if !progress.wanted.is_empty() && !progress.holders.contains(&node) {
+                    wanted.insert(id, progress.wanted.clone());
+                }
+            }
+        }
+        let due = now.plus_ms(self.timing.reply_timeout_ms);
+        self.requests
+            .insert(request_index, Outstanding { node, partitions: partitions.clone(), due });
+        Assignment { request_index, node, partitions, is_new, wanted }
+    }
+
+    /// Gives up on unreachable nodes, and on silent ones if others can take their partitions.
+    fn abandon_silent(&mut self, view: &ShardView, now: Mono) {
+        for (index, mut request) in std::mem::take(&mut self.requests) {
+            let node = request.node;
+            let has_other = |&id: &PartitionId| self.untried(view, id).iter().any(|&it| it != node);
+            let is_late = request.due <= now;
+            let is_abandoned = !view.reaches(node)
+                || is_late
+                    && (self.timing.settles_for_less(now)
+                        || request.partitions.iter().all(has_other));
+            if is_abandoned {
+                sometimes!("a search gave up on a silent node");
+                for id in request.partitions {
+                    self.progress(id).refuse(node, Refusal::Silent);
+                }
+                continue;
+            }
+            if is_late {
+                request.due = self.timing.partial_from.unwrap_or(self.timing.deadline);
+            }
+            self.requests.insert(index, request);
+        }
+    }
+
+    /// Every reachable replica of a partition has refused it, if there is any.
+    fn on_stuck(&mut self, view: &ShardView, now: Mono, id: PartitionId) -> Result<(), Fault> {
+        let replica_set = view.replica_set(id).ok_or_else(|| view.no_cluster())?;
+        let quorum = Quorum::checked(view, self.one, &replica_set)?;
+        let is_unreachable = !quorum.is_reachable(view);
+        // A stale replica catches up within moments; one that is indexing may take minutes.
+        let is_brief = matches!(self.progress(id).last_refusal, Some((_, Refusal::Stale)));
+        let is_worth_waiting = !is_unreachable && is_brief && !self.timing.settles_for_less(now);
+        if self.timing.partial_from.is_some() && !is_worth_waiting {
+            self.leave_out(id);
+        } else if is_unreachable {
+            let name = |node| format!("{} cannot be reached", view.name(node));
+            let is_lost = |&id: &PartitionId| {
+                view.replica_set(id)
+                    .is_none_or(|set| !Quorum::new(view, self.one, &set).is_reachable(view))
+            };
+            let reasons: Vec<String> = quorum.members().map(name).collect();
+            return Err(incomplete(self.ids().filter(is_lost).count(), &reasons, (0, 1)));
+        } else {
+            self.retry_at.get_or_insert(now.plus_ms(self.pause_ms));
+        }
+        Ok(())
+    }
+
+    /// The replicas to choose from: the one that answered before, or else all untried ones.
+    fn candidates(&self, view: &ShardView, id: PartitionId) -> Vec<NodeId> {
+        let untried = self.untried(view, id);
+        let served_by = self.partitions[usize::from(id.0)].served_by;
+        served_by.filter(|node| untried.contains(node)).map_or(untried, |node| vec![node])
+    }
+
+    fn untried(&self, view: &ShardView, id: PartitionId) -> Vec<NodeId> {
+        let Some(replica_set) = view.replica_set(id) else { return Vec::new() };
+        let tried = &self.partitions[usize::from(id.0)].tried;
+        let quorum = Quorum::new(view, self.one, &replica_set);
+        quorum.candidates(view).filter(|node| !tried.contains(node)).collect()
+    }
+
+    fn in_state(&self, state: State) -> impl Iterator<Item = PartitionId> + '_ {
+        self.ids().zip(&self.partitions).filter(move |(_, it)| it.state == state).map(|(id, _)| id)
+    }
+
+    fn progress(&mut self, id: PartitionId) -> &mut Progress {
+        &mut self.partitions[usize::from(id.0)]
+    }
+}
+
+impl Progress {
+    fn refuse(&mut self, node: NodeId, refusal: Refusal) {
+        self.state = State::Unassigned;
+        self.tried.push(node);
+        self.last_refusal = Some((node, refusal));
+    }
+}
+
+/// The refusal of a search that would miss some partitions.
+pub(super) fn incomplete(
+    partitions: usize,
+    reasons: &[String],
+    (answered, needed): (u8, u8),
+) -> Fault {
+    let detail = format!(
+        "{partitions} partition(s) cannot be searched: {}; retry, or set allow_partial to search \
+         the others",
+        reasons.join(", ")
+    );
+    Fault::Unavailable { needed, answered, detail }
+}

@@ -1,0 +1,215 @@
+//! Tells this node's search index about the partitions of a shard and about every change to them.
+//!
+//! The feed is one queue in the order of the puts, and an item leaves it when its put is durable.
+//! Only partitions that the shard may answer for are fed; the index walks the others once they are.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use super::texts;
+use super::texts::TextRead;
+use crate::api::chunk_owner;
+use crate::api::search::IndexSettings;
+use crate::api::search::fields::FieldChoice;
+use crate::causality::{Object, PartitionClock};
+use crate::cluster::{Layout, LayoutRingExt};
+use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::search::protocol::PageRequest;
+use crate::search::{Ask, Document, Feed, Job};
+use crate::seq::Seq;
+use crate::shard::calls::{Context, Event, Next, Operation};
+use crate::shard::protocol::{Message, PageOf};
+use crate::shard::replica::{Partition, Record, Table};
+use crate::shard::replication::serve::range_read::full_page;
+use crate::time::Mono;
+
+/// The time that a page may take, in milliseconds.
+const PAGE_TIMEOUT_MS: u32 = 10_000;
+/// How often partitions are checked while some are not ready, in milliseconds.
+const RECHECK_MS: u64 = 250;
+
+/// The jobs of one shard for the index.
+#[derive(Debug, Default)]
+pub(crate) struct IndexFeed {
+    /// The layout of the last update.
+    layout: Option<Arc<Layout>>,
+    /// The buckets that have an index.
+    buckets: BTreeMap<BucketId, (IndexSettings, Arc<FieldChoice>)>,
+    /// The partitions that are fed; none if no bucket has an index.
+    partitions: BTreeSet<PartitionId>,
+    /// Each item with the put that must be durable first. It also waits for those before it.
+    pub(super) queue: VecDeque<(Seq, Feed)>,
+    /// The index bounds their number.
+    pub(super) texts: Vec<TextRead>,
+    asks: Vec<Job>,
+    recheck_at: Option<Mono>,
+}
+
+/// A page that is being read for the index.
+#[derive(Debug)]
+pub(crate) struct PageOp {
+    request: PageRequest,
+    deadline: Mono,
+}
+
+impl IndexFeed {
+    /// Whether it needs to see puts.
+    pub(crate) fn is_active(&self) -> bool {
+        !self.partitions.is_empty() || !self.texts.is_empty()
+    }
+
+    pub(crate) fn on_put(&mut self, seq: Seq, record: Record) {
+        let Record { key, partition, object, dots, .. } = record;
+        self.texts.iter_mut().for_each(|read| read.on_put(&key));
+        if self.partitions.contains(&partition) {
+            let owner = chunk_owner(&key);
+            let is_indexed = self.buckets.contains_key(&owner.as_ref().unwrap_or(&key).bucket);
+            let document = is_indexed.then(|| match owner {
+                Some(key) => Document { key, values: Vec::new(), has_head: true },
+                None => Document::new(key, &object),
+            });
+            self.queue.push_back((seq, Feed::Change { partition, dots, document }));
+        }
+    }
+
+    /// The clock of a partition gained events that no record carries.
+    pub(crate) fn on_adopted(&mut self, seq: Seq, id: PartitionId, clock: PartitionClock) {
+        if self.partitions.contains(&id) {
+            self.queue.push_back((seq, Feed::Clock(id, clock)));
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Mono> {
+        self.texts.iter().map(|read| read.deadline).chain(self.recheck_at).min()
+    }
+
+    pub(super) fn ask(&mut self, ask: Ask) {
+        self.asks.push(Job::Ask(ask));
+    }
+
+    pub(crate) fn take(&mut self, durable: Seq) -> Vec<Job> {
+        let ready = self.queue.iter().take_while(|(seq, _)| *seq <= durable).count();
+        if ready == 0 && self.asks.is_empty() {
+            return Vec::new();
+        }
+        let feed = self.queue.drain(..ready).map(|(_, feed)| Job::Feed(feed));
+        feed.chain(self.asks.drain(..)).collect()
+    }
+}
+
+/// Opens and closes slots of the index, so that it has those of the indexed buckets in the
+/// partitions that are ready. O(partitions) if some bucket has an index.
+pub(crate) fn update(cx: &mut Context<'_>, feed: &mut IndexFeed) {
+    let Some((layout, me)) = cx.view.layout().zip(cx.view.me()) else { return };
+    let with_choice = |(id, settings)| (id, (settings, Arc::new(layout.field_choice(id))));
+    let buckets: BTreeMap<_, _> = layout.extension.indexes.enabled().map(with_choice).collect();
+    let old = &*feed;
+    // A future replica is fed while it receives its copy, so that it can search once it serves.
+    let ids = (0..layout.partitions).map(PartitionId).take_while(|_| !buckets.is_empty());
+    let held: Vec<PartitionId> =
+        ids.filter(|&id| cx.partitions.belongs_here(id) && layout.holds(me, id)).collect();
+    let ready = || held.iter().filter_map(|&id| cx.partitions.owned(id).filter(|it| it.is_ready()));
+    let partitions: BTreeSet<PartitionId> = ready().map(Partition::id).collect();
+    let mut updates = Vec::new();
+    for partition in ready() {
+        let (id, newest) = (partition.id(), partition.newest());
+        let was_fed = old.partitions.contains(&id);
+        if !was_fed {
+            updates.push((newest, Feed::Clock(id, partition.clock().clone())));
+        }
+        for (&bucket, indexing) in &buckets {
+            if !was_fed || old.buckets.get(&bucket) != Some(indexing) {
+                // A corrupt record is not counted, and may be of any bucket that existed.
+                let is_new = old.layout.as_ref().is_some_and(|old| !old.buckets.exists(bucket));
+                let is_empty = cx.table.count(id, bucket) == 0
+                    && (is_new || !has_records(cx.table, id.tokens(layout.partitions)));
+                let is_untouched = newest == Seq(0);
+                let (slot, (settings, choice)) = ((id, bucket), indexing.clone());
+                let open = Feed::Open { slot, settings, choice, is_empty, is_untouched };
+                updates.push((newest, open));
+            }
+        }
+    }
+    // After the new slots: the index forgets the clock of a partition with its last slot.
+    for &id in &old.partitions {
+        let is_gone =
+            |bucket: &&BucketId| !partitions.contains(&id) || !buckets.contains_key(bucket);
+        let gone = old.buckets.keys().filter(is_gone);
+        updates.extend(gone.map(|&bucket| (Seq(0), Feed::Close((id, bucket)))));
+    }
+    let is_waiting = held.len() > partitions.len();
+    (feed.buckets, feed.partitions) = (buckets, partitions);
+    feed.layout = cx.view.get().and_then(|view| view.layout.clone());
+    feed.queue.extend(updates);
+    feed.recheck_at = is_waiting.then(|| cx.now.mono.plus_ms(RECHECK_MS));
+}
+
+/// Ends reads that take too long, and looks for partitions that have become ready if that is due.
+pub(crate) fn on_timer(cx: &mut Context<'_>, feed: &mut IndexFeed) {
+    texts::on_timer(cx, feed);
+    if feed.recheck_at.is_some_and(|at| at <= cx.now.mono) {
+        update(cx, feed);
+    }
+}
+
+/// Reads a page for the index, as a page of a scan is read.
+pub(super) fn read_page(cx: &mut Context<'_>, request: PageRequest) {
+    let scan = full_page(request.bucket, request.from, true);
+    let id = cx.operations.open();
+    let (call, partition, left_ms) =
+        (cx.operations.call(id, 0), request.partition, PAGE_TIMEOUT_MS);
+    let message = Message::Page { call, partition, scan, of: PageOf::Bucket, left_ms };
+    cx.send_local(Seq(0), message);
+    let operation = PageOp { request, deadline: cx.now.mono.plus_ms(u64::from(left_ms)) };
+    cx.wait(id, Some(Box::new(operation)));
+}
+
+/// Whether a range of tokens has any record, of whatever bucket and however corrupt.
+fn has_records(table: &mut dyn Table, (first, last): (Token, Token)) -> bool {
+    let mut entries = Vec::new();
+    table.page(first, last, 1, &mut entries);
+    !entries.is_empty()
+}
+
+/// The keys of a page, and where the next page begins.
+type Page = (Vec<(Key, Object)>, Option<Token>);
+
+impl Operation for PageOp {
+    type Owner = IndexFeed;
+
+    fn wake(&self) -> Mono {
+        self.deadline
+    }
+
+    fn on_event(
+        self: Box<Self>,
+        cx: &mut Context<'_>,
+        feed: &mut IndexFeed,
+        event: Event,
+    ) -> Next<Self> {
+        match event {
+            Event::Answer(by, Message::PageReply { items, next, refusal, .. })
+                if cx.view.is_me(by.from) =>
+            {
+                self.finish(feed, refusal.is_none().then_some((items, next)));
+            }
+            Event::Timer | Event::ViewChange if self.wake() <= cx.now.mono => {
+                self.finish(feed, None);
+            }
+            Event::Answer(..) | Event::Timer | Event::ViewChange | Event::RingChange => {
+                return Some(self);
+            }
+        }
+        None
+    }
+}
+
+impl PageOp {
+    /// Feeds the page, which is durable by now; `None` = it was refused or took too long.
+    pub(super) fn finish(self, feed: &mut IndexFeed, page: Option<Page>) {
+        let page = page.map(|(items, next)| {
+            (items.into_iter().map(|(key, object)| Document::new(key, &object)).collect(), next)
+        });
+        feed.queue.push_back((Seq(0), Feed::Page(self.request, page)));
+    }
+}

@@ -1,0 +1,124 @@
+//! The messages of the change feed.
+
+use serde::{Deserialize, Serialize};
+
+use super::io::ShardId;
+use super::message::{CallId, Message, Route};
+use crate::api::Read;
+use crate::api::changes::KeyFilter;
+use crate::causality::{NodeId, NodeTag, PartitionClock};
+use crate::hash::{Key, PartitionId, Token};
+
+/// A message of the change feed. Sent from feature level 3 on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangesMessage(pub(crate) Envelope);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Envelope {
+    /// From a coordinator to a node, which divides it among its shards.
+    Poll(Poll),
+    /// One shard's part of the poll of this node.
+    Part(NodeId, Poll),
+    /// A shard's answer for its partitions of a poll.
+    Answer { call: CallId, outcomes: Vec<(PartitionId, Result<Progress, Refusal>)> },
+    /// A key that a waiting request follows has changed.
+    Wake { call: CallId },
+    /// Somebody watches, so the node should keep its journals; `None` reaches all of its shards.
+    Keep(Option<ShardId>),
+}
+
+/// Asks for the changes of some partitions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Poll {
+    pub(crate) call: CallId,
+    pub(crate) filter: KeyFilter,
+    /// Most events for all its partitions together.
+    pub(crate) limit: u32,
+    /// Whether the coordinator wants to be woken if there is nothing to report.
+    pub(crate) waits: bool,
+    pub(crate) left_ms: u32,
+    pub(crate) partitions: Vec<(PartitionId, Start)>,
+}
+
+/// Where a poll begins in one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Start {
+    Now,
+    Snapshot,
+    After(Position),
+}
+
+/// Why a replica cannot continue from a position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Refusal {
+    /// It lacks events that the consumer has seen.
+    Behind,
+    /// Its journal does not reach back to the position.
+    Forgotten,
+    /// It does not serve the partition now.
+    NotServed,
+}
+
+/// The changes of one partition, and the position after them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    pub(crate) items: Vec<(Key, Option<Read>)>,
+    pub(crate) position: Position,
+    pub(crate) has_more: bool,
+}
+
+impl ChangesMessage {
+    /// The call that it answers, if it is for a coordinator.
+    pub(crate) fn answered_call(&self) -> Option<CallId> {
+        let (Envelope::Answer { call, .. } | Envelope::Wake { call }) = self.0 else { return None };
+        Some(call)
+    }
+
+    pub(crate) fn route(&self) -> Route {
+        match &self.0 {
+            Envelope::Poll(poll) | Envelope::Part(_, poll) => {
+                Route::Partition(poll.partitions.first().map_or(PartitionId(0), |(id, _)| *id))
+            }
+            Envelope::Answer { call, .. } | Envelope::Wake { call } => Route::Shard(call.shard()),
+            Envelope::Keep(shard) => Route::Partition(PartitionId(shard.unwrap_or_default().0)),
+        }
+    }
+}
+
+impl From<Envelope> for Message {
+    fn from(envelope: Envelope) -> Self {
+        Self::Changes(Box::new(ChangesMessage(envelope)))
+    }
+}
+
+/// Where a consumer is in one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Position {
+    /// The events whose keys it has been sent.
+    pub(crate) reported: PartitionClock,
+    /// The events that the states sent to it may reflect, if those are more.
+    pub(crate) seen: Option<PartitionClock>,
+    pub(crate) bookmark: Bookmark,
+    /// Where its snapshot goes on, if one is under way.
+    pub(crate) scan: Option<Token>,
+}
+
+/// Where a consumer is among the changes that have no dot, such as expiries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Bookmark {
+    /// The replica that answered last.
+    pub(crate) node: NodeTag,
+    /// That replica's journal, and the first entry that has not been examined.
+    pub(crate) journal: u64,
+    pub(crate) offset: u64,
+    /// For other journals: the changes dated up to this time have been reported, in milliseconds
+    /// since the Unix epoch.
+    pub(crate) settled_ms: u64,
+}
+
+impl Position {
+    /// The events that a replica must have to continue from here.
+    pub(crate) fn required(&self) -> &PartitionClock {
+        self.seen.as_ref().unwrap_or(&self.reported)
+    }
+}

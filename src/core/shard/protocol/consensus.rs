@@ -1,0 +1,461 @@
+//! The values of the log protocol, and the messages that carry them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::copies::Copies;
+use super::message::{CallId, ReplicaItem, Route};
+use crate::api::transaction::Arrival;
+use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
+use crate::causality::{Dot, Dots, NodeId, Object, PartitionClock, VersionVector};
+use crate::hash::{Fingerprint, HashedKey, Key, PartitionId, Token};
+use crate::redis::Arguments;
+use crate::redis::eval::relocation;
+
+/// A Paxos ballot. Ballots are ordered field by field.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Ballot {
+    /// The quorums that it uses (see `quorums.rs`). A leader with an outdated ring cannot outbid
+    /// one with a newer ring.
+    pub(crate) epoch: u64,
+    /// The term.
+    pub(crate) round: u64,
+    pub(crate) node: NodeId,
+    /// The actor epoch of the node's process, so that a restart never reuses a ballot.
+    pub(crate) incarnation: u32,
+}
+
+/// The identity of a proposed value. It stays the same when a later leader proposes it again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EntryId {
+    /// The ballot in which it was first proposed.
+    pub(crate) ballot: Ballot,
+    /// Its position in the log. The position of a withdrawn entry is skipped.
+    pub(crate) index: u64,
+}
+
+/// The description of an entry, without its writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Head {
+    pub(crate) id: EntryId,
+    /// The entry before it, which was decided before this one was proposed.
+    pub(crate) parent: Option<EntryId>,
+    /// The last dot of the earlier entries; its number is 0 if they have none.
+    pub(crate) before: Dot,
+    /// The last dot of this entry; equal to `before` if the entry is empty.
+    pub(crate) last: Dot,
+    pub(crate) window: Window,
+}
+
+/// The result records that exist once an entry is applied (see `results.rs`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Window {
+    /// The number of the oldest record.
+    pub(crate) oldest: u64,
+    /// The number that the next record gets.
+    pub(crate) next: u64,
+    /// Results of request ids made up to this Unix time, in milliseconds, may have been dropped.
+    pub(crate) forgotten_ms: u64,
+    /// The time of the newest request id that was ever recorded.
+    pub(crate) newest_ms: u64,
+}
+
+/// One entry of the log: a batch of writes with consecutive dots.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LogEntry {
+    pub(crate) head: Head,
+    /// One item for each key that it writes, and perhaps one for its results (`recent.rs`).
+    pub(crate) items: Vec<ReplicaItem>,
+    /// Whether it stores new values, which a full disk refuses.
+    pub(crate) adds: bool,
+}
+
+/// An accepted entry, and the ballot in which it was accepted.
+pub(crate) type Vote = (Ballot, Arc<LogEntry>);
+
+/// Keys to read, each with the dots of the values that the leader holds already.
+pub(crate) type ReadSet = Arc<Vec<(Key, Vec<Dot>)>>;
+
+/// A message of the log of one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Envelope {
+    pub(crate) partition: PartitionId,
+    pub(crate) body: Body,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Body {
+    /// Coordinator to replica: a request for the leader.
+    Submit { call: CallId, left_ms: u32, avoid: Vec<NodeId>, job: Job },
+    /// The answer to a `Submit`.
+    Done { call: CallId, result: Done },
+    /// A pre-vote: would the receiver support an election? `position` is how far the sender is.
+    Poll { position: Dot },
+    /// It would.
+    Support,
+    /// Paxos phase 1a.
+    Prepare { ballot: Ballot },
+    /// Paxos phase 1b. The promise of a replica that lost its record is not `is_trusted`.
+    Promise { ballot: Ballot, vote: Option<Vote>, is_trusted: bool },
+    /// Paxos phase 2a; also the commit notice, the heartbeat and the majority read.
+    Append(Append),
+    /// The answer to an `Append`.
+    Progress(Progress),
+    /// The answer to a `Prepare` or an `Append` whose ballot is too low.
+    Outbid { by: Ballot },
+    /// A new leader asks for the decided writes that it lacks.
+    CatchUp { clock: PartitionClock },
+    /// The leader of this ballot has stepped down in favour of `successor`. Sent from feature
+    /// level 3 on.
+    HandOff { ballot: Ballot, successor: NodeId },
+    /// A `Progress` of a replica whose disk has only so many bytes of headroom. Sent from feature
+    /// level 3 on.
+    ProgressWithHeadroom(Progress, usize),
+    /// A leader asks a former replica for its ring epoch. Sent from feature level 3 on.
+    AskRingEpoch,
+    /// The answer to an `AskRingEpoch`.
+    RingEpoch(u32),
+    /// An `Append` of a round that was evaluated without a majority read. Its entry is accepted
+    /// only if the receiver agrees with what was read. From here on, feature level 4 is needed.
+    Offer(Append, Arc<Basis>),
+    /// Whether the receiver of an `Offer` agrees. A vote says so too, and is sent instead.
+    Verdict { ballot: Ballot, serial: u64, agrees: bool },
+    /// An entry is decided. There is no answer.
+    Decided(EntryId),
+    /// A leader's message to itself, which arrives when a put is durable.
+    Wake,
+    /// Precedes a `Promise` after a majority was removed by force.
+    Survivor(Box<Survivor>),
+    /// The leader of this ballot runs a large script, and may be silent for seconds.
+    Busy(Ballot),
+}
+
+/// A request as the leader sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Job {
+    pub(crate) task: Task,
+    /// The id under which its result is remembered.
+    pub(crate) id: Option<RequestId>,
+    /// Whether an earlier attempt may have been applied.
+    pub(crate) is_retry: bool,
+    /// Whether the reply shows the old value.
+    pub(crate) previous: bool,
+    /// Whether the client carries a session, which needs to know what the reply depends on.
+    pub(crate) has_session: bool,
+    pub(crate) copies: Copies,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Task {
+    Run(Command),
+    /// Looks up the result of a request id, and fences the id if it has none.
+    Outcome {
+        key: Key,
+        id: RequestId,
+    },
+    /// Does nothing, but waits as any other request does.
+    Barrier,
+    /// Runs a blocking command, and registers its client if it finds nothing. Sent from feature
+    /// level 3 on.
+    RunOrRegister(Command, Box<Registration>),
+    /// Looks for pages that no key owns, or deletes some. Sent from feature level 3 on.
+    Sweep(Sweep),
+    /// Runs a command unless this time has come, in milliseconds since the Unix epoch. Sent from
+    /// feature level 4 on.
+    RunBefore(Command, u64),
+}
+
+/// What a leader needs to wake a blocked client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Registration {
+    /// Where the coordinator expects the wake-up.
+    pub(crate) call: CallId,
+    /// When the client began to wait.
+    pub(crate) since: Arrival,
+    /// How long the registration is of use, in milliseconds.
+    pub(crate) lease_ms: u32,
+    pub(crate) tokens: Vec<Token>,
+    /// Whether it reads a stream, and so is woken by every write.
+    pub(crate) is_reader: bool,
+    /// Whether it is served in the order of `since` when several clients are woken.
+    pub(crate) is_ordered: bool,
+    /// A hash of the name of its consumer group. The leader takes that from the command.
+    #[serde(skip)]
+    pub(crate) group: Option<u64>,
+}
+
+/// What became of one attempt at a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Done {
+    /// The final result, which holds for every attempt.
+    Reply(Box<Reply>),
+    /// This attempt was not applied.
+    Refused(Fault),
+    /// This attempt was not applied, and another node should be asked: this one, if known.
+    Elsewhere(Option<NodeId>),
+    /// This attempt was proposed, and may yet be decided.
+    Unknown,
+    /// It is a large script, and its answer follows later. Sent from feature level 4 on.
+    Prolonged,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Append {
+    pub(crate) ballot: Ballot,
+    /// Counts the leader's broadcasts. An answer confirms the ballot as of this broadcast.
+    pub(crate) serial: u64,
+    /// The newest entry.
+    pub(crate) head: Head,
+    pub(crate) phase: Phase,
+    /// Its writes, if the receiver is to accept it.
+    pub(crate) entry: Option<Arc<LogEntry>>,
+    /// Whether to accept on a full disk, because no quorum has room.
+    pub(crate) must_accept: bool,
+    /// The tickets of replicas without a vote that were known before this ballot began.
+    pub(crate) readmitted: Vec<u64>,
+    /// Whether a majority of the new replica set of a ring change holds the log.
+    pub(crate) is_handed_over: bool,
+    /// A majority read, with the serial at which it began.
+    pub(crate) read: Option<(u64, ReadSet)>,
+    /// Set in heartbeats.
+    pub(crate) lags: Option<Vec<Lag>>,
+}
+
+/// How far the leader is with its newest entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Phase {
+    /// It is the first entry of the ballot, and not decided yet.
+    Establishing,
+    /// It is a later entry, and not decided yet.
+    Proposed,
+    Decided,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    pub(crate) ballot: Ballot,
+    pub(crate) serial: u64,
+    pub(crate) status: VoterStatus,
+    /// The index of the newest entry accepted in this ballot.
+    pub(crate) accepted: Option<u64>,
+    /// Every dot of the log up to this number is applied and durable.
+    pub(crate) applied: u64,
+    pub(crate) is_full: bool,
+    /// Set if the replica lacks decided writes, so that the leader sends them.
+    pub(crate) clock: Option<PartitionClock>,
+    /// The answer to a read: one object for each key, without the values that the leader holds.
+    pub(crate) objects: Option<(u64, Vec<Object>)>,
+}
+
+/// Whether a replica's answers count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum VoterStatus {
+    Voter,
+    /// It lost its acceptor record. A ballot that begins after this ticket was seen readmits it.
+    Lost {
+        ticket: u64,
+    },
+    /// It is starting or being rebuilt.
+    #[default]
+    NotReady,
+}
+
+impl Envelope {
+    /// The shard that it is for.
+    pub(crate) fn route(&self) -> Route {
+        if let Body::Done { call, .. } = &self.body {
+            Route::Shard(call.shard())
+        } else {
+            Route::Partition(self.partition)
+        }
+    }
+}
+
+#[easy_ext::ext(EnvelopeExt)]
+pub impl Envelope {
+    /// The kind of message, for traces.
+    fn name(&self) -> &'static str {
+        match self.body {
+            Body::Submit { .. } => "log request",
+            Body::Done { .. } => "log reply",
+            Body::Poll { .. } => "pre-vote",
+            Body::Support => "support",
+            Body::Prepare { .. } => "log prepare",
+            Body::Promise { .. } => "log promise",
+            Body::Append(_) => "log append",
+            Body::Progress(_) | Body::ProgressWithHeadroom(..) => "log progress",
+            Body::Outbid { .. } => "outbid",
+            Body::CatchUp { .. } => "log catch-up",
+            Body::HandOff { .. } => "log handoff",
+            Body::AskRingEpoch => "log epoch request",
+            Body::RingEpoch(_) => "log epoch",
+            Body::Offer(..) => "log offer",
+            Body::Verdict { .. } => "log verdict",
+            Body::Decided(_) => "log decision",
+            Body::Wake => "log wake-up",
+            Body::Survivor(_) => "log survivor",
+            Body::Busy(_) => "log busy",
+        }
+    }
+}
+
+impl Append {
+    /// The last dot that is known to be decided.
+    pub(crate) fn decided(&self) -> Dot {
+        if self.phase == Phase::Decided { self.head.last } else { self.head.before }
+    }
+}
+
+impl LogEntry {
+    /// Whether it writes any key.
+    pub(crate) fn has_events(&self) -> bool {
+        self.items.iter().any(|item| !item.dots.is_empty())
+    }
+
+    /// A replica writes an entry twice: as its vote, and when it applies it.
+    pub(crate) const WRITES: usize = 2;
+
+    /// Whether a replica can store it within so many bytes of headroom.
+    pub(crate) fn fits(&self, headroom: usize) -> bool {
+        Self::WRITES * self.bytes() <= headroom
+    }
+
+    /// The same decided entry without its writes. It counts them among those of the earlier
+    /// entries, so a leader that recovers it, and every replica that accepts it, must have applied
+    /// them.
+    pub(crate) fn without_values(&self) -> Self {
+        Self { head: Head { before: self.head.last, ..self.head }, items: Vec::new(), adds: false }
+    }
+
+    /// Bytes of its keys and values.
+    pub(crate) fn bytes(&self) -> usize {
+        self.items.iter().map(|item| item.key.bytes.len() + payload_bytes(&item.object)).sum()
+    }
+}
+
+impl Job {
+    /// A job that is no client's command.
+    pub(crate) fn internal(task: Task, copies: u8) -> Self {
+        let copies = Copies::Any(copies);
+        Self { task, id: None, is_retry: false, previous: false, has_session: false, copies }
+    }
+
+    /// Whether its id was made by a node, and so is not sent again after the request's deadline.
+    pub(crate) fn has_node_id(&self) -> bool {
+        self.id.is_some_and(|id| !id.is_given())
+    }
+}
+
+impl Task {
+    /// Notes the consumer group of a blocking command in its registration.
+    pub(crate) fn find_group(&mut self) {
+        if let Self::RunOrRegister(Command::Transaction(transaction), registration) = self
+            && let Some(statement) = transaction.statements.first()
+        {
+            let arguments = Arguments::of(statement, transaction.bucket);
+            let is_grouped = arguments.is(0, "xreadgroup") && arguments.is(1, "group");
+            registration.group = is_grouped.then(|| {
+                let mut name = Fingerprint::default();
+                name.add(arguments.at(2));
+                name.finish()
+            });
+        }
+    }
+
+    pub(crate) fn has_script(&self) -> bool {
+        matches!(self.command(), Some(Command::Transaction(it)) if it.has_script)
+    }
+
+    /// Whether it is a step of a copy or of the collector, which may read many pages from disk.
+    pub(crate) fn is_bulk(&self) -> bool {
+        matches!(self, Self::Sweep(_) | Self::Run(Command::GetPart(_)))
+            || matches!(self, Self::Run(Command::Transaction(it)) if relocation::of(it).is_some())
+    }
+
+    pub(crate) fn command(&self) -> Option<&Command> {
+        if let Self::Run(command) | Self::RunOrRegister(command, _) | Self::RunBefore(command, _) =
+            self
+        {
+            Some(command)
+        } else {
+            None
+        }
+    }
+
+    /// The keys that are read before it is evaluated.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        let owners = if let Self::Sweep(sweep) = self { &sweep.keys[..] } else { &[] };
+        self.command().into_iter().flat_map(Command::keys).chain(owners)
+    }
+
+    pub(crate) fn is_write(&self) -> bool {
+        self.command().is_some_and(Command::is_write)
+    }
+}
+
+/// What a reply says of each key that was read, in order.
+pub(crate) fn reads(reply: &mut Reply) -> Vec<&mut Read> {
+    if let Reply::Read(read) = reply {
+        vec![read]
+    } else if let Reply::Page(page) = reply {
+        page.items.iter_mut().filter_map(|(_, read)| read.as_mut()).collect()
+    } else {
+        Vec::new()
+    }
+}
+
+/// Bytes of the values of an object.
+pub(crate) fn payload_bytes(object: &Object) -> usize {
+    object.entries.iter().map(|entry| entry.payload.len()).sum()
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Basis {
+    /// The first broadcast that carries it.
+    pub(crate) serial: u64,
+    pub(crate) keys: Vec<KeyBasis>,
+}
+
+/// What the leader held of one key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyBasis {
+    #[serde(with = "HashedKey")]
+    pub(crate) key: Key,
+    pub(crate) dots: Dots,
+    pub(crate) ctx: VersionVector,
+    /// Whether the entry has the key, and so brings a replica that is behind up to date.
+    pub(crate) is_written: bool,
+}
+
+impl KeyBasis {
+    pub(crate) fn new(key: &Key, object: &Object) -> Self {
+        Self {
+            key: key.clone(),
+            dots: object.dots().collect(),
+            ctx: object.ctx.clone(),
+            is_written: false,
+        }
+    }
+}
+
+/// One request of the collector.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Sweep {
+    /// Where in the directory it starts.
+    pub(crate) from: Bytes,
+    /// The keys to check. Without any, the leader looks up the owners from there on.
+    pub(crate) keys: Vec<Key>,
+}
+
+/// What a survivor has of the log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Survivor {
+    pub(crate) events: PartitionClock,
+    /// The last position at which its trees were whole, and whether they still are.
+    pub(crate) whole: (Dot, bool),
+    pub(crate) has_pages: bool,
+    /// It cannot catch up.
+    pub(crate) is_full: bool,
+}

@@ -1,0 +1,617 @@
+//! The data-plane messages between shards, used both across nodes and within one node.
+//!
+//! Between nodes they travel as [`crate::legacy::Message`].
+
+use serde::{Deserialize, Serialize};
+
+use super::changes::ChangesMessage;
+use super::chunks::ChunkRequest;
+use super::confirm::Confirmation;
+use super::consensus::Envelope;
+use super::io::ShardId;
+pub use super::relay::{Payload, Relay};
+pub use super::ring::{Requests, RequestsPage, RingMessage};
+use super::search::SearchMessage;
+use super::stamp::Stamp;
+use crate::api::{
+    Attempt, BatchKind, Cause, Fault, Holding, Item, Reply, Request, RequestId, Scan,
+};
+use crate::causality::{Dot, NodeId, Object, PartitionClock};
+use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::time::Mono;
+
+const ITEM_BYTES: usize = 14;
+
+const ENTRY_BYTES: usize = 24;
+
+const DOT_BYTES: usize = 10;
+
+/// Matches a response to its request. The top 8 bits are the requesting shard. The rest is a
+/// counter with a random start, so a response meant for an earlier process matches nothing.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct CallId(pub u64);
+
+/// Where a message goes within the node that receives it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// A request: to the shard that owns the partition, p mod S.
+    Partition(PartitionId),
+    /// A response: to the shard that sent the request.
+    Shard(ShardId),
+}
+
+/// A request or response between shards.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Message {
+    /// Asks a replica to coordinate a write, or a batch for one replica group.
+    Forward {
+        /// The call id for the response.
+        call: CallId,
+        /// The partition of the key; for a batch, of its first key.
+        partition: PartitionId,
+        /// The request, with its remaining timeout and its id set.
+        request: Box<Request>,
+    },
+    /// The response to `Forward`.
+    ForwardReply {
+        /// The call id of the request.
+        call: CallId,
+        /// The reply for the client.
+        reply: Box<Reply>,
+    },
+    /// Asks a replica to merge objects: new writes or repairs.
+    Replicate {
+        /// The call id for the response.
+        call: CallId,
+        /// The partition of the items.
+        partition: PartitionId,
+        /// Remaining timeout in milliseconds.
+        left_ms: u32,
+        /// The objects to merge, atomically.
+        items: Vec<ReplicaItem>,
+        /// Whether the items were merged from all other replicas, so that they may replace a
+        /// corrupt record at the receiver. New writes never may.
+        repair: bool,
+        /// The reason for the message, which EXPLAIN reports as the version's origin.
+        cause: Cause,
+    },
+    /// Replicates a batch that spans several partitions, all owned by the receiver.
+    ReplicateBatch {
+        /// The call id for the response (a [`Message::ReplicateAck`]).
+        call: CallId,
+        /// The partition of the first item.
+        partition: PartitionId,
+        /// Remaining timeout in milliseconds.
+        left_ms: u32,
+        /// The objects to merge, atomically.
+        items: Vec<(PartitionId, ReplicaItem)>,
+    },
+    /// Acknowledges replicated items as durable, or refuses them.
+    ReplicateAck {
+        /// The call id of the request.
+        call: CallId,
+        /// The reason for a refusal; `None` if the items are durable.
+        refusal: Option<Nack>,
+    },
+    /// Reads a key from one replica.
+    Read {
+        /// The call id for the response.
+        call: CallId,
+        /// The partition of the key.
+        partition: PartitionId,
+        /// The key to read.
+        key: Key,
+        /// If the payloads total more than this many bytes, the replica may send a digest. 0
+        /// requests the object without payloads.
+        full_up_to: u32,
+        /// Remaining timeout in milliseconds.
+        left_ms: u32,
+        /// The events of this partition that the reader's session has seen, if it has one.
+        session: Option<Box<PartitionClock>>,
+        /// For a read before a write, that write's id. A replica that has already applied the write
+        /// reports that instead of the object.
+        write: Option<RequestId>,
+    },
+    /// The response to `Read`.
+    ReadReply {
+        /// The call id of the request.
+        call: CallId,
+        /// The replica's state of the key.
+        answer: ReadAnswer,
+        /// The session clocks, if the request carried a session.
+        witness: Option<Box<Witness>>,
+    },
+    /// Reads a page of keys from one partition.
+    Page {
+        /// The call id for the response.
+        call: CallId,
+        /// The partition to read.
+        partition: PartitionId,
+        /// The filters and the cursor. If `values` is false, only contexts and dots are returned.
+        scan: Scan,
+        /// Which keys to list.
+        of: PageOf,
+        /// Remaining timeout in milliseconds.
+        left_ms: u32,
+    },
+    /// The response to `Page`.
+    PageReply {
+        /// The call id of the request.
+        call: CallId,
+        /// Keys with their objects; payloads are empty unless values were requested. Tombstones are
+        /// included, because their contexts may cover values on other replicas. Objects are filled,
+        /// except in replica comparisons ([`PageOf::Replica`]), where contexts stay stripped.
+        items: Vec<(Key, Object)>,
+        /// The replica's clock at the start of the page. For a key in the range that is not listed,
+        /// every version that the clock's bases cover is gone.
+        known: PartitionClock,
+        /// The first token after the page; `None` at the end of the partition.
+        next: Option<Token>,
+        /// Set if the replica cannot serve the partition.
+        refusal: Option<Nack>,
+    },
+    /// Counts the live keys of a bucket in one partition.
+    Count {
+        /// The call id for the response.
+        call: CallId,
+        /// The partition to count.
+        partition: PartitionId,
+        /// The bucket to count.
+        bucket: BucketId,
+    },
+    /// The response to `Count`.
+    CountReply {
+        /// The call id of the request.
+        call: CallId,
+        /// The number of keys; `None` if the replica cannot serve the partition.
+        count: Option<u64>,
+        /// Number of events in the replica's partition clock. The response with the most events
+        /// wins.
+        events: u64,
+    },
+    /// Asks a replica whether it has applied a write.
+    Outcome {
+        /// The call id for the response.
+        call: CallId,
+        /// The partition of the key.
+        partition: PartitionId,
+        /// A key of the write.
+        key: Key,
+        /// The write's request id.
+        id: RequestId,
+        /// Whether a replica that does not know the write should fence its id.
+        deny: bool,
+        /// Remaining timeout in milliseconds.
+        left_ms: u32,
+    },
+    /// The response to `Outcome`.
+    OutcomeReply {
+        /// The call id of the request.
+        call: CallId,
+        /// The replica's knowledge of the write.
+        answer: Recollection,
+    },
+    /// Asks a replica to describe its versions of a key.
+    Explain {
+        /// The call id for the response.
+        call: CallId,
+        /// The partition of the key.
+        partition: PartitionId,
+        /// The key to inspect.
+        key: Key,
+    },
+    /// The response to `Explain`.
+    ExplainReply {
+        /// The call id of the request.
+        call: CallId,
+        /// The replica's state of the key.
+        holding: Holding,
+    },
+    /// Asks a shard of the same node to check and lock its keys of a batch.
+    Hold {
+        /// The call id for the response.
+        call: CallId,
+        /// The first of `work`'s partitions.
+        partition: PartitionId,
+        /// The batch's id within this node.
+        batch: u64,
+        /// The work to do once all shards hold their locks.
+        work: HoldWork,
+    },
+    /// The response to `Hold`.
+    Held {
+        /// The call id of the request.
+        call: CallId,
+        /// The partition named in the request.
+        partition: PartitionId,
+        /// The reason for a refusal; `None` if the keys are locked.
+        refusal: Option<Fault>,
+    },
+    /// Tells a shard to write its part of a batch, now that all shards hold their locks.
+    Apply {
+        /// The call id for the response.
+        call: CallId,
+        /// A partition of the destination shard.
+        partition: PartitionId,
+        /// The batch's id within this node.
+        batch: u64,
+        /// Number of shards that take part.
+        parts: u16,
+    },
+    /// The response to `Apply`, sent once this part and all other parts are durable.
+    Applied {
+        /// The call id of the request.
+        call: CallId,
+        /// The items to replicate; empty if the work was a merge.
+        items: Vec<(PartitionId, ReplicaItem)>,
+    },
+    /// Releases the locks of an aborted batch.
+    Release {
+        /// A partition of the destination shard.
+        partition: PartitionId,
+        /// The batch's id within this node.
+        batch: u64,
+    },
+    /// Anti-entropy: the sender's clock for a partition. All events in it are durable at the
+    /// sender.
+    ClockSummary {
+        /// The partition of the clock.
+        partition: PartitionId,
+        /// The clock; `None` if the sender is rebuilding the partition. It sends a clock when it
+        /// has finished.
+        clock: Option<PartitionClock>,
+        /// Whether the sender wants the receiver's clock in return.
+        wants_answer: bool,
+    },
+    /// Anti-entropy: asks the receiver to start a key comparison, because it lacks events whose
+    /// keys the sender can no longer name.
+    CompareKeys {
+        /// The partition to compare.
+        partition: PartitionId,
+    },
+    /// Requests a replica's partition clock for VERIFY.
+    Verify {
+        /// The call id for the response.
+        call: CallId,
+        /// The partition to verify.
+        partition: PartitionId,
+    },
+    /// The response to `Verify`.
+    VerifyReply {
+        /// The call id of the request.
+        call: CallId,
+        /// The replica's clock; `None` if it is rebuilding.
+        clock: Option<PartitionClock>,
+        /// When the replica last found all other replicas equal, in milliseconds since the Unix
+        /// epoch; 0 if not since it started.
+        equal_ms: u64,
+    },
+    /// Hinted handoff: asks a fallback node to store a write for an unavailable replica.
+    Hint {
+        /// The call id for the response (a [`Message::ReplicateAck`]).
+        call: CallId,
+        /// The partition of the key.
+        partition: PartitionId,
+        /// Remaining timeout in milliseconds.
+        left_ms: u32,
+        /// The replica that did not acknowledge the write.
+        target: NodeId,
+        /// The item that the replica is to merge.
+        item: Box<ReplicaItem>,
+    },
+    /// A message of the Paxos log of a partition. Sent from feature level 2 on.
+    Consensus(Box<Envelope>),
+    /// A message for ring changes.
+    Ring(RingMessage),
+    /// A request to a search index, or its response. Sent only at feature level 2.
+    Search(Box<SearchMessage>),
+    /// A read, page or count for a quorum. The replica first settles the vote that may stand in for
+    /// an acknowledged write (`consensus/log/doubt.rs`). Sent from feature level 4 on.
+    Settled(Box<Self>),
+    /// A request to confirm the versions of several keys, or its response.
+    Confirm(Box<Confirmation>),
+    /// Reads chunks of a large convergent collection. Sent from feature level 4 on.
+    Chunks(Box<ChunkRequest>),
+    /// Any other message, with the ring epoch of the shard that sent it.
+    Fenced {
+        /// The ring epoch; never 0.
+        epoch: u32,
+        /// The message. On the wire it is a frame of its own kind with the epoch in the header.
+        message: Box<Self>,
+    },
+    /// Asks a replica for a page of its keys with a digest in place of each value, for VERIFY. The
+    /// response is a `PageReply`. Sent from feature level 3 on.
+    AskDigests {
+        /// The call id for the response.
+        call: CallId,
+        /// The partition.
+        partition: PartitionId,
+        /// Where the page begins.
+        cursor: Token,
+    },
+    /// Items for all holders in another site. Sent only in a cluster with sites.
+    Relay(Box<Relay>),
+    /// Keys of evicting buckets that were read. Sent from feature level 3 on.
+    Used {
+        /// The partition.
+        partition: PartitionId,
+        /// The tokens of the keys.
+        tokens: Vec<Token>,
+    },
+    /// A message of the change feed. Sent from feature level 3 on.
+    Changes(Box<ChangesMessage>),
+}
+
+/// One key in a `Replicate` message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaItem {
+    /// The replicated key.
+    pub key: Key,
+    /// The key's object with its full context, filled in the step that read it.
+    pub object: Object,
+    /// The dot of the write, or, for a change without a dot, the dots that it removed.
+    pub dots: Vec<Dot>,
+    /// The write's idempotency record, if it has a request id.
+    pub stamp: Option<Stamp>,
+}
+
+/// Which keys a page lists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PageOf {
+    /// The keys of the scan's bucket.
+    Bucket,
+    /// The keys of the scan's bucket that have more than one sibling.
+    Conflicts,
+    /// All replicated keys, in any bucket. A rebuilding replica lists them only for itself.
+    Replica,
+    /// Like `Replica`, but a rebuilding replica also answers, with its surviving keys and without
+    /// contexts or a clock. If several replicas lost data, each may become ready once it has heard
+    /// from all the others, because no more can be known.
+    Remains,
+    /// Like `Replica`, for only the token at the scan's cursor. Corrupt records are omitted, so
+    /// that two corrupt replicas can repair each other; an absent key implies nothing.
+    Token,
+}
+
+/// A replica's answer to a read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReadAnswer {
+    /// The filled object. Without siblings, the key is absent here, and the context says which
+    /// versions are known to be gone.
+    Object(Object),
+    /// The first 16 bytes of the SHA-256 of the object's sorted dots.
+    Digest([u8; 16]),
+    /// The record is corrupt or the partition is rebuilding, so this answer does not count towards
+    /// the quorum. The surviving, unfilled object is merged with the other replicas' answers.
+    Unknown(Object),
+    /// The replica cannot answer now.
+    Refused(Nack),
+}
+
+/// The session clocks that a replica returns with a read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Witness {
+    /// The session's events that this replica also has.
+    pub known: PartitionClock,
+    /// The events that the session has now seen and that some replica may lack. All replicas have
+    /// the other events, so no read can go back on them.
+    pub unsettled: PartitionClock,
+}
+
+/// A replica's answer to an outcome query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Recollection {
+    /// The write was applied.
+    Applied,
+    /// The replica never coordinated the write, and has fenced its id.
+    Denied,
+    /// The replica has not seen the write, and has lost no data for its key.
+    Unheard,
+    /// The replica does not know the write, but may have forgotten it.
+    Unsure,
+}
+
+/// The reason why a replica refused a request. Nothing was changed there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Nack {
+    /// Too much work is in flight.
+    Overloaded,
+    /// The disk is full.
+    DiskFull,
+    /// The partition is being rebuilt after corruption, or its node is still starting.
+    Rebuilding,
+    /// The receiver does not own the partition according to its layout.
+    NotOwner,
+    /// The request had already timed out on arrival.
+    Expired,
+    /// The node is stopping.
+    Stopping,
+    /// The node has reached its limit on hints.
+    HintsFull,
+    /// The replica has already applied the write for which this read was made.
+    Done,
+}
+
+/// The work that a batch does once its keys are locked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HoldWork {
+    /// Write new values, each superseding the key's stored versions.
+    Put {
+        /// The fingerprint of the request id; 0 if there is none.
+        rid: u64,
+        /// The id of the request, where the client gave one.
+        given: Option<RequestId>,
+        /// Whether another leader may also have applied the batch.
+        attempt: Attempt,
+        /// The origin of the batch. Parts of a logged batch must be applied even if their id was
+        /// reused.
+        kind: BatchKind,
+        /// The writes, each with its partition.
+        items: Vec<(PartitionId, Item)>,
+    },
+    /// Merge the objects of another node's batch.
+    Merge(Vec<(PartitionId, ReplicaItem)>),
+}
+
+impl Message {
+    /// The message with its sender's ring epoch. Epoch 0 needs no envelope.
+    #[inline]
+    pub(crate) fn fenced(self, epoch: u32) -> Self {
+        if epoch == 0 {
+            return self;
+        }
+        Self::Fenced { epoch, message: Box::new(self) }
+    }
+
+    /// The sender's ring epoch, and the message without its envelopes.
+    #[inline]
+    pub fn unfenced(&self) -> (u32, &Self) {
+        let (epoch, inner) = if let Self::Fenced { epoch, message } = self {
+            (*epoch, &**message)
+        } else {
+            (0, self)
+        };
+        (epoch, if let Self::Settled(message) = inner { message } else { inner })
+    }
+
+    /// Asks a replica to merge items that may not replace a corrupt record.
+    pub(crate) fn merge(
+        call: CallId,
+        partition: PartitionId,
+        left_ms: u32,
+        items: Vec<ReplicaItem>,
+        cause: Cause,
+    ) -> Self {
+        Self::Replicate { call, partition, left_ms, items, repair: false, cause }
+    }
+
+    /// Asks a replica for the whole object of a key, outside any session.
+    pub(crate) fn read_object(
+        call: CallId,
+        partition: PartitionId,
+        key: Key,
+        left_ms: u32,
+    ) -> Self {
+        let (full_up_to, session, write) = (u32::MAX, None, None);
+        Self::Read { call, partition, key, full_up_to, left_ms, session, write }
+    }
+
+    /// The remaining timeout in milliseconds, for requests that carry one.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others carry no timeout")]
+    pub fn left_ms(&self) -> Option<u32> {
+        match self {
+            Self::Forward { request, .. } => Some(request.left_ms),
+            Self::Settled(message) => message.left_ms(),
+            Self::Chunks(request) => Some(request.left_ms),
+            Self::Replicate { left_ms, .. }
+            | Self::ReplicateBatch { left_ms, .. }
+            | Self::Read { left_ms, .. }
+            | Self::Outcome { left_ms, .. }
+            | Self::Hint { left_ms, .. }
+            | Self::Page { left_ms, .. } => Some(*left_ms),
+            _ => None,
+        }
+    }
+
+    /// Updates the remaining timeout after a wait. Messages without a timeout are unchanged.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others carry no timeout")]
+    pub fn set_left_ms(&mut self, left: u32) {
+        match self {
+            Self::Forward { request, .. } => request.left_ms = left,
+            Self::Settled(message) => message.set_left_ms(left),
+            Self::Chunks(request) => request.left_ms = left,
+            Self::Replicate { left_ms, .. }
+            | Self::ReplicateBatch { left_ms, .. }
+            | Self::Read { left_ms, .. }
+            | Self::Outcome { left_ms, .. }
+            | Self::Hint { left_ms, .. }
+            | Self::Page { left_ms, .. } => *left_ms = left,
+            _ => {}
+        }
+    }
+
+    /// The message's destination within the receiving node.
+    pub fn route(&self) -> Route {
+        match self {
+            Self::Forward { partition, .. }
+            | Self::Replicate { partition, .. }
+            | Self::ReplicateBatch { partition, .. }
+            | Self::Read { partition, .. }
+            | Self::Page { partition, .. }
+            | Self::Count { partition, .. }
+            | Self::Explain { partition, .. }
+            | Self::Verify { partition, .. }
+            | Self::Outcome { partition, .. }
+            | Self::ClockSummary { partition, .. }
+            | Self::CompareKeys { partition }
+            | Self::Hint { partition, .. }
+            | Self::Used { partition, .. }
+            | Self::AskDigests { partition, .. }
+            | Self::Hold { partition, .. }
+            | Self::Apply { partition, .. }
+            | Self::Release { partition, .. } => Route::Partition(*partition),
+            Self::Consensus(envelope) => envelope.route(),
+            Self::ForwardReply { call, .. }
+            | Self::ReplicateAck { call, .. }
+            | Self::ReadReply { call, .. }
+            | Self::PageReply { call, .. }
+            | Self::CountReply { call, .. }
+            | Self::ExplainReply { call, .. }
+            | Self::VerifyReply { call, .. }
+            | Self::OutcomeReply { call, .. }
+            | Self::Held { call, .. }
+            | Self::Applied { call, .. } => Route::Shard(call.shard()),
+            Self::Search(message) => message.route(),
+            Self::Ring(message) => message.route(),
+            Self::Fenced { message, .. } | Self::Settled(message) => message.route(),
+            Self::Changes(message) => message.route(),
+            Self::Confirm(message) => message.route(),
+            Self::Chunks(request) => Route::Partition(request.partition),
+            Self::Relay(relay) => Route::Partition(relay.partition),
+        }
+    }
+}
+
+impl CallId {
+    /// Call number `counter` (its low 56 bits) of a shard.
+    pub fn new(shard: ShardId, counter: u64) -> Self {
+        Self(u64::from(shard.0) << 56 | counter & (u64::MAX >> 8))
+    }
+
+    /// The shard that sent the request.
+    pub fn shard(self) -> ShardId {
+        ShardId(u16::from((self.0 >> 56) as u8))
+    }
+}
+
+impl ReplicaItem {
+    /// An item that carries only a state to merge: no write of its own, and no request id.
+    pub(crate) fn of_state(key: Key, object: Object) -> Self {
+        Self { key, object, dots: Vec::new(), stamp: None }
+    }
+}
+
+/// Milliseconds until a deadline, rounded up so that nothing times out early.
+pub(crate) fn remaining_ms_ceil(now: Mono, deadline: Mono) -> u32 {
+    let us = deadline.0.saturating_sub(now.0);
+    u32::try_from(us.div_ceil(1_000)).unwrap_or(u32::MAX)
+}
+
+/// Milliseconds until a deadline, rounded down, for a request that continues on this node and must
+/// not outlast its client's timeout.
+pub(crate) fn remaining_ms_floor(now: Mono, deadline: Mono) -> u32 {
+    u32::try_from(deadline.ms_since(now)).unwrap_or(u32::MAX)
+}
+
+/// The approximate size of an item on the wire.
+pub(crate) fn bytes_of(item: &ReplicaItem) -> usize {
+    listed_bytes(&item.key, &item.object) + DOT_BYTES * item.dots.len()
+}
+
+/// The approximate size of a key and its object on the wire.
+pub(crate) fn listed_bytes(key: &Key, object: &Object) -> usize {
+    let values: usize = object.entries.iter().map(|entry| ENTRY_BYTES + entry.bytes()).sum();
+    ITEM_BYTES + key.bytes.len() + values + DOT_BYTES * object.ctx.len()
+}

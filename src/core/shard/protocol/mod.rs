@@ -1,0 +1,29 @@
+//! Layer 1: the messages, ids, inputs and outputs of every feature, as plain data.
+
+pub(crate) mod buckets;
+pub(crate) mod changes;
+pub(crate) mod chunks;
+pub(crate) mod confirm;
+pub(crate) mod consensus;
+pub(crate) mod copies;
+pub(crate) mod faults;
+mod io;
+pub mod message;
+pub(crate) mod relay;
+pub(crate) mod ring;
+pub(crate) mod search;
+pub(crate) mod stamp;
+
+pub use buckets::{
+    ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, HINT_BUCKET, PAGE_BUCKET, REFUSED_BUCKET, RESULT_BUCKET,
+    TOKEN_TOMBSTONE_BUCKET, UNDO_BUCKET,
+};
+pub(crate) use faults::{byte, describe_refusal, overloaded, unavailable};
+pub(crate) use io::Origin;
+pub use io::{Counters, Input, Late, Output, Recovered, ShardId, Ticket};
+pub use message::Message;
+pub(crate) use message::{
+    CallId, HoldWork, Nack, PageOf, ReadAnswer, Recollection, ReplicaItem, Route, Witness,
+    bytes_of, remaining_ms_ceil, remaining_ms_floor,
+};
+pub use stamp::Stamp;

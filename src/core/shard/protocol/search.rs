@@ -1,0 +1,68 @@
+//! The messages between coordinators and search indexes.
+
+use serde::{Deserialize, Serialize};
+
+use super::io::ShardId;
+use super::message::{CallId, Message, Route};
+use crate::hash::{Key, PartitionId};
+use crate::search::protocol::{Asker, IndexAnswer, IndexRequest, PageRequest};
+
+/// A message to or from a search index. Sent only at feature level 2.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SearchMessage(pub(crate) Envelope);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Envelope {
+    /// From a coordinator, for the index of the receiving node.
+    Request { call: CallId, left_ms: u32, request: IndexRequest },
+    /// To a coordinator.
+    Answer { call: CallId, answer: IndexAnswer },
+    /// From this node's index: an answer to pass on.
+    Relay { asker: Asker, answer: IndexAnswer },
+    /// From this node's index: it wants a page of keys.
+    Page(PageRequest),
+    /// From this node's index: it wants the text of a paged collection.
+    Text(PartitionId, Key),
+}
+
+impl SearchMessage {
+    /// The call that it answers, if it is an answer to a coordinator.
+    pub(crate) fn answered_call(&self) -> Option<CallId> {
+        if let Envelope::Answer { call, .. } = self.0 { Some(call) } else { None }
+    }
+
+    pub(crate) fn route(&self) -> Route {
+        match &self.0 {
+            // Any shard will do, and a partition number names one on a node of any size.
+            Envelope::Request { call, .. } => Route::Partition(PartitionId(call.shard().0)),
+            Envelope::Answer { call, .. } => Route::Shard(call.shard()),
+            Envelope::Relay { asker, .. } => Route::Shard(ShardId(asker.via)),
+            Envelope::Page(request) => Route::Partition(request.partition),
+            Envelope::Text(partition, _) => Route::Partition(*partition),
+        }
+    }
+}
+
+#[easy_ext::ext(SearchMessageExt)]
+pub impl SearchMessage {
+    /// The message by which an index answers a request.
+    fn answer(asker: Asker, answer: IndexAnswer) -> Message {
+        Envelope::Relay { asker, answer }.into()
+    }
+
+    /// The message by which an index asks for a page of keys.
+    fn page(request: PageRequest) -> Message {
+        Envelope::Page(request).into()
+    }
+
+    /// The message by which an index asks for the text of a paged collection.
+    fn text(partition: PartitionId, key: Key) -> Message {
+        Envelope::Text(partition, key).into()
+    }
+}
+
+impl From<Envelope> for Message {
+    fn from(envelope: Envelope) -> Self {
+        Self::Search(Box::new(SearchMessage(envelope)))
+    }
+}

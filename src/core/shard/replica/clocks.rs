@@ -1,0 +1,44 @@
+//! How a shard copes with wall clocks that are wrong, its own or another node's.
+//!
+//! Writes are timestamped by the fastest clock (`write/clock.rs`). Expiry follows the local one. So
+//! a node whose clock a majority contradicts is *suspect*: it purges nothing, leads no write that
+//! sets or judges an expiry, and leads no partition's log. Other replicas take over.
+//!
+//! A purge cannot be undone, so it also waits for the median of the clocks. That protects values
+//! where no majority agrees, as with two members.
+
+use super::write_clock::WriteClock;
+use crate::limits::CLOCK_WARNING_MS;
+use crate::time::{ClockCheck, HlcClock, MedianClock, Now};
+
+/// The clocks of one shard.
+#[derive(Debug, Default)]
+pub(crate) struct Clocks {
+    /// Later than every timestamp that the shard has seen.
+    pub(crate) hybrid: HlcClock,
+    /// Follows the fastest wall clock of the cluster.
+    pub(crate) write: WriteClock,
+    /// What the control plane knows about this node's wall clock.
+    pub(crate) check: ClockCheck,
+    pub(crate) median: MedianClock,
+}
+
+impl Clocks {
+    /// Lets timestamps follow a clock that was set back, unless the clock is now the wrong one.
+    pub(crate) fn advance(&mut self, now: Now) {
+        if self.hybrid.is_far_ahead(now) && !self.check.is_suspect(now) {
+            self.hybrid.reset();
+        }
+        self.write.advance(now);
+    }
+
+    /// The time by which this shard purges, in milliseconds since the Unix epoch.
+    pub(crate) fn purge_ms(&self, now: Now) -> u64 {
+        now.unix_ms.min(self.median.unix_ms(now).saturating_add(CLOCK_WARNING_MS))
+    }
+
+    /// The time by which this or another replica may have purged.
+    pub(crate) fn any_purge_ms(&self, now: Now) -> u64 {
+        now.unix_ms.max(self.median.unix_ms(now))
+    }
+}

@@ -1,0 +1,113 @@
+//! The memory that a shard takes besides its table, and the limits that fit it into a budget.
+//!
+//! The purge schedule grows with the keys, like the index. Everything else is remembered about
+//! recent requests or for absent nodes. Each of those tables has a fixed limit in `limits.rs`, and
+//! gets at most a share of the shard's budget if that is less.
+
+use crate::limits::{
+    JOURNAL_BYTES_MAX, LOG_RESULT_BYTES_MAX, REQUESTS_REMEMBERED, SCRIPT_CACHE_BYTES_MAX,
+    SNAPSHOT_BYTES_MAX,
+};
+
+/// The memory of a remembered request id, in bytes.
+pub(crate) const REQUEST_BYTES: usize = 128;
+
+/// Each table gets at most one part in this many of the shard's budget.
+const REQUESTS_SHARE: usize = 8;
+const FORWARDED_SHARE: usize = 12;
+const RESULTS_SHARE: usize = 8;
+const SNAPSHOTS_SHARE: usize = 4;
+const SCRIPTS_SHARE: usize = 16;
+const JOURNAL_SHARE: usize = 8;
+const HINTS_SHARE: usize = 4;
+
+/// The memory budget of one shard and its table, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemoryBudget(pub(crate) usize);
+
+/// A shard's memory use, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MemoryUse {
+    /// The purge schedule of the keys with a TTL.
+    pub(crate) schedule: usize,
+    /// Request ids, results for retries, cached scripts, the journal and the list of hints.
+    pub(crate) remembered: usize,
+}
+
+impl Default for MemoryBudget {
+    fn default() -> Self {
+        Self(usize::MAX)
+    }
+}
+
+impl MemoryBudget {
+    /// The request ids that one of `shards` shards remembers.
+    pub(crate) fn requests(self, shards: usize) -> usize {
+        (REQUESTS_REMEMBERED / shards).min(self.0 / REQUESTS_SHARE / REQUEST_BYTES).max(1)
+    }
+
+    /// The ids of forwarded writes that the shard remembers.
+    pub(crate) fn forwarded_requests(self) -> usize {
+        self.0 / FORWARDED_SHARE / REQUEST_BYTES
+    }
+
+    /// The bytes of results that the shard's logs keep for retries.
+    pub(crate) fn result_bytes(self) -> usize {
+        LOG_RESULT_BYTES_MAX.min(self.0 / RESULTS_SHARE)
+    }
+
+    /// The bytes that snapshots may take. They are not charged, so that they fail no write.
+    pub(crate) fn snapshot_bytes(self) -> usize {
+        SNAPSHOT_BYTES_MAX.min(self.0 / SNAPSHOTS_SHARE)
+    }
+
+    /// The bytes that the list of hints may take.
+    pub(crate) fn hint_bytes(self) -> usize {
+        self.0 / HINTS_SHARE
+    }
+
+    /// The bytes of the change feed's journal in one of `shards` shards.
+    pub(crate) fn journal_bytes(self, shards: u16) -> usize {
+        (JOURNAL_BYTES_MAX / usize::from(shards)).min(self.0 / JOURNAL_SHARE)
+    }
+
+    /// The bytes of scripts that the shard caches.
+    pub(crate) fn script_bytes(self) -> usize {
+        SCRIPT_CACHE_BYTES_MAX.min(self.0 / SCRIPTS_SHARE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::RequestId;
+    use crate::causality::{Actor, Dot};
+    use crate::hash::Token;
+    use crate::shard::dispatch::Shard;
+    use crate::shard::dispatch::ShardConfig;
+    use crate::shard::protocol::stamp::Stamp;
+    use crate::time::Mono;
+
+    #[test]
+    fn request_ids_are_counted_and_stay_within_their_share() {
+        const BUDGET: usize = 1024 * 1024;
+        let mut shard = Shard::new(ShardConfig { shards: 1, ..ShardConfig::default() });
+        shard.fit_memory(MemoryBudget(BUDGET));
+        for seq in 1..5_000 {
+            let (id, dot) = (RequestId(u128::from(seq) << 64), Dot { actor: Actor(1), seq });
+            let print = crate::api::SEVERAL_KEYS;
+            let stamp = Stamp { id, at_ms: 0, dot, print, existed: false, owed: false };
+            shard.shared.requests.insert(Token(seq), stamp, Mono(0));
+        }
+        assert_eq!(shard.memory_use().remembered, BUDGET / REQUESTS_SHARE);
+    }
+
+    #[test]
+    fn a_large_budget_leaves_the_fixed_limits() {
+        let budget = MemoryBudget(384 * 1024 * 1024);
+        assert_eq!(
+            (budget.requests(1), budget.result_bytes(), budget.script_bytes()),
+            (REQUESTS_REMEMBERED, LOG_RESULT_BYTES_MAX, SCRIPT_CACHE_BYTES_MAX)
+        );
+    }
+}

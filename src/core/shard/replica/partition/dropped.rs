@@ -1,0 +1,38 @@
+//! The large collections whose heads a replica has dropped, until the collector takes them.
+//!
+//! They only say where to look: the leader checks each, and periodic sweeps find the rest.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::api::collection::paged::{Generation, Head};
+use crate::causality::Entry;
+use crate::hash::Key;
+
+/// The most that are kept for one partition.
+const HEADS_MAX: usize = 16 * 1024;
+
+/// Each generation with the key that owned it.
+#[derive(Debug, Default)]
+pub(crate) struct DroppedHeads(pub(crate) BTreeMap<Generation, Key>);
+
+impl DroppedHeads {
+    /// Notes the collections that a key has among the versions `before`, but not `after`.
+    #[inline]
+    pub(super) fn note(&mut self, key: &Key, before: &[Entry], after: &[Entry]) {
+        for Head { generation, .. } in before.iter().filter(|it| it.tag != 0).filter_map(Head::of) {
+            if after.iter().filter_map(Head::of).all(|it| it.generation != generation) {
+                // The name is a slice of its request, which may be long.
+                self.extend([(
+                    generation,
+                    Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key },
+                )]);
+            }
+        }
+    }
+
+    pub(crate) fn extend(&mut self, heads: impl IntoIterator<Item = (Generation, Key)>) {
+        self.0.extend(heads.into_iter().take(HEADS_MAX - self.0.len()));
+    }
+}

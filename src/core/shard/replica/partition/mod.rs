@@ -1,0 +1,577 @@
+//! One replica of one partition: its clock, and how it applies local and replicated writes.
+//!
+//! Invariants: the clock gains a dot in the same step that puts the object reflecting it (I1), so
+//! clocks are folds over the log. Each dot is minted once: the actor is new at every start, and its
+//! sequence number only grows (I2).
+
+pub(crate) mod chunk_owners;
+mod compared_range;
+mod convergent;
+pub(crate) mod dot_log;
+pub(crate) mod doubt;
+pub(crate) mod dropped;
+mod expired;
+pub(crate) mod expiry;
+pub(crate) mod owned;
+mod retry_markers;
+pub(crate) mod schedule;
+pub(crate) mod stability;
+pub(crate) mod stream;
+#[cfg(test)]
+mod tests;
+pub(crate) mod undo;
+pub(crate) mod write;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::table::Record;
+use crate::api::Cause;
+use crate::causality::{
+    Actor, ActorExt, Dot, Dots, Entry, NodeId, Object, PartitionClock, VersionVector, fill,
+    fill_from_siblings, merge, strip,
+};
+use crate::hash::{Key, PartitionId, Token};
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::seq::Seq;
+use crate::shard::protocol::{REFUSED_BUCKET, ReplicaItem, Witness};
+use compared_range::Comparison;
+use dot_log::DotLog;
+use doubt::Doubt;
+use dropped::DroppedHeads;
+use expiry::Horizon;
+use retry_markers::RetryMarkers;
+use stability::Stability;
+use undo::UndoLog;
+pub(crate) use write::{Minted, Seen, Write, WriteEffect};
+
+/// Whether a replica may serve its partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum State {
+    /// The replica holds everything that its clock covers.
+    Ready,
+    /// The replica lost an unknown part of its data. It accepts replicated writes but serves no
+    /// reads.
+    Rebuilding,
+}
+
+/// The replica of one partition.
+#[derive(Debug)]
+pub(crate) struct Partition {
+    id: PartitionId,
+    clock: PartitionClock,
+    state: State,
+    /// The node has just started and has not finished checking its disk for a rollback.
+    is_checking_rollback: bool,
+    actor: Option<Actor>,
+    /// The number of the last dot minted under `actor`.
+    minted: u64,
+    /// The partition's newest put. It must be durable before the whole clock is reported.
+    newest: Seq,
+    /// The newest put that adopted other replicas' clocks. It may be the only record of an event.
+    adopted: Seq,
+    /// The events that other replicas may lack.
+    pub(crate) dot_log: DotLog,
+    /// The garbage collection state of retry markers.
+    pub(crate) retries: RetryMarkers,
+    pub(crate) stability: Stability,
+    /// Set during a key-by-key comparison with other replicas.
+    pub(crate) comparison: Option<Box<Comparison>>,
+    /// Tombstones, indexed by one dot of their context; they can be collected once the clock covers
+    /// it. Grouped by actor, because some actor's event may be lost for good.
+    tombstones: BTreeMap<Actor, BTreeSet<(u64, Token)>>,
+    /// While rebuilding: the tokens written since the data loss.
+    renewed: BTreeSet<Token>,
+    /// While rebuilding: keys with a version that has lost its context and that the sender of a
+    /// merged object did not know. Only another replica can say what that version replaced. A
+    /// comparison adds the keys on which its sources differ although no clock shows it.
+    pub(crate) unconfirmed: BTreeSet<Key>,
+    /// Those of them that have gained a sibling, which that version may once have replaced. Their
+    /// repair mints an event, because a feed's cursor may already cover the sibling's dot.
+    revived: BTreeSet<Key>,
+    /// While rebuilding: it has a version that lost its context and that the replicas asked so far
+    /// do not know. Any other holder may be the only one that knows what it replaced.
+    pub(crate) has_orphans: bool,
+    /// A write that it had no room for, and a node that had.
+    pub(crate) missed: Option<(Dot, NodeId)>,
+    /// The writes that the log may have acknowledged without this replica having applied them.
+    pub(crate) doubt: Doubt,
+    pub(crate) dropped: DroppedHeads,
+    pub(crate) undo: UndoLog,
+    /// The ring epoch in which this shard took the partition over.
+    pub(crate) since: u32,
+}
+
+impl Partition {
+    /// A replica with this clock, which does not mint dots yet.
+    pub(crate) fn new(
+        id: PartitionId,
+        clock: PartitionClock,
+        state: State,
+        dot_log: DotLog,
+    ) -> Self {
+        Self {
+            id,
+            clock,
+            state,
+            is_checking_rollback: false,
+            actor: None,
+            minted: 0,
+            newest: Seq(0),
+            adopted: Seq(0),
+            dot_log,
+            retries: RetryMarkers::default(),
+            stability: Stability::default(),
+            comparison: None,
+            tombstones: BTreeMap::new(),
+            renewed: BTreeSet::new(),
+            unconfirmed: BTreeSet::new(),
+            revived: BTreeSet::new(),
+            has_orphans: false,
+            missed: None,
+            doubt: Doubt::default(),
+            dropped: DroppedHeads::default(),
+            undo: UndoLog::default(),
+            since: 0,
+        }
+    }
+
+    pub(crate) fn id(&self) -> PartitionId {
+        self.id
+    }
+
+    /// Whether the replica may serve its keys.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.state == State::Ready && !self.is_checking_rollback
+    }
+
+    /// Whether the replica lost unknown data and has not recovered it yet.
+    pub(crate) fn is_rebuilding(&self) -> bool {
+        self.state == State::Rebuilding
+    }
+
+    /// Whether the replica is rebuilding and past the rollback check, so that its surviving data is
+    /// all it will have without help from others.
+    pub(crate) fn has_lost_data(&self) -> bool {
+        self.is_rebuilding() && !self.is_checking_rollback
+    }
+
+    /// Sets whether the node's rollback check is still running.
+    pub(crate) fn set_checking_rollback(&mut self, is_checking_rollback: bool) {
+        self.is_checking_rollback = is_checking_rollback;
+    }
+
+    /// Discards the clock after a disk rollback and starts rebuilding. The clock was correct once,
+    /// but may be behind what this replica has since acknowledged. `dot_log` must be empty.
+    pub(crate) fn forget(&mut self, dot_log: DotLog) {
+        assert!(self.actor.is_none(), "nothing is minted during the rollback check");
+        self.state = State::Rebuilding;
+        self.clock = PartitionClock::new();
+        self.dot_log = dot_log;
+    }
+
+    /// Why the replica cannot mint dots; `None` if it can.
+    pub(crate) fn why_not_minting(&self) -> Option<&'static str> {
+        match (self.state, self.actor) {
+            (State::Rebuilding, _) => Some("is being rebuilt after data loss"),
+            (State::Ready, None) => Some("has just started and cannot accept writes yet"),
+            (State::Ready, Some(actor)) if self.clock.is_retired(actor) => {
+                Some("runs from an outdated copy of its data directory and must be restarted")
+            }
+            (State::Ready, Some(_)) => None,
+        }
+    }
+
+    /// Whether a context names a dot of this node that has not been minted yet, and so is forged.
+    pub(crate) fn has_unminted_dots(&self, known: &VersionVector) -> bool {
+        self.actor.is_some_and(|actor| {
+            let mine = known.iter().filter(|(other, _)| other.tag() == actor.tag());
+            let mut ahead =
+                mine.filter(|&(other, seq)| other > actor || other == actor && seq > self.minted);
+            ahead.next().is_some()
+        })
+    }
+
+    /// The newest put of this partition.
+    pub(crate) fn newest(&self) -> Seq {
+        self.newest
+    }
+
+    /// The newest put that adopted other replicas' clocks.
+    pub(crate) fn adopted(&self) -> Seq {
+        self.adopted
+    }
+
+    /// The partition clock. [`Partition::newest`] must be durable before it is reported.
+    pub(crate) fn clock(&self) -> &PartitionClock {
+        &self.clock
+    }
+
+    /// The stability checks, with the clock that they follow.
+    pub(crate) fn stability_checks(&mut self) -> (&mut Stability, &PartitionClock) {
+        (&mut self.stability, &self.clock)
+    }
+
+    /// Fills the context of an object at `token`. Must be called in the step that read it (rule
+    /// R1). A rebuilding replica fills from the siblings alone (rule R5) until its keys have been
+    /// compared with other replicas.
+    pub(crate) fn filled(&self, token: Token, mut stored: Object) -> Object {
+        // A context that covers its own siblings was stored whole, as during a rebuild.
+        let is_whole =
+            |it: &Object| !it.entries.is_empty() && it.dots().all(|dot| it.ctx.covers(dot));
+        if self.has_lost_context(token) && !is_whole(&stored) {
+            stored.ctx = VersionVector::new();
+        }
+        let object = match self.state {
+            State::Ready => fill(stored, &self.clock),
+            State::Rebuilding => fill_from_siblings(stored),
+        };
+        self.compared(token, object)
+    }
+
+    /// Adds the context that a running key comparison has established for this token.
+    fn compared(&self, token: Token, mut object: Object) -> Object {
+        let compared = self.comparison.as_ref().and_then(|comparison| comparison.known_of(token));
+        if let Some(known) = compared {
+            object.ctx.join(known);
+        }
+        object
+    }
+
+    /// Whether a token's stored contexts are unusable because they were stripped against a clock
+    /// that is now lost. Using them could keep one deleted value deleted while resurrecting
+    /// another.
+    pub(crate) fn has_lost_context(&self, token: Token) -> bool {
+        self.state == State::Rebuilding && !self.renewed.contains(&token)
+    }
+
+    /// Records a write to a key of this token.
+    pub(crate) fn record_put(&mut self, token: Token) {
+        if self.has_lost_context(token) {
+            self.renewed.insert(token);
+        }
+    }
+
+    /// Records that the replica at index `member` has exactly this replica's events.
+    pub(crate) fn on_equal(&mut self, member: usize) {
+        self.dot_log.learn(member, &self.clock);
+        self.dot_log.mark_complete_for(member);
+    }
+
+    /// The session clocks for a read of `key`, and the put that must be durable before they are
+    /// sent.
+    pub(crate) fn witness(&self, key: &Key, seen: &PartitionClock) -> (Witness, Seq) {
+        let known = if self.is_ready() { self.clock.common(seen) } else { PartitionClock::new() };
+        if let Some(unsettled) = self.dot_log.unsettled(key, seen) {
+            return (Witness { known, unsettled }, Seq(0));
+        }
+        // The dot log cannot single out this key's events, so the session takes the whole clock.
+        let unsettled = self.clock.clone();
+        (Witness { known, unsettled }, self.newest)
+    }
+
+    /// Adopts other replicas' clocks, after all keys have been merged with theirs.
+    pub(crate) fn adopt(&mut self, known: &PartitionClock) {
+        self.clock.join(known);
+        self.dot_log.mark_incomplete();
+        self.state = State::Ready;
+        self.renewed.clear();
+        self.has_orphans = false;
+    }
+
+    /// Records the put that stored the whole clock.
+    pub(crate) fn on_adopted(&mut self, seq: Seq) {
+        self.adopted = seq;
+        self.on_put(seq);
+    }
+
+    /// Records a put in this partition.
+    pub(crate) fn on_put(&mut self, seq: Seq) {
+        assert!(seq >= self.newest, "puts are numbered in their order");
+        self.newest = seq;
+    }
+
+    /// Mints a dot and adds it to the clock. Its record must be put in the same step.
+    pub(crate) fn next_dot(&mut self) -> Dot {
+        let actor = self.actor.expect("nothing is minted before the epoch of the start is durable");
+        self.minted += 1;
+        let dot = Dot { actor, seq: self.minted };
+        assert!(!self.clock.contains(dot), "a dot is minted once");
+        self.clock.add(dot);
+        dot
+    }
+
+    /// The item that replicates a change; call it in the step that made the change. Replaced dots
+    /// are listed only if the change has no dot of its own. A replica that missed one of them gets
+    /// it through anti-entropy, together with its request id.
+    pub(crate) fn item(&self, record: &Record) -> ReplicaItem {
+        let dots = if record.dots.is_empty() { &record.removed } else { &record.dots };
+        let dots = dots.to_vec();
+        let object = self.filled(record.key.token, record.object.clone());
+        ReplicaItem { key: record.key.clone(), object, dots, stamp: record.stamp }
+    }
+
+    /// Merges an item from another replica. Returns `None` if neither object nor clock changes.
+    ///
+    /// `stored` is `None` if the record is corrupt. Nothing is then known about the key, so the
+    /// object must not be filled: an empty object filled with the clock would claim that every
+    /// sibling is gone and delete it on all replicas that still have it. A new `stamp` also counts
+    /// as a change and must be stored.
+    pub(crate) fn absorb(
+        &mut self,
+        stored: Option<Object>,
+        item: ReplicaItem,
+        is_new_stamp: bool,
+    ) -> Option<Record> {
+        let ReplicaItem { key, object, mut dots, stamp } = item;
+        let is_corrupt = stored.is_none();
+        let held = self.held_against(&key, stored, &object);
+        let mut merged =
+            if planted(Bug::ReplicaOverwrites) { object.clone() } else { merge(&held, &object) };
+        if self.has_lost_context(key.token) && held.dots().any(|dot| !object.ctx.covers(dot)) {
+            self.unconfirmed.insert(key.clone());
+            self.revived.extend((!missing(&merged, &held).is_empty()).then(|| key.clone()));
+        }
+        let is_revived = self.is_ready() && self.actor.is_some() && self.revived.remove(&key);
+        if object.ctx.has_retry_markers() {
+            let new = merged.entries.iter().filter(|entry| !held.ctx.covers(entry.dot));
+            let marked = new.filter_map(Entry::name).filter(|&name| object.ctx.get(name) != 0);
+            marked.for_each(|name| self.retries.unsettle(key.token, name));
+        }
+        self.retries.strip(key.token, &mut merged.ctx);
+        dots.extend(object.dots());
+        let names_dots = !dots.is_empty();
+        dots.retain(|&dot| !self.clock.contains(dot));
+        dots.sort_unstable();
+        dots.dedup();
+        // A rebuilding replica serves nothing, so it ignores a change that only grows the context;
+        // otherwise every read repair would write a record. During a key comparison the context
+        // does matter, because the clocks that the replica is about to adopt do not cover all of
+        // it.
+        let is_news = match self.state {
+            State::Rebuilding if self.comparison.is_none() => merged.entries != held.entries,
+            State::Ready | State::Rebuilding => merged != held,
+        };
+        if dots.is_empty() && !is_news && !is_corrupt && !is_new_stamp && !is_revived {
+            sometimes!("a replicated write changed nothing");
+            return None;
+        }
+        sometimes!("a replica merged siblings", merged.entries.len() > object.entries.len());
+        sometimes!("a corrupt record was repaired from other replicas", is_corrupt);
+        sometimes!("a rebuilding replica merged a write", !self.is_ready());
+        let removed = missing(&held, &merged);
+        self.dropped.note(&key, &held.entries, &merged.entries);
+        // Anti-entropy would not spread this removal if it brings no new dot. The same holds if the
+        // key's context already covered the new dots: other replicas may have them and the sibling.
+        let is_claimed = |dot: &Dot| !dot.actor.is_log() && held.ctx.covers(*dot);
+        let is_silent_removal = names_dots && !removed.is_empty() && dots.iter().all(is_claimed)
+            || may_extend_purged(&held, &object, &dots);
+        for &dot in &dots {
+            self.clock.add(dot);
+            if Some(dot.actor) == self.actor {
+                // Another replica has a dot of this actor that this one lacks. That should be
+                // impossible; if it happens, at least never reuse the number.
+                self.minted = self.minted.max(dot.seq);
+            }
+        }
+        let drops_attempt =
+            drops_attempt(&held, &object, &dots) || replaces_attempt(&held, &object);
+        // A forged context covers events in advance, and only their leader keeps such a value.
+        let is_forged_away = |dot: Dot| {
+            let covered = held.ctx.get(dot.actor);
+            covered > dot.seq
+                && covered > self.clock.highest_of(dot.actor)
+                && covered <= object.ctx.get(dot.actor)
+        };
+        let drops_forged = object.dots().any(|dot| dots.contains(&dot) && is_forged_away(dot));
+        if (drops_attempt || drops_forged || is_silent_removal || is_revived)
+            && self.is_ready()
+            && self.actor.is_some()
+        {
+            sometimes!("a retry marker deleted a leftover attempt", drops_attempt);
+            // Other replicas may still hold the sibling: they have collected the retry marker, or
+            // the sender lost data after it sent this and gave the sibling back to all of them. A
+            // new dot makes anti-entropy send them this change until they have it.
+            dots.push(self.next_dot());
+            dots.sort_unstable();
+        }
+        let object = match self.state {
+            State::Ready => strip(merged, &self.clock),
+            State::Rebuilding => merged,
+        };
+        let stamp = stamp.filter(|_| is_new_stamp);
+        let cause = Cause::Write;
+        let dots = dots.into();
+        Some(Record { key, partition: self.id, object, dots, removed, stamp, cause })
+    }
+
+    /// What this replica knows of a key, for a merge with another replica's `object`.
+    fn held_against(&mut self, key: &Key, stored: Option<Object>, object: &Object) -> Object {
+        match stored {
+            Some(stored) if planted(Bug::ReceiveWithoutFill) => stored,
+            Some(stored) if planted(Bug::ExpiryResurrected) && object.has_expiry() => stored,
+            // Such a tombstone may not cover all that was deleted. If it covers every version of
+            // the sender, the sender's context covers what those had replaced.
+            Some(stored)
+                if stored.entries.is_empty()
+                    && self.has_lost_context(key.token)
+                    && !object.entries.is_empty()
+                    && object.dots().all(|dot| stored.ctx.covers(dot)) =>
+            {
+                self.unconfirmed.insert(key.clone());
+                self.compared(
+                    key.token,
+                    Object { entries: Vec::new(), ctx: object.dots().collect() },
+                )
+            }
+            Some(stored) => self.filled(key.token, stored),
+            None if planted(Bug::HealedByClock) => self.filled(key.token, Object::default()),
+            None => Object::default(),
+        }
+    }
+
+    /// Gives a key a new event if this replica has removed a version that `theirs` holds or names.
+    /// After a loss of data, the event of that removal may be in no clock.
+    pub(crate) fn reissue_removal(&self, stored: &Object, theirs: &mut ReplicaItem) {
+        let held = self.filled(theirs.key.token, stored.clone());
+        let is_removed = theirs.object.dots().any(|dot| held.supersedes(dot))
+            || theirs.dots.iter().any(|&dot| held.supersedes(dot));
+        if is_removed && self.why_not_minting().is_none() {
+            theirs.dots.extend(self.actor.map(|actor| Dot { actor, seq: self.minted + 1 }));
+        }
+    }
+
+    /// The key's record without the values that had expired by a horizon, and without the context
+    /// that the clock now covers; `None` if there is nothing to remove. The clock also covers the
+    /// removed values, so other replicas cannot bring them back. It may mint a dot, so a record
+    /// that removes a value must be put in the same step.
+    pub(crate) fn purged(
+        &mut self,
+        key: Key,
+        stored: &Object,
+        horizon: &Horizon,
+    ) -> Option<Record> {
+        let (mut left, unix_ms) = (self.filled(key.token, stored.clone()), horizon.until_ms);
+        if left.has_value() {
+            left.hide_expired(unix_ms);
+        }
+        left.entries.retain(|entry| horizon.metadata.binary_search(&entry.dot).is_err());
+        let removed = missing(stored, &left);
+        self.dropped.note(&key, &stored.entries, &left.entries);
+        self.retries.strip(key.token, &mut left.ctx);
+        assert!(removed.iter().all(|&dot| left.ctx.covers(dot)), "a purged value stays covered");
+        let object = strip(left, &self.clock);
+        if removed.is_empty() && object.ctx.len() >= stored.ctx.len() {
+            return None;
+        }
+        sometimes!("an expired value was purged", !removed.is_empty());
+        sometimes!(
+            "a sibling outlived an expired one",
+            !removed.is_empty() && !object.entries.is_empty()
+        );
+        let cause = if removed.is_empty() { Cause::Notes } else { Cause::Expiry };
+        // A loser that goes with an expired overwrite has not expired itself. A replica that got it
+        // after purging the overwrite would keep it, so a new dot makes anti-entropy remove it.
+        let is_loser =
+            |entry: &Entry| !entry.is_expired(unix_ms) && removed.binary_search(&entry.dot).is_ok();
+        let mut dots = Dots::new();
+        if !stored.has_parts() && stored.entries.iter().any(is_loser) && self.actor.is_some() {
+            dots.push(self.next_dot());
+        }
+        Some(Record { dots, removed, cause, ..Record::without_event(key, self.id, object) })
+    }
+
+    /// Tracks a stored record's retry markers, and the record itself if it is a tombstone. A live
+    /// key loses its redundant context at its next write.
+    pub(crate) fn track_garbage(&mut self, key: &Key, object: &Object) {
+        self.retries.watch(key.token, &object.ctx);
+        if !object.entries.is_empty() || key.bucket == REFUSED_BUCKET {
+            return;
+        }
+        if let Some((actor, seq)) =
+            object.ctx.iter().find(|&(actor, seq)| !Dot { actor, seq }.is_retry_marker())
+        {
+            self.tombstones.entry(actor).or_default().insert((seq, key.token));
+        }
+    }
+
+    /// Advances one round. Returns the tokens whose contexts may now shrink, because the clock has
+    /// caught up or retry markers have settled.
+    pub(crate) fn take_collectable(&mut self) -> Vec<Token> {
+        if !self.is_ready() || self.comparison.is_some() {
+            return Vec::new();
+        }
+        let mut settled = self.retries.on_round(&self.clock, self.dot_log.others);
+        sometimes!("a retry marker was settled", !settled.is_empty());
+        let clock = &self.clock;
+        self.tombstones.retain(|&actor, waiting| {
+            let base = clock.base_of(actor);
+            while waiting.first().is_some_and(|&(seq, _)| seq <= base) {
+                settled.extend(waiting.pop_first().map(|(_, token)| token));
+            }
+            !waiting.is_empty()
+        });
+        settled
+    }
+
+    /// The actor that mints here, and the number of its last dot.
+    pub(crate) fn last_minted(&self) -> (Option<Actor>, u64) {
+        (self.actor, self.minted)
+    }
+
+    /// Goes on after the last dot that this process minted when it owned the partition before.
+    pub(crate) fn resume_minting(&mut self, last: (Option<Actor>, u64)) {
+        (self.actor, self.minted) = last;
+    }
+
+    /// Mints under `actor` from now on.
+    pub(crate) fn open(&mut self, actor: Option<Actor>) {
+        if self.actor != actor {
+            self.actor = actor;
+            self.minted = actor.map_or(0, |actor| self.clock.base_of(actor));
+            if planted(Bug::ActorKept) {
+                let highest = actor.map_or(0, |actor| self.clock.highest_of(actor));
+                self.minted = highest + 1_000_000;
+            }
+        }
+    }
+}
+
+/// Whether merging `held` with `sent`, which brings the `new` dots, makes a retry marker drop an
+/// attempt, while the delete itself is not among those dots.
+fn drops_attempt(held: &Object, sent: &Object, new: &[Dot]) -> bool {
+    if new.is_empty() {
+        held.entries.iter().any(|entry| sent.ctx.deletes(entry))
+    } else {
+        sent.entries.iter().any(|entry| held.ctx.deletes(entry) && new.contains(&entry.dot))
+    }
+}
+
+/// Whether `sent` may extend a value that is gone here. A purge has no event that would tell it so.
+fn may_extend_purged(held: &Object, sent: &Object, new: &[Dot]) -> bool {
+    let is_gone = |entry: &Entry| held.ctx.covers(entry.origin().unwrap_or(entry.dot));
+    let may_extend = |entry: &Entry| {
+        (entry.is_part() || entry.origin().is_some()) && new.binary_search(&entry.dot).is_ok()
+    };
+    !held.has_value() && sent.entries.iter().any(may_extend) && sent.values().any(is_gone)
+}
+
+/// Whether merging two objects drops an attempt, or the renewal of one, that one of them has
+/// replaced without seeing it.
+fn replaces_attempt(held: &Object, sent: &Object) -> bool {
+    let drops = |one: &Object, other: &Object| {
+        let is_unseen = |it: &&Entry| !one.ctx.covers(it.dot) && !one.ctx.deletes(it);
+        let mut unseen = other.entries.iter().filter(is_unseen);
+        unseen.any(|it| one.has_replaced(it, other) || one.has_removed_origin(it))
+    };
+    (held.ctx.has_retry_markers() || sent.ctx.has_retry_markers())
+        && (drops(held, sent) || drops(sent, held))
+}
+
+/// The dots of `before` that `after` does not hold.
+fn missing(before: &Object, after: &Object) -> Dots {
+    before
+        .dots()
+        .filter(|dot| after.entries.binary_search_by_key(dot, |it| it.dot).is_err())
+        .collect()
+}

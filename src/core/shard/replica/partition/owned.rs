@@ -1,0 +1,270 @@
+//! The partitions that a shard owns, and the only write path to the table.
+//!
+//! Nothing else in the shard calls [`Table::put`], so all per-record bookkeeping happens here: the
+//! dot log, the expiry schedule, and the creation and deletion of batch logs.
+
+use std::collections::BTreeSet;
+use std::mem;
+
+use smallvec::SmallVec;
+
+use super::Partition;
+use super::chunk_owners::Owners;
+use super::expiry::ExpirySchedule;
+use super::stream::{ChangeStream, Changed};
+use crate::causality::{Actor, Dot, PartitionClock};
+use crate::hash::{Key, PartitionId, Token};
+use crate::prefetch;
+use crate::seq::Seq;
+use crate::shard::protocol::BATCH_LOG_BUCKET;
+use crate::shard::replica::requests::WriteIdentity;
+use crate::shard::replica::table::{Batch, Group, Record, Records, Table};
+
+/// Every partition that this shard owns.
+#[derive(Debug)]
+pub(crate) struct Partitions {
+    /// Partition p is at index p / shards.
+    by_index: Vec<Option<Partition>>,
+    shard: u16,
+    shards: u16,
+    /// Batch logs put since the list was last taken, and whether each one now exists.
+    batch_logs: Vec<(Key, bool)>,
+    /// The purge schedule for all stored records.
+    pub(crate) expiring: ExpirySchedule,
+    pub(crate) stream: ChangeStream,
+    pub(crate) chunked: Owners,
+    /// Tokens with a corrupt record for which no other replica held a key, and that have not been
+    /// written since.
+    pub(crate) unclaimed: BTreeSet<Token>,
+    /// The partitions whose trees were just torn or became whole, until their logs are woken.
+    pub(crate) torn: Vec<PartitionId>,
+    /// The current anti-entropy round, which separates old events from those still in flight.
+    pub(crate) round: u32,
+    /// The events that the dot logs may still take until the next round, all together.
+    dot_log_spare: usize,
+    /// A partition is to be given up, and a batch still has keys of it locked.
+    pub(crate) is_settling: bool,
+    /// Whether anything was put since the flag was last taken.
+    has_changed: bool,
+    /// The newest put of records.
+    pub(crate) newest: Seq,
+    /// Scratch buffer for the partitions of the current put, reused to avoid allocation.
+    ids: Vec<PartitionId>,
+}
+
+impl Partitions {
+    /// The state of a shard that owns nothing yet.
+    pub(crate) fn new(shard: u16, shards: u16) -> Self {
+        assert!(shard < shards, "a shard is one of the shards of its node");
+        Self {
+            by_index: Vec::new(),
+            shard,
+            shards,
+            batch_logs: Vec::new(),
+            expiring: ExpirySchedule::default(),
+            stream: ChangeStream::default(),
+            chunked: Owners::default(),
+            unclaimed: BTreeSet::new(),
+            torn: Vec::new(),
+            round: 0,
+            dot_log_spare: 0,
+            is_settling: false,
+            has_changed: false,
+            newest: Seq(0),
+            ids: Vec::new(),
+        }
+    }
+
+    /// The number of shards of this node.
+    pub(crate) fn shards(&self) -> u16 {
+        self.shards
+    }
+
+    /// The shard responsible for a partition.
+    pub(crate) fn shard_of(&self, id: PartitionId) -> u16 {
+        id.0 % self.shards
+    }
+
+    /// Whether this shard is the one of its node that would hold this partition.
+    pub(crate) fn belongs_here(&self, id: PartitionId) -> bool {
+        self.shard_of(id) == self.shard
+    }
+
+    /// A partition that is owned here.
+    pub(crate) fn owned(&self, id: PartitionId) -> Option<&Partition> {
+        if self.belongs_here(id) { self.by_index.get(self.index(id))?.as_ref() } else { None }
+    }
+
+    /// A partition that is owned here and may be served.
+    pub(crate) fn ready(&self, id: PartitionId) -> Option<&Partition> {
+        self.owned(id).filter(|owned| owned.is_ready())
+    }
+
+    /// Prefetches a partition into the CPU cache.
+    pub(crate) fn prefetch(&self, id: PartitionId) {
+        self.by_index.get(self.index(id)).into_iter().for_each(prefetch::fetch);
+    }
+
+    /// All partitions that are owned here.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Partition> {
+        self.by_index.iter().flatten()
+    }
+
+    /// A partition that is owned here.
+    pub(crate) fn owned_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
+        let index = self.index(id);
+        if self.belongs_here(id) { self.by_index.get_mut(index)?.as_mut() } else { None }
+    }
+
+    /// Takes over a partition.
+    pub(crate) fn own(&mut self, partition: Partition) {
+        let index = self.index(partition.id());
+        if self.by_index.len() <= index {
+            self.by_index.resize_with(index + 1, || None);
+        }
+        self.stream.pending.push(Changed::Owned(partition.id(), partition.clock().clone()));
+        self.chunked.new_partitions.push(partition.id());
+        let before = self.by_index[index].replace(partition);
+        assert!(before.is_none(), "a partition is taken over once");
+    }
+
+    /// Gives up a partition.
+    pub(crate) fn disown(&mut self, id: PartitionId) -> Option<Partition> {
+        let index = self.index(id);
+        self.by_index.get_mut(index)?.take()
+    }
+
+    /// Mints under `actor` from now on, in every partition.
+    pub(crate) fn open(&mut self, actor: Option<Actor>) {
+        self.by_index.iter_mut().flatten().for_each(|partition| partition.open(actor));
+    }
+
+    /// Iterates mutably over the owned partitions.
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
+        self.by_index.iter_mut().flatten()
+    }
+
+    /// Puts records that were just minted or absorbed.
+    pub(crate) fn store(
+        &mut self,
+        table: &mut dyn Table,
+        mut records: Records,
+        group: Option<Group>,
+    ) -> Seq {
+        assert!(!records.is_empty(), "a batch has at least one record");
+        let mut ids = mem::take(&mut self.ids);
+        ids.extend(records.iter().map(|record| record.partition));
+        let logs = records.iter().filter(|record| record.key.bucket == BATCH_LOG_BUCKET);
+        let is_held = |record: &Record| !record.object.entries.is_empty();
+        self.batch_logs.extend(logs.map(|record| (record.key.clone(), is_held(record))));
+        self.chunked.track(&records);
+        for record in &mut records {
+            self.expiring.track(record);
+            self.unclaimed.remove(&record.key.token);
+            let (round, mut spare) = (self.round, self.dot_log_spare);
+            let owned = self.owned_mut(record.partition);
+            let owned = owned.expect("records are of partitions owned here");
+            owned.dot_log.track(record, round, &mut spare);
+            owned.track_garbage(&record.key, &record.object);
+            owned.record_put(record.key.token);
+            if let Some(comparison) = &mut owned.comparison {
+                comparison.touch(&record.key, record.cause);
+            }
+            self.dot_log_spare = spare;
+            record.stamp =
+                record.stamp.filter(|stamp| !WriteIdentity::of_stamp(stamp).is_forwarded());
+        }
+        self.has_changed = true;
+        let deleted = records.iter().filter(|record| record.object.is_void());
+        let deleted: SmallVec<[Token; 2]> = deleted.map(|record| record.key.token).collect();
+        let copy = self.stream.wants_records.then(|| records.clone());
+        let seq = table.put(Batch { records, group });
+        self.newest = seq;
+        for token in deleted {
+            self.expiring.on_deleted(table, token);
+        }
+        if let Some(records) = copy {
+            self.stream.pending.push(Changed::Put(seq, records));
+        }
+        for id in ids.drain(..) {
+            let partition = self.owned_mut(id).expect("it is owned, see above");
+            partition.on_put(seq);
+        }
+        self.ids = ids;
+        seq
+    }
+
+    /// Stores or deletes a hint, which belongs to a partition not owned here. No clock changes.
+    pub(crate) fn store_hint(table: &mut dyn Table, record: Record) -> Seq {
+        assert!(record.dots.is_empty() && record.removed.is_empty(), "a hint is no event");
+        table.put(Batch { records: [Box::new(record)].into(), group: None })
+    }
+
+    /// Puts a record that is no event and that no other replica is sent, owned or not.
+    pub(crate) fn store_local(&mut self, table: &mut dyn Table, record: Record) {
+        let (id, token, is_deleted) = (record.partition, record.key.token, record.object.is_void());
+        if is_deleted {
+            self.expiring.expired.remove_key(&record.key);
+        }
+        let seq = Self::store_hint(table, record);
+        if is_deleted {
+            self.expiring.on_deleted(table, token);
+        }
+        if let Some(partition) = self.owned_mut(id) {
+            partition.on_put(seq);
+        }
+    }
+
+    /// Begins an anti-entropy round, and brings the dot logs back within the sum of their shares.
+    pub(crate) fn begin_round(&mut self) {
+        self.round += 1;
+        let usage = self.iter().map(|partition| partition.dot_log.usage());
+        let (used, budget) = usage
+            .fold((0, 0_usize), |sum, (used, share)| (sum.0 + used, sum.1.saturating_add(share)));
+        self.dot_log_spare = budget.saturating_sub(used);
+        let mut excess = used.saturating_sub(budget);
+        self.iter_mut().for_each(|partition| partition.dot_log.give_back(&mut excess));
+    }
+
+    /// Schedules a purge for the records whose contexts may have become redundant.
+    pub(crate) fn schedule_garbage(&mut self) {
+        for partition in self.by_index.iter_mut().flatten() {
+            for token in partition.take_collectable() {
+                self.expiring.schedule(token, 0);
+            }
+        }
+    }
+
+    /// Adopts and persists other replicas' clocks for a partition.
+    pub(crate) fn adopt(&mut self, table: &mut dyn Table, id: PartitionId, known: &PartitionClock) {
+        let partition = self.owned_mut(id).expect("a partition that is compared is owned here");
+        let has_grown = !partition.clock().includes(known);
+        partition.adopt(known);
+        let seq = table.adopt(id, partition.clock());
+        partition.on_adopted(seq);
+        let clock = partition.clock().clone();
+        self.stream.pending.push(Changed::Adopted { seq, id, clock, has_grown });
+    }
+
+    /// Replaces old actors in a partition's clock, and persists that.
+    pub(crate) fn retire(&mut self, table: &mut dyn Table, id: PartitionId, retirement: Dot) {
+        let partition = self.owned_mut(id).expect("the caller has read its clock");
+        partition.clock.retire(retirement);
+        let seq = table.adopt(id, partition.clock());
+        partition.on_adopted(seq);
+    }
+
+    /// Whether anything was put since the last call.
+    pub(crate) fn take_changed(&mut self) -> bool {
+        mem::take(&mut self.has_changed)
+    }
+
+    /// The batch logs put since the last call, and whether each one now exists.
+    pub(crate) fn take_batch_logs(&mut self) -> Vec<(Key, bool)> {
+        mem::take(&mut self.batch_logs)
+    }
+
+    fn index(&self, id: PartitionId) -> usize {
+        usize::from(id.0 / self.shards)
+    }
+}

@@ -1,0 +1,93 @@
+//! Finds out up to when a replica has every write, so that it can purge what depends on that.
+//!
+//! A purge removes a version for all replicas. That must not happen to a value whose expiry another
+//! site has extended, nor to the reset of a counter that a replica has not seen. A check notes the
+//! time and the clock. It is complete when enough replicas have reported a clock that covers that
+//! one, and this replica has every event that they reported.
+
+use super::dot_log::{ReplicaMask, bit};
+use crate::causality::PartitionClock;
+use crate::time::{Mono, Now};
+
+/// After so many milliseconds a check starts again, because a reported event may be lost.
+const TIMEOUT_MS: u64 = 60_000;
+
+/// The checks of one partition.
+#[derive(Debug, Default)]
+pub(crate) struct Stability {
+    /// By a majority of each site, for expired values.
+    pub(crate) of_majorities: Checks,
+    /// By every holder, for the metadata of convergent values.
+    pub(crate) of_all: Checks,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Checks {
+    running: Option<Box<Check>>,
+    /// The start of the last complete check, in Unix milliseconds, and the clock then.
+    pub(crate) stable_ms: u64,
+    pub(crate) stable: PartitionClock,
+}
+
+#[derive(Debug)]
+struct Check {
+    began: Now,
+    ours: PartitionClock,
+    /// The replicas that have reported a clock that covers `ours`, and the join of those.
+    answered: ReplicaMask,
+    theirs: PartitionClock,
+    heard: Mono,
+}
+
+impl Stability {
+    /// Whether a check waits for the clock of the holder with this index.
+    pub(crate) fn awaits(&self, holder: usize) -> bool {
+        let checks = [&self.of_majorities.running, &self.of_all.running];
+        checks.into_iter().flatten().any(|check| check.answered & bit(holder) == 0)
+    }
+
+    pub(crate) fn on_clock(&mut self, holder: usize, clock: &PartitionClock, now: Mono) {
+        let checks = [&mut self.of_majorities.running, &mut self.of_all.running];
+        for check in checks.into_iter().flatten() {
+            if check.answered & bit(holder) == 0 && clock.lacks(&check.ours) == 0 {
+                (check.answered, check.heard) = (check.answered | bit(holder), now);
+                check.theirs.join(clock);
+            }
+        }
+    }
+}
+
+impl Checks {
+    /// Ends the running check if it is complete, or can never be.
+    pub(crate) fn advance(
+        &mut self,
+        clock: &PartitionClock,
+        now: Now,
+        is_enough: impl Fn(ReplicaMask) -> bool,
+    ) {
+        let is_complete = |check: &Check| clock.lacks(&check.theirs) == 0;
+        let is_over = |check: &mut Box<Check>| {
+            is_enough(check.answered)
+                && (is_complete(check) || now.mono.ms_since(check.heard) > TIMEOUT_MS)
+        };
+        if let Some(check) = self.running.take_if(is_over).filter(|check| is_complete(check)) {
+            (self.stable_ms, self.stable) = (check.began.unix_ms, check.ours);
+        }
+        if self.stable_ms > now.unix_ms {
+            self.stable_ms = 0;
+        }
+    }
+
+    /// Starts a check, unless one is running.
+    pub(crate) fn request(&mut self, clock: &PartitionClock, now: Now) {
+        self.running.get_or_insert_with(|| {
+            let (ours, theirs) = (clock.clone(), PartitionClock::new());
+            Box::new(Check { began: now, ours, answered: 0, theirs, heard: now.mono })
+        });
+    }
+
+    /// How long the running check has lasted, in milliseconds.
+    pub(crate) fn waited_ms(&self, now: Mono) -> u64 {
+        self.running.as_ref().map_or(0, |check| now.ms_since(check.began.mono))
+    }
+}

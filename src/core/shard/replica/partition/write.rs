@@ -1,0 +1,421 @@
+//! Applies a write at its leader: picks the versions to replace, mints the dot, and deduplicates
+//! retries.
+
+use bytes::Bytes;
+
+use super::Partition;
+use crate::api::{Attempt, Cause, Expiry};
+use crate::causality::{
+    Actor, Dot, Dots, Entry, Object, VersionVector, fill, fill_from_siblings, put, strip,
+};
+use crate::hash::Key;
+use crate::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX};
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::protocol::{ReplicaItem, Stamp};
+use crate::shard::replica::requests::WriteIdentity;
+use crate::shard::replica::table::Record;
+use crate::time::Hlc;
+
+/// The versions of a key that a writer has seen, and so replaces.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Seen {
+    /// Every version that the leader holds.
+    All,
+    /// One sibling and no other.
+    Only(Dot),
+    /// These siblings and no others.
+    These(Dots),
+    /// Every version that this version vector covers.
+    Upto(VersionVector),
+}
+
+/// A write that its leader is about to make.
+#[derive(Clone, Debug)]
+pub(crate) struct Write {
+    /// The key to write.
+    pub key: Key,
+    /// The new value; `None` = a delete.
+    pub value: Option<Bytes>,
+    /// When the value expires.
+    pub expiry: Expiry,
+    /// The versions that the write replaces.
+    pub seen: Seen,
+    /// The timestamp, which picks the displayed winner.
+    pub hlc: Hlc,
+    /// The fingerprint of the request id; 0 if there is none.
+    pub rid: u64,
+    /// The deduplication identity, if the request may be retried.
+    pub identity: Option<WriteIdentity>,
+    /// Whether another leader may also have applied the write.
+    pub attempt: Attempt,
+    /// The idempotency record of an earlier attempt, if this replica has one.
+    pub done: Option<Stamp>,
+    /// Whether only the expiry changes, so that a retry can still return the value.
+    pub keeps_value: bool,
+    /// For a change of expiry that must not outlive a concurrent removal: the value's first dot.
+    pub origin: Option<Dot>,
+    /// Whether losing siblings are kept regardless of their number and age.
+    pub keeps_losers: bool,
+    /// Whether the key's plain and conditional writes are put into one order.
+    pub is_ordered: bool,
+}
+
+/// The result of applying a write.
+#[derive(Clone, Debug)]
+pub(crate) struct Minted {
+    /// The data to store and replicate.
+    pub effect: WriteEffect,
+    /// The dot of the write.
+    pub dot: Dot,
+    /// Whether an earlier attempt had already applied the request.
+    pub is_repeated: bool,
+    /// Whether there was a live value before.
+    pub existed: bool,
+    /// The winner among the values that it replaced.
+    pub previous: Option<Bytes>,
+    /// The writer's version vector; see [`Minted::seen`].
+    known: VersionVector,
+    /// Number of siblings after the write.
+    pub siblings: usize,
+    /// Number of losing siblings dropped because they were too many or too old.
+    pub dropped: usize,
+}
+
+/// The data that a write produces.
+#[derive(Clone, Debug)]
+pub(crate) enum WriteEffect {
+    /// A change, as the record to put. [`Partition::item`] builds the item to replicate.
+    Change(Box<Record>),
+    /// No new dot, because the request was already applied. Holds the item to replicate, and a
+    /// record to put if the retry marker is new.
+    Nothing(Box<ReplicaItem>, Option<Box<Record>>),
+}
+
+impl Minted {
+    /// The result of a write that has no context and returns no old value.
+    pub(crate) fn plain(effect: WriteEffect, dot: Dot, existed: bool, siblings: usize) -> Self {
+        let (previous, known) = (None, VersionVector::new());
+        Self { effect, dot, is_repeated: false, existed, previous, known, siblings, dropped: 0 }
+    }
+
+    /// The context to return to the writer: the one that it sent plus its own dot, unless that dot
+    /// would cover a sibling that the writer never saw.
+    pub(crate) fn seen(&self) -> VersionVector {
+        let object = match &self.effect {
+            WriteEffect::Change(record) => &record.object,
+            WriteEffect::Nothing(item, _) => &item.object,
+        };
+        let mut seen = self.known.clone();
+        seen.raise_to(self.dot);
+        let is_unseen = |other: Dot| seen.covers(other) && !self.known.covers(other);
+        let claims_unseen = object.dots().any(|other| other != self.dot && is_unseen(other));
+        if claims_unseen {
+            return self.known.clone();
+        }
+        let own = object.entries.iter().find(|entry| entry.dot == self.dot);
+        if let Some(name) = own.filter(|_| object.ctx.has_retry_markers()).and_then(Entry::name) {
+            seen.raise(name, object.ctx.get(name));
+        }
+        seen
+    }
+
+    /// The idempotency record of the write.
+    pub(crate) fn stamp(&self) -> Option<Stamp> {
+        match &self.effect {
+            WriteEffect::Change(record) => record.stamp,
+            WriteEffect::Nothing(item, _) => item.stamp,
+        }
+    }
+}
+
+impl Write {
+    /// The name that all attempts of this write share.
+    fn name(&self) -> Option<Actor> {
+        self.value
+            .as_ref()
+            .filter(|_| self.rid != 0)
+            .map(|value| Actor::of_attempts(self.rid, value))
+    }
+
+    fn deletes_named_siblings(&self) -> bool {
+        self.value.is_none() && matches!(&self.seen, Seen::These(dots) if !dots.is_empty())
+    }
+
+    /// Makes a write without a context hide all versions that are `held`, for good.
+    ///
+    /// It is stamped later than each of them, even one that a wrong clock dated in the future. If
+    /// it expires it also supersedes each of them, because a losing sibling would reappear then.
+    fn overwrite(&mut self, held: &Object, expiry_ms: u64) {
+        if self.keeps_value || matches!(self.seen, Seen::Upto(_)) {
+            return;
+        }
+        if let Some(newest) = held.winner() {
+            self.hlc = self.hlc.max(Hlc(newest.hlc.0.saturating_add(1)));
+        }
+        if expiry_ms != 0 && !self.keeps_losers && !planted(Bug::OverwrittenReturns) {
+            self.seen = Seen::All;
+        }
+    }
+}
+
+impl Seen {
+    /// Whether a write that has seen this replaces a sibling.
+    pub(crate) fn replaces(&self, entry: &Entry) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(dot) => entry.dot == *dot,
+            Self::These(dots) => dots.contains(&entry.dot),
+            Self::Upto(known) => known.covers(entry.dot),
+        }
+    }
+
+    /// A reader is shown one attempt of a retried write, and replaces all of them.
+    fn include_attempts(&mut self, held: &Object) {
+        if let Self::Only(dot) = *self
+            && let Some(shown) = held.entries.iter().find(|it| it.dot == dot && held.ctx.marks(it))
+        {
+            let attempts = held.entries.iter().filter(|it| it.name() == shown.name());
+            *self = Self::These(attempts.map(|it| it.dot).collect());
+        }
+    }
+
+    /// Removes and returns the retry markers of a context token. Only deletes use them.
+    fn take_retry_markers(&mut self) -> VersionVector {
+        let Self::Upto(known) = self else { return VersionVector::new() };
+        let markers = known.retry_markers().collect();
+        known.drop_retry_markers(|_| true);
+        markers
+    }
+}
+
+impl Partition {
+    /// Applies a write. The clock contains its dot on return, so its record must be put in the same
+    /// step.
+    #[inline]
+    pub(crate) fn mint(&mut self, stored: Object, write: Write, unix_ms: u64) -> Minted {
+        if stored.has_parts() {
+            self.mint_over_parts(stored, write, unix_ms)
+        } else {
+            self.mint_sibling(stored, write, unix_ms)
+        }
+    }
+
+    pub(super) fn mint_sibling(
+        &mut self,
+        stored: Object,
+        mut write: Write,
+        unix_ms: u64,
+    ) -> Minted {
+        assert!(self.is_ready(), "only a Ready replica leads a write");
+        // Skip filling from the clock: that part would be stripped again before the put.
+        let mut held = self.compared(write.key.token, fill_from_siblings(stored));
+        if let Some(stamp) = write.done {
+            sometimes!("a retry was answered from memory");
+            return self.repeated(held, write, stamp.dot, Some(stamp));
+        }
+        if let Some(dot) = earlier_attempt(&held, &write) {
+            sometimes!("a retry found the value of its earlier attempt");
+            let existed = visible_count(&held) > 1;
+            let stamp = write.identity.map(|identity| stamp_of(identity, dot, existed, unix_ms));
+            return self.repeated(held, write, dot, stamp);
+        }
+        let is_repeated = self.has_retry_marker(&write, &held);
+        if is_repeated {
+            sometimes!("a retry found that its value was already replaced");
+            // The reply needs a dot, so mint one that writes and replaces nothing.
+            (write.value, write.seen, write.keeps_losers) = (None, Seen::These(Dots::new()), true);
+        }
+        self.retries.strip(write.key.token, &mut held.ctx);
+        self.add_retry_marker(&mut held, &write, || write.name());
+        let of_token = write.seen.take_retry_markers();
+        let dot = self.next_dot();
+        let shown = held.live_winner(unix_ms);
+        let existed = shown.is_some() || write.deletes_named_siblings();
+        let expiry_ms = write.expiry.at_leader(unix_ms, shown);
+        write.overwrite(&held, expiry_ms);
+        write.seen.include_attempts(&held);
+        let Write { key, value, seen, hlc, rid, identity, keeps_losers, is_ordered, .. } = write;
+        // A write with a context never discards a value that it has not seen.
+        let keeps_losers = keeps_losers || matches!(seen, Seen::Upto(_));
+        let stamp = identity.map(|identity| stamp_of(identity, dot, existed, unix_ms));
+        let previous = replaced(&held, &seen, unix_ms);
+        // A value that is already expired leaves only its dot behind.
+        let register = |payload| Entry { expiry_ms, rid, ..Entry::register(dot, hlc, payload) };
+        let mut entry = value.map(register).filter(|entry| !entry.is_expired(unix_ms));
+        if is_ordered && !keeps_losers {
+            entry.iter_mut().for_each(Entry::mark_as_overwrite);
+        }
+        entry.iter_mut().zip(write.origin).for_each(|(entry, origin)| entry.set_origin(origin));
+        let by_token = matches!(&seen, Seen::Upto(known) if !known.is_empty());
+        let attempts = (entry.is_none() && !is_repeated)
+            .then(|| held.delete_attempts(|entry| seen.replaces(entry), &of_token));
+        self.dropped.note(&key, &held.entries, &[]);
+        let (held, known, mut gone) = take_seen(held, seen);
+        let (held, dropped) = if keeps_losers {
+            (held, Vec::new())
+        } else {
+            without_losers(held, &known, entry.as_ref(), unix_ms)
+        };
+        let dropped_count = dropped.len();
+        let effect = put(held, dot, &known, entry);
+        for dot in dropped.into_iter().chain(effect.gone).chain(attempts.into_iter().flatten()) {
+            gone.push(dot);
+        }
+        gone.sort_unstable();
+        let siblings = visible_count(&effect.object);
+        sometimes!("a write left three siblings or more", siblings >= 3);
+        sometimes!("a losing sibling was dropped at the limit", dropped_count > 0);
+        sometimes!("the token of a stale reader was merged", by_token && siblings >= 2);
+        let object = strip(effect.object, &self.clock);
+        let (partition, dots, cause) = (self.id, Dots::from([dot]), Cause::Led);
+        let record = Record { key, partition, object, dots, removed: gone, stamp, cause };
+        let effect = WriteEffect::Change(Box::new(record));
+        let dropped = dropped_count;
+        Minted { effect, dot, is_repeated, existed, previous, known, siblings, dropped }
+    }
+
+    /// Whether a current or recently settled retry marker shows that another attempt of this write
+    /// was applied. This replica may never have seen the request id, for example after a read
+    /// repair.
+    pub(crate) fn has_retry_marker(&self, write: &Write, held: &Object) -> bool {
+        let mut markers =
+            held.ctx.retry_markers().chain(self.retries.of(write.key.token)).peekable();
+        !write.keeps_value
+            && markers.peek().is_some()
+            && write.name().is_some_and(|name| markers.any(|marker| marker.actor == name))
+    }
+
+    /// Adds a retry marker if another replica may hold an unknown attempt of this write.
+    fn add_retry_marker(
+        &mut self,
+        held: &mut Object,
+        write: &Write,
+        name: impl Fn() -> Option<Actor>,
+    ) {
+        let may_hide = write.attempt == Attempt::Again && write.identity.is_some();
+        if may_hide
+            && self.dot_log.others != 0
+            && !planted(Bug::RetryNotNoted)
+            && let Some(name) = name()
+        {
+            held.ctx.add_retry_marker(name);
+            self.retries.unsettle(write.key.token, name);
+        }
+    }
+
+    /// The result for a request that this replica already applied or received by replication.
+    fn repeated(
+        &mut self,
+        mut held: Object,
+        write: Write,
+        dot: Dot,
+        stamp: Option<Stamp>,
+    ) -> Minted {
+        let own = held.entries.iter().find(|entry| write.keeps_value && entry.dot == dot).cloned();
+        let before = held.ctx.len();
+        self.add_retry_marker(&mut held, &write, || write.name().or_else(|| own.as_ref()?.name()));
+        let marked = (held.ctx.len() > before).then(|| {
+            let object = strip(held.clone(), &self.clock);
+            let record = Record::without_event(write.key.clone(), self.id, object);
+            Box::new(Record { cause: Cause::Notes, ..record })
+        });
+        let (held, previous) = (fill(held, &self.clock), own.map(|entry| entry.payload));
+        let siblings = visible_count(&held);
+        let existed = stamp.map_or(siblings > 1, |stamp| stamp.existed);
+        let known = VersionVector::new();
+        // A replica that merges this object has seen the dot, or a write that supersedes it.
+        let item = ReplicaItem { key: write.key, object: held, dots: vec![dot], stamp };
+        let (effect, dropped) = (WriteEffect::Nothing(Box::new(item), marked), 0);
+        Minted { effect, dot, is_repeated: true, existed, previous, known, siblings, dropped }
+    }
+}
+
+pub(crate) fn stamp_of(identity: WriteIdentity, dot: Dot, existed: bool, at_ms: u64) -> Stamp {
+    let WriteIdentity { id, fingerprint, in_logged_batch } = identity;
+    Stamp { id, at_ms, dot, print: fingerprint, existed, owed: in_logged_batch }
+}
+
+/// The live sibling that the request of this write made earlier, here or at another leader.
+fn earlier_attempt(held: &Object, write: &Write) -> Option<Dot> {
+    if write.rid == 0 || write.keeps_value || planted(Bug::RetryMakesASibling) {
+        return None;
+    }
+    let value = write.value.as_ref()?;
+    held.entries
+        .iter()
+        .find(|entry| entry.rid == write.rid && entry.payload == *value)
+        .map(|entry| entry.dot)
+}
+
+/// The winner among the live values that `seen` replaces.
+fn replaced(held: &Object, seen: &Seen, unix_ms: u64) -> Option<Bytes> {
+    let is_replaced = |entry: &&Entry| seen.replaces(entry) && !entry.is_expired(unix_ms);
+    let live = held.entries.iter().filter(is_replaced);
+    let winner = live.max_by_key(|entry| (entry.hlc, entry.dot));
+    winner.map(|entry| entry.payload.clone())
+}
+
+/// Removes the siblings that `seen` names individually; a version vector is returned unchanged.
+///
+/// A vector covers every earlier event of its actors. That is right for a reader that saw all
+/// siblings, but wrong for one that saw only the winner: an earlier loser from the same actor would
+/// be removed without anyone having seen it.
+fn take_seen(mut held: Object, seen: Seen) -> (Object, VersionVector, Dots) {
+    match seen {
+        Seen::Upto(known) => (held, known, Dots::new()),
+        Seen::All | Seen::Only(_) | Seen::These(_) => {
+            let replaced = |entry: &Entry| seen.replaces(entry);
+            let gone = held.entries.iter().filter(|entry| replaced(entry)).map(|entry| entry.dot);
+            let gone = gone.collect();
+            held.entries.retain(|entry| !replaced(entry));
+            (held, VersionVector::new(), gone)
+        }
+    }
+}
+
+/// Drops the oldest losers that would stay after this write and are too many, too large, or too
+/// old; the newest is never too large. The context covers them (entries always lie inside it), so
+/// they do not come back.
+fn without_losers(
+    mut held: Object,
+    known: &VersionVector,
+    entry: Option<&Entry>,
+    unix_ms: u64,
+) -> (Object, Vec<Dot>) {
+    let mut staying: Vec<(Hlc, Dot, usize)> = held
+        .entries
+        .iter()
+        .filter(|sibling| !known.covers(sibling.dot) && !sibling.is_part())
+        .map(|sibling| (sibling.hlc, sibling.dot, sibling.payload.len()))
+        .collect();
+    if staying.is_empty() {
+        return (held, Vec::new());
+    }
+    staying.sort_unstable();
+    // Exempt the winner: the new value, or else the newest surviving sibling.
+    let newest = staying.last().map(|&(hlc, dot, _)| (hlc, dot));
+    if entry.is_none_or(|entry| newest.is_some_and(|newest| newest > (entry.hlc, entry.dot))) {
+        staying.pop();
+    }
+    let mut bytes: usize = staying.iter().map(|loser| loser.2).sum();
+    let mut count = staying.len();
+    let mut dropped = Vec::new();
+    for (hlc, dot, length) in staying {
+        let is_old = unix_ms.saturating_sub(hlc.unix_ms()) > LOSER_AGE_MS_MAX;
+        if count <= LOSERS_MAX && (bytes <= LOSER_BYTES_MAX || count == 1) && !is_old {
+            break;
+        }
+        count -= 1;
+        bytes -= length;
+        dropped.push(dot);
+    }
+    held.entries.retain(|sibling| !dropped.contains(&sibling.dot));
+    (held, dropped)
+}
+
+/// Number of siblings that a reader is shown.
+fn visible_count(object: &Object) -> usize {
+    let is_single = object.entries.len() < 2 || object.has_parts();
+    if is_single { object.has_value().into() } else { object.visible().len() }
+}

@@ -1,0 +1,197 @@
+//! The storage interface that a shard needs. The store implements it.
+
+use smallvec::SmallVec;
+
+use crate::api::Cause;
+use crate::causality::{Dot, Dots, Object, PartitionClock};
+use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::seq::Seq;
+use crate::shard::protocol::Stamp;
+
+/// The storage of one shard. A put is readable at once and reported durable later.
+pub trait Table {
+    /// The latest stored (stripped) object of a key, and the put that the result depends on.
+    ///
+    /// `Cold` starts a disk read. When the record is in memory, or known to be corrupt, the shell
+    /// passes `Fetched` with the key's token, and the same call in that step is not `Cold`.
+    fn get(&mut self, key: &Key) -> (Lookup, Seq);
+
+    /// The origin of a key's newest record. Call it right after `get` has found the object.
+    fn cause(&mut self, key: &Key) -> Cause;
+
+    /// The dot of a key's value, if the index knows without reading the record that `get` would
+    /// find a [plain](Object::plain) object. `None` implies nothing.
+    fn plain_event(&mut self, key: &Key) -> Option<Dot>;
+
+    /// Stores the records atomically, even across a crash. They are readable at once.
+    fn put(&mut self, batch: Batch) -> Seq;
+
+    /// Makes the put that was just made wait for an fsync at every durability level.
+    fn require_sync(&mut self) {}
+
+    /// Persists a partition's whole clock, including events that none of its records carry.
+    fn adopt(&mut self, partition: PartitionId, clock: &PartitionClock) -> Seq;
+
+    /// Appends to `out` about `max` entries with tokens in `from..=to`, in token order, never
+    /// splitting the entries of one token. Served from memory; includes tombstones.
+    fn page(&mut self, from: Token, to: Token, max: usize, out: &mut Vec<IndexEntry>);
+
+    /// The key and object of an entry from `page`; `Cold` as in `get`. For `Cold` and `Unknown`,
+    /// only the key's token is known. `None` means that the record has since been replaced, and the
+    /// caller must page again from its token.
+    fn read(&mut self, entry: &IndexEntry) -> (Option<(Key, Lookup)>, Seq);
+
+    /// Whether the index knows that an entry from `page` is the current record of a key outside
+    /// `bucket`. `false` implies nothing.
+    fn is_outside(&self, _entry: &IndexEntry, _bucket: BucketId) -> bool {
+        false
+    }
+
+    /// Tokens whose records were found corrupt since the last call, or at startup.
+    fn take_damaged(&mut self) -> Vec<Token>;
+
+    /// Number of keys with at least one sibling.
+    fn count(&self, partition: PartitionId, bucket: BucketId) -> u64;
+
+    /// Number of those keys that have a TTL, for statistics only: after a restart it may include
+    /// keys whose TTL was removed. 0 if the table does not count them.
+    fn count_with_ttl(&self, _partition: PartitionId, _bucket: BucketId) -> u64 {
+        0
+    }
+
+    /// Bytes put and not yet durable.
+    fn undurable_bytes(&self) -> usize;
+
+    /// Whether only deletes are allowed because the disk is full except for its reserve.
+    fn is_full(&self) -> bool;
+
+    /// The bytes that may still be put without using the space that deletes and compaction need.
+    /// `None` = more than any request writes.
+    fn headroom(&self) -> Option<usize> {
+        None
+    }
+
+    /// Whether only deletes are allowed because the memory budget is used up.
+    fn is_out_of_memory(&self) -> bool {
+        false
+    }
+
+    /// What eviction should free.
+    fn pressure(&self) -> Pressure {
+        Pressure::default()
+    }
+
+    /// Counts a use of the keys with this token, which delays their eviction.
+    fn touch(&mut self, _token: Token) {}
+
+    /// Moves the hand of the eviction clock over a few of these tokens. Each key of `buckets` that
+    /// it passes loses one use, and it stops at one that has none. That may, rarely, be a key of
+    /// another bucket.
+    fn move_hand(&mut self, _tokens: (Token, Token), _buckets: &[BucketId]) -> HandMove {
+        HandMove::default()
+    }
+}
+
+/// What a table asks eviction to free.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pressure {
+    /// The keys that are too many for the memory.
+    pub(crate) keys: u64,
+    /// The live bytes that are too many for the disk.
+    pub(crate) bytes: u64,
+    /// Whether writes will soon be refused.
+    pub(crate) is_urgent: bool,
+}
+
+/// The result of [`Table::move_hand`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HandMove {
+    /// The key at which it stopped, and the bytes of its record.
+    pub(crate) cold: Option<(IndexEntry, u64)>,
+    /// Where it goes on; `None` at the end of the tokens.
+    pub(crate) next: Option<Token>,
+}
+
+/// The result of looking up a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Lookup {
+    /// The key's stripped object.
+    Found(Object),
+    /// The key is not stored.
+    Absent,
+    /// The record is corrupt, so its contents are unknown.
+    Unknown,
+    /// The record is not in memory; a disk read has been started.
+    Cold,
+}
+
+/// The records of one put. There is nearly always one; boxing keeps it in place until it is
+/// durable.
+pub type Records = SmallVec<[Box<Record>; 1]>;
+
+/// Records that are committed to the log atomically.
+#[derive(Clone, Debug)]
+pub struct Batch {
+    /// At least one; no key twice.
+    pub records: Records,
+    /// Set where the batch spans shards: the log waits until every part is there, and commits
+    /// them together.
+    pub group: Option<Group>,
+}
+
+/// An atomic batch that spans several shards of one node.
+///
+/// Two shards may see two groups in opposite orders, because nothing orders their `Apply` messages.
+/// A log that waited for the first group before considering the next would deadlock. Instead it
+/// commits the largest closed set of puts at once: with every put, all earlier puts of that shard,
+/// and with every part, all parts of its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Group {
+    /// The same in every part, and in no other batch of this process.
+    pub id: u64,
+    /// Number of parts, one per shard that takes part.
+    pub parts: u16,
+}
+
+/// One change of one key. Clocks are a fold over these.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record {
+    /// The changed key.
+    pub key: Key,
+    /// The partition in which its dots were minted.
+    pub partition: PartitionId,
+    /// The whole object, stripped. If it is void, the key no longer needs to be stored.
+    pub object: Object,
+    /// Every dot that the clock of the partition gains.
+    pub dots: Dots,
+    /// The siblings that this change removed.
+    pub removed: Dots,
+    /// The write's idempotency record, if the client gave a request id.
+    pub stamp: Option<Stamp>,
+    /// How the change reached this replica, for EXPLAIN.
+    pub cause: Cause,
+}
+
+impl Record {
+    /// A record that rewrites a key's object without a new dot.
+    pub(crate) fn without_event(key: Key, partition: PartitionId, object: Object) -> Self {
+        let (dots, removed) = (Dots::new(), Dots::new());
+        Self { key, partition, object, dots, removed, stamp: None, cause: Cause::Unsaid }
+    }
+}
+
+/// An entry of the index; opaque except for its token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IndexEntry {
+    /// The token of the key.
+    pub token: Token,
+    /// The record's location in the store.
+    pub place: u64,
+}
+
+/// Whether there is a record at a token. This reads nothing from the disk.
+pub(crate) fn is_in_index(table: &mut dyn Table, token: Token) -> bool {
+    let mut found = Vec::new();
+    table.page(token, token, 1, &mut found);
+    !found.is_empty()
+}

@@ -1,0 +1,54 @@
+//! Anti-entropy on demand: the Paxos log waits for a replica, so it is sent what it lacks at once.
+
+use super::key_compare::Scope;
+use super::push::PushOp;
+use super::{AntiEntropy, Pair};
+use crate::causality::{ActorExt, PartitionClock};
+use crate::seq::Seq;
+use crate::shard::calls::Context;
+use crate::shard::protocol::Message;
+
+/// A record that is corrupt everywhere fails each comparison, and must not stop the log for good.
+const MERGE_ATTEMPTS_MAX: u8 = 4;
+
+impl AntiEntropy {
+    /// Compares keys with a replica whatever the clocks say, once for each set of holders. Returns
+    /// whether that is finished.
+    pub(crate) fn merge_keys(&mut self, cx: &mut Context<'_>, pair: Pair) -> bool {
+        let (partition, node) = pair;
+        let peer = self.pairs.get(&pair).copied().unwrap_or_default();
+        if peer.is_merged || peer.merge_attempts == MERGE_ATTEMPTS_MAX {
+            return peer.is_merged || !self.comparing.contains(&partition);
+        }
+        if cx.partitions.ready(partition).is_some()
+            && self.compare_keys(cx, partition, Scope::Partition, &[node])
+        {
+            self.pairs.entry(pair).or_default().merge_attempts += 1;
+        }
+        false
+    }
+
+    /// Sends a replica the keys of the log's events that its clock lacks, however recent they are.
+    /// If their keys are not known any more, it is told to compare keys.
+    pub(crate) fn push_missing(
+        &mut self,
+        cx: &mut Context<'_>,
+        pair: Pair,
+        theirs: &PartitionClock,
+    ) {
+        let (partition, node) = pair;
+        let is_sending = self.pairs.get(&pair).is_some_and(|peer| peer.is_sending);
+        let owned = cx.partitions.ready(partition);
+        let Some(owned) = owned.filter(|_| !is_sending) else { return };
+        let mut missing = owned.dot_log.missing(theirs, cx.partitions.round);
+        if theirs.lacks(owned.clock()) > missing.logged {
+            cx.send(Seq(0), node, Message::CompareKeys { partition });
+        }
+        // Plain writes can wait, and a full replica would refuse the rest together with them.
+        missing.changes.retain(|change| change.dots.iter().any(|dot| dot.actor.is_log()));
+        if !missing.changes.is_empty() {
+            self.pairs.entry(pair).or_default().is_sending = true;
+            PushOp::begin(cx, self, pair, missing.changes);
+        }
+    }
+}

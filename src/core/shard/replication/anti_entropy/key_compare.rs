@@ -1,0 +1,684 @@
+//! Key-by-key anti-entropy. It runs when the clocks show missing events whose keys no replica can
+//! name, and when this replica has lost an unknown part of a partition.
+//!
+//! Range by range, in ring order, each replica lists its keys and dots without values. Keys that
+//! differ are read from the other replicas, merged and stored. Finally this replica adopts the
+//! clocks that the others had at the start, because it now holds everything they cover (rule R2).
+//! After corruption it becomes Ready again once it has heard from enough Ready replicas to
+//! intersect every majority (rule R5), or from all replicas: if several lost data, the union of
+//! what they still hold is all that can be known.
+//!
+//! For a corrupt record, often only the token is known. Then only that token is compared, against
+//! all other replicas, and only keys are adopted, not clocks.
+//!
+//! A rebuild also needs enough replicas of its own site to meet every majority there. If this
+//! replica has a version that the others do not know, it compares with every holder of the
+//! partition, because any of them may know what that version replaced. A write that only this node
+//! held survives, but may appear beside the value that it replaced. A delete that only this node
+//! acknowledged may be undone, because its clock now has gaps.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
+
+use super::listing::{List, lost_removals};
+use super::push::MESSAGE_BYTES;
+use super::{AntiEntropy, FinishedComparison};
+use crate::api::convergent::chunks::{CHUNK_BUCKET, chunk_owner};
+use crate::api::{Cause, Scan};
+use crate::causality::{Dot, NodeId, Object, PartitionClock, merge};
+use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::limits::WRITE_TIMEOUT_MS;
+use crate::marks::sometimes;
+use crate::planted::{Bug, ExtraBug, planted};
+use crate::seq::Seq;
+use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
+use crate::shard::protocol::message::listed_bytes;
+use crate::shard::protocol::{
+    ACCEPTOR_BUCKET, Message, Nack, PageOf, ReadAnswer, ReplicaItem, UNDO_BUCKET,
+};
+use crate::shard::replica::Partition;
+use crate::shard::replication::ring::transfer;
+use crate::shard::replication::serve::range_read::full_page;
+use crate::time::Mono;
+
+/// Maximum number of keys being merged at once.
+const WINDOW: usize = 32;
+/// With another site, the window grows up to this many keys, ...
+const REMOTE_WINDOW: usize = 512;
+/// ... as long as objects like the largest one so far would total at most this many bytes.
+const REMOTE_WINDOW_BYTES: usize = 1024 * 1024;
+/// Inactivity timeout in milliseconds. A listing may have to be read from a slow disk.
+const TIMEOUT_MS: u32 = 5 * WRITE_TIMEOUT_MS;
+/// Request indexes per request group: one for each holder, including this one.
+const REQUESTS_PER_GROUP: usize = 32;
+/// Number of request groups that fit in the request index. Group 0 is for listings.
+const GROUPS: usize = 65_536 / REQUESTS_PER_GROUP;
+/// The index of the replica that lists values in a bulk copy.
+const SOURCE: usize = 1;
+
+/// What a key comparison covers.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Scope<'a> {
+    /// A partition in which this replica lacks events.
+    Partition,
+    /// A partition that was lost, or that a ring change asks for.
+    Transfer,
+    /// One corrupt token, with the keys that were seen at it.
+    Token(Token, &'a BTreeSet<Key>),
+}
+
+/// A key comparison that is waiting for responses.
+#[derive(Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent of one another")]
+pub(crate) struct KeyCompareOp {
+    id: OperationId,
+    partition: PartitionId,
+    /// This node, followed by the replicas that it compares with.
+    replicas: Vec<NodeId>,
+    /// Whether `replicas` is the whole replica set, which is required to repair a corrupt record.
+    has_all_replicas: bool,
+    /// The corrupt token, if only that token is compared.
+    only: Option<Token>,
+    /// Indexes of the replicas that are rebuilding too. They report only their surviving data.
+    rebuilding: BTreeSet<usize>,
+    /// Whether another replica holds a value for any listed or merged key.
+    is_claimed: bool,
+    /// The start of the current range.
+    from: Token,
+    /// Whether the first range has been listed. The clocks sent with it are the ones to adopt.
+    has_begun: bool,
+    /// Each replica's listing of the current range.
+    lists: Vec<Option<List>>,
+    /// Differing keys that are still to be merged.
+    left: VecDeque<Key>,
+    /// Differing chunks, which are merged once their heads are.
+    chunks: Vec<Key>,
+    /// Keys being merged, by request group.
+    merging: BTreeMap<usize, Merging>,
+    /// The size of the largest object that was read, in bytes.
+    largest_bytes: usize,
+    group: usize,
+    /// The request group of the listing requests of the current range.
+    listing: usize,
+    /// Whether this is the copy of a partition that was lost, or that a ring change asks for.
+    is_transfer: bool,
+    /// Whether a listing may include values: the partition is being rebuilt, at feature level 2.
+    may_be_bulk: bool,
+    /// Whether the first of the other replicas lists its values too, because many keys of the last
+    /// range were missing here. They are then written without a read of their own.
+    is_bulk: bool,
+    /// The keys that the other replicas list at most in a range.
+    limit: u16,
+    /// The keys that are being written straight from a listing, and their request group.
+    copying: Option<(usize, Vec<Key>)>,
+    /// When the rate limit allows the next range.
+    resume: Option<Mono>,
+    /// The join of the other replicas' clocks when the first range was listed.
+    known: PartitionClock,
+    /// The dots of the keys found on this replica.
+    held: PartitionClock,
+    deadline: Mono,
+}
+
+/// A replica's response to a listing request.
+pub(super) struct ListedPage {
+    pub(super) items: Vec<(Key, Object)>,
+    pub(super) known: PartitionClock,
+    pub(super) next: Option<Token>,
+}
+
+/// A differing key that is being merged.
+#[derive(Debug)]
+struct Merging {
+    key: Key,
+    merged: Object,
+    /// The versions that any of the other replicas holds.
+    seen: BTreeSet<Dot>,
+    /// Replicas that have not sent their object yet.
+    asked: BTreeSet<usize>,
+}
+
+impl AntiEntropy {
+    /// Clears the comparison state of a partition.
+    fn clear_comparison(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
+        self.comparing.remove(&partition);
+        if let Some(owned) = cx.partitions.owned_mut(partition) {
+            owned.comparison = None;
+        }
+    }
+}
+
+impl Operation for KeyCompareOp {
+    type Owner = AntiEntropy;
+
+    fn wake(&self) -> Mono {
+        self.resume.unwrap_or(self.deadline)
+    }
+
+    fn on_event(
+        self: Box<Self>,
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+        event: Event,
+    ) -> Next<Self> {
+        match event {
+            Event::Answer(by, Message::PageReply { items, known, next, refusal, .. }) => {
+                let page = refusal.map_or(Ok(ListedPage { items, known, next }), Err);
+                self.on_page(cx, anti_entropy, by, page)
+            }
+            Event::Answer(by, Message::ReadReply { answer, .. }) => {
+                self.on_read(cx, anti_entropy, by.request_index, answer)
+            }
+            Event::Answer(by, Message::ReplicateAck { refusal, .. }) if cx.view.is_me(by.from) => {
+                self.on_ack(cx, anti_entropy, by.request_index, refusal)
+            }
+            Event::Timer => self.on_timer(cx, anti_entropy),
+            Event::ViewChange => self.on_view_change(cx, anti_entropy),
+            Event::RingChange => {
+                self.abandon(cx, anti_entropy);
+                None
+            }
+
+            Event::Answer(..) => Some(self),
+        }
+    }
+}
+
+impl KeyCompareOp {
+    /// Starts comparing a partition, or one corrupt token in it, with `others`.
+    pub(super) fn begin(
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+        partition: PartitionId,
+        scope: Scope<'_>,
+        others: &[NodeId],
+    ) {
+        let (Some(me), Some(layout)) = (cx.view.me(), cx.view.layout()) else { return };
+        let only = if let Scope::Token(token, keys) = scope { Some((token, keys)) } else { None };
+        let from = only.map_or(partition.tokens(layout.partitions).0, |(token, _)| token);
+        let is_heard = |node: &NodeId| {
+            *node == me || others.contains(node) || transfer::is_dead(cx.view, *node)
+        };
+        let has_all_replicas = only.is_some() || cx.view.replicas(partition).iter().all(is_heard);
+        let is_transfer = matches!(scope, Scope::Transfer);
+        let is_lost = cx.partitions.owned(partition).is_some_and(Partition::is_rebuilding);
+        let is_bulk = is_transfer && is_lost && layout.has_level_2();
+        let comparing = Self {
+            id: cx.operations.open(),
+            partition,
+            replicas: [&[me], others].concat(),
+            has_all_replicas,
+            only: only.map(|(token, _)| token),
+            rebuilding: BTreeSet::new(),
+            is_claimed: false,
+            from,
+            has_begun: false,
+            lists: Vec::new(),
+            left: only.into_iter().flat_map(|(_, keys)| keys).cloned().collect(),
+            chunks: Vec::new(),
+            merging: BTreeMap::new(),
+            largest_bytes: 0,
+            group: 0,
+            listing: 0,
+            is_transfer,
+            may_be_bulk: is_bulk,
+            is_bulk,
+            limit: anti_entropy.config.range_keys,
+            copying: None,
+            resume: None,
+            known: PartitionClock::new(),
+            held: PartitionClock::new(),
+            deadline: cx.now.mono,
+        };
+        anti_entropy.comparing.insert(partition);
+        let id = comparing.id;
+        let comparing = comparing.list(cx, anti_entropy);
+        cx.wait(id, Some(Box::new(comparing)));
+    }
+
+    /// Records a replica's listing of the current range.
+    fn on_page(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+        Responder { request_index, from }: Responder,
+        page: Result<ListedPage, Nack>,
+    ) -> Next<Self> {
+        let (group, request_index) =
+            (request_index / REQUESTS_PER_GROUP, request_index % REQUESTS_PER_GROUP);
+        let is_awaited =
+            group == self.listing && matches!(self.lists.get(request_index), Some(None));
+        if self.replicas.get(request_index) != Some(&from) || !is_awaited {
+            return Some(self);
+        }
+        if matches!(page, Err(Nack::Rebuilding)) {
+            // That replica is rebuilding too, and will announce when it has finished.
+            cx.repairs.refused.insert(self.partition);
+        }
+        let Ok(ListedPage { items, known, next }) = page else {
+            return self.give_up(cx, anti_entropy);
+        };
+        self.progress(cx);
+        if request_index > 0 && !self.has_begun && self.only.is_none() {
+            let owned = cx.partitions.owned_mut(self.partition);
+            let Some(comparison) = owned.and_then(|owned| owned.comparison.as_mut()) else {
+                return self.give_up(cx, anti_entropy);
+            };
+            comparison.learn(&known.bases());
+            self.known.join(&known);
+            // A replica with an empty clock has no record that could be corrupt.
+            if known.is_empty() {
+                self.rebuilding.insert(request_index);
+            }
+        }
+        if request_index > 0 {
+            let bytes = items.iter().map(|(key, object)| listed_bytes(key, object)).sum::<usize>();
+            cx.repairs.rate_limit.spend(cx.now.mono, MESSAGE_BYTES + bytes);
+        }
+        // A corrupt record that is still in the cache shows no difference, so no key is merged.
+        self.is_claimed |= request_index > 0
+            && items.iter().any(|(_, it)| !it.entries.is_empty())
+            && !planted(ExtraBug::CachedRotTakenForAbsent);
+        // A replica that is rebuilding names no clock, and cannot vouch for its contexts.
+        let is_complete = self.is_bulk && request_index == SOURCE && !known.is_empty();
+        self.lists[request_index] =
+            Some(List { items: items.into_iter().collect(), known, next, is_complete });
+        if self.lists.iter().any(Option::is_none) {
+            return Some(self);
+        }
+        self.has_begun = true;
+        if self.finds_orphans(cx) {
+            return self.give_up(cx, anti_entropy);
+        }
+        if let Some(owned) = cx.partitions.owned_mut(self.partition).filter(|_| self.only.is_none())
+        {
+            let sources: Vec<_> = self.lists.iter().flatten().skip(1).collect();
+            owned.unconfirmed.extend(lost_removals(&sources).cloned());
+        }
+        self.find_differences(cx);
+        self.copy_listed(cx, anti_entropy);
+        self.advance(cx, anti_entropy)
+    }
+
+    /// Merges a replica's object for a differing key.
+    fn on_read(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+        request_index: usize,
+        answer: ReadAnswer,
+    ) -> Next<Self> {
+        let (group, replica) =
+            (request_index / REQUESTS_PER_GROUP, request_index % REQUESTS_PER_GROUP);
+        let Some(merging) = self.merging.get_mut(&group) else { return Some(self) };
+        if !merging.asked.remove(&replica) {
+            return Some(self);
+        }
+        let object = match answer {
+            ReadAnswer::Object(object) => object,
+            // Its surviving data, which makes no further causal claim.
+            ReadAnswer::Unknown(left)
+                if self.only.is_some() || self.rebuilding.contains(&replica) =>
+            {
+                left
+            }
+            ReadAnswer::Unknown(_) | ReadAnswer::Digest(_) | ReadAnswer::Refused(_) => {
+                return self.give_up(cx, anti_entropy);
+            }
+        };
+        let bytes = MESSAGE_BYTES + listed_bytes(&merging.key, &object);
+        cx.repairs.rate_limit.spend(cx.now.mono, bytes);
+        self.largest_bytes = self.largest_bytes.max(bytes);
+        merging.seen.extend(object.dots());
+        merging.merged = merge(&merging.merged, &object);
+        self.progress(cx);
+        self.store(cx, group);
+        Some(self)
+    }
+
+    /// Handles the local acknowledgement or refusal of a merged object.
+    fn on_ack(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+        request_index: usize,
+        refusal: Option<Nack>,
+    ) -> Next<Self> {
+        let group = request_index / REQUESTS_PER_GROUP;
+        if let Some((_, keys)) = self.copying.take_if(|(copying, _)| *copying == group) {
+            // One damaged record refuses the whole message, so they go one by one.
+            self.left.extend(keys.into_iter().filter(|_| refusal == Some(Nack::Rebuilding)));
+        } else if self.merging.remove(&group).is_none() {
+            return Some(self);
+        }
+        match refusal {
+            // A corrupt record reports itself as corrupt, so the clock may safely run ahead of it.
+            None | Some(Nack::Rebuilding) => {}
+            Some(_) => return self.give_up(cx, anti_entropy),
+        }
+        self.progress(cx);
+        self.advance(cx, anti_entropy)
+    }
+
+    /// Goes on when the rate limit allows it, or gives up because nobody answers.
+    fn on_timer(
+        self: Box<Self>,
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+    ) -> Next<Self> {
+        if self.resume.is_some() {
+            Some(Box::new(self.list(cx, anti_entropy)))
+        } else {
+            self.give_up(cx, anti_entropy)
+        }
+    }
+
+    /// Gives up because the ring has changed: the other replicas may no longer be the right ones.
+    fn abandon(self: Box<Self>, cx: &mut Context<'_>, anti_entropy: &mut AntiEntropy) {
+        self.give_up(cx, anti_entropy);
+    }
+
+    fn next_group(&mut self) -> usize {
+        self.group = self.group % (GROUPS - 1) + 1;
+        self.group
+    }
+
+    /// Writes, as one put, the differing keys that are absent here and of which the replica that
+    /// listed its values knows as much as any other. The rest are read one by one.
+    fn copy_listed(&mut self, cx: &mut Context<'_>, anti_entropy: &AntiEntropy) {
+        let Some(owned) = cx.partitions.owned_mut(self.partition) else { return };
+        let mut clock = self.known.bases();
+        clock.join(&owned.clock().bases());
+        let ([Some(mine), Some(source), others @ ..], Some(comparison)) =
+            (self.lists.as_mut_slice(), &mut owned.comparison)
+        else {
+            return;
+        };
+        if !source.is_complete {
+            // A copy that was interrupted passes the keys that it has, and then meets missing ones.
+            let missing = source.items.keys().filter(|key| !mine.items.contains_key(key)).count();
+            self.is_bulk = self.may_be_bulk
+                && !self.rebuilding.contains(&SOURCE)
+                && 4 * missing >= source.items.len();
+            return;
+        }
+        let listed = source.items.len();
+        let mut items = Vec::new();
+        self.left.retain(|key| {
+            let is_best = |object: &&Object| {
+                let mut theirs = others.iter().flatten();
+                !theirs.any(|list| list.knows_more(key, object, &self.known, &clock))
+            };
+            if mine.items.contains_key(key) || source.items.get(key).is_none_or(|it| !is_best(&it))
+            {
+                return true;
+            }
+            let object = source.items.remove(key).unwrap_or_default();
+            comparison.expect_copy(key);
+            items.push(ReplicaItem::of_state(key.clone(), object));
+            false
+        });
+        // Large values make short ranges, and what the others list beyond a range is wasted.
+        let range_keys = anti_entropy.config.range_keys;
+        self.is_bulk = 4 * items.len() >= listed;
+        let fitting = u16::try_from(listed + listed / 8 + 1).unwrap_or(range_keys).min(range_keys);
+        self.limit = if self.is_bulk { fitting } else { range_keys };
+        if items.is_empty() {
+            return;
+        }
+        let group = self.next_group();
+        self.copying = Some((group, items.iter().map(|item| item.key.clone()).collect()));
+        let call = cx.operations.call(self.id, group * REQUESTS_PER_GROUP);
+        let message = Message::merge(call, self.partition, TIMEOUT_MS, items, Cause::Comparison);
+        cx.send_local(Seq(0), message);
+    }
+
+    /// Aborts if a participant became unreachable.
+    fn on_view_change(
+        self: Box<Self>,
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+    ) -> Next<Self> {
+        let is_lost = self.replicas.iter().any(|&node| !cx.view.reaches(node));
+        if is_lost { self.give_up(cx, anti_entropy) } else { Some(self) }
+    }
+
+    fn give_up(
+        self: Box<Self>,
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+    ) -> Next<Self> {
+        anti_entropy.clear_comparison(cx, self.partition);
+        if let Some(token) = self.only {
+            let keys = self.left.into_iter().chain(self.merging.into_values().map(|it| it.key));
+            cx.repairs.corrupt.entry(token).or_default().extend(keys);
+            // The rounds of an idle shard have stopped by the time that a comparison times out.
+            if !cx.repairs.refused.contains(&self.partition) {
+                cx.repairs.wake(cx.now.mono);
+            }
+        }
+        None
+    }
+
+    fn progress(&mut self, cx: &Context<'_>) {
+        self.deadline = cx.now.mono.plus_ms(u64::from(TIMEOUT_MS));
+    }
+
+    /// Requests every participant's listing from the start of the current range.
+    fn list(mut self, cx: &mut Context<'_>, anti_entropy: &AntiEntropy) -> Self {
+        self.resume = cx.repairs.rate_limit.wait(cx.now.mono).filter(|_| self.only.is_none());
+        if self.resume.is_some() {
+            return self;
+        }
+        self.progress(cx);
+        self.listing = self.next_group();
+        self.lists = self.replicas.iter().map(|_| None).collect();
+        // Track local writes from now on: this replica lists its keys before the others do.
+        if self.only.is_none()
+            && let Some(owned) = cx.partitions.owned_mut(self.partition)
+        {
+            owned.comparison.get_or_insert_default().begin_range();
+        }
+        let owned = cx.partitions.owned(self.partition);
+        let hears_all = self.has_all_replicas && owned.is_some_and(Partition::is_rebuilding);
+        for (request_index, &node) in self.replicas.iter().enumerate() {
+            let is_replica = !self.is_transfer || cx.view.replicas(self.partition).contains(&node);
+            let of = match self.only {
+                Some(_) => PageOf::Token,
+                None if request_index > 0 && (hears_all || !is_replica) => PageOf::Remains,
+                None => PageOf::Replica,
+            };
+            let values = self.is_bulk && request_index == SOURCE;
+            let limit = if values { anti_entropy.config.range_keys } else { self.limit };
+            let message = Message::Page {
+                call: cx
+                    .operations
+                    .call(self.id, self.listing * REQUESTS_PER_GROUP + request_index),
+                partition: self.partition,
+                scan: Scan { limit: limit.into(), ..full_page(BucketId(0), self.from, values) },
+                of,
+                left_ms: TIMEOUT_MS,
+            };
+            // This replica's own vote may stay open until the record is repaired.
+            let awaits_votes = self.only.is_some() && request_index > 0;
+            cx.send(Seq(0), node, cx.view.settled_if(awaits_votes, message));
+        }
+        self
+    }
+
+    /// The first token after the range that all replicas have listed; `None` at the end of the
+    /// partition.
+    fn range_end(&self) -> Option<Token> {
+        self.lists.iter().flatten().filter_map(|list| list.next).min()
+    }
+
+    /// Whether a rebuild must start again with every holder, because this range has a version that
+    /// lost its context and that none of the sources knows. Passed on, it would become a sibling of
+    /// what it replaced, and no clock would show that to a holder that knows better.
+    fn finds_orphans(&self, cx: &mut Context<'_>) -> bool {
+        let (Some(Some(mine)), Some(owned)) =
+            (self.lists.first(), cx.partitions.owned_mut(self.partition))
+        else {
+            return false;
+        };
+        let is_unknown = |object: &Object| object.dots().any(|dot| !self.known.contains(dot));
+        let mut remains = self.rebuilding.iter().filter_map(|&index| self.lists[index].as_ref());
+        let is_orphan = |(key, object): (&Key, &Object)| {
+            (owned.has_lost_context(key.token) || owned.unconfirmed.contains(key))
+                && is_unknown(object)
+        };
+        let finds = owned.is_rebuilding()
+            && !transfer::living_holders(cx.view, self.partition)
+                .all(|it| self.replicas.contains(&it))
+            && (mine.items.iter().any(is_orphan)
+                || remains.any(|list| list.items.values().any(is_unknown)))
+            && !planted(ExtraBug::RebuildKeepsOrphans);
+        sometimes!("a rebuild waited for every holder", finds);
+        owned.has_orphans |= finds;
+        finds
+    }
+
+    /// Finds the keys about which another replica knows more than this one.
+    fn find_differences(&mut self, cx: &Context<'_>) {
+        let range_end = self.range_end();
+        let mut lists = self.lists.iter().flatten();
+        let Some(mine) = lists.next() else { return };
+        let is_listed = |key: &&Key| range_end.is_none_or(|range_end| key.token < range_end);
+        // The bases that this replica will have once it adopts the other replicas' clocks.
+        let mut clock = self.known.bases();
+        let Some(owned) = cx.partitions.owned(self.partition) else { return };
+        clock.join(&owned.clock().bases());
+        let nothing = Object::default();
+        let mut differing = BTreeSet::new();
+        for theirs in lists {
+            for key in mine.items.keys().chain(theirs.items.keys()).filter(is_listed) {
+                let here = mine.items.get(key).unwrap_or(&nothing);
+                let has_lost_context = !here.ctx.is_empty() && owned.has_lost_context(key.token);
+                if has_lost_context || theirs.knows_more(key, here, &self.known, &clock) {
+                    differing.insert(key.clone());
+                }
+            }
+        }
+        mine.items.values().flat_map(Object::dots).for_each(|dot| self.held.add(dot));
+        // A member that is shown before its head has arrived would outlast a DEL.
+        if self.only.is_none() && owned.is_ready() {
+            self.chunks = differing.extract_if(.., |key| key.bucket == CHUNK_BUCKET).collect();
+            differing.extend(self.chunks.iter().filter_map(chunk_owner));
+        }
+        differing.retain(|key| !planted(Bug::ClockBeforeData) && !self.left.contains(key));
+        self.left.extend(differing);
+    }
+
+    /// Merges the rest of the current range, then moves on to the next.
+    fn advance(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+    ) -> Next<Self> {
+        let is_far = self.replicas.iter().any(|&node| !cx.view.is_near(node));
+        let fitting = REMOTE_WINDOW_BYTES.checked_div(self.largest_bytes).filter(|_| is_far);
+        let window = fitting.map_or(WINDOW, |keys| keys.clamp(WINDOW, REMOTE_WINDOW));
+        loop {
+            while self.merging.len() < window
+                && let Some(key) = self.left.pop_front()
+            {
+                // These records may be put during a comparison, and no other node's will do.
+                if ![ACCEPTOR_BUCKET, UNDO_BUCKET].contains(&key.bucket) {
+                    self.ask(cx, key);
+                }
+            }
+            if !self.merging.is_empty() || self.copying.is_some() {
+                return Some(self);
+            }
+            if !self.chunks.is_empty() {
+                self.left.extend(mem::take(&mut self.chunks));
+                continue;
+            }
+            if let Some(token) = self.only {
+                sometimes!("a corrupt token was repaired from all other replicas");
+                // No replica had a value, so there was nothing to repair and nothing is missing.
+                if !self.is_claimed {
+                    cx.partitions.unclaimed.insert(token);
+                }
+                anti_entropy.clear_comparison(cx, self.partition);
+                anti_entropy.repair_next_token(cx, token);
+                return None;
+            }
+            let range_end = self.range_end();
+            let owned = cx.partitions.owned_mut(self.partition);
+            let Some(comparison) = owned.and_then(|owned| owned.comparison.as_mut()) else {
+                return self.give_up(cx, anti_entropy);
+            };
+            self.left.extend(comparison.end_range(range_end));
+            if !self.left.is_empty() {
+                sometimes!("a key was put while it was compared");
+                continue;
+            }
+            let Some(next) = range_end else { break };
+            self.from = next;
+            return Some(Box::new(self.list(cx, anti_entropy)));
+        }
+        self.finish(cx, anti_entropy);
+        None
+    }
+
+    /// Requests a key's object from every other participant.
+    fn ask(&mut self, cx: &mut Context<'_>, key: Key) {
+        self.next_group();
+        for (replica, &node) in self.replicas.iter().enumerate().skip(1) {
+            let call = cx.operations.call(self.id, self.group * REQUESTS_PER_GROUP + replica);
+            let message = Message::read_object(call, self.partition, key.clone(), TIMEOUT_MS);
+            cx.send(Seq(0), node, cx.view.settled_if(self.only.is_some(), message));
+        }
+        let asked = (1..self.replicas.len()).collect();
+        let (merged, seen) = (Object::default(), BTreeSet::new());
+        self.merging.insert(self.group, Merging { key, merged, seen, asked });
+    }
+
+    /// Stores a merged key once every participant has sent its object.
+    fn store(&mut self, cx: &mut Context<'_>, group: usize) {
+        let Some(merging) = self.merging.get_mut(&group).filter(|it| it.asked.is_empty()) else {
+            return;
+        };
+        let (key, object) = (merging.key.clone(), mem::take(&mut merging.merged));
+        self.is_claimed |= !object.entries.is_empty();
+        // This replica may have passed on a version that the repair removes, or another one may
+        // still hold it. With its dot named, the removal becomes an event, which anti-entropy
+        // spreads.
+        let listed = self.lists.iter().flatten().next().filter(|_| self.only.is_some());
+        let held = listed.and_then(|list| list.items.get(&key));
+        let stale =
+            merging.seen.iter().filter(|&&dot| self.only.is_some() && object.supersedes(dot));
+        let dots = held.into_iter().flat_map(Object::dots).chain(stale.copied()).collect();
+        let message = Message::Replicate {
+            call: cx.operations.call(self.id, group * REQUESTS_PER_GROUP),
+            partition: self.partition,
+            left_ms: TIMEOUT_MS,
+            items: vec![ReplicaItem { key, object, dots, stamp: None }],
+            repair: self.has_all_replicas,
+            cause: Cause::Comparison,
+        };
+        cx.send_local(Seq(0), message);
+    }
+
+    /// Adopts the other replicas' clocks, now that all keys are merged and durable.
+    fn finish(mut self: Box<Self>, cx: &mut Context<'_>, anti_entropy: &mut AntiEntropy) {
+        let owned = cx.partitions.owned_mut(self.partition).expect("it is owned, see above");
+        sometimes!("a replica compared its keys with another one", owned.is_ready());
+        sometimes!("a replica finished rebuilding after data loss", !owned.is_ready());
+        let unconfirmed = mem::take(&mut owned.unconfirmed);
+        self.known.join(&self.held);
+        cx.partitions.adopt(cx.table, self.partition, &self.known);
+        for key in &unconfirmed {
+            cx.repairs.add_corrupt(cx.now.mono, key.token, Some(key));
+        }
+        anti_entropy.clear_comparison(cx, self.partition);
+        for &other in &self.replicas[1..] {
+            anti_entropy.send_clock(cx, (self.partition, other), true);
+            let peer = anti_entropy.pairs.entry((self.partition, other)).or_default();
+            peer.is_merged = peer.merge_attempts > 0;
+        }
+        let sources = self.is_transfer.then(|| self.replicas[1..].to_vec());
+        anti_entropy.finished = Some(FinishedComparison { partition: self.partition, sources });
+    }
+}

@@ -1,0 +1,335 @@
+//! Anti-entropy push: sends a peer the keys changed by the events that it lacks, through a window.
+//!
+//! Keys are batched, because a small value costs less than its message overhead. If the peer
+//! refuses a batch because of one of its own records, or times out on it, the keys are resent one
+//! by one. A peer in another site passes what it is sent on to the other holders there.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+
+use super::{AntiEntropy, Pair};
+use crate::api::Cause;
+use crate::api::convergent::chunks::CHUNK_BUCKET;
+use crate::causality::Dot;
+use crate::limits::WRITE_TIMEOUT_MS;
+use crate::planted::{Bug, planted};
+use crate::seq::Seq;
+use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
+use crate::shard::protocol::relay::{Payload, Relay};
+use crate::shard::protocol::{Message, Nack, ReadAnswer, ReplicaItem, bytes_of};
+use crate::shard::replica::partition::dot_log::Change;
+use crate::shard::replication::serve::Local;
+use crate::shard::replication::{relay, serve};
+use crate::time::Mono;
+
+/// Maximum messages in flight.
+const WINDOW: usize = 8;
+/// The same towards another site: up to 4 MiB for each round trip.
+const REMOTE_WINDOW: usize = 64;
+/// Maximum keys per message.
+const KEYS_MAX: usize = 32;
+/// A message is full once it reaches this many bytes.
+const BYTES_MAX: usize = 64 * 1024;
+/// Wire overhead of a message, an item, a sibling and a dot, excluding keys and values.
+pub(crate) const MESSAGE_BYTES: usize = 33;
+/// A push to one replica of one partition.
+#[derive(Debug)]
+pub(crate) struct PushOp {
+    id: OperationId,
+    pair: Pair,
+    left: VecDeque<Change>,
+    /// Changes that must be sent in a message of their own.
+    alone: VecDeque<Change>,
+    /// Local reads in flight, by request index.
+    reading: BTreeMap<usize, Change>,
+    ready: Draft,
+    /// Unacknowledged messages, by request index.
+    sent: BTreeMap<usize, Vec<Change>>,
+    last_index: u16,
+    /// Whether the peer has accepted everything so far.
+    has_all: bool,
+    /// The inactivity deadline.
+    deadline: Mono,
+    /// When the rate limit allows the next message.
+    next: Option<Mono>,
+}
+
+/// The message being assembled.
+#[derive(Debug, Default)]
+struct Draft {
+    /// Maximum number of keys.
+    keys_max: usize,
+    items: Vec<ReplicaItem>,
+    /// The changes that `items` deliver.
+    changes: Vec<Change>,
+    bytes: usize,
+    depends_on: Seq,
+}
+
+impl Draft {
+    fn is_full(&self) -> bool {
+        self.items.len() >= self.keys_max || self.bytes >= BYTES_MAX
+    }
+}
+
+impl Operation for PushOp {
+    type Owner = AntiEntropy;
+
+    fn wake(&self) -> Mono {
+        self.next.map_or(self.deadline, |next| next.min(self.deadline))
+    }
+
+    fn on_event(
+        self: Box<Self>,
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+        event: Event,
+    ) -> Next<Self> {
+        match event {
+            Event::Answer(by, Message::ReadReply { answer, .. }) if cx.view.is_me(by.from) => {
+                self.on_read(cx, anti_entropy, by.request_index, answer)
+            }
+            Event::Answer(by, Message::ReplicateAck { refusal, .. }) => {
+                self.on_ack(cx, anti_entropy, by, refusal)
+            }
+            Event::Timer => self.on_timer(cx, anti_entropy),
+            Event::ViewChange => self.on_view_change(cx, anti_entropy),
+
+            Event::Answer(..) | Event::RingChange => Some(self),
+        }
+    }
+}
+
+impl PushOp {
+    pub(super) fn begin(
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+        pair: Pair,
+        mut changes: Vec<Change>,
+    ) {
+        // A member that is shown before its head has arrived would outlast a DEL.
+        changes.sort_by_key(|change| change.key.bucket == CHUNK_BUCKET);
+        let id = cx.operations.open();
+        let sending = Self {
+            id,
+            pair,
+            left: changes.into(),
+            alone: VecDeque::new(),
+            reading: BTreeMap::new(),
+            ready: Draft::default(),
+            sent: BTreeMap::new(),
+            last_index: 0,
+            has_all: true,
+            deadline: cx.now.mono,
+            next: None,
+        };
+        let operation = Box::new(sending).progress(cx, anti_entropy);
+        cx.wait(id, operation);
+    }
+
+    /// Handles a local read that had to wait for the disk or for a lock.
+    fn on_read(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+        request_index: usize,
+        answer: ReadAnswer,
+    ) -> Next<Self> {
+        let Some(change) = self.reading.remove(&request_index) else { return Some(self) };
+        self.pack(change, answer, Seq(0));
+        self.progress(cx, anti_entropy)
+    }
+
+    /// Handles the peer's acknowledgement or refusal.
+    fn on_ack(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+        Responder { request_index, from }: Responder,
+        refusal: Option<Nack>,
+    ) -> Next<Self> {
+        if from != self.pair.1 {
+            return Some(self);
+        }
+        let Some(changes) = self.sent.remove(&request_index) else { return Some(self) };
+        match refusal {
+            None => {}
+            // The peer's record of one of these keys is corrupt, or it cannot hold all their
+            // records in memory at once.
+            Some(Nack::Rebuilding | Nack::Expired) if changes.len() > 1 => {
+                self.alone.extend(changes);
+            }
+            Some(Nack::Rebuilding | Nack::Expired) => self.has_all = false,
+            // The peer cannot accept writes now, so abandon the rest too.
+            Some(
+                Nack::Overloaded
+                | Nack::DiskFull
+                | Nack::Stopping
+                | Nack::NotOwner
+                | Nack::HintsFull
+                | Nack::Done,
+            ) => {
+                cx.latency.avoid(from, cx.now.mono);
+                cx.latency.last_full = (refusal == Some(Nack::DiskFull)).then_some(from);
+                self.has_all = false;
+                self.left.clear();
+                self.alone.clear();
+            }
+        }
+        self.progress(cx, anti_entropy)
+    }
+
+    /// Resumes after the rate limit, or gives up on a silent peer.
+    fn on_timer(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+    ) -> Next<Self> {
+        if cx.now.mono >= self.deadline {
+            self.give_up();
+        }
+        self.advance(cx, anti_entropy)
+    }
+
+    /// Gives up if the peer became unreachable.
+    fn on_view_change(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+    ) -> Next<Self> {
+        if !cx.view.reaches(self.pair.1) {
+            self.give_up();
+        }
+        self.advance(cx, anti_entropy)
+    }
+
+    fn give_up(&mut self) {
+        self.has_all = false;
+        self.left.clear();
+        self.alone.clear();
+        self.reading.clear();
+        self.ready = Draft::default();
+        self.sent.clear();
+    }
+
+    /// Extends the deadline after a response, and continues.
+    fn progress(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+    ) -> Next<Self> {
+        self.extend_deadline(cx.now.mono);
+        self.advance(cx, anti_entropy)
+    }
+
+    fn extend_deadline(&mut self, now: Mono) {
+        self.deadline = now.plus_ms(2 * u64::from(WRITE_TIMEOUT_MS));
+    }
+
+    fn advance(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        anti_entropy: &mut AntiEntropy,
+    ) -> Next<Self> {
+        self.next = None;
+        let window = if cx.view.is_near(self.pair.1) { WINDOW } else { REMOTE_WINDOW };
+        while self.sent.len() < window {
+            self.read_more(cx);
+            if self.ready.items.is_empty() || !self.ready.is_full() && !self.reading.is_empty() {
+                break;
+            }
+            self.next = cx.repairs.rate_limit.wait(cx.now.mono);
+            if self.next.is_some() {
+                if self.sent.is_empty() && self.reading.is_empty() {
+                    // Only the rate limit is holding this push back, so do not time out.
+                    self.extend_deadline(cx.now.mono);
+                }
+                return Some(self);
+            }
+            self.send(cx);
+        }
+        let is_done = self.left.is_empty() && self.alone.is_empty() && self.ready.items.is_empty();
+        if is_done && self.reading.is_empty() && self.sent.is_empty() {
+            anti_entropy.on_push_finished(cx, self.pair, self.has_all);
+            return None;
+        }
+        Some(self)
+    }
+
+    /// Reads the keys for the next message.
+    fn read_more(&mut self, cx: &mut Context<'_>) {
+        if self.ready.items.is_empty() && self.reading.is_empty() {
+            self.ready.keys_max = if self.alone.is_empty() { KEYS_MAX } else { 1 };
+        }
+        while !self.ready.is_full()
+            && self.ready.items.len() + self.reading.len() < self.ready.keys_max
+        {
+            let from = if self.ready.keys_max == 1 { &mut self.alone } else { &mut self.left };
+            let Some(change) = from.pop_front() else { return };
+            self.read(cx, change);
+        }
+    }
+
+    /// Reads a key's current object, which reflects at least the events that the peer lacks.
+    fn read(&mut self, cx: &mut Context<'_>, change: Change) {
+        let (partition, _) = self.pair;
+        match serve::read_local(cx, partition, &change.key, u32::MAX, true) {
+            Local::Answer(answer, depends_on) => self.pack(change, answer, depends_on),
+            Local::Blocked => {
+                let request_index = self.next_index();
+                let call = cx.operations.call(self.id, request_index);
+                let message =
+                    Message::read_object(call, partition, change.key.clone(), WRITE_TIMEOUT_MS);
+                self.reading.insert(request_index, change);
+                cx.send_local(Seq(0), message);
+            }
+        }
+    }
+
+    fn next_index(&mut self) -> usize {
+        self.last_index = self.last_index.wrapping_add(1);
+        usize::from(self.last_index)
+    }
+
+    /// Adds a key to the next message.
+    fn pack(&mut self, change: Change, answer: ReadAnswer, depends_on: Seq) {
+        let ReadAnswer::Object(object) = answer else {
+            // This replica cannot read the key; another replica will send it.
+            self.has_all = false;
+            return;
+        };
+        if object.entries.is_empty() && planted(Bug::DeletesNotSent) {
+            return;
+        }
+        if self.ready.items.iter().any(|item| item.key == change.key) {
+            // A message must not contain a key twice.
+            return self.alone.push_back(change);
+        }
+        // Dots that the object itself carries need not be listed separately.
+        let is_shown = |dot: &Dot| object.dots().any(|shown| shown == *dot);
+        let dots = change.dots.iter().copied().filter(|dot| !is_shown(dot)).collect();
+        let item = ReplicaItem { key: change.key.clone(), object, dots, stamp: change.stamp };
+        self.ready.bytes += bytes_of(&item);
+        self.ready.items.push(item);
+        self.ready.changes.push(change);
+        self.ready.depends_on = self.ready.depends_on.max(depends_on);
+    }
+
+    fn send(&mut self, cx: &mut Context<'_>) {
+        let Draft { items, changes, bytes, depends_on, .. } = mem::take(&mut self.ready);
+        cx.counters.synced += u64::try_from(items.len()).expect("a message holds few keys");
+        cx.repairs.rate_limit.spend(cx.now.mono, MESSAGE_BYTES + bytes);
+        let request_index = self.next_index();
+        self.sent.insert(request_index, changes);
+        let (partition, to) = self.pair;
+        let call = cx.operations.call(self.id, request_index);
+        if !cx.view.is_near(to) {
+            let payload = Payload::Items(items, Cause::Sync);
+            let mut relay = Relay::new(partition, WRITE_TIMEOUT_MS, payload);
+            relay.await_ack(to, call);
+            return relay::send(relay, cx, depends_on, to);
+        }
+        let message = Message::merge(call, partition, WRITE_TIMEOUT_MS, items, Cause::Sync);
+        cx.send(depends_on, to, message);
+    }
+}

@@ -1,0 +1,735 @@
+//! Atomic batches whose keys are all replicated on one node.
+//!
+//! The batch's leader is a replica of every key. If no such node is reachable, the batch uses a
+//! batch log (`logged.rs`) or fails with `not_one_group`. The leader's shards lock their keys in
+//! ascending order, write them as one atomic log group, and unlock. Every other replica is then
+//! sent the items that it owns and does the same. The batch is acknowledged when, in each replica
+//! set, as many replicas as the consistency level requires have all their items on stable storage.
+//!
+//! Messages between the shards of a node are never lost or duplicated, and the shards crash
+//! together. So nothing here is retried, and locks need no timeout: every batch is either applied
+//! or released. If a `Release` overtakes its `Hold`, the response to the `Hold` triggers another
+//! `Release`.
+
+pub(crate) mod failover;
+pub(crate) mod locks;
+pub(crate) mod log;
+pub(crate) mod log_recovery;
+pub(crate) mod logged;
+mod pre_read;
+
+use std::collections::BTreeSet;
+
+use super::key_events::of_batch_item;
+use super::write::forward::ForwardOp;
+use super::write::may_succeed_elsewhere;
+use super::{key_events, relay};
+use crate::api::{BatchKind, Fault, Item, Op, Reply, Request, RequestId};
+use crate::causality::{Dot, NodeId};
+use crate::cluster::LayoutRingExt;
+use crate::hash::{BucketId, Key, PartitionId};
+use crate::limits::BATCHES_BYTES_MAX;
+use crate::marks::sometimes;
+use crate::seq::Seq;
+use crate::shard::calls::{Ack, Acks, Context, Event, Next, Operation, OperationId, Responder};
+use crate::shard::protocol::{
+    CallId, HoldWork, Message, Nack, Origin, ReplicaItem, overloaded, remaining_ms_ceil,
+};
+use crate::shard::view::{Demand, KeyPlacement, Quorum, ReplicaSet, ShardView};
+use crate::time::Mono;
+use locks::HOLD_REQUESTS;
+use log::Deletion;
+use logged::LoggedBatchOp;
+use pre_read::PreReads;
+
+/// A batch that the shards of this node execute together.
+#[derive(Debug)]
+pub(crate) struct BatchOp {
+    id: OperationId,
+    goal: Goal,
+    /// Bytes of its keys and values.
+    bytes: usize,
+    deadline: Mono,
+    /// The shards that take part, in ascending order.
+    parts: Vec<Part>,
+    stage: Stage,
+}
+
+/// One shard's share of a batch.
+#[derive(Debug)]
+struct Part {
+    /// One of that shard's partitions, used to route messages to it.
+    partition: PartitionId,
+    /// The work, until it is sent with the lock request.
+    work: Option<HoldWork>,
+}
+
+/// This node's role in a batch.
+#[derive(Debug)]
+enum Goal {
+    /// This node is the leader of a client's batch.
+    Write(Box<Writing>),
+    /// This node merges a batch replicated by another leader.
+    Merge { node: NodeId, call: CallId },
+}
+
+/// A client's batch.
+#[derive(Debug)]
+struct Writing {
+    /// `None` once the client has been answered; replication still continues.
+    origin: Option<Origin>,
+    request_id: RequestId,
+    bucket: Option<BucketId>,
+    count: u32,
+    /// The distinct replica sets of the keys. The batch needs a quorum of each.
+    replica_sets: Vec<ReplicaSet>,
+    consistency: Demand,
+    /// What the other replicas merge. It is kept for those that a ring change may add.
+    items: Vec<(PartitionId, ReplicaItem)>,
+    /// The resulting dots, if a session needs them.
+    events: Option<Vec<(PartitionId, Dot)>>,
+    /// The request to forward if a local shard refuses, and the nodes that could take it.
+    elsewhere: Option<Box<(KeyPlacement, Request, Vec<NodeId>)>>,
+}
+
+/// The phase of a batch.
+#[derive(Debug)]
+enum Stage {
+    /// Catching up on the keys that get a TTL. Nothing is locked yet.
+    Reading(PreReads),
+    /// Locking: the shards up to `last` hold their locks or have been asked to.
+    Locking { last: usize },
+    /// Writing: `left` shards have not yet reported their part durable.
+    Applying { left: usize, items: Vec<(PartitionId, ReplicaItem)> },
+    /// Replicating: the other replicas have been sent their items.
+    Replicating { replicas: Acks },
+}
+
+/// Starts a client's batch.
+pub(crate) fn begin(cx: &mut Context<'_>, origin: Origin, request: Request) -> Result<(), Fault> {
+    let (place, replica_sets) = common_replicas(cx.view, &request)?;
+    let may_be_logged = matches!(request.op, Op::Batch { kind: BatchKind::Any, .. });
+    if may_be_logged && !place.replica_set.iter().any(|&node| cx.view.reaches(node)) {
+        return LoggedBatchOp::begin(cx, origin, request, Vec::new(), &replica_sets, None);
+    }
+    if place.replica_set.is_empty() {
+        sometimes!("a batch was refused because no node replicates all its keys");
+        return Err(Fault::NotOneGroup);
+    }
+    let me = cx.view.me();
+    let mut others: Vec<NodeId> = Quorum::one(&place.replica_set).candidate_stack(cx.view, &[]);
+    others.retain(|&node| Some(node) != me);
+    if me.is_some_and(|me| place.replica_set.contains(&me)) {
+        check_reachable(cx.view, &request, &replica_sets)?;
+        let has_way_out = !others.is_empty() || failover::needs_log(cx.view, &request, &place);
+        if has_way_out && check_disk(cx, &request, &replica_sets).is_err() {
+            ForwardOp::begin(cx, origin, place, Box::new(request), 1, others);
+            return Ok(());
+        }
+        let elsewhere = has_way_out.then(|| (place, request.clone(), others));
+        return lead_batch(cx, origin, request, elsewhere);
+    }
+    if others.is_empty() {
+        let fault = Quorum::one(&place.replica_set).check_reachable(cx.view).err();
+        return Err(fault.unwrap_or(Fault::TimedOut));
+    }
+    ForwardOp::begin(cx, origin, place, Box::new(request), 1, others);
+    Ok(())
+}
+
+/// Starts a batch that may also delete keys, in which case it always uses a batch log.
+pub(crate) fn begin_with_deletions(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    request: Request,
+    deletions: Vec<Deletion>,
+) -> Result<(), Fault> {
+    if deletions.is_empty() {
+        return begin(cx, origin, request);
+    }
+    let written = items(&request.op).iter().map(|item| &item.key);
+    let keys = written.chain(deletions.iter().map(|deletion| &deletion.key));
+    let places: Vec<_> = keys.map(|key| cx.view.place(key)).collect::<Result<_, _>>()?;
+    Quorum::of_write(cx.view, &request, &places[0].replica_set)?;
+    let partitions = places.iter().map(|place| place.partition);
+    let replica_sets = write_sets(cx.view, Demand::of_write(&request), partitions);
+    LoggedBatchOp::begin(cx, origin, request, deletions, &replica_sets, None)
+}
+
+/// Coordinates a batch that another node forwarded to this one.
+pub(crate) fn on_forward(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    mut request: Request,
+) -> Result<(), Fault> {
+    let (place, replica_sets) = common_replicas(cx.view, &request)?;
+    if cx.view.me().is_none_or(|me| !place.replica_set.contains(&me)) {
+        return Err(cx.view.fault_of(Nack::NotOwner));
+    }
+    check_reachable(cx.view, &request, &replica_sets)?;
+    check_disk(cx, &request, &replica_sets)?;
+    failover::remember_as_logged(&mut request, &place);
+    lead_batch(cx, origin, request, None)
+}
+
+/// Atomically merges this node's share of a batch that another replica coordinated.
+pub(crate) fn on_replicate(
+    cx: &mut Context<'_>,
+    from: NodeId,
+    call: CallId,
+    left_ms: u32,
+    items: Vec<(PartitionId, ReplicaItem)>,
+) {
+    let goal = Goal::Merge { node: from, call };
+    let bytes = items.iter().map(|(_, item)| item_bytes(item)).sum();
+    let mut keys: Vec<&Key> = items.iter().map(|(_, item)| &item.key).collect();
+    keys.sort_unstable();
+    if keys.is_empty() || keys.windows(2).any(|pair| pair[0] == pair[1]) {
+        let refusal = Some(Nack::NotOwner);
+        return cx.send(Seq(0), from, Message::ReplicateAck { call, refusal });
+    }
+    if check_room(cx, bytes).is_err() {
+        let refusal = Some(Nack::Overloaded);
+        return cx.send(Seq(0), from, Message::ReplicateAck { call, refusal });
+    }
+    let parts = split_by_shard(cx, items, |(partition, _)| *partition, HoldWork::Merge);
+    begin_locking(cx, goal, None, bytes, left_ms, parts);
+}
+
+/// Returns the nodes that replicate every key of a batch and may lead it (possibly none), placed at
+/// the first key's partition, and the batch's distinct replica sets.
+fn common_replicas(
+    view: &ShardView,
+    request: &Request,
+) -> Result<(KeyPlacement, Vec<ReplicaSet>), Fault> {
+    let keys = items(&request.op).iter().map(|item| &item.key);
+    let mut replica_sets: Vec<ReplicaSet> = Vec::new();
+    let mut common: Option<(PartitionId, Vec<NodeId>)> = None;
+    for key in keys {
+        let KeyPlacement { partition, replica_set } = view.place(key)?;
+        let (_, nodes) = common.get_or_insert_with(|| (partition, replica_set.to_vec()));
+        if replica_sets.iter().all(|other| other[..] != replica_set[..]) {
+            nodes.retain(|node| replica_set.contains(node));
+            Quorum::of_write(view, request, &replica_set)?;
+            replica_sets.push(replica_set);
+        }
+    }
+    let (partition, mut nodes) =
+        common.ok_or_else(|| Fault::BadRequest { text: String::from("the batch has no keys") })?;
+    let demand = Demand::of_write(request);
+    nodes.retain(|&node| !demand.is_local() || view.is_near(node));
+    if let Some(layout) = view.layout().filter(|layout| layout.stage().is_some()) {
+        let ids = items(&request.op).iter().map(|it| it.key.token.partition(layout.partitions));
+        replica_sets = write_sets(view, demand, ids);
+    }
+    Ok((KeyPlacement { partition, replica_set: ReplicaSet::new(&nodes) }, replica_sets))
+}
+
+/// The different replica sets that a write of these partitions needs a quorum of.
+fn write_sets(
+    view: &ShardView,
+    demand: Demand,
+    partitions: impl Iterator<Item = PartitionId>,
+) -> Vec<ReplicaSet> {
+    let mut sets: Vec<ReplicaSet> = Vec::new();
+    let counts = |set: &&[NodeId]| Quorum::new(view, demand, set).binds_jointly();
+    let joint = |id| view.joint_replicas(id).filter(counts);
+    for set in partitions.flat_map(|id| [view.replicas(id)].into_iter().chain(joint(id))) {
+        if sets.iter().all(|other| other[..] != *set) {
+            sets.push(ReplicaSet::new(set));
+        }
+    }
+    sets
+}
+
+/// Fails if a batch cannot reach its quorum in one of its replica sets.
+fn check_reachable(view: &ShardView, request: &Request, sets: &[ReplicaSet]) -> Result<(), Fault> {
+    let consistency = Demand::of_write(request);
+    sets.iter().try_for_each(|set| Quorum::new(view, consistency, set).check_reachable(view))
+}
+
+/// Fails if this node's disk hangs and the batch does not need it.
+fn check_disk(cx: &Context<'_>, request: &Request, sets: &[ReplicaSet]) -> Result<(), Fault> {
+    let checks =
+        sets.iter().map(|set| cx.check_disk(Quorum::new(cx.view, Demand::of_write(request), set)));
+    checks.reduce(Result::or).unwrap_or(Ok(()))
+}
+
+fn lead_batch(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    request: Request,
+    elsewhere: Option<(KeyPlacement, Request, Vec<NodeId>)>,
+) -> Result<(), Fault> {
+    if let Op::Batch { items, kind: BatchKind::Finish(_) } = &request.op
+        && items.iter().any(|item| cx.view.is_misplaced(&item.key))
+    {
+        // The bucket was empty when its policy changed, so no part of this batch is stored. It was
+        // never acknowledged, and its replay drops every part.
+        let reply = Reply::BatchWritten { count: 0, isolated: false, events: Vec::new() };
+        cx.answer(origin, Seq(0), reply);
+        return Ok(());
+    }
+    cx.view.check_placement(&request.op)?;
+    let bucket = request.op.bucket();
+    if let Err(fault) = cx.check_clock(&request.op) {
+        let (place, request, others) = elsewhere.ok_or(fault)?;
+        ForwardOp::begin(cx, origin, place, Box::new(request), 1, others);
+        return Ok(());
+    }
+    // A request without an id cannot be retried.
+    let Request { request_id: given, attempt, .. } = request;
+    let consistency = Demand::of_write(&request);
+    let reads = PreReads::of(cx, &request);
+    let request_id = given.unwrap_or_else(|| cx.new_request_id());
+    let Op::Batch { items, kind } = request.op else { unreachable!("the caller matched a batch") };
+    check_duplicates(&items)?;
+    let bytes = items.iter().map(Item::bytes).sum();
+    check_room(cx, bytes)?;
+    let partitions = cx.view.require_layout()?.partitions;
+    let count = u32::try_from(items.len()).unwrap_or(u32::MAX);
+    let items: Vec<_> =
+        items.into_iter().map(|item| (item.key.token.partition(partitions), item)).collect();
+    let rid = request_id.mark();
+    let parts = split_by_shard(
+        cx,
+        items,
+        |(partition, _)| *partition,
+        |items| HoldWork::Put { rid, given, attempt, kind, items },
+    );
+    let elsewhere = elsewhere.map(|(place, mut request, nodes)| {
+        request.request_id = Some(request_id);
+        Box::new((place, request, nodes))
+    });
+    let (origin, events) = (Some(origin), request.session.map(|_| Vec::new()));
+    let (replica_sets, items) = (Vec::new(), Vec::new());
+    let writing = Writing {
+        origin,
+        request_id,
+        bucket,
+        count,
+        replica_sets,
+        consistency,
+        items,
+        events,
+        elsewhere,
+    };
+    begin_locking(cx, Goal::Write(Box::new(writing)), reads, bytes, request.left_ms, parts);
+    Ok(())
+}
+
+/// Fails if this many more bytes would exceed the shard's limit on batches in flight.
+fn check_room(cx: &Context<'_>, bytes: usize) -> Result<(), Fault> {
+    let logged = cx.operations.iter().map(LoggedBatchOp::bytes);
+    let under_way: usize = cx.operations.iter::<BatchOp>().map(|it| it.bytes).chain(logged).sum();
+    if under_way > 0 && under_way + bytes > BATCHES_BYTES_MAX {
+        return Err(overloaded("too many batches are in progress"));
+    }
+    Ok(())
+}
+
+/// Splits the work among the shards of this node.
+fn split_by_shard<I>(
+    cx: &Context<'_>,
+    items: Vec<I>,
+    partition: impl Fn(&I) -> PartitionId,
+    work: impl Fn(Vec<I>) -> HoldWork,
+) -> Vec<Part> {
+    let mut by_shard = std::collections::BTreeMap::<u16, Vec<I>>::new();
+    for item in items {
+        by_shard.entry(cx.partitions.shard_of(partition(&item))).or_default().push(item);
+    }
+    let part = |items: Vec<I>| Part {
+        partition: partition(items.first().expect("a part has an item")),
+        work: Some(work(items)),
+    };
+    by_shard.into_values().map(part).collect()
+}
+
+fn begin_locking(
+    cx: &mut Context<'_>,
+    goal: Goal,
+    reads: Option<PreReads>,
+    bytes: usize,
+    left_ms: u32,
+    parts: Vec<Part>,
+) {
+    let id = cx.operations.open();
+    let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
+    let stage = reads.map_or(Stage::Locking { last: 0 }, Stage::Reading);
+    let mut operation = BatchOp { id, goal, bytes, deadline, parts, stage };
+    operation.start(cx);
+    cx.wait(id, Some(Box::new(operation)));
+}
+
+impl Operation for BatchOp {
+    type Owner = ();
+
+    fn wake(&self) -> Mono {
+        let is_answered = match &self.goal {
+            Goal::Write(writing) => writing.origin.is_none(),
+            Goal::Merge { .. } => false,
+        };
+        // No timer is needed: the shards will finish their writes whenever the disk does.
+        if is_answered { Mono(u64::MAX) } else { self.deadline }
+    }
+
+    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+        match event {
+            Event::Answer(by, Message::Held { refusal, .. }) if cx.view.is_me(by.from) => {
+                self.on_held(cx, by.request_index, refusal)
+            }
+            Event::Answer(by, Message::Applied { items, .. }) if cx.view.is_me(by.from) => {
+                self.on_applied(cx, items)
+            }
+            Event::Answer(by, Message::ReplicateAck { refusal, .. }) => {
+                self.on_ack(cx, by, refusal)
+            }
+            Event::Timer => self.on_timer(cx),
+            Event::ViewChange => self.on_view_change(cx),
+            Event::RingChange => {
+                self.on_ring_change(cx);
+                None
+            }
+
+            Event::Answer(..) => Some(self),
+        }
+    }
+}
+
+impl BatchOp {
+    /// Whether it is a client's batch in this bucket that this node has not stored yet.
+    pub(crate) fn will_write_to(&self, bucket: BucketId) -> bool {
+        matches!(&self.goal, Goal::Write(writing) if writing.bucket == Some(bucket))
+            && !matches!(self.stage, Stage::Replicating { .. })
+    }
+
+    /// Handles a shard's response to the lock request.
+    fn on_held(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        request_index: usize,
+        refusal: Option<Fault>,
+    ) -> Next<Self> {
+        let Stage::Locking { last } = self.stage else { return Some(self) };
+        if request_index != last {
+            return Some(self);
+        }
+        if let Some(fault) = refusal {
+            self.release(cx, last);
+            (*self).refuse(cx, fault);
+            return None;
+        }
+        if last + 1 < self.parts.len() {
+            self.stage = Stage::Locking { last: last + 1 };
+            self.ask(cx, last + 1);
+            return Some(self);
+        }
+        let count = self.parts.len();
+        sometimes!("a batch was written by several shards", count > 1);
+        let parts = u16::try_from(count).expect("a node has at most 64 shards");
+        for (index, part) in self.parts.iter().enumerate() {
+            let call = cx.operations.call(self.id, HOLD_REQUESTS + index);
+            let (partition, batch) = (part.partition, self.batch(cx));
+            cx.send_local(Seq(0), Message::Apply { call, partition, batch, parts });
+        }
+        self.stage = Stage::Applying { left: count, items: Vec::new() };
+        Some(self)
+    }
+
+    /// Handles a shard's report that its part, and so the whole group, is durable.
+    fn on_applied(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        more: Vec<(PartitionId, ReplicaItem)>,
+    ) -> Next<Self> {
+        let Stage::Applying { left, items } = &mut self.stage else { return Some(self) };
+        items.extend(more);
+        *left -= 1;
+        if *left > 0 {
+            return Some(self);
+        }
+        let items = std::mem::take(items);
+        match &self.goal {
+            Goal::Merge { node, call } => {
+                sometimes!("a replicated batch was merged");
+                let done = Message::ReplicateAck { call: *call, refusal: None };
+                cx.send(Seq(0), *node, done);
+                None
+            }
+            Goal::Write(_) => self.replicate(cx, items),
+        }
+    }
+
+    /// Handles a replica's acknowledgement or refusal.
+    fn on_ack(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        Responder { request_index, from }: Responder,
+        refusal: Option<Nack>,
+    ) -> Next<Self> {
+        if let Stage::Reading(reads) = &mut self.stage {
+            if let Err(fault) = reads.on_ack(cx.view, refusal) {
+                (*self).refuse(cx, fault);
+                return None;
+            }
+            // At the deadline the timer refuses the batch.
+            if cx.now.mono < self.deadline {
+                self.start(cx);
+            }
+            return Some(self);
+        }
+        let Stage::Replicating { replicas } = &mut self.stage else { return Some(self) };
+        let index = request_index.wrapping_sub(FIRST_REPLICA_REQUEST);
+        // A repeated acknowledgement counts once.
+        if !replicas.get_mut(index, from).is_some_and(|ack| ack.record(refusal)) {
+            return Some(self);
+        }
+        self.advance(cx)
+    }
+
+    /// Handles the deadline.
+    fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        match self.stage {
+            Stage::Reading(_) => {
+                self.refuse_finally(cx, Fault::TimedOut);
+                None
+            }
+            Stage::Locking { last } => {
+                sometimes!("a batch released its locks at its deadline");
+                self.release(cx, last + 1);
+                self.refuse_finally(cx, Fault::TimedOut);
+                None
+            }
+            Stage::Applying { .. } => {
+                sometimes!("a batch timed out before it was durable");
+                self.answer_unknown(cx, "the coordinator has not yet made it durable");
+                self.deadline = Mono(u64::MAX);
+                Some(self)
+            }
+            Stage::Replicating { .. } => {
+                self.give_up(cx);
+                None
+            }
+        }
+    }
+
+    /// Sends a batch that is waiting for acknowledgements again, to the current replica sets.
+    fn on_ring_change(mut self: Box<Self>, cx: &mut Context<'_>) {
+        let (Goal::Write(writing), Stage::Replicating { .. }) = (&mut self.goal, &self.stage)
+        else {
+            return cx.wait(self.id, Some(self));
+        };
+        let (id, items) = (cx.operations.open(), std::mem::take(&mut writing.items));
+        self.id = id;
+        let operation = self.replicate(cx, items);
+        cx.wait(id, operation);
+    }
+
+    /// Stops waiting for replicas that became unreachable.
+    fn on_view_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let Stage::Replicating { replicas } = &mut self.stage else { return Some(self) };
+        replicas.on_view_change(cx.view);
+        self.advance(cx)
+    }
+
+    /// Continues the pre-reads, if any, and starts locking when they are over.
+    fn start(&mut self, cx: &mut Context<'_>) {
+        let call = cx.operations.call(self.id, 0);
+        if let Stage::Reading(reads) = &mut self.stage
+            && !reads.advance(cx, call)
+        {
+            return;
+        }
+        self.stage = Stage::Locking { last: 0 };
+        self.ask(cx, 0);
+    }
+
+    /// Asks a shard to lock its keys.
+    fn ask(&mut self, cx: &mut Context<'_>, index: usize) {
+        let call = cx.operations.call(self.id, index);
+        let batch = self.batch(cx);
+        let part = &mut self.parts[index];
+        let work = part.work.take().expect("a shard is asked once");
+        let partition = part.partition;
+        cx.send_local(Seq(0), Message::Hold { call, partition, batch, work });
+    }
+
+    /// Releases the locks of the first `count` shards.
+    fn release(&self, cx: &mut Context<'_>, count: usize) {
+        let batch = self.batch(cx);
+        for part in &self.parts[..count] {
+            cx.send_local(Seq(0), Message::Release { partition: part.partition, batch });
+        }
+    }
+
+    /// Handles a local refusal by forwarding the batch, if another node may be able to apply it.
+    fn refuse(mut self, cx: &mut Context<'_>, fault: Fault) {
+        if let Goal::Write(writing) = &mut self.goal
+            && may_succeed_elsewhere(&fault)
+            && let Some(origin) = writing.origin
+            && let Some(elsewhere) = writing.elsewhere.take()
+            && (!elsewhere.2.is_empty() || failover::is_sickness(&fault))
+        {
+            sometimes!("a batch that was refused locally was forwarded");
+            let (place, mut request, nodes) = *elsewhere;
+            request.left_ms = remaining_ms_ceil(cx.now.mono, self.deadline);
+            return ForwardOp::begin(cx, origin, place, Box::new(request), 1, nodes);
+        }
+        self.refuse_finally(cx, fault);
+    }
+
+    fn refuse_finally(&self, cx: &mut Context<'_>, fault: Fault) {
+        match &self.goal {
+            Goal::Write(writing) => {
+                if let Some(origin) = writing.origin {
+                    cx.fail(origin, fault);
+                }
+            }
+            Goal::Merge { node, call } => {
+                let refusal = Some(nack(&fault));
+                cx.send(Seq(0), *node, Message::ReplicateAck { call: *call, refusal });
+            }
+        }
+    }
+
+    /// Sends every other replica the items that it owns.
+    fn replicate(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        items: Vec<(PartitionId, ReplicaItem)>,
+    ) -> Next<Self> {
+        let Goal::Write(writing) = &mut self.goal else { unreachable!("a merge is not sent on") };
+        if let Some(events) = &mut writing.events {
+            *events = events_of(&items);
+        }
+        writing.replica_sets =
+            write_sets(cx.view, writing.consistency, items.iter().map(|(id, _)| *id));
+        let me = cx.view.me();
+        let partitions: BTreeSet<PartitionId> = items.iter().map(|(id, _)| *id).collect();
+        let mut replicas: Vec<NodeId> =
+            partitions.into_iter().flat_map(|id| cx.view.holders(id)).collect();
+        replicas.sort_unstable();
+        replicas.dedup();
+        replicas.retain(|&node| Some(node) != me);
+        // Replicate even if the client has already been told that the outcome is unknown.
+        let left_ms = remaining_ms_ceil(cx.now.mono, self.deadline).max(1);
+        let relayed = if writing.consistency.is_local() {
+            relay::send_batch(cx, left_ms, &items)
+        } else {
+            Vec::new()
+        };
+        for (index, &node) in replicas.iter().enumerate().filter(|it| !relayed.contains(it.1)) {
+            let owns = |id: PartitionId| cx.view.layout().is_some_and(|it| it.holds(node, id));
+            let items: Vec<_> = items.iter().filter(|(id, _)| owns(*id)).cloned().collect();
+            let call = cx.operations.call(self.id, FIRST_REPLICA_REQUEST + index);
+            let partition = items.first().expect("a member owns a key of the batch").0;
+            let message = Message::ReplicateBatch { call, partition, left_ms, items };
+            cx.send(Seq(0), node, message);
+        }
+        writing.items = items;
+        let replicas = Acks::awaiting(replicas.into_iter());
+        self.stage = Stage::Replicating { replicas };
+        self.advance(cx)
+    }
+
+    /// Replies once every replica set has reached its quorum, or one no longer can.
+    fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let (Goal::Write(writing), Stage::Replicating { replicas }) = (&mut self.goal, &self.stage)
+        else {
+            unreachable!("only a client's batch is spread");
+        };
+        let origin = writing.origin?;
+        let has_quorums = |states: &[Ack]| {
+            let has = |node| cx.view.is_me(node) || replicas.is_in(node, states);
+            writing
+                .replica_sets
+                .iter()
+                .all(|set| Quorum::new(cx.view, writing.consistency, set).is_met(has))
+        };
+        if has_quorums(&[Ack::Durable]) {
+            if cx.partitions.stream.wants_key_events {
+                let key_events = writing.items.iter().flat_map(|(_, item)| of_batch_item(item));
+                key_events::announce(cx, Seq(0), key_events.collect());
+            }
+            let (count, events) = (writing.count, writing.events.take().unwrap_or_default());
+            let reply = Reply::BatchWritten { count, isolated: true, events };
+            cx.answer(origin, Seq(0), reply);
+            return None;
+        }
+        if !has_quorums(&[Ack::Durable, Ack::Waiting]) {
+            self.give_up(cx);
+            return None;
+        }
+        Some(self)
+    }
+
+    /// Reports an unknown outcome: the batch is durable here but on too few other replicas.
+    fn give_up(&mut self, cx: &mut Context<'_>) {
+        let Stage::Replicating { replicas } = &self.stage else {
+            unreachable!("only a batch that was spread misses members");
+        };
+
+        let detail = format!(
+            "the coordinator wrote the whole batch, but too few other replicas acknowledged it: {}",
+            replicas.problems(cx.view).join(", ")
+        );
+        self.answer_unknown(cx, &detail);
+    }
+
+    /// Tells the client, at most once, that the outcome is unknown.
+    fn answer_unknown(&mut self, cx: &mut Context<'_>, detail: &str) {
+        if let Goal::Write(writing) = &mut self.goal
+            && let Some(origin) = writing.origin.take()
+        {
+            let (request_id, detail) = (writing.request_id, String::from(detail));
+            cx.fail(origin, Fault::OutcomeUnknown { request_id, detail });
+        }
+    }
+
+    /// The batch's id within this node.
+    fn batch(&self, cx: &Context<'_>) -> u64 {
+        cx.operations.call(self.id, 0).0
+    }
+}
+
+/// Request indexes 0 to 63 are for `Hold`, the next 64 for `Apply`, and the rest for replicas.
+const FIRST_REPLICA_REQUEST: usize = 2 * HOLD_REQUESTS;
+
+pub(crate) fn items(op: &Op) -> &[Item] {
+    let Op::Batch { items, .. } = op else { unreachable!("the caller matched a batch") };
+    items
+}
+
+/// The dot that the batch minted for each key.
+fn events_of(items: &[(PartitionId, ReplicaItem)]) -> Vec<(PartitionId, Dot)> {
+    // An item's first dot is that of its write; any others are the versions that it replaced.
+    items.iter().filter_map(|(id, item)| Some((*id, *item.dots.first()?))).collect()
+}
+
+fn item_bytes(item: &ReplicaItem) -> usize {
+    let payloads = item.object.entries.iter().map(crate::causality::Entry::bytes);
+    item.key.bytes.len() + payloads.sum::<usize>()
+}
+
+pub(crate) fn check_duplicates(items: &[Item]) -> Result<(), Fault> {
+    let mut keys: Vec<&Key> = items.iter().map(|item| &item.key).collect();
+    keys.sort_unstable();
+    match keys.windows(2).find(|pair| pair[0] == pair[1]) {
+        Some(pair) => Err(Fault::DuplicateKey { key: pair[0].bytes.escape_ascii().to_string() }),
+        None => Ok(()),
+    }
+}
+
+/// Converts a client fault to the refusal sent to a peer.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
+fn nack(fault: &Fault) -> Nack {
+    match fault {
+        Fault::Overloaded { .. } | Fault::OutOfMemory => Nack::Overloaded,
+        Fault::DiskFull => Nack::DiskFull,
+        Fault::Damaged { .. } => Nack::Rebuilding,
+        Fault::TimedOut => Nack::Expired,
+        Fault::ShuttingDown => Nack::Stopping,
+        _ => Nack::NotOwner,
+    }
+}

@@ -1,0 +1,129 @@
+//! Read before write for the items of a batch that have a TTL.
+//!
+//! Like a single write with a TTL (`write/pre_read.rs`), such an item must supersede the values
+//! that its leader has missed, or they would reappear when it expires. So before the leader locks
+//! any key, it reads those keys from a majority and merges the results into its own replicas. The
+//! reads are best effort, and each ends with one `ReplicateAck` to the batch.
+//!
+//! A leader reads every key in a convergent bucket, and if it may be the second leader: the read
+//! then reveals an earlier attempt. So does a leader that is unsure of its timestamps
+//! (`write/clock.rs`), and it refuses a batch that needs a majority if a read fails.
+
+use super::failover;
+use crate::api::{Attempt, BatchKind, Consistency, Expiry, Fault, Item, Op, Request, RequestId};
+use crate::causality::Actor;
+use crate::hash::Key;
+use crate::limits::PRE_READ_TIMEOUT_MS;
+use crate::planted::{Bug, planted};
+use crate::shard::calls::Context;
+use crate::shard::protocol::{CallId, Nack, Origin, remaining_ms_floor};
+use crate::shard::replication::write::pre_read;
+use crate::shard::view::{Demand, Quorum, ReplicaSet, ShardView};
+use crate::time::Mono;
+
+/// Reads in flight at a time; far fewer than may wait for the disk at a shard.
+const WINDOW: usize = 128;
+
+/// The pre-reads of one batch.
+#[derive(Debug)]
+pub(super) struct PreReads {
+    /// The keys whose read has not started, each with the name of its write if a node retries it.
+    left: Vec<(Key, Option<Actor>)>,
+    in_flight: usize,
+    /// When the batch goes ahead without the remaining reads.
+    until: Mono,
+    /// The id of the batch, if it may be a retry.
+    request_id: Option<RequestId>,
+    /// Whom each read asks.
+    majority: Demand,
+    /// The quorums that the batch needs.
+    consistency: Demand,
+    replica_sets: Vec<ReplicaSet>,
+    /// Whether the batch must win over every write that a majority has acknowledged.
+    must_win: bool,
+}
+
+impl PreReads {
+    /// The reads that a batch needs; `None` = it needs none.
+    pub(super) fn of(cx: &Context<'_>, request: &Request) -> Option<Self> {
+        let Op::Batch { items, kind } = &request.op else { return None };
+        if planted(Bug::OverwrittenReturns) {
+            return None;
+        }
+        let own_id = request.request_id.filter(|id| !id.is_given());
+        let may_be_applied = |key| {
+            own_id.is_some() && request.attempt == Attempt::Again && cx.view.orders_writes(key)
+                || failover::late_since(cx, own_id, key).is_some()
+        };
+        let must_supersede = |item: &Item| {
+            item.expiry != Expiry::Never && !cx.view.keeps_losers(&item.key)
+                || request.level != Consistency::One
+                    && (cx.is_timestamp_uncertain(&item.key)
+                        || cx.view.is_convergent(item.key.bucket))
+        };
+        // A replayed batch supersedes nothing.
+        let is_replay = matches!(kind, BatchKind::Finish(_));
+        let read =
+            items.iter().filter(|it| may_be_applied(&it.key) || !is_replay && must_supersede(it));
+        let name = |item: &Item| own_id.map(|id| Actor::of_attempts(id.mark(), &item.value));
+        let left: Vec<_> = read.map(|item| (item.key.clone(), name(item))).collect();
+        let replica_set = cx.view.place(&left.first()?.0).ok()?.replica_set;
+
+        // A batch that cannot be acknowledged without a majority gains nothing by giving up early.
+        let reply_timeout_ms =
+            if Quorum::of_write(cx.view, request, &replica_set).ok()?.is_majority() {
+                request.left_ms
+            } else {
+                request.left_ms.div_ceil(2).min(PRE_READ_TIMEOUT_MS)
+            };
+        let until = cx.now.mono.plus_ms(u64::from(reply_timeout_ms));
+        let (_, replica_sets) = super::common_replicas(cx.view, request).ok()?;
+        let (request_id, consistency) = (request.request_id, Demand::of_write(request));
+        let majority = pre_read::majority_for(request);
+        let must_win =
+            !is_replay && pre_read::needs_majority(cx.view, request, &replica_set).ok()?;
+        let reads = Self {
+            left,
+            in_flight: 0,
+            until,
+            request_id,
+            majority,
+            consistency,
+            replica_sets,
+            must_win,
+        };
+        (Quorum::new(cx.view, majority, &replica_set).size() > 1).then_some(reads)
+    }
+
+    /// One read has ended. Fails if the batch's quorum has become unreachable. Otherwise the quorum
+    /// could return and acknowledge the batch, although an unread value has a later timestamp.
+    /// For the same reason it fails if a leader that is unsure of its clock could not read.
+    pub(super) fn on_ack(&mut self, view: &ShardView, refusal: Option<Nack>) -> Result<(), Fault> {
+        self.in_flight -= 1;
+        let mut quorums =
+            self.replica_sets.iter().map(|set| Quorum::new(view, self.consistency, set));
+        quorums.try_for_each(|quorum| quorum.check_reachable(view))?;
+        if self.must_win && refusal == Some(Nack::Rebuilding) {
+            return Err(view.unavailable_here("cannot read the keys from a majority yet"));
+        }
+        Ok(())
+    }
+
+    /// Starts more reads, which report to `call`. Returns whether all are over.
+    pub(super) fn advance(&mut self, cx: &mut Context<'_>, call: CallId) -> bool {
+        let node = cx.view.me().expect("a shard that leads a batch knows its node");
+        let left_ms = remaining_ms_floor(cx.now.mono, self.until);
+        while left_ms > 0
+            && self.in_flight < WINDOW
+            && let Some((key, name)) = self.left.pop()
+        {
+            let get = Request::new(Op::Get { key });
+            let get =
+                self.majority.applied_to(Request { left_ms, request_id: self.request_id, ..get });
+            // Without a reachable majority there is nothing to wait for.
+            let started = pre_read::read_for_batch(cx, Origin::Peer { node, call }, &get, name);
+            self.in_flight += usize::from(started.is_ok());
+        }
+        self.in_flight == 0
+    }
+}

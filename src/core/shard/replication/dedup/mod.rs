@@ -1,0 +1,4 @@
+//! Request deduplication: a retried write takes effect once, and its outcome can be looked up.
+
+pub(crate) mod late_writes;
+pub(crate) mod outcome;

@@ -1,0 +1,93 @@
+//! What a purge may remove of a key. It waits for the clocks of other members, and for writes that
+//! have not arrived if the key's fate may depend on them.
+
+use crate::api::Consistency;
+use crate::causality::{Dot, NodeId, Object, PartitionClock};
+use crate::hash::{Key, PartitionId};
+use crate::limits::{EXPIRED_KEPT_MS, EXPIRY_CHECK_MS};
+use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
+use crate::shard::calls::Context;
+use crate::shard::replica::partition::dot_log::{ReplicaMask, bit};
+use crate::shard::replica::partition::expiry::{Horizon, idle_metadata, idle_since_ms};
+use crate::shard::replica::partition::stability::Stability;
+use crate::shard::view::{Demand, Quorum};
+
+/// The longest pause before a purge that has to wait is attempted again, in milliseconds.
+const RETRY_MS_MAX: u64 = 600_000;
+/// The same for one that waits for a slower clock, which may be corrected at any time.
+const CLOCK_RETRY_MS_MAX: u64 = 30_000;
+
+/// What may be purged of a key now. Also starts the checks that the rest waits for.
+pub(crate) fn of(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    (key, object): (&Key, &Object),
+) -> Horizon {
+    let (view, now) = (cx.view, cx.now);
+    let purge_ms = cx.clocks.purge_ms(now);
+    let due_ms = purge_ms.saturating_sub(EXPIRED_KEPT_MS);
+    let mut horizon = Horizon::at(due_ms);
+    if purge_ms < now.unix_ms {
+        let is_early =
+            |at_ms: u64| due_ms < at_ms && at_ms.saturating_add(EXPIRED_KEPT_MS) <= now.unix_ms;
+        let idle = idle_metadata(object).into_iter().map(idle_since_ms);
+        if let Some(at_ms) = object.expiries().chain(idle).filter(|&it| is_early(it)).min() {
+            sometimes!("a purge waited for the clocks of other members");
+            horizon.retry_ms = Some((at_ms - due_ms).clamp(EXPIRY_CHECK_MS, CLOCK_RETRY_MS_MAX));
+        }
+    }
+    let may_be_extended =
+        view.is_convergent(key.bucket) || view.has_renewals() && !key.bucket.is_internal();
+    if !may_be_extended && !object.has_parts() {
+        return horizon;
+    }
+    let holders = view.holders(partition);
+    let has = |answered: ReplicaMask, node: NodeId| {
+        let index = holders.iter().position(|&it| it == node);
+        view.is_me(node) || index.is_some_and(|index| answered & bit(index) != 0)
+    };
+    let level = if view.has_sites() { Consistency::Each } else { Consistency::Quorum };
+    let quorum = Quorum::new(view, Demand::at(level), view.replicas(partition));
+    let owned = cx.partitions.owned_mut(partition).expect("only a replica purges");
+    let (Stability { of_majorities, of_all }, clock) = owned.stability_checks();
+    of_majorities.advance(clock, now, |answered| quorum.is_met(|node| has(answered, node)));
+    of_all.advance(clock, now, |answered| holders.iter().all(|&node| has(answered, node)));
+
+    if !planted(ExtraBug::PurgeIgnoresSites) {
+        // The margin is for a leader with a slower clock.
+        horizon.until_ms = due_ms.min(of_majorities.stable_ms.saturating_sub(EXPIRED_KEPT_MS / 2));
+    }
+    let idle = idle_metadata(object).into_iter().filter(|it| idle_since_ms(it) <= due_ms);
+    let (stable, unstable): (_, Vec<Dot>) =
+        idle.map(|entry| entry.dot).partition(|&dot| of_all.stable.contains(dot));
+    horizon.metadata = stable;
+    let is_held = object.expiries().any(|at_ms| horizon.until_ms < at_ms && at_ms <= due_ms);
+    let awaited = is_held.then_some(of_majorities).or((!unstable.is_empty()).then_some(of_all));
+    if let Some(checks) = awaited {
+        sometimes!("a purge waited for the writes of other replicas");
+        checks.request(clock, now);
+        horizon.retry_ms =
+            Some((checks.waited_ms(now.mono) / 4).clamp(EXPIRY_CHECK_MS, RETRY_MS_MAX));
+        cx.repairs.wake(now.mono);
+    }
+    horizon
+}
+
+/// The events that every holder has, and up to which this replica has all of theirs.
+pub(crate) fn stable_events(cx: &mut Context<'_>, partition: PartitionId) -> PartitionClock {
+    let Some(owned) = cx.partitions.owned_mut(partition) else { return PartitionClock::new() };
+    let others = owned.dot_log.others;
+    let (Stability { of_all: checks, .. }, clock) = owned.stability_checks();
+    checks.advance(clock, cx.now, |answered| answered & others == others);
+    checks.stable.clone()
+}
+
+/// Starts a check that adds the current events to those.
+pub(crate) fn request_stability(cx: &mut Context<'_>, partition: PartitionId) {
+    if let Some(owned) = cx.partitions.owned_mut(partition) {
+        let (stability, clock) = owned.stability_checks();
+        stability.of_all.request(clock, cx.now);
+        cx.repairs.wake(cx.now.mono);
+    }
+}

@@ -1,0 +1,157 @@
+//! Purges expired values, and garbage-collects tombstones once the partition clock covers them.
+//!
+//! Reads hide expired values. Some time later, each replica independently removes them by its own
+//! clock, if that is trusted. A key is also examined when it expires, so that counts leave it out.
+//! A purge may first have to wait for other replicas and their clocks (`horizon.rs`).
+//!
+//! This is not a delete and mints no dot. The partition clock still covers the removed
+//! entry, so a replica that still holds it drops it at the next merge. Only the expired version is
+//! removed; a later write of the key has its own dot and survives. The exception is a value from
+//! the log that an expired overwrite hid: it is removed too, and that removal gets a dot.
+//!
+//! Invariants: a key with an expiry is examined no later than needed, under the same rules as any
+//! other input, so never while a batch has locked it. The schedule is derived from the table, so it
+//! is rebuilt at startup. Source: ours, after the deletes of `DottedDB`.
+
+pub(super) mod horizon;
+
+use crate::causality::Object;
+use crate::hash::{Key, PartitionId, Token};
+use crate::limits::{EXPIRED_KEPT_MS, EXPIRED_RECORDS_MAX, EXPIRY_CHECK_MS, UNDURABLE_BYTES_MAX};
+use crate::marks::sometimes;
+use crate::shard::calls::Context;
+use crate::shard::replica::partition::expiry::has_only_expired;
+use crate::shard::replica::{Lookup, Record, Records};
+
+/// Pause between checks while the clock is not trusted.
+const CLOCK_PAUSE_MS: u64 = 500;
+
+/// Purges one slice of the tokens that are due.
+pub(crate) fn on_timer(cx: &mut Context<'_>) {
+    if cx.partitions.expiring.deadline().is_none_or(|deadline| deadline > cx.now.mono) {
+        return;
+    }
+    cx.partitions.expiring.follow_clock(cx.now.unix_ms);
+    if !cx.clocks.check.allows_purge(cx.now) {
+        cx.partitions.expiring.planned.0 = 0;
+        cx.partitions.expiring.next_check = Some(cx.now.mono.plus_ms(CLOCK_PAUSE_MS));
+        return;
+    }
+    for _ in 0..EXPIRED_RECORDS_MAX {
+        let Some(token) = cx.partitions.expiring.take_due(cx.now.unix_ms) else { break };
+        purge_token(cx, token);
+    }
+    cx.partitions.expiring.plan_next_check(cx.now);
+}
+
+/// Resumes the purge of a token whose record was just read from disk.
+pub(crate) fn on_fetched(cx: &mut Context<'_>, token: Token) {
+    if cx.partitions.expiring.cold.remove(&token) {
+        sometimes!("an expired value was read from the disk to be purged");
+        purge_token(cx, token);
+    }
+}
+
+fn purge_token(cx: &mut Context<'_>, token: Token) {
+    if !cx.clocks.check.allows_purge(cx.now) {
+        return cx.partitions.expiring.schedule(token, 0);
+    }
+    let Some(layout) = cx.view.layout() else { return purge_later(cx, token) };
+    let partition = token.partition(layout.partitions);
+    let mut found = Vec::new();
+    cx.table.page(token, token, 1, &mut found);
+    if found.is_empty() {
+        return;
+    }
+    // The partition may come back to this node before its records are deleted.
+    let Some(owned) = cx.partitions.owned(partition) else { return purge_later(cx, token) };
+    let is_full = cx.table.undurable_bytes() > UNDURABLE_BYTES_MAX;
+    // A rebuilding replica has no clock with which to cover removed versions.
+    if !owned.is_ready() || cx.queues.parked.blocks(token) || is_full {
+        sometimes!("a purge was postponed because its key was in use", owned.is_ready());
+        return purge_later(cx, token);
+    }
+    let mut records = Records::new();
+    for entry in found {
+        let (key, object) = match cx.table.read(&entry).0 {
+            Some((key, Lookup::Found(object))) => (key, object),
+            Some((_, Lookup::Cold)) => {
+                cx.partitions.expiring.cold.insert(token);
+                continue;
+            }
+            Some((key, Lookup::Absent)) => {
+                cx.partitions.expiring.expired.remove_key(&key);
+                continue;
+            }
+            Some((_, Lookup::Unknown)) | None => {
+                cx.partitions.expiring.expired.remove(token);
+                continue;
+            }
+        };
+        cx.partitions.chunked.on_examined(&key, &object);
+        let horizon = horizon::of(cx, partition, (&key, &object));
+        let owned = cx.partitions.owned_mut(partition).expect("it is owned, see above");
+        match owned.purged(key.clone(), &object, &horizon) {
+            // On a full disk, do not rewrite a value just to shrink its context.
+            Some(record)
+                if cx.table.is_full()
+                    && record.removed.is_empty()
+                    && !object.entries.is_empty() =>
+            {
+                purge_later(cx, token);
+            }
+            Some(record) => records.push(Box::new(record)),
+            None => reschedule(cx, partition, (&key, &object), horizon.retry_ms),
+        }
+    }
+    if !records.is_empty() {
+        cx.counters.expired += count(&records);
+        let is_hidden = |it: &&Record| has_only_expired(&it.object, cx.now.unix_ms);
+        let hidden = records.iter().map(|it| &**it).find(is_hidden).map(|it| it.key.bucket);
+        cx.partitions.store(cx.table, records, None);
+        // A sibling that expired later stays, and must not count again until the next check.
+        if let Some(bucket) = hidden {
+            cx.partitions.expiring.expired.insert(token, (partition, bucket), cx.now.unix_ms);
+        }
+    }
+}
+
+/// Reschedules a record from which nothing can be removed yet.
+fn reschedule(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    (key, object): (&Key, &Object),
+    retry_ms: Option<u64>,
+) {
+    let (expiring, unix_ms) = (&mut cx.partitions.expiring, cx.now.unix_ms);
+    for expiry_ms in object.expiries() {
+        let purge_ms = expiry_ms.saturating_add(EXPIRED_KEPT_MS);
+        if expiry_ms > unix_ms {
+            expiring.schedule_expiry(key.token, expiry_ms);
+        } else if purge_ms > unix_ms {
+            expiring.schedule(key.token, purge_ms);
+        }
+    }
+    expiring.schedule_metadata(key.token, object, unix_ms);
+    if let Some(delay_ms) = retry_ms {
+        expiring.postpone(key.token, unix_ms, delay_ms);
+    }
+    if has_only_expired(object, unix_ms) {
+        expiring.expired.insert(key.token, (partition, key.bucket), unix_ms);
+    }
+    if object.ctx.has_retry_markers() {
+        cx.repairs.wake(cx.now.mono);
+    }
+    if let Some(owned) = cx.partitions.owned_mut(partition) {
+        owned.track_garbage(key, object);
+    }
+}
+
+fn purge_later(cx: &mut Context<'_>, token: Token) {
+    cx.partitions.expiring.postpone(token, cx.now.unix_ms, EXPIRY_CHECK_MS);
+}
+
+fn count(records: &[Box<Record>]) -> u64 {
+    let removed: usize = records.iter().map(|record| record.removed.len()).sum();
+    u64::try_from(removed).unwrap_or(u64::MAX)
+}

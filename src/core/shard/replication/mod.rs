@@ -1,0 +1,16 @@
+//! Layer 5: reads and writes that need no consensus, and the repair and transfer of their data.
+
+pub(crate) mod anti_entropy;
+pub(crate) mod batch;
+pub(crate) mod convergent;
+pub(crate) mod dedup;
+pub(crate) mod expiry;
+pub(crate) mod hints;
+pub(crate) mod key_events;
+pub(crate) mod ownership;
+pub(crate) mod read;
+pub(crate) mod relay;
+pub(crate) mod ring;
+pub(crate) mod serve;
+pub(crate) mod undo;
+pub(crate) mod write;

@@ -1,0 +1,267 @@
+//! Partition ownership: derives from the cluster view which partitions this shard owns and whether
+//! it may serve them.
+
+use std::collections::BTreeMap;
+
+use super::anti_entropy::AntiEntropy;
+use super::batch::locks::BatchLocks;
+use super::ring::{Rebuilds, Ring};
+use super::undo;
+use crate::causality::{Actor, NodeId, PartitionClock};
+use crate::cluster::ring::Stage;
+use crate::cluster::{Layout, LayoutRingExt, RollbackStatus, View};
+use crate::hash::PartitionId;
+use crate::limits::DOT_LOG_ENTRIES_MIN;
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::calls::Context;
+use crate::shard::replica::Partition;
+use crate::shard::replica::partition::State;
+use crate::shard::replica::partition::dot_log::DotLog;
+use crate::shard::replica::partition::stability::Stability;
+
+/// What a shard needs to know when it takes a partition over.
+#[derive(Debug)]
+pub(crate) struct Ownership {
+    /// The clocks that the log holds of partitions that are not Ready here.
+    recovered: BTreeMap<PartitionId, PartitionClock>,
+    /// Records of unknown keys were lost, so every partition starts by rebuilding.
+    rebuilding: bool,
+    /// The partitions that are exempt from that.
+    pub(crate) rebuilds: Rebuilds,
+    loss: Option<DataLoss>,
+    /// Partitions whose batch logs have not been read since the start.
+    pub(crate) unrecovered: Vec<PartitionId>,
+    /// The last dot minted in each partition that was given up, in case it comes back.
+    minted: BTreeMap<PartitionId, (Option<Actor>, u64)>,
+    /// The clocks of those that were Ready then, which complete the contexts of their records.
+    pub(crate) last_clocks: BTreeMap<PartitionId, PartitionClock>,
+}
+
+/// A rollback of this node's disk, after which its partitions are rebuilt.
+#[derive(Clone, Copy, Debug)]
+struct DataLoss {
+    /// The actor epoch in which the node learned of it.
+    since: u32,
+    is_rebuilt: bool,
+}
+
+impl Ownership {
+    pub(crate) fn new(
+        recovered: BTreeMap<PartitionId, PartitionClock>,
+        rebuilding: bool,
+        rebuilds: Rebuilds,
+    ) -> Self {
+        let (unrecovered, minted, last_clocks) = Default::default();
+        Self { recovered, rebuilding, rebuilds, loss: None, unrecovered, minted, last_clocks }
+    }
+
+    /// All events that the log claims of a partition that is not owned.
+    pub(crate) fn stored_clock(&self, id: PartitionId) -> PartitionClock {
+        self.recovered.get(&id).cloned().unwrap_or_default()
+    }
+
+    /// Makes the owned partitions those of the layout. If the node has just detected data loss, the
+    /// partitions that it already owns start rebuilding.
+    pub(crate) fn own_partitions(
+        &mut self,
+        cx: &mut Context<'_>,
+        locks: &BatchLocks,
+        anti_entropy: &mut AntiEntropy,
+        ring: &mut Ring,
+        is_lost: bool,
+        is_first_layout: bool,
+    ) {
+        let Some(view) = cx.view.get() else { return };
+        let Some(layout) = view.layout.as_deref() else { return };
+        ring.transfers.recover(layout.partitions);
+        cx.partitions.is_settling = false;
+        for id in layout.partition_ids() {
+            if !cx.partitions.belongs_here(id) {
+                continue;
+            }
+            let holds = layout.holds(view.me, id);
+            // The only replica of a partition has no peer to rebuild from, so its surviving data
+            // counts.
+            let is_alone = cx.view.replicas(id) == [view.me];
+            let is_gained = layout.stage() == Some(Stage::Joint) && !cx.view.serves(id);
+            let is_outdated =
+                |it: &Partition| !holds || is_gained && it.since != layout.ring_epoch();
+            if cx.partitions.owned(id).is_some_and(is_outdated) {
+                self.release(cx, locks, anti_entropy, id);
+            }
+            let Some(owned) = cx.partitions.owned(id) else {
+                if holds {
+                    let was_here = if is_gained {
+                        ring.transfers.is_done(id, layout.ring_epoch())
+                    } else {
+                        is_first_layout
+                    };
+                    self.take_over(
+                        cx,
+                        anti_entropy,
+                        view,
+                        layout,
+                        id,
+                        is_alone || was_here && self.has_complete_wal(id, layout),
+                    );
+                }
+                continue;
+            };
+            if is_alone && owned.is_rebuilding() {
+                cx.partitions.adopt(cx.table, id, &self.stored_clock(id));
+            } else if is_lost && !is_alone {
+                let dot_log = new_dot_log(anti_entropy, view, layout, id);
+                let owned = cx.partitions.owned_mut(id).expect("it is owned, see above");
+                self.recovered.entry(id).or_default().join(owned.clock());
+                owned.forget(dot_log);
+            }
+        }
+        for owned in cx.partitions.iter_mut() {
+            owned.set_checking_rollback(view.recall == RollbackStatus::Asking);
+        }
+        cx.partitions.open(view.actor);
+    }
+
+    /// Gives up the partitions that batches kept locked.
+    pub(crate) fn retry(
+        &mut self,
+        cx: &mut Context<'_>,
+        locks: &BatchLocks,
+        anti_entropy: &mut AntiEntropy,
+        ring: &mut Ring,
+    ) {
+        if cx.partitions.is_settling {
+            self.own_partitions(cx, locks, anti_entropy, ring, false, false);
+            cx.repairs.wake(cx.now.mono);
+            self.report_rebuilt(cx);
+        }
+    }
+
+    /// Whether the log holds everything that its clock of a partition covers.
+    fn has_complete_wal(&self, id: PartitionId, layout: &Layout) -> bool {
+        let is_healing = self.loss.is_some_and(|loss| !loss.is_rebuilt);
+        let is_rebuilt = self.rebuilding && self.rebuilds.is_done(id, layout.partitions);
+        sometimes!("a restart skipped a rebuild that was done", is_rebuilt);
+        (!self.rebuilding || is_rebuilt) && !is_healing || planted(Bug::RebuildingAnswers)
+    }
+
+    /// Spares the next start a rebuild of a partition that was just copied from `sources`. That
+    /// start trusts the clock in the log, so no other holder may have an event that only it covers.
+    pub(crate) fn on_keys_copied(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: PartitionId,
+        sources: &[NodeId],
+    ) {
+        let is_covered =
+            cx.partitions.ready(id).is_some_and(|it| it.clock().includes(&self.stored_clock(id)));
+        let is_heard = |node: &NodeId| cx.view.is_me(*node) || sources.contains(node);
+        if self.rebuilding && (is_covered || cx.view.holders(id).iter().all(is_heard)) {
+            self.rebuilds.finish(cx, id);
+        }
+    }
+
+    fn take_over(
+        &mut self,
+        cx: &mut Context<'_>,
+        anti_entropy: &AntiEntropy,
+        view: &View,
+        layout: &Layout,
+        id: PartitionId,
+        is_complete: bool,
+    ) {
+        let (state, clock) = if is_complete {
+            (State::Ready, self.recovered.remove(&id).unwrap_or_default())
+        } else {
+            (State::Rebuilding, PartitionClock::new())
+        };
+        let has_lost_context = planted(Bug::SealedActorDropped);
+        let clock = if has_lost_context { clock.without_sealed() } else { clock };
+        let mut dot_log = new_dot_log(anti_entropy, view, layout, id);
+        if !clock.is_empty() {
+            dot_log.mark_incomplete();
+        }
+        let mut partition = Partition::new(id, clock, state, dot_log);
+        partition.since = layout.ring_epoch();
+        if let Some(last) = self.minted.remove(&id) {
+            partition.resume_minting(last);
+        }
+        self.last_clocks.remove(&id);
+        cx.partitions.own(partition);
+        undo::open(cx, id);
+        self.unrecovered.push(id);
+    }
+
+    /// Stops serving a partition. Its records stay until they are purged.
+    fn release(
+        &mut self,
+        cx: &mut Context<'_>,
+        locks: &BatchLocks,
+        anti_entropy: &mut AntiEntropy,
+        id: PartitionId,
+    ) {
+        if locks.has_keys_of(id) {
+            cx.partitions.is_settling = true;
+            return;
+        }
+        let Some(partition) = cx.partitions.disown(id) else { return };
+        self.recovered.entry(id).or_default().join(partition.clock());
+        self.minted.insert(id, partition.last_minted());
+        self.last_clocks.extend(partition.is_ready().then(|| (id, partition.clock().clone())));
+        self.unrecovered.retain(|&other| other != id);
+        anti_entropy.forget(id);
+    }
+
+    /// Whether the node has just learned that its disk was rolled back, so that its partitions must
+    /// be rebuilt.
+    pub(crate) fn notice_data_loss(&mut self, view: &View) -> bool {
+        let RollbackStatus::Lost { since } = view.recall else { return false };
+        if view.layout.is_none() || self.loss.is_some_and(|loss| loss.since == since) {
+            return false;
+        }
+        self.loss = Some(DataLoss { since, is_rebuilt: false });
+        true
+    }
+
+    /// Reports once that all partitions have been rebuilt after a rollback.
+    pub(crate) fn report_rebuilt(&mut self, cx: &mut Context<'_>) {
+        let Some(DataLoss { since, is_rebuilt: false }) = self.loss else { return };
+        if cx.partitions.iter().all(|owned| !owned.is_rebuilding()) {
+            let depends_on = cx.partitions.iter().map(Partition::newest).max();
+            cx.out.rebuilt.push((depends_on.unwrap_or_default(), since));
+            self.loss = Some(DataLoss { since, is_rebuilt: true });
+        }
+    }
+}
+
+fn new_dot_log(
+    anti_entropy: &AntiEntropy,
+    view: &View,
+    layout: &Layout,
+    id: PartitionId,
+) -> DotLog {
+    let dots_named = anti_entropy.config.dots_named;
+    let share = dots_named / usize::from(layout.partitions);
+    DotLog::new(&layout.holders(id), view.me, share.max(DOT_LOG_ENTRIES_MIN.min(dots_named)))
+}
+
+/// Replicas are numbered by their position among the holders of a partition, so what was known
+/// about each is forgotten when the holders change.
+pub(crate) fn renumber_replicas(
+    cx: &mut Context<'_>,
+    anti_entropy: &mut AntiEntropy,
+    before: &Layout,
+) {
+    let Some(view) = cx.view.get() else { return };
+    let Some(layout) = view.layout.as_deref() else { return };
+    for owned in cx.partitions.iter_mut() {
+        let holders = layout.holders(owned.id());
+        if holders != before.holders(owned.id()) {
+            owned.dot_log.renumber(&holders, view.me);
+            owned.retries.restart_check();
+            owned.stability = Stability::default();
+            anti_entropy.forget(owned.id());
+        }
+    }
+}

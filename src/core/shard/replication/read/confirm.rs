@@ -1,0 +1,234 @@
+//! Quorum reads that share one message, as those of an MGET or of busy clients do.
+//!
+//! Where this replica and one other are a quorum, the reads of a turn are made here, and the other
+//! is asked once whether it has the same versions. It answers from its index, without values. A
+//! read that it does not confirm in time starts again as an ordinary one.
+
+use std::collections::BTreeMap;
+
+use super::Completed;
+use crate::api::{Fault, Request};
+use crate::causality::{NodeId, Object, PartitionClock};
+use crate::hash::{Key, PartitionId};
+use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
+use crate::seq::Seq;
+use crate::shard::calls::Context;
+use crate::shard::protocol::confirm::{Body, Confirmation, Versions};
+use crate::shard::protocol::{CallId, Message, Origin, ReadAnswer, Ticket, remaining_ms_floor};
+use crate::shard::replication::serve;
+use crate::shard::replication::serve::Local;
+use crate::shard::view::{Demand, KeyPlacement, Quorum};
+use crate::time::Mono;
+
+/// The shared reads of one shard.
+#[derive(Debug, Default)]
+pub(crate) struct SharedReads {
+    /// Those of this turn.
+    queued: Vec<Read>,
+    asked: BTreeMap<CallId, Batch>,
+    /// The number of shards of the nodes that have answered.
+    shards: BTreeMap<NodeId, u16>,
+}
+
+#[derive(Debug)]
+struct Read {
+    ticket: Ticket,
+    request: Box<Request>,
+    place: KeyPlacement,
+    deadline: Mono,
+}
+
+/// The reads that one shard of another node is asked to confirm.
+#[derive(Debug)]
+struct Batch {
+    node: NodeId,
+    /// Each with what it has found here, and the put that this depends on.
+    reads: Vec<(Read, Object, Seq)>,
+    ring_epoch: u32,
+    sent: Mono,
+    wake: Mono,
+    /// Whether giving up at `wake` counts as a hedge.
+    hedges: bool,
+}
+
+impl SharedReads {
+    pub(crate) fn has_work(&self) -> bool {
+        !self.queued.is_empty()
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Mono> {
+        self.asked.values().map(|batch| batch.wake).min()
+    }
+
+    /// Starts a client's read, at the end of the turn if it may share a message.
+    pub(crate) fn begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        ticket: Ticket,
+        request: Box<Request>,
+    ) -> Result<(), Fault> {
+        let origin = Origin::Client(ticket);
+        let place = cx.place_for(origin, super::key_of(&request))?;
+        if place.replica_set.len() == 1
+            || request.context
+            || request.session.is_some()
+            || !cx.view.has_level_4()
+        {
+            return super::begin_at(cx, origin, &place, &request, None);
+        }
+        let deadline = cx.now.mono.plus_ms(request.left_ms.into());
+        self.queued.push(Read { ticket, request, place, deadline });
+        Ok(())
+    }
+
+    /// Makes the reads of this turn, and asks for their confirmation.
+    pub(crate) fn work(&mut self, cx: &mut Context<'_>) {
+        let (mut batches, is_alone) = (BTreeMap::<_, Vec<_>>::new(), self.queued.len() == 1);
+        for read in self.queued.drain(..) {
+            match (!is_alone).then(|| read.here(cx)).flatten() {
+                Some((node, object, depends_on)) => {
+                    let shards = self.shards.get(&node).copied().unwrap_or(cx.partitions.shards());
+                    batches
+                        .entry((node, read.place.partition.0 % shards))
+                        .or_default()
+                        .push((read, object, depends_on));
+                }
+                None => read.begin_alone(cx, None),
+            }
+        }
+        for ((node, shard), reads) in batches {
+            let versions = reads
+                .iter()
+                .map(|(read, object, _)| Versions(read.key().clone(), object.dots().collect()));
+            let (id, body) =
+                (cx.operations.open(), Body::Ask(PartitionId(shard), versions.collect()));
+            let (call, sent) = (cx.operations.call(id, 0), cx.now.mono);
+            cx.send(Seq(0), node, Message::Confirm(Box::new(Confirmation { call, body })));
+            cx.latency.earn_hedge();
+            let (wake, ring_epoch) = (cx.latency.hedge_at(node, sent), cx.view.ring_epoch());
+            self.wait(call, Batch { node, reads, ring_epoch, sent, wake, hedges: true });
+        }
+    }
+
+    pub(crate) fn on_message(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        Confirmation { call, body }: Confirmation,
+    ) {
+        let (agreed, shards) = match body {
+            Body::Ask(_, keys) => return answer(cx, from, call, &keys),
+            Body::Answer(agreed, shards) => (agreed, shards),
+        };
+        self.shards.insert(from, shards.max(1));
+        let Some(batch) = self.asked.remove(&call) else { return };
+        cx.latency.record_read(from, batch.sent, cx.now.mono);
+        sometimes!("several reads were confirmed by one message", batch.reads.len() > 1);
+        let counts = batch.node == from && batch.ring_epoch == cx.view.ring_epoch();
+        for (index, (read, object, depends_on)) in batch.reads.into_iter().enumerate() {
+            if counts && agreed.get(index) == Some(&true)
+                || planted(ExtraBug::SharedReadNotConfirmed)
+            {
+                let (origin, unsettled) = (Origin::Client(read.ticket), PartitionClock::new());
+                let (key, place, deadline) = (read.key(), &read.place, read.deadline);
+                Completed { origin, key, place, deadline, depends_on, context: false, unsettled }
+                    .show(cx, object, None);
+            } else {
+                read.begin_alone(cx, None);
+            }
+        }
+    }
+
+    /// Gives up on the replicas that are late or cannot be reached.
+    pub(crate) fn review(&mut self, cx: &mut Context<'_>) {
+        let (now, view) = (cx.now.mono, cx.view);
+        let due: Vec<_> =
+            self.asked.extract_if(.., |_, it| it.wake <= now || !view.reaches(it.node)).collect();
+        for (call, batch) in due {
+            if !batch.hedges || !view.reaches(batch.node) {
+                cx.latency.record_late_read(batch.node, batch.sent, now);
+            } else if cx.latency.spend_hedge() {
+                cx.counters.hedges += 1;
+            } else {
+                let wake = cx.latency.read_timeout(batch.node, now);
+                self.wait(call, Batch { wake, hedges: false, ..batch });
+                continue;
+            }
+            for (read, ..) in batch.reads {
+                read.begin_alone(cx, Some(batch.node));
+            }
+        }
+    }
+
+    fn wait(&mut self, call: CallId, mut batch: Batch) {
+        batch.wake = batch.reads.iter().map(|(read, ..)| read.deadline).fold(batch.wake, Mono::min);
+        self.asked.insert(call, batch);
+    }
+}
+
+impl Read {
+    fn key(&self) -> &Key {
+        super::key_of(&self.request)
+    }
+
+    /// Reads this replica, and names the one that makes a quorum with it. `None` if that will not
+    /// do.
+    fn here(&self, cx: &mut Context<'_>) -> Option<(NodeId, Object, Seq)> {
+        let (view, partition) = (cx.view, self.place.partition);
+        let quorum = Quorum::of_read(view, &self.request, view.replicas(partition)).ok()?;
+        let is_other =
+            |node: &NodeId| !view.is_me(*node) && !cx.latency.is_unresponsive(*node, cx.now.mono);
+        let other = quorum.candidates(view).find(is_other)?;
+        // Other replicas count the uses of a cached key by reading it.
+        let is_plain = !Demand::of_read(&self.request).is_strict && !view.has_evicting_buckets();
+        if !is_plain
+            || quorum.size() != 2
+            || !quorum.is_met(|node| node == other || view.is_me(node))
+        {
+            return None;
+        }
+        let (object, depends_on) = read_settled(cx, partition, self.key(), u32::MAX)?;
+        (!object.has_parts()).then_some((other, object, depends_on))
+    }
+
+    /// Starts it as an ordinary read, which asks a replica that was `late` last.
+    fn begin_alone(mut self, cx: &mut Context<'_>, late: Option<NodeId>) {
+        let origin = Origin::Client(self.ticket);
+        self.request.left_ms = remaining_ms_floor(cx.now.mono, self.deadline);
+        let begun = cx.view.place(self.key()).and_then(|place| {
+            super::begin_avoiding(cx, origin, (&place, late), &self.request, None)
+        });
+        if let Err(fault) = begun {
+            cx.fail(origin, fault);
+        }
+    }
+}
+
+fn answer(cx: &mut Context<'_>, from: NodeId, call: CallId, keys: &[Versions]) {
+    let (partitions, mut newest) = (cx.view.layout().map_or(1, |it| it.partitions), Seq(0));
+    let agrees = |Versions(key, dots): &Versions| {
+        read_settled(cx, key.token.partition(partitions), key, 0).is_some_and(
+            |(object, depends_on)| {
+                newest = newest.max(depends_on);
+                object.dots().eq(dots.iter().copied())
+            },
+        )
+    };
+    let body = Body::Answer(keys.iter().map(agrees).collect(), cx.partitions.shards());
+    cx.send(newest, from, Message::Confirm(Box::new(Confirmation { call, body })));
+}
+
+/// The versions of a key, if this replica can vouch for them at once.
+fn read_settled(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    key: &Key,
+    full_up_to: u32,
+) -> Option<(Object, Seq)> {
+    cx.partitions.ready(partition).filter(|it| !it.doubt.concerns(it, Some(key.token)))?;
+    match serve::read_local(cx, partition, key, full_up_to, false) {
+        Local::Answer(ReadAnswer::Object(object), depends_on) => Some((object, depends_on)),
+        Local::Answer(..) | Local::Blocked => None,
+    }
+}

@@ -1,0 +1,717 @@
+//! Quorum reads: a GET queries enough replicas, merges their objects if they differ, and sends the
+//! result to the stale ones (read repair).
+//!
+//! The first replica answers in full; the others may send a digest of a large value. Only answers
+//! from Ready replicas count, so a replica that lost data can never make a key look absent. A slow
+//! replica is hedged once and then bypassed. A read applies no write, so all its failures are
+//! refusals.
+//!
+//! `session.rs` adds the session guarantees.
+
+pub(crate) mod confirm;
+pub(crate) mod count;
+mod errors;
+mod joint;
+mod repair;
+pub(crate) mod scan;
+mod session;
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use super::dedup::late_writes::LATE_MS;
+use super::serve;
+use super::serve::{Local, digest};
+use super::write::pre_read::PendingWrite;
+use crate::api::collection::Kind;
+use crate::api::convergent::entries;
+use crate::api::{Fault, Read, Reply, Request};
+use crate::causality::{
+    Entry, NodeId, Object, PartitionClock, VersionVector, encode_context, merge,
+};
+use crate::hash::Key;
+use crate::marks::sometimes;
+use crate::planted::{Bug, ExtraBug, planted};
+use crate::seq::Seq;
+use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
+use crate::shard::protocol::{Late, Message, Nack, Origin, ReadAnswer, Witness, remaining_ms_ceil};
+use crate::shard::replica::Partition;
+use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, ShardView};
+use crate::time::Mono;
+
+/// Every replica sends payloads up to this many bytes in its first answer; only one sends larger
+/// ones.
+const FULL_UP_TO: u32 = 4 * 1024;
+
+/// A read of one key that waits for answers.
+#[derive(Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent of one another")]
+pub(crate) struct ReadOp {
+    id: OperationId,
+    origin: Origin,
+    key: Key,
+    place: KeyPlacement,
+    consistency: Demand,
+    /// Whether the client wants the context token.
+    context: bool,
+    /// Replicas on which the result must be durable before the reply; 0 except at `strict`.
+    durable_on: usize,
+    deadline: Mono,
+    /// When to ask one more replica.
+    next_ask: Mono,
+    /// Whether the next extra request is a hedge, which is charged to the hedge budget.
+    hedges: bool,
+    /// Replicas not asked yet, in order.
+    left: VecDeque<NodeId>,
+    /// The requests sent, by request index.
+    asked: Vec<Asked>,
+    /// The newest local put that must be durable before the reply is sent.
+    depends_on: Seq,
+    /// The merged object that must become durable on more replicas first.
+    repairing: Option<Object>,
+    /// Whether a repair went to a replica whose state is not part of that object.
+    has_substitutes: bool,
+    /// Whether a ring change gives the partition holders besides its replicas.
+    has_other_holders: bool,
+    /// The result of a strict read, until it is durable in the second replica set of a change.
+    confirming: Option<Box<joint::Confirming>>,
+    /// For a read before a write, that write; `None` for a client read.
+    pending_write: Option<PendingWrite>,
+    /// The events of this partition that the reader's session has seen, if it has one.
+    session: Option<Box<PartitionClock>>,
+    /// The events that the session must remember from the answers.
+    unsettled: PartitionClock,
+    /// The delay in milliseconds before asking again, once a quorum has answered but is behind the
+    /// session; 0 until then.
+    behind_ms: u64,
+}
+
+/// A completed read, ready to reply.
+struct Completed<'k> {
+    origin: Origin,
+    key: &'k Key,
+    place: &'k KeyPlacement,
+    deadline: Mono,
+    depends_on: Seq,
+    /// Whether the client wants the context token.
+    context: bool,
+    unsettled: PartitionClock,
+}
+
+/// A request to one replica, and its answer.
+#[derive(Debug)]
+struct Asked {
+    node: NodeId,
+    sent: Mono,
+    answer: Answer,
+    /// The session's events that this replica has.
+    known: PartitionClock,
+}
+
+#[derive(Debug)]
+enum Answer {
+    Waiting,
+    /// The replica became unreachable.
+    Lost,
+    Object(Object),
+    Digest([u8; 16]),
+    /// The replica lost its record or is rebuilding; this is its surviving data.
+    Unknown(Object),
+    Refused(Nack),
+    /// The replica was sent the merged object and has not acknowledged it yet.
+    Repairing,
+    Repaired,
+}
+
+/// Starts a client read.
+pub(crate) fn begin(cx: &mut Context<'_>, origin: Origin, request: &Request) -> Result<(), Fault> {
+    let place = cx.place_for(origin, key_of(request))?;
+    begin_at(cx, origin, &place, request, None)
+}
+
+/// Reads a request's key, either to reply with it or as the first step of a write.
+pub(crate) fn begin_at(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    place: &KeyPlacement,
+    request: &Request,
+    pending_write: Option<PendingWrite>,
+) -> Result<(), Fault> {
+    begin_avoiding(cx, origin, (place, None), request, pending_write)
+}
+
+/// The same, asking a replica that has just been `late` last.
+fn begin_avoiding(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    (place, late): (&KeyPlacement, Option<NodeId>),
+    request: &Request,
+    pending_write: Option<PendingWrite>,
+) -> Result<(), Fault> {
+    let key = key_of(request);
+    let quorum = Quorum::of_read(cx.view, request, &place.replica_set)?;
+    quorum.check_reachable(cx.view)?;
+    // A strict read needs its result durable on a majority, so it asks one regardless of `r`.
+    let durable_on = durable_on(cx.view, Demand::of_read(request), &place.replica_set);
+    let needed = quorum.at_least(durable_on).size();
+    let session = request.session.as_ref().filter(|_| pending_write.is_none());
+    let session = session.map(|session| Box::new(session.seen.clone()));
+    cx.latency.earn_hedge();
+    let now = cx.now.mono;
+    let deadline = now.plus_ms(u64::from(request.left_ms));
+    let wants_context = request.context || pending_write.is_some();
+    // Fast path: one answer is enough and this replica can give it.
+    if needed == 1
+        && cx.partitions.owned(place.partition).is_some()
+        && cx.view.serves(place.partition)
+        && (durable_on == 0 || cx.view.joint_replicas(place.partition).is_none())
+        && let Local::Answer(ReadAnswer::Object(object), depends_on) =
+            serve::read_local(cx, place.partition, key, u32::MAX, wants_context)
+    {
+        let (witness, clocks_at) =
+            serve::session_clocks(cx, place.partition, key, session.as_deref());
+        let knows = |seen| witness.as_ref().is_some_and(|it| it.known.lacks(seen) == 0);
+        let knows_all = session.as_deref().is_none_or(knows);
+        if knows_all || planted(Bug::SessionIgnored) {
+            let depends_on = depends_on.max(clocks_at);
+            let unsettled = witness.map(|witness| witness.unsettled).unwrap_or_default();
+            let context = request.context;
+            let completed =
+                Completed { origin, key, place, deadline, depends_on, context, unsettled };
+            completed.show(cx, object, pending_write);
+            return Ok(());
+        }
+    }
+    let mut left: Vec<NodeId> = quorum.candidates(cx.view).collect();
+    left.sort_by_key(|&node| Some(node) == late);
+    cx.latency.demote_unresponsive(&mut left, now);
+    let operation = ReadOp {
+        id: cx.operations.open(),
+        origin,
+        key: key.clone(),
+        place: *place,
+        consistency: Demand::of_read(request),
+        context: request.context,
+        durable_on,
+        deadline,
+        next_ask: deadline,
+        hedges: true,
+        left: left.into(),
+        asked: Vec::with_capacity(needed),
+        depends_on: Seq(0),
+        repairing: None,
+        has_substitutes: false,
+        has_other_holders: cx.view.holders(place.partition).len() > place.replica_set.len(),
+        confirming: None,
+        pending_write,
+        session,
+        unsettled: PartitionClock::new(),
+        behind_ms: 0,
+    };
+    Box::new(operation).start(cx);
+    Ok(())
+}
+
+impl Operation for ReadOp {
+    type Owner = ();
+
+    fn wake(&self) -> Mono {
+        self.deadline.min(self.next_ask)
+    }
+
+    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+        match event {
+            Event::Answer(by, Message::ReadReply { answer, witness, .. }) => {
+                self.on_answer(cx, by, answer, witness)
+            }
+            Event::Answer(by, Message::ReplicateAck { refusal, .. }) => {
+                self.on_ack(cx, by, refusal)
+            }
+            Event::Timer => self.on_timer(cx),
+            Event::ViewChange => self.on_view_change(cx),
+            Event::RingChange => {
+                self.on_ring_change(cx);
+                None
+            }
+
+            Event::Answer(..) => Some(self),
+        }
+    }
+}
+
+impl ReadOp {
+    /// Asks the first replicas, and waits for them.
+    fn start(self: Box<Self>, cx: &mut Context<'_>) {
+        let id = self.id;
+        let operation = self.advance(cx).map(|mut operation| {
+            operation.next_ask = operation.next_ask.min(operation.hedge_at(cx));
+            operation
+        });
+        cx.wait(id, operation);
+    }
+
+    /// Records one replica's answer.
+    fn on_answer(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        Responder { request_index, from }: Responder,
+        answer: ReadAnswer,
+        witness: Option<Box<Witness>>,
+    ) -> Next<Self> {
+        if self.pending_write.is_some() && cx.now.mono >= self.deadline {
+            // This node was paused, so the answers may be stale.
+            self.fail(cx);
+            return None;
+        }
+        let asked = self.asked.get_mut(request_index).filter(|asked| asked.node == from);
+        let Some(asked) = asked else { return Some(self) };
+        if !matches!(asked.answer, Answer::Waiting | Answer::Lost) {
+            return Some(self);
+        }
+        let now = cx.now.mono;
+        if self.pending_write.is_some() && now.ms_since(asked.sent) >= u64::from(LATE_MS) {
+            return Some(self);
+        }
+        cx.latency.record_read(from, asked.sent, now);
+        if answer == ReadAnswer::Refused(Nack::Done)
+            && let Some(pending_write) = &mut self.pending_write
+        {
+            if pending_write.note_applied(from) {
+                self.ask_again(cx, request_index, u32::MAX);
+                return self.advance(cx);
+            }
+            self.pending_write.take()?.on_done(cx, self.routing(), self.deadline);
+            return None;
+        }
+        asked.answer = answer.into();
+        if let (Some(write), Answer::Object(object)) = (&self.pending_write, &mut asked.answer) {
+            write.mark(from, object);
+        }
+        self.record_session_clocks(request_index, witness);
+        self.advance(cx)
+    }
+
+    /// Handles a replica's acknowledgement or refusal of a read repair.
+    fn on_ack(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        Responder { request_index, from }: Responder,
+        refusal: Option<Nack>,
+    ) -> Next<Self> {
+        if let Some(confirming) = &mut self.confirming {
+            confirming.on_ack(request_index, from, refusal);
+            return self.advance(cx);
+        }
+        let asked = self.asked.get_mut(request_index).filter(|asked| asked.node == from);
+        let Some(asked) = asked.filter(|asked| matches!(asked.answer, Answer::Repairing)) else {
+            return Some(self);
+        };
+        asked.answer = refusal.map_or(Answer::Repaired, Answer::Refused);
+        self.advance(cx)
+    }
+
+    /// Asks another replica because an answer is late, or fails at the deadline.
+    fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let now = cx.now.mono;
+        if now >= self.deadline {
+            self.fail(cx);
+            return None;
+        }
+        if let Some(merged) = self.repairing.take() {
+            self.repair_substitute(cx, &merged);
+            return self.advance_repair(cx, merged);
+        }
+        if self.behind_ms > 0 && self.left.is_empty() {
+            self.ask_all_again(cx);
+            return self.advance(cx);
+        }
+        let is_hedge = std::mem::replace(&mut self.hedges, false);
+        if !is_hedge {
+            for asked in self.asked.iter().filter(|asked| matches!(asked.answer, Answer::Waiting)) {
+                cx.latency.record_late_read(asked.node, asked.sent, now);
+            }
+        }
+        let may_ask = !is_hedge || cx.latency.spend_hedge();
+        if may_ask && let Some(node) = self.left.pop_front() {
+            cx.counters.hedges += u64::from(is_hedge);
+            sometimes!("a read was hedged because an answer was late", is_hedge);
+            self.ask(cx, node, FULL_UP_TO);
+        }
+        self.next_ask = match self.asked.last() {
+            Some(last) if !self.left.is_empty() || self.behind_ms > 0 => {
+                cx.latency.read_timeout(last.node, now).max(Mono(now.0 + 1))
+            }
+            Some(_) | None => self.deadline,
+        };
+        self.advance(cx)
+    }
+
+    /// Stops waiting for replicas that became unreachable.
+    fn on_view_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        self.left.retain(|&node| cx.view.reaches(node));
+        for asked in &mut self.asked {
+            if matches!(asked.answer, Answer::Waiting) && !cx.view.reaches(asked.node) {
+                asked.answer = Answer::Lost;
+            }
+        }
+        self.advance(cx)
+    }
+
+    /// Asks as many replicas as needed, and replies once enough have answered.
+    fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        if let Some(confirming) = self.confirming.take() {
+            return self.advance_confirming(cx, confirming);
+        }
+        if let Some(merged) = self.repairing.take() {
+            return self.advance_repair(cx, merged);
+        }
+        loop {
+            if self.has_quorum(cx.view, Answer::is_usable) {
+                return self.resolve(cx);
+            }
+            if self.has_quorum(cx.view, |answer| {
+                answer.is_usable() || matches!(answer, Answer::Waiting)
+            }) {
+                return Some(self);
+            }
+            let Some(node) = self.left.pop_front() else {
+                return self.repair_lost(cx);
+            };
+            let full_up_to = if self.asked.is_empty() { u32::MAX } else { FULL_UP_TO };
+            self.ask(cx, node, full_up_to);
+        }
+    }
+
+    /// Asks one replica. The local replica is read without a message, unless the key is blocked.
+    fn ask(&mut self, cx: &mut Context<'_>, node: NodeId, full_up_to: u32) {
+        let full_up_to = if self.needs_only_dots() { 0 } else { full_up_to };
+        let request_index = self.asked.len();
+        let (sent, answer, known) = (cx.now.mono, Answer::Waiting, PartitionClock::new());
+        self.asked.push(Asked { node, sent, answer, known });
+        self.ask_again(cx, request_index, full_up_to);
+    }
+
+    fn ask_again(&mut self, cx: &mut Context<'_>, request_index: usize, full_up_to: u32) {
+        let now = cx.now.mono;
+        let partition = self.place.partition;
+        // A lost record is replaced by what the others answer, whatever the level.
+        let is_settled = must_settle(self.consistency, self.quorum(cx.view))
+            || self.count(|it| matches!(it, Answer::Unknown(_))) > 0;
+        let is_in_doubt =
+            |owned: &Partition| is_settled && owned.doubt.concerns(owned, Some(self.key.token));
+        let asked = &mut self.asked[request_index];
+        asked.sent = now;
+        asked.answer = Answer::Waiting;
+        if cx.view.is_me(asked.node)
+            && cx.partitions.belongs_here(partition)
+            && !cx.partitions.owned(partition).is_some_and(is_in_doubt)
+        {
+            match serve::read_local(cx, partition, &self.key, full_up_to, true) {
+                Local::Answer(answer, depends_on) => {
+                    asked.answer = answer.into();
+                    let (witness, clocks_at) =
+                        serve::session_clocks(cx, partition, &self.key, self.session.as_deref());
+                    self.depends_on = self.depends_on.max(depends_on).max(clocks_at);
+                    return self.record_session_clocks(request_index, witness);
+                }
+                Local::Blocked => {}
+            }
+        }
+        let message = Message::Read {
+            call: cx.operations.call(self.id, request_index),
+            partition,
+            key: self.key.clone(),
+            full_up_to,
+            left_ms: remaining_ms_ceil(now, self.deadline),
+            session: self.session.clone(),
+            write: self.pending_write.as_ref().and_then(PendingWrite::id),
+        };
+        cx.send(Seq(0), self.asked[request_index].node, cx.view.settled_if(is_settled, message));
+    }
+
+    /// Resolves a quorum of answers: replies if they agree, and otherwise merges and repairs.
+    fn resolve(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        if self.needs_only_dots()
+            && let Some(pending_write) = self.pending_write.take()
+        {
+            // These answers carry no values, so they must not be used for read repair.
+            let found = self.merged();
+            pending_write.on_found(cx, self.routing(), self.deadline, found);
+            return None;
+        }
+        if self.pending_write.is_none() && self.has_members() && self.quorum(cx.view).is_majority()
+        {
+            // A removal that follows this read must find every member that it shows.
+            self.consistency.is_strict = true;
+            self.durable_on = durable_on(cx.view, self.consistency, &self.place.replica_set);
+        }
+        let first = self.asked.iter().position(|asked| matches!(asked.answer, Answer::Object(_)));
+        let needs_contexts = self.pending_write.as_ref().is_some_and(PendingWrite::needs_contexts);
+        if let Some(first) = first
+            && !needs_contexts
+            && self.agrees(first)
+            && self.knows_enough()
+        {
+            let object = take_object(&mut self.asked[first].answer);
+            self.repair_unknown(cx, &object);
+            return self.conclude(cx, object);
+        }
+        // With only digests, fetch one object. Otherwise fetch all, since their contexts are
+        // needed.
+        let most = if first.is_some() { usize::MAX } else { 1 };
+        if self.ask_in_full(cx, most) {
+            return self.advance(cx);
+        }
+        if planted(Bug::TornFill) {
+            self.fill_again(cx);
+        }
+        let merged = self.merged();
+        if !self.knows_enough() {
+            return self.catch_up(cx);
+        }
+        sometimes!("a read in a session was satisfied by a later answer", self.behind_ms > 0);
+        self.repair(cx, merged, false)
+    }
+
+    /// Whether an answer has members of a convergent set or hash.
+    fn has_members(&self) -> bool {
+        let objects = self.asked.iter().filter_map(|asked| object(&asked.answer));
+        objects.flat_map(|it| &it.entries).any(|entry| entries::kind_of(entry) != Kind::String)
+            && !planted(ExtraBug::MemberShownBeforeRepair)
+    }
+
+    /// Handles a shortage of usable answers. If some replicas lost their record and all the others
+    /// answer, the lost records are repaired first. Otherwise the read fails.
+    fn repair_lost(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let waiting = self.count(|answer| matches!(answer, Answer::Waiting));
+        let corrupt = self.count(|answer| matches!(answer, Answer::Unknown(_)));
+        let may_repair = corrupt > 0 && self.count(Answer::is_usable) + waiting > 0;
+        let may_count =
+            |it: &Answer| it.is_usable() || matches!(it, Answer::Waiting | Answer::Unknown(_));
+        if !may_repair || !self.has_quorum(cx.view, may_count) {
+            self.fail(cx);
+            return None;
+        }
+        if waiting > 0 {
+            return Some(self);
+        }
+        if self.ask_in_full(cx, usize::MAX) {
+            return self.advance(cx);
+        }
+        if !self.has_all_replicas() {
+            self.fail(cx);
+            return None;
+        }
+        if self.needs_only_dots() {
+            return self.resolve(cx);
+        }
+        self.durable_on = self.quorum(cx.view).size();
+        let merged = self.merged();
+        if !self.knows_enough() {
+            return self.catch_up(cx);
+        }
+        self.repair(cx, merged, true)
+    }
+
+    /// Requests the full object from up to `most` replicas that sent a digest. Returns whether
+    /// there were any.
+    fn ask_in_full(&mut self, cx: &mut Context<'_>, most: usize) -> bool {
+        let digests: Vec<usize> = (0..self.asked.len())
+            .filter(|&index| matches!(self.asked[index].answer, Answer::Digest(_)))
+            .take(most)
+            .collect();
+        for &request_index in &digests {
+            self.ask_again(cx, request_index, u32::MAX);
+        }
+        !digests.is_empty()
+    }
+
+    /// Refills the local object with the current clock. Only a planted bug does this.
+    fn fill_again(&mut self, cx: &Context<'_>) {
+        let me = cx.view.me();
+        for asked in self.asked.iter_mut().filter(|asked| Some(asked.node) == me) {
+            if let (Answer::Object(object), Some(owned)) =
+                (&mut asked.answer, cx.partitions.owned(self.place.partition))
+            {
+                *object = owned.filled(self.key.token, std::mem::take(object));
+            }
+        }
+    }
+
+    /// Whether the read needs only dots, not values.
+    fn needs_only_dots(&self) -> bool {
+        self.pending_write.as_ref().is_some_and(PendingWrite::needs_no_value)
+    }
+
+    /// Merges all answers. Surviving data on a replica that lost records may not show what it
+    /// replaced, so it counts only once every replica has answered.
+    fn merged(&self) -> Object {
+        let has_all_replicas = self.has_all_replicas();
+        let counts =
+            |asked: &&Asked| has_all_replicas || !matches!(asked.answer, Answer::Unknown(_));
+        let objects = self.asked.iter().filter(counts).filter_map(|asked| object(&asked.answer));
+        objects.fold(Object::default(), |merged, object| merge(&merged, object))
+    }
+
+    /// Whether all answers have the same siblings as the answer at index `first`.
+    fn agrees(&self, first: usize) -> bool {
+        let Some(visible) = self.asked.get(first).and_then(|asked| object(&asked.answer)) else {
+            return false;
+        };
+        let mut shown_digest = None;
+        self.asked.iter().all(|asked| match &asked.answer {
+            Answer::Object(object) => self.is_same(object, visible),
+            Answer::Digest(theirs) => {
+                theirs == shown_digest.get_or_insert_with(|| digest(visible.dots()))
+            }
+            Answer::Unknown(left) => merge(visible, left).dots().eq(visible.dots()),
+            Answer::Waiting
+            | Answer::Lost
+            | Answer::Refused(_)
+            | Answer::Repairing
+            | Answer::Repaired => true,
+        })
+    }
+
+    /// Whether a replica's object matches the result. If a strict read finds nothing, the contexts
+    /// must match too: a replica that missed the delete could still receive the value and show it
+    /// to the next read.
+    fn is_same(&self, object: &Object, visible: &Object) -> bool {
+        let is_gone = self.durable_on > 0 && visible.entries.is_empty();
+        object.dots().eq(visible.dots()) && (!is_gone || object.ctx == visible.ctx)
+    }
+
+    fn show(self, cx: &mut Context<'_>, object: Object) {
+        let Self {
+            origin,
+            key,
+            place,
+            deadline,
+            depends_on,
+            pending_write,
+            context,
+            unsettled,
+            ..
+        } = self;
+        let completed = Completed {
+            origin,
+            key: &key,
+            place: &place,
+            deadline,
+            depends_on,
+            context,
+            unsettled,
+        };
+        completed.show(cx, object, pending_write);
+    }
+
+    /// When to hedge: once the replica expected to be slowest is overdue.
+    fn hedge_at(&self, cx: &Context<'_>) -> Mono {
+        if self.left.is_empty() {
+            return self.deadline;
+        }
+        let waiting = self.asked.iter().filter(|asked| matches!(asked.answer, Answer::Waiting));
+        waiting
+            .map(|asked| cx.latency.hedge_at(asked.node, cx.now.mono))
+            .max()
+            .unwrap_or(self.deadline)
+    }
+
+    fn routing(&self) -> Routing {
+        Routing { origin: self.origin, place: self.place }
+    }
+
+    fn quorum<'a>(&'a self, view: &'a ShardView) -> Quorum<'a> {
+        Quorum::new(view, self.consistency, &self.place.replica_set).at_least(self.durable_on)
+    }
+
+    /// Whether the replicas with such an answer are a quorum.
+    fn has_quorum(&self, view: &ShardView, wanted: impl Fn(&Answer) -> bool) -> bool {
+        self.quorum(view)
+            .is_met(|node| self.asked.iter().any(|it| it.node == node && wanted(&it.answer)))
+    }
+
+    fn count(&self, wanted: impl Fn(&Answer) -> bool) -> usize {
+        self.asked.iter().filter(|asked| wanted(&asked.answer)).count()
+    }
+}
+
+impl Completed<'_> {
+    fn show(self, cx: &mut Context<'_>, object: Object, pending_write: Option<PendingWrite>) {
+        let Self { origin, key, place, deadline, depends_on, context, unsettled } = self;
+        if let Some(pending_write) = pending_write {
+            return pending_write.on_found(cx, Routing { origin, place: *place }, deadline, object);
+        }
+        let merge = if object.entries.len() > 1 { cx.view.merge_rule(key) } else { None };
+        // A reader that sees a merged value needs the context, so that its write replaces all
+        // siblings.
+        let (context, vector_clock) = if context || merge.is_some() {
+            (encode_context(place.partition, &object.cover()).into(), object.vector_clock())
+        } else {
+            (Bytes::new(), VersionVector::new())
+        };
+        let siblings = visible(object, cx.now.unix_ms);
+        let read = Read { siblings, context, vector_clock, unsettled, merge };
+        let reply = Reply::Read(read);
+        cx.answer_by(origin, depends_on, reply, deadline, Late::TimedOut);
+    }
+}
+
+impl Answer {
+    /// Whether it counts towards the quorum.
+    fn is_usable(&self) -> bool {
+        matches!(self, Self::Object(_) | Self::Digest(_))
+    }
+}
+
+impl From<ReadAnswer> for Answer {
+    fn from(answer: ReadAnswer) -> Self {
+        match answer {
+            ReadAnswer::Object(object) => Self::Object(object),
+            ReadAnswer::Digest(digest) => Self::Digest(digest),
+            ReadAnswer::Unknown(left) => Self::Unknown(left),
+            ReadAnswer::Refused(why) => Self::Refused(why),
+        }
+    }
+}
+
+/// Whether a read must see the writes that a majority has only voted for.
+fn must_settle(demand: Demand, quorum: Quorum<'_>) -> bool {
+    !demand.is_local() && quorum.size() > 1
+}
+
+/// The replicas on which a result must be durable before it is shown.
+fn durable_on(view: &ShardView, demand: Demand, replicas: &[NodeId]) -> usize {
+    if demand.is_strict { Quorum::new(view, demand.majority(), replicas).size() } else { 0 }
+}
+
+fn key_of(request: &Request) -> &Key {
+    request.op.key().expect("a read has a key")
+}
+
+/// The siblings that a client is shown of an object at `unix_ms`, the winner first.
+fn visible(mut object: Object, unix_ms: u64) -> Vec<Entry> {
+    if object.entries.len() > 1 || object.has_parts() {
+        // Hide expired copies first, so that of two copies of one value the live one is shown.
+        object.hide_expired(unix_ms);
+        return shown(&object);
+    }
+    object.entries
+}
+
+/// The visible siblings of an object, or the one value that its parts make.
+pub(crate) fn shown(object: &Object) -> Vec<Entry> {
+    entries::merged(object)
+        .map_or_else(|| object.visible().into_iter().cloned().collect(), |merged| vec![merged])
+}
+
+/// The object in an answer, including the surviving data of a replica that lost records.
+fn object(answer: &Answer) -> Option<&Object> {
+    if let Answer::Object(object) | Answer::Unknown(object) = answer { Some(object) } else { None }
+}
+
+fn take_object(answer: &mut Answer) -> Object {
+    let Answer::Object(object) = answer else { unreachable!("the caller found an object here") };
+    std::mem::take(object)
+}

@@ -1,0 +1,149 @@
+//! Read repair: sends the merged object to the replicas that a read found stale.
+
+use super::{Answer, Asked, ReadOp};
+use crate::api::Cause;
+use crate::causality::{Object, PartitionClock};
+use crate::marks::sometimes;
+use crate::shard::calls::{Context, Next};
+use crate::shard::protocol::{Message, ReplicaItem, remaining_ms_ceil};
+use crate::shard::view::ShardView;
+
+impl ReadOp {
+    /// Sends the merged object to the replicas that lack it. The read waits for them only at
+    /// `strict`, or if it needs the replicas that lost their record to reach its quorum.
+    pub(super) fn repair(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        merged: Object,
+        repairs_lost: bool,
+    ) -> Next<Self> {
+        let is_stale = |answer: &Answer| {
+            repairs_lost && matches!(answer, Answer::Unknown(_))
+                || matches!(answer, Answer::Object(object) if !self.is_same(object, &merged))
+        };
+        let stale: Vec<usize> =
+            (0..self.asked.len()).filter(|&index| is_stale(&self.asked[index].answer)).collect();
+        sometimes!("a read repaired a stale replica", !repairs_lost && !stale.is_empty());
+        sometimes!("a read repaired a replica that had lost the record", repairs_lost);
+        for &request_index in &stale {
+            self.send_repair(cx, request_index, &merged);
+        }
+        if !repairs_lost {
+            self.repair_unknown(cx, &merged);
+        }
+        for request_index in stale {
+            self.asked[request_index].answer = Answer::Repairing;
+        }
+        self.advance_repair(cx, merged)
+    }
+
+    /// Replies once the merged object is durable on enough replicas.
+    pub(super) fn advance_repair(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        merged: Object,
+    ) -> Next<Self> {
+        if self.are_enough_copies(cx.view, |it| self.is_durable(it, &merged)) {
+            return self.conclude(cx, merged);
+        }
+        while !self.are_enough_copies(cx.view, |it| {
+            self.is_durable(it, &merged) || matches!(it, Answer::Repairing)
+        }) {
+            if !self.repair_substitute(cx, &merged) {
+                self.fail(cx);
+                return None;
+            }
+        }
+        sometimes!("a strict read waited for its read repair");
+        self.repairing = Some(merged);
+        let awaited = self.asked.iter().filter(|it| matches!(it.answer, Answer::Repairing));
+        let overdue = awaited.map(|it| cx.latency.write_timeout(it.node, cx.now.mono));
+        self.next_ask = overdue.max().unwrap_or(self.deadline);
+        Some(self)
+    }
+
+    /// Repairs one more replica, in place of one that has refused or is silent. Returns `false` if
+    /// none is left.
+    pub(super) fn repair_substitute(&mut self, cx: &mut Context<'_>, merged: &Object) -> bool {
+        let Some(request_index) = self.substitute(cx, merged) else { return false };
+        self.has_substitutes = true;
+        self.send_repair(cx, request_index, merged);
+        self.asked[request_index].answer = Answer::Repairing;
+        true
+    }
+
+    /// Whether a replica has the merged object. The answer to a hedged request may have come after
+    /// the repairs were sent, and be stale.
+    fn is_durable(&self, answer: &Answer, merged: &Object) -> bool {
+        matches!(answer, Answer::Repaired)
+            || matches!(answer, Answer::Object(object) if self.is_same(object, merged))
+    }
+
+    /// The request index of a replica that neither has the merged object nor was sent it.
+    fn substitute(&mut self, cx: &Context<'_>, merged: &Object) -> Option<usize> {
+        let hedged = self.asked.iter().position(|Asked { answer, .. }| {
+            matches!(answer, Answer::Waiting | Answer::Digest(_) | Answer::Object(_))
+                && !self.is_durable(answer, merged)
+        });
+        hedged.or_else(|| {
+            let (node, sent, known) = (self.left.pop_front()?, cx.now.mono, PartitionClock::new());
+            self.asked.push(Asked { node, sent, answer: Answer::Waiting, known });
+            Some(self.asked.len() - 1)
+        })
+    }
+
+    /// Whether the replicas with such an answer are those on which the result must be durable.
+    fn are_enough_copies(&self, view: &ShardView, wanted: impl Fn(&Answer) -> bool) -> bool {
+        if self.durable_on > 0 && self.consistency.is_by_site() {
+            return self.has_quorum(view, wanted);
+        }
+        self.count(wanted) >= self.durable_on
+    }
+
+    /// Repairs replicas that lost their record, but only if all replicas have answered. A repaired
+    /// replica claims everything that its clock covers, so no other replica may know more than the
+    /// repair says.
+    pub(super) fn repair_unknown(&mut self, cx: &mut Context<'_>, merged: &Object) {
+        if !self.has_all_replicas() {
+            return;
+        }
+        for request_index in 0..self.asked.len() {
+            if matches!(self.asked[request_index].answer, Answer::Unknown(_)) {
+                self.send_repair(cx, request_index, merged);
+            }
+        }
+    }
+
+    fn send_repair(&mut self, cx: &mut Context<'_>, request_index: usize, merged: &Object) {
+        cx.counters.read_repairs += 1;
+        let item = ReplicaItem::of_state(self.key.clone(), merged.clone());
+        let message = Message::Replicate {
+            call: cx.operations.call(self.id, request_index),
+            partition: self.place.partition,
+            left_ms: remaining_ms_ceil(cx.now.mono, self.deadline),
+            items: vec![item],
+            repair: self.has_all_replicas(),
+            cause: Cause::ReadRepair,
+        };
+        cx.send(self.depends_on, self.asked[request_index].node, message);
+    }
+
+    /// Whether every replica has reported its state of the key, and no other node is needed.
+    pub(super) fn has_all_replicas(&self) -> bool {
+        let holds = |asked: &&Asked| {
+            !matches!(asked.answer, Answer::Waiting | Answer::Lost | Answer::Refused(_))
+        };
+        !self.has_substitutes
+            && self.asked.iter().filter(holds).count() == self.place.replica_set.len()
+            && !(self.has_other_holders && self.has_orphan())
+    }
+
+    /// Whether a replica that lost data has a version that no intact one knows. Any other holder
+    /// may be the only one that knows what it replaced.
+    fn has_orphan(&self) -> bool {
+        let is_known = |dot| {
+            self.count(|it| matches!(it, Answer::Object(object) if object.ctx.covers(dot))) > 0
+        };
+        self.count(|it| matches!(it, Answer::Unknown(left) if !left.dots().all(is_known))) > 0
+    }
+}

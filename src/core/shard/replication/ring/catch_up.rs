@@ -1,0 +1,139 @@
+//! Whether this shard can vote in all its logs, so that another node may stop.
+//!
+//! A replica with a gap in a log cannot vote. After a start it asks the others how far each log has
+//! come, and is behind until it has applied as much. Later, the clocks that anti-entropy exchanges
+//! show when it falls behind again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ConsensusLogs, RETRY_MS, Ring};
+use crate::causality::{Dot, NodeId, PartitionClock};
+use crate::hash::PartitionId;
+use crate::planted::{ExtraBug, planted};
+use crate::seq::Seq;
+use crate::shard::calls::Context;
+use crate::shard::protocol::Message;
+use crate::shard::protocol::ring::RingMessage;
+use crate::shard::view::Quorum;
+use crate::time::Mono;
+
+/// For how long a replica may lack entries that are on their way, in milliseconds.
+const LAG_MS_MAX: u64 = 2_000;
+/// The first pause between two questions, in milliseconds. It doubles up to [`RETRY_MS`].
+const PAUSE_MS_MIN: u64 = 100;
+
+#[derive(Debug, Default)]
+pub(super) struct CatchUps {
+    logs: BTreeMap<PartitionId, CatchUp>,
+    /// The time of the first round. Links are still coming up then.
+    started: Option<Mono>,
+    next_question: Mono,
+    pause_ms: u64,
+    /// Whether some log could not do without another replica, at the last round.
+    pub(super) is_behind: bool,
+    /// Whether another round is needed.
+    pub(super) is_watching: bool,
+}
+
+#[derive(Debug, Default)]
+struct CatchUp {
+    /// Whether it has caught up since the start, or since it was last found behind.
+    is_current: bool,
+    /// The replicas that have told their position since then.
+    heard: BTreeSet<NodeId>,
+    /// The positions that are ahead of this replica, and when each was told.
+    goals: BTreeMap<NodeId, (Dot, Mono)>,
+}
+
+impl CatchUp {
+    /// Drops the goals that are reached or cannot be. The log has moved on during a long catch-up,
+    /// so its position is then asked again.
+    fn advance(&mut self, clock: &PartitionClock, peers: &[NodeId], now: Mono) {
+        if self.goals.values().any(|(_, since)| now.ms_since(*since) >= LAG_MS_MAX) {
+            self.is_current = false;
+            self.heard.clear();
+        }
+        self.goals.retain(|node, (goal, _)| peers.contains(node) && !has_reached(clock, *goal));
+    }
+}
+
+impl Ring {
+    /// Notes how far another replica has applied a partition's log.
+    pub(crate) fn on_log_position(
+        &mut self,
+        cx: &Context<'_>,
+        from: NodeId,
+        id: PartitionId,
+        theirs: &PartitionClock,
+    ) {
+        let Some(owned) = cx.partitions.ready(id) else { return };
+        if !cx.view.replicas(id).contains(&from) {
+            return;
+        }
+        let log = self.catch_ups.logs.entry(id).or_default();
+        log.heard.insert(from);
+        if has_reached(owned.clock(), position(theirs)) {
+            log.goals.remove(&from);
+        } else {
+            log.goals.entry(from).or_insert((position(theirs), cx.now.mono));
+        }
+        if !log.is_current || !log.goals.is_empty() {
+            self.touch();
+        }
+    }
+
+    pub(super) fn advance_catch_ups(
+        &mut self,
+        cx: &mut Context<'_>,
+        consensus: &dyn ConsensusLogs,
+    ) {
+        let (state, view, now) = (&mut self.catch_ups, cx.view, cx.now.mono);
+        if !view.layout().is_some_and(crate::cluster::Layout::has_level_2)
+            || planted(ExtraBug::SettledWhileBehind)
+        {
+            return;
+        }
+        state.logs.retain(|&id, _| cx.partitions.ready(id).is_some());
+        (state.is_behind, state.is_watching) = (false, false);
+        // A node that cannot store its start, as on a full disk, has not tried to connect yet.
+        state.started.take_if(|_| view.get().is_none_or(|it| it.actor.is_none()));
+        let is_starting = now.ms_since(*state.started.get_or_insert(now)) < LAG_MS_MAX;
+        let mut questions = Vec::new();
+        for owned in cx.partitions.iter().filter(|it| it.is_ready() && view.serves(it.id())) {
+            let (id, log) = (owned.id(), state.logs.entry(owned.id()).or_default());
+            let (majority, lacks_vote) =
+                (Quorum::majority(view.replicas(id)), consensus.lacks_vote(id));
+            // Without a majority the log stands still, and the node may be all that its site has.
+            let is_cut_off = || !is_starting && !majority.is_reachable(view);
+            if log.is_current && log.goals.is_empty() && !lacks_vote || is_cut_off() {
+                continue;
+            }
+            let peers: Vec<_> = majority.candidates(view).filter(|&it| !view.is_me(it)).collect();
+            log.advance(owned.clock(), &peers, now);
+            let is_unheard = |node| !view.is_me(node) && !log.heard.contains(&node);
+            log.is_current |= log.goals.is_empty() && !majority.is_met(is_unheard);
+            state.is_behind |= !log.is_current || lacks_vote;
+            state.is_watching = true;
+            if !log.is_current {
+                questions.extend(peers.into_iter().filter(|&it| is_unheard(it)).map(|it| (it, id)));
+            }
+        }
+        if !questions.is_empty() && now >= state.next_question {
+            state.pause_ms = (2 * state.pause_ms).clamp(PAUSE_MS_MIN, RETRY_MS);
+            state.next_question = now.plus_ms(state.pause_ms);
+            for (node, partition) in questions {
+                cx.send(Seq(0), node, Message::Ring(RingMessage::AskClock { partition }));
+            }
+        }
+    }
+}
+
+/// The newest actor of the log, and how far a clock has applied it.
+fn position(clock: &PartitionClock) -> Dot {
+    let actor = clock.newest_log_actor().unwrap_or_default();
+    Dot { actor, seq: clock.base_of(actor) }
+}
+
+fn has_reached(clock: &PartitionClock, goal: Dot) -> bool {
+    position(clock) >= goal
+}

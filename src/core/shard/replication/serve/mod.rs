@@ -1,0 +1,428 @@
+//! The replica side of reads and writes: merges replicated items and answers reads.
+//!
+//! A request that has timed out, or that this replica cannot serve, is refused with a reason and
+//! costs no work. A rebuilding replica stores and acknowledges replicated writes, but answers
+//! `Unknown` to every read.
+
+pub(crate) mod range_read;
+
+use sha2::{Digest, Sha256};
+
+use super::batch::log::is_log_of_deletes;
+use super::{anti_entropy, batch, undo};
+use crate::api::convergent::runs::has_runs;
+use crate::api::{CHUNK_BUCKET, Cause};
+use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock};
+use crate::cluster::{Layout, LayoutExt};
+use crate::hash::{Key, PartitionId};
+use crate::limits::UNDURABLE_BYTES_MAX;
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::seq::Seq;
+use crate::shard::calls::{Context, Waiting};
+use crate::shard::protocol::{
+    CallId, Message, Nack, PAGE_BUCKET, ReadAnswer, ReplicaItem, Witness,
+};
+use crate::shard::replica::partition::undo::has_head;
+use crate::shard::replica::{Lookup, Record, Records, Table};
+
+/// The limit on undurable bytes above which replicated writes are refused. It is twice the limit
+/// for client writes, so a node that applies backpressure to clients still serves its peers.
+pub(crate) const REPLICATED_BYTES_MAX: usize = 2 * UNDURABLE_BYTES_MAX;
+
+/// The result of reading a key from the local replica.
+#[derive(Debug)]
+pub(crate) enum Local {
+    /// The answer, and the put that must be durable before it is sent.
+    Answer(ReadAnswer, Seq),
+    /// The key is blocked: its record is being read from disk, or a batch has locked it.
+    Blocked,
+}
+
+/// The stored objects of some keys.
+enum Stored {
+    /// All objects (`None` for a corrupt record), and the newest put that they depend on.
+    All(Vec<Option<Object>>, Seq),
+    /// The key at this index is blocked.
+    Blocked(usize),
+    /// One of the records is corrupt.
+    Corrupt,
+}
+
+/// Merges items from another replica, and acknowledges them once they are durable.
+pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message) {
+    let Message::Replicate { call, partition, left_ms, items, repair, cause } = message else {
+        unreachable!("the caller matched a Replicate");
+    };
+    if let Err(why) = check_merge(cx, from, partition, &items, cause) {
+        let is_reported = !(planted(Bug::DiskFullAcknowledged) && why == Nack::DiskFull);
+        return acknowledge(cx, from, call, Seq(0), is_reported.then_some(why));
+    }
+    let repairs_lost = repair.then_some(from);
+    let (stored, depends_on) = match stored_objects(cx, partition, &items, repairs_lost) {
+        Stored::All(stored, depends_on) => (stored, depends_on),
+        // A batch keeps each record that it has read, so it needs no room for them in the cache.
+        Stored::Blocked(_)
+            if matches!(cause, Cause::Write | Cause::ReadRepair)
+                && !repair
+                && items.get(1).is_some_and(|item| item.key.bucket == CHUNK_BUCKET) =>
+        {
+            let items = items.into_iter().map(|item| (partition, item)).collect();
+            return batch::on_replicate(cx, from, call, left_ms, items);
+        }
+        Stored::Blocked(index) => {
+            let token = items[index].key.token;
+            let message = Message::Replicate { call, partition, left_ms, items, repair, cause };
+            return cx.park(token, Waiting::Peer { from, message });
+        }
+        Stored::Corrupt => {
+            return acknowledge(cx, from, call, Seq(0), Some(Nack::Rebuilding));
+        }
+    };
+    let newest = items.iter().flat_map(|item| &item.object.entries).map(|entry| entry.hlc);
+    if newest.max().is_some_and(|hlc| !cx.observe_timestamp(hlc)) {
+        sometimes!("a timestamp too far ahead was not adopted");
+        cx.counters.clock_skews += 1;
+    }
+    let mut records = Records::with_capacity(items.len());
+    for (mut item, stored) in items.into_iter().zip(stored) {
+        if repair
+            && cause == Cause::Comparison
+            && let Some((owned, stored)) = cx.partitions.owned(partition).zip(stored.as_ref())
+            && owned.comparison.is_none()
+        {
+            owned.reissue_removal(stored, &mut item);
+        }
+        let record = absorb(cx, partition, stored, item);
+        records.extend(record.map(|record| Box::new(Record { cause, ..record })));
+    }
+    let owned = cx.partitions.owned(partition).expect("it was accepted as owned");
+    let is_late = |record: &Record| {
+        cause == Cause::Write && record.dots.is_empty() && !record.removed.is_empty()
+    };
+    let late: Vec<ReplicaItem> =
+        records.iter().filter(|record| is_late(record)).map(|record| owned.item(record)).collect();
+    // A duplicate is acknowledged only once the original put is durable.
+    let depends_on = if records.is_empty() {
+        depends_on.max(owned.adopted())
+    } else {
+        cx.partitions.store(cx.table, records, None)
+    };
+    acknowledge(cx, from, call, depends_on, None);
+    // These writes had known dots and still removed values. They predate a loss of data at their
+    // leader, which has since been given those values back. The other replicas hold them too.
+    anti_entropy::send_to_holders(cx, partition, depends_on, &late);
+}
+
+/// Merges an item and records its request id. Returns `None` if nothing changed.
+pub(crate) fn absorb(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    stored: Option<Object>,
+    item: ReplicaItem,
+) -> Option<Record> {
+    if item.key.bucket == CHUNK_BUCKET {
+        return absorb_chunk(cx, partition, stored, item);
+    }
+    let is_of_tree = |stored: &&Object| {
+        (item.key.bucket == PAGE_BUCKET || has_head(stored) || has_head(&item.object))
+            && cx.view.layout().is_some_and(Layout::has_level_4)
+    };
+    let Some(former) = stored.as_ref().filter(is_of_tree).cloned() else {
+        return absorb_in_order(cx, partition, stored, item);
+    };
+    let position = cx.partitions.owned(partition)?.clock().log_position();
+    let record = absorb_in_order(cx, partition, stored, item)?;
+    undo::keep(cx, (&former, position), &record);
+    Some(record)
+}
+
+fn absorb_chunk(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    stored: Option<Object>,
+    item: ReplicaItem,
+) -> Option<Record> {
+    let counters = stored.as_ref().filter(|it| it.values().any(has_runs)).cloned();
+    let mut record = absorb_in_order(cx, partition, stored, item)?;
+    if let Some(before) = counters
+        && let Some(spans) = cx.partitions.chunked.spans_of(&record.key).cloned()
+    {
+        let time = (cx.timestamp(), cx.now.unix_ms);
+        cx.partitions.owned_mut(partition)?.keep_resets(&mut record, (&before, &spans), time);
+    }
+    Some(record)
+}
+
+/// The same for an item that cannot tear the trees of a collection.
+pub(crate) fn absorb_in_order(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    mut stored: Option<Object>,
+    item: ReplicaItem,
+) -> Option<Record> {
+    let (token, stamp) = (item.key.token, item.stamp);
+    if let Some(stored) = &mut stored
+        && let Some(name) = repeated_request(cx, partition, &item)
+    {
+        stored.ctx.add_retry_marker(name);
+    }
+    let is_news = stamp.is_some_and(|stamp| cx.requests.is_news(token, &stamp));
+    if let Some(stamp) = stamp.filter(|_| is_news) {
+        cx.requests.insert(token, stamp, cx.now.mono);
+    }
+    let owned = cx.partitions.owned_mut(partition).expect("it was accepted as owned");
+    owned.absorb(stored, item, is_news)
+}
+
+/// The name of an item's write, if it is a new attempt of a request that was applied here. This
+/// replica may have replaced the earlier attempt before anybody knew of a retry.
+fn repeated_request(cx: &Context<'_>, partition: PartitionId, item: &ReplicaItem) -> Option<Actor> {
+    let stamp = item.stamp.filter(|_| item.object.ctx.has_retry_markers())?;
+    let earlier = cx.requests.stamp(item.key.token, stamp.id, stamp.fingerprint())?;
+    let clock = cx.partitions.ready(partition)?.clock();
+    let entry =
+        item.object.entries.iter().find(|it| it.dot == stamp.dot && it.rid == stamp.id.mark())?;
+    let is_rival = clock.contains(earlier.dot) && !clock.contains(stamp.dot);
+    entry.name().filter(|_| is_rival)
+}
+
+/// Answers a peer's read of one key.
+pub(crate) fn on_read(cx: &mut Context<'_>, from: NodeId, message: Message) {
+    let Message::Read { call, partition, key, full_up_to, left_ms, session, write } = message
+    else {
+        unreachable!("the caller matched a Read");
+    };
+    if let Some(owned) = cx.partitions.owned(partition)
+        && write.is_some_and(|id| cx.requests.is_done(key.token, id))
+    {
+        let (answer, depends_on) = (ReadAnswer::Refused(Nack::Done), owned.newest());
+        let message = Message::ReadReply { call, answer, witness: None };
+        return cx.send(depends_on, from, message);
+    }
+    match read_local(cx, partition, &key, full_up_to, true) {
+        Local::Answer(answer, depends_on) => {
+            let (witness, clocks_at) = session_clocks(cx, partition, &key, session.as_deref());
+            let message = Message::ReadReply { call, answer, witness };
+            cx.send(depends_on.max(clocks_at), from, message);
+        }
+        Local::Blocked => {
+            let token = key.token;
+            let message =
+                Message::Read { call, partition, key, full_up_to, left_ms, session, write };
+            cx.park(token, Waiting::Peer { from, message });
+        }
+    }
+}
+
+/// The session clocks for a key that was read in this step, and the put that they depend on.
+pub(crate) fn session_clocks(
+    cx: &Context<'_>,
+    partition: PartitionId,
+    key: &Key,
+    session: Option<&PartitionClock>,
+) -> (Option<Box<Witness>>, Seq) {
+    match (session, cx.partitions.owned(partition)) {
+        (Some(seen), Some(owned)) => {
+            let (mut witness, depends_on) = owned.witness(key, seen);
+            // Older coordinators would wait for the epoch as for an event.
+            if cx.view.has_level_4() {
+                witness.unsettled.add_ring_epoch(cx.view.ring_epoch());
+            }
+            (Some(Box::new(witness)), depends_on)
+        }
+        _ => (None, Seq(0)),
+    }
+}
+
+/// Reads a key locally. Returns the object, filled in this step, or its digest if the payloads
+/// total more than `full_up_to`; 0 returns the object without payloads. Without
+/// `wants_context`, a single value is returned unfilled, so the caller must not merge it.
+pub(crate) fn read_local(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    key: &Key,
+    full_up_to: u32,
+    wants_context: bool,
+) -> Local {
+    let Some(owned) = cx.partitions.owned(partition) else {
+        return Local::Answer(ReadAnswer::Refused(Nack::NotOwner), Seq(0));
+    };
+    if cx.queues.parked.blocks(key.token) {
+        return Local::Blocked;
+    }
+    if full_up_to == 0
+        && owned.is_ready()
+        && let Some(dot) = cx.table.plain_event(key)
+    {
+        // No value is wanted, so skip the disk read.
+        let object = owned.filled(key.token, Object::of_event(dot));
+        return Local::Answer(ReadAnswer::Object(object), owned.newest());
+    }
+    let (lookup, depends_on) = cx.table.get(key);
+    let mut stored = match lookup {
+        Lookup::Found(object) => object,
+        Lookup::Absent => Object::default(),
+        Lookup::Unknown => {
+            sometimes!("a corrupt record was reported as unknown");
+            cx.repairs.add_corrupt(cx.now.mono, key.token, Some(key));
+            return Local::Answer(ReadAnswer::Unknown(Object::default()), Seq(0));
+        }
+        Lookup::Cold => {
+            cx.queues.parked.await_record(key.token);
+            return Local::Blocked;
+        }
+    };
+    if owned.is_rebuilding() {
+        return Local::Answer(ReadAnswer::Unknown(owned.filled(key.token, stored)), depends_on);
+    } else if !owned.is_ready() {
+        // It is starting, and nothing says so far that it has lost anything.
+        return Local::Answer(ReadAnswer::Refused(Nack::Rebuilding), Seq(0));
+    }
+    if !wants_context && stored.entries.len() == 1 {
+        return Local::Answer(ReadAnswer::Object(stored), depends_on);
+    }
+    if full_up_to == 0 {
+        stored.entries.iter_mut().for_each(Entry::leave_out_value);
+    }
+    let bytes: usize = stored.entries.iter().map(Entry::bytes).sum();
+    let answer = if full_up_to == 0 || u32::try_from(bytes).is_ok_and(|it| it <= full_up_to) {
+        ReadAnswer::Object(owned.filled(key.token, stored))
+    } else {
+        ReadAnswer::Digest(digest(stored.dots()))
+    };
+    Local::Answer(answer, depends_on)
+}
+
+/// Whether these items may be merged here now.
+fn check_merge(
+    cx: &mut Context<'_>,
+    from: NodeId,
+    partition: PartitionId,
+    items: &[ReplicaItem],
+    cause: Cause,
+) -> Result<(), Nack> {
+    let layout = cx.view.layout().ok_or(Nack::NotOwner)?;
+    let owned = cx.partitions.owned(partition).ok_or(Nack::NotOwner)?;
+    if items.iter().any(|item| item.key.token.partition(layout.partitions) != partition) {
+        return Err(Nack::NotOwner);
+    }
+    if cx.table.undurable_bytes() > REPLICATED_BYTES_MAX {
+        return Err(Nack::Overloaded);
+    }
+    let is_for_deletes = |item: &ReplicaItem| {
+        item.object.values().all(|entry| is_log_of_deletes(&item.key, &entry.payload))
+    };
+    if items.iter().all(is_for_deletes) {
+        return Ok(());
+    }
+    // A delete may leave siblings, which bring nothing new to a replica that has seen them.
+    let is_new = |dot| cause != Cause::Write || !owned.clock().contains(dot);
+    let lacks_space = cx.table.is_full()
+        && items.iter().flat_map(|item| item.object.values()).any(|it| is_new(it.dot));
+    // Memory grows with the keys, so a key that is here may change, for example in its expiry.
+    let lacks_memory =
+        cx.table.is_out_of_memory() && items.iter().any(|item| adds_key(cx.table, item));
+    if cx.disk.reserve_used > 0 && !cx.table.is_full() && !cx.table.is_out_of_memory() {
+        cx.disk.reserve_used = 0;
+    }
+    if !lacks_space && !lacks_memory || cx.draws_on_reserve(partition, items, cause) {
+        return Ok(());
+    }
+    let owned = cx.partitions.owned_mut(partition).expect("it is owned, see above");
+    let mut dots = items.iter().flat_map(|item| item.object.dots());
+    if let Some(dot) = dots.find(|&dot| !owned.clock().contains(dot)) {
+        owned.missed = Some((dot, from));
+    }
+    sometimes!("a full disk refused a replicated write", lacks_space);
+    Err(if lacks_space { Nack::DiskFull } else { Nack::Overloaded })
+}
+
+fn stored_objects(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    items: &[ReplicaItem],
+    repair: Option<NodeId>,
+) -> Stored {
+    let is_alone = cx.view.replicas(partition).len() == 1;
+    let mut objects = Vec::with_capacity(items.len());
+    let mut newest = Seq(0);
+    for (index, item) in items.iter().enumerate() {
+        if cx.queues.parked.blocks(item.key.token) {
+            return Stored::Blocked(index);
+        }
+        let is_kept = cx.partitions.owned(partition).is_some_and(|it| it.undo.needs_former(item));
+        let plain = cx.table.plain_event(&item.key).filter(|_| !is_kept);
+        if let Some(dot) = plain.filter(|&dot| item.object.supersedes(dot)) {
+            // A value that is about to be replaced need not be read.
+            objects.push(Some(Object::of_event(dot)));
+            continue;
+        }
+        let (lookup, depends_on) = cx.table.get(&item.key);
+        newest = newest.max(depends_on);
+        match lookup {
+            Lookup::Found(_) if repair.is_some() && planted(Bug::ReadRepairDowngrades) => {
+                objects.push(None);
+            }
+            Lookup::Found(object) => objects.push(Some(object)),
+            Lookup::Absent => objects.push(Some(Object::default())),
+            Lookup::Unknown
+                if is_alone
+                    || repair.is_some_and(|of| may_replace_corrupt(cx, of, partition, item)) =>
+            {
+                objects.push(None);
+            }
+            Lookup::Unknown => {
+                cx.repairs.add_corrupt(cx.now.mono, item.key.token, Some(&item.key));
+                return Stored::Corrupt;
+            }
+            Lookup::Cold => {
+                cx.queues.parked.await_record(item.key.token);
+                return Stored::Blocked(index);
+            }
+        }
+    }
+    Stored::All(objects, newest)
+}
+
+/// Whether an object merged from all other replicas may replace a corrupt record. Afterwards
+/// this replica claims everything that its clock covers for the key. So either the others were
+/// asked after the loss, as in this replica's own repairs, or their context must cover the
+/// clock, because a delayed repair may predate a write and another loss.
+fn may_replace_corrupt(
+    cx: &Context<'_>,
+    from: NodeId,
+    partition: PartitionId,
+    item: &ReplicaItem,
+) -> bool {
+    let owned = cx.partitions.owned(partition).expect("it was accepted as owned");
+    cx.view.is_me(from) || owned.clock().is_within(&item.object.ctx)
+}
+
+fn acknowledge(
+    cx: &mut Context<'_>,
+    to: NodeId,
+    call: CallId,
+    depends_on: Seq,
+    refusal: Option<Nack>,
+) {
+    cx.send(depends_on, to, Message::ReplicateAck { call, refusal });
+}
+
+/// The first 16 bytes of SHA-256 over sorted dots: actor, number, little-endian.
+pub(crate) fn digest(dots: impl Iterator<Item = Dot>) -> [u8; 16] {
+    let mut hash = Sha256::new();
+    for dot in dots {
+        hash.update(dot.actor.0.to_le_bytes());
+        hash.update(dot.seq.to_le_bytes());
+    }
+    let whole = hash.finalize();
+    whole[..16].try_into().expect("a SHA-256 digest has 32 bytes")
+}
+
+/// Whether an item has a value for a token that is not in the table.
+fn adds_key(table: &mut dyn Table, item: &ReplicaItem) -> bool {
+    let mut found = Vec::new();
+    table.page(item.key.token, item.key.token, 1, &mut found);
+    found.is_empty() && !item.object.entries.is_empty()
+}

@@ -1,0 +1,399 @@
+//! Coordinating a write at a replica, in phases.
+//!
+//! | phase | does |
+//! | --- | --- |
+//! | `admit` | checks that this replica may accept the write, and decodes its context |
+//! | `consult` | recognises a retry, and decides whether other replicas are asked first |
+//! | `load` | reads the local versions, merges a pre-read into them, checks the sibling limits |
+//! | `prepare` | gives the write its request id and its timestamp |
+//! | `commit` | mints the dot, stores the record and replicates it |
+//!
+//! Only `commit` applies the write. An earlier phase may refuse it, or suspend it until a record or
+//! another replica's answer arrives; a suspended write starts again at `admit`.
+
+use std::mem;
+
+use bytes::Bytes;
+
+use super::pre_read::Asked;
+use super::{
+    Admission, Goal, Versions, convergent, decode, local_delete, parts, pre_read, set_expiry,
+};
+use crate::api::collection::Kind;
+use crate::api::convergent::Edit;
+use crate::api::{ConvergentWrite, Expiry, Fault, Op, Rejection, Request, RequestId, WriteContext};
+use crate::causality::{ActorExt, Entry, Object};
+use crate::hash::{Key, PartitionId};
+use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX, UNDURABLE_BYTES_MAX};
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::seq::Seq;
+use crate::shard::calls::{Context, log_requests};
+use crate::shard::protocol::{BATCH_LOG_BUCKET, Nack, Origin, Stamp, overloaded};
+use crate::shard::replica::partition::{Seen, Write};
+use crate::shard::replica::requests::{WriteIdentity, identity};
+use crate::shard::replica::{Lookup, Partition, Table};
+use crate::shard::replication::batch::log;
+use crate::shard::replication::batch::log::{check_replaced, is_log_of_deletes};
+use crate::shard::replication::dedup::late_writes;
+use crate::shard::replication::dedup::late_writes::{dated, may_be_done};
+use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing};
+
+/// A write that this replica may coordinate.
+pub(super) struct Admitted {
+    pub(super) origin: Origin,
+    pub(super) place: KeyPlacement,
+    /// The write quorum.
+    pub(super) needed: usize,
+    /// The versions that it supersedes.
+    seen: Seen,
+    /// Its request id, if it can be retried.
+    pub(super) identity: Option<WriteIdentity>,
+    /// The result of an earlier attempt, if this replica remembers one.
+    pub(super) done: Option<Stamp>,
+    /// Whether concurrent values of its key are exempt from the cap on losing values.
+    keeps_losers: bool,
+}
+
+/// What a write needs from other replicas before it is applied.
+enum Consult {
+    /// Nothing, or nothing more. The object is the result of its pre-read.
+    Nobody(Option<Object>),
+    /// Whether one of them has applied an earlier attempt.
+    EarlierAttempts,
+    /// Their versions of the key. They also report an earlier attempt.
+    Versions,
+}
+
+/// Coordinates a write. An error means that nothing was applied. A request that is done has
+/// given up its key and value.
+pub(crate) fn coordinate(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    place: KeyPlacement,
+    request: &mut Request,
+    asked: Asked,
+) -> Result<Admission, Fault> {
+    let Some(mut admitted) = admit(cx, origin, place, request)? else {
+        return Ok(Admission::Blocked);
+    };
+    if ConvergentWrite::of(&request.op).is_some() {
+        return convergent::coordinate(cx, &admitted, request, asked);
+    }
+    if let Asked::Unordered(found) = &asked {
+        admitted.seen = local_delete::seen(found, cx.now.unix_ms);
+    }
+    let (found, reads_first) = match consult(cx, &admitted, request, asked)? {
+        Consult::EarlierAttempts => {
+            return Ok(late_writes::check_other_replicas(cx, origin, place, request));
+        }
+        Consult::Versions => (None, true),
+        Consult::Nobody(found) => (found, false),
+    };
+    let has_read = found.is_some();
+    let goes_to_log = |cx: &mut Context<'_>, found: &Object| {
+        matches!(request.op, Op::Delete { .. })
+            && admitted.seen == Seen::All
+            && admitted.done.is_none()
+            && local_delete::goes_to_log(cx, Routing { origin, place }, request, found)
+    };
+    // A wait for the disk would shorten the time that is left for the log.
+    if found.as_ref().is_some_and(|found| goes_to_log(cx, found)) {
+        return Ok(Admission::Done);
+    }
+    // Also before a pre-read: a write that this replica must refuse costs the others nothing.
+    let Some(held) = load(cx, &admitted, request, found)? else {
+        return Ok(Admission::Blocked);
+    };
+    if reads_first {
+        return pre_read::begin_pre_read(cx, origin, place, request);
+    }
+    if goes_to_log(cx, &held.object) {
+        return Ok(Admission::Done);
+    }
+    if matches!(request.op, Op::Expire { .. })
+        && admitted.done.is_none()
+        && let Some(winner) = held.object.live_winner(cx.now.unix_ms)
+    {
+        // A new expiry for a value from the log must be ordered with the log's other writes.
+        if winner.dot.actor.is_log() {
+            return log_requests::submit_keyed(cx, origin, request.clone())
+                .map(|()| Admission::Done);
+        }
+        late_writes::check_late_expire(cx, &place, request, winner.hlc)?;
+    }
+    let is_collection = |winner: &Entry| Kind::of(winner) != Kind::String;
+    if request.previous
+        && admitted.done.is_none()
+        && held.object.live_winner(cx.now.unix_ms).is_some_and(is_collection)
+    {
+        return Err(Rejection::WrongType.into());
+    }
+    let (goal, write) = prepare(cx, admitted, request, &held.object, has_read);
+    commit(cx, &request.op, goal, write, held);
+    Ok(Admission::Done)
+}
+
+/// Checks that this replica may coordinate the write. `None` = its key is locked or on disk.
+fn admit(
+    cx: &Context<'_>,
+    origin: Origin,
+    place: KeyPlacement,
+    request: &Request,
+) -> Result<Option<Admitted>, Fault> {
+    let quorum = Quorum::of_write(cx.view, request, &place.replica_set)?;
+    let owned = cx.partitions.owned(place.partition);
+    let owned = owned.filter(|_| cx.view.serves(place.partition));
+    let owned = owned.ok_or_else(|| cx.view.fault_of(Nack::NotOwner))?;
+    if let Some(why) = owned.why_not_minting() {
+        let is_new = owned.is_ready();
+        sometimes!("a write came before the epoch of its leader was durable", is_new);
+        return Err(cx.view.unavailable_here(why));
+    }
+    cx.check_disk(quorum)?;
+    cx.check_clock(&request.op)?;
+    // The other writes create no key, and the replay of a batch repeats a delete until it succeeds.
+    if matches!(request.op, Op::Put { .. } | Op::Conditional(_)) {
+        cx.view.check_placement(&request.op)?;
+    }
+    let (key, _, context) = parts(&request.op);
+    let seen = seen(place.partition, owned, context)?;
+    let identity = identity(request);
+    let done = cx.requests.earlier_attempt(key.token, identity);
+    let adds = done.is_none() && !removes(&request.op, cx.now.unix_ms);
+    check_room(cx.table, &request.op, adds)?;
+    if matches!(origin, Origin::Peer { .. }) {
+        // The forwarding node could reach enough replicas; this node may not.
+        quorum.check_writable(cx.view, place.partition)?;
+    }
+    if cx.queues.parked.blocks(key.token) {
+        return Ok(None);
+    }
+    cx.requests.check_identity(key.token, identity)?;
+    let keeps_losers = matches!(context, WriteContext::Token(_)) || cx.view.keeps_losers(key);
+    Ok(Some(Admitted { origin, place, needed: quorum.size(), seen, identity, done, keeps_losers }))
+}
+
+/// Decides what to ask other replicas, given what they were `asked` already.
+fn consult(
+    cx: &Context<'_>,
+    write: &Admitted,
+    request: &Request,
+    asked: Asked,
+) -> Result<Consult, Fault> {
+    if write.done.is_some() {
+        return Ok(Consult::Nobody(None));
+    }
+    let is_late = || write.needed > 1 && may_be_done(cx, request, &write.place);
+    Ok(match asked {
+        Asked::Versions(found) | Asked::Unordered(found) => Consult::Nobody(Some(found)),
+        Asked::Nothing
+            if pre_read::needs_pre_read(cx, request, &write.place, write.keeps_losers)? =>
+        {
+            Consult::Versions
+        }
+        Asked::Nothing | Asked::Unanswered if is_late() => Consult::EarlierAttempts,
+        Asked::Nothing | Asked::Unanswered | Asked::EarlierAttempts | Asked::Chunks(_) => {
+            Consult::Nobody(None)
+        }
+    })
+}
+
+/// The versions that the write meets, including those `found` by a pre-read, and the put that
+/// they depend on. `None` = the record is being read from disk.
+fn load(
+    cx: &mut Context<'_>,
+    write: &Admitted,
+    request: &Request,
+    found: Option<Object>,
+) -> Result<Option<Versions>, Fault> {
+    let (key, value, _) = parts(&request.op);
+    let log = value.filter(|_| key.bucket == BATCH_LOG_BUCKET);
+    log::check_batch_log(cx, log)?;
+    let is_deletion = matches!(request.op, Op::Delete { .. })
+        && !found.iter().flat_map(|it| &it.entries).any(Entry::is_reset);
+    // A pre-read's result is stored with the local values, unless all are being deleted.
+    let needs_value = log.is_some() || write.done.is_some() || found.is_some() && !is_deletion;
+    let replaced = if needs_value { None } else { replaced(cx.table, request, &write.seen) };
+    let held = match replaced {
+        Some(replaced) => Some(Versions { object: replaced, depends_on: Seq(0) }),
+        None => local_versions(cx, write.place, key)?,
+    };
+    let Some(mut held) = held else { return Ok(None) };
+    if let Some(found) = found {
+        held = pre_read::merge_pre_read(cx, write.place.partition, key, is_deletion, held, found);
+    }
+    check_replaced(&held.object, log)?;
+    if write.keeps_losers && write.done.is_none() {
+        check_siblings(&held.object, &write.seen, request)?;
+    }
+    Ok(Some(held))
+}
+
+/// The local versions of a key, and the put that they depend on. `None` = the record is being
+/// read from disk.
+pub(super) fn local_versions(
+    cx: &mut Context<'_>,
+    place: KeyPlacement,
+    key: &Key,
+) -> Result<Option<Versions>, Fault> {
+    let (lookup, depends_on) = cx.table.get(key);
+    let stored = match lookup {
+        Lookup::Found(object) => object,
+        Lookup::Absent => Object::default(),
+        // The only replica has no peer to repair from; a new value is better than none.
+        Lookup::Unknown if place.replica_set.len() == 1 => Object::default(),
+        Lookup::Unknown if planted(Bug::DamageTakenForAbsent) => Object::default(),
+        Lookup::Unknown => {
+            sometimes!("a write was refused because its record is corrupt");
+            return Err(Fault::Damaged { damaged: 1 });
+        }
+        Lookup::Cold => {
+            cx.queues.parked.await_record(key.token);
+            return Ok(None);
+        }
+    };
+    Ok(Some(Versions { object: stored, depends_on }))
+}
+
+/// Turns the request into the write to mint, and the goal that it must reach.
+fn prepare(
+    cx: &mut Context<'_>,
+    admitted: Admitted,
+    request: &mut Request,
+    stored: &Object,
+    has_read: bool,
+) -> (Goal, Write) {
+    let Admitted { origin, place, needed, seen, identity, done, keeps_losers } = admitted;
+    let request_id = match request.request_id {
+        Some(id) => id,
+        // If the leader's own copy suffices, no retry can reach a second leader.
+        None if needed == 1 => RequestId(0),
+        None => cx.new_request_id(),
+    };
+    let (key, value) = take_parts(&mut request.op);
+    let (mut hlc, is_ordered) = (cx.timestamp(), cx.view.orders_writes(&key));
+    // A pre-read would have reported another attempt that was acknowledged.
+    if !(has_read && is_ordered) {
+        hlc = dated(hlc, cx.now.unix_ms, request, stored);
+    }
+    let write = Write {
+        key,
+        value,
+        expiry: request.op.expiry(),
+        seen,
+        hlc,
+        rid: request_id.mark(),
+        identity,
+        attempt: request.attempt,
+        done,
+        keeps_value: false,
+        origin: None,
+        keeps_losers,
+        is_ordered,
+    };
+    let Request { left_ms, previous, context, .. } = *request;
+    let consistency = Demand::of_write(request);
+    (Goal { origin, place, request_id, needed, consistency, left_ms, previous, context }, write)
+}
+
+/// Applies the write and replies once its quorum has acknowledged it.
+fn commit(cx: &mut Context<'_>, op: &Op, goal: Goal, write: Write, held: Versions) {
+    if let Op::Expire { only_if, .. } = *op {
+        set_expiry::set_expiry(cx, goal, write, only_if, held);
+    } else {
+        super::apply(cx, goal, write, held.object, held.depends_on);
+    }
+}
+
+/// A key's object without its value, if this write replaces the value and does not return it. This
+/// avoids reading the record. A possible retry must see the value, which may be its own.
+fn replaced(table: &mut dyn Table, request: &Request, seen: &Seen) -> Option<Object> {
+    let may_meet_itself = request.request_id.is_some() && matches!(request.op, Op::Put { .. });
+    if request.previous || may_meet_itself || matches!(request.op, Op::Expire { .. }) {
+        return None;
+    }
+    let object = Object::of_event(table.plain_event(parts(&request.op).0)?);
+    object.entries.iter().all(|entry| seen.replaces(entry)).then_some(object)
+}
+
+/// Refuses a write that would exceed the limit on sibling count or size. A retry adds no sibling.
+fn check_siblings(stored: &Object, seen: &Seen, request: &Request) -> Result<(), Fault> {
+    let mark = request.request_id.map_or(0, RequestId::mark);
+    let value = parts(&request.op).1;
+    let (mut count, mut bytes) = (0, value.map_or(0, Bytes::len));
+    for entry in stored.entries.iter().filter(|entry| !seen.replaces(entry) && !entry.is_part()) {
+        if mark != 0 && entry.rid == mark {
+            return Ok(());
+        }
+        count += 1;
+        bytes += entry.payload.len();
+    }
+    if count >= SIBLINGS_MAX || value.is_some() && count > 0 && bytes > SIBLING_BYTES_MAX {
+        let siblings = u32::try_from(count).unwrap_or(u32::MAX);
+        return Err(Fault::TooManySiblings { siblings });
+    }
+    Ok(())
+}
+
+/// Refuses a write under backpressure or for lack of space. Removals need almost no space. A new
+/// expiry rewrites its value on disk, but needs almost no memory, and is a way to free some.
+fn check_room(table: &dyn Table, op: &Op, adds: bool) -> Result<(), Fault> {
+    if table.undurable_bytes() > UNDURABLE_BYTES_MAX {
+        return Err(overloaded("too many writes are waiting for the disk"));
+    }
+    if adds && table.is_full() {
+        sometimes!("a full disk refused a write");
+        return Err(Fault::DiskFull);
+    }
+    let sets_expiry = || {
+        matches!(op, Op::Expire { .. })
+            || ConvergentWrite::of(op).is_some_and(|write| matches!(write.edit, Edit::Expire(..)))
+    };
+    if adds && table.is_out_of_memory() && !sets_expiry() {
+        return Err(Fault::OutOfMemory);
+    }
+    Ok(())
+}
+
+/// Moves the key and value out of a write. The key of an [`Op::Expire`] is cloned instead, because
+/// it may have to wait for other replicas.
+fn take_parts(op: &mut Op) -> (Key, Option<Bytes>) {
+    let take = |key: &mut Key| Key { bytes: mem::take(&mut key.bytes), ..*key };
+    if let Op::Put { key, value, .. } = op {
+        (take(key), Some(mem::take(value)))
+    } else if let Op::Delete { key, .. } = op {
+        (take(key), None)
+    } else {
+        (parts(op).0.clone(), None)
+    }
+}
+
+/// Whether a write leaves nothing behind, so that there is always room for it.
+fn removes(op: &Op, unix_ms: u64) -> bool {
+    let is_past = |expiry: Expiry| matches!(expiry, Expiry::At(at_ms) if at_ms <= unix_ms);
+    matches!(op, Op::Delete { .. })
+        || ConvergentWrite::of(op).is_some_and(|write| {
+            write.edit.steps().iter().all(|it| it.is_removal() || matches!(it, Edit::Read(_)))
+        })
+        || matches!(op, Op::Expire { expiry, .. } if is_past(*expiry))
+        || matches!(op, Op::Put { key, value, .. } if is_log_of_deletes(key, value))
+}
+
+/// Validates a write's context and returns the versions that it covers.
+fn seen(id: PartitionId, owned: &Partition, context: &WriteContext) -> Result<Seen, Fault> {
+    match context {
+        _ if planted(Bug::ContextIgnored) => Ok(Seen::All),
+        WriteContext::Known => Ok(Seen::All),
+        WriteContext::Shown(dot) => Ok(Seen::Only(*dot)),
+        WriteContext::Token(token) => {
+            let known = decode(id, token)?;
+            // Such a context would cover future writes, which would then be lost.
+            if owned.has_unminted_dots(&known) {
+                let text = String::from("the context token refers to a write that does not exist");
+                return Err(Fault::BadContext { text });
+            }
+            Ok(Seen::Upto(known))
+        }
+    }
+}

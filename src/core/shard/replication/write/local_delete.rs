@@ -1,0 +1,70 @@
+//! A delete at `local` of a value that the log has written.
+//!
+//! On the plain path it would miss a write of the log that is under way, and that write contains
+//! the old value. So it goes through the log, and stays in its site only if the log does not
+//! answer. The log then refuses it after a deadline, so that a late attempt cannot remove later
+//! writes.
+
+use super::pre_read;
+use super::pre_read::Asked;
+use crate::api::{Attempt, Request};
+use crate::causality::{ActorExt, Object, fill_from_siblings};
+use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
+use crate::shard::calls::log_requests::LocalDelete;
+use crate::shard::calls::{Context, log_requests};
+use crate::shard::protocol::remaining_ms_floor;
+use crate::shard::replica::partition::Seen;
+use crate::shard::replication::dedup::late_writes::{delayed_since, may_be_done};
+use crate::shard::view::{Demand, Quorum, Routing};
+
+/// The most time that is kept for the plain path, in milliseconds.
+const FALLBACK_MS: u32 = 700;
+
+/// Sends a delete without a context to the log, if that must and can order it. `found` is what its
+/// pre-read has returned, or what this replica stores.
+pub(super) fn goes_to_log(
+    cx: &mut Context<'_>,
+    routing: Routing,
+    request: &Request,
+    found: &Object,
+) -> bool {
+    let (key, place) = (super::parts(&request.op).0, &routing.place);
+    if !Demand::of_write(request).is_local() || !cx.view.has_level_4() {
+        return false;
+    }
+    let owned = cx.partitions.owned(place.partition).expect("a leader owns the partition");
+    // Only the log knows whether it has applied another attempt.
+    let may_repeat = owned.clock().newest_log_actor().is_some()
+        && (request.attempt == Attempt::Again
+            || may_be_done(cx, request, place)
+            || delayed_since(cx.now.unix_ms, request).is_some());
+    let needs_log = (may_repeat || found.dots().any(|dot| dot.actor.is_log()))
+        && cx.view.orders_writes(key)
+        && Quorum::majority(&place.replica_set).is_reachable(cx.view)
+        && !planted(ExtraBug::LocalDeleteBypassesLog);
+    if !needs_log {
+        return false;
+    }
+    let (found, left_ms) = (fill_from_siblings(found.clone()), request.left_ms);
+    let (request, deadline) = (Box::new(request.clone()), cx.now.mono.plus_ms(left_ms.into()));
+    let delete = Box::new(LocalDelete { routing, request, found, deadline });
+    log_requests::submit_local_delete(cx, delete, left_ms - FALLBACK_MS.min(left_ms / 2)).is_ok()
+}
+
+/// What the plain path then removes. Naming a live value makes the reply say that the key existed,
+/// even if the log has deleted it meanwhile without confirming that.
+pub(super) fn seen(found: &Object, unix_ms: u64) -> Seen {
+    if found.live_winner(unix_ms).is_some() {
+        Seen::These(found.dots().collect())
+    } else {
+        Seen::Upto(found.dots().collect())
+    }
+}
+
+/// Deletes what it had found, on the plain path.
+pub(crate) fn fall_back(mut delete: LocalDelete, cx: &mut Context<'_>) {
+    sometimes!("a delete stayed in its site because the log did not answer");
+    delete.request.left_ms = remaining_ms_floor(cx.now.mono, delete.deadline);
+    pre_read::resume(cx, delete.routing, delete.request, Asked::Unordered(delete.found));
+}

@@ -1,0 +1,517 @@
+//! The write path for PUT and DELETE. One Ready replica, the write's *leader*, mints the dot and
+//! replicates the write; it is acknowledged when a quorum has it on stable storage. A leader acts
+//! for a single write and is not an elected primary.
+//!
+//! The coordinator acts as the leader if it can. Otherwise it forwards the write, and fails over to
+//! the next replica on a timeout. Once a leader may have minted a dot, a failure is no longer a
+//! refusal: the outcome is unknown, and the client must read the key before writing it again.
+
+pub(crate) mod convergent;
+pub(crate) mod forward;
+pub(crate) mod lead;
+pub(crate) mod local_delete;
+pub(crate) mod pre_read;
+mod sending;
+pub(crate) mod set_expiry;
+pub(crate) mod sloppy_quorum;
+
+use bytes::Bytes;
+
+use super::key_events::Intent;
+use super::{key_events, relay};
+use crate::api::{
+    Consistency, ConvergentWrite, Fault, Op, Reply, Request, RequestId, WriteContext, Written,
+};
+use crate::causality::{NodeId, Object, decode_context, encode_context};
+use crate::hash::{Key, PartitionId};
+use crate::marks::sometimes;
+use crate::planted::{Bug, ExtraBug, planted};
+use crate::redis::Evaluated;
+use crate::redis::notifications::KeyEvent;
+use crate::seq::Seq;
+use crate::shard::calls::{
+    Ack, Acks, Context, Event, Next, Operation, OperationId, Responder, Waiting,
+};
+use crate::shard::protocol::{
+    Late, Message, Nack, Origin, ReplicaItem, Ticket, byte, remaining_ms_ceil, unavailable,
+};
+use crate::shard::replica::Records;
+use crate::shard::replica::partition::{Minted, Write, WriteEffect};
+use crate::shard::view::{Demand, KeyPlacement, Quorum, ShardView};
+use crate::time::Mono;
+use forward::ForwardOp;
+use pre_read::Asked;
+use sending::Sending;
+use sloppy_quorum::Fallbacks;
+
+/// A write at its leader, waiting for acknowledgements.
+#[derive(Debug)]
+pub(crate) struct WriteOp {
+    id: OperationId,
+    origin: Origin,
+    request_id: RequestId,
+    partition: PartitionId,
+    consistency: Demand,
+    /// What the replicas merge. It is kept for those that a ring change may add.
+    items: Vec<ReplicaItem>,
+    deadline: Mono,
+    depends_on: Seq,
+    written: Written,
+    /// The result of the Redis command that a convergent write was made from.
+    result: Option<Box<Evaluated>>,
+    /// The other replicas, by request index.
+    replicas: Acks,
+    /// Set if fallback nodes may store hints in place of replicas.
+    fallbacks: Option<Box<Fallbacks>>,
+    /// When it stops relying on the relays in other sites.
+    relays_overdue: Option<Mono>,
+    /// Published when the write is acknowledged.
+    key_events: Vec<KeyEvent>,
+}
+
+/// The quorum that a write must reach and the reply that its sender expects.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Goal {
+    pub(crate) origin: Origin,
+    pub(crate) place: KeyPlacement,
+    request_id: RequestId,
+    needed: usize,
+    consistency: Demand,
+    pub(crate) left_ms: u32,
+    /// Whether the reply includes the replaced value.
+    pub(crate) previous: bool,
+    /// Whether the reply includes the context token.
+    context: bool,
+}
+
+/// The versions of a key that a write meets at its leader.
+pub(crate) struct Versions {
+    pub(crate) object: Object,
+    /// The put that they depend on.
+    pub(crate) depends_on: Seq,
+}
+
+/// What only a convergent write has.
+#[derive(Debug, Default)]
+struct Extras {
+    /// The result of the Redis command that it was made from.
+    result: Option<Box<Evaluated>>,
+    /// The chunks that are stored with its key, and those that are replicated with it.
+    records: Records,
+    items: Vec<ReplicaItem>,
+}
+
+/// The result of trying to coordinate a write on this replica.
+pub(crate) enum Admission {
+    /// The write is in progress or has been answered.
+    Done,
+    /// Other replicas are being queried first; nothing was changed.
+    Asking,
+    /// The key is blocked; nothing was changed.
+    Blocked,
+}
+
+/// Starts a client's write.
+pub(crate) fn begin(
+    cx: &mut Context<'_>,
+    ticket: Ticket,
+    mut request: Box<Request>,
+) -> Result<(), Fault> {
+    let (key, _, context) = parts(&request.op);
+    let origin = Origin::Client(ticket);
+    let place = cx.place_for(origin, key)?;
+    let quorum = Quorum::of_write(cx.view, &request, &place.replica_set)?;
+    if let WriteContext::Token(token) = context {
+        decode(place.partition, token)?;
+    }
+    quorum.check_writable(cx.view, place.partition)?;
+    let mut refusal = None;
+    if cx.partitions.owned(place.partition).is_some() && cx.view.serves(place.partition) {
+        let token = key.token;
+        match lead::coordinate(cx, origin, place, &mut request, Asked::Nothing) {
+            Ok(Admission::Done | Admission::Asking) => return Ok(()),
+            Ok(Admission::Blocked) => {
+                cx.park(token, Waiting::Client { ticket, request });
+                return Ok(());
+            }
+            Err(fault) if !may_succeed_elsewhere(&fault) => return Err(fault),
+            Err(fault) => refusal = Some(fault),
+        }
+    }
+    let tried = if refusal.is_some() { cx.view.me() } else { None };
+    let mut left: Vec<NodeId> =
+        quorum.candidates(cx.view).filter(|&node| Some(node) != tried).collect();
+    cx.latency.demote_unresponsive(&mut left, cx.now.mono);
+    left.reverse();
+    match refusal {
+        Some(fault) if left.is_empty() => Err(convergent::final_fault(&request, fault)),
+        Some(_) | None => {
+            sometimes!("a replica that could not lead a write forwarded it", tried.is_some());
+            ForwardOp::begin(cx, origin, place, request, quorum.size(), left);
+            Ok(())
+        }
+    }
+}
+
+/// Parks a blocked write, or replies to a failed one.
+pub(crate) fn park_or_fail(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    partition: PartitionId,
+    request: Box<Request>,
+    admission: Result<Admission, Fault>,
+) {
+    match admission {
+        Ok(Admission::Done | Admission::Asking) => {}
+        Ok(Admission::Blocked) => {
+            let token = parts(&request.op).0.token;
+            let waiting = match origin {
+                Origin::Client(ticket) => Waiting::Client { ticket, request },
+                Origin::Peer { node: from, call } => {
+                    let message = Message::Forward { call, partition, request };
+                    Waiting::Peer { from, message }
+                }
+            };
+            cx.park(token, waiting);
+        }
+        Err(fault) => cx.fail(origin, fault),
+    }
+}
+
+/// Applies a write locally and replicates it.
+fn apply(cx: &mut Context<'_>, goal: Goal, write: Write, stored: Object, stored_at: Seq) {
+    let token = write.key.token;
+    let intent = cx.partitions.stream.wants_key_events.then(|| Intent::of(&write));
+    let owned = cx.partitions.owned_mut(goal.place.partition);
+    let owned = owned.expect("a leader owns the partition");
+    let minted = owned.mint(stored, write, cx.now.unix_ms);
+    if let Some(stamp) = minted.stamp() {
+        cx.requests.insert(token, stamp, cx.now.mono);
+    }
+    let key_events = intent.map(|it| it.events(&minted, cx.now.unix_ms)).unwrap_or_default();
+    store_and_replicate(cx, goal, (minted, key_events), Extras::default(), stored_at);
+}
+
+/// Stores a minted write, sends it to the other replicas, and replies once a quorum has it.
+fn store_and_replicate(
+    cx: &mut Context<'_>,
+    goal: Goal,
+    (minted, key_events): (Minted, Vec<KeyEvent>),
+    Extras { result, mut records, mut items }: Extras,
+    stored_at: Seq,
+) {
+    let Goal { origin, place, request_id, needed, consistency, left_ms, previous, context } = goal;
+    if previous && minted.is_repeated && minted.previous.is_none() && result.is_none() {
+        if let WriteEffect::Change(record) = minted.effect {
+            // The clock has gained a dot, and without its record a restart would leave a gap.
+            cx.partitions.store(cx.table, [record].into(), None);
+        }
+        let detail = String::from(
+            "an earlier attempt was applied, and the value that it replaced is no longer known",
+        );
+        return cx.fail(origin, Fault::OutcomeUnknown { request_id, detail });
+    }
+    cx.counters.conflicts_dropped += u64::try_from(minted.dropped).unwrap_or(u64::MAX);
+    let token = || encode_context(place.partition, &minted.seen()).into();
+    let written = Written {
+        dot: minted.dot,
+        existed: minted.existed,
+        context: if context { token() } else { Bytes::new() },
+        acks_home: 1,
+        acks_fallback: 0,
+        siblings: u32::try_from(minted.siblings).unwrap_or(u32::MAX),
+        previous: minted.previous.filter(|_| previous),
+    };
+    let partition = place.partition;
+    let is_joint = cx.view.joint_replicas(partition).is_some();
+    let has_others = is_joint || place.replica_set.len() > 1;
+    let (depends_on, item) = match minted.effect {
+        WriteEffect::Change(record) => {
+            let owned = cx.partitions.owned(place.partition).expect("it minted this");
+            let item = has_others.then(|| owned.item(&record));
+            records.push(record);
+            (cx.partitions.store(cx.table, records, None), item)
+        }
+        WriteEffect::Nothing(item, Some(marked)) if !cx.table.is_full() => {
+            (cx.partitions.store(cx.table, [marked].into(), None), Some(*item))
+        }
+        // On a full disk, leave the retry marker to the other replicas.
+        WriteEffect::Nothing(item, _) => (stored_at, Some(*item)),
+    };
+    let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
+    let id = cx.operations.open();
+    let replicas = if has_others { other_holders(cx.view, partition) } else { Acks::default() };
+    if let Some(item) = item {
+        items.reserve_exact(1);
+        items.insert(0, item);
+    }
+    if !has_others || needed <= 1 && !is_joint {
+        if has_others {
+            Sending { id, partition, replicas: &replicas, items: &items, depends_on, left_ms }
+                .replicate(cx, false);
+        }
+        key_events::announce(cx, depends_on, key_events);
+        let reply = Reply::of_write(written, result);
+        return cx.answer_by(origin, depends_on, reply, deadline, Late::Unknown(request_id));
+    }
+    let operation = WriteOp {
+        id,
+        origin,
+        request_id,
+        partition,
+        consistency,
+        items,
+        deadline,
+        depends_on,
+        written,
+        result,
+        replicas,
+        fallbacks: None,
+        relays_overdue: None,
+        key_events,
+    };
+    Box::new(operation).start(cx);
+}
+
+fn other_holders(view: &ShardView, partition: PartitionId) -> Acks {
+    let me = view.me();
+    Acks::awaiting(view.holders(partition).into_iter().filter(|&node| Some(node) != me))
+}
+
+impl Operation for WriteOp {
+    type Owner = ();
+
+    fn wake(&self) -> Mono {
+        let due = self.relays_overdue.unwrap_or(self.deadline);
+        self.fallbacks.as_ref().map_or(due, |nodes| nodes.wake().min(due))
+    }
+
+    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+        match event {
+            Event::Answer(by, Message::ReplicateAck { refusal, .. }) => {
+                self.on_ack(cx, by, refusal)
+            }
+            Event::Timer => self.on_timer(cx),
+            Event::ViewChange => self.on_view_change(cx),
+            Event::RingChange => {
+                self.on_ring_change(cx);
+                None
+            }
+
+            Event::Answer(..) => Some(self),
+        }
+    }
+}
+
+impl WriteOp {
+    /// Sends the write to the other holders of its partition, and waits for them.
+    fn start(mut self: Box<Self>, cx: &mut Context<'_>) {
+        let (id, now) = (self.id, cx.now.mono);
+        let awaits_relays = cx.view.has_sites() && !self.consistency.is_local();
+        self.sending(now).replicate(cx, awaits_relays);
+        self.relays_overdue =
+            awaits_relays.then(|| relay::overdue_at(cx, self.partition, self.deadline));
+        let may_fall_back = self.consistency.level == Consistency::Sloppy
+            && cx
+                .view
+                .layout()
+                .is_some_and(|layout| layout.roles.len() > self.replicas.0.len() + 1);
+        self.fallbacks = may_fall_back
+            .then(|| Box::new(Fallbacks::new(id, self.partition, self.replicas.0.len(), now)));
+        // Do not wait for unreachable replicas if a fallback node can take their place.
+        let operation = if may_fall_back { self.on_view_change(cx) } else { self.advance(cx) };
+        cx.wait(id, operation);
+    }
+
+    fn sending(&self, now: Mono) -> Sending<'_> {
+        let Self { id, partition, ref replicas, ref items, depends_on, deadline, .. } = *self;
+        Sending {
+            id,
+            partition,
+            replicas,
+            items,
+            depends_on,
+            left_ms: remaining_ms_ceil(now, deadline),
+        }
+    }
+
+    /// Starts again if the partition has other holders now. Acknowledgements stay valid.
+    fn on_ring_change(mut self: Box<Self>, cx: &mut Context<'_>) {
+        let mut others = cx.view.holders(self.partition);
+        others.retain(|node| !cx.view.is_me(*node));
+        let is_asked = |node: &NodeId| self.replicas.0.iter().any(|(asked, _)| asked == node);
+        if others.len() == self.replicas.0.len() && others.iter().all(is_asked) {
+            return cx.wait(self.id, Some(self));
+        }
+        sometimes!("a write in flight went on with other replicas");
+        let is_durable = |node| self.replicas.is_in(node, &[Ack::Durable]);
+        let ack = |node| (node, if is_durable(node) { Ack::Durable } else { Ack::Waiting });
+        self.replicas = Acks(others.into_iter().map(ack).collect());
+        self.id = cx.operations.open();
+        self.start(cx);
+    }
+
+    /// The quorum by the current layout, so that it stays right through a ring change.
+    fn quorum<'a>(&self, view: &'a ShardView) -> Quorum<'a> {
+        let quorum = Quorum::new(view, self.consistency, view.replicas(self.partition));
+        quorum.joint_with(view.joint_replicas(self.partition))
+    }
+
+    /// How many more nodes the write needs, if this one and the members in these states count.
+    fn missing(&self, view: &ShardView, states: &[Ack]) -> usize {
+        self.quorum(view).missing(|node| view.is_me(node) || self.replicas.is_in(node, states))
+    }
+
+    /// Handles an acknowledgement or refusal from a replica or fallback node.
+    fn on_ack(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        Responder { request_index, from }: Responder,
+        refusal: Option<Nack>,
+    ) -> Next<Self> {
+        if request_index >= self.replicas.0.len()
+            && let Some(fallbacks) = &mut self.fallbacks
+        {
+            fallbacks.on_ack(request_index, from, refusal);
+            return self.advance(cx);
+        }
+        let Some(ack) = self.replicas.get_mut(request_index, from) else { return Some(self) };
+        if !ack.record(refusal) {
+            sometimes!("a repeated acknowledgement counted once");
+            return Some(self);
+        }
+        if planted(ExtraBug::RelayVouchesForSite) && !cx.view.is_near(from) {
+            let site = self.replicas.0.iter_mut().filter(|(node, _)| !cx.view.is_near(*node));
+            site.for_each(|(_, ack)| *ack = Ack::Durable);
+        }
+        self.advance(cx)
+    }
+
+    /// Bypasses silent relays, turns to fallback nodes for silent replicas, or gives up at the
+    /// deadline. The write may still spread.
+    fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let now = cx.now.mono;
+        if now < self.deadline && self.relays_overdue.take_if(|due| *due <= now).is_some() {
+            sometimes!("a write bypassed a silent relay");
+            let view = cx.view;
+            let is_bypassed = |node| !view.is_near(node) && !planted(ExtraBug::RelayNeverBypassed);
+            self.sending(now).send_directly(cx, is_bypassed);
+            return Some(self);
+        }
+        if cx.now.mono < self.deadline
+            && let Some(fallbacks) = &mut self.fallbacks
+        {
+            fallbacks.on_timer(cx.now.mono);
+            return self.advance(cx);
+        }
+        sometimes!("a write was unknown at its deadline");
+        self.give_up(cx)
+    }
+
+    /// Stops waiting for nodes that became unreachable.
+    fn on_view_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        self.replicas.on_view_change(cx.view);
+        if let Some(fallbacks) = &mut self.fallbacks {
+            fallbacks.acks.on_view_change(cx.view);
+        }
+        self.advance(cx)
+    }
+
+    fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let hinted =
+            self.fallbacks.as_ref().map_or(0, |fallbacks| fallbacks.acks.count(Ack::Durable));
+        let missing = self.missing(cx.view, &[Ack::Durable]).saturating_sub(hinted);
+        let has_answer = self.replicas.0.iter().any(|(_, ack)| *ack != Ack::Waiting);
+        if missing == 0 || missing == 1 && has_answer && planted(Bug::QuorumOneShort) {
+            let has = |node| cx.view.is_me(node) || self.replicas.is_in(node, &[Ack::Durable]);
+            let home = self.quorum(cx.view).count(has);
+            let durable = home + hinted;
+            let is_all_home = planted(Bug::SloppyCountedAsHome);
+            sometimes!("a sloppy write was acknowledged with the help of hints", hinted > 0);
+            let (home, hinted) = if is_all_home { (durable, 0) } else { (home, hinted) };
+            (self.written.acks_home, self.written.acks_fallback) = (byte(home), byte(hinted));
+            key_events::announce(cx, self.depends_on, self.key_events);
+            let reply = Reply::of_write(self.written, self.result);
+            let late = Late::Unknown(self.request_id);
+            cx.answer_by(self.origin, self.depends_on, reply, self.deadline, late);
+            return None;
+        }
+        let mut waiting = 0;
+        if let Some(fallbacks) = &mut self.fallbacks {
+            fallbacks.ask(
+                cx,
+                (&self.replicas.0, &self.items),
+                missing,
+                self.depends_on,
+                self.deadline,
+            );
+            waiting += fallbacks.acks.count(Ack::Waiting);
+        }
+        if hinted + waiting < self.missing(cx.view, &[Ack::Durable, Ack::Waiting]) {
+            sometimes!("a write was unknown when too few replicas were left");
+            return self.give_up(cx);
+        }
+        Some(self)
+    }
+
+    fn give_up(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let quorum = self.quorum(cx.view);
+        let needed = 1 + self.missing(cx.view, &[]);
+        self.replicas.0.retain(|&(node, _)| quorum.includes(node));
+        let durable = if self.consistency.is_by_site() {
+            // Acknowledgements beyond the majority of a site make up for no other site.
+            (needed - 1).saturating_sub(self.missing(cx.view, &[Ack::Durable]))
+        } else {
+            self.replicas.count(Ack::Durable)
+        };
+        let mut problems = self.replicas.problems(cx.view);
+        if let Some(fallbacks) = &self.fallbacks {
+            problems.extend(fallbacks.acks.problems(cx.view));
+        }
+        let detail = format!(
+            "the coordinator wrote it, but too few other replicas acknowledged it ({durable} of \
+             {} required): {}",
+            needed - 1,
+            problems.join(", ")
+        );
+        let fault = if planted(Bug::RefusedButApplied) {
+            unavailable(needed, durable, &problems)
+        } else {
+            Fault::OutcomeUnknown { request_id: self.request_id, detail }
+        };
+        cx.fail(self.origin, fault);
+        None
+    }
+}
+
+/// The key, value and context of a write.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the caller matched a write of one key")]
+pub(crate) fn parts(op: &Op) -> (&Key, Option<&Bytes>, &WriteContext) {
+    match op {
+        Op::Put { key, value, context, .. } => (key, Some(value), context),
+        Op::Delete { key, context } => (key, None, context),
+        Op::Expire { key, .. } => (key, None, &WriteContext::Known),
+        _ if let Some(write) = ConvergentWrite::of(op) => (&write.key, None, &WriteContext::Known),
+        _ => unreachable!("only writes of one key come here"),
+    }
+}
+
+fn decode(id: PartitionId, token: &[u8]) -> Result<crate::causality::VersionVector, Fault> {
+    decode_context(id, token).map_err(|error| Fault::BadContext { text: error.to_string() })
+}
+
+/// Whether another replica might accept a write that one refused with this fault. After a fenced id
+/// it may have applied the write and know its reply. After `Overloaded`, forwarding would only
+/// overload the next replica.
+pub(crate) fn may_succeed_elsewhere(fault: &Fault) -> bool {
+    matches!(
+        fault,
+        Fault::Unavailable { .. }
+            | Fault::NoCluster { .. }
+            | Fault::DiskFull
+            | Fault::OutOfMemory
+            | Fault::Damaged { .. }
+            | Fault::RequestIdRefused { .. }
+            | Fault::ShuttingDown
+    )
+}

@@ -1,0 +1,458 @@
+//! Read before write: the coordinator of a write merges other replicas' versions of the key first.
+//!
+//! `EXPIRE` and a `DELETE` without a context act on the current value. They read at their
+//! consistency level and are refused if that read fails. Otherwise a value that was replaced
+//! elsewhere would return with a new expiry, and one that has not arrived here would outlive its
+//! deletion. A deletion needs only the dots, so it reads no values. Other requests for the key wait
+//! at this shard meanwhile.
+//!
+//! A plain write that has a TTL, keeps one, or returns the previous value reads from a majority,
+//! whatever its level. A value that it missed would stay as a losing sibling and reappear when the
+//! new value expires. This read is best effort: without a majority the write goes ahead, so it is
+//! as available as any other. It makes no other request wait, so a hot key keeps its group commit.
+//!
+//! Any other plain write makes that read only if its timestamp might lose against an acknowledged
+//! write: its leader is unsure of its clock (`clock.rs`), or it was forwarded and has come late.
+//! An unsure leader refuses a write to a majority if no majority serves that read, because replicas
+//! that are starting or rebuilding serve no reads and still acknowledge writes.
+//!
+//! At `local`, every one of these reads asks a majority of the leader's site.
+//!
+//! In a convergent bucket, every write without a context reads at its level (`convergent.rs`). Only
+//! at `sloppy` does one that is no removal go ahead if that read fails.
+
+use super::{Admission, Versions, convergent, lead, parts};
+use crate::api::convergent::Edit;
+use crate::api::{
+    Attempt, CHUNK_BUCKET, Cause, Consistency, ConvergentWrite, Expiry, Fault, Op, Request,
+    RequestId, WriteContext,
+};
+use crate::causality::{Actor, NodeId, Object, merge};
+use crate::hash::{Key, PartitionId, Token};
+use crate::limits::PRE_READ_TIMEOUT_MS;
+use crate::marks::sometimes;
+use crate::planted::{Bug, ExtraBug, planted};
+use crate::seq::Seq;
+use crate::shard::calls::{Context, Suspended, Waiting};
+use crate::shard::protocol::{Message, Nack, Origin, ReplicaItem, remaining_ms_floor};
+use crate::shard::replication::convergent::chunks::writing::Gathered;
+use crate::shard::replication::dedup::late_writes;
+use crate::shard::replication::dedup::late_writes::{LATE_MS, delayed_since};
+use crate::shard::replication::{read, serve};
+use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, ShardView};
+use crate::time::Mono;
+
+/// The queries that a write's leader has already made to other replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Asked {
+    /// None yet.
+    Nothing,
+    /// A pre-read, which no majority answered.
+    Unanswered,
+    /// Whether one of them has already applied the write.
+    EarlierAttempts,
+    /// The same, plus their merged object for the key.
+    Versions(Object),
+    /// The same for a delete at `local` that the log has failed to order. It removes only these.
+    Unordered(Object),
+    /// The same for a split convergent collection, with the chunks that the write needs.
+    Chunks(Box<Gathered>),
+}
+
+/// A write that is waiting for its read from other replicas.
+#[derive(Debug)]
+pub(crate) struct PendingWrite {
+    request: Box<Request>,
+    /// Milliseconds between the deadline of the read and that of the write.
+    spare_ms: u32,
+    /// Whether its bucket is convergent.
+    is_convergent: bool,
+    /// For an item of a batch that only nodes retry: the name that its attempts share.
+    name: Option<Actor>,
+    /// The replicas that have applied an attempt of that item.
+    applied_by: Vec<NodeId>,
+}
+
+/// A write that has queried other replicas and is waiting for its local record.
+#[derive(Clone, Debug)]
+pub(crate) struct PreRead {
+    pub(crate) origin: Origin,
+    pub(crate) request: Box<Request>,
+    pub(super) place: KeyPlacement,
+    pub(super) asked: Asked,
+}
+
+impl Suspended for PreRead {
+    fn left_ms(&self) -> u32 {
+        self.request.left_ms
+    }
+
+    fn resume(self: Box<Self>, cx: &mut Context<'_>, left_ms: u32) {
+        let Self { origin, mut request, place, asked } = *self;
+        request.left_ms = left_ms;
+        resume(cx, Routing { origin, place }, request, asked);
+    }
+
+    fn refuse(self: Box<Self>, cx: &mut Context<'_>, why: Nack) {
+        cx.fail(self.origin, cx.view.fault_of(why));
+    }
+}
+
+/// Whether the pre-read of a write is best effort.
+pub(crate) fn is_best_effort(request: &Request, is_convergent: bool) -> bool {
+    let edit = ConvergentWrite::of(&request.op).map(|write| &write.edit);
+    let may_fail = request.level == Consistency::Sloppy
+        && !edit.is_some_and(|it| it.steps().iter().any(Edit::is_removal));
+    !makes_others_wait(request) && (may_fail || !is_convergent)
+}
+
+/// Whether other requests for the key wait during the pre-read of a write.
+fn makes_others_wait(request: &Request) -> bool {
+    !matches!(request.op, Op::Put { .. } | Op::Conditional(_))
+}
+
+/// Whether a write of a convergent bucket, other than a delete, reads the key first.
+fn reads_convergent(
+    cx: &Context<'_>,
+    request: &Request,
+    place: &KeyPlacement,
+) -> Result<bool, Fault> {
+    let quorum = Quorum::of_read(cx.view, request, &place.replica_set)?;
+    Ok(*parts(&request.op).2 == WriteContext::Known
+        && quorum.size() > 1
+        && (!is_best_effort(request, true) || quorum.is_reachable(cx.view))
+        && !planted(ExtraBug::ConvergentWriteReadsNothing))
+}
+
+/// The majority that the best-effort pre-read of a write or a batch asks.
+pub(crate) fn majority_for(request: &Request) -> Demand {
+    if planted(ExtraBug::PreReadLeavesSite) {
+        return Demand::ONE.majority();
+    }
+    Demand::of_write(request).majority()
+}
+
+/// Whether a write depends on versions of its key that only other replicas may hold.
+pub(super) fn needs_pre_read(
+    cx: &Context<'_>,
+    request: &Request,
+    place: &KeyPlacement,
+    keeps_losers: bool,
+) -> Result<bool, Fault> {
+    if !makes_others_wait(request) && cx.view.is_convergent(parts(&request.op).0.bucket) {
+        return reads_convergent(cx, request, place);
+    }
+    let replica_set = &place.replica_set;
+    if let Op::Put { key, expiry, .. } = &request.op {
+        let expires = *expiry != Expiry::Never && !planted(Bug::OverwrittenReturns);
+        let majority = Quorum::new(cx.view, majority_for(request), replica_set);
+        let may_have_rival = delayed_since(cx.now.unix_ms, request).is_some()
+            || request.attempt == Attempt::Again
+                && request.request_id.is_some_and(|id| !id.is_given());
+        let may_lose = (cx.is_timestamp_uncertain(key)
+            || may_have_rival && cx.view.orders_writes(key))
+            && Quorum::of_write(cx.view, request, replica_set)?.is_majority();
+        return Ok((expires || request.previous || may_lose)
+            && !keeps_losers
+            && majority.size() > 1
+            && majority.is_reachable(cx.view));
+    }
+    let is_deletion = matches!(request.op, Op::Delete { context: WriteContext::Known, .. });
+    let asks_others = is_deletion && Quorum::of_read(cx.view, request, replica_set)?.size() > 1;
+    let is_planted = planted(Bug::DeletedUnheard);
+    Ok(matches!(request.op, Op::Expire { .. }) || asks_others && !is_planted)
+}
+
+/// Starts the read that precedes a write.
+pub(super) fn begin_pre_read(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    place: KeyPlacement,
+    request: &Request,
+) -> Result<Admission, Fault> {
+    let mut pending_write = PendingWrite::new(cx.view, request);
+    if pending_write.is_convergent && !makes_others_wait(request) {
+        let may_fail = is_best_effort(request, true);
+        let left_ms =
+            if may_fail { pre_read_ms(cx.view, request, &place)? } else { request.left_ms };
+        pending_write.spare_ms = request.left_ms - left_ms;
+        let get = Request { left_ms, ..request.clone() };
+        return read::begin_at(cx, origin, &place, &get, Some(pending_write))
+            .map(|()| Admission::Asking);
+    }
+    if !makes_others_wait(request) {
+        let left_ms = pre_read_ms(cx.view, request, &place)?;
+        pending_write.spare_ms = request.left_ms - left_ms;
+        let get = Request::new(Op::Get { key: parts(&request.op).0.clone() });
+        let get = majority_for(request).applied_to(Request { left_ms, ..get });
+        return read::begin_at(cx, origin, &place, &get, Some(pending_write))
+            .map(|()| Admission::Asking);
+    }
+    let token = pending_write.token();
+    cx.queues.block_clients(origin, token);
+    let asked = read::begin_at(cx, origin, &place, request, Some(pending_write));
+    if asked.is_err() {
+        cx.queues.unblock_clients(origin, token);
+    }
+    asked.map(|()| Admission::Asking)
+}
+
+/// Reads a key for the batch at `origin`, and merges the result into this node's replica.
+pub(crate) fn read_for_batch(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    get: &Request,
+    name: Option<Actor>,
+) -> Result<(), Fault> {
+    let place = cx.view.place(get.op.key().expect("the request has a key"))?;
+    let pending_write = PendingWrite { name, ..PendingWrite::new(cx.view, get) };
+    read::begin_at(cx, origin, &place, get, Some(pending_write))
+}
+
+/// How long a best-effort pre-read waits for a majority. A write that cannot be acknowledged
+/// without one gains nothing by giving up early.
+pub(crate) fn pre_read_ms(
+    view: &ShardView,
+    request: &Request,
+    place: &KeyPlacement,
+) -> Result<u32, Fault> {
+    if needs_majority(view, request, &place.replica_set)? {
+        return Ok(request.left_ms);
+    }
+    Ok(request.left_ms.div_ceil(2).min(PRE_READ_TIMEOUT_MS))
+}
+
+/// Whether only a majority of the replicas can acknowledge a write.
+pub(crate) fn needs_majority(
+    view: &ShardView,
+    request: &Request,
+    replica_set: &[NodeId],
+) -> Result<bool, Fault> {
+    let is_sloppy = request.level == Consistency::Sloppy && view.has_fallbacks(replica_set);
+    Ok(!is_sloppy && Quorum::of_write(view, request, replica_set)?.is_majority())
+}
+
+/// Resumes a write after the other replicas have answered, or after a later wait for its
+/// record.
+pub(crate) fn resume(
+    cx: &mut Context<'_>,
+    Routing { origin, place }: Routing,
+    mut request: Box<Request>,
+    asked: Asked,
+) {
+    let token = request.op.key().expect("the request has a key").token;
+    // The ring may have changed while the write waited.
+    let replica_set = cx.view.replica_set(place.partition).unwrap_or(place.replica_set);
+    let place = KeyPlacement { replica_set, ..place };
+    let holds_key = makes_others_wait(&request) && !matches!(asked, Asked::Unordered(_))
+        || asked == Asked::EarlierAttempts && !convergent::is_retry(&request);
+    let admission = if request.left_ms == 0 {
+        // The client has timed out and may have retried at another replica.
+        Err(Fault::TimedOut)
+    } else {
+        lead::coordinate(cx, origin, place, &mut request, asked.clone())
+    };
+    if holds_key && !matches!(admission, Ok(Admission::Asking)) {
+        cx.queues.unblock_clients(origin, token);
+    }
+    match admission {
+        Ok(Admission::Done | Admission::Asking) => {}
+        Ok(Admission::Blocked) => {
+            // A longer wait would make the other replicas' answers stale.
+            request.left_ms = request.left_ms.min(LATE_MS);
+            let pre_read = PreRead { origin, request, place, asked };
+            cx.park(token, Waiting::Suspended(Box::new(pre_read)));
+        }
+        Err(fault) if matches!(asked, Asked::Unordered(_)) => {
+            let request_id = request.request_id.unwrap_or_else(|| cx.new_request_id());
+            let detail = format!("neither the log nor this site confirmed it ({})", fault.code());
+            cx.fail(origin, Fault::OutcomeUnknown { request_id, detail });
+        }
+        Err(fault) => late_writes::fail_or_forward(cx, Routing { origin, place }, request, fault),
+    }
+}
+
+/// Merges the local object with the one found on other replicas.
+pub(crate) fn merge_pre_read(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    key: &Key,
+    is_deletion: bool,
+    local: Versions,
+    found: Object,
+) -> Versions {
+    if is_deletion {
+        // Everything is about to be deleted, so store nothing; the disk may be full.
+        let owned = cx.partitions.owned(partition).expect("a leader owns the partition");
+        return Versions { object: merge(&owned.filled(key.token, local.object), &found), ..local };
+    }
+    if key.bucket == CHUNK_BUCKET || cx.view.is_convergent(key.bucket) {
+        // The context matters even if no entry changes: a third replica may hold what it covers.
+        let owned = cx.partitions.owned(partition).expect("a leader owns the partition");
+        let object = merge(&owned.filled(key.token, local.object.clone()), &found);
+        if object.dots().eq(local.object.dots()) {
+            return Versions { object, ..local };
+        }
+    } else if found.dots().eq(local.object.dots()) {
+        return local;
+    }
+    let item = ReplicaItem::of_state(key.clone(), found);
+    match serve::absorb(cx, partition, Some(local.object.clone()), item) {
+        Some(record) => {
+            sometimes!("a pre-read found a value that the leader lacked");
+            let object = record.object.clone();
+            let depends_on = cx.partitions.store(cx.table, [Box::new(record)].into(), None);
+            Versions { object, depends_on }
+        }
+        None => local,
+    }
+}
+
+impl PendingWrite {
+    fn new(view: &ShardView, request: &Request) -> Self {
+        let is_convergent = request.op.bucket().is_some_and(|it| view.is_convergent(it));
+        Self {
+            request: Box::new(request.clone()),
+            spare_ms: 0,
+            is_convergent,
+            name: None,
+            applied_by: Vec::new(),
+        }
+    }
+
+    /// The token of the write's key.
+    pub(crate) fn token(&self) -> Token {
+        self.request.op.key().expect("the request has a key").token
+    }
+
+    /// The write's request id, which other replicas may already know.
+    pub(crate) fn id(&self) -> Option<RequestId> {
+        self.request.request_id.filter(|_| self.applied_by.is_empty())
+    }
+
+    /// Notes that a replica has applied an attempt. Returns whether its object is still wanted: a
+    /// batch cannot move to that replica, which may not hold its other keys.
+    pub(crate) fn note_applied(&mut self, node: NodeId) -> bool {
+        self.applied_by.extend(self.name.map(|_| node));
+        self.name.is_some()
+    }
+
+    /// Adds a retry marker to the object of such a replica, so that the leader writes nothing new.
+    pub(crate) fn mark(&self, from: NodeId, object: &mut Object) {
+        if let Some(name) = self.name.filter(|_| self.applied_by.contains(&from)) {
+            object.ctx.add_retry_marker(name);
+        }
+    }
+
+    /// Whether the write needs every replica's context even if their siblings agree: it removes
+    /// what it does not outrank, or one of them has its retry marker.
+    pub(crate) fn needs_contexts(&self) -> bool {
+        let edit = ConvergentWrite::of(&self.request.op).map(|write| &write.edit);
+        matches!(self.request.op, Op::Delete { .. })
+            || !self.applied_by.is_empty()
+            || self.is_convergent
+                && edit.is_none_or(|it| it.is_removal() || it.needed_kind().is_none())
+    }
+
+    /// Whether the write needs only dots, not values. The reset of a counter records its shares.
+    pub(crate) fn needs_no_value(&self) -> bool {
+        matches!(self.request.op, Op::Delete { .. })
+            && !self.request.previous
+            && !self.is_convergent
+    }
+
+    /// Resumes the write with the object that a quorum returned.
+    pub(crate) fn on_found(
+        self,
+        cx: &mut Context<'_>,
+        routing: Routing,
+        deadline: Mono,
+        found: Object,
+    ) {
+        if self.is_for_batch() {
+            return self.notify_batch(cx, routing, Ok(found));
+        }
+        let request = self.resume(cx.now.mono, deadline);
+        resume(cx, routing, request, Asked::Versions(found));
+    }
+
+    /// Too few replicas answered, for this reason.
+    pub(crate) fn on_failed(
+        self,
+        cx: &mut Context<'_>,
+        routing: Routing,
+        deadline: Mono,
+        fault: Fault,
+    ) {
+        let may_lose = matches!(fault, Fault::Unavailable { .. } | Fault::Damaged { .. })
+            && self.request.op.key().is_some_and(|key| cx.is_timestamp_uncertain(key));
+        if self.is_for_batch() {
+            return self.notify_batch(cx, routing, Err(may_lose.then_some(Nack::Rebuilding)));
+        }
+        let token = self.token();
+        let replica_set = &routing.place.replica_set;
+        let may_fail = is_best_effort(&self.request, self.is_convergent)
+            && !(may_lose && needs_majority(cx.view, &self.request, replica_set) == Ok(true));
+        let request = self.resume(cx.now.mono, deadline);
+        if makes_others_wait(&request) {
+            cx.fail(routing.origin, fault);
+            cx.queues.unblock_clients(routing.origin, token);
+        } else if request.left_ms == 0 || !may_fail {
+            cx.fail(routing.origin, fault);
+        } else {
+            sometimes!("a write went ahead after its pre-read found no majority");
+            resume(cx, routing, request, Asked::Unanswered);
+        }
+    }
+
+    /// Handles a write that another replica has already applied. Applying it again would remove
+    /// later writes.
+    pub(crate) fn on_done(self, cx: &mut Context<'_>, routing: Routing, deadline: Mono) {
+        if self.is_for_batch() {
+            return self.notify_batch(cx, routing, Err(None));
+        }
+        let token = self.token();
+        let request = self.resume(cx.now.mono, deadline);
+        let holds_key = makes_others_wait(&request);
+        late_writes::forward_applied(cx, routing, request);
+        if holds_key {
+            cx.queues.unblock_clients(routing.origin, token);
+        }
+    }
+
+    fn is_for_batch(&self) -> bool {
+        matches!(self.request.op, Op::Get { .. })
+    }
+
+    /// Acknowledges the read to its batch, once this node's replica has merged what was `found`.
+    /// Without an object, a refusal says that the timestamp of the batch may be too early.
+    fn notify_batch(
+        self,
+        cx: &mut Context<'_>,
+        Routing { origin, place }: Routing,
+        found: Result<Object, Option<Nack>>,
+    ) {
+        let (Origin::Peer { call, .. }, Op::Get { key }) = (origin, self.request.op) else {
+            unreachable!("a batch reads on behalf of its own operation");
+        };
+        let message = match found {
+            Err(refusal) => Message::ReplicateAck { call, refusal },
+            Ok(object) => Message::Replicate {
+                call,
+                partition: place.partition,
+                left_ms: self.request.left_ms,
+                items: vec![ReplicaItem::of_state(key, object)],
+                repair: false,
+                cause: Cause::ReadRepair,
+            },
+        };
+        cx.send_local(Seq(0), message);
+    }
+
+    /// The write with the time that it has left, after a read with this `deadline`.
+    fn resume(self, now: Mono, deadline: Mono) -> Box<Request> {
+        let mut request = self.request;
+        request.left_ms = remaining_ms_floor(now, deadline.plus_ms(u64::from(self.spare_ms)));
+        request
+    }
+}

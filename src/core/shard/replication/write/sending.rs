@@ -1,0 +1,57 @@
+//! Sends a write to the other holders of its partition: directly within this site, and through a
+//! relay to each other one.
+//!
+//! Invariant: the messages leave only once the write is durable here, so every acknowledgement
+//! implies ours.
+
+use crate::api::Cause;
+use crate::causality::NodeId;
+use crate::hash::PartitionId;
+use crate::seq::Seq;
+use crate::shard::calls::{Ack, Acks, Context, OperationId};
+use crate::shard::protocol::relay::{Payload, Relay};
+use crate::shard::protocol::{Message, ReplicaItem};
+use crate::shard::replication::relay;
+
+/// A write on its way to the holders that do not have it.
+#[derive(Clone, Copy)]
+pub(super) struct Sending<'a> {
+    pub(super) id: OperationId,
+    pub(super) partition: PartitionId,
+    pub(super) replicas: &'a Acks,
+    pub(super) items: &'a [ReplicaItem],
+    pub(super) depends_on: Seq,
+    pub(super) left_ms: u32,
+}
+
+impl Sending<'_> {
+    /// Sends it to all of them. Those in other sites acknowledge only if it `awaits_relays`.
+    pub(super) fn replicate(self, cx: &mut Context<'_>, awaits_relays: bool) {
+        let view = cx.view;
+        self.send_directly(cx, |node| view.is_near(node));
+        if !view.has_sites() {
+            return;
+        }
+        let payload = Payload::Items(self.items.to_vec(), Cause::Write);
+        let mut relay = Relay::new(self.partition, self.left_ms, payload);
+        for (index, node) in self.waiting().filter(|_| awaits_relays) {
+            relay.await_ack(node, cx.operations.call(self.id, index));
+        }
+        relay::send_to_sites(&relay, cx, self.depends_on);
+    }
+
+    /// Sends it to those for which `is_sent` holds, without a relay.
+    pub(super) fn send_directly(self, cx: &mut Context<'_>, is_sent: impl Fn(NodeId) -> bool) {
+        for (index, node) in self.waiting().filter(|&(_, node)| is_sent(node)) {
+            let (call, items) = (cx.operations.call(self.id, index), self.items.to_vec());
+            let message = Message::merge(call, self.partition, self.left_ms, items, Cause::Write);
+            cx.send(self.depends_on, node, message);
+        }
+    }
+
+    /// The holders that have not answered, each with its request index.
+    fn waiting(self) -> impl Iterator<Item = (usize, NodeId)> {
+        let all = self.replicas.0.iter().enumerate();
+        all.filter_map(|(index, &(node, ack))| (ack == Ack::Waiting).then_some((index, node)))
+    }
+}

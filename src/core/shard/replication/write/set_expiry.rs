@@ -1,0 +1,68 @@
+//! EXPIRE, PERSIST and GETEX: change the expiry of the current value.
+//!
+//! The leader first reads from the other replicas (`pre_read.rs`), then decides in one step from
+//! its own copy and clock. The value keeps its timestamp, so a concurrent write through another
+//! leader wins. Concurrent changes of its expiry give it the same fingerprint, so they read as one
+//! value. With sites it also names its origin, so that it revives nothing (`causality/renewal.rs`).
+//!
+//! Unlike through the consensus log:
+//!
+//! * Of two `EXPIRE ... NX` at one leader, one succeeds. At two leaders, both may.
+//! * The value keeps its timestamp. A concurrent write through another leader wins; a concurrent
+//!   delete through another leader may leave the value alive until its new expiry.
+//! * At level `one` the leader reads no other replica, and may renew a value that they have
+//!   replaced.
+//! * The winner gets the new expiry. Other siblings stay unchanged if the bucket has the view
+//!   `siblings` or a merge rule matches the key.
+//! * Later requests for the key through the same node are ordered after the command, if that node
+//!   is a replica. A write through another node may also get the new expiry.
+
+use super::{Goal, Versions};
+use crate::api::{Expiry, OnlyIf, Reply};
+use crate::causality::Entry;
+use crate::marks::sometimes;
+use crate::shard::calls::Context;
+use crate::shard::protocol::Late;
+use crate::shard::replica::partition::{Seen, Write};
+use crate::shard::view::Quorum;
+
+/// Changes the expiry of the key's live winner, if the condition allows it.
+pub(super) fn set_expiry(
+    cx: &mut Context<'_>,
+    goal: Goal,
+    write: Write,
+    only_if: OnlyIf,
+    Versions { object: stored, depends_on: stored_at }: Versions,
+) {
+    let mut write = Write { keeps_value: true, ..write };
+    if write.done.is_none() {
+        let unix_ms = cx.now.unix_ms;
+        let shown = stored.live_winner(unix_ms);
+        let expiry_ms = write.expiry.at_leader(unix_ms, shown);
+        let is_allowed = |entry: &&Entry| only_if.allows(entry.expiry_ms, expiry_ms);
+        let Some(renewed) = shown.filter(is_allowed) else {
+            sometimes!("the expiry of a value was left unchanged");
+            let payload = shown.map(|entry| entry.payload.clone());
+            let (existed, shown) = (shown.is_some(), payload.filter(|_| goal.previous));
+            let reply = Reply::Unchanged { existed, shown };
+            let deadline = cx.now.mono.plus_ms(u64::from(goal.left_ms));
+            return cx.answer_by(goal.origin, stored_at, reply, deadline, Late::TimedOut);
+        };
+        sometimes!("the expiry of a value was changed");
+        write.value = Some(renewed.payload.clone());
+        (write.hlc, write.rid) = (renewed.hlc, stored.renewed_fingerprint(renewed));
+        write.expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
+        let quorum = Quorum::new(cx.view, goal.consistency, &goal.place.replica_set);
+        if cx.view.has_renewals() && (goal.consistency.is_by_site() || quorum.is_majority()) {
+            write.origin = stored.origin_for(renewed);
+        }
+        let is_deletion = (1..=unix_ms).contains(&expiry_ms);
+        if write.keeps_losers && !is_deletion {
+            // Replace all copies of this value, but no concurrent sibling.
+            let copies =
+                stored.entries.iter().filter(|entry| entry.fingerprint() == renewed.fingerprint());
+            write.seen = Seen::These(copies.map(|entry| entry.dot).collect());
+        }
+    }
+    super::apply(cx, goal, write, stored, stored_at);
+}

@@ -1,0 +1,51 @@
+//! What is refused while a bucket is converted to or from a single partition.
+
+use crate::api::conversion::Stage;
+use crate::api::{Attempt, Command, Fault, Op, Request};
+use crate::cluster::Layout;
+use crate::redis::eval::relocation;
+
+/// Refuses the request of a client during a conversion, and a retry across one.
+#[inline]
+pub(crate) fn check_request(layout: &Layout, request: &Request) -> Result<(), Fault> {
+    let all = &layout.extension.conversions;
+    if all.is_empty() {
+        return Ok(());
+    }
+    let Some(conversion) = request.op.bucket().and_then(|it| all.get(&it)) else { return Ok(()) };
+    if conversion.stage != Stage::Done {
+        return Err(paused());
+    }
+    let asked = if let Op::Outcome { id, .. } = request.op {
+        Some(id)
+    } else {
+        request.request_id.filter(|_| request.attempt == Attempt::Again && request.op.is_write())
+    };
+    // The records of earlier requests have stayed in the old partitions.
+    let Some(request_id) = asked.filter(|id| {
+        id.unix_ms().or(id.unix_ms_of_node()).is_some_and(|ms| ms < conversion.drained_ms)
+    }) else {
+        return Ok(());
+    };
+    let detail = String::from("its bucket was converted after the first attempt");
+    Err(Fault::OutcomeUnknown { request_id, detail })
+}
+
+/// Whether the leader of a log may run a command of a conversion; `None` for any other command.
+#[inline]
+pub(crate) fn check_command(layout: &Layout, command: &Command) -> Option<Result<(), Fault>> {
+    if let Command::Transaction(transaction) = command {
+        let (epoch, _) = relocation::of(transaction)?;
+        let is_current =
+            layout.conversion(transaction.bucket.id()).is_some_and(|it| it.epoch == epoch);
+        return Some(if is_current { Ok(()) } else { Err(paused()) });
+    }
+    let Command::GetPart(part) = command else { return None };
+    let is_copying = layout.conversion(part.key.bucket)?.stage == Stage::Copying;
+    (is_copying && layout.placed(part.key.bucket).has_placed(&part.key)).then_some(Ok(()))
+}
+
+fn paused() -> Fault {
+    let detail = String::from("the bucket is being converted; nothing was applied; retry later");
+    Fault::Unavailable { needed: 1, answered: 0, detail }
+}

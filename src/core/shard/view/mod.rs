@@ -1,0 +1,236 @@
+//! Layer 2: what a shard derives from the cluster view. That is where keys live, which nodes can be
+//! reached, and which policies and features apply.
+
+pub(crate) mod conversion;
+pub(crate) mod placement;
+mod quorum;
+mod replica_set;
+mod sites;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::api::{Concurrent, Fault, Merge, Mode};
+use crate::causality::NodeId;
+use crate::cluster::{Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, Phase, View};
+use crate::hash::{BucketId, Key, PartitionId};
+use crate::shard::protocol::{Message, Nack, describe_refusal, overloaded};
+pub(crate) use quorum::{Demand, Quorum};
+pub(crate) use replica_set::{KeyPlacement, REPLICA_SET_MAX, ReplicaSet, Routing};
+use sites::SiteIndex;
+
+/// The newest view that a shard has been given. It is empty until the first one arrives.
+#[derive(Debug, Default)]
+pub(crate) struct ShardView {
+    view: Option<Arc<View>>,
+    sites: SiteIndex,
+    /// See [`Input::Sick`](super::Input::Sick).
+    pub(crate) sick: BTreeSet<NodeId>,
+}
+
+impl ShardView {
+    /// Takes a new view, and returns the one before.
+    pub(crate) fn replace(&mut self, view: &Arc<View>) -> Option<Arc<View>> {
+        self.sites = SiteIndex::of(view);
+        self.view.replace(Arc::clone(view))
+    }
+
+    pub(crate) fn sites(&self) -> &SiteIndex {
+        &self.sites
+    }
+
+    pub(crate) fn get(&self) -> Option<&View> {
+        self.view.as_deref()
+    }
+
+    pub(crate) fn me(&self) -> Option<NodeId> {
+        self.get().map(|view| view.me)
+    }
+
+    pub(crate) fn layout(&self) -> Option<&Layout> {
+        self.get()?.layout.as_deref()
+    }
+
+    /// The layout, or the fault that explains why there is none.
+    pub(crate) fn require_layout(&self) -> Result<&Layout, Fault> {
+        self.layout().ok_or_else(|| self.no_cluster())
+    }
+
+    pub(crate) fn is_me(&self, node: NodeId) -> bool {
+        self.me() == Some(node)
+    }
+
+    /// Whether requests may be sent to `node` now.
+    pub(crate) fn reaches(&self, node: NodeId) -> bool {
+        self.get().is_some_and(|view| view.reaches(node))
+    }
+
+    /// The replica set of a partition; `None` if there is no layout or no such partition.
+    pub(crate) fn replica_set(&self, id: PartitionId) -> Option<ReplicaSet> {
+        Some(ReplicaSet::new(self.layout()?.table.get(usize::from(id.0))?))
+    }
+
+    /// The same without a copy; empty in those cases.
+    pub(crate) fn replicas(&self, id: PartitionId) -> &[NodeId] {
+        self.layout().and_then(|it| it.table.get(usize::from(id.0))).map_or(&[], |set| set)
+    }
+
+    /// The other replica set of a partition whose owners are changing.
+    pub(crate) fn joint_replicas(&self, id: PartitionId) -> Option<&[NodeId]> {
+        self.layout()?.joint_replica_set(id)
+    }
+
+    /// Every node that stores a partition: its replica set, and during a change the other one too.
+    pub(crate) fn holders(&self, id: PartitionId) -> smallvec::SmallVec<[NodeId; 4]> {
+        self.layout().map(|layout| layout.holders(id)).unwrap_or_default()
+    }
+
+    /// Whether this node is in the replica set that serves reads and coordinates writes.
+    pub(crate) fn serves(&self, id: PartitionId) -> bool {
+        self.me().is_some_and(|me| self.replicas(id).contains(&me))
+    }
+
+    /// A node's display name.
+    pub(crate) fn name(&self, node: NodeId) -> String {
+        let role = self.layout().and_then(|layout| layout.roles.get(&node));
+        role.map_or_else(|| node.to_string(), |role| role.name.clone())
+    }
+
+    /// Converts a peer refusal to a client fault.
+    pub(crate) fn fault_of(&self, why: Nack) -> Fault {
+        match why {
+            Nack::Overloaded => overloaded("too many requests are waiting for the disk"),
+            Nack::DiskFull | Nack::HintsFull => Fault::DiskFull,
+            Nack::Expired => Fault::TimedOut,
+            Nack::Stopping => Fault::ShuttingDown,
+            Nack::Rebuilding | Nack::NotOwner | Nack::Done => {
+                self.unavailable_here(describe_refusal(why))
+            }
+        }
+    }
+
+    /// The fault for a request that this node cannot serve now. Nothing was changed.
+    pub(crate) fn unavailable_here(&self, why: &str) -> Fault {
+        let name = self.me().map_or_else(String::new, |me| self.name(me));
+        Fault::Unavailable {
+            needed: 1,
+            answered: 0,
+            detail: format!("{name} {why}; nothing was applied; retry shortly"),
+        }
+    }
+
+    /// Looks up a key's partition and replica set.
+    pub(crate) fn place(&self, key: &Key) -> Result<KeyPlacement, Fault> {
+        let layout = self.require_layout()?;
+        let partition = key.token.partition(layout.partitions);
+        let replica_set = ReplicaSet::new(layout.replica_set(partition));
+        Ok(KeyPlacement { partition, replica_set })
+    }
+
+    /// The fault that explains why there is no layout.
+    pub(crate) fn no_cluster(&self) -> Fault {
+        let detail = match self.get().map(|view| &view.phase) {
+            None => String::from("the node is starting"),
+            Some(Phase::Unborn(detail) | Phase::Refused(detail)) => detail.clone(),
+            Some(Phase::Member) => String::from("the node is about to adopt the layout"),
+        };
+        Fault::NoCluster { detail }
+    }
+
+    /// The ring epoch of the current view.
+    pub(crate) fn ring_epoch(&self) -> u32 {
+        self.layout().map_or(0, Layout::ring_epoch)
+    }
+
+    /// Whether this site has nodes outside this replica set.
+    pub(crate) fn has_fallbacks(&self, replica_set: &[NodeId]) -> bool {
+        let Some(layout) = self.layout() else { return false };
+        if !self.has_sites() {
+            return layout.roles.len() > replica_set.len();
+        }
+        layout.roles.keys().any(|node| self.is_near(*node) && !replica_set.contains(node))
+    }
+
+    /// The nodes of this site that may store hints for a partition, in preference order.
+    pub(crate) fn fallbacks(&self, partition: PartitionId) -> Vec<NodeId> {
+        let (Some(layout), Some(me)) = (self.layout(), self.me()) else { return Vec::new() };
+        layout.fallbacks_in(partition, layout.site_of(me))
+    }
+
+    /// The layout, if the cluster may use what was added after the first release.
+    pub(crate) fn upgraded_layout(&self, what: &str) -> Result<&Layout, Fault> {
+        let layout = self.require_layout()?;
+        if layout.has_level_2() {
+            return Ok(layout);
+        }
+        Err(Fault::NotSupported {
+            what: what.to_owned(),
+            instead: String::from(
+                "the cluster still uses the formats of the first release; upgrade every node, then \
+                 run `peerage cluster upgrade`",
+            ),
+        })
+    }
+
+    /// Whether a key's siblings are kept until a write supersedes them.
+    pub(crate) fn keeps_losers(&self, key: &Key) -> bool {
+        let policy = self.layout().and_then(|layout| layout.buckets.policy(key.bucket));
+        policy.is_some_and(|policy| policy.view == Concurrent::Siblings)
+            || self.merge_rule(key).is_some()
+    }
+
+    /// The merge rule that plain reads apply to a key's siblings.
+    pub(crate) fn merge_rule(&self, key: &Key) -> Option<Merge> {
+        self.layout()?.buckets.rule(key)
+    }
+
+    /// Whether the plain and the conditional writes of a key are put into one order: in a bucket of
+    /// a masterless cluster that shows one winner and has no merge rule for the key.
+    pub(crate) fn orders_writes(&self, key: &Key) -> bool {
+        self.layout().is_some_and(Layout::has_level_3)
+            && !key.bucket.is_internal()
+            && !self.has_primary()
+            && !self.is_linearizable(key.bucket)
+            && !self.is_convergent(key.bucket)
+            && !self.keeps_losers(key)
+    }
+
+    pub(crate) fn has_renewals(&self) -> bool {
+        self.layout().is_some_and(Layout::has_renewals)
+    }
+
+    pub(crate) fn is_convergent(&self, bucket: BucketId) -> bool {
+        self.layout().is_some_and(|layout| layout.is_convergent(bucket))
+    }
+
+    pub(crate) fn is_linearizable(&self, bucket: BucketId) -> bool {
+        self.layout().is_some_and(|layout| layout.is_linearizable(bucket))
+    }
+
+    pub(crate) fn has_level_4(&self) -> bool {
+        self.layout().is_some_and(Layout::has_level_4)
+    }
+
+    /// A request as a [`Message::Settled`], if that `is_needed` and every node understands it.
+    pub(crate) fn settled_if(&self, is_needed: bool, request: Message) -> Message {
+        if is_needed && self.has_level_4() { Message::Settled(Box::new(request)) } else { request }
+    }
+
+    #[inline]
+    pub(crate) fn has_evicting_buckets(&self) -> bool {
+        self.layout().is_some_and(|layout| !layout.extension.partitioning.evicting.is_empty())
+    }
+
+    pub(crate) fn evicting_buckets(&self) -> Vec<BucketId> {
+        let evicting = self.layout().map(|layout| &layout.extension.partitioning.evicting);
+        evicting.into_iter().flatten().copied().collect()
+    }
+
+    pub(crate) fn evicts(&self, bucket: BucketId) -> bool {
+        self.layout().is_some_and(|layout| layout.evicts(bucket))
+    }
+
+    pub(crate) fn has_primary(&self) -> bool {
+        self.layout().is_some_and(|layout| layout.mode() == Mode::PrimarySecondary)
+    }
+}
