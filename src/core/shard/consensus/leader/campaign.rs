@@ -11,159 +11,75 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::rollback::Rollback;
+use super::proposer::{Broadcaster, Recovery, Term, apply};
 use super::survivors::Survivors;
-use super::{Leader, POLL_MS, Resign, Stage, rollback};
+use super::{POLL_MS, rollback};
 use crate::causality::{Actor, Dot, NodeId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
-use crate::shard::consensus::commands::Deletions;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::log::acceptor::rank;
-use crate::shard::protocol::consensus::{
-    Ballot, Body, EntryId, Head, LogEntry, Phase, Survivor, Vote, VoterStatus, Window,
-};
-use crate::time::Mono;
+use crate::shard::protocol::consensus::{Ballot, Body, EntryId, Head, LogEntry, Vote, Window};
 
 #[derive(Debug, Default)]
 pub(super) struct Campaign {
-    /// Each promise: the vote, and whether the replica can be trusted to remember.
-    promises: BTreeMap<NodeId, (Option<Vote>, bool)>,
-    /// Requests for missing writes so far. They go to one replica after the other.
+    promises: BTreeMap<NodeId, Promise>,
+    /// How often the candidate has asked for missing writes. It asks the replicas in turn.
     catch_ups: usize,
-    /// A replica that holds the writes that this one lacks.
+    /// A replica that holds the writes that the candidate lacks.
     source: Option<NodeId>,
-    survivors: Survivors,
+    pub(super) survivors: Survivors,
 }
 
-impl Leader {
-    pub(crate) fn on_promise(
-        &mut self,
-        (from, at): (NodeId, Mono),
-        ballot: Ballot,
-        promise: (Option<Vote>, bool),
-    ) {
-        if let Stage::Campaign(campaign) = &mut self.stage
-            && ballot == self.ballot
-        {
-            if promise.1 {
-                self.members.entry(from).or_default().heard = Some(at);
-            }
-            campaign.promises.insert(from, promise);
-        }
+/// A replica's last vote, and whether the replica can be trusted to remember all its votes.
+pub(super) type Promise = (Option<Vote>, bool);
+
+impl Campaign {
+    pub(super) fn on_promise(&mut self, from: NodeId, promise: Promise) {
+        self.promises.insert(from, promise);
     }
 
-    pub(crate) fn on_survivor(&mut self, from: NodeId, survivor: Survivor) {
-        if let Stage::Campaign(campaign) = &mut self.stage {
-            campaign.survivors.0.insert(from, survivor);
-        }
-    }
-
-    /// Starts phase 1 with a ballot above every one that this replica knows.
-    pub(super) fn begin_ballot(
+    pub(super) fn advance(
         &mut self,
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
-        wants_joint: bool,
-    ) {
-        let quorums = &env.quorums;
-        let wanted = if wants_joint { quorums.joint_epoch() } else { quorums.lowest_epoch() };
-        let actor = env.cx.view.get().and_then(|view| view.actor);
-        self.ballot = Ballot {
-            epoch: wanted.max(replica.highest.epoch),
-            round: replica.highest.round + 1,
-            node: env.me,
-            incarnation: actor.expect("a replica that may lead has an actor").epoch(),
-        };
-        replica.highest = self.ballot;
-        for (node, member) in std::mem::take(&mut self.members) {
-            if let VoterStatus::Lost { ticket } = member.status {
-                self.tickets.insert(node, ticket);
-            }
-        }
-        self.tickets.extend(replica.acceptor.ticket().map(|ticket| (env.me, ticket)));
-        self.stage = Stage::Campaign(Campaign::default());
-        (self.since, self.is_handed_over) = (env.now(), false);
-        self.next_broadcast = Some(env.now());
-        (self.offer, self.notice) = (None, None);
-        self.rollback = Rollback::Unknown;
-        self.abandon_round();
-        self.forget_pages();
-        self.replies.return_unconfirmed(env);
-    }
-
-    /// Takes a new ballot when the ring has changed, when a new replica set is ready for a joint
-    /// ballot, or when a replica needs its vote back.
-    pub(super) fn renew_ballot(
-        &mut self,
-        env: &mut Env<'_, '_>,
-        replica: &mut Replica,
-    ) -> Result<(), Resign> {
-        let is_outdated = self.ballot.epoch < env.quorums.lowest_epoch();
-        if is_outdated && !env.quorums.has_primary && !self.has_requests() {
-            return Err(Resign(None));
-        }
-        let is_ready = |node| self.member(node).status != VoterStatus::NotReady;
-        let wants_joint = self.ballot.epoch == env.quorums.lowest_epoch()
-            && env.quorums.covers_target_sites(env.cx.view, is_ready);
-        let has_new_ticket = self.members.iter().any(|(node, member)| {
-            matches!(member.status, VoterStatus::Lost { ticket }
-                if self.tickets.get(node) != Some(&ticket))
-        });
-        if is_outdated || wants_joint || has_new_ticket {
-            self.begin_ballot(env, replica, wants_joint);
-        }
-        Ok(())
-    }
-
-    pub(super) fn advance_campaign(&mut self, env: &mut Env<'_, '_>, replica: &mut Replica) {
-        let Stage::Campaign(campaign) = &mut self.stage else { return };
-        let is_due = self.next_broadcast.is_none_or(|due| due <= env.now());
+        &Term { ballot, since, .. }: &Term,
+        broadcaster: &mut Broadcaster,
+    ) -> Recovery {
+        let is_due = broadcaster.due().is_none_or(|due| due <= env.now());
         let follows_loss = env.quorums.has_lost_majority()
             && env.has_level_4()
-            && campaign.votes().all(|(_, entry)| env.quorums.precedes_loss(entry.head.id.ballot));
-        if (!follows_loss || campaign.survivors.reconcile(env, (self.ballot, self.since), is_due))
-            && let Some(mut entry) = campaign.first_entry(env, replica, self.ballot, is_due)
+            && self.votes().all(|(_, entry)| env.quorums.precedes_loss(entry.head.id.ballot));
+        if (!follows_loss || self.survivors.reconcile(env, (ballot, since), is_due))
+            && let Some(mut entry) = self.first_entry(env, replica, ballot, is_due)
         {
             if follows_loss
                 && entry.head.last.seq == 0
                 && env.owned().undo.is_torn()
                 && !planted(ExtraBug::TornTreesKept)
             {
-                self.yields_to = campaign.survivors.better(env);
-                if self.yields_to.is_some() || replica.follower.is_applying() {
-                    self.next_broadcast = Some(env.now().plus_ms(POLL_MS));
-                    return;
+                let better = self.survivors.better_leader(env);
+                if better.is_some() || replica.follower.is_applying() {
+                    broadcaster.restart_at(env.now().plus_ms(POLL_MS));
+                    return better.map_or(Recovery::Wait, Recovery::YieldTo);
                 }
                 entry = rollback::announce(env, &entry);
             }
-            // With two replicas, whatever was acknowledged is applied here too. Asking for no more
-            // lets the log move on without a dead second replica.
-            let applied = env.owned().clock().base_of(entry.head.last.actor);
-            self.handover =
-                if env.quorums.current.len() == 2 { applied } else { entry.head.last.seq };
-            self.deletions = Deletions::new(entry.head.last, env.quorums.partitions);
-            self.replies.keep_only(env, entry.head.id);
-            return self.propose(env, replica, (entry, Phase::Establishing));
-        }
-        if env.is_full() {
-            // It would refuse the writes that it must apply before it can lead.
-            self.yields_to = campaign.source;
+            return Recovery::Propose(entry);
         }
         if is_due {
-            self.next_broadcast = Some(env.now().plus_ms(POLL_MS + env.round_trip_ms()));
-            let quorums = env.quorums;
-            for &node in quorums.current {
-                if !campaign.promises.contains_key(&node) && env.cx.view.reaches(node) {
-                    env.send(node, Body::Prepare { ballot: self.ballot });
+            broadcaster.restart_at(env.now().plus_ms(POLL_MS + env.round_trip_ms()));
+            for &node in env.quorums.current {
+                if !self.promises.contains_key(&node) && env.cx.view.reaches(node) {
+                    env.send(node, Body::Prepare { ballot });
                 }
             }
         }
+        // A full candidate would refuse the writes that it must apply before it can lead.
+        self.source.filter(|_| env.is_full()).map_or(Recovery::Wait, Recovery::YieldTo)
     }
-}
 
-impl Campaign {
     fn votes(&self) -> impl Iterator<Item = &Vote> {
         self.promises.values().filter_map(|(vote, _)| vote.as_ref())
     }
@@ -195,8 +111,7 @@ impl Campaign {
         if let Some((_, own)) = replica.acceptor.vote()
             && is_decided(own.head.id)
         {
-            replica.follower.learn(Arc::clone(own), env.now());
-            replica.follower.apply(env);
+            apply(env, replica, Arc::clone(own));
         }
         let applied = env.owned().clock().base_of(head.last.actor);
         if planted(Bug::LogSlotNotRecovered)
@@ -212,14 +127,13 @@ impl Campaign {
         let is_alone = has_gap && quorums.is_single() && !replica.follower.is_applying();
         if !is_certain || is_alone || is_cut_short && !has_gap {
             // The entry may have been acknowledged, and nobody can tell any more: keep its writes.
-            replica.follower.learn(Arc::clone(&entry), env.now());
-            replica.follower.apply(env);
+            apply(env, replica, Arc::clone(&entry));
             env.check_trees(head.last);
             let first = restart(env, ballot, Some(head));
             if quorums.is_single() || !entry.has_events() {
                 return Some(first);
             }
-            // Replies will show them, so a majority must have them before the log goes on.
+            // Replies will show those writes, so a majority needs them before the log goes on.
             return Some(Arc::new(LogEntry {
                 head: first.head,
                 items: entry.items.clone(),
@@ -228,7 +142,7 @@ impl Campaign {
         }
         let highest = env.owned().clock().highest_of(head.last.actor);
         if quorums.is_single() && applied == highest && applied > head.last.seq {
-            // It has written entries without votes (`alone.rs`), whose results are gone.
+            // This replica wrote entries without votes (`alone.rs`), whose results are gone.
             let (last, id) =
                 (Dot { seq: applied, ..head.last }, EntryId { ballot, index: head.id.index + 1 });
             let window = Window {

@@ -20,7 +20,7 @@ use crate::time::Mono;
 
 #[derive(Debug, Default)]
 pub(crate) struct FormerReplicas {
-    /// The newest ring epoch that each has reported.
+    /// The newest ring epoch that each former replica has reported.
     epochs: BTreeMap<NodeId, u32>,
     next_request: Mono,
 }
@@ -31,7 +31,7 @@ impl FormerReplicas {
         *known = epoch.max(*known);
     }
 
-    /// Asks those that are not known to have heard of the move.
+    /// Asks the former replicas that are not known to have heard of the move.
     pub(super) fn ask(&mut self, env: &mut Env<'_, '_>) {
         let view = env.cx.view;
         let Some(former) = awaited(env).filter(|_| env.now() >= self.next_request) else { return };
@@ -43,7 +43,7 @@ impl FormerReplicas {
         self.next_request = env.now().plus_ms(POLL_MS);
     }
 
-    /// Whether enough of them know of the move to reply to a request from `caller`.
+    /// Whether enough former replicas know of the move to reply to a request from `caller`.
     pub(super) fn allow_reply(
         &self,
         env: &Env<'_, '_>,

@@ -1,6 +1,6 @@
 //! How a leader that is [unfit](Unfit) hands its log to another replica.
 //!
-//! It does so only if the other replicas form a healthy majority without it; otherwise it is still
+//! A leader leaves only if the others form a healthy majority without it; otherwise it is still
 //! the best leader for reads and deletes. It first finishes the entry in flight, so that no outcome
 //! becomes unknown. Then it names the most advanced replica as its successor, which need not wait
 //! for a timeout. Source: leadership transfer in Ongaro, "Consensus: Bridging Theory and Practice".
@@ -13,13 +13,14 @@
 //! or script first, so one that only reads, deletes or removes members succeeds. Changing an expiry
 //! needs disk space but no memory.
 
-use super::{Leader, Member, Stage};
+use super::proposer::{Member, Proposer, Term};
 use crate::causality::NodeId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::fitness::Unfit;
-use crate::shard::protocol::consensus::{Ballot, Phase};
+use crate::shard::protocol::consensus::Phase;
+use crate::time::Mono;
 
 /// How long a leader tries to finish its entry before it steps down anyway, in milliseconds.
 const FINISH_MS: u64 = 500;
@@ -28,25 +29,49 @@ const INQUIRY_MS: u64 = 200;
 /// After a stall of so many milliseconds, any replica that answers is taken for a better leader.
 const HUNG_MS: u64 = 2_000;
 
-impl Leader {
-    /// Its ballot and its successor, if it is to step down now.
-    pub(crate) fn hand_off(&mut self, env: &Env<'_, '_>) -> Option<(Ballot, NodeId)> {
-        if let Some(successor) = self.yields_to {
-            return Some((self.ballot, successor));
+#[derive(Debug, Default)]
+pub(super) struct Handoff {
+    /// When the leader steps down at the latest, if it is finishing its entry in order to do so.
+    leaves_by: Option<Mono>,
+    /// The replica that must take over at once.
+    yields_to: Option<NodeId>,
+}
+
+/// The leader's unfinished work.
+#[derive(Clone, Copy)]
+pub(super) struct Workload {
+    pub(super) has_requests: bool,
+    pub(super) has_replies: bool,
+    /// Whether a large script is running, which can look like a stalled disk.
+    pub(super) is_busy: bool,
+}
+
+impl Handoff {
+    pub(super) fn yield_to(&mut self, node: NodeId) {
+        self.yields_to = Some(node);
+    }
+
+    /// Returns the successor if the leader should step down now.
+    pub(super) fn advance(
+        &mut self,
+        env: &Env<'_, '_>,
+        proposer: &Proposer,
+        work: Workload,
+    ) -> Option<NodeId> {
+        if self.yields_to.is_some() {
+            return self.yields_to;
         }
-        let is_busy = |it: &Unfit| matches!(it, Unfit::Stalled(_)) && env.now() < self.busy_until;
+        let is_busy = |it: &Unfit| matches!(it, Unfit::Stalled(_)) && work.is_busy;
         let unfit =
             env.unfit().filter(|it| !is_busy(it) && !planted(ExtraBug::LogLeaderNeverYields));
-        let Some((unfit, successor)) = unfit.and_then(|it| Some((it, self.successor(env, it)?)))
-        else {
+        let successor = unfit.and_then(|it| successor(env, proposer, it, work));
+        let Some((unfit, successor)) = unfit.zip(successor) else {
             self.leaves_by = None;
             return None;
         };
-        self.abandon_round();
         let leaves_by =
             *self.leaves_by.get_or_insert(env.now().plus_ms(FINISH_MS + 2 * env.round_trip_ms()));
-        let is_proposing = matches!(self.stage, Stage::Leading(_, Phase::Proposed));
-        let is_finished = !is_proposing && self.replies.is_empty();
+        let is_finished = proposer.phase() != Some(Phase::Proposed) && !work.has_replies;
         let is_stalled = matches!(unfit, Unfit::Stalled(_));
         if !is_finished && !is_stalled && env.now() < leaves_by {
             return None;
@@ -54,49 +79,53 @@ impl Leader {
         sometimes!("a stopping node handed a log over", unfit == Unfit::Stopping);
         sometimes!("a full node handed a log over", unfit == Unfit::Full);
         sometimes!("a node with a stalled disk handed a log over", is_stalled);
-        Some((self.ballot, successor))
+        Some(successor)
     }
 
-    /// Whether it is finishing its entry in order to step down.
-    pub(crate) fn is_leaving(&self) -> bool {
+    pub(super) fn is_leaving(&self) -> bool {
         self.leaves_by.is_some()
     }
 
     /// Whether requests stay queued, because a successor may soon run them.
-    pub(super) fn holds_requests(&self, env: &Env<'_, '_>) -> bool {
-        let is_unheard = |node| env.cx.view.reaches(node) && self.member(node).answered == 0;
+    pub(super) fn holds_requests(&self, env: &Env<'_, '_>, term: &Term) -> bool {
+        let is_unheard = |node| env.cx.view.reaches(node) && term.member(node).answered == 0;
         let is_inquiring = env.is_full()
-            && env.now().ms_since(self.since) < INQUIRY_MS + 2 * env.round_trip_ms()
+            && env.now().ms_since(term.since) < INQUIRY_MS + 2 * env.round_trip_ms()
             && env.quorums.count(is_unheard) > 0;
         self.is_leaving() || is_inquiring
     }
+}
 
-    /// The most advanced of the other replicas, if enough of them are better off than this one.
-    fn successor(&self, env: &Env<'_, '_>, unfit: Unfit) -> Option<NodeId> {
-        let own = self.member(env.me);
-        let has_room = |it: Member| it.answered > 0 && it.heard.is_some() && !it.is_full;
-        let is_better = |member: Member| match unfit {
-            Unfit::Stopping => true,
-            Unfit::Full => has_room(member),
-            Unfit::Stalled(since) => {
-                let is_campaign = matches!(self.stage, Stage::Campaign(_));
-                // If the stalled put belongs to another partition, the leader's own replica still
-                // answers in time, although requests wait for the disk or are refused.
-                let hangs = self.has_requests() && env.now().ms_since(since) >= HUNG_MS;
-                let is_ahead = is_campaign || hangs || member.answered > own.answered;
-                member.heard >= Some(since) && is_ahead || env.is_full() && has_room(member)
-            }
-        };
-        let is_healthy =
-            |node| node != env.me && env.cx.view.reaches(node) && is_better(self.member(node));
-        if env.quorums.count(is_healthy) < env.quorums.majority() {
-            return None;
+/// The most advanced of the other replicas, if enough of them are better off than this one.
+fn successor(
+    env: &Env<'_, '_>,
+    proposer: &Proposer,
+    unfit: Unfit,
+    work: Workload,
+) -> Option<NodeId> {
+    let (term, own) = (&proposer.term, proposer.term.member(env.me));
+    let has_room = |it: Member| it.answered > 0 && it.heard.is_some() && !it.is_full;
+    let is_better = |member: Member| match unfit {
+        Unfit::Stopping => true,
+        Unfit::Full => has_room(member),
+        Unfit::Stalled(since) => {
+            let is_campaign = proposer.phase().is_none();
+            // If the stalled put belongs to another partition, the leader's own replica still
+            // answers in time, although requests wait for the disk or are refused.
+            let hangs = work.has_requests && env.now().ms_since(since) >= HUNG_MS;
+            let is_ahead = is_campaign || hangs || member.answered > own.answered;
+            member.heard >= Some(since) && is_ahead || env.is_full() && has_room(member)
         }
-        let healthy = env.quorums.current.iter().copied().filter(|&node| is_healthy(node));
-        // Of equals the first one, which coordinators try first too.
-        healthy.rev().max_by_key(|&node| {
-            let member = self.member(node);
-            (!member.is_full, member.accepted, member.applied)
-        })
+    };
+    let is_healthy =
+        |node| node != env.me && env.cx.view.reaches(node) && is_better(term.member(node));
+    if env.quorums.count(is_healthy) < env.quorums.majority() {
+        return None;
     }
+    let healthy = env.quorums.current.iter().copied().filter(|&node| is_healthy(node));
+    // A tie goes to the first replica, which coordinators also try first.
+    healthy.rev().max_by_key(|&node| {
+        let member = term.member(node);
+        (!member.is_full, member.accepted, member.applied)
+    })
 }

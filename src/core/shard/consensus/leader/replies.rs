@@ -1,48 +1,43 @@
-//! Requests that wait at the leader, and replies that wait until they are safe to send.
+//! Replies that wait until they are safe to send.
 //!
 //! The replies of a round are safe when its entry is decided. A round that writes nothing needs a
 //! quorum to confirm the ballot after its requests arrived, or a deposed leader would answer from
 //! old data. In masterless mode plain reads and deletes must see what a reply reports. So it also
-//! waits until a majority has applied the log, unless their votes suffice (`log/doubt.rs`), and
-//! just after a ring change until no majority of the old replica set can serve them (`former.rs`).
+//! waits until a majority has applied the log, or has voted for it (`partition/doubt.rs`). Just
+//! after a ring change, it waits until the old replica set can serve no reads (`former.rs`).
 
-use std::collections::BTreeMap;
-
-use super::{Leader, Member};
-use crate::api::{Command, Fault, Reply};
+use super::former::FormerReplicas;
+use super::proposer::{Proposer, Term};
+use super::requests::{Caller, Waiter};
+use crate::api::Reply;
 use crate::causality::{Dot, NodeId};
 use crate::planted::{Bug, ExtraBug, planted};
-use crate::redis::eval::Environment;
 use crate::redis::notifications::KeyEvent;
 use crate::seq::Seq;
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::pages::ColdPages;
-use crate::shard::protocol::consensus::{Body, Done, EntryId, Job, reads};
+use crate::shard::protocol::byte;
+use crate::shard::protocol::consensus::{Body, Done, EntryId, Job, Phase, reads};
 use crate::shard::protocol::copies::Copies;
-use crate::shard::protocol::{CallId, Message, byte};
 use crate::shard::replication::key_events;
-use crate::time::Mono;
 
-/// The coordinator that waits for a request.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Caller {
-    pub(crate) node: NodeId,
-    pub(crate) call: CallId,
-    pub(crate) deadline: Mono,
-}
+#[derive(Debug, Default)]
+pub(super) struct Replies(Vec<RoundReplies>);
 
-/// A request that has not been evaluated.
+/// The replies of one round.
 #[derive(Debug)]
-pub(crate) struct Waiter {
-    pub(crate) caller: Caller,
-    pub(crate) job: Job,
-    /// Set once a transaction has run and missed keys.
-    pub(crate) environment: Option<Environment>,
-    pub(super) pages: ColdPages,
-    /// The majority read of the last round in which it waited for pages.
-    pub(super) read_serial: Option<u64>,
-    /// Whether it was part of an offer that a replica disagreed with.
-    pub(super) was_withdrawn: bool,
+pub(super) struct RoundReplies {
+    pending: Vec<PendingReply>,
+    /// The entry of the round, if it wrote anything.
+    entry: Option<EntryId>,
+    /// The first broadcast that can confirm the ballot for a round without an entry.
+    serial: u64,
+    is_safe: bool,
+    /// Whether the round is an offer that no other replica has agreed with.
+    is_offered: bool,
+    /// Whether the votes for the last entry stand in for its values.
+    can_reply_before_followers_apply: bool,
+    /// The last dot that the replies depend on.
+    upto: Dot,
 }
 
 /// The reply to a request that was evaluated.
@@ -57,59 +52,30 @@ pub(super) struct PendingReply {
     pub(super) job: Option<Box<Job>>,
 }
 
-/// The replies of one round.
-#[derive(Debug)]
-pub(super) struct RoundReplies {
-    pub(super) pending: Vec<PendingReply>,
-    /// The entry of the round, if it wrote anything.
-    pub(super) entry: Option<EntryId>,
-    /// Otherwise the first broadcast that can confirm the ballot.
-    pub(super) serial: u64,
-    pub(super) is_safe: bool,
-    /// Whether it is an offer that no other replica has agreed with.
-    pub(super) is_offered: bool,
-    /// Whether the votes for the last entry stand in for its values.
-    pub(super) votes_suffice: bool,
-    /// The last dot that the replies depend on.
-    pub(super) upto: Dot,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Replies(Vec<RoundReplies>);
-
-type Answers = Vec<(Caller, Done)>;
-
-impl Caller {
-    pub(crate) fn answer(self, env: &mut Env<'_, '_>, result: Done) {
-        env.send(self.node, Body::Done { call: self.call, result });
-    }
-}
-
-impl Waiter {
-    pub(crate) fn new(caller: Caller, mut job: Job) -> Self {
-        job.task.find_group();
-        Self {
-            caller,
-            job,
-            environment: None,
-            pages: ColdPages::default(),
-            read_serial: None,
-            was_withdrawn: false,
-        }
-    }
-
-    pub(super) fn bytes(&self) -> usize {
-        self.job.task.command().map_or(0, Command::bytes)
-    }
-}
+pub(super) type Answers = Vec<(Caller, Done)>;
 
 impl Replies {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn push(&mut self, round: RoundReplies) {
-        self.0.push(round);
+    /// Adds the replies of a round, after the round has proposed its entry if it has one.
+    pub(super) fn push(
+        &mut self,
+        pending: Vec<PendingReply>,
+        proposer: &Proposer,
+        serial: u64,
+        is_offered: bool,
+    ) {
+        self.0.push(RoundReplies {
+            pending,
+            entry: proposer.entry_in(Phase::Proposed).map(|entry| entry.head.id),
+            serial,
+            is_safe: false,
+            is_offered,
+            can_reply_before_followers_apply: proposer.can_reply_before_followers_apply,
+            upto: proposer.newest_entry().expect("a round follows an entry").head.last,
+        });
     }
 
     pub(super) fn on_decided(&mut self, id: EntryId) {
@@ -141,10 +107,8 @@ impl Replies {
     }
 
     pub(super) fn need_only_majority(&self) -> bool {
-        self.0
-            .iter()
-            .flat_map(|round| &round.pending)
-            .all(|it| matches!(it.copies, Copies::Any(..=1)))
+        let mut pending = self.0.iter().flat_map(|round| &round.pending);
+        pending.all(|it| matches!(it.copies, Copies::Any(..=1)))
     }
 
     /// Whether a reply waits for replicas to apply the log.
@@ -166,7 +130,7 @@ impl Replies {
     }
 
     /// Takes out some rounds, and returns what their callers are told.
-    fn abandon(
+    pub(super) fn abandon(
         &mut self,
         next: Option<NodeId>,
         is_abandoned: impl Fn(&RoundReplies) -> bool,
@@ -178,65 +142,32 @@ impl Replies {
         }
         answers
     }
-}
-
-impl Leader {
-    /// Steps down, and tells every caller what is known.
-    pub(crate) fn resign(mut self, env: &mut Env<'_, '_>, next: Option<NodeId>) {
-        self.blocked.wake_all();
-        self.wake_clients(env);
-        answer_all(env, self.into_answers(next));
-    }
-
-    /// Tells the coordinators of woken clients. Their commands queue behind the write that woke
-    /// them, so that need not be decided yet.
-    pub(super) fn wake_clients(&mut self, env: &mut Env<'_, '_>) {
-        for (node, call) in self.blocked.advance(env.now()) {
-            env.cx.send(
-                Seq(0),
-                node,
-                Message::ForwardReply { call, reply: Box::new(Reply::Count(0)) },
-            );
-        }
-    }
-
-    /// What its callers are told when it steps down.
-    pub(crate) fn into_answers(mut self, next: Option<NodeId>) -> Answers {
-        self.abandon_round();
-        self.forget_pages();
-        let mut answers = self.replies.abandon(next, |_| true);
-        answers.extend(self.queue.iter().map(|waiter| (waiter.caller, Done::Elsewhere(next))));
-        answers
-    }
 
     /// Sends the replies that have become safe.
-    pub(super) fn release_replies(&mut self, env: &mut Env<'_, '_>) {
-        if self.has_requests() {
-            self.former_replicas.ask(env);
-        }
-        let mut rounds = std::mem::take(&mut self.replies.0);
-        for round in &mut rounds {
+    pub(super) fn release(&mut self, env: &mut Env<'_, '_>, term: &Term, former: &FormerReplicas) {
+        for round in &mut self.0 {
             round.is_safe |= round.entry.is_none()
                 && !round.is_offered
-                && (self.has_quorum(env, |member| member.confirmed >= round.serial)
+                && (term.has_quorum(env, |member| member.confirmed >= round.serial)
                     || planted(Bug::LogBallotNotConfirmed));
             if !round.is_safe {
                 continue;
             }
-            let has_applied = |node| self.member(node).applied >= round.upto.seq;
-            let is_on_quorum = env.quorums.is_quorum(self.ballot, has_applied);
+            let has_applied = |node| term.member(node).applied >= round.upto.seq;
+            let is_on_quorum = env.quorums.is_quorum(term.ballot, has_applied);
             let copies = if is_on_quorum { env.quorums.count(has_applied) } else { 0 };
             let (quorums, view) = (env.quorums, env.cx.view);
             let replicas = quorums.current.len();
-            let votes_suffice =
-                round.votes_suffice && quorums.allows_shortcuts() && env.has_applied(round.upto);
+            let can_reply_early = round.can_reply_before_followers_apply
+                && quorums.allows_shortcuts()
+                && env.has_applied(round.upto);
             let is_due = |pending: &mut PendingReply| {
                 let request = (pending.caller.node, pending.copies);
-                let is_in_sites = quorums.covers_sites(view, self.ballot, request, has_applied)
+                let is_in_sites = quorums.covers_sites(view, term.ballot, request, has_applied)
                     || planted(ExtraBug::LogReplySkipsSite);
-                let is_readable = is_in_sites && self.former_replicas.allow_reply(env, request);
+                let is_readable = is_in_sites && former.allow_reply(env, request);
                 pending.copies.number().min(replicas) <= copies && is_readable
-                    || votes_suffice && pending.copies == Copies::Any(1)
+                    || can_reply_early && pending.copies == Copies::Any(1)
                     || planted(Bug::LogReplyBeforeApplied)
             };
             let due: Vec<PendingReply> = round.pending.extract_if(.., is_due).collect();
@@ -244,46 +175,34 @@ impl Leader {
                 pending.send(env, copies, Seq(0));
             }
         }
-        rounds.retain(|round| !round.pending.is_empty());
-        self.replies.0 = rounds;
+        self.0.retain(|round| !round.pending.is_empty());
     }
 
-    /// Answers the requests whose time is up.
-    pub(super) fn sweep(&mut self, env: &mut Env<'_, '_>) {
+    /// Answers the callers whose time is up.
+    pub(super) fn expire(&mut self, env: &mut Env<'_, '_>, term: &Term) {
         let now = env.now();
-        self.refuse_late_in_round(env);
-        let mut queued_bytes = 0;
-        self.queue.retain(|waiter| {
-            let is_late = waiter.caller.deadline <= now;
-            if is_late {
-                waiter.caller.answer(env, Done::Refused(too_slow(env, &self.members)));
-            } else {
-                queued_bytes += waiter.bytes();
-            }
-            !is_late
-        });
-        self.queued_bytes = queued_bytes;
-        for round in &mut self.replies.0 {
+        for round in &mut self.0 {
             for pending in round.pending.extract_if(.., |pending| pending.caller.deadline <= now) {
                 let result = round
                     .entry
-                    .map_or_else(|| Done::Refused(too_slow(env, &self.members)), |_| Done::Unknown);
+                    .map_or_else(|| Done::Refused(term.too_slow(env)), |_| Done::Unknown);
                 pending.caller.answer(env, result);
             }
         }
-        self.replies.0.retain(|round| !round.pending.is_empty());
+        self.0.retain(|round| !round.pending.is_empty());
     }
 }
 
 impl PendingReply {
+    pub(super) fn new(waiter: &Waiter, reply: Reply, key_events: Vec<KeyEvent>) -> Self {
+        let Waiter { caller, job: Job { copies, has_session, .. }, .. } = *waiter;
+        Self { caller, reply: Box::new(reply), copies, has_session, key_events, job: None }
+    }
+
     pub(super) fn send(self, env: &mut Env<'_, '_>, copies: usize, mut depends_on: Seq) {
         let Self { caller, mut reply, has_session, key_events, .. } = self;
         key_events::announce(env.cx, depends_on, key_events);
-        if let Reply::Written(written) | Reply::Evaluated { written: Some(written), .. } =
-            &mut *reply
-        {
-            written.acks_home = byte(copies.max(env.quorums.majority()));
-        }
+        set_acks(&mut reply, || copies.max(env.quorums.majority()));
         if has_session {
             for read in reads(&mut reply) {
                 read.unsettled = env.owned().clock().clone();
@@ -295,22 +214,14 @@ impl PendingReply {
     }
 }
 
-/// The refusal of a request that the leader could not handle in time.
-pub(super) fn too_slow(env: &Env<'_, '_>, members: &BTreeMap<NodeId, Member>) -> Fault {
-    let name = env.cx.view.name(env.me);
-    let is_full = |node: &NodeId| {
-        if *node == env.me { env.is_full() } else { members.get(node).is_some_and(|it| it.is_full) }
-    };
-    let full = env.quorums.members().filter(|&node| env.cx.view.reaches(node)).find(is_full);
-    let cause =
-        full.map(|node| format!(", and the disk or memory of {} is full", env.cx.view.name(node)));
-    let cause = cause.unwrap_or_default();
-    let detail =
-        format!("{name} did not hear from a majority in time{cause}; nothing was applied; retry");
-    Fault::Unavailable { needed: byte(env.quorums.majority()), answered: 1, detail }
+/// Records in the reply to a write how many replicas have acknowledged the write.
+pub(super) fn set_acks(reply: &mut Reply, count: impl FnOnce() -> usize) {
+    if let Reply::Written(written) | Reply::Evaluated { written: Some(written), .. } = reply {
+        written.acks_home = byte(count());
+    }
 }
 
-fn answer_all(env: &mut Env<'_, '_>, answers: Answers) {
+pub(super) fn answer_all(env: &mut Env<'_, '_>, answers: Answers) {
     for (caller, result) in answers {
         caller.answer(env, result);
     }

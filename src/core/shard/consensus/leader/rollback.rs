@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Leader;
+use super::proposer::Recovery;
 use crate::api::collection::paged;
 use crate::api::collection::paged::{Generation, PageId};
 use crate::causality::{ActorExt, Dot, Entry, NodeId, Object};
@@ -16,29 +16,27 @@ use crate::limits::LOG_SLOT_BYTES;
 use crate::marks::sometimes;
 use crate::shard::consensus::commands::Workspace;
 use crate::shard::consensus::env::{COLD_READS_MAX, Env, Fetch};
-use crate::shard::consensus::log::Replica;
 use crate::shard::protocol::PAGE_BUCKET;
 use crate::shard::protocol::buckets::encode;
-use crate::shard::protocol::consensus::{EntryId, Head, LogEntry, Phase};
+use crate::shard::protocol::consensus::{EntryId, Head, LogEntry};
 use crate::shard::replication::undo::Undo;
 
 /// The most undo records that one entry takes.
 const RECORDS_MAX: usize = 1_024;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) enum Rollback {
-    /// The ballot has yet to find out whether one is under way.
-    #[default]
+    /// The leader has yet to find out whether a rollback is under way.
     Unknown,
-    Running(Box<Progress>),
+    Running(Box<UndoReplay>),
     Done,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Progress {
-    /// The records below this number are left.
+pub(super) struct UndoReplay {
+    /// The records below this number have yet to be undone.
     left: u64,
-    /// Those of them that have been read.
+    /// The remaining records that have been read.
     loaded: BTreeMap<u64, Option<Undo>>,
     /// The next entry, and the number of its records.
     draft: Option<Workspace>,
@@ -75,67 +73,50 @@ pub(super) fn announce(env: &mut Env<'_, '_>, first: &LogEntry) -> Arc<LogEntry>
     Arc::new(LogEntry { head, items, adds: first.adds })
 }
 
-impl Leader {
-    /// Goes on with a rollback after the decided entry `head`. Returns whether requests must wait.
-    #[inline]
-    pub(super) fn rolls_back(
+impl Rollback {
+    /// Prepares entry `id`, which follows `head`. Returns `None` if there is nothing to undo.
+    pub(super) fn advance(
         &mut self,
         env: &mut Env<'_, '_>,
-        replica: &mut Replica,
         head: Head,
-    ) -> bool {
-        env.check_trees(head.last);
-        !matches!(self.rollback, Rollback::Done)
-            && env.has_applied(head.last)
-            && !self.advance_rollback(env, replica, head)
-    }
-
-    /// Returns whether there is nothing to do.
-    fn advance_rollback(
-        &mut self,
-        env: &mut Env<'_, '_>,
-        replica: &mut Replica,
-        head: Head,
-    ) -> bool {
-        if matches!(self.rollback, Rollback::Unknown) {
-            self.rollback = match env.rollback_leader() {
-                Fetch::Found(None) => Rollback::Done,
+        id: EntryId,
+    ) -> Option<Recovery> {
+        if matches!(self, Self::Unknown) {
+            *self = match env.rollback_leader() {
+                Fetch::Found(None) => Self::Done,
                 Fetch::Found(Some(node))
                     if node != env.me && env.quorums.current.contains(&node) =>
                 {
-                    self.yields_to = Some(node).filter(|&node| env.cx.view.reaches(node));
-                    return false;
+                    let leader = env.cx.view.reaches(node).then_some(node);
+                    return Some(leader.map_or(Recovery::Wait, Recovery::YieldTo));
                 }
                 Fetch::Found(Some(_)) => {
                     let left = env.owned().undo.length();
-                    Rollback::Running(Box::new(Progress { left, ..Progress::default() }))
+                    Self::Running(Box::new(UndoReplay { left, ..UndoReplay::default() }))
                 }
-                Fetch::Waiting | Fetch::Corrupt => return false,
+                Fetch::Waiting | Fetch::Corrupt => return Some(Recovery::Wait),
             };
         }
-        let Rollback::Running(progress) = &mut self.rollback else { return true };
-        let mut draft = progress.draft.take().unwrap_or_else(|| workspace_after(env, head.last));
-        let Some(is_last) = progress.fill(env, &mut draft) else {
-            progress.draft = Some(draft);
-            return false;
+        let Self::Running(replay) = self else { return None };
+        let mut draft = replay.draft.take().unwrap_or_else(|| workspace_after(env, head.last));
+        let Some(is_last) = replay.fill(env, &mut draft) else {
+            replay.draft = Some(draft);
+            return Some(Recovery::Wait);
         };
         if is_last {
             sometimes!("torn trees were rolled back after a forced removal");
             set_leader(env, &mut draft, None);
-            self.rollback = Rollback::Done;
+            *self = Self::Done;
         }
-        let id = EntryId { ballot: self.ballot, index: head.id.index + 1 };
         let head =
             Head { id, parent: Some(head.id), before: head.last, last: draft.last(), ..head };
         let entry = LogEntry { head, items: draft.into_items(), adds: false };
-        self.last_request = env.now();
-        self.propose(env, replica, (Arc::new(entry), Phase::Proposed));
-        false
+        Some(Recovery::Propose(Arc::new(entry)))
     }
 }
 
-impl Progress {
-    /// Fills an entry, and returns whether it is the last. `None` = it waits for the disk.
+impl UndoReplay {
+    /// Fills an entry, and returns whether it is the last, or `None` while waiting for the disk.
     fn fill(&mut self, env: &mut Env<'_, '_>, draft: &mut Workspace) -> Option<bool> {
         while let Some(number) = self.left.checked_sub(1) {
             if self.records >= RECORDS_MAX || draft.bytes() >= LOG_SLOT_BYTES {
@@ -216,7 +197,7 @@ fn workspace_after(env: &mut Env<'_, '_>, last: Dot) -> Workspace {
     Workspace::new(env.partition, (env.cx.now.unix_ms, env.cx.timestamp()), last, BTreeMap::new())
 }
 
-/// Brings a key into the workspace; `None` = it waits for the disk.
+/// Brings a key into the workspace. Returns `None` while waiting for the disk.
 fn read(env: &mut Env<'_, '_>, draft: &mut Workspace, key: &Key) -> Option<()> {
     if !draft.is_written(key) {
         let object = match env.fetch(key, key.bucket != PAGE_BUCKET) {

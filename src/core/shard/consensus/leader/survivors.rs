@@ -1,8 +1,8 @@
 //! Reconciles the survivors of a lost majority before their log goes on.
 //!
-//! Each may have other pages of the last entries, and one that arrived later would tear the trees
-//! again. So a candidate waits until all have the same, and leaves the lead to the replica that was
-//! whole last, which has every write that a level has promised.
+//! The survivors may hold different pages of the last entries, and a page that arrived later would
+//! tear the trees again. So a candidate waits until all hold the same pages. The replica whose
+//! trees were whole last then leads, because it has every write that a level has promised.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ const SILENCE_MS: u64 = 2_000;
 
 /// The reports of the other survivors.
 #[derive(Debug, Default)]
-pub(super) struct Survivors(pub(super) BTreeMap<NodeId, Survivor>);
+pub(super) struct Survivors(BTreeMap<NodeId, Survivor>);
 
 /// `None` until this replica knows whether its trees are whole.
 pub(crate) fn own_report(env: &Env<'_, '_>) -> Option<Survivor> {
@@ -32,7 +32,11 @@ pub(crate) fn own_report(env: &Env<'_, '_>) -> Option<Survivor> {
 }
 
 impl Survivors {
-    /// Whether the log may go on. If not and a poll `is_due`, it exchanges what is missing.
+    pub(super) fn on_report(&mut self, from: NodeId, survivor: Survivor) {
+        self.0.insert(from, survivor);
+    }
+
+    /// Whether the log may go on. If not and a poll `is_due`, exchanges the missing writes.
     pub(super) fn reconcile(
         &self,
         env: &mut Env<'_, '_>,
@@ -67,7 +71,7 @@ impl Survivors {
     }
 
     /// A torn replica may have the deletion of a page without its event, so that equal clocks do
-    /// not show equal pages. Compares keys with each, and returns whether that is finished.
+    /// not show equal pages. Compares keys with each torn replica, and returns `true` when done.
     fn merge_deletions(&self, env: &mut Env<'_, '_>) -> bool {
         self.0.iter().all(|(&node, Survivor { whole: (_, is_whole), .. })| {
             *is_whole
@@ -78,7 +82,7 @@ impl Survivors {
     }
 
     /// The replica that should lead instead, if this one would have to roll back further.
-    pub(super) fn better(&self, env: &Env<'_, '_>) -> Option<NodeId> {
+    pub(super) fn better_leader(&self, env: &Env<'_, '_>) -> Option<NodeId> {
         let own = (env.owned().undo.whole_position()?, false);
         let fit = self.0.iter().filter(|(node, it)| !it.is_full && env.cx.view.reaches(**node));
         let (&node, best) = fit.max_by_key(|(_, it)| it.whole)?;

@@ -22,7 +22,7 @@ use crate::time::Mono;
 
 /// How long woken clients have to take what they were woken for, in milliseconds.
 const RESPONSE_MS: u64 = 25;
-/// Each time that they do not, so many times as many are woken.
+/// The factor by which the number of woken clients grows each time that none responds.
 const ESCALATION: usize = 4;
 /// How long a woken client keeps its place in line, in milliseconds.
 const TURN_MS: u64 = 100;
@@ -43,7 +43,7 @@ enum Role {
 
 #[derive(Clone, Copy, Debug)]
 struct Sleeper {
-    /// Where to wake it.
+    /// The call that wakes the client.
     call: CallId,
     /// The end of its lease.
     until: Mono,
@@ -58,31 +58,31 @@ struct Line {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct BlockedClients {
+pub(crate) struct BlockedClients {
     /// How much longer a woken client may take because it is in another site, in milliseconds.
-    pub(super) round_trip_ms: u64,
+    pub(crate) round_trip_ms: u64,
     registrations: BTreeMap<Place, Sleeper>,
     line: Line,
     /// Keys whose elements have not been taken: when to wake more clients, and how many.
-    offers: BTreeMap<(Token, Role), (Mono, usize)>,
+    unclaimed: BTreeMap<(Token, Role), (Mono, usize)>,
     next_sweep: Mono,
     /// The wake-ups that are still to be sent.
     woken: Vec<(NodeId, CallId)>,
 }
 
 impl BlockedClients {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.registrations.is_empty()
     }
 
     /// Registers a client of `node` that has just found nothing.
-    pub(super) fn register(&mut self, node: NodeId, registration: &Registration, now: Mono) {
+    pub(crate) fn register(&mut self, node: NodeId, registration: &Registration, now: Mono) {
         let Registration { call, since, is_ordered, .. } = *registration;
         let sleeper =
             Sleeper { call, until: now.plus_ms(registration.lease_ms.into()), is_ordered };
         for &token in &registration.tokens {
             if let Some(group) = registration.group {
-                self.offers.remove(&(token, Role::Consumer(group)));
+                self.unclaimed.remove(&(token, Role::Consumer(group)));
             }
             if self.registrations.len() < BLOCKED_KEYS_MAX {
                 self.registrations.insert((token, Role::of(registration), since, node), sleeper);
@@ -101,8 +101,8 @@ impl BlockedClients {
         }
     }
 
-    /// Returns whether that command may run now. If not, the client stays in line until a later
-    /// call says so. Either way its earlier registrations end.
+    /// Returns whether a blocking command may run now. If not, the client stays in line until a
+    /// later call says so. Either way its earlier registrations end.
     pub(super) fn takes_turn(
         &mut self,
         node: NodeId,
@@ -137,7 +137,7 @@ impl BlockedClients {
     }
 
     /// Wakes a client of `node` that is not registered.
-    pub(super) fn wake_now(&mut self, node: NodeId, registration: &Registration) {
+    pub(crate) fn wake_now(&mut self, node: NodeId, registration: &Registration) {
         self.woken.push((node, registration.call));
     }
 
@@ -149,18 +149,18 @@ impl BlockedClients {
     }
 
     /// A key was written, and now has so many elements that clients can take.
-    pub(super) fn on_write(&mut self, token: Token, elements: usize, now: Mono) {
+    pub(crate) fn on_write(&mut self, token: Token, elements: usize, now: Mono) {
         if planted(ExtraBug::WriteWakesNobody) {
             return;
         }
         self.wake(token, Role::Reader, usize::MAX, now);
         let mut role = Role::Reader;
         while let Some(group) = self.group_after(token, role) {
-            // Its read is a write too, which wakes the next consumer for what it has left.
-            self.offer((token, group), 1, now);
+            // A consumer's read is a write too, which wakes the next consumer for the rest.
+            self.wake_for((token, group), 1, now);
             role = group;
         }
-        self.offer((token, Role::Taker), elements, now);
+        self.wake_for((token, Role::Taker), elements, now);
     }
 
     fn group_after(&self, token: Token, role: Role) -> Option<Role> {
@@ -169,16 +169,16 @@ impl BlockedClients {
         self.registrations.range(later).map(|(place, _)| place.1).find(|next| *next > role)
     }
 
-    pub(super) fn wake_all(&mut self) {
+    pub(crate) fn wake_all(&mut self) {
         let registrations = std::mem::take(&mut self.registrations).into_iter();
         self.woken.extend(registrations.map(|((.., node), sleeper)| (node, sleeper.call)));
     }
 
     /// Does what is due, and returns the clients to wake.
     pub(super) fn advance(&mut self, now: Mono) -> Vec<(NodeId, CallId)> {
-        let due: Vec<_> = self.offers.extract_if(.., |_, (at, _)| *at <= now).collect();
+        let due: Vec<_> = self.unclaimed.extract_if(.., |_, (at, _)| *at <= now).collect();
         for (to, (_, count)) in due {
-            self.offer(to, count, now);
+            self.wake_for(to, count, now);
         }
         if now >= self.next_sweep {
             self.next_sweep = now.plus_ms(BLOCKED_RENEWAL_MS.into());
@@ -187,18 +187,18 @@ impl BlockedClients {
         std::mem::take(&mut self.woken)
     }
 
-    pub(super) fn deadline(&self) -> Option<Mono> {
+    pub(crate) fn deadline(&self) -> Option<Mono> {
         let sweep = (!self.is_empty()).then_some(self.next_sweep);
         let turn_end = self.line.by_end.first().map(|(end, _)| *end);
-        self.offers.values().map(|(at, _)| *at).chain(sweep).chain(turn_end).min()
+        self.unclaimed.values().map(|(at, _)| *at).chain(sweep).chain(turn_end).min()
     }
 
-    fn offer(&mut self, (token, role): (Token, Role), count: usize, now: Mono) {
+    fn wake_for(&mut self, (token, role): (Token, Role), count: usize, now: Mono) {
         if count > 0 && self.wake(token, role, count, now) == count {
             let due = now.plus_ms(RESPONSE_MS + self.round_trip_ms);
-            self.offers.insert((token, role), (due, count.saturating_mul(ESCALATION)));
+            self.unclaimed.insert((token, role), (due, count.saturating_mul(ESCALATION)));
         } else {
-            self.offers.remove(&(token, role));
+            self.unclaimed.remove(&(token, role));
         }
     }
 

@@ -3,34 +3,41 @@
 //! Each level of a tree costs a request one round. The leader keeps the last pages that were
 //! loaded, so that on a slow disk a retry gets further than the attempt that timed out.
 
-use std::collections::BTreeMap;
-
-use super::Leader;
-use super::replies::{Waiter, too_slow};
+use super::Waiter;
+use super::blocked::BlockedClients;
 use crate::api::Fault;
 use crate::limits::{ANSWER_BYTES_MAX, LOG_QUEUE_BYTES_MAX};
 use crate::shard::consensus::env::Env;
+use crate::shard::consensus::leader::proposer::Term;
 use crate::shard::consensus::pages::{ColdPages, Pages};
 use crate::shard::protocol::consensus::Done;
 
 /// The most that one request may load.
 const LOADED_BYTES_MAX: usize = ANSWER_BYTES_MAX + ANSWER_BYTES_MAX / 4;
 
-impl Leader {
-    /// Sets a request aside that has found pages cold.
-    pub(super) fn await_pages(&mut self, mut waiter: Waiter) {
+#[derive(Debug, Default)]
+pub(super) struct ColdRequests {
+    pub(super) waiters: Vec<Waiter>,
+    kept_pages: ColdPages,
+}
+
+impl ColdRequests {
+    pub(super) fn push(&mut self, mut waiter: Waiter) {
         if waiter.pages.bytes == 0 {
             waiter.pages.share(&self.kept_pages);
         }
-        self.set_turn(&waiter, Some(waiter.caller.deadline));
-        self.cold.push(waiter);
+        self.waiters.push(waiter);
     }
 
-    /// Loads pages, oldest request first, and queues the requests that have all of theirs.
-    pub(super) fn load_cold_pages(&mut self, env: &mut Env<'_, '_>) {
+    /// Loads pages, oldest request first, and returns the requests that have all their pages.
+    pub(super) fn load(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        blocked: &mut BlockedClients,
+    ) -> Vec<Waiter> {
         let (mut reads, mut bytes, mut ready) = (0, 0, Vec::new());
-        for mut waiter in std::mem::take(&mut self.cold) {
-            let bytes_max = if self.cold.is_empty() {
+        for mut waiter in std::mem::take(&mut self.waiters) {
+            let bytes_max = if self.waiters.is_empty() {
                 LOADED_BYTES_MAX
             } else {
                 LOG_QUEUE_BYTES_MAX.saturating_sub(bytes)
@@ -39,37 +46,20 @@ impl Leader {
             self.kept_pages.keep(&waiter.pages);
             bytes += waiter.pages.bytes;
             if let Some(fault) = refusal(env, &waiter) {
-                self.set_turn(&waiter, None);
+                waiter.set_turn(blocked, None);
                 waiter.caller.answer(env, Done::Refused(fault));
             } else if waiter.pages.is_waiting() {
-                self.cold.push(waiter);
+                self.waiters.push(waiter);
             } else {
                 ready.push(waiter);
             }
         }
-        if self.cold.is_empty() && ready.is_empty() && self.queue.is_empty() {
-            self.paused = None;
-        }
-        self.requeue(ready);
+        ready
     }
 
-    /// Keeps the pages that requests hold equal to those of the newest entry.
-    pub(super) fn on_pages_written(&mut self, written: &Pages) {
-        if !written.is_empty() {
-            self.kept_pages.on_written(written);
-            let waiters = self.cold.iter_mut().chain(&mut self.held).chain(&mut self.queue);
-            waiters.for_each(|waiter| waiter.pages.on_written(written));
-        }
-    }
-
-    /// Drops those pages, because a new ballot may continue from another entry. Every request that
-    /// was set aside returns to the queue.
-    pub(super) fn forget_pages(&mut self) {
-        let aside = self.cold.drain(..).chain(self.held.drain(..)).collect();
-        self.requeue(aside);
-        self.kept_pages = ColdPages::default();
-        self.paused = None;
-        self.queue.iter_mut().for_each(|waiter| waiter.pages = ColdPages::default());
+    pub(super) fn on_written(&mut self, written: &Pages) {
+        self.kept_pages.on_written(written);
+        self.waiters.iter_mut().for_each(|waiter| waiter.pages.on_written(written));
     }
 }
 
@@ -85,6 +75,6 @@ fn refusal(env: &Env<'_, '_>, waiter: &Waiter) -> Option<Fault> {
     } else if waiter.pages.awaits_repair {
         Some(Fault::Damaged { damaged: 1 })
     } else {
-        Some(too_slow(env, &BTreeMap::new()))
+        Some(Term::default().too_slow(env))
     }
 }

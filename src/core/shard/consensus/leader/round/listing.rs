@@ -7,9 +7,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use super::local_read::ReadStop;
+use crate::api::Command;
 use crate::api::collection::Kind;
 use crate::api::transaction::Listing;
-use crate::api::{Command, Fault};
 use crate::hash::Token;
 use crate::limits::LISTED_BYTES_MAX;
 use crate::marks::sometimes;
@@ -34,16 +35,6 @@ pub(super) struct Lister {
     bytes: usize,
 }
 
-/// How far a listing has got.
-pub(super) enum Progress {
-    Done,
-    /// It needs a record from the disk, or another turn.
-    Waiting,
-    /// Another replica must lead.
-    Corrupt,
-    Refused(Fault),
-}
-
 impl Lister {
     /// A lister for a request, if an earlier run of it has asked for one.
     pub(super) fn for_task(task: &Task) -> Option<Self> {
@@ -56,9 +47,9 @@ impl Lister {
         })
     }
 
-    pub(super) fn advance(&mut self, env: &mut Env<'_, '_>) -> Progress {
+    pub(super) fn advance(&mut self, env: &mut Env<'_, '_>) -> Result<(), ReadStop> {
         if !self.listing.bucket.is_single_partition() && !env.quorums.has_primary {
-            return Progress::Refused(cannot_list());
+            return Err(ReadStop::Refused(0, cannot_list()));
         }
         let mut cold = Vec::new();
         while cold.len() < COLD_READS_MAX && !env.cx.turn_budget.is_spent(env.now()) {
@@ -74,7 +65,7 @@ impl Lister {
                 Some((_, Lookup::Cold)) => cold.push(entry),
                 Some((_, Lookup::Unknown)) if !env.quorums.is_single() => {
                     env.cx.repairs.add_corrupt(env.cx.now.mono, entry.token, None);
-                    return Progress::Corrupt;
+                    return Err(ReadStop::Corrupt);
                 }
                 Some((mut key, Lookup::Found(object)))
                     if key.bucket == self.listing.bucket.id() =>
@@ -88,18 +79,19 @@ impl Lister {
                 Some(_) => {}
             }
             if self.bytes > LISTED_BYTES_MAX {
-                return Progress::Refused(aborted(format!(
+                let fault = aborted(format!(
                     "the bucket has too many keys to list them in a transaction or script \
                      ({LISTED_BYTES_MAX} bytes at most); send SCAN on its own"
-                )));
+                ));
+                return Err(ReadStop::Refused(0, fault));
             }
         }
         env.is_stalled |= !cold.is_empty();
         cold.into_iter().rev().for_each(|entry| self.unread.push_front(entry));
         if self.unread.is_empty() && self.cursor.is_none() {
-            Progress::Done
+            Ok(())
         } else {
-            Progress::Waiting
+            Err(ReadStop::Waiting)
         }
     }
 

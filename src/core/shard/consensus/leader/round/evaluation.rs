@@ -2,10 +2,9 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use super::blocked::BlockedClients;
 use super::majority_read::Snapshot;
-use super::replies::Waiter;
 use super::snapshot_requests;
 use crate::api::transaction::Wait;
 use crate::api::{Command, Fault, Reply, Transaction};
@@ -21,18 +20,18 @@ use crate::redis::{Evaluated, Value};
 use crate::shard::consensus::commands;
 use crate::shard::consensus::commands::{Deletions, Room, Workspace};
 use crate::shard::consensus::env::{Env, Fetch};
+use crate::shard::consensus::leader::requests::{BlockedClients, Waiter};
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::pages::{ColdPages, Pages, ReadPages};
 use crate::shard::consensus::results::RoundResults;
 use crate::shard::protocol::consensus::{
     EntryId, Head, KeyBasis, LogEntry, Sweep, Task, payload_bytes,
 };
-use crate::time::Hlc;
 
 /// The steps that a script is charged for each further round, which bounds their number.
 const ROUND_STEPS: u64 = 10_000;
 
-pub(super) struct Evaluation<'a> {
+pub(crate) struct Evaluation<'a> {
     workspace: Workspace,
     /// The last decided entry.
     head: Head,
@@ -49,14 +48,15 @@ pub(super) struct Evaluation<'a> {
 }
 
 impl<'a> Evaluation<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         env: &mut Env<'_, '_>,
         replica: &'a Replica,
-        (head, hlc): (Head, Hlc),
+        head: Head,
         (mut snapshot, is_offer): (Snapshot, bool),
         (room, deletions): (Room, Deletions),
     ) -> Self {
-        let (time, objects) = ((env.cx.now.unix_ms, hlc), std::mem::take(&mut snapshot.objects));
+        let time = (env.cx.now.unix_ms, snapshot.hlc);
+        let objects = std::mem::take(&mut snapshot.objects);
         let basis =
             is_offer.then(|| objects.iter().map(|(key, it)| KeyBasis::new(key, it)).collect());
         let mut workspace = Workspace::new(env.partition, time, head.last, objects);
@@ -68,7 +68,7 @@ impl<'a> Evaluation<'a> {
             workspace.replaced = Some(BTreeMap::new());
         }
         workspace.key_events = env.cx.partitions.stream.wants_key_events.then(Vec::new);
-        workspace.common_time = env.cx.clocks.write.common_time(hlc, env.now());
+        workspace.common_time = env.cx.clocks.write.common_time(snapshot.hlc, env.now());
         let (recent, position) = (&replica.follower.recent, (head, env.cx.now.unix_ms));
         let results = RoundResults::new(&replica.results, recent, position, env.has_level_3());
         let (read_pages, seen) = Default::default();
@@ -76,40 +76,36 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Whether the entry and the turn have room for another request.
-    pub(super) fn takes_more(&self) -> bool {
-        self.workspace.bytes() < LOG_SLOT_BYTES && self.steps() < TURN_STEPS
+    pub(crate) fn takes_more(&self) -> bool {
+        self.workspace.bytes() < LOG_SLOT_BYTES && self.workspace.steps < TURN_STEPS
     }
 
-    /// The work of its transactions so far.
-    pub(super) fn steps(&self) -> u64 {
-        self.workspace.steps
-    }
-
-    /// The leader's deletes, with those of this round.
-    pub(super) fn take_deletions(&mut self) -> Deletions {
+    /// Charges the work to the shard's turn. Returns the leader's deletes, including the new ones.
+    pub(crate) fn end_requests(&mut self, env: &mut Env<'_, '_>) -> Deletions {
+        env.cx.turn_budget.spend(env.cx.now.mono, self.workspace.steps);
         std::mem::take(&mut self.workspace.deletions)
     }
 
     /// The keyspace events of the request that has just run.
-    pub(super) fn take_key_events(&mut self) -> Vec<KeyEvent> {
+    pub(crate) fn take_key_events(&mut self) -> Vec<KeyEvent> {
         self.workspace.key_events.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// Turns the pages that it has written into records, and returns those. No request may follow.
-    pub(super) fn seal_pages(&mut self, env: &mut Env<'_, '_>) -> &Pages {
+    /// Turns the written pages into records, and returns the records. No request may follow.
+    pub(crate) fn seal_pages(&mut self, env: &mut Env<'_, '_>) -> &Pages {
         let written = std::mem::take(&mut self.workspace.pages);
         self.workspace.pages = self.read_pages.records(env, written);
         &self.workspace.pages
     }
 
-    /// Whether it has read keys that the answers of the replicas do not cover.
-    pub(super) fn has_read_late(&self) -> bool {
+    /// Whether a request has read keys that the answers of the replicas do not cover.
+    pub(crate) fn has_read_late(&self) -> bool {
         self.late_bytes.is_some()
     }
 
-    /// Evaluates one request. An error refuses this attempt only, and is not remembered. `None` =
-    /// it has gained keys that the next round must read, or waits for pages.
-    pub(super) fn run(
+    /// Evaluates one request. An error refuses this attempt only, and is not remembered. Returns
+    /// `None` if the request waits for pages, or has found keys that the next round must read.
+    pub(crate) fn run(
         &mut self,
         env: &mut Env<'_, '_>,
         Waiter { job, environment, caller, pages, .. }: &mut Waiter,
@@ -185,7 +181,7 @@ impl<'a> Evaluation<'a> {
         Ok(Some(reply))
     }
 
-    /// Runs a command that is no transaction, if it may need pages.
+    /// Runs a command other than a transaction. Returns `None` if the command needs no pages.
     fn run_on_pages(
         &mut self,
         env: &mut Env<'_, '_>,
@@ -198,20 +194,14 @@ impl<'a> Evaluation<'a> {
             let store = &mut |id| self.read_pages.read(env, pages, id);
             Some(commands::read_contents(workspace, store, key, is_for_search))
         } else if let Command::GetPart(download) = command {
-            Some(commands::read_part(
-                workspace,
-                &mut |id| self.read_pages.read(env, pages, id),
-                download,
-            ))
+            let store = &mut |id| self.read_pages.read(env, pages, id);
+            Some(commands::read_part(workspace, store, download))
         } else if let Command::Snapshot(request) = command {
             Some(snapshot_requests::run(env, (workspace, pages), request))
         } else if let Command::SetPart(upload) = command {
             workspace.meets_plain_writes = env.cx.view.orders_writes(&upload.key);
-            Some(commands::write_part(
-                workspace,
-                &mut |id| self.read_pages.read(env, pages, id),
-                upload,
-            ))
+            let store = &mut |id| self.read_pages.read(env, pages, id);
+            Some(commands::write_part(workspace, store, upload))
         } else {
             None
         }
@@ -301,11 +291,11 @@ impl<'a> Evaluation<'a> {
     }
 
     /// The entry of the round, unless nothing was written, and the basis of an offer.
-    pub(super) fn finish(
+    pub(crate) fn finish(
         self,
         env: &mut Env<'_, '_>,
         id: EntryId,
-    ) -> (Option<LogEntry>, Option<Vec<KeyBasis>>) {
+    ) -> (Option<Arc<LogEntry>>, Option<Vec<KeyBasis>>) {
         let Self { mut workspace, head, snapshot, results, seen, mut basis, .. } = self;
         for key in &seen {
             workspace.settle(key, !snapshot.unsettled.contains(key));
@@ -324,13 +314,9 @@ impl<'a> Evaluation<'a> {
         let is_empty = workspace.last() == head.last && results.is_empty();
         if env.has_snapshots() {
             let position = (workspace.last(), if is_empty { head.id } else { id });
-            let (replaced, bytes_max) = (workspace.replaced.take(), env.cx.memory.snapshot_bytes());
-            env.snapshots.end_round(
-                env.partition,
-                position,
-                &replaced.unwrap_or_default(),
-                bytes_max,
-            );
+            let (replaced, bytes_max) =
+                (workspace.replaced.take().unwrap_or_default(), env.cx.memory.snapshot_bytes());
+            env.snapshots.end_round(env.partition, position, &replaced, bytes_max);
         }
         if is_empty {
             return (None, basis);
@@ -345,7 +331,7 @@ impl<'a> Evaluation<'a> {
         }
         items.extend(carrier);
         let head = Head { id, parent: Some(head.id), before, last, window };
-        (Some(LogEntry { head, items, adds }), basis)
+        (Some(Arc::new(LogEntry { head, items, adds })), basis)
     }
 }
 

@@ -2,15 +2,16 @@
 //!
 //! A replica without room for an entry does not accept it, unless no quorum can do without it.
 
-use super::Leader;
+use super::term::Term;
 use crate::api::Fault;
 use crate::causality::NodeId;
 use crate::shard::consensus::commands::Room;
 use crate::shard::consensus::env::Env;
+use crate::shard::protocol::byte;
 use crate::shard::protocol::consensus::LogEntry;
 
-impl Leader {
-    pub(super) fn room(&self, env: &Env<'_, '_>) -> Room {
+impl Term {
+    pub(crate) fn room(&self, env: &Env<'_, '_>) -> Room {
         let reached = || env.quorums.members().filter(|&node| env.cx.view.reaches(node));
         let is_quorum_full =
             !self.has_quorum_with(env, |_| true) && reached().any(|node| self.is_full(env, node));
@@ -34,11 +35,25 @@ impl Leader {
     }
 
     /// Whether replicas without room must accept an entry too.
-    pub(super) fn must_accept(&self, env: &Env<'_, '_>, entry: &LogEntry) -> bool {
+    pub(crate) fn must_accept(&self, env: &Env<'_, '_>, entry: &LogEntry) -> bool {
         !env.quorums.is_quorum(self.ballot, |node| {
-            let has_accepted = self.member(node).accepted >= Some(entry.head.id.index);
+            let has_accepted = self.member(node).has_accepted(entry);
             self.has_room(env, node, |headroom| has_accepted || entry.fits(headroom))
         })
+    }
+
+    /// The refusal of a request that the leader could not handle in time.
+    pub(crate) fn too_slow(&self, env: &Env<'_, '_>) -> Fault {
+        let name = env.cx.view.name(env.me);
+        let is_full = |node: &NodeId| self.is_full(env, *node);
+        let full = env.quorums.members().filter(|&node| env.cx.view.reaches(node)).find(is_full);
+        let cause = full
+            .map(|node| format!(", and the disk or memory of {} is full", env.cx.view.name(node)));
+        let cause = cause.unwrap_or_default();
+        let detail = format!(
+            "{name} did not hear from a majority in time{cause}; nothing was applied; retry"
+        );
+        Fault::Unavailable { needed: byte(env.quorums.majority()), answered: 1, detail }
     }
 
     fn has_quorum_with(&self, env: &Env<'_, '_>, suffices: impl Fn(usize) -> bool) -> bool {

@@ -1,0 +1,299 @@
+//! The Paxos proposer: wins a ballot, and then gets one entry after another decided.
+
+mod broadcast;
+mod room;
+mod term;
+
+use std::sync::Arc;
+
+use super::campaign::{Campaign, Promise};
+use super::replies::{PendingReply, Replies};
+use super::rollback::Rollback;
+use super::round::RoundState;
+use crate::causality::NodeId;
+use crate::cluster::Layout;
+use crate::marks::sometimes;
+use crate::planted::{Bug, ExtraBug, planted};
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::log::Replica;
+use crate::shard::protocol::consensus::{
+    Ballot, Body, EntryId, Head, LogEntry, Phase, Progress, Survivor, VoterStatus, Window,
+};
+use crate::time::Mono;
+pub(super) use broadcast::Broadcaster;
+pub(super) use term::{Member, Term};
+
+/// How long a commit notice waits for the next entry to carry it, in milliseconds.
+const NOTICE_MS: u64 = 2;
+/// Time after which a leader gives up a campaign, or an entry that nobody waits for.
+const GIVE_UP_MS: u64 = 5_000;
+
+#[derive(Debug)]
+pub(super) struct Proposer {
+    pub(super) term: Term,
+    stage: Stage,
+    rollback: Rollback,
+    broadcaster: Broadcaster,
+    /// Whether the votes for the newest entry stand in for its values (`partition/doubt.rs`).
+    pub(super) can_reply_before_followers_apply: bool,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Campaign(Campaign),
+    /// The newest entry and its phase. A decided entry is kept without its values.
+    Leading(Arc<LogEntry>, Phase),
+}
+
+/// The next step of a campaign or a rollback, both of which precede a ballot's first request.
+pub(super) enum Recovery {
+    Propose(Arc<LogEntry>),
+    Wait,
+    /// Another replica must lead, to roll back or because this one cannot catch up.
+    YieldTo(NodeId),
+}
+
+impl Proposer {
+    pub(super) fn new(env: &Env<'_, '_>, replica: &mut Replica) -> Self {
+        let mut proposer = Self {
+            term: Term::default(),
+            stage: Stage::Campaign(Campaign::default()),
+            rollback: Rollback::Unknown,
+            broadcaster: Broadcaster::new(env.now()),
+            can_reply_before_followers_apply: false,
+        };
+        proposer.begin_ballot(env, replica, false);
+        proposer
+    }
+
+    /// Starts Paxos phase 1.
+    pub(super) fn begin_ballot(&mut self, env: &Env<'_, '_>, replica: &mut Replica, joint: bool) {
+        self.term.renew(env, replica, joint);
+        (self.stage, self.rollback) = (Stage::Campaign(Campaign::default()), Rollback::Unknown);
+        self.broadcaster.restart_at(env.now());
+    }
+
+    pub(super) fn on_promise(&mut self, (from, at): (NodeId, Mono), of: Ballot, promise: Promise) {
+        if let Stage::Campaign(campaign) = &mut self.stage
+            && of == self.term.ballot
+        {
+            let (_, is_trusted) = promise;
+            if is_trusted {
+                self.term.member_mut(from).heard = Some(at);
+            }
+            campaign.on_promise(from, promise);
+        }
+    }
+
+    pub(super) fn on_survivor(&mut self, from: NodeId, survivor: Survivor) {
+        if let Stage::Campaign(campaign) = &mut self.stage {
+            campaign.survivors.on_report(from, survivor);
+        }
+    }
+
+    /// Returns `None` if the ballot is already won.
+    pub(super) fn advance_campaign(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        replica: &mut Replica,
+    ) -> Option<Recovery> {
+        let Stage::Campaign(campaign) = &mut self.stage else { return None };
+        let step = campaign.advance(env, replica, &self.term, &mut self.broadcaster);
+        if let Recovery::Propose(first) = &step {
+            self.term.set_handover_point(env, first.head.last);
+        }
+        Some(step)
+    }
+
+    /// Returns `None` if no rollback continues after the decided entry `head`.
+    pub(super) fn advance_rollback(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        head: &Head,
+    ) -> Option<Recovery> {
+        let is_due = self.may_need_rollback() && env.has_applied(head.last);
+        if is_due { self.rollback.advance(env, *head, self.term.id_after(head)) } else { None }
+    }
+
+    pub(super) fn may_need_rollback(&self) -> bool {
+        !matches!(self.rollback, Rollback::Done)
+    }
+
+    /// Starts Paxos phase 2 for an entry. The first entry of a ballot ends the campaign.
+    pub(super) fn propose(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        replica: &mut Replica,
+        entry: Arc<LogEntry>,
+    ) {
+        if planted(Bug::LogAppliedBeforeDecided) {
+            apply(env, replica, Arc::clone(&entry));
+        }
+        let phase = if self.phase().is_none() { Phase::Establishing } else { Phase::Proposed };
+        // A fresh search compares partition clocks, and those do not include votes.
+        let is_searchable = |layout: &Layout| {
+            let mut indexes = layout.extension.indexes.enabled();
+            indexes.any(|(id, _)| entry.items.iter().any(|it| it.key.bucket == id))
+        };
+        self.can_reply_before_followers_apply = phase == Phase::Proposed
+            && entry.head.before.seq > 0
+            && env.quorums.has_doubts()
+            && env.quorums.allows_shortcuts()
+            && !env.cx.view.layout().is_some_and(is_searchable);
+        self.broadcaster.lag_base = entry.head.before.seq;
+        self.stage = Stage::Leading(entry, phase);
+        self.send_to_all(env.now());
+    }
+
+    /// Applies the newest entry once a quorum has accepted it, and returns its id.
+    pub(super) fn decide(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        replica: &mut Replica,
+    ) -> Option<EntryId> {
+        let Stage::Leading(entry, phase) = &mut self.stage else { return None };
+        if *phase == Phase::Decided || !self.term.has_quorum(env, |it| it.has_accepted(entry)) {
+            return None;
+        }
+        apply(env, replica, Arc::clone(entry));
+        (*entry, *phase) = (Arc::new(entry.without_values()), Phase::Decided);
+        Some(entry.head.id)
+    }
+
+    /// Announces a decision by a notice, or by a broadcast if the followers must answer.
+    pub(super) fn announce_decision(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        replica: &mut Replica,
+        id: EntryId,
+        replies: &Replies,
+    ) {
+        if self.can_reply_before_followers_apply
+            && env.quorums.allows_shortcuts()
+            && replies.need_only_majority()
+        {
+            replica.follower.on_decided(env, &replica.acceptor, id);
+            self.broadcaster.notice = Some(id);
+        } else {
+            let is_awaited = !env.quorums.has_primary || replies.awaits_copies();
+            self.broadcast_by(env.now().plus_ms(if is_awaited { 0 } else { NOTICE_MS }));
+        }
+    }
+
+    /// Votes for an offered entry. Like any other vote, this one counts once it is durable.
+    pub(super) fn cast_deciding_vote(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        replica: &mut Replica,
+        entry: Arc<LogEntry>,
+    ) {
+        sometimes!("a log entry was decided in one round");
+        let (head, kept) = (entry.head, Arc::new(entry.without_values()));
+        replica.acceptor.decide(env, (self.term.ballot, Arc::clone(&entry)), kept, false);
+        apply(env, replica, entry);
+        let progress = Progress {
+            ballot: self.term.ballot,
+            serial: self.broadcaster.serial,
+            status: VoterStatus::Voter,
+            accepted: Some(head.id.index),
+            applied: env.owned().clock().base_of(head.last.actor),
+            is_full: env.is_full(),
+            clock: None,
+            objects: None,
+        };
+        if planted(ExtraBug::ReplyBeforeLeaderVotes) {
+            return self.term.on_progress((env.me, env.now()), &progress, None);
+        }
+        env.send_durably(env.me, Body::Progress(progress));
+    }
+
+    /// Decides a lone replica's entry after `parent`. Returns whether the whole entry is applied.
+    pub(super) fn decide_alone(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        replica: &mut Replica,
+        (parent, entry): (Head, &Arc<LogEntry>),
+        pending: &[PendingReply],
+    ) -> bool {
+        let has_records =
+            Window { newest_ms: parent.window.newest_ms, ..entry.head.window } != parent.window;
+        let is_implied = !has_records && pending.iter().all(|it| it.caller.node == env.me);
+        sometimes!("a lone replica wrote a log entry without a vote", is_implied);
+        let (ballot, decided) = (self.term.ballot, Arc::new(entry.without_values()));
+        let kept = Arc::clone(if is_implied { &decided } else { entry });
+        let is_applied =
+            replica.acceptor.decide(env, (ballot, Arc::clone(entry)), kept, is_implied);
+        if is_applied {
+            replica.follower.recent.learn(entry, env.now());
+            self.stage = Stage::Leading(decided, Phase::Decided);
+        }
+        is_applied
+    }
+
+    /// Sends the state of the log to the replicas, if a broadcast is due.
+    pub(super) fn broadcast(&mut self, env: &mut Env<'_, '_>, round: &RoundState, is_idle: bool) {
+        if self.term.complete_handover(env) {
+            self.broadcast_by(env.now());
+        }
+        if let Stage::Leading(entry, phase) = &self.stage {
+            self.broadcaster.advance(env, &mut self.term, (entry, *phase, round), is_idle);
+        }
+    }
+
+    pub(super) fn broadcast_by(&mut self, at: Mono) {
+        self.broadcaster.schedule_by(at);
+    }
+
+    /// Makes the next broadcast, which is due at once, carry the entry or read to every replica.
+    pub(super) fn send_to_all(&mut self, now: Mono) {
+        self.term.members.values_mut().for_each(|member| member.resend = now);
+        self.broadcast_by(now);
+    }
+
+    /// Limits the next broadcast to a bare majority, unless one is already due for all replicas.
+    pub(super) fn skip_slowest(&mut self, env: &Env<'_, '_>) {
+        if self.broadcaster.due().is_none_or(|due| due > env.now()) {
+            self.term.skip_slowest(env, self.broadcaster.serial);
+        }
+    }
+
+    /// The number of the next broadcast.
+    pub(super) fn next_serial(&self) -> u64 {
+        self.broadcaster.serial + 1
+    }
+
+    pub(super) fn deadline(&self, has_primary: bool) -> Option<Mono> {
+        self.broadcaster.deadline(has_primary && self.phase().is_some())
+    }
+
+    /// The phase of the newest entry, or `None` during a campaign.
+    pub(super) fn phase(&self) -> Option<Phase> {
+        if let Stage::Leading(_, phase) = self.stage { Some(phase) } else { None }
+    }
+
+    pub(super) fn newest_entry(&self) -> Option<&LogEntry> {
+        if let Stage::Leading(entry, _) = &self.stage { Some(entry) } else { None }
+    }
+
+    /// The newest entry, if it is in the `wanted` phase.
+    pub(super) fn entry_in(&self, wanted: Phase) -> Option<&Arc<LogEntry>> {
+        let Stage::Leading(entry, phase) = &self.stage else { return None };
+        (*phase == wanted).then_some(entry)
+    }
+
+    /// Whether to give up the ballot, which no request has needed for `unused_ms`.
+    pub(super) fn is_stuck(&self, env: &Env<'_, '_>, unused_ms: u64) -> bool {
+        match self.phase() {
+            // This also bounds the age of a promise, which its replica may have lost since.
+            None => env.now().ms_since(self.term.since) >= GIVE_UP_MS,
+            Some(_) if env.quorums.has_primary => self.term.has_lost_contact(env),
+            Some(phase) => phase != Phase::Decided && unused_ms >= GIVE_UP_MS,
+        }
+    }
+}
+
+/// Applies a decided entry at the leader's own replica.
+pub(super) fn apply(env: &mut Env<'_, '_>, replica: &mut Replica, entry: Arc<LogEntry>) {
+    replica.follower.learn(entry, env.now());
+    replica.follower.apply(env);
+}

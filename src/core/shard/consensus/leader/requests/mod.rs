@@ -1,0 +1,258 @@
+//! The requests that wait for a round. Each is queued, waits for pages (`cold.rs`), or is held
+//! behind a client that has been blocked for longer (`blocked.rs`).
+
+mod blocked;
+mod cold;
+mod large_scripts;
+
+use std::collections::VecDeque;
+
+use super::proposer::Term;
+use crate::api::{Command, Reply};
+use crate::causality::NodeId;
+use crate::limits::{
+    LOG_QUEUE_BYTES_MAX, LOG_QUEUE_REQUESTS_MAX, LOG_SLOT_BYTES, LOG_SLOT_REQUESTS_MAX,
+};
+use crate::marks::sometimes;
+use crate::redis::eval::Environment;
+use crate::seq::Seq;
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::pages::{ColdPages, Pages};
+use crate::shard::protocol::consensus::{Body, Done, Job, Registration, Task};
+use crate::shard::protocol::{CallId, Message, overloaded};
+use crate::time::Mono;
+pub(super) use blocked::BlockedClients;
+use cold::ColdRequests;
+pub(crate) use large_scripts::BUSY_MS;
+use large_scripts::LargeScripts;
+
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    queue: VecDeque<Waiter>,
+    queued_bytes: usize,
+    cold: ColdRequests,
+    /// Blocking commands that wait for their turn.
+    held: Vec<Waiter>,
+    pub(super) blocked: BlockedClients,
+    pub(super) large_scripts: LargeScripts,
+    /// When the last request arrived, or a rollback last made progress.
+    last_active: Mono,
+    /// Whether a read of a single key has arrived, which is what WATCH sends.
+    has_watchers: bool,
+}
+
+/// The coordinator that waits for a request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Caller {
+    pub(crate) node: NodeId,
+    pub(crate) call: CallId,
+    pub(crate) deadline: Mono,
+}
+
+/// A request that has not been evaluated.
+#[derive(Debug)]
+pub(crate) struct Waiter {
+    pub(crate) caller: Caller,
+    pub(crate) job: Job,
+    /// Set once a transaction has run and missed keys.
+    pub(crate) environment: Option<Environment>,
+    pub(super) pages: ColdPages,
+    /// The majority read of the last round in which the request waited for pages.
+    pub(super) read_serial: Option<u64>,
+    /// Whether the request was part of an offer that a replica disagreed with.
+    pub(super) was_withdrawn: bool,
+}
+
+impl Requests {
+    pub(super) fn new(now: Mono) -> Self {
+        Self { last_active: now, ..Self::default() }
+    }
+
+    /// Queues a request.
+    pub(super) fn submit(&mut self, env: &mut Env<'_, '_>, waiter: Waiter) {
+        self.last_active = env.now();
+        self.has_watchers |= matches!(waiter.job.task, Task::Run(Command::Get { .. }));
+        if self.len() >= LOG_QUEUE_REQUESTS_MAX || self.queued_bytes > LOG_QUEUE_BYTES_MAX {
+            let fault = overloaded("too many requests wait for the log of a partition");
+            waiter.caller.answer(env, Done::Refused(fault));
+        } else if waiter.job.task == Task::Barrier || env.reaches_majority() {
+            if let Some((node, registration)) = waiter.blocked_client() {
+                self.blocked.on_arrival(node, registration, waiter.caller.deadline);
+            }
+            self.queued_bytes += waiter.bytes();
+            self.queue.push_back(waiter);
+        } else {
+            waiter.caller.answer(env, Done::Elsewhere(None));
+        }
+    }
+
+    /// Puts requests back at the front of the queue, in the given order.
+    pub(super) fn requeue(&mut self, waiters: Vec<Waiter>) {
+        for waiter in waiters.into_iter().rev() {
+            self.queued_bytes += waiter.bytes();
+            self.queue.push_front(waiter);
+        }
+    }
+
+    pub(super) fn take_for_round(&mut self) -> Vec<Waiter> {
+        let (mut waiters, mut bytes) = (Vec::new(), 0);
+        while waiters.len() < LOG_SLOT_REQUESTS_MAX
+            && bytes < LOG_SLOT_BYTES
+            && let Some(waiter) = self.queue.pop_front()
+        {
+            bytes += waiter.bytes();
+            waiters.push(waiter);
+        }
+        self.queued_bytes -= bytes;
+        sometimes!("several requests shared a log entry", waiters.len() > 1);
+        waiters
+    }
+
+    /// Refuses the queued requests whose time is up.
+    pub(super) fn expire(&mut self, env: &mut Env<'_, '_>, term: &Term) {
+        self.queued_bytes = 0;
+        self.queue.retain(|waiter| {
+            let is_late = waiter.caller.deadline <= env.now();
+            if is_late {
+                waiter.caller.answer(env, Done::Refused(term.too_slow(env)));
+            } else {
+                self.queued_bytes += waiter.bytes();
+            }
+            !is_late
+        });
+    }
+
+    /// Gives back a request that may be evaluated now, and keeps one that is out of turn.
+    pub(super) fn unless_held(&mut self, waiter: Waiter, now: Mono) -> Option<Waiter> {
+        if waiter.takes_turn(&mut self.blocked, now) {
+            return Some(waiter);
+        }
+        sometimes!("a blocking command waited for its turn");
+        self.held.push(waiter);
+        None
+    }
+
+    /// Puts the requests whose turn has come at the front of the queue, the oldest first.
+    pub(super) fn release_held(&mut self, now: Mono, has_round: bool) {
+        self.blocked.end_turns(now);
+        // The requests of a round that has begun would overtake the released ones.
+        if self.held.is_empty() || has_round {
+            return;
+        }
+        self.held.sort_by_key(|waiter| waiter.blocked_client().map(|(node, it)| (it.since, node)));
+        let released =
+            self.held.extract_if(.., |it| it.takes_turn(&mut self.blocked, now)).collect();
+        self.requeue(released);
+    }
+
+    /// Tells the coordinators of woken clients. Their commands queue behind the write that woke
+    /// them, so the write need not be decided yet.
+    pub(super) fn wake_clients(&mut self, env: &mut Env<'_, '_>) {
+        for (node, call) in self.blocked.advance(env.now()) {
+            let reply = Box::new(Reply::Count(0));
+            env.cx.send(Seq(0), node, Message::ForwardReply { call, reply });
+        }
+    }
+
+    /// Sets a request aside until its pages are loaded. A blocked client keeps its place in line.
+    pub(super) fn await_pages(&mut self, waiter: Waiter) {
+        waiter.set_turn(&mut self.blocked, Some(waiter.caller.deadline));
+        self.cold.push(waiter);
+    }
+
+    pub(super) fn load_cold_pages(&mut self, env: &mut Env<'_, '_>) {
+        let ready = self.cold.load(env, &mut self.blocked);
+        self.requeue(ready);
+    }
+
+    /// Keeps the pages that requests hold equal to those of the newest entry.
+    pub(super) fn on_pages_written(&mut self, written: &Pages) {
+        if !written.is_empty() {
+            self.cold.on_written(written);
+            let waiters = self.held.iter_mut().chain(&mut self.queue);
+            waiters.for_each(|waiter| waiter.pages.on_written(written));
+        }
+    }
+
+    /// Drops all loaded pages, because the log may continue from another entry. Every request that
+    /// was set aside returns to the queue.
+    pub(super) fn forget_pages(&mut self) {
+        let mut aside = std::mem::take(&mut self.cold).waiters;
+        aside.append(&mut self.held);
+        self.requeue(aside);
+        self.queue.iter_mut().for_each(|waiter| waiter.pages = ColdPages::default());
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.queue.len() + self.cold_len() + self.held.len()
+    }
+
+    pub(super) fn cold_len(&self) -> usize {
+        self.cold.waiters.len()
+    }
+
+    pub(super) fn front(&self) -> Option<&Waiter> {
+        self.queue.front()
+    }
+
+    pub(super) fn queued(&self) -> impl Iterator<Item = &Waiter> {
+        self.queue.iter()
+    }
+
+    /// Whether a client may be watching a key, or is blocked on one.
+    pub(super) fn has_observers(&self) -> bool {
+        self.has_watchers || !self.blocked.is_empty()
+    }
+
+    pub(super) fn mark_active(&mut self, now: Mono) {
+        self.last_active = now;
+    }
+
+    pub(super) fn inactive_ms(&self, now: Mono) -> u64 {
+        now.ms_since(self.last_active)
+    }
+}
+
+impl Caller {
+    pub(crate) fn answer(self, env: &mut Env<'_, '_>, result: Done) {
+        env.send(self.node, Body::Done { call: self.call, result });
+    }
+}
+
+impl Waiter {
+    pub(crate) fn new(caller: Caller, mut job: Job) -> Self {
+        job.task.find_group();
+        Self {
+            caller,
+            job,
+            environment: None,
+            pages: ColdPages::default(),
+            read_serial: None,
+            was_withdrawn: false,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        self.job.task.command().map_or(0, Command::bytes)
+    }
+
+    /// The client of a blocking command.
+    fn blocked_client(&self) -> Option<(NodeId, &Registration)> {
+        let Task::RunOrRegister(_, registration) = &self.job.task else { return None };
+        Some((self.caller.node, registration))
+    }
+
+    /// A request whose time is up is not held, so that it is refused at once.
+    fn takes_turn(&self, blocked: &mut BlockedClients, now: Mono) -> bool {
+        let deadline = self.caller.deadline;
+        deadline <= now
+            || self.blocked_client().is_none_or(|(node, it)| blocked.takes_turn(node, it, deadline))
+    }
+
+    /// Keeps a blocked client's place in line until `end`, or gives the place up.
+    fn set_turn(&self, blocked: &mut BlockedClients, end: Option<Mono>) {
+        if let Some((node, registration)) = self.blocked_client() {
+            blocked.set_turn(node, registration, end);
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Reads the keys of a round from the leader's own store, in several steps if records are on disk.
+
+use super::Round;
+use super::listing::Lister;
+use crate::api::Fault;
+use crate::causality::Object;
+use crate::hash::Key;
+use crate::limits::{ANSWER_BYTES_MAX, LOG_SLOT_BYTES};
+use crate::shard::consensus::commands;
+use crate::shard::consensus::env::{COLD_READS_MAX, Env, Fetch};
+use crate::shard::consensus::leader::requests::Waiter;
+use crate::shard::protocol::consensus::payload_bytes;
+
+#[derive(Debug)]
+pub(crate) struct LocalRead {
+    lister: Option<Lister>,
+    /// Bytes of the values that were read.
+    bytes: usize,
+    /// The position in the first request's keys at which the next step continues.
+    resume_at: usize,
+}
+
+/// Why a local read has not finished.
+pub(crate) enum ReadStop {
+    /// The read needs a record from the disk, or another turn of the shard.
+    Waiting,
+    /// The request at this position cannot be served, usually because it reads too much.
+    Refused(usize, Fault),
+    /// A record is corrupt, so another replica must lead.
+    Corrupt,
+}
+
+impl LocalRead {
+    pub(super) fn new(waiters: &[Waiter]) -> Self {
+        let lister = waiters.first().and_then(|first| Lister::for_task(&first.job.task));
+        Self { lister, bytes: 0, resume_at: 0 }
+    }
+
+    pub(super) fn needs_listing(&self) -> bool {
+        self.lister.is_some()
+    }
+
+    /// Returns how many requests have their keys. The others must wait for the next round.
+    pub(crate) fn advance(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        round: &mut Round,
+    ) -> Result<usize, ReadStop> {
+        if let Some(lister) = &mut self.lister {
+            lister.advance(env)?;
+            round.snapshot.listing = self.lister.take().map(Lister::finish);
+        }
+        let (mut waiting, mut count) = (0, 0);
+        for waiter in &round.waiters {
+            if count > 0 && self.bytes > 4 * LOG_SLOT_BYTES {
+                break;
+            }
+            let skipped = if count == 0 { self.resume_at } else { 0 };
+            for (index, key) in waiter.job.task.keys().enumerate().skip(skipped) {
+                if count == 0 && waiting == 0 {
+                    self.resume_at = index;
+                }
+                if round.snapshot.objects.contains_key(key) {
+                    continue;
+                }
+                if self.bytes > 2 * ANSWER_BYTES_MAX {
+                    return Err(ReadStop::Refused(count, commands::answer_too_long()));
+                }
+                let object = match fetch(env, key, round.wanted.contains(key)) {
+                    Fetch::Found(object) => object,
+                    Fetch::Corrupt if env.quorums.is_single() => {
+                        round.corrupt.insert(key.clone());
+                        env.owned().filled(key.token, Object::default())
+                    }
+                    Fetch::Corrupt => return Err(ReadStop::Corrupt),
+                    Fetch::Waiting if waiting == COLD_READS_MAX => return Err(ReadStop::Waiting),
+                    Fetch::Waiting => {
+                        waiting += 1;
+                        continue;
+                    }
+                };
+                self.bytes += payload_bytes(&object);
+                round.snapshot.objects.insert(key.clone(), object);
+            }
+            count += 1;
+        }
+        if waiting > 0 { Err(ReadStop::Waiting) } else { Ok(count) }
+    }
+}
+
+/// Reads a key. Siblings are always read with their values, because some may be written back.
+fn fetch(env: &mut Env<'_, '_>, key: &Key, needs_value: bool) -> Fetch<Object> {
+    let fetched = env.fetch(key, needs_value);
+    let has_siblings = matches!(&fetched, Fetch::Found(object) if object.entries.len() > 1);
+    if has_siblings && !needs_value { env.fetch(key, true) } else { fetched }
+}

@@ -1,0 +1,217 @@
+//! One round of the leader: read the keys of the waiting requests, evaluate them, propose an entry.
+//!
+//! ```text
+//! Idle -> ReadingLocally -> ReadingMajority (if needed) -> Ready -> Idle, Offered or Paused
+//! ```
+//!
+//! Each level of a cold tree costs a request one round, and a majority read for each level could
+//! take far longer than the disk. So such a round is paused, and its requests run again on the same
+//! read, as if the round had only been slow. Resuming is sound while the log has not moved, and
+//! only for requests that had arrived before the read began.
+
+mod evaluation;
+mod listing;
+mod local_read;
+mod majority_read;
+mod snapshot_requests;
+
+use std::collections::BTreeSet;
+
+use super::offer::Offer;
+use super::proposer::Term;
+use super::replies::PendingReply;
+use super::requests::{Requests, Waiter};
+use crate::hash::Key;
+use crate::marks::sometimes;
+use crate::shard::consensus::commands;
+use crate::shard::consensus::env::Env;
+use crate::shard::protocol::consensus::{Done, EntryId, Job, Task};
+pub(super) use evaluation::Evaluation;
+pub(super) use local_read::{LocalRead, ReadStop};
+pub(super) use majority_read::{MajorityRead, Snapshot};
+
+#[derive(Debug, Default)]
+pub(super) enum RoundState {
+    /// The next round may begin once the newest entry is decided.
+    #[default]
+    Idle,
+    ReadingLocally(Round, LocalRead),
+    ReadingMajority(Round, MajorityRead),
+    /// All keys are read. The leader evaluates the round in the same step.
+    Ready(Round, Check),
+    /// The round was evaluated, and another replica has yet to agree with what was read.
+    Offered(Offer),
+    /// The round wrote nothing after the given entry, and some of its requests wait for pages.
+    Paused(Round, MajorityRead, EntryId),
+}
+
+/// The requests of a round, and what was read for them.
+#[derive(Debug, Default)]
+pub(super) struct Round {
+    pub(super) waiters: Vec<Waiter>,
+    /// The keys whose values are needed, and not only their versions.
+    wanted: BTreeSet<Key>,
+    pub(super) snapshot: Snapshot,
+    /// Keys whose only copy is corrupt.
+    corrupt: BTreeSet<Key>,
+}
+
+/// How the leader checks that its copy lacks no plain write. Such writes bypass the log.
+#[derive(Debug)]
+pub(super) enum Check {
+    /// A primary, a lone replica and the leader of a single-partition bucket see every write.
+    Unneeded,
+    /// A majority has answered this read, which also confirms the ballot.
+    Majority(MajorityRead),
+    /// Another replica checks the copy after the evaluation (`offer.rs`).
+    Offer,
+}
+
+impl RoundState {
+    /// Begins the round after entry `head`, on the read of a paused round if possible.
+    pub(super) fn begin(self, env: &Env<'_, '_>, waiters: Vec<Waiter>, head: EntryId) -> Self {
+        let (local_read, round) = (LocalRead::new(&waiters), Round::new(env, waiters));
+        if let Self::Paused(paused, read, parent) = self
+            && parent == head
+            && paused.has_read_for(&round, read.serial)
+            && !local_read.needs_listing()
+        {
+            sometimes!("requests that had waited for pages kept their majority read");
+            return Self::Ready(Round { waiters: round.waiters, ..paused }, Check::Majority(read));
+        }
+        Self::ReadingLocally(round, local_read)
+    }
+
+    /// Ends a round that is still reading, and returns its requests. Other states stay as they are.
+    pub(super) fn abandon_read(&mut self) -> Vec<Waiter> {
+        let Some(waiters) = self.readers().map(std::mem::take) else { return Vec::new() };
+        *self = Self::Idle;
+        waiters
+    }
+
+    /// Refuses the requests of the current round whose time is up. The others keep their read,
+    /// unless the keys of the late ones may be what holds it up. No new request joins them. In a
+    /// steady stream some request is always about to expire, and the round must still end.
+    pub(super) fn expire(&mut self, env: &mut Env<'_, '_>, term: &Term) {
+        let Some(waiters) = self.readers() else { return };
+        let (now, count) = (env.now(), waiters.len());
+        for waiter in waiters.extract_if(.., |waiter| waiter.caller.deadline <= now) {
+            waiter.caller.answer(env, Done::Refused(term.too_slow(env)));
+        }
+        if waiters.is_empty() {
+            *self = Self::Idle;
+        } else if waiters.len() < count
+            && self.majority_read().is_none_or(|read| read.is_withheld(env, term))
+        {
+            let waiters = self.abandon_read();
+            let local_read = LocalRead::new(&waiters);
+            *self = Self::ReadingLocally(Round::new(env, waiters), local_read);
+        }
+    }
+
+    pub(super) fn is_reading(&self) -> bool {
+        matches!(self, Self::ReadingLocally(..) | Self::ReadingMajority(..))
+    }
+
+    pub(super) fn majority_read(&self) -> Option<&MajorityRead> {
+        if let Self::ReadingMajority(_, read) = self { Some(read) } else { None }
+    }
+
+    pub(super) fn offer(&self) -> Option<&Offer> {
+        if let Self::Offered(offer) = self { Some(offer) } else { None }
+    }
+
+    /// The requests of a round that is still reading.
+    fn readers(&mut self) -> Option<&mut Vec<Waiter>> {
+        let (Self::ReadingLocally(it, _) | Self::ReadingMajority(it, _)) = self else {
+            return None;
+        };
+        Some(&mut it.waiters)
+    }
+}
+
+impl Round {
+    fn new(env: &Env<'_, '_>, waiters: Vec<Waiter>) -> Self {
+        let mut wanted = BTreeSet::new();
+        for Job { task, previous, .. } in waiters.iter().map(|waiter| &waiter.job) {
+            // What a majority lacks may have to be written back, values included.
+            let wants_values = task.command().is_some_and(|command| {
+                commands::needs_values(command, *previous)
+                    || !env.quorums.has_primary && !commands::is_blind(command, *previous)
+            });
+            if wants_values || matches!(task, Task::Sweep(_)) || env.has_snapshots() {
+                wanted.extend(task.keys().cloned());
+            }
+        }
+        Self { waiters, wanted, ..Self::default() }
+    }
+
+    /// Runs as many requests as fit into the entry, and returns their replies. The unfinished
+    /// requests go back to `requests`.
+    pub(super) fn run(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        (evaluation, check): (&mut Evaluation<'_>, &Check),
+        requests: &mut Requests,
+        term: &Term,
+    ) -> Vec<PendingReply> {
+        let mut pending = Vec::with_capacity(self.waiters.len());
+        let (mut waiters, mut unfinished) = (self.waiters.drain(..), None);
+        while evaluation.takes_more()
+            && let Some(waiter) = waiters.next()
+        {
+            let Some(mut waiter) = requests.unless_held(waiter, env.now()) else { continue };
+            let caller = waiter.caller;
+            let is_late = caller.deadline <= env.now();
+            let result = if is_late || requests.large_scripts.repeats_prolonged(&waiter.job) {
+                Err(term.too_slow(env))
+            } else {
+                evaluation.run(env, &mut waiter, &self.corrupt, &mut requests.blocked)
+            };
+            if matches!(result, Ok(None)) {
+                requests.large_scripts.prolong(env, &mut waiter, term.ballot);
+            }
+            match result {
+                Ok(None) if waiter.pages.is_waiting() => {
+                    sometimes!("a request waited for a page while others ran");
+                    env.is_stalled = true;
+                    requests.await_pages(Waiter { read_serial: check.read_serial(), ..waiter });
+                }
+                // Later requests must wait, or they could keep changing which keys this one needs.
+                Ok(None) => {
+                    unfinished = Some(waiter);
+                    break;
+                }
+                Ok(Some(reply)) => {
+                    let reply = PendingReply::new(&waiter, reply, evaluation.take_key_events());
+                    let job = matches!(check, Check::Offer).then(|| Box::new(waiter.job));
+                    pending.push(PendingReply { job, ..reply });
+                }
+                Err(fault) => caller.answer(env, Done::Refused(fault)),
+            }
+        }
+        requests.requeue(unfinished.into_iter().chain(waiters).collect());
+        pending
+    }
+
+    /// Whether to keep a copy of the snapshot, in case some requests have to wait for pages.
+    pub(super) fn is_worth_pausing(&self, env: &Env<'_, '_>) -> bool {
+        (env.round_trip_ms() > 0 || self.waiters.iter().any(|it| it.pages.bytes > 0))
+            && self.snapshot.listing.is_none()
+    }
+
+    /// Whether this round's majority read, number `serial`, has all that the `next` round needs.
+    fn has_read_for(&self, next: &Self, serial: u64) -> bool {
+        let was_read = |waiter: &Waiter| {
+            waiter.read_serial == Some(serial)
+                && waiter.job.task.keys().all(|key| self.snapshot.objects.contains_key(key))
+        };
+        next.waiters.iter().all(was_read) && next.wanted.is_subset(&self.wanted)
+    }
+}
+
+impl Check {
+    pub(super) fn read_serial(&self) -> Option<u64> {
+        if let Self::Majority(read) = self { Some(read.serial) } else { None }
+    }
+}

@@ -1,0 +1,240 @@
+//! Takes requests through the states of a round, which `round/mod.rs` describes.
+
+use std::sync::Arc;
+
+use super::alone::is_alone;
+use super::offer::Offer;
+use super::proposer::Recovery;
+use super::round::{Check, Evaluation, LocalRead, MajorityRead, ReadStop, Round, RoundState};
+use super::{Leader, Resign};
+use crate::limits::UNDURABLE_BYTES_MAX;
+use crate::marks::sometimes;
+use crate::planted::{Bug, planted};
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::log::Replica;
+use crate::shard::protocol::consensus::{Basis, Done, Head, Phase};
+
+impl Leader {
+    /// Begins or continues a round. Returns whether the round has finished reading.
+    pub(super) fn advance_round(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        replica: &mut Replica,
+    ) -> Result<bool, Resign> {
+        self.requests.release_held(env.now(), self.round.is_reading());
+        let Some(head) = self.prepare_round(env, replica)? else { return Ok(false) };
+        let mut state = std::mem::take(&mut self.round);
+        if !state.is_reading() {
+            state = state.begin(env, self.requests.take_for_round(), head.id);
+        }
+        if let RoundState::ReadingLocally(round, read) = state {
+            state = self.read_locally(env, replica, round, read)?;
+        }
+        if let RoundState::ReadingMajority(round, read) = state {
+            state = self.read_majority(env, round, read);
+        }
+        if let RoundState::Ready(round, check) = state {
+            state = self.evaluate(env, replica, head, (round, check));
+        }
+        self.round = state;
+        Ok(!self.round.is_reading())
+    }
+
+    /// Returns the decided entry that the round follows, or `None` if no round can run now.
+    fn prepare_round(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        replica: &mut Replica,
+    ) -> Result<Option<Head>, Resign> {
+        let Some(head) = self.proposer.entry_in(Phase::Decided).map(|it| it.head) else {
+            return Ok(None);
+        };
+        env.check_trees(head.last);
+        if self.advance_rollback(env, replica, &head) || !self.is_round_due(env, replica) {
+            return Ok(None);
+        }
+        if !env.has_applied(head.last) && !planted(Bug::LogLeadsWithoutCatchUp) {
+            return Err(step_down(env, replica));
+        }
+        let has_capacity = !self.defer_if_turn_is_spent(env)
+            && env.cx.table.undurable_bytes() <= UNDURABLE_BYTES_MAX;
+        Ok((has_capacity && replica.results.load(env, &head)).then_some(head))
+    }
+
+    /// Returns whether requests must wait for a rollback.
+    fn advance_rollback(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        replica: &mut Replica,
+        head: &Head,
+    ) -> bool {
+        match self.proposer.advance_rollback(env, head) {
+            None => return false,
+            Some(Recovery::Propose(entry)) => {
+                self.requests.mark_active(env.now());
+                self.proposer.propose(env, replica, entry);
+            }
+            Some(Recovery::YieldTo(node)) => self.handoff.yield_to(node),
+            Some(Recovery::Wait) => {}
+        }
+        true
+    }
+
+    /// Whether there are requests to work on, and the previous round is out of their way.
+    fn is_round_due(&mut self, env: &mut Env<'_, '_>, replica: &Replica) -> bool {
+        let (is_reading, next) = (self.round.is_reading(), self.requests.front());
+        (is_reading || next.is_some())
+            && !replica.follower.is_applying()
+            && self.round.offer().is_none()
+            && !self.handoff.holds_requests(env, &self.proposer.term)
+            && (is_reading || !self.offer_policy.awaits_disk(env, &mut self.proposer, next))
+    }
+
+    /// Returns whether the shard's turn is over. If so, the leader continues in a millisecond.
+    fn defer_if_turn_is_spent(&mut self, env: &Env<'_, '_>) -> bool {
+        let is_spent = env.cx.turn_budget.is_spent(env.now());
+        if is_spent {
+            self.next_sweep = self.next_sweep.min(env.now().plus_ms(1));
+        }
+        is_spent
+    }
+
+    fn read_locally(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        replica: &mut Replica,
+        mut round: Round,
+        mut read: LocalRead,
+    ) -> Result<RoundState, Resign> {
+        match read.advance(env, &mut round) {
+            Ok(count) => {
+                self.requests.requeue(round.waiters.split_off(count));
+                round.snapshot.hlc = env.cx.timestamp();
+                Ok(self.choose_check(env, round))
+            }
+            Err(ReadStop::Waiting) => {
+                self.defer_if_turn_is_spent(env);
+                Ok(RoundState::ReadingLocally(round, read))
+            }
+            Err(ReadStop::Refused(index, fault)) => {
+                round.waiters.remove(index).caller.answer(env, Done::Refused(fault));
+                self.requests.requeue(round.waiters);
+                Ok(RoundState::Idle)
+            }
+            Err(ReadStop::Corrupt) => {
+                self.requests.requeue(round.waiters);
+                Err(step_down(env, replica))
+            }
+        }
+    }
+
+    fn choose_check(&mut self, env: &Env<'_, '_>, round: Round) -> RoundState {
+        let keys = round.snapshot.objects.keys();
+        if env.quorums.has_primary || is_alone(env) || env.cx.view.are_single_partition(keys) {
+            RoundState::Ready(round, Check::Unneeded)
+        } else if self.offer_policy.allows(env, &self.proposer.term, &round.waiters) {
+            RoundState::Ready(round, Check::Offer)
+        } else {
+            let read = MajorityRead::begin(env, &mut self.proposer, &round);
+            RoundState::ReadingMajority(round, read)
+        }
+    }
+
+    fn read_majority(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        mut round: Round,
+        mut read: MajorityRead,
+    ) -> RoundState {
+        let has_queue = self.requests.front().is_some();
+        if read.has_enough_answers(env, &self.proposer.term, &round.waiters)
+            && read.check_sites(env, self.proposer.term.ballot, &mut round.waiters, has_queue)
+            && read.finish(env, &mut self.proposer, &mut round.snapshot)
+        {
+            RoundState::Ready(round, Check::Majority(read))
+        } else {
+            RoundState::ReadingMajority(round, read)
+        }
+    }
+
+    /// Runs the requests of a round, and proposes their writes as the entry after `head`.
+    fn evaluate(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        replica: &mut Replica,
+        head: Head,
+        (mut round, check): (Round, Check),
+    ) -> RoundState {
+        let (term, cold_before) = (&self.proposer.term, self.requests.cold_len());
+        round.snapshot.mark_unsettled_writes(env);
+        let may_pause = check.read_serial().is_some() && round.is_worth_pausing(env);
+        let snapshot =
+            if may_pause { round.snapshot.clone() } else { std::mem::take(&mut round.snapshot) };
+        let read = (snapshot, matches!(check, Check::Offer));
+        let state = (term.room(env), std::mem::take(&mut self.deletions));
+        let mut evaluation = Evaluation::new(env, replica, head, read, state);
+        let pending = round.run(env, (&mut evaluation, &check), &mut self.requests, term);
+        self.requests.on_pages_written(evaluation.seal_pages(env));
+        self.deletions = evaluation.end_requests(env);
+        // Without a read that covers all keys, the next broadcast must confirm the replies.
+        let read_serial = check.read_serial().filter(|_| !evaluation.has_read_late());
+        let serial = read_serial.unwrap_or(self.proposer.next_serial());
+        let (entry, basis) = evaluation.finish(env, term.id_after(&head));
+
+        let is_alone = is_alone(env);
+        let decide_alone = |it| self.proposer.decide_alone(env, replica, (head, it), &pending);
+        if is_alone && entry.as_ref().is_none_or(decide_alone) {
+            let depends_on = env.owned().newest();
+            for reply in pending {
+                reply.send(env, 1, depends_on);
+            }
+            return RoundState::Idle;
+        }
+        let mut next = basis.filter(|_| !pending.is_empty()).map_or(RoundState::Idle, |keys| {
+            RoundState::Offered(Offer::new(env, head, Basis { serial, keys }))
+        });
+        if let Some(entry) = entry {
+            self.proposer.propose(env, replica, entry);
+        } else if read_serial.is_none() {
+            self.proposer.broadcast_by(env.now());
+        } else if let Check::Majority(read) = check
+            && may_pause
+            && self.requests.cold_len() > cold_before
+        {
+            next = RoundState::Paused(round, read, head.id);
+        }
+        self.replies.push(pending, &self.proposer, serial, next.offer().is_some());
+        next
+    }
+
+    /// Acts on the first answer to an offer.
+    pub(super) fn advance_offer(&mut self, env: &mut Env<'_, '_>, replica: &mut Replica) {
+        let RoundState::Offered(offer) = &self.round else { return };
+        let entry = self.proposer.entry_in(Phase::Proposed).cloned();
+        let is_awaited = self.replies.has_offer();
+        let Some(is_agreed) = offer.outcome(env, &self.proposer, is_awaited) else { return };
+        if is_agreed {
+            self.replies.confirm_offer();
+            if let Some(entry) = entry {
+                self.proposer.cast_deciding_vote(env, replica, entry);
+            }
+        } else if entry.is_some() {
+            sometimes!("a leader withdrew a log entry");
+            self.offer_policy.back_off(env.now());
+            self.requests.forget_pages();
+            let empty = offer.replacement(self.proposer.term.ballot);
+            self.deletions.truncate(empty.head.last);
+            self.proposer.propose(env, replica, Arc::new(empty));
+        } else {
+            self.offer_policy.back_off(env.now());
+            self.requests.requeue(self.replies.take_offered());
+        }
+        self.round = RoundState::Idle;
+    }
+}
+
+/// Leaves the log to another replica, because a record is corrupt here.
+fn step_down(env: &Env<'_, '_>, replica: &mut Replica) -> Resign {
+    replica.back_off(env.now());
+    Resign(None)
+}
