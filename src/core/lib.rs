@@ -18,6 +18,7 @@ mod fuzz;
 pub mod hash;
 pub mod legacy;
 pub mod limits;
+pub mod ordering;
 pub mod planted;
 pub mod prefetch;
 pub mod time;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use peerage_core::api::Level;
 use peerage_core::causality::Dot;
 use peerage_core::hash::Key;
+use peerage_core::ordering::CollectMap;
 
 use super::scenario::options::Options;
 use super::scenario::{Context, Operation, Request, Scenario};
@@ -59,7 +60,7 @@ fn difference(world: &mut World) -> usize {
         let replica_set = layout.replica_set(world.truth.partition(key));
         let held: Vec<_> =
             replica_set.iter().map(|node| disks[world.hosts.places[node]].get(key)).collect();
-        let known: BTreeMap<&Dot, &Bytes> = held.iter().flatten().copied().flatten().collect();
+        let known: BTreeMap<&Dot, &Bytes> = held.iter().flatten().copied().flatten().collect_map();
         for (dot, value) in known {
             let holders = held.iter().flatten().filter(|held| held.contains_key(dot)).count();
             missing += (replica_set.len() - holders) * (key.bytes.len() + value.len());

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use peerage_core::hash::Key;
 use peerage_core::marks::{self, Marks};
+use peerage_core::ordering::OrderBy;
 use peerage_core::planted;
 
 use super::application::Driver;
@@ -184,7 +185,7 @@ pub(super) fn disturb_bootstrap(world: &mut World) {
 fn work(world: &mut World) {
     schedule_work(world);
     world.run_until(world.env.now_us + world.env.options.duration_us);
-    world.env.recorded.sort_by_key(|step| step.at_us);
+    world.env.recorded.order_by_key(|step| step.at_us);
 }
 
 /// Schedules the steps and the faults from now on, and starts the random clients.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use peerage_core::ordering::CollectMap;
 use peerage_core::planted::{AnyBug, Bug};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -67,7 +68,7 @@ fn try_seed_with(bug: AnyBug, seed: u64) -> Measured {
         Err(_) => vec![ASSERTION],
     };
     let broken: BTreeMap<String, u64> =
-        names.into_iter().map(|name| (String::from(name), 1)).collect();
+        names.into_iter().map(|name| (String::from(name), 1)).collect_map();
     let found = !broken.is_empty();
     Measured { tried: 1, found: u64::from(found), first: found.then_some(seed), broken }
 }

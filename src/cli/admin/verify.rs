@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use clap::Args;
 use peerage_client::{Answer, Call};
 use peerage_core::hash::SLOTS;
+use peerage_core::ordering::OrderBy;
 use serde_json::json;
 
 use super::verify_trees;
@@ -149,7 +150,7 @@ impl Findings {
             progress.reach(1, partition + 1);
         }
         progress.finish();
-        self.different.sort_by_key(|it| it.partition);
+        self.different.order_by_key(|it| it.partition);
         Ok(())
     }
 

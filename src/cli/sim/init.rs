@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use peerage_client::Call;
+use peerage_core::ordering::OrderBy;
 use peerage_sim::rehearsal::Rehearsal;
 use serde_json::Value;
 
@@ -100,7 +101,7 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> + Clone {
 fn cluster(status: &Value) -> Vec<String> {
     let (mut members, standbys): (Vec<_>, Vec<_>) =
         items(&status["members"]).partition(|it| it["partitions"] != 0);
-    members.sort_by_key(|it| (it["site"].as_str(), it["name"].as_str().map(|it| (it.len(), it))));
+    members.order_by_key(|it| (it["site"].as_str(), it["name"].as_str().map(|it| (it.len(), it))));
     let mut lines = vec![String::from("name = \"my cluster\""), String::from("duration = \"60s\"")];
     lines.push(format!("nodes = {}", members.len()));
     let (mut sites, mut zones) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());

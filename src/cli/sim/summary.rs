@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use indicatif::{HumanCount, HumanDuration};
 use peerage_core::marks::Marks;
+use peerage_core::ordering::CollectMap;
 use peerage_sim::{Account, OutcomeExt, Tally};
 use serde_json::json;
 
@@ -230,7 +231,7 @@ impl Summary {
         let violations: Vec<_> =
             self.broken.iter().map(|(seed, text)| json!({ "seed": seed, "text": text })).collect();
         let planned: BTreeMap<_, _> =
-            self.account.faults.iter().map(|(name, it)| (name, it.planned)).collect();
+            self.account.faults.iter().map(|(name, it)| (name, it.planned)).collect_map();
         let object = json!({
             "held": self.seeds > 0 && violations.is_empty(),
             "from": self.from,

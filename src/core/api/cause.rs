@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Explained, Holding, Replica};
 use crate::causality::Dot;
+use crate::ordering::OrderBy;
 use crate::time::Hlc;
 
 /// Why a replica wrote a key's newest record. The numeric codes are stored in the log and sent
@@ -163,7 +164,7 @@ impl Explained {
             })
             .collect();
         let rank = |version: &Version| (version.fate as u8, std::cmp::Reverse(version.hlc));
-        versions.sort_by_key(rank);
+        versions.order_by_key(rank);
         versions
     }
 

@@ -17,6 +17,7 @@ use super::message::{Ballot, NodePosition, Refusal};
 use super::{ClusterId, ControlRecord, Layout, Output};
 use crate::causality::NodeId;
 use crate::cluster::LayoutExt;
+use crate::ordering::OrderBy;
 use crate::seq::Seq;
 
 /// Number of layouts that a node retains. A node that missed more changes skips the gap. Smaller in
@@ -158,7 +159,7 @@ impl Recovered {
                 _ => return Err(newer(slot)),
             }
         }
-        recovered.chain.sort_by_key(|layout| layout.epoch);
+        recovered.chain.order_by_key(|layout| layout.epoch);
         // Links from before a skipped gap may remain; keep only the run that ends at the newest.
         let run = recovered.chain.windows(2).rposition(|pair| pair[0].epoch + 1 != pair[1].epoch);
         if let Some(gap) = run {

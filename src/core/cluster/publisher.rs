@@ -9,6 +9,7 @@ use super::membership::gossip::Gossip;
 use super::membership::rollback::RollbackDetector;
 use super::{Context, Health, Hello, Member, Phase, View};
 use crate::causality::{Actor, NodeId};
+use crate::ordering::CollectMap;
 use crate::planted::{Bug, planted};
 
 /// What was last published.
@@ -92,13 +93,13 @@ impl Publisher {
                     let (cluster_addr, client_addr) = gossip.addresses_of(node, role);
                     known(node, &role.name, cluster_addr, client_addr)
                 })
-                .collect();
+                .collect_map();
         }
         let met = cx.links.iter().map(|(_, peer)| &peer.hello);
         met.map(|hello: &Hello| {
             known(hello.node, &hello.name, &hello.cluster_addr, &hello.client_addr)
         })
-        .collect()
+        .collect_map()
     }
 
     fn log_changes(&self, cx: &mut Context, view: &View) {

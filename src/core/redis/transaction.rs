@@ -27,6 +27,7 @@ use crate::hash::Key;
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_KEYS_MAX, COMMAND_KEYS_MAX, SCRIPT_KEYS_MAX, TRANSACTION_COMMANDS_MAX,
 };
+use crate::ordering::CollectMap;
 
 /// Longest part of a key that an error quotes, in bytes.
 const SHOWN_BYTES_MAX: usize = 128;
@@ -166,7 +167,7 @@ pub(crate) fn is_unconditional(transaction: &Transaction) -> bool {
 /// The keys that a transaction sets before it has looked at them, sorted.
 pub(crate) fn blindly_set_keys(transaction: &Transaction) -> Vec<Bytes> {
     let watched = transaction.watched.iter().map(|(key, _)| (key.bytes.clone(), false));
-    let mut keys: BTreeMap<Bytes, bool> = watched.collect();
+    let mut keys: BTreeMap<Bytes, bool> = watched.collect_map();
     for statement in transaction.statements.iter().filter(|_| !transaction.has_script) {
         let arguments = Arguments::of(statement, transaction.bucket);
         let Some(command) = commands::find(arguments.at(0)) else { continue };

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use crate::api::search::fields::{FieldChoice, Sort};
 use crate::api::search::{IndexSettings, Score, TextQuery};
 use crate::hash::{Key, PartitionId};
+use crate::ordering::{CollectMap, OrderBy};
 use crate::search::analyzer::{text_hash, words};
 use crate::search::fields::Record;
 use crate::search::protocol::{Candidate, Embedding, Findings, Ranking, Scope, Statistics, Task};
@@ -184,7 +185,7 @@ fn count(texts: &[(&Key, &Text)], query: &Query) -> Statistics {
     Statistics {
         documents: texts.len() as u64,
         words: texts.iter().map(|(_, text)| text.analyzed.words.len() as u64).sum(),
-        terms: terms.collect(),
+        terms: terms.collect_map(),
     }
 }
 
@@ -244,7 +245,7 @@ fn rank(
     let position = |(place, it): &(Place, Candidate)| (place.clone(), it.key.token);
     let total = found.len() as u64;
     found.retain(|it| selection.after.as_ref().is_none_or(|after| position(it) > *after));
-    found.sort_by_key(position);
+    found.order_by_key(position);
     found.truncate(depth);
     selection.ranking(found, total, details)
 }

@@ -13,6 +13,7 @@ use crate::api::search::fields::{FieldChoice, Sort};
 use crate::api::search::{Language, Score, Syntax, TextQuery};
 use crate::hash::Token;
 use crate::limits::COUNTED_VALUES_MAX;
+use crate::ordering::OrderBy;
 
 /// The number of matches with each encoded value of a field.
 pub type Tally = BTreeMap<Bytes, u64>;
@@ -128,7 +129,7 @@ impl Details {
 /// The most frequent values first, and equally frequent ones in ascending order.
 pub(crate) fn most_frequent(tally: Tally, limit: usize) -> Vec<(Bytes, u64)> {
     let mut counts: Vec<(Bytes, u64)> = tally.into_iter().collect();
-    counts.sort_by_key(|&(_, count)| Reverse(count));
+    counts.order_by_key(|&(_, count)| Reverse(count));
     counts.truncate(limit);
     counts
 }

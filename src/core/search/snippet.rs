@@ -7,6 +7,7 @@ use super::protocol::{Current, Description};
 use super::query::{Analyzed, Query};
 use crate::api::search::fields::FieldChoice;
 use crate::api::search::{Language, Snippet};
+use crate::ordering::OrderBy;
 
 /// The length of a snippet, in bytes.
 const SNIPPET_BYTES: usize = 200;
@@ -66,7 +67,7 @@ fn window(text: &str, analyzed: &Analyzed, anchor: usize) -> Range<usize> {
 
 /// Sorts ranges, and joins those that overlap or touch.
 fn merged(mut ranges: Vec<Range<usize>>) -> Vec<Range<usize>> {
-    ranges.sort_by_key(|range| range.start);
+    ranges.order_by_key(|range| range.start);
     ranges.dedup_by(|next, kept| {
         let touches = next.start <= kept.end;
         if touches {

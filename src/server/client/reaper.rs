@@ -44,6 +44,7 @@ use std::cmp::Reverse;
 use std::rc::Rc;
 
 use peerage_core::limits::{PRESSURE_READ_BYTES, SWEEP_MS};
+use peerage_core::ordering::OrderBy;
 use peerage_core::time::Mono;
 use tokio::time::{Duration, sleep};
 
@@ -152,7 +153,7 @@ fn relieve_pressure(
     mut stalled_clients: Vec<(u32, Rc<ClientSocket>)>,
     timeouts: Timeouts,
 ) {
-    stalled_clients.sort_by_key(|(_, socket)| Reverse(socket.kept.get()));
+    stalled_clients.order_by_key(|(_, socket)| Reverse(socket.kept.get()));
     let now = shell.shared.clock.mono();
     for (slot, socket) in stalled_clients {
         if !shell.is_under_pressure() {

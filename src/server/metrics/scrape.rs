@@ -31,6 +31,7 @@ use std::sync::atomic::Ordering;
 
 use peerage_core::cluster::ring::Status;
 use peerage_core::cluster::{LayoutSitesExt, SITE_DEFAULT, View};
+use peerage_core::ordering::CollectMap;
 use peerage_core::shard::Divergence;
 use peerage_core::wire::stats::{Answered, Distribution};
 use peerage_core::wire::{Condition, GaugesExt, Readiness, SiteReport};
@@ -298,7 +299,7 @@ fn ring_changes(out: &mut Exposition, shared: &Shared, ring: Option<&Status>) {
 }
 
 fn search(out: &mut Exposition, shared: &Shared) {
-    let figures: BTreeMap<&str, usize> = shared.stats.gauges.search_index().figures().collect();
+    let figures: BTreeMap<&str, usize> = shared.stats.gauges.search_index().figures().collect_map();
     let figure = |name: &str| figures.get(name).copied().unwrap_or(0);
     let backlog = shared.index.backlog();
     out.gauge("peerage_index_lag_changes", "Changes that wait for the search index.", backlog);

@@ -3,6 +3,7 @@
 //! The schedule is plain data: a run can replay it, and the shrinker can shorten it to a smaller
 //! reproduction of the same bug. Each kind of fault is drawn in the file that defines it.
 
+use peerage_core::ordering::OrderBy;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom as _;
@@ -127,7 +128,7 @@ impl<'a> Planner<'a> {
         }
         // Drop recoveries scheduled after the end; the end of the run heals everything.
         steps.retain(|step| step.at_us <= span_us);
-        steps.sort_by_key(|step| step.at_us);
+        steps.order_by_key(|step| step.at_us);
         steps
     }
 

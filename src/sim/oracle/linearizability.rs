@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use peerage_core::hash::Key;
+use peerage_core::ordering::OrderBy;
 
 use super::order::{Specification, Timing};
 
@@ -103,8 +104,8 @@ impl<'a> Search<'a> {
     fn new(calls: &[&'a Call], clocks_agree: bool) -> Self {
         let (mut completed, mut open): (Vec<&Call>, Vec<&Call>) =
             calls.iter().partition(|call| call.ended.is_some());
-        completed.sort_by_key(|call| call.began_us);
-        open.sort_by_key(|call| call.began_us);
+        completed.order_by_key(|call| call.began_us);
+        open.order_by_key(|call| call.began_us);
         let results = completed.iter().flat_map(|call| &call.ended).flat_map(|(_, all)| all);
         let guards = calls.iter().flat_map(|call| &call.steps).filter_map(|(_, action)| {
             let Action::Write { guard: Guard::Holds(value), .. } = action else { return None };

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use peerage_core::ordering::OrderBy;
+
 /// States that one search may visit. A history that needs more counts as a violation.
 const STATES_MAX: usize = 2_000_000;
 
@@ -75,7 +77,7 @@ impl Timing {
             }
             if stack.is_empty() {
                 // Those that got furthest come first.
-                later.sort_by_key(|it| it.0);
+                later.order_by_key(|it| it.0);
                 let cut = later.last().map_or(0, |it| it.0);
                 stack.extend(later.drain(later.partition_point(|it| it.0 < cut)..).map(|it| it.1));
             }

@@ -6,6 +6,7 @@ use peerage_core::api::Cause;
 use peerage_core::causality::{Dot, PartitionClock};
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX};
+use peerage_core::ordering::OrderBy;
 use peerage_core::shard::{Batch, Record, Seq};
 use peerage_core::store::Damage;
 
@@ -213,7 +214,7 @@ fn check_no_gap(truth: &mut GroundTruth, hosts: &Hosts, (place, pid): (Place, u6
     let actor = hosts[place].actor();
     let dots = batch.records.iter().flat_map(|it| it.dots.iter().map(move |&dot| (dot, it)));
     let mut own: Vec<_> = dots.filter(|(dot, _)| Some(dot.actor) == actor).collect();
-    own.sort_by_key(|&(dot, _)| dot);
+    own.order_by_key(|&(dot, _)| dot);
     for (dot, record) in own {
         if truth.ledger.skips_a_dot(pid, (record.partition, dot)) {
             let text = format!("n{} stored {dot}, but not the dot before it", place + 1);

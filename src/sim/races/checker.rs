@@ -7,6 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use peerage_core::ordering::OrderBy;
+
 use super::model::{Cell, Command, Expiry, Value};
 use crate::oracle::order::{Specification, Timing};
 
@@ -81,7 +83,7 @@ pub(super) fn check_with_losers(
     losers: Vec<Loser>,
     clock_error_us: u64,
 ) -> Result<(), String> {
-    calls.sort_by_key(|call| call.began_us);
+    calls.order_by_key(|call| call.began_us);
     let latest = |call: &Call| {
         let overlaps = |write: &&Call| !write.is_read() && write.began_us <= call.ended_us;
         let writes = calls.iter().filter(overlaps).filter(|_| call.role == Role::PlainRead);

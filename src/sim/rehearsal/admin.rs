@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use peerage_core::hash::{BucketId, Key};
+use peerage_core::ordering::CollectMap;
 use serde_json::{Value, json};
 
 use super::{Cluster, FinalValue};
@@ -52,7 +53,8 @@ fn ask(world: &mut World, commands: &[Value]) -> Vec<Value> {
 fn buckets(world: &mut World) -> BTreeMap<BucketId, Value> {
     let reply = ask(world, &[json!({"cmd": "BUCKETS"})]).remove(0);
     let all = reply["buckets"].as_array().into_iter().flatten();
-    all.map(|it| (BucketId::named(it["name"].as_str().unwrap_or_default()), it.clone())).collect()
+    all.map(|it| (BucketId::named(it["name"].as_str().unwrap_or_default()), it.clone()))
+        .collect_map()
 }
 
 pub(super) fn set_up(world: &mut World, cluster: &Cluster) -> Result<(), ParseError> {
@@ -99,7 +101,7 @@ pub(super) fn set_up(world: &mut World, cluster: &Cluster) -> Result<(), ParseEr
 fn stored_keys(world: &mut World) -> BTreeMap<(String, Bytes), bool> {
     let (buckets, mut keys) = (buckets(world), BTreeMap::new());
     let mut names: BTreeMap<_, _> =
-        (1..16).map(|it| format!("db{it}")).map(|it| (BucketId::named(&it), it)).collect();
+        (1..16).map(|it| format!("db{it}")).map(|it| (BucketId::named(&it), it)).collect_map();
     names
         .extend(buckets.iter().filter_map(|(id, it)| Some((*id, it["name"].as_str()?.to_owned()))));
     for (place, host) in world.hosts.iter().enumerate() {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use peerage_core::api::PlacedBucket;
 use peerage_core::hash::{BucketId, Key};
+use peerage_core::ordering::OrderBy;
 use peerage_core::shard::Record;
 use serde_json::Value;
 
@@ -98,7 +99,7 @@ impl RedisClients {
             senders[request.origin.sender].left += 1;
         }
         let mut future: Vec<_> = (0..workload.requests.len()).collect();
-        future.sort_by_key(|&index| std::cmp::Reverse((workload.requests[index].at_us, index)));
+        future.order_by_key(|&index| std::cmp::Reverse((workload.requests[index].at_us, index)));
         let (free, left) = ((first + 1..CONNECTIONS_MAX).rev().collect(), future.len());
         Self {
             workload: Arc::clone(workload),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use peerage_core::hash::Key;
+use peerage_core::ordering::OrderBy;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -185,7 +186,7 @@ impl Journal {
             let values = found.get(key).filter(|values| !values.is_empty());
             self.values.extend(values.map(|values| FinalValue::new(bucket, key, values)));
         }
-        self.values.sort_by_key(|it| (it.values.len() == 1, it.key.clone()));
+        self.values.order_by_key(|it| (it.values.len() == 1, it.key.clone()));
         self.keys = self.values.len();
         self.keys_with_siblings = self.values.iter().filter(|it| it.values.len() > 1).count();
     }

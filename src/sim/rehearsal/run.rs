@@ -2,6 +2,7 @@
 
 use peerage_core::cluster::{SITE_DEFAULT, qualified_zone};
 use peerage_core::marks;
+use peerage_core::ordering::OrderBy;
 
 use super::clients::{CONNECTIONS_MAX, RedisClients};
 use super::summary::span;
@@ -63,7 +64,7 @@ fn work(world: &mut World) {
         world.env.trace.journal.audit = Some(audit);
     }
     world.run_until(born_us + world.env.options.duration_us);
-    world.env.recorded.sort_by_key(|step| step.at_us);
+    world.env.recorded.order_by_key(|step| step.at_us);
 }
 
 /// Lets the clients finish, and notes what they could not do on time.

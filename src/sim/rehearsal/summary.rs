@@ -14,6 +14,7 @@
 
 use std::collections::BTreeMap;
 
+use peerage_core::ordering::OrderBy;
 use serde::Serialize;
 
 use super::{Exchange, FinalValue, Verdict};
@@ -111,7 +112,7 @@ impl<'a> Summary<'a> {
             exchange,
         };
         let mut requests: Vec<_> = journal.exchanges.iter().zip(1..).map(sent).collect();
-        requests.sort_by_key(|it| it.exchange.sent_us);
+        requests.order_by_key(|it| it.exchange.sent_us);
         let (mut groups, mut rows) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
         for &Sent { site, phase, exchange, .. } in &requests {
             groups.entry((phase, site, exchange.command.as_str())).or_default().push(exchange);
@@ -119,7 +120,7 @@ impl<'a> Summary<'a> {
         }
         let mut outages: Vec<_> =
             rows.iter().filter_map(|((site, _), row)| longest_outage(site, row)).collect();
-        outages.sort_by_key(|outage| std::cmp::Reverse(outage.span_us));
+        outages.order_by_key(|outage| std::cmp::Reverse(outage.span_us));
         let group =
             |((phase, site, command), all)| Group { phase, site, command, counts: Counts::of(all) };
         Some(Self {

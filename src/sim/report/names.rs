@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use peerage_core::causality::{Actor, Dot};
+use peerage_core::ordering::OrderBy;
 
 use crate::trace::payload::Facts;
 use crate::trace::{Lane, TraceEvent};
@@ -42,7 +43,7 @@ impl Names {
         }
         names.dots = dots.into_iter().map(|dot| (dot.to_string(), dot)).collect();
         // Match longer names first, because one name may be a prefix of another.
-        names.dots.sort_by_key(|(name, _)| std::cmp::Reverse(name.len()));
+        names.dots.order_by_key(|(name, _)| std::cmp::Reverse(name.len()));
         names
     }
 

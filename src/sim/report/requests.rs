@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use peerage_core::hash::Key;
+use peerage_core::ordering::OrderBy;
 
 use super::build::Kept;
 use super::select::{Focus, Selection, befalls};
@@ -35,7 +36,7 @@ fn chosen(outcome: &Outcome) -> BTreeSet<usize> {
             ranked.push((!is_new, kind.2 == Verdict::Ok, it.id));
         }
     }
-    ranked.sort_unstable();
+    ranked.order_by(Ord::cmp);
     let ids = journal
         .unexpected
         .iter()

@@ -15,6 +15,7 @@ use peerage_core::api::search::{IndexSettings, Syntax, TextQuery};
 use peerage_core::cluster::LayoutExt;
 use peerage_core::hash::{BucketId, Key, PartitionId};
 use peerage_core::limits::SEARCH_HITS_MAX;
+use peerage_core::ordering::CollectMap;
 use peerage_core::search::naive::{NaiveIndex, number_in};
 use peerage_core::search::protocol::{Findings, Scope, Task};
 use peerage_core::search::selection::Selection;
@@ -265,7 +266,7 @@ pub(crate) fn search_at_rest(world: &mut World) {
             return;
         };
         let listed: BTreeMap<_, _> =
-            found.terms.into_iter().map(|it| (it.term, it.count)).collect();
+            found.terms.into_iter().map(|it| (it.term, it.count)).collect_map();
         if listed != terms {
             world.truth.violate(F2, format!("n{} lists {listed:?}, not {terms:?}", place + 1));
         }

@@ -18,6 +18,7 @@ use std::fmt;
 use std::ops::Range;
 
 use peerage_core::hash::Key;
+use peerage_core::ordering::OrderBy;
 
 use super::rehearsal::journal::Journal;
 use super::world::Place;
@@ -97,7 +98,7 @@ impl Trace {
 
     /// Keeps only faults, violations, and what diagrams show of these times.
     pub(crate) fn keep_only(&mut self, mut windows: Vec<Range<u64>>) {
-        windows.sort_by_key(|window| std::cmp::Reverse(window.start));
+        windows.order_by_key(|window| std::cmp::Reverse(window.start));
         self.windows = Some(windows);
     }
 

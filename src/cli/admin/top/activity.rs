@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use peerage_client::{Answer, Call};
+use peerage_core::ordering::OrderBy;
 
 use super::{Ranking, TIMEOUT_MS};
 use crate::cli::client::{Client, ClientFlags};
@@ -135,6 +136,6 @@ fn highest<'a, T>(
     limit: usize,
 ) -> impl Iterator<Item = (T, &'a Counts)> {
     let mut all: Vec<_> = all.collect();
-    all.sort_by_key(|(_, counts)| Reverse(counts.rate));
+    all.order_by_key(|(_, counts)| Reverse(counts.rate));
     all.into_iter().take(limit)
 }

@@ -14,6 +14,7 @@ use super::{Consistency, Fault, Level, Merge, Op, Request};
 use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
 use crate::legacy::consistency;
 use crate::limits::{BUCKETS_MAX, DATABASES, KEY_BYTES_MAX, RULES_MAX, VALUE_BYTES_CEILING};
+use crate::ordering::CollectMap;
 
 /// Longest name of a bucket, in bytes.
 pub const BUCKET_NAME_BYTES_MAX: usize = 64;
@@ -122,7 +123,7 @@ impl Buckets {
     pub fn by_name(&self) -> BTreeMap<String, Bucket> {
         let own = std::iter::once(Bucket::named(DEFAULT_BUCKET));
         let all = own.chain(self.0.values().cloned());
-        all.map(|bucket| (bucket.name.clone(), bucket)).collect()
+        all.map(|bucket| (bucket.name.clone(), bucket)).collect_map()
     }
 
     /// Whether the bucket can be used: it was created, or it is one of the numbered databases.
@@ -154,7 +155,7 @@ impl Buckets {
     pub(crate) fn for_sites() -> Self {
         let mut bucket = Bucket::named(DEFAULT_BUCKET);
         bucket.policy.set_consistency(Consistency::Local);
-        Self(BTreeMap::from([(BucketId::default(), bucket)]))
+        Self(std::iter::once((BucketId::default(), bucket)).collect_map())
     }
 
     /// The policy that a bucket starts with. It has the level `local` while `default` has it.

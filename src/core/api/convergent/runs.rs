@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::entries::Part;
 use super::spans::{self, is_cut, is_span};
 use crate::causality::{Actor, Dot, Entry, RESET_TAG};
+use crate::ordering::OrderBy;
 use crate::planted::{ExtraBug, planted};
 use crate::time::Hlc;
 
@@ -186,7 +187,7 @@ pub(crate) fn record_resets(
         let cut = Entry::register(next_dot(), hlc, spans::cut(entries, &span));
         entries.push(Entry { tag: Part::Cut.tag(), expiry_ms: unix_ms.max(1), ..cut });
     }
-    entries.sort_by_key(|entry| entry.dot);
+    entries.order_by_key(|entry| entry.dot);
 }
 
 /// The resets and cuts that concern none of the shares and spans among these entries.

@@ -23,6 +23,7 @@ use crate::cluster::message::{
 use crate::cluster::ring::join_request;
 use crate::cluster::{ClusterId, Context, Layout, Message, Refusal, Settings};
 use crate::limits;
+use crate::ordering::CollectMap;
 use crate::time::Mono;
 use founders::{Candidate, Verdict};
 use intent::Intents;
@@ -94,7 +95,7 @@ impl Bootstrap {
         let is_possible = bootstrap_conflict(cx, &BTreeSet::from([cx.me])).is_none();
         (cx.options.allow_bootstrap && is_alone && is_free && is_possible).then(|| {
             let cluster = ClusterId(cx.rng.random());
-            let roles = BTreeMap::from([(cx.me, cx.settings.role())]);
+            let roles = std::iter::once((cx.me, cx.settings.role())).collect_map();
             self.intents.first_layout(cx, cluster, roles, cx.options.bootstrap_level)
         })
     }
@@ -412,7 +413,7 @@ impl Bootstrap {
             }
             cx.links.peer(node).expect("the founders are linked").hello.role()
         };
-        let roles = members.iter().map(|&node| (node, role(node))).collect();
+        let roles = members.iter().map(|&node| (node, role(node))).collect_map();
         let cluster = ClusterId(cx.rng.random());
         let levels = members.iter().filter_map(|&node| cx.highest_level_of(node));
         let level = levels.fold(cx.options.bootstrap_level, u32::min);
@@ -427,7 +428,7 @@ impl Bootstrap {
             replicas: cx.settings.replicas,
             info: self.own_info(cx, consensus),
         };
-        let mut nodes = BTreeMap::from([(cx.me, mine)]);
+        let mut nodes = std::iter::once((cx.me, mine)).collect_map();
         for (node, peer) in cx.links.iter() {
             let Some(info) = self.peers.get(&node) else { continue };
             if peer.cluster.is_none() && peer.is_reachable() {

@@ -36,6 +36,7 @@ use crate::encoding::Hex;
 use crate::hash::{BucketId, CURSOR_MARKS, PartitionId};
 pub use crate::legacy::zone::RoleExt;
 use crate::limits;
+use crate::ordering::OrderBy;
 pub use extension::ExtensionExt;
 use extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_MAX};
 pub use sites::LayoutSitesExt;
@@ -263,7 +264,7 @@ impl Layout {
         let mut ranked: Vec<_> = others
             .map(|(&node, role)| (zones.contains(role.zone.as_str()), rank(&node), node))
             .collect();
-        ranked.sort_unstable();
+        ranked.order_by(Ord::cmp);
         ranked.into_iter().map(|(_, _, node)| node).collect()
     }
 

@@ -18,6 +18,7 @@ use sha2::{Digest, Sha256};
 use crate::causality::NodeId;
 use crate::cluster::Role;
 use crate::cluster::layout::Owners;
+use crate::ordering::{CollectMap, OrderBy};
 
 /// Computes the partition table that follows `previous` (empty at bootstrap) for these roles.
 ///
@@ -99,7 +100,7 @@ fn share(total: u64, weights: &[u64], ceilings: &[u64]) -> Vec<u64> {
         given += whole;
         remainders.push((u128::MAX - product % u128::from(weight), index));
     }
-    remainders.sort_unstable();
+    remainders.order_by(Ord::cmp);
     let missing = usize::try_from(rest - given).expect("fewer than there are shares are missing");
     for &(_, index) in remainders.iter().take(missing) {
         shares[index] += 1;
@@ -175,7 +176,7 @@ impl Flow {
                 })
                 .collect(),
             zone_order,
-            ids: owners.iter().enumerate().map(|(index, owner)| (owner.id, index)).collect(),
+            ids: owners.iter().enumerate().map(|(index, owner)| (owner.id, index)).collect_map(),
             zone_of,
             members,
         }
@@ -233,7 +234,8 @@ impl Flow {
     /// partitions that it could give up.
     fn augment(&mut self, partition: usize) -> bool {
         let start = Vertex::Partition(partition);
-        let mut parents: BTreeMap<Vertex, Option<Vertex>> = BTreeMap::from([(start, None)]);
+        let mut parents: BTreeMap<Vertex, Option<Vertex>> =
+            std::iter::once((start, None)).collect_map();
         let mut queue = VecDeque::from([start]);
         while let Some(vertex) = queue.pop_front() {
             for neighbor in self.neighbors(vertex, parents[&vertex]) {
@@ -267,7 +269,7 @@ impl Flow {
                     .filter(|node| !self.sets[partition].contains(node))
                     .collect();
                 // The emptiest first: load - quota, shifted so that it stays unsigned.
-                nodes.sort_by_key(|&node| {
+                nodes.order_by_key(|&node| {
                     let room = self.quota[node] + self.sets.len() - self.load[node];
                     (usize::MAX - room, self.node_order[partition][node])
                 });
@@ -333,7 +335,7 @@ fn quotas(
 fn rank(previous: &[Owners], owners: &[Owner], sets: Vec<Vec<usize>>) -> Vec<Owners> {
     let ids = |set: &[usize]| set.iter().map(|&node| owners[node].id).collect::<Owners>();
     let index: BTreeMap<NodeId, usize> =
-        owners.iter().enumerate().map(|(index, owner)| (owner.id, index)).collect();
+        owners.iter().enumerate().map(|(index, owner)| (owner.id, index)).collect_map();
     let mut ranked: Vec<Vec<usize>> = sets
         .into_iter()
         .enumerate()

@@ -11,6 +11,7 @@ use super::{ClusterId, LayoutHash, Role};
 use crate::causality::NodeId;
 use crate::cluster::RoleExt;
 use crate::limits::VOTERS_MAX;
+use crate::ordering::OrderBy;
 
 /// At most seven of these members. SHA-256(cluster, node) breaks ties.
 pub(super) fn choose(cluster: ClusterId, roles: &BTreeMap<NodeId, Role>) -> Vec<NodeId> {
@@ -41,7 +42,7 @@ fn in_turns<'a>(
         *turn += 1;
         turns.push((*turn, (id, role)));
     }
-    turns.sort_by_key(|(turn, _)| *turn);
+    turns.order_by_key(|(turn, _)| *turn);
     turns.into_iter().map(|(_, member)| member).collect()
 }
 

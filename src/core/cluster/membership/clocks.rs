@@ -15,6 +15,7 @@ use super::round_trips::{RoundTrips, Samples};
 use crate::causality::NodeId;
 use crate::cluster::{Context, Message, Severity};
 use crate::limits::{CLOCK_SKEW_MS_MAX, CLOCK_WARNING_MS};
+use crate::ordering::{CollectMap, OrderBy};
 use crate::time::{ClockCheck, ClockRange, MedianClock, Mono, Now};
 
 /// Time between two questions to a member, in milliseconds.
@@ -169,7 +170,7 @@ impl Clocks {
         }
         let origins = self.origins(cx);
         let mut sorted: Vec<i64> = origins.values().copied().collect();
-        sorted.sort_unstable();
+        sorted.order_by(Ord::cmp);
         self.update_range(&sorted);
         self.update_check(cx, &sorted);
         self.update_round_trips(cx);
@@ -219,7 +220,7 @@ impl Clocks {
         readings
             .filter(|&(node, (_, at))| counts(node, at))
             .map(|(node, it)| (node, it.0))
-            .collect()
+            .collect_map()
     }
 
     fn update_check(&mut self, cx: &Context, origins: &[i64]) {
@@ -250,9 +251,9 @@ impl Clocks {
         let Some(link) = cx.chain.newest() else { return };
         let own = cx.now.origin_ms();
         let offsets: BTreeMap<NodeId, i64> =
-            origins.iter().map(|(&node, origin)| (node, origin.saturating_sub(own))).collect();
+            origins.iter().map(|(&node, origin)| (node, origin.saturating_sub(own))).collect_map();
         let mut all: Vec<i64> = offsets.values().copied().chain([0]).collect();
-        all.sort_unstable();
+        all.order_by(Ord::cmp);
         let skew_ms = all[all.len() / 2].midpoint(all[(all.len() - 1) / 2]).saturating_neg();
         let is_suspect = self.check.is_suspect(cx.now);
         let mut notes = Vec::new();
@@ -336,7 +337,7 @@ mod tests {
             for number in 0..offsets.len().pow(answers) {
                 let pick = |place| OWN + offsets[number / offsets.len().pow(place) % offsets.len()];
                 let mut others: Vec<i64> = (0..answers).map(pick).collect();
-                others.sort_unstable();
+                others.order_by(Ord::cmp);
                 let majority = members / 2 + 1;
                 let check = trusted_range(&others, majority).unwrap_or_default();
                 let expected = is_contradicted(OWN, &others, majority);

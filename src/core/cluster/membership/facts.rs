@@ -19,6 +19,7 @@ use crate::cluster::membership::failure::suspicion::MemberVersion;
 use crate::cluster::message::{Fact, GossipDelta, GossipVersion};
 use crate::hash::PartitionId;
 use crate::limits::PARTITIONS_MAX;
+use crate::ordering::CollectMap;
 
 /// The default interval between gossip rounds, in milliseconds.
 pub const GOSSIP_MS_DEFAULT: u64 = 200;
@@ -183,7 +184,7 @@ impl Facts {
         theirs: &[GossipVersion],
     ) -> (Vec<GossipDelta>, Vec<GossipVersion>) {
         let by_node: BTreeMap<NodeId, GossipVersion> =
-            theirs.iter().map(|known| (known.node, *known)).collect();
+            theirs.iter().map(|known| (known.node, *known)).collect_map();
         let nothing = |node| GossipVersion { node, generation: 0, version: 0 };
         let lacks = self
             .members

@@ -16,6 +16,7 @@ use crate::cluster::{
     RoleExt, SiteId,
 };
 use crate::limits::REPLICAS_MAX;
+use crate::ordering::OrderBy;
 
 /// A command that may be proposed.
 #[derive(Debug)]
@@ -274,7 +275,7 @@ impl RingView<'_> {
                 receives: count(sets().filter(|(before, _)| !before.contains(node)).count()),
             });
         }
-        plan.members.sort_by(|one, other| one.name.cmp(&other.name));
+        plan.members.order_by(|one, other| one.name.cmp(&other.name));
         plan.partitions = now.partitions;
         plan.moves = plan.members.iter().map(|member| u32::from(member.receives)).sum();
         (plan.copies, plan.zones) = now.fewest_copies(after.iter().map(|set| set.to_vec()));

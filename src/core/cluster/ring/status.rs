@@ -6,6 +6,7 @@ use super::state::Stage;
 use super::{ChangeStatus, MemberStatus, Obstacle, Report, RingView, Status};
 use crate::causality::NodeId;
 use crate::cluster::{Layout, LayoutAdviceExt, LayoutRingExt, LayoutSitesExt, RoleExt};
+use crate::ordering::OrderBy;
 
 /// How long a member may take to report on a new phase before it is named, in milliseconds.
 const CONFIRM_MS: u64 = 10_000;
@@ -21,7 +22,7 @@ impl RingView<'_> {
         let (copies, zones) = layout.fewest_copies(complete);
         let mut members: Vec<MemberStatus> =
             layout.roles.keys().map(|&node| self.member_status(layout, node)).collect();
-        members.sort_by(|one, other| one.name.cmp(&other.name));
+        members.order_by(|one, other| one.name.cmp(&other.name));
         // At feature level 1 the other members send no reports.
         let reports =
             |node: NodeId| node == self.cx.me || layout.has_level_2() && self.cx.is_up(node);
@@ -193,7 +194,7 @@ impl Layout {
     }
 
     /// What is running or queued, in words. `wanted` is told whether each item is running.
-    pub(super) fn intents(&self, wanted: impl Fn(bool) -> bool) -> Vec<String> {
+    pub(super) fn intents(&self, wanted: fn(bool) -> bool) -> Vec<String> {
         let ring = &self.extension.ring;
         let change = ring.change.as_ref();
         let name = |node: &NodeId| &self.roles[node].name;
@@ -217,14 +218,14 @@ impl Layout {
             let what = if self.is_reconciling() { "reconciled" } else { "resized" };
             items.push((change.is_some(), format!("the replica sets are {what}")));
         }
-        items.sort();
+        items.order_by(Ord::cmp);
         items.into_iter().filter(|(is_running, _)| wanted(*is_running)).map(|it| it.1).collect()
     }
 
     /// The names of some members, sorted and joined by commas.
     pub(super) fn names<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
         let mut names: Vec<&str> = nodes.into_iter().map(|it| &*self.roles[it].name).collect();
-        names.sort_unstable();
+        names.order_by(Ord::cmp);
         names.join(", ")
     }
 

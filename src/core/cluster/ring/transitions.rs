@@ -11,6 +11,7 @@ use crate::cluster::{
     SITE_DEFAULT, SiteId,
 };
 use crate::limits::REPLICAS_MAX;
+use crate::ordering::CollectMap;
 use crate::planted::{ExtraBug, planted};
 
 impl Layout {
@@ -82,7 +83,7 @@ impl Layout {
             let (old, new) = (&self.roles[node], &self.roles[&heir]);
             (old.capacity > 0 && old.zone == new.zone).then_some((*node, heir))
         };
-        let heirs: BTreeMap<NodeId, NodeId> = leaves.iter().filter_map(heir_of).collect();
+        let heirs: BTreeMap<NodeId, NodeId> = leaves.iter().filter_map(heir_of).collect_map();
         let inherit = |set: &Owners| set.iter().map(|it| *heirs.get(it).unwrap_or(it)).collect();
         let table: Vec<Owners> = self.table.iter().map(inherit).collect();
         let is_covered = |node: &NodeId| heirs.contains_key(node) || self.roles[node].capacity == 0;

@@ -10,6 +10,7 @@ use super::{Keyspace, Outcome};
 use crate::api::collection::Kind::Set;
 use crate::api::convergent::Edit;
 use crate::hash::Key;
+use crate::ordering::OrderBy;
 use crate::redis::commands::{Command, read, removal, write};
 use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
 
@@ -184,7 +185,7 @@ fn combine(
         sets.push((length(keyspace, (&key, Set))?, key));
     }
     if matches!(operator, Operator::Intersection) {
-        sets.sort_by_key(|&(length, _)| length);
+        sets.order_by_key(|&(length, _)| length);
     }
     let (mut members, meter) = (names(keyspace, &sets[0].1)?, keyspace.meter());
     for (length, key) in &sets[1..] {

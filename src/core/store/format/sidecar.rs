@@ -68,6 +68,7 @@ use super::segment::{FORMAT, SEGMENT_HEADER_BYTES, Segment};
 use crate::api::convergent::spans::is_span;
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::ordering::CollectMap;
 use crate::planted::{Bug, planted};
 use crate::shard::{REFUSED_BUCKET, Stamp};
 use crate::store::recovery::replay::Control;
@@ -309,14 +310,15 @@ impl Summary {
         summary.hlc = Hlc(rest.hlc);
         summary.records = rest.records;
         summary.clocks =
-            rest.clocks.into_iter().map(|(p, clock)| (PartitionId(p), clock)).collect();
+            rest.clocks.into_iter().map(|(p, clock)| (PartitionId(p), clock)).collect_map();
         let clock_records = rest.clock_records.into_iter();
-        summary.clock_records =
-            clock_records.map(|(p, lsn, place)| (PartitionId(p), (lsn, Location(place)))).collect();
+        summary.clock_records = clock_records
+            .map(|(p, lsn, place)| (PartitionId(p), (lsn, Location(place))))
+            .collect_map();
         let control = rest.control.into_iter().map(|(slot, lsn, place, body)| {
             (slot, Control { lsn, place: Location(place), body: body.into() })
         });
-        summary.control = control.collect();
+        summary.control = control.collect_map();
         let expiring = rest.expiring.into_iter();
         summary.expiring =
             expiring.map(|(p, token, ms)| (PartitionId(p), Token(token), ms)).collect();

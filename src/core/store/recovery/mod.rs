@@ -62,6 +62,7 @@ use super::format::segment_reader::{Contents, Expected, Found};
 use super::format::sidecar::Summary;
 use super::messages::{CorruptRegion, WalConfig, WalError};
 use crate::marks::sometimes;
+use crate::ordering::OrderBy;
 use crate::planted::{Bug, ExtraBug, planted};
 use replay::Replay;
 
@@ -295,7 +296,7 @@ impl Recovery {
         let listed = self.segments.iter().map(|recalled| recalled.segment.number);
         let last_number = numbers.chain(listed).max().unwrap_or(0);
         let mut segments = self.segments;
-        segments.sort_unstable_by_key(|recalled| recalled.segment.number);
+        segments.order_by_key(|recalled| recalled.segment.number);
         let follows = self.next_lsn.unwrap_or(1);
         let next_lsn = follows.max(self.replay.last_lsn + 1);
         let has_lost_tail = next_lsn > follows;

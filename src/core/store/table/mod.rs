@@ -35,6 +35,7 @@ use crate::causality::{Dot, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{CACHED_RECORD_BYTES_MAX, HELD_BYTES_MAX};
 use crate::marks::sometimes;
+use crate::ordering::CollectMap;
 use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
 use crate::shard::{
     Batch, HandMove, IndexEntry, Lookup, Pressure, REFUSED_BUCKET, Record, Seq,
@@ -400,7 +401,7 @@ impl Store {
             self.clocks.get(&partition).map(|clock| (partition, clock.clone()))
         };
         let whole = ask.partitions.iter().filter(|it| !self.lost_clocks.contains(it));
-        let clocks = whole.filter_map(clock_of).collect();
+        let clocks = whole.filter_map(clock_of).collect_map();
         self.outgoing.answers.push(Answer::Live { records, clocks });
     }
 

@@ -41,6 +41,7 @@ use crate::cluster::ControlRecord;
 use crate::config::Durability;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
+use crate::ordering::CollectMap;
 use crate::prefetch;
 use crate::shard::{Seq, ShardId};
 use crate::time::{Mono, Now};
@@ -337,7 +338,7 @@ impl Wal {
         let seeds: BTreeMap<u32, Seed> = segments
             .iter()
             .map(|recalled| (recalled.segment.number, recalled.segment.seed()))
-            .collect();
+            .collect_map();
         let (hlc, records) = (replay.hlc, replay.records);
         let found = replay.finish(&seeds, &self.config);
         let (is_whole, unnamed) = (found.damage.is_none(), found.damage.unnamed);
@@ -384,7 +385,7 @@ impl Wal {
         self.on_recovered_tail();
         let control = self.control.durable.iter().map(|(slot, found)| (*slot, found.body.clone()));
         self.events.push(Event::Recovered(Box::new(Recovered {
-            control: control.collect(),
+            control: control.collect_map(),
             shards: found.shards,
             hlc,
             lsn: next_lsn - 1,

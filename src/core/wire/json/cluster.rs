@@ -14,6 +14,7 @@ use crate::cluster::ring::Status;
 use crate::cluster::{ClockReport, Health, Layout, Phase};
 use crate::hash::BucketId;
 use crate::limits::MEMORY_WARNING_PERCENT;
+use crate::ordering::CollectMap;
 use crate::wire::status::health::ailments;
 use crate::wire::status::outages::{fragile_sites, outages};
 use crate::wire::status::replication;
@@ -72,7 +73,7 @@ fn gauges(facts: &Facts<'_>, of: &str) -> Value {
 
 /// Notes for the operator about the members' conditions, and this node's storage.
 fn storage_notes(facts: &Facts<'_>) -> Vec<String> {
-    let figures: BTreeMap<&str, u64> = facts.gauges.figures().collect();
+    let figures: BTreeMap<&str, u64> = facts.gauges.figures().collect_map();
     let figure = |name: &str| figures.get(name).copied().unwrap_or(0);
     let mut notes = Vec::new();
     for (condition, clause) in ailments(facts.view, facts.gauges) {

@@ -12,6 +12,7 @@ use crate::api::collection::{self, Kind};
 use crate::api::{Page, databases};
 use crate::causality::Entry;
 use crate::hash::BucketId;
+use crate::ordering::CollectMap;
 use crate::wire::Facts;
 use crate::wire::diagnostics::span_ms;
 
@@ -83,5 +84,5 @@ fn bucket_names(facts: &Facts<'_>) -> BTreeMap<BucketId, String> {
     let numbered = databases().iter().enumerate().map(|(number, id)| (*id, format!("db{number}")));
     let named = facts.view.layout.iter().flat_map(|layout| layout.buckets.by_name().into_keys());
     // Database 0 is among the named buckets, so it ends up as `default`.
-    numbered.chain(named.map(|name| (BucketId::named(&name), name))).collect()
+    numbered.chain(named.map(|name| (BucketId::named(&name), name))).collect_map()
 }

@@ -11,6 +11,7 @@ use crate::causality::NodeId;
 use crate::cluster::ring::Status;
 use crate::cluster::{Layout, LayoutSitesExt, Phase, Recall, SiteId, View};
 use crate::hash::BucketId;
+use crate::ordering::OrderBy;
 use crate::wire::{Condition, Gauges, GaugesExt};
 
 /// How an obstacle ends that stops only the level `local`.
@@ -178,7 +179,7 @@ pub(in crate::wire) fn ailments(
     Condition::ALL.into_iter().filter_map(move |condition| {
         let affected = members.iter().filter(|(_, conditions)| conditions.has(condition));
         let mut names: Vec<&str> = affected.filter_map(|(node, _)| name(node)).collect();
-        names.sort_unstable();
+        names.order_by(Ord::cmp);
         let place = match names.split_last()? {
             (only, []) => format!("node {only}"),
             (last, others) if names.len() <= NAMES_MAX => {
@@ -201,7 +202,7 @@ fn absent_members(view: &View) -> Option<String> {
     }
     let absent = view.members.values().filter(|member| !member.reachable);
     let mut names: Vec<&str> = absent.map(|member| member.name.as_str()).collect();
-    names.sort_unstable();
+    names.order_by(Ord::cmp);
     Some(match names.split_last()? {
         (only, []) => format!("Node {only} is unreachable"),
         (last, others) if names.len() <= NAMES_MAX => {

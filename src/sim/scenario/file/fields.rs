@@ -2,6 +2,7 @@
 
 use std::cell::{OnceCell, RefCell};
 
+use peerage_core::ordering::OrderBy;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -51,7 +52,7 @@ impl<'t> Parser<'t> {
     /// All reported errors, in text order.
     pub(super) fn into_errors(self) -> Vec<ParseError> {
         let mut errors = self.errors.take();
-        errors.sort();
+        errors.order_by(Ord::cmp);
         errors.dedup();
         errors.into_iter().map(|(at, text)| ParseError { line: self.line(at), text }).collect()
     }

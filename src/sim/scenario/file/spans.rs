@@ -1,5 +1,7 @@
 //! `for` on a fault that does not end by itself, which stands for the steps that end it.
 
+use peerage_core::ordering::OrderBy;
+
 use crate::{Action, Fault, NodeFault, RingStep, Step};
 
 /// The faults that undo this one; none if it cannot take `for`.
@@ -30,7 +32,7 @@ pub(super) fn with_endings(steps: &[(Step, Option<u64>)]) -> Vec<Step> {
     let ends =
         steps.iter().enumerate().filter_map(|(index, (_, end))| Some(((*end)?, false, index)));
     let mut moments: Vec<_> = starts.chain(ends).collect();
-    moments.sort_unstable();
+    moments.order_by(Ord::cmp);
     let (mut all, mut cuts) = (Vec::new(), Vec::<usize>::new());
     for (at_us, begins, index) in moments {
         let mut add = |action: &Action| all.push(Step { at_us, action: action.clone() });

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::api::collection::Kind;
 use crate::hash::Key;
+use crate::ordering::OrderBy;
 use crate::redis::Arguments;
 use crate::redis::eval::Stored;
 use crate::redis::notifications::{KeyEvent, whole_value_event};
@@ -63,7 +64,7 @@ impl Journal {
         after: impl Fn(&Key) -> State,
     ) {
         let mut changed: Vec<_> = std::mem::take(&mut self.changed).into_iter().collect();
-        changed.sort_by_key(|(_, it)| it.order);
+        changed.order_by_key(|(_, it)| it.order);
         let first = self.events.len();
         for (key, changed) in changed {
             self.add_events((command, arguments), &key, changed, after(&key));

@@ -316,6 +316,21 @@ impl<'k> Keyspace<'k> {
         kind: Kind,
         work: impl FnOnce(&mut Cursor<'_>) -> Result<R, Refusal>,
     ) -> Result<R, Refusal> {
+        let (mut work, mut output) = (Some(work), None);
+        self.open_erased(key, kind, &mut |cursor| {
+            output = Some(work.take().expect("the work runs once")(cursor)?);
+            Ok(())
+        })?;
+        Ok(output.expect("the work succeeded"))
+    }
+
+    /// The body of [`Self::open`], which is compiled once instead of for each command.
+    fn open_erased(
+        &mut self,
+        key: &Key,
+        kind: Kind,
+        work: &mut dyn FnMut(&mut Cursor<'_>) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
         let Environment { value_bytes_max, page_bytes, .. } = self.environment;
         let absent = || Stored { data: Data::Payload(kind, Bytes::new()), expiry_ms: 0 };
         let stored = &mut self.read(key).stored;

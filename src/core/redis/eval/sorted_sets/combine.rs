@@ -9,6 +9,7 @@ use crate::api::collection::Kind::{self, Set, SortedSet};
 use crate::api::collection::Score;
 use crate::api::collection::sorted_set::{self, Member};
 use crate::hash::Key;
+use crate::ordering::OrderBy;
 use crate::redis::eval::collections::length;
 use crate::redis::eval::ranks::CHUNK_PAIRS;
 use crate::redis::eval::sets::Operator;
@@ -120,7 +121,7 @@ impl Combination {
         }
         // Redis adds scores in this order, which decides how sums are rounded.
         if !is_difference {
-            sources.sort_by_key(|source| source.length);
+            sources.order_by_key(|source| source.length);
         }
         Ok(Self { operator, sources, aggregate, has_scores, limit })
     }

@@ -34,6 +34,7 @@ use super::throttle::SLICE_BYTES;
 use super::{SegmentInfo, Wal};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
+use crate::ordering::CollectMap;
 use crate::planted::{Bug, planted};
 use crate::shard::{Seq, ShardId};
 use crate::store::disk::{DiskDone, DiskError, DiskOp, FileName};
@@ -431,7 +432,8 @@ impl Wal {
             compaction.stamped_lsn = compaction.stamped_lsn.max(rest.stamped_lsn);
         }
         let next = self.first_to_read(compaction.victim());
-        let asked = (0..usize::from(self.config.shards)).map(|shard| (shard, Vec::new())).collect();
+        let asked =
+            (0..usize::from(self.config.shards)).map(|shard| (shard, Vec::new())).collect_map();
         compaction.step = self.after_slice(&mut compaction, next, SLICE_BYTES, asked);
         compaction
     }
@@ -517,7 +519,7 @@ impl Wal {
         }
         // The shards hear of every record below this LSN before they get the query.
         compaction.clocks_lsn = Some(self.lsns.announced);
-        let asked = by_shard.keys().map(|shard| (*shard, Vec::new())).collect();
+        let asked = by_shard.keys().map(|shard| (*shard, Vec::new())).collect_map();
         for (shard, partitions) in by_shard {
             self.ask(shard, Ask { records: Vec::new(), partitions });
         }

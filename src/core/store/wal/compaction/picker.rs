@@ -3,6 +3,7 @@
 //! Source: the greedy cleaner of Rosenblum and Ousterhout, "The Design and Implementation of a
 //! Log-Structured File System", 1991.
 
+use crate::ordering::OrderBy;
 use crate::store::wal::{SegmentInfo, Wal};
 
 /// The percentage of dead bytes at which a segment is worth compacting.
@@ -44,7 +45,7 @@ impl Wal {
             wanted < u64::MAX && dead_percent(held) >= DEAD_PERCENT_OVER_THRESHOLD
         };
         sealed.retain(|held| self.is_mostly_dead(held) || makes_room(held) || is_merged(held));
-        sealed.sort_by_key(|held| std::cmp::Reverse((is_merged(held), dead_percent(held))));
+        sealed.order_by_key(|held| std::cmp::Reverse((is_merged(held), dead_percent(held))));
         let stays = |held: &SegmentInfo| held.live + held.tombstones;
         let (stays_max, mut victims) = (self.compaction_bytes_max(), Vec::new());
         let (mut staying, mut free) = (0, 0);

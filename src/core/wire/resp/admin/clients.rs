@@ -16,6 +16,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use crate::api::{Access, AccessExt, Fault, Role};
+use crate::ordering::OrderBy;
 use crate::redis::{Arguments, Refusal, error, syntax_error};
 use crate::wire::check;
 use crate::wire::resp::Version;
@@ -244,7 +245,7 @@ impl ClientsCall {
     pub(in crate::wire::resp) fn put(self, writer: &mut Writer<'_>) {
         let ClientsFound { mut lines, count } = self.found.unwrap_or_default();
         if self.action == ClientAction::List {
-            lines.sort_unstable();
+            lines.order_by(Ord::cmp);
             writer.verbatim(&lines.into_iter().map(|(_, line)| line).collect::<String>());
         } else if !self.needs_match {
             writer.number(check::length(count));

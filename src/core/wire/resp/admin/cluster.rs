@@ -22,6 +22,7 @@ use super::describe;
 use crate::causality::NodeId;
 use crate::cluster::{Layout, Owners, Phase};
 use crate::hash::{SLOTS, slot};
+use crate::ordering::{CollectMap, OrderBy};
 use crate::redis::commands::Command;
 use crate::redis::{Arguments, Refusal, not_an_integer};
 use crate::wire::Facts;
@@ -234,7 +235,7 @@ fn arcs(facts: &Facts<'_>) -> Vec<Arc> {
     for row in &layout.table {
         let mut row = row.clone();
         // The sort is stable, so reachable replicas keep their preference order.
-        row.sort_by_key(|&node| (!facts.view.reaches(node), Some(node) != primary));
+        row.order_by_key(|&node| (!facts.view.reaches(node), Some(node) != primary));
         let last = first + (each - 1);
         match arcs.last_mut() {
             Some(arc) if arc.row == row => arc.last = last,
@@ -271,7 +272,7 @@ fn places(facts: &Facts<'_>) -> BTreeMap<NodeId, Place> {
             let is_reachable = member.reachable;
             (id, Place { id, host, port, cluster_port, is_me: false, is_reachable })
         })
-        .collect();
+        .collect_map();
     places.insert(view.me, me);
     places
 }
