@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use super::disk_health::DiskHealth;
+use super::health::NodeHealth;
 use super::latency::Latency;
 use super::log_requests::LogRequest;
 use super::loopback::Loopback;
@@ -49,7 +49,7 @@ pub(crate) struct Shared {
     pub(crate) queues: WaitQueues,
     pub(crate) loopback: Loopback,
     pub(crate) latency: Latency,
-    pub(crate) disk: DiskHealth,
+    pub(crate) health: NodeHealth,
     pub(crate) requests: RequestTable,
     pub(crate) repairs: RepairSchedule,
     pub(crate) turn_budget: TurnBudget,
@@ -75,7 +75,7 @@ pub(crate) struct Context<'a> {
     pub(crate) queues: &'a mut WaitQueues,
     pub(crate) loopback: &'a mut Loopback,
     pub(crate) latency: &'a mut Latency,
-    pub(crate) disk: &'a mut DiskHealth,
+    pub(crate) health: &'a mut NodeHealth,
     pub(crate) requests: &'a mut RequestTable,
     pub(crate) repairs: &'a mut RepairSchedule,
     pub(crate) turn_budget: &'a mut TurnBudget,
@@ -106,7 +106,7 @@ impl Shared {
             queues: &mut self.queues,
             loopback: &mut self.loopback,
             latency: &mut self.latency,
-            disk: &mut self.disk,
+            health: &mut self.health,
             requests: &mut self.requests,
             repairs: &mut self.repairs,
             turn_budget: &mut self.turn_budget,

@@ -2,7 +2,7 @@
 
 mod acks;
 pub(crate) mod context;
-pub(crate) mod disk_health;
+pub(crate) mod health;
 pub(crate) mod latency;
 pub(crate) mod log_requests;
 pub(crate) mod loopback;

@@ -6,6 +6,7 @@ use crate::cluster::{Layout, LayoutExt};
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
+use crate::shard::replica::Duty;
 use crate::time::Hlc;
 
 impl Context<'_> {
@@ -38,13 +39,9 @@ impl Context<'_> {
     }
 
     pub(crate) fn require_trusted_clock(&self) -> Result<(), Fault> {
-        if self.clocks.check.is_suspect(self.now) {
+        self.require(Duty::JudgeExpiry).inspect_err(|_| {
             sometimes!("a node with a suspect clock did not lead a write with a TTL");
-            return Err(self
-                .view
-                .unavailable_here("has a wrong clock, and leads no write with a TTL"));
-        }
-        Ok(())
+        })
     }
 }
 

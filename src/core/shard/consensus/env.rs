@@ -3,7 +3,6 @@
 use smallvec::SmallVec;
 
 use super::client::LogClient;
-use super::fitness::Fitness;
 use super::quorums::Quorums;
 use super::snapshots::Snapshots;
 use crate::causality::{Dot, NodeId, Object};
@@ -14,7 +13,7 @@ use crate::shard::calls::Context;
 use crate::shard::protocol::consensus::{Body, Envelope, LogEntry};
 use crate::shard::protocol::{Message, PAGE_BUCKET, ReadAnswer, ReplicaItem};
 use crate::shard::replica::partition::undo::has_head;
-use crate::shard::replica::{Lookup, Partition, Records, is_in_index};
+use crate::shard::replica::{Duty, Lookup, Partition, Records, is_in_index};
 use crate::shard::replication::anti_entropy::AntiEntropy;
 use crate::shard::replication::serve;
 use crate::shard::replication::serve::Local;
@@ -30,7 +29,6 @@ pub(super) struct Env<'a, 'b> {
     /// Sends other replicas the decided writes that they lack.
     pub(super) anti_entropy: &'a mut AntiEntropy,
     pub(super) client: &'a mut LogClient,
-    pub(super) fitness: &'a mut Fitness,
     pub(super) snapshots: &'a mut Snapshots,
     /// Bytes of the result records that the shard's other logs keep in memory.
     pub(super) other_result_bytes: usize,
@@ -215,7 +213,8 @@ impl Env<'_, '_> {
             }
             Lookup::Unknown if self.quorums.is_single() => Fetch::Found(None),
             Lookup::Unknown
-                if self.owned().is_ready() && self.owned().clock().is_within(&item.object.ctx) =>
+                if self.owned().may(Duty::ServeReads)
+                    && self.owned().clock().is_within(&item.object.ctx) =>
             {
                 Fetch::Found(None)
             }

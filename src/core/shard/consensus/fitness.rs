@@ -5,6 +5,7 @@
 //! if no other replica will.
 
 use super::env::Env;
+use crate::shard::replica::{Condition, Duty};
 use crate::time::Mono;
 
 /// Why a node should not lead.
@@ -17,24 +18,16 @@ pub(super) enum Unfit {
     Stalled(Mono),
 }
 
-/// What all logs of a shard know about their node.
-#[derive(Debug, Default)]
-pub(super) struct Fitness {
-    pub(super) is_stopping: bool,
-}
-
 impl Env<'_, '_> {
     pub(super) fn unfit(&self) -> Option<Unfit> {
-        if let Some(since) = self.cx.stalled_since() {
-            Some(Unfit::Stalled(since))
-        } else if self.fitness.is_stopping {
-            Some(Unfit::Stopping)
-        } else {
-            self.is_full().then_some(Unfit::Full)
+        let condition = self.cx.reason_to_avoid(Duty::LeadLog)?;
+        if condition == Condition::Stalled {
+            return self.cx.stalled_since().map(Unfit::Stalled);
         }
+        Some(if condition == Condition::Stopping { Unfit::Stopping } else { Unfit::Full })
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.cx.table.is_full() || self.cx.table.is_out_of_memory()
+        !self.cx.may(Duty::StoreValues)
     }
 }

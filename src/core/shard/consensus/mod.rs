@@ -98,7 +98,6 @@ use crate::time::Mono;
 use client::LogClient;
 pub(crate) use client::routing;
 use env::Env;
-use fitness::Fitness;
 pub use inspect::AcceptedEntry;
 use leader::POLL_MS;
 use log::ConsensusLog;
@@ -124,7 +123,6 @@ pub(crate) struct Consensus {
     result_bytes: usize,
     /// The same for the results that exist only in memory.
     recent_bytes: usize,
-    fitness: Fitness,
     snapshots: Snapshots,
     /// The size of the pages of collections, if it is not the usual one.
     pub(crate) page_bytes: Option<usize>,
@@ -163,7 +161,6 @@ impl Consensus {
 
     /// Makes every log that is led here look for a successor.
     pub(crate) fn begin_stop(&mut self) {
-        self.fitness.is_stopping = true;
         self.due.extend(self.logs.keys());
     }
 
@@ -340,7 +337,6 @@ impl Consensus {
             cx,
             anti_entropy,
             client: &mut self.client,
-            fitness: &mut self.fitness,
             snapshots: &mut self.snapshots,
             other_result_bytes: self.result_bytes,
             other_recent_bytes: self.recent_bytes,

@@ -5,7 +5,7 @@ use crate::causality::Dot;
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::shard::protocol::UNDO_BUCKET;
 use crate::shard::replica::partition::undo::{Span, State, UndoLog};
-use crate::shard::replica::{Lookup, Records, is_in_index};
+use crate::shard::replica::{Duty, Lookup, Records, is_in_index};
 use crate::shard::replication::undo::{
     DELETIONS_MAX, Undo, log_of, shorten, undo_key, undo_record, void,
 };
@@ -22,7 +22,7 @@ impl Env<'_, '_> {
             State::Torn(span) => span.newest,
             State::GivenUp => Dot::default(),
         };
-        let is_whole = self.owned().is_ready()
+        let is_whole = self.owned().may(Duty::ServeReads)
             && self.has_applied(decided)
             && self.owned().clock().highest_of(decided.actor) == decided.seq
             && self.position().max(newest) <= decided;

@@ -15,7 +15,7 @@ use crate::limits::{UNDURABLE_BYTES_MAX, WRITE_TIMEOUT_MS};
 use crate::planted::{Bug, planted};
 use crate::shard::protocol::{Late, Origin, Output, Ticket};
 use crate::shard::replica::partition::{Seen, Write, WriteEffect};
-use crate::shard::replica::{Lookup, Table};
+use crate::shard::replica::{Duty, Lookup, Table};
 use crate::time::Now;
 
 /// A command must take the ordinary path. Nothing was changed.
@@ -106,9 +106,8 @@ impl Shard {
     ) -> Result<(), Declined> {
         let partition = self.direct_partition(key)?;
         let mut cx = self.shared.context(now, table, out);
-        let has_room = cx.table.undurable_bytes() <= UNDURABLE_BYTES_MAX
-            && !cx.table.is_full()
-            && !cx.table.is_out_of_memory();
+        let has_room =
+            cx.table.undurable_bytes() <= UNDURABLE_BYTES_MAX && cx.may(Duty::StoreValues);
         if !has_room || cx.partitions.stream.wants_key_events || cx.view.merge_rule(key).is_some() {
             return Err(Declined);
         }
@@ -136,7 +135,7 @@ impl Shard {
             keeps_losers: false,
             is_ordered: true,
         };
-        let owned = cx.partitions.owned_mut(partition).filter(|it| it.why_not_minting().is_none());
+        let owned = cx.partitions.owned_mut(partition).filter(|it| it.may(Duty::LeadWrite));
         let WriteEffect::Change(record) =
             owned.ok_or(Declined)?.mint(stored, write, now.unix_ms).effect
         else {
@@ -173,7 +172,7 @@ impl Shard {
         let partition = key.token.partition(shared.view.layout().ok_or(Declined)?.partitions);
         let is_free = matches!(shared.view.replicas(partition), &[only] if shared.view.is_me(only))
             && shared.view.joint_replicas(partition).is_none()
-            && shared.partitions.ready(partition).is_some()
+            && shared.partitions.able_to(Duty::ServeReads, partition).is_some()
             && !queues.parked.blocks(key.token)
             && !queues.behind.blocks(key.token);
         is_free.then_some(partition).ok_or(Declined)

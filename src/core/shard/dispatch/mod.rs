@@ -25,7 +25,7 @@ use crate::search::Job;
 use crate::seq::Seq;
 use crate::shard::calls::Operations;
 use crate::shard::calls::context::{Shared, TurnBudget};
-use crate::shard::calls::disk_health::DiskHealth;
+use crate::shard::calls::health::NodeHealth;
 use crate::shard::calls::latency::Latency;
 use crate::shard::calls::loopback::Loopback;
 use crate::shard::calls::parked::WaitQueues;
@@ -42,7 +42,7 @@ use crate::shard::replica::memory::{MemoryBudget, MemoryUse};
 use crate::shard::replica::partition::owned::Partitions;
 use crate::shard::replica::repairs::RepairSchedule;
 use crate::shard::replica::requests::RequestTable;
-use crate::shard::replica::{Partition, Table};
+use crate::shard::replica::{Duty, Partition, Table};
 use crate::shard::replication::anti_entropy::{AntiEntropy, Divergence, SiteLags, SyncConfig};
 use crate::shard::replication::batch::locks::BatchLocks;
 use crate::shard::replication::batch::log::BatchLogs;
@@ -112,7 +112,7 @@ impl Shard {
             queues: WaitQueues::default(),
             loopback: Loopback::default(),
             latency: Latency::default(),
-            disk: DiskHealth::default(),
+            health: NodeHealth::default(),
             requests,
             repairs: RepairSchedule::new(sync.bytes_per_s / u64::from(shards)),
             turn_budget: TurnBudget::default(),
@@ -285,7 +285,7 @@ impl Shard {
     /// the log's segments.
     pub fn set_segment_bytes(&mut self, bytes: u64) {
         let share = bytes / CATCH_UP_SEGMENT_SHARE / u64::from(self.shared.partitions.shards());
-        self.shared.disk.reserve_bytes = usize::try_from(share).unwrap_or(usize::MAX);
+        self.shared.health.reserve_bytes = usize::try_from(share).unwrap_or(usize::MAX);
     }
 
     /// Selects the keyspace events that it publishes. Call it before the first step.
@@ -329,6 +329,7 @@ impl Shard {
     /// Makes this shard hand the logs that it leads to other replicas, because its node is about to
     /// stop. It serves requests as before.
     pub(crate) fn begin_stop(&mut self) {
+        self.shared.health.is_stopping = true;
         self.features.consensus.begin_stop();
     }
 
@@ -390,7 +391,7 @@ impl Shard {
 
     /// The clock of a replica that answers reads, for the simulator's oracles.
     pub fn ready_clock(&self, id: PartitionId) -> Option<&PartitionClock> {
-        self.shared.partitions.ready(id).map(Partition::clock)
+        self.shared.partitions.able_to(Duty::ServeReads, id).map(Partition::clock)
     }
 
     /// Whether a quorum read of a key would wait for the log, for the simulator's oracles.

@@ -574,6 +574,14 @@ impl Message {
     }
 }
 
+/// The released enum cannot grow, so these reasons travel as [`Nack::Rebuilding`].
+impl Nack {
+    /// The replica is healthy, but a record that the request needs is corrupt.
+    pub(crate) const CORRUPT_RECORD: Self = Self::Rebuilding;
+    /// Within a node: the pre-read of a batch failed, and its timestamp may be too early.
+    pub(crate) const CLOCK_UNCERTAIN: Self = Self::Rebuilding;
+}
+
 impl CallId {
     /// Call number `counter` (its low 56 bits) of a shard.
     pub fn new(shard: ShardId, counter: u64) -> Self {

@@ -15,10 +15,10 @@ use crate::limits::DOT_LOG_ENTRIES_MIN;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::Context;
-use crate::shard::replica::Partition;
 use crate::shard::replica::partition::State;
 use crate::shard::replica::partition::dot_log::DotLog;
 use crate::shard::replica::partition::stability::Stability;
+use crate::shard::replica::{Duty, Partition};
 
 /// What a shard needs to know when it takes a partition over.
 #[derive(Debug)]
@@ -154,8 +154,10 @@ impl Ownership {
         id: PartitionId,
         sources: &[NodeId],
     ) {
-        let is_covered =
-            cx.partitions.ready(id).is_some_and(|it| it.clock().includes(&self.stored_clock(id)));
+        let is_covered = cx
+            .partitions
+            .able_to(Duty::BeSource, id)
+            .is_some_and(|it| it.clock().includes(&self.stored_clock(id)));
         let is_heard = |node: &NodeId| cx.view.is_me(*node) || sources.contains(node);
         if self.rebuilding && (is_covered || cx.view.holders(id).iter().all(is_heard)) {
             self.rebuilds.finish(cx, id);
@@ -208,7 +210,8 @@ impl Ownership {
         let Some(partition) = cx.partitions.disown(id) else { return };
         self.recovered.entry(id).or_default().join(partition.clock());
         self.minted.insert(id, partition.last_minted());
-        self.last_clocks.extend(partition.is_ready().then(|| (id, partition.clock().clone())));
+        self.last_clocks
+            .extend(partition.may(Duty::BeSource).then(|| (id, partition.clock().clone())));
         self.unrecovered.retain(|&other| other != id);
         anti_entropy.forget(id);
     }

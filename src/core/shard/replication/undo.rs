@@ -20,7 +20,7 @@ use crate::shard::calls::Context;
 use crate::shard::protocol::buckets::{encode, spread};
 use crate::shard::protocol::{PAGE_BUCKET, UNDO_BUCKET};
 use crate::shard::replica::partition::undo::{Span, State, UndoLog, has_head};
-use crate::shard::replica::{Partition, Record, is_in_index};
+use crate::shard::replica::{Duty, Partition, Record, is_in_index};
 use crate::time::Hlc;
 
 /// The void records that one put deletes.
@@ -63,8 +63,7 @@ pub(crate) fn keep(cx: &mut Context<'_>, (stored, position): (&Object, Dot), rec
     let (partition, name) = (record.partition, (record.key.token, record.key.mark));
     let Some((former, generation)) = replaced(stored, record) else { return };
     let is_rebuilding = cx.partitions.owned(partition).is_some_and(Partition::is_rebuilding);
-    let lacks_room = cx.table.is_full()
-        || cx.table.is_out_of_memory()
+    let lacks_room = !cx.may(Duty::StoreValues)
         || cx.table.headroom().is_some_and(|bytes| bytes < HEADROOM_BYTES_MIN);
     if is_rebuilding || lacks_room {
         return void(cx, partition, State::GivenUp);

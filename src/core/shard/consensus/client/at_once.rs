@@ -80,7 +80,6 @@ impl Consensus {
             cx,
             anti_entropy,
             client: &mut self.client,
-            fitness: &mut self.fitness,
             snapshots: &mut self.snapshots,
             other_result_bytes: self.result_bytes - log.result_bytes(),
             other_recent_bytes: self.recent_bytes - log.recent_bytes(),

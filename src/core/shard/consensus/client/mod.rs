@@ -28,6 +28,7 @@ use crate::shard::calls::log_requests::{Continuation, LogRequest};
 use crate::shard::calls::{Context, OperationId};
 use crate::shard::protocol::consensus::{Body, Done, Envelope, Job};
 use crate::shard::protocol::{CallId, byte, remaining_ms_floor};
+use crate::shard::replica::Condition;
 use crate::shard::view::{Quorum, ShardView};
 use crate::time::Mono;
 
@@ -406,7 +407,8 @@ impl Submission {
         }
         let leader = if quorums.has_primary { "primary" } else { "leader of its partition" };
         let full = quorums.members().find(|&node| {
-            cx.latency.is_full(node, cx.now.mono) || cx.view.is_me(node) && cx.table.is_full()
+            cx.latency.is_full(node, cx.now.mono)
+                || cx.view.is_me(node) && cx.is(Condition::DiskFull)
         });
         let cause = full
             .map(|node| format!(", and {} has a full disk", cx.view.name(node)))

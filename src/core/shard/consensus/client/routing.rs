@@ -47,6 +47,7 @@ use crate::shard::consensus::commands::Swept;
 use crate::shard::consensus::log::{NUDGE_MS, REQUEST_ROUND_TRIPS};
 use crate::shard::protocol::consensus::{Job, Sweep, Task, reads};
 use crate::shard::protocol::{Origin, Ticket, remaining_ms_floor};
+use crate::shard::replica::Duty;
 use crate::shard::replication::write::local_delete;
 use crate::shard::view::KeyPlacement;
 
@@ -71,7 +72,7 @@ impl Consensus {
             && cx.view.joint_replicas(place.partition).is_none()
             && cx.view.serves(place.partition)
             && cx.partitions.owned(place.partition).is_some_and(|owned| {
-                owned.is_ready() && log.is_none_or(|log| log.is_quiet(owned.clock()))
+                owned.may(Duty::Vote) && log.is_none_or(|log| log.is_quiet(owned.clock()))
             })
     }
 }

@@ -30,7 +30,7 @@ use crate::planted::{Bug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::ACCEPTOR_BUCKET;
 use crate::shard::protocol::consensus::{Ballot, LogEntry, Vote, VoterStatus};
-use crate::shard::replica::{Lookup, Record};
+use crate::shard::replica::{Duty, Lookup, Record};
 use crate::time::{Hlc, Mono};
 
 /// What a typical record takes besides its keys and values, in bytes.
@@ -93,7 +93,7 @@ impl Acceptor {
     }
 
     pub(crate) fn status(&self, env: &Env<'_, '_>) -> VoterStatus {
-        if env.owned().is_ready() {
+        if env.owned().may(Duty::Vote) {
             self.ticket().map_or(VoterStatus::Voter, |ticket| VoterStatus::Lost { ticket })
         } else {
             VoterStatus::NotReady

@@ -13,6 +13,7 @@ use crate::limits::LOG_QUIET_MS;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::consensus::{Phase, Vote};
+use crate::shard::replica::Duty;
 use crate::shard::replica::partition::doubt::Doubt;
 use crate::time::Mono;
 
@@ -42,7 +43,7 @@ pub(crate) fn settle(
         return LastVote::Settled;
     };
     let due = acceptor.voted_at().plus_ms(LOG_QUIET_MS + 2 * env.round_trip_ms());
-    let is_known = env.owned().is_ready()
+    let is_known = env.owned().may(Duty::Vote)
         && !follower.is_applying()
         && (env.has_applied(vote.1.head.last) || is_superseded(vote, follower));
     let is_large = || !env.quorums.has_primary && vote.1.bytes() > SMALL_ENTRY_BYTES;

@@ -24,6 +24,7 @@ use crate::marks::sometimes;
 use crate::shard::protocol::consensus::{
     Append, Ballot, Basis, Body, Done, Envelope, Phase, Task, VoterStatus,
 };
+use crate::shard::replica::Duty;
 use crate::shard::replica::partition::doubt::HeldReads;
 use crate::time::Mono;
 use acceptor::Acceptor;
@@ -132,7 +133,7 @@ impl ConsensusLog {
             self.leader = replica.hasten_decision(env, since);
         }
         // A leader deletes the values that have expired by its clock.
-        if let Some(leader) = self.leader.take_if(|_| has_suspect_clock(env)) {
+        if let Some(leader) = self.leader.take_if(|_| !env.cx.may(Duty::JudgeExpiry)) {
             leader.resign(env, None);
         }
         self.leader = self.leader.take().and_then(|leader| replica.lead(env, leader));
@@ -285,11 +286,10 @@ impl Replica {
         let quorums = &env.quorums;
         let newest = quorums.target.map_or(quorums.lowest_epoch(), |_| quorums.joint_epoch());
         quorums.current.contains(&env.me)
-            && env.owned().is_ready()
-            && env.cx.view.get().is_some_and(|view| view.actor.is_some())
+            && env.owned().may(Duty::LeadLog)
             && self.highest.epoch <= newest
             && env.now() >= self.backoff_until
-            && !has_suspect_clock(env)
+            && env.cx.may(Duty::JudgeExpiry)
     }
 
     /// Leaves the lead to other replicas for a while.
@@ -400,7 +400,7 @@ impl Replica {
     fn on_poll(&self, env: &mut Env<'_, '_>, from: NodeId, position: Dot, leads: bool) {
         let is_ahead = self.may_lead(env) && env.unfit().is_none() && env.position() > position;
         let is_led = leads || self.election.live_leader(env).is_some();
-        if !is_ahead && !is_led && env.owned().is_ready() {
+        if !is_ahead && !is_led && env.owned().may(Duty::Vote) {
             env.send(from, Body::Support);
         }
     }
@@ -517,7 +517,7 @@ impl Replica {
     fn act_as_secondary(&mut self, env: &mut Env<'_, '_>) -> Option<Box<Leader>> {
         let decided = self.follower.latest().filter(|latest| latest.phase == Phase::Decided);
         if let Some(head) = decided.map(|latest| latest.head).or(self.follower.learned())
-            && env.owned().is_ready()
+            && env.owned().may(Duty::Vote)
             && env.has_applied(head.last)
         {
             self.results.load(env, &head);
@@ -576,7 +576,7 @@ impl Replica {
             self.awaits_owners_in = quorums.joint_epoch();
             self.next_nudge = now.plus_ms(interval_ms);
         }
-        let is_possible = env.owned().is_ready()
+        let is_possible = env.owned().may(Duty::Vote)
             && quorums.count(|node| env.cx.view.reaches(node)) >= quorums.promises();
         if is_possible && now >= self.next_nudge {
             self.next_nudge = now.plus_ms(interval_ms);
@@ -585,8 +585,4 @@ impl Replica {
         }
         Some(self.next_nudge.max(now.plus_ms(READY_CHECK_MS)))
     }
-}
-
-fn has_suspect_clock(env: &Env<'_, '_>) -> bool {
-    env.cx.clocks.check.is_suspect(env.cx.now)
 }

@@ -7,7 +7,7 @@ use crate::causality::{NodeId, Object};
 use crate::seq::Seq;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder, Waiting};
 use crate::shard::protocol::{Message, Origin, Ticket};
-use crate::shard::replica::Lookup;
+use crate::shard::replica::{Duty, Lookup};
 use crate::time::Mono;
 
 /// An EXPLAIN request that is waiting for replicas.
@@ -25,7 +25,7 @@ pub(crate) fn on_explain(cx: &mut Context<'_>, from: NodeId, message: Message) {
     let Message::Explain { call, partition, ref key } = message else {
         unreachable!("the caller matched an Explain")
     };
-    let Some(owned) = cx.partitions.ready(partition) else {
+    let Some(owned) = cx.partitions.able_to(Duty::ServeReads, partition) else {
         return cx.send(Seq(0), from, Message::ExplainReply { call, holding: Holding::Unknown });
     };
     if cx.queues.parked.blocks(key.token) {

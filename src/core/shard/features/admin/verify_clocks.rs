@@ -14,7 +14,7 @@ use crate::hash::{PartitionId, SLOTS};
 use crate::seq::Seq;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
 use crate::shard::protocol::{CallId, Message, Origin, Ticket};
-use crate::shard::replica::Partition;
+use crate::shard::replica::{Duty, Partition};
 use crate::shard::replication::anti_entropy::AntiEntropy;
 use crate::shard::view::{REPLICA_SET_MAX, ReplicaSet, ShardView};
 use crate::time::Mono;
@@ -69,7 +69,7 @@ pub(crate) fn on_verify(
     partition: PartitionId,
 ) {
     let equal_ms = anti_entropy.equal_ms(cx.view, partition);
-    let owned = cx.partitions.ready(partition);
+    let owned = cx.partitions.able_to(Duty::BeSource, partition);
     let depends_on = owned.map_or(Seq(0), Partition::newest);
     let clock = owned.map(|owned| owned.clock().clone());
     cx.send(depends_on, from, Message::VerifyReply { call, clock, equal_ms });

@@ -21,7 +21,7 @@ use crate::shard::protocol::changes::{
     Bookmark, Envelope, Poll, Position, Progress, Refusal, Start,
 };
 use crate::shard::protocol::{Message, PageOf, ReadAnswer};
-use crate::shard::replica::{Lookup, Partition};
+use crate::shard::replica::{Duty, Lookup, Partition};
 use crate::shard::replication::read::shown;
 use crate::shard::view::Quorum;
 use crate::time::Mono;
@@ -320,7 +320,9 @@ impl PollOp {
         }
         let (mut outcomes, mut depends_on) = (self.declined, Seq(0));
         for (id, mut served) in self.served {
-            let Some(owned) = cx.partitions.ready(id).filter(|it| it.since == served.since) else {
+            let Some(owned) =
+                cx.partitions.able_to(Duty::ServeFeed, id).filter(|it| it.since == served.since)
+            else {
                 outcomes.push((id, Err(Refusal::NotServed)));
                 continue;
             };
@@ -359,7 +361,10 @@ impl Served {
         id: PartitionId,
         start: Start,
     ) -> Result<Self, Refusal> {
-        let owned = cx.partitions.ready(id).filter(|it| cx.view.serves(id) && !is_sick(cx, it));
+        let owned = cx
+            .partitions
+            .able_to(Duty::ServeFeed, id)
+            .filter(|it| cx.view.serves(id) && !is_sick(cx, it));
         let owned = owned.ok_or(Refusal::NotServed)?;
         let clock = owned.clock().clone();
         let position = match start {
@@ -419,8 +424,7 @@ fn is_sick(cx: &Context<'_>, owned: &Partition) -> bool {
             && !cx.view.is_me(holder)
             && !cx.latency.is_avoided(holder, cx.now.mono)
     });
-    (cx.stalled_since().is_some()
-        || is_behind && (cx.table.is_full() || cx.table.is_out_of_memory()))
+    (cx.reason_to_avoid(Duty::ServeFeed).is_some() || is_behind && !cx.may(Duty::StoreValues))
         && !cx.is_needed_for(Quorum::one(cx.view.replicas(owned.id())))
 }
 

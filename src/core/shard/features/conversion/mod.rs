@@ -13,10 +13,9 @@ mod tasks;
 use crate::api::Fault;
 use crate::api::conversion::{ConversionStep, Stage};
 use crate::api::search::Definition;
-use crate::cluster::RollbackStatus;
 use crate::hash::{BucketId, Key};
 use crate::shard::calls::Context;
-use crate::shard::replica::{Lookup, Table};
+use crate::shard::replica::{Condition, Duty, Lookup, Table};
 use crate::shard::replication::batch::log::{BatchLog, BatchLogs};
 use crate::shard::replication::batch::log_recovery::LogRecoveryOp;
 use crate::shard::replication::batch::logged::LoggedBatchOp;
@@ -42,10 +41,10 @@ pub(crate) fn amend_census(
     [_, writes, is_full]: &mut [i64; 3],
 ) {
     let Some(conversion) = cx.view.layout().and_then(|it| it.conversion(bucket)) else { return };
-    *is_full = (cx.table.is_full() || cx.table.is_out_of_memory()).into();
+    *is_full = (!cx.may(Duty::StoreValues)).into();
 
     // A shard looks for its batch logs only after the rollback check.
-    let is_starting = cx.view.get().is_some_and(|view| view.recall == RollbackStatus::Asking);
+    let is_starting = cx.is(Condition::Starting);
     *writes += i64::from(
         conversion.stage == Stage::Draining
             && (is_starting

@@ -6,7 +6,7 @@ use rand::RngExt as _;
 use super::levels;
 use crate::hash::{BucketId, PartitionId, Token};
 use crate::shard::calls::Context;
-use crate::shard::replica::{IndexEntry, Partition, Table};
+use crate::shard::replica::{Duty, IndexEntry, Partition, Table};
 
 #[derive(Debug, Default)]
 pub(super) struct Hand {
@@ -48,7 +48,7 @@ impl Hand {
     fn begin_revolution(&mut self, cx: &mut Context<'_>) {
         let Some(layout) = cx.view.layout() else { return };
         self.buckets = cx.view.evicting_buckets();
-        let ready = cx.partitions.iter().filter(|owned| owned.is_ready());
+        let ready = cx.partitions.iter().filter(|owned| owned.may(Duty::Purge));
         let mut ids: Vec<PartitionId> = ready.map(Partition::id).collect();
         ids.retain(|&id| {
             let has_keys = |&&bucket: &&BucketId| cx.table.count(id, bucket) > 0;

@@ -19,7 +19,7 @@ use crate::search::{Ask, Document, Feed, Job};
 use crate::seq::Seq;
 use crate::shard::calls::{Context, Event, Next, Operation};
 use crate::shard::protocol::{Message, PageOf};
-use crate::shard::replica::{Partition, Record, Table};
+use crate::shard::replica::{Duty, Partition, Record, Table};
 use crate::shard::replication::serve::range_read::full_page;
 use crate::time::Mono;
 
@@ -108,7 +108,9 @@ pub(crate) fn update(cx: &mut Context<'_>, feed: &mut IndexFeed) {
     let ids = (0..layout.partitions).map(PartitionId).take_while(|_| !buckets.is_empty());
     let held: Vec<PartitionId> =
         ids.filter(|&id| cx.partitions.belongs_here(id) && layout.holds(me, id)).collect();
-    let ready = || held.iter().filter_map(|&id| cx.partitions.owned(id).filter(|it| it.is_ready()));
+    let ready = || {
+        held.iter().filter_map(|&id| cx.partitions.owned(id).filter(|it| it.may(Duty::ServeReads)))
+    };
     let partitions: BTreeSet<PartitionId> = ready().map(Partition::id).collect();
     let mut updates = Vec::new();
     for partition in ready() {

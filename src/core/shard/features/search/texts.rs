@@ -17,7 +17,7 @@ use crate::search::{Document, Feed};
 use crate::seq::Seq;
 use crate::shard::calls::Context;
 use crate::shard::consensus::page_key;
-use crate::shard::replica::Lookup;
+use crate::shard::replica::{Duty, Lookup};
 use crate::shard::replication::convergent::chunks::loader::stored_numbers;
 use crate::time::Mono;
 
@@ -89,7 +89,10 @@ impl TextRead {
     }
 
     fn document(&mut self, cx: &mut Context<'_>) -> Result<Document, Miss> {
-        let layout = cx.view.layout().filter(|_| cx.partitions.ready(self.partition).is_some());
+        let layout = cx
+            .view
+            .layout()
+            .filter(|_| cx.partitions.able_to(Duty::ServeReads, self.partition).is_some());
         let tokens = self.partition.tokens(layout.ok_or(Miss::Damaged)?.partitions);
         let mut object = self.record(cx, self.key.clone())?;
         if is_split(&object) {
@@ -110,8 +113,11 @@ impl TextRead {
 
     /// The same for a split convergent collection.
     fn document_of_chunks(&mut self, cx: &mut Context<'_>, head: Object) -> Result<Document, Miss> {
-        let head =
-            cx.partitions.ready(self.partition).ok_or(Miss::Damaged)?.filled(self.key.token, head);
+        let head = cx
+            .partitions
+            .able_to(Duty::ServeReads, self.partition)
+            .ok_or(Miss::Damaged)?
+            .filled(self.key.token, head);
         let (mut next, mut members, mut size) = (Some(0), Vec::new(), Size::default());
         while let Some(from) = next.filter(|_| !size.exceeds(HIT_COLLECTION_BYTES_MAX)) {
             let numbers;

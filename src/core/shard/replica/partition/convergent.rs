@@ -8,6 +8,7 @@ use crate::api::{Cause, Expiry};
 use crate::causality::{Dot, Dots, Entry, Object, strip};
 use crate::hash::Key;
 use crate::shard::protocol::{ReplicaItem, Stamp};
+use crate::shard::replica::status::Duty;
 use crate::shard::replica::table::Record;
 use crate::time::Hlc;
 
@@ -68,7 +69,7 @@ impl Partition {
         let is_continued = |old: &Entry| record.object.values().any(|new| new.path == old.path);
         let deleted = before.values().filter(|it| !spans.is_live(it.dot) && is_continued(it));
         let deleted: Vec<Entry> = deleted.cloned().collect();
-        if self.is_ready() && self.why_not_minting().is_none() && !deleted.is_empty() {
+        if self.may(Duty::Purge) && self.may(Duty::LeadWrite) && !deleted.is_empty() {
             self.add_resets(record, &deleted, time);
             record.dots.sort_unstable();
             record.removed = missing(before, &record.object);

@@ -21,6 +21,7 @@ use crate::limits::READ_TIMEOUT_MS;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::protocol::consensus::{EntryId, LogEntry};
 use crate::shard::protocol::{Message, PageOf, remaining_ms_floor};
+use crate::shard::replica::status::Duty;
 use crate::time::Mono;
 
 /// The fewest replicas among which votes stand in for values. Of two, either may be read alone.
@@ -57,7 +58,7 @@ impl Doubt {
         };
         // The first write of a log is acknowledged only once a majority has applied it.
         (self.is_total || self.entry.as_deref().is_some_and(is_open))
-            && owned.is_ready()
+            && owned.may(Duty::Vote)
             && owned.clock().newest_log_actor().is_some()
             && !planted(ExtraBug::ReadIgnoresVote)
             && !planted(Bug::LogReplyBeforeApplied)

@@ -24,6 +24,7 @@ pub(crate) mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::status::{Condition, Duty};
 use super::table::Record;
 use crate::api::Cause;
 use crate::causality::{
@@ -140,9 +141,26 @@ impl Partition {
         self.id
     }
 
-    /// Whether the replica may serve its keys.
-    pub(crate) fn is_ready(&self) -> bool {
-        self.state == State::Ready && !self.is_checking_rollback
+    /// Whether the replica's status allows a duty that depends on its data.
+    #[inline]
+    pub(crate) fn may(&self, duty: Duty) -> bool {
+        self.obstacle(duty).is_none()
+    }
+
+    /// The condition that forbids such a duty.
+    #[inline]
+    pub(crate) fn obstacle(&self, duty: Duty) -> Option<Condition> {
+        duty.rule().forbidden_by.iter().copied().find(|condition| match condition {
+            Condition::Starting => self.is_checking_rollback,
+            Condition::NoActor => self.actor.is_none(),
+            Condition::Rebuilding => self.is_rebuilding(),
+            Condition::Outdated => self.actor.is_some_and(|actor| self.clock.is_retired(actor)),
+            Condition::DiskFull
+            | Condition::MemoryFull
+            | Condition::Stalled
+            | Condition::SuspectClock
+            | Condition::Stopping => unreachable!("the context knows the conditions of the node"),
+        })
     }
 
     /// Whether the replica lost unknown data and has not recovered it yet.
@@ -168,18 +186,6 @@ impl Partition {
         self.state = State::Rebuilding;
         self.clock = PartitionClock::new();
         self.dot_log = dot_log;
-    }
-
-    /// Why the replica cannot mint dots; `None` if it can.
-    pub(crate) fn why_not_minting(&self) -> Option<&'static str> {
-        match (self.state, self.actor) {
-            (State::Rebuilding, _) => Some("is being rebuilt after data loss"),
-            (State::Ready, None) => Some("has just started and cannot accept writes yet"),
-            (State::Ready, Some(actor)) if self.clock.is_retired(actor) => {
-                Some("runs from an outdated copy of its data directory and must be restarted")
-            }
-            (State::Ready, Some(_)) => None,
-        }
     }
 
     /// Whether a context names a dot of this node that has not been minted yet, and so is forged.
@@ -261,7 +267,11 @@ impl Partition {
     /// The session clocks for a read of `key`, and the put that must be durable before they are
     /// sent.
     pub(crate) fn witness(&self, key: &Key, seen: &PartitionClock) -> (Witness, Seq) {
-        let known = if self.is_ready() { self.clock.common(seen) } else { PartitionClock::new() };
+        let known = if self.may(Duty::ServeReads) {
+            self.clock.common(seen)
+        } else {
+            PartitionClock::new()
+        };
         if let Some(unsettled) = self.dot_log.unsettled(key, seen) {
             return (Witness { known, unsettled }, Seq(0));
         }
@@ -332,7 +342,7 @@ impl Partition {
             self.unconfirmed.insert(key.clone());
             self.revived.extend((!missing(&merged, &held).is_empty()).then(|| key.clone()));
         }
-        let is_revived = self.is_ready() && self.actor.is_some() && self.revived.remove(&key);
+        let is_revived = self.may(Duty::SpreadRemoval) && self.revived.remove(&key);
         if object.ctx.has_retry_markers() {
             let new = merged.entries.iter().filter(|entry| !held.ctx.covers(entry.dot));
             let marked = new.filter_map(Entry::name).filter(|&name| object.ctx.get(name) != 0);
@@ -358,7 +368,7 @@ impl Partition {
         }
         sometimes!("a replica merged siblings", merged.entries.len() > object.entries.len());
         sometimes!("a corrupt record was repaired from other replicas", is_corrupt);
-        sometimes!("a rebuilding replica merged a write", !self.is_ready());
+        sometimes!("a rebuilding replica merged a write", !self.may(Duty::ServeReads));
         let removed = missing(&held, &merged);
         self.dropped.note(&key, &held.entries, &merged.entries);
         // Anti-entropy would not spread this removal if it brings no new dot. The same holds if the
@@ -385,8 +395,7 @@ impl Partition {
         };
         let drops_forged = object.dots().any(|dot| dots.contains(&dot) && is_forged_away(dot));
         if (drops_attempt || drops_forged || is_silent_removal || is_revived)
-            && self.is_ready()
-            && self.actor.is_some()
+            && self.may(Duty::SpreadRemoval)
         {
             sometimes!("a retry marker deleted a leftover attempt", drops_attempt);
             // Other replicas may still hold the sibling: they have collected the retry marker, or
@@ -436,7 +445,7 @@ impl Partition {
         let held = self.filled(theirs.key.token, stored.clone());
         let is_removed = theirs.object.dots().any(|dot| held.supersedes(dot))
             || theirs.dots.iter().any(|&dot| held.supersedes(dot));
-        if is_removed && self.why_not_minting().is_none() {
+        if is_removed && self.may(Duty::LeadWrite) {
             theirs.dots.extend(self.actor.map(|actor| Dot { actor, seq: self.minted + 1 }));
         }
     }
@@ -498,7 +507,7 @@ impl Partition {
     /// Advances one round. Returns the tokens whose contexts may now shrink, because the clock has
     /// caught up or retry markers have settled.
     pub(crate) fn take_collectable(&mut self) -> Vec<Token> {
-        if !self.is_ready() || self.comparison.is_some() {
+        if !self.may(Duty::Purge) || self.comparison.is_some() {
             return Vec::new();
         }
         let mut settled = self.retries.on_round(&self.clock, self.dot_log.others);

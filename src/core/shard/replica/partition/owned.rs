@@ -18,6 +18,7 @@ use crate::prefetch;
 use crate::seq::Seq;
 use crate::shard::protocol::BATCH_LOG_BUCKET;
 use crate::shard::replica::requests::WriteIdentity;
+use crate::shard::replica::status::Duty;
 use crate::shard::replica::table::{Batch, Group, Record, Records, Table};
 
 /// Every partition that this shard owns.
@@ -95,9 +96,10 @@ impl Partitions {
         if self.belongs_here(id) { self.by_index.get(self.index(id))?.as_ref() } else { None }
     }
 
-    /// A partition that is owned here and may be served.
-    pub(crate) fn ready(&self, id: PartitionId) -> Option<&Partition> {
-        self.owned(id).filter(|owned| owned.is_ready())
+    /// A partition that is owned here, if its status allows a duty.
+    #[inline]
+    pub(crate) fn able_to(&self, duty: Duty, id: PartitionId) -> Option<&Partition> {
+        self.owned(id).filter(|owned| owned.may(duty))
     }
 
     /// Prefetches a partition into the CPU cache.

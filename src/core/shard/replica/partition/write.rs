@@ -14,6 +14,7 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::protocol::{ReplicaItem, Stamp};
 use crate::shard::replica::requests::WriteIdentity;
+use crate::shard::replica::status::Duty;
 use crate::shard::replica::table::Record;
 use crate::time::Hlc;
 
@@ -207,7 +208,7 @@ impl Partition {
         mut write: Write,
         unix_ms: u64,
     ) -> Minted {
-        assert!(self.is_ready(), "only a Ready replica leads a write");
+        assert!(self.may(Duty::ServeReads), "only a Ready replica leads a write");
         // Skip filling from the clock: that part would be stripped again before the put.
         let mut held = self.compared(write.key.token, fill_from_siblings(stored));
         if let Some(stamp) = write.done {

@@ -7,6 +7,7 @@ use crate::causality::{ActorExt, PartitionClock};
 use crate::seq::Seq;
 use crate::shard::calls::Context;
 use crate::shard::protocol::Message;
+use crate::shard::replica::Duty;
 
 /// A record that is corrupt everywhere fails each comparison, and must not stop the log for good.
 const MERGE_ATTEMPTS_MAX: u8 = 4;
@@ -20,7 +21,7 @@ impl AntiEntropy {
         if peer.is_merged || peer.merge_attempts == MERGE_ATTEMPTS_MAX {
             return peer.is_merged || !self.comparing.contains(&partition);
         }
-        if cx.partitions.ready(partition).is_some()
+        if cx.partitions.able_to(Duty::BeSource, partition).is_some()
             && self.compare_keys(cx, partition, Scope::Partition, &[node])
         {
             self.pairs.entry(pair).or_default().merge_attempts += 1;
@@ -38,7 +39,7 @@ impl AntiEntropy {
     ) {
         let (partition, node) = pair;
         let is_sending = self.pairs.get(&pair).is_some_and(|peer| peer.is_sending);
-        let owned = cx.partitions.ready(partition);
+        let owned = cx.partitions.able_to(Duty::BeSource, partition);
         let Some(owned) = owned.filter(|_| !is_sending) else { return };
         let mut missing = owned.dot_log.missing(theirs, cx.partitions.round);
         if theirs.lacks(owned.clock()) > missing.logged {

@@ -11,6 +11,7 @@ use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
+use crate::shard::replica::Duty;
 
 /// Rounds between publications, so that a partition written every second is rarely published.
 const PUBLISH_ROUNDS: u32 = 2;
@@ -30,7 +31,7 @@ impl AntiEntropy {
     pub(super) fn publish_digests(&mut self, cx: &mut Context<'_>) -> bool {
         let publishes = cx.partitions.round.is_multiple_of(PUBLISH_ROUNDS);
         let (mut published, mut has_unpublished) = (Vec::new(), false);
-        for owned in cx.partitions.iter().filter(|owned| owned.is_ready()) {
+        for owned in cx.partitions.iter().filter(|owned| owned.may(Duty::BeSource)) {
             let own = self.own.entry(owned.id()).or_default();
             let events = Some(owned.clock().events());
             let has_moved = own.events != events;
@@ -74,7 +75,7 @@ impl AntiEntropy {
     /// Compares a peer's digest with the local one, if both are current.
     fn compare_digests(&mut self, cx: &mut Context<'_>, pair: Pair, is_news: bool) {
         let (partition, _) = pair;
-        let Some(owned) = cx.partitions.ready(partition) else {
+        let Some(owned) = cx.partitions.able_to(Duty::BeSource, partition) else {
             return;
         };
         let events = owned.clock().events();

@@ -36,7 +36,7 @@ use crate::shard::protocol::message::listed_bytes;
 use crate::shard::protocol::{
     ACCEPTOR_BUCKET, Message, Nack, PageOf, ReadAnswer, ReplicaItem, UNDO_BUCKET,
 };
-use crate::shard::replica::Partition;
+use crate::shard::replica::{Duty, Partition};
 use crate::shard::replication::ring::transfer;
 use crate::shard::replication::serve::range_read::full_page;
 use crate::time::Mono;
@@ -561,7 +561,7 @@ impl KeyCompareOp {
         }
         mine.items.values().flat_map(Object::dots).for_each(|dot| self.held.add(dot));
         // A member that is shown before its head has arrived would outlast a DEL.
-        if self.only.is_none() && owned.is_ready() {
+        if self.only.is_none() && owned.may(Duty::BeSource) {
             self.chunks = differing.extract_if(.., |key| key.bucket == CHUNK_BUCKET).collect();
             differing.extend(self.chunks.iter().filter_map(chunk_owner));
         }
@@ -664,8 +664,8 @@ impl KeyCompareOp {
     /// Adopts the other replicas' clocks, now that all keys are merged and durable.
     fn finish(mut self: Box<Self>, cx: &mut Context<'_>, anti_entropy: &mut AntiEntropy) {
         let owned = cx.partitions.owned_mut(self.partition).expect("it is owned, see above");
-        sometimes!("a replica compared its keys with another one", owned.is_ready());
-        sometimes!("a replica finished rebuilding after data loss", !owned.is_ready());
+        sometimes!("a replica compared its keys with another one", owned.may(Duty::BeSource));
+        sometimes!("a replica finished rebuilding after data loss", !owned.may(Duty::BeSource));
         let unconfirmed = mem::take(&mut owned.unconfirmed);
         self.known.join(&self.held);
         cx.partitions.adopt(cx.table, self.partition, &self.known);

@@ -37,8 +37,8 @@ use crate::marks::sometimes;
 use crate::seq::Seq;
 use crate::shard::calls::Context;
 use crate::shard::protocol::{Message, ReplicaItem};
-use crate::shard::replica::Partition;
 use crate::shard::replica::repairs::ROUND_MS;
+use crate::shard::replica::{Duty, Partition};
 use crate::shard::view::ShardView;
 use crate::time::Mono;
 use digests::OwnDigest;
@@ -331,7 +331,7 @@ impl AntiEntropy {
         let Some(keys) = cx.repairs.corrupt.remove(&token) else { return };
         let partition = token.partition(partitions);
         let (others, replica_set) = reachable_peers(cx.view, partition);
-        let is_whole = cx.partitions.ready(partition).is_some();
+        let is_whole = cx.partitions.able_to(Duty::BeSource, partition).is_some();
         if replica_set == 1 || cx.partitions.owned(partition).is_none() {
             return;
         }
@@ -353,7 +353,7 @@ impl AntiEntropy {
         partition: PartitionId,
     ) {
         let is_member = cx.view.holders(partition).contains(&from);
-        if !is_member || cx.partitions.ready(partition).is_none() {
+        if !is_member || cx.partitions.able_to(Duty::BeSource, partition).is_none() {
             return;
         }
         if self.comparing.len() >= comparisons_max(cx.view) {
@@ -398,7 +398,7 @@ impl AntiEntropy {
     /// The reachable pairs that may have diverged since they were last found equal.
     fn diverged_pairs(&mut self, cx: &Context<'_>) -> Vec<Pair> {
         let (mut different, me) = (Vec::new(), cx.view.me());
-        for owned in cx.partitions.iter().filter(|owned| owned.is_ready()) {
+        for owned in cx.partitions.iter().filter(|owned| owned.may(Duty::BeSource)) {
             let replica_set = cx.view.holders(owned.id());
             // Computed lazily: a single-node cluster never needs the count.
             let events = LazyCell::new(|| owned.clock().events());
@@ -422,7 +422,7 @@ impl AntiEntropy {
     /// flight.
     fn measure(&mut self, cx: &Context<'_>) {
         let mut found = Divergence::default();
-        for owned in cx.partitions.iter().filter(|owned| owned.is_ready()) {
+        for owned in cx.partitions.iter().filter(|owned| owned.may(Duty::BeSource)) {
             let events = LazyCell::new(|| owned.clock().events());
             let pairs = cx.view.holders(owned.id()).into_iter().map(|node| (owned.id(), node));
             let late = pairs.filter_map(|pair| self.pairs.get(&pair)).filter(|peer_state| {
@@ -476,7 +476,7 @@ impl AntiEntropy {
     fn send_clock(&mut self, cx: &mut Context<'_>, pair: Pair, wants_answer: bool) {
         let (partition, node) = pair;
         let Some(owned) = cx.partitions.owned(partition) else { return };
-        let clock = owned.is_ready().then(|| owned.clock().clone());
+        let clock = owned.may(Duty::BeSource).then(|| owned.clock().clone());
         let depends_on = owned.newest();
         self.pairs.entry((partition, node)).or_default().compared = Some(cx.now.mono);
         let message = Message::ClockSummary { partition, clock, wants_answer };
@@ -501,7 +501,7 @@ impl AntiEntropy {
         let is_remote = !cx.view.is_near(from);
         let settled = settled_round(cx, partition);
         let Some(owned) = cx.partitions.owned_mut(partition) else { return };
-        let (is_ready, events) = (owned.is_ready(), owned.clock().events());
+        let (is_ready, events) = (owned.may(Duty::BeSource), owned.clock().events());
         let pair = (partition, from);
         let we_lack = theirs.map_or(0, |theirs| owned.clock().lacks(theirs));
         let will_wait = is_remote && !self.are_gateways(cx.view, pair);

@@ -10,7 +10,7 @@ use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::Context;
-use crate::shard::replica::Partition;
+use crate::shard::replica::{Condition, Duty, Partition};
 
 impl AntiEntropy {
     /// Retires this node's old actors wherever all holders agree on their events.
@@ -45,10 +45,14 @@ impl AntiEntropy {
         theirs: &PartitionClock,
     ) {
         for retirement in theirs.retirements() {
-            let is_due = cx.partitions.ready(pair.0).map(Partition::clock).is_some_and(|ours| {
-                !ours.is_retired(retirement.actor)
-                    && (ours.has_events_of(retirement) || planted(ExtraBug::ActorsRetiredAlone))
-            });
+            let is_due = cx
+                .partitions
+                .able_to(Duty::Purge, pair.0)
+                .map(Partition::clock)
+                .is_some_and(|ours| {
+                    !ours.is_retired(retirement.actor)
+                        && (ours.has_events_of(retirement) || planted(ExtraBug::ActorsRetiredAlone))
+                });
             if is_due && may_retire(cx) {
                 self.retire(cx, pair.0, retirement);
             }
@@ -72,10 +76,10 @@ impl AntiEntropy {
 
 /// The entry that this node would put in place of its old actors.
 pub(super) fn next_retirement(owned: &Partition) -> Option<Dot> {
-    let current = owned.last_minted().0.filter(|_| owned.is_ready())?;
+    let current = owned.last_minted().0.filter(|_| owned.may(Duty::Purge))?;
     owned.clock().retirement_before(current)
 }
 
 fn may_retire(cx: &Context<'_>) -> bool {
-    cx.view.layout().is_some_and(LayoutExt::has_level_4) && !cx.table.is_full()
+    cx.view.layout().is_some_and(LayoutExt::has_level_4) && !cx.is(Condition::DiskFull)
 }

@@ -24,6 +24,7 @@ use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::Context;
+use crate::shard::replica::Duty;
 use crate::shard::replica::partition::dot_log::Missing;
 use crate::shard::replica::repairs::ROUND_MS;
 use crate::shard::replication::relay::holders_in;
@@ -134,7 +135,9 @@ impl AntiEntropy {
         let mut lags: BTreeMap<SiteId, SiteLag> = BTreeMap::new();
         let Some(layout) = cx.view.layout() else { return };
         self.sites.backlog = 0;
-        for owned in cx.partitions.iter().filter(|owned| layout.has_sites() && owned.is_ready()) {
+        for owned in
+            cx.partitions.iter().filter(|owned| layout.has_sites() && owned.may(Duty::BeSource))
+        {
             let (id, events) = (owned.id(), owned.clock().events());
             // Rounds begin only after the first write, so what is unconfirmed counts as new.
             let confirmed = events.saturating_sub(owned.dot_log.usage().0 as u64);

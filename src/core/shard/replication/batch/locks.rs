@@ -28,7 +28,7 @@ use crate::shard::calls::{Context, Waiting};
 use crate::shard::protocol::{CallId, HoldWork, Message, Nack, ReplicaItem, faults};
 use crate::shard::replica::partition::{Seen, Write, WriteEffect};
 use crate::shard::replica::requests::WriteIdentity;
-use crate::shard::replica::{Group, Lookup, Record, Records};
+use crate::shard::replica::{Duty, Group, Lookup, Record, Records};
 use crate::shard::replication::serve;
 use crate::shard::replication::serve::REPLICATED_BYTES_MAX;
 
@@ -123,20 +123,18 @@ fn check_part(cx: &Context<'_>, work: &HoldWork) -> Result<(), Fault> {
                 }
                 let owned = cx.partitions.owned(*partition).filter(|_| cx.view.serves(*partition));
                 let owned = owned.ok_or_else(|| cx.view.fault_of(Nack::NotOwner))?;
-                if let Some(why) = owned.why_not_minting() {
-                    return Err(cx.view.unavailable_here(why));
+                if let Some(condition) = owned.obstacle(Duty::LeadWrite) {
+                    return Err(cx.refusal(condition));
                 }
             }
             if undurable > UNDURABLE_BYTES_MAX {
                 return too_much();
             }
             let bytes = items.iter().map(|(_, item)| item.key.bytes.len() + item.value.len());
-            if cx.table.is_full() || cx.table.headroom().is_some_and(|left| left < bytes.sum()) {
+            if cx.table.headroom().is_some_and(|left| left < bytes.sum()) {
                 return Err(Fault::DiskFull);
             }
-            if cx.table.is_out_of_memory() {
-                return Err(Fault::OutOfMemory);
-            }
+            cx.require(Duty::StoreValues)?;
         }
         HoldWork::Merge(items) => {
             let layout = cx.view.layout().ok_or_else(|| cx.view.fault_of(Nack::NotOwner))?;
@@ -156,11 +154,8 @@ fn check_part(cx: &Context<'_>, work: &HoldWork) -> Result<(), Fault> {
                 };
                 item.object.values().any(|entry| !entry.is_part() || !is_known(entry.dot))
             });
-            if has_values && cx.table.is_full() {
-                return Err(Fault::DiskFull);
-            }
-            if has_values && cx.table.is_out_of_memory() {
-                return Err(Fault::OutOfMemory);
+            if has_values {
+                cx.require(Duty::StoreValues)?;
             }
         }
     }

@@ -727,7 +727,7 @@ fn nack(fault: &Fault) -> Nack {
     match fault {
         Fault::Overloaded { .. } | Fault::OutOfMemory => Nack::Overloaded,
         Fault::DiskFull => Nack::DiskFull,
-        Fault::Damaged { .. } => Nack::Rebuilding,
+        Fault::Damaged { .. } => Nack::CORRUPT_RECORD,
         Fault::TimedOut => Nack::Expired,
         Fault::ShuttingDown => Nack::Stopping,
         _ => Nack::NotOwner,

@@ -103,7 +103,7 @@ impl PreReads {
         let mut quorums =
             self.replica_sets.iter().map(|set| Quorum::new(view, self.consistency, set));
         quorums.try_for_each(|quorum| quorum.check_reachable(view))?;
-        if self.must_win && refusal == Some(Nack::Rebuilding) {
+        if self.must_win && refusal == Some(Nack::CLOCK_UNCERTAIN) {
             return Err(view.unavailable_here("cannot read the keys from a majority yet"));
         }
         Ok(())

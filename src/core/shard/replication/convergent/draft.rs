@@ -21,7 +21,7 @@ use crate::redis::{Refusal, aborted};
 use crate::shard::replica::partition::write::stamp_of;
 use crate::shard::replica::partition::{Minted, WriteEffect};
 use crate::shard::replica::requests::WriteIdentity;
-use crate::shard::replica::{Partition, Records};
+use crate::shard::replica::{Duty, Partition, Records};
 use crate::time::Hlc;
 
 /// What a write takes from its leader.
@@ -218,7 +218,7 @@ pub(crate) fn mint_parts(
     draft: Draft,
     identity: Option<WriteIdentity>,
 ) -> (Minted, Records) {
-    assert!(owned.is_ready(), "only a Ready replica leads a write");
+    assert!(owned.may(Duty::ServeReads), "only a Ready replica leads a write");
     let existed = draft.result() != 0;
     let Draft { object, chunks: drafted, leader, .. } = draft;
     let of_chunks: BTreeSet<Dot> = drafted.values().flat_map(|it| &it.1).copied().collect();

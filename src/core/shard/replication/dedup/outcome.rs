@@ -16,7 +16,7 @@ use crate::seq::Seq;
 use crate::shard::calls::{Context, Event, Next, Operation, Responder, Waiting, log_requests};
 use crate::shard::protocol::{CallId, Message, Origin, Recollection, Ticket, remaining_ms_floor};
 use crate::shard::replica::requests::FencedRequest;
-use crate::shard::replica::{Lookup, Partition, Records};
+use crate::shard::replica::{Condition, Duty, Lookup, Partition, Records};
 use crate::shard::view::{KeyPlacement, ShardView};
 use crate::time::Mono;
 
@@ -80,7 +80,7 @@ pub(crate) fn on_outcome(cx: &mut Context<'_>, from: NodeId, inquiry: Inquiry) {
         let answer = Recollection::Applied;
         return cx.send(depends_on, from, Message::OutcomeReply { call, answer });
     }
-    let is_ready = owned.is_ready();
+    let is_ready = owned.may(Duty::ServeReads);
     let answer = match cx.table.get(&inquiry.key).0 {
         Lookup::Found(object) if object.entries.iter().any(|entry| entry.rid == id.mark()) => {
             Recollection::Applied
@@ -106,8 +106,8 @@ fn fence_request(cx: &mut Context<'_>, from: NodeId, inquiry: Inquiry) {
         let answer = Recollection::Denied;
         return cx.send(depends_on, from, Message::OutcomeReply { call, answer });
     }
-    if cx.table.is_full() || !cx.requests.can_deny(id, cx.now.mono) {
-        sometimes!("a replica could not fence a request id", !cx.table.is_full());
+    if cx.is(Condition::DiskFull) || !cx.requests.can_deny(id, cx.now.mono) {
+        sometimes!("a replica could not fence a request id", !cx.is(Condition::DiskFull));
         let answer = Recollection::Unsure;
         return cx.send(Seq(0), from, Message::OutcomeReply { call, answer });
     }

@@ -21,7 +21,7 @@ use crate::limits::{EXPIRED_KEPT_MS, EXPIRED_RECORDS_MAX, EXPIRY_CHECK_MS, UNDUR
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
 use crate::shard::replica::partition::expiry::has_only_expired;
-use crate::shard::replica::{Lookup, Record, Records};
+use crate::shard::replica::{Condition, Duty, Lookup, Record, Records};
 
 /// Pause between checks while the clock is not trusted.
 const CLOCK_PAUSE_MS: u64 = 500;
@@ -67,8 +67,8 @@ fn purge_token(cx: &mut Context<'_>, token: Token) {
     let Some(owned) = cx.partitions.owned(partition) else { return purge_later(cx, token) };
     let is_full = cx.table.undurable_bytes() > UNDURABLE_BYTES_MAX;
     // A rebuilding replica has no clock with which to cover removed versions.
-    if !owned.is_ready() || cx.queues.parked.blocks(token) || is_full {
-        sometimes!("a purge was postponed because its key was in use", owned.is_ready());
+    if !owned.may(Duty::Purge) || cx.queues.parked.blocks(token) || is_full {
+        sometimes!("a purge was postponed because its key was in use", owned.may(Duty::Purge));
         return purge_later(cx, token);
     }
     let mut records = Records::new();
@@ -94,7 +94,7 @@ fn purge_token(cx: &mut Context<'_>, token: Token) {
         match owned.purged(key.clone(), &object, &horizon) {
             // On a full disk, do not rewrite a value just to shrink its context.
             Some(record)
-                if cx.table.is_full()
+                if cx.is(Condition::DiskFull)
                     && record.removed.is_empty()
                     && !object.entries.is_empty() =>
             {

@@ -36,7 +36,7 @@ use crate::shard::calls::{Context, OperationId, Waiting};
 use crate::shard::protocol::{CallId, HINT_BUCKET, Message, Nack, ReplicaItem, Stamp};
 use crate::shard::replica::partition::owned::Partitions;
 use crate::shard::replica::requests::WriteIdentity;
-use crate::shard::replica::{Lookup, Record};
+use crate::shard::replica::{Condition, Lookup, Record};
 use crate::time::{Hlc, Mono};
 use recovery::Recovery;
 
@@ -398,14 +398,14 @@ impl Hints {
         if cx.view.me().is_some_and(|me| layout.is_leaving(me)) {
             return Err(Nack::Stopping);
         }
-        if cx.table.is_full() {
+        if cx.is(Condition::DiskFull) {
             return Err(Nack::DiskFull);
         }
         if self.memory_bytes() >= cx.memory.hint_bytes() {
             return Err(Nack::HintsFull);
         }
         let is_busy = cx.table.undurable_bytes() > REPLICATED_BYTES_MAX;
-        if is_busy || cx.table.is_out_of_memory() {
+        if is_busy || cx.is(Condition::MemoryFull) {
             return Err(Nack::Overloaded);
         }
         Ok(())

@@ -16,6 +16,7 @@ use crate::seq::Seq;
 use crate::shard::calls::Context;
 use crate::shard::protocol::confirm::{Body, Confirmation, Versions};
 use crate::shard::protocol::{CallId, Message, Origin, ReadAnswer, Ticket, remaining_ms_floor};
+use crate::shard::replica::Duty;
 use crate::shard::replication::serve;
 use crate::shard::replication::serve::Local;
 use crate::shard::view::{Demand, KeyPlacement, Quorum};
@@ -226,7 +227,9 @@ fn read_settled(
     key: &Key,
     full_up_to: u32,
 ) -> Option<(Object, Seq)> {
-    cx.partitions.ready(partition).filter(|it| !it.doubt.concerns(it, Some(key.token)))?;
+    cx.partitions
+        .able_to(Duty::ServeReads, partition)
+        .filter(|it| !it.doubt.concerns(it, Some(key.token)))?;
     match serve::read_local(cx, partition, key, full_up_to, false) {
         Local::Answer(ReadAnswer::Object(object), depends_on) => Some((object, depends_on)),
         Local::Answer(..) | Local::Blocked => None,

@@ -18,6 +18,7 @@ use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::seq::Seq;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
 use crate::shard::protocol::{CallId, Message, Origin, Ticket};
+use crate::shard::replica::Duty;
 use crate::shard::view::{Demand, Quorum, ReplicaSet, ShardView};
 use crate::time::Mono;
 
@@ -67,7 +68,7 @@ pub(crate) fn on_count(
     partition: PartitionId,
     bucket: BucketId,
 ) {
-    let owned = cx.partitions.ready(partition);
+    let owned = cx.partitions.able_to(Duty::ServeReads, partition);
     let (count, events, depends_on) = match owned {
         Some(owned) => {
             let expired = cx.partitions.expiring.expired.count(partition, bucket);

@@ -14,6 +14,7 @@ use crate::seq::Seq;
 use crate::shard::calls::Context;
 use crate::shard::protocol::Message;
 use crate::shard::protocol::ring::RingMessage;
+use crate::shard::replica::Duty;
 use crate::shard::view::Quorum;
 use crate::time::Mono;
 
@@ -66,7 +67,7 @@ impl Ring {
         id: PartitionId,
         theirs: &PartitionClock,
     ) {
-        let Some(owned) = cx.partitions.ready(id) else { return };
+        let Some(owned) = cx.partitions.able_to(Duty::BeSource, id) else { return };
         if !cx.view.replicas(id).contains(&from) {
             return;
         }
@@ -93,13 +94,15 @@ impl Ring {
         {
             return;
         }
-        state.logs.retain(|&id, _| cx.partitions.ready(id).is_some());
+        state.logs.retain(|&id, _| cx.partitions.able_to(Duty::BeSource, id).is_some());
         (state.is_behind, state.is_watching) = (false, false);
         // A node that cannot store its start, as on a full disk, has not tried to connect yet.
         state.started.take_if(|_| view.get().is_none_or(|it| it.actor.is_none()));
         let is_starting = now.ms_since(*state.started.get_or_insert(now)) < LAG_MS_MAX;
         let mut questions = Vec::new();
-        for owned in cx.partitions.iter().filter(|it| it.is_ready() && view.serves(it.id())) {
+        for owned in
+            cx.partitions.iter().filter(|it| it.may(Duty::BeSource) && view.serves(it.id()))
+        {
             let (id, log) = (owned.id(), state.logs.entry(owned.id()).or_default());
             let (majority, lacks_vote) =
                 (Quorum::majority(view.replicas(id)), consensus.lacks_vote(id));

@@ -16,7 +16,7 @@ use crate::seq::Seq;
 use crate::shard::calls::Context;
 use crate::shard::protocol::Message;
 use crate::shard::protocol::ring::RingMessage;
-use crate::shard::replica::Partition;
+use crate::shard::replica::{Duty, Partition};
 use crate::shard::replication::anti_entropy::AntiEntropy;
 use crate::shard::replication::batch::locks::BatchLocks;
 use crate::shard::view::Quorum;
@@ -87,8 +87,9 @@ impl Ring {
     pub(super) fn advance_handovers(&mut self, cx: &mut Context<'_>, locks: &BatchLocks) {
         let Some(view) = cx.view.get() else { return };
         let Some(layout) = view.layout.as_deref() else { return };
-        let is_due =
-            |owned: &&Partition| owned.is_ready() && layout.must_hand_over(view.me, owned.id());
+        let is_due = |owned: &&Partition| {
+            owned.may(Duty::BeSource) && layout.must_hand_over(view.me, owned.id())
+        };
         let mut open = Vec::new();
         for owned in cx.partitions.iter().filter(is_due) {
             self.handovers.renew(owned);
@@ -147,7 +148,7 @@ pub(super) fn ask_for_clocks(cx: &mut Context<'_>, partition: PartitionId, nodes
 }
 
 pub(super) fn on_ask_clock(cx: &mut Context<'_>, from: NodeId, partition: PartitionId) {
-    if let Some(owned) = cx.partitions.ready(partition) {
+    if let Some(owned) = cx.partitions.able_to(Duty::BeSource, partition) {
         let (clock, depends_on) = (owned.clock().clone(), owned.newest());
         cx.send(depends_on, from, Message::Ring(RingMessage::Clock { partition, clock }));
     }

@@ -19,14 +19,14 @@ use super::batch::locks::BatchLocks;
 use super::hints::Hints;
 use super::ownership::Ownership;
 use crate::causality::{NodeId, PartitionClock};
+use crate::cluster::LayoutRingExt;
 use crate::cluster::ring::{Obstacle, ShardReport};
-use crate::cluster::{LayoutRingExt, RollbackStatus};
 use crate::hash::PartitionId;
 use crate::seq::Seq;
 use crate::shard::calls::Context;
 use crate::shard::protocol::Recovered;
 use crate::shard::protocol::ring::RingMessage;
-use crate::shard::replica::Partition;
+use crate::shard::replica::{Condition, Duty, Partition};
 use crate::time::Mono;
 use catch_up::CatchUps;
 use fence::Fence;
@@ -132,9 +132,7 @@ impl Ring {
         consensus: &dyn ConsensusLogs,
     ) {
         let (now, is_settling) = (cx.now.mono, cx.partitions.is_settling);
-        let is_checking_rollback =
-            cx.view.get().is_none_or(|view| view.recall == RollbackStatus::Asking);
-        if !is_settling && !is_checking_rollback {
+        if !is_settling && !cx.is(Condition::Starting) {
             self.advance_transfers(cx);
             self.advance_handovers(cx, locks);
             self.advance_purges(cx, ownership);
@@ -165,7 +163,7 @@ impl Ring {
         let is_pending = |owned: &&Partition| {
             let id = owned.id();
             let is_done = if layout.must_receive(me, id) {
-                owned.is_ready() && self.transfers.is_done(id, layout.ring_epoch())
+                owned.may(Duty::BeSource) && self.transfers.is_done(id, layout.ring_epoch())
             } else if layout.must_hand_over(me, id) {
                 self.handovers.is_done(id)
             } else {
@@ -178,9 +176,9 @@ impl Ring {
         let has_work = layout.stage().is_some() || self.catch_ups.is_behind;
         let obstacle = if layout.is_leaving(me) && !hints.is_empty() {
             Obstacle::HoldsHints
-        } else if has_work && cx.table.is_full() {
+        } else if has_work && cx.is(Condition::DiskFull) {
             Obstacle::DiskFull
-        } else if has_work && cx.table.is_out_of_memory() {
+        } else if has_work && cx.is(Condition::MemoryFull) {
             Obstacle::MemoryFull
         } else if self.catch_ups.is_behind {
             Obstacle::Behind

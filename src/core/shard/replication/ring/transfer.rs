@@ -26,8 +26,8 @@ use crate::seq::Seq;
 use crate::shard::calls::Context;
 use crate::shard::protocol::ring::{Cursor, Requests, RequestsPage, RingMessage};
 use crate::shard::protocol::{Message, REFUSED_BUCKET, Recovered, Stamp};
-use crate::shard::replica::Record;
 use crate::shard::replica::requests::{FencedRequest, WriteIdentity};
+use crate::shard::replica::{Duty, Record};
 use crate::shard::view::ShardView;
 use crate::time::Mono;
 
@@ -97,7 +97,7 @@ impl Ring {
         let transfers = &self.transfers;
         owned.is_rebuilding()
             || layout.must_receive(me, id)
-                && owned.is_ready()
+                && owned.may(Duty::BeSource)
                 && !cx.partitions.is_settling
                 && !transfers.is_done(id, layout.ring_epoch())
                 && !transfers.fetching.contains_key(&id)
@@ -236,7 +236,7 @@ pub(crate) fn sources(cx: &Context<'_>, id: PartitionId) -> Option<Vec<NodeId>> 
     let (replicas, me) = (cx.view.replicas(id), cx.view.me()?);
     let mut sources: Vec<NodeId> =
         replicas.iter().copied().filter(|&node| node != me && cx.view.reaches(node)).collect();
-    let counts_itself = replicas.contains(&me) && cx.partitions.owned(id)?.is_ready();
+    let counts_itself = replicas.contains(&me) && cx.partitions.owned(id)?.may(Duty::BeSource);
     // After a forced removal, a write may be on fewer than a majority of the survivors.
     let layout = cx.view.layout()?;
     let is_change = layout.must_receive(me, id) && (counts_itself || !replicas.contains(&me));
@@ -283,7 +283,7 @@ fn covers_sites(cx: &Context<'_>, id: PartitionId, sources: &[NodeId]) -> bool {
     let (view, replicas) = (cx.view, cx.view.replicas(id));
     let Some(layout) = view.layout().filter(|layout| layout.has_sites()) else { return true };
     let is_change = view.me().is_some_and(|me| layout.must_receive(me, id));
-    let is_ready = cx.partitions.ready(id).is_some();
+    let is_ready = cx.partitions.able_to(Duty::BeSource, id).is_some();
     let mut sites = view.living_sites(replicas).filter(|&it| is_change || it == view.own_site());
     sites.all(|site| {
         let members = layout.in_site(replicas, site);

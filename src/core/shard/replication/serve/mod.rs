@@ -24,7 +24,7 @@ use crate::shard::protocol::{
     CallId, Message, Nack, PAGE_BUCKET, ReadAnswer, ReplicaItem, Witness,
 };
 use crate::shard::replica::partition::undo::has_head;
-use crate::shard::replica::{Lookup, Record, Records, Table};
+use crate::shard::replica::{Condition, Duty, Lookup, Record, Records, Table};
 
 /// The limit on undurable bytes above which replicated writes are refused. It is twice the limit
 /// for client writes, so a node that applies backpressure to clients still serves its peers.
@@ -76,7 +76,7 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
             return cx.park(token, Waiting::Peer { from, message });
         }
         Stored::Corrupt => {
-            return acknowledge(cx, from, call, Seq(0), Some(Nack::Rebuilding));
+            return acknowledge(cx, from, call, Seq(0), Some(Nack::CORRUPT_RECORD));
         }
     };
     let newest = items.iter().flat_map(|item| &item.object.entries).map(|entry| entry.hlc);
@@ -180,7 +180,7 @@ pub(crate) fn absorb_in_order(
 fn repeated_request(cx: &Context<'_>, partition: PartitionId, item: &ReplicaItem) -> Option<Actor> {
     let stamp = item.stamp.filter(|_| item.object.ctx.has_retry_markers())?;
     let earlier = cx.requests.stamp(item.key.token, stamp.id, stamp.fingerprint())?;
-    let clock = cx.partitions.ready(partition)?.clock();
+    let clock = cx.partitions.able_to(Duty::ServeReads, partition)?.clock();
     let entry =
         item.object.entries.iter().find(|it| it.dot == stamp.dot && it.rid == stamp.id.mark())?;
     let is_rival = clock.contains(earlier.dot) && !clock.contains(stamp.dot);
@@ -252,7 +252,7 @@ pub(crate) fn read_local(
         return Local::Blocked;
     }
     if full_up_to == 0
-        && owned.is_ready()
+        && owned.may(Duty::ServeReads)
         && let Some(dot) = cx.table.plain_event(key)
     {
         // No value is wanted, so skip the disk read.
@@ -275,7 +275,7 @@ pub(crate) fn read_local(
     };
     if owned.is_rebuilding() {
         return Local::Answer(ReadAnswer::Unknown(owned.filled(key.token, stored)), depends_on);
-    } else if !owned.is_ready() {
+    } else if !owned.may(Duty::ServeReads) {
         // It is starting, and nothing says so far that it has lost anything.
         return Local::Answer(ReadAnswer::Refused(Nack::Rebuilding), Seq(0));
     }
@@ -318,13 +318,13 @@ fn check_merge(
     }
     // A delete may leave siblings, which bring nothing new to a replica that has seen them.
     let is_new = |dot| cause != Cause::Write || !owned.clock().contains(dot);
-    let lacks_space = cx.table.is_full()
+    let lacks_space = cx.is(Condition::DiskFull)
         && items.iter().flat_map(|item| item.object.values()).any(|it| is_new(it.dot));
     // Memory grows with the keys, so a key that is here may change, for example in its expiry.
     let lacks_memory =
-        cx.table.is_out_of_memory() && items.iter().any(|item| adds_key(cx.table, item));
-    if cx.disk.reserve_used > 0 && !cx.table.is_full() && !cx.table.is_out_of_memory() {
-        cx.disk.reserve_used = 0;
+        cx.is(Condition::MemoryFull) && items.iter().any(|item| adds_key(cx.table, item));
+    if cx.health.reserve_used > 0 && cx.may(Duty::StoreValues) {
+        cx.health.reserve_used = 0;
     }
     if !lacks_space && !lacks_memory || cx.draws_on_reserve(partition, items, cause) {
         return Ok(());

@@ -22,7 +22,7 @@ use crate::shard::calls::Context;
 use crate::shard::protocol::{
     ACCEPTOR_BUCKET, CallId, HINT_BUCKET, Message, Nack, PageOf, REFUSED_BUCKET, UNDO_BUCKET,
 };
-use crate::shard::replica::{IndexEntry, Lookup, Partition, Table};
+use crate::shard::replica::{Duty, IndexEntry, Lookup, Partition, Table};
 use crate::time::Mono;
 
 /// Index entries fetched at a time.
@@ -199,10 +199,10 @@ impl Pages {
         let last = if of == PageOf::Token { scan.cursor } else { last };
         let reports_survivors =
             of == PageOf::Token || of == PageOf::Remains && owned.has_lost_data();
-        if !owned.is_ready() && !is_for_itself && !reports_survivors {
+        if !owned.may(Duty::ServeReads) && !is_for_itself && !reports_survivors {
             return Err(Nack::Rebuilding);
         }
-        let claims = owned.is_ready() || is_for_itself;
+        let claims = owned.may(Duty::ServeReads) || is_for_itself;
         let known = if claims { owned.clock().clone() } else { PartitionClock::new() };
         if self.jobs.len() >= PAGES_MAX {
             return Err(Nack::Overloaded);
@@ -263,7 +263,7 @@ impl Pages {
             let is_runnable = was_waiting && !page.is_waiting();
             self.jobs.insert(id, page);
             if read.is_err() {
-                self.finish_page(cx, id, Err(Nack::Rebuilding));
+                self.finish_page(cx, id, Err(Nack::CORRUPT_RECORD));
             } else if is_runnable {
                 self.ready.push_back(id);
             }
@@ -287,7 +287,7 @@ impl Pages {
             Slice::More => self.ready.push_back(id),
             Slice::Cold => {}
             Slice::Full(next) => self.finish_page(cx, id, Ok(next)),
-            Slice::Corrupt => self.finish_page(cx, id, Err(Nack::Rebuilding)),
+            Slice::Corrupt => self.finish_page(cx, id, Err(Nack::CORRUPT_RECORD)),
         }
     }
 

@@ -13,7 +13,7 @@ use crate::legacy;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::seq::Seq;
-use crate::shard::calls::disk_health::is_stall;
+use crate::shard::calls::health::is_stall;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
 use crate::shard::protocol::{BATCH_LOG_BUCKET, Message, Origin, remaining_ms_ceil, unavailable};
 use crate::shard::replication::batch;

@@ -32,7 +32,7 @@ use crate::shard::calls::{Context, log_requests};
 use crate::shard::protocol::{BATCH_LOG_BUCKET, Nack, Origin, Stamp, overloaded};
 use crate::shard::replica::partition::{Seen, Write};
 use crate::shard::replica::requests::{WriteIdentity, identity};
-use crate::shard::replica::{Lookup, Partition, Table};
+use crate::shard::replica::{Condition, Duty, Lookup, Partition, Table};
 use crate::shard::replication::batch::log;
 use crate::shard::replication::batch::log::{check_replaced, is_log_of_deletes};
 use crate::shard::replication::dedup::late_writes;
@@ -145,10 +145,10 @@ fn admit(
     let owned = cx.partitions.owned(place.partition);
     let owned = owned.filter(|_| cx.view.serves(place.partition));
     let owned = owned.ok_or_else(|| cx.view.fault_of(Nack::NotOwner))?;
-    if let Some(why) = owned.why_not_minting() {
-        let is_new = owned.is_ready();
+    if let Some(condition) = owned.obstacle(Duty::LeadWrite) {
+        let is_new = owned.may(Duty::ServeReads);
         sometimes!("a write came before the epoch of its leader was durable", is_new);
-        return Err(cx.view.unavailable_here(why));
+        return Err(cx.refusal(condition));
     }
     cx.check_disk(quorum)?;
     cx.check_clock(&request.op)?;
@@ -161,7 +161,7 @@ fn admit(
     let identity = identity(request);
     let done = cx.requests.earlier_attempt(key.token, identity);
     let adds = done.is_none() && !removes(&request.op, cx.now.unix_ms);
-    check_room(cx.table, &request.op, adds)?;
+    check_room(cx, &request.op, adds)?;
     if matches!(origin, Origin::Peer { .. }) {
         // The forwarding node could reach enough replicas; this node may not.
         quorum.check_writable(cx.view, place.partition)?;
@@ -338,22 +338,21 @@ fn check_siblings(stored: &Object, seen: &Seen, request: &Request) -> Result<(),
 
 /// Refuses a write under backpressure or for lack of space. Removals need almost no space. A new
 /// expiry rewrites its value on disk, but needs almost no memory, and is a way to free some.
-fn check_room(table: &dyn Table, op: &Op, adds: bool) -> Result<(), Fault> {
-    if table.undurable_bytes() > UNDURABLE_BYTES_MAX {
+fn check_room(cx: &Context<'_>, op: &Op, adds: bool) -> Result<(), Fault> {
+    if cx.table.undurable_bytes() > UNDURABLE_BYTES_MAX {
         return Err(overloaded("too many writes are waiting for the disk"));
     }
-    if adds && table.is_full() {
-        sometimes!("a full disk refused a write");
-        return Err(Fault::DiskFull);
-    }
+    let Some(condition) = cx.obstacle(Duty::StoreValues).filter(|_| adds) else { return Ok(()) };
+    sometimes!("a full disk refused a write", condition == Condition::DiskFull);
     let sets_expiry = || {
         matches!(op, Op::Expire { .. })
             || ConvergentWrite::of(op).is_some_and(|write| matches!(write.edit, Edit::Expire(..)))
     };
-    if adds && table.is_out_of_memory() && !sets_expiry() {
-        return Err(Fault::OutOfMemory);
+    if condition == Condition::MemoryFull && sets_expiry() {
+        Ok(())
+    } else {
+        Err(cx.refusal(condition))
     }
-    Ok(())
 }
 
 /// Moves the key and value out of a write. The key of an [`Op::Expire`] is cloned instead, because

@@ -35,8 +35,8 @@ use crate::shard::calls::{
 use crate::shard::protocol::{
     Late, Message, Nack, Origin, ReplicaItem, Ticket, byte, remaining_ms_ceil, unavailable,
 };
-use crate::shard::replica::Records;
 use crate::shard::replica::partition::{Minted, Write, WriteEffect};
+use crate::shard::replica::{Condition, Records};
 use crate::shard::view::{Demand, KeyPlacement, Quorum, ShardView};
 use crate::time::Mono;
 use forward::ForwardOp;
@@ -232,7 +232,7 @@ fn store_and_replicate(
             records.push(record);
             (cx.partitions.store(cx.table, records, None), item)
         }
-        WriteEffect::Nothing(item, Some(marked)) if !cx.table.is_full() => {
+        WriteEffect::Nothing(item, Some(marked)) if !cx.is(Condition::DiskFull) => {
             (cx.partitions.store(cx.table, [marked].into(), None), Some(*item))
         }
         // On a full disk, leave the retry marker to the other replicas.

@@ -63,6 +63,7 @@ pub(crate) enum Asked {
 #[derive(Debug)]
 pub(crate) struct PendingWrite {
     request: Box<Request>,
+    owner: PreReadOwner,
     /// Milliseconds between the deadline of the read and that of the write.
     spare_ms: u32,
     /// Whether its bucket is convergent.
@@ -71,6 +72,13 @@ pub(crate) struct PendingWrite {
     name: Option<Actor>,
     /// The replicas that have applied an attempt of that item.
     applied_by: Vec<NodeId>,
+}
+
+/// Who waits for a pre-read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PreReadOwner {
+    Write,
+    Batch,
 }
 
 /// A write that has queried other replicas and is waiting for its local record.
@@ -205,7 +213,8 @@ pub(crate) fn read_for_batch(
     name: Option<Actor>,
 ) -> Result<(), Fault> {
     let place = cx.view.place(get.op.key().expect("the request has a key"))?;
-    let pending_write = PendingWrite { name, ..PendingWrite::new(cx.view, get) };
+    let pending_write =
+        PendingWrite { owner: PreReadOwner::Batch, name, ..PendingWrite::new(cx.view, get) };
     read::begin_at(cx, origin, &place, get, Some(pending_write))
 }
 
@@ -313,6 +322,7 @@ impl PendingWrite {
         let is_convergent = request.op.bucket().is_some_and(|it| view.is_convergent(it));
         Self {
             request: Box::new(request.clone()),
+            owner: PreReadOwner::Write,
             spare_ms: 0,
             is_convergent,
             name: None,
@@ -369,7 +379,7 @@ impl PendingWrite {
         deadline: Mono,
         found: Object,
     ) {
-        if self.is_for_batch() {
+        if self.owner == PreReadOwner::Batch {
             return self.notify_batch(cx, routing, Ok(found));
         }
         let request = self.resume(cx.now.mono, deadline);
@@ -386,8 +396,8 @@ impl PendingWrite {
     ) {
         let may_lose = matches!(fault, Fault::Unavailable { .. } | Fault::Damaged { .. })
             && self.request.op.key().is_some_and(|key| cx.is_timestamp_uncertain(key));
-        if self.is_for_batch() {
-            return self.notify_batch(cx, routing, Err(may_lose.then_some(Nack::Rebuilding)));
+        if self.owner == PreReadOwner::Batch {
+            return self.notify_batch(cx, routing, Err(may_lose.then_some(Nack::CLOCK_UNCERTAIN)));
         }
         let token = self.token();
         let replica_set = &routing.place.replica_set;
@@ -408,7 +418,7 @@ impl PendingWrite {
     /// Handles a write that another replica has already applied. Applying it again would remove
     /// later writes.
     pub(crate) fn on_done(self, cx: &mut Context<'_>, routing: Routing, deadline: Mono) {
-        if self.is_for_batch() {
+        if self.owner == PreReadOwner::Batch {
             return self.notify_batch(cx, routing, Err(None));
         }
         let token = self.token();
@@ -418,10 +428,6 @@ impl PendingWrite {
         if holds_key {
             cx.queues.unblock_clients(routing.origin, token);
         }
-    }
-
-    fn is_for_batch(&self) -> bool {
-        matches!(self.request.op, Op::Get { .. })
     }
 
     /// Acknowledges the read to its batch, once this node's replica has merged what was `found`.

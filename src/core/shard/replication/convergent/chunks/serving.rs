@@ -8,6 +8,7 @@ use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::shard::calls::{Context, Suspended, Waiting, refuse_message};
 use crate::shard::protocol::chunks::{ChunkRequest, Selection};
 use crate::shard::protocol::{Message, Nack};
+use crate::shard::replica::Duty;
 
 /// A request, and what the replica has read for it before it had to wait.
 #[derive(Debug)]
@@ -39,10 +40,10 @@ pub(crate) fn on_request(cx: &mut Context<'_>, from: NodeId, request: Box<ChunkR
 fn serve(cx: &mut Context<'_>, Serving { from, request, mut loader }: Serving) {
     let loaded = match cx.partitions.owned(request.partition) {
         None => Err(Nack::NotOwner),
-        Some(owned) if !owned.is_ready() => Err(Nack::Rebuilding),
+        Some(owned) if !owned.may(Duty::ServeReads) => Err(Nack::Rebuilding),
         Some(_) => match load(&request, &mut loader, cx) {
             Ok(loaded) => Ok(loaded),
-            Err(Miss::Corrupt) => Err(Nack::Rebuilding),
+            Err(Miss::Corrupt) => Err(Nack::CORRUPT_RECORD),
             Err(Miss::Blocked(token)) => {
                 let serving = Box::new(Serving { from, request, loader });
                 return cx.park(token, Waiting::Suspended(serving));

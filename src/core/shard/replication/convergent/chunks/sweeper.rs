@@ -23,8 +23,8 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{PAGE_BYTES_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
-use crate::shard::replica::Records;
 use crate::shard::replica::partition::chunk_owners::Owners;
+use crate::shard::replica::{Condition, Duty, Records};
 use crate::shard::replication::expiry::horizon;
 use crate::time::Mono;
 
@@ -156,9 +156,9 @@ impl Sweeper {
 
 impl Sweep {
     fn advance(&mut self, cx: &mut Context<'_>) -> Slice {
-        let owned = cx.partitions.ready(self.partition).filter(|it| it.since == self.since);
-        if owned.is_none_or(|it| it.why_not_minting().is_some()) || !cx.view.serves(self.partition)
-        {
+        let owned =
+            cx.partitions.able_to(Duty::Purge, self.partition).filter(|it| it.since == self.since);
+        if owned.is_none_or(|it| !it.may(Duty::LeadWrite)) || !cx.view.serves(self.partition) {
             return Slice::Failed;
         } else if cx.table.undurable_bytes() > UNDURABLE_BYTES_MAX / 2 {
             return Slice::More;
@@ -218,7 +218,7 @@ impl Sweep {
             owner.spans.are_within(&self.clock) || spans.all(|it| self.stable.contains(it.dot));
         let is_far_off = !(found.bytes / 2..=2 * found.bytes).contains(&tally.bytes);
         let is_wrong = if is_quiet { has_all_adds && found != tally } else { is_far_off };
-        let may_write = head.is_present(cx.now.unix_ms) && !cx.table.is_full();
+        let may_write = head.is_present(cx.now.unix_ms) && !cx.is(Condition::DiskFull);
         if is_empty && !(has_all_adds && may_write) {
             horizon::request_stability(cx, self.partition);
             return Slice::Failed;

@@ -1,0 +1,154 @@
+//! The conditions of this node, which all its replicas share (`replica/status.rs`).
+//!
+//! While the disk hangs, the shard declines to lead the writes that other replicas can complete. A
+//! refusal depends on no put, so it leaves at once and the coordinator asks the next replica.
+//!
+//! While the disk or the memory is full, the shard still takes a few writes of a log that has no
+//! majority without it. Otherwise it could not vote, not even for the deletes that make room.
+
+use super::context::Context;
+use crate::api::{Cause, Fault};
+use crate::causality::ActorExt;
+use crate::cluster::RollbackStatus;
+use crate::hash::PartitionId;
+use crate::limits::{LOG_DISK_STALL_MS, UNDURABLE_BYTES_MAX};
+use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
+use crate::seq::Seq;
+use crate::shard::protocol::{ReplicaItem, bytes_of};
+use crate::shard::replica::{Condition, Duty};
+use crate::shard::view::Quorum;
+use crate::time::Mono;
+
+#[derive(Debug, Default)]
+pub(crate) struct NodeHealth {
+    /// A recent put, and when it was first seen waiting for the disk.
+    probe: (Seq, Mono),
+    was_stalled: bool,
+    pub(crate) is_stopping: bool,
+    /// The bytes that catch-ups may store without room.
+    pub(crate) reserve_bytes: usize,
+    /// The bytes that they have stored since there was last room.
+    pub(crate) reserve_used: usize,
+}
+
+impl Context<'_> {
+    /// Whether a condition of the node holds.
+    #[inline]
+    pub(crate) fn is(&self, condition: Condition) -> bool {
+        match condition {
+            Condition::Starting => {
+                self.view.get().is_none_or(|view| view.recall == RollbackStatus::Asking)
+            }
+            Condition::DiskFull => self.table.is_full(),
+            Condition::MemoryFull => self.table.is_out_of_memory(),
+            Condition::Stalled => self.stalled_since().is_some(),
+            Condition::SuspectClock => self.clocks.check.is_suspect(self.now),
+            Condition::Stopping => self.health.is_stopping,
+            Condition::NoActor | Condition::Rebuilding | Condition::Outdated => {
+                unreachable!("a partition knows the conditions of its data")
+            }
+        }
+    }
+
+    /// Whether the status allows a duty that depends on the node alone.
+    #[inline]
+    pub(crate) fn may(&self, duty: Duty) -> bool {
+        self.obstacle(duty).is_none()
+    }
+
+    /// The condition that forbids such a duty.
+    #[inline]
+    pub(crate) fn obstacle(&self, duty: Duty) -> Option<Condition> {
+        duty.rule().forbidden_by.iter().copied().find(|&it| self.is(it))
+    }
+
+    /// Refuses a request that needs such a duty, if the status forbids it.
+    pub(crate) fn require(&self, duty: Duty) -> Result<(), Fault> {
+        self.obstacle(duty).map_or(Ok(()), |condition| Err(self.refusal(condition)))
+    }
+
+    /// The condition for which this node should leave a duty to other replicas.
+    #[inline]
+    pub(crate) fn reason_to_avoid(&self, duty: Duty) -> Option<Condition> {
+        duty.rule().avoided_when.iter().copied().find(|&it| self.is(it))
+    }
+
+    /// The fault for a request that a condition has stopped before anything was applied.
+    pub(crate) fn refusal(&self, condition: Condition) -> Fault {
+        if condition == Condition::DiskFull {
+            Fault::DiskFull
+        } else if condition == Condition::MemoryFull {
+            Fault::OutOfMemory
+        } else {
+            self.view.unavailable_here(condition.describe())
+        }
+    }
+
+    /// Starts to time the newest put, unless an earlier one is still being timed.
+    pub(crate) fn time_disk(&mut self) {
+        if self.health.probe.0 <= self.loopback.durable() {
+            // A stall lasts until its backlog is written, or new writes would be refused for that.
+            let lasts =
+                self.health.was_stalled && self.table.undurable_bytes() > UNDURABLE_BYTES_MAX / 2;
+            let since = if lasts { self.health.probe.1 } else { self.now.mono };
+            self.health.probe = (self.partitions.newest, since);
+        }
+        self.health.was_stalled = self.stalled_since().is_some();
+    }
+
+    /// Since when a put has waited for the disk, if that is too long.
+    pub(crate) fn stalled_since(&self) -> Option<Mono> {
+        let (put, since) = self.health.probe;
+        (put > self.loopback.durable() && self.now.mono.ms_since(since) >= LOG_DISK_STALL_MS)
+            .then_some(since)
+    }
+
+    /// Refuses to lead a write while the disk hangs, unless its quorum needs this replica.
+    pub(crate) fn check_disk(&self, quorum: Quorum<'_>) -> Result<(), Fault> {
+        let Some(condition) = self.reason_to_avoid(Duty::LeadWrite) else { return Ok(()) };
+        if self.is_needed_for(quorum) || planted(ExtraBug::StalledReplicaLeads) {
+            return Ok(());
+        }
+        sometimes!("a replica with a stalled disk declined to lead a write");
+        Err(self.refusal(condition))
+    }
+
+    /// Whether a replica without room stores these items anyway. If so, charges its reserve.
+    pub(crate) fn draws_on_reserve(
+        &mut self,
+        id: PartitionId,
+        items: &[ReplicaItem],
+        cause: Cause,
+    ) -> bool {
+        let is_of_log = |item: &ReplicaItem| {
+            item.object.dots().chain(item.dots.iter().copied()).any(|dot| dot.actor.is_log())
+        };
+        let used = self.health.reserve_used + items.iter().map(bytes_of).sum::<usize>();
+        let has_log = self
+            .partitions
+            .able_to(Duty::ServeReads, id)
+            .is_some_and(|it| it.clock().newest_log_actor().is_some());
+        let draws = (cause == Cause::Comparison && has_log
+            || cause == Cause::Sync && items.iter().all(is_of_log))
+            && self.is_needed_for(Quorum::majority(self.view.replicas(id)))
+            && used <= self.health.reserve_bytes
+            && !planted(ExtraBug::FullReplicaStaysBehind);
+        if draws {
+            sometimes!("a full replica caught up from its reserve");
+            self.health.reserve_used = used;
+        }
+        draws
+    }
+
+    /// Whether the other reachable replicas are too few for a quorum.
+    pub(crate) fn is_needed_for(&self, quorum: Quorum<'_>) -> bool {
+        !quorum.is_met(|node| !self.view.is_me(node) && self.view.reaches(node))
+    }
+}
+
+/// Whether a replica has refused only because its disk is slow, so that it may soon accept.
+pub(crate) fn is_stall(fault: &Fault) -> bool {
+    let stalled = Condition::Stalled.describe();
+    matches!(fault, Fault::Unavailable { detail, .. } if detail.contains(stalled))
+}
