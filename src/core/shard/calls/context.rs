@@ -19,7 +19,7 @@ use super::loopback::Loopback;
 use super::operations::{Next, Operation, OperationId, Operations};
 use super::parked;
 use super::parked::{Queue, WaitQueues, Waiting};
-use crate::api::{Fault, Reply, RequestId};
+use crate::api::{Fault, Reply, Request, RequestId};
 use crate::causality::NodeId;
 use crate::hash::{Key, Token};
 use crate::limits::{READ_TIMEOUT_MS, TURN_STEPS};
@@ -31,7 +31,8 @@ use crate::shard::replica::clocks::Clocks;
 use crate::shard::replica::memory::MemoryBudget;
 use crate::shard::replica::partition::owned::Partitions;
 use crate::shard::replica::repairs::RepairSchedule;
-use crate::shard::replica::requests::RequestTable;
+use crate::shard::replica::requests::{RequestTable, identity};
+use crate::shard::view::plan::{Facts, Path, plan};
 use crate::shard::view::{KeyPlacement, ReplicaSet, ShardView};
 use crate::time::{Mono, Now};
 
@@ -216,6 +217,26 @@ impl Context<'_> {
         let is_held = self.view.me().is_some_and(|me| replicas.contains(&me));
         *self.non_replica_requests += u64::from(!is_held && matches!(origin, Origin::Client(_)));
         Ok(KeyPlacement { partition, replica_set: ReplicaSet::new(replicas) })
+    }
+
+    /// The path of a request. See [`Facts::is_alone_and_idle`].
+    pub(crate) fn plan(
+        &self,
+        request: &Request,
+        is_alone_and_idle: &dyn Fn(&KeyPlacement) -> bool,
+    ) -> Path {
+        let has_plain_attempt =
+            &|key: &Key| self.requests.has_plain_record(key.token, identity(request));
+        plan(
+            request,
+            self.view,
+            Facts { unix_ms: self.now.unix_ms, has_plain_attempt, is_alone_and_idle },
+        )
+    }
+
+    /// The path of a request that another one makes on its own behalf. It never skips an idle log.
+    pub(crate) fn plan_internal(&self, request: &Request) -> Path {
+        self.plan(request, &|_| false)
     }
 
     /// Generates an id for a request whose client gave none.

@@ -3,7 +3,6 @@
 
 use super::context::Context;
 use super::operations::OperationId;
-use super::plan::changes_through_log;
 use crate::api::collection::KindExt;
 use crate::api::{
     Attempt, Command, Condition, Consistency, Fault, Known, Op, Rejection, Reply, Request,
@@ -17,6 +16,8 @@ use crate::seq::Seq;
 use crate::shard::protocol::consensus::{Job, Registration, Task};
 use crate::shard::protocol::copies::Copies;
 use crate::shard::protocol::{Origin, Ticket, byte};
+use crate::shard::replica::requests::identity;
+use crate::shard::view::plan::is_ordered_change;
 use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing};
 use crate::time::Mono;
 
@@ -177,7 +178,8 @@ pub(crate) fn build_job(
     let place = place_all(cx, origin, &request.op)?;
     let mut copies = Quorum::of_write(cx.view, &request, &place.replica_set)?;
     let readers = Quorum::of_read(cx.view, &request, &place.replica_set)?;
-    if changes_through_log(cx, &request) {
+    let has_plain_attempt = |key: &Key| cx.requests.has_plain_record(key.token, identity(&request));
+    if is_ordered_change(&request, cx.view, &place, &has_plain_attempt) {
         // The leader reads as many replicas as must apply the write.
         copies = copies.at_least(readers.size());
         copies.check_reachable(cx.view)?;

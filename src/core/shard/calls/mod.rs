@@ -8,7 +8,6 @@ pub(crate) mod log_requests;
 pub(crate) mod loopback;
 pub(crate) mod operations;
 pub(crate) mod parked;
-pub(crate) mod plan;
 mod timestamps;
 
 pub(crate) use acks::{Ack, Acks};

@@ -17,7 +17,7 @@ use crate::shard::features::admin::verify_clocks::VerifyClocksOp;
 use crate::shard::features::changes::ChangesOp;
 use crate::shard::features::conversion;
 use crate::shard::features::eviction::levels;
-use crate::shard::features::redis::{BroadcastOp, is_for_redis};
+use crate::shard::features::redis::BroadcastOp;
 use crate::shard::features::search::SearchOp;
 use crate::shard::protocol::{CallId, Nack, Origin, Ticket};
 use crate::shard::replication::convergent::chunks::reading;
@@ -29,6 +29,7 @@ use crate::shard::replication::write::{Admission, lead};
 use crate::shard::replication::{batch, convergent, write};
 use crate::shard::view::ShardView;
 use crate::shard::view::conversion::check_request;
+use crate::shard::view::plan::Path;
 
 impl Features {
     /// Handles a client request. Every path from here produces exactly one reply.
@@ -73,22 +74,22 @@ impl Features {
             return cx.answer(Origin::Client(ticket), Seq(0), reply);
         }
         let has_id = request.request_id.is_some();
-        let done = if is_for_redis(&request) {
-            self.redis.begin(cx, Origin::Client(ticket), *request)
-        } else if let Some(changes) = Changes::of(&request.op) {
-            self.observers.with(cx, |cx, it| {
-                ChangesOp::begin(cx, &mut it.journal, ticket, changes.clone(), request.left_ms)
-            })
-        } else if ConvergentWrite::of(&request.op).is_some() {
-            // A client may repeat the write under the id that an unknown outcome gives it.
-            request.request_id = request.request_id.or_else(|| Some(cx.new_request_id()));
-            write::begin(cx, ticket, request)
-        } else if reading::takes(cx.view, &request.op) {
-            reading::begin(cx, Origin::Client(ticket), &request)
-        } else if self.consensus.takes(cx, &request) {
-            routing::begin(cx, ticket, request, begin_after_log)
-        } else {
-            self.begin_plain(cx, ticket, request)
+        let done = match self.consensus.plan(cx, &request) {
+            Path::Plain => self.begin_plain(cx, ticket, request),
+            path @ (Path::Log | Path::LogOrPlain | Path::PlainAfterLog) => {
+                routing::begin(cx, ticket, request, (path, begin_after_log))
+            }
+            Path::Redis => self.redis.begin(cx, Origin::Client(ticket), *request),
+            Path::ChangeFeed => self.observers.with(cx, |cx, it| {
+                let changes = Changes::of(&request.op).expect("the plan matched it").clone();
+                ChangesOp::begin(cx, &mut it.journal, ticket, changes, request.left_ms)
+            }),
+            Path::ConvergentWrite => {
+                // A client may repeat the write under the id that an unknown outcome gives it.
+                request.request_id = request.request_id.or_else(|| Some(cx.new_request_id()));
+                write::begin(cx, ticket, request)
+            }
+            Path::ConvergentRead => reading::begin(cx, Origin::Client(ticket), &request),
         };
         if let Err(fault) = done {
             cx.fail(Origin::Client(ticket), fault);

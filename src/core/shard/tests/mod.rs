@@ -7,6 +7,7 @@ pub(super) mod harness;
 mod hints;
 mod left_behind;
 mod levels;
+mod plan;
 mod ring;
 mod scan;
 mod scenarios;

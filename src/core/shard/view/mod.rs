@@ -3,6 +3,7 @@
 
 pub(crate) mod conversion;
 pub(crate) mod placement;
+pub(crate) mod plan;
 mod quorum;
 mod replica_set;
 mod sites;

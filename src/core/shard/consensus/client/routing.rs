@@ -1,36 +1,4 @@
-//! Which requests go through the log, and what happens with the log's answer.
-//!
-//! | request | masterless | primary-secondary, or a linearizable bucket |
-//! | --- | --- | --- |
-//! | a conditional write; a transaction within a partition | log | log |
-//! | a write that returns the old value | log, unless it works without a majority | log |
-//! | a SET with `KEEPTTL` or a past expiry | log, unless it works without a majority | log |
-//! | a delete without a context; EXPIRE | log, unless it works without a majority | log |
-//! | another write | plain | log |
-//! | a read of a key | plain | log; in a primary's ordinary buckets, local at level `one` |
-//! | a scan or a count | plain | plain; with a primary, after the log is applied on a majority |
-//!
-//! Deletes and EXPIRE stay plain where `ShardView::orders_writes` is false, except for an EXPIRE of
-//! a value that came from the log. So they do at `local`, like `KEEPTTL` and a past expiry. There a
-//! delete of a value from the log tries the log first (`write/local_delete.rs`).
-//!
-//! In an ordinary masterless bucket, the first row that applies decides:
-//!
-//! | case | `GETSET` | `GETDEL` | `KEEPTTL`, past expiry | `DEL`, `EXPIRE` |
-//! | --- | --- | --- | --- | --- |
-//! | level `one`, `w` below a majority, or a context token | plain | plain | plain | plain |
-//! | level `local` | log | log | plain | plain |
-//! | no reachable majority, and `r` below a majority | plain | plain | plain | plain |
-//! | no reachable majority | plain | log | plain | log |
-//! | otherwise | log | log | log | log |
-//!
-//! * The last two kinds also stay plain with the view `siblings` or a merge rule, and the last one
-//!   whenever `r` is below a majority.
-//! * The `EXPIRE` family always uses the log for a value that the log wrote.
-//! * Leaving the log lets a `sloppy` write use hints. If the replicas are merely silent, the log
-//!   gets half of the request's time first.
-//! * A partition's only replica skips its idle log for the last two kinds, unless they have a
-//!   request id. That changes no result.
+//! Starts a client's request on the consensus log, and acts on the log's answer.
 
 use super::LogClient;
 use crate::api::{Fault, Known, Op, Outcome, Reply, Request, Settled};
@@ -40,7 +8,6 @@ use crate::seq::Seq;
 use crate::shard::calls::log_requests::{
     Begin, Continuation, Plain, ask_for_outcome, build_job, submit_keyed,
 };
-use crate::shard::calls::plan::{expiry_needs_log, is_ordered_change, may_fall_back, requires_log};
 use crate::shard::calls::{Context, log_requests};
 use crate::shard::consensus::Consensus;
 use crate::shard::consensus::commands::Swept;
@@ -50,22 +17,17 @@ use crate::shard::protocol::{Origin, Ticket, remaining_ms_floor};
 use crate::shard::replica::Duty;
 use crate::shard::replication::write::local_delete;
 use crate::shard::view::KeyPlacement;
+use crate::shard::view::plan::Path;
 
 impl Consensus {
-    /// Whether a client's request goes through the log.
-    pub(crate) fn takes(&self, cx: &Context<'_>, request: &Request) -> bool {
-        // All attempts of a request with an id must take the same path, or none finds the others.
-        let may_skip_log = || {
-            let place = request.op.key().and_then(|key| cx.view.place(key).ok());
-            request.request_id.is_none() && place.is_some_and(|it| self.is_alone_and_quiet(cx, &it))
-        };
-        requires_log(cx.view, request)
-            || (is_ordered_change(cx, request) || expiry_needs_log(cx, request)) && !may_skip_log()
+    /// The path of a client's request.
+    pub(crate) fn plan(&self, cx: &Context<'_>, request: &Request) -> Path {
+        cx.plan(request, &|place| self.is_alone_and_idle(cx, place))
     }
 
     /// Whether this shard has the only replica of a partition and its log has nothing under way. A
     /// plain write is then ordered with the log as it is, and saves an fsync.
-    fn is_alone_and_quiet(&self, cx: &Context<'_>, place: &KeyPlacement) -> bool {
+    fn is_alone_and_idle(&self, cx: &Context<'_>, place: &KeyPlacement) -> bool {
         let log = self.logs.get(&place.partition);
         place.replica_set.len() == 1
             && !self.snapshots.has(place.partition)
@@ -77,21 +39,18 @@ impl Consensus {
     }
 }
 
-/// Begins a request for which [`Consensus::takes`] holds.
+/// Begins a request whose path leads to the log.
 pub(crate) fn begin(
     cx: &mut Context<'_>,
     ticket: Ticket,
     request: Box<Request>,
-    begin: Begin,
+    (path, begin): (Path, Begin),
 ) -> Result<(), Fault> {
     let (origin, left_ms) = (Origin::Client(ticket), request.left_ms);
     let deadline = cx.now.mono.plus_ms(left_ms.into());
     if let Op::Outcome { id, key } = &request.op {
         ask_for_outcome(cx, origin, (*id, key.clone(), left_ms), None);
-    } else if matches!(
-        request.op,
-        Op::Scan(_) | Op::Count { .. } | Op::Conflicts { .. } | Op::Search(_)
-    ) {
+    } else if path == Path::PlainAfterLog {
         let continuation = Continuation::Resume(Plain { ticket, request, deadline, begin });
         log_requests::submit(
             cx,
@@ -99,7 +58,7 @@ pub(crate) fn begin(
             Job::internal(Task::Barrier, 1),
             continuation,
         );
-    } else if may_fall_back(cx.view, &request) {
+    } else if path == Path::LogOrPlain {
         let (place, job) = build_job(cx, origin, (*request).clone())?;
         let continuation =
             Continuation::AnswerOrFallBack(Plain { ticket, request, deadline, begin });

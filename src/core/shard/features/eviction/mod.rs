@@ -31,6 +31,7 @@ use crate::shard::consensus::Consensus;
 use crate::shard::protocol::{CallId, Message, Origin, Ticket};
 use crate::shard::replica::{IndexEntry, Lookup, Pressure};
 use crate::shard::view::ShardView;
+use crate::shard::view::plan::Path;
 use crate::time::Mono;
 use backpressure::HeldWrites;
 use collecting::{Collecting, Pages};
@@ -274,7 +275,7 @@ fn delete(
     let is_alone = planted(ExtraBug::EvictionAsksOneReplica);
     let level = if is_alone { Consistency::One } else { level };
     let request = Request { level, left_ms, by_policy: false, ..Request::new(op) };
-    if !is_alone && consensus.takes(cx, &request) {
+    if !is_alone && consensus.plan(cx, &request) == Path::Log {
         let node = cx.view.me().expect("a shard with a layout knows its node");
         let origin = Origin::Peer { node, call };
         if let Err(fault) = log_requests::submit_keyed(cx, origin, request) {

@@ -70,9 +70,3 @@ impl Redis {
         TransactionOp::begin(cx, self, origin, request, transaction)
     }
 }
-
-/// Whether a request is one for [`Redis::begin`].
-pub(crate) fn is_for_redis(request: &Request) -> bool {
-    matches!(&request.op, Op::Conditional(command)
-        if matches!(**command, Command::Transaction(_) | Command::Broadcast(_)))
-}

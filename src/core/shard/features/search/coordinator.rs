@@ -37,14 +37,13 @@ use crate::search::protocol::{
 };
 use crate::search::selection::Details;
 use crate::seq::Seq;
-use crate::shard::calls::{
-    Context, Event, Next, Operation, OperationId, Responder, log_requests, plan,
-};
+use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder, log_requests};
 use crate::shard::features::admin::buckets::DefineOp;
 use crate::shard::protocol::search::Envelope;
 use crate::shard::protocol::{Message, Origin, Ticket, overloaded, remaining_ms_ceil};
 use crate::shard::replication::convergent::chunks::reading;
 use crate::shard::replication::read;
+use crate::shard::view::plan::Path;
 use crate::shard::view::{Demand, ShardView};
 use crate::time::Mono;
 
@@ -548,7 +547,7 @@ impl SearchOp {
         }
         let node = cx.view.me().ok_or_else(|| cx.view.no_cluster())?;
         let call = cx.operations.call(self.id, request_index);
-        if plan::uses_log(cx, &read) {
+        if cx.plan_internal(&read) == Path::Log {
             log_requests::submit_keyed(cx, Origin::Peer { node, call }, read)
         } else {
             read::begin(cx, Origin::Peer { node, call }, &read)
@@ -566,7 +565,7 @@ impl SearchOp {
         }
         let node = cx.view.me().ok_or_else(|| cx.view.no_cluster())?;
         let call = cx.operations.call(self.id, self.last_index);
-        if reading::takes(cx.view, &read.op) {
+        if cx.plan_internal(&read) == Path::ConvergentRead {
             (read.level, read.r, read.w) = (self.read.level, self.read.r, self.read.w);
             return reading::begin(cx, Origin::Peer { node, call }, &read);
         }

@@ -26,10 +26,11 @@ use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::seq::Seq;
-use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests, plan};
+use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
 use crate::shard::protocol::{Message, Origin, remaining_ms_ceil};
 use crate::shard::replication::read;
 use crate::shard::replication::write::forward::ForwardOp;
+use crate::shard::view::plan::Path;
 use crate::shard::view::{Demand, KeyPlacement, Quorum, ReplicaSet, ShardView};
 use crate::time::Mono;
 
@@ -154,7 +155,7 @@ fn order_delete(cx: &mut Context<'_>, delete: &mut Request) {
     let Some(key) = delete.op.key().cloned() else { return };
     let op = Op::Delete { key, context: WriteContext::Known };
     let ordered = Request { op, request_id: Some(cx.new_request_id()), ..delete.clone() };
-    if plan::uses_log(cx, &ordered) {
+    if cx.plan_internal(&ordered) == Path::Log {
         *delete = ordered;
     }
 }

@@ -22,7 +22,7 @@ use super::{
 use crate::api::collection::Kind;
 use crate::api::convergent::Edit;
 use crate::api::{ConvergentWrite, Expiry, Fault, Op, Rejection, Request, RequestId, WriteContext};
-use crate::causality::{ActorExt, Entry, Object};
+use crate::causality::{Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
@@ -37,6 +37,7 @@ use crate::shard::replication::batch::log;
 use crate::shard::replication::batch::log::{check_replaced, is_log_of_deletes};
 use crate::shard::replication::dedup::late_writes;
 use crate::shard::replication::dedup::late_writes::{dated, may_be_done};
+use crate::shard::view::plan::{Path, plan_at_leader};
 use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing};
 
 /// A write that this replica may coordinate.
@@ -115,8 +116,7 @@ pub(crate) fn coordinate(
         && admitted.done.is_none()
         && let Some(winner) = held.object.live_winner(cx.now.unix_ms)
     {
-        // A new expiry for a value from the log must be ordered with the log's other writes.
-        if winner.dot.actor.is_log() {
+        if plan_at_leader(request, cx.view, (&held.object, cx.now.unix_ms), || false) == Path::Log {
             return log_requests::submit_keyed(cx, origin, request.clone())
                 .map(|()| Admission::Done);
         }

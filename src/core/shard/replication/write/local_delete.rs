@@ -8,15 +8,15 @@
 use super::pre_read;
 use super::pre_read::Asked;
 use crate::api::{Attempt, Request};
-use crate::causality::{ActorExt, Object, fill_from_siblings};
+use crate::causality::{Object, fill_from_siblings};
 use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::log_requests::LocalDelete;
 use crate::shard::calls::{Context, log_requests};
 use crate::shard::protocol::remaining_ms_floor;
 use crate::shard::replica::partition::Seen;
 use crate::shard::replication::dedup::late_writes::{delayed_since, may_be_done};
-use crate::shard::view::{Demand, Quorum, Routing};
+use crate::shard::view::Routing;
+use crate::shard::view::plan::{Path, plan_at_leader};
 
 /// The most time that is kept for the plain path, in milliseconds.
 const FALLBACK_MS: u32 = 700;
@@ -29,21 +29,15 @@ pub(super) fn goes_to_log(
     request: &Request,
     found: &Object,
 ) -> bool {
-    let (key, place) = (super::parts(&request.op).0, &routing.place);
-    if !Demand::of_write(request).is_local() || !cx.view.has_level_4() {
-        return false;
-    }
-    let owned = cx.partitions.owned(place.partition).expect("a leader owns the partition");
+    let owned = cx.partitions.owned(routing.place.partition).expect("a leader owns the partition");
     // Only the log knows whether it has applied another attempt.
-    let may_repeat = owned.clock().newest_log_actor().is_some()
-        && (request.attempt == Attempt::Again
-            || may_be_done(cx, request, place)
-            || delayed_since(cx.now.unix_ms, request).is_some());
-    let needs_log = (may_repeat || found.dots().any(|dot| dot.actor.is_log()))
-        && cx.view.orders_writes(key)
-        && Quorum::majority(&place.replica_set).is_reachable(cx.view)
-        && !planted(ExtraBug::LocalDeleteBypassesLog);
-    if !needs_log {
+    let may_be_in_log = || {
+        owned.clock().newest_log_actor().is_some()
+            && (request.attempt == Attempt::Again
+                || may_be_done(cx, request, &routing.place)
+                || delayed_since(cx.now.unix_ms, request).is_some())
+    };
+    if plan_at_leader(request, cx.view, (found, cx.now.unix_ms), may_be_in_log) == Path::Plain {
         return false;
     }
     let (found, left_ms) = (fill_from_siblings(found.clone()), request.left_ms);

@@ -17,8 +17,7 @@ use crate::seq::Seq;
 use crate::shard::calls::Context;
 use crate::shard::protocol::Origin;
 use crate::shard::replication::read::shown;
-use crate::shard::view::placement::reads_members;
-use crate::shard::view::{Quorum, Routing, ShardView};
+use crate::shard::view::{Quorum, Routing};
 
 /// How the members that were gathered are shown.
 #[derive(Debug)]
@@ -31,12 +30,6 @@ pub(super) enum Reading {
 
 /// The cursor of a part: the next chunk, and [`Spans::witness`].
 type Cursor = (u16, Dot);
-
-pub(crate) fn takes(view: &ShardView, op: &Op) -> bool {
-    let Op::Conditional(command) = op else { return false };
-    matches!(**command, Command::GetMembers(_))
-        || reads_members(command) && op.bucket().is_some_and(|bucket| view.is_convergent(bucket))
-}
 
 pub(crate) fn begin(cx: &mut Context<'_>, origin: Origin, request: &Request) -> Result<(), Fault> {
     let Op::Conditional(command) = &request.op else { unreachable!("the caller matched it") };

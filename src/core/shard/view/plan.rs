@@ -1,0 +1,222 @@
+//! Chooses the path of a request. This is a pure function of the request, the view and a few facts.
+//!
+//! | request | masterless | primary-secondary, or a linearizable bucket |
+//! | --- | --- | --- |
+//! | a conditional write; a transaction within a partition | log | log |
+//! | a write that returns the old value | log, unless it works without a majority | log |
+//! | a SET with `KEEPTTL` or a past expiry | log, unless it works without a majority | log |
+//! | a delete without a context; EXPIRE | log, unless it works without a majority | log |
+//! | another write | plain | log |
+//! | a read of a key | plain | log; in a primary's ordinary buckets, local at level `one` |
+//! | a scan or a count | plain | plain; with a primary, after the log is applied on a majority |
+//!
+//! Deletes and EXPIRE stay plain where `ShardView::orders_writes` is false, except for an EXPIRE of
+//! a value that came from the log. So they do at `local`, like `KEEPTTL` and a past expiry. There a
+//! delete of a value from the log tries the log first ([`plan_at_leader`]).
+//!
+//! In an ordinary masterless bucket, the first row that applies decides:
+//!
+//! | case | `GETSET` | `GETDEL` | `KEEPTTL`, past expiry | `DEL`, `EXPIRE` |
+//! | --- | --- | --- | --- | --- |
+//! | level `one`, `w` below a majority, or a context token | plain | plain | plain | plain |
+//! | level `local` | log | log | plain | plain |
+//! | no reachable majority, and `r` below a majority | plain | plain | plain | plain |
+//! | no reachable majority | plain | log | plain | log |
+//! | otherwise | log | log | log | log |
+//!
+//! * The last two kinds also stay plain with the view `siblings` or a merge rule, and the last one
+//!   whenever `r` is below a majority.
+//! * The `EXPIRE` family always uses the log for a value that the log wrote.
+//! * Leaving the log lets a `sloppy` write use hints. If the replicas are merely silent, the log
+//!   gets half of the request's time first.
+//! * A partition's only replica skips its idle log for the last two kinds, unless they have a
+//!   request id. That changes no result.
+
+use super::ShardView;
+use super::placement::reads_members;
+use super::quorum::{Demand, Quorum};
+use super::replica_set::KeyPlacement;
+use crate::api::{Command, Consistency, Expiry, Op, Request, WriteContext};
+use crate::causality::{ActorExt, Object};
+use crate::cluster::Layout;
+use crate::hash::Key;
+use crate::planted::{Bug, ExtraBug, planted};
+
+/// How a request is served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Path {
+    /// By a quorum of replicas, without consensus.
+    Plain,
+    /// By the consensus log of its partition.
+    Log,
+    /// By the log, or by the plain path if the log finds no majority.
+    LogOrPlain,
+    /// By the plain path, once a majority has applied the log.
+    PlainAfterLog,
+    /// By the coordinator of Redis transactions and broadcasts.
+    Redis,
+    ChangeFeed,
+    /// By the plain path, and by at most one leader.
+    ConvergentWrite,
+    /// From the chunks that a quorum has of a convergent collection.
+    ConvergentRead,
+}
+
+/// What a path depends on besides the request and the view. Few requests need the lookups.
+#[derive(Clone, Copy)]
+pub(crate) struct Facts<'a> {
+    pub(crate) unix_ms: u64,
+    /// Whether the request's id is known from a write of this key on the plain path.
+    pub(crate) has_plain_attempt: &'a dyn Fn(&Key) -> bool,
+    /// Whether this shard has the only replica of a partition, and its log has nothing under way.
+    pub(crate) is_alone_and_idle: &'a dyn Fn(&KeyPlacement) -> bool,
+}
+
+/// The path of a request whose level and bucket policy are resolved.
+pub(crate) fn plan(request: &Request, view: &ShardView, facts: Facts<'_>) -> Path {
+    let is_linearizable = request.op.bucket().is_some_and(|it| view.is_linearizable(it));
+    let logs_writes = view.has_primary() || is_linearizable;
+    let logs_reads = view.has_primary() && request.level != Consistency::One;
+    let plain_unless = |condition, path| if condition { path } else { Path::Plain };
+    match &request.op {
+        Op::Conditional(command) => plan_command(command, view),
+        Op::Put { .. } | Op::Delete { .. } | Op::Expire { .. } if logs_writes => Path::Log,
+        Op::Put { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. } => {
+            plan_write(request, key, view, facts)
+        }
+        Op::Batch { .. } => plain_unless(logs_writes, Path::Log),
+        Op::Get { .. } => plain_unless(logs_reads || is_linearizable, Path::Log),
+        Op::Outcome { .. } => plain_unless(view.has_primary(), Path::Log),
+        Op::Scan(_) | Op::Count { .. } | Op::Conflicts { .. } => {
+            plain_unless(logs_reads, Path::PlainAfterLog)
+        }
+        Op::Search(search) => plain_unless(logs_reads && search.fresh, Path::PlainAfterLog),
+        Op::Explain { .. } | Op::Verify { .. } | Op::Define(_) => Path::Plain,
+    }
+}
+
+/// The path of a plain EXPIRE, or a plain delete without a context, once its leader has `found` the
+/// versions of the key. A change to a value from the log must be ordered with the log's writes.
+/// `may_be_in_log` says whether the log may have applied another attempt of the request.
+pub(crate) fn plan_at_leader(
+    request: &Request,
+    view: &ShardView,
+    (found, unix_ms): (&Object, u64),
+    may_be_in_log: impl Fn() -> bool,
+) -> Path {
+    if matches!(request.op, Op::Expire { .. })
+        && found.live_winner(unix_ms).is_some_and(|winner| winner.dot.actor.is_log())
+    {
+        Path::Log
+    } else if let Op::Delete { key, .. } = &request.op
+        && Demand::of_write(request).is_local()
+        && view.has_level_4()
+        && view.orders_writes(key)
+        && (may_be_in_log() || found.dots().any(|dot| dot.actor.is_log()))
+        && view.place(key).is_ok_and(|it| Quorum::majority(&it.replica_set).is_reachable(view))
+        && !planted(ExtraBug::LocalDeleteBypassesLog)
+    {
+        Path::LogOrPlain
+    } else {
+        Path::Plain
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "a command uses the log unless it is listed")]
+fn plan_command(command: &Command, view: &ShardView) -> Path {
+    let is_convergent = || command.bucket().is_some_and(|it| view.is_convergent(it));
+    match command {
+        Command::Transaction(_) | Command::Broadcast(_) => Path::Redis,
+        Command::Changes(_) => Path::ChangeFeed,
+        Command::Convergent(_) => Path::ConvergentWrite,
+        Command::GetMembers(_) => Path::ConvergentRead,
+        _ if reads_members(command) && is_convergent() => Path::ConvergentRead,
+        _ => Path::Log,
+    }
+}
+
+/// The second table of this module, for a write of one key in an ordinary masterless bucket.
+fn plan_write(request: &Request, key: &Key, view: &ShardView, facts: Facts<'_>) -> Path {
+    let context = if let Op::Put { context, .. } | Op::Delete { context, .. } = &request.op {
+        Some(context)
+    } else {
+        None
+    };
+    let is_put = matches!(request.op, Op::Put { .. });
+    // A SET that has already expired is a delete.
+    let expiry = request.op.expiry();
+    let is_overwrite = is_put
+        && expiry != Expiry::Kept
+        && !matches!(expiry, Expiry::At(ms) if ms <= facts.unix_ms);
+    let changes_old_value = !is_overwrite && context.is_none_or(|it| *it == WriteContext::Known);
+    let returns_old_value =
+        request.previous && context.is_some_and(|it| !matches!(it, WriteContext::Token(_)));
+    if !changes_old_value && !returns_old_value {
+        return Path::Plain;
+    }
+    let Ok(place) = view.place(key) else { return Path::Plain };
+    let is_ordered = || {
+        if is_put {
+            may_be_ordered(request, key, view, facts.has_plain_attempt)
+                && needs_majority(request, view, &place)
+        } else {
+            is_ordered_change(request, view, &place, facts.has_plain_attempt)
+        }
+    };
+    // All attempts of a request with an id must take the same path, or none finds the others.
+    let may_skip_log = || request.request_id.is_none() && (facts.is_alone_and_idle)(&place);
+    let uses_log = returns_old_value && needs_majority(request, view, &place)
+        || changes_old_value && is_ordered() && !may_skip_log();
+    if !uses_log {
+        Path::Plain
+    } else if is_put
+        && request.level == Consistency::Sloppy
+        && view.has_fallbacks(&place.replica_set)
+    {
+        Path::LogOrPlain
+    } else {
+        Path::Log
+    }
+}
+
+/// Whether a request is a delete or an EXPIRE that reads and writes a majority anyway, so that the
+/// log can order it with the conditional writes of its key.
+pub(crate) fn is_ordered_change(
+    request: &Request,
+    view: &ShardView,
+    place: &KeyPlacement,
+    has_plain_attempt: &dyn Fn(&Key) -> bool,
+) -> bool {
+    let (Op::Delete { key, .. } | Op::Expire { key, .. }) = &request.op else { return false };
+    may_be_ordered(request, key, view, has_plain_attempt)
+        && Quorum::of_read(view, request, &place.replica_set).is_ok_and(Quorum::is_majority)
+        && Quorum::of_write(view, request, &place.replica_set).is_ok_and(Quorum::is_majority)
+        && !planted(ExtraBug::DeleteBypassesLog)
+        && !planted(Bug::DeletedUnheard)
+}
+
+/// Whether the log may order a change to a value. One at `local` must not wait for other sites.
+fn may_be_ordered(
+    request: &Request,
+    key: &Key,
+    view: &ShardView,
+    has_plain_attempt: &dyn Fn(&Key) -> bool,
+) -> bool {
+    view.orders_writes(key)
+        && (request.consistency() != Consistency::Local || planted(ExtraBug::LocalDeleteUsesLog))
+        && !has_plain_attempt(key)
+}
+
+/// Whether a write that depends on the old value needs a majority anyway.
+fn needs_majority(request: &Request, view: &ShardView, place: &KeyPlacement) -> bool {
+    let majority = Quorum::majority(&place.replica_set);
+    let is_majority =
+        |number: Option<u8>| number.is_none_or(|it| usize::from(it) >= majority.size());
+    let reads_majority = matches!(request.op, Op::Delete { .. }) && is_majority(request.r);
+    // At `local` the plain path would succeed, and two sites could take the same old value.
+    let is_local = Demand::of_write(request).is_local();
+    request.level != Consistency::One
+        && view.layout().is_some_and(Layout::has_level_2)
+        && is_majority(request.w)
+        && (reads_majority || is_local || majority.is_reachable(view))
+}
