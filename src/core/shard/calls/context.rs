@@ -14,6 +14,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::health::NodeHealth;
 use super::latency::Latency;
+use super::loader::Loader;
 use super::log_requests::LogRequest;
 use super::loopback::Loopback;
 use super::operations::{Next, Operation, OperationId, Operations};
@@ -48,6 +49,7 @@ pub(crate) struct Shared {
     pub(crate) operations: Operations,
     pub(crate) submitted: VecDeque<LogRequest>,
     pub(crate) queues: WaitQueues,
+    pub(crate) loader: Loader,
     pub(crate) loopback: Loopback,
     pub(crate) latency: Latency,
     pub(crate) health: NodeHealth,
@@ -74,6 +76,7 @@ pub(crate) struct Context<'a> {
     pub(crate) operations: &'a mut Operations,
     pub(crate) submitted: &'a mut VecDeque<LogRequest>,
     pub(crate) queues: &'a mut WaitQueues,
+    pub(crate) loader: &'a mut Loader,
     pub(crate) loopback: &'a mut Loopback,
     pub(crate) latency: &'a mut Latency,
     pub(crate) health: &'a mut NodeHealth,
@@ -105,6 +108,7 @@ impl Shared {
             operations: &mut self.operations,
             submitted: &mut self.submitted,
             queues: &mut self.queues,
+            loader: &mut self.loader,
             loopback: &mut self.loopback,
             latency: &mut self.latency,
             health: &mut self.health,

@@ -140,13 +140,18 @@ impl Parked {
         !self.queues.is_empty() && self.queues.contains_key(&token)
     }
 
+    /// Whether a disk read of this token is in progress for a request.
+    pub(crate) fn is_cold(&self, token: Token) -> bool {
+        self.queues.get(&token).is_some_and(|queue| queue.cold)
+    }
+
     /// Whether a batch has locked this token.
     pub(crate) fn is_held(&self, token: Token) -> bool {
         self.queues.get(&token).is_some_and(|queue| queue.held)
     }
 
     /// Blocks a token until its record has been read from disk.
-    pub(crate) fn await_record(&mut self, token: Token) {
+    pub(super) fn await_record(&mut self, token: Token) {
         self.queues.entry(token).or_default().cold = true;
     }
 

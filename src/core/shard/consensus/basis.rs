@@ -3,9 +3,10 @@
 //! Of three replicas, the leader and any other are a majority. So if that one has nothing to add to
 //! what the leader read, a majority read would have given the same result.
 
-use super::env::{COLD_READS_MAX, Env, Fetch};
+use super::env::Env;
 use crate::causality::{ActorExt, Object};
 use crate::planted::{Bug, ExtraBug, planted};
+use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::protocol::consensus::{Basis, KeyBasis};
 
 /// Whether this replica agrees. `None` = records are on their way from the disk, and the next

@@ -9,19 +9,16 @@ use crate::causality::{Dot, NodeId, Object};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId, Token};
 use crate::seq::Seq;
-use crate::shard::calls::Context;
+use crate::shard::calls::{COLD_READS_MAX, Context, Fetch, Reader, fetch};
 use crate::shard::protocol::consensus::{Body, Envelope, LogEntry};
 use crate::shard::protocol::{Message, PAGE_BUCKET, ReadAnswer, ReplicaItem};
 use crate::shard::replica::partition::undo::has_head;
-use crate::shard::replica::{Duty, Lookup, Partition, Records, is_in_index};
+use crate::shard::replica::{Duty, Partition, Records, is_in_index};
 use crate::shard::replication::anti_entropy::AntiEntropy;
 use crate::shard::replication::serve;
 use crate::shard::replication::serve::Local;
 use crate::shard::view::Quorum;
 use crate::time::Mono;
-
-/// Records that one pass asks the disk for.
-pub(super) const COLD_READS_MAX: usize = 32;
 
 /// The surroundings of the log of one partition, of which this shard is a replica.
 pub(super) struct Env<'a, 'b> {
@@ -40,14 +37,6 @@ pub(super) struct Env<'a, 'b> {
     pub(super) me: NodeId,
     /// Set when something waits for a record from the disk, or for a locked key.
     pub(super) is_stalled: bool,
-}
-
-/// The result of a local read.
-pub(super) enum Fetch<V> {
-    Found(V),
-    /// The record is on its way from the disk, or a batch has locked the key.
-    Waiting,
-    Corrupt,
 }
 
 impl Env<'_, '_> {
@@ -119,9 +108,17 @@ impl Env<'_, '_> {
             Local::Answer(ReadAnswer::Object(object), _) => Fetch::Found(object),
             Local::Answer(..) => Fetch::Corrupt,
             Local::Blocked => {
-                self.is_stalled = true;
+                self.wait_for(key.token);
                 Fetch::Waiting
             }
+        }
+    }
+
+    /// Makes the log run again when a record has arrived. The lock of a batch is polled instead.
+    fn wait_for(&mut self, token: Token) {
+        self.is_stalled = true;
+        if self.cx.queues.parked.is_cold(token) {
+            self.cx.loader.wait(Reader::Consensus, token);
         }
     }
 
@@ -146,7 +143,10 @@ impl Env<'_, '_> {
             }
             match self.stored(item, is_in_order) {
                 Fetch::Found(stored) => found.push((item, stored)),
-                Fetch::Waiting => waiting += 1,
+                Fetch::Waiting => {
+                    self.wait_for(item.key.token);
+                    waiting += 1;
+                }
                 Fetch::Corrupt => {}
             }
             if waiting == COLD_READS_MAX {
@@ -171,7 +171,7 @@ impl Env<'_, '_> {
         if is_in_order && self.owned().undo.is_torn() {
             self.on_part_applied(is_part.then_some(entry.head.last));
         }
-        self.is_stalled |= waiting > 0;
+
         (records, waiting == 0)
     }
 
@@ -204,21 +204,17 @@ impl Env<'_, '_> {
             }
             Fetch::Found(Some(object))
         };
-        match self.cx.table.get(key).0 {
-            Lookup::Found(object) => keep(object),
-            Lookup::Absent => keep(Object::default()),
-            Lookup::Cold => {
-                self.cx.queues.parked.await_record(key.token);
-                Fetch::Waiting
-            }
-            Lookup::Unknown if self.quorums.is_single() => Fetch::Found(None),
-            Lookup::Unknown
+        match fetch(self.cx.table, self.cx.queues, key).0 {
+            Fetch::Found(object) => keep(object),
+            Fetch::Waiting => Fetch::Waiting,
+            Fetch::Corrupt if self.quorums.is_single() => Fetch::Found(None),
+            Fetch::Corrupt
                 if self.owned().may(Duty::ServeReads)
                     && self.owned().clock().is_within(&item.object.ctx) =>
             {
                 Fetch::Found(None)
             }
-            Lookup::Unknown => {
+            Fetch::Corrupt => {
                 self.cx.repairs.add_corrupt(self.cx.now.mono, key.token, Some(key));
                 Fetch::Corrupt
             }

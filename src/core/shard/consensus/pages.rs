@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::env::{COLD_READS_MAX, Env, Fetch};
+use super::env::Env;
 use crate::api::collection::paged::{Miss, PageId, Patched};
 use crate::causality::{ActorExt, Object};
 use crate::hash::{Key, Token};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
+use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::protocol::PAGE_BUCKET;
 use crate::shard::protocol::buckets::spread;
 use crate::shard::replica::is_in_index;

@@ -26,7 +26,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::commands::Workspace;
-use super::env::{COLD_READS_MAX, Env, Fetch};
+use super::env::Env;
 use super::recent::RecentResults;
 use super::{commands, recent};
 use crate::api::{Command, Fault, Known, Reply, RequestId, Settled};
@@ -36,6 +36,7 @@ use crate::legacy;
 use crate::limits::{LOG_RESULT_MS_MIN, REQUEST_MEMORY_MS, TIMEOUT_MS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
+use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::protocol::buckets::encode;
 use crate::shard::protocol::consensus::{Head, Job, Task, Window};
 use crate::shard::protocol::{RESULT_BUCKET, ReplicaItem};

@@ -1,8 +1,9 @@
 //! Reads and deletes the undo log of a catch-up (`replication/undo.rs`) as the log advances.
 
-use super::env::{Env, Fetch};
+use super::env::Env;
 use crate::causality::Dot;
 use crate::limits::UNDURABLE_BYTES_MAX;
+use crate::shard::calls::{Fetch, Reader};
 use crate::shard::protocol::UNDO_BUCKET;
 use crate::shard::replica::partition::undo::{Span, State, UndoLog};
 use crate::shard::replica::{Duty, Lookup, Records, is_in_index};
@@ -91,7 +92,7 @@ impl Env<'_, '_> {
     /// `None` is the record that voids the rest.
     pub(crate) fn read_undo(&mut self, number: u64) -> Fetch<Option<Undo>> {
         let key = undo_key(self.cx, self.partition, number);
-        match self.cx.table.get(&key).0 {
+        match self.cx.loader.get(self.cx.table, &key, Reader::Consensus).0 {
             Lookup::Found(object) => object
                 .entries
                 .first()

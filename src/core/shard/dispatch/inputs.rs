@@ -8,7 +8,7 @@ use crate::causality::NodeId;
 use crate::cluster::{Layout, RollbackStatus, View};
 use crate::hash::Token;
 use crate::marks::sometimes;
-use crate::shard::calls::{Context, Event, Queue, Waiting, parked, refuse_message};
+use crate::shard::calls::{Context, Event, Queue, Reader, Waiting, parked, refuse_message};
 use crate::shard::consensus::Consensus;
 use crate::shard::features::admin::bootstrap::Bootstrap;
 use crate::shard::features::admin::verify_keys::listing;
@@ -260,22 +260,50 @@ impl Features {
         }
     }
 
+    /// Resumes all that waits for a record, which is in memory during this step.
     fn on_fetched(&mut self, cx: &mut Context<'_>, token: Token) {
-        self.pages.on_fetched(cx, token);
+        self.resume_reader(cx, Reader::RangeReads, token);
         if cx.queues.parked.fetched(token) {
             sometimes!("a cold record was fetched and its parked inputs resumed");
             self.rerun_parked(cx, token, Queue::Record);
         }
-        self.observers.with(cx, |cx, it| notifications::on_fetched(cx, &mut it.notifier, token));
-        expiry::on_fetched(cx, token);
-        self.sweeper.on_fetched(cx, token);
-        self.evictor.on_fetched(cx, &self.consensus, token);
+        for reader in [
+            Reader::Notifications,
+            Reader::Expiry,
+            Reader::ChunkSweeper,
+            Reader::Eviction,
+            Reader::HintRecovery,
+            Reader::HintHandoff,
+            Reader::RingPurge,
+            Reader::SearchTexts,
+            Reader::Consensus,
+        ] {
+            self.resume_reader(cx, reader, token);
+        }
+    }
+
+    fn resume_reader(&mut self, cx: &mut Context<'_>, reader: Reader, token: Token) {
+        if !cx.loader.take(reader, token) {
+            return;
+        }
+        let observers = &mut self.observers;
+        match reader {
+            Reader::RangeReads => self.pages.on_fetched(cx, token),
+            Reader::Notifications => {
+                observers.with(cx, |cx, it| notifications::on_fetched(cx, &mut it.notifier, token));
+            }
+            Reader::Expiry => expiry::on_fetched(cx, token),
+            Reader::ChunkSweeper => self.sweeper.run(cx),
+            Reader::Eviction => self.evictor.on_fetched(cx, &self.consensus, token),
+            Reader::HintRecovery => self.hints.resume_recovery(cx, token),
+            Reader::HintHandoff => self.hints.resume_handoffs(cx, token),
+            Reader::RingPurge => self.ring.on_fetched(cx, token),
+            Reader::SearchTexts => {
+                observers.with(cx, |cx, it| search::texts::on_fetched(cx, &mut it.feed, token));
+            }
+            Reader::Consensus => self.consensus.on_fetched(),
+        }
         self.consensus.client.start_submitted(cx);
-        self.hints.resume_recovery(cx, token);
-        self.hints.resume_handoffs(cx, token);
-        self.ring.on_fetched(cx, token);
-        self.observers.with(cx, |cx, it| search::texts::on_fetched(cx, &mut it.feed, token));
-        self.consensus.on_fetched();
     }
 
     /// Handles this shard's messages to itself whose puts are durable, and reruns the inputs that

@@ -27,6 +27,7 @@ use crate::shard::calls::Operations;
 use crate::shard::calls::context::{Shared, TurnBudget};
 use crate::shard::calls::health::NodeHealth;
 use crate::shard::calls::latency::Latency;
+use crate::shard::calls::loader::Loader;
 use crate::shard::calls::loopback::Loopback;
 use crate::shard::calls::parked::WaitQueues;
 use crate::shard::consensus::Consensus;
@@ -110,6 +111,7 @@ impl Shard {
             random,
             submitted: VecDeque::new(),
             queues: WaitQueues::default(),
+            loader: Loader::default(),
             loopback: Loopback::default(),
             latency: Latency::default(),
             health: NodeHealth::default(),

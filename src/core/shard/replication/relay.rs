@@ -35,7 +35,8 @@ pub(crate) fn send_to_sites(relay: &Relay, cx: &mut Context<'_>, depends_on: Seq
     }
 }
 
-/// Passes a relayed write on if that is this node's task. Returns the message for this node and its sender.
+/// Passes a relayed write on if that is this node's task. Returns the message for this node, and
+/// its sender.
 pub(crate) fn on_receive(
     relay: Relay,
     cx: &mut Context<'_>,

@@ -27,6 +27,7 @@ use crate::causality::{Actor, Dot, Entry, Object, VersionVector};
 use crate::hash::{Key, Token};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::shard::calls::Reader;
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::ACCEPTOR_BUCKET;
 use crate::shard::protocol::consensus::{Ballot, LogEntry, Vote, VoterStatus};
@@ -52,7 +53,7 @@ impl Acceptor {
     /// Reads the record. `None` = it is being read from disk.
     pub(crate) fn load(env: &mut Env<'_, '_>) -> Option<Self> {
         let key = key(env);
-        let found: Option<Self> = match env.cx.table.get(&key).0 {
+        let found: Option<Self> = match env.cx.loader.get(env.cx.table, &key, Reader::Consensus).0 {
             Lookup::Absent => Some(Self::default()),
             Lookup::Found(object) => {
                 object.entries.first().and_then(|entry| postcard::from_bytes(&entry.payload).ok())

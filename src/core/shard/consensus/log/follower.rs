@@ -14,8 +14,9 @@ use crate::hash::Key;
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::consensus::basis;
-use crate::shard::consensus::env::{COLD_READS_MAX, Env, Fetch};
+use crate::shard::consensus::env::Env;
 use crate::shard::consensus::recent::RecentResults;
 use crate::shard::protocol::consensus::{
     Append, Ballot, Basis, Body, EntryId, Head, LogEntry, Phase, Progress, ReadSet, Vote,

@@ -5,9 +5,11 @@
 use crate::api::{Cause, Explained, Fault, Holding, Op, Replica, Reply, Request};
 use crate::causality::{NodeId, Object};
 use crate::seq::Seq;
-use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder, Waiting};
+use crate::shard::calls::{
+    Context, Event, Fetch, Next, Operation, OperationId, Responder, Waiting, fetch,
+};
 use crate::shard::protocol::{Message, Origin, Ticket};
-use crate::shard::replica::{Duty, Lookup};
+use crate::shard::replica::Duty;
 use crate::time::Mono;
 
 /// An EXPLAIN request that is waiting for replicas.
@@ -31,15 +33,14 @@ pub(crate) fn on_explain(cx: &mut Context<'_>, from: NodeId, message: Message) {
     if cx.queues.parked.blocks(key.token) {
         return cx.park(key.token, Waiting::Peer { from, message });
     }
-    let (lookup, depends_on) = cx.table.get(key);
+    let (lookup, depends_on) = fetch(cx.table, cx.queues, key);
     let holding = match lookup {
-        Lookup::Found(stored) => holding(&owned.filled(key.token, stored), cx.table.cause(key)),
-        Lookup::Absent => holding(&owned.filled(key.token, Object::default()), Cause::Unsaid),
-        Lookup::Unknown => Holding::Unknown,
-        Lookup::Cold => {
-            cx.queues.parked.await_record(key.token);
-            return cx.park(key.token, Waiting::Peer { from, message });
+        Fetch::Found(stored) => {
+            let cause = if stored.is_void() { Cause::Unsaid } else { cx.table.cause(key) };
+            holding(&owned.filled(key.token, stored), cause)
         }
+        Fetch::Corrupt => Holding::Unknown,
+        Fetch::Waiting => return cx.park(key.token, Waiting::Peer { from, message }),
     };
     cx.send(depends_on, from, Message::ExplainReply { call, holding });
 }

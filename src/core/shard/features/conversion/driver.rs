@@ -124,7 +124,7 @@ impl Operation for ConversionOp {
     fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, Message::ForwardReply { reply, .. }) if cx.view.is_me(by.from) => {
-                self.on_reply(cx, by.request_index, *reply)
+                self.on_reply(cx, by.request_index, *reply);
             }
             Event::Timer => self.on_timer(cx),
             Event::ViewChange => return self.is_current(cx.view).then_some(self),

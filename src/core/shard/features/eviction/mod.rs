@@ -26,7 +26,7 @@ use crate::limits::{EVICTIONS_MAX, WRITE_TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::seq::Seq;
-use crate::shard::calls::{Context, log_requests};
+use crate::shard::calls::{Context, Reader, log_requests};
 use crate::shard::consensus::Consensus;
 use crate::shard::protocol::{CallId, Message, Origin, Ticket};
 use crate::shard::replica::{IndexEntry, Lookup, Pressure};
@@ -226,7 +226,7 @@ impl Evictor {
         if self.chosen.contains(&token) || cx.queues.parked.blocks(token) {
             return;
         }
-        match cx.table.read(&entry).0 {
+        match cx.loader.read(cx.table, &entry, Reader::Eviction).0 {
             Some((_, Lookup::Cold)) => {
                 self.reading.insert(token, (entry, record));
             }

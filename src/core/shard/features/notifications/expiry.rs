@@ -14,7 +14,7 @@ use crate::limits::{EXPIRED_RECORDS_MAX, EXPIRY_CHECK_MS};
 use crate::marks::sometimes;
 use crate::redis::notifications::KeyEvent;
 use crate::seq::Seq;
-use crate::shard::calls::Context;
+use crate::shard::calls::{Context, Reader};
 use crate::shard::replica::partition::schedule::Schedule;
 use crate::shard::replica::{Lookup, Record};
 use crate::time::Mono;
@@ -149,7 +149,7 @@ fn examine(cx: &mut Context<'_>, notifier: &mut Notifier, token: Token) {
     let (mut found, unix_ms) = (Vec::new(), cx.now.unix_ms);
     cx.table.page(token, token, 1, &mut found);
     for entry in found {
-        let (read, depends_on) = cx.table.read(&entry);
+        let (read, depends_on) = cx.loader.read(cx.table, &entry, Reader::Notifications);
         let expiries = expiries(notifier, cx.now.unix_ms).expect("it had a timer");
         match read {
             Some((key, Lookup::Found(object))) => match absent_at_ms(&object) {

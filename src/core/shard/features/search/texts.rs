@@ -15,7 +15,7 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{COLLECTION_PAGE_BYTES, HIT_COLLECTION_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::search::{Document, Feed};
 use crate::seq::Seq;
-use crate::shard::calls::Context;
+use crate::shard::calls::{Context, Reader};
 use crate::shard::consensus::page_key;
 use crate::shard::replica::{Duty, Lookup};
 use crate::shard::replication::convergent::chunks::loader::stored_numbers;
@@ -138,7 +138,9 @@ impl TextRead {
     fn record(&mut self, cx: &mut Context<'_>, key: Key) -> Result<Object, Miss> {
         let lookup = match self.kept.get(&key) {
             Some(kept) => kept.clone(),
-            None if self.fetching.len() < COLD_READS_MAX => cx.table.get(&key).0,
+            None if self.fetching.len() < COLD_READS_MAX => {
+                cx.loader.get(cx.table, &key, Reader::SearchTexts).0
+            }
             None => {
                 self.wanted.insert(key);
                 return Err(Miss::Cold);
@@ -159,7 +161,7 @@ impl TextRead {
     }
 
     fn fetch(&mut self, cx: &mut Context<'_>, key: Key) {
-        match cx.table.get(&key).0 {
+        match cx.loader.get(cx.table, &key, Reader::SearchTexts).0 {
             Lookup::Cold => drop(self.fetching.insert(key)),
             lookup @ (Lookup::Found(_) | Lookup::Absent | Lookup::Unknown) => {
                 self.kept.insert(key, lookup);

@@ -1,7 +1,5 @@
 //! When keys are examined for expiry, and how much may then be purged (`replication/expiry/`).
 
-use std::collections::BTreeSet;
-
 use super::expired::ExpiredKeys;
 use super::schedule::Schedule;
 use crate::api::convergent::runs::idle_resets;
@@ -22,8 +20,6 @@ const RECHECK_MS: u64 = 500;
 pub(crate) struct ExpirySchedule {
     /// When to examine each token, in milliseconds since the Unix epoch.
     due: Schedule,
-    /// Tokens whose records are being read from disk.
-    pub(crate) cold: BTreeSet<Token>,
     /// When to next check the wall clock; `None` means as soon as anything is scheduled.
     pub(crate) next_check: Option<Mono>,
     /// The time of the earliest token at the last check, and when to check for an earlier one.

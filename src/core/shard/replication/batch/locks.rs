@@ -24,11 +24,11 @@ use crate::limits::{SHARDS_MAX, TIMEOUT_MS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::seq::Seq;
-use crate::shard::calls::{Context, Waiting};
+use crate::shard::calls::{Context, Fetch, Waiting, fetch};
 use crate::shard::protocol::{CallId, HoldWork, Message, Nack, ReplicaItem, faults};
 use crate::shard::replica::partition::{Seen, Write, WriteEffect};
 use crate::shard::replica::requests::WriteIdentity;
-use crate::shard::replica::{Duty, Group, Lookup, Record, Records};
+use crate::shard::replica::{Duty, Group, Record, Records};
 use crate::shard::replication::serve;
 use crate::shard::replication::serve::REPLICATED_BYTES_MAX;
 
@@ -271,19 +271,15 @@ impl BatchLocks {
                 return self.wait_for(cx, token, batch, part);
             }
             let replica_count = cx.view.replicas(change.partition()).len();
-            let mut stored = match cx.table.get(change.key()).0 {
-                Lookup::Found(object) => object,
-                Lookup::Absent => Object::default(),
+            let mut stored = match fetch(cx.table, cx.queues, change.key()).0 {
+                Fetch::Found(object) => object,
                 // The only replica has no peer to repair from; a new value is better than none.
-                Lookup::Unknown if replica_count == 1 => Object::default(),
-                Lookup::Unknown => {
+                Fetch::Corrupt if replica_count == 1 => Object::default(),
+                Fetch::Corrupt => {
                     refuse(cx, &part, Fault::Damaged { damaged: 1 });
                     return;
                 }
-                Lookup::Cold => {
-                    cx.queues.parked.await_record(token);
-                    return self.wait_for(cx, token, batch, part);
-                }
+                Fetch::Waiting => return self.wait_for(cx, token, batch, part),
             };
             if !is_held {
                 cx.queues.parked.hold(token);

@@ -13,10 +13,12 @@ use crate::cluster::LayoutRingExt;
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::seq::Seq;
-use crate::shard::calls::{Context, Event, Next, Operation, Responder, Waiting, log_requests};
+use crate::shard::calls::{
+    Context, Event, Fetch, Next, Operation, Responder, Waiting, fetch, log_requests,
+};
 use crate::shard::protocol::{CallId, Message, Origin, Recollection, Ticket, remaining_ms_floor};
 use crate::shard::replica::requests::FencedRequest;
-use crate::shard::replica::{Condition, Duty, Lookup, Partition, Records};
+use crate::shard::replica::{Condition, Duty, Partition, Records};
 use crate::shard::view::{KeyPlacement, ShardView};
 use crate::time::Mono;
 
@@ -81,19 +83,16 @@ pub(crate) fn on_outcome(cx: &mut Context<'_>, from: NodeId, inquiry: Inquiry) {
         return cx.send(depends_on, from, Message::OutcomeReply { call, answer });
     }
     let is_ready = owned.may(Duty::ServeReads);
-    let answer = match cx.table.get(&inquiry.key).0 {
-        Lookup::Found(object) if object.entries.iter().any(|entry| entry.rid == id.mark()) => {
+    let answer = match fetch(cx.table, cx.queues, &inquiry.key).0 {
+        Fetch::Found(object) if object.entries.iter().any(|entry| entry.rid == id.mark()) => {
             Recollection::Applied
         }
-        Lookup::Cold => {
-            cx.queues.parked.await_record(inquiry.key.token);
-            return park_outcome(cx, from, inquiry);
-        }
-        Lookup::Found(_) | Lookup::Absent if is_ready && inquiry.deny => {
+        Fetch::Waiting => return park_outcome(cx, from, inquiry),
+        Fetch::Found(_) if is_ready && inquiry.deny => {
             return fence_request(cx, from, inquiry);
         }
-        Lookup::Found(_) | Lookup::Absent if is_ready => Recollection::Unheard,
-        Lookup::Found(_) | Lookup::Absent | Lookup::Unknown => Recollection::Unsure,
+        Fetch::Found(_) if is_ready => Recollection::Unheard,
+        Fetch::Found(_) | Fetch::Corrupt => Recollection::Unsure,
     };
     cx.send(depends_on, from, Message::OutcomeReply { call, answer });
 }

@@ -19,7 +19,7 @@ use crate::causality::Object;
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{EXPIRED_KEPT_MS, EXPIRED_RECORDS_MAX, EXPIRY_CHECK_MS, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
-use crate::shard::calls::Context;
+use crate::shard::calls::{Context, Reader};
 use crate::shard::replica::partition::expiry::has_only_expired;
 use crate::shard::replica::{Condition, Duty, Lookup, Record, Records};
 
@@ -46,10 +46,8 @@ pub(crate) fn on_timer(cx: &mut Context<'_>) {
 
 /// Resumes the purge of a token whose record was just read from disk.
 pub(crate) fn on_fetched(cx: &mut Context<'_>, token: Token) {
-    if cx.partitions.expiring.cold.remove(&token) {
-        sometimes!("an expired value was read from the disk to be purged");
-        purge_token(cx, token);
-    }
+    sometimes!("an expired value was read from the disk to be purged");
+    purge_token(cx, token);
 }
 
 fn purge_token(cx: &mut Context<'_>, token: Token) {
@@ -73,12 +71,9 @@ fn purge_token(cx: &mut Context<'_>, token: Token) {
     }
     let mut records = Records::new();
     for entry in found {
-        let (key, object) = match cx.table.read(&entry).0 {
+        let (key, object) = match cx.loader.read(cx.table, &entry, Reader::Expiry).0 {
             Some((key, Lookup::Found(object))) => (key, object),
-            Some((_, Lookup::Cold)) => {
-                cx.partitions.expiring.cold.insert(token);
-                continue;
-            }
+            Some((_, Lookup::Cold)) => continue,
             Some((key, Lookup::Absent)) => {
                 cx.partitions.expiring.expired.remove_key(&key);
                 continue;

@@ -15,7 +15,7 @@ use crate::limits::WRITE_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::seq::Seq;
-use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
+use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Reader, Responder};
 use crate::shard::protocol::{Message, Nack, bytes_of};
 use crate::shard::replica::partition::owned::Partitions;
 use crate::shard::replica::{Lookup, Record};
@@ -315,7 +315,7 @@ impl Handoff {
         if members.is_empty() {
             return hints.delete_if_delivered(cx, self.target, &name);
         }
-        let (lookup, depends_on) = cx.table.get(&name);
+        let (lookup, depends_on) = cx.loader.get(cx.table, &name, Reader::HintHandoff);
         let hint = match lookup {
             Lookup::Found(stored) => Hint::decode(&stored),
             Lookup::Absent | Lookup::Unknown => None,

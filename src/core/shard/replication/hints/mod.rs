@@ -32,11 +32,11 @@ use crate::limits::{HINT_BYTES_DEFAULT, HINT_BYTES_MIN};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::seq::Seq;
-use crate::shard::calls::{Context, OperationId, Waiting};
+use crate::shard::calls::{Context, Fetch, OperationId, Waiting, fetch};
 use crate::shard::protocol::{CallId, HINT_BUCKET, Message, Nack, ReplicaItem, Stamp};
 use crate::shard::replica::partition::owned::Partitions;
 use crate::shard::replica::requests::WriteIdentity;
-use crate::shard::replica::{Condition, Lookup, Record};
+use crate::shard::replica::{Condition, Record};
 use crate::time::{Hlc, Mono};
 use recovery::Recovery;
 
@@ -319,8 +319,8 @@ impl Hints {
     }
 
     /// Whether no hint is held, and none can still be found in the log.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.bytes == 0 && self.recovery.as_ref().is_some_and(Recovery::is_done)
+    pub(crate) fn is_empty(&self, cx: &Context<'_>) -> bool {
+        self.bytes == 0 && self.recovery.as_ref().is_some_and(|it| it.is_done(cx))
     }
 
     /// The ring has changed, so every hint goes to the current holders of its partition.
@@ -345,15 +345,15 @@ impl Hints {
             return cx.send(Seq(0), from, Message::ReplicateAck { call, refusal });
         }
         let (token, name) = (offer.item.key.token, name(offer.target, &offer.item.key));
-        let lookup =
-            if cx.queues.parked.blocks(token) { Lookup::Cold } else { cx.table.get(&name).0 };
+        let lookup = if cx.queues.parked.blocks(token) {
+            Fetch::Waiting
+        } else {
+            fetch(cx.table, cx.queues, &name).0
+        };
         let earlier = match lookup {
-            Lookup::Found(stored) => Hint::decode(&stored),
-            Lookup::Absent | Lookup::Unknown => None,
-            Lookup::Cold => {
-                if !cx.queues.parked.blocks(token) {
-                    cx.queues.parked.await_record(token);
-                }
+            Fetch::Found(stored) => Hint::decode(&stored),
+            Fetch::Corrupt => None,
+            Fetch::Waiting => {
                 let Offer { call, partition, left_ms, target, item } = offer;
                 let message = Message::Hint { call, partition, left_ms, target, item };
                 return cx.park(token, Waiting::Peer { from, message });

@@ -1,13 +1,11 @@
 //! Hint recovery at startup. Hint keys are stored only in their records, so those are read once, a
 //! few at a time. A hint is neither sent nor deleted until it has been read.
 
-use std::collections::BTreeSet;
-
 use super::{Hints, StoredHint, cost, parse};
 use crate::hash::{PartitionId, Token};
 use crate::marks::sometimes;
 use crate::seq::Seq;
-use crate::shard::calls::Context;
+use crate::shard::calls::{Context, Reader};
 use crate::shard::protocol::HINT_BUCKET;
 use crate::shard::replica::Lookup;
 
@@ -21,13 +19,11 @@ pub(super) struct Recovery {
     partitions: Vec<PartitionId>,
     /// The token at which to continue in the next partition.
     from: Token,
-    /// Tokens whose records are being read from disk.
-    cold: BTreeSet<Token>,
 }
 
 impl Recovery {
-    pub(super) fn is_done(&self) -> bool {
-        self.partitions.is_empty() && self.cold.is_empty()
+    pub(super) fn is_done(&self, cx: &Context<'_>) -> bool {
+        self.partitions.is_empty() && cx.loader.awaited(Reader::HintRecovery).is_empty()
     }
 }
 
@@ -42,7 +38,7 @@ impl Hints {
             self.recovery = Some(Recovery { partitions, ..Recovery::default() });
         }
         while let Some(recovery) = &self.recovery
-            && recovery.cold.is_empty()
+            && cx.loader.awaited(Reader::HintRecovery).is_empty()
             && let Some(&partition) = recovery.partitions.last()
         {
             let (first, last) = partition.tokens(count);
@@ -64,28 +60,18 @@ impl Hints {
         }
     }
 
-    /// Continues the scan if it was waiting for this record.
+    /// Continues the scan with a record that it has waited for.
     pub(crate) fn resume_recovery(&mut self, cx: &mut Context<'_>, token: Token) {
-        let recovery = self.recovery.as_mut();
-        if recovery.is_some_and(|recovery| recovery.cold.remove(&token)) {
-            self.recover_token(cx, token);
-            self.recover(cx);
-        }
+        self.recover_token(cx, token);
+        self.recover(cx);
     }
 
     fn recover_token(&mut self, cx: &mut Context<'_>, token: Token) {
         let mut found = Vec::new();
         cx.table.page(token, token, 1, &mut found);
         for entry in found {
-            let (name, object) = match cx.table.read(&entry).0 {
-                Some((name, Lookup::Found(object))) => (name, object),
-                Some((_, Lookup::Cold)) => {
-                    let recovery = self.recovery.as_mut().expect("hints are being recovered");
-                    recovery.cold.insert(token);
-                    continue;
-                }
-                Some((_, Lookup::Absent | Lookup::Unknown)) | None => continue,
-            };
+            let (read, _) = cx.loader.read(cx.table, &entry, Reader::HintRecovery);
+            let Some((name, Lookup::Found(object))) = read else { continue };
             let Some((target, _)) = parse(&name) else { continue };
             if self.stored_hint(target, &name).is_none() {
                 sometimes!("a hint was recovered after a restart");

@@ -23,7 +23,7 @@ use crate::cluster::LayoutRingExt;
 use crate::cluster::ring::{Obstacle, ShardReport};
 use crate::hash::PartitionId;
 use crate::seq::Seq;
-use crate::shard::calls::Context;
+use crate::shard::calls::{Context, Reader};
 use crate::shard::protocol::Recovered;
 use crate::shard::protocol::ring::RingMessage;
 use crate::shard::replica::{Condition, Duty, Partition};
@@ -101,6 +101,7 @@ impl Ring {
     pub(crate) fn on_new_epoch(&mut self, cx: &mut Context<'_>) {
         self.handovers = Handovers::default();
         self.purges.restart();
+        cx.loader.cancel(Reader::RingPurge);
         self.restart_transfers(cx);
     }
 
@@ -174,7 +175,7 @@ impl Ring {
         let count = |count: usize| u16::try_from(count).expect("a ring has few partitions");
         let rebuilding = cx.partitions.iter().filter(|owned| owned.is_rebuilding());
         let has_work = layout.stage().is_some() || self.catch_ups.is_behind;
-        let obstacle = if layout.is_leaving(me) && !hints.is_empty() {
+        let obstacle = if layout.is_leaving(me) && !hints.is_empty(cx) {
             Obstacle::HoldsHints
         } else if has_work && cx.is(Condition::DiskFull) {
             Obstacle::DiskFull

@@ -25,7 +25,7 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::calls::Context;
+use crate::shard::calls::{Context, Reader};
 use crate::shard::protocol::{HINT_BUCKET, ReplicaItem, TOKEN_TOMBSTONE_BUCKET};
 use crate::shard::replica::{Lookup, Record};
 use crate::shard::replication::anti_entropy;
@@ -128,8 +128,6 @@ struct Purge {
     partition: PartitionId,
     /// The next token to look at; `None` at the end of the partition.
     from: Option<Token>,
-    /// Tokens whose records are being read, because a record alone knows its key.
-    cold: BTreeSet<Token>,
     /// Whether a record was kept because the owners may lack its value.
     has_kept: bool,
 }
@@ -191,12 +189,10 @@ impl Ring {
         self.continue_purge(cx);
     }
 
-    /// A record is in memory during this step, perhaps one that is to be deleted.
+    /// Deletes a record that had to be read first, because only the record knows its key.
     pub(crate) fn on_fetched(&mut self, cx: &mut Context<'_>, token: Token) {
-        if self.purges.current.as_mut().is_some_and(|purge| purge.cold.remove(&token)) {
-            self.delete_leftovers(cx, (token, token));
-            self.continue_purge(cx);
-        }
+        self.delete_leftovers(cx, (token, token));
+        self.continue_purge(cx);
     }
 
     fn continue_purge(&mut self, cx: &mut Context<'_>) {
@@ -209,12 +205,11 @@ impl Ring {
                     .find(|(id, it)| it.coverage.covered_by.len() >= cx.view.replicas(**id).len());
                 let Some((&partition, _)) = covered else { return };
                 let from = Some(partition.tokens(layout.partitions).0);
-                purges.current =
-                    Some(Purge { partition, from, cold: BTreeSet::new(), has_kept: false });
+                purges.current = Some(Purge { partition, from, has_kept: false });
             }
             let Some(purge) = purges.current.as_mut() else { return };
             let is_busy = cx.table.undurable_bytes() > UNDURABLE_BYTES_MAX / 2;
-            if !purge.cold.is_empty() || purges.budget == 0 || is_busy {
+            if !cx.loader.awaited(Reader::RingPurge).is_empty() || purges.budget == 0 || is_busy {
                 return self.touch();
             }
             let Some(from) = purge.from else {
@@ -248,7 +243,7 @@ impl Ring {
         let (mut found, mut corrupt) = (Vec::new(), BTreeSet::new());
         cx.table.page(from, to, WINDOW, &mut found);
         for entry in &found {
-            match cx.table.read(entry).0 {
+            match cx.loader.read(cx.table, entry, Reader::RingPurge).0 {
                 Some((key, Lookup::Found(object))) if key.bucket != HINT_BUCKET => {
                     let is_needed = leftover.needs(&object);
                     if is_needed || leftover.is_late(&object) {
@@ -263,16 +258,16 @@ impl Ring {
                     let record = Record::without_event(key, purge.partition, Object::default());
                     cx.partitions.store_local(cx.table, record);
                 }
-                Some((_, Lookup::Cold)) => {
-                    purge.cold.insert(entry.token);
-                }
+
                 Some((_, Lookup::Unknown)) => {
                     corrupt.insert(entry.token);
                 }
-                Some((_, Lookup::Found(_) | Lookup::Absent)) | None => {}
+                Some((_, Lookup::Found(_) | Lookup::Absent | Lookup::Cold)) | None => {}
             }
         }
-        for &token in corrupt.difference(&purge.cold).filter(|_| !purge.has_kept) {
+        for &token in
+            corrupt.difference(cx.loader.awaited(Reader::RingPurge)).filter(|_| !purge.has_kept)
+        {
             let key = Key::at(token, TOKEN_TOMBSTONE_BUCKET, Bytes::new());
             let record = Record::without_event(key, purge.partition, Object::default());
             cx.partitions.store_local(cx.table, record);

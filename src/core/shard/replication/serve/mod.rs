@@ -19,12 +19,12 @@ use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::seq::Seq;
-use crate::shard::calls::{Context, Waiting};
+use crate::shard::calls::{Context, Fetch, Waiting, fetch};
 use crate::shard::protocol::{
     CallId, Message, Nack, PAGE_BUCKET, ReadAnswer, ReplicaItem, Witness,
 };
 use crate::shard::replica::partition::undo::has_head;
-use crate::shard::replica::{Condition, Duty, Lookup, Record, Records, Table};
+use crate::shard::replica::{Condition, Duty, Record, Records, Table};
 
 /// The limit on undurable bytes above which replicated writes are refused. It is twice the limit
 /// for client writes, so a node that applies backpressure to clients still serves its peers.
@@ -259,19 +259,15 @@ pub(crate) fn read_local(
         let object = owned.filled(key.token, Object::of_event(dot));
         return Local::Answer(ReadAnswer::Object(object), owned.newest());
     }
-    let (lookup, depends_on) = cx.table.get(key);
+    let (lookup, depends_on) = fetch(cx.table, cx.queues, key);
     let mut stored = match lookup {
-        Lookup::Found(object) => object,
-        Lookup::Absent => Object::default(),
-        Lookup::Unknown => {
+        Fetch::Found(object) => object,
+        Fetch::Corrupt => {
             sometimes!("a corrupt record was reported as unknown");
             cx.repairs.add_corrupt(cx.now.mono, key.token, Some(key));
             return Local::Answer(ReadAnswer::Unknown(Object::default()), Seq(0));
         }
-        Lookup::Cold => {
-            cx.queues.parked.await_record(key.token);
-            return Local::Blocked;
-        }
+        Fetch::Waiting => return Local::Blocked,
     };
     if owned.is_rebuilding() {
         return Local::Answer(ReadAnswer::Unknown(owned.filled(key.token, stored)), depends_on);
@@ -358,28 +354,26 @@ fn stored_objects(
             objects.push(Some(Object::of_event(dot)));
             continue;
         }
-        let (lookup, depends_on) = cx.table.get(&item.key);
+        let (lookup, depends_on) = fetch(cx.table, cx.queues, &item.key);
         newest = newest.max(depends_on);
         match lookup {
-            Lookup::Found(_) if repair.is_some() && planted(Bug::ReadRepairDowngrades) => {
+            Fetch::Found(object)
+                if !object.is_void() && repair.is_some() && planted(Bug::ReadRepairDowngrades) =>
+            {
                 objects.push(None);
             }
-            Lookup::Found(object) => objects.push(Some(object)),
-            Lookup::Absent => objects.push(Some(Object::default())),
-            Lookup::Unknown
+            Fetch::Found(object) => objects.push(Some(object)),
+            Fetch::Corrupt
                 if is_alone
                     || repair.is_some_and(|of| may_replace_corrupt(cx, of, partition, item)) =>
             {
                 objects.push(None);
             }
-            Lookup::Unknown => {
+            Fetch::Corrupt => {
                 cx.repairs.add_corrupt(cx.now.mono, item.key.token, Some(&item.key));
                 return Stored::Corrupt;
             }
-            Lookup::Cold => {
-                cx.queues.parked.await_record(item.key.token);
-                return Stored::Blocked(index);
-            }
+            Fetch::Waiting => return Stored::Blocked(index),
         }
     }
     Stored::All(objects, newest)

@@ -18,7 +18,7 @@ use crate::hash::{BucketId, Fingerprint, Key, PartitionId, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::redis::Glob;
 use crate::seq::Seq;
-use crate::shard::calls::Context;
+use crate::shard::calls::{Context, Reader};
 use crate::shard::protocol::{
     ACCEPTOR_BUCKET, CallId, HINT_BUCKET, Message, Nack, PageOf, REFUSED_BUCKET, UNDO_BUCKET,
 };
@@ -337,7 +337,7 @@ impl Pages {
                 index += 1;
                 continue;
             }
-            let (read, depends_on) = cx.table.read(entry);
+            let (read, depends_on) = cx.loader.read(cx.table, entry, Reader::RangeReads);
             page.depends_on = page.depends_on.max(depends_on);
             let state = match read {
                 Some((_, Lookup::Cold)) => {

@@ -28,11 +28,11 @@ use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::seq::Seq;
-use crate::shard::calls::{Context, log_requests};
+use crate::shard::calls::{Context, Fetch, fetch, log_requests};
 use crate::shard::protocol::{BATCH_LOG_BUCKET, Nack, Origin, Stamp, overloaded};
 use crate::shard::replica::partition::{Seen, Write};
 use crate::shard::replica::requests::{WriteIdentity, identity};
-use crate::shard::replica::{Condition, Duty, Lookup, Partition, Table};
+use crate::shard::replica::{Condition, Duty, Partition, Table};
 use crate::shard::replication::batch::log;
 use crate::shard::replication::batch::log::{check_replaced, is_log_of_deletes};
 use crate::shard::replication::dedup::late_writes;
@@ -237,21 +237,17 @@ pub(super) fn local_versions(
     place: KeyPlacement,
     key: &Key,
 ) -> Result<Option<Versions>, Fault> {
-    let (lookup, depends_on) = cx.table.get(key);
+    let (lookup, depends_on) = fetch(cx.table, cx.queues, key);
     let stored = match lookup {
-        Lookup::Found(object) => object,
-        Lookup::Absent => Object::default(),
+        Fetch::Found(object) => object,
         // The only replica has no peer to repair from; a new value is better than none.
-        Lookup::Unknown if place.replica_set.len() == 1 => Object::default(),
-        Lookup::Unknown if planted(Bug::DamageTakenForAbsent) => Object::default(),
-        Lookup::Unknown => {
+        Fetch::Corrupt if place.replica_set.len() == 1 => Object::default(),
+        Fetch::Corrupt if planted(Bug::DamageTakenForAbsent) => Object::default(),
+        Fetch::Corrupt => {
             sometimes!("a write was refused because its record is corrupt");
             return Err(Fault::Damaged { damaged: 1 });
         }
-        Lookup::Cold => {
-            cx.queues.parked.await_record(key.token);
-            return Ok(None);
-        }
+        Fetch::Waiting => return Ok(None),
     };
     Ok(Some(Versions { object: stored, depends_on }))
 }

@@ -15,7 +15,8 @@ use crate::hash::Token;
 use crate::limits::LISTED_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::redis::{aborted, cannot_list};
-use crate::shard::consensus::env::{COLD_READS_MAX, Env};
+use crate::shard::calls::{COLD_READS_MAX, Reader};
+use crate::shard::consensus::env::Env;
 use crate::shard::protocol::consensus::Task;
 use crate::shard::replica::{IndexEntry, Lookup};
 
@@ -55,7 +56,7 @@ impl Lister {
         while cold.len() < COLD_READS_MAX && !env.cx.turn_budget.is_spent(env.now()) {
             let Some(entry) = self.next_entry(env) else { break };
             env.cx.turn_budget.spend(env.cx.now.mono, RECORD_STEPS);
-            match env.cx.table.read(&entry).0 {
+            match env.cx.loader.read(env.cx.table, &entry, Reader::Consensus).0 {
                 // Compaction or repair has moved the record.
                 None => {
                     let mut entries = Vec::new();

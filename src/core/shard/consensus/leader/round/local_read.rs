@@ -6,8 +6,9 @@ use crate::api::Fault;
 use crate::causality::Object;
 use crate::hash::Key;
 use crate::limits::{ANSWER_BYTES_MAX, LOG_SLOT_BYTES};
+use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::consensus::commands;
-use crate::shard::consensus::env::{COLD_READS_MAX, Env, Fetch};
+use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::requests::Waiter;
 use crate::shard::protocol::consensus::payload_bytes;
 

@@ -9,19 +9,16 @@ use crate::api::convergent::chunks::{chunk_key, chunk_token, number_at};
 use crate::causality::{Entry, Object};
 use crate::hash::{Key, Token};
 use crate::limits::CONVERGENT_CHUNKS;
-use crate::shard::calls::Context;
-use crate::shard::replica::{IndexEntry, Lookup, Table};
-
-/// The most disk reads that one attempt starts.
-const COLD_READS_MAX: usize = 32;
+use crate::shard::calls::{COLD_READS_MAX, Context, Fetch, fetch};
+use crate::shard::replica::{IndexEntry, Table};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Loader {
+pub(crate) struct ChunkReader {
     /// Each record with the index entries of its token.
     kept: BTreeMap<Key, (Vec<IndexEntry>, Option<Object>)>,
 }
 
-/// What is asked of a loader.
+/// What is asked of a [`ChunkReader`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load<'a> {
     pub(crate) owner: &'a Key,
@@ -71,7 +68,7 @@ pub(crate) fn stored_numbers(
     (numbers, (from < CONVERGENT_CHUNKS).then_some(from))
 }
 
-impl Loader {
+impl ChunkReader {
     pub(crate) fn load(
         &mut self,
         cx: &mut Context<'_>,
@@ -122,14 +119,10 @@ impl Loader {
         {
             return Ok(object);
         }
-        match cx.table.get(key).0 {
-            Lookup::Found(object) => Ok(Some(object)),
-            Lookup::Absent => Ok(None),
-            Lookup::Cold => {
-                cx.queues.parked.await_record(key.token);
-                Err(Miss::Blocked(key.token))
-            }
-            Lookup::Unknown => {
+        match fetch(cx.table, cx.queues, key).0 {
+            Fetch::Found(object) => Ok((!object.is_void()).then_some(object)),
+            Fetch::Waiting => Err(Miss::Blocked(key.token)),
+            Fetch::Corrupt => {
                 let is_alone = cx.view.place(key).is_ok_and(|it| it.replica_set.len() == 1);
                 if is_for_write && is_chunk && is_alone {
                     return Ok(Some(Object::default()));

@@ -1,6 +1,6 @@
 //! A replica's answer to a request for the chunks of a collection.
 
-use super::loader::{Load, Loaded, Loader, Miss, stored_numbers};
+use super::loader::{ChunkReader, Load, Loaded, Miss, stored_numbers};
 use crate::api::convergent::chunks::chunk_token;
 use crate::causality::NodeId;
 use crate::hash::Key;
@@ -15,7 +15,7 @@ use crate::shard::replica::Duty;
 struct Serving {
     from: NodeId,
     request: Box<ChunkRequest>,
-    loader: Loader,
+    loader: ChunkReader,
 }
 
 impl Suspended for Serving {
@@ -34,7 +34,7 @@ impl Suspended for Serving {
 }
 
 pub(crate) fn on_request(cx: &mut Context<'_>, from: NodeId, request: Box<ChunkRequest>) {
-    serve(cx, Serving { from, request, loader: Loader::default() });
+    serve(cx, Serving { from, request, loader: ChunkReader::default() });
 }
 
 fn serve(cx: &mut Context<'_>, Serving { from, request, mut loader }: Serving) {
@@ -65,7 +65,11 @@ fn serve(cx: &mut Context<'_>, Serving { from, request, mut loader }: Serving) {
     cx.send(owned.newest(), from, Message::PageReply { call, items, known, next, refusal: None });
 }
 
-fn load(request: &ChunkRequest, loader: &mut Loader, cx: &mut Context<'_>) -> Result<Loaded, Miss> {
+fn load(
+    request: &ChunkRequest,
+    loader: &mut ChunkReader,
+    cx: &mut Context<'_>,
+) -> Result<Loaded, Miss> {
     let owner = &request.key;
     let (numbers, rest) = match request.selection {
         Selection::Listed(ref numbers) => (numbers.clone(), None),

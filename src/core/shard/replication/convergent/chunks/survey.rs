@@ -4,7 +4,7 @@
 use crate::api::chunk_owner;
 use crate::api::convergent::chunks::first_token;
 use crate::hash::Token;
-use crate::shard::calls::Context;
+use crate::shard::calls::{Context, Reader};
 use crate::shard::replica::Lookup;
 
 /// The index entries of one slice.
@@ -27,19 +27,23 @@ impl Survey {
         self.next.is_none()
     }
 
-    /// Runs one slice. Returns the token of a cold record, if that has ended it.
-    pub(super) fn advance(&mut self, cx: &mut Context<'_>) -> Option<Token> {
+    /// Examines one slice, up to the first record that is not in memory.
+    pub(super) fn advance(&mut self, cx: &mut Context<'_>) {
+        let Some(next) = self.next else { return };
         let mut entries = Vec::new();
-        cx.table.page(self.next?, self.last, SLICE_ENTRIES, &mut entries);
+        cx.table.page(next, self.last, SLICE_ENTRIES, &mut entries);
         for entry in &entries {
             let collection = first_token(entry.token);
             if collection.is_none() || collection == self.found {
                 continue;
             }
-            let Some((key, lookup)) = cx.table.read(entry).0 else { continue };
+            let Some((key, lookup)) = cx.loader.read(cx.table, entry, Reader::ChunkSweeper).0
+            else {
+                continue;
+            };
             if lookup == Lookup::Cold {
                 self.next = Some(entry.token);
-                return self.next;
+                return;
             } else if let Some(owner) = chunk_owner(&key) {
                 self.found = collection;
                 cx.partitions.chunked.changed.push((owner, false));
@@ -47,6 +51,5 @@ impl Survey {
         }
         self.next =
             entries.last().filter(|it| it.token < self.last).map(|it| Token(it.token.0 + 1));
-        None
     }
 }

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::mem;
 
-use super::loader::{Load, Loaded, Loader, Miss, stored_numbers};
+use super::loader::{ChunkReader, Load, Loaded, Miss, stored_numbers};
 use super::survey::Survey;
 use crate::api::CHUNK_BUCKET;
 use crate::api::collection::Kind;
@@ -22,7 +22,7 @@ use crate::causality::{Object, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{PAGE_BYTES_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
-use crate::shard::calls::Context;
+use crate::shard::calls::{Context, Reader};
 use crate::shard::replica::partition::chunk_owners::Owners;
 use crate::shard::replica::{Condition, Duty, Records};
 use crate::shard::replication::expiry::horizon;
@@ -43,8 +43,6 @@ pub(crate) struct Sweeper {
     queue: BTreeSet<(Mono, Key)>,
     current: Option<Sweep>,
     next_slice: Mono,
-    /// The token whose record the next slice waits for.
-    awaited: Option<Token>,
 }
 
 #[derive(Debug)]
@@ -57,7 +55,7 @@ struct Sweep {
     /// The events up to which it then had everything that any holder has.
     stable: PartitionClock,
     next: u16,
-    loader: Loader,
+    loader: ChunkReader,
     found: Size,
 }
 
@@ -98,12 +96,6 @@ impl Sweeper {
         }
     }
 
-    pub(crate) fn on_fetched(&mut self, cx: &mut Context<'_>, token: Token) {
-        if self.awaited == Some(token) {
-            self.run(cx);
-        }
-    }
-
     fn schedule(&mut self, cx: &mut Context<'_>, key: Key, delay_ms: u64) {
         let view = cx.view;
         let is_first = view.place(&key).is_ok_and(|place| {
@@ -121,20 +113,24 @@ impl Sweeper {
     }
 
     /// Runs one slice of a survey or a sweep.
-    fn run(&mut self, cx: &mut Context<'_>) {
-        self.awaited = None;
+    pub(crate) fn run(&mut self, cx: &mut Context<'_>) {
+        cx.loader.cancel(Reader::ChunkSweeper);
         if let Some(survey) = self.surveys.last_mut() {
-            self.awaited = survey.advance(cx);
+            survey.advance(cx);
             self.surveys.pop_if(|survey| survey.is_done());
         } else if let Some(mut sweep) = self.current.take().or_else(|| self.next_sweep(cx)) {
             match sweep.advance(cx) {
                 Slice::Done => {}
                 Slice::Failed => self.schedule(cx, sweep.key, RETRY_MS),
                 Slice::More => self.current = Some(sweep),
-                Slice::Blocked(token) => (self.current, self.awaited) = (Some(sweep), Some(token)),
+                Slice::Blocked(token) => {
+                    cx.loader.wait(Reader::ChunkSweeper, token);
+                    self.current = Some(sweep);
+                }
             }
         }
-        let pause_ms = if self.awaited.is_some() { URGENT_DELAY_MS } else { SLICE_PAUSE_MS };
+        let is_waiting = !cx.loader.awaited(Reader::ChunkSweeper).is_empty();
+        let pause_ms = if is_waiting { URGENT_DELAY_MS } else { SLICE_PAUSE_MS };
         self.next_slice = cx.now.mono.plus_ms(pause_ms);
     }
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::gather::{GatherOp, Purpose};
-use super::loader::{Load, Loader, Miss};
+use super::loader::{ChunkReader, Load, Miss};
 use super::progress::{Progress, Range, chunks_of};
 use super::reading::{check_whole, placeholder};
 use crate::api::collection::Pair;
@@ -43,7 +43,7 @@ pub(super) struct Writing {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gathered {
     progress: Progress,
-    loader: Loader,
+    loader: ChunkReader,
 }
 
 /// The chunks that a write meets at its leader.
