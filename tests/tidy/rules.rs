@@ -8,6 +8,7 @@ use crate::source::File;
 /// The pure modules: no clock, randomness, socket, file or thread.
 pub(crate) const PURE: &[&str] = &[
     "encoding",
+    "ordering",
     "seq",
     "prefetch",
     "planted",
@@ -30,6 +31,7 @@ pub(crate) const PURE: &[&str] = &[
 /// The imports allowed in each module, as path prefixes. Anything else is forbidden.
 const LAYERS: &[(&str, &[&str])] = &[
     ("encoding", &[]),
+    ("ordering", &[]),
     ("fuzz", &[]),
     ("seq", &[]),
     ("prefetch", &[]),
@@ -311,8 +313,8 @@ pub(crate) fn layering(file: &File) -> Vec<String> {
         let mut prefixes = allowed
             .iter()
             .chain(values)
-            // Every module may use the shared encodings.
-            .chain(&["encoding"])
+            // Every module may use the shared encodings and sorts.
+            .chain(&["encoding", "ordering"])
             .chain(std::iter::once(&module.as_str()))
             .map(|&prefix| prefix.to_owned())
             .collect::<Vec<_>>();
