@@ -1,81 +1,95 @@
 #!/usr/bin/env bash
-# Prints every figure that docs/benchmarks.md and the README quote, each after its command.
+# Prints the tables of docs/benchmarks.md, in about four minutes. Run it on an idle machine.
 #
-#   benches/figures.sh BINARY [SECTION ...]      default all sections; --list names them
+#   benches/figures.sh BINARY [--write]      --write also puts the tables into that page
 #
-# Run it on an idle machine. It first builds the load generator and fetches the other servers and
-# the embedding model, and then measures for at most LIMIT seconds (default 840). Sections that
-# fail or run out of time are named at the end, and the exit code is then 1.
+#   COMMIT            the commit that BINARY was built from; default HEAD
+#   PEERS             a build of the load generator, benches/peers; without it Cargo builds one
+#   SLICES=5          slices for each figure, which is their median
+#   SLICE_SECONDS=2   the length of a slice; in the last table it is REQUESTS=10000 instead
+#
+# benches/peers/servers.sh fetches Redis and etcd. The data goes to TMPDIR, which must be on a disk.
 set -euo pipefail
-
-# Each line is a section's name and its command.
-sections='cluster   benches/peers/run.sh --nodes 3 --durable'
-sections+=' --only peerage,primary-secondary,redis,etcd'
-sections+=' --loads set,get,a --rates 2000 --seconds 1 --slices 3
-single    benches/single_node.sh
-counts    benches/counts.py "$PEERAGE" --only SET --only GET --only HSET --only EVAL
-scale     benches/cluster/scale.sh
-modes     REQUESTS=20000 benches/requests/modes.sh
-hashes    REQUESTS=60000 benches/requests/collections.sh
-queues    DURATION=2 benches/queues/queue_speed.sh throughput bytes wake-up bullmq
-feed      WRITES=1000 ROUNDS=3 REQUESTS=50000 benches/requests/feed_speed.sh
-search    VALUES=100000 benches/search/text.py
-fields    benches/search/fields.py
-sites     RUN_SECONDS=2 benches/cluster/sites.py latency visibility bytes
-memory    benches/storage/memory.sh
-tls       ROUNDS=3 REQUESTS=40000 benches/requests/tls_cost.sh
-backup    benches/storage/backup.sh 300000
-import    benches/storage/import_speed.sh 200000'
-
-refuse() {
-    echo "$1" >&2
+if ! [[ -f ${1:-} && -x $1 && ${2:---write} = --write && $# -le 2 ]]; then
+    echo "usage: benches/figures.sh BINARY [--write]" >&2
     exit 2
+fi
+PEERAGE=$(realpath "$1")
+source "$(dirname "$0")/../tests/harness/lib.sh"
+cd "$root"
+. benches/peers/servers.sh
+need redis-server redis-server
+need etcd etcd-server
+slices=${SLICES:-5}
+
+provenance() {
+    local commit redis etcd processor
+    commit=${COMMIT:-$(git rev-parse --short=7 HEAD)}
+    redis=$(redis-server --version | sed 's/.* v=\([^ ]*\).*/\1/')
+    etcd=$(etcd --version | sed -n 's/^etcd Version: //p')
+    processor=$(sed -n '/^model name/{s/.*: //p;q}' /proc/cpuinfo)
+    echo "Measured with Peerage at commit $commit, Redis $redis and etcd $etcd, on $(nproc) cores" \
+        "of $processor. The load average was $(cut -d ' ' -f 1 /proc/loadavg) at the start." |
+        fmt -w 100
 }
 
-command_of() { awk -v name="$1" '$1 == name { sub(/^[a-z]+ +/, ""); print }' <<<"$sections"; }
+table() { # table TITLE COLUMN...
+    printf '\n### %s\n\n|' "$1"
+    printf ' %s |' "${@:2}"
+    printf '\n|'
+    printf ' --- |%.0s' "${@:2}"
+    echo
+}
 
-if [ "${1:-}" = --list ]; then
-    echo "$sections"
-    exit
-fi
-[[ -f ${1:-} && -x $1 ]] || refuse "usage: benches/figures.sh BINARY [SECTION ...]"
-PEERAGE=$(realpath "$1")
-export PEERAGE
-shift
-cd "$(dirname "$0")/.."
-mapfile -t all < <(cut -d ' ' -f 1 <<<"$sections")
-[ $# -gt 0 ] || set -- "${all[@]}"
-for name in "$@"; do
-    [ -n "$(command_of "$name")" ] || refuse "there is no section $name; choose from: ${all[*]}"
-done
+compare() { # compare SUFFIX OPTION...: rows from the load generator; SUFFIX follows the load's name
+    benches/peers/run.sh --durable --slices "$slices" --seconds "${SLICE_SECONDS:-2}" "${@:2}" |
+        awk -F ' *[|] *' -v suffix="$1" '
+            BEGIN { name["peerage"] = "Peerage"; name["redis"] = "Redis"; name["etcd"] = "etcd"
+                    name["primary-secondary"] = "Peerage, primary-secondary" }
+            $3 == "durability" { load = $2 suffix }
+            $2 in name { printf "| %s | %s | %d | %.1f | %.1f |\n", load, name[$2], $4, $6, $9/1e3 }'
+}
 
-[[ " $* " != *" cluster "* ]] || benches/peers/run.sh --help >/dev/null
-[[ " $* " != *" search "* ]] || "$PEERAGE" model fetch >&2 || true
+rate() { # rate PORT COMMAND: requests per second; redis-benchmark fails at the first error
+    redis-benchmark -p "$1" -c 50 -r 10000 -n "${REQUESTS:-10000}" --csv $2 |
+        tail -1 | cut -d '"' -f 4
+}
 
-echo "$("$PEERAGE" --version), SHA-256 $(sha256sum <"$PEERAGE" | cut -c 1-12)"
-echo "$(nproc) cores of$(grep -m 1 '^model name' /proc/cpuinfo | cut -d : -f 2), $(uname -sr)"
-echo "load average $(cut -d ' ' -f 1 /proc/loadavg)"
+median() { sort -n "$1" | awk '{ rates[NR] = $1 } END { printf "%d", rates[int(NR / 2) + 1] }'; }
 
-# `timeout` gives a section its own process group, which Ctrl-C does not reach.
-job=""
-trap '[ -z "$job" ] || kill "$job"' EXIT
-SECONDS=0
-missing=()
-for name in "$@"; do
-    command=$(command_of "$name")
-    left=$((${LIMIT:-840} - SECONDS))
-    printf '\n## %s (at %d s): %s\n' "$name" "$SECONDS" "$command"
-    if [ "$left" -gt 0 ]; then
-        timeout --kill-after 5 "$left" bash -c "$command" </dev/null &
-        job=$!
-        wait "$job" || missing+=("$name")
-        job=""
-    else
-        missing+=("$name")
-    fi
-done
-printf '\n## done in %d s\n' "$SECONDS"
-if [ ${#missing[@]} -gt 0 ]; then
-    echo "failed or ran out of time: ${missing[*]}"
-    exit 1
+command_row() { # command_row TITLE COMMAND
+    rm -f "$work/ours" "$work/theirs"
+    for _ in $(seq "$slices"); do
+        rate "${ports[0]}" "$2" >>"$work/ours"
+        rate "$redis_port" "$2" >>"$work/theirs"
+    done
+    echo "| $1 | $(median "$work/ours") | $(median "$work/theirs") |"
+}
+
+tables() {
+    local columns=(load system requests/s "CPU (us)" "p99 (ms)") value
+    value=$(printf 'v%.0s' {1..100})
+    provenance
+    table "Three nodes" "${columns[@]}"
+    compare "" --nodes 3 --only peerage,primary-secondary,redis,etcd --loads set,get
+    table "One node" "${columns[@]}"
+    compare "" --only peerage,redis --loads set,get
+    compare ", pipeline 16" --only peerage,redis --loads get --pipeline 16
+    table "Other writes" requests/s "three Peerage nodes" "one Redis server"
+    start_cluster >&2
+    start_redis --appendonly yes --appendfsync always >&2
+    command_row SET "SET string:__rand_int__ $value"
+    command_row INCR "INCR counter:__rand_int__"
+    command_row HSET "HSET hash:__rand_int__ field $value"
+    command_row "LPUSH, one key" "LPUSH list $value"
+    command_row "ZADD, one key" "ZADD scores __rand_int__ member:__rand_int__"
+}
+
+tables >"$work/tables"
+sed -Ei '/^\|/ { :again; s/([0-9])([0-9]{3})\b/\1,\2/; t again }' "$work/tables"
+cat "$work/tables"
+if [ $# = 2 ]; then
+    page=docs/benchmarks.md
+    before=$(sed '/^## Results$/q' $page) after=$(sed -n '/^## Method$/,$p' $page)
+    printf '%s\n\n%s\n\n%s\n' "$before" "$(<"$work/tables")" "$after" >$page
 fi

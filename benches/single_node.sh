@@ -8,6 +8,9 @@
 #   benches/single_node.sh [LOAD ...]      default both
 #
 #   SLICES=7  SET_KEYS=100000  SETS=20000 (per slice)  GET_KEYS=1000000  GETS=300000 (per slice)
+#
+# A second shard costs CPU time: it adds wake-ups, half of the requests move between two cores and
+# miss the short path, and no shard may fsync inline.
 set -euo pipefail
 source "$(dirname "$0")/../tests/harness/lib.sh"
 cd "$root"

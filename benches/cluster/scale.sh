@@ -9,6 +9,10 @@
 #
 #   NODES="3 6 12"  CONNECTIONS=16 (per node)  DURATION=5 (seconds)  PERCENTS="10 100 1000" (data
 #   over budget)  READS=100000
+#
+# All nodes share the cores, so compare the cost per SET and not the throughput. That cost grows
+# because batches shrink and more requests are forwarded. It is bounded by six messages and three
+# fsyncs in a cluster of any size.
 set -euo pipefail
 source "$(dirname "$0")/../../tests/harness/lib.sh"
 need redis-benchmark redis-tools

@@ -187,7 +187,10 @@ async fn measure(running: &Running, plan: &Plan, shape: Shape<'_>) -> Result<Sli
     if tally.failed > 0 {
         return Err(format!("{}: {:?}", running.system.name, tally.first_failure));
     }
-    let us = u64::try_from(tally.elapsed.as_micros()).unwrap_or(u64::MAX).max(1);
+    // A closed loop sends nothing after its time is up. The wait for its last replies does not
+    // count, because a `WAITAOF` that no other write follows can take Redis a second.
+    let elapsed = if shape.rate.is_some() { tally.elapsed } else { plan.time };
+    let us = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX).max(1);
     let cpu_ns = cpu.map_or(0, |cpu| u64::try_from(cpu.as_nanos()).unwrap_or(u64::MAX));
     Ok(Slice {
         ops_per_s: tally.done.saturating_mul(1_000_000) / us,

@@ -3,6 +3,8 @@
 # new ones. The node must stay within its memory budget, and a normal client's p99 within twice its
 # p99 alone. The load takes half of the machine, so run this when it is idle. A low open-file limit
 # reduces the number of connections, and the script says so.
+#
+# The full load needs `ulimit -n` 12,600, and the bound on latency needs Linux 6.12.
 set -euo pipefail
 source "$(dirname "$0")/../../tests/harness/lib.sh"
 

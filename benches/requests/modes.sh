@@ -2,6 +2,9 @@
 # Measures conditional writes and primary-secondary mode on three durable nodes with 50 connections:
 # INCR on one key and SET NX on distinct keys beside plain SET, and failover after kill -9.
 # REQUESTS sets the number of requests of each figure.
+#
+# Distinct keys are spread over all partitions, so few of them share an entry of a consensus log. An
+# entry takes six messages and two writes on each follower, where a SET takes four and one.
 set -euo pipefail
 source "$(dirname "$0")/../../tests/harness/lib.sh"
 need redis-benchmark redis-tools

@@ -5,6 +5,8 @@
 # counts, including background work between slices. The ratio must be at most 1.2.
 #
 #   benches/storage/flat.sh [PIPELINE [FLAG...]]      default pipeline 1; flags go to both nodes
+#
+# At pipeline 16 Peerage misses that bound, mostly because of compaction.
 set -euo pipefail
 source "$(dirname "$0")/../../tests/harness/lib.sh"
 

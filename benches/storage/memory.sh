@@ -8,6 +8,9 @@
 #            is the default 60 %
 #
 #   benches/storage/memory.sh [KEYS]
+#
+# Memory per key is the growth of a restarted node divided by its keys. The peak of the full node's
+# restart varies, and can miss its bound by a few percent.
 set -euo pipefail
 source "$(dirname "$0")/../../tests/harness/lib.sh"
 
@@ -61,6 +64,6 @@ read -r gone _ < <(load "${port[0]}" delete 0 $((kept / 10)))
 [ "$gone" = $((kept / 10)) ] || fail "only $gone deletes of $((kept / 10)) went on"
 ask "${port[0]}" '{"cmd":"SET","key":"one more","value":"v"}' | grep -q '"ok":true' ||
     fail "writes do not go on after the deletes"
-# This comes last, so that a miss hides no other check. docs/benchmarks.md has the known figure.
+# This comes last, so that a miss hides no other check.
 [ "$peak" -le "$bound" ] || fail "$restart"
 verdict PASS "$each bytes a key; a used-up budget refuses values, and nothing else"
