@@ -4,13 +4,13 @@
 //! that cannot fail is itself a test failure. Source: ours; the idea of a tidy test comes from the
 //! Rust compiler's repository.
 
+mod links;
 mod rules;
 mod scan;
 mod shard_layers;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::process::Command;
 
 use rules::{
@@ -72,7 +72,11 @@ const RULES: &[Rule] = &[
                0123456789012345678901234567890",
         ),
     },
-    Rule { name: "sources and documents are ASCII", check: ascii, bad: ("docs/a.md", "caf\u{e9}") },
+    Rule {
+        name: "sources and documents are ASCII",
+        check: ascii,
+        bad: ("docs/index.md", "caf\u{e9}"),
+    },
     Rule {
         name: "a source file opens with what it is for",
         check: header,
@@ -169,15 +173,13 @@ fn paths_are_read_out_of_nested_imports() {
 #[test]
 fn every_dependency_has_its_reason() {
     let manifest = read("Cargo.toml");
-    let document = read("docs/dependencies.md");
-    let mut direct = BTreeSet::from_iter(table_names(&manifest, "workspace.dependencies"));
-    direct.retain(|name| !name.starts_with("peerage-"));
-    let missing: Vec<_> =
-        direct.iter().filter(|name| !document.contains(&format!("| `{name}` |"))).collect();
-    assert!(missing.is_empty(), "docs/dependencies.md gives no reason for {missing:?}");
-    let documented = document.lines().filter_map(|line| line.strip_prefix("| `"));
-    for name in documented.filter_map(|line| line.split('`').next()) {
-        assert!(direct.contains(name), "docs/dependencies.md lists {name}, which is not used");
+    let libraries = table_names(&manifest, "workspace.dependencies");
+    assert!(libraries.len() > 30, "the scan found {libraries:?}");
+    let (_, table) = manifest.split_once("[workspace.dependencies]").unwrap();
+    for name in libraries.iter().filter(|name| !name.starts_with("peerage-")) {
+        let (above, _) = table.split_once(&format!("\n{name} = ")).unwrap();
+        let has_reason = above.rsplit('\n').next().unwrap().starts_with("# ");
+        assert!(has_reason, "Cargo.toml has no comment above {name} that gives its reason");
     }
 }
 
@@ -206,10 +208,9 @@ fn a_manifest_is_read_as_cargo_reads_it() {
 }
 
 #[test]
-fn every_limit_is_used_and_explained() {
+fn every_limit_is_used() {
     let limits = constants(&read("src/core/limits.rs"));
     assert!(limits.len() > 30, "the scan found {} limits", limits.len());
-    let operations = manual();
     let files = tree();
     let code: String = files
         .iter()
@@ -220,19 +221,10 @@ fn every_limit_is_used_and_explained() {
     let is_used = |name: &str| has_word(&code, name) || name == "TAIL_BYTES_MAX";
     let unused: Vec<_> = limits.iter().filter(|name| !is_used(name)).collect();
     assert!(unused.is_empty(), "no code reaches for {unused:?}");
-    let unexplained: Vec<_> = limits.iter().filter(|name| !has_word(&operations, name)).collect();
-    assert!(unexplained.is_empty(), "docs/ does not say what happens at {unexplained:?}");
 }
 
 #[test]
-fn every_setting_and_every_module_is_documented() {
-    let operations = manual();
-    let config = read("src/core/config.rs");
-    let fields =
-        config.split("pub struct Config {").nth(1).and_then(|rest| rest.split("\n}").next());
-    let settings = fields.expect("config.rs declares Config").lines().filter_map(field_name);
-    let missing: Vec<_> = settings.filter(|name| !has_word(&operations, name)).collect();
-    assert!(missing.is_empty(), "docs/ does not explain the settings {missing:?}");
+fn every_module_is_in_the_architecture() {
     let architecture = read("ARCHITECTURE.md");
     for module in tree().iter().map(File::module).collect::<BTreeSet<_>>() {
         assert!(has_word(&architecture, &module), "ARCHITECTURE.md does not place {module}");
@@ -258,20 +250,6 @@ fn every_coverage_point_is_used_exactly_once() {
         assert!(count == 1, "the mark {name:?} stands at {count} lines; it must be exactly one");
     }
     assert!(uses.is_empty(), "marks.rs does not list {uses:?}");
-}
-
-#[test]
-fn every_fault_code_is_documented() {
-    let faults = read("src/core/api/fault.rs");
-    let codes: Vec<_> = faults
-        .lines()
-        .filter(|line| line.trim_start().starts_with("Self::") && line.contains("=> \""))
-        .filter_map(|line| line.split('"').nth(1))
-        .collect();
-    assert!(codes.len() >= 20, "the scan found {} codes", codes.len());
-    let document = manual();
-    let missing: Vec<_> = codes.iter().filter(|code| !has_word(&document, code)).collect();
-    assert!(missing.is_empty(), "docs/ does not explain the codes {missing:?}");
 }
 
 #[test]
@@ -307,21 +285,18 @@ fn every_planted_bug_is_in_the_core_and_none_in_the_default_build() {
 }
 
 #[test]
-fn links_between_the_documents_lead_somewhere() {
-    for file in tree().iter().filter(|file| file.is_document()) {
-        let folder = Path::new(&file.path).parent().expect("a file lies in a folder");
-        for target in file.text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next())
-        {
-            if !target.is_empty() && !target.contains("://") {
-                assert!(root().join(folder).join(target).exists(), "{}: {target}", file.path);
-            }
-        }
-    }
-}
-
-/// The text of every page under `docs/`.
-fn manual() -> String {
-    tree().into_iter().filter(|file| file.path.starts_with("docs/")).map(|file| file.text).collect()
+fn the_manual_is_short() {
+    const WORDS_MAX: usize = 36_000;
+    let mut pages = tree();
+    pages.retain(|it| it.is_document() && (it.path.starts_with("docs/") || !it.path.contains('/')));
+    pages.retain(|page| !page.text.starts_with("Generated from the code"));
+    let words: BTreeMap<_, _> =
+        pages.iter().map(|page| (&page.path, page.text.split_whitespace().count())).collect();
+    let total: usize = words.values().sum();
+    assert!(
+        total <= WORDS_MAX,
+        "{total} words are not generated; the most is {WORDS_MAX}: {words:#?}"
+    );
 }
 
 /// The keys of one table of a Cargo manifest.
@@ -335,9 +310,4 @@ fn table_names(manifest: &str, table: &str) -> Vec<String> {
 fn constants(text: &str) -> Vec<String> {
     let lines = text.lines().filter_map(|line| line.strip_prefix("pub const "));
     lines.filter_map(|rest| rest.split(':').next()).map(str::to_owned).collect()
-}
-
-fn field_name(line: &str) -> Option<String> {
-    let rest = line.trim_start().strip_prefix("pub ")?;
-    rest.split(':').next().map(str::to_owned)
 }
