@@ -422,7 +422,7 @@ pub const FENCED_WAIT_MS: u64 = 1_000;
 /// address with the most is then closed.
 pub const PENDING_HANDSHAKES_MAX: usize = 256;
 /// Default limit on a node's stored hints (hinted handoff), in bytes. Further hints are refused, so
-/// a write that needs them is not acknowledged.
+/// a write that needs them is not acknowledged. The setting 0 disables hints.
 pub const HINT_BYTES_DEFAULT: u64 = 256 * 1024 * 1024;
 /// Minimum bytes charged per hint: about the memory that its key takes. The list of hints takes at
 /// most a quarter of a shard's memory.

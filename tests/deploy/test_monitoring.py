@@ -72,7 +72,7 @@ class Metrics(Case):
         self.assertEqual(run("promtool", "check", "metrics", input=text), "")
 
         families = set(re.findall(r"^# TYPE (\S+)", text, re.MULTILINE))
-        manual = (ROOT / "docs" / "monitoring.md").read_text()
+        manual = (ROOT / "docs" / "metrics.md").read_text()
         self.assertEqual(set(re.findall(METRIC, manual)), families)
         rules = yaml.safe_load((MONITORING / "alerts.yml").read_text())["groups"][0]["rules"]
         panels = json.loads((MONITORING / "dashboard.json").read_text())["panels"]

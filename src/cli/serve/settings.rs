@@ -7,7 +7,7 @@
 //!
 //! 1. a flag, such as `--data-dir`;
 //! 2. an environment variable, such as `PEERAGE_DATA_DIR`;
-//! 3. the TOML file given by `--config`, which uses the names in the table;
+//! 3. the TOML file given by `--config`, with names such as `data_dir`;
 //! 4. the default.
 //!
 //! ```toml
