@@ -1,4 +1,4 @@
-//! Programs written against the releases e919b45, ba1197c and afe88a1 keep working.
+//! Programs written against the releases e919b45, ba1197c, afe88a1 and 93ecfef keep working.
 //!
 //! Most of this test is that it compiles. `client.rs` and `lost_update.rs` are the examples of the
 //! first release, byte for byte, and must not be edited. `public_items.py` checks signatures and
@@ -14,6 +14,7 @@ mod embedding;
 #[allow(dead_code, reason = "its main function runs more seeds than a test should")]
 mod lost_update;
 mod paths;
+mod paths_93ecfef;
 
 #[test]
 fn the_released_simulation_example_still_finds_its_lost_update() {
