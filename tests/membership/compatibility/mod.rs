@@ -4,8 +4,10 @@
 //! `tests/fixtures/record.py` made them. The addresses in their layouts lead nowhere, so the nodes
 //! find one another through their seeds.
 
+mod fourth_release;
 mod third_release;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -27,6 +29,10 @@ fn recorded_files(release: &str, prefix: &str) -> Vec<(String, Vec<u8>)> {
         Some((inner.to_owned(), bytes))
     };
     files.lines().map(|line| line.split_once(' ').unwrap()).filter_map(read).collect()
+}
+
+fn recorded_text(release: &str, name: &str) -> String {
+    String::from_utf8(recorded_files(release, name).remove(0).1).unwrap()
 }
 
 /// The nodes of a fixture, on copies of their directories. None is started.
@@ -111,6 +117,27 @@ fn in_database_1(node: &Node, id: Option<&str>, commands: &[&[&[u8]]]) -> common
     })
 }
 
+/// Repeats a request until it succeeds.
+fn call(node: &Node, request: &Value) -> Value {
+    wait_for(&request.to_string(), || Some(node.json().call(request)).filter(|it| it["ok"] == true))
+}
+
+/// The strings and numbers in the reply to a Redis command in database 1.
+fn words(node: &Node, line: &str) -> Vec<String> {
+    let command: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+    flatten(&in_database_1(node, None, &[&command]))
+}
+
+fn flatten(value: &common::Value) -> Vec<String> {
+    if let common::Value::Array(items) = value {
+        items.iter().flat_map(flatten).collect()
+    } else if let common::Value::Int(number) = value {
+        vec![number.to_string()]
+    } else {
+        vec![String::from_utf8_lossy(value.bytes()).into_owned()]
+    }
+}
+
 /// Checks what the recordings wrote from the second release on.
 fn assert_level_2_data(node: &Node) {
     let words = |command: &[&[u8]]| {
@@ -140,6 +167,30 @@ fn assert_first_results(node: &Node) {
     let results = in_database_1(node, Some("78"), &block);
     assert_eq!(results.array(), [common::Value::Int(1), common::Value::Int(1)]);
     assert_eq!(in_database_1(node, Some("9a"), &[&[b"INCRBY", b"last", b"5"]]).int(), 5);
+}
+
+/// Checks that a consumer which resumes from the recorded cursor ends equal to the store.
+fn assert_feed_resumes(release: &str, node: &Node) {
+    let slot = |key: &str| node.resp().say(&format!("CLUSTER KEYSLOT {key}")).int();
+    let mut copy = BTreeMap::from(["kept", "deleted"].map(|key| (key.to_owned(), slot(key))));
+    let mut cursor = json!(recorded_text(release, "cursor"));
+    wait_for("the feed to catch up", || {
+        let batch = call(node, &json!({"cmd": "CHANGES", "bucket": "feed", "cursor": cursor}));
+        for event in batch["events"].as_array().unwrap() {
+            let key = event["key"].as_str().unwrap_or_default();
+            if event["event"] == "set" {
+                copy.insert(key.to_owned(), slot(key));
+            } else if event["event"] == "delete" {
+                copy.remove(key);
+            } else {
+                let reset: Vec<[i64; 2]> = serde_json::from_value(event["slots"].clone()).unwrap();
+                copy.retain(|_, slot| !reset.iter().any(|&[from, to]| (from..=to).contains(slot)));
+            }
+        }
+        cursor = batch["cursor"].clone();
+        (batch["caught_up"] == true).then_some(())
+    });
+    assert_eq!(copy.keys().collect::<Vec<_>>(), ["added", "kept"]);
 }
 
 #[test]

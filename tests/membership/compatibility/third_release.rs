@@ -1,15 +1,13 @@
 //! What release afe88a1 stored at feature level 3: paged collections, stream groups, sites, bucket
 //! policies, a search index, a backup and a feed cursor.
 
-use std::collections::BTreeMap;
-
 use serde_json::{Value, json};
 
 use super::{
-    assert_first_results, assert_level_2_data, assert_recorded_data, fixture_nodes, in_database_1,
-    log_format, recorded_files, restore_backup,
+    assert_feed_resumes, assert_first_results, assert_level_2_data, assert_recorded_data, call,
+    fixture_nodes, log_format, recorded_text, restore_backup, words,
 };
-use crate::common::{self, Node, wait_for};
+use crate::common::{Node, wait_for};
 use crate::tools::{assert_verified, member, succeed};
 
 const RELEASE: &str = "afe88a1";
@@ -27,34 +25,9 @@ fn start_sites() -> Vec<Node> {
     nodes
 }
 
-fn recorded_text(name: &str) -> String {
-    String::from_utf8(recorded_files(RELEASE, name).remove(0).1).unwrap()
-}
-
 /// The buckets of the fixture `sites`, as the release listed them.
 fn recorded_buckets() -> Vec<Value> {
-    serde_json::from_str(&recorded_text("buckets.json")).unwrap()
-}
-
-/// Repeats a request until it succeeds.
-fn call(node: &Node, request: &Value) -> Value {
-    wait_for(&request.to_string(), || Some(node.json().call(request)).filter(|it| it["ok"] == true))
-}
-
-/// The strings and numbers in the reply to a Redis command in database 1.
-fn words(node: &Node, line: &str) -> Vec<String> {
-    let command: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-    flatten(&in_database_1(node, None, &[&command]))
-}
-
-fn flatten(value: &common::Value) -> Vec<String> {
-    if let common::Value::Array(items) = value {
-        items.iter().flat_map(flatten).collect()
-    } else if let common::Value::Int(number) = value {
-        vec![number.to_string()]
-    } else {
-        vec![String::from_utf8_lossy(value.bytes()).into_owned()]
-    }
+    serde_json::from_str(&recorded_text(RELEASE, "buckets.json")).unwrap()
 }
 
 fn assert_collections(node: &Node) {
@@ -170,25 +143,5 @@ fn a_backup_restores_whole() {
 
 #[test]
 fn a_consumer_that_resumes_from_its_cursor_ends_equal_to_the_store() {
-    let nodes = start_sites();
-    let slot = |key: &str| nodes[0].resp().say(&format!("CLUSTER KEYSLOT {key}")).int();
-    let mut copy = BTreeMap::from(["kept", "deleted"].map(|key| (key.to_owned(), slot(key))));
-    let mut cursor = json!(recorded_text("cursor"));
-    wait_for("the feed to catch up", || {
-        let batch = call(&nodes[0], &json!({"cmd": "CHANGES", "bucket": "feed", "cursor": cursor}));
-        for event in batch["events"].as_array().unwrap() {
-            let key = event["key"].as_str().unwrap_or_default();
-            if event["event"] == "set" {
-                copy.insert(key.to_owned(), slot(key));
-            } else if event["event"] == "delete" {
-                copy.remove(key);
-            } else {
-                let reset: Vec<[i64; 2]> = serde_json::from_value(event["slots"].clone()).unwrap();
-                copy.retain(|_, slot| !reset.iter().any(|&[from, to]| (from..=to).contains(slot)));
-            }
-        }
-        cursor = batch["cursor"].clone();
-        (batch["caught_up"] == true).then_some(())
-    });
-    assert_eq!(copy.keys().collect::<Vec<_>>(), ["added", "kept"]);
+    assert_feed_resumes(RELEASE, &start_sites()[0]);
 }

@@ -63,6 +63,7 @@ mod tests {
             include_str!("../../../../tests/fixtures/e919b45/frames.txt"),
             include_str!("../../../../tests/fixtures/ba1197c/frames.txt"),
             include_str!("../../../../tests/fixtures/afe88a1/frames.txt"),
+            include_str!("../../../../tests/fixtures/93ecfef/frames.txt"),
         ];
         parse(files[usize::from(version) - 1])
     }
@@ -75,7 +76,7 @@ mod tests {
 
     #[test]
     fn frames_of_earlier_releases_are_read_and_written_byte_for_byte() {
-        for version in [1, 2, 3] {
+        for version in [1, 2, 3, 4] {
             let frames = recorded(version);
             assert!(frames.len() > 25);
             for bytes in frames {
@@ -95,8 +96,11 @@ mod tests {
 
     #[test]
     fn the_recorded_frames_of_links_are_read() {
-        let frames = parse(include_str!("../../../../tests/fixtures/afe88a1/link_frames.txt"));
-        assert!(frames.len() >= 8);
+        let frames = parse(concat!(
+            include_str!("../../../../tests/fixtures/afe88a1/link_frames.txt"),
+            include_str!("../../../../tests/fixtures/93ecfef/link_frames.txt")
+        ));
+        assert!(frames.len() >= 16);
         for bytes in frames {
             let buffer = &mut BytesMut::from(&bytes[..]);
             let is_read = match bytes[PREFIX_BYTES] {

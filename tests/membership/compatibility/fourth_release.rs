@@ -1,0 +1,140 @@
+//! What release 93ecfef stored at feature level 4: patches of pages, open votes, convergent chunks,
+//! the standalone mode, a conversion under way, a backup, a feed cursor and a rehearsal.
+
+use serde_json::json;
+
+use super::{
+    assert_feed_resumes, assert_first_results, assert_level_2_data, assert_recorded_data, call,
+    fixture_nodes, flatten, log_format, restore_backup, words,
+};
+use crate::common::{Node, cli, wait_for};
+use crate::tools::assert_verified;
+
+const RELEASE: &str = "93ecfef";
+
+fn start(fixture: &str) -> Vec<Node> {
+    let mut nodes = fixture_nodes(RELEASE, fixture, 3);
+    nodes.iter_mut().for_each(Node::start);
+    nodes.iter().for_each(Node::wait_ready);
+    nodes
+}
+
+/// The first elements of each large collection.
+fn elements() -> Vec<String> {
+    (0..48).map(|it| format!("{it:02}").repeat(50)).collect()
+}
+
+/// The first fields and values of each large hash.
+fn numbered_elements() -> Vec<String> {
+    (10..).zip(elements()).flat_map(|(field, value): (u8, _)| [field.to_string(), value]).collect()
+}
+
+/// The strings and numbers in the reply to a Redis command in a bucket.
+fn words_in(node: &Node, bucket: &str, line: &str) -> Vec<String> {
+    let mut client = node.resp();
+    client.say(&format!("KV.BUCKET {bucket}"));
+    flatten(&client.say_with_retries(line))
+}
+
+fn assert_lasts(node: &Node, bucket: &str, key: &str) {
+    let reply = call(node, &json!({"cmd": "TTL", "bucket": bucket, "key": key}));
+    assert!(reply["ttl_ms"].as_u64().unwrap() > 1 << 40, "{reply}");
+}
+
+fn assert_patched_collections(node: &Node) {
+    let (mut hash, mut list) = (numbered_elements(), elements());
+    (hash[1], list[1]) = ("new".into(), "new".into());
+    hash.drain(2..4);
+    assert_eq!(words(node, "HGETALL patched:hash"), hash);
+    assert_eq!(words(node, "LRANGE patched:list 0 -1"), list);
+}
+
+fn assert_convergent_data(node: &Node) {
+    let read = |line| words_in(node, "convergent", line);
+    assert_eq!(read("SMEMBERS set"), [elements(), vec!["n1".into(), "n3".into()]].concat());
+    assert_eq!(
+        read("HGETALL hash"),
+        [numbered_elements(), vec!["sum".into(), "9".into()]].concat()
+    );
+    assert_eq!(read("GET counter"), ["1"]);
+    assert_lasts(node, "convergent", "counter");
+}
+
+fn assert_masterless_data(node: &Node) {
+    assert_recorded_data(node);
+    assert_level_2_data(node);
+    assert_patched_collections(node);
+    assert_convergent_data(node);
+}
+
+#[test]
+fn directories_with_patches_and_chunks_open_whole() {
+    let nodes = start("masterless");
+    for node in &nodes {
+        assert_masterless_data(node);
+        assert_first_results(node);
+        assert_eq!(node.status()["feature_level"], 4);
+        assert_eq!(log_format(node), 4);
+    }
+    assert_verified(&nodes[0]);
+}
+
+#[test]
+fn secondaries_recover_an_acknowledged_write_from_their_open_votes() {
+    let mut nodes = fixture_nodes(RELEASE, "primary-secondary", 3);
+    nodes[1..].iter_mut().for_each(Node::start);
+    nodes[1..].iter().for_each(Node::wait_ready);
+    assert_eq!(words(&nodes[1], "GET open"), ["only a vote"]);
+    nodes[0].start();
+    nodes[0].wait_ready();
+    for node in &nodes {
+        assert_recorded_data(node);
+        assert_patched_collections(node);
+    }
+    assert_verified(&nodes[0]);
+}
+
+#[test]
+fn a_standalone_cluster_keeps_its_mode_and_finishes_its_conversion() {
+    let nodes = start("standalone");
+    for node in &nodes {
+        wait_for("the conversion to end", || {
+            let reply = call(node, &json!({"cmd": "BUCKETS"}));
+            let bucket = reply["buckets"].as_array()?.iter().find(|it| it["name"] == "moving")?;
+            (bucket["single_partition"] == true && bucket["conversion"]["stage"] == "done")
+                .then_some(())
+        });
+        let read = |line: &str| words_in(node, "moving", line);
+        for number in 0..20 {
+            assert_eq!(read(&format!("GET key{number}")), [format!("moving{number}")]);
+        }
+        assert_eq!(read("LRANGE list 0 -1"), elements());
+        assert_eq!(read("DBSIZE"), ["21"]);
+        assert_lasts(node, "moving", "key0");
+
+        let read = |line| words_in(node, "default", line);
+        assert!(read("INFO cluster")[0].contains("cluster_enabled:0"));
+        assert_eq!(read("CONFIG GET sentinel-name"), ["sentinel-name", "shop"]);
+        assert_eq!(read("GEOSEARCH places FROMLONLAT 13.4 52.5 BYRADIUS 1 m"), ["berlin"]);
+        assert_eq!(read("GET b"), ["1"]);
+        assert_eq!(read("RENAMENX b places"), ["0"], "keys need no common tag");
+    }
+    assert_verified(&nodes[0]);
+}
+
+#[test]
+fn a_backup_restores_whole() {
+    assert_masterless_data(&restore_backup(RELEASE));
+}
+
+#[test]
+fn a_consumer_that_resumes_from_its_cursor_ends_equal_to_the_store() {
+    assert_feed_resumes(RELEASE, &start("masterless")[0]);
+}
+
+#[test]
+fn a_rehearsal_meets_its_expectations() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/93ecfef/rehearsal.toml");
+    let output = cli(&["sim", "run", path]);
+    assert!(output.status.success(), "{output:?}");
+}
