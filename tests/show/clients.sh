@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Real Redis clients, unmodified: redis-cli, redis-py 8 (RESP3), ioredis, node-redis and
-# redis-benchmark connect and run the commands of docs/protocols.md.
+# redis-benchmark connect and run the commands of docs/commands.md.
 set -euo pipefail
 source "$(dirname "$0")/../harness/lib.sh"
 need redis-cli redis-tools

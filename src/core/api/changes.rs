@@ -1,4 +1,15 @@
 //! The request of the change feed, and its reply.
+//!
+//! One replica of each partition is enough to serve it. A record that is lost on the only replica
+//! causes no event. When the prefixes of an access token change, all slots are reset.
+//!
+//! An expiry is reported as a delete by the replica's clock, and again when the value is purged. A
+//! clock that is ahead reports it early, and does not take it back. The delete can be missing if a
+//! value was purged early, the clock was then set back, and the replicas restarted before the
+//! consumer asked again.
+//!
+//! An event leaves out the value of a collection above 1 MiB. The same holds for one above 4 KiB
+//! while its partition has no leader, or once the reply has 32 MiB of such collections.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

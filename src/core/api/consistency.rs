@@ -1,4 +1,36 @@
 //! Every consistency level, including the two that count replicas by site.
+//!
+//! Neither `local` nor `each` uses hints. At their edges:
+//!
+//! * `r` and `w` override these levels like any other, and then count the replicas of all sites.
+//! * `local` is refused with `unavailable` through a site that has no replicas, such as one that is
+//!   still being added or has handed its replicas over. From the start of its removal until then,
+//!   its writes at `local` are carried out at `each`.
+//! * `each` does not wait for a site whose replicas are all being removed as dead.
+//! * Both levels mean `quorum` in a cluster with one site, in primary-secondary mode, and in
+//!   linearizable and single-partition buckets.
+//!
+//! At `local`, a request sees every write that was acknowledged through its site before it began,
+//! whether or not either uses the consensus log. From feature level 4 on, these hold across sites
+//! too:
+//!
+//! * **A delete stays.** While the log answers in time, the `DEL` of a counter or collection is
+//!   ordered with its other writes. In a cut it succeeds within the site. If the other side has a
+//!   majority and changes the value meanwhile, the changed value survives.
+//! * **A change of expiry revives nothing.** If another site has deleted or replaced the value, a
+//!   concurrent `EXPIRE` or `PERSIST` is dropped with it, except at level `one`. If the value has
+//!   only expired there, it is back after the cut. So expired values are hidden, but not purged,
+//!   while any site lacks a reachable majority.
+//! * **A `SET` in a `MULTI` ranks like any `SET`**, unless the transaction has read or watched the
+//!   key.
+//!
+//! The forced removal of a site loses the writes that had reached no other:
+//!
+//! * Writes at `each` and `all` survive if another site had replicas.
+//! * Those at `quorum` or `strict`, or through the log, survive if the lost site had at most half
+//!   of the replicas.
+//! * Those at `local`, `sloppy` and `one` survive once they have crossed: normally after the
+//!   one-way delay, but not during a cut.
 
 use super::Level;
 

@@ -21,6 +21,11 @@
 //! A former replica may lack events that the token no longer lists. So the token also has the
 //! newest ring epoch in which the session has read, and a node at an earlier one refuses its reads.
 //! Inside a clock, that epoch is the base of `RING_ACTOR`. The encoding has it in partition 0.
+//!
+//! A session does not affect what a write replaces or returns, and a pipelined request is not
+//! constrained by replies that have not arrived yet. A replica that lost an unknown part of its
+//! disk may pass on a value without the record of what it replaced. Until the other replicas are
+//! reachable, a session may then see the older value as a sibling.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,31 @@
 //! Each codec first refuses the commands that are not on its list for limited tokens, and then
 //! passes the call through [`Call::confine`](super::Call::confine), which uses this file. A request
 //! that is not recognised here is refused.
+//!
+//! What that means for each kind of command:
+//!
+//! * those that name keys, and batches: every key must be in the scope.
+//! * `MULTI`: a refused command discards the transaction; after a refused `WATCH`, `EXEC` returns
+//!   null.
+//! * scripts: any other key or channel aborts the whole script, even in `pcall`.
+//! * `SCAN`, `KEYS`, `RANDOMKEY`, `DBSIZE`, `COUNT`, conflicts: show only its keys; with prefixes,
+//!   counting scans the bucket.
+//! * `CHANGES`: reports only its keys; the size and the contents of the cursor still reflect all
+//!   writes.
+//! * `FLUSHDB`: needs the admin role, and deletes only its keys.
+//! * search: sees only its keys: hits, totals, scores and terms are those of a bucket without the
+//!   others.
+//! * `PUBLISH`, `SUBSCRIBE`, `PUBSUB NUMSUB`: only its channels.
+//! * `PSUBSCRIBE`: the pattern must begin with one of its channel prefixes, as `shop.*.paid` does.
+//! * keyspace notifications: it may subscribe to any, and gets only the events of its keys.
+//! * `BUCKETS`, `/v1/buckets`, `/v1/databases`: list only its buckets.
+//! * `CLIENT LIST`, `KILL`, `UNBLOCK`: reach only connections with its token.
+//! * Redis `INFO`: only the sections server, persistence, memory, replication and cluster.
+//! * newline-JSON `INFO`: only `node_id`, `version`, `value_bytes_max` and `feature_level`.
+//! * connection settings, `CLUSTER`, `RING`, `COMMAND`, `CONFIG GET`, `SCRIPT LOAD` and `EXISTS`:
+//!   as for any token.
+//! * everything else, whatever the role: refused; for example `FLUSHALL`, `SCRIPT FLUSH`,
+//!   `PUBSUB CHANNELS`, `SLOWLOG`, `STATUS`, `VERIFY`, bucket and cluster changes, and `/metrics`.
 
 use crate::api::access::scope::{AccessScope, forbidden};
 use crate::api::search::Search;

@@ -1,8 +1,8 @@
 //! A late phase of runs with sites: two sides of a cut change the same keys, at `local`.
 //!
 //! - X3: a delete stays, a change of expiry revives nothing and is not lost, a reset is exact, and
-//!   the later SET wins. Each case states its result, by the rules of docs/sites.md and
-//!   docs/convergent.md.
+//!   the later SET wins. Each case states its result, by the rules of docs/convergent.md and the
+//!   core's `api/consistency.rs`.
 
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;

@@ -2,10 +2,10 @@
 //!
 //! A record is guaranteed to survive only while one copy remains. So corruption is confined to a
 //! minority of every replica set, never destroys the last intact copy of a record, and spares
-//! control-plane state: a node that has lost a Paxos promise does not restart (docs/operations.md).
-//! Replica sets of one or two have no minority and are never corrupted. A silently lost write
-//! cannot be budgeted in advance, because its other copies are written later. Such an event is
-//! excused if nothing is left of it and no other disk has stored its value, and its key is counted.
+//! control-plane state: a node that has lost a Paxos promise does not restart. Replica sets of one
+//! or two have no minority and are never corrupted. A silently lost write cannot be budgeted in
+//! advance, because its other copies are written later. Such an event is excused if nothing is left
+//! of it and no other disk has stored its value, and its key is counted.
 //!
 //! With sites the budget holds for each site by itself, because a write at `local` is only on a
 //! majority of one site.

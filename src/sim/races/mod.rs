@@ -4,8 +4,8 @@
 //! real time. Two kinds of write may take effect late. One of unknown outcome may do so at any
 //! time, except that the log must have finished it once all nodes have been healthy for
 //! [`PENDING_US`]. And a plain write returns if it lost against a concurrent plain write that then
-//! expired (docs/conditional-writes.md). While clocks disagree on that expiry, nodes may show
-//! either write, which is counted as an exemption.
+//! expired (docs/anomalies.md). While clocks disagree on that expiry, nodes may show either write,
+//! which is counted as an exemption.
 //!
 //! Racers start together in bursts, and move on to new keys often, which keeps histories short.
 //!

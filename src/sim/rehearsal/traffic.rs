@@ -3,6 +3,10 @@
 //! Each recorded connection becomes a client that keeps its order and, if it can, its timing. A
 //! script runs from its source if the recording has that anywhere. Otherwise a script that repeats
 //! its recorded calls takes its place.
+//!
+//! A recording may have 64 MiB and one hour, and its last line may be cut short. Absolute expiry
+//! times are moved, except in the arguments of a script that runs from its source. `AUTH` is left
+//! out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,6 +2,17 @@
 //!
 //! Invariant: what a scope does not name is forbidden. The one exception is that a scope without
 //! prefixes has every key of its buckets.
+//!
+//! A scope is the end of its token's line in the tokens file. Prefixes and channels are
+//! percent-encoded there:
+//!
+//! ```text
+//! SHA256 write shop bucket=default prefix=shop: channel=shop.*
+//! ```
+//!
+//! After a reload, subscribers stop receiving the channels that they have lost. A command that has
+//! begun, such as a waiting `BLPOP`, ends under the old scope. A version of Peerage without scopes
+//! refuses such a file, so upgrade every node first.
 
 use std::fmt;
 

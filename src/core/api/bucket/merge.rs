@@ -1,4 +1,7 @@
 //! Merge rules, which combine siblings into one value at read time.
+//!
+//! Reads, exports, conditional writes, transactions and scripts see the merged value. Outside a
+//! transaction, `previous`, `GETEX`, `SET ... GET`, EXPIRE and PERSIST act on the winner.
 
 use serde::{Deserialize, Serialize};
 

@@ -3,6 +3,26 @@
 //! This file has the request. `entries.rs` has the stored form, and `shard/convergent/` the rules
 //! of a write. Source: the counter and the observed-remove set of Shapiro, Preguica, Baquero and
 //! Zawirski, "Conflict-free Replicated Data Types", SSS 2011.
+//!
+//! A member that was removed after its add was acknowledged, or after a read showed it, stays
+//! removed until it is added again. For that, a read of a set or hash whose replicas differ waits
+//! for its read repair. A removal is refused if its read fails; at `sloppy`, other writes go ahead
+//! without it.
+//!
+//! An increment is refused if its leader's result does not fit 64 bits. A merge can still pass that
+//! range. `GET` then returns the exact sum, and only an increment that brings it back is accepted.
+//!
+//! A retry under a request id has one of three results:
+//!
+//! * If a replica has applied it, the retry changes nothing. It returns the counter's current
+//!   value, or 1 if the first attempt added or removed any member.
+//! * If all replicas in every site promise never to apply it, the retry is applied.
+//! * If one is unreachable or may have forgotten the id, the outcome is UNKNOWN again.
+//!
+//! The keys of a `MULTI` are written independently. Resending the `MULTI` with its request id
+//! writes the missing keys and repeats nothing; it then answers UNKNOWN with "an earlier attempt
+//! was applied", because the first replies are lost. That reply means that every key is written. As
+//! with a batch, reusing an id for other keys is not detected.
 
 pub(crate) mod chunks;
 pub(crate) mod entries;

@@ -1,4 +1,19 @@
 //! Search requests, their results, and the search settings of a bucket (docs/search.md).
+//!
+//! The mode `hybrid` scales the best 100 scores by text (mode `any`) and by meaning to the range 0
+//! to 1 and adds them. Meaning has a weight of 50 % with `sentence` and 15 % with `word`. Operators
+//! affect only the text score. A hybrid search has no `sort` and only one page.
+//!
+//! In both modes, conditions in the query filter the hits, and the other words are embedded:
+//! `section:games a board game for two`. So OR and brackets cannot join a condition with words, and
+//! such a query is a `bad_request`.
+//!
+//! In a sorted search, each key that does not change is listed once; a key with siblings may be
+//! listed for each of them. Scores change with every write to the bucket, so sort by `_key` to page
+//! through one that is being written.
+//!
+//! The order and the counts come from the index. A value that has just changed, and still matches,
+//! is shown at its old position.
 
 pub mod fields;
 

@@ -3,6 +3,11 @@
 //! A seed is an address or a host name. The shell resolves names again and again, and every address
 //! of a name is a seed. A bootstrap needs the consent of all its nodes, so one node that sees an
 //! obstacle prevents it.
+//!
+//! A bootstrap waits for all addresses of a name, except those of an address family in which no
+//! node answers. An empty node with seeds first listens for two seconds, and does not bootstrap if
+//! a member of an existing cluster connects to it. It cannot know of members that are down or cut
+//! off all that time; `allow_bootstrap = false` covers that case.
 
 use std::collections::{BTreeMap, BTreeSet};
 

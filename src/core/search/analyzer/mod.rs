@@ -2,6 +2,10 @@
 //!
 //! Scripts that are written without spaces get one word per character. A query for several such
 //! characters becomes a phrase, so any substring is found without a dictionary.
+//!
+//! A word is stemmed both with its accents and without them. So its other forms find it, and so
+//! does the word typed without accents. A single letter keeps a following `++` or `#`, so `C`,
+//! `C++` and `C#` are three words. A phrase matches within one string of a JSON value.
 
 mod ascii;
 

@@ -1,5 +1,9 @@
 //! `KV.SEARCH query [MODE mode] [LIMIT count] [THRESHOLD cosine] [LEVEL level] [FRESH] [PARTIAL]
 //! [FILTER query] [SORTBY field [ASC|DESC]] [CURSOR cursor] [COUNTBY field]...`.
+//!
+//! `KV.SEARCH` returns a map of `total`, `skipped`, `unembedded`, `missing`, `warnings` and `hits`.
+//! With one of its last four options, `cursor` and `counts` may follow. `CURSOR 0` is the first
+//! page, `COUNTBY` may be repeated, and in the mode `similar` the query is a key.
 
 use super::answer::Body;
 use super::plan::request;

@@ -3,6 +3,11 @@
 //! A write is acknowledged only when its consistency level is met, and no later acknowledgement
 //! reaches its client. So WAIT has nothing to wait for. It reports the fewest copies that any write
 //! had when it was answered, which is a lower bound.
+//!
+//! With a timeout of 0, a result that is too low is an error, because Redis would never return it.
+//! `MULTI` and scripts refuse `WAIT`.
+//!
+//! `WAITAOF` returns 1 and that result if the node has the durability `always`, or else two zeros.
 
 use super::answer::Body;
 use crate::api::Consistency;

@@ -1,6 +1,13 @@
 //! PATCH of a key: changes one element of a collection, or the key's expiry, with a Redis command.
 //!
 //! A command with a condition runs in a script, so that the check and the change are one step.
+//!
+//! The commands are `HSET`, `HSETNX`, `HDEL`, `SADD`, `SREM`, `LPUSH`, `RPUSH`, `LSET`, `ZADD`,
+//! `ZREM`, `XADD`, `XDEL`, `PEXPIRE`, `PERSIST`, and `LDEL`, which removes the list element at an
+//! index.
+//!
+//! With `"if_value":V`, an `HSET`, `HDEL`, `LSET` or `LDEL` of one element applies only if that
+//! element is V, and otherwise gets 412. `LDEL` requires it. A convergent bucket refuses it.
 
 use axum::Json;
 use axum::body::Body;

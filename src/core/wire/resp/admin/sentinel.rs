@@ -1,5 +1,10 @@
 //! SENTINEL and ROLE. Every node is a Sentinel, on its client port, of one master, which
 //! `shard/redis/sentinel.rs` chooses.
+//!
+//! A node names the primary, the leader of a single-partition database 0, or else a reachable
+//! replica, and publishes a change on `+switch-master`. It names none while it is cut off or a
+//! primary is being elected. Two nodes may name different masters, which is safe, because any node
+//! serves any request.
 
 use bytes::Bytes;
 
