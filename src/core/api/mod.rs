@@ -182,7 +182,7 @@ pub struct Item {
 }
 
 /// The causal context of a write, which determines the versions that it supersedes. See
-/// `docs/consistency.md`.
+/// `docs/siblings.md`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WriteContext {
     /// Every version that the leader holds.
