@@ -4,8 +4,9 @@
 #
 #     rolling_upgrade.sh [RELEASE [MODE]]
 #
-# Without arguments it runs e919b45, and ba1197c and afe88a1 in both modes. The binary of a release
-# is $PEERAGE_OLD if a release is named, or is built. The release must be refused after the upgrade.
+# Without arguments it runs e919b45, and each later release in both modes. The binary of a release
+# is $PEERAGE_OLD if a release is named, or is built. A release of a lower feature level must be
+# refused after the upgrade.
 set -euo pipefail
 source "$(dirname "$0")/../../tests/harness/lib.sh"
 
@@ -18,19 +19,20 @@ build() { # build RELEASE: prints the path of its binary
 
 if [ $# = 0 ]; then
     PEERAGE_OLD='' bash "$0" e919b45
-    for release in ba1197c afe88a1; do
+    for release in ba1197c afe88a1 93ecfef; do
         binary=$(build "$release")
         PEERAGE_OLD=$binary bash "$0" "$release" masterless
         PEERAGE_OLD=$binary bash "$0" "$release" primary-secondary
     done
     exit
 fi
-release=$1 mode=${2:-masterless}
+release=$1 mode=${2:-masterless} new_level=4
 case $release in
 e919b45) old_level=1 ;;
 ba1197c) old_level=2 ;;
 afe88a1) old_level=3 ;;
-*) fail "no release $release; there are e919b45, ba1197c and afe88a1" ;;
+93ecfef) old_level=4 ;;
+*) fail "no release $release; there are e919b45, ba1197c, afe88a1 and 93ecfef" ;;
 esac
 PEERAGE_OLD=${PEERAGE_OLD:-$(build "$release")}
 mapfile -t extra < <(free_ports 4)
@@ -70,7 +72,9 @@ verify() { steadily "$PEERAGE" verify "$@" "${addr[@]}"; }
 sleep 2
 switch "$PEERAGE" 0
 echo "n1 is new"
-refused "earlier release" "$PEERAGE" cluster upgrade --yes "${addr[@]}"
+if ((old_level < new_level)); then
+    refused "earlier release" "$PEERAGE" cluster upgrade --yes "${addr[@]}"
+fi
 "$PEERAGE" bucket create mixed "${addr[@]}"
 verify
 switch "$PEERAGE" 1 2
@@ -84,20 +88,23 @@ verify --clocks
 echo "all are old; upgrading"
 switch "$PEERAGE" 0 1 2
 "$PEERAGE" cluster upgrade --yes "${addr[@]}"
-ask "${ports[0]}" '{"cmd":"STATUS"}' | grep -q '"feature_level":4' || fail "the level is not 4"
+ask "${ports[0]}" '{"cmd":"STATUS"}' | grep -q "\"feature_level\":$new_level" ||
+    fail "the level is not $new_level"
 verify
 
 seed=(--seed "127.0.0.1:${cluster_ports[0]}")
-PEERAGE=$PEERAGE_OLD start old "${extra[2]}" "${extra[3]}" "${seed[@]}"
 start n4 "${extra[0]}" "${extra[1]}" "${seed[@]}"
 "$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"
-eventually grep upgrade_needed "$work/old.log"
-kill_node n2
-reason="has format 4"
-[ "$old_level" != 3 ] || reason="cannot read the cluster metadata"
-refused "$reason" timeout 20 "$PEERAGE_OLD" serve --data-dir "$work/n2" --port 0
-restart_node 1
-"$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"
+if ((old_level < new_level)); then
+    PEERAGE=$PEERAGE_OLD start old "${extra[2]}" "${extra[3]}" "${seed[@]}"
+    eventually grep upgrade_needed "$work/old.log"
+    kill_node n2
+    reason="has format 4"
+    [ "$old_level" != 3 ] || reason="cannot read the cluster metadata"
+    refused "$reason" timeout 20 "$PEERAGE_OLD" serve --data-dir "$work/n2" --port 0
+    restart_node 1
+    "$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"
+fi
 
 for load in "${loads[@]}"; do
     kill "${pids[$load]}" || true
