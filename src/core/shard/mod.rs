@@ -27,18 +27,16 @@ pub use dispatch::direct::{Declined, Direct};
 pub use dispatch::{Shard, ShardConfig};
 pub use features::changes::{resetting_cursor, summarize_cursor};
 pub use protocol::changes::ChangesMessage;
-pub use protocol::chunks::ChunkRequest;
 pub use protocol::confirm::Confirmation;
 pub use protocol::consensus::{Envelope, EnvelopeExt};
-pub use protocol::relay::RelayExt;
 pub use protocol::search::{SearchMessage, SearchMessageExt};
 pub use protocol::{
-    ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, Counters, HINT_BUCKET, Input, Late, Message, Output,
-    PAGE_BUCKET, REFUSED_BUCKET, RESULT_BUCKET, Recovered, ShardId, Stamp, TOKEN_TOMBSTONE_BUCKET,
-    Ticket, UNDO_BUCKET, message,
+    ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, ChunkRequest, Counters, HINT_BUCKET, Input, Late, Message,
+    Output, PAGE_BUCKET, REFUSED_BUCKET, RESULT_BUCKET, Recovered, RelayExt, ShardId, Stamp,
+    TOKEN_TOMBSTONE_BUCKET, Ticket, UNDO_BUCKET, message,
 };
-pub(crate) use replica::memory::{MemoryBudget, MemoryUse};
 pub use replica::{Batch, Group, HandMove, IndexEntry, Lookup, Pressure, Record, Records, Table};
+pub(crate) use replica::{MemoryBudget, MemoryUse};
 pub use replication::anti_entropy::{Divergence, SyncConfig};
-pub(crate) use replication::anti_entropy::{SiteLag, SiteLags};
 pub use replication::hints::{HintBytes, HintsHeld, hinted};
+pub(crate) use replication::{SiteLag, SiteLags};

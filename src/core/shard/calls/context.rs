@@ -17,108 +17,79 @@ use super::latency::Latency;
 use super::loader::Loader;
 use super::log_requests::LogRequest;
 use super::loopback::Loopback;
-use super::operations::{Next, Operation, OperationId, Operations};
-use super::parked;
 use super::parked::{Queue, WaitQueues, Waiting};
+use super::{Next, Operation, OperationId, Operations, parked};
 use crate::api::{Fault, Reply, Request, RequestId};
 use crate::causality::NodeId;
 use crate::hash::{Key, Token};
 use crate::limits::{READ_TIMEOUT_MS, TURN_STEPS};
 use crate::marks::sometimes;
-use crate::seq::Seq;
-use crate::shard::protocol::{Counters, Late, Message, Nack, Origin, Output, Route, ShardId};
-use crate::shard::replica::Table;
-use crate::shard::replica::clocks::Clocks;
-use crate::shard::replica::memory::MemoryBudget;
-use crate::shard::replica::partition::owned::Partitions;
-use crate::shard::replica::repairs::RepairSchedule;
-use crate::shard::replica::requests::{RequestTable, identity};
-use crate::shard::view::plan::{Facts, Path, plan};
-use crate::shard::view::{KeyPlacement, ReplicaSet, ShardView};
+use crate::shard::protocol::{
+    CallId, Counters, Late, Message, Nack, Origin, Output, Route, Seq, ShardId,
+};
+use crate::shard::replica::{
+    Clocks, MemoryBudget, Partitions, RepairSchedule, RequestTable, Table, identity,
+};
+use crate::shard::view::plan::plan;
+use crate::shard::view::{Facts, KeyPlacement, Path, ReplicaSet, ShardView};
 use crate::time::{Mono, Now};
 
-/// The shared state between steps.
-#[derive(Debug)]
-pub(crate) struct Shared {
-    pub(crate) id: ShardId,
-    pub(crate) memory: MemoryBudget,
-    pub(crate) view: ShardView,
-    pub(crate) partitions: Partitions,
-    pub(crate) clocks: Clocks,
-    pub(crate) random: Xoshiro256PlusPlus,
-    pub(crate) operations: Operations,
-    pub(crate) submitted: VecDeque<LogRequest>,
-    pub(crate) queues: WaitQueues,
-    pub(crate) loader: Loader,
-    pub(crate) loopback: Loopback,
-    pub(crate) latency: Latency,
-    pub(crate) health: NodeHealth,
-    pub(crate) requests: RequestTable,
-    pub(crate) repairs: RepairSchedule,
-    pub(crate) turn_budget: TurnBudget,
-    pub(crate) counters: Counters,
-    /// Client requests for keys that this node does not replicate, since the count was last taken.
-    pub(crate) non_replica_requests: u64,
-}
-
-/// The shared state during one step, with the time, the storage and the output of that step. Each
-/// part is borrowed by itself, so a function can use several at once.
-pub(crate) struct Context<'a> {
-    pub(crate) now: Now,
-    pub(crate) table: &'a mut dyn Table,
-    pub(crate) out: &'a mut Output,
-    pub(crate) id: ShardId,
-    pub(crate) memory: MemoryBudget,
-    pub(crate) view: &'a ShardView,
-    pub(crate) partitions: &'a mut Partitions,
-    pub(crate) clocks: &'a mut Clocks,
-    pub(crate) random: &'a mut Xoshiro256PlusPlus,
-    pub(crate) operations: &'a mut Operations,
-    pub(crate) submitted: &'a mut VecDeque<LogRequest>,
-    pub(crate) queues: &'a mut WaitQueues,
-    pub(crate) loader: &'a mut Loader,
-    pub(crate) loopback: &'a mut Loopback,
-    pub(crate) latency: &'a mut Latency,
-    pub(crate) health: &'a mut NodeHealth,
-    pub(crate) requests: &'a mut RequestTable,
-    pub(crate) repairs: &'a mut RepairSchedule,
-    pub(crate) turn_budget: &'a mut TurnBudget,
-    pub(crate) counters: &'a mut Counters,
-    non_replica_requests: &'a mut u64,
-}
-
-impl Shared {
-    #[inline]
-    pub(crate) fn context<'a>(
-        &'a mut self,
-        now: Now,
-        table: &'a mut dyn Table,
-        out: &'a mut Output,
-    ) -> Context<'a> {
-        Context {
-            now,
-            table,
-            out,
-            id: self.id,
-            memory: self.memory,
-            view: &self.view,
-            partitions: &mut self.partitions,
-            clocks: &mut self.clocks,
-            random: &mut self.random,
-            operations: &mut self.operations,
-            submitted: &mut self.submitted,
-            queues: &mut self.queues,
-            loader: &mut self.loader,
-            loopback: &mut self.loopback,
-            latency: &mut self.latency,
-            health: &mut self.health,
-            requests: &mut self.requests,
-            repairs: &mut self.repairs,
-            turn_budget: &mut self.turn_budget,
-            counters: &mut self.counters,
-            non_replica_requests: &mut self.non_replica_requests,
+/// Declares [`Shared`] and [`Context`] from one list of the parts that a step may change.
+macro_rules! shared_state {
+    ($($(#[$doc:meta])* $name:ident: $part:ty,)*) => {
+        /// The shared state between steps.
+        #[derive(Debug)]
+        pub(crate) struct Shared {
+            pub(crate) id: ShardId,
+            pub(crate) memory: MemoryBudget,
+            pub(crate) view: ShardView,
+            $($(#[$doc])* pub(crate) $name: $part,)*
         }
-    }
+
+        /// The shared state during one step, with the time, the storage and the output of that
+        /// step. Each part is borrowed by itself, so a function can use several at once.
+        pub(crate) struct Context<'a> {
+            pub(crate) now: Now,
+            pub(crate) table: &'a mut dyn Table,
+            pub(crate) out: &'a mut Output,
+            pub(crate) id: ShardId,
+            pub(crate) memory: MemoryBudget,
+            pub(crate) view: &'a ShardView,
+            $(pub(crate) $name: &'a mut $part,)*
+        }
+
+        impl Shared {
+            #[inline]
+            pub(crate) fn context<'a>(
+                &'a mut self,
+                now: Now,
+                table: &'a mut dyn Table,
+                out: &'a mut Output,
+            ) -> Context<'a> {
+                let Self { id, memory, view, $($name,)* } = self;
+                Context { now, table, out, id: *id, memory: *memory, view, $($name,)* }
+            }
+        }
+    };
+}
+
+shared_state! {
+    partitions: Partitions,
+    clocks: Clocks,
+    random: Xoshiro256PlusPlus,
+    operations: Operations,
+    submitted: VecDeque<LogRequest>,
+    queues: WaitQueues,
+    loader: Loader,
+    loopback: Loopback,
+    latency: Latency,
+    health: NodeHealth,
+    requests: RequestTable,
+    repairs: RepairSchedule,
+    turn_budget: TurnBudget,
+    counters: Counters,
+    /// Client requests for keys that this node does not replicate, since the count was last taken.
+    non_replica_requests: u64,
 }
 
 impl Context<'_> {
@@ -183,6 +154,39 @@ impl Context<'_> {
     /// Replies with a fault.
     pub(crate) fn fail(&mut self, origin: Origin, fault: Fault) {
         self.answer(origin, Seq(0), Reply::Fault(fault));
+    }
+
+    /// Acknowledges replicated items once their put is durable, or refuses them.
+    pub(crate) fn ack(&mut self, depends_on: Seq, to: NodeId, call: CallId, refusal: Option<Nack>) {
+        self.send(depends_on, to, Message::ReplicateAck { call, refusal });
+    }
+
+    /// The origin of a request that an operation makes on its own behalf.
+    pub(crate) fn origin_of(&self, id: OperationId, request_index: usize) -> Origin {
+        let node = self.view.me().expect("a shard that has work to do knows its node");
+        Origin::Peer { node, call: self.operations.call(id, request_index) }
+    }
+
+    /// Takes the first step of an operation under a new id, and keeps it unless it has ended.
+    pub(crate) fn start<O: Operation>(
+        &mut self,
+        id: OperationId,
+        operation: Box<O>,
+        step: impl FnOnce(Box<O>, &mut Self) -> Next<O>,
+    ) {
+        let next = step(operation, self);
+        self.wait(id, next);
+    }
+
+    /// Ends an operation with a reply that depends on no put.
+    pub(crate) fn finish<O>(&mut self, origin: Origin, reply: Reply) -> Next<O> {
+        self.answer(origin, Seq(0), reply);
+        None
+    }
+
+    /// Ends an operation with a fault.
+    pub(crate) fn abort<O>(&mut self, origin: Origin, fault: Fault) -> Next<O> {
+        self.finish(origin, Reply::Fault(fault))
     }
 
     /// Keeps an operation that has not ended until its next response or timer.

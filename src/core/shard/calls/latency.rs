@@ -95,14 +95,14 @@ impl Latency {
 
     /// Records an overdue read. A response that never arrives yields no sample, so the time waited
     /// so far counts as one.
-    pub(crate) fn record_late_read(&mut self, node: NodeId, sent: Mono, now: Mono) {
+    pub(super) fn record_late_read(&mut self, node: NodeId, sent: Mono, now: Mono) {
         let silent = self.silent.remove(&node);
         self.record_read(node, sent, now);
         self.record_timeout(node, silent, now);
     }
 
     /// Records an overdue forwarded write.
-    pub(crate) fn record_late_write(&mut self, node: NodeId, sent: Mono, now: Mono) {
+    pub(super) fn record_late_write(&mut self, node: NodeId, sent: Mono, now: Mono) {
         let silent = self.silent.remove(&node);
         self.record_write(node, sent, now);
         self.record_timeout(node, silent, now);
@@ -114,14 +114,14 @@ impl Latency {
     }
 
     /// Whether a node's circuit is open, and no probe is due.
-    pub(crate) fn is_unresponsive(&self, node: NodeId, now: Mono) -> bool {
+    pub(super) fn is_unresponsive(&self, node: NodeId, now: Mono) -> bool {
         self.silent
             .get(&node)
             .is_some_and(|&(timeouts, probe)| timeouts >= TIMEOUTS_MAX && now < probe)
     }
 
     /// Moves nodes with an open circuit to the end, except those that are due for a probe.
-    pub(crate) fn demote_unresponsive(&mut self, nodes: &mut [NodeId], now: Mono) {
+    pub(super) fn demote_unresponsive(&mut self, nodes: &mut [NodeId], now: Mono) {
         if self.silent.is_empty() {
             return;
         }
@@ -150,24 +150,24 @@ impl Latency {
         self.last_full == Some(node) && self.is_avoided(node, now)
     }
 
-    pub(crate) fn avoided(&self, now: Mono) -> Vec<NodeId> {
+    pub(super) fn avoided(&self, now: Mono) -> Vec<NodeId> {
         self.avoided.keys().copied().filter(|&node| self.is_avoided(node, now)).collect()
     }
 
     /// When to hedge a read that was just sent to `node`: after min(p99, 50 ms).
-    pub(crate) fn hedge_at(&self, node: NodeId, now: Mono) -> Mono {
+    pub(super) fn hedge_at(&self, node: NodeId, now: Mono) -> Mono {
         let p99 = self.reads.get(&node).copied().unwrap_or(READ_START_US);
         Mono(self.earliest_answer(node, now).0 + p99.clamp(FLOOR_US, HEDGE_MS_MAX * 1_000))
     }
 
     /// When to stop waiting for a read at `node` and ask another replica.
-    pub(crate) fn read_timeout(&self, node: NodeId, now: Mono) -> Mono {
+    pub(super) fn read_timeout(&self, node: NodeId, now: Mono) -> Mono {
         let p99 = self.reads.get(&node).copied().unwrap_or(READ_START_US);
         timeout(p99, self.earliest_answer(node, now))
     }
 
     /// When to stop waiting for a write forwarded to `node` and ask another replica.
-    pub(crate) fn write_timeout(&self, node: NodeId, now: Mono) -> Mono {
+    pub(super) fn write_timeout(&self, node: NodeId, now: Mono) -> Mono {
         let p99 = self.writes.get(&node).copied().unwrap_or(WRITE_START_US);
         timeout(p99, self.earliest_answer(node, now))
     }
@@ -178,7 +178,7 @@ impl Latency {
     }
 
     /// Takes one hedge from the budget, if it has one.
-    pub(crate) fn spend_hedge(&mut self) -> bool {
+    pub(super) fn spend_hedge(&mut self) -> bool {
         let rest = self.credit.checked_sub(READS_PER_HEDGE);
         self.credit = rest.unwrap_or(self.credit);
         rest.is_some()

@@ -1,8 +1,7 @@
 //! Requests for the consensus log. Any feature may queue one here, and the router hands it to
 //! `consensus/client/` in the same step.
 
-use super::context::Context;
-use super::operations::OperationId;
+use super::{Context, OperationId};
 use crate::api::collection::KindExt;
 use crate::api::{
     Attempt, Command, Condition, Consistency, Fault, Known, Op, Rejection, Reply, Request,
@@ -12,13 +11,10 @@ use crate::causality::{Object, PartitionClock, decode_context};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId};
 use crate::redis::needs_level;
-use crate::seq::Seq;
 use crate::shard::protocol::consensus::{Job, Registration, Task};
-use crate::shard::protocol::copies::Copies;
-use crate::shard::protocol::{Origin, Ticket, byte};
-use crate::shard::replica::requests::identity;
-use crate::shard::view::plan::is_ordered_change;
-use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing};
+use crate::shard::protocol::{Copies, Origin, Seq, Ticket, byte};
+use crate::shard::replica::identity;
+use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, is_ordered_change};
 use crate::time::Mono;
 
 /// A request that a feature has submitted, and that has not been sent to a leader yet.
@@ -228,6 +224,7 @@ fn place_all(cx: &mut Context<'_>, origin: Origin, op: &Op) -> Result<KeyPlaceme
 
 /// The command that does what an operation does. The log leaves no siblings, so a write replaces
 /// every version whatever its context says.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
 fn command(op: Op, partition: PartitionId) -> Result<Command, Fault> {
     if let Op::Put { context: WriteContext::Token(token), .. }
     | Op::Delete { context: WriteContext::Token(token), .. } = &op
@@ -243,14 +240,7 @@ fn command(op: Op, partition: PartitionId) -> Result<Command, Fault> {
         Op::Delete { key, .. } => Command::Delete { key, condition },
         Op::Expire { key, expiry, only_if } => Command::Expire { key, expiry, only_if },
         Op::Batch { items, .. } => Command::SetMany { items },
-        Op::Scan(_)
-        | Op::Count { .. }
-        | Op::Explain { .. }
-        | Op::Outcome { .. }
-        | Op::Conflicts { .. }
-        | Op::Verify { .. }
-        | Op::Search(_)
-        | Op::Define(_) => unreachable!("only reads and writes of keys become commands"),
+        _ => unreachable!("only reads and writes of keys become commands"),
     })
 }
 

@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::marks::sometimes;
-use crate::seq::Seq;
-use crate::shard::protocol::Message;
+use crate::shard::protocol::{Message, Seq};
 
 /// The queue of a shard's messages to itself.
 #[derive(Debug, Default)]

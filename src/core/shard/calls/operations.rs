@@ -26,7 +26,7 @@ pub(crate) trait Operation: ShardState {
     fn wake(&self) -> Mono;
 
     /// Handles an event. A response of the wrong type comes from a faulty peer, and is ignored.
-    fn on_event(
+    fn step(
         self: Box<Self>,
         cx: &mut Context<'_>,
         owner: &mut Self::Owner,
@@ -81,13 +81,13 @@ impl<O: Operation> AnyOperation for O {
         event: Event,
     ) {
         let owner = owner.downcast_mut().expect("the router lends an operation its owner");
-        let next = self.on_event(cx, owner, event);
+        let next = self.step(cx, owner, event);
         cx.wait(id, next);
     }
 }
 
 /// Identifies one in-flight operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct OperationId(u64);
 
 /// Which request of an operation a response answers, and who sent it.
@@ -107,6 +107,18 @@ pub(crate) struct Operations {
     running: BTreeMap<OperationId, (Mono, Box<dyn AnyOperation>)>,
     timers: BTreeSet<(Mono, OperationId)>,
     next: u64,
+}
+
+impl Responder {
+    /// The responder within a range of request indexes that begins at `first`.
+    pub(crate) fn counted_from(self, first: usize) -> Self {
+        Self { request_index: self.request_index.wrapping_sub(first), ..self }
+    }
+
+    /// For request indexes in groups of `size`: the group, and the responder within it.
+    pub(crate) fn in_group(self, size: usize) -> (usize, Self) {
+        (self.request_index / size, Self { request_index: self.request_index % size, ..self })
+    }
 }
 
 impl OperationId {

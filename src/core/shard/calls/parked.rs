@@ -12,8 +12,7 @@ use crate::api::{Holding, Reply, Request};
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::Token;
 use crate::limits::PARKED_INPUTS_MAX;
-use crate::seq::Seq;
-use crate::shard::protocol::{Message, Nack, Origin, ReadAnswer, Recollection, Ticket};
+use crate::shard::protocol::{Message, Nack, Origin, ReadAnswer, Recollection, Seq, Ticket};
 use crate::time::Mono;
 
 /// An input that can be run again.

@@ -2,7 +2,6 @@
 
 use super::context::Context;
 use crate::api::{Expiry, Fault, Op};
-use crate::cluster::{Layout, LayoutExt};
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
@@ -30,7 +29,7 @@ impl Context<'_> {
     }
 
     fn follows_fastest_clock(&self) -> bool {
-        self.view.layout().is_some_and(Layout::has_level_3) && !planted(ExtraBug::SetTrustsOwnClock)
+        self.view.has_level_3() && !planted(ExtraBug::SetTrustsOwnClock)
     }
 
     /// Refuses to lead a write that depends on a suspect clock. Another replica may lead it.

@@ -39,7 +39,8 @@ fn agrees(read: &KeyBasis, other: &Object, has_plain_writes: bool) -> bool {
     let knows_less = || {
         !other.dots().eq(read.dots.iter().copied()) || !is_exact && !other.ctx.dominates(&read.ctx)
     };
-    // A plain write that only the leader holds needs a retry marker (`majority_read.rs`).
+    // A plain write that only the leader holds needs a retry marker
+    // (`leader/round/majority_read.rs`).
     let catches_up =
         read.is_written && read.dots.iter().all(|&dot| dot.actor.is_log() || other.ctx.covers(dot));
     !knows_more && (catches_up || !knows_less() || planted(Bug::LogReadNotWrittenBack))

@@ -12,10 +12,9 @@ use super::client::routing;
 use super::commands::{OWNERS_MAX, Swept, has_checked};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
-use crate::seq::Seq;
 use crate::shard::calls::Context;
-use crate::shard::protocol::PAGE_BUCKET;
 use crate::shard::protocol::consensus::Sweep;
+use crate::shard::protocol::{PAGE_BUCKET, Seq};
 use crate::shard::replica::partition::dropped::DroppedHeads;
 use crate::time::Mono;
 

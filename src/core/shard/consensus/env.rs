@@ -6,17 +6,14 @@ use super::client::LogClient;
 use super::quorums::Quorums;
 use super::snapshots::Snapshots;
 use crate::causality::{Dot, NodeId, Object};
-use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId, Token};
-use crate::seq::Seq;
 use crate::shard::calls::{COLD_READS_MAX, Context, Fetch, Reader, fetch};
 use crate::shard::protocol::consensus::{Body, Envelope, LogEntry};
-use crate::shard::protocol::{Message, PAGE_BUCKET, ReadAnswer, ReplicaItem};
+use crate::shard::protocol::{Message, PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq};
 use crate::shard::replica::partition::undo::has_head;
 use crate::shard::replica::{Duty, Partition, Records, is_in_index};
-use crate::shard::replication::anti_entropy::AntiEntropy;
-use crate::shard::replication::serve;
 use crate::shard::replication::serve::Local;
+use crate::shard::replication::{AntiEntropy, serve};
 use crate::shard::view::Quorum;
 use crate::time::Mono;
 
@@ -52,14 +49,6 @@ impl Env<'_, '_> {
 
     pub(super) fn owned(&self) -> &Partition {
         self.cx.partitions.owned(self.partition).expect("a log runs at a replica")
-    }
-
-    pub(super) fn has_level_3(&self) -> bool {
-        self.cx.view.layout().is_some_and(Layout::has_level_3)
-    }
-
-    pub(super) fn has_level_4(&self) -> bool {
-        self.cx.view.layout().is_some_and(Layout::has_level_4)
     }
 
     pub(super) fn has_snapshots(&self) -> bool {

@@ -10,12 +10,12 @@
 //! | `client/` | the coordinator: which requests use the log, and finding the leader |
 //! | `leader/` | winning a ballot, reading and evaluating requests, holding replies back |
 //! | `commands/` | what each command does, as a pure function of the keys that it reads |
-//! | `acceptor`, `follower`, `last_vote` | what every replica does |
-//! | `basis`, `doubt` | a write in one round: checking what it has read; reads that meet a vote |
-//! | `election`, `fitness` | failover; when a node should not lead |
+//! | `log/` | what every replica does: voting, following and failover |
+//! | `basis` | checking what a write in one round has read |
+//! | `fitness` | when a node should not lead |
 //! | `pages`, `collector` | the pages of collections; when their garbage is collected |
 //! | `snapshots`, `undo` | what the log has replaced during a backup; and during a catch-up |
-//! | `quorums`, `copies` | ring changes; the levels `local` and `each` |
+//! | `quorums` | whose votes count, also during ring changes |
 //! | `results`, `recent` | retries by clients; retries by coordinators |
 //!
 //! Messages are queued as they arrive and handled at the end of the turn, so that the requests of
@@ -85,15 +85,11 @@ use crate::cluster::Layout;
 use crate::hash::{BucketId, PartitionId, Token};
 use crate::limits::{COLLECTION_PAGE_BYTES, LOG_QUEUE_REQUESTS_MAX};
 use crate::marks::sometimes;
-use crate::seq::Seq;
 use crate::shard::calls::{Context, refuse_message};
 use crate::shard::protocol::consensus::{Body, Done, Envelope};
-use crate::shard::protocol::{ACCEPTOR_BUCKET, Message, Nack, Route};
-use crate::shard::replica::Partition;
-use crate::shard::replica::forwards::Forwards;
-use crate::shard::replica::partition::doubt::Doubt;
-use crate::shard::replication::anti_entropy::AntiEntropy;
-use crate::shard::replication::ring::ConsensusLogs;
+use crate::shard::protocol::{ACCEPTOR_BUCKET, Message, Nack, Route, Seq};
+use crate::shard::replica::{Doubt, Forwards, Partition};
+use crate::shard::replication::{AntiEntropy, ConsensusLogs};
 use crate::time::Mono;
 use client::LogClient;
 pub(crate) use client::routing;

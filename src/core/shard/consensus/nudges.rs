@@ -5,9 +5,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::Consensus;
-use super::client::routing;
 use super::log::ConsensusLog;
+use super::{Consensus, routing};
 use crate::hash::PartitionId;
 use crate::shard::calls::Context;
 

@@ -12,8 +12,7 @@ use crate::hash::{Key, Token};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{COLD_READS_MAX, Fetch};
-use crate::shard::protocol::PAGE_BUCKET;
-use crate::shard::protocol::buckets::spread;
+use crate::shard::protocol::{PAGE_BUCKET, spread};
 use crate::shard::replica::is_in_index;
 
 /// The most that a leader keeps of the pages that its requests have loaded.
@@ -135,7 +134,7 @@ impl ReadPages {
 
     /// The records that store the pages which the round has written.
     pub(super) fn records(&self, env: &mut Env<'_, '_>, written: Pages) -> Pages {
-        if written.is_empty() || !env.has_level_4() {
+        if written.is_empty() || !env.cx.view.has_level_4() {
             return written;
         }
         let mut records = Pages::new();

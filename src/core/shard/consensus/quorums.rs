@@ -13,8 +13,8 @@ use crate::causality::NodeId;
 use crate::cluster::ring::Stage;
 use crate::cluster::{Layout, LayoutExt, LayoutRingExt};
 use crate::hash::PartitionId;
+use crate::shard::protocol::Copies;
 use crate::shard::protocol::consensus::Ballot;
-use crate::shard::protocol::copies::Copies;
 use crate::shard::replica::partition::doubt::REPLICAS_MIN;
 use crate::shard::view::{Quorum, ShardView};
 
@@ -76,7 +76,7 @@ impl<'a> Quorums<'a> {
         self.current.len() == 1
     }
 
-    /// Whether votes can stand in for values (`log/doubt.rs`).
+    /// Whether votes can stand in for values (`replica/partition/doubt.rs`).
     pub(super) fn has_doubts(&self) -> bool {
         !self.has_primary && self.current.len() >= REPLICAS_MIN
     }

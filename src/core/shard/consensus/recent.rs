@@ -20,9 +20,8 @@ use crate::api::RequestId;
 use crate::causality::{Dot, Entry, Object};
 use crate::hash::{Key, Token};
 use crate::limits::{LOG_RECENT_BYTES_MAX, LOG_RECENT_MS};
-use crate::shard::protocol::buckets::encode;
 use crate::shard::protocol::consensus::{EntryId, Head, LogEntry};
-use crate::shard::protocol::{RESULT_BUCKET, ReplicaItem};
+use crate::shard::protocol::{RESULT_BUCKET, ReplicaItem, encode};
 use crate::time::{Hlc, Mono};
 
 /// The memory that an entry's results take besides their encoding, in bytes.

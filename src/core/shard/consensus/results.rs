@@ -25,10 +25,9 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::commands::Workspace;
+use super::commands::{self, Workspace};
 use super::env::Env;
-use super::recent::RecentResults;
-use super::{commands, recent};
+use super::recent::{self, RecentResults};
 use crate::api::{Command, Fault, Known, Reply, RequestId, Settled};
 use crate::causality::{Actor, Dot, Object};
 use crate::hash::{Fingerprint, Key, Token, fold};
@@ -37,9 +36,8 @@ use crate::limits::{LOG_RESULT_MS_MIN, REQUEST_MEMORY_MS, TIMEOUT_MS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{COLD_READS_MAX, Fetch};
-use crate::shard::protocol::buckets::encode;
 use crate::shard::protocol::consensus::{Head, Job, Task, Window};
-use crate::shard::protocol::{RESULT_BUCKET, ReplicaItem};
+use crate::shard::protocol::{RESULT_BUCKET, ReplicaItem, encode};
 use crate::time::{Mono, Now};
 
 /// The memory that a result takes besides its reply, in bytes.

@@ -7,15 +7,14 @@ use bytes::Bytes;
 
 use super::Shard;
 use crate::api::collection::Kind;
-use crate::api::{Attempt, Expiry, Policy, Reply, RequestId, WriteContext};
+use crate::api::{Expiry, Policy, Reply, RequestId, WriteContext};
 use crate::causality::{Entry, Object};
 use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, Key, PartitionId, Token, slot};
 use crate::limits::{UNDURABLE_BYTES_MAX, WRITE_TIMEOUT_MS};
 use crate::planted::{Bug, planted};
 use crate::shard::protocol::{Late, Origin, Output, Ticket};
-use crate::shard::replica::partition::{Seen, Write, WriteEffect};
-use crate::shard::replica::{Duty, Lookup, Table};
+use crate::shard::replica::{Duty, Lookup, Table, Write, WriteEffect};
 use crate::time::Now;
 
 /// A command must take the ordinary path. Nothing was changed.
@@ -120,21 +119,7 @@ impl Shard {
         {
             return Err(Declined);
         }
-        let write = Write {
-            key: key.clone(),
-            value: Some(value),
-            expiry: Expiry::Never,
-            seen: Seen::All,
-            hlc: cx.timestamp(),
-            rid: 0,
-            identity: None,
-            attempt: Attempt::First,
-            done: None,
-            keeps_value: false,
-            origin: None,
-            keeps_losers: false,
-            is_ordered: true,
-        };
+        let write = Write::new(key.clone(), Some(value), Expiry::Never, cx.timestamp());
         let owned = cx.partitions.owned_mut(partition).filter(|it| it.may(Duty::LeadWrite));
         let WriteEffect::Change(record) =
             owned.ok_or(Declined)?.mint(stored, write, now.unix_ms).effect

@@ -8,33 +8,29 @@ use crate::causality::NodeId;
 use crate::cluster::{Layout, RollbackStatus, View};
 use crate::hash::Token;
 use crate::marks::sometimes;
+use crate::ordering::OrderBy;
 use crate::shard::calls::{Context, Event, Queue, Reader, Waiting, parked, refuse_message};
 use crate::shard::consensus::Consensus;
-use crate::shard::features::admin::bootstrap::Bootstrap;
 use crate::shard::features::admin::verify_keys::listing;
 use crate::shard::features::admin::{explain, verify_clocks};
-use crate::shard::features::eviction::{Evictor, uses};
-use crate::shard::features::redis::{Redis, sentinel};
+use crate::shard::features::eviction::uses;
+use crate::shard::features::redis::sentinel;
 use crate::shard::features::search::feed;
-use crate::shard::features::{changes, conversion, notifications, search};
-use crate::shard::protocol::relay::Relay;
-use crate::shard::protocol::{CallId, Input, Message, Nack};
-use crate::shard::replica::forwards::Forwards;
-use crate::shard::replication::anti_entropy::AntiEntropy;
-use crate::shard::replication::batch::locks::{Address, BatchLocks};
-use crate::shard::replication::batch::log::BatchLogs;
+use crate::shard::features::{
+    Bootstrap, Evictor, Redis, changes, conversion, notifications, search,
+};
+use crate::shard::protocol::{CallId, Input, Message, Nack, Relay};
+use crate::shard::replica::Forwards;
+use crate::shard::replication::batch::locks::Address;
 use crate::shard::replication::batch::log_recovery::LogRecoveryOp;
 use crate::shard::replication::convergent::chunks::serving;
-use crate::shard::replication::convergent::chunks::sweeper::Sweeper;
 use crate::shard::replication::dedup::outcome;
-use crate::shard::replication::dedup::outcome::Inquiry;
-use crate::shard::replication::hints::{Hints, Offer};
-use crate::shard::replication::ownership::Ownership;
-use crate::shard::replication::read::confirm::SharedReads;
 use crate::shard::replication::read::count;
-use crate::shard::replication::ring::{Ring, fence};
-use crate::shard::replication::serve::range_read::Pages;
-use crate::shard::replication::{batch, expiry, ownership, relay, serve};
+use crate::shard::replication::ring::fence;
+use crate::shard::replication::{
+    AntiEntropy, BatchLocks, BatchLogs, Hints, Ownership, Pages, Ring, SharedReads, Sweeper, batch,
+    expiry, ownership, relay, serve,
+};
 
 /// The features of a shard that have state of their own. Only the router sees all of them.
 #[derive(Debug)]
@@ -206,10 +202,7 @@ impl Features {
             Message::Count { call, partition, bucket } => {
                 count::on_count(cx, from, call, partition, bucket);
             }
-            Message::Outcome { call, partition, key, id, deny, left_ms } => {
-                let inquiry = Inquiry { call, partition, key, id, deny, left_ms };
-                outcome::on_outcome(cx, from, inquiry);
-            }
+            Message::Outcome { .. } => outcome::on_outcome(cx, from, message),
             Message::Explain { .. } => explain::on_explain(cx, from, message),
             Message::Verify { call, partition } => {
                 verify_clocks::on_verify(cx, &self.anti_entropy, from, call, partition);
@@ -248,9 +241,7 @@ impl Features {
             Message::CompareKeys { partition } => {
                 self.anti_entropy.on_compare_keys(cx, &self.ring, from, partition);
             }
-            Message::Hint { call, partition, left_ms, target, item } => {
-                self.hints.on_hint(cx, from, Offer { call, partition, left_ms, target, item });
-            }
+            Message::Hint { .. } => self.hints.on_hint(cx, from, message),
         }
     }
 
@@ -327,7 +318,7 @@ impl Features {
     fn rerun_parked(&mut self, cx: &mut Context<'_>, token: Token, queue: Queue) {
         let mut inputs = cx.queues.of(queue).take(token);
         // Run merges first, so that a leader learns if another replica has since applied its write.
-        inputs.make_contiguous().sort_by_key(|(.., waiting)| !waiting.is_merge());
+        inputs.make_contiguous().order_by_key(|(.., waiting)| !waiting.is_merge());
         while let Some((_, deadline, waiting)) = inputs.pop_front() {
             let left_ms = deadline.ms_since(cx.now.mono);
             let left_ms = u32::try_from(left_ms).unwrap_or(u32::MAX);

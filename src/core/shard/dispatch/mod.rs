@@ -22,7 +22,6 @@ use crate::prefetch;
 use crate::redis::notifications::EventFlags;
 use crate::redis::pubsub::{Change, Delivery, Subscriber};
 use crate::search::Job;
-use crate::seq::Seq;
 use crate::shard::calls::Operations;
 use crate::shard::calls::context::{Shared, TurnBudget};
 use crate::shard::calls::health::NodeHealth;
@@ -31,28 +30,18 @@ use crate::shard::calls::loader::Loader;
 use crate::shard::calls::loopback::Loopback;
 use crate::shard::calls::parked::WaitQueues;
 use crate::shard::consensus::Consensus;
-use crate::shard::features::admin::bootstrap::Bootstrap;
-use crate::shard::features::eviction::Evictor;
-use crate::shard::features::notifications::Notifier;
-use crate::shard::features::redis::Redis;
-use crate::shard::features::{changes, redis};
-use crate::shard::protocol::{Counters, Input, Output, Recovered, ShardId, Ticket};
-use crate::shard::replica::clocks::Clocks;
-use crate::shard::replica::forwards::Forwards;
-use crate::shard::replica::memory::{MemoryBudget, MemoryUse};
-use crate::shard::replica::partition::owned::Partitions;
-use crate::shard::replica::repairs::RepairSchedule;
-use crate::shard::replica::requests::RequestTable;
-use crate::shard::replica::{Duty, Partition, Table};
-use crate::shard::replication::anti_entropy::{AntiEntropy, Divergence, SiteLags, SyncConfig};
-use crate::shard::replication::batch::locks::BatchLocks;
-use crate::shard::replication::batch::log::BatchLogs;
-use crate::shard::replication::convergent::chunks::sweeper::Sweeper;
-use crate::shard::replication::hints::{HintBytes, Hints, HintsHeld};
-use crate::shard::replication::ownership::Ownership;
-use crate::shard::replication::read::confirm::SharedReads;
-use crate::shard::replication::ring::{Rebuilds, Ring};
-use crate::shard::replication::serve::range_read::Pages;
+use crate::shard::features::{Bootstrap, Evictor, Notifier, Redis, changes, redis};
+use crate::shard::protocol::{Counters, Input, Output, Recovered, Seq, ShardId, Ticket};
+use crate::shard::replica::{
+    Clocks, Duty, Forwards, MemoryBudget, MemoryUse, Partition, Partitions, RepairSchedule,
+    RequestTable, Table,
+};
+use crate::shard::replication::anti_entropy::{Divergence, SyncConfig};
+use crate::shard::replication::hints::{HintBytes, HintsHeld};
+use crate::shard::replication::{
+    AntiEntropy, BatchLocks, BatchLogs, Hints, Ownership, Pages, Rebuilds, Ring, SharedReads,
+    SiteLags, Sweeper,
+};
 use crate::shard::view::ShardView;
 use crate::time::{ClockCheck, ClockRange, Mono, Now};
 pub(crate) use inputs::Features;
@@ -261,7 +250,7 @@ impl Shard {
         self.shared.clocks.check = check;
     }
 
-    /// Takes what the control plane has read of the other members' clocks (`wrong_clock.rs`).
+    /// Takes what the control plane has read of the other members' clocks (`replica/clocks.rs`).
     pub(crate) fn report_clocks(&mut self, range: ClockRange) {
         self.shared.clocks.write.report(range);
         self.shared.clocks.median = range.median;

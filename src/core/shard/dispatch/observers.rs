@@ -5,9 +5,7 @@
 use std::mem;
 
 use crate::shard::calls::Context;
-use crate::shard::features::changes::Journal;
-use crate::shard::features::notifications::Notifier;
-use crate::shard::features::search::IndexFeed;
+use crate::shard::features::{IndexFeed, Journal, Notifier};
 use crate::shard::replica::partition::stream::Changed;
 
 /// Within a step, use them only through [`Observers::with`].

@@ -7,29 +7,23 @@ use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
 use crate::limits::TIMEOUT_MS_MAX;
 use crate::redis::{Evaluated, Refusal, Value};
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Queue, Waiting};
 use crate::shard::consensus::routing;
 use crate::shard::features::admin::buckets::DefineOp;
 use crate::shard::features::admin::census;
 use crate::shard::features::admin::explain::ExplainOp;
 use crate::shard::features::admin::verify_clocks::VerifyClocksOp;
-use crate::shard::features::changes::ChangesOp;
-use crate::shard::features::conversion;
 use crate::shard::features::eviction::levels;
-use crate::shard::features::redis::BroadcastOp;
-use crate::shard::features::search::SearchOp;
-use crate::shard::protocol::{CallId, Nack, Origin, Ticket};
+use crate::shard::features::{BroadcastOp, ChangesOp, SearchOp, conversion};
+use crate::shard::protocol::{CallId, Nack, Origin, Seq, Ticket};
 use crate::shard::replication::convergent::chunks::reading;
 use crate::shard::replication::dedup::outcome::OutcomeOp;
 use crate::shard::replication::read::count::CountOp;
-use crate::shard::replication::read::scan::ScanOp;
 use crate::shard::replication::write::pre_read::Asked;
 use crate::shard::replication::write::{Admission, lead};
-use crate::shard::replication::{batch, convergent, write};
-use crate::shard::view::ShardView;
+use crate::shard::replication::{ScanOp, batch, convergent, write};
 use crate::shard::view::conversion::check_request;
-use crate::shard::view::plan::Path;
+use crate::shard::view::{Path, ShardView};
 
 impl Features {
     /// Handles a client request. Every path from here produces exactly one reply.
@@ -122,6 +116,7 @@ impl Features {
     }
 
     /// Coordinates a write that another shard forwarded to this replica.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
     pub(crate) fn on_forward(
         &mut self,
         cx: &mut Context<'_>,
@@ -158,18 +153,7 @@ impl Features {
             Op::Batch { .. } => {
                 batch::on_forward(cx, origin, (*request).clone()).map(|()| Admission::Done)
             }
-            Op::Get { .. }
-            | Op::Scan(_)
-            | Op::Count { .. }
-            | Op::Explain { .. }
-            | Op::Verify { .. }
-            | Op::Outcome { .. }
-            | Op::Search(_)
-            | Op::Define(_)
-            | Op::Conditional(_)
-            | Op::Conflicts { .. } => {
-                Err(Fault::BadRequest { text: String::from("only writes are forwarded") })
-            }
+            _ => Err(Fault::BadRequest { text: String::from("only writes are forwarded") }),
         };
         write::park_or_fail(cx, origin, partition, request, admission);
     }

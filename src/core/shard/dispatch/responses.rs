@@ -5,16 +5,11 @@ use std::any::TypeId;
 use super::inputs::Features;
 use crate::causality::NodeId;
 use crate::marks::sometimes;
-use crate::seq::Seq;
 use crate::shard::calls::operations::AnyOperation;
 use crate::shard::calls::{Context, Event, OperationId, Responder};
-use crate::shard::features::changes::Journal;
-use crate::shard::features::redis::Redis;
-use crate::shard::features::search::IndexFeed;
-use crate::shard::protocol::{CallId, Message};
-use crate::shard::replication::anti_entropy::AntiEntropy;
-use crate::shard::replication::batch::log::BatchLogs;
-use crate::shard::replication::hints::Hints;
+use crate::shard::features::{IndexFeed, Journal, Redis};
+use crate::shard::protocol::{CallId, Message, Seq};
+use crate::shard::replication::{AntiEntropy, BatchLogs, Hints};
 
 impl Features {
     /// Routes a response to its operation. Responses to finished operations are dropped.

@@ -7,3 +7,10 @@ pub(crate) mod eviction;
 pub(crate) mod notifications;
 pub(crate) mod redis;
 pub(crate) mod search;
+
+pub(crate) use admin::bootstrap::Bootstrap;
+pub(crate) use changes::{ChangesOp, Journal};
+pub(crate) use eviction::Evictor;
+pub(crate) use notifications::Notifier;
+pub(crate) use redis::{BroadcastOp, Redis};
+pub(crate) use search::{IndexFeed, SearchOp};

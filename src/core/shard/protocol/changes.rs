@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::io::ShardId;
-use super::message::{CallId, Message, Route};
+use super::{CallId, Message, Route, ShardId};
 use crate::api::Read;
 use crate::api::changes::KeyFilter;
 use crate::causality::{NodeId, NodeTag, PartitionClock};

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::copies::Copies;
-use super::message::{CallId, ReplicaItem, Route};
+use super::{CallId, Copies, ReplicaItem, Route};
 use crate::api::transaction::Arrival;
 use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
 use crate::causality::{Dot, Dots, NodeId, Object, PartitionClock, VersionVector};
@@ -17,8 +16,8 @@ use crate::redis::eval::relocation;
 /// A Paxos ballot. Ballots are ordered field by field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Ballot {
-    /// The quorums that it uses (see `quorums.rs`). A leader with an outdated ring cannot outbid
-    /// one with a newer ring.
+    /// The quorums that it uses (see `consensus/quorums.rs`). A leader with an outdated ring cannot
+    /// outbid one with a newer ring.
     pub(crate) epoch: u64,
     /// The term.
     pub(crate) round: u64,
@@ -49,7 +48,7 @@ pub(crate) struct Head {
     pub(crate) window: Window,
 }
 
-/// The result records that exist once an entry is applied (see `results.rs`).
+/// The result records that exist once an entry is applied (see `consensus/results.rs`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Window {
     /// The number of the oldest record.
@@ -66,7 +65,8 @@ pub(crate) struct Window {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LogEntry {
     pub(crate) head: Head,
-    /// One item for each key that it writes, and perhaps one for its results (`recent.rs`).
+    /// One item for each key that it writes, and perhaps one for its results
+    /// (`consensus/recent.rs`).
     pub(crate) items: Vec<ReplicaItem>,
     /// Whether it stores new values, which a full disk refuses.
     pub(crate) adds: bool,

@@ -5,14 +5,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::message::{CallId, Message};
-use super::stamp::Stamp;
+use super::{CallId, Message, Seq, Stamp};
 use crate::api::search::Definition;
 use crate::api::{BucketChange, Fault, Op, Reply, Request, RequestId};
 use crate::causality::{NodeId, PartitionClock};
 use crate::cluster::View;
 use crate::hash::{Key, PartitionId, Token};
-use crate::seq::Seq;
 use crate::time::{Hlc, Mono};
 
 /// Identifies one client request between shell and shard. Each ticket gets exactly one reply.

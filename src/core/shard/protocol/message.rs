@@ -5,14 +5,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::changes::ChangesMessage;
-use super::chunks::ChunkRequest;
 use super::confirm::Confirmation;
 use super::consensus::Envelope;
-use super::io::ShardId;
 pub use super::relay::{Payload, Relay};
 pub use super::ring::{Requests, RequestsPage, RingMessage};
 use super::search::SearchMessage;
-use super::stamp::Stamp;
+use super::{ChunkRequest, ShardId, Stamp};
 use crate::api::{
     Attempt, BatchKind, Cause, Fault, Holding, Item, Reply, Request, RequestId, Scan,
 };
@@ -308,7 +306,7 @@ pub enum Message {
     /// A request to a search index, or its response. Sent only at feature level 2.
     Search(Box<SearchMessage>),
     /// A read, page or count for a quorum. The replica first settles the vote that may stand in for
-    /// an acknowledged write (`consensus/log/doubt.rs`). Sent from feature level 4 on.
+    /// an acknowledged write (`replica/partition/doubt.rs`). Sent from feature level 4 on.
     Settled(Box<Self>),
     /// A request to confirm the versions of several keys, or its response.
     Confirm(Box<Confirmation>),

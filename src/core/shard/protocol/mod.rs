@@ -14,10 +14,16 @@ pub(crate) mod ring;
 pub(crate) mod search;
 pub(crate) mod stamp;
 
+pub(crate) use self::ring::{Cursor, Requests, RequestsPage, RingMessage};
+pub(crate) use crate::seq::Seq;
 pub use buckets::{
     ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, HINT_BUCKET, PAGE_BUCKET, REFUSED_BUCKET, RESULT_BUCKET,
     TOKEN_TOMBSTONE_BUCKET, UNDO_BUCKET,
 };
+pub(crate) use buckets::{encode, spread};
+pub use chunks::ChunkRequest;
+pub(crate) use chunks::Selection;
+pub(crate) use copies::Copies;
 pub(crate) use faults::{byte, describe_refusal, overloaded, unavailable};
 pub(crate) use io::Origin;
 pub use io::{Counters, Input, Late, Output, Recovered, ShardId, Ticket};
@@ -26,4 +32,6 @@ pub(crate) use message::{
     CallId, HoldWork, Nack, PageOf, ReadAnswer, Recollection, ReplicaItem, Route, Witness,
     bytes_of, remaining_ms_ceil, remaining_ms_floor,
 };
+pub use relay::RelayExt;
+pub(crate) use relay::{Payload, Relay};
 pub use stamp::Stamp;

@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::message::Route;
-use super::stamp::Stamp;
+use super::{Route, Stamp};
 use crate::api::RequestId;
 use crate::causality::PartitionClock;
 use crate::hash::{Key, PartitionId, Token};

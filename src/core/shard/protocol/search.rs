@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::io::ShardId;
-use super::message::{CallId, Message, Route};
+use super::{CallId, Message, Route, ShardId};
 use crate::hash::{Key, PartitionId};
 use crate::search::protocol::{Asker, IndexAnswer, IndexRequest, PageRequest};
 

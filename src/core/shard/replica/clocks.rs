@@ -1,8 +1,8 @@
 //! How a shard copes with wall clocks that are wrong, its own or another node's.
 //!
-//! Writes are timestamped by the fastest clock (`write/clock.rs`). Expiry follows the local one. So
-//! a node whose clock a majority contradicts is *suspect*: it purges nothing, leads no write that
-//! sets or judges an expiry, and leads no partition's log. Other replicas take over.
+//! Writes are timestamped by the fastest clock (`replica/write_clock.rs`). Expiry follows the local
+//! one. So a node whose clock a majority contradicts is *suspect*: it purges nothing, leads no
+//! write that sets or judges an expiry, and leads no partition's log. Other replicas take over.
 //!
 //! A purge cannot be undone, so it also waits for the median of the clocks. That protects values
 //! where no majority agrees, as with two members.

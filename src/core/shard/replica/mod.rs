@@ -11,7 +11,14 @@ mod status;
 mod table;
 mod write_clock;
 
-pub(crate) use partition::Partition;
+pub(crate) use clocks::Clocks;
+pub(crate) use forwards::Forwards;
+pub(crate) use memory::{MemoryBudget, MemoryUse};
+pub(crate) use partition::doubt::{Doubt, HeldReads};
+pub(crate) use partition::owned::Partitions;
+pub(crate) use partition::{Minted, Partition, Seen, Write, WriteEffect};
+pub(crate) use repairs::RepairSchedule;
+pub(crate) use requests::{FencedRequest, RequestTable, WriteIdentity, identity};
 pub(crate) use status::{Condition, Duty};
-pub(crate) use table::is_in_index;
 pub use table::{Batch, Group, HandMove, IndexEntry, Lookup, Pressure, Record, Records, Table};
+pub(crate) use table::{has_records, is_in_index};

@@ -20,14 +20,14 @@ use bytes::BytesMut;
 
 use super::memory::REQUEST_BYTES;
 use super::table::Record;
-use crate::api;
-use crate::api::{BatchKind, Fault, Request, RequestId, SEVERAL_KEYS};
+use crate::api::{self, BatchKind, Fault, Request, RequestId, SEVERAL_KEYS};
 use crate::causality::{Actor, Dot, Object};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{
     FORWARDED_DEDUP_MS, LOGGED_BATCH_DEDUP_MS, REFUSAL_RECORDS_MAX, REQUEST_MEMORY_MS,
 };
 use crate::marks::sometimes;
+use crate::ordering::OrderBy;
 use crate::planted::{Bug, planted};
 use crate::shard::protocol::{BATCH_LOG_BUCKET, REFUSED_BUCKET, Recovered, Stamp};
 use crate::time::{Hlc, Mono, Now};
@@ -233,7 +233,7 @@ impl RequestTable {
         let mut requests: Vec<_> = self.known.keys().map(request).collect();
         let mut refusals: Vec<Key> = self.refused.values().map(|it| it.0.clone()).collect();
         requests.sort_unstable();
-        refusals.sort_by_key(|key| key.token);
+        refusals.order_by_key(|key| key.token);
         (requests, refusals)
     }
 

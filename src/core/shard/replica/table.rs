@@ -5,8 +5,7 @@ use smallvec::SmallVec;
 use crate::api::Cause;
 use crate::causality::{Dot, Dots, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::seq::Seq;
-use crate::shard::protocol::Stamp;
+use crate::shard::protocol::{Seq, Stamp};
 
 /// The storage of one shard. A put is readable at once and reported durable later.
 pub trait Table {
@@ -191,7 +190,12 @@ pub struct IndexEntry {
 
 /// Whether there is a record at a token. This reads nothing from the disk.
 pub(crate) fn is_in_index(table: &mut dyn Table, token: Token) -> bool {
+    has_records(table, (token, token))
+}
+
+/// Whether a range of tokens has any record, of whatever bucket and however corrupt.
+pub(crate) fn has_records(table: &mut dyn Table, (first, last): (Token, Token)) -> bool {
     let mut found = Vec::new();
-    table.page(token, token, 1, &mut found);
+    table.page(first, last, 1, &mut found);
     !found.is_empty()
 }

@@ -7,11 +7,10 @@ use crate::api::{ConvergentWrite, Expiry};
 use crate::causality::Entry;
 use crate::hash::Key;
 use crate::redis::notifications::{KeyEvent, whole_value_event};
-use crate::seq::Seq;
 use crate::shard::calls::Context;
-use crate::shard::protocol::ReplicaItem;
+use crate::shard::protocol::{ReplicaItem, Seq};
 use crate::shard::replica::partition::stream::Changed;
-use crate::shard::replica::partition::{Minted, Write, WriteEffect};
+use crate::shard::replica::{Minted, Write, WriteEffect};
 
 /// What a write of one key is meant to do.
 #[derive(Clone, Copy, Debug)]

@@ -14,3 +14,14 @@ pub(crate) mod ring;
 pub(crate) mod serve;
 pub(crate) mod undo;
 pub(crate) mod write;
+
+pub(crate) use self::ring::{ConsensusLogs, Rebuilds, Ring};
+pub(crate) use anti_entropy::{AntiEntropy, SiteLag, SiteLags};
+pub(crate) use batch::locks::BatchLocks;
+pub(crate) use batch::log::{BatchLog, BatchLogs, Deletion};
+pub(crate) use convergent::chunks::sweeper::Sweeper;
+pub(crate) use hints::Hints;
+pub(crate) use ownership::Ownership;
+pub(crate) use read::confirm::SharedReads;
+pub(crate) use read::scan::ScanOp;
+pub(crate) use serve::range_read::{Pages, full_page};

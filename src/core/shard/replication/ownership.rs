@@ -3,10 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::anti_entropy::AntiEntropy;
-use super::batch::locks::BatchLocks;
 use super::ring::{Rebuilds, Ring};
-use super::undo;
+use super::{AntiEntropy, BatchLocks, undo};
 use crate::causality::{Actor, NodeId, PartitionClock};
 use crate::cluster::ring::Stage;
 use crate::cluster::{Layout, LayoutRingExt, RollbackStatus, View};
@@ -97,14 +95,8 @@ impl Ownership {
                     } else {
                         is_first_layout
                     };
-                    self.take_over(
-                        cx,
-                        anti_entropy,
-                        view,
-                        layout,
-                        id,
-                        is_alone || was_here && self.has_complete_wal(id, layout),
-                    );
+                    let is_complete = is_alone || was_here && self.has_complete_wal(id, layout);
+                    self.take_over(cx, anti_entropy, view, layout, id, is_complete);
                 }
                 continue;
             };

@@ -10,14 +10,10 @@ use smallvec::SmallVec;
 use crate::causality::NodeId;
 use crate::cluster::{Layout, SiteId};
 use crate::hash::PartitionId;
-use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
-use crate::seq::Seq;
 use crate::shard::calls::Context;
-use crate::shard::protocol::relay::{Payload, Relay, RelayExt};
-use crate::shard::protocol::{Message, ReplicaItem};
+use crate::shard::protocol::{Message, Payload, Relay, RelayExt, ReplicaItem, Seq};
 use crate::shard::view::ShardView;
-use crate::time::Mono;
 
 /// Sends a relayed write to a holder in another site, which passes it on.
 pub(crate) fn send(relay: Relay, cx: &mut Context<'_>, depends_on: Seq, to: NodeId) {
@@ -111,11 +107,4 @@ pub(crate) fn holders_in(view: &ShardView, id: PartitionId, site: SiteId) -> Sma
     let first = usize::from(id.0).checked_rem(holders.len()).unwrap_or(0);
     holders.rotate_left(first);
     holders
-}
-
-/// When acknowledgements that depend on a relay are overdue. That is early enough before the
-/// `deadline` to send the write again.
-pub(crate) fn overdue_at(cx: &Context<'_>, id: PartitionId, deadline: Mono) -> Mono {
-    let wait_ms = cx.latency.round_trips.farthest_ms(cx.view.holders(id)) + REPLICA_TIMEOUT_MS;
-    cx.now.mono.plus_ms(wait_ms.min(deadline.ms_since(cx.now.mono) / 2))
 }

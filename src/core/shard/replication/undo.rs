@@ -2,7 +2,7 @@
 //!
 //! Anti-entropy brings pages in any order, so until it has finished the replica's trees are *torn*:
 //! they are no state of the log. If the other replicas are lost meanwhile, the undo log leads back
-//! to the last state that was whole (`leader/rollback.rs`). Otherwise it is deleted.
+//! to the last state that was whole (`consensus/leader/rollback.rs`). Otherwise it is deleted.
 //!
 //! The undo log is a stack of numbered records that never leave the node. Each is put before the
 //! change that it undoes. An empty one voids all below it, which can then be deleted at leisure.
@@ -17,8 +17,7 @@ use crate::causality::{Actor, ActorExt, Dot, Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
-use crate::shard::protocol::buckets::{encode, spread};
-use crate::shard::protocol::{PAGE_BUCKET, UNDO_BUCKET};
+use crate::shard::protocol::{PAGE_BUCKET, UNDO_BUCKET, encode, spread};
 use crate::shard::replica::partition::undo::{Span, State, UndoLog, has_head};
 use crate::shard::replica::{Duty, Partition, Record, is_in_index};
 use crate::time::Hlc;

@@ -3,6 +3,7 @@
 #![expect(clippy::wildcard_enum_match_arm, reason = "a test names what it is about, and no more")]
 
 mod buckets;
+mod collector;
 pub(super) mod harness;
 mod hints;
 mod left_behind;

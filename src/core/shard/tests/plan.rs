@@ -8,8 +8,8 @@ use super::LEVELS;
 use super::harness::world::{Faults, World, delete, expire, put};
 use crate::api::{Consistency, Expiry, OnlyIf, Op, Request, RequestId, WriteContext};
 use crate::hash::{BucketId, Key};
-use crate::shard::view::ShardView;
-use crate::shard::view::plan::{Facts, Path, plan};
+use crate::shard::view::plan::plan;
+use crate::shard::view::{Facts, Path, ShardView};
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
 

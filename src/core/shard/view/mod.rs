@@ -16,6 +16,7 @@ use crate::causality::NodeId;
 use crate::cluster::{Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, Phase, View};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::shard::protocol::{Message, Nack, describe_refusal, overloaded};
+pub(crate) use plan::{Facts, Path, is_ordered_change, plan_at_leader};
 pub(crate) use quorum::{Demand, Quorum};
 pub(crate) use replica_set::{KeyPlacement, REPLICA_SET_MAX, ReplicaSet, Routing};
 use sites::SiteIndex;
@@ -95,6 +96,11 @@ impl ShardView {
     pub(crate) fn name(&self, node: NodeId) -> String {
         let role = self.layout().and_then(|layout| layout.roles.get(&node));
         role.map_or_else(|| node.to_string(), |role| role.name.clone())
+    }
+
+    /// Says that a node is unreachable, for error messages.
+    pub(crate) fn unreachable(&self, node: NodeId) -> String {
+        format!("{} cannot be reached", self.name(node))
     }
 
     /// Converts a peer refusal to a client fault.
@@ -206,6 +212,10 @@ impl ShardView {
 
     pub(crate) fn is_linearizable(&self, bucket: BucketId) -> bool {
         self.layout().is_some_and(|layout| layout.is_linearizable(bucket))
+    }
+
+    pub(crate) fn has_level_3(&self) -> bool {
+        self.layout().is_some_and(Layout::has_level_3)
     }
 
     pub(crate) fn has_level_4(&self) -> bool {

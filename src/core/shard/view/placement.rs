@@ -1,5 +1,5 @@
 //! Refuses requests that were made under another single-partition or convergent policy than the
-//! current one, and those for a bucket whose policy is changing (`admin/partitioning.rs`).
+//! current one, and those for a bucket whose policy is changing (`features/admin/partitioning.rs`).
 //!
 //! The coordinator checks every request. Whoever gives a write its dot checks it again, because the
 //! coordinator may not have had the newest layout.

@@ -32,10 +32,8 @@
 //! * A partition's only replica skips its idle log for the last two kinds, unless they have a
 //!   request id. That changes no result.
 
-use super::ShardView;
 use super::placement::reads_members;
-use super::quorum::{Demand, Quorum};
-use super::replica_set::KeyPlacement;
+use super::{Demand, KeyPlacement, Quorum, ShardView};
 use crate::api::{Command, Consistency, Expiry, Op, Request, WriteContext};
 use crate::causality::{ActorExt, Object};
 use crate::cluster::Layout;

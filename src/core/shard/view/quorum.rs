@@ -218,6 +218,11 @@ impl<'a> Quorum<'a> {
         if self.is_flat() {
             return self.replicas.iter().filter(|&&node| has(node)).count();
         }
+        self.count_by_sets(&has)
+    }
+
+    /// The rare case is not generic, so that it is compiled once.
+    fn count_by_sets(self, has: &dyn Fn(NodeId) -> bool) -> usize {
         let count = |set: Self| set.members().filter(|&node| has(node)).count();
         self.sets().map(count).min().unwrap_or(0)
     }
@@ -227,6 +232,10 @@ impl<'a> Quorum<'a> {
         if self.is_flat() {
             return self.size.saturating_sub(self.count(has));
         }
+        self.missing_by_sets(&has)
+    }
+
+    fn missing_by_sets(self, has: &dyn Fn(NodeId) -> bool) -> usize {
         let lacks =
             |set: Self| set.size.saturating_sub(set.members().filter(|&it| has(it)).count());
         let missing = |set: Self| match set.scope {
@@ -250,14 +259,6 @@ impl<'a> Quorum<'a> {
         let near = self.members().filter(move |&node| Some(node) != me && view.is_near(node));
         let far = self.members().filter(|&node| !view.is_near(node));
         own.chain(near).chain(far).filter(|&node| view.reaches(node))
-    }
-
-    /// The candidates as a stack, with the first to ask on top and those in `silent` at the bottom.
-    pub(crate) fn candidate_stack(self, view: &ShardView, silent: &[NodeId]) -> Vec<NodeId> {
-        let mut stack: Vec<NodeId> = self.candidates(view).collect();
-        stack.reverse();
-        stack.sort_by_key(|node| !silent.contains(node));
-        stack
     }
 
     pub(crate) fn is_reachable(self, view: &ShardView) -> bool {
@@ -291,9 +292,9 @@ impl<'a> Quorum<'a> {
     }
 
     /// The fault for having only so many answers, which names the unreachable replicas.
-    pub(crate) fn unavailable(self, view: &ShardView, answered: usize) -> Fault {
+    fn unavailable(self, view: &ShardView, answered: usize) -> Fault {
         let unreachable = self.members().filter(|&node| !view.reaches(node));
-        let problem = |node| format!("{} cannot be reached", view.name(node));
+        let problem = |node| view.unreachable(node);
         unavailable(self.size, answered, &unreachable.map(problem).collect::<Vec<_>>())
     }
 

@@ -10,7 +10,7 @@ use crate::shard::consensus::leader::{AtOnce, Caller, Waiter};
 use crate::shard::consensus::{Consensus, log_quorums};
 use crate::shard::protocol::consensus::{Job, Task};
 use crate::shard::protocol::{Late, Origin};
-use crate::shard::replication::anti_entropy::AntiEntropy;
+use crate::shard::replication::AntiEntropy;
 
 impl Submission {
     /// Who waits for it, if its reply needs no further work.

@@ -4,20 +4,18 @@ use super::LogClient;
 use crate::api::{Fault, Known, Op, Outcome, Reply, Request, Settled};
 use crate::hash::PartitionId;
 use crate::limits::PAGE_READ_TIMEOUT_MS;
-use crate::seq::Seq;
+use crate::shard::calls::Context;
 use crate::shard::calls::log_requests::{
-    Begin, Continuation, Plain, ask_for_outcome, build_job, submit_keyed,
+    Begin, Continuation, Plain, ask_for_outcome, build_job, submit, submit_keyed,
 };
-use crate::shard::calls::{Context, log_requests};
 use crate::shard::consensus::Consensus;
 use crate::shard::consensus::commands::Swept;
 use crate::shard::consensus::log::{NUDGE_MS, REQUEST_ROUND_TRIPS};
 use crate::shard::protocol::consensus::{Job, Sweep, Task, reads};
-use crate::shard::protocol::{Origin, Ticket, remaining_ms_floor};
+use crate::shard::protocol::{Origin, Seq, Ticket, remaining_ms_floor};
 use crate::shard::replica::Duty;
 use crate::shard::replication::write::local_delete;
-use crate::shard::view::KeyPlacement;
-use crate::shard::view::plan::Path;
+use crate::shard::view::{KeyPlacement, Path};
 
 impl Consensus {
     /// The path of a client's request.
@@ -52,17 +50,12 @@ pub(crate) fn begin(
         ask_for_outcome(cx, origin, (*id, key.clone(), left_ms), None);
     } else if path == Path::PlainAfterLog {
         let continuation = Continuation::Resume(Plain { ticket, request, deadline, begin });
-        log_requests::submit(
-            cx,
-            (PartitionId(0), left_ms),
-            Job::internal(Task::Barrier, 1),
-            continuation,
-        );
+        submit(cx, (PartitionId(0), left_ms), Job::internal(Task::Barrier, 1), continuation);
     } else if path == Path::LogOrPlain {
         let (place, job) = build_job(cx, origin, (*request).clone())?;
         let continuation =
             Continuation::AnswerOrFallBack(Plain { ticket, request, deadline, begin });
-        log_requests::submit(cx, (place.partition, left_ms.div_ceil(2)), job, continuation);
+        submit(cx, (place.partition, left_ms.div_ceil(2)), job, continuation);
     } else {
         submit_keyed(cx, origin, *request)?;
     }
@@ -72,23 +65,14 @@ pub(crate) fn begin(
 /// Makes the leader of a partition talk to all replicas, or a replica become the leader.
 pub(crate) fn nudge(cx: &mut Context<'_>, partition: PartitionId) {
     let distance_ms = REQUEST_ROUND_TRIPS * cx.latency.round_trips.longest_ms();
-    log_requests::submit(
-        cx,
-        (partition, NUDGE_MS + u32::try_from(distance_ms).expect("round trips are bounded")),
-        Job::internal(Task::Barrier, 0),
-        Continuation::Nothing,
-    );
+    let left_ms = NUDGE_MS + u32::try_from(distance_ms).expect("round trips are bounded");
+    submit(cx, (partition, left_ms), Job::internal(Task::Barrier, 0), Continuation::Nothing);
 }
 
 /// Sends a request of the collector of pages.
 pub(crate) fn sweep(cx: &mut Context<'_>, partition: PartitionId, sweep: Sweep) {
     let job = Job::internal(Task::Sweep(sweep), 0);
-    log_requests::submit(
-        cx,
-        (partition, PAGE_READ_TIMEOUT_MS),
-        job,
-        Continuation::Swept(partition),
-    );
+    submit(cx, (partition, PAGE_READ_TIMEOUT_MS), job, Continuation::Swept(partition));
 }
 
 /// The log has answered.

@@ -17,8 +17,8 @@ use crate::causality::Dot;
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
-use crate::shard::protocol::buckets::encode;
 use crate::shard::protocol::consensus::Sweep;
+use crate::shard::protocol::encode;
 
 /// The anchor of a generation: its key.
 const OWNERS: Tree = Tree(0);

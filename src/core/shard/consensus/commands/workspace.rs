@@ -51,7 +51,7 @@ pub(crate) struct Room {
     pub(crate) bytes_max: Option<usize>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Workspace {
     pub(super) partition: PartitionId,
     /// For the feature level and the merge rules.
@@ -97,24 +97,13 @@ impl Workspace {
     ) -> Self {
         Self {
             partition,
-            layout: None,
             unix_ms,
             hlc,
             common_time: hlc,
             last,
             objects,
-            written: BTreeMap::new(),
-            replaced: None,
-            pages: Pages::new(),
             page_bytes: COLLECTION_PAGE_BYTES,
-            bytes: 0,
-            steps: 0,
-            adds: false,
-            room: Room::default(),
-            meets_plain_writes: false,
-            blind: Vec::new(),
-            deletions: Deletions::default(),
-            key_events: None,
+            ..Self::default()
         }
     }
 

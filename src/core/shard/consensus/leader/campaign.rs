@@ -49,7 +49,7 @@ impl Campaign {
     ) -> Recovery {
         let is_due = broadcaster.due().is_none_or(|due| due <= env.now());
         let follows_loss = env.quorums.has_lost_majority()
-            && env.has_level_4()
+            && env.cx.view.has_level_4()
             && self.votes().all(|(_, entry)| env.quorums.precedes_loss(entry.head.id.ballot));
         if (!follows_loss || self.survivors.reconcile(env, (ballot, since), is_due))
             && let Some(mut entry) = self.first_entry(env, replica, ballot, is_due)

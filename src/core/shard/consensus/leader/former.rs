@@ -13,8 +13,8 @@ use crate::cluster::ring::{Stage, meets_every_majority};
 use crate::planted::{ExtraBug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::quorums::quorum_by_site;
+use crate::shard::protocol::Copies;
 use crate::shard::protocol::consensus::Body;
-use crate::shard::protocol::copies::Copies;
 use crate::shard::view::ShardView;
 use crate::time::Mono;
 
@@ -69,7 +69,7 @@ fn awaited<'a>(env: &Env<'_, 'a>) -> Option<&'a [NodeId]> {
     let view = env.cx.view;
     let applies = view.layout()?.stage() == Some(Stage::Moved)
         && !env.quorums.has_primary
-        && env.has_level_3()
+        && env.cx.view.has_level_3()
         && !planted(ExtraBug::LogIgnoresFormerReplicas);
     view.joint_replicas(env.partition).filter(|_| applies)
 }

@@ -19,13 +19,12 @@ use super::proposer::{Proposer, Term};
 use super::requests::Waiter;
 use crate::causality::NodeId;
 use crate::planted::{ExtraBug, planted};
-use crate::seq::Seq;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::recent;
 use crate::shard::protocol::consensus::{
     Append, Ballot, Basis, Body, EntryId, Head, LogEntry, Phase, VoterStatus,
 };
-use crate::shard::protocol::copies::Copies;
+use crate::shard::protocol::{Copies, Seq};
 use crate::time::Mono;
 
 /// How long a leader reads a majority first after a withdrawal, in milliseconds.

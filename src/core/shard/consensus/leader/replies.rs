@@ -3,8 +3,8 @@
 //! The replies of a round are safe when its entry is decided. A round that writes nothing needs a
 //! quorum to confirm the ballot after its requests arrived, or a deposed leader would answer from
 //! old data. In masterless mode plain reads and deletes must see what a reply reports. So it also
-//! waits until a majority has applied the log, or has voted for it (`partition/doubt.rs`). Just
-//! after a ring change, it waits until the old replica set can serve no reads (`former.rs`).
+//! waits until a majority has applied the log, or has voted for it (`replica/partition/doubt.rs`).
+//! Just after a ring change, it waits until the old replica set can serve no reads (`former.rs`).
 
 use super::former::FormerReplicas;
 use super::proposer::{Proposer, Term};
@@ -13,11 +13,9 @@ use crate::api::Reply;
 use crate::causality::{Dot, NodeId};
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::notifications::KeyEvent;
-use crate::seq::Seq;
 use crate::shard::consensus::env::Env;
-use crate::shard::protocol::byte;
 use crate::shard::protocol::consensus::{Body, Done, EntryId, Job, Phase, reads};
-use crate::shard::protocol::copies::Copies;
+use crate::shard::protocol::{Copies, Seq, byte};
 use crate::shard::replication::key_events;
 
 #[derive(Debug, Default)]

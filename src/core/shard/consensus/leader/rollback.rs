@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::proposer::Recovery;
-use crate::api::collection::paged;
-use crate::api::collection::paged::{Generation, PageId};
+use crate::api::collection::paged::{self, Generation, PageId};
 use crate::causality::{ActorExt, Dot, Entry, NodeId, Object};
 use crate::hash::Key;
 use crate::limits::LOG_SLOT_BYTES;
@@ -17,9 +16,8 @@ use crate::marks::sometimes;
 use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::consensus::commands::Workspace;
 use crate::shard::consensus::env::Env;
-use crate::shard::protocol::PAGE_BUCKET;
-use crate::shard::protocol::buckets::encode;
 use crate::shard::protocol::consensus::{EntryId, Head, LogEntry};
+use crate::shard::protocol::{PAGE_BUCKET, encode};
 use crate::shard::replication::undo::Undo;
 
 /// The most undo records that one entry takes.

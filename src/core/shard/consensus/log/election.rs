@@ -24,7 +24,7 @@ const UNFIT_DELAY_MS: u64 = 1_500;
 /// The random part of a timeout, and the shortest time between two polls, in milliseconds.
 const JITTER_MS: u64 = 200;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Election {
     /// The leader or candidate that spoke last.
     last_leader: Option<NodeId>,

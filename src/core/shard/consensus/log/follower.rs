@@ -345,5 +345,5 @@ fn fits_reserve(env: &Env<'_, '_>, entry: &LogEntry) -> bool {
 
 /// The headroom of this disk, if it is low and the feature level allows reporting it.
 fn reported_headroom(env: &Env<'_, '_>) -> Option<usize> {
-    env.cx.table.headroom().filter(|_| env.has_level_3())
+    env.cx.table.headroom().filter(|_| env.cx.view.has_level_3())
 }

@@ -13,8 +13,7 @@ use crate::limits::LOG_QUIET_MS;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::consensus::{Phase, Vote};
-use crate::shard::replica::Duty;
-use crate::shard::replica::partition::doubt::Doubt;
+use crate::shard::replica::{Doubt, Duty};
 use crate::time::Mono;
 
 /// A larger entry drops its values as soon as it is applied. A smaller one waits, because the next

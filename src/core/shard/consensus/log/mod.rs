@@ -24,8 +24,7 @@ use crate::marks::sometimes;
 use crate::shard::protocol::consensus::{
     Append, Ballot, Basis, Body, Done, Envelope, Phase, Task, VoterStatus,
 };
-use crate::shard::replica::Duty;
-use crate::shard::replica::partition::doubt::HeldReads;
+use crate::shard::replica::{Duty, HeldReads};
 use crate::time::Mono;
 use acceptor::Acceptor;
 use election::Election;
@@ -69,7 +68,7 @@ pub(super) struct ConsensusLog {
 }
 
 /// The state that every replica has, whether it leads or not.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Replica {
     pub(super) acceptor: Acceptor,
     pub(super) follower: Follower,
@@ -266,19 +265,8 @@ impl Replica {
         Self {
             highest: acceptor.promised(),
             acceptor,
-            follower: Follower::default(),
-            results: ResultCache::default(),
             election: Election::new(env),
-            handed_off: None,
-            last_vote: LastVote::default(),
-            following_since: Mono(0),
-            backoff_until: Mono(0),
-            next_nudge: Mono(0),
-            next_torn_check: None,
-            next_inquiry: Mono(0),
-            awaits_owners_in: 0,
-            handed_over: 0,
-            lags: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -309,7 +297,7 @@ impl Replica {
         }
         let Some((ballot, successor)) = handoff else { return Some(leader) };
         self.on_hand_off(ballot, successor, env.now());
-        if env.has_level_3() {
+        if env.cx.view.has_level_3() {
             let (quorums, me) = (env.quorums, env.me);
             for node in quorums.members().filter(|&node| node != me) {
                 env.send(node, Body::HandOff { ballot, successor });
@@ -462,7 +450,7 @@ impl Replica {
             self.acceptor.promise(env, ballot);
             let (vote, is_trusted) = (self.acceptor.vote().cloned(), status == VoterStatus::Voter);
             if env.quorums.has_lost_majority()
-                && env.has_level_4()
+                && env.cx.view.has_level_4()
                 && let Some(survivor) = survivors::own_report(env)
             {
                 env.send_durably(from, Body::Survivor(Box::new(survivor)));

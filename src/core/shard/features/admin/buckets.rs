@@ -4,11 +4,10 @@
 use super::partitioning::PartitioningOp;
 use super::propagation::PropagationOp;
 use crate::api::search::Definition;
-use crate::api::{Fault, Op, Reply, Request};
+use crate::api::{Fault, Op, Request};
 use crate::cluster::LayoutExt;
 use crate::hash::BucketId;
-use crate::seq::Seq;
-use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
+use crate::shard::calls::{Context, Event, Next, Operation};
 use crate::shard::features::conversion;
 use crate::shard::protocol::{Origin, Ticket};
 use crate::shard::view::ShardView;
@@ -35,11 +34,12 @@ impl Operation for DefineOp {
         self.deadline
     }
 
-    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+    fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Timer => {
-                self.on_timer(cx);
-                None
+                // A Paxos ballot may still be in flight, so the outcome is unknown.
+                let id = cx.new_request_id();
+                cx.abort(self.origin, Fault::bucket_change_timed_out(id, "too few voters agreed"))
             }
             Event::ViewChange => self.on_view_change(cx),
             Event::Answer(..) | Event::RingChange => Some(self),
@@ -90,7 +90,7 @@ impl DefineOp {
         } else {
             cx.out.index_changes.push((change.clone(), left_ms));
         }
-        let id: OperationId = cx.operations.open();
+        let id = cx.operations.open();
         let operation = Box::new(Self { origin, change, deadline });
         cx.wait(id, Some(operation));
         Ok(())
@@ -103,15 +103,8 @@ impl DefineOp {
             Ok(false) => return Some(self),
             Ok(true) => PropagationOp::begin(cx, self.origin, bucket, self.deadline),
             // A conflicting change was committed first.
-            Err(fault) => cx.answer(self.origin, Seq(0), Reply::Fault(fault)),
+            Err(fault) => cx.fail(self.origin, fault),
         }
         None
-    }
-
-    /// Handles the timeout. A Paxos ballot may still be in flight, so the outcome is unknown.
-    fn on_timer(self, cx: &mut Context<'_>) {
-        let why = "too few voters agreed";
-        let request_id = cx.new_request_id();
-        cx.fail(self.origin, Fault::bucket_change_timed_out(request_id, why));
     }
 }

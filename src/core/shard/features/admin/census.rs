@@ -7,11 +7,10 @@ use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Command, Op, Reply, Request};
 use crate::hash::{BucketId, PartitionId};
 use crate::redis::Evaluated;
-use crate::seq::Seq;
 use crate::shard::calls::Context;
 use crate::shard::consensus::Consensus;
 use crate::shard::features::eviction::Evictor;
-use crate::shard::protocol::{CallId, Message};
+use crate::shard::protocol::{CallId, Message, Seq};
 use crate::shard::replication::batch::BatchOp;
 
 /// What the shares of one node's shards add up to. It is more than a node can have shards.
@@ -46,11 +45,10 @@ pub(crate) fn ask(
     (bucket, epoch): (BucketId, u64),
     left_ms: u32,
 ) {
-    let me = cx.view.me().expect("a shard with a layout knows its node");
     let notices = vec![Notice::Census { bucket, epoch }];
     let command = Command::Broadcast(Broadcast { scope: Scope::Cluster, notices });
     let request = Box::new(Request { left_ms, ..Request::new(Op::Conditional(Box::new(command))) });
-    cx.send(Seq(0), me, Message::Forward { call, partition: PartitionId(0), request });
+    cx.send_local(Seq(0), Message::Forward { call, partition: PartitionId(0), request });
 }
 
 /// The answer of one of a node's `shards`.

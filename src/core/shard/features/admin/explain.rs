@@ -4,11 +4,11 @@
 
 use crate::api::{Cause, Explained, Fault, Holding, Op, Replica, Reply, Request};
 use crate::causality::{NodeId, Object};
-use crate::seq::Seq;
+use crate::ordering::OrderBy;
 use crate::shard::calls::{
-    Context, Event, Fetch, Next, Operation, OperationId, Responder, Waiting, fetch,
+    CallState, Collector, Context, Event, Fetch, Next, Operation, Waiting, fetch,
 };
-use crate::shard::protocol::{Message, Origin, Ticket};
+use crate::shard::protocol::{Message, Origin, Seq, Ticket};
 use crate::shard::replica::Duty;
 use crate::time::Mono;
 
@@ -16,10 +16,8 @@ use crate::time::Mono;
 #[derive(Debug)]
 pub(crate) struct ExplainOp {
     origin: Origin,
-    deadline: Mono,
     explained: Explained,
-    /// Replicas that have not answered yet, by position in the replica set.
-    waiting: Vec<usize>,
+    replicas: Collector<Holding>,
 }
 
 /// Reports this replica's versions of a key.
@@ -49,19 +47,19 @@ impl Operation for ExplainOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        self.deadline
+        self.replicas.wake()
     }
 
-    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+    fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, Message::ExplainReply { holding, .. }) => {
-                self.on_versions(cx, by, holding)
+                self.replicas.update(by, CallState::Answered(holding));
             }
-            Event::Timer => self.on_timer(cx),
-            Event::ViewChange => self.on_view_change(cx),
-
-            Event::Answer(..) | Event::RingChange => Some(self),
+            Event::ViewChange => self.replicas.lose_unreachable(cx.view),
+            Event::Timer => return self.finish(cx),
+            Event::Answer(..) | Event::RingChange => {}
         }
+        self.advance(cx)
     }
 }
 
@@ -75,63 +73,29 @@ impl ExplainOp {
         let Op::Explain { key } = request.op else { unreachable!("the caller matched it") };
         let place = cx.view.place(&key)?;
         let epoch = cx.view.layout().map_or(0, |layout| layout.epoch);
-        let id: OperationId = cx.operations.open();
-        let mut replicas = Vec::with_capacity(place.replica_set.len());
-        let mut waiting = Vec::with_capacity(place.replica_set.len());
-        for (index, &node) in place.replica_set.iter().enumerate() {
-            replicas.push(Replica { node, name: cx.view.name(node), holds: None });
-            if cx.view.reaches(node) {
-                let call = cx.operations.call(id, index);
-                let message =
-                    Message::Explain { call, partition: place.partition, key: key.clone() };
-                cx.send(Seq(0), node, message);
-                waiting.push(index);
-            }
-        }
-        let explained =
-            Explained { slot: key.token.slot(), partition: place.partition, epoch, replicas, key };
+        let (id, partition) = (cx.operations.open(), place.partition);
         let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
-        let origin = Origin::Client(ticket);
-        let operation = Self { origin, deadline, explained, waiting };
-        let operation = Box::new(operation).advance(cx);
-        cx.wait(id, operation);
+        let mut replicas = Collector::of_all(place.replica_set.to_vec(), cx.now.mono, deadline);
+        replicas.lose_unreachable(cx.view);
+        let ask = |call| Message::Explain { call, partition, key: key.clone() };
+        replicas.send(cx, (id, 0), Seq(0), ask);
+        let unheard = |&node| Replica { node, name: cx.view.name(node), holds: None };
+        let (slot, unheard) = (key.token.slot(), place.replica_set.iter().map(unheard).collect());
+        let explained = Explained { slot, partition, epoch, replicas: unheard, key };
+        let operation = Self { origin: Origin::Client(ticket), explained, replicas };
+        cx.start(id, Box::new(operation), Self::advance);
         Ok(())
     }
 
-    /// Records one replica's report.
-    fn on_versions(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        Responder { request_index, from }: Responder,
-        holding: Holding,
-    ) -> Next<Self> {
-        let replica = self.explained.replicas.get_mut(request_index);
-        if let Some(replica) = replica.filter(|replica| replica.node == from) {
-            replica.holds = Some(holding);
-            self.waiting.retain(|&index| index != request_index);
-        }
-        self.advance(cx)
-    }
-
-    /// Replies with the reports received before the timeout.
-    fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        self.waiting.clear();
-        self.advance(cx)
-    }
-
-    /// Stops waiting for replicas that became unreachable.
-    fn on_view_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let replicas = &self.explained.replicas;
-        self.waiting.retain(|&index| cx.view.reaches(replicas[index].node));
-        self.advance(cx)
-    }
-
     fn advance(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        if !self.waiting.is_empty() {
-            return Some(self);
+        if self.replicas.is_waiting() { Some(self) } else { self.finish(cx) }
+    }
+
+    fn finish(mut self, cx: &mut Context<'_>) -> Next<Self> {
+        for (replica, call) in self.explained.replicas.iter_mut().zip(self.replicas.iter()) {
+            replica.holds = call.answer().cloned();
         }
-        cx.answer(self.origin, Seq(0), Reply::Explained(self.explained));
-        None
+        cx.finish(self.origin, Reply::Explained(self.explained))
     }
 }
 
@@ -146,6 +110,6 @@ fn holding(object: &Object, cause: Cause) -> Holding {
             (entry.dot, entry.hlc, bytes)
         })
         .collect();
-    siblings.sort_unstable_by_key(|&(dot, hlc, _)| std::cmp::Reverse((hlc, dot)));
+    siblings.order_by_key(|&(dot, hlc, _)| std::cmp::Reverse((hlc, dot)));
     Holding::Versions { siblings, vector_clock: object.vector_clock(), cause }
 }

@@ -13,15 +13,13 @@
 //! Any other layout in between restarts the count of censuses. If a key appears or a member stays
 //! silent, the bucket is opened unchanged. If this node stops, repeating the command goes on.
 
-use super::census;
-use super::census::{Census, MEMBER_PATIENCE_MS, RETRY_MS};
+use super::census::{self, Census, MEMBER_PATIENCE_MS, RETRY_MS};
 use super::propagation::PropagationOp;
 use crate::api::search::{Definition, Step};
 use crate::api::{Fault, Reply};
 use crate::cluster::Layout;
 use crate::hash::BucketId;
 use crate::marks::sometimes;
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::protocol::{Message, Origin, remaining_ms_ceil};
 use crate::shard::view::ShardView;
@@ -63,7 +61,7 @@ enum Action {
     Census,
     Propose(Option<Step>),
     Propagate,
-    Answer(Reply),
+    Refuse(Fault),
 }
 
 impl Operation for PartitioningOp {
@@ -73,7 +71,7 @@ impl Operation for PartitioningOp {
         if let Wait::Until(at) = self.wait { at.min(self.deadline) } else { self.deadline }
     }
 
-    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+    fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, Message::ForwardReply { reply, .. }) if cx.view.is_me(by.from) => {
                 self.on_census(cx, by.request_index, &reply)
@@ -105,8 +103,7 @@ impl PartitioningOp {
             failing_since: None,
             refusal: None,
         });
-        let operation = operation.advance(cx);
-        cx.wait(id, operation);
+        cx.start(id, operation, Self::advance);
         Ok(())
     }
 
@@ -132,17 +129,14 @@ impl PartitioningOp {
                 PropagationOp::begin(cx, self.origin, self.bucket(), self.deadline);
                 return None;
             }
-            Action::Answer(reply) => {
-                cx.answer(self.origin, Seq(0), reply);
-                return None;
-            }
+            Action::Refuse(fault) => return cx.abort(self.origin, fault),
         }
         Some(self)
     }
 
     fn next(&mut self, layout: &Layout) -> Action {
         if let Err(fault) = layout.check_not_converting(&self.definition.bucket.name) {
-            return Action::Answer(Reply::Fault(fault));
+            return Action::Refuse(fault);
         }
         let (epoch, needs_closing) = (layout.epoch, layout.needs_closing(&self.definition));
         let is_closed = layout.extension.partitioning.closed.contains(&self.bucket());
@@ -156,7 +150,7 @@ impl PartitioningOp {
             return Action::Propose(Some(Step::Reopen));
         }
         if let Some(fault) = self.refusal.take() {
-            return Action::Answer(Reply::Fault(fault));
+            return Action::Refuse(fault);
         }
         match (needs_closing, is_closed, self.confirmed) {
             (false, ..) if changes == Ok(true) => Action::Propose(None),
@@ -205,8 +199,7 @@ impl PartitioningOp {
         self.propose(cx, Some(Step::Reopen), crate::limits::CHANGE_TIMEOUT_MS);
         let why = "the bucket may refuse requests until the command is repeated";
         let request_id = cx.new_request_id();
-        cx.fail(self.origin, Fault::bucket_change_timed_out(request_id, why));
-        None
+        cx.abort(self.origin, Fault::bucket_change_timed_out(request_id, why))
     }
 
     fn propose(&mut self, cx: &mut Context<'_>, step: Option<Step>, left_ms: u32) {

@@ -4,12 +4,10 @@
 //! Invariant: the reply is always a success. A member that is unreachable or too slow learns of the
 //! change by gossip. Below feature level 3 there is no census, so the reply does not wait.
 
-use super::census;
-use super::census::{Census, MEMBER_PATIENCE_MS, RETRY_MS};
+use super::census::{self, Census, MEMBER_PATIENCE_MS, RETRY_MS};
 use crate::api::Reply;
 use crate::cluster::LayoutExt;
 use crate::hash::BucketId;
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::protocol::{Message, Origin, remaining_ms_ceil};
 use crate::time::Mono;
@@ -36,7 +34,7 @@ impl Operation for PropagationOp {
         self.retry_at.map_or(self.deadline, |at| at.min(self.deadline))
     }
 
-    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+    fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, message) if cx.view.is_me(by.from) => self.on_census(cx, &message),
             Event::Timer => self.on_timer(cx),
@@ -53,8 +51,7 @@ impl PropagationOp {
         let deadline = deadline.min(cx.now.mono.plus_ms(MEMBER_PATIENCE_MS));
         let id = cx.operations.open();
         let operation = Self { id, origin, bucket, epoch, asked: 0, retry_at: None, deadline };
-        let operation = Box::new(operation).on_timer(cx);
-        cx.wait(id, operation);
+        cx.start(id, Box::new(operation), Self::on_timer);
     }
 
     /// Starts a census, or replies if the time is up. A shard confirms only the epoch that it has,
@@ -62,8 +59,7 @@ impl PropagationOp {
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let left_ms = remaining_ms_ceil(cx.now.mono, self.deadline);
         let Some(layout) = cx.view.layout().filter(|it| it.has_level_3() && left_ms > 0) else {
-            self.reply(cx);
-            return None;
+            return cx.finish(self.origin, Reply::Defined { epoch: self.epoch });
         };
         self.asked = layout.roles.keys().filter(|&&node| cx.view.reaches(node)).count();
         self.retry_at = None;
@@ -76,14 +72,9 @@ impl PropagationOp {
         if let Message::ForwardReply { reply, .. } = message
             && Census::in_reply(reply).confirmed >= self.asked
         {
-            self.reply(cx);
-            return None;
+            return cx.finish(self.origin, Reply::Defined { epoch: self.epoch });
         }
         self.retry_at = Some(cx.now.mono.plus_ms(RETRY_MS));
         Some(self)
-    }
-
-    fn reply(&self, cx: &mut Context<'_>) {
-        cx.answer(self.origin, Seq(0), Reply::Defined { epoch: self.epoch });
     }
 }

@@ -5,18 +5,15 @@
 //! Later writes do not move the target, so replicas under constant load can still be found equal.
 //! No quorum is needed: a replica that is unreachable or silent is reported as such.
 
-use super::verify_keys::{Depth, VerifyKeysOp};
-use crate::api::{
-    Compared, Fault, Op, Reply, Request, Standing, VERIFIED_MAX, Variation, Verified,
-};
+use super::verify_keys::{Depth, VerifyKeysOp, compared};
+use crate::api::{Fault, Op, Reply, Request, Standing, VERIFIED_MAX, Variation, Verified};
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{PartitionId, SLOTS};
-use crate::seq::Seq;
-use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
-use crate::shard::protocol::{CallId, Message, Origin, Ticket};
+use crate::shard::calls::{CallState, Collector, Context, Event, Next, Operation, OperationId};
+use crate::shard::protocol::{CallId, Message, Nack, Origin, Seq, Ticket};
 use crate::shard::replica::{Duty, Partition};
-use crate::shard::replication::anti_entropy::AntiEntropy;
-use crate::shard::view::{REPLICA_SET_MAX, ReplicaSet, ShardView};
+use crate::shard::replication::AntiEntropy;
+use crate::shard::view::REPLICA_SET_MAX;
 use crate::time::Mono;
 
 /// The polling interval, which is also the timeout of one poll, in milliseconds.
@@ -42,22 +39,11 @@ pub(crate) struct VerifyClocksOp {
 #[derive(Debug)]
 struct PartitionCheck {
     partition: PartitionId,
-    replica_set: ReplicaSet,
     /// The target: the join of all replicas' clocks at the first poll.
     target: PartitionClock,
-    replicas: Vec<Response>,
+    /// Each replica's latest clock.
+    replicas: Collector<PartitionClock>,
     equal_ms: u64,
-}
-
-/// One replica's response.
-#[derive(Debug)]
-enum Response {
-    /// No response yet.
-    Asked,
-    /// The replica's clock.
-    Clock(PartitionClock),
-    /// No usable clock, and the reason.
-    None(Standing),
 }
 
 /// Reports this replica's clock, and when it last found all other replicas equal.
@@ -82,16 +68,23 @@ impl Operation for VerifyClocksOp {
         self.next_check.min(self.deadline)
     }
 
-    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+    fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, Message::VerifyReply { clock, equal_ms, .. }) => {
-                self.on_clock(cx, by, clock, equal_ms)
+                let (index, by) = by.in_group(REQUESTS_PER_ITEM);
+                let Some(check) = self.partitions.get_mut(index) else { return Some(self) };
+                let Some(call) = check.replicas.call_of(by) else { return Some(self) };
+                call.state =
+                    clock.map_or(CallState::Refused(Nack::Rebuilding), CallState::Answered);
+                check.equal_ms = check.equal_ms.max(equal_ms);
             }
-            Event::Timer => self.on_timer(cx),
-            Event::ViewChange => self.on_view_change(cx),
-
-            Event::Answer(..) | Event::RingChange => Some(self),
+            Event::Timer => return self.on_timer(cx),
+            Event::ViewChange => {
+                self.partitions.iter_mut().for_each(|it| it.replicas.lose_unreachable(cx.view));
+            }
+            Event::Answer(..) | Event::RingChange => return Some(self),
         }
+        self.evaluate(cx)
     }
 }
 
@@ -107,18 +100,10 @@ impl VerifyClocksOp {
         let partitions = cx.view.require_layout()?.partitions;
         let origin = Origin::Client(ticket);
         let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
-        let depth = if request.variation == Some(Variation::Contents) {
-            Depth::Contents
-        } else {
-            Depth::Keys
-        };
-        if from.0
-            >= if keys && request.variation == Some(Variation::Contents) {
-                SLOTS
-            } else {
-                partitions
-            }
-        {
+        let is_by_slot = keys && request.variation == Some(Variation::Contents);
+        let (depth, units) =
+            if is_by_slot { (Depth::Contents, SLOTS) } else { (Depth::Keys, partitions) };
+        if from.0 >= units {
             cx.answer(origin, Seq(0), Reply::Verified(Verified::default()));
             return Ok(());
         }
@@ -133,34 +118,12 @@ impl VerifyClocksOp {
             next_check: cx.now.mono.plus_ms(POLL_MS),
             polls: 0,
             partitions: (from.0..end)
-                .filter_map(|number| PartitionCheck::new(cx.view, number))
+                .filter_map(|number| PartitionCheck::new(cx, number, deadline))
                 .collect(),
             next: (end < partitions).then_some(PartitionId(end)),
         };
-        let id = operation.id;
-        let operation = Box::new(operation).poll(cx);
-        cx.wait(id, operation);
+        cx.start(operation.id, Box::new(operation), Self::poll);
         Ok(())
-    }
-
-    /// Records one replica's clock.
-    fn on_clock(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        Responder { request_index, from }: Responder,
-        clock: Option<PartitionClock>,
-        equal_ms: u64,
-    ) -> Next<Self> {
-        let (index, replica) =
-            (request_index / REQUESTS_PER_ITEM, request_index % REQUESTS_PER_ITEM);
-        let check = self.partitions.get_mut(index);
-        let Some(check) = check.filter(|it| it.replica_set.get(replica) == Some(&from)) else {
-            return Some(self);
-        };
-        check.equal_ms = check.equal_ms.max(equal_ms);
-        check.replicas[replica] =
-            clock.map_or(Response::None(Standing::Rebuilding), Response::Clock);
-        self.evaluate(cx)
     }
 
     /// Polls the lagging replicas again, or finishes on timeout.
@@ -174,34 +137,19 @@ impl VerifyClocksOp {
         self.poll(cx)
     }
 
-    /// Stops waiting for replicas that became unreachable.
-    fn on_view_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        for check in &mut self.partitions {
-            for (response, &node) in check.replicas.iter_mut().zip(check.replica_set.iter()) {
-                if matches!(response, Response::Asked) && !cx.view.reaches(node) {
-                    *response = Response::None(Standing::Silent);
-                }
-            }
-        }
-        self.evaluate(cx)
-    }
-
     /// Polls every replica that has not yet reported reaching the target.
     fn poll(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         self.polls += 1;
         for (index, check) in self.partitions.iter_mut().enumerate() {
-            for (replica, &node) in check.replica_set.iter().enumerate() {
-                let is_open = match &check.replicas[replica] {
-                    Response::Asked => true,
-                    Response::Clock(clock) => clock.lacks(&check.target) > 0,
-                    Response::None(_) => false,
-                };
+            for (replica, asked) in check.replicas.iter_mut().enumerate() {
+                let is_behind = asked.answer().is_some_and(|clock| clock.lacks(&check.target) > 0);
+                let (node, is_open) = (asked.node, asked.is_waiting() || is_behind);
                 if is_open && cx.view.reaches(node) {
                     let call = cx.operations.call(self.id, index * REQUESTS_PER_ITEM + replica);
                     let message = Message::Verify { call, partition: check.partition };
                     cx.send(Seq(0), node, message);
                 } else if is_open {
-                    check.replicas[replica] = Response::None(Standing::Silent);
+                    asked.state = CallState::Lost;
                 }
             }
         }
@@ -211,17 +159,12 @@ impl VerifyClocksOp {
     /// Sets each partition's target, once, to the join of the reported clocks.
     fn set_targets(&mut self) {
         for check in self.partitions.iter_mut().filter(|check| check.target.is_empty()) {
-            for response in &check.replicas {
-                if let Response::Clock(clock) = response {
-                    check.target.join(clock);
-                }
-            }
+            check.replicas.answers().for_each(|clock| check.target.join(clock));
         }
     }
 
     fn evaluate(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let mut responses = self.partitions.iter().flat_map(|check| &check.replicas);
-        if responses.any(|response| matches!(response, Response::Asked)) {
+        if self.partitions.iter().any(|check| check.replicas.is_waiting()) {
             return Some(self);
         }
         self.set_targets();
@@ -233,36 +176,28 @@ impl VerifyClocksOp {
     }
 
     fn finish(self, cx: &mut Context<'_>) -> Next<Self> {
-        let compared = |check: &PartitionCheck| {
-            let names = check.replica_set.iter().map(|&node| cx.view.name(node));
-            let replicas: Vec<(String, Standing)> = names.zip(check.standings()).collect();
-            let partition = check.partition;
-            let mut compared = Compared { partition, equal_ms: check.equal_ms, replicas };
-            if compared.is_equal() {
-                compared.equal_ms = cx.now.unix_ms;
-            }
-            compared
+        let report = |it: &PartitionCheck| {
+            compared(cx, (it.partition, it.equal_ms), &it.replicas, it.standings())
         };
-        let partitions = self.partitions.iter().map(compared).collect();
+        let partitions = self.partitions.iter().map(report).collect();
         let reply = Reply::Verified(Verified { partitions, next: self.next });
-        cx.answer(self.origin, Seq(0), reply);
-        None
+        cx.finish(self.origin, reply)
     }
 }
 
 impl PartitionCheck {
-    fn new(view: &ShardView, number: u16) -> Option<Self> {
+    fn new(cx: &Context<'_>, number: u16, deadline: Mono) -> Option<Self> {
         let partition = PartitionId(number);
-        let replica_set = view.replica_set(partition)?;
-        let replicas = replica_set.iter().map(|_| Response::Asked).collect();
-        Some(Self { partition, replica_set, target: PartitionClock::new(), replicas, equal_ms: 0 })
+        let nodes = cx.view.replica_set(partition)?.to_vec();
+        let replicas = Collector::of_all(nodes, cx.now.mono, deadline);
+        Some(Self { partition, target: PartitionClock::new(), replicas, equal_ms: 0 })
     }
 
     fn standings(&self) -> impl Iterator<Item = Standing> {
-        self.replicas.iter().map(|response| match response {
-            Response::Asked => Standing::Silent,
-            Response::None(standing) => *standing,
-            Response::Clock(clock) => match clock.lacks(&self.target) {
+        self.replicas.iter().map(|call| match &call.state {
+            CallState::Waiting | CallState::Lost => Standing::Silent,
+            CallState::Refused(_) => Standing::Rebuilding,
+            CallState::Answered(clock) => match clock.lacks(&self.target) {
                 0 => Standing::Equal,
                 events => Standing::Behind(events),
             },

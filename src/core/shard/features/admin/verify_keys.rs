@@ -7,20 +7,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::contents;
-use super::contents::Version;
+use super::contents::{self, Version};
 use crate::api::{Compared, Fault, Holding, Reply, Standing, Verified};
-use crate::causality::{Dot, NodeId, Object};
+use crate::causality::{Dot, Object};
 use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, Key, PartitionId, SLOTS, Token};
 use crate::limits::WRITE_TIMEOUT_MS;
-use crate::seq::Seq;
-use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
-use crate::shard::protocol::{CallId, Message, Origin, PageOf};
-use crate::shard::replication::anti_entropy::AntiEntropy;
+use crate::ordering::CollectMap;
+use crate::shard::calls::{
+    CallState, Collector, Context, Event, Next, Operation, OperationId, Patience,
+};
+use crate::shard::protocol::{CallId, Message, Origin, PageOf, Seq};
 use crate::shard::replication::serve::range_read;
-use crate::shard::replication::serve::range_read::full_page;
-use crate::shard::view::{REPLICA_SET_MAX, ReplicaSet};
+use crate::shard::replication::{AntiEntropy, full_page};
+use crate::shard::view::{REPLICA_SET_MAX, ShardView};
 use crate::time::{Hlc, Mono};
 
 /// Delay before differing keys are rechecked, in milliseconds.
@@ -50,12 +50,10 @@ pub(crate) enum Depth {
 pub(crate) struct VerifyKeysOp {
     id: OperationId,
     origin: Origin,
-    deadline: Mono,
-    wake: Mono,
     partition: PartitionId,
-    replica_set: ReplicaSet,
     /// Each replica's listing of the current range: keys with their dots, and where it stops.
-    lists: Vec<Option<List>>,
+    /// Its timer serves all stages.
+    lists: Collector<List>,
     standings: Vec<Standing>,
     /// Keys that differed, with each replica's report from the recheck.
     suspects: BTreeMap<Key, Vec<Option<Holding>>>,
@@ -72,8 +70,6 @@ pub(crate) struct VerifyKeysOp {
 }
 
 type List = (BTreeMap<Key, Vec<Version>>, Option<Token>);
-/// A listing as a replica sends it.
-type Listed = (Vec<(Key, Object)>, Option<Token>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -86,22 +82,33 @@ impl Operation for VerifyKeysOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        self.wake.min(self.deadline)
+        self.lists.wake()
     }
 
-    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+    fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
-            Event::Answer(by, Message::PageReply { items, next, refusal, .. }) => {
-                self.on_page(cx, by, refusal.is_none().then_some((items, next)))
+            Event::Answer(by, Message::PageReply { items, next, refusal, .. })
+                if self.stage == Stage::Listing && self.lists.call_of(by).is_some() =>
+            {
+                if refusal.is_some() {
+                    self.standings[by.request_index] = Standing::Rebuilding;
+                }
+                self.lists.update(by, CallState::of(refusal, (self.versions(items), next)));
             }
             Event::Answer(by, Message::ExplainReply { holding, .. }) => {
-                self.on_versions(cx, by, holding)
+                let (index, by) = by.in_group(REQUESTS_PER_ITEM);
+                if self.stage == Stage::Asking
+                    && self.lists.call_of(by).is_some()
+                    && let Some(answers) = self.suspects.values_mut().nth(index)
+                {
+                    answers[by.request_index] = Some(holding);
+                }
             }
-            Event::Timer => self.on_timer(cx),
-            Event::ViewChange => self.on_view_change(cx),
-
-            Event::Answer(..) | Event::RingChange => Some(self),
+            Event::Timer => return self.on_timer(cx),
+            Event::ViewChange => self.drop_unreachable(cx.view),
+            Event::Answer(..) | Event::RingChange => return Some(self),
         }
+        self.advance(cx)
     }
 }
 
@@ -122,19 +129,12 @@ impl VerifyKeysOp {
         let next = partition.tokens(layout.partitions).1.0.checked_add(1);
         let (next, has_digests) = (next.map(|it| Token(it).partition(units)), layout.has_level_3());
         let replica_set = cx.view.replica_set(partition).ok_or_else(|| cx.view.no_cluster())?;
-        let standing = |&node: &NodeId| {
-            if cx.view.reaches(node) { Standing::Equal } else { Standing::Silent }
-        };
-        let standings = replica_set.iter().map(standing).collect();
-        let operation = Self {
+        let mut operation = Box::new(Self {
             id: cx.operations.open(),
             origin,
-            deadline,
-            wake: deadline,
             partition,
-            standings,
-            replica_set,
-            lists: Vec::new(),
+            standings: vec![Standing::Equal; replica_set.len()],
+            lists: Collector::of_all(replica_set.to_vec(), cx.now.mono, deadline),
             suspects: BTreeMap::new(),
             stage: Stage::Listing,
             equal_ms: anti_entropy.equal_ms(cx.view, partition),
@@ -143,14 +143,13 @@ impl VerifyKeysOp {
             cursor,
             listings: 0,
             next,
-        };
-        let id = operation.id;
-        let operation = if depth == Depth::Contents && replica_set.len() == 1 {
-            Box::new(operation).finish(cx)
+        });
+        operation.drop_unreachable(cx.view);
+        if depth == Depth::Contents && replica_set.len() == 1 {
+            operation.finish(cx);
         } else {
-            Box::new(operation).list(cx, cursor)
-        };
-        cx.wait(id, operation);
+            cx.start(operation.id, operation, |it, cx| it.list(cx, cursor));
+        }
         Ok(())
     }
 
@@ -160,78 +159,56 @@ impl VerifyKeysOp {
     }
 
     fn list(mut self: Box<Self>, cx: &mut Context<'_>, cursor: Token) -> Next<Self> {
-        self.wake = cx.now.mono.plus_ms(u64::from(TIMEOUT_MS));
+        self.lists.wait(cx, Patience::Fixed(TIMEOUT_MS.into()));
         (self.cursor, self.listings) = (cursor, self.listings + 1);
-        self.lists = self.replica_set.iter().map(|_| None).collect();
-        for (replica, &node) in
-            self.replica_set.iter().enumerate().filter(|(it, _)| self.counts(*it))
-        {
-            let (call, partition) = (cx.operations.call(self.id, replica), self.partition);
-            let message = if self.has_digests {
-                Message::AskDigests { call, partition, cursor }
-            } else {
-                listing(call, partition, cursor)
-            };
-            cx.send(Seq(0), node, message);
+        self.lists.iter_mut().for_each(|call| call.repeat(cx.now.mono));
+        let partition = self.partition;
+        if self.has_digests {
+            self.send(cx, 0, |call| Message::AskDigests { call, partition, cursor });
+        } else {
+            self.send(cx, 0, |call| listing(call, partition, cursor));
         }
         self.advance(cx)
     }
 
-    /// Records a replica's listing; `None` if it refused.
-    fn on_page(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        Responder { request_index: replica, from }: Responder,
-        page: Option<Listed>,
-    ) -> Next<Self> {
-        if self.stage != Stage::Listing || self.replica_set.get(replica) != Some(&from) {
-            return Some(self);
-        }
-        match page {
-            Some((items, next)) => {
-                let versions = |(key, mut object): (Key, Object)| {
-                    if !self.has_digests {
-                        object.entries.iter_mut().for_each(range_read::replace_value_by_digest);
-                    }
-                    (key, object.entries.into_iter().map(Version::of).collect())
-                };
-                let listed = items.into_iter().filter(|(_, object)| !object.entries.is_empty());
-                self.lists[replica] = Some((listed.map(versions).collect(), next));
+    /// The versions of the keys in a listing.
+    fn versions(&self, items: Vec<(Key, Object)>) -> BTreeMap<Key, Vec<Version>> {
+        let versions = |(key, mut object): (Key, Object)| {
+            if !self.has_digests {
+                object.entries.iter_mut().for_each(range_read::replace_value_by_digest);
             }
-            None => self.standings[replica] = Standing::Rebuilding,
-        }
-        self.advance(cx)
+            (key, object.entries.into_iter().map(Version::of).collect())
+        };
+        items.into_iter().filter(|(_, it)| !it.entries.is_empty()).map(versions).collect_map()
     }
 
-    /// Records a replica's report on a key that differed.
-    fn on_versions(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        Responder { request_index, from }: Responder,
-        holding: Holding,
-    ) -> Next<Self> {
-        let (index, replica) =
-            (request_index / REQUESTS_PER_ITEM, request_index % REQUESTS_PER_ITEM);
-        if self.stage == Stage::Asking
-            && self.replica_set.get(replica) == Some(&from)
-            && let Some(answers) = self.suspects.values_mut().nth(index)
-        {
-            answers[replica] = Some(holding);
+    /// A replica that becomes unreachable takes no further part, even if it comes back.
+    fn drop_unreachable(&mut self, view: &ShardView) {
+        for (standing, call) in self.standings.iter_mut().zip(self.lists.iter()) {
+            if !view.reaches(call.node) {
+                *standing = Standing::Silent;
+            }
         }
-        self.advance(cx)
+    }
+
+    /// Sends a request to each replica that takes part, with request indexes from `first` on.
+    fn send(&self, cx: &mut Context<'_>, first: usize, message: impl Fn(CallId) -> Message) {
+        for (replica, call) in self.lists.iter().enumerate().filter(|(it, _)| self.counts(*it)) {
+            cx.send(Seq(0), call.node, message(cx.operations.call(self.id, first + replica)));
+        }
     }
 
     /// Starts the recheck, or times out silent replicas.
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        if self.stage == Stage::Settling && cx.now.mono < self.deadline {
+        if self.stage == Stage::Settling && cx.now.mono < self.lists.deadline() {
             return self.ask(cx);
         }
-        for replica in 0..self.replica_set.len() {
+        for replica in 0..self.lists.len() {
             if self.counts(replica) && self.is_waited_for(replica) {
                 self.standings[replica] = Standing::Silent;
             }
         }
-        if cx.now.mono >= self.deadline {
+        if self.lists.is_expired(cx.now.mono) {
             // The remaining keys were not compared, so no replica may be reported as equal.
             self.standings.iter_mut().for_each(|it| *it = Standing::Silent);
             return self.finish(cx);
@@ -239,26 +216,16 @@ impl VerifyKeysOp {
         self.advance(cx)
     }
 
-    /// Stops waiting for replicas that became unreachable.
-    fn on_view_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        for (standing, &node) in self.standings.iter_mut().zip(self.replica_set.iter()) {
-            if !cx.view.reaches(node) {
-                *standing = Standing::Silent;
-            }
-        }
-        self.advance(cx)
-    }
-
     fn is_waited_for(&self, replica: usize) -> bool {
         match self.stage {
-            Stage::Listing => self.lists[replica].is_none(),
+            Stage::Listing => self.lists[replica].is_waiting(),
             Stage::Settling => false,
             Stage::Asking => self.suspects.values().any(|answers| answers[replica].is_none()),
         }
     }
 
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let mut replicas = 0..self.replica_set.len();
+        let mut replicas = 0..self.lists.len();
         let is_open = replicas.any(|replica| self.counts(replica) && self.is_waited_for(replica));
         if is_open || self.stage == Stage::Settling {
             return Some(self);
@@ -278,15 +245,14 @@ impl VerifyKeysOp {
             return self.ask(cx);
         }
         self.stage = Stage::Settling;
-        self.wake = cx.now.mono.plus_ms(SETTLING_MS);
+        self.lists.wait(cx, Patience::Fixed(SETTLING_MS));
         Some(self)
     }
 
     /// Records the differing keys of this range. Returns the start of the next range.
     fn find_suspects(&mut self, unix_ms: u64) -> Option<Token> {
-        let lists = std::mem::take(&mut self.lists).into_iter().enumerate();
-        let counted = lists.filter(|(replica, _)| self.counts(*replica));
-        let lists: Vec<(usize, List)> = counted.filter_map(|(at, it)| Some((at, it?))).collect();
+        let counted = self.lists.iter().enumerate().filter(|(replica, _)| self.counts(*replica));
+        let lists: Vec<_> = counted.filter_map(|(at, it)| Some((at, it.answer()?))).collect();
         let next = lists.iter().filter_map(|(_, (_, next))| *next).min();
         let may_stop = self.depth == Depth::Contents && self.listings >= LISTINGS_MAX;
         let stop = next.map(Token::slot).filter(|&slot| may_stop && slot > self.cursor.slot());
@@ -313,7 +279,7 @@ impl VerifyKeysOp {
                 }
             }
             if !is_counted && self.suspects.len() < SUSPECTS_MAX {
-                self.suspects.insert(key.clone(), vec![None; self.replica_set.len()]);
+                self.suspects.insert(key.clone(), vec![None; self.lists.len()]);
             }
         }
         self.next = stop.map(PartitionId).or(self.next);
@@ -322,15 +288,10 @@ impl VerifyKeysOp {
 
     fn ask(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         self.stage = Stage::Asking;
-        self.wake = cx.now.mono.plus_ms(u64::from(TIMEOUT_MS));
+        self.lists.wait(cx, Patience::Fixed(TIMEOUT_MS.into()));
         for (index, key) in self.suspects.keys().enumerate() {
-            for (replica, &node) in
-                self.replica_set.iter().enumerate().filter(|(it, _)| self.counts(*it))
-            {
-                let call = cx.operations.call(self.id, index * REQUESTS_PER_ITEM + replica);
-                let (partition, key) = (self.partition, key.clone());
-                cx.send(Seq(0), node, Message::Explain { call, partition, key });
-            }
+            let ask = |call| Message::Explain { call, partition: self.partition, key: key.clone() };
+            self.send(cx, index * REQUESTS_PER_ITEM, ask);
         }
         self.advance(cx)
     }
@@ -356,18 +317,24 @@ impl VerifyKeysOp {
         }
     }
 
-    fn finish(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let names = self.replica_set.iter().map(|&node| cx.view.name(node));
-        let replicas = names.zip(self.standings.iter().copied()).collect();
-        let mut compared =
-            Compared { partition: self.partition, equal_ms: self.equal_ms, replicas };
-        if compared.is_equal() {
-            compared.equal_ms = cx.now.unix_ms;
-        }
+    fn finish(&self, cx: &mut Context<'_>) -> Next<Self> {
+        let standings = self.standings.iter().copied();
+        let compared = compared(cx, (self.partition, self.equal_ms), &self.lists, standings);
         let reply = Reply::Verified(Verified { partitions: vec![compared], next: self.next });
-        cx.answer(self.origin, Seq(0), reply);
-        None
+        cx.finish(self.origin, reply)
     }
+}
+
+/// The report on a partition, whose replicas were last known to be equal at `equal_ms`.
+pub(super) fn compared<A>(
+    cx: &Context<'_>,
+    (partition, equal_ms): (PartitionId, u64),
+    replicas: &Collector<A>,
+    standings: impl Iterator<Item = Standing>,
+) -> Compared {
+    let replicas = replicas.iter().map(|call| cx.view.name(call.node)).zip(standings).collect();
+    let compared = Compared { partition, equal_ms, replicas };
+    if compared.is_equal() { Compared { equal_ms: cx.now.unix_ms, ..compared } } else { compared }
 }
 
 /// The request for a page of a replica's keys with their values.

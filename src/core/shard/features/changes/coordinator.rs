@@ -20,11 +20,11 @@ use crate::cluster::{ClusterId, LayoutExt};
 use crate::hash::{PartitionId, Token};
 use crate::limits::{CHANGES_BYTES_MAX, FEED_STALL_MS, REPLICA_TIMEOUT_MS};
 use crate::marks::sometimes;
-use crate::seq::Seq;
-use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Operations, Responder};
+use crate::shard::calls::{
+    Context, Event, Next, Operation, OperationId, Operations, Patience, Responder, order,
+};
 use crate::shard::protocol::changes::{Envelope, Poll, Position, Progress, Refusal, Start};
-use crate::shard::protocol::{Message, Origin, Ticket, remaining_ms_ceil, unavailable};
-use crate::shard::view::Quorum;
+use crate::shard::protocol::{Message, Origin, Seq, Ticket, remaining_ms_ceil, unavailable};
 use crate::time::Mono;
 
 /// The least time between two rounds of a consumer that has caught up and is willing to wait, in
@@ -84,7 +84,7 @@ impl Operation for ChangesOp {
         }
     }
 
-    fn on_event(
+    fn step(
         self: Box<Self>,
         cx: &mut Context<'_>,
         journal: &mut Journal,
@@ -150,8 +150,7 @@ impl ChangesOp {
             next_ask: now,
             is_woken: false,
         });
-        let operation = operation.advance(cx, journal);
-        cx.wait(id, operation);
+        cx.start(id, operation, |it, cx| it.advance(cx, journal));
         Ok(())
     }
 
@@ -232,7 +231,7 @@ impl ChangesOp {
             is_open |= lane.progress.is_none();
         }
         if is_late {
-            self.next_ask = now.plus_ms(REPLICA_TIMEOUT_MS);
+            self.next_ask = Patience::Near.ends(cx);
         }
         for ((node, resets), partitions) in polls {
             let index = usize::from(self.round) << 1 | if resets { RESETS } else { 0 };
@@ -244,8 +243,7 @@ impl ChangesOp {
                 left_ms: remaining_ms_ceil(now, self.deadline()),
                 partitions,
             };
-            let late_at = cx.latency.earliest_answer(node, now).plus_ms(REPLICA_TIMEOUT_MS);
-            self.next_ask = self.next_ask.max(late_at);
+            self.next_ask = self.next_ask.max(Patience::Page(node).ends(cx));
             cx.send(Seq(0), node, Envelope::Poll(poll).into());
         }
         is_open
@@ -281,8 +279,7 @@ impl ChangesOp {
         }
         let origin = Origin::Client(self.ticket);
         if !has_news && (is_down || !is_placed) {
-            cx.fail(origin, unavailable(1, 0, problem.as_slice()));
-            return None;
+            return cx.abort(origin, unavailable(1, 0, problem.as_slice()));
         }
         batch.is_caught_up = is_complete && !has_more;
         let cursor = Cursor {
@@ -294,8 +291,7 @@ impl ChangesOp {
         };
         batch.cursor = cursor.encode(self.cluster, &self.request.filter);
         // No durability dependency: every shard, this one too, answers only with what is durable.
-        cx.answer(origin, Seq(0), Reply::Changes(Box::new(batch)));
-        None
+        cx.finish(origin, Reply::Changes(Box::new(batch)))
     }
 
     /// Replaces the current position of every partition by the one that a summary stands for.
@@ -383,10 +379,8 @@ impl Lane {
         last: Option<NodeTag>,
         has_stalled: bool,
     ) -> Option<NodeId> {
-        let candidates = || Quorum::one(cx.view.replicas(id)).candidates(cx.view);
         let is_new = |node: &NodeId| self.asked.iter().all(|(asked, _)| asked != node);
-        let is_last = |node: &NodeId| Some(node.tag()) == last && cx.view.is_near(*node);
-        if let Some(node) = candidates().filter(is_last).chain(candidates()).find(is_new) {
+        if let Some(node) = order::for_feed(cx.view, id, last).into_iter().find(is_new) {
             return Some(node);
         }
         if self.is_resetting || self.awaits(cx) || self.is_behind() && !has_stalled {

@@ -15,8 +15,7 @@ use crate::api::changes::KeyFilter;
 use crate::causality::{Actor, NodeTag, PartitionClock};
 use crate::cluster::ClusterId;
 use crate::encoding::{put_varint, varint};
-use crate::hash;
-use crate::hash::{Fingerprint, Token};
+use crate::hash::{self, Fingerprint, Token};
 use crate::limits::PARTITIONS_MAX;
 use crate::shard::protocol::changes::{Bookmark, Position};
 

@@ -16,6 +16,7 @@ use crate::causality::{Dots, NodeId, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{EXPIRED_KEPT_MS, EXPIRY_CHECK_MS, JOURNAL_KEPT_MS};
 use crate::marks::sometimes;
+use crate::ordering::CollectMap;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::protocol::changes::Position;
 use crate::shard::protocol::{CallId, PAGE_BUCKET};
@@ -167,7 +168,7 @@ impl Journal {
             first: 0,
             bytes: 0,
             bytes_max: self.bytes_max.unwrap_or(bytes_max),
-            floors: clocks.into_iter().map(floor).collect(),
+            floors: clocks.into_iter().map(floor).collect_map(),
             expiring: Expiring::default(),
             watchers: Watchers::default(),
             kept_until: self.now.mono.plus_ms(JOURNAL_KEPT_MS),

@@ -27,10 +27,9 @@ use rand::RngExt;
 
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
-use crate::seq::Seq;
 use crate::shard::calls::Context;
-use crate::shard::protocol::ShardId;
 use crate::shard::protocol::changes::{ChangesMessage, Envelope, Poll, Start};
+use crate::shard::protocol::{Seq, ShardId};
 pub(crate) use coordinator::{ChangesOp, end_waits};
 pub(crate) use journal::Journal;
 use replica::PollOp;

@@ -15,12 +15,11 @@ use crate::causality::{Entry, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{CHANGES_BYTES_MAX, EXPIRED_KEPT_MS};
 use crate::marks::sometimes;
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::protocol::changes::{
     Bookmark, Envelope, Poll, Position, Progress, Refusal, Start,
 };
-use crate::shard::protocol::{Message, PageOf, ReadAnswer};
+use crate::shard::protocol::{Message, PageOf, ReadAnswer, Seq};
 use crate::shard::replica::{Duty, Lookup, Partition};
 use crate::shard::replication::read::shown;
 use crate::shard::view::Quorum;
@@ -98,7 +97,7 @@ impl Operation for PollOp {
         self.deadline
     }
 
-    fn on_event(
+    fn step(
         self: Box<Self>,
         cx: &mut Context<'_>,
         journal: &mut Journal,
@@ -155,9 +154,7 @@ impl PollOp {
             poll,
         });
         operation.select(entries);
-        let id = operation.id;
-        let operation = operation.advance(cx, journal);
-        cx.wait(id, operation);
+        cx.start(operation.id, operation, |it, cx| it.advance(cx, journal));
     }
 
     /// Lists the keys to report.

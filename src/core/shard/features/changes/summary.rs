@@ -9,8 +9,7 @@ use std::collections::BTreeMap;
 use super::cursor::Cursor;
 use crate::causality::{NodeTag, PartitionClock};
 use crate::encoding::{put_varint, varint};
-use crate::hash;
-use crate::hash::{Fingerprint, Token};
+use crate::hash::{self, Fingerprint, Token};
 use crate::limits::{EVENT_ID_BYTES_MAX, PARTITIONS_MAX};
 use crate::shard::protocol::changes::{Bookmark, Position};
 

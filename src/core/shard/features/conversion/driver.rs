@@ -17,11 +17,9 @@ use crate::limits::{COLLECTION_PAGE_BYTES, PAGE_READ_TIMEOUT_MS as TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
-use crate::shard::features::admin::census;
-use crate::shard::features::admin::census::{Census, RETRY_MS};
-use crate::shard::protocol::{Message, Origin};
-use crate::shard::replication::read::scan::ScanOp;
-use crate::shard::replication::serve::range_read::full_page;
+use crate::shard::features::admin::census::{self, Census, RETRY_MS};
+use crate::shard::protocol::Message;
+use crate::shard::replication::{ScanOp, full_page};
 use crate::shard::view::ShardView;
 use crate::time::Mono;
 
@@ -121,7 +119,7 @@ impl Operation for ConversionOp {
         self.wake
     }
 
-    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+    fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, Message::ForwardReply { reply, .. }) if cx.view.is_me(by.from) => {
                 self.on_reply(cx, by.request_index, *reply);
@@ -259,7 +257,7 @@ impl ConversionOp {
         };
         let partitions = is_cleaning.then_some(0..cx.view.require_layout()?.partitions.into());
         self.id = cx.operations.open();
-        ScanOp::begin_in(cx, self.origin(cx, 0), request, partitions)?;
+        ScanOp::begin_in(cx, cx.origin_of(self.id, 0), request, partitions)?;
         Ok(State::Scanning(batch))
     }
 
@@ -306,7 +304,7 @@ impl ConversionOp {
                 .expect("fewer are running");
             log_requests::submit_keyed(
                 cx,
-                self.origin(cx, index),
+                cx.origin_of(self.id, index),
                 at_all(Op::Conditional(Box::new(task.command))),
             )?;
             writes.running.insert(index, task.rest);
@@ -335,11 +333,6 @@ impl ConversionOp {
             epoch: self.epoch,
             unix_ms: cx.now.unix_ms,
         }))
-    }
-
-    fn origin(&self, cx: &Context<'_>, index: usize) -> Origin {
-        let node = cx.view.me().expect("a shard with a layout knows its node");
-        Origin::Peer { node, call: cx.operations.call(self.id, index) }
     }
 }
 

@@ -16,10 +16,9 @@ use crate::api::search::Definition;
 use crate::hash::{BucketId, Key};
 use crate::shard::calls::Context;
 use crate::shard::replica::{Condition, Duty, Lookup, Table};
-use crate::shard::replication::batch::log::{BatchLog, BatchLogs};
 use crate::shard::replication::batch::log_recovery::LogRecoveryOp;
 use crate::shard::replication::batch::logged::LoggedBatchOp;
-use crate::shard::replication::hints::Hints;
+use crate::shard::replication::{BatchLog, BatchLogs, Hints};
 use crate::shard::view::ShardView;
 pub(crate) use driver::on_view;
 

@@ -8,9 +8,8 @@ use std::collections::BTreeSet;
 
 use crate::api::Op;
 use crate::hash::{Key, Token};
-use crate::seq::Seq;
 use crate::shard::calls::Context;
-use crate::shard::protocol::Message;
+use crate::shard::protocol::{Message, Seq};
 use crate::time::Mono;
 
 /// How long tokens are collected, in milliseconds, and how many at most.

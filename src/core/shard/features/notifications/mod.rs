@@ -1,9 +1,10 @@
 //! Keyspace notifications: publishes what happens to keys, to the subscribers of all nodes.
 //!
 //! Each event has one source. For a write that is the node that led it, at the moment when it is
-//! acknowledged: `plain.rs` names the events of plain writes, and `redis/eval/keyspace/journal.rs`
-//! those of the log. For an expiry it is the first reachable replica (`expiry.rs`). Events then
-//! travel as a broadcast, one for each turn, and so arrive at most once.
+//! acknowledged: `replication/key_events.rs` names the events of plain writes, and
+//! `redis/eval/keyspace/journal.rs` those of the log. For an expiry it is the first reachable
+//! replica (`expiry.rs`). Events then travel as a broadcast, one for each turn, and so arrive at
+//! most once.
 //!
 //! Invariants: an event leaves only when the put that it reports is durable. Keys of internal
 //! buckets have no events. With the setting off, nothing is kept or scheduled.
@@ -22,9 +23,8 @@ use crate::hash::{BucketId, Token};
 use crate::limits::{BROADCAST_TIMEOUT_MS, KEY_EVENTS_QUEUED_MAX};
 use crate::marks::sometimes;
 use crate::redis::notifications::{EventFlags, KeyEvent};
-use crate::seq::Seq;
 use crate::shard::calls::Context;
-use crate::shard::protocol::Origin;
+use crate::shard::protocol::{Origin, Seq};
 use crate::time::Mono;
 use expiry::Expiries;
 pub(crate) use expiry::on_fetched;

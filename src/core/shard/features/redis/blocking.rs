@@ -16,7 +16,6 @@ use crate::limits::{BLOCKED_RENEWAL_MS, WRITE_TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::redis::blocking::Part;
 use crate::redis::{Evaluated, Value, blocking};
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Operations, log_requests};
 use crate::shard::protocol::consensus::Registration;
 use crate::shard::protocol::{Message, Origin, Ticket, remaining_ms_floor};
@@ -57,7 +56,7 @@ impl Operation for BlockingOp {
         self.waits_until.unwrap_or(Mono(u64::MAX))
     }
 
-    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+    fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, Message::ForwardReply { .. }) if by.request_index == WAKE_UP => {
                 self.on_wake_up(cx)
@@ -107,8 +106,7 @@ impl BlockingOp {
             is_woken: false,
             waits_until: None,
         });
-        let operation = operation.try_next_part(cx);
-        cx.wait(id, operation);
+        cx.start(id, operation, Self::try_next_part);
         Ok(())
     }
 
@@ -119,8 +117,7 @@ impl BlockingOp {
         let Some(Value::Blocked(statement, _)) = Evaluated::in_reply(&reply).map(|it| &it.value)
         else {
             sometimes!("a blocked client was served", self.has_waited);
-            cx.answer(self.origin, Seq(0), reply);
-            return None;
+            return cx.finish(self.origin, reply);
         };
         if !self.is_split {
             self.statement.clone_from(statement);
@@ -140,8 +137,7 @@ impl BlockingOp {
             let began = Some((self.began.0.0, self.began.1));
             Value::Blocked(Box::new(self.statement), Wait { timeout_ms: self.timeout_ms, began })
         };
-        cx.answer(self.origin, Seq(0), Evaluated::of(value).into_reply());
-        None
+        cx.finish(self.origin, Evaluated::of(value).into_reply())
     }
 
     fn try_next_part(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
@@ -150,8 +146,7 @@ impl BlockingOp {
             let pause_ms = if self.is_woken { 0 } else { BLOCKED_RENEWAL_MS.into() };
             return self.pause(cx, pause_ms);
         };
-        let node = cx.view.me().expect("a shard that runs a transaction knows its node");
-        let origin = Origin::Peer { node, call: cx.operations.call(self.id, ATTEMPT) };
+        let origin = cx.origin_of(self.id, ATTEMPT);
         let left_ms = remaining_ms_floor(now, self.deadline);
         let registration = Registration {
             call: cx.operations.call(self.id, WAKE_UP),
@@ -177,8 +172,7 @@ impl BlockingOp {
         if self.has_waited && is_passing && cx.now.mono < self.timeout() {
             return self.pause(cx, RETRY_MS);
         }
-        cx.fail(self.origin, fault);
-        None
+        cx.abort(self.origin, fault)
     }
 
     fn pause(mut self: Box<Self>, cx: &mut Context<'_>, ms: u64) -> Next<Self> {

@@ -5,22 +5,21 @@
 //! arrives at most once, and the messages of one coordinator arrive in order. A node that does not
 //! answer in time is left out of the sums.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
 use super::Redis;
 use crate::api::transaction::{Broadcast, Notice, Scope};
-use crate::api::{Command, Fault, Op, Reply, Request};
+use crate::api::{Command, Fault, Op, Request};
 use crate::causality::NodeId;
 use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, PartitionId};
 use crate::legacy;
-use crate::limits::{BROADCAST_TIMEOUT_MS, TOPIC_LIST_BYTES_MAX};
+use crate::limits::TOPIC_LIST_BYTES_MAX;
 use crate::redis::{Evaluated, Value, needs_level, pubsub};
-use crate::seq::Seq;
-use crate::shard::calls::{Context, Event, Next, Operation};
-use crate::shard::protocol::{Message, Origin};
+use crate::shard::calls::{CallState, Collector, Context, Event, Next, Operation, Patience};
+use crate::shard::protocol::{Message, Origin, Seq};
 use crate::shard::replica::Table;
 use crate::time::Mono;
 
@@ -30,9 +29,7 @@ pub(crate) struct BroadcastOp {
     origin: Origin,
     /// One for each notice.
     totals: Vec<Total>,
-    /// The node of each request that has no answer yet, by request index.
-    waiting: BTreeMap<usize, NodeId>,
-    deadline: Mono,
+    shards: Collector,
 }
 
 /// The answers to one notice, combined.
@@ -138,21 +135,23 @@ impl Operation for BroadcastOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        self.deadline
+        self.shards.wake()
     }
 
-    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
-        match event {
-            Event::Answer(by, Message::ForwardReply { reply, .. }) => {
-                self.on_reply(cx, (by.request_index, by.from), *reply)
-            }
-            Event::Timer => {
-                self.finish(cx);
-                None
-            }
-            Event::ViewChange => self.advance(cx),
-            Event::Answer(..) | Event::RingChange => Some(self),
+    fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+        if matches!(event, Event::Timer) {
+            return self.finish(cx);
         }
+        if let Event::Answer(by, Message::ForwardReply { mut reply, .. }) = event
+            && self.shards.record(by, CallState::Answered(()))
+        {
+            legacy::decode_result(&mut reply);
+            let theirs = Evaluated::in_reply(&reply).map(Evaluated::answers).unwrap_or_default();
+            for (total, answer) in self.totals.iter_mut().zip(theirs) {
+                total.add(answer.clone());
+            }
+        }
+        self.advance(cx)
     }
 }
 
@@ -211,10 +210,8 @@ impl BroadcastOp {
             let others = (0..redis.shards).filter(|&shard| shard != cx.id.0);
             targets.extend(others.map(|shard| (view.me, PartitionId(shard), Scope::Shard)));
         }
-        let distance_ms = cx.latency.round_trips.farthest_ms(targets.iter().map(|it| it.0));
-        let distance_ms = u32::try_from(distance_ms).expect("round trips are bounded");
-        let (id, left_ms) = (cx.operations.open(), left_ms.min(BROADCAST_TIMEOUT_MS + distance_ms));
-        let mut waiting = BTreeMap::new();
+        let nodes: Vec<NodeId> = targets.iter().map(|&(node, ..)| node).collect();
+        let (id, left_ms) = (cx.operations.open(), Patience::Broadcast(&nodes).limit(cx, left_ms));
         for (index, (node, partition, scope)) in targets.into_iter().enumerate() {
             let command = Command::Broadcast(Broadcast { scope, notices: notices.clone() });
             let request = Request::new(Op::Conditional(Box::new(command)));
@@ -222,43 +219,21 @@ impl BroadcastOp {
             let request = Box::new(Request { left_ms: left_ms - left_ms / 4, ..request });
             let call = cx.operations.call(id, index);
             cx.send(Seq(0), node, Message::Forward { call, partition, request });
-            waiting.insert(index, node);
         }
         let totals = answer(cx, redis);
-        let deadline = cx.now.mono.plus_ms(left_ms.into());
-        let operation = Box::new(Self { origin, totals, waiting, deadline }).advance(cx);
-        cx.wait(id, operation);
+        let shards = Collector::of_all(nodes, cx.now.mono, cx.now.mono.plus_ms(left_ms.into()));
+        cx.start(id, Box::new(Self { origin, totals, shards }), Self::advance);
         Ok(())
-    }
-
-    fn on_reply(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        (index, from): (usize, NodeId),
-        mut reply: Reply,
-    ) -> Next<Self> {
-        if self.waiting.get(&index) == Some(&from) {
-            self.waiting.remove(&index);
-            legacy::decode_result(&mut reply);
-            let theirs = Evaluated::in_reply(&reply).map(Evaluated::answers).unwrap_or_default();
-            for (total, answer) in self.totals.iter_mut().zip(theirs) {
-                total.add(answer.clone());
-            }
-        }
-        self.advance(cx)
     }
 
     /// Replies once every shard that can be reached has answered.
     fn advance(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        if self.waiting.values().any(|&node| cx.view.reaches(node)) {
-            return Some(self);
-        }
-        self.finish(cx);
-        None
+        let is_waiting = self.shards.waiting().any(|(_, node)| cx.view.reaches(node));
+        if is_waiting { Some(self) } else { self.finish(cx) }
     }
 
-    pub(super) fn finish(self, cx: &mut Context<'_>) {
+    fn finish(self, cx: &mut Context<'_>) -> Next<Self> {
         let totals = Value::Array(self.totals.into_iter().map(Total::into_value).collect());
-        cx.answer(self.origin, Seq(0), Evaluated::of(totals).into_reply());
+        cx.finish(self.origin, Evaluated::of(totals).into_reply())
     }
 }

@@ -3,8 +3,6 @@
 //! Any node serves any request, so nodes need not agree, and a stale choice loses nothing. Each
 //! node chooses for itself, on the shard of database 0's partition.
 
-use super::Redis;
-use super::broadcast::BroadcastOp;
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::causality::NodeId;
 use crate::cluster::Layout;
@@ -13,6 +11,7 @@ use crate::limits::BROADCAST_TIMEOUT_MS;
 use crate::redis::sentinel::host_and_port;
 use crate::shard::calls::Context;
 use crate::shard::consensus::Consensus;
+use crate::shard::features::{BroadcastOp, Redis};
 use crate::shard::protocol::Origin;
 use crate::shard::view::{Quorum, ShardView};
 

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | in one partition | at the leader of that partition's log, atomically and in isolation |
 //! | in several partitions | here, if its writes are unconditional; they become one batch |
-//! | in a convergent bucket | at a replica of each key (`convergent/block.rs`) |
+//! | in a convergent bucket | at a replica of each key (`replication/convergent/block.rs`) |
 //! | none | here, until a script uses a key; then it starts again at the leader of that key |
 //!
 //! A batch deletes by context: the coordinator first reads those keys from a majority, and the
@@ -14,9 +14,7 @@ use std::collections::BTreeMap;
 
 use rand::RngExt;
 
-use super::Redis;
 use super::blocking::BlockingOp;
-use super::broadcast::BroadcastOp;
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, absent_at};
 use crate::api::{BatchKind, Command, Expiry, Fault, Item, Op, Read, Rejection, Reply, Request};
 use crate::cluster::LayoutExt;
@@ -26,12 +24,11 @@ use crate::marks::sometimes;
 use crate::redis::eval::{Effect, Environment, Keyspace, Stop, Stored};
 use crate::redis::transaction::{add_missing_keys, check_feature_level, is_unconditional};
 use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, script};
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
-use crate::shard::protocol::{Message, Origin, remaining_ms_floor};
-use crate::shard::replication::batch::log::Deletion;
+use crate::shard::features::{BroadcastOp, Redis};
+use crate::shard::protocol::{Message, Origin, Seq, remaining_ms_floor};
 use crate::shard::replication::convergent::block::Block;
-use crate::shard::replication::{batch, read};
+use crate::shard::replication::{Deletion, batch, read};
 use crate::shard::view::Demand;
 use crate::time::Mono;
 
@@ -126,12 +123,7 @@ impl Operation for TransactionOp {
         }
     }
 
-    fn on_event(
-        self: Box<Self>,
-        cx: &mut Context<'_>,
-        redis: &mut Redis,
-        event: Event,
-    ) -> Next<Self> {
+    fn step(self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis, event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, Message::ForwardReply { reply, .. }) if cx.view.is_me(by.from) => {
                 self.on_reply(cx, redis, by.request_index, *reply)
@@ -163,8 +155,7 @@ impl TransactionOp {
         if layout.is_convergent(transaction.bucket.id()) && !transaction.keys.is_empty() {
             let stage = Stage::Merging(Box::new(Block::new(cx, &mut request, transaction)?));
             let operation = Self::new(cx, origin, request, stage);
-            let (id, operation) = (operation.id, operation.merge(cx, redis));
-            cx.wait(id, operation);
+            cx.start(operation.id, operation, |it, cx| it.merge(cx, redis));
             return Ok(());
         }
         let spans = transaction.spans(layout.partitions);
@@ -227,7 +218,7 @@ impl TransactionOp {
     ) -> Next<Self> {
         match (&mut self.stage, index, reply) {
             (Stage::Preparing(_), _, Reply::Fault(fault))
-            | (Stage::Committing(_), COMMIT, Reply::Fault(fault)) => self.fail(cx, fault),
+            | (Stage::Committing(_), COMMIT, Reply::Fault(fault)) => cx.abort(self.origin, fault),
             (Stage::Merging(block), FIRST_READ.., reply) => {
                 block.on_reply(cx, index - FIRST_READ, reply);
                 self.merge(cx, redis)
@@ -244,17 +235,13 @@ impl TransactionOp {
             (Stage::Committing(None), COMMIT, Reply::Evaluated { result, .. }) => {
                 self.publish(cx, redis, *result)
             }
-            (Stage::Committing(None), COMMIT, reply) => {
-                cx.answer(self.origin, Seq(0), reply);
-                None
-            }
+            (Stage::Committing(None), COMMIT, reply) => cx.finish(self.origin, reply),
             (Stage::Publishing(result), BROADCAST, reply) => {
                 let receivers =
                     Evaluated::in_reply(&reply).map(Evaluated::sums).unwrap_or_default();
                 let mut result = std::mem::replace(result, Evaluated::of(Value::Null));
                 result.count_receivers(&receivers);
-                cx.answer(self.origin, Seq(0), result.into_reply());
-                None
+                cx.finish(self.origin, result.into_reply())
             }
             _ => Some(self),
         }
@@ -266,24 +253,18 @@ impl TransactionOp {
         }
         let request_id = self.request.request_id.unwrap_or_else(|| cx.new_request_id());
         let detail = String::from("the transaction was not confirmed in time");
-        self.fail(cx, Fault::OutcomeUnknown { request_id, detail })
+        cx.abort(self.origin, Fault::OutcomeUnknown { request_id, detail })
     }
 
     /// Goes on with a transaction in a convergent bucket.
     fn merge(mut self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis) -> Next<Self> {
-        let Stage::Merging(mut block) = std::mem::replace(&mut self.stage, Stage::Committing(None))
-        else {
-            unreachable!("the caller matched the stage")
-        };
+        let Stage::Merging(block) = &mut self.stage else { unreachable!("the caller matched it") };
         self.request.left_ms = remaining_ms_floor(cx.now.mono, self.deadline);
-        match block.advance(cx, &self.request, |cx, index| self.origin_for(cx, FIRST_READ + index))
-        {
+        let origin_of = |cx: &Context<'_>, index| cx.origin_of(self.id, FIRST_READ + index);
+        match block.advance(cx, &self.request, origin_of) {
             Some(Ok(result)) => self.publish(cx, redis, result),
-            Some(Err(fault)) => self.fail(cx, fault),
-            None => {
-                self.stage = Stage::Merging(block);
-                Some(self)
-            }
+            Some(Err(fault)) => cx.abort(self.origin, fault),
+            None => Some(self),
         }
     }
 
@@ -294,15 +275,16 @@ impl TransactionOp {
             unreachable!("the caller matched the stage")
         };
         if remaining_ms_floor(cx.now.mono, self.deadline) == 0 {
-            return self.fail(cx, Fault::TimedOut);
+            return cx.abort(self.origin, Fault::TimedOut);
         }
         while it.asked < it.keys.len().min(it.reads.len() + READS_MAX) {
             let get = Request::new(Op::Get { key: it.keys[it.asked].clone() });
             let left_ms = remaining_ms_floor(cx.now.mono, self.deadline);
             let get =
                 Demand::of_write(&self.request).majority().applied_to(Request { left_ms, ..get });
-            if let Err(fault) = read::begin(cx, self.origin_for(cx, FIRST_READ + it.asked), &get) {
-                return self.fail(cx, fault);
+            if let Err(fault) = read::begin(cx, cx.origin_of(self.id, FIRST_READ + it.asked), &get)
+            {
+                return cx.abort(self.origin, fault);
             }
             it.asked += 1;
         }
@@ -314,7 +296,7 @@ impl TransactionOp {
         match self.run_here(cx, it) {
             Ok(None) => Some(self),
             Ok(Some(result)) => self.publish(cx, redis, result),
-            Err(fault) => self.fail(cx, fault),
+            Err(fault) => cx.abort(self.origin, fault),
         }
     }
 
@@ -383,7 +365,7 @@ impl TransactionOp {
         debug_assert_ne!(transaction.impact, Impact::Reads, "only writes change keys");
         sometimes!("a transaction deleted across partitions", !deletions.is_empty());
         let request = self.request(cx, Op::Batch { items, kind: BatchKind::Any });
-        batch::begin_with_deletions(cx, self.origin_for(cx, COMMIT), request, deletions)?;
+        batch::begin_with_deletions(cx, cx.origin_of(self.id, COMMIT), request, deletions)?;
         self.stage = Stage::Committing(Some(result));
         Ok(None)
     }
@@ -391,7 +373,7 @@ impl TransactionOp {
     /// Sends the transaction to the log of its partition.
     fn submit(&self, cx: &mut Context<'_>, transaction: Transaction) -> Result<(), Fault> {
         let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
-        log_requests::submit_keyed(cx, self.origin_for(cx, COMMIT), self.request(cx, op))
+        log_requests::submit_keyed(cx, cx.origin_of(self.id, COMMIT), self.request(cx, op))
     }
 
     /// Sends the messages and the new scripts of a committed transaction, and then replies.
@@ -407,34 +389,19 @@ impl TransactionOp {
         if !notices.is_empty() {
             let broadcast = Broadcast { scope: Scope::Cluster, notices };
             let left_ms = remaining_ms_floor(cx.now.mono, self.deadline).max(GRACE_MS);
-            if BroadcastOp::begin(cx, redis, self.origin_for(cx, BROADCAST), &broadcast, left_ms)
+            if BroadcastOp::begin(cx, redis, cx.origin_of(self.id, BROADCAST), &broadcast, left_ms)
                 .is_ok()
             {
                 self.stage = Stage::Publishing(result);
                 return Some(self);
             }
         }
-        cx.answer(self.origin, Seq(0), result.into_reply());
-        None
-    }
-
-    /// The origin of a request whose reply comes back to this operation.
-    fn origin_for(&self, cx: &Context<'_>, index: usize) -> Origin {
-        let node = cx.view.me().expect("a shard that runs a transaction knows its node");
-        Origin::Peer { node, call: cx.operations.call(self.id, index) }
+        cx.finish(self.origin, result.into_reply())
     }
 
     /// A request with the client's options and the remaining timeout.
     fn request(&self, cx: &Context<'_>, op: Op) -> Request {
-        Request {
-            op,
-            left_ms: remaining_ms_floor(cx.now.mono, self.deadline),
-            ..self.request.clone()
-        }
-    }
-
-    fn fail(&self, cx: &mut Context<'_>, fault: Fault) -> Next<Self> {
-        cx.fail(self.origin, fault);
-        None
+        let left_ms = remaining_ms_floor(cx.now.mono, self.deadline);
+        Request { op, left_ms, ..self.request.clone() }
     }
 }

@@ -25,7 +25,7 @@ use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::causality::{Entry, NodeId, SessionPart};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
-use crate::limits::{DATABASES, EMBEDDED_BYTES_MAX, REPLICA_TIMEOUT_MS};
+use crate::limits::{DATABASES, EMBEDDED_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::redis::needs_level;
@@ -36,15 +36,15 @@ use crate::search::protocol::{
     Candidate, Embedding, Findings, IndexAnswer, IndexRead, IndexRequest, Scope, Statistics, Task,
 };
 use crate::search::selection::Details;
-use crate::seq::Seq;
-use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder, log_requests};
+use crate::shard::calls::{
+    Context, Event, Next, Operation, OperationId, Patience, Responder, log_requests,
+};
 use crate::shard::features::admin::buckets::DefineOp;
 use crate::shard::protocol::search::Envelope;
-use crate::shard::protocol::{Message, Origin, Ticket, overloaded, remaining_ms_ceil};
+use crate::shard::protocol::{Message, Origin, Seq, Ticket, overloaded, remaining_ms_ceil};
 use crate::shard::replication::convergent::chunks::reading;
 use crate::shard::replication::read;
-use crate::shard::view::plan::Path;
-use crate::shard::view::{Demand, ShardView};
+use crate::shard::view::{Demand, Path, ShardView};
 use crate::time::Mono;
 
 /// Hybrid ranking scales the scores of at least this many candidates of each kind.
@@ -107,7 +107,7 @@ impl Operation for SearchOp {
         due.map_or(self.timing.deadline, |due| due.min(self.timing.deadline))
     }
 
-    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+    fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, Message::Search(message)) => {
                 let Envelope::Answer { answer, .. } = message.0 else {
@@ -144,7 +144,8 @@ impl SearchOp {
         let (now, timeout_ms) = (cx.now.mono, u64::from(request.left_ms));
         let timing = Timing {
             deadline: now.plus_ms(timeout_ms),
-            reply_timeout_ms: (timeout_ms / 4).max(REPLICA_TIMEOUT_MS),
+            reply_timeout_ms: Patience::Search { timeout_ms }.ms(cx),
+            resend_ms: Patience::SearchClocks { timeout_ms }.ms(cx),
             partial_from: search.allow_partial.then(|| now.plus_ms(timeout_ms / 2)),
         };
         let mut cover = Cover::new(partitions, timing, demand);
@@ -186,30 +187,29 @@ impl SearchOp {
         } else {
             operation.begin_rounds(cx.view)?;
         }
-        let operation = operation.advance(cx);
-        cx.wait(id, operation);
+        cx.start(id, operation, Self::advance);
         Ok(())
     }
 
     fn on_index_answer(
         mut self: Box<Self>,
         cx: &mut Context<'_>,
-        Responder { request_index, from }: Responder,
+        by: Responder,
         answer: IndexAnswer,
     ) -> Next<Self> {
-        let is_awaited = request_index == self.last_index && cx.view.is_me(from);
+        let is_awaited = by.request_index == self.last_index && cx.view.is_me(by.from);
         let mut result = Ok(());
         match (&mut self.phase, answer) {
             (Phase::Clocks(freshness), IndexAnswer::Clocks(clocks)) => {
-                freshness.on_answer(from, clocks);
+                freshness.on_answer(by.from, clocks);
             }
             (Phase::Scatter(_, sum), IndexAnswer::Read { refused, findings }) => {
-                if self.cover.on_answer(Responder { request_index, from }, &refused) {
+                if self.cover.on_answer(by, &refused) {
                     sum.add(*findings);
                 }
             }
             (Phase::Scatter(_, sum), IndexAnswer::ReadInDetail { refused, findings }) => {
-                if self.cover.on_answer(Responder { request_index, from }, &refused) {
+                if self.cover.on_answer(by, &refused) {
                     sum.add(Findings { details: findings.1, ..findings.0 });
                 }
             }
@@ -282,8 +282,7 @@ impl SearchOp {
             }
             (Ok(()), _) => return Some(self),
         };
-        cx.answer(self.origin, Seq(0), reply);
-        None
+        cx.finish(self.origin, reply)
     }
 
     /// Goes from phase to phase until one has to wait.
@@ -545,12 +544,11 @@ impl SearchOp {
         if planted(Bug::HitCheckedOnOneReplica) {
             (read.r, read.session) = (Some(1), None);
         }
-        let node = cx.view.me().ok_or_else(|| cx.view.no_cluster())?;
-        let call = cx.operations.call(self.id, request_index);
+        let origin = cx.origin_of(self.id, request_index);
         if cx.plan_internal(&read) == Path::Log {
-            log_requests::submit_keyed(cx, Origin::Peer { node, call }, read)
+            log_requests::submit_keyed(cx, origin, read)
         } else {
-            read::begin(cx, Origin::Peer { node, call }, &read)
+            read::begin(cx, origin, &read)
         }
     }
 
@@ -563,13 +561,12 @@ impl SearchOp {
         if Demand::of_read(&self.read).is_by_site() {
             read.set_consistency(self.read.consistency());
         }
-        let node = cx.view.me().ok_or_else(|| cx.view.no_cluster())?;
-        let call = cx.operations.call(self.id, self.last_index);
+        let origin = cx.origin_of(self.id, self.last_index);
         if cx.plan_internal(&read) == Path::ConvergentRead {
             (read.level, read.r, read.w) = (self.read.level, self.read.r, self.read.w);
-            return reading::begin(cx, Origin::Peer { node, call }, &read);
+            return reading::begin(cx, origin, &read);
         }
-        log_requests::submit_keyed(cx, Origin::Peer { node, call }, read)
+        log_requests::submit_keyed(cx, origin, read)
     }
 
     fn read_timeout_ms(&self, now: Mono) -> u32 {

@@ -10,9 +10,10 @@ use crate::api::Fault;
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
+use crate::ordering::CollectMap;
 use crate::planted::{Bug, planted};
 use crate::search::protocol::{Clocks, Refusal};
-use crate::shard::calls::Responder;
+use crate::shard::calls::{Responder, order};
 use crate::shard::view::{Demand, Quorum, ShardView};
 use crate::time::Mono;
 
@@ -26,6 +27,8 @@ pub(super) struct Timing {
     pub(super) deadline: Mono,
     /// How long a node may be silent before another one is asked, in milliseconds.
     pub(super) reply_timeout_ms: u64,
+    /// The pause before nodes that have not reported their clocks are asked again.
+    pub(super) resend_ms: u64,
     /// From when on an incomplete answer is better than waiting; `None` = the client wants none.
     pub(super) partial_from: Option<Mono>,
 }
@@ -197,9 +200,7 @@ impl Cover {
             }
         }
         let mut assignments = Vec::new();
-        while let Some((&node, _)) =
-            offers.iter().max_by_key(|&(&node, ids)| (view.is_me(node), ids.len()))
-        {
+        while let Some(node) = order::for_search(view, &offers) {
             let partitions = offers.remove(&node).expect("it was just found");
             *next_index += 1;
             assignments.push(self.hand_over(now, *next_index, node, partitions));
@@ -217,7 +218,7 @@ impl Cover {
         let waiting: Vec<PartitionId> = waiting.collect();
         let refusals = waiting.iter().map(|id| self.partitions[usize::from(id.0)].last_refusal);
         let silent = self.requests.values().map(|request| (request.node, Refusal::Silent));
-        let reasons: BTreeMap<NodeId, Refusal> = silent.chain(refusals.flatten()).collect();
+        let reasons: BTreeMap<NodeId, Refusal> = silent.chain(refusals.flatten()).collect_map();
         let problems = reasons.iter().map(|(&node, refusal)| {
             let what = match refusal {
                 Refusal::Indexing => {
@@ -294,12 +295,11 @@ impl Cover {
         if self.timing.partial_from.is_some() && !is_worth_waiting {
             self.leave_out(id);
         } else if is_unreachable {
-            let name = |node| format!("{} cannot be reached", view.name(node));
             let is_lost = |&id: &PartitionId| {
                 view.replica_set(id)
                     .is_none_or(|set| !Quorum::new(view, self.one, &set).is_reachable(view))
             };
-            let reasons: Vec<String> = quorum.members().map(name).collect();
+            let reasons: Vec<String> = quorum.members().map(|it| view.unreachable(it)).collect();
             return Err(incomplete(self.ids().filter(is_lost).count(), &reasons, (0, 1)));
         } else {
             self.retry_at.get_or_insert(now.plus_ms(self.pause_ms));

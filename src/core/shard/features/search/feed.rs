@@ -6,21 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::texts;
-use super::texts::TextRead;
+use super::texts::{self, TextRead};
 use crate::api::chunk_owner;
 use crate::api::search::IndexSettings;
 use crate::api::search::fields::FieldChoice;
-use crate::causality::{Object, PartitionClock};
+use crate::causality::PartitionClock;
 use crate::cluster::{Layout, LayoutRingExt};
-use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::hash::{BucketId, PartitionId};
+use crate::ordering::CollectMap;
 use crate::search::protocol::PageRequest;
 use crate::search::{Ask, Document, Feed, Job};
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Event, Next, Operation};
-use crate::shard::protocol::{Message, PageOf};
-use crate::shard::replica::{Duty, Partition, Record, Table};
-use crate::shard::replication::serve::range_read::full_page;
+use crate::shard::protocol::{Message, PageOf, Seq};
+use crate::shard::replica::{Duty, Partition, Record, has_records};
+use crate::shard::replication::full_page;
 use crate::time::Mono;
 
 /// The time that a page may take, in milliseconds.
@@ -102,7 +101,7 @@ impl IndexFeed {
 pub(crate) fn update(cx: &mut Context<'_>, feed: &mut IndexFeed) {
     let Some((layout, me)) = cx.view.layout().zip(cx.view.me()) else { return };
     let with_choice = |(id, settings)| (id, (settings, Arc::new(layout.field_choice(id))));
-    let buckets: BTreeMap<_, _> = layout.extension.indexes.enabled().map(with_choice).collect();
+    let buckets: BTreeMap<_, _> = layout.extension.indexes.enabled().map(with_choice).collect_map();
     let old = &*feed;
     // A future replica is fed while it receives its copy, so that it can search once it serves.
     let ids = (0..layout.partitions).map(PartitionId).take_while(|_| !buckets.is_empty());
@@ -166,16 +165,6 @@ pub(super) fn read_page(cx: &mut Context<'_>, request: PageRequest) {
     cx.wait(id, Some(Box::new(operation)));
 }
 
-/// Whether a range of tokens has any record, of whatever bucket and however corrupt.
-fn has_records(table: &mut dyn Table, (first, last): (Token, Token)) -> bool {
-    let mut entries = Vec::new();
-    table.page(first, last, 1, &mut entries);
-    !entries.is_empty()
-}
-
-/// The keys of a page, and where the next page begins.
-type Page = (Vec<(Key, Object)>, Option<Token>);
-
 impl Operation for PageOp {
     type Owner = IndexFeed;
 
@@ -183,35 +172,24 @@ impl Operation for PageOp {
         self.deadline
     }
 
-    fn on_event(
+    fn step(
         self: Box<Self>,
         cx: &mut Context<'_>,
         feed: &mut IndexFeed,
         event: Event,
     ) -> Next<Self> {
-        match event {
+        let page = match event {
             Event::Answer(by, Message::PageReply { items, next, refusal, .. })
                 if cx.view.is_me(by.from) =>
             {
-                self.finish(feed, refusal.is_none().then_some((items, next)));
+                let documents = items.into_iter().map(|(key, object)| Document::new(key, &object));
+                refusal.is_none().then(|| (documents.collect(), next))
             }
-            Event::Timer | Event::ViewChange if self.wake() <= cx.now.mono => {
-                self.finish(feed, None);
-            }
-            Event::Answer(..) | Event::Timer | Event::ViewChange | Event::RingChange => {
-                return Some(self);
-            }
-        }
-        None
-    }
-}
-
-impl PageOp {
-    /// Feeds the page, which is durable by now; `None` = it was refused or took too long.
-    pub(super) fn finish(self, feed: &mut IndexFeed, page: Option<Page>) {
-        let page = page.map(|(items, next)| {
-            (items.into_iter().map(|(key, object)| Document::new(key, &object)).collect(), next)
-        });
+            Event::Timer => None,
+            Event::Answer(..) | Event::ViewChange | Event::RingChange => return Some(self),
+        };
+        // The page is durable by now.
         feed.queue.push_back((Seq(0), Feed::Page(self.request, page)));
+        None
     }
 }

@@ -89,7 +89,7 @@ impl Freshness {
         if now < self.ask_at {
             return Ok(Some(BTreeSet::new()));
         }
-        self.ask_at = now.plus_ms((timing.reply_timeout_ms / 2).min(REPEAT_MS_MAX));
+        self.ask_at = now.plus_ms(timing.resend_ms);
         Ok(Some(to_ask))
     }
 
@@ -107,7 +107,3 @@ impl Freshness {
         incomplete(self.open.len(), &reasons, (byte(answered), byte(needed)))
     }
 }
-
-/// The longest pause before nodes that have not reported a partition are asked again, in
-/// milliseconds.
-const REPEAT_MS_MAX: u64 = 500;

@@ -12,6 +12,7 @@ use crate::causality::Entry;
 use crate::hash::Key;
 use crate::limits::{ANSWER_BYTES_MAX, HIT_COLLECTION_BYTES_MAX, INDEXED_BYTES_MAX};
 use crate::marks::sometimes;
+use crate::ordering::OrderBy;
 use crate::search::protocol::{Candidate, Current, Description, Findings, Ranking};
 use crate::search::selection::{Details, Place, Position};
 
@@ -62,7 +63,7 @@ impl Checker {
         // On later pages, the total includes the matches of the earlier ones.
         self.has_more = total > count(depth) && found >= depth;
         self.details = details;
-        sorted.sort_by(|(a, left), (b, right)| (a, &left.key).cmp(&(b, &right.key)));
+        sorted.order_by(|(a, left), (b, right)| (a, &left.key).cmp(&(b, &right.key)));
         sorted.truncate(depth);
         let scored = |it: Candidate| (Place::Score(Reverse(it.score)), it);
         sorted.extend(by_score([by_text, by_meaning], depth, order).into_iter().map(scored));

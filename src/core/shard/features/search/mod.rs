@@ -13,10 +13,9 @@ pub(crate) mod texts;
 use crate::causality::NodeId;
 use crate::search::Ask;
 use crate::search::protocol::Asker;
-use crate::seq::Seq;
 use crate::shard::calls::Context;
-use crate::shard::protocol::CallId;
 use crate::shard::protocol::search::{Envelope, SearchMessage};
+use crate::shard::protocol::{CallId, Seq};
 pub(crate) use coordinator::SearchOp;
 pub(crate) use feed::IndexFeed;
 

@@ -1,6 +1,5 @@
 //! Applies a convergent write at its leader. Each entry that it adds gets a dot of its own.
 
-use super::write::{Minted, Write, WriteEffect};
 use super::{Partition, missing};
 use crate::api::convergent::runs::{has_runs, record_resets};
 use crate::api::convergent::spans::Spans;
@@ -8,8 +7,7 @@ use crate::api::{Cause, Expiry};
 use crate::causality::{Dot, Dots, Entry, Object, strip};
 use crate::hash::Key;
 use crate::shard::protocol::{ReplicaItem, Stamp};
-use crate::shard::replica::status::Duty;
-use crate::shard::replica::table::Record;
+use crate::shard::replica::{Duty, Minted, Record, Write, WriteEffect};
 use crate::time::Hlc;
 
 impl Partition {

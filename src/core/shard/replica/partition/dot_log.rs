@@ -21,8 +21,7 @@ use crate::hash::{BucketId, Key, Token};
 use crate::limits::{DOT_LOG_BORROWED_MAX, REPLICA_SET_MAX};
 use crate::marks::sometimes;
 use crate::shard::protocol::Stamp;
-use crate::shard::replica::requests::WriteIdentity;
-use crate::shard::replica::table::Record;
+use crate::shard::replica::{Record, WriteIdentity};
 
 /// A bitmap over a replica set; bit 0 is the first replica.
 pub(crate) type ReplicaMask = u32;

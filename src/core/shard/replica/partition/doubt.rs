@@ -14,14 +14,13 @@
 
 use std::sync::Arc;
 
-use super::Partition;
 use crate::causality::NodeId;
 use crate::hash::Token;
 use crate::limits::READ_TIMEOUT_MS;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::protocol::consensus::{EntryId, LogEntry};
 use crate::shard::protocol::{Message, PageOf, remaining_ms_floor};
-use crate::shard::replica::status::Duty;
+use crate::shard::replica::{Duty, Partition};
 use crate::time::Mono;
 
 /// The fewest replicas among which votes stand in for values. Of two, either may be read alone.

@@ -24,8 +24,7 @@ pub(crate) mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::status::{Condition, Duty};
-use super::table::Record;
+use super::{Condition, Duty, Record};
 use crate::api::Cause;
 use crate::causality::{
     Actor, ActorExt, Dot, Dots, Entry, NodeId, Object, PartitionClock, VersionVector, fill,
@@ -34,8 +33,7 @@ use crate::causality::{
 use crate::hash::{Key, PartitionId, Token};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::seq::Seq;
-use crate::shard::protocol::{REFUSED_BUCKET, ReplicaItem, Witness};
+use crate::shard::protocol::{REFUSED_BUCKET, ReplicaItem, Seq, Witness};
 use compared_range::Comparison;
 use dot_log::DotLog;
 use doubt::Doubt;
@@ -47,17 +45,18 @@ use undo::UndoLog;
 pub(crate) use write::{Minted, Seen, Write, WriteEffect};
 
 /// Whether a replica may serve its partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum State {
     /// The replica holds everything that its clock covers.
     Ready,
     /// The replica lost an unknown part of its data. It accepts replicated writes but serves no
     /// reads.
+    #[default]
     Rebuilding,
 }
 
 /// The replica of one partition.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Partition {
     id: PartitionId,
     clock: PartitionClock,
@@ -111,30 +110,7 @@ impl Partition {
         state: State,
         dot_log: DotLog,
     ) -> Self {
-        Self {
-            id,
-            clock,
-            state,
-            is_checking_rollback: false,
-            actor: None,
-            minted: 0,
-            newest: Seq(0),
-            adopted: Seq(0),
-            dot_log,
-            retries: RetryMarkers::default(),
-            stability: Stability::default(),
-            comparison: None,
-            tombstones: BTreeMap::new(),
-            renewed: BTreeSet::new(),
-            unconfirmed: BTreeSet::new(),
-            revived: BTreeSet::new(),
-            has_orphans: false,
-            missed: None,
-            doubt: Doubt::default(),
-            dropped: DroppedHeads::default(),
-            undo: UndoLog::default(),
-            since: 0,
-        }
+        Self { id, clock, state, dot_log, ..Self::default() }
     }
 
     pub(crate) fn id(&self) -> PartitionId {

@@ -8,21 +8,17 @@ use std::mem;
 
 use smallvec::SmallVec;
 
-use super::Partition;
 use super::chunk_owners::Owners;
 use super::expiry::ExpirySchedule;
 use super::stream::{ChangeStream, Changed};
 use crate::causality::{Actor, Dot, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 use crate::prefetch;
-use crate::seq::Seq;
-use crate::shard::protocol::BATCH_LOG_BUCKET;
-use crate::shard::replica::requests::WriteIdentity;
-use crate::shard::replica::status::Duty;
-use crate::shard::replica::table::{Batch, Group, Record, Records, Table};
+use crate::shard::protocol::{BATCH_LOG_BUCKET, Seq};
+use crate::shard::replica::{Batch, Duty, Group, Partition, Record, Records, Table, WriteIdentity};
 
 /// Every partition that this shard owns.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Partitions {
     /// Partition p is at index p / shards.
     by_index: Vec<Option<Partition>>,
@@ -57,23 +53,7 @@ impl Partitions {
     /// The state of a shard that owns nothing yet.
     pub(crate) fn new(shard: u16, shards: u16) -> Self {
         assert!(shard < shards, "a shard is one of the shards of its node");
-        Self {
-            by_index: Vec::new(),
-            shard,
-            shards,
-            batch_logs: Vec::new(),
-            expiring: ExpirySchedule::default(),
-            stream: ChangeStream::default(),
-            chunked: Owners::default(),
-            unclaimed: BTreeSet::new(),
-            torn: Vec::new(),
-            round: 0,
-            dot_log_spare: 0,
-            is_settling: false,
-            has_changed: false,
-            newest: Seq(0),
-            ids: Vec::new(),
-        }
+        Self { shard, shards, ..Self::default() }
     }
 
     /// The number of shards of this node.

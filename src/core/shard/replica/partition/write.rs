@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 
-use super::Partition;
 use crate::api::{Attempt, Cause, Expiry};
 use crate::causality::{
     Actor, Dot, Dots, Entry, Object, VersionVector, fill, fill_from_siblings, put, strip,
@@ -13,9 +12,7 @@ use crate::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::protocol::{ReplicaItem, Stamp};
-use crate::shard::replica::requests::WriteIdentity;
-use crate::shard::replica::status::Duty;
-use crate::shard::replica::table::Record;
+use crate::shard::replica::{Duty, Partition, Record, WriteIdentity};
 use crate::time::Hlc;
 
 /// The versions of a key that a writer has seen, and so replaces.
@@ -131,6 +128,25 @@ impl Minted {
 }
 
 impl Write {
+    /// A write without a request id, which replaces all versions of its key.
+    pub(crate) fn new(key: Key, value: Option<Bytes>, expiry: Expiry, hlc: Hlc) -> Self {
+        Self {
+            key,
+            value,
+            expiry,
+            seen: Seen::All,
+            hlc,
+            rid: 0,
+            identity: None,
+            attempt: Attempt::First,
+            done: None,
+            keeps_value: false,
+            origin: None,
+            keeps_losers: false,
+            is_ordered: true,
+        }
+    }
+
     /// The name that all attempts of this write share.
     fn name(&self) -> Option<Actor> {
         self.value

@@ -4,9 +4,8 @@ use super::key_compare::Scope;
 use super::push::PushOp;
 use super::{AntiEntropy, Pair};
 use crate::causality::{ActorExt, PartitionClock};
-use crate::seq::Seq;
 use crate::shard::calls::Context;
-use crate::shard::protocol::Message;
+use crate::shard::protocol::{Message, Seq};
 use crate::shard::replica::Duty;
 
 /// A record that is corrupt everywhere fails each comparison, and must not stop the log for good.

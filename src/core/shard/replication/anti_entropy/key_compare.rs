@@ -30,11 +30,10 @@ use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
 use crate::shard::protocol::message::listed_bytes;
 use crate::shard::protocol::{
-    ACCEPTOR_BUCKET, Message, Nack, PageOf, ReadAnswer, ReplicaItem, UNDO_BUCKET,
+    ACCEPTOR_BUCKET, Message, Nack, PageOf, ReadAnswer, ReplicaItem, Seq, UNDO_BUCKET,
 };
 use crate::shard::replica::{Duty, Partition};
 use crate::shard::replication::ring::transfer;
@@ -68,7 +67,7 @@ pub(super) enum Scope<'a> {
 }
 
 /// A key comparison that is waiting for responses.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "the flags are independent of one another")]
 pub(crate) struct KeyCompareOp {
     id: OperationId,
@@ -155,7 +154,7 @@ impl Operation for KeyCompareOp {
         self.resume.unwrap_or(self.deadline)
     }
 
-    fn on_event(
+    fn step(
         self: Box<Self>,
         cx: &mut Context<'_>,
         anti_entropy: &mut AntiEntropy,
@@ -172,13 +171,10 @@ impl Operation for KeyCompareOp {
             Event::Answer(by, Message::ReplicateAck { refusal, .. }) if cx.view.is_me(by.from) => {
                 self.on_ack(cx, anti_entropy, by.request_index, refusal)
             }
-            Event::Timer => self.on_timer(cx, anti_entropy),
-            Event::ViewChange => self.on_view_change(cx, anti_entropy),
-            Event::RingChange => {
-                self.abandon(cx, anti_entropy);
-                None
-            }
-
+            Event::Timer if self.resume.is_some() => Some(Box::new(self.list(cx, anti_entropy))),
+            Event::ViewChange if self.replicas.iter().all(|&it| cx.view.reaches(it)) => Some(self),
+            // A participant is silent or unreachable, or may no longer be the right one.
+            Event::Timer | Event::ViewChange | Event::RingChange => self.give_up(cx, anti_entropy),
             Event::Answer(..) => Some(self),
         }
     }
@@ -209,31 +205,18 @@ impl KeyCompareOp {
             replicas: [&[me], others].concat(),
             has_all_replicas,
             only: only.map(|(token, _)| token),
-            rebuilding: BTreeSet::new(),
-            is_claimed: false,
             from,
-            has_begun: false,
-            lists: Vec::new(),
             left: only.into_iter().flat_map(|(_, keys)| keys).cloned().collect(),
-            chunks: Vec::new(),
-            merging: BTreeMap::new(),
-            largest_bytes: 0,
-            group: 0,
-            listing: 0,
             is_transfer,
             may_be_bulk: is_bulk,
             is_bulk,
             limit: anti_entropy.config.range_keys,
-            copying: None,
-            resume: None,
-            known: PartitionClock::new(),
-            held: PartitionClock::new(),
             deadline: cx.now.mono,
+            ..Self::default()
         };
         anti_entropy.comparing.insert(partition);
-        let id = comparing.id;
         let comparing = comparing.list(cx, anti_entropy);
-        cx.wait(id, Some(Box::new(comparing)));
+        cx.wait(comparing.id, Some(Box::new(comparing)));
     }
 
     /// Records a replica's listing of the current range.
@@ -241,11 +224,10 @@ impl KeyCompareOp {
         mut self: Box<Self>,
         cx: &mut Context<'_>,
         anti_entropy: &mut AntiEntropy,
-        Responder { request_index, from }: Responder,
+        by: Responder,
         page: Result<ListedPage, Nack>,
     ) -> Next<Self> {
-        let (group, request_index) =
-            (request_index / REQUESTS_PER_GROUP, request_index % REQUESTS_PER_GROUP);
+        let (group, Responder { request_index, from }) = by.in_group(REQUESTS_PER_GROUP);
         let is_awaited =
             group == self.listing && matches!(self.lists.get(request_index), Some(None));
         if self.replicas.get(request_index) != Some(&from) || !is_awaited {
@@ -360,24 +342,6 @@ impl KeyCompareOp {
         self.advance(cx, anti_entropy)
     }
 
-    /// Goes on when the rate limit allows it, or gives up because nobody answers.
-    fn on_timer(
-        self: Box<Self>,
-        cx: &mut Context<'_>,
-        anti_entropy: &mut AntiEntropy,
-    ) -> Next<Self> {
-        if self.resume.is_some() {
-            Some(Box::new(self.list(cx, anti_entropy)))
-        } else {
-            self.give_up(cx, anti_entropy)
-        }
-    }
-
-    /// Gives up because the ring has changed: the other replicas may no longer be the right ones.
-    fn abandon(self: Box<Self>, cx: &mut Context<'_>, anti_entropy: &mut AntiEntropy) {
-        self.give_up(cx, anti_entropy);
-    }
-
     fn next_group(&mut self) -> usize {
         self.group = self.group % (GROUPS - 1) + 1;
         self.group
@@ -433,21 +397,7 @@ impl KeyCompareOp {
         cx.send_local(Seq(0), message);
     }
 
-    /// Aborts if a participant became unreachable.
-    fn on_view_change(
-        self: Box<Self>,
-        cx: &mut Context<'_>,
-        anti_entropy: &mut AntiEntropy,
-    ) -> Next<Self> {
-        let is_lost = self.replicas.iter().any(|&node| !cx.view.reaches(node));
-        if is_lost { self.give_up(cx, anti_entropy) } else { Some(self) }
-    }
-
-    fn give_up(
-        self: Box<Self>,
-        cx: &mut Context<'_>,
-        anti_entropy: &mut AntiEntropy,
-    ) -> Next<Self> {
+    fn give_up(self, cx: &mut Context<'_>, anti_entropy: &mut AntiEntropy) -> Next<Self> {
         anti_entropy.clear_comparison(cx, self.partition);
         if let Some(token) = self.only {
             let keys = self.left.into_iter().chain(self.merging.into_values().map(|it| it.key));

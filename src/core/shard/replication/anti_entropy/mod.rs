@@ -34,9 +34,8 @@ use crate::limits::{
     DOT_LOG_ENTRIES_MAX, PAGE_KEYS_MAX, SYNC_BYTES_PER_S_DEFAULT, WRITE_TIMEOUT_MS,
 };
 use crate::marks::sometimes;
-use crate::seq::Seq;
 use crate::shard::calls::Context;
-use crate::shard::protocol::{Message, ReplicaItem};
+use crate::shard::protocol::{Message, ReplicaItem, Seq};
 use crate::shard::replica::repairs::ROUND_MS;
 use crate::shard::replica::{Duty, Partition};
 use crate::shard::view::ShardView;

@@ -12,11 +12,11 @@ use crate::api::Cause;
 use crate::api::convergent::chunks::CHUNK_BUCKET;
 use crate::causality::Dot;
 use crate::limits::WRITE_TIMEOUT_MS;
+use crate::ordering::OrderBy;
 use crate::planted::{Bug, planted};
 use crate::seq::Seq;
-use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
-use crate::shard::protocol::relay::{Payload, Relay};
-use crate::shard::protocol::{Message, Nack, ReadAnswer, ReplicaItem, bytes_of};
+use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
+use crate::shard::protocol::{Message, Nack, Payload, ReadAnswer, Relay, ReplicaItem, bytes_of};
 use crate::shard::replica::partition::dot_log::Change;
 use crate::shard::replication::serve::Local;
 use crate::shard::replication::{relay, serve};
@@ -33,7 +33,7 @@ const BYTES_MAX: usize = 64 * 1024;
 /// Wire overhead of a message, an item, a sibling and a dot, excluding keys and values.
 pub(crate) const MESSAGE_BYTES: usize = 33;
 /// A push to one replica of one partition.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct PushOp {
     id: OperationId,
     pair: Pair,
@@ -79,24 +79,31 @@ impl Operation for PushOp {
         self.next.map_or(self.deadline, |next| next.min(self.deadline))
     }
 
-    fn on_event(
-        self: Box<Self>,
+    fn step(
+        mut self: Box<Self>,
         cx: &mut Context<'_>,
         anti_entropy: &mut AntiEntropy,
         event: Event,
     ) -> Next<Self> {
         match event {
+            // A local read that had to wait for the disk or for a lock.
             Event::Answer(by, Message::ReadReply { answer, .. }) if cx.view.is_me(by.from) => {
-                self.on_read(cx, anti_entropy, by.request_index, answer)
+                let Some(change) = self.reading.remove(&by.request_index) else {
+                    return Some(self);
+                };
+                self.pack(change, answer, Seq(0));
+                self.extend_deadline(cx.now.mono);
             }
-            Event::Answer(by, Message::ReplicateAck { refusal, .. }) => {
-                self.on_ack(cx, anti_entropy, by, refusal)
+            Event::Answer(by, Message::ReplicateAck { refusal, .. }) if by.from == self.pair.1 => {
+                let Some(changes) = self.sent.remove(&by.request_index) else { return Some(self) };
+                self.on_ack(cx, changes, refusal);
             }
-            Event::Timer => self.on_timer(cx, anti_entropy),
-            Event::ViewChange => self.on_view_change(cx, anti_entropy),
-
-            Event::Answer(..) | Event::RingChange => Some(self),
+            Event::Timer if cx.now.mono >= self.deadline => self.give_up(),
+            Event::ViewChange if !cx.view.reaches(self.pair.1) => self.give_up(),
+            Event::Timer | Event::ViewChange => {}
+            Event::Answer(..) | Event::RingChange => return Some(self),
         }
+        self.advance(cx, anti_entropy)
     }
 }
 
@@ -108,50 +115,15 @@ impl PushOp {
         mut changes: Vec<Change>,
     ) {
         // A member that is shown before its head has arrived would outlast a DEL.
-        changes.sort_by_key(|change| change.key.bucket == CHUNK_BUCKET);
+        changes.order_by_key(|change| change.key.bucket == CHUNK_BUCKET);
         let id = cx.operations.open();
-        let sending = Self {
-            id,
-            pair,
-            left: changes.into(),
-            alone: VecDeque::new(),
-            reading: BTreeMap::new(),
-            ready: Draft::default(),
-            sent: BTreeMap::new(),
-            last_index: 0,
-            has_all: true,
-            deadline: cx.now.mono,
-            next: None,
-        };
-        let operation = Box::new(sending).progress(cx, anti_entropy);
-        cx.wait(id, operation);
-    }
-
-    /// Handles a local read that had to wait for the disk or for a lock.
-    fn on_read(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        anti_entropy: &mut AntiEntropy,
-        request_index: usize,
-        answer: ReadAnswer,
-    ) -> Next<Self> {
-        let Some(change) = self.reading.remove(&request_index) else { return Some(self) };
-        self.pack(change, answer, Seq(0));
-        self.progress(cx, anti_entropy)
+        let mut push = Self { id, pair, left: changes.into(), has_all: true, ..Self::default() };
+        push.extend_deadline(cx.now.mono);
+        cx.start(id, Box::new(push), |it, cx| it.advance(cx, anti_entropy));
     }
 
     /// Handles the peer's acknowledgement or refusal.
-    fn on_ack(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        anti_entropy: &mut AntiEntropy,
-        Responder { request_index, from }: Responder,
-        refusal: Option<Nack>,
-    ) -> Next<Self> {
-        if from != self.pair.1 {
-            return Some(self);
-        }
-        let Some(changes) = self.sent.remove(&request_index) else { return Some(self) };
+    fn on_ack(&mut self, cx: &mut Context<'_>, changes: Vec<Change>, refusal: Option<Nack>) {
         match refusal {
             None => {}
             // The peer's record of one of these keys is corrupt, or it cannot hold all their
@@ -161,46 +133,15 @@ impl PushOp {
             }
             Some(Nack::Rebuilding | Nack::Expired) => self.has_all = false,
             // The peer cannot accept writes now, so abandon the rest too.
-            Some(
-                Nack::Overloaded
-                | Nack::DiskFull
-                | Nack::Stopping
-                | Nack::NotOwner
-                | Nack::HintsFull
-                | Nack::Done,
-            ) => {
-                cx.latency.avoid(from, cx.now.mono);
-                cx.latency.last_full = (refusal == Some(Nack::DiskFull)).then_some(from);
+            Some(_) => {
+                cx.latency.avoid(self.pair.1, cx.now.mono);
+                cx.latency.last_full = (refusal == Some(Nack::DiskFull)).then_some(self.pair.1);
                 self.has_all = false;
                 self.left.clear();
                 self.alone.clear();
             }
         }
-        self.progress(cx, anti_entropy)
-    }
-
-    /// Resumes after the rate limit, or gives up on a silent peer.
-    fn on_timer(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        anti_entropy: &mut AntiEntropy,
-    ) -> Next<Self> {
-        if cx.now.mono >= self.deadline {
-            self.give_up();
-        }
-        self.advance(cx, anti_entropy)
-    }
-
-    /// Gives up if the peer became unreachable.
-    fn on_view_change(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        anti_entropy: &mut AntiEntropy,
-    ) -> Next<Self> {
-        if !cx.view.reaches(self.pair.1) {
-            self.give_up();
-        }
-        self.advance(cx, anti_entropy)
+        self.extend_deadline(cx.now.mono);
     }
 
     fn give_up(&mut self) {
@@ -210,16 +151,6 @@ impl PushOp {
         self.reading.clear();
         self.ready = Draft::default();
         self.sent.clear();
-    }
-
-    /// Extends the deadline after a response, and continues.
-    fn progress(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        anti_entropy: &mut AntiEntropy,
-    ) -> Next<Self> {
-        self.extend_deadline(cx.now.mono);
-        self.advance(cx, anti_entropy)
     }
 
     fn extend_deadline(&mut self, now: Mono) {

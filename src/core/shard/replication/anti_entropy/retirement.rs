@@ -5,7 +5,6 @@
 
 use super::{AntiEntropy, Pair};
 use crate::causality::{Dot, PartitionClock};
-use crate::cluster::LayoutExt;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
@@ -81,5 +80,5 @@ pub(super) fn next_retirement(owned: &Partition) -> Option<Dot> {
 }
 
 fn may_retire(cx: &Context<'_>) -> bool {
-    cx.view.layout().is_some_and(LayoutExt::has_level_4) && !cx.is(Condition::DiskFull)
+    cx.view.has_level_4() && !cx.is(Condition::DiskFull)
 }

@@ -22,6 +22,7 @@ use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::cluster::{LayoutSitesExt, SiteId};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
+use crate::ordering::CollectMap;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::Context;
 use crate::shard::replica::Duty;
@@ -160,7 +161,7 @@ impl AntiEntropy {
             }
         }
         let lags = lags.into_iter().map(|(site, lag)| (layout.site_name(site).to_owned(), lag));
-        let before = mem::replace(&mut self.sites.lags, lags.collect());
+        let before = mem::replace(&mut self.sites.lags, lags.collect_map());
         self.sites.has_new_lags |= before != self.sites.lags;
     }
 

@@ -1,39 +1,22 @@
 //! What becomes of a batch whose leader is sick. Another replica of all its keys leads it under the
 //! same request id. If there is none, it becomes a logged batch.
 
+use super::common_replicas;
 use super::logged::LoggedBatchOp;
-use super::{common_replicas, items};
 use crate::api::{Attempt, BatchKind, Fault, Op, Request, RequestId};
-use crate::causality::NodeId;
 use crate::hash::Key;
-use crate::limits::LOG_DISK_STALL_MS;
 use crate::marks::sometimes;
-use crate::shard::calls::Context;
+use crate::shard::calls::{BATCH_LEADER_MS, Context};
 use crate::shard::protocol::Origin;
 use crate::shard::replication::write::may_succeed_elsewhere;
 use crate::shard::view::{Demand, KeyPlacement, Quorum, ShardView};
-use crate::time::{Hlc, Mono};
-
-/// The time that a leader gets for a small batch, in milliseconds. By then one with a stalled disk
-/// declines further writes.
-const LEADER_MS: u64 = LOG_DISK_STALL_MS + 50;
-/// It gets one more millisecond for each key, and for so many bytes.
-const BYTES_PER_MS: usize = 4 * 1024;
-
-/// When to stop waiting for a leader that is sent a batch now.
-pub(crate) fn overdue_at(cx: &Context<'_>, node: NodeId, batch: &Request) -> Mono {
-    let size_ms = items(&batch.op).len() + batch.op.bytes() / BYTES_PER_MS;
-    let is_local = Demand::of_write(batch).is_local();
-    // The leader may read from the farthest replica, and then writes to it.
-    let distance_ms = if is_local { 0 } else { 2 * cx.latency.round_trips.longest_ms() };
-    cx.latency.earliest_answer(node, cx.now.mono).plus_ms(LEADER_MS + distance_ms + size_ms as u64)
-}
+use crate::time::Hlc;
 
 /// When a batch began, if its coordinator may have turned to another leader since. Its leader then
 /// reads the key from a majority and uses this timestamp, so that it hides no later write.
 pub(super) fn late_since(cx: &Context<'_>, id: Option<RequestId>, key: &Key) -> Option<Hlc> {
     let began_ms = id?.unix_ms_of_node()?;
-    (cx.now.unix_ms >= began_ms + LEADER_MS && cx.view.orders_writes(key))
+    (cx.now.unix_ms >= began_ms + BATCH_LEADER_MS && cx.view.orders_writes(key))
         .then(|| Hlc::from_unix_ms(began_ms + 1))
 }
 

@@ -23,14 +23,12 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{SHARDS_MAX, TIMEOUT_MS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Fetch, Waiting, fetch};
-use crate::shard::protocol::{CallId, HoldWork, Message, Nack, ReplicaItem, faults};
-use crate::shard::replica::partition::{Seen, Write, WriteEffect};
-use crate::shard::replica::requests::WriteIdentity;
-use crate::shard::replica::{Duty, Group, Record, Records};
-use crate::shard::replication::serve;
-use crate::shard::replication::serve::REPLICATED_BYTES_MAX;
+use crate::shard::protocol::{CallId, HoldWork, Message, Nack, ReplicaItem, Seq, faults};
+use crate::shard::replica::{
+    Duty, Group, Record, Records, Seen, Write, WriteEffect, WriteIdentity,
+};
+use crate::shard::replication::serve::{self, REPLICATED_BYTES_MAX};
 
 /// Maximum lock requests per batch: one for each shard.
 pub(crate) const HOLD_REQUESTS: usize = SHARDS_MAX as usize;
@@ -229,22 +227,9 @@ impl BatchLocks {
                     let identity = given.map(|id| WriteIdentity::of_item(id, kind, &key, &value));
                     let (keeps_losers, is_ordered) =
                         (cx.view.keeps_losers(&key), cx.view.orders_writes(&key));
-                    let (value, done, keeps_value) = (Some(value), None, false);
-                    let write = Write {
-                        key,
-                        value,
-                        expiry,
-                        seen,
-                        hlc,
-                        rid,
-                        identity,
-                        attempt,
-                        done,
-                        keeps_value,
-                        origin: None,
-                        keeps_losers,
-                        is_ordered,
-                    };
+                    let plain = Write::new(key, Some(value), expiry, hlc);
+                    let write =
+                        Write { seen, rid, identity, attempt, keeps_losers, is_ordered, ..plain };
                     Change::Put(partition, write)
                 })
                 .collect(),
@@ -275,10 +260,7 @@ impl BatchLocks {
                 Fetch::Found(object) => object,
                 // The only replica has no peer to repair from; a new value is better than none.
                 Fetch::Corrupt if replica_count == 1 => Object::default(),
-                Fetch::Corrupt => {
-                    refuse(cx, &part, Fault::Damaged { damaged: 1 });
-                    return;
-                }
+                Fetch::Corrupt => return refuse(cx, &part, Fault::Damaged { damaged: 1 }),
                 Fetch::Waiting => return self.wait_for(cx, token, batch, part),
             };
             if !is_held {

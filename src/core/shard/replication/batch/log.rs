@@ -26,7 +26,7 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::calls::Context;
 use crate::shard::protocol::BATCH_LOG_BUCKET;
-use crate::shard::replica::requests::WriteIdentity;
+use crate::shard::replica::WriteIdentity;
 use crate::shard::view::{Demand, Quorum, ShardView};
 use crate::time::Mono;
 

@@ -25,13 +25,11 @@ use crate::causality::{Dot, NodeId};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::seq::Seq;
-use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
-use crate::shard::protocol::{Message, Origin, remaining_ms_ceil};
+use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests, order};
+use crate::shard::protocol::{Message, Origin, Seq, remaining_ms_ceil};
 use crate::shard::replication::read;
 use crate::shard::replication::write::forward::ForwardOp;
-use crate::shard::view::plan::Path;
-use crate::shard::view::{Demand, KeyPlacement, Quorum, ReplicaSet, ShardView};
+use crate::shard::view::{Demand, KeyPlacement, Path, Quorum, ReplicaSet, ShardView};
 use crate::time::Mono;
 
 /// The coordinator's retry delay for a part, in milliseconds.
@@ -191,10 +189,7 @@ impl Operation for LoggedBatchOp {
     type Owner = BatchLogs;
 
     fn wake(&self) -> Mono {
-        let closing = match self.stage {
-            Stage::Closing(progress) => Some(progress),
-            Stage::Logging | Stage::ReadingLog | Stage::Writing => None,
-        };
+        let closing = if let Stage::Closing(progress) = self.stage { Some(progress) } else { None };
         let states = self.parts.iter().map(|part| part.progress).chain(closing);
         let again = states.filter_map(|progress| match progress {
             Progress::Again(at) => Some(at),
@@ -203,7 +198,7 @@ impl Operation for LoggedBatchOp {
         again.min().unwrap_or(self.deadline).min(self.deadline)
     }
 
-    fn on_event(
+    fn step(
         self: Box<Self>,
         cx: &mut Context<'_>,
         logs: &mut BatchLogs,
@@ -294,9 +289,7 @@ impl LoggedBatchOp {
         let keeps_level = is_by_site || planted(Bug::BatchLogOfOne);
         let level = if keeps_level { request.level } else { Consistency::Strict };
         let request = Request { level, ..request };
-        let call = cx.operations.call(id, LOG_REQUEST);
-        let node = cx.view.me().expect("a shard that holds a log knows its node");
-        if read::begin(cx, Origin::Peer { node, call }, &request).is_ok() {
+        if read::begin(cx, cx.origin_of(id, LOG_REQUEST), &request).is_ok() {
             cx.wait(id, Some(Box::new(operation)));
         }
     }
@@ -330,7 +323,7 @@ impl LoggedBatchOp {
                     }
                     Outcome::Unknown => self.unknown("its batch log may have been written"),
                 };
-                self.fail(cx, fault)
+                cx.abort(self.client?.origin, fault)
             }
             (Stage::ReadingLog, Reply::Read(read)) => self.on_log(cx, batch_logs, read),
             (Stage::ReadingLog, Reply::Fault(_)) => None,
@@ -377,7 +370,7 @@ impl LoggedBatchOp {
             sometimes!("a logged batch was unknown at its deadline", self.client.is_some());
             let fault = self
                 .unknown("it is in the batch log and will be applied, but did not finish in time");
-            return self.fail(cx, fault);
+            return cx.abort(self.client?.origin, fault);
         }
         let is_due = |progress: Progress| matches!(progress, Progress::Again(at) if at <= now);
         for index in 0..self.parts.len() {
@@ -486,8 +479,7 @@ impl LoggedBatchOp {
         place: KeyPlacement,
         request: Request,
     ) {
-        let node = cx.view.me().expect("a shard that carries out a batch knows its node");
-        let origin = Origin::Peer { node, call: cx.operations.call(self.id, request_index) };
+        let origin = cx.origin_of(self.id, request_index);
         let deletes = matches!(request.op, Op::Delete { context: WriteContext::Known, .. });
         if deletes && request.op.key() != Some(&self.log) {
             if let Err(fault) = log_requests::submit_keyed(cx, origin, request) {
@@ -496,7 +488,7 @@ impl LoggedBatchOp {
             return;
         }
         let quorum = Quorum::new(cx.view, Demand::of_write(&request), &place.replica_set);
-        let (needed, left) = (quorum.size(), quorum.candidate_stack(cx.view, &[]));
+        let (needed, left) = (quorum.size(), order::nearest(cx.view, quorum));
         ForwardOp::begin(cx, origin, place, Box::new(request), needed, left);
     }
 
@@ -514,13 +506,5 @@ impl LoggedBatchOp {
     fn unknown(&self, detail: &str) -> Fault {
         let request_id = self.client.as_ref().map_or(RequestId(0), |client| client.request_id);
         Fault::OutcomeUnknown { request_id, detail: String::from(detail) }
-    }
-
-    /// Reports a failure to the client, if there is one.
-    fn fail(self: Box<Self>, cx: &mut Context<'_>, fault: Fault) -> Next<Self> {
-        if let Some(Client { origin, .. }) = self.client {
-            cx.fail(origin, fault);
-        }
-        None
     }
 }

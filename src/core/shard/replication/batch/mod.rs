@@ -30,10 +30,11 @@ use crate::cluster::LayoutRingExt;
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::BATCHES_BYTES_MAX;
 use crate::marks::sometimes;
-use crate::seq::Seq;
-use crate::shard::calls::{Ack, Acks, Context, Event, Next, Operation, OperationId, Responder};
+use crate::shard::calls::{
+    CallState, Collector, Context, Event, Next, Operation, OperationId, Responder, order,
+};
 use crate::shard::protocol::{
-    CallId, HoldWork, Message, Nack, Origin, ReplicaItem, overloaded, remaining_ms_ceil,
+    CallId, HoldWork, Message, Nack, Origin, ReplicaItem, Seq, overloaded, remaining_ms_ceil,
 };
 use crate::shard::view::{Demand, KeyPlacement, Quorum, ReplicaSet, ShardView};
 use crate::time::Mono;
@@ -102,7 +103,7 @@ enum Stage {
     /// Writing: `left` shards have not yet reported their part durable.
     Applying { left: usize, items: Vec<(PartitionId, ReplicaItem)> },
     /// Replicating: the other replicas have been sent their items.
-    Replicating { replicas: Acks },
+    Replicating { replicas: Collector },
 }
 
 /// Starts a client's batch.
@@ -116,10 +117,8 @@ pub(crate) fn begin(cx: &mut Context<'_>, origin: Origin, request: Request) -> R
         sometimes!("a batch was refused because no node replicates all its keys");
         return Err(Fault::NotOneGroup);
     }
-    let me = cx.view.me();
-    let mut others: Vec<NodeId> = Quorum::one(&place.replica_set).candidate_stack(cx.view, &[]);
-    others.retain(|&node| Some(node) != me);
-    if me.is_some_and(|me| place.replica_set.contains(&me)) {
+    let others = order::peers(cx.view, Quorum::one(&place.replica_set));
+    if cx.view.me().is_some_and(|me| place.replica_set.contains(&me)) {
         check_reachable(cx.view, &request, &replica_sets)?;
         let has_way_out = !others.is_empty() || failover::needs_log(cx.view, &request, &place);
         if has_way_out && check_disk(cx, &request, &replica_sets).is_err() {
@@ -185,12 +184,10 @@ pub(crate) fn on_replicate(
     let mut keys: Vec<&Key> = items.iter().map(|(_, item)| &item.key).collect();
     keys.sort_unstable();
     if keys.is_empty() || keys.windows(2).any(|pair| pair[0] == pair[1]) {
-        let refusal = Some(Nack::NotOwner);
-        return cx.send(Seq(0), from, Message::ReplicateAck { call, refusal });
+        return cx.ack(Seq(0), from, call, Some(Nack::NotOwner));
     }
     if check_room(cx, bytes).is_err() {
-        let refusal = Some(Nack::Overloaded);
-        return cx.send(Seq(0), from, Message::ReplicateAck { call, refusal });
+        return cx.ack(Seq(0), from, call, Some(Nack::Overloaded));
     }
     let parts = split_by_shard(cx, items, |(partition, _)| *partition, HoldWork::Merge);
     begin_locking(cx, goal, None, bytes, left_ms, parts);
@@ -366,15 +363,12 @@ impl Operation for BatchOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        let is_answered = match &self.goal {
-            Goal::Write(writing) => writing.origin.is_none(),
-            Goal::Merge { .. } => false,
-        };
+        let is_answered = matches!(&self.goal, Goal::Write(writing) if writing.origin.is_none());
         // No timer is needed: the shards will finish their writes whenever the disk does.
         if is_answered { Mono(u64::MAX) } else { self.deadline }
     }
 
-    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+    fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, Message::Held { refusal, .. }) if cx.view.is_me(by.from) => {
                 self.on_held(cx, by.request_index, refusal)
@@ -386,12 +380,12 @@ impl Operation for BatchOp {
                 self.on_ack(cx, by, refusal)
             }
             Event::Timer => self.on_timer(cx),
-            Event::ViewChange => self.on_view_change(cx),
-            Event::RingChange => {
-                self.on_ring_change(cx);
-                None
+            Event::ViewChange => {
+                let Stage::Replicating { replicas } = &mut self.stage else { return Some(self) };
+                replicas.lose_unreachable(cx.view);
+                self.advance(cx)
             }
-
+            Event::RingChange => self.on_ring_change(cx),
             Event::Answer(..) => Some(self),
         }
     }
@@ -417,8 +411,7 @@ impl BatchOp {
         }
         if let Some(fault) = refusal {
             self.release(cx, last);
-            (*self).refuse(cx, fault);
-            return None;
+            return self.refuse(cx, fault);
         }
         if last + 1 < self.parts.len() {
             self.stage = Stage::Locking { last: last + 1 };
@@ -453,8 +446,7 @@ impl BatchOp {
         match &self.goal {
             Goal::Merge { node, call } => {
                 sometimes!("a replicated batch was merged");
-                let done = Message::ReplicateAck { call: *call, refusal: None };
-                cx.send(Seq(0), *node, done);
+                cx.ack(Seq(0), *node, *call, None);
                 None
             }
             Goal::Write(_) => self.replicate(cx, items),
@@ -465,13 +457,12 @@ impl BatchOp {
     fn on_ack(
         mut self: Box<Self>,
         cx: &mut Context<'_>,
-        Responder { request_index, from }: Responder,
+        by: Responder,
         refusal: Option<Nack>,
     ) -> Next<Self> {
         if let Stage::Reading(reads) = &mut self.stage {
             if let Err(fault) = reads.on_ack(cx.view, refusal) {
-                (*self).refuse(cx, fault);
-                return None;
+                return self.refuse(cx, fault);
             }
             // At the deadline the timer refuses the batch.
             if cx.now.mono < self.deadline {
@@ -480,9 +471,8 @@ impl BatchOp {
             return Some(self);
         }
         let Stage::Replicating { replicas } = &mut self.stage else { return Some(self) };
-        let index = request_index.wrapping_sub(FIRST_REPLICA_REQUEST);
         // A repeated acknowledgement counts once.
-        if !replicas.get_mut(index, from).is_some_and(|ack| ack.record(refusal)) {
+        if !replicas.record(by.counted_from(FIRST_REPLICA_REQUEST), CallState::of(refusal, ())) {
             return Some(self);
         }
         self.advance(cx)
@@ -491,15 +481,11 @@ impl BatchOp {
     /// Handles the deadline.
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         match self.stage {
-            Stage::Reading(_) => {
-                self.refuse_finally(cx, Fault::TimedOut);
-                None
-            }
+            Stage::Reading(_) => self.refuse_finally(cx, Fault::TimedOut),
             Stage::Locking { last } => {
                 sometimes!("a batch released its locks at its deadline");
                 self.release(cx, last + 1);
-                self.refuse_finally(cx, Fault::TimedOut);
-                None
+                self.refuse_finally(cx, Fault::TimedOut)
             }
             Stage::Applying { .. } => {
                 sometimes!("a batch timed out before it was durable");
@@ -507,30 +493,20 @@ impl BatchOp {
                 self.deadline = Mono(u64::MAX);
                 Some(self)
             }
-            Stage::Replicating { .. } => {
-                self.give_up(cx);
-                None
-            }
+            Stage::Replicating { ref replicas } => self.give_up(cx, &replicas.problems(cx.view)),
         }
     }
 
     /// Sends a batch that is waiting for acknowledgements again, to the current replica sets.
-    fn on_ring_change(mut self: Box<Self>, cx: &mut Context<'_>) {
+    fn on_ring_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let (Goal::Write(writing), Stage::Replicating { .. }) = (&mut self.goal, &self.stage)
         else {
-            return cx.wait(self.id, Some(self));
+            return Some(self);
         };
         let (id, items) = (cx.operations.open(), std::mem::take(&mut writing.items));
         self.id = id;
-        let operation = self.replicate(cx, items);
-        cx.wait(id, operation);
-    }
-
-    /// Stops waiting for replicas that became unreachable.
-    fn on_view_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let Stage::Replicating { replicas } = &mut self.stage else { return Some(self) };
-        replicas.on_view_change(cx.view);
-        self.advance(cx)
+        cx.start(id, self, |it, cx| it.replicate(cx, items));
+        None
     }
 
     /// Continues the pre-reads, if any, and starts locking when they are over.
@@ -564,7 +540,7 @@ impl BatchOp {
     }
 
     /// Handles a local refusal by forwarding the batch, if another node may be able to apply it.
-    fn refuse(mut self, cx: &mut Context<'_>, fault: Fault) {
+    fn refuse(mut self, cx: &mut Context<'_>, fault: Fault) -> Next<Self> {
         if let Goal::Write(writing) = &mut self.goal
             && may_succeed_elsewhere(&fault)
             && let Some(origin) = writing.origin
@@ -574,23 +550,18 @@ impl BatchOp {
             sometimes!("a batch that was refused locally was forwarded");
             let (place, mut request, nodes) = *elsewhere;
             request.left_ms = remaining_ms_ceil(cx.now.mono, self.deadline);
-            return ForwardOp::begin(cx, origin, place, Box::new(request), 1, nodes);
+            ForwardOp::begin(cx, origin, place, Box::new(request), 1, nodes);
+            return None;
         }
-        self.refuse_finally(cx, fault);
+        self.refuse_finally(cx, fault)
     }
 
-    fn refuse_finally(&self, cx: &mut Context<'_>, fault: Fault) {
-        match &self.goal {
-            Goal::Write(writing) => {
-                if let Some(origin) = writing.origin {
-                    cx.fail(origin, fault);
-                }
-            }
-            Goal::Merge { node, call } => {
-                let refusal = Some(nack(&fault));
-                cx.send(Seq(0), *node, Message::ReplicateAck { call: *call, refusal });
-            }
+    fn refuse_finally(&self, cx: &mut Context<'_>, fault: Fault) -> Next<Self> {
+        match self.goal {
+            Goal::Write(ref writing) => cx.fail(writing.origin?, fault),
+            Goal::Merge { node, call } => cx.ack(Seq(0), node, call, Some(nack(&fault))),
         }
+        None
     }
 
     /// Sends every other replica the items that it owns.
@@ -605,13 +576,12 @@ impl BatchOp {
         }
         writing.replica_sets =
             write_sets(cx.view, writing.consistency, items.iter().map(|(id, _)| *id));
-        let me = cx.view.me();
         let partitions: BTreeSet<PartitionId> = items.iter().map(|(id, _)| *id).collect();
         let mut replicas: Vec<NodeId> =
             partitions.into_iter().flat_map(|id| cx.view.holders(id)).collect();
         replicas.sort_unstable();
         replicas.dedup();
-        replicas.retain(|&node| Some(node) != me);
+        replicas.retain(|&node| !cx.view.is_me(node));
         // Replicate even if the client has already been told that the outcome is unknown.
         let left_ms = remaining_ms_ceil(cx.now.mono, self.deadline).max(1);
         let relayed = if writing.consistency.is_local() {
@@ -628,7 +598,7 @@ impl BatchOp {
             cx.send(Seq(0), node, message);
         }
         writing.items = items;
-        let replicas = Acks::awaiting(replicas.into_iter());
+        let replicas = Collector::of_all(replicas, cx.now.mono, self.deadline);
         self.stage = Stage::Replicating { replicas };
         self.advance(cx)
     }
@@ -640,41 +610,37 @@ impl BatchOp {
             unreachable!("only a client's batch is spread");
         };
         let origin = writing.origin?;
-        let has_quorums = |states: &[Ack]| {
-            let has = |node| cx.view.is_me(node) || replicas.is_in(node, states);
+        let has_quorums = |has: fn(&Collector, NodeId) -> bool| {
+            let has = |node| cx.view.is_me(node) || has(replicas, node);
             writing
                 .replica_sets
                 .iter()
                 .all(|set| Quorum::new(cx.view, writing.consistency, set).is_met(has))
         };
-        if has_quorums(&[Ack::Durable]) {
+        if has_quorums(Collector::has_answered) {
             if cx.partitions.stream.wants_key_events {
                 let key_events = writing.items.iter().flat_map(|(_, item)| of_batch_item(item));
                 key_events::announce(cx, Seq(0), key_events.collect());
             }
             let (count, events) = (writing.count, writing.events.take().unwrap_or_default());
             let reply = Reply::BatchWritten { count, isolated: true, events };
-            cx.answer(origin, Seq(0), reply);
-            return None;
+            return cx.finish(origin, reply);
         }
-        if !has_quorums(&[Ack::Durable, Ack::Waiting]) {
-            self.give_up(cx);
-            return None;
+        if !has_quorums(Collector::counts_on) {
+            let problems = replicas.problems(cx.view);
+            return self.give_up(cx, &problems);
         }
         Some(self)
     }
 
     /// Reports an unknown outcome: the batch is durable here but on too few other replicas.
-    fn give_up(&mut self, cx: &mut Context<'_>) {
-        let Stage::Replicating { replicas } = &self.stage else {
-            unreachable!("only a batch that was spread misses members");
-        };
-
+    fn give_up(&mut self, cx: &mut Context<'_>, problems: &[String]) -> Next<Self> {
         let detail = format!(
             "the coordinator wrote the whole batch, but too few other replicas acknowledged it: {}",
-            replicas.problems(cx.view).join(", ")
+            problems.join(", ")
         );
         self.answer_unknown(cx, &detail);
+        None
     }
 
     /// Tells the client, at most once, that the outcome is unknown.

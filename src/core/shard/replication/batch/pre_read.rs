@@ -7,7 +7,7 @@
 //!
 //! A leader reads every key in a convergent bucket, and if it may be the second leader: the read
 //! then reveals an earlier attempt. So does a leader that is unsure of its timestamps
-//! (`write/clock.rs`), and it refuses a batch that needs a majority if a read fails.
+//! (`replica/write_clock.rs`), and it refuses a batch that needs a majority if a read fails.
 
 use super::failover;
 use crate::api::{Attempt, BatchKind, Consistency, Expiry, Fault, Item, Op, Request, RequestId};

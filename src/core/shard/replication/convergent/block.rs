@@ -18,12 +18,13 @@ use crate::api::{
 };
 use crate::causality::{Dot, Entry};
 use crate::hash::{Key, PartitionId};
+use crate::ordering::OrderBy;
 use crate::redis::commands::{Group, Route, Shortcut};
 use crate::redis::eval::{Environment, Keyspace, Stop, Stored};
 use crate::redis::options::SetOptions;
 use crate::redis::wanted::wanted_members;
 use crate::redis::{Arguments, Evaluated, commands, eval, options};
-use crate::shard::calls::Context;
+use crate::shard::calls::{Context, Stragglers};
 use crate::shard::protocol::Origin;
 use crate::shard::replication::read;
 use crate::shard::replication::write::forward::ForwardOp;
@@ -63,7 +64,7 @@ impl Block {
         transaction: Transaction,
     ) -> Result<Self, Fault> {
         let mut left: Vec<_> = edits_by_key(&transaction)?.into_iter().enumerate().collect();
-        left.sort_by_key(|(_, edits)| !edits.is_empty());
+        left.order_by_key(|(_, edits)| !edits.is_empty());
         for (index, _) in left.iter().filter(|(_, edits)| !edits.is_empty()) {
             let place = cx.view.place(&transaction.keys[*index])?;
             Quorum::of_write(cx.view, request, &place.replica_set)?
@@ -155,7 +156,7 @@ impl Block {
         let op = Op::Conditional(Box::new(Command::Convergent(write)));
         let request = Box::new(Request { op, previous: true, ..template.clone() });
         let quorum = Quorum::of_write(cx.view, &request, &place.replica_set)?;
-        let leaders = quorum.candidate_stack(cx.view, &cx.latency.avoided(cx.now.mono));
+        let leaders = Stragglers::known(cx).order(cx.view, quorum);
         ForwardOp::begin(cx, origin, place, request, quorum.size(), leaders);
         Ok(())
     }

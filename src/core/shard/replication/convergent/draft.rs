@@ -17,11 +17,10 @@ use crate::limits::{
     VALUE_BYTES_CEILING,
 };
 use crate::marks::sometimes;
+use crate::ordering::CollectMap;
 use crate::redis::{Refusal, aborted};
 use crate::shard::replica::partition::write::stamp_of;
-use crate::shard::replica::partition::{Minted, WriteEffect};
-use crate::shard::replica::requests::WriteIdentity;
-use crate::shard::replica::{Duty, Partition, Records};
+use crate::shard::replica::{Duty, Minted, Partition, Records, WriteEffect, WriteIdentity};
 use crate::time::Hlc;
 
 /// What a write takes from its leader.
@@ -71,7 +70,11 @@ impl Draft {
     ) -> Result<Self, Refusal> {
         let mut draft = Self {
             object: held.clone(),
-            chunks: chunks.named.iter().map(|(&at, it)| (at, (it.clone(), Dots::new()))).collect(),
+            chunks: chunks
+                .named
+                .iter()
+                .map(|(&at, it)| (at, (it.clone(), Dots::new())))
+                .collect_map(),
             is_rest_empty: chunks.is_rest_empty,
             head_bytes_max: chunks.head_bytes_max,
             leader,

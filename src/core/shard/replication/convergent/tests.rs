@@ -21,9 +21,9 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{CONVERGENT_ENTRIES_MAX, CONVERGENT_RESTORED_ENTRIES_MAX};
 use crate::redis::Refusal;
 use crate::shard::protocol::ReplicaItem;
-use crate::shard::replica::Partition;
+use crate::shard::replica::partition::State;
 use crate::shard::replica::partition::dot_log::DotLog;
-use crate::shard::replica::partition::{State, WriteEffect};
+use crate::shard::replica::{Partition, WriteEffect};
 use crate::time::Hlc;
 
 struct Replica {

@@ -6,21 +6,20 @@
 //! resurrect its value. So if a write is old enough to have been retried, its leader first asks the
 //! other replicas whether one of them has already applied it.
 
-use super::outcome::{Inquiry, OutcomeOp};
+use super::outcome::OutcomeOp;
 use crate::api::{Fault, Request};
 use crate::causality::{NodeId, Object};
-use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
-use crate::shard::calls::Context;
 use crate::shard::calls::latency::TIMEOUT_MS_MIN;
-use crate::shard::protocol::{CallId, Origin, remaining_ms_floor, unavailable};
+use crate::shard::calls::{Context, order};
+use crate::shard::protocol::{Origin, remaining_ms_floor, unavailable};
 use crate::shard::replica::requests::tracked_id;
 use crate::shard::replication::write::forward::ForwardOp;
 use crate::shard::replication::write::pre_read::Asked;
 use crate::shard::replication::write::{
     Admission, convergent, may_succeed_elsewhere, parts, pre_read,
 };
-use crate::shard::view::{Demand, KeyPlacement, Quorum, ReplicaSet, Routing, ShardView};
+use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, ShardView};
 use crate::time::{Hlc, Mono};
 
 /// The age in milliseconds at which a write may also have been sent to another replica. Clients
@@ -30,8 +29,8 @@ pub(crate) const LATE_MS: u32 = 1_000;
 /// A late write that is waiting to hear whether another replica has applied it.
 #[derive(Debug)]
 pub(crate) struct LateWrite {
-    place: KeyPlacement,
-    request: Box<Request>,
+    pub(super) place: KeyPlacement,
+    pub(super) request: Box<Request>,
     asked: Mono,
     deadline: Mono,
     /// Whether they are asked to fence its id, as the retry of a convergent write needs.
@@ -86,10 +85,8 @@ pub(crate) fn fail_or_forward(
     request: Box<Request>,
     fault: Fault,
 ) {
-    let me = cx.view.me();
     let one = Quorum::new(cx.view, Demand::of_write(&request).one(), &place.replica_set);
-    let mut left = one.candidate_stack(cx.view, &[]);
-    left.retain(|&node| Some(node) != me);
+    let left = order::peers(cx.view, one);
     let is_of_client = matches!(origin, Origin::Client(_));
     if is_of_client && may_succeed_elsewhere(&fault) && !left.is_empty() {
         return ForwardOp::begin(cx, origin, place, request, 1, left);
@@ -136,11 +133,6 @@ fn earlier_majority<'a>(
 }
 
 impl LateWrite {
-    /// The replica set of the write's key.
-    pub(crate) fn replica_set(&self) -> &ReplicaSet {
-        &self.place.replica_set
-    }
-
     /// The replicas to ask. An attempt of a convergent write may be in any site, unacknowledged.
     pub(crate) fn others(&self, view: &ShardView) -> Vec<NodeId> {
         let majority = earlier_majority(view, &self.request, &self.place.replica_set);
@@ -148,20 +140,6 @@ impl LateWrite {
         let asked =
             if is_convergent { Quorum::majority(&self.place.replica_set) } else { majority };
         asked.members().filter(|&node| !view.is_me(node)).collect()
-    }
-
-    /// The query to send to the other replicas, the farthest of which is `distance_ms` away.
-    pub(crate) fn inquiry(&self, distance_ms: u64) -> Inquiry {
-        let reply_timeout_ms =
-            u32::try_from(REPLICA_TIMEOUT_MS + distance_ms).expect("it is short");
-        Inquiry {
-            call: CallId(0),
-            partition: self.place.partition,
-            key: parts(&self.request.op).0.clone(),
-            id: self.request.request_id.expect("a late write has an id"),
-            deny: self.fences,
-            left_ms: self.request.left_ms.min(reply_timeout_ms),
-        }
     }
 
     /// Resumes the write, given whether another replica has applied it and how many have not.

@@ -12,13 +12,13 @@ use crate::causality::NodeId;
 use crate::cluster::LayoutRingExt;
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
-use crate::seq::Seq;
 use crate::shard::calls::{
-    Context, Event, Fetch, Next, Operation, Responder, Waiting, fetch, log_requests,
+    CallState, Collector, Context, Event, Fetch, Next, Operation, Patience, Waiting, fetch,
+    log_requests,
 };
-use crate::shard::protocol::{CallId, Message, Origin, Recollection, Ticket, remaining_ms_floor};
-use crate::shard::replica::requests::FencedRequest;
-use crate::shard::replica::{Condition, Duty, Partition, Records};
+use crate::shard::protocol::{Message, Origin, Recollection, Seq, Ticket, remaining_ms_floor};
+use crate::shard::replica::{Condition, Duty, FencedRequest, Records};
+use crate::shard::replication::write::parts;
 use crate::shard::view::{KeyPlacement, ShardView};
 use crate::time::Mono;
 
@@ -26,92 +26,76 @@ use crate::time::Mono;
 #[derive(Debug)]
 pub(crate) struct OutcomeOp {
     origin: Origin,
-    deadline: Mono,
-    purpose: Purpose,
-    /// Each replica's response.
-    replicas: Vec<(NodeId, Answer)>,
-}
-
-/// The origin of an outcome query.
-#[derive(Debug)]
-enum Purpose {
-    /// A client. If `denies` is set, replicas fence the id.
-    Client { denies: bool, id: RequestId, key: Key },
-    /// A replica's check before it coordinates a late write that it does not know.
-    LateWrite(LateWrite),
-}
-
-/// The state of the request to one replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
-    Waiting,
-    Silent,
-    Answered(Recollection),
-}
-
-/// The outcome query sent to one replica.
-#[derive(Debug)]
-pub(crate) struct Inquiry {
-    /// The call id for the response.
-    pub call: CallId,
-    /// The partition of the key.
-    pub partition: PartitionId,
-    /// The key of the write.
-    pub key: Key,
-    /// The write's request id.
-    pub id: RequestId,
-    /// Whether the replica may fence the id.
-    pub deny: bool,
-    /// Remaining timeout in milliseconds.
-    pub left_ms: u32,
+    partition: PartitionId,
+    key: Key,
+    request_id: RequestId,
+    /// Whether the replicas fence the id, so that their answers can be final.
+    denies: bool,
+    /// The late write that a replica checks before it coordinates it; `None` if a client asks.
+    late: Option<LateWrite>,
+    replicas: Collector<Recollection>,
 }
 
 /// Reports whether this replica knows a write.
-pub(crate) fn on_outcome(cx: &mut Context<'_>, from: NodeId, inquiry: Inquiry) {
-    let Inquiry { call, partition, id, .. } = inquiry;
-    if cx.queues.parked.blocks(inquiry.key.token) {
-        return park_outcome(cx, from, inquiry);
+pub(crate) fn on_outcome(cx: &mut Context<'_>, from: NodeId, message: Message) {
+    let Message::Outcome { call, partition, ref key, id, deny, .. } = message else {
+        unreachable!("the caller matched an Outcome")
+    };
+    match recall(cx, partition, key, id, deny) {
+        Some((answer, depends_on)) => {
+            cx.send(depends_on, from, Message::OutcomeReply { call, answer });
+        }
+        None => cx.park(key.token, Waiting::Peer { from, message }),
+    }
+}
+
+/// What this replica knows of a write, and the put that this depends on. `None` if the key is
+/// blocked.
+fn recall(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    key: &Key,
+    id: RequestId,
+    deny: bool,
+) -> Option<(Recollection, Seq)> {
+    if cx.queues.parked.blocks(key.token) {
+        return None;
     }
     let Some(owned) = cx.partitions.owned(partition) else {
-        let answer = Recollection::Unsure;
-        return cx.send(Seq(0), from, Message::OutcomeReply { call, answer });
+        return Some((Recollection::Unsure, Seq(0)));
     };
     // Any knowledge of a request comes from some put of its partition, so wait for the newest.
     let depends_on = owned.newest();
-    if cx.requests.is_done(inquiry.key.token, id) {
-        let answer = Recollection::Applied;
-        return cx.send(depends_on, from, Message::OutcomeReply { call, answer });
+    if cx.requests.is_done(key.token, id) {
+        return Some((Recollection::Applied, depends_on));
     }
-    let is_ready = owned.may(Duty::ServeReads);
-    let answer = match fetch(cx.table, cx.queues, &inquiry.key).0 {
+    let answer = match fetch(cx.table, cx.queues, key).0 {
+        Fetch::Waiting => return None,
         Fetch::Found(object) if object.entries.iter().any(|entry| entry.rid == id.mark()) => {
             Recollection::Applied
         }
-        Fetch::Waiting => return park_outcome(cx, from, inquiry),
-        Fetch::Found(_) if is_ready && inquiry.deny => {
-            return fence_request(cx, from, inquiry);
-        }
-        Fetch::Found(_) if is_ready => Recollection::Unheard,
-        Fetch::Found(_) | Fetch::Corrupt => Recollection::Unsure,
+        Fetch::Corrupt => Recollection::Unsure,
+        Fetch::Found(_) if !owned.may(Duty::ServeReads) => Recollection::Unsure,
+        Fetch::Found(_) if !deny => Recollection::Unheard,
+        Fetch::Found(_) if cx.requests.is_refused(key.token, id) => Recollection::Denied,
+        Fetch::Found(_) => return Some(fence_request(cx, partition, key, id)),
     };
-    cx.send(depends_on, from, Message::OutcomeReply { call, answer });
+    Some((answer, depends_on))
 }
 
 /// Fences a request id, if this replica is certain that it never saw the write.
-fn fence_request(cx: &mut Context<'_>, from: NodeId, inquiry: Inquiry) {
-    let Inquiry { call, partition, key, id, .. } = inquiry;
-    if cx.requests.is_refused(key.token, id) {
-        let depends_on = cx.partitions.owned(partition).map_or(Seq(0), Partition::newest);
-        let answer = Recollection::Denied;
-        return cx.send(depends_on, from, Message::OutcomeReply { call, answer });
-    }
+fn fence_request(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    key: &Key,
+    id: RequestId,
+) -> (Recollection, Seq) {
     if cx.is(Condition::DiskFull) || !cx.requests.can_deny(id, cx.now.mono) {
         sometimes!("a replica could not fence a request id", !cx.is(Condition::DiskFull));
-        let answer = Recollection::Unsure;
-        return cx.send(Seq(0), from, Message::OutcomeReply { call, answer });
+        return (Recollection::Unsure, Seq(0));
     }
     sometimes!("a replica fenced a request id");
-    let refusal = FencedRequest::new(&key, id);
+    let refusal = FencedRequest::new(key, id);
     let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
     let old = cx.requests.refuse(refusal.clone(), cx.now.mono);
     let mut records = Records::from([Box::new(refusal.record(partition))]);
@@ -120,44 +104,37 @@ fn fence_request(cx: &mut Context<'_>, from: NodeId, inquiry: Inquiry) {
         Box::new(old.deletion(home))
     }));
     records.retain(|record| cx.partitions.owned(record.partition).is_some());
-    let depends_on = cx.partitions.store(cx.table, records, None);
-    let answer = Recollection::Denied;
-    cx.send(depends_on, from, Message::OutcomeReply { call, answer });
-}
-
-fn park_outcome(cx: &mut Context<'_>, from: NodeId, inquiry: Inquiry) {
-    let Inquiry { call, partition, key, id, deny, left_ms } = inquiry;
-    let token = key.token;
-    let message = Message::Outcome { call, partition, key, id, deny, left_ms };
-    cx.park(token, Waiting::Peer { from, message });
+    (Recollection::Denied, cx.partitions.store(cx.table, records, None))
 }
 
 impl Operation for OutcomeOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        self.deadline
+        self.replicas.wake()
     }
 
-    fn on_event(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        (): &mut (),
-        event: Event,
-    ) -> Next<Self> {
+    fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, Message::OutcomeReply { answer, .. }) => {
-                self.on_response(cx, by, answer)
+                self.replicas.update(by, CallState::Answered(answer));
             }
-            Event::Timer => self.on_timer(cx),
-            Event::ViewChange => self.on_view_change(cx),
+            Event::Answer(..) => return Some(self),
+            Event::Timer => return self.finish(cx),
+            Event::ViewChange => self.replicas.lose_unreachable(cx.view),
             Event::RingChange => {
-                self.on_ring_change(cx.view);
-                Some(self)
+                // Nodes that were not asked may come to lead the write.
+                self.denies = false;
+                let now = cx.view.replica_set(self.partition);
+                if let Some(late) = &self.late
+                    && now.is_none_or(|now| !now.is_same(&late.place.replica_set))
+                {
+                    self.replicas.restart(Vec::new());
+                }
+                return Some(self);
             }
-
-            Event::Answer(..) => Some(self),
         }
+        self.advance(cx)
     }
 }
 
@@ -168,114 +145,56 @@ impl OutcomeOp {
         ticket: Ticket,
         request: Request,
     ) -> Result<(), Fault> {
-        let Op::Outcome { id, key } = request.op else { unreachable!("the caller matched it") };
+        let Op::Outcome { id: request_id, key } = request.op else {
+            unreachable!("the caller matched it")
+        };
         let KeyPlacement { partition, replica_set } = cx.view.place(&key)?;
         let nodes = cx.view.layout().map_or(0, |layout| layout.roles.len());
         let is_settled = cx.view.layout().is_some_and(|layout| layout.stage().is_none());
-        let deny = is_settled
+        let denies = is_settled
             && replica_set.len() == nodes
             && replica_set.iter().all(|&node| cx.view.reaches(node));
-        let left_ms = request.left_ms;
-        let purpose = Purpose::Client { denies: deny, id, key: key.clone() };
-        let inquiry = Inquiry { call: CallId(0), partition, key, id, deny, left_ms };
-        Self::start(cx, Origin::Client(ticket), &replica_set, &inquiry, purpose);
+        let (origin, now) = (Origin::Client(ticket), cx.now.mono);
+        let replicas =
+            Collector::of_all(replica_set.to_vec(), now, now.plus_ms(request.left_ms.into()));
+        Self { origin, partition, key, request_id, denies, late: None, replicas }.ask(cx);
         Ok(())
     }
 
     /// Asks the other replicas whether they have applied a late write.
     pub(super) fn begin_for_late_write(cx: &mut Context<'_>, origin: Origin, late: LateWrite) {
-        let others = late.others(cx.view);
-        let inquiry = late.inquiry(cx.latency.round_trips.farthest_ms(others.iter().copied()));
-        Self::start(cx, origin, &others, &inquiry, Purpose::LateWrite(late));
+        let (others, now) = (late.others(cx.view), cx.now.mono);
+        let left_ms = Patience::AllOf(&others).limit(cx, late.request.left_ms);
+        let replicas = Collector::of_all(others, now, now.plus_ms(left_ms.into()));
+        let key = parts(&late.request.op).0.clone();
+        let request_id = late.request.request_id.expect("a late write has an id");
+        let (partition, denies) = (late.place.partition, late.fences);
+        Self { origin, partition, key, request_id, denies, late: Some(late), replicas }.ask(cx);
     }
 
-    fn start(
-        cx: &mut Context<'_>,
-        origin: Origin,
-        nodes: &[NodeId],
-        inquiry: &Inquiry,
-        purpose: Purpose,
-    ) {
-        let Inquiry { partition, ref key, id, deny, left_ms, .. } = *inquiry;
-        let operation_id = cx.operations.open();
-        let mut replicas = Vec::with_capacity(nodes.len());
-        for (request_index, &node) in nodes.iter().enumerate() {
-            let is_reached = cx.view.reaches(node);
-            replicas.push((node, if is_reached { Answer::Waiting } else { Answer::Silent }));
-            if is_reached {
-                let (call, key) = (cx.operations.call(operation_id, request_index), key.clone());
-                let message = Message::Outcome { call, partition, key, id, deny, left_ms };
-                cx.send(Seq(0), node, message);
-            }
-        }
-        let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
-        let operation = Box::new(Self { origin, deadline, purpose, replicas }).advance(cx);
-        cx.wait(operation_id, operation);
-    }
-
-    /// Records one replica's response.
-    fn on_response(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        Responder { request_index, from }: Responder,
-        response: Recollection,
-    ) -> Next<Self> {
-        let replica = self.replicas.get_mut(request_index).filter(|replica| replica.0 == from);
-        if let Some((_, answer)) = replica {
-            *answer = Answer::Answered(response);
-        }
-        self.advance(cx)
-    }
-
-    /// Times out the replicas that have not answered.
-    fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        for (_, answer) in &mut self.replicas {
-            if *answer == Answer::Waiting {
-                *answer = Answer::Silent;
-            }
-        }
-        self.advance(cx)
-    }
-
-    /// After a ring change, nodes that were not asked may come to lead the write.
-    fn on_ring_change(&mut self, view: &ShardView) {
-        match &mut self.purpose {
-            Purpose::Client { denies, .. } => *denies = false,
-            Purpose::LateWrite(late) => {
-                let now = view.replica_set(late.inquiry(0).partition);
-                if now.is_none_or(|now| !now.is_same(late.replica_set())) {
-                    self.replicas.clear();
-                }
-            }
-        }
-    }
-
-    /// Stops waiting for replicas that became unreachable.
-    fn on_view_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        for (node, answer) in &mut self.replicas {
-            if *answer == Answer::Waiting && !cx.view.reaches(*node) {
-                *answer = Answer::Silent;
-            }
-        }
-        self.advance(cx)
+    fn ask(mut self, cx: &mut Context<'_>) {
+        let Self { partition, ref key, request_id: id, denies: deny, .. } = self;
+        let (operation_id, left_ms) = (cx.operations.open(), self.replicas.left_ms(cx.now.mono));
+        let ask = |call| Message::Outcome { call, partition, key: key.clone(), id, deny, left_ms };
+        self.replicas.lose_unreachable(cx.view);
+        self.replicas.send(cx, (operation_id, 0), Seq(0), ask);
+        cx.start(operation_id, Box::new(self), Self::advance);
     }
 
     fn advance(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let count = |wanted: Answer| self.replicas.iter().filter(|(_, is)| *is == wanted).count();
-        let applied = count(Answer::Answered(Recollection::Applied));
-        if applied == 0 && count(Answer::Waiting) > 0 {
-            return Some(self);
+        let is_applied = self.replicas.answers().any(|&it| it == Recollection::Applied);
+        if !is_applied && self.replicas.is_waiting() { Some(self) } else { self.finish(cx) }
+    }
+
+    fn finish(self, cx: &mut Context<'_>) -> Next<Self> {
+        let Self { request_id: id, key, denies, .. } = self;
+        let count = |wanted| self.replicas.answers().filter(|&&it| it == wanted).count();
+        let (applied, denied) = (count(Recollection::Applied), count(Recollection::Denied));
+        if let Some(late) = self.late {
+            let answered = if late.fences { denied } else { count(Recollection::Unheard) };
+            late.settle(cx, self.origin, applied > 0, answered);
+            return None;
         }
-        let denied = count(Answer::Answered(Recollection::Denied));
-        let unheard = count(Answer::Answered(Recollection::Unheard));
-        let (denies, id, key) = match self.purpose {
-            Purpose::Client { denies, id, key } => (denies, id, key),
-            Purpose::LateWrite(late) => {
-                let answered = if late.fences { denied } else { unheard };
-                late.settle(cx, self.origin, applied > 0, answered);
-                return None;
-            }
-        };
         let settled = if applied > 0 {
             Settled { known: Known::Applied, detail: String::from("a replica has applied it") }
         } else if denies && denied == self.replicas.len() {
@@ -286,16 +205,16 @@ impl OutcomeOp {
             let detail = unknown_reason(cx.view, &self.replicas, denies);
             Settled { known: Known::Unknown, detail }
         };
-        let left_ms = remaining_ms_floor(cx.now.mono, self.deadline);
+        let left_ms = remaining_ms_floor(cx.now.mono, self.replicas.deadline());
         log_requests::ask_for_outcome(cx, self.origin, (id, key, left_ms), Some(settled));
         None
     }
 }
 
 /// Explains why the outcome is unknown.
-fn unknown_reason(view: &ShardView, replicas: &[(NodeId, Answer)], denies: bool) -> String {
-    let silent = replicas.iter().filter(|(_, answer)| *answer == Answer::Silent);
-    let silent: Vec<String> = silent.map(|(node, _)| view.name(*node)).collect();
+fn unknown_reason(view: &ShardView, replicas: &Collector<Recollection>, denies: bool) -> String {
+    let silent = replicas.iter().filter(|call| call.is_open());
+    let silent: Vec<String> = silent.map(|call| view.name(call.node)).collect();
     if !silent.is_empty() {
         return format!(
             "{} did not answer, and no other replica has a record of it",

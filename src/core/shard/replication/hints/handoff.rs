@@ -14,11 +14,9 @@ use crate::hash::{Key, Token};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Reader, Responder};
-use crate::shard::protocol::{Message, Nack, bytes_of};
-use crate::shard::replica::partition::owned::Partitions;
-use crate::shard::replica::{Lookup, Record};
+use crate::shard::protocol::{Message, Nack, Seq, bytes_of};
+use crate::shard::replica::{Lookup, Partitions, Record};
 use crate::shard::replication::anti_entropy::MESSAGE_BYTES;
 use crate::time::Mono;
 
@@ -30,7 +28,7 @@ const EXAMINED_MAX: usize = 1_024;
 const PAUSE_MS: u64 = 1;
 
 /// A delivery pass over the hints stored for one target.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Handoff {
     id: OperationId,
     target: NodeId,
@@ -70,20 +68,20 @@ impl Hints {
             return;
         }
         self.next_check = None;
-        let mut due = Vec::new();
-        let mut later = None;
+        let (mut due, mut later) = (Vec::new(), NO_TIMER);
+
         for (&node, target) in &self.targets {
             if target.hints.is_empty() || target.handoff.is_some() {
                 continue;
             }
             if target.retry_at <= cx.now.mono {
                 due.push(node);
-            } else if target.retry_at < NO_TIMER {
-                later = Some(later.map_or(target.retry_at, |at: Mono| at.min(target.retry_at)));
+            } else {
+                later = later.min(target.retry_at);
             }
         }
-        if let Some(at) = later {
-            self.schedule(at);
+        if later < NO_TIMER {
+            self.schedule(later);
         }
         for target in due {
             Handoff::begin(cx, self, target);
@@ -152,8 +150,8 @@ impl Operation for Handoff {
         self.next.map_or(self.deadline, |next| next.min(self.deadline))
     }
 
-    fn on_event(
-        self: Box<Self>,
+    fn step(
+        mut self: Box<Self>,
         cx: &mut Context<'_>,
         hints: &mut Hints,
         event: Event,
@@ -163,7 +161,10 @@ impl Operation for Handoff {
                 self.on_ack(cx, hints, by, refusal)
             }
             Event::Timer => self.on_timer(cx, hints),
-            Event::ViewChange => self.on_view_change(cx, hints),
+            Event::ViewChange => {
+                self.sent.retain(|_, sent| cx.view.reaches(sent.node));
+                self.advance(cx, hints)
+            }
 
             Event::Answer(..) | Event::RingChange => Some(self),
         }
@@ -175,22 +176,8 @@ impl Handoff {
         let id = cx.operations.open();
         let entry = hints.targets.entry(target).or_default();
         (entry.handoff, entry.retry_at) = (Some(id), NO_TIMER);
-        let handoff = Self {
-            id,
-            target,
-            last: None,
-            reading: BTreeSet::new(),
-            sent: BTreeMap::new(),
-            refused: BTreeSet::new(),
-            closed: BTreeSet::new(),
-            last_index: 0,
-            is_closing: false,
-            is_cut_short: false,
-            deadline: cx.now.mono,
-            next: None,
-        };
-        let operation = Box::new(handoff).progress(cx, hints);
-        cx.wait(id, operation);
+        let handoff = Self { id, target, ..Self::default() };
+        cx.start(id, Box::new(handoff), |it, cx| it.progress(cx, hints));
     }
 
     /// Handles a replica's acknowledgement or refusal.
@@ -234,12 +221,6 @@ impl Handoff {
             self.reading.clear();
             (self.is_closing, self.is_cut_short) = (true, true);
         }
-        self.advance(cx, hints)
-    }
-
-    /// Stops waiting for replicas that became unreachable.
-    fn on_view_change(mut self: Box<Self>, cx: &mut Context<'_>, hints: &mut Hints) -> Next<Self> {
-        self.sent.retain(|_, sent| cx.view.reaches(sent.node));
         self.advance(cx, hints)
     }
 

@@ -31,12 +31,9 @@ use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::{HINT_BYTES_DEFAULT, HINT_BYTES_MIN};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Fetch, OperationId, Waiting, fetch};
-use crate::shard::protocol::{CallId, HINT_BUCKET, Message, Nack, ReplicaItem, Stamp};
-use crate::shard::replica::partition::owned::Partitions;
-use crate::shard::replica::requests::WriteIdentity;
-use crate::shard::replica::{Condition, Record};
+use crate::shard::protocol::{HINT_BUCKET, Message, Nack, ReplicaItem, Seq, Stamp};
+use crate::shard::replica::{Condition, Partitions, Record, WriteIdentity};
 use crate::time::{Hlc, Mono};
 use recovery::Recovery;
 
@@ -76,7 +73,7 @@ struct Hint {
 }
 
 /// The hints of one shard.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Hints {
     targets: BTreeMap<NodeId, Target>,
     /// Total accounted size in bytes.
@@ -244,8 +241,7 @@ fn cost(name: &Key, object: &Object) -> u64 {
 impl Hints {
     /// An empty set of hints with the given size limit.
     pub(crate) fn new(bytes_max: u64) -> Self {
-        let targets = BTreeMap::new();
-        Self { targets, bytes: 0, bytes_max, next_check: None, recovery: None, has_changed: false }
+        Self { bytes_max, ..Self::default() }
     }
 
     /// When the next `Tick` is needed for hints.
@@ -257,15 +253,8 @@ impl Hints {
     pub(crate) fn held(&self) -> impl Iterator<Item = (NodeId, HintsHeld)> + '_ {
         self.targets.iter().map(|(&node, target)| {
             let hints = u64::try_from(target.hints.len()).unwrap_or(u64::MAX);
-            (
-                node,
-                HintsHeld {
-                    hints,
-                    bytes: target.bytes,
-                    delivered: target.delivered,
-                    per_s: target.rate.per_s(),
-                },
-            )
+            let Target { bytes, delivered, rate, .. } = *target;
+            (node, HintsHeld { hints, bytes, delivered, per_s: rate.per_s() })
         })
     }
 
@@ -338,13 +327,14 @@ impl Hints {
     }
 
     /// Stores a hint, and acknowledges it once it is durable.
-    pub(crate) fn on_hint(&mut self, cx: &mut Context<'_>, from: NodeId, offer: Offer) {
-        let call = offer.call;
-        if let Err(why) = self.check_offer(cx, &offer) {
-            let refusal = Some(why);
-            return cx.send(Seq(0), from, Message::ReplicateAck { call, refusal });
+    pub(crate) fn on_hint(&mut self, cx: &mut Context<'_>, from: NodeId, message: Message) {
+        let Message::Hint { call, partition, left_ms, target, item } = message else {
+            unreachable!("the caller matched a Hint")
+        };
+        if let Err(why) = self.check_offer(cx, partition, target, &item.key) {
+            return cx.ack(Seq(0), from, call, Some(why));
         }
-        let (token, name) = (offer.item.key.token, name(offer.target, &offer.item.key));
+        let (token, name) = (item.key.token, name(target, &item.key));
         let lookup = if cx.queues.parked.blocks(token) {
             Fetch::Waiting
         } else {
@@ -354,12 +344,11 @@ impl Hints {
             Fetch::Found(stored) => Hint::decode(&stored),
             Fetch::Corrupt => None,
             Fetch::Waiting => {
-                let Offer { call, partition, left_ms, target, item } = offer;
                 let message = Message::Hint { call, partition, left_ms, target, item };
                 return cx.park(token, Waiting::Peer { from, message });
             }
         };
-        let later = Hint::of(*offer.item);
+        let later = Hint::of(*item);
         sometimes!("a hint was merged with an earlier one of its key", earlier.is_some());
         let hint = match earlier {
             Some(earlier) => earlier.and(later),
@@ -367,32 +356,35 @@ impl Hints {
         };
         let object = hint.encode();
         let bytes = cost(&name, &object);
-        let before =
-            self.stored_hint(offer.target, &name).map_or(0, |stored_hint| stored_hint.bytes);
+        let before = self.stored_hint(target, &name).map_or(0, |stored_hint| stored_hint.bytes);
         if self.bytes - before + bytes > self.bytes_max {
             sometimes!("a hint was refused because there were too many");
-            let refusal = Some(Nack::HintsFull);
-            return cx.send(Seq(0), from, Message::ReplicateAck { call, refusal });
+            return cx.ack(Seq(0), from, call, Some(Nack::HintsFull));
         }
         let seq = Partitions::store_hint(
             cx.table,
-            Record::without_event(name.clone(), offer.partition, object),
+            Record::without_event(name.clone(), partition, object),
         );
-        self.record_hint(offer.target, name, StoredHint { bytes, seq, acked: 0 });
-        self.retry_by(offer.target, cx.now.mono.plus_ms(FIRST_DELIVERY_MS));
+        self.record_hint(target, name, StoredHint { bytes, seq, acked: 0 });
+        self.retry_by(target, cx.now.mono.plus_ms(FIRST_DELIVERY_MS));
         let depends_on = if planted(Bug::HintNotDurable) { Seq(0) } else { seq };
-        cx.send(depends_on, from, Message::ReplicateAck { call, refusal: None });
+        cx.ack(depends_on, from, call, None);
     }
 
     /// Whether a hint may be kept here.
-    fn check_offer(&self, cx: &Context<'_>, offer: &Offer) -> Result<(), Nack> {
+    fn check_offer(
+        &self,
+        cx: &Context<'_>,
+        id: PartitionId,
+        target: NodeId,
+        key: &Key,
+    ) -> Result<(), Nack> {
         let layout = cx.view.layout().ok_or(Nack::NotOwner)?;
-        let partition = offer.item.key.token.partition(layout.partitions);
+        let partition = key.token.partition(layout.partitions);
         let replica_set = layout.holders(partition);
         let is_holder = |node: Option<NodeId>| node.is_some_and(|node| replica_set.contains(&node));
         // A replica of the key stores writes as its own data, never as hints.
-        if partition != offer.partition || !is_holder(Some(offer.target)) || is_holder(cx.view.me())
-        {
+        if partition != id || !is_holder(Some(target)) || is_holder(cx.view.me()) {
             return Err(Nack::NotOwner);
         }
         if cx.view.me().is_some_and(|me| layout.is_leaving(me)) {
@@ -427,16 +419,6 @@ impl DeliveryRate {
     fn per_s(self) -> u64 {
         self.count.max(self.before)
     }
-}
-
-/// A request to store a hint for an unavailable replica.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Offer {
-    pub(crate) call: CallId,
-    pub(crate) partition: PartitionId,
-    pub(crate) left_ms: u32,
-    pub(crate) target: NodeId,
-    pub(crate) item: Box<ReplicaItem>,
 }
 
 #[cfg(test)]

@@ -4,9 +4,8 @@
 use super::{Hints, StoredHint, cost, parse};
 use crate::hash::{PartitionId, Token};
 use crate::marks::sometimes;
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Reader};
-use crate::shard::protocol::HINT_BUCKET;
+use crate::shard::protocol::{HINT_BUCKET, Seq};
 use crate::shard::replica::Lookup;
 
 /// Maximum records read at once.

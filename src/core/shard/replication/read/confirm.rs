@@ -12,13 +12,13 @@ use crate::causality::{NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
-use crate::seq::Seq;
-use crate::shard::calls::Context;
+use crate::shard::calls::{Collector, Context, Patience, Remedy, order};
 use crate::shard::protocol::confirm::{Body, Confirmation, Versions};
-use crate::shard::protocol::{CallId, Message, Origin, ReadAnswer, Ticket, remaining_ms_floor};
+use crate::shard::protocol::{
+    CallId, Message, Origin, ReadAnswer, Seq, Ticket, remaining_ms_floor,
+};
 use crate::shard::replica::Duty;
-use crate::shard::replication::serve;
-use crate::shard::replication::serve::Local;
+use crate::shard::replication::serve::{self, Local};
 use crate::shard::view::{Demand, KeyPlacement, Quorum};
 use crate::time::Mono;
 
@@ -43,14 +43,11 @@ struct Read {
 /// The reads that one shard of another node is asked to confirm.
 #[derive(Debug)]
 struct Batch {
-    node: NodeId,
+    /// The one call, which ends with the earliest deadline of the reads.
+    peer: Collector,
     /// Each with what it has found here, and the put that this depends on.
     reads: Vec<(Read, Object, Seq)>,
     ring_epoch: u32,
-    sent: Mono,
-    wake: Mono,
-    /// Whether giving up at `wake` counts as a hedge.
-    hedges: bool,
 }
 
 impl SharedReads {
@@ -59,7 +56,7 @@ impl SharedReads {
     }
 
     pub(crate) fn deadline(&self) -> Option<Mono> {
-        self.asked.values().map(|batch| batch.wake).min()
+        self.asked.values().map(|batch| batch.peer.wake()).min()
     }
 
     /// Starts a client's read, at the end of the turn if it may share a message.
@@ -104,11 +101,13 @@ impl SharedReads {
                 .map(|(read, object, _)| Versions(read.key().clone(), object.dots().collect()));
             let (id, body) =
                 (cx.operations.open(), Body::Ask(PartitionId(shard), versions.collect()));
-            let (call, sent) = (cx.operations.call(id, 0), cx.now.mono);
+            let call = cx.operations.call(id, 0);
             cx.send(Seq(0), node, Message::Confirm(Box::new(Confirmation { call, body })));
             cx.latency.earn_hedge();
-            let (wake, ring_epoch) = (cx.latency.hedge_at(node, sent), cx.view.ring_epoch());
-            self.wait(call, Batch { node, reads, ring_epoch, sent, wake, hedges: true });
+            let deadline = reads.iter().map(|(read, ..)| read.deadline).min();
+            let mut peer = Collector::of_all([node], cx.now.mono, deadline.expect("it has a read"));
+            peer.wait(cx, Patience::Hedge(node));
+            self.asked.insert(call, Batch { peer, reads, ring_epoch: cx.view.ring_epoch() });
         }
     }
 
@@ -124,9 +123,9 @@ impl SharedReads {
         };
         self.shards.insert(from, shards.max(1));
         let Some(batch) = self.asked.remove(&call) else { return };
-        cx.latency.record_read(from, batch.sent, cx.now.mono);
+        cx.latency.record_read(from, batch.peer[0].sent, cx.now.mono);
         sometimes!("several reads were confirmed by one message", batch.reads.len() > 1);
-        let counts = batch.node == from && batch.ring_epoch == cx.view.ring_epoch();
+        let counts = batch.peer[0].node == from && batch.ring_epoch == cx.view.ring_epoch();
         for (index, (read, object, depends_on)) in batch.reads.into_iter().enumerate() {
             if counts && agreed.get(index) == Some(&true)
                 || planted(ExtraBug::SharedReadNotConfirmed)
@@ -144,27 +143,24 @@ impl SharedReads {
     /// Gives up on the replicas that are late or cannot be reached.
     pub(crate) fn review(&mut self, cx: &mut Context<'_>) {
         let (now, view) = (cx.now.mono, cx.view);
-        let due: Vec<_> =
-            self.asked.extract_if(.., |_, it| it.wake <= now || !view.reaches(it.node)).collect();
-        for (call, batch) in due {
-            if !batch.hedges || !view.reaches(batch.node) {
-                cx.latency.record_late_read(batch.node, batch.sent, now);
-            } else if cx.latency.spend_hedge() {
-                cx.counters.hedges += 1;
-            } else {
-                let wake = cx.latency.read_timeout(batch.node, now);
-                self.wait(call, Batch { wake, hedges: false, ..batch });
+        let is_due = |peer: &Collector| peer.wake() <= now || !view.reaches(peer[0].node);
+        let due: Vec<_> = self.asked.extract_if(.., |_, batch| is_due(&batch.peer)).collect();
+        for (call, mut batch) in due {
+            let node = batch.peer[0].node;
+            if !view.reaches(node) {
+                batch.peer.forgo_hedge();
+            }
+            let remedy = batch.peer.on_read_overdue(cx);
+            if remedy == Remedy::Wait {
+                batch.peer.wait(cx, Patience::Read(node));
+                self.asked.insert(call, batch);
                 continue;
             }
+            cx.counters.hedges += u64::from(remedy == Remedy::Hedge);
             for (read, ..) in batch.reads {
-                read.begin_alone(cx, Some(batch.node));
+                read.begin_alone(cx, Some(node));
             }
         }
-    }
-
-    fn wait(&mut self, call: CallId, mut batch: Batch) {
-        batch.wake = batch.reads.iter().map(|(read, ..)| read.deadline).fold(batch.wake, Mono::min);
-        self.asked.insert(call, batch);
     }
 }
 
@@ -178,9 +174,7 @@ impl Read {
     fn here(&self, cx: &mut Context<'_>) -> Option<(NodeId, Object, Seq)> {
         let (view, partition) = (cx.view, self.place.partition);
         let quorum = Quorum::of_read(view, &self.request, view.replicas(partition)).ok()?;
-        let is_other =
-            |node: &NodeId| !view.is_me(*node) && !cx.latency.is_unresponsive(*node, cx.now.mono);
-        let other = quorum.candidates(view).find(is_other)?;
+        let other = order::responsive_peer(cx, quorum)?;
         // Other replicas count the uses of a cached key by reading it.
         let is_plain = !Demand::of_read(&self.request).is_strict && !view.has_evicting_buckets();
         if !is_plain

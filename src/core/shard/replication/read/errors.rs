@@ -1,22 +1,18 @@
 //! Errors for failed reads, which name each replica at fault.
 
-use super::{Answer, ReadOp};
+use super::{Answer, ReadOp, State, is_unknown, is_usable_or_repaired};
 use crate::api::Fault;
 use crate::marks::sometimes;
-use crate::shard::calls::Context;
-use crate::shard::protocol::{Nack, byte, describe_refusal, unavailable};
+use crate::shard::calls::{Context, Next};
+use crate::shard::protocol::{Nack, byte, unavailable};
 use crate::shard::view::ShardView;
 
 impl ReadOp {
     /// Fails a read that has too few answers, saying which are missing and why.
-    pub(super) fn fail(&mut self, cx: &mut Context<'_>) {
-        let answered = self.count(|answer| {
-            matches!(answer, Answer::Object(_) | Answer::Digest(_) | Answer::Repaired)
-        });
-        let needed = self.quorum(cx.view).size();
-        let waiting = self.count(|answer| matches!(answer, Answer::Waiting));
-        let damaged = self.count(|answer| matches!(answer, Answer::Unknown(_)));
-        let overloaded = self.count(|answer| matches!(answer, Answer::Refused(Nack::Overloaded)));
+    pub(super) fn fail(&mut self, cx: &mut Context<'_>) -> Next<Self> {
+        let (answered, needed) = (self.count(is_usable_or_repaired), self.quorum(cx.view).size());
+        let (waiting, damaged) = (self.replicas.waiting().count(), self.count(is_unknown));
+        let overloaded = self.count(|state| matches!(state, State::Refused(Nack::Overloaded)));
         // Report the cause without which the read would have succeeded.
         let fault = if self.behind_ms > 0 {
             self.stale(cx.view)
@@ -29,11 +25,10 @@ impl ReadOp {
             unavailable(needed, answered, &self.problems(cx.view))
         };
         match self.pending_write.take() {
-            Some(pending_write) => {
-                pending_write.on_failed(cx, self.routing(), self.deadline, fault);
-            }
+            Some(write) => write.on_failed(cx, self.routing(), self.replicas.deadline(), fault),
             None => cx.fail(self.origin, fault),
         }
+        None
     }
 
     /// The fault for a session that has seen events that no responding replica has.
@@ -48,23 +43,14 @@ impl ReadOp {
 
     /// Describes the problem with each replica that gave no usable answer.
     fn problems(&self, view: &ShardView) -> Vec<String> {
-        let asked = self.asked.iter();
-        let asked = asked.filter_map(|asked| problem(&asked.answer).map(|why| (asked.node, why)));
-        let others = self.quorum(view).members().filter(|&node| {
-            !view.reaches(node) && self.asked.iter().all(|asked| asked.node != node)
+        let unusable = self.replicas.iter().filter_map(|call| {
+            let why = match call.answer()? {
+                Answer::Unknown(_) => "has a corrupt record",
+                Answer::Repairing => "did not answer in time",
+                Answer::Object(_) | Answer::Digest(_) | Answer::Repaired => return None,
+            };
+            Some(format!("{} {why}", view.name(call.node)))
         });
-        let others = others.map(|node| (node, "cannot be reached"));
-        asked.chain(others).map(|(node, why)| format!("{} {why}", view.name(node))).collect()
-    }
-}
-
-/// Why an answer does not count, as a phrase to follow a node name.
-fn problem(answer: &Answer) -> Option<&'static str> {
-    match answer {
-        Answer::Waiting | Answer::Repairing => Some("did not answer in time"),
-        Answer::Lost => Some("cannot be reached"),
-        Answer::Unknown(_) => Some("has a corrupt record"),
-        Answer::Refused(why) => Some(describe_refusal(*why)),
-        Answer::Object(_) | Answer::Digest(_) | Answer::Repaired => None,
+        unusable.chain(self.replicas.problems_of(view, self.quorum(view))).collect()
     }
 }

@@ -2,12 +2,12 @@
 //! What a strict read shows must be durable on a majority of both sets, like a write: the next
 //! read may use the other one.
 
-use super::{Answer, ReadOp};
+use super::{ReadOp, is_usable_or_repaired};
 use crate::api::Cause;
-use crate::causality::{NodeId, Object};
+use crate::causality::Object;
 use crate::marks::sometimes;
-use crate::shard::calls::{Ack, Acks, Context, Next};
-use crate::shard::protocol::{Message, Nack, ReplicaItem, remaining_ms_ceil, unavailable};
+use crate::shard::calls::{CallState, Collector, Context, Next, Patience, Responder, order};
+use crate::shard::protocol::{Message, Nack, ReplicaItem};
 use crate::shard::view::{Quorum, ReplicaSet};
 
 /// The request index of the first member of the second set; those below are of the read itself.
@@ -18,34 +18,33 @@ const FIRST_REQUEST: usize = 64;
 pub(super) struct Confirming {
     object: Object,
     replicas: ReplicaSet,
-    acks: Acks,
+    acks: Collector,
 }
 
 impl Confirming {
-    pub(super) fn on_ack(&mut self, request_index: usize, from: NodeId, refusal: Option<Nack>) {
-        let ack = self.acks.get_mut(request_index.wrapping_sub(FIRST_REQUEST), from);
-        if let Some(ack) = ack.filter(|ack| **ack != Ack::Durable) {
-            *ack = refusal.map_or(Ack::Durable, Ack::Refused);
+    pub(super) fn on_ack(&mut self, by: Responder, refusal: Option<Nack>) {
+        if !self.acks.has_answered(by.from) {
+            self.acks.update(by.counted_from(FIRST_REQUEST), CallState::of(refusal, ()));
         }
     }
 }
 
 impl ReadOp {
     /// Discards all answers and starts again, unless the replica set is still the same.
-    pub(crate) fn on_ring_change(mut self: Box<Self>, cx: &mut Context<'_>) {
+    pub(crate) fn on_ring_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let now = cx.view.replica_set(self.place.partition).unwrap_or(self.place.replica_set);
         if now.is_same(&self.place.replica_set) && self.confirming.is_none() {
-            return cx.wait(self.id, Some(self));
+            return Some(self);
         }
         sometimes!("a read in flight started again with other replicas");
         self.id = cx.operations.open();
         self.place.replica_set = now;
         self.durable_on = super::durable_on(cx.view, self.consistency, &now);
-        self.left = self.quorum(cx.view).candidates(cx.view).collect();
-        self.asked.clear();
-        (self.repairing, self.confirming) = (None, None);
-        (self.next_ask, self.behind_ms) = (self.deadline, 0);
-        self.start(cx);
+        self.replicas.restart(order::nearest(cx.view, self.quorum(cx.view)));
+        self.known.clear();
+        (self.repairing, self.confirming, self.behind_ms) = (None, None, 0);
+        cx.start(self.id, self, Self::ask_first);
+        None
     }
 
     /// Shows the result, after sending it to the second replica set if the level asks for that.
@@ -59,27 +58,18 @@ impl ReadOp {
         let joint = cx.view.joint_replicas(partition).filter(|_| is_strict);
         let quorum = joint.map(|joint| Quorum::new(cx.view, self.consistency.majority(), joint));
         let Some((joint, quorum)) = joint.zip(quorum.filter(|it| it.has_members())) else {
-            self.show(cx, object);
-            return None;
+            return self.show(cx, object);
         };
-        let has_it = |node: NodeId| {
-            let answers = self.asked.iter().filter(|asked| asked.node == node);
-            let mut answers = answers.map(|asked| &asked.answer);
-            answers.any(|it| matches!(it, Answer::Object(_) | Answer::Digest(_) | Answer::Repaired))
-        };
-        let ack = |node| (node, if has_it(node) { Ack::Durable } else { Ack::Waiting });
-        let members: Vec<(NodeId, Ack)> = quorum.members().map(ack).collect();
-        for (index, &(node, _)) in members.iter().enumerate().filter(|it| it.1.1 == Ack::Waiting) {
-            let (key, object) = (self.key.clone(), object.clone());
-            let call = cx.operations.call(self.id, FIRST_REQUEST + index);
-            let left_ms = remaining_ms_ceil(cx.now.mono, self.deadline);
-            let items = vec![ReplicaItem::of_state(key, object)];
-            let message = Message::merge(call, partition, left_ms, items, Cause::ReadRepair);
-            cx.send(self.depends_on, node, message);
-        }
-        self.left.clear();
-        (self.next_ask, self.behind_ms) = (self.deadline, 0);
-        let (replicas, acks) = (ReplicaSet::new(joint), Acks(members));
+        let mut acks = Collector::of_all(quorum.members(), cx.now.mono, self.replicas.deadline());
+        acks.skip(|node| self.is(node, is_usable_or_repaired));
+        let left_ms = acks.left_ms(cx.now.mono);
+        acks.send(cx, (self.id, FIRST_REQUEST), self.depends_on, |call| {
+            let items = vec![ReplicaItem::of_state(self.key.clone(), object.clone())];
+            Message::merge(call, partition, left_ms, items, Cause::ReadRepair)
+        });
+        self.replicas.retain_candidates(|_| false);
+        self.behind_ms = 0;
+        let replicas = ReplicaSet::new(joint);
         self.advance_confirming(cx, Box::new(Confirming { object, replicas, acks }))
     }
 
@@ -88,20 +78,16 @@ impl ReadOp {
         cx: &mut Context<'_>,
         mut confirming: Box<Confirming>,
     ) -> Next<Self> {
-        confirming.acks.on_view_change(cx.view);
+        confirming.acks.lose_unreachable(cx.view);
         let quorum = Quorum::new(cx.view, self.consistency.majority(), &confirming.replicas);
         let acks = &confirming.acks;
-        if quorum.is_met(|node| acks.is_in(node, &[Ack::Durable])) {
-            self.show(cx, confirming.object);
-            return None;
+        if quorum.is_met(|node| acks.has_answered(node)) {
+            return self.show(cx, confirming.object);
         }
-        if !quorum.is_met(|node| acks.is_in(node, &[Ack::Durable, Ack::Waiting])) {
-            let fault =
-                unavailable(quorum.size(), acks.count(Ack::Durable), &acks.problems(cx.view));
-            cx.fail(self.origin, fault);
-            return None;
+        if !quorum.is_met(|node| acks.counts_on(node)) {
+            return cx.abort(self.origin, acks.unavailable(cx.view, quorum));
         }
-        self.next_ask = self.deadline;
+        self.replicas.wait(cx, Patience::UntilDeadline);
         self.confirming = Some(confirming);
         Some(self)
     }

@@ -12,17 +12,15 @@ pub(crate) mod confirm;
 pub(crate) mod count;
 mod errors;
 mod joint;
+mod partition_query;
 mod repair;
 pub(crate) mod scan;
 mod session;
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 
 use super::dedup::late_writes::LATE_MS;
-use super::serve;
-use super::serve::{Local, digest};
+use super::serve::{self, Local, digest};
 use super::write::pre_read::PendingWrite;
 use crate::api::collection::Kind;
 use crate::api::convergent::entries;
@@ -33,9 +31,12 @@ use crate::causality::{
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
-use crate::seq::Seq;
-use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
-use crate::shard::protocol::{Late, Message, Nack, Origin, ReadAnswer, Witness, remaining_ms_ceil};
+use crate::shard::calls::collector::CallState::Answered;
+use crate::shard::calls::{
+    CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Remedy,
+    Responder, order,
+};
+use crate::shard::protocol::{Late, Message, Nack, Origin, ReadAnswer, Seq, Witness};
 use crate::shard::replica::Partition;
 use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, ShardView};
 use crate::time::Mono;
@@ -46,7 +47,6 @@ const FULL_UP_TO: u32 = 4 * 1024;
 
 /// A read of one key that waits for answers.
 #[derive(Debug)]
-#[allow(clippy::struct_excessive_bools, reason = "the flags are independent of one another")]
 pub(crate) struct ReadOp {
     id: OperationId,
     origin: Origin,
@@ -57,15 +57,7 @@ pub(crate) struct ReadOp {
     context: bool,
     /// Replicas on which the result must be durable before the reply; 0 except at `strict`.
     durable_on: usize,
-    deadline: Mono,
-    /// When to ask one more replica.
-    next_ask: Mono,
-    /// Whether the next extra request is a hedge, which is charged to the hedge budget.
-    hedges: bool,
-    /// Replicas not asked yet, in order.
-    left: VecDeque<NodeId>,
-    /// The requests sent, by request index.
-    asked: Vec<Asked>,
+    replicas: Collector<Answer>,
     /// The newest local put that must be durable before the reply is sent.
     depends_on: Seq,
     /// The merged object that must become durable on more replicas first.
@@ -80,6 +72,8 @@ pub(crate) struct ReadOp {
     pending_write: Option<PendingWrite>,
     /// The events of this partition that the reader's session has seen, if it has one.
     session: Option<Box<PartitionClock>>,
+    /// Those of them that each replica has, by request index.
+    known: Vec<PartitionClock>,
     /// The events that the session must remember from the answers.
     unsettled: PartitionClock,
     /// The delay in milliseconds before asking again, once a quorum has answered but is behind the
@@ -99,30 +93,19 @@ struct Completed<'k> {
     unsettled: PartitionClock,
 }
 
-/// A request to one replica, and its answer.
-#[derive(Debug)]
-struct Asked {
-    node: NodeId,
-    sent: Mono,
-    answer: Answer,
-    /// The session's events that this replica has.
-    known: PartitionClock,
-}
-
+/// What is known about a replica's copy of the key.
 #[derive(Debug)]
 enum Answer {
-    Waiting,
-    /// The replica became unreachable.
-    Lost,
     Object(Object),
     Digest([u8; 16]),
     /// The replica lost its record or is rebuilding; this is its surviving data.
     Unknown(Object),
-    Refused(Nack),
     /// The replica was sent the merged object and has not acknowledged it yet.
     Repairing,
     Repaired,
 }
+
+type State = CallState<Answer>;
 
 /// Starts a client read.
 pub(crate) fn begin(cx: &mut Context<'_>, origin: Origin, request: &Request) -> Result<(), Fault> {
@@ -158,8 +141,7 @@ fn begin_avoiding(
     let session = request.session.as_ref().filter(|_| pending_write.is_none());
     let session = session.map(|session| Box::new(session.seen.clone()));
     cx.latency.earn_hedge();
-    let now = cx.now.mono;
-    let deadline = now.plus_ms(u64::from(request.left_ms));
+    let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
     let wants_context = request.context || pending_write.is_some();
     // Fast path: one answer is enough and this replica can give it.
     if needed == 1
@@ -183,9 +165,6 @@ fn begin_avoiding(
             return Ok(());
         }
     }
-    let mut left: Vec<NodeId> = quorum.candidates(cx.view).collect();
-    left.sort_by_key(|&node| Some(node) == late);
-    cx.latency.demote_unresponsive(&mut left, now);
     let operation = ReadOp {
         id: cx.operations.open(),
         origin,
@@ -194,11 +173,7 @@ fn begin_avoiding(
         consistency: Demand::of_read(request),
         context: request.context,
         durable_on,
-        deadline,
-        next_ask: deadline,
-        hedges: true,
-        left: left.into(),
-        asked: Vec::with_capacity(needed),
+        replicas: Collector::new(order::for_read(cx, quorum, late), deadline),
         depends_on: Seq(0),
         repairing: None,
         has_substitutes: false,
@@ -206,10 +181,11 @@ fn begin_avoiding(
         confirming: None,
         pending_write,
         session,
+        known: Vec::new(),
         unsettled: PartitionClock::new(),
         behind_ms: 0,
     };
-    Box::new(operation).start(cx);
+    cx.start(operation.id, Box::new(operation), ReadOp::ask_first);
     Ok(())
 }
 
@@ -217,10 +193,10 @@ impl Operation for ReadOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        self.deadline.min(self.next_ask)
+        self.replicas.wake()
     }
 
-    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+    fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, Message::ReadReply { answer, witness, .. }) => {
                 self.on_answer(cx, by, answer, witness)
@@ -229,12 +205,12 @@ impl Operation for ReadOp {
                 self.on_ack(cx, by, refusal)
             }
             Event::Timer => self.on_timer(cx),
-            Event::ViewChange => self.on_view_change(cx),
-            Event::RingChange => {
-                self.on_ring_change(cx);
-                None
+            Event::ViewChange => {
+                self.replicas.retain_candidates(|node| cx.view.reaches(node));
+                self.replicas.lose_unreachable(cx.view);
+                self.advance(cx)
             }
-
+            Event::RingChange => self.on_ring_change(cx),
             Event::Answer(..) => Some(self),
         }
     }
@@ -242,53 +218,46 @@ impl Operation for ReadOp {
 
 impl ReadOp {
     /// Asks the first replicas, and waits for them.
-    fn start(self: Box<Self>, cx: &mut Context<'_>) {
-        let id = self.id;
-        let operation = self.advance(cx).map(|mut operation| {
-            operation.next_ask = operation.next_ask.min(operation.hedge_at(cx));
-            operation
-        });
-        cx.wait(id, operation);
+    fn ask_first(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let mut operation = self.advance(cx)?;
+        operation.replicas.plan_hedge(cx);
+        Some(operation)
     }
 
     /// Records one replica's answer.
     fn on_answer(
         mut self: Box<Self>,
         cx: &mut Context<'_>,
-        Responder { request_index, from }: Responder,
-        answer: ReadAnswer,
+        by: Responder,
+        mut answer: ReadAnswer,
         witness: Option<Box<Witness>>,
     ) -> Next<Self> {
-        if self.pending_write.is_some() && cx.now.mono >= self.deadline {
-            // This node was paused, so the answers may be stale.
-            self.fail(cx);
-            return None;
-        }
-        let asked = self.asked.get_mut(request_index).filter(|asked| asked.node == from);
-        let Some(asked) = asked else { return Some(self) };
-        if !matches!(asked.answer, Answer::Waiting | Answer::Lost) {
-            return Some(self);
-        }
         let now = cx.now.mono;
-        if self.pending_write.is_some() && now.ms_since(asked.sent) >= u64::from(LATE_MS) {
+        if self.pending_write.is_some() && self.replicas.is_expired(now) {
+            // This node was paused, so the answers may be stale.
+            return self.fail(cx);
+        }
+        let Some(call) = self.replicas.call_of(by) else { return Some(self) };
+        let is_stale = self.pending_write.is_some() && now.ms_since(call.sent) >= LATE_MS.into();
+        if !call.is_open() || is_stale {
             return Some(self);
         }
-        cx.latency.record_read(from, asked.sent, now);
+        cx.latency.record_read(by.from, call.sent, now);
         if answer == ReadAnswer::Refused(Nack::Done)
             && let Some(pending_write) = &mut self.pending_write
         {
-            if pending_write.note_applied(from) {
-                self.ask_again(cx, request_index, u32::MAX);
+            if pending_write.note_applied(by.from) {
+                self.ask_again(cx, by.request_index, u32::MAX);
                 return self.advance(cx);
             }
-            self.pending_write.take()?.on_done(cx, self.routing(), self.deadline);
+            self.pending_write.take()?.on_done(cx, self.routing(), self.replicas.deadline());
             return None;
         }
-        asked.answer = answer.into();
-        if let (Some(write), Answer::Object(object)) = (&self.pending_write, &mut asked.answer) {
-            write.mark(from, object);
+        if let (Some(write), ReadAnswer::Object(object)) = (&self.pending_write, &mut answer) {
+            write.mark(by.from, object);
         }
-        self.record_session_clocks(request_index, witness);
+        call.state = answer.into();
+        self.record_session_clocks(by.request_index, witness);
         self.advance(cx)
     }
 
@@ -296,65 +265,44 @@ impl ReadOp {
     fn on_ack(
         mut self: Box<Self>,
         cx: &mut Context<'_>,
-        Responder { request_index, from }: Responder,
+        by: Responder,
         refusal: Option<Nack>,
     ) -> Next<Self> {
         if let Some(confirming) = &mut self.confirming {
-            confirming.on_ack(request_index, from, refusal);
-            return self.advance(cx);
-        }
-        let asked = self.asked.get_mut(request_index).filter(|asked| asked.node == from);
-        let Some(asked) = asked.filter(|asked| matches!(asked.answer, Answer::Repairing)) else {
+            confirming.on_ack(by, refusal);
+        } else if let Some(call) = self.replicas.call_of(by).filter(|it| is_repairing(&it.state)) {
+            call.state = CallState::of(refusal, Answer::Repaired);
+        } else {
             return Some(self);
-        };
-        asked.answer = refusal.map_or(Answer::Repaired, Answer::Refused);
+        }
         self.advance(cx)
     }
 
     /// Asks another replica because an answer is late, or fails at the deadline.
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let now = cx.now.mono;
-        if now >= self.deadline {
-            self.fail(cx);
-            return None;
+        if self.replicas.is_expired(now) {
+            return self.fail(cx);
         }
         if let Some(merged) = self.repairing.take() {
             self.repair_substitute(cx, &merged);
             return self.advance_repair(cx, merged);
         }
-        if self.behind_ms > 0 && self.left.is_empty() {
+        if self.behind_ms > 0 && !self.replicas.has_candidates() {
             self.ask_all_again(cx);
             return self.advance(cx);
         }
-        let is_hedge = std::mem::replace(&mut self.hedges, false);
-        if !is_hedge {
-            for asked in self.asked.iter().filter(|asked| matches!(asked.answer, Answer::Waiting)) {
-                cx.latency.record_late_read(asked.node, asked.sent, now);
-            }
+        let remedy = self.replicas.on_read_overdue(cx);
+        if remedy != Remedy::Wait
+            && let Some(index) = self.replicas.call_next(now)
+        {
+            cx.counters.hedges += u64::from(remedy == Remedy::Hedge);
+            sometimes!("a read was hedged because an answer was late", remedy == Remedy::Hedge);
+            self.ask(cx, index, FULL_UP_TO);
         }
-        let may_ask = !is_hedge || cx.latency.spend_hedge();
-        if may_ask && let Some(node) = self.left.pop_front() {
-            cx.counters.hedges += u64::from(is_hedge);
-            sometimes!("a read was hedged because an answer was late", is_hedge);
-            self.ask(cx, node, FULL_UP_TO);
-        }
-        self.next_ask = match self.asked.last() {
-            Some(last) if !self.left.is_empty() || self.behind_ms > 0 => {
-                cx.latency.read_timeout(last.node, now).max(Mono(now.0 + 1))
-            }
-            Some(_) | None => self.deadline,
-        };
-        self.advance(cx)
-    }
-
-    /// Stops waiting for replicas that became unreachable.
-    fn on_view_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        self.left.retain(|&node| cx.view.reaches(node));
-        for asked in &mut self.asked {
-            if matches!(asked.answer, Answer::Waiting) && !cx.view.reaches(asked.node) {
-                asked.answer = Answer::Lost;
-            }
-        }
+        let may_ask_more = self.replicas.has_candidates() || self.behind_ms > 0;
+        let last = self.replicas.last().filter(|_| may_ask_more).map(|call| call.node);
+        self.replicas.wait(cx, last.map_or(Patience::UntilDeadline, Patience::Read));
         self.advance(cx)
     }
 
@@ -367,49 +315,41 @@ impl ReadOp {
             return self.advance_repair(cx, merged);
         }
         loop {
-            if self.has_quorum(cx.view, Answer::is_usable) {
+            if self.has_quorum(cx.view, is_usable) {
                 return self.resolve(cx);
             }
-            if self.has_quorum(cx.view, |answer| {
-                answer.is_usable() || matches!(answer, Answer::Waiting)
-            }) {
+            if self.has_quorum(cx.view, is_expected) {
                 return Some(self);
             }
-            let Some(node) = self.left.pop_front() else {
+            let Some(index) = self.replicas.call_next(cx.now.mono) else {
                 return self.repair_lost(cx);
             };
-            let full_up_to = if self.asked.is_empty() { u32::MAX } else { FULL_UP_TO };
-            self.ask(cx, node, full_up_to);
+            self.ask(cx, index, if index == 0 { u32::MAX } else { FULL_UP_TO });
         }
     }
 
     /// Asks one replica. The local replica is read without a message, unless the key is blocked.
-    fn ask(&mut self, cx: &mut Context<'_>, node: NodeId, full_up_to: u32) {
-        let full_up_to = if self.needs_only_dots() { 0 } else { full_up_to };
-        let request_index = self.asked.len();
-        let (sent, answer, known) = (cx.now.mono, Answer::Waiting, PartitionClock::new());
-        self.asked.push(Asked { node, sent, answer, known });
-        self.ask_again(cx, request_index, full_up_to);
+    fn ask(&mut self, cx: &mut Context<'_>, request_index: usize, full_up_to: u32) {
+        self.ask_again(cx, request_index, if self.needs_only_dots() { 0 } else { full_up_to });
     }
 
     fn ask_again(&mut self, cx: &mut Context<'_>, request_index: usize, full_up_to: u32) {
         let now = cx.now.mono;
         let partition = self.place.partition;
         // A lost record is replaced by what the others answer, whatever the level.
-        let is_settled = must_settle(self.consistency, self.quorum(cx.view))
-            || self.count(|it| matches!(it, Answer::Unknown(_))) > 0;
+        let is_settled =
+            must_settle(self.consistency, self.quorum(cx.view)) || self.count(is_unknown) > 0;
         let is_in_doubt =
             |owned: &Partition| is_settled && owned.doubt.concerns(owned, Some(self.key.token));
-        let asked = &mut self.asked[request_index];
-        asked.sent = now;
-        asked.answer = Answer::Waiting;
-        if cx.view.is_me(asked.node)
+        let call = &mut self.replicas[request_index];
+        call.repeat(now);
+        if cx.view.is_me(call.node)
             && cx.partitions.belongs_here(partition)
             && !cx.partitions.owned(partition).is_some_and(is_in_doubt)
         {
             match serve::read_local(cx, partition, &self.key, full_up_to, true) {
                 Local::Answer(answer, depends_on) => {
-                    asked.answer = answer.into();
+                    call.state = answer.into();
                     let (witness, clocks_at) =
                         serve::session_clocks(cx, partition, &self.key, self.session.as_deref());
                     self.depends_on = self.depends_on.max(depends_on).max(clocks_at);
@@ -423,11 +363,11 @@ impl ReadOp {
             partition,
             key: self.key.clone(),
             full_up_to,
-            left_ms: remaining_ms_ceil(now, self.deadline),
+            left_ms: self.replicas.left_ms(now),
             session: self.session.clone(),
             write: self.pending_write.as_ref().and_then(PendingWrite::id),
         };
-        cx.send(Seq(0), self.asked[request_index].node, cx.view.settled_if(is_settled, message));
+        cx.send(Seq(0), self.replicas[request_index].node, cx.view.settled_if(is_settled, message));
     }
 
     /// Resolves a quorum of answers: replies if they agree, and otherwise merges and repairs.
@@ -437,7 +377,7 @@ impl ReadOp {
         {
             // These answers carry no values, so they must not be used for read repair.
             let found = self.merged();
-            pending_write.on_found(cx, self.routing(), self.deadline, found);
+            pending_write.on_found(cx, self.routing(), self.replicas.deadline(), found);
             return None;
         }
         if self.pending_write.is_none() && self.has_members() && self.quorum(cx.view).is_majority()
@@ -446,14 +386,16 @@ impl ReadOp {
             self.consistency.is_strict = true;
             self.durable_on = durable_on(cx.view, self.consistency, &self.place.replica_set);
         }
-        let first = self.asked.iter().position(|asked| matches!(asked.answer, Answer::Object(_)));
+        let first =
+            self.replicas.iter().position(|it| matches!(it.answer(), Some(Answer::Object(_))));
         let needs_contexts = self.pending_write.as_ref().is_some_and(PendingWrite::needs_contexts);
         if let Some(first) = first
             && !needs_contexts
             && self.agrees(first)
             && self.knows_enough()
+            && let Answered(Answer::Object(object)) = &mut self.replicas[first].state
         {
-            let object = take_object(&mut self.asked[first].answer);
+            let object = std::mem::take(object);
             self.repair_unknown(cx, &object);
             return self.conclude(cx, object);
         }
@@ -476,7 +418,7 @@ impl ReadOp {
 
     /// Whether an answer has members of a convergent set or hash.
     fn has_members(&self) -> bool {
-        let objects = self.asked.iter().filter_map(|asked| object(&asked.answer));
+        let objects = self.replicas.answers().filter_map(object);
         objects.flat_map(|it| &it.entries).any(|entry| entries::kind_of(entry) != Kind::String)
             && !planted(ExtraBug::MemberShownBeforeRepair)
     }
@@ -484,24 +426,19 @@ impl ReadOp {
     /// Handles a shortage of usable answers. If some replicas lost their record and all the others
     /// answer, the lost records are repaired first. Otherwise the read fails.
     fn repair_lost(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let waiting = self.count(|answer| matches!(answer, Answer::Waiting));
-        let corrupt = self.count(|answer| matches!(answer, Answer::Unknown(_)));
-        let may_repair = corrupt > 0 && self.count(Answer::is_usable) + waiting > 0;
-        let may_count =
-            |it: &Answer| it.is_usable() || matches!(it, Answer::Waiting | Answer::Unknown(_));
+        let may_repair = self.count(is_unknown) > 0 && self.count(is_expected) > 0;
+        let may_count = |it: &State| is_expected(it) || is_unknown(it);
         if !may_repair || !self.has_quorum(cx.view, may_count) {
-            self.fail(cx);
-            return None;
+            return self.fail(cx);
         }
-        if waiting > 0 {
+        if self.replicas.is_waiting() {
             return Some(self);
         }
         if self.ask_in_full(cx, usize::MAX) {
             return self.advance(cx);
         }
         if !self.has_all_replicas() {
-            self.fail(cx);
-            return None;
+            return self.fail(cx);
         }
         if self.needs_only_dots() {
             return self.resolve(cx);
@@ -517,8 +454,8 @@ impl ReadOp {
     /// Requests the full object from up to `most` replicas that sent a digest. Returns whether
     /// there were any.
     fn ask_in_full(&mut self, cx: &mut Context<'_>, most: usize) -> bool {
-        let digests: Vec<usize> = (0..self.asked.len())
-            .filter(|&index| matches!(self.asked[index].answer, Answer::Digest(_)))
+        let digests: Vec<usize> = (0..self.replicas.len())
+            .filter(|&index| matches!(self.replicas[index].state, Answered(Answer::Digest(_))))
             .take(most)
             .collect();
         for &request_index in &digests {
@@ -530,9 +467,9 @@ impl ReadOp {
     /// Refills the local object with the current clock. Only a planted bug does this.
     fn fill_again(&mut self, cx: &Context<'_>) {
         let me = cx.view.me();
-        for asked in self.asked.iter_mut().filter(|asked| Some(asked.node) == me) {
-            if let (Answer::Object(object), Some(owned)) =
-                (&mut asked.answer, cx.partitions.owned(self.place.partition))
+        for call in self.replicas.iter_mut().filter(|call| Some(call.node) == me) {
+            if let (Answered(Answer::Object(object)), Some(owned)) =
+                (&mut call.state, cx.partitions.owned(self.place.partition))
             {
                 *object = owned.filled(self.key.token, std::mem::take(object));
             }
@@ -548,29 +485,24 @@ impl ReadOp {
     /// replaced, so it counts only once every replica has answered.
     fn merged(&self) -> Object {
         let has_all_replicas = self.has_all_replicas();
-        let counts =
-            |asked: &&Asked| has_all_replicas || !matches!(asked.answer, Answer::Unknown(_));
-        let objects = self.asked.iter().filter(counts).filter_map(|asked| object(&asked.answer));
+        let counts = |it: &&Answer| has_all_replicas || !matches!(it, Answer::Unknown(_));
+        let objects = self.replicas.answers().filter(counts).filter_map(object);
         objects.fold(Object::default(), |merged, object| merge(&merged, object))
     }
 
     /// Whether all answers have the same siblings as the answer at index `first`.
     fn agrees(&self, first: usize) -> bool {
-        let Some(visible) = self.asked.get(first).and_then(|asked| object(&asked.answer)) else {
+        let Some(visible) = self.replicas[first].answer().and_then(object) else {
             return false;
         };
         let mut shown_digest = None;
-        self.asked.iter().all(|asked| match &asked.answer {
+        self.replicas.answers().all(|answer| match answer {
             Answer::Object(object) => self.is_same(object, visible),
             Answer::Digest(theirs) => {
                 theirs == shown_digest.get_or_insert_with(|| digest(visible.dots()))
             }
             Answer::Unknown(left) => merge(visible, left).dots().eq(visible.dots()),
-            Answer::Waiting
-            | Answer::Lost
-            | Answer::Refused(_)
-            | Answer::Repairing
-            | Answer::Repaired => true,
+            Answer::Repairing | Answer::Repaired => true,
         })
     }
 
@@ -582,40 +514,12 @@ impl ReadOp {
         object.dots().eq(visible.dots()) && (!is_gone || object.ctx == visible.ctx)
     }
 
-    fn show(self, cx: &mut Context<'_>, object: Object) {
-        let Self {
-            origin,
-            key,
-            place,
-            deadline,
-            depends_on,
-            pending_write,
-            context,
-            unsettled,
-            ..
-        } = self;
-        let completed = Completed {
-            origin,
-            key: &key,
-            place: &place,
-            deadline,
-            depends_on,
-            context,
-            unsettled,
-        };
-        completed.show(cx, object, pending_write);
-    }
-
-    /// When to hedge: once the replica expected to be slowest is overdue.
-    fn hedge_at(&self, cx: &Context<'_>) -> Mono {
-        if self.left.is_empty() {
-            return self.deadline;
-        }
-        let waiting = self.asked.iter().filter(|asked| matches!(asked.answer, Answer::Waiting));
-        waiting
-            .map(|asked| cx.latency.hedge_at(asked.node, cx.now.mono))
-            .max()
-            .unwrap_or(self.deadline)
+    fn show(self, cx: &mut Context<'_>, object: Object) -> Next<Self> {
+        let Self { origin, ref key, ref place, depends_on, context, unsettled, .. } = self;
+        let deadline = self.replicas.deadline();
+        let completed = Completed { origin, key, place, deadline, depends_on, context, unsettled };
+        completed.show(cx, object, self.pending_write);
+        None
     }
 
     fn routing(&self) -> Routing {
@@ -627,13 +531,16 @@ impl ReadOp {
     }
 
     /// Whether the replicas with such an answer are a quorum.
-    fn has_quorum(&self, view: &ShardView, wanted: impl Fn(&Answer) -> bool) -> bool {
-        self.quorum(view)
-            .is_met(|node| self.asked.iter().any(|it| it.node == node && wanted(&it.answer)))
+    fn has_quorum(&self, view: &ShardView, wanted: impl Fn(&State) -> bool) -> bool {
+        self.quorum(view).is_met(|node| self.is(node, &wanted))
     }
 
-    fn count(&self, wanted: impl Fn(&Answer) -> bool) -> usize {
-        self.asked.iter().filter(|asked| wanted(&asked.answer)).count()
+    fn is(&self, node: NodeId, wanted: impl Fn(&State) -> bool) -> bool {
+        self.replicas.iter().any(|call| call.node == node && wanted(&call.state))
+    }
+
+    fn count(&self, wanted: impl Fn(&State) -> bool) -> usize {
+        self.replicas.iter().filter(|call| wanted(&call.state)).count()
     }
 }
 
@@ -658,19 +565,34 @@ impl Completed<'_> {
     }
 }
 
-impl Answer {
-    /// Whether it counts towards the quorum.
-    fn is_usable(&self) -> bool {
-        matches!(self, Self::Object(_) | Self::Digest(_))
-    }
+/// Whether a replica counts towards the quorum.
+fn is_usable(state: &State) -> bool {
+    matches!(state, Answered(Answer::Object(_) | Answer::Digest(_)))
 }
 
-impl From<ReadAnswer> for Answer {
+/// Whether it does, or is expected to.
+fn is_expected(state: &State) -> bool {
+    is_usable(state) || matches!(state, State::Waiting)
+}
+
+fn is_usable_or_repaired(state: &State) -> bool {
+    is_usable(state) || matches!(state, Answered(Answer::Repaired))
+}
+
+fn is_unknown(state: &State) -> bool {
+    matches!(state, Answered(Answer::Unknown(_)))
+}
+
+fn is_repairing(state: &State) -> bool {
+    matches!(state, Answered(Answer::Repairing))
+}
+
+impl From<ReadAnswer> for State {
     fn from(answer: ReadAnswer) -> Self {
         match answer {
-            ReadAnswer::Object(object) => Self::Object(object),
-            ReadAnswer::Digest(digest) => Self::Digest(digest),
-            ReadAnswer::Unknown(left) => Self::Unknown(left),
+            ReadAnswer::Object(object) => Answered(Answer::Object(object)),
+            ReadAnswer::Digest(digest) => Answered(Answer::Digest(digest)),
+            ReadAnswer::Unknown(left) => Answered(Answer::Unknown(left)),
             ReadAnswer::Refused(why) => Self::Refused(why),
         }
     }
@@ -709,9 +631,4 @@ pub(crate) fn shown(object: &Object) -> Vec<Entry> {
 /// The object in an answer, including the surviving data of a replica that lost records.
 fn object(answer: &Answer) -> Option<&Object> {
     if let Answer::Object(object) | Answer::Unknown(object) = answer { Some(object) } else { None }
-}
-
-fn take_object(answer: &mut Answer) -> Object {
-    let Answer::Object(object) = answer else { unreachable!("the caller found an object here") };
-    std::mem::take(object)
 }

@@ -1,11 +1,12 @@
 //! Read repair: sends the merged object to the replicas that a read found stale.
 
-use super::{Answer, Asked, ReadOp};
+use super::{Answer, ReadOp, State, is_repairing, is_unknown};
 use crate::api::Cause;
-use crate::causality::{Object, PartitionClock};
+use crate::causality::Object;
 use crate::marks::sometimes;
-use crate::shard::calls::{Context, Next};
-use crate::shard::protocol::{Message, ReplicaItem, remaining_ms_ceil};
+use crate::shard::calls::collector::CallState::Answered;
+use crate::shard::calls::{Context, Next, Patience};
+use crate::shard::protocol::{Message, ReplicaItem};
 use crate::shard::view::ShardView;
 
 impl ReadOp {
@@ -17,12 +18,13 @@ impl ReadOp {
         merged: Object,
         repairs_lost: bool,
     ) -> Next<Self> {
-        let is_stale = |answer: &Answer| {
-            repairs_lost && matches!(answer, Answer::Unknown(_))
-                || matches!(answer, Answer::Object(object) if !self.is_same(object, &merged))
+        let is_stale = |state: &State| {
+            repairs_lost && is_unknown(state)
+                || matches!(state, Answered(Answer::Object(it)) if !self.is_same(it, &merged))
         };
-        let stale: Vec<usize> =
-            (0..self.asked.len()).filter(|&index| is_stale(&self.asked[index].answer)).collect();
+        let stale: Vec<usize> = (0..self.replicas.len())
+            .filter(|&index| is_stale(&self.replicas[index].state))
+            .collect();
         sometimes!("a read repaired a stale replica", !repairs_lost && !stale.is_empty());
         sometimes!("a read repaired a replica that had lost the record", repairs_lost);
         for &request_index in &stale {
@@ -32,7 +34,7 @@ impl ReadOp {
             self.repair_unknown(cx, &merged);
         }
         for request_index in stale {
-            self.asked[request_index].answer = Answer::Repairing;
+            self.replicas[request_index].state = Answered(Answer::Repairing);
         }
         self.advance_repair(cx, merged)
     }
@@ -46,19 +48,17 @@ impl ReadOp {
         if self.are_enough_copies(cx.view, |it| self.is_durable(it, &merged)) {
             return self.conclude(cx, merged);
         }
-        while !self.are_enough_copies(cx.view, |it| {
-            self.is_durable(it, &merged) || matches!(it, Answer::Repairing)
-        }) {
+        while !self
+            .are_enough_copies(cx.view, |it| self.is_durable(it, &merged) || is_repairing(it))
+        {
             if !self.repair_substitute(cx, &merged) {
-                self.fail(cx);
-                return None;
+                return self.fail(cx);
             }
         }
         sometimes!("a strict read waited for its read repair");
         self.repairing = Some(merged);
-        let awaited = self.asked.iter().filter(|it| matches!(it.answer, Answer::Repairing));
-        let overdue = awaited.map(|it| cx.latency.write_timeout(it.node, cx.now.mono));
-        self.next_ask = overdue.max().unwrap_or(self.deadline);
+        self.replicas
+            .wait_for_slowest(cx, |it| is_repairing(&it.state).then_some(Patience::Write(it.node)));
         Some(self)
     }
 
@@ -68,32 +68,26 @@ impl ReadOp {
         let Some(request_index) = self.substitute(cx, merged) else { return false };
         self.has_substitutes = true;
         self.send_repair(cx, request_index, merged);
-        self.asked[request_index].answer = Answer::Repairing;
+        self.replicas[request_index].state = Answered(Answer::Repairing);
         true
     }
 
     /// Whether a replica has the merged object. The answer to a hedged request may have come after
     /// the repairs were sent, and be stale.
-    fn is_durable(&self, answer: &Answer, merged: &Object) -> bool {
-        matches!(answer, Answer::Repaired)
-            || matches!(answer, Answer::Object(object) if self.is_same(object, merged))
+    fn is_durable(&self, state: &State, merged: &Object) -> bool {
+        matches!(state, Answered(Answer::Repaired))
+            || matches!(state, Answered(Answer::Object(object)) if self.is_same(object, merged))
     }
 
     /// The request index of a replica that neither has the merged object nor was sent it.
     fn substitute(&mut self, cx: &Context<'_>, merged: &Object) -> Option<usize> {
-        let hedged = self.asked.iter().position(|Asked { answer, .. }| {
-            matches!(answer, Answer::Waiting | Answer::Digest(_) | Answer::Object(_))
-                && !self.is_durable(answer, merged)
-        });
-        hedged.or_else(|| {
-            let (node, sent, known) = (self.left.pop_front()?, cx.now.mono, PartitionClock::new());
-            self.asked.push(Asked { node, sent, answer: Answer::Waiting, known });
-            Some(self.asked.len() - 1)
-        })
+        let lacks_it = |state| super::is_expected(state) && !self.is_durable(state, merged);
+        let hedged = self.replicas.iter().position(|call| lacks_it(&call.state));
+        hedged.or_else(|| self.replicas.call_next(cx.now.mono))
     }
 
     /// Whether the replicas with such an answer are those on which the result must be durable.
-    fn are_enough_copies(&self, view: &ShardView, wanted: impl Fn(&Answer) -> bool) -> bool {
+    fn are_enough_copies(&self, view: &ShardView, wanted: impl Fn(&State) -> bool) -> bool {
         if self.durable_on > 0 && self.consistency.is_by_site() {
             return self.has_quorum(view, wanted);
         }
@@ -107,8 +101,8 @@ impl ReadOp {
         if !self.has_all_replicas() {
             return;
         }
-        for request_index in 0..self.asked.len() {
-            if matches!(self.asked[request_index].answer, Answer::Unknown(_)) {
+        for request_index in 0..self.replicas.len() {
+            if is_unknown(&self.replicas[request_index].state) {
                 self.send_repair(cx, request_index, merged);
             }
         }
@@ -120,30 +114,27 @@ impl ReadOp {
         let message = Message::Replicate {
             call: cx.operations.call(self.id, request_index),
             partition: self.place.partition,
-            left_ms: remaining_ms_ceil(cx.now.mono, self.deadline),
+            left_ms: self.replicas.left_ms(cx.now.mono),
             items: vec![item],
             repair: self.has_all_replicas(),
             cause: Cause::ReadRepair,
         };
-        cx.send(self.depends_on, self.asked[request_index].node, message);
+        cx.send(self.depends_on, self.replicas[request_index].node, message);
     }
 
     /// Whether every replica has reported its state of the key, and no other node is needed.
     pub(super) fn has_all_replicas(&self) -> bool {
-        let holds = |asked: &&Asked| {
-            !matches!(asked.answer, Answer::Waiting | Answer::Lost | Answer::Refused(_))
-        };
         !self.has_substitutes
-            && self.asked.iter().filter(holds).count() == self.place.replica_set.len()
+            && self.replicas.answers().count() == self.place.replica_set.len()
             && !(self.has_other_holders && self.has_orphan())
     }
 
     /// Whether a replica that lost data has a version that no intact one knows. Any other holder
     /// may be the only one that knows what it replaced.
     fn has_orphan(&self) -> bool {
-        let is_known = |dot| {
-            self.count(|it| matches!(it, Answer::Object(object) if object.ctx.covers(dot))) > 0
-        };
-        self.count(|it| matches!(it, Answer::Unknown(left) if !left.dots().all(is_known))) > 0
+        let answers = || self.replicas.answers();
+        let is_known =
+            |dot| answers().any(|it| matches!(it, Answer::Object(it) if it.ctx.covers(dot)));
+        answers().any(|it| matches!(it, Answer::Unknown(left) if !left.dots().all(is_known)))
     }
 }

@@ -17,16 +17,16 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
+use super::partition_query::PartitionQuery;
 use crate::api::{Conflicts, Fault, Op, Page, Read, Reply, Request, Scan, Variation};
-use crate::causality::{Entry, NodeId, Object, VersionVector, merge};
-use crate::hash::{Key, PartitionId, Token};
-use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX, PARTITIONS_MAX, REPLICA_TIMEOUT_MS};
-use crate::seq::Seq;
-use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
-use crate::shard::protocol::{
-    Message, Nack, Origin, PageOf, Ticket, describe_refusal, remaining_ms_ceil, unavailable,
+use crate::causality::{Entry, Object, VersionVector, merge};
+use crate::hash::{Key, Token};
+use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX, PARTITIONS_MAX};
+use crate::shard::calls::{
+    CallState, Collector, Context, Event, Next, Operation, OperationId, Stragglers,
 };
-use crate::shard::view::{Demand, Quorum, ReplicaSet, ShardView};
+use crate::shard::protocol::{Message, Origin, PageOf, Ticket, remaining_ms_ceil};
+use crate::shard::view::{Demand, ShardView};
 use crate::time::Mono;
 
 /// Initial number of partitions queried at once.
@@ -47,8 +47,7 @@ pub(crate) struct ScanOp {
     consistency: Demand,
     limit: usize,
     deadline: Mono,
-    /// Replicas that timed out. They are asked last from then on, so each costs only one timeout.
-    silent: Vec<NodeId>,
+    silent: Stragglers,
     /// Partitions being queried, in ring order.
     ranges: VecDeque<Range>,
     /// The next partition to query; past the last one when all have been started.
@@ -68,55 +67,56 @@ pub(crate) struct ScanOp {
 /// The unread token range of one partition.
 #[derive(Debug)]
 struct Range {
-    partition: PartitionId,
-    replica_set: ReplicaSet,
-    consistency: Demand,
+    query: PartitionQuery<ReplicaPage>,
     from: Token,
     last: Token,
     /// The number of the current request round in this partition; each round reads a later range.
     round: usize,
-    /// Replicas not asked yet, the next one last.
-    left: Vec<NodeId>,
-    asked: Vec<Asked>,
-    /// When to ask one more replica.
-    next_ask: Mono,
 }
 
 #[derive(Debug)]
-struct Asked {
-    node: NodeId,
-    answer: Answer,
-}
-
-#[derive(Debug)]
-enum Answer {
-    Waiting,
-    Lost,
-    Refused(Nack),
-    Page { items: Vec<(Key, Object)>, known: VersionVector, next: Option<Token> },
+struct ReplicaPage {
+    items: Vec<(Key, Object)>,
+    known: VersionVector,
+    next: Option<Token>,
 }
 
 impl Operation for ScanOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        let asks =
-            self.ranges.iter().filter(|range| !range.left.is_empty()).map(|range| range.next_ask);
-        asks.min().map_or(self.deadline, |at| at.min(self.deadline))
+        let all = self.ranges.iter().map(|range| &range.query.replicas);
+        all.filter(|it| it.has_candidates()).map(Collector::wake).fold(self.deadline, Mono::min)
     }
 
-    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+    fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
-            Event::Answer(by, message @ Message::PageReply { .. }) => self.on_page(cx, by, message),
-            Event::Timer => self.on_timer(cx),
-            Event::ViewChange => self.on_view_change(cx),
-            Event::RingChange => {
-                self.on_ring_change(cx);
-                None
+            Event::Answer(by, Message::PageReply { items, known, next, refusal, .. }) => {
+                let page =
+                    CallState::of(refusal, ReplicaPage { items, known: known.bases(), next });
+                let range = self.ranges.iter_mut().find(|it| it.index() == by.request_index);
+                if !range.is_some_and(|range| range.query.record(by.from, page)) {
+                    return Some(self);
+                }
             }
-
-            Event::Answer(..) => Some(self),
+            Event::Answer(..) => return Some(self),
+            Event::Timer if cx.now.mono >= self.deadline => {
+                return self.finish(cx, Some(Fault::TimedOut));
+            }
+            Event::Timer => self.replace_silent(cx),
+            Event::ViewChange => {
+                self.ranges.iter_mut().for_each(|it| it.query.replicas.lose_unreachable(cx.view));
+            }
+            Event::RingChange => {
+                // The replica sets may have changed, so ask again for what is not in the page yet.
+                self.id = cx.operations.open();
+                self.next = self.ranges.front().map_or(self.next, |it| it.query.partition.0.into());
+                self.ranges.clear();
+                cx.start(self.id, self, Self::advance);
+                return None;
+            }
         }
+        self.advance(cx)
     }
 }
 
@@ -169,7 +169,7 @@ impl ScanOp {
             consistency,
             limit,
             deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
-            silent: cx.latency.avoided(cx.now.mono),
+            silent: Stragglers::known(cx),
             ranges: VecDeque::new(),
             next: used.start.max(scan.cursor.partition(partitions).0.into()),
             end: used.end,
@@ -181,88 +181,22 @@ impl ScanOp {
             reached: scan.cursor,
             scan,
         };
-        let id = operation.id;
-        let operation = Box::new(operation).advance(cx);
-        cx.wait(id, operation);
+        cx.start(operation.id, Box::new(operation), Self::advance);
         Ok(())
     }
 
-    /// Records one replica's page for a partition.
-    fn on_page(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        Responder { request_index, from }: Responder,
-        message: Message,
-    ) -> Next<Self> {
-        let Message::PageReply { items, known, next, refusal, .. } = message else {
-            unreachable!("the caller matched a PageReply");
-        };
-        let (partition, round) = (request_index % ROUND_STRIDE, request_index / ROUND_STRIDE);
-        let range =
-            self.ranges.iter_mut().find(|range| usize::from(range.partition.0) == partition);
-        let Some(range) = range.filter(|range| range.round % ROUNDS == round) else {
-            return Some(self);
-        };
-        let asked = range.asked.iter_mut().find(|asked| asked.node == from);
-        let Some(asked) = asked else { return Some(self) };
-        match &asked.answer {
-            Answer::Waiting | Answer::Lost => {}
-            Answer::Refused(_) | Answer::Page { .. } => return Some(self),
-        }
-        asked.answer = match refusal {
-            Some(why) => Answer::Refused(why),
-            None => Answer::Page { items, known: known.bases(), next },
-        };
-        self.advance(cx)
-    }
-
-    /// Asks additional replicas in place of silent ones, or ends the page at the deadline.
-    fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+    /// Asks additional replicas in place of silent ones.
+    fn replace_silent(&mut self, cx: &mut Context<'_>) {
         let now = cx.now.mono;
-        if now >= self.deadline {
-            self.finish(cx, Some(Fault::TimedOut));
-            return None;
-        }
-        for range in self.ranges.iter().filter(|range| range.next_ask <= now) {
-            let known = &mut self.silent;
-            for node in range.waiting() {
-                if !known.contains(&node) {
-                    known.push(node);
-                    if !cx.view.is_me(node) {
-                        cx.latency.avoid(node, now);
-                    }
-                }
-            }
+        for range in self.ranges.iter().filter(|range| range.query.replicas.is_overdue(now)) {
+            self.silent.add(cx, &range.query.replicas);
         }
         for index in 0..self.ranges.len() {
-            let range = &self.ranges[index];
-            let is_late =
-                range.next_ask <= now || range.waiting().any(|node| self.silent.contains(&node));
-            if is_late && !range.left.is_empty() {
+            let replicas = &self.ranges[index].query.replicas;
+            if replicas.is_overdue(now) || self.silent.hold_up(replicas) {
                 self.ask_one(cx, index);
             }
         }
-        self.advance(cx)
-    }
-
-    /// Asks again for what is not in the page yet, because the replica sets may have changed.
-    fn on_ring_change(mut self: Box<Self>, cx: &mut Context<'_>) {
-        let id = cx.operations.open();
-        self.id = id;
-        self.next = self.ranges.front().map_or(self.next, |range| u32::from(range.partition.0));
-        self.ranges.clear();
-        let operation = self.advance(cx);
-        cx.wait(id, operation);
-    }
-
-    /// Stops waiting for replicas that became unreachable.
-    fn on_view_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        for asked in self.ranges.iter_mut().flat_map(|range| &mut range.asked) {
-            if matches!(asked.answer, Answer::Waiting) && !cx.view.reaches(asked.node) {
-                asked.answer = Answer::Lost;
-            }
-        }
-        self.advance(cx)
     }
 
     /// Sends pending requests and consumes responses. Replies when the page is full, the ring is
@@ -270,31 +204,25 @@ impl ScanOp {
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         loop {
             if let Err(fault) = self.open_ranges(cx) {
-                self.finish(cx, Some(fault));
-                return None;
+                return self.finish(cx, Some(fault));
             }
             for index in 0..self.ranges.len() {
-                while self.ranges[index].lacks(cx.view) > 0 && !self.ranges[index].left.is_empty() {
-                    self.ask_one(cx, index);
-                }
+                while self.ranges[index].query.needs_more(cx.view) && self.ask_one(cx, index) {}
             }
-            let Some(range) = self.ranges.front() else {
+            let Some(Range { query, .. }) = self.ranges.front() else {
                 // The cursor may have been beyond the partition of a single-partition bucket.
                 self.reached = DONE;
-                self.finish(cx, None);
-                return None;
+                return self.finish(cx, None);
             };
-            if !range.quorum(cx.view).is_met(|node| range.has_page(node)) {
-                if range.lacks(cx.view) == 0 {
+            if !query.is_complete(cx.view) {
+                if !query.needs_more(cx.view) {
                     return Some(self);
                 }
-                let fault = range.fault(cx.view);
-                self.finish(cx, Some(fault));
-                return None;
+                let fault = query.replicas.unavailable(cx.view, query.quorum(cx.view));
+                return self.finish(cx, Some(fault));
             }
             if self.take(cx.view) {
-                self.finish(cx, None);
-                return None;
+                return self.finish(cx, None);
             }
         }
     }
@@ -302,48 +230,35 @@ impl ScanOp {
     /// Opens partitions until the window is full.
     fn open_ranges(&mut self, cx: &Context<'_>) -> Result<(), Fault> {
         while self.ranges.len() < self.window && self.next < self.end {
-            let number = u16::try_from(self.next).expect("the ring has at most 16,384 partitions");
-            let partition = PartitionId(number);
-            let (first, last) = partition.tokens(self.partitions);
-            let replica_set = cx.view.replica_set(partition).ok_or_else(|| cx.view.no_cluster())?;
-            let quorum = Quorum::checked(cx.view, self.consistency, &replica_set)?;
-            self.ranges.push_back(Range {
-                partition,
-                replica_set,
-                consistency: self.consistency,
-                from: first.max(self.reached),
-                last,
-                round: 0,
-                left: quorum.candidate_stack(cx.view, &self.silent),
-                asked: Vec::with_capacity(quorum.size()),
-                next_ask: cx.now.mono.plus_ms(REPLICA_TIMEOUT_MS),
-            });
+            let query = PartitionQuery::new(
+                cx.view,
+                self.next,
+                self.consistency,
+                &self.silent,
+                self.deadline,
+            )?;
+            let (first, last) = query.partition.tokens(self.partitions);
+            self.ranges.push_back(Range { query, from: first.max(self.reached), last, round: 0 });
             self.next += 1;
         }
         Ok(())
     }
 
-    /// Asks one more replica for a partition.
-    fn ask_one(&mut self, cx: &mut Context<'_>, index: usize) {
+    /// Asks one more replica for a partition. Returns `false` if none is left.
+    fn ask_one(&mut self, cx: &mut Context<'_>, index: usize) -> bool {
         let wanted = self.limit.saturating_sub(self.items.len()).max(1);
         // Request less from later partitions, whose keys may never be needed.
         let limit = if index == 0 { wanted } else { (wanted / 8).max(16) };
         let range = &mut self.ranges[index];
-        let Some(node) = range.left.pop() else { return };
-        let request_index = range.round % ROUNDS * ROUND_STRIDE + usize::from(range.partition.0);
         let limit = u32::try_from(limit).unwrap_or(u32::MAX);
         let message = Message::Page {
-            call: cx.operations.call(self.id, request_index),
-            partition: range.partition,
+            call: cx.operations.call(self.id, range.index()),
+            partition: range.query.partition,
             scan: Scan { cursor: range.from, limit, ..self.scan.clone() },
             of: if self.conflicts { PageOf::Conflicts } else { PageOf::Bucket },
             left_ms: remaining_ms_ceil(cx.now.mono, self.deadline),
         };
-        let is_settled = super::must_settle(self.consistency, range.quorum(cx.view));
-        let message = cx.view.settled_if(is_settled, message);
-        range.asked.push(Asked { node, answer: Answer::Waiting });
-        range.next_ask = cx.latency.earliest_answer(node, cx.now.mono).plus_ms(REPLICA_TIMEOUT_MS);
-        cx.send(Seq(0), node, message);
+        range.query.ask(cx, message)
     }
 
     /// Appends the merged range of the first partition. Returns whether the page is full.
@@ -366,10 +281,11 @@ impl ScanOp {
         let is_full = self.items.len() >= self.limit || self.bytes >= PAGE_BYTES_MAX;
         if let Some(next) = next {
             self.reached = next;
-            range.next_round(next, range.quorum(view).candidate_stack(view, &self.silent));
+            (range.from, range.round) = (next, range.round + 1);
+            range.query.replicas.restart(self.silent.order(view, range.query.quorum(view)));
             return is_full && !is_inside(&self.items, next);
         }
-        let is_last = u32::from(range.partition.0) + 1 == self.end;
+        let is_last = u32::from(range.query.partition.0) + 1 == self.end;
         self.reached = if is_last { DONE } else { Token(range.last.0 + 1) };
         self.ranges.pop_front();
         self.finished += 1;
@@ -389,7 +305,7 @@ impl ScanOp {
     }
 
     /// Replies with the keys collected, or with the fault if the scan made no progress.
-    fn finish(&mut self, cx: &mut Context<'_>, fault: Option<Fault>) {
+    fn finish(&mut self, cx: &mut Context<'_>, fault: Option<Fault>) -> Next<Self> {
         let next = self.reached.block();
         if next != DONE {
             // A fault may have come in the middle of a block.
@@ -414,7 +330,7 @@ impl ScanOp {
             }
         };
         // No durability dependency: every shard, this one too, sends only pages that are durable.
-        cx.answer(self.origin, Seq(0), reply);
+        cx.finish(self.origin, reply)
     }
 
     fn page(&self, view: &ShardView, items: Vec<(Key, Object)>, next: Token) -> Reply {
@@ -429,31 +345,16 @@ impl ScanOp {
 }
 
 impl Range {
-    /// Number of replicas that must still be asked.
-    fn lacks(&self, view: &ShardView) -> usize {
-        self.quorum(view).missing(|node| self.has_page(node) || self.waiting().any(|it| it == node))
-    }
-
-    /// The replicas that have not answered yet.
-    fn waiting(&self) -> impl Iterator<Item = NodeId> {
-        let waits = |asked: &&Asked| matches!(asked.answer, Answer::Waiting);
-        self.asked.iter().filter(waits).map(|asked| asked.node)
-    }
-
-    fn has_page(&self, node: NodeId) -> bool {
-        self.asked.iter().any(|it| it.node == node && matches!(it.answer, Answer::Page { .. }))
-    }
-
-    fn quorum<'a>(&'a self, view: &'a ShardView) -> Quorum<'a> {
-        Quorum::new(view, self.consistency, &self.replica_set)
+    /// The request index of the current round.
+    fn index(&self) -> usize {
+        self.round % ROUNDS * ROUND_STRIDE + usize::from(self.query.partition.0)
     }
 
     /// Merges the replicas' pages, up to the token that all of them reached.
     fn merged(&mut self) -> (BTreeMap<Key, Object>, Option<Token>) {
         let mut pages: Vec<(BTreeMap<Key, Object>, Object)> = Vec::new();
         let mut reached = None;
-        for asked in self.asked.drain(..) {
-            let Answer::Page { items, known, next } = asked.answer else { continue };
+        for ReplicaPage { items, known, next } in self.query.replicas.take_answers() {
             reached = reached.into_iter().chain(next).min();
             let absent = Object { entries: Vec::new(), ctx: known };
             pages.push((items.into_iter().collect(), absent));
@@ -469,35 +370,6 @@ impl Range {
         }
         merged.retain(|key, _| is_within(key));
         (merged, reached)
-    }
-
-    /// Starts the next round at a token within the partition.
-    fn next_round(&mut self, next: Token, replicas: Vec<NodeId>) {
-        self.from = next;
-        self.round += 1;
-        self.asked.clear();
-        self.left = replicas;
-    }
-
-    /// The fault that explains why this partition is unavailable.
-    fn fault(&self, view: &ShardView) -> Fault {
-        let quorum = self.quorum(view);
-        let problems: Vec<String> = quorum
-            .members()
-            .filter_map(|node| {
-                let asked = self.asked.iter().find(|asked| asked.node == node);
-                match asked.map(|asked| &asked.answer) {
-                    None | Some(Answer::Lost) => {
-                        Some(format!("{} cannot be reached", view.name(node)))
-                    }
-                    Some(Answer::Refused(why)) => {
-                        Some(format!("{} {}", view.name(node), describe_refusal(*why)))
-                    }
-                    Some(Answer::Waiting | Answer::Page { .. }) => None,
-                }
-            })
-            .collect();
-        unavailable(quorum.size(), quorum.count(|node| self.has_page(node)), &problems)
     }
 }
 

@@ -5,13 +5,12 @@
 //! of them repeatedly until the timeout. At `local` these are the replicas of this site, so the
 //! read waits for a write of another site to arrive.
 
-use super::{Answer, ReadOp};
+use super::{Answer, ReadOp, is_usable};
 use crate::causality::PartitionClock;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::calls::{Context, Next};
+use crate::shard::calls::{Context, Next, Patience, order};
 use crate::shard::protocol::Witness;
-use crate::time::Mono;
 
 /// Initial delay before asking lagging replicas again, in milliseconds; the missing events are
 /// probably in flight. It doubles each time, or answers slower than the delay would never form a
@@ -29,10 +28,10 @@ impl ReadOp {
         witness: Option<Box<Witness>>,
     ) {
         let Some(witness) = witness else { return };
-        let asked = &mut self.asked[request_index];
-        asked.known = witness.known;
+        self.known.resize_with(self.replicas.len(), PartitionClock::new);
+        self.known[request_index] = witness.known;
         self.unsettled.join(&witness.unsettled);
-        if let Answer::Unknown(left) = &asked.answer {
+        if let Some(Answer::Unknown(left)) = self.replicas[request_index].answer() {
             left.dots().for_each(|dot| self.unsettled.add(dot));
         }
     }
@@ -43,8 +42,8 @@ impl ReadOp {
             return true;
         };
         let mut known = PartitionClock::new();
-        let counted = self.asked.iter().filter(|asked| asked.answer.is_usable());
-        counted.for_each(|asked| known.join(&asked.known));
+        let counted = self.replicas.iter().zip(&self.known).filter(|(it, _)| is_usable(&it.state));
+        counted.for_each(|(_, clock)| known.join(clock));
         known.lacks(seen) == 0
     }
 
@@ -52,17 +51,16 @@ impl ReadOp {
     /// schedules a retry with all of them.
     pub(super) fn catch_up(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         self.behind_ms = self.behind_ms.max(CATCH_UP_MS);
-        self.hedges = false;
-        if self.count(|answer| matches!(answer, Answer::Waiting)) > 0 {
+        self.replicas.forgo_hedge();
+        if self.replicas.is_waiting() {
             return Some(self);
         }
-        let now = cx.now.mono;
-        let Some(node) = self.left.pop_front() else {
-            self.next_ask = now.plus_ms(self.behind_ms);
+        let Some(index) = self.replicas.call_next(cx.now.mono) else {
+            self.replicas.wait(cx, Patience::Fixed(self.behind_ms));
             return Some(self);
         };
-        self.ask(cx, node, u32::MAX);
-        self.next_ask = cx.latency.read_timeout(node, now).max(Mono(now.0 + 1));
+        self.ask(cx, index, u32::MAX);
+        self.replicas.wait(cx, Patience::Read(self.replicas[index].node));
         self.advance(cx)
     }
 
@@ -70,12 +68,11 @@ impl ReadOp {
     pub(super) fn ask_all_again(&mut self, cx: &mut Context<'_>) {
         sometimes!("a read in a session waited until a replica had caught up");
         self.behind_ms *= 2;
-        self.next_ask = cx.now.mono.plus_ms(self.behind_ms);
-        for node in self.quorum(cx.view).candidates(cx.view).collect::<Vec<_>>() {
-            match self.asked.iter().position(|asked| asked.node == node) {
-                Some(request_index) => self.ask_again(cx, request_index, u32::MAX),
-                None => self.ask(cx, node, u32::MAX),
-            }
+        self.replicas.wait(cx, Patience::Fixed(self.behind_ms));
+        for node in order::nearest(cx.view, self.quorum(cx.view)) {
+            let called = self.replicas.index_of(node);
+            let index = called.unwrap_or_else(|| self.replicas.call(node, cx.now.mono));
+            self.ask(cx, index, u32::MAX);
         }
     }
 }

@@ -10,10 +10,8 @@ use super::{ConsensusLogs, RETRY_MS, Ring};
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::PartitionId;
 use crate::planted::{ExtraBug, planted};
-use crate::seq::Seq;
-use crate::shard::calls::Context;
-use crate::shard::protocol::Message;
-use crate::shard::protocol::ring::RingMessage;
+use crate::shard::calls::{Context, order};
+use crate::shard::protocol::{Message, RingMessage, Seq};
 use crate::shard::replica::Duty;
 use crate::shard::view::Quorum;
 use crate::time::Mono;
@@ -54,7 +52,7 @@ impl CatchUp {
             self.is_current = false;
             self.heard.clear();
         }
-        self.goals.retain(|node, (goal, _)| peers.contains(node) && !has_reached(clock, *goal));
+        self.goals.retain(|node, (goal, _)| peers.contains(node) && clock.log_position() < *goal);
     }
 }
 
@@ -73,10 +71,10 @@ impl Ring {
         }
         let log = self.catch_ups.logs.entry(id).or_default();
         log.heard.insert(from);
-        if has_reached(owned.clock(), position(theirs)) {
+        if owned.clock().log_position() >= theirs.log_position() {
             log.goals.remove(&from);
         } else {
-            log.goals.entry(from).or_insert((position(theirs), cx.now.mono));
+            log.goals.entry(from).or_insert((theirs.log_position(), cx.now.mono));
         }
         if !log.is_current || !log.goals.is_empty() {
             self.touch();
@@ -111,7 +109,7 @@ impl Ring {
             if log.is_current && log.goals.is_empty() && !lacks_vote || is_cut_off() {
                 continue;
             }
-            let peers: Vec<_> = majority.candidates(view).filter(|&it| !view.is_me(it)).collect();
+            let peers = order::peers(view, majority);
             log.advance(owned.clock(), &peers, now);
             let is_unheard = |node| !view.is_me(node) && !log.heard.contains(&node);
             log.is_current |= log.goals.is_empty() && !majority.is_met(is_unheard);
@@ -129,14 +127,4 @@ impl Ring {
             }
         }
     }
-}
-
-/// The newest actor of the log, and how far a clock has applied it.
-fn position(clock: &PartitionClock) -> Dot {
-    let actor = clock.newest_log_actor().unwrap_or_default();
-    Dot { actor, seq: clock.base_of(actor) }
-}
-
-fn has_reached(clock: &PartitionClock, goal: Dot) -> bool {
-    position(clock) >= goal
 }

@@ -12,13 +12,10 @@ use crate::causality::{Actor, NodeId, PartitionClock};
 use crate::cluster::{Layout, LayoutRingExt};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
-use crate::seq::Seq;
 use crate::shard::calls::Context;
-use crate::shard::protocol::Message;
-use crate::shard::protocol::ring::RingMessage;
+use crate::shard::protocol::{Message, RingMessage, Seq};
 use crate::shard::replica::{Duty, Partition};
-use crate::shard::replication::anti_entropy::AntiEntropy;
-use crate::shard::replication::batch::locks::BatchLocks;
+use crate::shard::replication::{AntiEntropy, BatchLocks};
 use crate::shard::view::Quorum;
 use crate::time::Mono;
 

@@ -14,18 +14,13 @@ pub(crate) mod transfer;
 
 use std::collections::BTreeSet;
 
-use super::anti_entropy::AntiEntropy;
-use super::batch::locks::BatchLocks;
-use super::hints::Hints;
-use super::ownership::Ownership;
+use super::{AntiEntropy, BatchLocks, Hints, Ownership};
 use crate::causality::{NodeId, PartitionClock};
 use crate::cluster::LayoutRingExt;
 use crate::cluster::ring::{Obstacle, ShardReport};
 use crate::hash::PartitionId;
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Reader};
-use crate::shard::protocol::Recovered;
-use crate::shard::protocol::ring::RingMessage;
+use crate::shard::protocol::{Recovered, RingMessage, Seq};
 use crate::shard::replica::{Condition, Duty, Partition};
 use crate::time::Mono;
 use catch_up::CatchUps;
@@ -100,7 +95,8 @@ impl Ring {
     /// Drops the progress of the last ring epoch.
     pub(crate) fn on_new_epoch(&mut self, cx: &mut Context<'_>) {
         self.handovers = Handovers::default();
-        self.purges.restart();
+        // The owners may have changed, and this node may be one again.
+        self.purges = Purges::default();
         cx.loader.cancel(Reader::RingPurge);
         self.restart_transfers(cx);
     }

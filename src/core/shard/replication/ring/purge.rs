@@ -27,9 +27,8 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Reader};
 use crate::shard::protocol::{HINT_BUCKET, ReplicaItem, TOKEN_TOMBSTONE_BUCKET};
-use crate::shard::replica::{Lookup, Record};
-use crate::shard::replication::anti_entropy;
-use crate::shard::replication::ownership::Ownership;
+use crate::shard::replica::{Lookup, Record, has_records};
+use crate::shard::replication::{Ownership, anti_entropy};
 use crate::time::Mono;
 
 /// Records that are read at a time.
@@ -137,11 +136,6 @@ impl Purges {
         self.leftovers.len()
     }
 
-    /// The owners may have changed, and this node may be one again.
-    pub(super) fn restart(&mut self) {
-        *self = Self::default();
-    }
-
     /// Takes in the clock of one of a partition's `owners`.
     pub(super) fn on_clock(
         &mut self,
@@ -163,11 +157,8 @@ impl Ring {
             for id in layout.partition_ids().filter(|&id| cx.partitions.belongs_here(id)) {
                 let is_early = planted(Bug::DroppedTooEarly)
                     && cx.view.joint_replicas(id).is_some_and(|it| !it.contains(&view.me));
-                let ((first, last), mut found) = (id.tokens(layout.partitions), Vec::new());
-                if cx.partitions.owned(id).is_none() || is_early {
-                    cx.table.page(first, last, 1, &mut found);
-                }
-                if !found.is_empty() {
+                let is_given_up = cx.partitions.owned(id).is_none() || is_early;
+                if is_given_up && has_records(cx.table, id.tokens(layout.partitions)) {
                     let stored = ownership.stored_clock(id).without_node(view.me.tag());
                     self.purges
                         .leftovers

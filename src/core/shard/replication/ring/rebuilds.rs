@@ -10,8 +10,7 @@ use bytes::Bytes;
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::calls::Context;
 use crate::shard::protocol::{REFUSED_BUCKET, Recovered};
-use crate::shard::replica::Record;
-use crate::shard::replica::requests::FencedRequest;
+use crate::shard::replica::{FencedRequest, Record};
 
 #[derive(Debug, Default)]
 pub(crate) struct Rebuilds {

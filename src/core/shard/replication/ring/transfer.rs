@@ -21,13 +21,13 @@ use crate::cluster::{LayoutRingExt, LayoutSitesExt};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::PAGE_KEYS_MAX;
 use crate::marks::sometimes;
+use crate::ordering::{CollectMap, OrderBy};
 use crate::planted::{Bug, ExtraBug, planted};
-use crate::seq::Seq;
 use crate::shard::calls::Context;
-use crate::shard::protocol::ring::{Cursor, Requests, RequestsPage, RingMessage};
-use crate::shard::protocol::{Message, REFUSED_BUCKET, Recovered, Stamp};
-use crate::shard::replica::requests::{FencedRequest, WriteIdentity};
-use crate::shard::replica::{Duty, Record};
+use crate::shard::protocol::{
+    Cursor, Message, REFUSED_BUCKET, Recovered, Requests, RequestsPage, RingMessage, Seq, Stamp,
+};
+use crate::shard::replica::{Duty, FencedRequest, Record, WriteIdentity};
 use crate::shard::view::ShardView;
 use crate::time::Mono;
 
@@ -112,7 +112,7 @@ impl Ring {
     ) {
         self.touch();
         if cx.view.layout().is_some_and(crate::cluster::Layout::has_level_2) {
-            let sources = sources.iter().map(|&node| (node, None)).collect();
+            let sources = sources.iter().map(|&node| (node, None)).collect_map();
             self.transfers.fetching.insert(id, Fetch { sources, retry_at: cx.now.mono });
             self.ask_for_requests(cx, id);
         }
@@ -250,9 +250,9 @@ pub(crate) fn sources(cx: &Context<'_>, id: PartitionId) -> Option<Vec<NodeId>> 
     // The first source sends the values, so each takes its turn, but those of this site go first.
     let first = usize::from(id.0).checked_rem(sources.len())?;
     sources.rotate_left(first);
-    sources.sort_by_key(|&node| !cx.view.is_near(node));
+    sources.order_by_key(|&node| !cx.view.is_near(node));
     if planted(ExtraBug::CopyIgnoresSites) {
-        sources.sort_by_key(|&node| cx.view.is_near(node));
+        sources.order_by_key(|&node| cx.view.is_near(node));
         sources.truncate(needed);
         return (sources.len() >= needed).then_some(sources);
     }

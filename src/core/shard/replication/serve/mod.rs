@@ -13,18 +13,14 @@ use super::{anti_entropy, batch, undo};
 use crate::api::convergent::runs::has_runs;
 use crate::api::{CHUNK_BUCKET, Cause};
 use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock};
-use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Fetch, Waiting, fetch};
-use crate::shard::protocol::{
-    CallId, Message, Nack, PAGE_BUCKET, ReadAnswer, ReplicaItem, Witness,
-};
+use crate::shard::protocol::{Message, Nack, PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq, Witness};
 use crate::shard::replica::partition::undo::has_head;
-use crate::shard::replica::{Condition, Duty, Record, Records, Table};
+use crate::shard::replica::{Condition, Duty, Record, Records, Table, is_in_index};
 
 /// The limit on undurable bytes above which replicated writes are refused. It is twice the limit
 /// for client writes, so a node that applies backpressure to clients still serves its peers.
@@ -56,7 +52,7 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
     };
     if let Err(why) = check_merge(cx, from, partition, &items, cause) {
         let is_reported = !(planted(Bug::DiskFullAcknowledged) && why == Nack::DiskFull);
-        return acknowledge(cx, from, call, Seq(0), is_reported.then_some(why));
+        return cx.ack(Seq(0), from, call, is_reported.then_some(why));
     }
     let repairs_lost = repair.then_some(from);
     let (stored, depends_on) = match stored_objects(cx, partition, &items, repairs_lost) {
@@ -76,7 +72,7 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
             return cx.park(token, Waiting::Peer { from, message });
         }
         Stored::Corrupt => {
-            return acknowledge(cx, from, call, Seq(0), Some(Nack::CORRUPT_RECORD));
+            return cx.ack(Seq(0), from, call, Some(Nack::CORRUPT_RECORD));
         }
     };
     let newest = items.iter().flat_map(|item| &item.object.entries).map(|entry| entry.hlc);
@@ -108,7 +104,7 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
     } else {
         cx.partitions.store(cx.table, records, None)
     };
-    acknowledge(cx, from, call, depends_on, None);
+    cx.ack(depends_on, from, call, None);
     // These writes had known dots and still removed values. They predate a loss of data at their
     // leader, which has since been given those values back. The other replicas hold them too.
     anti_entropy::send_to_holders(cx, partition, depends_on, &late);
@@ -126,7 +122,7 @@ pub(crate) fn absorb(
     }
     let is_of_tree = |stored: &&Object| {
         (item.key.bucket == PAGE_BUCKET || has_head(stored) || has_head(&item.object))
-            && cx.view.layout().is_some_and(Layout::has_level_4)
+            && cx.view.has_level_4()
     };
     let Some(former) = stored.as_ref().filter(is_of_tree).cloned() else {
         return absorb_in_order(cx, partition, stored, item);
@@ -189,7 +185,7 @@ fn repeated_request(cx: &Context<'_>, partition: PartitionId, item: &ReplicaItem
 
 /// Answers a peer's read of one key.
 pub(crate) fn on_read(cx: &mut Context<'_>, from: NodeId, message: Message) {
-    let Message::Read { call, partition, key, full_up_to, left_ms, session, write } = message
+    let Message::Read { call, partition, ref key, full_up_to, ref session, write, .. } = message
     else {
         unreachable!("the caller matched a Read");
     };
@@ -200,18 +196,13 @@ pub(crate) fn on_read(cx: &mut Context<'_>, from: NodeId, message: Message) {
         let message = Message::ReadReply { call, answer, witness: None };
         return cx.send(depends_on, from, message);
     }
-    match read_local(cx, partition, &key, full_up_to, true) {
+    match read_local(cx, partition, key, full_up_to, true) {
         Local::Answer(answer, depends_on) => {
-            let (witness, clocks_at) = session_clocks(cx, partition, &key, session.as_deref());
+            let (witness, clocks_at) = session_clocks(cx, partition, key, session.as_deref());
             let message = Message::ReadReply { call, answer, witness };
             cx.send(depends_on.max(clocks_at), from, message);
         }
-        Local::Blocked => {
-            let token = key.token;
-            let message =
-                Message::Read { call, partition, key, full_up_to, left_ms, session, write };
-            cx.park(token, Waiting::Peer { from, message });
-        }
+        Local::Blocked => cx.park(key.token, Waiting::Peer { from, message }),
     }
 }
 
@@ -393,16 +384,6 @@ fn may_replace_corrupt(
     cx.view.is_me(from) || owned.clock().is_within(&item.object.ctx)
 }
 
-fn acknowledge(
-    cx: &mut Context<'_>,
-    to: NodeId,
-    call: CallId,
-    depends_on: Seq,
-    refusal: Option<Nack>,
-) {
-    cx.send(depends_on, to, Message::ReplicateAck { call, refusal });
-}
-
 /// The first 16 bytes of SHA-256 over sorted dots: actor, number, little-endian.
 pub(crate) fn digest(dots: impl Iterator<Item = Dot>) -> [u8; 16] {
     let mut hash = Sha256::new();
@@ -416,7 +397,5 @@ pub(crate) fn digest(dots: impl Iterator<Item = Dot>) -> [u8; 16] {
 
 /// Whether an item has a value for a token that is not in the table.
 fn adds_key(table: &mut dyn Table, item: &ReplicaItem) -> bool {
-    let mut found = Vec::new();
-    table.page(item.key.token, item.key.token, 1, &mut found);
-    found.is_empty() && !item.object.entries.is_empty()
+    !is_in_index(table, item.key.token) && !item.object.entries.is_empty()
 }

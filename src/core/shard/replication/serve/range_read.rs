@@ -17,10 +17,9 @@ use crate::causality::{Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::hash::{BucketId, Fingerprint, Key, PartitionId, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::redis::Glob;
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Reader};
 use crate::shard::protocol::{
-    ACCEPTOR_BUCKET, CallId, HINT_BUCKET, Message, Nack, PageOf, REFUSED_BUCKET, UNDO_BUCKET,
+    ACCEPTOR_BUCKET, CallId, HINT_BUCKET, Message, Nack, PageOf, REFUSED_BUCKET, Seq, UNDO_BUCKET,
 };
 use crate::shard::replica::{Duty, IndexEntry, Lookup, Partition, Table};
 use crate::time::Mono;
@@ -261,12 +260,12 @@ impl Pages {
             // Keep ring order: read only this token in this step.
             let read = self.read_ahead(cx, &mut page, id, Some(token));
             let is_runnable = was_waiting && !page.is_waiting();
-            self.jobs.insert(id, page);
             if read.is_err() {
-                self.finish_page(cx, id, Err(Nack::CORRUPT_RECORD));
-            } else if is_runnable {
-                self.ready.push_back(id);
+                answer_page(cx, page.from, page.call, Err(Nack::CORRUPT_RECORD));
+                continue;
             }
+            self.jobs.insert(id, page);
+            self.ready.extend(is_runnable.then_some(id));
         }
     }
 
@@ -281,14 +280,14 @@ impl Pages {
         if !is_still_owned(cx, &page) {
             return answer_page(cx, page.from, page.call, Err(Nack::NotOwner));
         }
-        let slice = self.slice(cx, &mut page, id, left);
-        self.jobs.insert(id, page);
-        match slice {
+        let (from, call) = (page.from, page.call);
+        match self.slice(cx, &mut page, id, left) {
             Slice::More => self.ready.push_back(id),
             Slice::Cold => {}
-            Slice::Full(next) => self.finish_page(cx, id, Ok(next)),
-            Slice::Corrupt => self.finish_page(cx, id, Err(Nack::CORRUPT_RECORD)),
+            Slice::Full(next) => return answer_page(cx, from, call, Ok((page, next))),
+            Slice::Corrupt => return answer_page(cx, from, call, Err(Nack::CORRUPT_RECORD)),
         }
+        self.jobs.insert(id, page);
     }
 
     fn slice(&mut self, cx: &mut Context<'_>, page: &mut Page, id: u64, left: &mut usize) -> Slice {
@@ -369,12 +368,6 @@ impl Pages {
             index += 1;
         }
         Ok(())
-    }
-
-    fn finish_page(&mut self, cx: &mut Context<'_>, id: u64, end: Result<Option<Token>, Nack>) {
-        let page = self.jobs.remove(&id).expect("a page that ends is under way");
-        let (from, call) = (page.from, page.call);
-        answer_page(cx, from, call, end.map(|next| (page, next)));
     }
 }
 

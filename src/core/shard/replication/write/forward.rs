@@ -12,10 +12,11 @@ use crate::causality::NodeId;
 use crate::legacy;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
-use crate::seq::Seq;
 use crate::shard::calls::health::is_stall;
-use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
-use crate::shard::protocol::{BATCH_LOG_BUCKET, Message, Origin, remaining_ms_ceil, unavailable};
+use crate::shard::calls::{
+    CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Responder,
+};
+use crate::shard::protocol::{BATCH_LOG_BUCKET, Message, Origin, Seq, unavailable};
 use crate::shard::replication::batch;
 use crate::shard::view::{Demand, KeyPlacement, Quorum, ShardView};
 use crate::time::Mono;
@@ -31,44 +32,30 @@ pub(crate) struct ForwardOp {
     place: KeyPlacement,
     request: Box<Request>,
     needed: usize,
-    deadline: Mono,
-    /// When to ask the next replica.
-    next_ask: Mono,
-    /// Replicas not asked yet, the next one last.
-    left: Vec<NodeId>,
-    asked: Vec<Asked>,
+    /// The attempts, with their non-final replies. A leader that has not answered may have written,
+    /// so it is awaited even if it becomes unreachable.
+    leaders: Collector<Reply>,
+    /// The attempts that were made before the request was flagged as a retry, once it is.
+    unflagged: usize,
     /// Replicas that declined because of their disks. They are asked again if no other leads.
     stalled: Vec<NodeId>,
-}
-
-/// One attempt at one replica.
-#[derive(Debug)]
-struct Asked {
-    node: NodeId,
-    sent: Mono,
-    /// Whether this attempt was flagged as a retry.
-    attempt: Attempt,
-    /// The replica's non-final reply. `None` if it has not answered, in which case it may have
-    /// written.
-    answer: Option<Reply>,
 }
 
 impl Operation for ForwardOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        self.deadline.min(self.next_ask)
+        self.leaders.wake()
     }
 
-    fn on_event(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        (): &mut (),
-        event: Event,
-    ) -> Next<Self> {
+    fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, Message::ForwardReply { reply, .. }) => self.on_reply(cx, by, *reply),
-            Event::Timer => self.on_timer(cx),
+            Event::Timer if self.leaders.is_expired(cx.now.mono) => self.give_up(cx),
+            Event::Timer => {
+                self.leaders.on_write_overdue(cx);
+                self.ask_next(cx)
+            }
             Event::ViewChange => self.on_view_change(cx),
             Event::RingChange => {
                 self.on_ring_change(cx.view);
@@ -81,7 +68,7 @@ impl Operation for ForwardOp {
 }
 
 impl ForwardOp {
-    /// Forwards a write to another replica.
+    /// Forwards a write to the first of the replicas that are `left`.
     pub(crate) fn begin(
         cx: &mut Context<'_>,
         origin: Origin,
@@ -95,35 +82,23 @@ impl ForwardOp {
         }
         let id = cx.operations.open();
         let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
-        let asked = Vec::with_capacity(1);
-        let next_ask = cx.now.mono;
-        let operation = Self {
-            id,
-            origin,
-            place,
-            request,
-            needed,
-            deadline,
-            next_ask,
-            left,
-            asked,
-            stalled: Vec::new(),
-        };
-        let operation = Box::new(operation).ask_next(cx);
-        cx.wait(id, operation);
+        let (leaders, stalled) = (Collector::new(left, deadline), Vec::new());
+        let operation = Self { id, origin, place, request, needed, leaders, unflagged: 0, stalled };
+        cx.start(id, Box::new(operation), Self::ask_next);
     }
 
     /// Handles a leader's reply.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
     fn on_reply(
         mut self: Box<Self>,
         cx: &mut Context<'_>,
-        Responder { request_index, from }: Responder,
+        by: Responder,
         mut reply: Reply,
     ) -> Next<Self> {
-        let asked = self.asked.get_mut(request_index).filter(|asked| asked.node == from);
-        let Some(asked) = asked.filter(|asked| asked.answer.is_none()) else { return Some(self) };
+        let call = self.leaders.call_of(by).filter(|call| call.is_open());
+        let Some(call) = call else { return Some(self) };
         if !matches!(self.request.op, Op::Batch { .. }) {
-            cx.latency.record_write(from, asked.sent, cx.now.mono);
+            cx.latency.record_write(by.from, call.sent, cx.now.mono);
         }
         if matches!(&self.request.op, Op::Conditional(command) if legacy::has_result(command)) {
             legacy::decode_result(&mut reply);
@@ -131,79 +106,52 @@ impl ForwardOp {
         match reply {
             // This leader was slow, and the next one may by now be partitioned away with its own
             // attempt.
-            _ if reply.has_written() && asked.attempt != self.request.attempt => {
-                asked.answer = Some(reply);
-                if !self.is_waiting() {
+            _ if reply.has_written() && by.request_index < self.unflagged => {
+                self.leaders.record(by, CallState::Answered(reply));
+                if !self.leaders.is_waiting() {
                     return self.give_up(cx);
                 }
                 sometimes!("a slow leader was asked again with the retry flag");
-                self.left.push(from);
+                self.leaders.prefer(by.from);
                 self.ask_next(cx)
             }
             Reply::Fault(ref fault) if fault.outcome() == Outcome::Refused => {
                 if is_stall(fault) {
-                    self.stalled.push(from);
+                    self.stalled.push(by.from);
                 } else if !may_succeed_elsewhere(fault) {
-                    self.left.clear();
+                    self.leaders.retain_candidates(|_| false);
                     self.stalled.clear();
                 }
-                asked.answer = Some(reply);
-                if self.is_waiting() { Some(self) } else { self.ask_next(cx) }
+                self.leaders.record(by, CallState::Answered(reply));
+                if self.leaders.is_waiting() { Some(self) } else { self.ask_next(cx) }
             }
             // This leader changed nothing, but an earlier one may have.
             Reply::Unchanged { .. } | Reply::Evaluated { written: None, .. } => {
-                self.left.clear();
-                asked.answer = Some(reply);
-                if self.is_waiting() { Some(self) } else { self.give_up(cx) }
+                self.leaders.retain_candidates(|_| false);
+                self.leaders.record(by, CallState::Answered(reply));
+                if self.leaders.is_waiting() { Some(self) } else { self.give_up(cx) }
             }
             // The leader sent this reply only after its puts were durable.
-            Reply::Fault(_)
-            | Reply::Written(_)
-            | Reply::BatchWritten { .. }
-            | Reply::Read(_)
-            | Reply::Evaluated { .. }
-            | Reply::Changes(_)
-            | Reply::Page(_)
-            | Reply::Count(_)
-            | Reply::Explained(_)
-            | Reply::Searched(_)
-            | Reply::Verified(_)
-            | Reply::Defined { .. }
-            | Reply::Conflicts(_)
-            | Reply::Outcome(_) => {
-                cx.answer(self.origin, Seq(0), reply);
-                None
-            }
+            _ => cx.finish(self.origin, reply),
         }
-    }
-
-    /// Fails over from a silent leader, or gives up at the deadline.
-    fn on_timer(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        if cx.now.mono >= self.deadline {
-            return self.give_up(cx);
-        }
-        if let Some(last) = self.asked.last().filter(|last| last.answer.is_none()) {
-            // Raise the estimate, or a slow disk would cause every write to be duplicated forever.
-            cx.latency.record_late_write(last.node, last.sent, cx.now.mono);
-        }
-        self.ask_next(cx)
     }
 
     /// Adds the replicas that a ring change has brought to those that may be asked to lead.
     fn on_ring_change(&mut self, view: &ShardView) {
         let Some(now) = view.replica_set(self.place.partition) else { return };
-        let is_asked = |node: &NodeId| self.asked.iter().any(|asked| asked.node == *node);
-        let is_new = |node: &&NodeId| !self.place.replica_set.contains(node) && !is_asked(node);
-        let new: Vec<NodeId> = now.iter().filter(is_new).copied().collect();
-        self.left.retain(|node| now.contains(node));
-        self.left.splice(..0, new);
+        let mut new = now.to_vec();
+        new.retain(|it| {
+            !self.place.replica_set.contains(it) && self.leaders.index_of(*it).is_none()
+        });
+        self.leaders.retain_candidates(|node| now.contains(&node));
+        self.leaders.add_candidates(new.into_iter().rev());
         self.place.replica_set = now;
     }
 
     /// Fails over or gives up if the current leader became unreachable.
     fn on_view_change(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let last = self.asked.last().expect("a write was forwarded before it waits");
-        if last.answer.is_some() || cx.view.reaches(last.node) {
+        let last = self.leaders.last().expect("a write was forwarded before it waits");
+        if !last.is_waiting() || cx.view.reaches(last.node) {
             return Some(self);
         }
         if self.is_log() {
@@ -222,56 +170,50 @@ impl ForwardOp {
     fn ask_next(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let now = cx.now.mono;
         let is_local = Demand::of_write(&self.request).is_local();
-        while let Some(node) = self.left.pop() {
-            if !cx.view.reaches(node) || is_local && !cx.view.is_near(node) {
-                continue;
-            }
-            sometimes!("a forwarded write was retried by another leader", !self.asked.is_empty());
-            if self.is_waiting()
-                && !matches!(self.request.op, Op::Delete { .. } | Op::Conditional(_))
-            {
-                self.request.attempt = Attempt::Again;
+        let may_lead = |node| cx.view.reaches(node) && (!is_local || cx.view.is_near(node));
+        let may_be_applied = self.leaders.is_waiting();
+        if let Some(index) = self.leaders.call_next_if(now, may_lead) {
+            sometimes!("a forwarded write was retried by another leader", index > 0);
+            let has_flag = !matches!(self.request.op, Op::Delete { .. } | Op::Conditional(_));
+            if may_be_applied && has_flag && self.request.attempt != Attempt::Again {
+                (self.request.attempt, self.unflagged) = (Attempt::Again, index);
             }
             let mut request = self.request.clone();
-            request.left_ms = remaining_ms_ceil(now, self.deadline);
-            let call = cx.operations.call(self.id, self.asked.len());
+            request.left_ms = self.leaders.left_ms(now);
+            let (node, call) = (self.leaders[index].node, cx.operations.call(self.id, index));
             let message = Message::Forward { call, partition: self.place.partition, request };
             cx.send(Seq(0), node, message);
-            self.asked.push(Asked { node, sent: now, attempt: self.request.attempt, answer: None });
             // A write that returns the replaced value never fails over: a second leader would
             // return the first attempt's result.
-            self.next_ask = if self.is_log() || self.has_one_leader() {
-                self.deadline
-            } else if self.is_batch() {
-                batch::failover::overdue_at(cx, node, &self.request)
+            let patience = if self.is_log() || self.has_one_leader() {
+                Patience::UntilDeadline
+            } else if let Op::Batch { items, .. } = &self.request.op {
+                Patience::Batch { leader: node, batch: &self.request, keys: items.len() }
             } else {
-                cx.latency.write_timeout(node, now)
+                Patience::Write(node)
             };
+            self.leaders.wait(cx, patience);
             return Some(self);
         }
         if self.is_better_logged(cx.view) {
-            let may_be_applied = self.is_waiting();
-            self.request.left_ms = remaining_ms_ceil(now, self.deadline);
+            self.request.left_ms = self.leaders.left_ms(now);
             batch::failover::log_instead(cx, self.origin, *self.request, may_be_applied);
             return None;
         }
-        if !self.stalled.is_empty() && !self.is_waiting() {
-            (self.left, self.next_ask) =
-                (std::mem::take(&mut self.stalled), now.plus_ms(STALL_PAUSE_MS));
+        if !self.stalled.is_empty() && !self.leaders.is_waiting() {
+            self.leaders.add_candidates(self.stalled.drain(..).rev());
+            self.leaders.wait(cx, Patience::Fixed(STALL_PAUSE_MS));
             return Some(self);
         }
-        self.next_ask = self.deadline;
-        if self.is_waiting() { Some(self) } else { self.give_up(cx) }
+        self.leaders.wait(cx, Patience::UntilDeadline);
+        if self.leaders.is_waiting() { Some(self) } else { self.give_up(cx) }
     }
 
     /// Whether this is a batch whose only possible leader is silent or sick.
     fn is_better_logged(&self, view: &ShardView) -> bool {
-        let is_sick = |asked: &Asked| {
-            asked.answer.as_ref().is_none_or(
-                |it| matches!(it, Reply::Fault(fault) if batch::failover::is_sickness(fault)),
-            )
-        };
-        self.asked.iter().all(is_sick)
+        let is_sick =
+            |it: &Reply| matches!(it, Reply::Fault(it) if batch::failover::is_sickness(it));
+        self.leaders.answers().all(is_sick)
             && batch::failover::needs_log(view, &self.request, &self.place)
     }
 
@@ -282,30 +224,16 @@ impl ForwardOp {
                 && !planted(ExtraBug::ConvergentWriteFailsOver)
     }
 
-    fn is_batch(&self) -> bool {
-        matches!(self.request.op, Op::Batch { .. })
-    }
-
     /// Whether this writes a batch log, which must never have a second leader.
     fn is_log(&self) -> bool {
         matches!(&self.request.op, Op::Put { key, .. } if key.bucket == BATCH_LOG_BUCKET)
     }
 
-    fn is_waiting(&self) -> bool {
-        self.asked.iter().any(|asked| asked.answer.is_none())
-    }
-
     /// Stops failing over. The outcome is unknown if a leader is still silent. Otherwise replies
     /// with a success if there was one, or else with the last answer.
     fn give_up(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let silent: Vec<String> = self
-            .asked
-            .iter()
-            .filter(|asked| asked.answer.is_none())
-            .map(|asked| cx.view.name(asked.node))
-            .collect();
-        let answers = self.asked.drain(..).filter_map(|asked| asked.answer);
-        let answer = answers.max_by_key(Reply::has_written);
+        let silent: Vec<_> = self.leaders.waiting().map(|(_, node)| cx.view.name(node)).collect();
+        let answer = self.leaders.take_answers().max_by_key(Reply::has_written);
         let reply = if !silent.is_empty() {
             sometimes!("a forwarded write got no answer in time");
             let detail = format!("the coordinator {} did not answer in time", silent.join(", "));
@@ -323,7 +251,6 @@ impl ForwardOp {
             Reply::Fault(now.err().unwrap_or_else(|| unavailable(self.needed, 0, &[])))
         };
         // The leader sent this reply only after its puts were durable.
-        cx.answer(self.origin, Seq(0), reply);
-        None
+        cx.finish(self.origin, reply)
     }
 }

@@ -27,18 +27,14 @@ use crate::hash::{Key, PartitionId};
 use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Fetch, fetch, log_requests};
-use crate::shard::protocol::{BATCH_LOG_BUCKET, Nack, Origin, Stamp, overloaded};
-use crate::shard::replica::partition::{Seen, Write};
-use crate::shard::replica::requests::{WriteIdentity, identity};
-use crate::shard::replica::{Condition, Duty, Partition, Table};
-use crate::shard::replication::batch::log;
-use crate::shard::replication::batch::log::{check_replaced, is_log_of_deletes};
-use crate::shard::replication::dedup::late_writes;
-use crate::shard::replication::dedup::late_writes::{dated, may_be_done};
-use crate::shard::view::plan::{Path, plan_at_leader};
-use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing};
+use crate::shard::protocol::{BATCH_LOG_BUCKET, Nack, Origin, Seq, Stamp, overloaded};
+use crate::shard::replica::{
+    Condition, Duty, Partition, Seen, Table, Write, WriteIdentity, identity,
+};
+use crate::shard::replication::batch::log::{self, check_replaced, is_log_of_deletes};
+use crate::shard::replication::dedup::late_writes::{self, dated, may_be_done};
+use crate::shard::view::{Demand, KeyPlacement, Path, Quorum, Routing, plan_at_leader};
 
 /// A write that this replica may coordinate.
 pub(super) struct Admitted {
@@ -273,21 +269,9 @@ fn prepare(
     if !(has_read && is_ordered) {
         hlc = dated(hlc, cx.now.unix_ms, request, stored);
     }
-    let write = Write {
-        key,
-        value,
-        expiry: request.op.expiry(),
-        seen,
-        hlc,
-        rid: request_id.mark(),
-        identity,
-        attempt: request.attempt,
-        done,
-        keeps_value: false,
-        origin: None,
-        keeps_losers,
-        is_ordered,
-    };
+    let (rid, attempt) = (request_id.mark(), request.attempt);
+    let plain = Write::new(key, value, request.op.expiry(), hlc);
+    let write = Write { seen, rid, identity, attempt, done, keeps_losers, is_ordered, ..plain };
     let Request { left_ms, previous, context, .. } = *request;
     let consistency = Demand::of_write(request);
     (Goal { origin, place, request_id, needed, consistency, left_ms, previous, context }, write)

@@ -5,18 +5,16 @@
 //! answer. The log then refuses it after a deadline, so that a late attempt cannot remove later
 //! writes.
 
-use super::pre_read;
-use super::pre_read::Asked;
+use super::pre_read::{self, Asked};
 use crate::api::{Attempt, Request};
 use crate::causality::{Object, fill_from_siblings};
 use crate::marks::sometimes;
 use crate::shard::calls::log_requests::LocalDelete;
 use crate::shard::calls::{Context, log_requests};
 use crate::shard::protocol::remaining_ms_floor;
-use crate::shard::replica::partition::Seen;
+use crate::shard::replica::Seen;
 use crate::shard::replication::dedup::late_writes::{delayed_since, may_be_done};
-use crate::shard::view::Routing;
-use crate::shard::view::plan::{Path, plan_at_leader};
+use crate::shard::view::{Path, Routing, plan_at_leader};
 
 /// The most time that is kept for the plain path, in milliseconds.
 const FALLBACK_MS: u32 = 700;

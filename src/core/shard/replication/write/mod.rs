@@ -17,8 +17,7 @@ pub(crate) mod sloppy_quorum;
 
 use bytes::Bytes;
 
-use super::key_events::Intent;
-use super::{key_events, relay};
+use super::key_events::{self, Intent};
 use crate::api::{
     Consistency, ConvergentWrite, Fault, Op, Reply, Request, RequestId, WriteContext, Written,
 };
@@ -30,13 +29,11 @@ use crate::redis::Evaluated;
 use crate::redis::notifications::KeyEvent;
 use crate::seq::Seq;
 use crate::shard::calls::{
-    Ack, Acks, Context, Event, Next, Operation, OperationId, Responder, Waiting,
+    Call, CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Responder,
+    Waiting, order,
 };
-use crate::shard::protocol::{
-    Late, Message, Nack, Origin, ReplicaItem, Ticket, byte, remaining_ms_ceil, unavailable,
-};
-use crate::shard::replica::partition::{Minted, Write, WriteEffect};
-use crate::shard::replica::{Condition, Records};
+use crate::shard::protocol::{Late, Message, Nack, Origin, ReplicaItem, Ticket, byte, unavailable};
+use crate::shard::replica::{Condition, Minted, Records, Write, WriteEffect};
 use crate::shard::view::{Demand, KeyPlacement, Quorum, ShardView};
 use crate::time::Mono;
 use forward::ForwardOp;
@@ -54,17 +51,14 @@ pub(crate) struct WriteOp {
     consistency: Demand,
     /// What the replicas merge. It is kept for those that a ring change may add.
     items: Vec<ReplicaItem>,
-    deadline: Mono,
     depends_on: Seq,
     written: Written,
     /// The result of the Redis command that a convergent write was made from.
     result: Option<Box<Evaluated>>,
-    /// The other replicas, by request index.
-    replicas: Acks,
+    /// The other holders. Its timer says when to stop relying on the relays in other sites.
+    replicas: Collector,
     /// Set if fallback nodes may store hints in place of replicas.
     fallbacks: Option<Box<Fallbacks>>,
-    /// When it stops relying on the relays in other sites.
-    relays_overdue: Option<Mono>,
     /// Published when the write is acknowledged.
     key_events: Vec<KeyEvent>,
 }
@@ -138,15 +132,12 @@ pub(crate) fn begin(
             Err(fault) => refusal = Some(fault),
         }
     }
-    let tried = if refusal.is_some() { cx.view.me() } else { None };
-    let mut left: Vec<NodeId> =
-        quorum.candidates(cx.view).filter(|&node| Some(node) != tried).collect();
-    cx.latency.demote_unresponsive(&mut left, cx.now.mono);
-    left.reverse();
+    let declined = refusal.is_some();
+    let left = order::for_write(cx, quorum, declined);
     match refusal {
         Some(fault) if left.is_empty() => Err(convergent::final_fault(&request, fault)),
         Some(_) | None => {
-            sometimes!("a replica that could not lead a write forwarded it", tried.is_some());
+            sometimes!("a replica that could not lead a write forwarded it", declined);
             ForwardOp::begin(cx, origin, place, request, quorum.size(), left);
             Ok(())
         }
@@ -240,14 +231,14 @@ fn store_and_replicate(
     };
     let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
     let id = cx.operations.open();
-    let replicas = if has_others { other_holders(cx.view, partition) } else { Acks::default() };
     if let Some(item) = item {
         items.reserve_exact(1);
         items.insert(0, item);
     }
     if !has_others || needed <= 1 && !is_joint {
         if has_others {
-            Sending { id, partition, replicas: &replicas, items: &items, depends_on, left_ms }
+            let replicas = &other_holders(cx, partition, deadline);
+            Sending { id, partition, replicas, items: &items, depends_on, left_ms }
                 .replicate(cx, false);
         }
         key_events::announce(cx, depends_on, key_events);
@@ -261,43 +252,37 @@ fn store_and_replicate(
         partition,
         consistency,
         items,
-        deadline,
         depends_on,
         written,
         result,
-        replicas,
+        replicas: other_holders(cx, partition, deadline),
         fallbacks: None,
-        relays_overdue: None,
         key_events,
     };
-    Box::new(operation).start(cx);
+    cx.start(id, Box::new(operation), WriteOp::replicate);
 }
 
-fn other_holders(view: &ShardView, partition: PartitionId) -> Acks {
-    let me = view.me();
-    Acks::awaiting(view.holders(partition).into_iter().filter(|&node| Some(node) != me))
+fn other_holders(cx: &Context<'_>, partition: PartitionId, deadline: Mono) -> Collector {
+    let others = cx.view.holders(partition).into_iter().filter(|&node| !cx.view.is_me(node));
+    Collector::of_all(others, cx.now.mono, deadline)
 }
 
 impl Operation for WriteOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        let due = self.relays_overdue.unwrap_or(self.deadline);
-        self.fallbacks.as_ref().map_or(due, |nodes| nodes.wake().min(due))
+        let due = self.replicas.wake();
+        self.fallbacks.as_ref().map_or(due, |nodes| nodes.acks.wake().min(due))
     }
 
-    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+    fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, Message::ReplicateAck { refusal, .. }) => {
                 self.on_ack(cx, by, refusal)
             }
             Event::Timer => self.on_timer(cx),
             Event::ViewChange => self.on_view_change(cx),
-            Event::RingChange => {
-                self.on_ring_change(cx);
-                None
-            }
-
+            Event::RingChange => self.on_ring_change(cx),
             Event::Answer(..) => Some(self),
         }
     }
@@ -305,50 +290,37 @@ impl Operation for WriteOp {
 
 impl WriteOp {
     /// Sends the write to the other holders of its partition, and waits for them.
-    fn start(mut self: Box<Self>, cx: &mut Context<'_>) {
-        let (id, now) = (self.id, cx.now.mono);
+    fn replicate(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let awaits_relays = cx.view.has_sites() && !self.consistency.is_local();
-        self.sending(now).replicate(cx, awaits_relays);
-        self.relays_overdue =
-            awaits_relays.then(|| relay::overdue_at(cx, self.partition, self.deadline));
+        self.sending(cx.now.mono).replicate(cx, awaits_relays);
+        if awaits_relays {
+            let (holders, deadline) = (&cx.view.holders(self.partition), self.replicas.deadline());
+            self.replicas.wait(cx, Patience::Relays { holders, deadline });
+        }
         let may_fall_back = self.consistency.level == Consistency::Sloppy
-            && cx
-                .view
-                .layout()
-                .is_some_and(|layout| layout.roles.len() > self.replicas.0.len() + 1);
-        self.fallbacks = may_fall_back
-            .then(|| Box::new(Fallbacks::new(id, self.partition, self.replicas.0.len(), now)));
+            && cx.view.layout().is_some_and(|it| it.roles.len() > self.replicas.len() + 1);
+        self.fallbacks = may_fall_back.then(|| Box::new(Fallbacks::new(cx, &self.replicas)));
         // Do not wait for unreachable replicas if a fallback node can take their place.
-        let operation = if may_fall_back { self.on_view_change(cx) } else { self.advance(cx) };
-        cx.wait(id, operation);
+        if may_fall_back { self.on_view_change(cx) } else { self.advance(cx) }
     }
 
     fn sending(&self, now: Mono) -> Sending<'_> {
-        let Self { id, partition, ref replicas, ref items, depends_on, deadline, .. } = *self;
-        Sending {
-            id,
-            partition,
-            replicas,
-            items,
-            depends_on,
-            left_ms: remaining_ms_ceil(now, deadline),
-        }
+        let Self { id, partition, ref replicas, ref items, depends_on, .. } = *self;
+        Sending { id, partition, replicas, items, depends_on, left_ms: replicas.left_ms(now) }
     }
 
     /// Starts again if the partition has other holders now. Acknowledgements stay valid.
-    fn on_ring_change(mut self: Box<Self>, cx: &mut Context<'_>) {
-        let mut others = cx.view.holders(self.partition);
-        others.retain(|node| !cx.view.is_me(*node));
-        let is_asked = |node: &NodeId| self.replicas.0.iter().any(|(asked, _)| asked == node);
-        if others.len() == self.replicas.0.len() && others.iter().all(is_asked) {
-            return cx.wait(self.id, Some(self));
+    fn on_ring_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let mut others = other_holders(cx, self.partition, self.replicas.deadline());
+        let is_asked = |call: &Call<()>| self.replicas.index_of(call.node).is_some();
+        if others.len() == self.replicas.len() && others.iter().all(is_asked) {
+            return Some(self);
         }
         sometimes!("a write in flight went on with other replicas");
-        let is_durable = |node| self.replicas.is_in(node, &[Ack::Durable]);
-        let ack = |node| (node, if is_durable(node) { Ack::Durable } else { Ack::Waiting });
-        self.replicas = Acks(others.into_iter().map(ack).collect());
-        self.id = cx.operations.open();
-        self.start(cx);
+        others.skip(|node| self.replicas.has_answered(node));
+        (self.id, self.replicas) = (cx.operations.open(), others);
+        cx.start(self.id, self, Self::replicate);
+        None
     }
 
     /// The quorum by the current layout, so that it stays right through a ring change.
@@ -357,32 +329,30 @@ impl WriteOp {
         quorum.joint_with(view.joint_replicas(self.partition))
     }
 
-    /// How many more nodes the write needs, if this one and the members in these states count.
-    fn missing(&self, view: &ShardView, states: &[Ack]) -> usize {
-        self.quorum(view).missing(|node| view.is_me(node) || self.replicas.is_in(node, states))
+    /// How many more nodes the write needs, besides this one and those for which `has` holds.
+    fn missing(&self, view: &ShardView, has: impl Fn(&Collector, NodeId) -> bool) -> usize {
+        self.quorum(view).missing(|node| view.is_me(node) || has(&self.replicas, node))
     }
 
     /// Handles an acknowledgement or refusal from a replica or fallback node.
     fn on_ack(
         mut self: Box<Self>,
         cx: &mut Context<'_>,
-        Responder { request_index, from }: Responder,
+        by: Responder,
         refusal: Option<Nack>,
     ) -> Next<Self> {
-        if request_index >= self.replicas.0.len()
+        if by.request_index >= self.replicas.len()
             && let Some(fallbacks) = &mut self.fallbacks
         {
-            fallbacks.on_ack(request_index, from, refusal);
+            fallbacks.on_ack(by, refusal);
             return self.advance(cx);
         }
-        let Some(ack) = self.replicas.get_mut(request_index, from) else { return Some(self) };
-        if !ack.record(refusal) {
+        if !self.replicas.record(by, CallState::of(refusal, ())) {
             sometimes!("a repeated acknowledgement counted once");
             return Some(self);
         }
-        if planted(ExtraBug::RelayVouchesForSite) && !cx.view.is_near(from) {
-            let site = self.replicas.0.iter_mut().filter(|(node, _)| !cx.view.is_near(*node));
-            site.for_each(|(_, ack)| *ack = Ack::Durable);
+        if planted(ExtraBug::RelayVouchesForSite) && !cx.view.is_near(by.from) {
+            self.replicas.skip(|node| !cx.view.is_near(node));
         }
         self.advance(cx)
     }
@@ -391,39 +361,39 @@ impl WriteOp {
     /// deadline. The write may still spread.
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let now = cx.now.mono;
-        if now < self.deadline && self.relays_overdue.take_if(|due| *due <= now).is_some() {
+        if self.replicas.is_expired(now) {
+            sometimes!("a write was unknown at its deadline");
+            return self.give_up(cx);
+        }
+        if self.replicas.is_overdue(now) {
+            self.replicas.wait(cx, Patience::UntilDeadline);
             sometimes!("a write bypassed a silent relay");
             let view = cx.view;
             let is_bypassed = |node| !view.is_near(node) && !planted(ExtraBug::RelayNeverBypassed);
             self.sending(now).send_directly(cx, is_bypassed);
             return Some(self);
         }
-        if cx.now.mono < self.deadline
-            && let Some(fallbacks) = &mut self.fallbacks
-        {
-            fallbacks.on_timer(cx.now.mono);
-            return self.advance(cx);
+        if let Some(fallbacks) = &mut self.fallbacks {
+            fallbacks.on_timer(cx);
         }
-        sometimes!("a write was unknown at its deadline");
-        self.give_up(cx)
+        self.advance(cx)
     }
 
     /// Stops waiting for nodes that became unreachable.
     fn on_view_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        self.replicas.on_view_change(cx.view);
+        self.replicas.lose_unreachable(cx.view);
         if let Some(fallbacks) = &mut self.fallbacks {
-            fallbacks.acks.on_view_change(cx.view);
+            fallbacks.acks.lose_unreachable(cx.view);
         }
         self.advance(cx)
     }
 
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let hinted =
-            self.fallbacks.as_ref().map_or(0, |fallbacks| fallbacks.acks.count(Ack::Durable));
-        let missing = self.missing(cx.view, &[Ack::Durable]).saturating_sub(hinted);
-        let has_answer = self.replicas.0.iter().any(|(_, ack)| *ack != Ack::Waiting);
+        let hinted = self.fallbacks.as_ref().map_or(0, |it| it.acks.answers().count());
+        let missing = self.missing(cx.view, Collector::has_answered).saturating_sub(hinted);
+        let has_answer = !self.replicas.iter().all(Call::is_waiting);
         if missing == 0 || missing == 1 && has_answer && planted(Bug::QuorumOneShort) {
-            let has = |node| cx.view.is_me(node) || self.replicas.is_in(node, &[Ack::Durable]);
+            let has = |node| cx.view.is_me(node) || self.replicas.has_answered(node);
             let home = self.quorum(cx.view).count(has);
             let durable = home + hinted;
             let is_all_home = planted(Bug::SloppyCountedAsHome);
@@ -433,41 +403,34 @@ impl WriteOp {
             key_events::announce(cx, self.depends_on, self.key_events);
             let reply = Reply::of_write(self.written, self.result);
             let late = Late::Unknown(self.request_id);
-            cx.answer_by(self.origin, self.depends_on, reply, self.deadline, late);
+            cx.answer_by(self.origin, self.depends_on, reply, self.replicas.deadline(), late);
             return None;
         }
         let mut waiting = 0;
-        if let Some(fallbacks) = &mut self.fallbacks {
-            fallbacks.ask(
-                cx,
-                (&self.replicas.0, &self.items),
-                missing,
-                self.depends_on,
-                self.deadline,
-            );
-            waiting += fallbacks.acks.count(Ack::Waiting);
+        if let Some(mut fallbacks) = self.fallbacks.take() {
+            fallbacks.ask(cx, self.sending(cx.now.mono), missing);
+            waiting = fallbacks.acks.waiting().count();
+            self.fallbacks = Some(fallbacks);
         }
-        if hinted + waiting < self.missing(cx.view, &[Ack::Durable, Ack::Waiting]) {
+        if hinted + waiting < self.missing(cx.view, Collector::counts_on) {
             sometimes!("a write was unknown when too few replicas were left");
             return self.give_up(cx);
         }
         Some(self)
     }
 
-    fn give_up(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+    fn give_up(&self, cx: &mut Context<'_>) -> Next<Self> {
         let quorum = self.quorum(cx.view);
-        let needed = 1 + self.missing(cx.view, &[]);
-        self.replicas.0.retain(|&(node, _)| quorum.includes(node));
+        let needed = 1 + self.missing(cx.view, |_, _| false);
+        let counted = self.replicas.iter().filter(|call| quorum.includes(call.node));
         let durable = if self.consistency.is_by_site() {
             // Acknowledgements beyond the majority of a site make up for no other site.
-            (needed - 1).saturating_sub(self.missing(cx.view, &[Ack::Durable]))
+            (needed - 1).saturating_sub(self.missing(cx.view, Collector::has_answered))
         } else {
-            self.replicas.count(Ack::Durable)
+            counted.clone().filter_map(Call::answer).count()
         };
-        let mut problems = self.replicas.problems(cx.view);
-        if let Some(fallbacks) = &self.fallbacks {
-            problems.extend(fallbacks.acks.problems(cx.view));
-        }
+        let all = counted.chain(self.fallbacks.iter().flat_map(|it| it.acks.iter()));
+        let problems: Vec<String> = all.filter_map(|call| call.problem(cx.view)).collect();
         let detail = format!(
             "the coordinator wrote it, but too few other replicas acknowledged it ({durable} of \
              {} required): {}",
@@ -479,8 +442,7 @@ impl WriteOp {
         } else {
             Fault::OutcomeUnknown { request_id: self.request_id, detail }
         };
-        cx.fail(self.origin, fault);
-        None
+        cx.abort(self.origin, fault)
     }
 }
 

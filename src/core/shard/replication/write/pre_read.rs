@@ -12,9 +12,9 @@
 //! as available as any other. It makes no other request wait, so a hot key keeps its group commit.
 //!
 //! Any other plain write makes that read only if its timestamp might lose against an acknowledged
-//! write: its leader is unsure of its clock (`clock.rs`), or it was forwarded and has come late.
-//! An unsure leader refuses a write to a majority if no majority serves that read, because replicas
-//! that are starting or rebuilding serve no reads and still acknowledge writes.
+//! write: its leader is unsure of its clock (`replica/write_clock.rs`), or it was forwarded and has
+//! come late. An unsure leader refuses a write to a majority if no majority serves that read,
+//! because replicas that are starting or rebuilding serve no reads and still acknowledge writes.
 //!
 //! At `local`, every one of these reads asks a majority of the leader's site.
 //!
@@ -32,12 +32,10 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::limits::PRE_READ_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
-use crate::seq::Seq;
 use crate::shard::calls::{Context, Suspended, Waiting};
-use crate::shard::protocol::{Message, Nack, Origin, ReplicaItem, remaining_ms_floor};
+use crate::shard::protocol::{Message, Nack, Origin, ReplicaItem, Seq, remaining_ms_floor};
 use crate::shard::replication::convergent::chunks::writing::Gathered;
-use crate::shard::replication::dedup::late_writes;
-use crate::shard::replication::dedup::late_writes::{LATE_MS, delayed_since};
+use crate::shard::replication::dedup::late_writes::{self, LATE_MS, delayed_since};
 use crate::shard::replication::{read, serve};
 use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, ShardView};
 use crate::time::Mono;
@@ -179,22 +177,19 @@ pub(super) fn begin_pre_read(
     request: &Request,
 ) -> Result<Admission, Fault> {
     let mut pending_write = PendingWrite::new(cx.view, request);
-    if pending_write.is_convergent && !makes_others_wait(request) {
-        let may_fail = is_best_effort(request, true);
+    if !makes_others_wait(request) {
+        let may_fail = is_best_effort(request, pending_write.is_convergent);
         let left_ms =
             if may_fail { pre_read_ms(cx.view, request, &place)? } else { request.left_ms };
         pending_write.spare_ms = request.left_ms - left_ms;
-        let get = Request { left_ms, ..request.clone() };
-        return read::begin_at(cx, origin, &place, &get, Some(pending_write))
-            .map(|()| Admission::Asking);
-    }
-    if !makes_others_wait(request) {
-        let left_ms = pre_read_ms(cx.view, request, &place)?;
-        pending_write.spare_ms = request.left_ms - left_ms;
-        let get = Request::new(Op::Get { key: parts(&request.op).0.clone() });
-        let get = majority_for(request).applied_to(Request { left_ms, ..get });
-        return read::begin_at(cx, origin, &place, &get, Some(pending_write))
-            .map(|()| Admission::Asking);
+        let get = if pending_write.is_convergent {
+            request.clone()
+        } else {
+            let key = parts(&request.op).0.clone();
+            majority_for(request).applied_to(Request::new(Op::Get { key }))
+        };
+        read::begin_at(cx, origin, &place, &Request { left_ms, ..get }, Some(pending_write))?;
+        return Ok(Admission::Asking);
     }
     let token = pending_write.token();
     cx.queues.block_clients(origin, token);
@@ -443,14 +438,10 @@ impl PendingWrite {
         };
         let message = match found {
             Err(refusal) => Message::ReplicateAck { call, refusal },
-            Ok(object) => Message::Replicate {
-                call,
-                partition: place.partition,
-                left_ms: self.request.left_ms,
-                items: vec![ReplicaItem::of_state(key, object)],
-                repair: false,
-                cause: Cause::ReadRepair,
-            },
+            Ok(object) => {
+                let (left_ms, item) = (self.request.left_ms, ReplicaItem::of_state(key, object));
+                Message::merge(call, place.partition, left_ms, vec![item], Cause::ReadRepair)
+            }
         };
         cx.send_local(Seq(0), message);
     }

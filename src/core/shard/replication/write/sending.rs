@@ -7,10 +7,8 @@
 use crate::api::Cause;
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
-use crate::seq::Seq;
-use crate::shard::calls::{Ack, Acks, Context, OperationId};
-use crate::shard::protocol::relay::{Payload, Relay};
-use crate::shard::protocol::{Message, ReplicaItem};
+use crate::shard::calls::{Collector, Context, OperationId};
+use crate::shard::protocol::{Message, Payload, Relay, ReplicaItem, Seq};
 use crate::shard::replication::relay;
 
 /// A write on its way to the holders that do not have it.
@@ -18,7 +16,7 @@ use crate::shard::replication::relay;
 pub(super) struct Sending<'a> {
     pub(super) id: OperationId,
     pub(super) partition: PartitionId,
-    pub(super) replicas: &'a Acks,
+    pub(super) replicas: &'a Collector,
     pub(super) items: &'a [ReplicaItem],
     pub(super) depends_on: Seq,
     pub(super) left_ms: u32,
@@ -34,7 +32,7 @@ impl Sending<'_> {
         }
         let payload = Payload::Items(self.items.to_vec(), Cause::Write);
         let mut relay = Relay::new(self.partition, self.left_ms, payload);
-        for (index, node) in self.waiting().filter(|_| awaits_relays) {
+        for (index, node) in self.replicas.waiting().filter(|_| awaits_relays) {
             relay.await_ack(node, cx.operations.call(self.id, index));
         }
         relay::send_to_sites(&relay, cx, self.depends_on);
@@ -42,16 +40,10 @@ impl Sending<'_> {
 
     /// Sends it to those for which `is_sent` holds, without a relay.
     pub(super) fn send_directly(self, cx: &mut Context<'_>, is_sent: impl Fn(NodeId) -> bool) {
-        for (index, node) in self.waiting().filter(|&(_, node)| is_sent(node)) {
+        for (index, node) in self.replicas.waiting().filter(|&(_, node)| is_sent(node)) {
             let (call, items) = (cx.operations.call(self.id, index), self.items.to_vec());
             let message = Message::merge(call, self.partition, self.left_ms, items, Cause::Write);
             cx.send(self.depends_on, node, message);
         }
-    }
-
-    /// The holders that have not answered, each with its request index.
-    fn waiting(self) -> impl Iterator<Item = (usize, NodeId)> {
-        let all = self.replicas.0.iter().enumerate();
-        all.filter_map(|(index, &(node, ack))| (ack == Ack::Waiting).then_some((index, node)))
     }
 }

@@ -23,7 +23,7 @@ use crate::causality::Entry;
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
 use crate::shard::protocol::Late;
-use crate::shard::replica::partition::{Seen, Write};
+use crate::shard::replica::{Seen, Write};
 use crate::shard::view::Quorum;
 
 /// Changes the expiry of the key's live winner, if the condition allows it.

@@ -9,15 +9,12 @@
 
 use std::collections::BTreeSet;
 
+use super::sending::Sending;
 use crate::causality::NodeId;
-use crate::hash::PartitionId;
-use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
-use crate::seq::Seq;
-use crate::shard::calls::{Ack, Acks, Context, OperationId};
-use crate::shard::protocol::{Message, Nack, ReplicaItem, remaining_ms_ceil};
+use crate::shard::calls::{CallState, Collector, Context, Patience, Responder};
+use crate::shard::protocol::{Message, Nack};
 use crate::shard::view::ShardView;
-use crate::time::Mono;
 
 /// What each item of a write adds to the request index of its hint.
 const ITEM_STRIDE: usize = 64;
@@ -27,114 +24,83 @@ const ITEMS_MAX: usize = (1 << u16::BITS) / ITEM_STRIDE;
 /// The fallback state of one sloppy write.
 #[derive(Debug)]
 pub(super) struct Fallbacks {
-    id: OperationId,
-    partition: PartitionId,
     /// The hints that are not acknowledged yet: the request index of each node, and the item.
     awaited: BTreeSet<(usize, usize)>,
     /// Number of other replicas; request indexes for fallbacks start here.
     replicas: usize,
-    /// The fallback nodes that were asked.
-    pub(super) acks: Acks,
+    /// The fallback nodes that were asked. Its timer is also that of the replicas.
+    pub(super) acks: Collector,
     /// The replica that each of them stands in for.
     targets: Vec<NodeId>,
     /// Unanswered requests below this index are overdue, whether to replicas or to fallbacks.
     late: usize,
-    /// When the currently unanswered requests become overdue.
-    next_check: Mono,
 }
 
 impl Fallbacks {
-    /// The state for a write that was just sent to `replicas` other replicas.
-    pub(super) fn new(id: OperationId, partition: PartitionId, replicas: usize, now: Mono) -> Self {
-        let (acks, targets, next_check) =
-            (Acks::default(), Vec::new(), now.plus_ms(REPLICA_TIMEOUT_MS));
-        Self {
-            id,
-            partition,
-            awaited: BTreeSet::new(),
-            replicas,
-            acks,
-            targets,
-            late: 0,
-            next_check,
-        }
-    }
-
-    /// When to next check for overdue requests.
-    pub(super) fn wake(&self) -> Mono {
-        self.next_check
+    /// The state for a write that was just sent to the other `replicas`.
+    pub(super) fn new(cx: &Context<'_>, replicas: &Collector) -> Self {
+        let mut acks = Collector::new(Vec::new(), replicas.deadline());
+        acks.wait(cx, Patience::Near);
+        let replicas = replicas.len();
+        Self { awaited: BTreeSet::new(), replicas, acks, targets: Vec::new(), late: 0 }
     }
 
     /// Records a fallback node's acknowledgement or refusal.
-    pub(super) fn on_ack(&mut self, request_index: usize, from: NodeId, refusal: Option<Nack>) {
-        let (index, item) = (request_index % ITEM_STRIDE, request_index / ITEM_STRIDE);
-        let Some(ack) = self.acks.get_mut(index.wrapping_sub(self.replicas), from) else { return };
+    pub(super) fn on_ack(&mut self, by: Responder, refusal: Option<Nack>) {
+        let (item, by) = by.in_group(ITEM_STRIDE);
+        let (index, by) = (by.request_index, by.counted_from(self.replicas));
+        if self.acks.call_of(by).is_none() {
+            return;
+        }
         self.awaited.remove(&(index, item));
         if refusal.is_some() || self.awaited.range((index, 0)..(index + 1, 0)).next().is_none() {
-            ack.record(refusal);
+            self.acks.record(by, CallState::of(refusal, ()));
         }
     }
 
     /// Marks all unanswered requests as overdue.
-    pub(super) fn on_timer(&mut self, now: Mono) {
-        if now >= self.next_check {
+    pub(super) fn on_timer(&mut self, cx: &Context<'_>) {
+        if self.acks.is_overdue(cx.now.mono) {
             self.late = self.replicas + self.targets.len();
-            self.next_check = Mono(u64::MAX);
+            self.acks.wait(cx, Patience::UntilDeadline);
         }
     }
 
     /// Asks enough fallback nodes to cover the `missing` acknowledgements, less those that are
     /// still expected in time.
-    pub(super) fn ask(
-        &mut self,
-        cx: &mut Context<'_>,
-        (replicas, items): (&[(NodeId, Ack)], &[ReplicaItem]),
-        missing: usize,
-        depends_on: Seq,
-        deadline: Mono,
-    ) {
-        let late = self.late;
-        let is_likely = |(index, ack): (usize, &Ack)| index >= late && *ack == Ack::Waiting;
-        let acks = replicas.iter().chain(&self.acks.0).map(|(_, ack)| ack);
-        let likely = acks.enumerate().filter(|&(index, ack)| is_likely((index, ack))).count();
+    pub(super) fn ask(&mut self, cx: &mut Context<'_>, write: Sending<'_>, missing: usize) {
+        let Sending { id, partition, replicas, items, depends_on, left_ms } = write;
+        let in_time = replicas.iter().chain(self.acks.iter()).skip(self.late);
+        let likely = in_time.filter(|call| call.is_waiting()).count();
         if likely >= missing || items.len() > ITEMS_MAX {
             return;
         }
-        let was_asked = |node: &NodeId| self.acks.0.iter().any(|(other, _)| other == node);
-        let left = cx.view.fallbacks(self.partition).into_iter();
-        let left: Vec<NodeId> = left
-            .filter(|node| cx.view.reaches(*node) && !was_asked(node))
-            .take((missing - likely).min(ITEM_STRIDE - self.replicas - self.targets.len()))
-            .collect();
+        let mut left = cx.view.fallbacks(partition);
+        left.retain(|&node| cx.view.reaches(node) && self.acks.index_of(node).is_none());
+        left.truncate((missing - likely).min(ITEM_STRIDE - self.replicas - self.targets.len()));
         for node in left {
             let Some(target) = self.target(cx.view, replicas) else { return };
             sometimes!("a hint was sent for a replica that did not acknowledge a write");
-            let request_index = self.replicas + self.targets.len();
+            let request_index = self.replicas + self.acks.call(node, cx.now.mono);
             for (number, item) in items.iter().enumerate() {
-                let message = Message::Hint {
-                    call: cx.operations.call(self.id, request_index + number * ITEM_STRIDE),
-                    partition: self.partition,
-                    left_ms: remaining_ms_ceil(cx.now.mono, deadline),
-                    target,
-                    item: Box::new(item.clone()),
-                };
-                cx.send(depends_on, node, message);
+                let call = cx.operations.call(id, request_index + number * ITEM_STRIDE);
+                let item = Box::new(item.clone());
+                cx.send(depends_on, node, Message::Hint { call, partition, left_ms, target, item });
                 self.awaited.insert((request_index, number));
             }
-            self.acks.0.push((node, Ack::Waiting));
             self.targets.push(target);
-            self.next_check = cx.now.mono.plus_ms(REPLICA_TIMEOUT_MS);
+            self.acks.wait(cx, Patience::Near);
         }
     }
 
     /// The replica that the next fallback stands in for: one without a fallback yet, preferring
     /// those known to lack the write.
-    fn target(&self, view: &ShardView, replicas: &[(NodeId, Ack)]) -> Option<NodeId> {
-        let keeps = |ack: Ack| matches!(ack, Ack::Waiting | Ack::Durable);
-        let asked = || self.targets.iter().zip(&self.acks.0);
-        let has_one = |node| asked().any(|(&target, &(_, ack))| target == node && keeps(ack));
-        let open = replicas.iter().filter(|&&(node, ack)| ack != Ack::Durable && !has_one(node));
-        let open = open.filter(|(node, _)| view.may_hint_for(*node));
-        open.min_by_key(|(_, ack)| *ack == Ack::Waiting).map(|(node, _)| *node)
+    fn target(&self, view: &ShardView, replicas: &Collector) -> Option<NodeId> {
+        let asked = || self.targets.iter().zip(self.acks.iter());
+        let has_one =
+            |node| asked().any(|(&it, call)| it == node && self.acks.counts_on(call.node));
+        let open = replicas.iter().filter(|call| call.answer().is_none() && !has_one(call.node));
+        let open = open.filter(|call| view.may_hint_for(call.node));
+        open.min_by_key(|call| call.is_waiting()).map(|call| call.node)
     }
 }

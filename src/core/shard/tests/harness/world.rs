@@ -21,8 +21,9 @@ use crate::cluster::{Health, Layout, Member, Phase, RollbackStatus, View};
 use crate::hash::{Key, PartitionId, Token};
 use crate::seq::Seq;
 use crate::shard::dispatch::{Shard, ShardConfig};
-use crate::shard::protocol::relay::{Payload, RelayExt};
-use crate::shard::protocol::{CallId, Input, Message, Output, Recovered, Route, ShardId, Ticket};
+use crate::shard::protocol::{
+    CallId, Input, Message, Output, Payload, Recovered, RelayExt, Route, ShardId, Ticket,
+};
 use crate::shard::replication::anti_entropy::SyncConfig;
 use crate::shard::replication::hints::HintBytes;
 use crate::shard::tests::ring::layout;

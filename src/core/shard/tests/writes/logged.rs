@@ -9,7 +9,7 @@ use crate::api::{BatchKind, Fault, Item, Op, Reply, Request, RequestId, WriteCon
 use crate::hash::{Key, PartitionId};
 use crate::shard::protocol::BATCH_LOG_BUCKET;
 use crate::shard::replica::Table;
-use crate::shard::replication::batch::log::BatchLog;
+use crate::shard::replication::BatchLog;
 use crate::shard::tests::harness::table::MemoryTable;
 use crate::shard::tests::harness::world::{Faults, World, delete, get, put};
 use crate::time::Mono;

@@ -34,7 +34,8 @@ pub(super) struct Proposer {
     stage: Stage,
     rollback: Rollback,
     broadcaster: Broadcaster,
-    /// Whether the votes for the newest entry stand in for its values (`partition/doubt.rs`).
+    /// Whether the votes for the newest entry stand in for its values
+    /// (`replica/partition/doubt.rs`).
     pub(super) can_reply_before_followers_apply: bool,
 }
 

@@ -8,6 +8,7 @@ use crate::api::Lag;
 use crate::causality::{Dot, NodeId};
 use crate::limits::PRIMARY_SILENCE_MS;
 use crate::marks::sometimes;
+use crate::ordering::OrderBy;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
@@ -167,7 +168,7 @@ impl Term {
         let is_responsive =
             |&node: &NodeId| self.member(node).confirmed == serial && env.cx.view.reaches(node);
         let mut fastest: SmallVec<[NodeId; 4]> = others.clone().filter(is_responsive).collect();
-        fastest.sort_by_key(|&node| self.member(node).heard);
+        fastest.order_by_key(|&node| self.member(node).heard);
         let Some(asked) = fastest.get(..env.quorums.majority() - 1) else { return };
         for node in others.filter(|node| !asked.contains(node)) {
             if let Some(member) = self.members.get_mut(&node) {

@@ -34,7 +34,7 @@ impl LargeScripts {
 
     /// Extends the deadline of a request that must run again, if the request is a large script.
     pub(crate) fn prolong(&mut self, env: &mut Env<'_, '_>, waiter: &mut Waiter, ballot: Ballot) {
-        if waiter.job.task.keys().nth(BATCH_KEYS_MAX).is_none() || !env.has_level_4() {
+        if waiter.job.task.keys().nth(BATCH_KEYS_MAX).is_none() || !env.cx.view.has_level_4() {
             return;
         }
         let (now, caller) = (env.now(), &mut waiter.caller);

@@ -14,12 +14,12 @@ use crate::limits::{
     LOG_QUEUE_BYTES_MAX, LOG_QUEUE_REQUESTS_MAX, LOG_SLOT_BYTES, LOG_SLOT_REQUESTS_MAX,
 };
 use crate::marks::sometimes;
+use crate::ordering::OrderBy;
 use crate::redis::eval::Environment;
-use crate::seq::Seq;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::pages::{ColdPages, Pages};
 use crate::shard::protocol::consensus::{Body, Done, Job, Registration, Task};
-use crate::shard::protocol::{CallId, Message, overloaded};
+use crate::shard::protocol::{CallId, Message, Seq, overloaded};
 use crate::time::Mono;
 pub(super) use blocked::BlockedClients;
 use cold::ColdRequests;
@@ -139,7 +139,7 @@ impl Requests {
         if self.held.is_empty() || has_round {
             return;
         }
-        self.held.sort_by_key(|waiter| waiter.blocked_client().map(|(node, it)| (it.since, node)));
+        self.held.order_by_key(|waiter| waiter.blocked_client().map(|(node, it)| (it.since, node)));
         let released =
             self.held.extract_if(.., |it| it.takes_turn(&mut self.blocked, now)).collect();
         self.requeue(released);

@@ -18,8 +18,7 @@ use crate::redis::notifications::KeyEvent;
 use crate::redis::transaction::{add_missing_keys, blindly_set_keys};
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::Fetch;
-use crate::shard::consensus::commands;
-use crate::shard::consensus::commands::{Deletions, Room, Workspace};
+use crate::shard::consensus::commands::{self, Deletions, Room, Workspace};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::requests::{BlockedClients, Waiter};
 use crate::shard::consensus::log::Replica;
@@ -71,7 +70,8 @@ impl<'a> Evaluation<'a> {
         workspace.key_events = env.cx.partitions.stream.wants_key_events.then(Vec::new);
         workspace.common_time = env.cx.clocks.write.common_time(snapshot.hlc, env.now());
         let (recent, position) = (&replica.follower.recent, (head, env.cx.now.unix_ms));
-        let results = RoundResults::new(&replica.results, recent, position, env.has_level_3());
+        let results =
+            RoundResults::new(&replica.results, recent, position, env.cx.view.has_level_3());
         let (read_pages, seen) = Default::default();
         Self { workspace, head, snapshot, results, read_pages, seen, late_bytes: None, basis }
     }

@@ -15,6 +15,7 @@ use crate::causality::{ActorExt, Dot, Entry, NodeId, Object, merge};
 use crate::hash::Key;
 use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
+use crate::ordering::OrderBy;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::proposer::{Proposer, Term};
@@ -247,7 +248,7 @@ impl MajorityRead {
                 object.ctx.raise_to(entry.dot);
                 object.entries.push(entry);
             }
-            object.entries.sort_unstable_by_key(|entry| entry.dot);
+            object.entries.order_by_key(|entry| entry.dot);
             snapshot.later.insert(key.clone(), later);
         }
     }

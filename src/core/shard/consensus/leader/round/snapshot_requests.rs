@@ -7,11 +7,10 @@ use crate::api::{Fault, Page, Reply, SnapshotAction, SnapshotRequest};
 use crate::hash::{BucketId, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::redis::eval::Stop;
-use crate::shard::consensus::commands::Workspace;
+use crate::shard::consensus::commands::{self, Workspace};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::pages::ColdPages;
-use crate::shard::consensus::snapshots::{Extent, Former};
-use crate::shard::consensus::{commands, snapshots};
+use crate::shard::consensus::snapshots::{self, Extent, Former};
 use crate::shard::protocol::consensus::payload_bytes;
 
 pub(super) fn run(

@@ -6,8 +6,6 @@
 //! clocks show that no add is missing. A round has an operation id of its own, so late answers
 //! match nothing.
 
-use std::collections::BTreeMap;
-
 use super::progress::{Page, Progress};
 use super::reading::Reading;
 use super::writing::Writing;
@@ -16,13 +14,15 @@ use crate::api::convergent::spans::Spans;
 use crate::api::{Cause, Fault, Request};
 use crate::causality::{NodeId, Object, PartitionClock, merge};
 use crate::hash::Key;
-use crate::limits::{PAGE_READ_TIMEOUT_MS, REPLICA_TIMEOUT_MS};
+use crate::limits::PAGE_READ_TIMEOUT_MS;
 use crate::marks::sometimes;
+use crate::ordering::CollectMap;
 use crate::planted::{ExtraBug, planted};
-use crate::seq::Seq;
-use crate::shard::calls::{Ack, Acks, Context, Event, Next, Operation, OperationId, Responder};
-use crate::shard::protocol::chunks::ChunkRequest;
-use crate::shard::protocol::{Message, Nack, ReplicaItem, remaining_ms_ceil, unavailable};
+use crate::shard::calls::{
+    Call, CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Responder,
+    order,
+};
+use crate::shard::protocol::{ChunkRequest, Message, Nack, ReplicaItem, Seq};
 use crate::shard::view::{Demand, Quorum, Routing, ShardView};
 use crate::time::Mono;
 
@@ -52,21 +52,23 @@ pub(crate) struct GatherOp {
 #[derive(Debug)]
 struct Round {
     id: OperationId,
-    /// The replicas not asked yet, the next one last.
-    left: Vec<NodeId>,
-    asked: Acks,
-    pages: BTreeMap<NodeId, Page>,
-    next_ask: Mono,
-    /// Set while `asked` awaits the acknowledgements of this page's repair.
+    replicas: Replicas,
+    /// Set while it awaits the acknowledgements of this page's repair.
     repairing: Option<Page>,
     /// Set once it has a quorum, and only waits a little for a further replica.
     is_probing: bool,
 }
 
+/// The replicas with their pages. The acknowledgement of a repair has none.
+type Replicas = Collector<Option<Page>>;
+
 impl Round {
-    fn new(id: OperationId, left: Vec<NodeId>) -> Self {
-        let (asked, pages, next_ask) = (Acks::default(), BTreeMap::new(), Mono(u64::MAX));
-        Self { id, left, asked, pages, next_ask, repairing: None, is_probing: false }
+    fn new(cx: &mut Context<'_>, replicas: Replicas) -> Self {
+        Self { id: cx.operations.open(), replicas, repairing: None, is_probing: false }
+    }
+
+    fn pages(&self) -> impl Iterator<Item = &Page> + Clone {
+        self.replicas.answers().flatten()
     }
 }
 
@@ -74,10 +76,10 @@ impl Operation for GatherOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        self.deadline.min(self.round.next_ask)
+        self.round.replicas.wake()
     }
 
-    fn on_event(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+    fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, message) => self.on_answer(cx, by, message),
             Event::Timer => self.on_timer(cx),
@@ -96,15 +98,16 @@ impl GatherOp {
         progress: Progress,
         purpose: Purpose,
     ) {
+        let deadline = cx.now.mono.plus_ms(get.left_ms.into());
         let operation = Self {
             routing,
             key: get.op.key().expect("the request has a key").clone(),
             demand: Demand::of_read(get),
             session: get.session.as_ref().map(|it| it.seen.clone()).unwrap_or_default(),
-            deadline: cx.now.mono.plus_ms(get.left_ms.into()),
+            deadline,
             purpose,
             progress,
-            round: Round::new(cx.operations.open(), Vec::new()),
+            round: Round::new(cx, Collector::new(Vec::new(), deadline)),
         };
         Box::new(operation).begin_round(cx);
     }
@@ -114,49 +117,37 @@ impl GatherOp {
         if self.progress.selection().is_none() {
             return self.finish(cx, None);
         }
-        let (quorum, now) = (self.quorum(cx.view), cx.now.mono);
+        let quorum = self.quorum(cx.view);
         if let Err(fault) = quorum.check_reachable(cx.view) {
             return self.finish(cx, Some(fault));
         }
-        let mut left = quorum.candidate_stack(cx.view, &cx.latency.avoided(now));
-        left.sort_by_key(|&node| !cx.latency.is_unresponsive(node, now));
-        self.round = Round::new(cx.operations.open(), left);
+        self.round = Round::new(cx, Collector::new(order::for_chunks(cx, quorum), self.deadline));
         self.advance(cx);
     }
 
-    fn on_answer(
-        mut self: Box<Self>,
-        cx: &mut Context<'_>,
-        Responder { request_index, from }: Responder,
-        message: Message,
-    ) {
-        let Round { asked, pages, .. } = &mut self.round;
-        if let Message::PageReply { refusal, .. } | Message::ReplicateAck { refusal, .. } = message
-            && asked.get_mut(request_index, from).is_some_and(|ack| ack.record(refusal))
-            && let Message::PageReply { mut items, known, next, refusal: None, .. } = message
-        {
+    fn on_answer(mut self: Box<Self>, cx: &mut Context<'_>, by: Responder, message: Message) {
+        if let Message::PageReply { mut items, known, next, refusal, .. } = message {
             let head = items.pop().map(|(_, head)| head).unwrap_or_default();
-            let chunks = items.into_iter().map(|(key, it)| (number_at(key.token), it)).collect();
-            pages.insert(from, Page { head, chunks, known, next: next.map(number_at) });
+            let chunks =
+                items.into_iter().map(|(key, it)| (number_at(key.token), it)).collect_map();
+            let page = Page { head, chunks, known, next: next.map(number_at) };
+            self.round.replicas.record(by, CallState::of(refusal, Some(page)));
+        } else if let Message::ReplicateAck { refusal, .. } = message {
+            self.round.replicas.record(by, CallState::of(refusal, None));
         }
         self.advance(cx);
     }
 
     /// Asks another replica in place of a silent one, or fails at the deadline.
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) {
-        let now = cx.now.mono;
-        if now >= self.deadline {
+        if cx.now.mono >= self.deadline {
             return self.fail(cx);
-        } else if self.round.left.is_empty() && !self.round.is_probing {
+        } else if !self.round.replicas.has_candidates() && !self.round.is_probing {
             return self.begin_round(cx);
         }
-        for &(node, ack) in &self.round.asked.0 {
-            if ack == Ack::Waiting && !cx.view.is_me(node) {
-                cx.latency.avoid(node, now);
-            }
-        }
+        self.round.replicas.waiting().for_each(|(_, node)| order::avoid(cx, node));
         if self.round.is_probing {
-            let page = Page::merged(self.round.pages.values());
+            let page = Page::merged(self.round.pages());
             return self.take(cx, page);
         }
         self.ask_one(cx);
@@ -165,22 +156,22 @@ impl GatherOp {
 
     /// Asks as many replicas as needed, and goes on once enough have answered.
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>) {
-        self.round.asked.on_view_change(cx.view);
-        while !self.has_quorum(cx.view, &[Ack::Durable, Ack::Waiting]) {
+        self.round.replicas.lose_unreachable(cx.view);
+        while !self.has_quorum(cx.view, Collector::counts_on) {
             if !self.ask_one(cx) {
                 return self.fail(cx);
             }
         }
-        if self.has_quorum(cx.view, &[Ack::Durable]) {
+        if self.has_quorum(cx.view, Collector::has_answered) {
             if let Some(page) = self.round.repairing.take() {
                 return self.take(cx, page);
             } else if !self.is_behind_session() {
-                let page = Page::merged(self.round.pages.values());
+                let page = Page::merged(self.round.pages());
                 if !self.may_miss_adds(&page) || !self.probe(cx) {
                     return self.repair(cx, page);
                 }
-            } else if self.round.asked.count(Ack::Waiting) == 0 && !self.ask_one(cx) {
-                self.round.next_ask = cx.now.mono.plus_ms(CATCH_UP_MS);
+            } else if !self.round.replicas.is_waiting() && !self.ask_one(cx) {
+                self.round.replicas.wait(cx, Patience::Fixed(CATCH_UP_MS));
             }
         }
         cx.wait(self.round.id, Some(self));
@@ -188,18 +179,17 @@ impl GatherOp {
 
     /// Returns `false` if no replica is left.
     fn ask_one(&mut self, cx: &mut Context<'_>) -> bool {
-        let (round, now) = (&mut self.round, cx.now.mono);
-        let Some(node) = round.left.pop() else { return false };
+        let (replicas, now) = (&mut self.round.replicas, cx.now.mono);
+        let Some(index) = replicas.call_next(now) else { return false };
         let request = ChunkRequest {
-            call: cx.operations.call(round.id, round.asked.0.len()),
+            call: cx.operations.call(self.round.id, index),
             partition: self.routing.place.partition,
-            left_ms: remaining_ms_ceil(now, self.deadline),
+            left_ms: replicas.left_ms(now),
             key: self.key.clone(),
             selection: self.progress.selection().expect("a round has something to read"),
         };
-        round.asked.0.push((node, Ack::Waiting));
-        let overdue = cx.latency.earliest_answer(node, now).plus_ms(REPLICA_TIMEOUT_MS);
-        round.next_ask = if round.left.is_empty() { self.deadline } else { overdue };
+        let (node, is_last) = (replicas[index].node, !replicas.has_candidates());
+        replicas.wait(cx, if is_last { Patience::UntilDeadline } else { Patience::Page(node) });
         cx.send(Seq(0), node, Message::Chunks(Box::new(request)));
         true
     }
@@ -214,55 +204,45 @@ impl GatherOp {
 
     /// Asks one more healthy replica, or goes on waiting for it. Returns `false` if there is none.
     fn probe(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.round.is_probing && self.round.asked.0.last().is_some_and(|it| it.1 == Ack::Waiting)
-        {
+        if self.round.is_probing && self.round.replicas.last().is_some_and(Call::is_waiting) {
             return true;
         }
-        let (now, latency) = (cx.now.mono, &cx.latency);
-        let patience = now.plus_ms(REPLICA_TIMEOUT_MS);
-        self.round.left.retain(|&node| {
-            cx.view.is_near(node)
-                && !latency.is_avoided(node, now)
-                && !latency.is_unresponsive(node, now)
-        });
-        if patience >= self.deadline || !self.ask_one(cx) {
+        self.round.replicas.retain_candidates(|node| order::is_prompt(cx, node));
+        if Patience::Near.ends(cx) >= self.deadline || !self.ask_one(cx) {
             return false;
         }
-        (self.round.is_probing, self.round.next_ask) = (true, patience);
+        self.round.is_probing = true;
+        self.round.replicas.wait(cx, Patience::Near);
         true
     }
 
     /// Takes a merged page, once what it shows is durable on a majority if it was read from one.
     fn repair(mut self: Box<Self>, cx: &mut Context<'_>, page: Page) {
         let (partition, quorum) = (self.routing.place.partition, self.quorum(cx.view));
-        let (is_joint, answers) = (cx.view.joint_replicas(partition).is_some(), &self.round.pages);
+        let (is_joint, round) = (cx.view.joint_replicas(partition).is_some(), &self.round);
         let is_shown = matches!(self.purpose, Purpose::Read(_)) && quorum.is_majority();
         if !is_shown
-            || !is_joint && answers.values().all(|it| it.has_all_of(&page))
+            || !is_joint && round.pages().all(|it| it.has_all_of(&page))
             || planted(ExtraBug::MemberShownBeforeRepair)
         {
             return self.take(cx, page);
         }
         sometimes!("a read of chunks waited for its read repair");
-        let differs = |it: &(&u16, &Object)| is_joint || answers.values().any(|own| !own.has(*it));
+        let differs = |it: &(&u16, &Object)| is_joint || round.pages().any(|own| !own.has(*it));
         let chunks = page.chunks.iter().filter(differs);
         let chunks = chunks.map(|(&number, chunk)| (chunk_key(&self.key, number), chunk));
         let items = [(self.key.clone(), &page.head)].into_iter().chain(chunks);
         let items: Vec<_> = items.map(|(key, it)| ReplicaItem::of_state(key, it.clone())).collect();
-        let mut round = Round::new(cx.operations.open(), Vec::new());
-        for node in cx.view.holders(partition).into_iter().filter(|&node| quorum.includes(node)) {
-            let is_current = answers.get(&node).is_some_and(|it| it.has_all_of(&page));
-            if !is_current {
-                let call = cx.operations.call(round.id, round.asked.0.len());
-                let (left_ms, items) =
-                    (remaining_ms_ceil(cx.now.mono, self.deadline), items.clone());
-                let message = Message::merge(call, partition, left_ms, items, Cause::ReadRepair);
-                cx.send(Seq(0), node, message);
-            }
-            round.asked.0.push((node, if is_current { Ack::Durable } else { Ack::Waiting }));
-        }
+        let page_of = |node| round.replicas[round.replicas.index_of(node)?].answer()?.as_ref();
+        let holders = cx.view.holders(partition).into_iter().filter(|&node| quorum.includes(node));
+        let mut acks = Collector::of_all(holders, cx.now.mono, self.deadline);
+        acks.skip(|node| page_of(node).is_some_and(|own| own.has_all_of(&page)));
+        let left_ms = acks.left_ms(cx.now.mono);
+        self.round = Round { repairing: Some(page), ..Round::new(cx, acks) };
+        let repair =
+            |call| Message::merge(call, partition, left_ms, items.clone(), Cause::ReadRepair);
+        self.round.replicas.send(cx, (self.round.id, 0), Seq(0), repair);
         cx.counters.read_repairs += 1;
-        self.round = Round { repairing: Some(page), ..round };
         self.advance(cx);
     }
 
@@ -281,7 +261,7 @@ impl GatherOp {
         Quorum::new(view, self.demand, view.replicas(self.routing.place.partition))
     }
 
-    fn has_quorum(&self, view: &ShardView, states: &[Ack]) -> bool {
+    fn has_quorum(&self, view: &ShardView, has: fn(&Replicas, NodeId) -> bool) -> bool {
         let partition = self.routing.place.partition;
         let quorum = if self.round.repairing.is_some() {
             Quorum::new(view, self.demand.majority(), view.replicas(partition))
@@ -289,25 +269,25 @@ impl GatherOp {
         } else {
             self.quorum(view)
         };
-        quorum.is_met(|node| self.round.asked.is_in(node, states))
+        quorum.is_met(|node| has(&self.round.replicas, node))
     }
 
     fn is_behind_session(&self) -> bool {
         let mut known = PartitionClock::new();
-        self.round.pages.values().for_each(|page| known.join(&page.known));
+        self.round.pages().for_each(|page| known.join(&page.known));
         known.lacks(&self.session) > 0
     }
 
     fn fail(self, cx: &mut Context<'_>) {
-        let (asked, needed) = (&self.round.asked, self.quorum(cx.view).size());
-        let fault = if self.has_quorum(cx.view, &[Ack::Durable]) {
+        let replicas = &self.round.replicas;
+        let fault = if self.has_quorum(cx.view, Collector::has_answered) {
             Fault::Stale { detail: String::from("the replicas that answered are behind") }
         } else if cx.view.replicas(self.routing.place.partition).len() == 1
-            && asked.count(Ack::Refused(Nack::Rebuilding)) > 0
+            && replicas.iter().any(|it| matches!(it.state, CallState::Refused(Nack::Rebuilding)))
         {
             Fault::Damaged { damaged: 1 }
         } else {
-            unavailable(needed, asked.count(Ack::Durable), &asked.problems(cx.view))
+            replicas.unavailable(cx.view, self.quorum(cx.view))
         };
         self.finish(cx, Some(fault));
     }

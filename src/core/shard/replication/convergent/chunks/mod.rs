@@ -7,7 +7,7 @@
 //! | `gather`, `progress` | reads them from a quorum, a page at a time; what that has found |
 //! | `reading`, `writing` | what a read and a write gather, and what they make of it |
 //! | `editing` | which record each new entry of a write goes to |
-//! | `owners`, `survey` | the collections that have chunks on a shard |
+//! | `survey` | finds the collections that have chunks on a shard |
 //! | `sweeper` | removes their deleted members |
 
 mod editing;

@@ -13,8 +13,9 @@ use crate::api::convergent::chunks::{chunk_of, members_in};
 use crate::api::convergent::spans::{Size, Spans, is_split};
 use crate::causality::{Dot, Entry, Object, PartitionClock, merge};
 use crate::limits::{BATCH_BYTES_MAX, CONVERGENT_CHUNKS, PAGE_KEYS_MAX};
+use crate::ordering::CollectMap;
 use crate::redis::aborted;
-use crate::shard::protocol::chunks::Selection;
+use crate::shard::protocol::Selection;
 
 /// The chunks in the first page of a range. Each page doubles that.
 const FIRST_PAGE: usize = 8;
@@ -62,7 +63,7 @@ impl Page {
         let next = pages.clone().filter_map(|page| page.next).min();
         let numbers = pages.clone().flat_map(|page| page.chunks.keys().copied());
         let numbers = numbers.filter(|&number| next.is_none_or(|next| number < next));
-        let chunks = numbers.map(|number| (number, Object::default())).collect();
+        let chunks = numbers.map(|number| (number, Object::default())).collect_map();
         let mut merged = Self { chunks, next, ..Self::default() };
         for page in pages {
             let absent = page.absent();

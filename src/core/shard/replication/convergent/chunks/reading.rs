@@ -13,9 +13,8 @@ use crate::api::{Command, Download, Fault, Op, Read, Reply, Request};
 use crate::causality::{Dot, Entry, Object, encode_context};
 use crate::hash::PartitionId;
 use crate::limits::{COLLECTION_PART_BYTES, HIT_COLLECTION_BYTES_MAX, WHOLE_COLLECTION_BYTES_MAX};
-use crate::seq::Seq;
 use crate::shard::calls::Context;
-use crate::shard::protocol::Origin;
+use crate::shard::protocol::{Origin, Seq};
 use crate::shard::replication::read::shown;
 use crate::shard::view::{Quorum, Routing};
 

@@ -6,8 +6,7 @@ use crate::causality::NodeId;
 use crate::hash::Key;
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::shard::calls::{Context, Suspended, Waiting, refuse_message};
-use crate::shard::protocol::chunks::{ChunkRequest, Selection};
-use crate::shard::protocol::{Message, Nack};
+use crate::shard::protocol::{ChunkRequest, Message, Nack, Selection};
 use crate::shard::replica::Duty;
 
 /// A request, and what the replica has read for it before it had to wait.

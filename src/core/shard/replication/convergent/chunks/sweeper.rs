@@ -1,7 +1,8 @@
 //! Removes from chunks what was deleted with their head.
 //!
 //! A *sweep* reads one collection from this replica, a slice at a time. It also corrects the tally,
-//! and removes the spans of chunks that have no member left. `owners.rs` says when one is due.
+//! and removes the spans of chunks that have no member left. `replica/partition/chunk_owners.rs`
+//! says when one is due.
 //!
 //! Its changes have dots, so anti-entropy spreads them. Every replica sweeps, but those after the
 //! first of a site wait, and then usually find nothing to do.

@@ -17,6 +17,7 @@ use crate::api::{Consistency, ConvergentWrite, Fault, Op, Request};
 use crate::causality::{Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::WHOLE_COLLECTION_BYTES_MAX;
+use crate::ordering::CollectMap;
 use crate::shard::calls::Context;
 use crate::shard::protocol::remaining_ms_floor;
 use crate::shard::replication::write::pre_read::Asked;
@@ -156,7 +157,7 @@ impl Gathered {
         let Progress { head, mut chunks, range, covered, .. } = std::mem::take(&mut self.progress);
         let head = merged(cx, (partition, owner), loaded.head, head);
         let own = loaded.chunks.into_iter().map(|(key, chunk)| (number_at(key.token), chunk));
-        let mut named: BTreeMap<u16, Object> = own.collect();
+        let mut named: BTreeMap<u16, Object> = own.collect_map();
         for &number in numbers {
             let own = named.entry(number).or_default();
             if let Some(found) = chunks.remove(&number) {

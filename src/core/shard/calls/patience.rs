@@ -1,0 +1,98 @@
+//! How long a request waits for a silent replica before it hedges, fails over or asks again.
+
+use super::context::Context;
+use crate::api::Request;
+use crate::causality::NodeId;
+use crate::limits::{BROADCAST_TIMEOUT_MS, LOG_DISK_STALL_MS, REPLICA_TIMEOUT_MS};
+use crate::shard::view::Demand;
+use crate::time::Mono;
+
+/// The time that a leader gets for a small batch, in milliseconds. By then one with a stalled disk
+/// declines further writes.
+pub(crate) const BATCH_LEADER_MS: u64 = LOG_DISK_STALL_MS + 50;
+/// It gets one more millisecond for each key, and for so many bytes.
+const BATCH_BYTES_PER_MS: usize = 4 * 1024;
+/// The longest pause before a search asks for clocks again, in milliseconds.
+const SEARCH_RESEND_MS_MAX: u64 = 500;
+
+/// What a request waits for. The first three adapt to the node's latency.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Patience<'a> {
+    /// The read of a key, until a second request is worth its cost.
+    Hedge(NodeId),
+    /// The read of a key, until the replica has timed out.
+    Read(NodeId),
+    Write(NodeId),
+    /// A page of keys, chunks or changes, whose cost varies too much for an estimate.
+    Page(NodeId),
+    /// Any node of this site.
+    Near,
+    /// Any replica that a request at this level may ask.
+    AnyReplica(Demand),
+    AllOf(&'a [NodeId]),
+    /// Holders behind relays. It ends early enough before the deadline to send the write again.
+    Relays {
+        holders: &'a [NodeId],
+        deadline: Mono,
+    },
+    Batch {
+        leader: NodeId,
+        batch: &'a Request,
+        keys: usize,
+    },
+    Broadcast(&'a [NodeId]),
+    /// One step of a search, or the clocks that a fresh search begins with.
+    Search {
+        timeout_ms: u64,
+    },
+    SearchClocks {
+        timeout_ms: u64,
+    },
+    /// So many milliseconds, such as a pause before replicas that were not ready are asked again.
+    Fixed(u64),
+    /// A node that no other can replace.
+    UntilDeadline,
+}
+
+impl Patience<'_> {
+    /// When a wait that begins now ends.
+    pub(crate) fn ends(self, cx: &Context<'_>) -> Mono {
+        let (now, round_trips) = (cx.now.mono, &cx.latency.round_trips);
+        let farthest_ms = |nodes: &[NodeId]| round_trips.farthest_ms(nodes.iter().copied());
+        let longest_ms = |it: Demand| if it.is_local() { 0 } else { round_trips.longest_ms() };
+        now.plus_ms(match self {
+            Self::Hedge(node) => return cx.latency.hedge_at(node, now),
+            Self::Read(node) => return cx.latency.read_timeout(node, now),
+            Self::Write(node) => return cx.latency.write_timeout(node, now),
+            Self::Page(node) => REPLICA_TIMEOUT_MS + round_trips.allowance_ms(node),
+            Self::Near => REPLICA_TIMEOUT_MS,
+            Self::AnyReplica(demand) => REPLICA_TIMEOUT_MS + longest_ms(demand),
+            Self::AllOf(nodes) => REPLICA_TIMEOUT_MS + farthest_ms(nodes),
+            Self::Relays { holders, deadline } => {
+                Self::AllOf(holders).ms(cx).min(deadline.ms_since(now) / 2)
+            }
+            Self::Batch { leader, batch, keys } => {
+                let size_ms = (keys + batch.op.bytes() / BATCH_BYTES_PER_MS) as u64;
+                // The leader may read from the farthest replica, and then writes to it.
+                let onward_ms = 2 * longest_ms(Demand::of_write(batch));
+                BATCH_LEADER_MS + size_ms + round_trips.allowance_ms(leader) + onward_ms
+            }
+            Self::Broadcast(nodes) => u64::from(BROADCAST_TIMEOUT_MS) + farthest_ms(nodes),
+            Self::Search { timeout_ms } => (timeout_ms / 4).max(REPLICA_TIMEOUT_MS),
+            Self::SearchClocks { timeout_ms } => {
+                (Self::Search { timeout_ms }.ms(cx) / 2).min(SEARCH_RESEND_MS_MAX)
+            }
+            Self::Fixed(ms) => ms,
+            Self::UntilDeadline => u64::MAX,
+        })
+    }
+
+    pub(crate) fn ms(self, cx: &Context<'_>) -> u64 {
+        self.ends(cx).ms_since(cx.now.mono)
+    }
+
+    /// A request's remaining timeout, limited to this wait.
+    pub(crate) fn limit(self, cx: &Context<'_>, left_ms: u32) -> u32 {
+        left_ms.min(u32::try_from(self.ms(cx)).unwrap_or(u32::MAX))
+    }
+}

@@ -1,0 +1,63 @@
+//! The part of a scan or a count that concerns one partition.
+
+use crate::api::Fault;
+use crate::causality::NodeId;
+use crate::hash::PartitionId;
+use crate::shard::calls::{CallState, Collector, Context, Patience, Responder, Stragglers};
+use crate::shard::protocol::{Message, Seq};
+use crate::shard::view::{Demand, Quorum, ReplicaSet, ShardView};
+use crate::time::Mono;
+
+/// A question to a quorum of one partition's replicas.
+#[derive(Debug)]
+pub(super) struct PartitionQuery<A> {
+    pub(super) partition: PartitionId,
+    replica_set: ReplicaSet,
+    demand: Demand,
+    pub(super) replicas: Collector<A>,
+}
+
+impl<A> PartitionQuery<A> {
+    pub(super) fn new(
+        view: &ShardView,
+        number: u32,
+        demand: Demand,
+        silent: &Stragglers,
+        deadline: Mono,
+    ) -> Result<Self, Fault> {
+        let partition =
+            PartitionId(number.try_into().expect("there are at most 16,384 partitions"));
+        let replica_set = view.replica_set(partition).ok_or_else(|| view.no_cluster())?;
+        let order = silent.order(view, Quorum::checked(view, demand, &replica_set)?);
+        Ok(Self { partition, replica_set, demand, replicas: Collector::new(order, deadline) })
+    }
+
+    /// Asks one more replica. Returns `false` if none is left.
+    pub(super) fn ask(&mut self, cx: &mut Context<'_>, message: Message) -> bool {
+        let Some(index) = self.replicas.call_next(cx.now.mono) else { return false };
+        let node = self.replicas[index].node;
+        let is_settled = super::must_settle(self.demand, self.quorum(cx.view));
+        cx.send(Seq(0), node, cx.view.settled_if(is_settled, message));
+        self.replicas.wait(cx, Patience::Page(node));
+        true
+    }
+
+    /// Records a replica's first response. Its call id names the partition, and not the call.
+    pub(super) fn record(&mut self, from: NodeId, response: CallState<A>) -> bool {
+        let Some(request_index) = self.replicas.index_of(from) else { return false };
+        self.replicas.record(Responder { request_index, from }, response)
+    }
+
+    pub(super) fn quorum<'a>(&'a self, view: &'a ShardView) -> Quorum<'a> {
+        Quorum::new(view, self.demand, &self.replica_set)
+    }
+
+    pub(super) fn is_complete(&self, view: &ShardView) -> bool {
+        self.quorum(view).is_met(|node| self.replicas.has_answered(node))
+    }
+
+    /// Whether a further replica must be asked.
+    pub(super) fn needs_more(&self, view: &ShardView) -> bool {
+        !self.quorum(view).is_met(|node| self.replicas.counts_on(node))
+    }
+}
