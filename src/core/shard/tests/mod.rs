@@ -4,6 +4,7 @@
 
 mod buckets;
 mod collector;
+mod feed;
 pub(super) mod harness;
 mod hints;
 mod left_behind;

@@ -21,6 +21,7 @@ use crate::shard::protocol::changes::{
 };
 use crate::shard::protocol::{Message, PageOf, ReadAnswer, Seq};
 use crate::shard::replica::{Duty, Lookup, Partition};
+use crate::shard::replication::expiry;
 use crate::shard::replication::read::shown;
 use crate::shard::view::Quorum;
 use crate::time::Mono;
@@ -125,7 +126,7 @@ impl PollOp {
             return;
         };
         // Every value that expired before this time has been purged, and so is in the journal.
-        let purged_ms = cx.partitions.expiring.earliest_ms().unwrap_or(u64::MAX);
+        let purged_ms = expiry::earliest_purge_ms(cx);
         let settled_ms = purged_ms.saturating_sub(EXPIRED_KEPT_MS + PURGE_DELAY_MS);
         let (offset, settled_ms) = (entries.end(), settled_ms.min(cx.now.unix_ms));
         let end = Bookmark { node: me.tag(), journal: entries.id, offset, settled_ms };

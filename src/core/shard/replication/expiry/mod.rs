@@ -50,6 +50,13 @@ pub(crate) fn on_fetched(cx: &mut Context<'_>, token: Token) {
     purge_token(cx, token);
 }
 
+/// A lower bound on the time of the next purge, in milliseconds since the Unix epoch. A record that
+/// is being read or awaits repair has left the schedule, and may have expired at any time.
+pub(crate) fn earliest_purge_ms(cx: &Context<'_>) -> u64 {
+    let is_complete = cx.loader.awaited(Reader::Expiry).is_empty() && cx.repairs.corrupt.is_empty();
+    if is_complete { cx.partitions.expiring.earliest_ms().unwrap_or(u64::MAX) } else { 0 }
+}
+
 fn purge_token(cx: &mut Context<'_>, token: Token) {
     if !cx.clocks.check.allows_purge(cx.now) {
         return cx.partitions.expiring.schedule(token, 0);
