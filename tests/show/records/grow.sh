@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The README's "Real nodes" with the records of packages.py: import into one node, start two
+# A cluster that grows, with the records of packages.py: import into one node, start two
 # more with one seed each, wait, delete the first node, and export the same bytes from the others.
 set -euo pipefail
 source "$(dirname "$0")/../../harness/lib.sh"
