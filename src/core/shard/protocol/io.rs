@@ -159,7 +159,7 @@ pub struct Recovered {
     pub stamps: Vec<(Token, Stamp)>,
     /// Expiry times by token, in milliseconds since the Unix epoch.
     pub expiring: Vec<(Token, u64)>,
-    /// Fenced request ids, as keys of [`REFUSED_BUCKET`].
+    /// Fenced request ids, as keys of [`REFUSED_BUCKET`](super::REFUSED_BUCKET).
     pub refused: Vec<Key>,
     /// Whether the log still holds every request id that was ever written to it.
     pub is_complete: bool,

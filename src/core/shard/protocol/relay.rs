@@ -23,9 +23,9 @@ pub struct Relay {
 /// What the holders merge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Payload {
-    /// As in [`Message::Replicate`].
+    /// As in `Message::Replicate`.
     Items(Vec<ReplicaItem>, Cause),
-    /// As in [`Message::ReplicateBatch`]. All its partitions have the same holders.
+    /// As in `Message::ReplicateBatch`. All its partitions have the same holders.
     Batch(Vec<(PartitionId, ReplicaItem)>),
 }
 

@@ -111,7 +111,7 @@ pub(crate) fn has_ttl(op: &Op) -> bool {
     matches!(op, Op::Expire { .. }) || op.expiry() != Expiry::Never
 }
 
-/// Whether a command is one that [`begin`] serves in a convergent bucket.
+/// Whether a command reads the members of a collection, which needs no log if that is convergent.
 pub(crate) fn reads_members(command: &Command) -> bool {
     matches!(
         command,
