@@ -15,7 +15,7 @@ pub(super) struct Version {
 }
 
 impl Version {
-    /// The version of an entry that has been through [`replace_value_by_digest`].
+    /// The version of an entry that has been through `replace_value_by_digest`.
     pub(super) fn of(entry: Entry) -> Self {
         Self { dot: entry.dot, expiry_ms: entry.expiry_ms, digest: entry.payload }
     }

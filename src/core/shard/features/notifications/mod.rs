@@ -68,7 +68,7 @@ impl Notifier {
         self.expiries.as_ref().map_or(0, Expiries::memory_bytes)
     }
 
-    /// Queues the events that [`announce`] was given.
+    /// Queues the events that `key_events::announce` was given.
     pub(crate) fn on_acknowledged(
         &mut self,
         cx: &Context<'_>,
