@@ -181,7 +181,7 @@ impl Ownership {
         if let Some(last) = self.minted.remove(&id) {
             partition.resume_minting(last);
         }
-        self.last_clocks.remove(&id);
+        partition.former_clock = self.last_clocks.remove(&id).filter(|_| !is_complete);
         cx.partitions.own(partition);
         undo::open(cx, id);
         self.unrecovered.push(id);

@@ -82,6 +82,9 @@ pub(crate) struct Partition {
     tombstones: BTreeMap<Actor, BTreeSet<(u64, Token)>>,
     /// While rebuilding: the tokens written since the data loss.
     renewed: BTreeSet<Token>,
+    /// While rebuilding a partition that this process gave up intact: its clock at that time, which
+    /// completes the contexts of the records that are left from then.
+    pub(crate) former_clock: Option<PartitionClock>,
     /// While rebuilding: keys with a version that has lost its context and that the sender of a
     /// merged object did not know. Only another replica can say what that version replaced. A
     /// comparison adds the keys on which its sources differ although no clock shows it.
@@ -201,8 +204,14 @@ impl Partition {
         // A context that covers its own siblings was stored whole, as during a rebuild.
         let is_whole =
             |it: &Object| !it.entries.is_empty() && it.dots().all(|dot| it.ctx.covers(dot));
-        if self.has_lost_context(token) && !is_whole(&stored) {
-            stored.ctx = VersionVector::new();
+        if self.has_lost_context(token) {
+            // An absent record may have been purged since, and only the log spreads its own writes.
+            let has_plain_value = stored.dots().any(|dot| !dot.actor.is_log());
+            if let Some(clock) = self.former_clock.as_ref().filter(|_| has_plain_value) {
+                stored = fill(stored, clock);
+            } else if !is_whole(&stored) {
+                stored.ctx = VersionVector::new();
+            }
         }
         let object = match self.state {
             State::Ready => fill(stored, &self.clock),
@@ -262,6 +271,7 @@ impl Partition {
         self.dot_log.mark_incomplete();
         self.state = State::Ready;
         self.renewed.clear();
+        self.former_clock = None;
         self.has_orphans = false;
     }
 

@@ -87,6 +87,23 @@ fn a_sibling_that_returns_in_a_rebuild_becomes_an_event() {
     assert!(rebuilt.absorb(Some(event.object), item, false).is_none());
 }
 
+#[test]
+fn a_former_owner_that_regains_a_partition_knows_what_its_values_replaced() {
+    let [older, newer] = [1, 2].map(|tag| Dot { actor: Actor::new(NodeTag(tag), 1), seq: 1 });
+    let mut clock = PartitionClock::new();
+    clock.add(older);
+    clock.add(newer);
+    let merged = |stored| {
+        let former_clock = Some(clock.clone());
+        let mut regained = Partition { state: State::Rebuilding, former_clock, ..ready(7) };
+        let theirs = Object { ctx: [older].into_iter().collect(), ..Object::of_event(older) };
+        let item = ReplicaItem::of_state(Key::plain("k"), theirs);
+        regained.absorb(Some(stored), item, false).expect("news").object.dots().collect::<Vec<_>>()
+    };
+    assert_eq!(merged(Object::of_event(newer)), [newer]);
+    assert_eq!(merged(Object::default()), [older], "a purged record is no delete");
+}
+
 /// An event that arrives out of order lies above the clock's base. A replica whose dot log could
 /// not single out a key's events omitted it, and the session forgot it.
 #[test]
