@@ -27,8 +27,10 @@ pub const LEVEL_2: u32 = 2;
 pub(crate) const LEVEL_3: u32 = 3;
 /// The feature level that adds retired actors, and reports of replicas that are behind.
 pub(crate) const LEVEL_4: u32 = 4;
+/// The feature level that changes how replicas merge, compare and remove versions.
+pub(crate) const LEVEL_5: u32 = 5;
 /// The newest level that this version reads. New clusters start at it.
-pub const LEVEL_MAX: u32 = LEVEL_4;
+pub const LEVEL_MAX: u32 = LEVEL_5;
 
 /// The fields of a layout that exist from feature level 2 on. A level-1 layout has the default.
 ///

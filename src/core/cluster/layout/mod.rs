@@ -289,6 +289,11 @@ pub impl Layout {
         self.feature_level >= super::LEVEL_4
     }
 
+    /// The same for level 5, which the fourth release cannot read.
+    fn has_level_5(&self) -> bool {
+        self.feature_level >= super::LEVEL_5
+    }
+
     fn is_converting(&self, bucket: BucketId) -> bool {
         self.conversion(bucket).is_some()
     }

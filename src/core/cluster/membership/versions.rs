@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use super::links::Links;
 use crate::causality::NodeId;
 use crate::cluster::message::CODE_UPGRADE_NEEDED;
-use crate::cluster::{Context, Hello, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_MAX, Refusal};
+use crate::cluster::{
+    Context, Hello, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5, LEVEL_MAX, Refusal,
+};
 
 /// The highest feature level of a node whose newest peer protocol has this version.
 fn level_of_protocol(protocol: u8) -> u32 {
@@ -18,7 +20,8 @@ fn level_of_protocol(protocol: u8) -> u32 {
         ..=1 => LEVEL_1,
         2 => LEVEL_2,
         3 => LEVEL_3,
-        4.. => LEVEL_4,
+        4 => LEVEL_4,
+        5.. => LEVEL_5,
     }
 }
 

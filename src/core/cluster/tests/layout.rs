@@ -47,7 +47,7 @@ fn level_2_appends_to_the_bytes_of_level_1() {
 fn an_invalid_layout_is_not_decoded() {
     let corruptions: [Corruption; 11] = [
         ("level 0", |layout| layout.feature_level = 0),
-        ("a level of the future", |layout| layout.feature_level = 5),
+        ("a level of the future", |layout| layout.feature_level = crate::cluster::LEVEL_MAX + 1),
         ("epoch 0", |layout| layout.epoch = 0),
         ("a ring of three", |layout| {
             layout.partitions = 3;

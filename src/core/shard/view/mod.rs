@@ -222,6 +222,10 @@ impl ShardView {
         self.layout().is_some_and(Layout::has_level_4)
     }
 
+    pub(crate) fn has_level_5(&self) -> bool {
+        self.layout().is_some_and(Layout::has_level_5)
+    }
+
     /// A request as a [`Message::Settled`], if that `is_needed` and every node understands it.
     pub(crate) fn settled_if(&self, is_needed: bool, request: Message) -> Message {
         if is_needed && self.has_level_4() { Message::Settled(Box::new(request)) } else { request }
