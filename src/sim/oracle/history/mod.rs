@@ -12,6 +12,7 @@ mod deletions;
 mod dots;
 mod expiry;
 mod forged;
+pub(super) mod levels;
 mod lying_disk;
 mod previous;
 mod quorum_writes;
@@ -127,6 +128,8 @@ pub struct History {
     /// Whether every replica set has one member, so that batches are isolated from the first read
     /// on.
     pub(crate) has_single_replicas: bool,
+    /// `None` if the cluster began at the newest feature level.
+    pub(crate) old_level: Option<levels::OldLevel>,
     /// Writes with a request id, under which they may be retried.
     named: BTreeMap<WriteId, RequestId>,
     /// Writes that only change an expiry, by request id, since their value does not identify them.
