@@ -346,6 +346,11 @@ bugs! {
     ExpireRewritesParts = "expire-rewrites-parts",
     /// An EXPIRE does not name the origin of its value, and revives it after a cut. X3.
     RenewalRevives = "renewal-revives",
+    /// The loser of two plain writes returns when the winner expires. K1.
+    LoserOutlivesExpiry = "loser-outlives-expiry",
+    /// A replica stores a removal that no event accounts for, and mints none, so the result depends
+    /// on the order of merges. C1.
+    RemovalWithoutEvent = "removal-without-event",
     /// A value is purged although a site that is cut off may have extended it. X3.
     PurgeIgnoresSites = "purge-ignores-sites",
     /// A delete at `local` never uses the log, so a write that overlaps it undoes it. X3.

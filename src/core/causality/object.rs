@@ -13,13 +13,9 @@ use serde::{Deserialize, Serialize};
 use super::{Dot, PartitionClock, VersionVector};
 use crate::causality::ActorExt;
 use crate::limits::RETRY_MARKERS_MAX;
-use crate::planted::{Bug, ExtraBug, planted};
+use crate::planted::{Bug, planted};
 use crate::time::Hlc;
 
-/// How the `path` of an overwrite begins: a value with a TTL, written without a context where plain
-/// and conditional writes are put into one order. A value from the log that loses against it is
-/// ordered before it. That loser is never shown, and expires with the overwrite.
-const OVERWRITE: &[u8] = &[0];
 /// The lowest `tag` of a part: an entry that makes one convergent value together with the others.
 pub(crate) const PART_TAG_MIN: u8 = 64;
 /// About what a part takes on disk or in a message besides its path and payload, in bytes.
@@ -39,8 +35,8 @@ pub struct Entry {
     pub rid: u64,
     /// Kind of value; 0 = plain register.
     pub tag: u8,
-    /// The position inside a composite value. For a plain register it is empty, or one zero byte if
-    /// the register hides the conditional writes that lose against it, even after it expires.
+    /// The position inside a composite value. For a plain register it is empty, or one byte that
+    /// says which of the values that lose against it are gone when it expires.
     /// After a change of expiry it may also name the write that the value came from.
     pub path: Bytes,
     /// The value itself.
@@ -104,13 +100,6 @@ impl Entry {
         (self.hlc, self.dot)
     }
 
-    /// Makes this an [overwrite](OVERWRITE), if it has an expiry.
-    pub(crate) fn mark_as_overwrite(&mut self) {
-        if self.expiry_ms != 0 && !planted(ExtraBug::LogLoserOutlivesExpiry) {
-            self.path = Bytes::from_static(OVERWRITE);
-        }
-    }
-
     /// The fingerprint that distinguishes this value from an equal one: that of its request id, or
     /// else of its dot. An expiry change reuses it, so concurrent changes at two leaders leave one
     /// visible value.
@@ -125,7 +114,7 @@ impl Entry {
     }
 
     /// Whether both are the same value: attempts of one request, or copies that differ in expiry.
-    fn is_copy_of(&self, other: &Self) -> bool {
+    pub(super) fn is_copy_of(&self, other: &Self) -> bool {
         self.is_attempt_of(other.fingerprint(), &other.payload)
             || other.is_attempt_of(self.fingerprint(), &self.payload)
             || self.payload == other.payload && (self.renames(other) || other.renames(self))
@@ -139,9 +128,14 @@ impl Entry {
 
 #[easy_ext::ext(EntryExt)]
 pub impl Entry {
-    /// Whether this is an [overwrite](OVERWRITE) that hides `other`.
+    /// Whether this is an overwrite that hides `other` at all times (`overwrite.rs`).
     fn overwrites(&self, other: &Self) -> bool {
-        other.dot.actor.is_log() && self.path.starts_with(OVERWRITE) && self.rank() > other.rank()
+        other.dot.actor.is_log() && self.outlasts(other)
+    }
+
+    /// Whether this is an overwrite at whose expiry `other` is gone too.
+    fn outlasts(&self, other: &Self) -> bool {
+        self.rank() > other.rank() && self.overwrite().applies(self, other)
     }
 
     /// Whether it goes with the value whose expiry it has changed (`renewal.rs`).
@@ -188,14 +182,7 @@ impl Object {
     /// The siblings that have neither expired at `unix_ms` nor been overwritten.
     pub(crate) fn live(&self, unix_ms: u64) -> impl Iterator<Item = &Entry> + Clone {
         let is_present = self.has_parts().then(|| self.is_present(unix_ms));
-        self.values().filter(move |it| {
-            is_present.unwrap_or_else(|| !it.is_expired(unix_ms) && !self.is_overwritten(it))
-        })
-    }
-
-    /// Whether a sibling is hidden by an [overwrite](OVERWRITE).
-    fn is_overwritten(&self, entry: &Entry) -> bool {
-        entry.dot.actor.is_log() && self.entries.iter().any(|other| other.overwrites(entry))
+        self.values().filter(move |it| is_present.unwrap_or_else(|| self.is_live(it, unix_ms)))
     }
 
     /// Whether its entries make one convergent value, instead of being rivals.
@@ -244,7 +231,7 @@ impl Object {
         }
         let expired: Vec<Entry> =
             self.entries.extract_if(.., |it| it.is_expired(unix_ms)).collect();
-        self.entries.retain(|entry| !expired.iter().any(|other| other.overwrites(entry)));
+        self.entries.retain(|entry| !expired.iter().any(|other| other.outlasts(entry)));
     }
 
     /// The dots of the siblings, in order.
@@ -302,18 +289,14 @@ pub fn strip(mut object: Object, clock: &PartitionClock) -> Object {
 
 /// Merges two objects. Commutative, associative and idempotent; linear in their total size.
 ///
-/// A sibling survives if both sides have it, or if the side that lacks it has never seen it.
-/// Attempts of the same request also survive, and are deduplicated only for display: if one replica
-/// dropped an attempt while another never held both, they would have equal clocks and different
-/// objects. All attempts are dropped once a retry marker shows that their request was deleted or
-/// replaced (`retry.rs`). The latter alone can depend on the order of merges, so a replica that
-/// stores such a result gives it a dot.
+/// A sibling survives if both sides have it, or if the side that lacks it has never seen it, unless
+/// a retry marker says that its request was deleted. Attempts of the same request are deduplicated
+/// only for display. Each object's context must cover its own siblings.
 #[must_use]
 pub fn merge(left: &Object, right: &Object) -> Object {
     let mut entries = Vec::with_capacity(left.entries.len().max(right.entries.len()));
     let (mut ours, mut theirs) = (left.entries.iter().peekable(), right.entries.iter().peekable());
-    let is_new_to =
-        |side: &Object, it: &Entry| !side.ctx.covers(it.dot) && !side.has_removed_origin(it);
+
     loop {
         let order = match (ours.peek(), theirs.peek()) {
             (Some(our), Some(their)) => our.dot.cmp(&their.dot),
@@ -322,8 +305,8 @@ pub fn merge(left: &Object, right: &Object) -> Object {
             (None, None) => break,
         };
         let kept = match order {
-            Ordering::Less => ours.next().filter(|entry| is_new_to(right, entry)),
-            Ordering::Greater => theirs.next().filter(|entry| is_new_to(left, entry)),
+            Ordering::Less => ours.next().filter(|entry| !right.ctx.covers(entry.dot)),
+            Ordering::Greater => theirs.next().filter(|entry| !left.ctx.covers(entry.dot)),
             Ordering::Equal => theirs.next().and(ours.next()),
         };
         entries.extend(kept.cloned());
@@ -335,8 +318,7 @@ pub fn merge(left: &Object, right: &Object) -> Object {
     let mut ctx = left.ctx.clone();
     ctx.join(&right.ctx);
     if ctx.has_retry_markers() {
-        let is_replaced = |it: &Entry| left.has_replaced(it, right) || right.has_replaced(it, left);
-        entries.retain(|entry| !ctx.deletes(entry) && !is_replaced(entry));
+        entries.retain(|entry| !ctx.deletes(entry));
     }
     Object { entries, ctx }
 }

@@ -19,7 +19,7 @@
 use bytes::Bytes;
 
 use super::renewal::encode_dot;
-use super::{Dot, Entry, Object, PART_TAG_MIN};
+use super::{Dot, Entry, EntryExt, Object, PART_TAG_MIN};
 
 pub(crate) const EXPIRY_TAG: u8 = PART_TAG_MIN + 4;
 pub(crate) const RESET_TAG: u8 = PART_TAG_MIN + 5;
@@ -67,7 +67,8 @@ impl Object {
     /// expiry of its key when it was written, which counts if a delete has taken the rest.
     pub(crate) fn joint_expiry_ms(&self) -> u64 {
         let expiries = || self.entries.iter().filter(|entry| entry.tag == EXPIRY_TAG);
-        let of_strings = self.strings().map(|string| {
+        let is_loser = |string: &Entry| self.strings().any(|it| it.outlasts(string));
+        let of_strings = self.strings().filter(|it| !is_loser(it)).map(|string| {
             latest(expiries().filter(|expiry| expiry.has_seen(string.dot))).unwrap_or(string)
         });
         let decisive = latest(of_strings).or_else(|| latest(expiries()));

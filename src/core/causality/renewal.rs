@@ -11,9 +11,6 @@
 use super::{Actor, Dot, Entry, Object};
 use crate::planted::{ExtraBug, planted};
 
-/// The first byte of the `path` of a renewal that is no overwrite. The origin follows it.
-const NO_OVERWRITE: u8 = 1;
-
 impl Entry {
     /// The dot under which its value was first written, if it is a renewal.
     pub(crate) fn origin(&self) -> Option<Dot> {
@@ -33,8 +30,7 @@ impl Entry {
     }
 
     pub(crate) fn set_origin(&mut self, origin: Dot) {
-        let first = [self.path.first().copied().unwrap_or(NO_OVERWRITE)];
-        self.path = [first.as_slice(), &encode_dot(origin)].concat().into();
+        self.path = [self.overwrite().encoded(), &encode_dot(origin)].concat().into();
     }
 }
 
@@ -62,7 +58,7 @@ pub(super) fn encode_dot(Dot { actor, seq }: Dot) -> [u8; 16] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causality::{merge, put};
+    use crate::causality::{put, reconcile};
     use crate::time::Hlc;
 
     /// `held` after a write by `leader`, which has an origin if it is a renewal.
@@ -78,12 +74,12 @@ mod tests {
         let first = written(&Object::default(), 1, Some("old"), None);
         let renewed = |held, leader| written(held, leader, Some("old"), first.dots().next());
         let (one, other) = (renewed(&first, 2), renewed(&first, 3));
-        assert_eq!(merge(&one, &other).entries.len(), 2);
-        assert_eq!(merge(&first, &renewed(&one, 2)).entries.len(), 1);
+        assert_eq!(reconcile(&one, &other).entries.len(), 2);
+        assert_eq!(reconcile(&first, &renewed(&one, 2)).entries.len(), 1);
         for (seen, value) in [(&first, None), (&one, None), (&first, Some("new"))] {
             let removed = written(seen, 4, value, None);
-            assert_eq!(merge(&merge(&one, &other), &removed).entries, removed.entries);
-            assert_eq!(merge(&one, &merge(&removed, &other)).entries, removed.entries);
+            assert_eq!(reconcile(&reconcile(&one, &other), &removed).entries, removed.entries);
+            assert_eq!(reconcile(&one, &reconcile(&removed, &other)).entries, removed.entries);
         }
     }
 
@@ -97,14 +93,14 @@ mod tests {
             renewed.ctx.raise(Actor(other_leader), 1);
             renewed
         });
-        assert_eq!(merge(&one, &other).entries.len(), 2);
+        assert_eq!(reconcile(&one, &other).entries.len(), 2);
 
         let mut renamed = other.clone();
         renamed.ctx.add_retry_marker(other.entries[0].name().unwrap());
         renamed.entries[0].rid = renamed.renewed_fingerprint(&other.entries[0]);
-        assert!(merge(&one, &renamed).entries.contains(&renamed.entries[0]));
+        assert!(reconcile(&one, &renamed).entries.contains(&renamed.entries[0]));
 
         let deleted = written(&other, 2, None, None);
-        assert!(merge(&one, &deleted).entries.is_empty());
+        assert!(reconcile(&one, &deleted).entries.is_empty());
     }
 }

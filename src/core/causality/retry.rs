@@ -8,7 +8,7 @@
 //!
 //! A marker is a dot whose actor is the name and which has two events, `RETRIED` and then
 //! `DELETED`. Markers are thus joined, stored and sent like any context entry, and no clock ever
-//! covers one. `shard/dedup/retry_markers.rs` describes their garbage collection.
+//! covers one. `partition/retry_markers.rs` describes their garbage collection.
 //!
 //! Only deletes and the log flag markers. If every write did, two requests applied in opposite
 //! orders on two replicas would remove each other and leave nothing. But an object with a marker
@@ -231,7 +231,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::causality::{merge, put};
+    use crate::causality::{put, reconcile};
     use crate::time::Hlc;
 
     /// `held` after `leader` has overwritten it with a retry of the request `rid`.
@@ -252,7 +252,7 @@ mod tests {
     fn replacing_one_value_leaves_another_with_the_same_request_id() {
         let first = retried(&Object::default(), 1, 7, "first");
         let other = retried(&Object::default(), 2, 7, "other");
-        let merged = merge(&merge(&first, &other), &retried(&other, 2, 8, "later"));
+        let merged = reconcile(&reconcile(&first, &other), &retried(&other, 2, 8, "later"));
         let values: Vec<_> = merged.entries.iter().map(|it| &it.payload).collect();
         assert_eq!(values, ["first", "later"]);
     }
@@ -263,8 +263,8 @@ mod tests {
         let [n1, n2, n3] = [1, 2, 3].map(|tag| tag << 32);
         let one = retried(&retried(&Object::default(), n1, 7, "b"), n1, 8, "c");
         let other = retried(&retried(&Object::default(), n2, 8, "c"), n2, 7, "b");
-        let one = merge(&one, &retried(&Object::default(), n3, 9, "concurrent"));
-        for merged in [merge(&one, &other), merge(&other, &one)] {
+        let one = reconcile(&one, &retried(&Object::default(), n3, 9, "concurrent"));
+        for merged in [reconcile(&one, &other), reconcile(&other, &one)] {
             let values: Vec<_> = merged.entries.iter().map(|it| &it.payload).collect();
             assert_eq!(values, ["b", "concurrent"]);
         }
@@ -286,8 +286,8 @@ mod tests {
     fn a_delete_removes_all_attempts_in_any_merge_order() {
         let [one, other] = [1, 2].map(|leader| retried(&Object::default(), leader, 5, "v"));
         let gone = deleted(other.clone());
-        let attempts_first = merge(&merge(&one, &other), &gone);
-        assert_eq!(attempts_first, merge(&merge(&gone, &one), &other));
+        let attempts_first = reconcile(&reconcile(&one, &other), &gone);
+        assert_eq!(attempts_first, reconcile(&reconcile(&gone, &one), &other));
         assert_eq!(attempts_first.entries, []);
     }
 
@@ -296,9 +296,9 @@ mod tests {
         let gone = deleted(retried(&Object::default(), 1, 5, "v"));
         for (rid, value, left) in [(5, "v", 0), (6, "v", 1), (5, "w", 1), (5, "", 1)] {
             let mut other = retried(&Object::default(), 2, rid, value);
-            assert_eq!(merge(&gone, &other).entries.len(), left, "{rid} {value}");
+            assert_eq!(reconcile(&gone, &other).entries.len(), left, "{rid} {value}");
             other.entries.iter_mut().for_each(Entry::leave_out_value);
-            assert_eq!(merge(&gone, &other).entries.len(), left, "{rid} {value}, left out");
+            assert_eq!(reconcile(&gone, &other).entries.len(), left, "{rid} {value}, left out");
         }
     }
 
@@ -309,7 +309,7 @@ mod tests {
         for side in [&mut here, &mut there] {
             side.delete_attempts(|_| false, &VersionVector::new());
         }
-        assert_eq!(merge(&here, &there).entries.len(), 2);
+        assert_eq!(reconcile(&here, &there).entries.len(), 2);
     }
 
     #[test]
@@ -317,7 +317,7 @@ mod tests {
         let [one, read] = [1, 2].map(|leader| retried(&Object::default(), leader, 5, "v"));
         let mut at_leader = Object::default();
         at_leader.delete_attempts(|_| false, &read.cover());
-        assert_eq!(merge(&at_leader, &one).entries, []);
+        assert_eq!(reconcile(&at_leader, &one).entries, []);
     }
 
     #[test]

@@ -3,9 +3,9 @@
 //! Invariant K1: the replies and the final state of each key match a serial order that respects
 //! real time. Two kinds of write may take effect late. One of unknown outcome may do so at any
 //! time, except that the log must have finished it once all nodes have been healthy for
-//! [`PENDING_US`]. And a plain write returns if it lost against a concurrent plain write that then
-//! expired (docs/anomalies.md). While clocks disagree on that expiry, nodes may show either write,
-//! which is counted as an exemption.
+//! [`PENDING_US`]. And below feature level 5, a plain write returns if it lost against a concurrent
+//! plain write that then expired. While clocks disagree on that expiry, nodes may show either
+//! write, which is counted as an exemption.
 //!
 //! Racers start together in bursts, and move on to new keys often, which keeps histories short.
 //!
@@ -63,6 +63,8 @@ pub(super) struct Races {
     pending: Vec<(RaceKey, usize, u64)>,
     /// The values that were written outside the log.
     plain: BTreeSet<Bytes>,
+    /// When the last call began that a node below feature level 5 may have executed.
+    below_level_5_us: u64,
     /// The final reads that have not succeeded and are not under way.
     last_reads: Vec<Operation>,
     is_finished: bool,
@@ -141,7 +143,7 @@ impl Races {
         }
     }
 
-    /// If a call is a plain `SET`: the values of the concurrent ones that have a brief TTL.
+    /// If a call is a plain `SET`: the values of the concurrent ones that it may outlive.
     fn winners<'a>(&'a self, key: RaceKey, call: &'a Call) -> impl Iterator<Item = u64> + 'a {
         let is_plain = move |value: u64| self.plain.contains(value.to_string().as_bytes());
         self.calls[&key].iter().filter_map(move |other| {
@@ -151,7 +153,12 @@ impl Races {
                 return None;
             };
             let overlaps = other.began_us <= call.ended_us && call.began_us <= other.ended_us;
-            (overlaps && winner != value && is_plain(winner) && is_plain(value)).then_some(winner)
+            (overlaps
+                && other.began_us <= self.below_level_5_us
+                && winner != value
+                && is_plain(winner)
+                && is_plain(value))
+            .then_some(winner)
         })
     }
 
@@ -211,6 +218,9 @@ impl Races {
         let (began_us, label) = (io.env.now_us, format!("n{} {:?}", via + 1, operation.form));
         let call =
             Call { commands, began_us, ended_us: began_us, outcome: Outcome::Unknown, role, label };
+        if !io.truth.history.has_level_since(5, began_us) {
+            self.below_level_5_us = began_us;
+        }
         self.racers[racer].sent = Some((operation, call));
     }
 

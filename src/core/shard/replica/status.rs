@@ -72,7 +72,7 @@ impl Duty {
                 (&[Rebuilding, Starting], &[])
             }
             Self::ServeFeed => (&[Rebuilding, Starting], &[Stalled]),
-            Self::SpreadRemoval => (&[Rebuilding, Starting, NoActor], &[]),
+            Self::SpreadRemoval => (&[Rebuilding, Starting, NoActor, Outdated], &[]),
             Self::StoreValues => (&[DiskFull, MemoryFull], &[]),
             Self::LeadWrite => (&[Rebuilding, NoActor, Outdated], &[Stalled]),
             Self::JudgeExpiry => (&[SuspectClock], &[]),

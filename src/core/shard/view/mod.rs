@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::api::{Concurrent, Fault, Merge, Mode};
-use crate::causality::NodeId;
+use crate::causality::{NodeId, Overwrite};
 use crate::cluster::{Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, Phase, View};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::shard::protocol::{Message, Nack, describe_refusal, overloaded};
@@ -200,6 +200,17 @@ impl ShardView {
             && !self.is_linearizable(key.bucket)
             && !self.is_convergent(key.bucket)
             && !self.keeps_losers(key)
+    }
+
+    /// The losers that expire with a plain write of a key, unless it keeps them.
+    pub(crate) fn overwrite(&self, key: &Key) -> Overwrite {
+        if self.has_level_5() && !key.bucket.is_internal() {
+            Overwrite::AllValues
+        } else if self.orders_writes(key) {
+            Overwrite::LogValues
+        } else {
+            Overwrite::None
+        }
     }
 
     pub(crate) fn has_renewals(&self) -> bool {

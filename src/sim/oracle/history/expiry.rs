@@ -46,7 +46,7 @@ impl History {
     }
 
     /// Treats a value from the log as expired once it loses against a concurrent overwrite, which
-    /// is ordered after it. `new` may be either of the two.
+    /// is ordered after it. A plain loser expires with the overwrite. `new` may be either of the two.
     pub(super) fn expire_overwritten(&mut self, key: &Key, new: &Entry) {
         let Some((facts, home)) = self.keys.get(key).and_then(|it| Some((it, it.home?))) else {
             return;
@@ -55,10 +55,18 @@ impl History {
         let is_concurrent = |winner: &Entry, loser: &Entry| {
             self.events.get(&(home, winner.dot)).is_some_and(|it| !it.past.contains(&loser.dot))
         };
-        let hidden = pairs
-            .filter(|(winner, loser)| winner.overwrites(loser) && is_concurrent(winner, loser));
-        for dot in hidden.map(|(_, loser)| loser.dot).collect::<Vec<_>>() {
-            self.end((home, dot));
+        let losers: Vec<(Dot, u64)> = pairs
+            .filter(|(winner, loser)| winner.outlasts(loser) && is_concurrent(winner, loser))
+            .map(|(winner, loser)| {
+                (loser.dot, if winner.overwrites(loser) { 0 } else { winner.expiry_ms })
+            })
+            .collect();
+        for (dot, at_ms) in losers {
+            if at_ms <= self.unix_ms {
+                self.end((home, dot));
+            } else {
+                self.ends.entry(at_ms).or_default().push((home, dot));
+            }
         }
     }
 

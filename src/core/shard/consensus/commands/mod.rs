@@ -102,7 +102,7 @@ pub(super) fn show(workspace: &Workspace, object: &Object) -> Read {
     Read {
         context: encode_context(workspace.partition, &object.cover()).into(),
         vector_clock: object.vector_clock(),
-        ..Read::of(object.shown().into_iter().cloned().collect(), None)
+        ..Read::of(object.siblings(), None)
     }
 }
 

@@ -19,7 +19,7 @@ use super::deletions::Deletions;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Head;
 use crate::api::{Fault, collection};
-use crate::causality::{Dot, Entry, Object, VersionVector, backdated};
+use crate::causality::{Dot, Entry, Object, Overwrite, VersionVector, backdated};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId, fold};
 use crate::limits::COLLECTION_PAGE_BYTES;
@@ -302,7 +302,13 @@ impl Workspace {
     }
 
     /// Stores an entry under the next dot.
-    fn set_entry(&mut self, key: &Key, entry: Entry) -> Dot {
+    fn set_entry(&mut self, key: &Key, mut entry: Entry) -> Dot {
+        if self.meets_plain_writes
+            && !key.bucket.is_internal()
+            && self.layout.as_deref().is_some_and(Layout::has_level_5)
+        {
+            entry.mark_as(Overwrite::AllValues);
+        }
         let entry = Some(entry).filter(|entry| !entry.is_expired(self.unix_ms));
         self.adds |= entry.is_some();
         self.bytes += key.bytes.len() + entry.as_ref().map_or(0, |entry| entry.payload.len());

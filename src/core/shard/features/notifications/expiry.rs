@@ -82,7 +82,11 @@ fn absent_at_ms(object: &Object) -> Option<u64> {
         return object.expiries().next();
     }
     let never = |expiry_ms| if expiry_ms == 0 { u64::MAX } else { expiry_ms };
-    object.live(0).map(|entry| never(entry.expiry_ms)).max().filter(|&at_ms| at_ms != u64::MAX)
+    object
+        .live(0)
+        .map(|entry| never(object.expiry_ms_of(entry)))
+        .max()
+        .filter(|&at_ms| at_ms != u64::MAX)
 }
 
 fn expiries(notifier: &mut Notifier, unix_ms: u64) -> Option<&mut Expiries> {

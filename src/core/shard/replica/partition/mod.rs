@@ -12,7 +12,10 @@ pub(crate) mod doubt;
 pub(crate) mod dropped;
 mod expired;
 pub(crate) mod expiry;
+#[cfg(test)]
+mod laws;
 pub(crate) mod owned;
+mod removals;
 mod retry_markers;
 pub(crate) mod schedule;
 pub(crate) mod stability;
@@ -28,7 +31,7 @@ use super::{Condition, Duty, Record};
 use crate::api::Cause;
 use crate::causality::{
     Actor, ActorExt, Dot, Dots, Entry, NodeId, Object, PartitionClock, VersionVector, fill,
-    fill_from_siblings, merge, strip,
+    fill_from_siblings, reconcile, strip,
 };
 use crate::hash::{Key, PartitionId, Token};
 use crate::marks::sometimes;
@@ -39,6 +42,7 @@ use dot_log::DotLog;
 use doubt::Doubt;
 use dropped::DroppedHeads;
 use expiry::Horizon;
+use removals::{Merge, purge_needs_event};
 use retry_markers::RetryMarkers;
 use stability::Stability;
 use undo::UndoLog;
@@ -322,8 +326,11 @@ impl Partition {
         let ReplicaItem { key, object, mut dots, stamp } = item;
         let is_corrupt = stored.is_none();
         let held = self.held_against(&key, stored, &object);
-        let mut merged =
-            if planted(Bug::ReplicaOverwrites) { object.clone() } else { merge(&held, &object) };
+        let mut merged = if planted(Bug::ReplicaOverwrites) {
+            object.clone()
+        } else {
+            reconcile(&held, &object)
+        };
         if self.has_lost_context(key.token) && held.dots().any(|dot| !object.ctx.covers(dot)) {
             self.unconfirmed.insert(key.clone());
             self.revived.extend((!missing(&merged, &held).is_empty()).then(|| key.clone()));
@@ -357,11 +364,7 @@ impl Partition {
         sometimes!("a rebuilding replica merged a write", !self.may(Duty::ServeReads));
         let removed = missing(&held, &merged);
         self.dropped.note(&key, &held.entries, &merged.entries);
-        // Anti-entropy would not spread this removal if it brings no new dot. The same holds if the
-        // key's context already covered the new dots: other replicas may have them and the sibling.
-        let is_claimed = |dot: &Dot| !dot.actor.is_log() && held.ctx.covers(*dot);
-        let is_silent_removal = names_dots && !removed.is_empty() && dots.iter().all(is_claimed)
-            || may_extend_purged(&held, &object, &dots);
+
         for &dot in &dots {
             self.clock.add(dot);
             if Some(dot.actor) == self.actor {
@@ -370,24 +373,10 @@ impl Partition {
                 self.minted = self.minted.max(dot.seq);
             }
         }
-        let drops_attempt =
-            drops_attempt(&held, &object, &dots) || replaces_attempt(&held, &object);
-        // A forged context covers events in advance, and only their leader keeps such a value.
-        let is_forged_away = |dot: Dot| {
-            let covered = held.ctx.get(dot.actor);
-            covered > dot.seq
-                && covered > self.clock.highest_of(dot.actor)
-                && covered <= object.ctx.get(dot.actor)
-        };
-        let drops_forged = object.dots().any(|dot| dots.contains(&dot) && is_forged_away(dot));
-        if (drops_attempt || drops_forged || is_silent_removal || is_revived)
-            && self.may(Duty::SpreadRemoval)
-        {
-            sometimes!("a retry marker deleted a leftover attempt", drops_attempt);
-            // Other replicas may still hold the sibling: they have collected the retry marker, or
-            // the sender lost data after it sent this and gave the sibling back to all of them. A
-            // new dot makes anti-entropy send them this change until they have it.
-            dots.push(self.next_dot());
+        let new_dots = names_dots.then_some(dots.as_slice());
+        let merge = Merge { held: &held, sent: &object, merged: &merged, new_dots };
+        if is_revived || merge.needs_event(&removed, &self.clock) {
+            dots.extend(self.removal_event());
             dots.sort_unstable();
         }
         let object = match self.state {
@@ -425,17 +414,6 @@ impl Partition {
         }
     }
 
-    /// Gives a key a new event if this replica has removed a version that `theirs` holds or names.
-    /// After a loss of data, the event of that removal may be in no clock.
-    pub(crate) fn reissue_removal(&self, stored: &Object, theirs: &mut ReplicaItem) {
-        let held = self.filled(theirs.key.token, stored.clone());
-        let is_removed = theirs.object.dots().any(|dot| held.supersedes(dot))
-            || theirs.dots.iter().any(|&dot| held.supersedes(dot));
-        if is_removed && self.may(Duty::LeadWrite) {
-            theirs.dots.extend(self.actor.map(|actor| Dot { actor, seq: self.minted + 1 }));
-        }
-    }
-
     /// The key's record without the values that had expired by a horizon, and without the context
     /// that the clock now covers; `None` if there is nothing to remove. The clock also covers the
     /// removed values, so other replicas cannot bring them back. It may mint a dot, so a record
@@ -465,14 +443,8 @@ impl Partition {
             !removed.is_empty() && !object.entries.is_empty()
         );
         let cause = if removed.is_empty() { Cause::Notes } else { Cause::Expiry };
-        // A loser that goes with an expired overwrite has not expired itself. A replica that got it
-        // after purging the overwrite would keep it, so a new dot makes anti-entropy remove it.
-        let is_loser =
-            |entry: &Entry| !entry.is_expired(unix_ms) && removed.binary_search(&entry.dot).is_ok();
-        let mut dots = Dots::new();
-        if !stored.has_parts() && stored.entries.iter().any(is_loser) && self.actor.is_some() {
-            dots.push(self.next_dot());
-        }
+        let needs_event = purge_needs_event(stored, &removed, unix_ms);
+        let dots = needs_event.then(|| self.removal_event()).flatten().into_iter().collect();
         Some(Record { dots, removed, cause, ..Record::without_event(key, self.id, object) })
     }
 
@@ -530,37 +502,6 @@ impl Partition {
             }
         }
     }
-}
-
-/// Whether merging `held` with `sent`, which brings the `new` dots, makes a retry marker drop an
-/// attempt, while the delete itself is not among those dots.
-fn drops_attempt(held: &Object, sent: &Object, new: &[Dot]) -> bool {
-    if new.is_empty() {
-        held.entries.iter().any(|entry| sent.ctx.deletes(entry))
-    } else {
-        sent.entries.iter().any(|entry| held.ctx.deletes(entry) && new.contains(&entry.dot))
-    }
-}
-
-/// Whether `sent` may extend a value that is gone here. A purge has no event that would tell it so.
-fn may_extend_purged(held: &Object, sent: &Object, new: &[Dot]) -> bool {
-    let is_gone = |entry: &Entry| held.ctx.covers(entry.origin().unwrap_or(entry.dot));
-    let may_extend = |entry: &Entry| {
-        (entry.is_part() || entry.origin().is_some()) && new.binary_search(&entry.dot).is_ok()
-    };
-    !held.has_value() && sent.entries.iter().any(may_extend) && sent.values().any(is_gone)
-}
-
-/// Whether merging two objects drops an attempt, or the renewal of one, that one of them has
-/// replaced without seeing it.
-fn replaces_attempt(held: &Object, sent: &Object) -> bool {
-    let drops = |one: &Object, other: &Object| {
-        let is_unseen = |it: &&Entry| !one.ctx.covers(it.dot) && !one.ctx.deletes(it);
-        let mut unseen = other.entries.iter().filter(is_unseen);
-        unseen.any(|it| one.has_replaced(it, other) || one.has_removed_origin(it))
-    };
-    (held.ctx.has_retry_markers() || sent.ctx.has_retry_markers())
-        && (drops(held, sent) || drops(sent, held))
 }
 
 /// The dots of `before` that `after` does not hold.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::api::{Attempt, Expiry};
-use crate::causality::{NodeId, NodeTag};
+use crate::causality::{NodeId, NodeTag, Overwrite};
 use crate::time::Hlc;
 
 /// A read repaired a replica whose record was corrupt. The replica filled the empty object with its
@@ -27,7 +27,7 @@ fn a_corrupt_record_is_repaired_and_deletes_nothing() {
         keeps_value: false,
         origin: None,
         keeps_losers: false,
-        is_ordered: false,
+        overwrite: Overwrite::None,
     };
     let mut leader = ready();
     let minted = leader.mint(Object::default(), write, 0);
@@ -177,7 +177,7 @@ fn write(value: &'static str, expiry: Expiry) -> Write {
         keeps_value,
         origin: None,
         keeps_losers,
-        is_ordered: false,
+        overwrite: Overwrite::None,
     }
 }
 
@@ -227,7 +227,7 @@ fn the_purge_of_a_hidden_loser_is_an_event() {
     };
     let loser = entry(Actor::of_log(1), 1);
     let mut overwrite = Entry { expiry_ms: 150, ..entry(Actor::new(NodeTag(9), 1), 2) };
-    overwrite.mark_as_overwrite();
+    overwrite.mark_as(Overwrite::LogValues);
     let receive = |replica: &mut Partition, held: Object, sent: &Entry| {
         let object = Object { entries: vec![sent.clone()], ctx: [sent.dot].into_iter().collect() };
         let item = ReplicaItem { key: key.clone(), object, dots: Vec::new(), stamp: None };

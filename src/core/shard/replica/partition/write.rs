@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::api::{Attempt, Cause, Expiry};
 use crate::causality::{
-    Actor, Dot, Dots, Entry, Object, VersionVector, fill, fill_from_siblings, put, strip,
+    Actor, Dot, Dots, Entry, Object, Overwrite, VersionVector, fill, fill_from_siblings, put, strip,
 };
 use crate::hash::Key;
 use crate::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX};
@@ -55,8 +55,8 @@ pub(crate) struct Write {
     pub origin: Option<Dot>,
     /// Whether losing siblings are kept regardless of their number and age.
     pub keeps_losers: bool,
-    /// Whether the key's plain and conditional writes are put into one order.
-    pub is_ordered: bool,
+    /// The losers that expire with the value, unless they are kept.
+    pub overwrite: Overwrite,
 }
 
 /// The result of applying a write.
@@ -143,7 +143,7 @@ impl Write {
             keeps_value: false,
             origin: None,
             keeps_losers: false,
-            is_ordered: true,
+            overwrite: Overwrite::None,
         }
     }
 
@@ -252,7 +252,7 @@ impl Partition {
         let expiry_ms = write.expiry.at_leader(unix_ms, shown);
         write.overwrite(&held, expiry_ms);
         write.seen.include_attempts(&held);
-        let Write { key, value, seen, hlc, rid, identity, keeps_losers, is_ordered, .. } = write;
+        let Write { key, value, seen, hlc, rid, identity, keeps_losers, overwrite, .. } = write;
         // A write with a context never discards a value that it has not seen.
         let keeps_losers = keeps_losers || matches!(seen, Seen::Upto(_));
         let stamp = identity.map(|identity| stamp_of(identity, dot, existed, unix_ms));
@@ -260,8 +260,8 @@ impl Partition {
         // A value that is already expired leaves only its dot behind.
         let register = |payload| Entry { expiry_ms, rid, ..Entry::register(dot, hlc, payload) };
         let mut entry = value.map(register).filter(|entry| !entry.is_expired(unix_ms));
-        if is_ordered && !keeps_losers {
-            entry.iter_mut().for_each(Entry::mark_as_overwrite);
+        if !keeps_losers {
+            entry.iter_mut().for_each(|entry| entry.mark_as(overwrite));
         }
         entry.iter_mut().zip(write.origin).for_each(|(entry, origin)| entry.set_origin(origin));
         let by_token = matches!(&seen, Seen::Upto(known) if !known.is_empty());
@@ -367,7 +367,7 @@ fn earlier_attempt(held: &Object, write: &Write) -> Option<Dot> {
 
 /// The winner among the live values that `seen` replaces.
 fn replaced(held: &Object, seen: &Seen, unix_ms: u64) -> Option<Bytes> {
-    let is_replaced = |entry: &&Entry| seen.replaces(entry) && !entry.is_expired(unix_ms);
+    let is_replaced = |entry: &&Entry| seen.replaces(entry) && held.is_live(entry, unix_ms);
     let live = held.entries.iter().filter(is_replaced);
     let winner = live.max_by_key(|entry| (entry.hlc, entry.dot));
     winner.map(|entry| entry.payload.clone())

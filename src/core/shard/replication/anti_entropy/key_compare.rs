@@ -25,7 +25,7 @@ use super::push::MESSAGE_BYTES;
 use super::{AntiEntropy, FinishedComparison};
 use crate::api::convergent::chunks::{CHUNK_BUCKET, chunk_owner};
 use crate::api::{Cause, Scan};
-use crate::causality::{Dot, NodeId, Object, PartitionClock, merge};
+use crate::causality::{Dot, NodeId, Object, PartitionClock, reconcile};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::marks::sometimes;
@@ -312,7 +312,7 @@ impl KeyCompareOp {
         cx.repairs.rate_limit.spend(cx.now.mono, bytes);
         self.largest_bytes = self.largest_bytes.max(bytes);
         merging.seen.extend(object.dots());
-        merging.merged = merge(&merging.merged, &object);
+        merging.merged = reconcile(&merging.merged, &object);
         self.progress(cx);
         self.store(cx, group);
         Some(self)

@@ -225,11 +225,11 @@ impl BatchLocks {
                         }
                     };
                     let identity = given.map(|id| WriteIdentity::of_item(id, kind, &key, &value));
-                    let (keeps_losers, is_ordered) =
-                        (cx.view.keeps_losers(&key), cx.view.orders_writes(&key));
+                    let (keeps_losers, overwrite) =
+                        (cx.view.keeps_losers(&key), cx.view.overwrite(&key));
                     let plain = Write::new(key, Some(value), expiry, hlc);
                     let write =
-                        Write { seen, rid, identity, attempt, keeps_losers, is_ordered, ..plain };
+                        Write { seen, rid, identity, attempt, keeps_losers, overwrite, ..plain };
                     Change::Put(partition, write)
                 })
                 .collect(),
@@ -444,7 +444,7 @@ mod tests {
                 keeps_value,
                 origin: None,
                 keeps_losers,
-                is_ordered: false,
+                overwrite: false,
             };
             let later = Entry::register(dot, Hlc(2), Bytes::from_static(b"later"));
             let mut stored = Object { entries: vec![later], ..Object::default() };

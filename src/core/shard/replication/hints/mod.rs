@@ -25,7 +25,7 @@ use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use super::serve::REPLICATED_BYTES_MAX;
-use crate::causality::{Actor, Dot, Entry, NodeId, Object, merge};
+use crate::causality::{Actor, Dot, Entry, NodeId, Object, reconcile};
 use crate::cluster::LayoutRingExt;
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::{HINT_BYTES_DEFAULT, HINT_BYTES_MIN};
@@ -175,7 +175,7 @@ impl Hint {
 
     /// Merges in the hint of a later write to the same key.
     fn and(mut self, later: Self) -> Self {
-        self.object = merge(&self.object, &later.object);
+        self.object = reconcile(&self.object, &later.object);
         self.dots.extend(later.dots);
         self.dots.sort_unstable();
         self.dots.dedup();

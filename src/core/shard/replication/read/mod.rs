@@ -26,7 +26,7 @@ use crate::api::collection::Kind;
 use crate::api::convergent::entries;
 use crate::api::{Fault, Read, Reply, Request};
 use crate::causality::{
-    Entry, NodeId, Object, PartitionClock, VersionVector, encode_context, merge,
+    Entry, NodeId, Object, PartitionClock, VersionVector, encode_context, reconcile,
 };
 use crate::hash::Key;
 use crate::marks::sometimes;
@@ -487,7 +487,7 @@ impl ReadOp {
         let has_all_replicas = self.has_all_replicas();
         let counts = |it: &&Answer| has_all_replicas || !matches!(it, Answer::Unknown(_));
         let objects = self.replicas.answers().filter(counts).filter_map(object);
-        objects.fold(Object::default(), |merged, object| merge(&merged, object))
+        objects.fold(Object::default(), |merged, object| reconcile(&merged, object))
     }
 
     /// Whether all answers have the same siblings as the answer at index `first`.
@@ -501,7 +501,7 @@ impl ReadOp {
             Answer::Digest(theirs) => {
                 theirs == shown_digest.get_or_insert_with(|| digest(visible.dots()))
             }
-            Answer::Unknown(left) => merge(visible, left).dots().eq(visible.dots()),
+            Answer::Unknown(left) => reconcile(visible, left).dots().eq(visible.dots()),
             Answer::Repairing | Answer::Repaired => true,
         })
     }
@@ -624,8 +624,7 @@ fn visible(mut object: Object, unix_ms: u64) -> Vec<Entry> {
 
 /// The visible siblings of an object, or the one value that its parts make.
 pub(crate) fn shown(object: &Object) -> Vec<Entry> {
-    entries::merged(object)
-        .map_or_else(|| object.visible().into_iter().cloned().collect(), |merged| vec![merged])
+    entries::merged(object).map_or_else(|| object.siblings(), |merged| vec![merged])
 }
 
 /// The object in an answer, including the surviving data of a replica that lost records.

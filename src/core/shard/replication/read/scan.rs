@@ -19,7 +19,7 @@ use bytes::Bytes;
 
 use super::partition_query::PartitionQuery;
 use crate::api::{Conflicts, Fault, Op, Page, Read, Reply, Request, Scan, Variation};
-use crate::causality::{Entry, Object, VersionVector, merge};
+use crate::causality::{Entry, Object, VersionVector, reconcile};
 use crate::hash::{Key, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX, PARTITIONS_MAX};
 use crate::shard::calls::{
@@ -363,10 +363,10 @@ impl Range {
         let (mut merged, mut gone) = pages.pop().expect("enough members answered");
         for (mut page, absent) in pages {
             for (key, held) in &mut merged {
-                *held = merge(held, &page.remove(key).unwrap_or_else(|| absent.clone()));
+                *held = reconcile(held, &page.remove(key).unwrap_or_else(|| absent.clone()));
             }
-            merged.extend(page.into_iter().map(|(key, object)| (key, merge(&gone, &object))));
-            gone = merge(&gone, &absent);
+            merged.extend(page.into_iter().map(|(key, object)| (key, reconcile(&gone, &object))));
+            gone = reconcile(&gone, &absent);
         }
         merged.retain(|key, _| is_within(key));
         (merged, reached)

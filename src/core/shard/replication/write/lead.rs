@@ -264,14 +264,14 @@ fn prepare(
         None => cx.new_request_id(),
     };
     let (key, value) = take_parts(&mut request.op);
-    let (mut hlc, is_ordered) = (cx.timestamp(), cx.view.orders_writes(&key));
+    let (mut hlc, overwrite) = (cx.timestamp(), cx.view.overwrite(&key));
     // A pre-read would have reported another attempt that was acknowledged.
-    if !(has_read && is_ordered) {
+    if !(has_read && cx.view.orders_writes(&key)) {
         hlc = dated(hlc, cx.now.unix_ms, request, stored);
     }
     let (rid, attempt) = (request_id.mark(), request.attempt);
     let plain = Write::new(key, value, request.op.expiry(), hlc);
-    let write = Write { seen, rid, identity, attempt, done, keeps_losers, is_ordered, ..plain };
+    let write = Write { seen, rid, identity, attempt, done, keeps_losers, overwrite, ..plain };
     let Request { left_ms, previous, context, .. } = *request;
     let consistency = Demand::of_write(request);
     (Goal { origin, place, request_id, needed, consistency, left_ms, previous, context }, write)

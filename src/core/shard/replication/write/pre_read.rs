@@ -27,7 +27,7 @@ use crate::api::{
     Attempt, CHUNK_BUCKET, Cause, Consistency, ConvergentWrite, Expiry, Fault, Op, Request,
     RequestId, WriteContext,
 };
-use crate::causality::{Actor, NodeId, Object, merge};
+use crate::causality::{Actor, NodeId, Object, reconcile};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::PRE_READ_TIMEOUT_MS;
 use crate::marks::sometimes;
@@ -288,12 +288,15 @@ pub(crate) fn merge_pre_read(
     if is_deletion {
         // Everything is about to be deleted, so store nothing; the disk may be full.
         let owned = cx.partitions.owned(partition).expect("a leader owns the partition");
-        return Versions { object: merge(&owned.filled(key.token, local.object), &found), ..local };
+        return Versions {
+            object: reconcile(&owned.filled(key.token, local.object), &found),
+            ..local
+        };
     }
     if key.bucket == CHUNK_BUCKET || cx.view.is_convergent(key.bucket) {
         // The context matters even if no entry changes: a third replica may hold what it covers.
         let owned = cx.partitions.owned(partition).expect("a leader owns the partition");
-        let object = merge(&owned.filled(key.token, local.object.clone()), &found);
+        let object = reconcile(&owned.filled(key.token, local.object.clone()), &found);
         if object.dots().eq(local.object.dots()) {
             return Versions { object, ..local };
         }

@@ -8,7 +8,7 @@ use super::majority_read::Snapshot;
 use super::snapshot_requests;
 use crate::api::transaction::Wait;
 use crate::api::{Command, Fault, Reply, Transaction};
-use crate::causality::{NodeId, Object, merge};
+use crate::causality::{NodeId, Object, reconcile};
 use crate::hash::Key;
 use crate::limits::{BATCH_KEYS_MAX, LOG_SLOT_BYTES, TURN_STEPS};
 use crate::marks::sometimes;
@@ -327,7 +327,7 @@ impl<'a> Evaluation<'a> {
         let mut items = workspace.into_items();
         for item in &mut items {
             if let Some(later) = snapshot.later.get(&item.key) {
-                item.object = merge(&item.object, later);
+                item.object = reconcile(&item.object, later);
             }
         }
         items.extend(carrier);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::Round;
 use crate::api::transaction::Listing;
-use crate::causality::{ActorExt, Dot, Entry, NodeId, Object, merge};
+use crate::causality::{ActorExt, Dot, Entry, NodeId, Object, reconcile};
 use crate::hash::Key;
 use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
@@ -121,7 +121,7 @@ impl MajorityRead {
 
     /// All answers about the key at `index`, merged into `own`.
     fn merged(&self, index: usize, own: &Object) -> Object {
-        self.answers.values().fold(own.clone(), |merged, theirs| merge(&merged, &theirs[index]))
+        self.answers.values().fold(own.clone(), |merged, theirs| reconcile(&merged, &theirs[index]))
     }
 
     /// Whether a quorum has answered. If a request wants more replicas, they are awaited briefly.
