@@ -262,6 +262,11 @@ pub const NAMES: &[&str] = &[
     "a suspected node began a new incarnation",
     "a node was declared down",
     "a frame was refused by its checksum",
+    "a shard was upgraded from level 1",
+    "a shard was upgraded from level 2",
+    "a shard was upgraded from level 3",
+    "a shard was upgraded from level 4",
+    "a shard was upgraded during a ring change",
     // Ring changes.
     "a message waited for the layout of its sender",
     "a read waited for the ring epoch of its session",

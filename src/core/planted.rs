@@ -299,6 +299,10 @@ bugs! {
     LogSlotLeftPending = "log-slot-left-pending",
     /// A plain write is timestamped by its leader's own wall clock, however slow. K1.
     SetTrustsOwnClock = "set-trusts-own-clock",
+    /// A quorum read has the envelope of feature level 4 at every level. P3.
+    NewMessageBeforeUpgrade = "new-message-before-upgrade",
+    /// An upgrade resets the settings that level 1 lacks, whatever level it comes from. L1.
+    UpgradeResetsSettings = "upgrade-resets-settings",
     /// A write does not wake the clients that are blocked on its key. M6.
     WriteWakesNobody = "write-wakes-nobody",
     /// Only the gateways of two sites repair each other, even if they cannot. C1.

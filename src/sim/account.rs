@@ -130,7 +130,7 @@ pub(crate) fn close(world: &mut World) -> Account {
     let is_causal = !env.has_primary();
     // These run at every event of their kind, so the events show that they ran.
     for (ids, has_run) in [
-        ("D3 D4 O1 P1 P2 W1 W2 W3 W4 W5", env.bootstrapped_us > 0),
+        ("D3 D4 O1 P1 P2 P3 W1 W2 W3 W4 W5", env.bootstrapped_us > 0),
         ("A1 D2 D5 E1 E2 O2 Q1 T2", tally.ok > 0),
         ("S1", tally.session_reads > 0),
         ("Q2", truth.history.quorum_writes().next().is_some()),
@@ -147,6 +147,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("E1 E2", truth.history.has_ttls()),
         ("S1", options.sessions && is_causal),
         ("Q2", truth.ring.has_changed() && is_causal && !extras.is_rehearsal),
+        ("P3", options.old_level().is_some()),
         ("R1", truth.ring.has_changed()),
         ("I1", books.checked.contains("I1")),
         ("L1 L2 L3", options.log.conditional > 0 || !truth.ordered.keys.is_empty()),

@@ -71,7 +71,7 @@ pub use scenario::file::ParseError;
 pub use scenario::options::Options;
 pub use scenario::{
     Action, Answered, Context, Expectation, Forgery, ONLY_IF, Operation, OptionsDrawExt,
-    OptionsExt, Request, Scenario, ScenarioExt, Step,
+    OptionsExt, OptionsLevelExt, Request, Scenario, ScenarioExt, Step,
 };
 pub use shrink::{Progress, Shrunk, shrink};
 pub use trace::payload::{Facts, Parcel, Told};

@@ -271,6 +271,8 @@ fn check_final_state(world: &mut World) {
             world.truth.history.violate("V1 a healed cluster serves reads", &key, text);
             return;
         }
+        // The second round also shows that an upgrade changes no value.
+        world.finish_upgrade();
     }
     world.env.books.check("D1 T1 V1");
     races::check_final_state(world);

@@ -69,6 +69,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "stale_context_after_delete",
     "transactions_through_crashes",
     "ttl_with_a_slow_clock",
+    "upgrade_behind_a_partition",
     "wiped_disk",
     "write_during_a_purge",
     "zombies",

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use peerage_core::api::Mode;
+use peerage_core::cluster::LEVEL_MAX;
 use peerage_core::planted::{self, AnyBug};
 use peerage_sim::rehearsal::{Keep, Rehearsal};
-use peerage_sim::{OptionsDrawExt, OptionsExt, Outcome, Scenario, ScenarioExt};
+use peerage_sim::{OptionsDrawExt, OptionsExt, OptionsLevelExt, Outcome, Scenario, ScenarioExt};
 
 use super::files;
 use crate::cli::failure::Failure;
@@ -52,6 +53,10 @@ pub(super) struct SourceFlags {
     /// Spread every random scenario over two or three sites [default: as drawn from the seed]
     #[arg(long, conflicts_with_all = ["file", "mode"])]
     sites: bool,
+    /// Begin every random scenario at this feature level, or the lowest one that it can run at
+    #[arg(long, value_name = "N", conflicts_with_all = ["file", "traffic"])]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(LEVEL_MAX)))]
+    feature_level: Option<u8>,
 }
 
 /// The loaded scenario selection.
@@ -72,6 +77,7 @@ pub(super) struct Source {
     adds_cachers: bool,
     adds_consumers: bool,
     adds_sites: bool,
+    feature_level: Option<u8>,
 }
 
 /// The outcome of a completed run, or its panic message.
@@ -98,29 +104,21 @@ impl SourceFlags {
         if let Some(mode) = self.mode {
             words = format!("{words} --mode {}", mode.name());
         }
-        if self.conditional {
-            words = format!("{words} --conditional");
+        if let Some(level) = self.feature_level {
+            words = format!("{words} --feature-level {level}");
         }
-        if self.search {
-            words = format!("{words} --search");
-        }
-        if self.transactions {
-            words = format!("{words} --transactions");
-        }
-        if self.convergent {
-            words = format!("{words} --convergent");
-        }
-        if self.evict {
-            words = format!("{words} --evict");
-        }
-        if self.feed {
-            words = format!("{words} --feed");
-        }
-        if self.races {
-            words = format!("{words} --races");
-        }
-        if self.sites {
-            words = format!("{words} --sites");
+        let flags = [
+            ("conditional", self.conditional),
+            ("search", self.search),
+            ("transactions", self.transactions),
+            ("convergent", self.convergent),
+            ("evict", self.evict),
+            ("feed", self.feed),
+            ("races", self.races),
+            ("sites", self.sites),
+        ];
+        for (flag, _) in flags.into_iter().filter(|it| it.1) {
+            words = format!("{words} --{flag}");
         }
         let mode = self.mode.or((self.conditional || self.sites).then_some(Mode::Masterless));
         let forced = mode.map(|mode| (mode, self.conditional));
@@ -138,6 +136,7 @@ impl SourceFlags {
             adds_cachers: self.evict,
             adds_consumers: self.feed,
             adds_sites: self.sites,
+            feature_level: self.feature_level,
         };
         if source.uses_redis() && source.scenario(None).options.has_random_clients() {
             let text = "random clients cannot be in a run with Redis commands; nothing was run";
@@ -170,6 +169,9 @@ impl Source {
         if self.adds_sites {
             scenario.options.draw_sites();
         }
+        if let Some(level) = self.feature_level {
+            scenario.options.begin_at_level(level);
+        }
         scenario.options.search |= self.forces_search;
         if self.adds_transactions {
             scenario.options.log.transactions = 3;
@@ -186,6 +188,7 @@ impl Source {
         if self.adds_races {
             scenario.options.extras_mut().racers = 3;
         }
+        scenario.options.raise_level_to_fit();
         if let Some(bug) = self.planted {
             scenario.options.plant(bug);
         }

@@ -18,6 +18,8 @@
 
 pub(crate) mod consistency;
 #[cfg(feature = "node")]
+mod levels;
+#[cfg(feature = "node")]
 mod message;
 mod reply;
 mod request;
@@ -27,6 +29,8 @@ pub(crate) mod transaction;
 #[cfg(feature = "node")]
 pub(crate) mod zone;
 
+#[cfg(feature = "node")]
+pub use levels::level_of_message;
 #[cfg(feature = "node")]
 pub use message::{Message, RingMessage};
 pub use reply::{Reply, decode_result, has_result};

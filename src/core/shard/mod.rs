@@ -28,6 +28,7 @@ pub use dispatch::{Shard, ShardConfig};
 pub use features::changes::{resetting_cursor, summarize_cursor};
 pub use protocol::changes::ChangesMessage;
 pub use protocol::confirm::Confirmation;
+pub(crate) use protocol::consensus::{Body, Task};
 pub use protocol::consensus::{Envelope, EnvelopeExt};
 pub use protocol::search::{SearchMessage, SearchMessageExt};
 pub use protocol::{

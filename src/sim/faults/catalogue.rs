@@ -259,6 +259,12 @@ pub const CATALOGUE: &[Kind] = &[
         fields: &[NODE],
     },
     Kind {
+        name: "upgrade",
+        area: Area::Operator,
+        does: "a node is asked to raise the feature level, even if some members are unreachable",
+        fields: &[NODE],
+    },
+    Kind {
         name: "rot",
         area: Area::Disk,
         does: "flips a bit on disk (anywhere, in a record, in a key's newest record or its header, \

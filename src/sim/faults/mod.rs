@@ -15,6 +15,7 @@ mod sickness;
 mod sites;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use peerage_core::store::FileName;
 

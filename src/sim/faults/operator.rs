@@ -89,7 +89,11 @@ impl Operator {
                 truth.budget.spared += 1;
                 None
             }
-            RingStep::Join | RingStep::Stop | RingStep::FullMemory(_) | RingStep::LoseSite => None,
+            RingStep::Join
+            | RingStep::Stop
+            | RingStep::FullMemory(_)
+            | RingStep::LoseSite
+            | RingStep::Upgrade => None,
         }
     }
 

@@ -52,6 +52,8 @@ pub enum RingStep {
     LoseSite,
     /// A member of another site is asked to remove the node's site; by force, if that was lost.
     RemoveSite,
+    /// The node is asked to raise the cluster to the newest feature level.
+    Upgrade,
 }
 
 impl RingStep {
@@ -67,6 +69,7 @@ impl RingStep {
             Self::FullMemory(span_us) => ("memory_full", vec![Part::Time(span_us)]),
             Self::LoseSite => ("lose_site", Vec::new()),
             Self::RemoveSite => ("remove_site", Vec::new()),
+            Self::Upgrade => ("upgrade", Vec::new()),
         }
     }
 
@@ -82,6 +85,7 @@ impl RingStep {
             ("memory_full", [Part::Time(span_us)]) => Self::FullMemory(*span_us),
             ("lose_site", []) => Self::LoseSite,
             ("remove_site", []) => Self::RemoveSite,
+            ("upgrade", []) => Self::Upgrade,
             (_, _) => return None,
         })
     }
@@ -99,6 +103,7 @@ impl RingStep {
             Self::FullMemory(_) => String::from("runs out of memory"),
             Self::LoseSite => String::from("is destroyed with its whole site"),
             Self::RemoveSite => String::from("is to be removed with its whole site"),
+            Self::Upgrade => String::from("is asked to upgrade the cluster"),
         }
     }
 }
@@ -106,11 +111,16 @@ impl RingStep {
 impl World {
     /// Returns whether the step has taken effect, or its command has reached a running node.
     pub(super) fn on_ring_step(&mut self, place: Place, step: RingStep) -> bool {
-        self.operator.has_commands |= !matches!(step, RingStep::Stop | RingStep::FullMemory(_));
+        if self.awaits_upgrade(step) {
+            return false;
+        }
+        self.operator.has_commands |=
+            !matches!(step, RingStep::Upgrade | RingStep::Stop | RingStep::FullMemory(_));
         match step {
             RingStep::Stop => self.begin_stop(place),
             RingStep::FullMemory(span_us) => self.fill_memory(place, span_us),
             RingStep::Join => self.join(place),
+            RingStep::Upgrade => return self.upgrade(place),
             RingStep::LoseSite => return self.lose_site(self.truth.sites.of(place)),
             RingStep::Replace if operator::may_lose(&self.truth, &self.hosts, place) => {
                 self.stop(place);

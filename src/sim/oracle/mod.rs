@@ -87,6 +87,7 @@
 //! * I1: a clone never stops its original.
 //! * P1: a Paxos acceptor keeps its promises across restarts.
 //! * P2: each epoch has one layout, and a later layout keeps the buckets of earlier ones.
+//! * P3: until the upgrade, no shard sends a kind of message that belongs to a newer feature level.
 //!
 //! Some checks have further rules:
 //!

@@ -107,7 +107,8 @@ impl PipelineClient {
         }
         // A lost site may take a log's majority with it, unless the run has clients of the log.
         let has_log = sites.is_empty() || io.env.options.log.transactions > 0;
-        let counts = has_log && level == "quorum" && self.random.random();
+        let counts =
+            has_log && io.truth.feature_level() >= 2 && level == "quorum" && self.random.random();
         let commands = if counts { self.draw_counts() } else { self.draw() };
         let mut text = format!("SELECT {}\r\nKV.CONSISTENCY LEVEL {level}\r\n", u8::from(counts));
         // A node parses nothing behind a connection's first use of a script until that is answered,

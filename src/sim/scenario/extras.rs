@@ -50,6 +50,10 @@ pub struct Extras {
     pub(crate) site_cut_every_us: u64,
     /// The same for losses, removals and new replication factors of sites.
     pub(crate) site_change_every_us: u64,
+    /// The same for requests to upgrade the cluster.
+    pub(crate) upgrade_every_us: u64,
+    /// The feature level at which the cluster begins; 0 means the newest.
+    pub(crate) old_level: u8,
 }
 
 #[easy_ext::ext(OptionsExt)]

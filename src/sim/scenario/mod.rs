@@ -6,6 +6,7 @@
 
 pub(super) mod extras;
 pub(super) mod file;
+mod levels;
 pub(super) mod options;
 mod random;
 pub(super) mod sites;
@@ -20,6 +21,7 @@ use super::Conditional;
 use super::faults::Fault;
 use super::world::Place;
 pub use extras::OptionsExt;
+pub use levels::OptionsLevelExt;
 use options::Options;
 pub use random::{OptionsDrawExt, ScenarioExt};
 

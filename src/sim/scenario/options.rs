@@ -214,7 +214,7 @@ impl Options {
         let extras = &mut self.log.extras;
         (extras.stop_every_us, extras.sickness_every_us) = (0, 0);
         (extras.site_cut_every_us, extras.site_change_every_us) = (0, 0);
-        extras.random_local_clients = 0;
+        (extras.random_local_clients, extras.upgrade_every_us) = (0, 0);
         Self {
             clients: 0,
             crash_every_us: 0,

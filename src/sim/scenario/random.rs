@@ -19,8 +19,8 @@ use peerage_core::api::Mode;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::Scenario;
 use super::options::Options;
+use super::{OptionsLevelExt, Scenario};
 use crate::Network;
 use crate::oracle::liveness::SLOW_DISK_US;
 use crate::world::Place;
@@ -82,6 +82,7 @@ pub impl Scenario {
         }
         options.log.extras.disaster =
             Xoshiro256PlusPlus::seed_from_u64(seed ^ DISASTER_STREAM).random_ratio(1, 8);
+        options.draw_level();
         Self::of(format!("random seed {seed}"), options)
     }
 }
@@ -177,6 +178,7 @@ pub impl Options {
         if rng.random() {
             extras.site_change_every_us = rng.random_range(4_000_000..=10_000_000);
         }
+        self.raise_level_to_fit();
     }
 }
 

@@ -142,7 +142,8 @@ impl ClientFamily for Transactions {
         }
         if self.take_replies(io, index) {
             let random = &mut self.clients[index].random;
-            let operation = Operation::draw(random, &mut self.facts, io.env.now_us);
+            let has_lists = io.truth.history.has_level_since(3, io.env.now_us);
+            let operation = Operation::draw(random, &mut self.facts, io.env.now_us, has_lists);
             self.send(io, index, operation, false);
         }
         io.env.schedule(POLL_US, SimEvent::Client { client: self.clients[index].connection });

@@ -73,6 +73,8 @@ pub(crate) struct Host {
     pub(crate) wakes_at: Option<u64>,
     /// Whether the liveness check keeps the node down.
     pub(crate) is_kept_down: bool,
+    /// Whether the node was below the newest feature level when it last ran.
+    pub(crate) has_old_level: bool,
     /// Why the last process stopped itself.
     pub(crate) ended: Option<String>,
 }
@@ -196,6 +198,7 @@ impl Host {
             turns: Shards::default(),
             wakes_at: None,
             is_kept_down: false,
+            has_old_level: false,
             ended: None,
         }
     }
@@ -280,7 +283,9 @@ impl Host {
         let evictable_keys_max = (options.log.extras.cachers > 0).then_some(KEYS_PER_SHARD);
         let has_primary = options.log.mode == Mode::PrimarySecondary;
         let has_keyspace_events = options.log.extras.subscribers > 0;
+        let first_level = options.old_level().unwrap_or(cluster::LEVEL_MAX);
         let mut options = cluster::Options::default();
+        options.bootstrap_level = first_level;
         options.replace = self.replaces;
         options.mode = has_primary.then_some(Mode::PrimarySecondary);
         options.prefers_primary = has_primary && settings.name == "n1";

@@ -28,7 +28,7 @@ use super::application::Driver;
 use super::clients::Clients;
 use super::clients::io::{Connection, Io};
 use super::faults::{Fault, Operator, Planner, Stopping};
-use super::oracle::cluster::ring_watch;
+use super::oracle::cluster::{levels, ring_watch};
 use super::oracle::write_observer::WriteObserver;
 use super::oracle::{Fate, GroundTruth, Layouts, Promises, quorums, recovery};
 use super::scenario::{Operation, Scenario};
@@ -419,6 +419,7 @@ impl World {
         }
         self.effects = effects;
         ring_watch::observe(&mut self.truth, &self.hosts, place);
+        levels::observe(self, place);
         self.hosts.plan_wake(&mut self.env, place);
     }
 
@@ -439,6 +440,7 @@ impl World {
                 self.env.schedule(delay, SimEvent::Read { place, pid, shard, id: read.id, op });
             }
             Effect::Send(to, bytes) => {
+                levels::check_frame(self, place, &bytes);
                 self.links.send(&mut self.env, &self.hosts, place, to, bytes);
             }
             Effect::States(statement) => statement.check(&mut self.truth, &self.hosts, place),

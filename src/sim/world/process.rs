@@ -380,6 +380,11 @@ impl Process {
         lanes.map(|lane| u64::from(lane.worker.shard().ring_epoch())).sum()
     }
 
+    /// The lowest feature level of any shard, once all have a layout.
+    pub(crate) fn feature_level(&self) -> Option<u32> {
+        self.running.as_ref()?.lanes.iter().map(|lane| lane.worker.shard().feature_level()).min()?
+    }
+
     /// The lowest ring epoch of any shard.
     pub(crate) fn oldest_ring_epoch(&self) -> u32 {
         let lanes = self.running.iter().flat_map(|running| &running.lanes);

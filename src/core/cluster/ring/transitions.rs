@@ -7,8 +7,8 @@ use super::Report;
 use super::state::{Change, Departure, OtherTable, Stage, meets_every_majority};
 use crate::causality::NodeId;
 use crate::cluster::{
-    CAPACITY_DEFAULT, LEVEL_1, LEVEL_MAX, Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, Owners,
-    SITE_DEFAULT, SiteId,
+    CAPACITY_DEFAULT, Extension, LEVEL_1, LEVEL_MAX, Layout, LayoutExt, LayoutRingExt,
+    LayoutSitesExt, Owners, SITE_DEFAULT, SiteId,
 };
 use crate::limits::REPLICAS_MAX;
 use crate::ordering::CollectMap;
@@ -18,6 +18,9 @@ impl Layout {
     /// Turns on the newest feature level. Members that own nothing at level 1 wait for
     /// `cluster add`.
     pub(super) fn upgrade(&mut self) {
+        if planted(ExtraBug::UpgradeResetsSettings) {
+            self.extension = Extension::default();
+        }
         if mem::replace(&mut self.feature_level, LEVEL_MAX) > LEVEL_1 {
             return;
         }

@@ -375,6 +375,11 @@ impl Shard {
         self.features.ring.take_report()
     }
 
+    /// The feature level of the current view, if that has a layout.
+    pub fn feature_level(&self) -> Option<u32> {
+        self.shared.view.layout().map(|layout| layout.feature_level)
+    }
+
     /// The ring epoch of the current view.
     pub fn ring_epoch(&self) -> u32 {
         self.shared.view.ring_epoch()

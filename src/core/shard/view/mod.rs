@@ -15,6 +15,7 @@ use crate::api::{Concurrent, Fault, Merge, Mode};
 use crate::causality::{NodeId, Overwrite};
 use crate::cluster::{Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, Phase, View};
 use crate::hash::{BucketId, Key, PartitionId};
+use crate::planted::{ExtraBug, planted};
 use crate::shard::protocol::{Message, Nack, describe_refusal, overloaded};
 pub(crate) use plan::{Facts, Path, is_ordered_change, plan_at_leader};
 pub(crate) use quorum::{Demand, Quorum};
@@ -239,7 +240,8 @@ impl ShardView {
 
     /// A request as a [`Message::Settled`], if that `is_needed` and every node understands it.
     pub(crate) fn settled_if(&self, is_needed: bool, request: Message) -> Message {
-        if is_needed && self.has_level_4() { Message::Settled(Box::new(request)) } else { request }
+        let is_known = || self.has_level_4() || planted(ExtraBug::NewMessageBeforeUpgrade);
+        if is_needed && is_known() { Message::Settled(Box::new(request)) } else { request }
     }
 
     #[inline]

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use peerage_core::api::Mode;
+use peerage_core::cluster::LEVEL_MAX;
 use peerage_core::limits;
 
 use super::fields::{Fields, Parser, Value};
@@ -70,6 +71,11 @@ pub(super) const SETTINGS: &[Setting] = &[
     // `masterless`, or `primary-secondary`, which ignores `n` and `partitions` and prefers `n1` as
     // primary.
     setting("cluster", "mode", ANY, |o| Slot::Mode(&mut o.log.mode)),
+    // The feature level at which the cluster begins; 0 is the newest. Unless a step or a fault
+    // upgrades it, that happens after the first round of final reads.
+    setting("cluster", "feature_level", (0, LEVEL_MAX as u64), |o| {
+        Slot::Byte(&mut o.log.extras.old_level)
+    }),
     // Shards per node.
     setting("cluster", "shards", (1, 3), |o| Slot::Short(&mut o.shards)),
     // The gossip interval, in whole milliseconds.
@@ -207,6 +213,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "site_change_every", EVERY, |o| {
         Slot::Time(&mut o.log.extras.site_change_every_us)
     }),
+    // Mean time between faults: a node is asked to upgrade a cluster of an old feature level.
+    setting("random", "upgrade_every", EVERY, |o| Slot::Time(&mut o.log.extras.upgrade_every_us)),
     // Mean time between faults: a node stops gracefully and restarts.
     setting("random", "stop_every", EVERY, |o| Slot::Time(&mut o.log.extras.stop_every_us)),
     // Mean time between faults: for 10 to 14 s one node has a full disk, a stuck disk or full

@@ -154,6 +154,9 @@ pub(super) fn rehearsal<'t>(
     }
     let level = sections(parser, &mut top, &mut options);
     let mut reader = Reader::new(parser, &mut top, &mut options, level);
+    if let Some((needed, setting)) = options.missing_level() {
+        parser.error(0, format!("`{setting}` needs feature level {needed}; raise `feature_level`"));
+    }
     let traffic = top.take("traffic").and_then(|it| reader.traffic(parser, it));
     reader.list_clients(parser, top.take("clients"));
     let steps: Vec<(usize, Step)> =
