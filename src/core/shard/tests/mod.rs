@@ -10,6 +10,7 @@ mod hints;
 mod left_behind;
 mod levels;
 mod plan;
+mod retirement;
 mod ring;
 mod scan;
 mod scenarios;

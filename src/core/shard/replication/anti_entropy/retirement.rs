@@ -2,14 +2,22 @@
 //!
 //! Each node retires its own, once every other holder of the partition has shown exactly the same
 //! events of them. The others take the entry over from its clock.
+//!
+//! The ordinary exchange of clocks usually shows that. But it takes many seconds to reach every
+//! partition and begins anew at each start, so a node asks at once where its actors have piled up.
 
-use super::{AntiEntropy, Pair};
-use crate::causality::{Dot, PartitionClock};
+use super::{AntiEntropy, Pair, RETRY_MS};
+use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::Context;
 use crate::shard::replica::{Condition, Duty, Partition};
+
+/// A retirement is overdue if it replaces so many entries, because an earlier start has missed one.
+const OVERDUE_ENTRIES: usize = 3;
+/// The most partitions with an overdue retirement whose holders are asked in one round.
+const OVERDUE_PARTITIONS_MAX: usize = 1_024;
 
 impl AntiEntropy {
     /// Retires this node's old actors wherever all holders agree on their events.
@@ -18,10 +26,11 @@ impl AntiEntropy {
             return;
         }
         let due = cx.partitions.iter().filter_map(|it| Some((it.id(), next_retirement(it)?)));
+        let mut asked = 0;
         for (partition, retirement) in due.collect::<Vec<_>>() {
             let mut others = cx.view.holders(partition);
             others.retain(|node| !cx.view.is_me(*node));
-            let agrees = |node: &_| {
+            let agrees = |node: &NodeId| {
                 let peer = self.pairs.get(&(partition, *node));
                 peer.is_some_and(|peer| peer.agreed_retirement == Some(retirement))
             };
@@ -32,8 +41,33 @@ impl AntiEntropy {
                     self.pairs.entry((partition, node)).or_default().equal = None;
                     self.send_clock(cx, (partition, node), true);
                 }
+            } else if asked < OVERDUE_PARTITIONS_MAX && is_overdue(cx, partition, retirement) {
+                others.retain(|node| !agrees(node));
+                asked += usize::from(self.ask_for_clocks(cx, partition, &others));
             }
         }
+    }
+
+    /// Exchanges clocks with those of `holders` that were not just asked, if all can be reached.
+    /// Returns whether it has asked any.
+    fn ask_for_clocks(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: PartitionId,
+        holders: &[NodeId],
+    ) -> bool {
+        if !holders.iter().all(|&node| cx.view.reaches(node)) {
+            return false;
+        }
+        let mut has_asked = false;
+        for &node in holders {
+            let compared = self.pairs.get(&(id, node)).and_then(|peer| peer.compared);
+            if compared.is_none_or(|at| at.plus_ms(RETRY_MS) <= cx.now.mono) {
+                self.send_clock(cx, (id, node), true);
+                has_asked = true;
+            }
+        }
+        has_asked
     }
 
     /// Takes over the retirements in a peer's clock, and notes whether it agrees on the next one.
@@ -61,8 +95,12 @@ impl AntiEntropy {
             let [ours, theirs] = [owned.clock(), theirs].map(|it| it.until(retirement.actor));
             ours.includes(&theirs) && theirs.includes(&ours)
         };
-        self.pairs.entry(pair).or_default().agreed_retirement =
-            next_retirement(owned).filter(is_agreed);
+        let agreed = next_retirement(owned).filter(is_agreed);
+        let peer = self.pairs.entry(pair).or_default();
+        if agreed.is_some() && agreed != peer.agreed_retirement {
+            cx.repairs.wake(cx.now.mono);
+        }
+        peer.agreed_retirement = agreed;
     }
 
     fn retire(&mut self, cx: &mut Context<'_>, id: PartitionId, retirement: Dot) {
@@ -77,6 +115,11 @@ impl AntiEntropy {
 pub(super) fn next_retirement(owned: &Partition) -> Option<Dot> {
     let current = owned.last_minted().0.filter(|_| owned.may(Duty::Purge))?;
     owned.clock().retirement_before(current)
+}
+
+fn is_overdue(cx: &Context<'_>, id: PartitionId, retirement: Dot) -> bool {
+    let owned = cx.partitions.owned(id);
+    owned.is_some_and(|it| it.clock().until(retirement.actor).actors() >= OVERDUE_ENTRIES)
 }
 
 fn may_retire(cx: &Context<'_>) -> bool {

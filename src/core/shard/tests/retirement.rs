@@ -1,0 +1,29 @@
+//! Old actors are retired even if the ordinary exchange of clocks never has its turn.
+
+use std::sync::Arc;
+
+use super::harness::world::{Faults, World, put};
+use crate::api::{Reply, WriteContext};
+use crate::cluster::LEVEL_5;
+use crate::hash::{Key, PartitionId};
+
+const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
+
+#[test]
+fn clocks_stay_small_if_busy_nodes_restart_in_quick_succession() {
+    let mut world = World::new(1, 3, 1, 3, 1, FAULTS);
+    Arc::make_mut(&mut world.layout).feature_level = LEVEL_5;
+    // A busy partition has no digest to gossip.
+    world.gossips = false;
+    for number in 0..45 {
+        let node = number % 3;
+        world.crash(node);
+        world.restart(node);
+        let request = put(&Key::plain("k"), format!("{number}"), WriteContext::Known);
+        assert!(matches!(world.call(node, request), Reply::Written(_)));
+        world.run_until(world.now.mono.plus_ms(700));
+        let clock = world.nodes[node].units[0].shard.ready_clock(PartitionId(0)).unwrap();
+        assert!(clock.actors() <= 12, "after {number} restarts: {clock:?}");
+        assert_eq!(clock.events(), number as u64 + 1);
+    }
+}
