@@ -445,6 +445,10 @@ pub const SYNC_BYTES_PER_S_DEFAULT: u64 = 16 * 1024 * 1024;
 /// Lowest configurable anti-entropy rate, in bytes per second. Below it, a cluster under write load
 /// might never converge.
 pub const SYNC_BYTES_PER_S_MIN: u64 = 64 * 1024;
+/// Most keys whose contents a shard compares with another replica at a time.
+pub(crate) const CONTENT_CHECK_KEYS_MAX: u16 = 256;
+/// Pause between two such comparisons, in milliseconds.
+pub const CONTENT_CHECK_PAUSE_MS: u64 = 5_000;
 
 // # Consensus log
 

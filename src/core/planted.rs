@@ -381,6 +381,10 @@ bugs! {
     FirstAttemptSurvives = "first-attempt-survives",
     /// A rebuild ends without asking every holder what a surviving version had replaced. C1.
     RebuildKeepsOrphans = "rebuild-keeps-orphans",
+    /// The content check merges the copies, so a value that one has lost goes everywhere. C2, C3.
+    RepairSpreadsLoss = "repair-spreads-loss",
+    /// The content check repairs a key without waiting for the events of other replicas. C3.
+    LagTakenForDivergence = "lag-taken-for-divergence",
     /// A replica whose disk hangs keeps leading writes. V5.
     StalledReplicaLeads = "stalled-replica-leads",
     /// A node reports that it is settled before it has caught up with its logs. V4.

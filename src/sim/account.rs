@@ -153,6 +153,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("L1 L2 L3", options.log.conditional > 0 || !truth.ordered.keys.is_empty()),
         ("M1 M2 M3 M4 M5 M6 M7 M8 M9", options.log.transactions > 0),
         ("G1 G2", options.log.transactions > 0 || extras.racers > 0),
+        ("C2 C3", books.checked.contains("C2")),
         ("G3", books.checked.contains("G3")),
         ("N1 N2", options.pipelines > 0),
         ("F1 F2 F3", options.search),

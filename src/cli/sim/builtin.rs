@@ -62,6 +62,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "sessions_through_random_nodes",
     "sick_leader_yields",
     "sick_primary_yields",
+    "silent_divergence",
     "single_partition_conversion",
     "single_partition_databases",
     "sloppy_quorum_and_hints",

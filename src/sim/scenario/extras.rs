@@ -32,6 +32,8 @@ pub struct Extras {
     pub(crate) subscribers: u8,
     /// The size of the pages of collections; 0 means the usual one.
     pub(crate) page_bytes: usize,
+    /// The pause between the ranges of the content check, in microseconds; 0 disables it.
+    pub(crate) content_check_us: u64,
     /// Whether the run ends with the loss of most replicas of large collections.
     pub(crate) disaster: bool,
     /// Mean time between graceful stops, in microseconds; 0 means never.

@@ -35,6 +35,8 @@ const CACHE_STREAM: u64 = 0x0063_6163_6865_2121;
 const CONVERSION_STREAM: u64 = 0x636f_6e76_6572_7421;
 /// The same for the consumers of the change feed.
 const FEED_STREAM: u64 = 0x6368_616e_6765_7321;
+/// The same for the content check.
+const CONTENT_STREAM: u64 = 0x636f_6e74_656e_7421;
 /// The same for the loss of most replicas at the end.
 const DISASTER_STREAM: u64 = 0x6469_7361_7374_6572;
 /// The sizes of the sites of a seed. The cost of a run grows with the square of its nodes.
@@ -79,6 +81,9 @@ pub impl Scenario {
         if rng.random_ratio(1, 5) {
             options.log.extras.consumers = 3;
             options.log.extras.journal_bytes = [0, 2_000, 16_000][rng.random_range(0..3)];
+        }
+        if Xoshiro256PlusPlus::seed_from_u64(seed ^ CONTENT_STREAM).random_ratio(1, 3) {
+            options.log.extras.content_check_us = 700_000;
         }
         options.log.extras.disaster =
             Xoshiro256PlusPlus::seed_from_u64(seed ^ DISASTER_STREAM).random_ratio(1, 8);

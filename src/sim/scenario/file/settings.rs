@@ -90,6 +90,11 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("cluster", "journal_bytes", (0, 65_536), |o| {
         Slot::Size(&mut o.log.extras.journal_bytes)
     }),
+    // The pause between the ranges of the content check; 0 disables it. With the check, the run
+    // ends with a silent change of one copy of a value.
+    setting("cluster", "content_check_pause", (0, 1_000_000), |o| {
+        Slot::Time(&mut o.log.extras.content_check_us)
+    }),
     // Entries in a node's dot log, which names the keys of recent writes for anti-entropy.
     setting("cluster", "dot_log_entries", ANY, |o| Slot::Size(&mut o.dots_named)),
     // Keys per step of a key-by-key comparison.
