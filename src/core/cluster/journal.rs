@@ -25,15 +25,16 @@ use crate::seq::Seq;
 pub(crate) const CHAIN_LINKS_MAX: u64 = if cfg!(test) { 4 } else { 32 };
 
 pub(crate) const FORMAT: u8 = 2;
+/// The format of a record that holds a level-5 layout. The encoding is the same, but an earlier
+/// release then refuses the record as newer, where it would call the unknown level damage.
+const FORMAT_OF_LEVEL_5: u8 = 3;
 const SLOT_EPOCH: u8 = 0;
 const SLOT_ACCEPTOR: u8 = 1;
 const SLOT_JOIN_TARGET: u8 = 2;
 const SLOT_REBUILD: u8 = 3;
 const SLOT_PEER_POSITIONS: u8 = 4;
-/// Comes before the first record that holds a level-5 layout. Earlier releases do not know this
+/// Comes before the first record that holds a level-4 layout. Earlier releases do not know this
 /// slot, and so refuse the log as newer.
-const SLOT_LEVEL_5: u8 = 11;
-/// The same for a level-4 layout.
 const SLOT_LEVEL_4: u8 = 12;
 /// Comes before the first record that holds a level-3 layout. It makes the WAL move to format 4.
 pub(crate) const SLOT_LOG_FORMAT_4: u8 = 13;
@@ -93,10 +94,8 @@ impl Journal {
     }
 
     pub(crate) fn store_acceptor(&mut self, state: &AcceptorRecord, out: &mut Output) -> Seq {
-        if let Some((_, layout)) = &state.accepted {
-            self.raise_format_for(layout, out);
-        }
-        self.write(SLOT_ACCEPTOR, state, out)
+        let format = state.accepted.as_ref().map_or(FORMAT, |it| self.raise_format_for(&it.1, out));
+        self.write_as(format, SLOT_ACCEPTOR, state, out)
     }
 
     pub(crate) fn store_join_target(&mut self, cluster: ClusterId, out: &mut Output) -> Seq {
@@ -120,12 +119,13 @@ impl Journal {
     }
 
     pub(crate) fn store_layout(&mut self, layout: &Layout, out: &mut Output) -> Seq {
-        self.raise_format_for(layout, out);
+        let format = self.raise_format_for(layout, out);
         let place = u8::try_from(layout.epoch % CHAIN_LINKS_MAX).expect("a remainder of 32");
-        self.write(SLOT_CHAIN + place, layout, out)
+        self.write_as(format, SLOT_CHAIN + place, layout, out)
     }
 
-    fn raise_format_for(&mut self, layout: &Layout, out: &mut Output) {
+    /// Announces the level of a layout, and returns the format of a record that holds it.
+    fn raise_format_for(&mut self, layout: &Layout, out: &mut Output) -> u8 {
         if layout.has_level_2() && layout.feature_level > self.announced_level {
             self.announced_level = layout.feature_level;
             let slot = if layout.has_level_3() { SLOT_LOG_FORMAT_4 } else { SLOT_LOG_FORMAT };
@@ -133,14 +133,16 @@ impl Journal {
             if layout.has_level_4() {
                 self.write(SLOT_LEVEL_4, &(), out);
             }
-            if layout.has_level_5() {
-                self.write(SLOT_LEVEL_5, &(), out);
-            }
         }
+        if layout.has_level_5() { FORMAT_OF_LEVEL_5 } else { FORMAT }
     }
 
     fn write<T: Serialize>(&mut self, slot: u8, state: &T, out: &mut Output) -> Seq {
-        let body = postcard::to_extend(state, vec![FORMAT]).expect("memory takes every record");
+        self.write_as(FORMAT, slot, state, out)
+    }
+
+    fn write_as<T: Serialize>(&mut self, format: u8, slot: u8, state: &T, out: &mut Output) -> Seq {
+        let body = postcard::to_extend(state, vec![format]).expect("memory takes every record");
         self.newest = Seq(self.newest.0 + 1);
         out.records.push((self.newest, ControlRecord { slot, body: Bytes::from(body) }));
         self.newest
@@ -159,9 +161,7 @@ impl Recovered {
                 SLOT_REBUILD => recovered.rebuild = decode(slot, body)?,
                 SLOT_PEER_POSITIONS => recovered.peer_positions = decode(slot, body)?,
                 SLOT_MOVED => recovered.moved = decode(slot, body)?,
-                SLOT_LOG_FORMAT | SLOT_LOG_FORMAT_4 | SLOT_LEVEL_4 | SLOT_LEVEL_5 => {
-                    decode::<()>(slot, body)?;
-                }
+                SLOT_LOG_FORMAT | SLOT_LOG_FORMAT_4 | SLOT_LEVEL_4 => decode::<()>(slot, body)?,
                 SLOT_CHAIN.. => recovered.chain.push(Arc::new(decode(slot, body)?)),
                 _ => return Err(newer(slot)),
             }
@@ -178,7 +178,7 @@ impl Recovered {
 
 fn decode<T: DeserializeOwned>(slot: u8, body: &[u8]) -> Result<T, Refusal> {
     match body {
-        [FORMAT, rest @ ..] => postcard::from_bytes(rest).map_err(|error| {
+        [FORMAT | FORMAT_OF_LEVEL_5, rest @ ..] => postcard::from_bytes(rest).map_err(|error| {
             Refusal::new(
                 "control_record_damaged",
                 format!(

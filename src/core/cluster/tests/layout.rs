@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use super::world::settings;
 use crate::causality::NodeId;
-use crate::cluster::{Cluster, ClusterId, Layout, Role, journal};
+use crate::cluster::message::Ballot;
+use crate::cluster::{Cluster, ClusterId, Layout, Output, Role, journal};
 use crate::time::{Mono, Now};
 
 fn layout(nodes: usize, partitions: u16) -> Layout {
@@ -108,9 +109,28 @@ fn refusal(slot: u8, body: Vec<u8>) -> String {
     Cluster::new(settings(0, &[]), &records, 0, now).unwrap_err().to_string()
 }
 
+/// The releases call an unknown format newer, but an unknown level in their own format damage.
+#[test]
+fn only_records_with_a_level_5_layout_leave_the_released_format() {
+    for level in 1..=5 {
+        let (mut journal, mut out) = (journal::Journal::default(), Output::default());
+        let layout = layout(3, 16).at_level(level);
+        journal.store_layout(&layout, &mut out);
+        let accepted = Some((Ballot::default(), layout.clone().into()));
+        let vote = journal::AcceptorRecord { accepted, ..Default::default() };
+        journal.store_acceptor(&vote, &mut out);
+        let slots: BTreeMap<_, _> =
+            out.records.into_iter().map(|(_, it)| (it.slot, it.body)).collect();
+        let newer = slots.values().filter(|body| body[0] != journal::FORMAT).count();
+        assert_eq!(newer, if level == 5 { 2 } else { 0 });
+        let read = journal::Recovered::read(&slots).unwrap();
+        assert_eq!((read.acceptor, &*read.chain[0]), (Some(vote), &layout));
+    }
+}
+
 #[test]
 fn unreadable_records_are_refused_with_a_reason() {
-    let [other, ours] = [journal::FORMAT + 1, journal::FORMAT];
+    let [other, ours] = [journal::FORMAT + 2, journal::FORMAT];
     assert!(refusal(0, vec![other, 1]).starts_with("newer_format"));
     assert!(refusal(9, vec![ours, 1]).starts_with("newer_format"));
     assert!(refusal(16, vec![ours, 1, 2, 3]).starts_with("control_record_damaged"));
