@@ -26,7 +26,7 @@ if [ $# = 0 ]; then
     done
     exit
 fi
-release=$1 mode=${2:-masterless} new_level=4
+release=$1 mode=${2:-masterless} new_level=5
 case $release in
 e919b45) old_level=1 ;;
 ba1197c) old_level=2 ;;
@@ -100,7 +100,7 @@ if ((old_level < new_level)); then
     eventually grep upgrade_needed "$work/old.log"
     kill_node n2
     reason="has format 4"
-    [ "$old_level" != 3 ] || reason="cannot read the cluster metadata"
+    ((old_level < 3)) || reason="that this version cannot read"
     refused "$reason" timeout 20 "$PEERAGE_OLD" serve --data-dir "$work/n2" --port 0
     restart_node 1
     "$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"

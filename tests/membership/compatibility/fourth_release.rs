@@ -1,14 +1,18 @@
 //! What release 93ecfef stored at feature level 4: patches of pages, open votes, convergent chunks,
-//! the standalone mode, a conversion under way, a backup, a feed cursor and a rehearsal.
+//! the standalone mode, a conversion under way, a backup, a feed cursor and a rehearsal. The
+//! directories are also upgraded under load.
+
+use std::sync::Arc;
 
 use serde_json::json;
 
 use super::{
     assert_feed_resumes, assert_first_results, assert_level_2_data, assert_recorded_data, call,
-    fixture_nodes, flatten, log_format, restore_backup, words,
+    fixture_nodes, flatten, in_database_1, log_format, restore_backup, words,
 };
-use crate::common::{Node, cli, wait_for};
-use crate::tools::assert_verified;
+use crate::common::load::{self, Load};
+use crate::common::{Node, cli, now, wait_for};
+use crate::tools::{assert_verified, succeed};
 
 const RELEASE: &str = "93ecfef";
 
@@ -65,6 +69,61 @@ fn assert_masterless_data(node: &Node) {
     assert_level_2_data(node);
     assert_patched_collections(node);
     assert_convergent_data(node);
+}
+
+/// Upgrades a cluster while clients write, and then restarts its nodes in turn. Every acknowledged
+/// write must remain. The keys of the load are deleted at the end.
+fn upgrade_under_load(nodes: &mut [Node]) {
+    Node::wait_connected(nodes);
+    let (ledger, ports) = (Arc::default(), nodes.iter().map(|it| it.port).collect::<Vec<_>>());
+    let writers = Load::start(&ledger, &ports, 4, 1);
+    let mut count = 0;
+    let mut increment = |node: &Node| {
+        count += 1;
+        let id = format!("{count:02}");
+        assert_eq!(in_database_1(node, Some(&id), &[&[b"INCR", b"upgrading"]]).int(), count);
+        writers.wait_acked(50, 2);
+    };
+    increment(&nodes[1]);
+    succeed(&nodes[0], "cluster upgrade --yes");
+    for index in 0..nodes.len() {
+        let node = &mut nodes[index];
+        increment(node);
+        wait_for("level 5", || (node.status()["feature_level"] == 5).then_some(()));
+        assert!(node.stop().success());
+        node.start();
+        node.wait_ready();
+        Node::wait_connected(nodes);
+    }
+    increment(&nodes[0]);
+    writers.stop();
+    assert_eq!(load::check(&ledger, &nodes[0], now()), [""; 0]);
+    let ledger = load::lock(&ledger);
+    let batch_keys = ledger.bulks.keys().flat_map(|name| load::bulk_keys(name));
+    let mut client = nodes[0].resp();
+    for key in ledger.singles.keys().cloned().chain(batch_keys) {
+        client.say_with_retries(&format!("DEL {key}"));
+    }
+    assert_verified(&nodes[0]);
+}
+
+#[test]
+fn a_masterless_cluster_is_upgraded_under_load() {
+    let mut nodes = start("masterless");
+    upgrade_under_load(&mut nodes);
+    nodes.iter().for_each(assert_masterless_data);
+    assert_feed_resumes(RELEASE, &nodes[0]);
+}
+
+#[test]
+fn a_cluster_with_a_primary_is_upgraded_under_load() {
+    let mut nodes = start("primary-secondary");
+    upgrade_under_load(&mut nodes);
+    for node in &nodes {
+        assert_eq!(words(node, "GET open"), ["only a vote"]);
+        assert_recorded_data(node);
+        assert_patched_collections(node);
+    }
 }
 
 #[test]
