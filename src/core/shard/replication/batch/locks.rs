@@ -444,7 +444,7 @@ mod tests {
                 keeps_value,
                 origin: None,
                 keeps_losers,
-                overwrite: false,
+                overwrite: crate::causality::Overwrite::None,
             };
             let later = Entry::register(dot, Hlc(2), Bytes::from_static(b"later"));
             let mut stored = Object { entries: vec![later], ..Object::default() };
