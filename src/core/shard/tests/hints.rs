@@ -4,7 +4,9 @@
 use bytes::Bytes;
 
 use super::harness::world::{Faults, World, get, node_id, put};
-use crate::api::{Consistency, Fault, Op, Outcome, Reply, Request, WriteContext, Written};
+use crate::api::{
+    Consistency, Fault, Op, Outcome, Reply, Request, RequestId, WriteContext, Written,
+};
 use crate::hash::{Key, PartitionId};
 use crate::shard::protocol::HINT_BUCKET;
 use crate::shard::replica::Table;
@@ -195,4 +197,38 @@ fn a_silent_replica_gets_a_fallback_before_it_is_detected_as_down() {
     assert_eq!((reply.acks_home, reply.acks_fallback), (1, 1));
     assert!(world.now.mono.ms_since(began) < 300, "it took {:?}", world.now.mono);
     assert_eq!(reply.dot.actor.tag(), node_id(0).tag());
+}
+
+#[test]
+fn the_hint_of_a_hot_key_stops_growing_and_replaces_every_earlier_value() {
+    let key = Key::plain("k");
+    for has_ids in [false, true] {
+        let mut world = world(1, FAULTS);
+        written(world.call(0, put(&key, "first", WriteContext::Known)));
+        world.run();
+        for member in [1, 2] {
+            world.crash(member);
+        }
+        world.publish();
+        let sizes = [1_000..1_200, 1_200..1_300].map(|numbers| {
+            for number in numbers {
+                let request = put(&key, format!("{number}"), WriteContext::Known);
+                let request_id = has_ids.then_some(RequestId(number));
+                written(world.call(0, Request { request_id, ..request }));
+            }
+            held(&world, 3).bytes + held(&world, 4).bytes
+        });
+        assert!(sizes[1] <= sizes[0] + sizes[0] / 20, "{sizes:?}");
+
+        world.crash(0);
+        world.restart(1);
+        world.run_until(world.now.mono.plus_ms(10_000));
+        assert_eq!(world.table(1, &key).holds(&key).entries.len(), 1);
+        assert_eq!(value(&mut world, 1, &key).as_deref(), Some("1299"));
+        world.heal();
+        for node in &world.nodes[..3] {
+            let clock = node.units[0].shard.ready_clock(PartitionId(0)).unwrap();
+            assert_eq!(clock.scattered(), 0, "anti-entropy brings the dots that were left out");
+        }
+    }
 }

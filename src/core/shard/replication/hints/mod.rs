@@ -13,12 +13,15 @@
 //! travels as the leader filled it. So a hint can be lost, duplicated or delayed without harming
 //! causality.
 //!
+//! A hint names only the latest writes that it has replaced. Its context covers the earlier ones,
+//! and anti-entropy brings their dots and request ids from the leader.
+//!
 //! Source: `DeCandia` et al., "Dynamo", SOSP 2007, 4.6.
 
 mod handoff;
 mod recovery;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use bytes::{BufMut, BytesMut};
@@ -52,6 +55,9 @@ const VERSION: u8 = 1;
 /// Maximum coordinator-generated request ids per hint; each is delivered in its own message. The
 /// earliest ones matter most, because a replica that is known to be down gets no more forwards.
 const FORWARDED_IDS_MAX: usize = 16;
+/// The most replaced writes whose dots a hint keeps, and the most request ids of clients. Each
+/// write rewrites the whole hint.
+const RECENT_WRITES_MAX: usize = 32;
 /// Length of a hint key's prefix: the target node id and the bucket.
 const NAME_BYTES: usize = 20;
 /// Delay before a new hint is delivered, in milliseconds. A replica that was merely slow probably
@@ -66,7 +72,7 @@ struct Hint {
     version: u8,
     /// The object, as filled by the leaders of the writes.
     object: Object,
-    /// The dots that a replica has seen once it merges this hint.
+    /// The dots that a replica has seen once it merges this hint, in the order of their arrival.
     dots: Vec<Dot>,
     /// The idempotency records of the writes that had request ids.
     stamps: Vec<Stamp>,
@@ -176,18 +182,29 @@ impl Hint {
     /// Merges in the hint of a later write to the same key.
     fn and(mut self, later: Self) -> Self {
         self.object = reconcile(&self.object, &later.object);
-        self.dots.extend(later.dots);
-        self.dots.sort_unstable();
-        self.dots.dedup();
+        let newest: BTreeSet<Dot> = later.dots.into_iter().chain(self.object.dots()).collect();
         for stamp in later.stamps {
-            let is_forwarded = |stamp: &&Stamp| WriteIdentity::of_stamp(stamp).is_forwarded();
-            let is_too_much = is_forwarded(&&stamp)
-                && self.stamps.iter().filter(is_forwarded).count() >= FORWARDED_IDS_MAX;
-            if !is_too_much && !self.stamps.contains(&stamp) {
+            if !self.stamps.contains(&stamp) {
                 self.stamps.push(stamp);
             }
         }
+        // Anti-entropy sends a request id only to a replica that lacks its dot, so both go.
+        let forgotten = self.limit_stamps();
+        self.dots.retain(|dot| !newest.contains(dot) && !forgotten.contains(dot));
+        self.dots.drain(..self.dots.len().saturating_sub(RECENT_WRITES_MAX));
+        self.dots.extend(newest);
         self
+    }
+
+    /// Keeps the earliest request ids of coordinators and the latest of clients. Returns the dots
+    /// of the clients' requests that were dropped.
+    fn limit_stamps(&mut self) -> BTreeSet<Dot> {
+        let is_given = |stamp: &mut Stamp| !WriteIdentity::of_stamp(stamp).is_forwarded();
+        let given: Vec<Stamp> = self.stamps.extract_if(.., is_given).collect();
+        let (dropped, kept) = given.split_at(given.len().saturating_sub(RECENT_WRITES_MAX));
+        self.stamps.truncate(FORWARDED_IDS_MAX);
+        self.stamps.extend_from_slice(kept);
+        dropped.iter().map(|stamp| stamp.dot).collect()
     }
 
     /// The items to send. Each item carries at most one idempotency record, so there is one item
@@ -459,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn hints_of_one_key_merge_and_keep_every_request_id() {
+    fn hints_of_one_key_merge_and_keep_their_request_ids() {
         let (older, newer) = (Hint::of(item("old", 1, 8)), Hint::of(item("new", 2, 9)));
         let both = older.and(newer.clone()).and(newer);
         assert_eq!(Hint::decode(&both.encode()), Some(both.clone()));
@@ -471,5 +488,16 @@ mod tests {
             assert_eq!(item.object.dots().map(|dot| dot.seq).collect::<Vec<_>>(), [2]);
             assert_eq!(item.dots.len(), 2);
         }
+    }
+
+    #[test]
+    fn a_long_hint_of_an_earlier_release_is_read_whole_and_shrinks_at_the_next_write() {
+        let mut old = Hint::of(item("v", 500, 500));
+        old.stamps = (1..=500).filter_map(|seq| item("v", seq, seq.into()).stamp).collect();
+        old.dots = old.stamps.iter().map(|stamp| stamp.dot).collect();
+        assert_eq!(Hint::decode(&old.encode()).as_ref(), Some(&old));
+        let new = old.and(Hint::of(item("v", 501, 501)));
+        assert!(new.stamps.iter().map(|stamp| stamp.id.0).eq(470..=501));
+        assert!(new.dots.iter().map(|dot| dot.seq).eq(470..=501));
     }
 }
