@@ -220,6 +220,14 @@ impl PartitionClock {
         self
     }
 
+    /// Fills the oldest gaps among an actor's events, until at most `words` bitmap words are left.
+    pub(super) fn fill_oldest_gaps(&mut self, actor: Actor, words: usize) {
+        let last = self.reach(actor).and_then(|reach| reach.above.iter().nth_back(words));
+        if let Some(&(word, bits)) = last {
+            self.add_part(actor, word * 64 + u64::from(bits.checked_ilog2().unwrap_or(0)), &[]);
+        }
+    }
+
     /// Keeps only the events of the partition's Paxos log.
     pub(crate) fn of_logs(mut self) -> Self {
         self.0.retain(|(actor, _)| actor.is_log());
@@ -260,6 +268,15 @@ impl PartitionClock {
     /// Replaces the actors that `retirement` covers.
     pub(crate) fn retire(&mut self, retirement: Dot) {
         self.add_part(retirement.actor, retirement.seq, &[]);
+    }
+
+    /// Takes over those retirements of `other` whose events this clock has.
+    pub(crate) fn retire_like(&mut self, other: &Self) {
+        for retirement in other.retirements() {
+            if self.has_events_of(retirement) {
+                self.retire(retirement);
+            }
+        }
     }
 
     pub(crate) fn is_retired(&self, actor: Actor) -> bool {

@@ -15,12 +15,12 @@ const RETIRED: u64 = 1 << 47;
 
 impl Dot {
     /// The entry for `last` and the earlier actors of its node, which made so many events in all.
-    pub(super) fn retirement(last: Actor, events: u64) -> Self {
+    pub(crate) fn retirement(last: Actor, events: u64) -> Self {
         Self { actor: last, seq: RETIRED + events.min(RETIRED - 1) }
     }
 
     /// Whether this is such an entry instead of an event.
-    pub(super) fn is_retirement(self) -> bool {
+    pub(crate) fn is_retirement(self) -> bool {
         self.seq / RETIRED == 1
     }
 
@@ -30,7 +30,7 @@ impl Dot {
     }
 
     /// The number of events that it covers as the entry of a version vector.
-    pub(super) fn covered_events(self) -> u64 {
+    pub(crate) fn covered_events(self) -> u64 {
         if self.is_retirement() { self.seq - RETIRED } else { self.seq }
     }
 }

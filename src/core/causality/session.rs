@@ -32,12 +32,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::context::{take, take_varint};
-use super::{Actor, PartitionClock};
+use super::{Actor, Dot, PartitionClock};
 use crate::encoding::put_varint;
 use crate::hash::{PartitionId, Token, crc16};
 use crate::limits::SESSION_ENTRIES_MAX;
 
 const FORMAT: u8 = 1;
+/// The most bitmap words that a session's writes leave for one actor of one partition.
+const WRITTEN_WORDS_MAX: usize = 8;
 
 /// The actor whose events are ring epochs. No node has its tag, and no Paxos log reaches its
 /// generation.
@@ -133,6 +135,17 @@ impl SessionToken {
     #[doc(hidden)]
     pub fn note(&mut self, ring: Ring, partition: PartitionId, seen: &PartitionClock) {
         self.record(ring, partition, seen);
+    }
+
+    /// Records a write of the client. Only a read removes events, so after many writes the session
+    /// takes all older events of their leader instead of listing its own among them.
+    pub(crate) fn record_write(&mut self, ring: Ring, partition: PartitionId, dot: Dot) {
+        self.ring = ring;
+        if dot.seq > 0 {
+            let seen = self.seen.entry(partition).or_default();
+            seen.add(dot);
+            seen.fill_oldest_gaps(dot.actor, WRITTEN_WORDS_MAX);
+        }
     }
 
     /// Updates a partition after the reply to a request that carried `sent`. Of those events and
@@ -277,7 +290,6 @@ fn push_length(token: &mut Vec<u8>, length: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causality::Dot;
 
     const RING: Ring = Ring { cluster: [1, 2, 3, 4], partitions: 16 };
 
@@ -401,5 +413,19 @@ mod tests {
         };
         assert!(actors(7, 8).is_some());
         assert!(actors(8, 7).is_none(), "actors that descend");
+    }
+
+    #[test]
+    fn a_session_that_only_writes_stays_small_and_covers_its_writes() {
+        let (mut session, partition) = (SessionToken::default(), PartitionId(3));
+        let dots = (1..=2_000).map(|number| Dot { actor: Actor(7), seq: 50 * number });
+        for dot in dots.clone() {
+            session.record_write(RING, partition, dot);
+            assert!(session.encode().len() < 150, "after {dot}");
+            let seen = &session.seen[&partition];
+            assert_eq!(seen.highest_of(dot.actor), dot.seq);
+            assert!(!seen.contains(Dot { seq: dot.seq - 1, ..dot }), "it may still be in flight");
+        }
+        assert!(dots.into_iter().all(|dot| session.seen[&partition].contains(dot)));
     }
 }

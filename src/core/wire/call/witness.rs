@@ -2,7 +2,7 @@
 
 use super::Replies;
 use crate::api::{Reply, Request};
-use crate::causality::{Dot, PartitionClock, Ring, SessionToken};
+use crate::causality::{PartitionClock, Ring, SessionToken};
 use crate::hash::Token;
 use crate::redis::Evaluated;
 
@@ -33,12 +33,12 @@ pub(in crate::wire) fn record(
                 && let Some(result) = Evaluated::in_reply(reply)
             {
                 for &(partition, dot) in &result.events {
-                    session.note(ring, partition, &only(dot));
+                    session.record_write(ring, partition, dot);
                 }
             }
             if let Reply::BatchWritten { events, .. } = &**reply {
                 for (partition, dot) in events {
-                    session.note(ring, *partition, &only(*dot));
+                    session.record_write(ring, *partition, *dot);
                 }
             }
             for asked in asked {
@@ -59,7 +59,7 @@ fn record_one(session: &mut SessionToken, (place, sent): &Asked, reply: &Reply, 
     match reply {
         Reply::Read(read) => session.settle(ring, partition, sent, &read.unsettled),
         Reply::Written(written) | Reply::Evaluated { written: Some(written), .. } => {
-            session.note(ring, partition, &only(written.dot));
+            session.record_write(ring, partition, written.dot);
         }
         Reply::BatchWritten { .. }
         | Reply::Unchanged { .. }
@@ -75,10 +75,4 @@ fn record_one(session: &mut SessionToken, (place, sent): &Asked, reply: &Reply, 
         | Reply::Defined { .. }
         | Reply::Fault(_) => {}
     }
-}
-
-fn only(dot: Dot) -> PartitionClock {
-    let mut clock = PartitionClock::new();
-    clock.add(dot);
-    clock
 }

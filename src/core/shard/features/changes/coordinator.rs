@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt;
 
-use super::cursor::{Cursor, feed_tag};
+use super::cursor::{Cursor, Format, feed_tag};
 use super::journal::Journal;
 use super::share;
 use super::summary::Summary;
@@ -289,7 +289,9 @@ impl ChangesOp {
             caught_up_ms: if batch.is_caught_up { cx.now.unix_ms } else { 0 },
             stalled_ms: self.stalled_ms,
         };
-        batch.cursor = cursor.encode(self.cluster, &self.request.filter);
+        let format =
+            if cx.view.has_level_5() { Format::SharedActors } else { Format::ListedActors };
+        batch.cursor = cursor.encode(format, self.cluster, &self.request.filter);
         // No durability dependency: every shard, this one too, answers only with what is durable.
         cx.finish(origin, Reply::Changes(Box::new(batch)))
     }

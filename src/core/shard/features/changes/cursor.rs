@@ -5,21 +5,23 @@
 //! digest has no secret, so decoding also bounds every number: a cursor that somebody has computed
 //! can misplace only that consumer's own feed.
 //!
-//! Earlier releases must read it during an upgrade. So the tag of the feed shares a number with the
-//! time at which it caught up, which they use only for pacing.
+//! Most clocks have the same actors. From feature level 5 on, each such list is written only once
+//! too, so an entry of a clock costs no more than its number of events.
+//!
+//! Below that level, earlier releases must read the cursor. So the tag of the feed shares a number
+//! with the time at which it caught up, which they use only for pacing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::Fault;
 use crate::api::changes::KeyFilter;
-use crate::causality::{Actor, NodeTag, PartitionClock};
+use crate::causality::{Actor, Dot, NodeTag, PartitionClock};
 use crate::cluster::ClusterId;
 use crate::encoding::{put_varint, varint};
 use crate::hash::{self, Fingerprint, Token};
 use crate::limits::PARTITIONS_MAX;
 use crate::shard::protocol::changes::{Bookmark, Position};
 
-const FORMAT: u64 = 1;
 const DIGEST_BYTES: usize = 12;
 /// No event has a higher number. It leaves room to add up the events of a clock.
 const EVENT_MAX: u64 = 1 << 48;
@@ -43,13 +45,32 @@ pub(super) struct Cursor {
     pub(super) stalled_ms: u64,
 }
 
+/// How the clocks are encoded. It is the first byte of a cursor; 2 belongs to summaries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Format {
+    /// Each clock lists its actors.
+    #[default]
+    ListedActors = 1,
+    /// Each clock has the number of a list of [`Column`]s.
+    SharedActors = 3,
+}
+
+/// An entry of a clock without its events.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Column {
+    actor: Actor,
+    /// Whether its number counts the events of retired actors.
+    is_retirement: bool,
+    has_gaps: bool,
+}
+
 impl Cursor {
-    pub(super) fn encode(&self, cluster: ClusterId, filter: &KeyFilter) -> Vec<u8> {
-        let mut writer = Writer::default();
+    pub(super) fn encode(&self, format: Format, cluster: ClusterId, filter: &KeyFilter) -> Vec<u8> {
+        let mut writer = Writer { format, ..Writer::default() };
         let count = self.positions.len() as u64;
         let tag = self.feed.map_or(0, |feed| TAGGED | feed << TIME_BITS);
         let time = tag | self.caught_up_ms & TIME_MASK;
-        writer.put(&[FORMAT, self.first.into(), count, time, self.stalled_ms]);
+        writer.put(&[format as u64, self.first.into(), count, time, self.stalled_ms]);
         self.positions.iter().for_each(|position| writer.position(position));
         let digest = digest(cluster, filter, &writer.out);
         writer.out.extend(digest);
@@ -72,7 +93,7 @@ impl Cursor {
 
     pub(super) fn decode_unverified(bytes: &[u8]) -> Option<Self> {
         let (rest, _) = bytes.split_last_chunk::<DIGEST_BYTES>()?;
-        Reader { rest, actors: Vec::new(), bookmarks: Vec::new() }.cursor()
+        Reader { rest, ..Reader::default() }.cursor()
     }
 
     /// The milliseconds since it caught up, if it has. They wrap after about a minute.
@@ -108,6 +129,8 @@ fn digest(cluster: ClusterId, filter: &KeyFilter, body: &[u8]) -> [u8; DIGEST_BY
 #[derive(Default)]
 struct Writer {
     out: Vec<u8>,
+    format: Format,
+    lists: BTreeMap<Vec<Column>, u64>,
     actors: BTreeMap<Actor, u64>,
     bookmarks: BTreeMap<Bookmark, u64>,
 }
@@ -131,19 +154,55 @@ impl Writer {
     }
 
     fn clock(&mut self, clock: &PartitionClock) {
-        self.put(&[clock.actors() as u64]);
-        for (actor, base, above) in clock.parts() {
-            let (number, is_new) = number_of(&mut self.actors, actor);
-            self.put(&[number << 1 | u64::from(!above.is_empty())]);
-            if is_new {
-                self.put(&[actor.0]);
-            }
-            self.put(&[base]);
-            if !above.is_empty() {
-                self.put(&[above.len() as u64]);
-                for &(word, bits) in above {
-                    self.put(&[word, bits]);
+        match self.format {
+            Format::ListedActors => {
+                self.put(&[clock.actors() as u64]);
+                for (actor, base, above) in clock.parts() {
+                    self.actor(actor, |number| number << 1 | u64::from(!above.is_empty()));
+                    self.events(base, above);
                 }
+            }
+            Format::SharedActors => {
+                self.columns(clock);
+                for (actor, seq, above) in clock.parts() {
+                    self.events(Dot { actor, seq }.covered_events(), above);
+                }
+            }
+        }
+    }
+
+    fn columns(&mut self, clock: &PartitionClock) {
+        let columns = || {
+            clock.parts().map(|(actor, seq, above)| {
+                let is_retirement = Dot { actor, seq }.is_retirement();
+                Column { actor, is_retirement, has_gaps: !above.is_empty() }
+            })
+        };
+        let (number, is_new) = number_of(&mut self.lists, columns().collect());
+        self.put(&[number]);
+        if is_new {
+            self.put(&[clock.actors() as u64]);
+            for Column { actor, is_retirement, has_gaps } in columns() {
+                let flags = u64::from(is_retirement) << 1 | u64::from(has_gaps);
+                self.actor(actor, |number| number << 2 | flags);
+            }
+        }
+    }
+
+    fn actor(&mut self, actor: Actor, with_flags: impl Fn(u64) -> u64) {
+        let (number, is_new) = number_of(&mut self.actors, actor);
+        self.put(&[with_flags(number)]);
+        if is_new {
+            self.put(&[actor.0]);
+        }
+    }
+
+    fn events(&mut self, base: u64, above: &[(u64, u64)]) {
+        self.put(&[base]);
+        if !above.is_empty() {
+            self.put(&[above.len() as u64]);
+            for &(word, bits) in above {
+                self.put(&[word, bits]);
             }
         }
     }
@@ -162,15 +221,19 @@ fn number_of<K: Ord>(known: &mut BTreeMap<K, u64>, value: K) -> (u64, bool) {
     (number, number == next)
 }
 
+#[derive(Default)]
 struct Reader<'a> {
     rest: &'a [u8],
+    format: Format,
+    lists: Vec<Vec<Column>>,
     actors: Vec<Actor>,
     bookmarks: Vec<Bookmark>,
 }
 
 impl Reader<'_> {
     fn cursor(mut self) -> Option<Cursor> {
-        self.number().filter(|&format| format == FORMAT)?;
+        let (formats, number) = ([Format::ListedActors, Format::SharedActors], self.number()?);
+        self.format = formats.into_iter().find(|&format| format as u64 == number)?;
         let first = u16::try_from(self.number()?).ok()?;
         let count = self.at_most(PARTITIONS_MAX.into())?;
         let (time, stalled_ms) = (self.number()?, self.number()?);
@@ -197,16 +260,16 @@ impl Reader<'_> {
     /// Actors and words must ascend, which keeps the work linear.
     fn clock(&mut self) -> Option<PartitionClock> {
         let (mut clock, mut last) = (PartitionClock::new(), None);
-        for _ in 0..self.number()? {
-            let head = self.number()?;
-            let number = usize::try_from(head >> 1).ok()?;
-            if number == self.actors.len() {
-                let actor = Actor(self.number()?);
-                self.actors.push(actor);
-            }
-            let actor = *self.actors.get(number).filter(|&&actor| Some(actor) > last)?;
-            let base = self.at_most(EVENT_MAX)?;
-            let words = if head & 1 == 0 { 0 } else { self.number()? };
+        let shared = if self.format == Format::SharedActors { Some(self.columns()?) } else { None };
+        let count = shared.as_ref().map(|it| it.len() as u64).or_else(|| self.number())?;
+        let mut shared = shared.into_iter().flatten();
+        for _ in 0..count {
+            let column = shared.next().or_else(|| self.column());
+            let Column { actor, is_retirement, has_gaps } =
+                column.filter(|it| Some(it.actor) > last)?;
+            let events = self.at_most(EVENT_MAX)?;
+            let base = if is_retirement { Dot::retirement(actor, events).seq } else { events };
+            let words = if has_gaps { self.number()? } else { 0 };
             let word = |_| Some((self.at_most(EVENT_MAX / 64)?, self.number()?));
             let above: Vec<(u64, u64)> = (0..words).map(word).collect::<Option<_>>()?;
             if !above.is_sorted_by(|a, b| a.0 < b.0) || above.iter().any(|(_, bits)| *bits == 0) {
@@ -216,6 +279,29 @@ impl Reader<'_> {
             last = Some(actor);
         }
         Some(clock)
+    }
+
+    fn columns(&mut self) -> Option<Vec<Column>> {
+        let number = usize::try_from(self.number()?).ok()?;
+        if number == self.lists.len() {
+            let columns = (0..self.number()?).map(|_| self.column()).collect::<Option<_>>()?;
+            self.lists.push(columns);
+        }
+        self.lists.get(number).cloned()
+    }
+
+    fn column(&mut self) -> Option<Column> {
+        let head = self.number()?;
+        let (number, is_retirement) = match self.format {
+            Format::ListedActors => (head >> 1, false),
+            Format::SharedActors => (head >> 2, head & 2 != 0),
+        };
+        let number = usize::try_from(number).ok()?;
+        if number == self.actors.len() {
+            let actor = Actor(self.number()?);
+            self.actors.push(actor);
+        }
+        Some(Column { actor: *self.actors.get(number)?, is_retirement, has_gaps: head & 1 != 0 })
     }
 
     fn at_most(&mut self, max: u64) -> Option<u64> {
@@ -234,7 +320,6 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::causality::Dot;
     use crate::hash::BucketId;
 
     const CLUSTER: ClusterId = ClusterId([7; 16]);
@@ -249,6 +334,7 @@ mod tests {
             for seq in [1, 2, 3, 70 + number, 900] {
                 reported.add(Dot { actor: Actor(u64::MAX - seq % 2), seq });
             }
+            reported.retire(Dot::retirement(Actor(5), number));
             let bookmark = Bookmark { journal: number % 2, offset: 9, ..Bookmark::default() };
             let seen = (number == 1).then(|| reported.clone());
             Position { reported, seen, bookmark, scan: (number == 2).then_some(Token(u64::MAX)) }
@@ -259,8 +345,13 @@ mod tests {
 
     #[test]
     fn a_cursor_is_valid_only_unchanged_and_for_its_own_feed() {
+        check_validity(Format::ListedActors);
+        check_validity(Format::SharedActors);
+    }
+
+    fn check_validity(format: Format) {
         let own = filter(1, "a");
-        let bytes = sample().encode(CLUSTER, &own);
+        let bytes = sample().encode(format, CLUSTER, &own);
         assert_eq!(Cursor::decode(&bytes, CLUSTER, &own), Ok(sample()));
         assert!(Cursor::decode(&bytes, ClusterId([8; 16]), &own).is_err());
         assert!(Cursor::decode(&bytes, CLUSTER, &filter(2, "a")).is_err());
@@ -275,8 +366,13 @@ mod tests {
 
     #[test]
     fn extreme_numbers_under_a_correct_digest_overflow_nothing() {
+        check_extreme_numbers(Format::ListedActors);
+        check_extreme_numbers(Format::SharedActors);
+    }
+
+    fn check_extreme_numbers(format: Format) {
         let own = filter(1, "");
-        let bytes = sample().encode(CLUSTER, &own);
+        let bytes = sample().encode(format, CLUSTER, &own);
         let mut rest = &bytes[..bytes.len() - DIGEST_BYTES];
         let mut numbers = Vec::new();
         while let Some((number, length)) = varint(rest) {
@@ -300,5 +396,19 @@ mod tests {
             }
         }
         assert!(refused > numbers.len());
+    }
+
+    #[test]
+    fn a_partition_of_three_restarted_nodes_takes_eleven_bytes() {
+        let mut reported = PartitionClock::new();
+        for node in (1..=3).map(NodeTag) {
+            (1..=30).for_each(|epoch| reported.add_run(Actor::new(node, epoch), 1..=4));
+            reported.retire(reported.retirement_before(Actor::new(node, 30)).unwrap());
+        }
+        let positions = vec![Position { reported, ..Position::default() }; 1_024];
+        let cursor = Cursor { positions, ..Cursor::default() };
+        let bytes = cursor.encode(Format::SharedActors, CLUSTER, &filter(1, ""));
+        assert_eq!(bytes.len() / 1_024, 11);
+        assert_eq!(Cursor::decode_unverified(&bytes), Some(cursor));
     }
 }

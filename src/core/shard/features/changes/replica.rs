@@ -403,6 +403,8 @@ impl Served {
         let seen = seen.or(position.seen.take());
         if cut == end.offset {
             (position.reported, settled_ms) = (clock, settled_ms.max(end.settled_ms));
+        } else {
+            position.reported.retire_like(&clock);
         }
         position.seen = seen.filter(|seen| !position.reported.includes(seen)).map(|mut seen| {
             seen.join(&position.reported);
@@ -453,4 +455,26 @@ fn item(
 /// What an event counts for; never 0.
 fn bytes(key: &Key, object: &Object) -> usize {
     size_of::<Key>() + key.bytes.len() + object.entries.iter().map(Entry::bytes).sum::<usize>()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::causality::{Actor, NodeTag};
+
+    #[test]
+    fn a_position_that_has_not_caught_up_retires_only_actors_whose_events_were_reported() {
+        let actor = |epoch| Actor::new(NodeTag(1), epoch);
+        let upto = |last| PartitionClock::upto(&(1..=last).map(|it| (actor(it), 1)).collect());
+        let mut clock = upto(30);
+        clock.retire(clock.retirement_before(actor(30)).unwrap());
+        for (last, entries) in [(27, 27), (29, 2)] {
+            let position = Position { reported: upto(last), ..Position::default() };
+            let served =
+                Served { position, offset: None, clock: clock.clone(), since: 0, page: Vec::new() };
+            let end = Bookmark { offset: 9, ..Bookmark::default() };
+            let reported = served.into_position(end, 8, None).reported;
+            assert_eq!((reported.actors(), reported.events()), (entries, u64::from(last)));
+        }
+    }
 }

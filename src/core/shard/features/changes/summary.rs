@@ -13,7 +13,7 @@ use crate::hash::{self, Fingerprint, Token};
 use crate::limits::{EVENT_ID_BYTES_MAX, PARTITIONS_MAX};
 use crate::shard::protocol::changes::{Bookmark, Position};
 
-/// Follows the format of a whole cursor.
+/// Differs from the formats of a whole cursor.
 const FORMAT: u8 = 2;
 const CHECKSUM_BYTES: usize = 8;
 const DIGEST_BYTES: usize = 8;
