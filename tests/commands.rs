@@ -82,6 +82,7 @@ fn a_bucket_is_made_at_one_node_and_used_at_another() {
             "value_bytes_max": 3, "search": "off", "language": "none", "embedder": "sentence",
             "search_fields": null, "embed_fields": null,
             "linearizable": false, "single_partition": false, "convergent": false, "evict": false,
+            "allow_mult": false,
         })
     );
     assert_eq!(listed[1]["name"], "default");

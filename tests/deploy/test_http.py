@@ -167,6 +167,28 @@ class Operations(Api):
         self.assertEqual(left["encoding"], "base64")
         self.assertEqual({base64.b64decode(it) for it in left["values"]}, {b"\xff", b"milk,tea"})
 
+    def test_the_etag_of_the_winner_never_replaces_its_siblings(self):
+        self.call(204, "PATCH", "/v1/buckets/db7", '{"allow_mult": true}')
+        key = "/v1/kv/db7/cart?level=all"
+        every = f"{key}&siblings=true"
+        for value in ["milk", "tea"]:
+            self.call(204, "PUT", key, value)
+        stale = self.call(200, "GET", key).headers["ETag"]
+        self.call(304, "GET", key, None, {"If-None-Match": stale})
+        self.call(200, "GET", every, None, {"If-Match": stale, "If-None-Match": stale})
+        own = self.call(204, "PUT", f"{key}&context={stale[1:-1]}", "jam").headers["ETag"]
+        self.assertEqual(self.call(200, "GET", every).json["values"], ["jam", "milk"])
+        for tag in [stale, own]:
+            self.refused(412, "condition_failed", "PUT", key, "lost", {"If-Match": tag})
+        tag = self.call(200, "GET", key).headers["ETag"]
+        for node, value in enumerate(["eggs", "rice"]):
+            tag = self.call(204, "PUT", key, value, {"If-Match": tag}, node=node).headers["ETag"]
+            self.assertEqual(self.call(200, "GET", every).json["values"], [value, "milk"])
+        self.call(204, "DELETE", key, None, {"If-Match": tag})
+        self.refused(412, "condition_failed", "DELETE", key, None, {"If-Match": tag})
+        self.assertEqual(self.call(200, "GET", every).json["values"], ["milk"])
+        self.call(204, "DELETE", key)
+
     def test_a_request_id_makes_a_retry_safe(self):
         target = f"/v1/kv/default/once?request_id={uuid.uuid4()}"
         for node in range(2):

@@ -25,7 +25,7 @@ fn cluster(count: usize, options: &[&str]) -> Vec<Node> {
 /// Fills a cluster with every kind of bucket and value, and returns a read of each key.
 fn fill(node: &Node) -> Vec<Value> {
     for change in [
-        json!({"cmd": "BUCKET_CREATE", "bucket": "carts", "view": "siblings", "level": "strict"}),
+        json!({"cmd": "BUCKET_CREATE", "bucket": "carts", "allow_mult": true, "level": "strict"}),
         json!({"cmd": "BUCKET_SET", "bucket": "carts", "prefix": "cart/", "merge": "union"}),
         json!({"cmd": "BUCKET_CREATE", "bucket": "locks", "linearizable": true}),
         json!({"cmd": "BUCKET_CREATE", "bucket": "notes", "search": "text", "language": "english",
@@ -45,6 +45,7 @@ fn fill(node: &Node) -> Vec<Value> {
         json!({"bucket": "carts", "key": "cart/7", "value": "[\"tea\"]", "context": "",
                "ttl": 7200}),
         json!({"bucket": "carts", "key": "cart/7", "value": "[\"jam\"]", "context": ""}),
+        json!({"bucket": "carts", "key": "alone", "value": "jam"}),
         json!({"key": "twice", "value": "loser", "context": "", "ttl": 9000}),
         json!({"key": "twice", "value": "winner", "context": ""}),
         json!({"key": "/wA=", "value": "/v8=", "encoding": "base64"}),

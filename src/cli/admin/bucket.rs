@@ -97,6 +97,11 @@ struct PolicyFlags {
     /// How unresolved concurrent values (siblings) are kept [default: winner]
     #[arg(long)]
     view: Option<View>,
+    /// Let a write without a context add a sibling instead of overwriting, as in Riak; implies
+    /// --view siblings [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    allow_mult: Option<bool>,
     /// Maximum value size; 0 uses the nodes' limit
     #[arg(long, value_name = "BYTES", value_parser = units::bytes::<u32>)]
     value_bytes_max: Option<u32>,
@@ -236,6 +241,7 @@ impl PolicyFlags {
             ("single_partition", self.single_partition),
             ("convergent", self.convergent),
             ("evict", self.evict),
+            ("allow_mult", self.allow_mult),
         ];
         let switches = switches.into_iter().filter_map(|(name, is_on)| Some((name, is_on?)));
         let call = switches.fold(call, |call, (name, is_on)| call.json(name, &is_on.to_string()));
@@ -265,6 +271,7 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
         "evict",
         "search_fields",
         "embed_fields",
+        "allow_mult",
     ];
     let mut printer = Printer::new(format, columns, io::stdout().lock());
     let buckets = answer.objects("buckets");
@@ -296,6 +303,7 @@ fn list(flags: &ClientFlags) -> Result<(), Failure> {
             Cell::Bool(bucket.claim("evict")),
             names("search_fields"),
             names("embed_fields"),
+            Cell::Bool(bucket.claim("allow_mult")),
         ];
         printer.row(&row).map_err(Failure::output)?;
     }

@@ -39,6 +39,8 @@ pub(super) struct Settings {
     pub(super) convergent: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) evict: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) allow_mult: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) search_fields: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -107,7 +109,7 @@ impl Settings {
     }
 
     /// Every setting but the rules, with its name. The pattern makes a new one fail to compile.
-    fn named(&self) -> [(&'static str, String); 14] {
+    fn named(&self) -> [(&'static str, String); 15] {
         let Self {
             level,
             r,
@@ -122,6 +124,7 @@ impl Settings {
             single_partition,
             convergent,
             evict,
+            allow_mult,
             search_fields,
             embed_fields,
         } = self;
@@ -139,6 +142,7 @@ impl Settings {
             ("single_partition", single_partition.to_string()),
             ("convergent", convergent.to_string()),
             ("evict", evict.to_string()),
+            ("allow_mult", allow_mult.to_string()),
             ("search_fields", format!("{search_fields:?}")),
             ("embed_fields", format!("{embed_fields:?}")),
         ]
@@ -177,6 +181,9 @@ impl Settings {
         }
         if self.evict != now.is_some_and(|now| now.evict) {
             policy = policy.json("evict", &self.evict.to_string());
+        }
+        if self.allow_mult != now.is_some_and(|now| now.allow_mult) {
+            policy = policy.json("allow_mult", &self.allow_mult.to_string());
         }
         let was_convergent = now.is_some_and(|now| now.convergent);
         if self.convergent != was_convergent {

@@ -70,12 +70,15 @@ pub(super) struct Plan {
 
 /// One bucket of the restore.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent settings")]
 pub(super) struct Target {
     pub(super) name: String,
     /// Whether its keys can have siblings while they are written.
     pub(super) keeps_siblings: bool,
     pub(super) is_single_partition: bool,
     pub(super) is_convergent: bool,
+    /// Whether only a write with a context replaces a value.
+    pub(super) allows_mult: bool,
     /// The changes of the bucket before its keys are written, and after.
     pub(super) before: Vec<Call>,
     pub(super) after: Vec<Call>,
@@ -179,6 +182,8 @@ impl Plan {
             .as_ref()
             .is_some_and(|it| it.single_partition || it.convergent || it.evict);
         let level = counts.feature_level.max(if is_newest { 3 } else { 1 + u32::from(is_newer) });
+        let allows_mult = bucket.settings.as_ref().is_some_and(|it| it.allow_mult);
+        let level = if allows_mult { level.max(5) } else { level };
         let why = if counts.longest_bytes > self.value_bytes_max {
             format!(
                 "has a value of {0} bytes; start the nodes with --value-bytes-max {0} or more",
@@ -201,6 +206,7 @@ impl Plan {
         let mut is_linearizable = now.is_some_and(|it| it.linearizable);
         let mut is_single_partition = now.is_some_and(|it| it.single_partition);
         let mut is_convergent = now.is_some_and(|it| it.convergent);
+        let mut allows_mult = now.is_some_and(|it| it.allow_mult);
         if let Some(mut wanted) = bucket.settings.as_ref().map(|it| self.fitted(bucket, it)) {
             // A restore must not undo the Redis mode.
             wanted.single_partition |=
@@ -220,13 +226,16 @@ impl Plan {
                 self.warn(bucket, &format!("convergent stays {is_convergent}, as it has keys"));
             }
             wanted.convergent = is_convergent;
+            self.fit_allow_mult(bucket, &mut wanted);
             for change in now.map(|now| wanted.differences(now)).unwrap_or_default() {
                 self.warn(bucket, &change);
             }
             // These two settings would refuse what the bucket held when they were made.
             is_linearizable &= wanted.linearizable;
-            let open =
+            let mut open =
                 Settings { value_bytes_max: None, linearizable: is_linearizable, ..wanted.clone() };
+            allows_mult &= wanted.allow_mult;
+            open.allow_mult = allows_mult;
             before
                 .extend(now.is_none().then(|| Call::write("BUCKET_CREATE").text("bucket", &name)));
             before.extend(open.changes(&name, now));
@@ -255,9 +264,18 @@ impl Plan {
             keeps_siblings,
             is_single_partition,
             is_convergent,
+            allows_mult,
             before,
             after,
         });
+    }
+
+    /// Turns `allow_mult` off where the bucket cannot have it.
+    fn fit_allow_mult(&mut self, bucket: &Bucket, wanted: &mut Settings) {
+        let is_ordered = wanted.single_partition || self.status.mode != Mode::Masterless;
+        if is_ordered && std::mem::take(&mut wanted.allow_mult) {
+            self.warn(bucket, "allow_mult is off here, because its writes are ordered");
+        }
     }
 
     /// The settings with `r` and `w` lowered to the replicas that this cluster has.

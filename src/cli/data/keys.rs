@@ -60,6 +60,7 @@ Examples:
   peerage set user:1 Bob --if-match TOKEN   compare-and-set, with the context of `get --siblings`
 
 Without --context, the write replaces all values that the coordinating replica has.
+In a bucket with --allow-mult, it becomes their sibling.
 Exit codes: 1 not applied, 3 outcome unknown.")]
 pub(crate) struct Set {
     /// Key to write

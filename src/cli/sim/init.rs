@@ -18,7 +18,7 @@ use crate::cli::client::ClientFlags;
 use crate::cli::failure::Failure;
 
 /// The settings of a bucket that a scenario takes as they are.
-const POLICY: [&str; 10] = [
+const POLICY: [&str; 11] = [
     "name",
     "level",
     "r",
@@ -29,6 +29,7 @@ const POLICY: [&str; 10] = [
     "single_partition",
     "convergent",
     "evict",
+    "allow_mult",
 ];
 const EXAMPLES: &str = r#"
 # Add your own requests and faults, such as these:

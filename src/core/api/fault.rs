@@ -83,7 +83,7 @@ pub enum Fault {
     /// `{tag}`.
     #[error(
         "the batch cannot be isolated because its keys belong to different replica sets; give the \
-         keys the same {{tag}}, or do not require isolation"
+         keys the same {{tag}}, or do not require isolation (a bucket with allow_mult always does)"
     )]
     NotOneGroup,
     /// The context is corrupt, or belongs to another partition. Read the key again.

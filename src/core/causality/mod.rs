@@ -22,7 +22,8 @@ mod session;
 
 pub(crate) use backdating::{backdated, written_ms};
 pub use clock::PartitionClock;
-pub use context::{ContextError, decode_context, encode_context};
+pub(crate) use context::CausalContext;
+pub use context::{ContextError, decode_context, encode_context, is_same_version};
 pub(crate) use copies::reconcile;
 pub use dot::{Actor, ActorExt, Dot, Dots, NodeId, NodeTag, VersionVector};
 pub(crate) use object::PART_TAG_MIN;

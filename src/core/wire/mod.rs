@@ -59,6 +59,7 @@ pub use json::{ControlAnswer, ControlCall, ControlRequest};
 pub use pipeline::{Pipeline, RequestSlot};
 pub use resp::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound, Served};
 pub use search::IndexStatus;
+pub use shown::plain_context;
 use sniff::Sniffed;
 use stats::{Answered, CommandId, RequestCounters};
 

@@ -2,8 +2,11 @@
 
 use std::borrow::Cow;
 
+use bytes::Bytes;
+
 use crate::api::collection::{self, Kind};
 use crate::api::{Read, WriteContext};
+use crate::causality::CausalContext;
 use crate::redis::merge;
 
 /// The value that a plain read returns, and the context for the reader's next write. `None` if
@@ -17,4 +20,16 @@ pub(super) fn plain(read: &Read) -> Option<(Cow<'_, [u8]>, WriteContext)> {
         Some(value) => (Vec::from(value).into(), WriteContext::Token(read.context.clone())),
         None => ((&*winner.payload).into(), WriteContext::Shown(winner.dot)),
     })
+}
+
+/// The token to return with the value of a plain read. It covers only the siblings that this value
+/// is made of, and still identifies the state of the whole key for compare-and-set.
+pub fn plain_context(read: &Read) -> Bytes {
+    if let [winner, _, ..] = read.siblings.as_slice()
+        && merge::siblings(&read.siblings, read.merge).is_none()
+        && let Some((all, partition)) = CausalContext::with_partition(&read.context)
+    {
+        return CausalContext::of_one_sibling(all.vector, winner).encode(partition).into();
+    }
+    read.context.clone()
 }

@@ -69,7 +69,7 @@ pub(super) struct Caller {
 #[derive(Default)]
 struct Exchanged {
     answer: BytesMut,
-    /// The causal context of the key that was read.
+    /// The causal context of the value that a plain read shows.
     context: Bytes,
     /// The code of a fault, which RESP leaves out.
     code: Option<&'static str>,
@@ -152,7 +152,7 @@ impl Caller {
         Ok(self.read(cmd, fields).await?.0)
     }
 
-    /// The same, and the causal context of the key that the command has read, if any.
+    /// The same, and the causal context of the value if the command is a plain read.
     pub(super) async fn read<T: DeserializeOwned>(
         &self,
         cmd: &str,
@@ -213,7 +213,7 @@ impl Caller {
         while let Some((slot, request)) = call.next_request() {
             let reply = backend.submit(request).await?;
             if let Reply::Read(read) = &*reply {
-                exchanged.context = read.context.clone();
+                exchanged.context = wire::plain_context(read);
             } else if let Reply::Fault(fault) = &*reply {
                 exchanged.code = Some(fault.code());
             }

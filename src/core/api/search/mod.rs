@@ -263,6 +263,9 @@ pub struct Definition {
     /// Whether it is to evict keys.
     #[serde(skip)]
     pub(crate) evict: Option<bool>,
+    /// Whether a write without a context is to become a sibling.
+    #[serde(skip)]
+    pub(crate) allow_mult: Option<bool>,
     /// Whether it is to be removed. Then only its name counts.
     #[serde(skip)]
     pub(crate) removes: bool,
@@ -410,6 +413,7 @@ impl From<BucketChange> for Definition {
             single_partition: None,
             convergent: None,
             evict: None,
+            allow_mult: None,
             removes: false,
             step: None,
             redis: None,

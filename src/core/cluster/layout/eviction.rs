@@ -76,6 +76,7 @@ impl Layout {
             set.remove(&id);
         }
         self.extension.linearizable.remove(&id);
+        self.extension.allow_mult.remove(&id);
         self.extension.indexes.remove(id);
         self.extension.fields.remove(&id);
         self.extension.conversions.remove(&id);

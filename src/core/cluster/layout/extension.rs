@@ -63,6 +63,9 @@ pub struct Extension {
     /// Empty below level 4. The layout encodes it, after `redis`.
     #[serde(skip)]
     pub(crate) conversions: BTreeMap<BucketId, Conversion>,
+    /// Empty below level 5. The layout encodes it, after `conversions`.
+    #[serde(skip)]
+    pub(crate) allow_mult: BTreeSet<BucketId>,
 }
 
 #[easy_ext::ext(ExtensionExt)]

@@ -5,6 +5,7 @@
 //! Decoding validates the input, so every [`Layout`] satisfies the invariants of its fields.
 
 mod adoption;
+mod allow_mult;
 pub(super) mod buckets;
 pub(super) mod chain;
 pub(super) mod consensus;
@@ -313,7 +314,8 @@ impl fmt::Display for ClusterId {
 impl Serialize for Layout {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let count = 1 + usize::from(self.has_level_2()) + 4 * usize::from(self.has_level_3());
-        let mut parts = serializer.serialize_tuple(count + usize::from(self.has_level_4()))?;
+        let count = count + usize::from(self.has_level_4()) + usize::from(self.has_level_5());
+        let mut parts = serializer.serialize_tuple(count)?;
         parts.serialize_element(&LayoutForm::from(self))?;
         if self.has_level_2() {
             parts.serialize_element(&self.extension)?;
@@ -327,13 +329,16 @@ impl Serialize for Layout {
         if self.has_level_4() {
             parts.serialize_element(&(&self.extension.redis, &self.extension.conversions))?;
         }
+        if self.has_level_5() {
+            parts.serialize_element(&self.extension.allow_mult)?;
+        }
         parts.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Layout {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(7, LayoutVisitor)
+        deserializer.deserialize_tuple(8, LayoutVisitor)
     }
 }
 
@@ -367,6 +372,9 @@ impl<'de> Visitor<'de> for LayoutVisitor {
         if layout.has_level_4() {
             (layout.extension.redis, layout.extension.conversions) =
                 parts.next_element()?.ok_or_else(truncated)?;
+        }
+        if layout.has_level_5() {
+            layout.extension.allow_mult = parts.next_element()?.ok_or_else(truncated)?;
         }
         layout.extension.ring.check(&layout).map_err(A::Error::custom)?;
         Ok(layout)

@@ -84,6 +84,7 @@ impl Layout {
         if definition.removes {
             return self.remove_bucket(definition);
         }
+        let allows_mult = self.allows_mult_after(definition)?;
         let evicts = self.evicts_after(definition, is_convergent)?;
         if (is_single || is_convergent) && !self.has_level_3() {
             let policy = if is_single { "single-partition" } else { "convergent" };
@@ -118,7 +119,12 @@ impl Layout {
         if wanted != was || definition.step.is_some() {
             closed.remove(&id);
         }
-        let sets = [(single, is_single), (convergent, is_convergent), (evicting, evicts)];
+        let sets = [
+            (single, is_single),
+            (convergent, is_convergent),
+            (evicting, evicts),
+            (&mut self.extension.allow_mult, allows_mult),
+        ];
         let switched =
             sets.map(|(set, is_in)| if is_in { set.insert(id) } else { set.remove(&id) });
         Ok(has_changed || switched.contains(&true))

@@ -242,6 +242,7 @@ pub(super) fn put_buckets(out: &mut BytesMut, facts: &Facts<'_>, scope: Option<&
             "single_partition": layout.is_some_and(|it| it.is_single_partition(id)),
             "convergent": layout.is_some_and(|it| it.is_convergent(id)),
             "evict": layout.is_some_and(|it| it.evicts(id)),
+            "allow_mult": layout.is_some_and(|it| it.allows_mult(id)),
             "conversion": layout.and_then(|it| it.extension.conversions.get(&id)).map(conversion),
         })
     });

@@ -58,6 +58,7 @@ pub(super) enum Field {
     SinglePartition,
     Convergent,
     Evict,
+    AllowMult,
     Snapshot,
     WaitMs,
     Session,
@@ -97,7 +98,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 71] = [
+const FIELDS: [(Field, &str); 72] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -133,6 +134,7 @@ const FIELDS: [(Field, &str); 71] = [
     (Field::SinglePartition, "single_partition"),
     (Field::Convergent, "convergent"),
     (Field::Evict, "evict"),
+    (Field::AllowMult, "allow_mult"),
     (Field::Snapshot, "snapshot"),
     (Field::WaitMs, "wait_ms"),
     (Field::Session, "session"),

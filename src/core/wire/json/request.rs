@@ -528,6 +528,8 @@ impl<'a> Parser<'a> {
             })?),
         };
         let (level, numbers) = (self.fields.level()?, self.fields.numbers()?);
+        let allow_mult = self.fields.switch(Field::AllowMult)?;
+        let view = view.or((allow_mult == Some(true)).then_some(Concurrent::Siblings));
         let mut bucket = BucketChange {
             name,
             creates,
@@ -547,6 +549,7 @@ impl<'a> Parser<'a> {
             single_partition: self.fields.switch(Field::SinglePartition)?,
             convergent: self.fields.switch(Field::Convergent)?,
             evict: self.fields.switch(Field::Evict)?,
+            allow_mult,
             ..bucket.into()
         })
     }

@@ -265,6 +265,8 @@ struct Bucket {
     convergent: bool,
     /// Whether it drops its coldest keys when memory or disk space runs short.
     evict: bool,
+    /// Whether a write without a context becomes a sibling. It implies the view `siblings`.
+    allow_mult: bool,
     /// `off`, `text` or `semantic`.
     search: String,
     /// The fields whose words are searched; empty = all.
@@ -309,6 +311,8 @@ struct PolicyChange {
     convergent: Option<bool>,
     /// Whether it drops its coldest keys when memory or disk space runs short.
     evict: Option<bool>,
+    /// Whether a write without a context becomes a sibling. It implies the view `siblings`.
+    allow_mult: Option<bool>,
     /// `off`, `text` or `semantic`.
     search: Option<String>,
     /// The fields whose words are searched; empty = all.

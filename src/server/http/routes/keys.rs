@@ -2,6 +2,7 @@
 //!
 //! A key's causal context is its entity tag. `If-Match` makes a write conditional on it; the
 //! parameter `context` makes the write replace those versions and keep any others as siblings.
+//! The tag of a plain GET changes with any sibling, but covers only the value in the response.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +17,7 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use peerage_core::api::collection::{Kind, KindExt};
 use peerage_core::api::{Fault, Role, TTL_WORDS};
+use peerage_core::causality::is_same_version;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value, json};
@@ -67,7 +69,8 @@ pub(super) struct WriteOptions {
     #[param(inline)]
     kind: Option<ValueType>,
     /// The context of an earlier read. The write replaces what that read saw, and values written
-    /// since then stay as siblings. Without it, the write replaces everything.
+    /// since then stay as siblings. Without it, the write replaces everything, except that a PUT
+    /// to a bucket with `allow_mult` replaces nothing.
     context: Option<String>,
     level: Option<Level>,
     /// The replicas that must store the write, overriding the level.
@@ -225,7 +228,7 @@ struct Written {
     responses(
         (status = 200, description = "The value, or with `siblings` all values",
             content((Octets = "application/octet-stream"), (Siblings = "application/json")),
-            headers(("ETag" = String, description = "The causal context"),
+            headers(("ETag" = String, description = "The causal context of the returned values"),
                 ("Peerage-Siblings" = u64, description = "The number of values, if above 1"),
                 ("Peerage-Expires-Ms" = u64, description = "The expiry in Unix milliseconds"),
                 ("Peerage-Type" = String,
@@ -249,11 +252,17 @@ pub(super) async fn get(
         let (found, context) = caller.read::<Found>("GET", fields).await?;
         (Some(URL_SAFE_NO_PAD.encode(context)), found.into_response())
     };
-    let is_listed = |name, is_weak| lists(&request, &name, context.as_deref(), is_weak);
-    if is_listed(IF_MATCH, false) == Some(false) {
+    let is_listed = |name, is_same| lists(&request, &name, context.as_deref(), is_same);
+    let has_version: fn(&str, &str) -> bool = |tag, context| {
+        let decode = |text| URL_SAFE_NO_PAD.decode(text).unwrap_or_default();
+        tag == context || is_same_version(&decode(tag), &decode(context))
+    };
+    if is_listed(IF_MATCH, has_version) == Some(false) {
         return Err(condition_failed());
     }
-    if is_listed(IF_NONE_MATCH, true) == Some(true) {
+    // A client that has only the winner must not get the tag of all siblings without their values.
+    let is_cached = if options.siblings == Some(true) { str::eq } else { has_version };
+    if is_listed(IF_NONE_MATCH, is_cached) == Some(true) {
         response = StatusCode::NOT_MODIFIED.into_response();
     }
     set(&mut response, ETAG.as_str(), context.as_deref().map(entity_tag));
@@ -396,11 +405,11 @@ fn lists(
     request: &HeaderMap,
     name: &HeaderName,
     context: Option<&str>,
-    is_weak: bool,
+    is_same: fn(&str, &str) -> bool,
 ) -> Option<bool> {
     let matches = |tag: &String| {
-        let strong = tag.strip_prefix("W/").filter(|_| is_weak).unwrap_or(tag);
-        context.is_some_and(|context| tag == "*" || opaque(strong) == context)
+        let strong = tag.strip_prefix("W/").filter(|_| name == IF_NONE_MATCH).unwrap_or(tag);
+        context.is_some_and(|context| tag == "*" || is_same(opaque(strong), context))
     };
     Some(tags(request, name)?.iter().any(matches))
 }

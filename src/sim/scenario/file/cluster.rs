@@ -3,9 +3,9 @@
 //! # Buckets and zones
 //!
 //! A `[[bucket]]` has a `name`, where `db1` is database 1. It takes the policies `level`, `r`, `w`,
-//! `view`, `value_bytes_max`, `linearizable`, `single_partition`, `convergent`, `evict` and
-//! `search`, and `merge` rules such as `merge."cart/" = "union"`. A `[[zone]]` has a `name` and its
-//! `nodes`.
+//! `view`, `value_bytes_max`, `linearizable`, `single_partition`, `convergent`, `evict`,
+//! `allow_mult` and `search`, and `merge` rules such as `merge."cart/" = "union"`. A `[[zone]]` has
+//! a `name` and its `nodes`.
 //!
 //! A bucket, a zone, a site's own `replicas`, a Redis command or recorded traffic makes the run a
 //! rehearsal. A rehearsal defaults to 1,024 partitions, and sends steps such as `set` as Redis
@@ -64,7 +64,7 @@ impl Cluster {
                 change[field] = number.into();
             }
         }
-        for field in ["linearizable", "single_partition", "convergent", "evict"] {
+        for field in ["linearizable", "single_partition", "convergent", "evict", "allow_mult"] {
             if let Some(flag) = fields.take(field).and_then(|it| parser.flag(it)) {
                 change[field] = flag.into();
             }

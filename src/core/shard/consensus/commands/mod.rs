@@ -11,10 +11,11 @@ mod parts;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod version;
 mod workspace;
 
 use crate::api::{Command, Condition, Fault, Page, Read, Reply, Written};
-use crate::causality::{Object, decode_context, encode_context};
+use crate::causality::{Object, encode_context};
 use crate::hash::{Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::redis::eval::{Environment, typed};
@@ -125,7 +126,9 @@ fn write(workspace: &mut Workspace, command: &Command, previous: bool) -> Result
     let existing = keyspace.existing();
     let shown = typed::run(&mut keyspace, command, previous)?;
     workspace.steps += keyspace.steps();
-    let events = if has_version(workspace, command)? {
+    let expected = version::Expected::of(workspace, command)?;
+    let unseen = expected.as_ref().and_then(|it| it.unseen_siblings(workspace));
+    let events = if expected.is_none_or(|it| it.is_met(workspace)) {
         let key_events = keyspace.take_events();
         let events = workspace.commit(keyspace.into_effects().collect())?;
         workspace.add_key_events(key_events);
@@ -149,8 +152,12 @@ fn write(workspace: &mut Workspace, command: &Command, previous: bool) -> Result
     let Some(&(partition, dot)) = events.first() else {
         return Ok(Reply::Unchanged { existed, shown });
     };
-    let context = encode_context(partition, &[dot].into_iter().collect()).into();
-    let siblings = u32::from(workspace.value(key).is_some());
+    let (context, siblings) = if let Some(unseen) = unseen {
+        version::keep_siblings(workspace, key, dot, unseen)
+    } else {
+        let context = encode_context(partition, &[dot].into_iter().collect()).into();
+        (context, u32::from(workspace.value(key).is_some()))
+    };
     // The leader fills in the number of acknowledgements when it replies.
     let (acks_home, acks_fallback, previous) = (0, 0, shown);
     Ok(Reply::Written(Written {
@@ -162,23 +169,4 @@ fn write(workspace: &mut Workspace, command: &Command, previous: bool) -> Result
         siblings,
         previous,
     }))
-}
-
-/// Whether the key holds the version that a command demands, if it demands one.
-fn has_version(workspace: &Workspace, command: &Command) -> Result<bool, Fault> {
-    let (Command::Set { key, condition: Condition::Version(token), .. }
-    | Command::SetCollection { key, condition: Condition::Version(token), .. }
-    | Command::Delete { key, condition: Condition::Version(token) }) = command
-    else {
-        return Ok(true);
-    };
-    let mut seen = decode_context(workspace.partition, token)
-        .map_err(|error| Fault::BadContext { text: error.to_string() })?;
-    seen.drop_retry_markers(|_| true);
-    let live = workspace.object(key).live(workspace.unix_ms);
-    // A token covers every earlier dot of its actors, so one dot must match exactly: the token of
-    // another key in the partition would pass otherwise.
-    let is_named = live.clone().any(|entry| seen.get(entry.dot.actor) == entry.dot.seq);
-    let is_covered = live.clone().all(|entry| seen.covers(entry.dot));
-    Ok(if workspace.value(key).is_none() { seen.is_empty() } else { is_named && is_covered })
 }

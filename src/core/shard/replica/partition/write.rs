@@ -3,17 +3,23 @@
 
 use bytes::Bytes;
 
-use crate::api::{Attempt, Cause, Expiry};
+use crate::api::{Attempt, Cause, Expiry, Fault};
 use crate::causality::{
-    Actor, Dot, Dots, Entry, Object, Overwrite, VersionVector, fill, fill_from_siblings, put, strip,
+    Actor, CausalContext, Dot, Dots, Entry, Object, Overwrite, VersionVector, fill,
+    fill_from_siblings, put, strip,
 };
 use crate::hash::Key;
-use crate::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX};
+use crate::limits::{
+    LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX, SIBLING_BYTES_MAX, SIBLINGS_MAX,
+};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::protocol::{ReplicaItem, Stamp};
 use crate::shard::replica::{Duty, Partition, Record, WriteIdentity};
 use crate::time::Hlc;
+
+/// The most writes that a returned context carries on because no leader has received them yet.
+const PENDING_DOTS_MAX: usize = 8;
 
 /// The versions of a key that a writer has seen, and so replaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +32,8 @@ pub(crate) enum Seen {
     These(Dots),
     /// Every version that this version vector covers.
     Upto(VersionVector),
+    /// The same, and the single writes that a token names.
+    Context(Box<CausalContext>),
 }
 
 /// A write that its leader is about to make.
@@ -72,8 +80,8 @@ pub(crate) struct Minted {
     pub existed: bool,
     /// The winner among the values that it replaced.
     pub previous: Option<Bytes>,
-    /// The writer's version vector; see [`Minted::seen`].
-    known: VersionVector,
+    /// What the writer had seen; see [`Minted::context`].
+    seen: Seen,
     /// Number of siblings after the write.
     pub siblings: usize,
     /// Number of losing siblings dropped because they were too many or too old.
@@ -93,29 +101,52 @@ pub(crate) enum WriteEffect {
 impl Minted {
     /// The result of a write that has no context and returns no old value.
     pub(crate) fn plain(effect: WriteEffect, dot: Dot, existed: bool, siblings: usize) -> Self {
-        let (previous, known) = (None, VersionVector::new());
-        Self { effect, dot, is_repeated: false, existed, previous, known, siblings, dropped: 0 }
+        let (previous, seen) = (None, Seen::All);
+        Self { effect, dot, is_repeated: false, existed, previous, seen, siblings, dropped: 0 }
     }
 
-    /// The context to return to the writer: the one that it sent plus its own dot, unless that dot
-    /// would cover a sibling that the writer never saw.
-    pub(crate) fn seen(&self) -> VersionVector {
+    /// The context to return to the writer. It covers this write, and no sibling beside it.
+    ///
+    /// It also keeps what the writer had seen, for a next leader that lacks this write: the newest
+    /// actor of each node, and the single writes that this `leader` could not replace.
+    pub(crate) fn context(&self, leader: &Partition) -> CausalContext {
         let object = match &self.effect {
             WriteEffect::Change(record) => &record.object,
             WriteEffect::Nothing(item, _) => &item.object,
         };
-        let mut seen = self.known.clone();
-        seen.raise_to(self.dot);
-        let is_unseen = |other: Dot| seen.covers(other) && !self.known.covers(other);
-        let claims_unseen = object.dots().any(|other| other != self.dot && is_unseen(other));
-        if claims_unseen {
-            return self.known.clone();
+        let mut context = CausalContext::default();
+        if let Some(known) = self.seen.vector() {
+            let is_newest = |actor: Actor| {
+                known.iter().all(|(other, _)| other.tag() != actor.tag() || other <= actor)
+            };
+            context.vector = known.iter().filter(|&(actor, _)| is_newest(actor)).collect();
+            context.vector.drop_retry_markers(|_| true);
         }
         let own = object.entries.iter().find(|entry| entry.dot == self.dot);
-        if let Some(name) = own.filter(|_| object.ctx.has_retry_markers()).and_then(Entry::name) {
-            seen.raise(name, object.ctx.get(name));
+        let mut others = object.entries.iter().filter(|entry| entry.dot != self.dot);
+        // One of several parts of a convergent value does not stand for its write.
+        let is_whole_write = |own: &Entry| {
+            !own.is_part() || others.clone().all(|other| other.dot.actor != own.dot.actor)
+        };
+        if others.clone().next().is_none() {
+            context.vector.raise_to(self.dot);
+        } else if own.is_some_and(is_whole_write) {
+            context.dots.push(self.dot);
         }
-        seen
+        if let Some(own) = own
+            && (object.ctx.marks(own) || others.any(|other| other.rid == own.rid))
+            && let Some(name) = own.name()
+        {
+            context.vector.raise(name, object.ctx.get(name));
+            context.attempts = Some(name);
+        }
+        if let Seen::Context(sent) = &self.seen {
+            let is_pending = |dot: &&Dot| {
+                !leader.clock.contains(**dot) || object.dots().any(|held| held == **dot)
+            };
+            context.dots.extend(sent.dots.iter().filter(is_pending).take(PENDING_DOTS_MAX));
+        }
+        context
     }
 
     /// The idempotency record of the write.
@@ -164,7 +195,7 @@ impl Write {
     /// It is stamped later than each of them, even one that a wrong clock dated in the future. If
     /// it expires it also supersedes each of them, because a losing sibling would reappear then.
     fn overwrite(&mut self, held: &Object, expiry_ms: u64) {
-        if self.keeps_value || matches!(self.seen, Seen::Upto(_)) {
+        if self.keeps_value || self.seen.vector().is_some() {
             return;
         }
         if let Some(newest) = held.winner() {
@@ -176,7 +207,52 @@ impl Write {
     }
 }
 
+impl From<CausalContext> for Seen {
+    fn from(context: CausalContext) -> Self {
+        if context.is_vector() {
+            Self::Upto(context.vector)
+        } else {
+            Self::Context(Box::new(context.only_seen()))
+        }
+    }
+}
+
 impl Seen {
+    /// For a write without a context that becomes a sibling of all versions, and their winner.
+    pub(crate) const NOTHING: Self = Self::These(Dots::new_const());
+
+    /// The version vector, if the writer has sent a context.
+    pub(crate) fn vector(&self) -> Option<&VersionVector> {
+        match self {
+            Self::Upto(known) => Some(known),
+            Self::Context(context) => Some(&context.vector),
+            Self::All | Self::Only(_) | Self::These(_) => None,
+        }
+    }
+
+    /// Refuses a write that would exceed the limit on sibling count or size. A retry, which is
+    /// known by the fingerprint `rid`, adds no sibling.
+    pub(crate) fn check_siblings(
+        &self,
+        stored: &Object,
+        rid: u64,
+        value: Option<&Bytes>,
+    ) -> Result<(), Fault> {
+        let (mut count, mut bytes) = (0, value.map_or(0, Bytes::len));
+        for entry in stored.entries.iter().filter(|it| !self.replaces(it) && !it.is_part()) {
+            if rid != 0 && entry.rid == rid {
+                return Ok(());
+            }
+            count += 1;
+            bytes += entry.payload.len();
+        }
+        if count >= SIBLINGS_MAX || value.is_some() && count > 0 && bytes > SIBLING_BYTES_MAX {
+            let siblings = u32::try_from(count).unwrap_or(u32::MAX);
+            return Err(Fault::TooManySiblings { siblings });
+        }
+        Ok(())
+    }
+
     /// Whether a write that has seen this replaces a sibling.
     pub(crate) fn replaces(&self, entry: &Entry) -> bool {
         match self {
@@ -184,6 +260,7 @@ impl Seen {
             Self::Only(dot) => entry.dot == *dot,
             Self::These(dots) => dots.contains(&entry.dot),
             Self::Upto(known) => known.covers(entry.dot),
+            Self::Context(context) => context.covers(entry),
         }
     }
 
@@ -199,7 +276,11 @@ impl Seen {
 
     /// Removes and returns the retry markers of a context token. Only deletes use them.
     fn take_retry_markers(&mut self) -> VersionVector {
-        let Self::Upto(known) = self else { return VersionVector::new() };
+        let known = match self {
+            Self::Upto(known) => known,
+            Self::Context(context) => &mut context.vector,
+            Self::All | Self::Only(_) | Self::These(_) => return VersionVector::new(),
+        };
         let markers = known.retry_markers().collect();
         known.drop_retry_markers(|_| true);
         markers
@@ -254,7 +335,7 @@ impl Partition {
         write.seen.include_attempts(&held);
         let Write { key, value, seen, hlc, rid, identity, keeps_losers, overwrite, .. } = write;
         // A write with a context never discards a value that it has not seen.
-        let keeps_losers = keeps_losers || matches!(seen, Seen::Upto(_));
+        let keeps_losers = keeps_losers || seen.vector().is_some();
         let stamp = identity.map(|identity| stamp_of(identity, dot, existed, unix_ms));
         let previous = replaced(&held, &seen, unix_ms);
         // A value that is already expired leaves only its dot behind.
@@ -268,7 +349,7 @@ impl Partition {
         let attempts = (entry.is_none() && !is_repeated)
             .then(|| held.delete_attempts(|entry| seen.replaces(entry), &of_token));
         self.dropped.note(&key, &held.entries, &[]);
-        let (held, known, mut gone) = take_seen(held, seen);
+        let (held, known, mut gone) = take_seen(held, &seen);
         let (held, dropped) = if keeps_losers {
             (held, Vec::new())
         } else {
@@ -289,7 +370,7 @@ impl Partition {
         let record = Record { key, partition, object, dots, removed: gone, stamp, cause };
         let effect = WriteEffect::Change(Box::new(record));
         let dropped = dropped_count;
-        Minted { effect, dot, is_repeated, existed, previous, known, siblings, dropped }
+        Minted { effect, dot, is_repeated, existed, previous, seen, siblings, dropped }
     }
 
     /// Whether a current or recently settled retry marker shows that another attempt of this write
@@ -340,11 +421,11 @@ impl Partition {
         let (held, previous) = (fill(held, &self.clock), own.map(|entry| entry.payload));
         let siblings = visible_count(&held);
         let existed = stamp.map_or(siblings > 1, |stamp| stamp.existed);
-        let known = VersionVector::new();
+        let seen = write.seen;
         // A replica that merges this object has seen the dot, or a write that supersedes it.
         let item = ReplicaItem { key: write.key, object: held, dots: vec![dot], stamp };
         let (effect, dropped) = (WriteEffect::Nothing(Box::new(item), marked), 0);
-        Minted { effect, dot, is_repeated: true, existed, previous, known, siblings, dropped }
+        Minted { effect, dot, is_repeated: true, existed, previous, seen, siblings, dropped }
     }
 }
 
@@ -378,15 +459,15 @@ fn replaced(held: &Object, seen: &Seen, unix_ms: u64) -> Option<Bytes> {
 /// A vector covers every earlier event of its actors. That is right for a reader that saw all
 /// siblings, but wrong for one that saw only the winner: an earlier loser from the same actor would
 /// be removed without anyone having seen it.
-fn take_seen(mut held: Object, seen: Seen) -> (Object, VersionVector, Dots) {
+fn take_seen(mut held: Object, seen: &Seen) -> (Object, VersionVector, Dots) {
     match seen {
-        Seen::Upto(known) => (held, known, Dots::new()),
-        Seen::All | Seen::Only(_) | Seen::These(_) => {
+        Seen::Upto(known) => (held, known.clone(), Dots::new()),
+        Seen::All | Seen::Only(_) | Seen::These(_) | Seen::Context(_) => {
             let replaced = |entry: &Entry| seen.replaces(entry);
             let gone = held.entries.iter().filter(|entry| replaced(entry)).map(|entry| entry.dot);
             let gone = gone.collect();
             held.entries.retain(|entry| !replaced(entry));
-            (held, VersionVector::new(), gone)
+            (held, seen.vector().cloned().unwrap_or_default(), gone)
         }
     }
 }

@@ -221,7 +221,10 @@ impl BatchLocks {
                         BatchKind::Finish(logged) => (Seen::Upto(VersionVector::new()), logged),
                         BatchKind::Any | BatchKind::Isolated | BatchKind::Part => {
                             let late = failover::late_since(cx, given, &key);
-                            (Seen::All, late.unwrap_or_else(|| cx.timestamp()))
+                            let adds =
+                                cx.view.layout().is_some_and(|it| it.allows_mult(key.bucket));
+                            let seen = if adds { Seen::NOTHING } else { Seen::All };
+                            (seen, late.unwrap_or_else(|| cx.timestamp()))
                         }
                     };
                     let identity = given.map(|id| WriteIdentity::of_item(id, kind, &key, &value));
@@ -270,7 +273,13 @@ impl BatchLocks {
             if let Change::Put(_, write) = &mut change {
                 // Another attempt may have been applied, or the id fenced, while this one waited
                 // for locks.
-                if let Err(fault) = cx.requests.check_identity(token, write.identity)
+                write.done = cx.requests.earlier_attempt(token, write.identity);
+                let mut checked = cx.requests.check_identity(token, write.identity);
+                if write.keeps_losers && write.done.is_none() && !part.is_logged {
+                    let value = write.value.as_ref();
+                    checked = checked.and(write.seen.check_siblings(&stored, write.rid, value));
+                }
+                if let Err(fault) = checked
                     && !(part.is_logged && is_reuse(&fault))
                 {
                     if !is_held {
@@ -279,7 +288,6 @@ impl BatchLocks {
                     refuse(cx, &part, fault);
                     return;
                 }
-                write.done = cx.requests.earlier_attempt(token, write.identity);
             }
             let owned = cx.partitions.owned(change.partition()).expect("it was checked as owned");
             if !matches!(&change, Change::Put(_, write) if owned.has_retry_marker(write, &stored)) {

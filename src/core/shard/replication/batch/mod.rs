@@ -107,7 +107,16 @@ enum Stage {
 }
 
 /// Starts a client's batch.
-pub(crate) fn begin(cx: &mut Context<'_>, origin: Origin, request: Request) -> Result<(), Fault> {
+pub(crate) fn begin(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    mut request: Request,
+) -> Result<(), Fault> {
+    if adds_siblings(cx.view, &request.op)
+        && let Op::Batch { kind: kind @ BatchKind::Any, .. } = &mut request.op
+    {
+        *kind = BatchKind::Isolated;
+    }
     let (place, replica_sets) = common_replicas(cx.view, &request)?;
     let may_be_logged = matches!(request.op, Op::Batch { kind: BatchKind::Any, .. });
     if may_be_logged && !place.replica_set.iter().any(|&node| cx.view.reaches(node)) {
@@ -136,6 +145,12 @@ pub(crate) fn begin(cx: &mut Context<'_>, origin: Origin, request: Request) -> R
     Ok(())
 }
 
+/// Whether a batch writes to a bucket with `allow_mult`. It must then be isolated, because a batch
+/// that is logged can no longer be refused at the sibling limit.
+fn adds_siblings(view: &ShardView, op: &Op) -> bool {
+    view.layout().zip(items(op).first()).is_some_and(|(it, item)| it.allows_mult(item.key.bucket))
+}
+
 /// Starts a batch that may also delete keys, in which case it always uses a batch log.
 pub(crate) fn begin_with_deletions(
     cx: &mut Context<'_>,
@@ -145,6 +160,9 @@ pub(crate) fn begin_with_deletions(
 ) -> Result<(), Fault> {
     if deletions.is_empty() {
         return begin(cx, origin, request);
+    }
+    if adds_siblings(cx.view, &request.op) {
+        return Err(Fault::NotOneGroup);
     }
     let written = items(&request.op).iter().map(|item| &item.key);
     let keys = written.chain(deletions.iter().map(|deletion| &deletion.key));

@@ -17,14 +17,15 @@ use bytes::Bytes;
 
 use super::pre_read::Asked;
 use super::{
-    Admission, Goal, Versions, convergent, decode, local_delete, parts, pre_read, set_expiry,
+    Admission, Goal, Versions, convergent, decode, local_delete, missing_write, parts, pre_read,
+    set_expiry,
 };
 use crate::api::collection::Kind;
 use crate::api::convergent::Edit;
 use crate::api::{ConvergentWrite, Expiry, Fault, Op, Rejection, Request, RequestId, WriteContext};
 use crate::causality::{Entry, Object};
 use crate::hash::{Key, PartitionId};
-use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX, UNDURABLE_BYTES_MAX};
+use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Fetch, fetch, log_requests};
@@ -76,6 +77,13 @@ pub(crate) fn coordinate(
     };
     if ConvergentWrite::of(&request.op).is_some() {
         return convergent::coordinate(cx, &admitted, request, asked);
+    }
+    if let Seen::Context(context) = &admitted.seen
+        && asked == Asked::Nothing
+        && admitted.done.is_none()
+        && missing_write::fetch(cx, Routing { origin, place }, request, context)
+    {
+        return Ok(Admission::Asking);
     }
     if let Asked::Unordered(found) = &asked {
         admitted.seen = local_delete::seen(found, cx.now.unix_ms);
@@ -153,7 +161,7 @@ fn admit(
         cx.view.check_placement(&request.op)?;
     }
     let (key, _, context) = parts(&request.op);
-    let seen = seen(place.partition, owned, context)?;
+    let mut seen = seen(place.partition, owned, context)?;
     let identity = identity(request);
     let done = cx.requests.earlier_attempt(key.token, identity);
     let adds = done.is_none() && !removes(&request.op, cx.now.unix_ms);
@@ -167,6 +175,14 @@ fn admit(
     }
     cx.requests.check_identity(key.token, identity)?;
     let keeps_losers = matches!(context, WriteContext::Token(_)) || cx.view.keeps_losers(key);
+    if keeps_losers
+        && seen == Seen::All
+        && matches!(request.op, Op::Put { .. })
+        && !request.previous
+        && cx.view.layout().is_some_and(|layout| layout.allows_mult(key.bucket))
+    {
+        seen = Seen::NOTHING;
+    }
     Ok(Some(Admitted { origin, place, needed: quorum.size(), seen, identity, done, keeps_losers }))
 }
 
@@ -221,7 +237,8 @@ fn load(
     }
     check_replaced(&held.object, log)?;
     if write.keeps_losers && write.done.is_none() {
-        check_siblings(&held.object, &write.seen, request)?;
+        let rid = request.request_id.map_or(0, RequestId::mark);
+        write.seen.check_siblings(&held.object, rid, value)?;
     }
     Ok(Some(held))
 }
@@ -297,25 +314,6 @@ fn replaced(table: &mut dyn Table, request: &Request, seen: &Seen) -> Option<Obj
     object.entries.iter().all(|entry| seen.replaces(entry)).then_some(object)
 }
 
-/// Refuses a write that would exceed the limit on sibling count or size. A retry adds no sibling.
-fn check_siblings(stored: &Object, seen: &Seen, request: &Request) -> Result<(), Fault> {
-    let mark = request.request_id.map_or(0, RequestId::mark);
-    let value = parts(&request.op).1;
-    let (mut count, mut bytes) = (0, value.map_or(0, Bytes::len));
-    for entry in stored.entries.iter().filter(|entry| !seen.replaces(entry) && !entry.is_part()) {
-        if mark != 0 && entry.rid == mark {
-            return Ok(());
-        }
-        count += 1;
-        bytes += entry.payload.len();
-    }
-    if count >= SIBLINGS_MAX || value.is_some() && count > 0 && bytes > SIBLING_BYTES_MAX {
-        let siblings = u32::try_from(count).unwrap_or(u32::MAX);
-        return Err(Fault::TooManySiblings { siblings });
-    }
-    Ok(())
-}
-
 /// Refuses a write under backpressure or for lack of space. Removals need almost no space. A new
 /// expiry rewrites its value on disk, but needs almost no memory, and is a way to free some.
 fn check_room(cx: &Context<'_>, op: &Op, adds: bool) -> Result<(), Fault> {
@@ -368,11 +366,11 @@ fn seen(id: PartitionId, owned: &Partition, context: &WriteContext) -> Result<Se
         WriteContext::Token(token) => {
             let known = decode(id, token)?;
             // Such a context would cover future writes, which would then be lost.
-            if owned.has_unminted_dots(&known) {
+            if owned.has_unminted_dots(&known.vector) {
                 let text = String::from("the context token refers to a write that does not exist");
                 return Err(Fault::BadContext { text });
             }
-            Ok(Seen::Upto(known))
+            Ok(known.into())
         }
     }
 }

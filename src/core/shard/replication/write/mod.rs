@@ -10,6 +10,7 @@ pub(crate) mod convergent;
 pub(crate) mod forward;
 pub(crate) mod lead;
 pub(crate) mod local_delete;
+mod missing_write;
 pub(crate) mod pre_read;
 mod sending;
 pub(crate) mod set_expiry;
@@ -21,7 +22,7 @@ use super::key_events::{self, Intent};
 use crate::api::{
     Consistency, ConvergentWrite, Fault, Op, Reply, Request, RequestId, WriteContext, Written,
 };
-use crate::causality::{NodeId, Object, decode_context, encode_context};
+use crate::causality::{CausalContext, NodeId, Object};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
@@ -111,17 +112,23 @@ pub(crate) fn begin(
     ticket: Ticket,
     mut request: Box<Request>,
 ) -> Result<(), Fault> {
-    let (key, _, context) = parts(&request.op);
+    let key = parts(&request.op).0;
     let origin = Origin::Client(ticket);
     let place = cx.place_for(origin, key)?;
     let quorum = Quorum::of_write(cx.view, &request, &place.replica_set)?;
-    if let WriteContext::Token(token) = context {
-        decode(place.partition, token)?;
+    let token = key.token;
+    if let Op::Put { context: WriteContext::Token(bytes), .. }
+    | Op::Delete { context: WriteContext::Token(bytes), .. } = &mut request.op
+    {
+        let context = decode(place.partition, bytes)?;
+        if context.has_unseen {
+            // A leader of an older release would replace all that the vector covers.
+            *bytes = context.only_seen().encode(place.partition).into();
+        }
     }
     quorum.check_writable(cx.view, place.partition)?;
     let mut refusal = None;
     if cx.partitions.owned(place.partition).is_some() && cx.view.serves(place.partition) {
-        let token = key.token;
         match lead::coordinate(cx, origin, place, &mut request, Asked::Nothing) {
             Ok(Admission::Done | Admission::Asking) => return Ok(()),
             Ok(Admission::Blocked) => {
@@ -203,7 +210,10 @@ fn store_and_replicate(
         return cx.fail(origin, Fault::OutcomeUnknown { request_id, detail });
     }
     cx.counters.conflicts_dropped += u64::try_from(minted.dropped).unwrap_or(u64::MAX);
-    let token = || encode_context(place.partition, &minted.seen()).into();
+    let token = || {
+        let owned = cx.partitions.owned(place.partition).expect("it minted this");
+        minted.context(owned).encode(place.partition).into()
+    };
     let written = Written {
         dot: minted.dot,
         existed: minted.existed,
@@ -458,8 +468,8 @@ pub(crate) fn parts(op: &Op) -> (&Key, Option<&Bytes>, &WriteContext) {
     }
 }
 
-fn decode(id: PartitionId, token: &[u8]) -> Result<crate::causality::VersionVector, Fault> {
-    decode_context(id, token).map_err(|error| Fault::BadContext { text: error.to_string() })
+fn decode(id: PartitionId, token: &[u8]) -> Result<CausalContext, Fault> {
+    CausalContext::decode(id, token).map_err(|error| Fault::BadContext { text: error.to_string() })
 }
 
 /// Whether another replica might accept a write that one refused with this fault. After a fenced id

@@ -45,7 +45,7 @@ use crate::time::Mono;
 pub(crate) enum Asked {
     /// None yet.
     Nothing,
-    /// A pre-read, which no majority answered.
+    /// A pre-read that no majority answered, or only the query of `missing_write.rs`.
     Unanswered,
     /// Whether one of them has already applied the write.
     EarlierAttempts,

@@ -1,6 +1,7 @@
 //! Tests of writes: batches, overwrites, retries and expiry.
 
 mod batch;
+mod contexts;
 mod expire;
 mod logged;
 mod overwrite;
