@@ -361,6 +361,8 @@ bugs! {
     LocalDeleteBypassesLog = "local-delete-bypasses-log",
     /// A SET in a MULTI is backdated, and loses against an earlier SET of another site. X3.
     BlindSetBackdated = "blind-set-backdated",
+    /// The context that a write returns covers the earlier siblings from its leader. D6.
+    WriteContextCoversSiblings = "write-context-covers-siblings",
     /// An eviction deletes only the versions that its own replica has. Y1.
     EvictionAsksOneReplica = "eviction-asks-one-replica",
     /// A write to an evicting bucket is acknowledged by a minority, which an eviction can miss. Y1.

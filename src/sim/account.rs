@@ -161,6 +161,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("X1 X2 X4", extras.mergers > 0 && is_causal),
         ("X3", books.checked.contains("X3")),
         ("Y1", extras.cachers > 0),
+        ("D6", extras.chain_writers > 0 && is_causal),
         ("Z1 Z2", extras.converters > 0),
         ("CF1 CF2", extras.consumers > 0),
         ("U1 U2 U3", extras.subscribers > 0),

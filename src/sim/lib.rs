@@ -31,6 +31,7 @@ mod account;
 mod aliases;
 pub mod application;
 mod cache;
+mod chains;
 mod clients;
 mod consumers;
 mod convergent;

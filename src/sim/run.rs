@@ -22,7 +22,7 @@ use super::scenario::{Action, Answered, Expectation, Scenario, Step};
 use super::trace::Trace;
 use super::world::{POLL_US, Place, Process, SETTLING_US, SimEvent, Tally, World};
 use super::{
-    cache, consumers, convergent, conversions, disaster, faults, ordered, races, search,
+    cache, chains, consumers, convergent, conversions, disaster, faults, ordered, races, search,
     transactions,
 };
 use crate::OptionsExt;
@@ -112,6 +112,7 @@ pub(super) fn run_phases(world: &mut World) {
         ordered::create_buckets(world);
         convergent::create_bucket(world);
         cache::create_bucket(world);
+        chains::create_bucket(world);
         conversions::open(world);
         work(world);
         world.clients.stop();
@@ -279,6 +280,7 @@ fn check_final_state(world: &mut World) {
     transactions::check_final_state(world);
     convergent::check_final_state(world);
     cache::check_final_state(world);
+    chains::check_final_state(world);
     conversions::check_final_state(world);
     // Wait for the second round's repairs to reach the disks.
     world.run_until(world.env.now_us + STRAGGLERS_US);

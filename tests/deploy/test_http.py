@@ -168,8 +168,8 @@ class Operations(Api):
         self.assertEqual({base64.b64decode(it) for it in left["values"]}, {b"\xff", b"milk,tea"})
 
     def test_the_etag_of_the_winner_never_replaces_its_siblings(self):
-        self.call(204, "PATCH", "/v1/buckets/db7", '{"allow_mult": true}')
-        key = "/v1/kv/db7/cart?level=all"
+        self.call(204, "PATCH", "/v1/buckets/db11", '{"allow_mult": true}')
+        key = "/v1/kv/db11/cart?level=all"
         every = f"{key}&siblings=true"
         for value in ["milk", "tea"]:
             self.call(204, "PUT", key, value)

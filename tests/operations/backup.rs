@@ -25,7 +25,7 @@ fn cluster(count: usize, options: &[&str]) -> Vec<Node> {
 /// Fills a cluster with every kind of bucket and value, and returns a read of each key.
 fn fill(node: &Node) -> Vec<Value> {
     for change in [
-        json!({"cmd": "BUCKET_CREATE", "bucket": "carts", "allow_mult": true, "level": "strict"}),
+        json!({"cmd": "BUCKET_CREATE", "bucket": "carts", "view": "siblings", "level": "strict"}),
         json!({"cmd": "BUCKET_SET", "bucket": "carts", "prefix": "cart/", "merge": "union"}),
         json!({"cmd": "BUCKET_CREATE", "bucket": "locks", "linearizable": true}),
         json!({"cmd": "BUCKET_CREATE", "bucket": "notes", "search": "text", "language": "english",
@@ -45,7 +45,6 @@ fn fill(node: &Node) -> Vec<Value> {
         json!({"bucket": "carts", "key": "cart/7", "value": "[\"tea\"]", "context": "",
                "ttl": 7200}),
         json!({"bucket": "carts", "key": "cart/7", "value": "[\"jam\"]", "context": ""}),
-        json!({"bucket": "carts", "key": "alone", "value": "jam"}),
         json!({"key": "twice", "value": "loser", "context": "", "ttl": 9000}),
         json!({"key": "twice", "value": "winner", "context": ""}),
         json!({"key": "/wA=", "value": "/v8=", "encoding": "base64"}),
@@ -283,4 +282,22 @@ fn a_restore_lists_the_bucket_settings_that_it_undoes_and_asks_first() {
     assert_eq!(buckets(), changed);
     expect_exit(0, &run(node, &["backup", "restore", path, "--yes"]));
     assert_eq!(buckets(), saved);
+}
+
+#[test]
+fn a_restore_keeps_allow_mult_and_still_replaces_the_keys_of_such_a_bucket() {
+    let folder = folder();
+    let path = folder.path().join("backup");
+    let path = path.to_str().unwrap();
+    let [source, target] = [1, 1].map(|count| cluster(count, &[]));
+    let set = |value| json!({"cmd": "SET", "bucket": "carts", "key": "k", "value": value});
+    let get = json!({"cmd": "GET", "bucket": "carts", "key": "k", "siblings": true});
+    expect_exit(0, &run(&source[0], &["bucket", "create", "carts", "--allow-mult"]));
+    call(&source[0], &set("milk"));
+    expect_exit(0, &run(&source[0], &["backup", "create", path]));
+    for _ in 0..2 {
+        expect_exit(0, &run(&target[0], &["backup", "restore", path, "--yes"]));
+        call(&target[0], &set("tea"));
+        assert_eq!(call(&target[0], &get)["values"], json!(["tea", "milk"]));
+    }
 }

@@ -28,6 +28,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "cloned_node",
     "concurrent_writes",
     "contended_lock",
+    "context_chains",
     "convergent_removals",
     "convergent_retries",
     "counter_with_expiry",

@@ -2,7 +2,7 @@
 //!
 //! Connections are numbered in this order: scripted clients, random clients, the searcher, racers,
 //! their partitioner, probers, the publisher and its subscribers, uploads, backups, mergers,
-//! cachers, converters, consumers, transactions, pipelines, and the checker clients.
+//! cachers, chain writers, converters, consumers, transactions, pipelines, and the checker clients.
 
 mod contexts;
 mod expiry;
@@ -21,6 +21,7 @@ use peerage_core::shard::Record;
 
 use super::application::{Next, Question};
 use super::cache::Cachers;
+use super::chains::ChainWriters;
 use super::consumers::Consumers;
 use super::convergent::Mergers;
 use super::conversions::Converters;
@@ -63,6 +64,7 @@ pub(super) struct Clients {
     pub(super) backups: Backups,
     pub(super) mergers: Mergers,
     pub(super) cachers: Cachers,
+    pub(super) chain_writers: ChainWriters,
     pub(super) converters: Converters,
     pub(super) consumers: Consumers,
     pub(super) transactions: Transactions,
@@ -86,7 +88,9 @@ impl Clients {
             after(&uploads, usize::from(options.log.transactions > 0) * backups::CONNECTIONS);
         let mergers = after(&backups, if env.has_primary() { 0 } else { extras.mergers.into() });
         let cachers = after(&mergers, extras.cachers.into());
-        let converters = after(&cachers, (extras.converters + extras.converters.min(1)).into());
+        let chained =
+            after(&cachers, if env.has_primary() { 0 } else { extras.chain_writers.into() });
+        let converters = after(&chained, (extras.converters + extras.converters.min(1)).into());
         let consumers = after(&converters, extras.consumers.into());
         let transactions = after(&consumers, options.log.transactions.into());
         let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
@@ -110,6 +114,7 @@ impl Clients {
             backups: Backups::new(backups),
             mergers: Mergers::new(mergers, &env.rng),
             cachers: Cachers::new(cachers, &env.rng),
+            chain_writers: ChainWriters::new(chained, &env.rng),
             converters: Converters::new(converters, &env.rng),
             consumers: Consumers::new(consumers, &env.rng),
             transactions: Transactions::new(transactions, &env.rng),
@@ -120,7 +125,7 @@ impl Clients {
 
     /// The families that have clients in this run.
     fn families(&mut self) -> impl Iterator<Item = &mut dyn ClientFamily> {
-        let all: [&mut dyn ClientFamily; 10] = [
+        let all: [&mut dyn ClientFamily; 11] = [
             &mut self.races,
             &mut self.probers,
             &mut self.pubsub,
@@ -128,6 +133,7 @@ impl Clients {
             &mut self.backups,
             &mut self.mergers,
             &mut self.cachers,
+            &mut self.chain_writers,
             &mut self.converters,
             &mut self.consumers,
             &mut self.transactions,

@@ -12,6 +12,8 @@
 //! * D3: a dot names one write, none is issued before its epoch is durable, and each is stored.
 //! * D4: contexts name only writes that happened.
 //! * D5: the previous value that a write returns is one that it replaced.
+//! * D6: the context that a write returns replaces that write and nothing unseen; with
+//!   `allow_mult`, a write without a context replaces nothing.
 //! * S1: a session reads its own writes, and never a version that it saw replaced.
 //! * T1: a replaced value never returns.
 //! * T2: a write acknowledged before a delete began is gone after it, even if two leaders wrote it;

@@ -20,6 +20,8 @@ pub struct Extras {
     pub mergers: u8,
     /// Redis clients that fill and read an evicting bucket.
     pub cachers: u8,
+    /// Redis clients that write with the context of their own last write.
+    pub(crate) chain_writers: u8,
     /// Redis clients of a bucket that an operator converts to and from a single partition.
     pub(crate) converters: u8,
     /// Clients that keep a copy of a bucket by following the change feed.
@@ -69,7 +71,11 @@ pub impl Options {
         let Extras { racers, mergers, cachers, consumers, probers, subscribers, .. } =
             self.log.extras;
         let others = [racers, mergers, cachers, consumers, probers, subscribers, self.pipelines];
-        self.clients > 0 || self.search || self.log.transactions > 0 || others != [0; 7]
+        self.clients > 0
+            || self.search
+            || self.log.transactions > 0
+            || self.log.extras.chain_writers > 0
+            || others != [0; 7]
     }
 
     /// The planted bug.

@@ -175,6 +175,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "mergers", (0, 8), |o| Slot::Byte(&mut o.log.extras.mergers)),
     // Further clients that write and read an evicting bucket of which each shard keeps three keys.
     setting("random", "cachers", (0, 8), |o| Slot::Byte(&mut o.log.extras.cachers)),
+    // Further clients of an `allow_mult` bucket, which write with the context of their last write.
+    setting("random", "chain_writers", (0, 8), |o| Slot::Byte(&mut o.log.extras.chain_writers)),
     // Further clients of a bucket that an operator converts back and forth.
     setting("random", "converters", (0, 8), |o| Slot::Byte(&mut o.log.extras.converters)),
     // Further clients that keep a copy of a bucket by following the change feed.

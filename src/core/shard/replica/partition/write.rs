@@ -13,7 +13,7 @@ use crate::limits::{
     LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX, SIBLING_BYTES_MAX, SIBLINGS_MAX,
 };
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::protocol::{ReplicaItem, Stamp};
 use crate::shard::replica::{Duty, Partition, Record, WriteIdentity};
 use crate::time::Hlc;
@@ -128,7 +128,7 @@ impl Minted {
         let is_whole_write = |own: &Entry| {
             !own.is_part() || others.clone().all(|other| other.dot.actor != own.dot.actor)
         };
-        if others.clone().next().is_none() {
+        if others.clone().next().is_none() || planted(ExtraBug::WriteContextCoversSiblings) {
             context.vector.raise_to(self.dot);
         } else if own.is_some_and(is_whole_write) {
             context.dots.push(self.dot);
