@@ -112,8 +112,7 @@ impl Trace {
         text: impl FnOnce() -> String,
     ) {
         let lane = lane.into();
-        self.mix(at_us);
-        self.mix(lane.word());
+        self.mix(u128::from(lane.word()) << 64 | u128::from(at_us));
         self.mix_bytes(kind.as_bytes());
         self.mix_bytes(payload);
         self.events += 1;
@@ -226,21 +225,22 @@ impl Trace {
         Some(equal as u64 * MARK_EVENTS)
     }
 
-    fn mix(&mut self, word: u64) {
-        self.hash = (self.hash ^ u128::from(word)).wrapping_mul(PRIME);
+    fn mix(&mut self, word: u128) {
+        self.hash = (self.hash ^ word).wrapping_mul(PRIME);
         // Multiplication only carries upwards: bring the high half back down.
         self.hash ^= self.hash >> 71;
     }
 
     fn mix_bytes(&mut self, bytes: &[u8]) {
-        self.mix(bytes.len() as u64);
-        let (words, rest) = bytes.as_chunks::<8>();
+        self.mix(bytes.len() as u128);
+        let (words, rest) = bytes.as_chunks::<16>();
         for word in words {
-            self.mix(u64::from_le_bytes(*word));
+            self.mix(u128::from_le_bytes(*word));
         }
         if !rest.is_empty() {
-            let word = rest.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
-            self.mix(word);
+            let mut word = [0; 16];
+            word[..rest.len()].copy_from_slice(rest);
+            self.mix(u128::from_le_bytes(word));
         }
     }
 }
