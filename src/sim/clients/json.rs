@@ -15,6 +15,7 @@ use serde::Deserialize;
 use super::contexts::Claimed;
 use super::expiry::{expire, ttl};
 use super::io::Io;
+use super::pace::{self, Pace};
 use super::retries::{Attempts, SentWrite, asks_for_previous, check_doubles};
 use super::scans::{Query, Replica};
 use super::sessions::Session;
@@ -57,6 +58,7 @@ pub(crate) struct Client {
     pub(crate) next_fault: Option<ClientFault>,
     /// Whether the client is still generating random operations.
     pub(crate) draws: bool,
+    pace: Pace,
     /// The write that is being retried.
     attempts: Option<Attempts>,
     pub(crate) session: Session,
@@ -178,9 +180,10 @@ impl Client {
 
     /// Schedules the next operation after a random think time.
     pub(crate) fn think(&self, env: &mut Env) {
+        let longest_us = self.pace.pause_us(&env.options, env.elapsed_us());
         let delay = match self.searcher {
             Some(searcher) => searcher.pause_us(env),
-            None => env.rng.client.random_range(1..=env.options.pause_us()),
+            None => env.rng.client.random_range(1..=longest_us),
         };
         env.schedule(delay, SimEvent::Client { client: self.index });
     }
@@ -202,6 +205,7 @@ impl Client {
         level: Consistency,
         invariant: &'static str,
     ) {
+        self.pace.begin_operation();
         if !io.connect(self.index, operation.via) {
             if let Some(expected) = operation.expect.filter(|e| *e != Answered::Unknown) {
                 let via = operation.via.unwrap_or_default() + 1;
@@ -403,6 +407,7 @@ impl Client {
             }
         };
         let fate = answer.fate();
+        self.pace.end_attempt(answer.ok || answer.is_absent());
         pending.check_reply(io, client, &answer, bytes);
         self.session.on_answer(io, &pending.kind, &answer);
         let Pending { began_us, reach, ring_epoch, .. } = pending;
@@ -456,6 +461,10 @@ impl Client {
 
     /// Sends whatever follows an attempt: a retry, a question about it, or the next operation.
     fn end_attempt(&mut self, io: &mut Io<'_>, fate: Fate) {
+        self.pace.end_attempt(fate == Fate::Acknowledged);
+        if fate == Fate::Acknowledged && pace::skips_repeats(io.env, self.index) {
+            self.attempts.take_if(|attempts| attempts.is_first());
+        }
         let next = match &mut self.attempts {
             Some(attempts) => attempts.retry(io, self.index, fate),
             None => self.ordered.retry(io, self.index, fate),

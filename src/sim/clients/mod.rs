@@ -9,6 +9,7 @@ mod expiry;
 pub(super) mod family;
 pub(super) mod io;
 mod json;
+pub(super) mod pace;
 mod retries;
 pub(super) mod scans;
 mod sessions;

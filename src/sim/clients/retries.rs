@@ -60,6 +60,11 @@ impl Attempts {
         Self { id, mark, request_line, kind, left, place, fates: vec![] }
     }
 
+    /// Whether no attempt has ended before the current one.
+    pub(super) fn is_first(&self) -> bool {
+        self.fates.is_empty()
+    }
+
     /// Handles the end of an attempt. Returns the next one, if any is left.
     pub(super) fn retry(&mut self, io: &mut Io<'_>, client: usize, fate: Fate) -> Option<Prepared> {
         self.fates.push(fate);

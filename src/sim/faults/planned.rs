@@ -23,19 +23,25 @@ impl Planned {
         if !self.may_wait() {
             env.recorded.push(Step { at_us, action: Action::Fault(self.fault.clone()) });
         }
+        if !self.has_preconditions() {
+            env.fault_times_us.insert(at_us);
+        }
         env.schedule(at_us, SimEvent::Planned(Box::new(self)));
     }
 
     fn may_wait(&self) -> bool {
+        !self.is_scripted && self.has_preconditions()
+    }
+
+    fn has_preconditions(&self) -> bool {
         let Fault::Node(_, fault) = self.fault else { return false };
-        !self.is_scripted
-            && matches!(
-                fault,
-                NodeFault::Wipe
-                    | NodeFault::Restore
-                    | NodeFault::Clone(_)
-                    | NodeFault::Ring(RingStep::ForceRemove | RingStep::LoseSite)
-            )
+        matches!(
+            fault,
+            NodeFault::Wipe
+                | NodeFault::Restore
+                | NodeFault::Clone(_)
+                | NodeFault::Ring(RingStep::ForceRemove | RingStep::LoseSite)
+        )
     }
 }
 

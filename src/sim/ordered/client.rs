@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{Conditional, L1, LINEARIZABLE, Ordered, Verb, bucket_of};
 use crate::application;
 use crate::clients::io::Io;
-use crate::clients::{Expected, Kind, Prepared};
+use crate::clients::{Expected, Kind, Prepared, pace};
 use crate::oracle::linearizability::{Action, Call, Guard, Observed};
 use crate::oracle::{Fate, History};
 use crate::scenario::{Answered, Request};
@@ -244,6 +244,10 @@ impl OrderedClient {
         let running = self.running.as_mut()?;
         let is_work = running.purpose == Purpose::Work;
         running.is_open |= fate == Fate::Open && is_work;
+        let is_first = running.attempts_left + 1 == io.env.options.tries;
+        if is_first && fate == Fate::Acknowledged && pace::skips_repeats(io.env, client) {
+            (running.attempts_left, running.id) = (0, None);
+        }
         if io.connect_for_retry(client, &mut running.attempts_left, &mut running.place) {
             return Some(running.prepared());
         }

@@ -27,6 +27,7 @@ use super::resp::replies::{self, Reply};
 use super::world::{Env, Family, SimEvent, SimRng};
 use crate::account::{INVERTED_TIMESTAMPS, LOST_WRITE};
 use crate::clients::family::ClientFamily;
+use crate::clients::pace;
 use model::{BRIEF_TTL_MS, Command, INCREMENT, Model};
 
 const IN_ORDER: &str = "N1 a pipeline is answered like a sequence of commands";
@@ -214,6 +215,7 @@ impl ClientFamily for PipelineClient {
             return self.hang_up(io);
         }
         match self.sent.take() {
+            None if pace::is_resting(io.env) => {}
             None => self.send(io),
             Some(sent) if sent.replies.len() >= PREAMBLE + sent.commands.len() => {
                 self.check(io, &sent);

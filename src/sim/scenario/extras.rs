@@ -9,9 +9,14 @@ use super::options::Options;
 use super::sites::{IndexSet, Sites};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Extras {
     /// The planted bug, if `Options::planted` cannot name it.
     planted: Option<ExtraBug>,
+    /// The rate of successful operations that the random clients try to reach; 0 means none.
+    pub(crate) catch_up_per_s: u64,
+    /// Whether clients leave out most of the requests that test little (`clients/pace.rs`).
+    pub(crate) frugal: bool,
     /// Redis clients that race plain and log writes on the same keys.
     pub racers: u8,
     /// Whether an operator makes the racers' databases single partitions.

@@ -41,6 +41,10 @@ const FEED_STREAM: u64 = 0x6368_616e_6765_7321;
 const CONTENT_STREAM: u64 = 0x636f_6e74_656e_7421;
 /// The same for the loss of most replicas at the end.
 const DISASTER_STREAM: u64 = 0x6469_7361_7374_6572;
+/// The same for the pace of the clients.
+const PACE_STREAM: u64 = 0x7061_6365_2121_2121;
+/// A seed that draws at most this rate is meant to have a log that grows slowly.
+const SLOW_OPS_PER_S: u64 = 15;
 /// The sizes of the sites of a seed. The cost of a run grows with the square of its nodes.
 const SITE_SIZES: [&[usize]; 10] = [
     &[3, 3],
@@ -68,6 +72,7 @@ pub impl Scenario {
         if rng.random_ratio(1, 8) {
             options = options.with_one_sick_node();
         }
+        options.draw_pace();
         options.draw_features(&mut rng);
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(!seed ^ SITES_STREAM);
         if mode == Mode::Masterless && rng.random_ratio(1, 4) {
@@ -105,6 +110,17 @@ impl Options {
         (log.extras.probers, log.extras.sickness_every_us) = (2, 7_000_000);
         let segment_bytes = 16 * 1024;
         Self { nodes, shards, log, segment_bytes, ops_per_s: 30, ..Self::calm(self.seed) }
+    }
+
+    /// One seed in eight keeps a steady pace, and so sends many requests to a cluster that is down.
+    fn draw_pace(&mut self) {
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ PACE_STREAM);
+        self.log.extras.frugal = rng.random_ratio(7, 8);
+        if self.log.extras.frugal && self.ops_per_s > SLOW_OPS_PER_S {
+            self.log.extras.catch_up_per_s = rng.random_range(50..=100);
+            // These cost many times what other operations do, and need not grow with them.
+            (self.looks, self.large) = (self.looks / 2, self.large / 2);
+        }
     }
 
     /// Keeps the workloads, and drops every fault.
@@ -181,6 +197,7 @@ pub impl Options {
         (self.replicas, self.shards) = (self.replicas.min(3), self.shards.min(2));
         self.ops_per_s = (self.ops_per_s * 3).div_ceil(self.nodes as u64);
         let extras = &mut self.log.extras;
+        extras.catch_up_per_s = extras.catch_up_per_s * 3 / self.nodes as u64;
         extras.random_local_clients = u8::try_from(self.clients * 3 / 4).unwrap_or(u8::MAX);
         if !has_other_faults || rng.random() {
             extras.site_cut_every_us = rng.random_range(4_000_000..=12_000_000);

@@ -23,6 +23,7 @@ use super::resp::TIMEOUT_US;
 use super::resp::replies::{self, Reply};
 use super::world::{Env, Family, SimEvent, SimRng, World};
 use crate::clients::family::ClientFamily;
+use crate::clients::pace;
 use oracle::{COMMITS, Facts};
 use workload::{LAST_WRITES, Next, Operation};
 
@@ -140,7 +141,7 @@ impl ClientFamily for Transactions {
             // The outcome of what is under way stays unknown.
             return self.hang_up(io, index);
         }
-        if self.take_replies(io, index) {
+        if self.take_replies(io, index) && !pace::is_resting(io.env) {
             let random = &mut self.clients[index].random;
             let has_lists = io.truth.history.has_level_since(3, io.env.now_us);
             let operation = Operation::draw(random, &mut self.facts, io.env.now_us, has_lists);

@@ -1,6 +1,8 @@
 //! The context that every part of the simulator borrows: time, the event queue, random numbers,
 //! the network and the trace.
 
+use std::collections::BTreeSet;
+
 use peerage_core::api::Mode;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -29,6 +31,9 @@ pub(crate) struct Env {
     pub(crate) books: Bookkeeper,
     /// All faults and requests so far, as steps that replay them.
     pub(crate) recorded: Vec<Step>,
+    /// The times of the planned faults, without the kinds that may wait: a replay has other times
+    /// for those.
+    pub(crate) fault_times_us: BTreeSet<u64>,
 }
 
 impl Env {
@@ -47,6 +52,7 @@ impl Env {
             tally: Tally::default(),
             books: Bookkeeper::default(),
             recorded: Vec::new(),
+            fault_times_us: BTreeSet::new(),
         }
     }
 

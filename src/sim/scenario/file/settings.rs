@@ -151,6 +151,14 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "pipelines", (0, 100), |o| Slot::Byte(&mut o.pipelines)),
     // The total request rate while replies are immediate.
     setting("random", "ops_per_s", (1, 1_000_000), |o| Slot::Long(&mut o.ops_per_s)),
+    // Unless it is 0, random clients back off while their operations fail, and send faster while
+    // fewer than so many per second have succeeded.
+    setting("random", "catch_up_per_s", (0, 1_000_000), |o| {
+        Slot::Long(&mut o.log.extras.catch_up_per_s)
+    }),
+    // Whether clients repeat only a quarter of the writes that were acknowledged at once, and send
+    // only a quarter of their pipelines and transactions between faults.
+    setting("random", "frugal", ANY, |o| Slot::Flag(&mut o.log.extras.frugal)),
     // Operations in ten that switch to another node.
     setting("random", "switch_node", (0, 10), |o| Slot::Byte(&mut o.roams)),
     // Keys that the random clients compete for.
