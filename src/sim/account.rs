@@ -141,7 +141,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         }
     }
     for (ids, is_drawn) in [
-        ("B1 C1 D3 D4 O1 P1 P2 R2 V1 W1 W2 W3 W4 W5", true),
+        ("B1 C1 C4 D3 D4 O1 P1 P2 R2 V1 W1 W2 W3 W4 W5", true),
         ("A1 D1 D2 D5 H1 Q1 T1 T2", has_requests && is_causal),
         ("O2", has_requests && options.tries > 1),
         ("E1 E2", truth.history.has_ttls()),

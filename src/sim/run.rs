@@ -17,7 +17,7 @@ use super::application::Driver;
 use super::clients::{Clients, SCENARIO, scans};
 use super::faults::Planner;
 use super::oracle::cluster::sites;
-use super::oracle::{GroundTruth, Violation, converged, liveness, pages, quorums};
+use super::oracle::{GroundTruth, Violation, clock_size, converged, liveness, pages, quorums};
 use super::scenario::{Action, Answered, Expectation, Scenario, Step};
 use super::trace::Trace;
 use super::world::{POLL_US, Place, Process, SETTLING_US, SimEvent, Tally, World};
@@ -285,6 +285,7 @@ fn check_final_state(world: &mut World) {
     // Wait for the second round's repairs to reach the disks.
     world.run_until(world.env.now_us + STRAGGLERS_US);
     converged::check_converged(world);
+    clock_size::await_retirements(world);
     check_expected_values(world);
     pages::await_collection(world, 0);
     // A stale copy of an announcement of a stop can outlive the healing, and then makes a node

@@ -22,6 +22,8 @@
 //!   to a replica that purged it.
 //! * C1: replicas converge within 30 s of the last fault (plus the round trips of tiny comparison
 //!   ranges) without reads, and stay equal; counts and scans are then exact.
+//! * C4: where all replicas have the same events, a node keeps at most two clock entries for its
+//!   earlier starts.
 //! * Q1: a majority read sees what a majority acknowledged; a scan lists each key once.
 //! * Q2: during and after ring changes, every majority read that any coordinator could make meets
 //!   every write that a majority acknowledged, of all replicas or of one site.
@@ -109,6 +111,7 @@
 
 pub(super) mod availability;
 pub(super) mod catch_up;
+pub(super) mod clock_size;
 pub(super) mod cluster;
 pub(super) mod converged;
 pub(super) mod durable_output;
