@@ -24,7 +24,7 @@ use crate::redis::pubsub::{Change, Delivery, Subscriber};
 use crate::search::Job;
 use crate::shard::{
     Batch, Counters, Declined, Direct, Divergence, HintsHeld, Input, Late, MemoryBudget, Message,
-    Output, Seq, Shard, SiteLags, Table, Ticket,
+    Output, Record, Seq, Shard, SiteLags, Table, Ticket,
 };
 use crate::store::{DiskDone, DiskError, ReadId, ReadRequest, Store, WalBatch, WalNotification};
 use crate::time::{ClockCheck, ClockRange, Mono, Now};
@@ -152,6 +152,18 @@ impl Worker {
     /// The shard, for the simulator's oracles.
     pub fn shard(&self) -> &Shard {
         &self.shard
+    }
+
+    /// The same, for the simulator's faults.
+    pub fn shard_mut(&mut self) -> &mut Shard {
+        &mut self.shard
+    }
+
+    /// Puts a record without the knowledge of the shard or the oracles: a fault of the simulator.
+    pub fn tamper(&mut self, record: Record) {
+        let observed = self.store.observed.take();
+        self.store.put(Batch { records: [Box::new(record)].into(), group: None });
+        self.store.observed = observed;
     }
 
     /// The number of client requests since the last call for keys of which this node is not a

@@ -17,7 +17,9 @@ use super::application::Driver;
 use super::clients::{Clients, SCENARIO, scans};
 use super::faults::Planner;
 use super::oracle::cluster::sites;
-use super::oracle::{GroundTruth, Violation, clock_size, converged, liveness, pages, quorums};
+use super::oracle::{
+    GroundTruth, Violation, clock_size, contents, converged, liveness, pages, quorums,
+};
 use super::scenario::{Action, Answered, Expectation, Scenario, Step};
 use super::trace::Trace;
 use super::world::{POLL_US, Place, Process, SETTLING_US, SimEvent, Tally, World};
@@ -294,6 +296,7 @@ fn check_final_state(world: &mut World) {
     scans::check_at_rest(world);
     search::search_at_rest(world);
     consumers::check_at_rest(world);
+    contents::check_repair(world);
 }
 
 /// Waits until no request, logged batch or hint is under way.

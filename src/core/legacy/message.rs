@@ -188,6 +188,7 @@ pub enum RingMessage {
     Settled(#[serde(deserialize_with = "never_nested")] Box<Message>),
     Confirm(Box<crate::shard::Confirmation>),
     Chunks(Box<crate::shard::ChunkRequest>),
+    Content(Box<crate::shard::ContentMessage>),
 }
 
 impl Message {
@@ -300,6 +301,7 @@ impl From<Own> for Message {
             Own::Settled(message) => Self::Ring(RingMessage::Settled(Box::new((*message).into()))),
             Own::Confirm(message) => Self::Ring(RingMessage::Confirm(message)),
             Own::Chunks(request) => Self::Ring(RingMessage::Chunks(request)),
+            Own::Content(message) => Self::Ring(RingMessage::Content(message)),
             Own::Relay(relay) => Self::Ring(RingMessage::Relay(relay)),
             Own::Used { partition, tokens } => Self::Ring(RingMessage::Used { partition, tokens }),
             Own::Changes(message) => Self::Ring(RingMessage::Changes(message)),
@@ -339,6 +341,7 @@ impl From<RingMessage> for Own {
             RingMessage::Settled(message) => Self::Settled(Box::new((*message).into())),
             RingMessage::Confirm(message) => Self::Confirm(message),
             RingMessage::Chunks(request) => Self::Chunks(request),
+            RingMessage::Content(message) => Self::Content(message),
             RingMessage::Relay(relay) => Self::Relay(relay),
             RingMessage::Used { partition, tokens } => Self::Used { partition, tokens },
             RingMessage::Changes(message) => Self::Changes(message),

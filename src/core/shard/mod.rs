@@ -30,6 +30,7 @@ pub use protocol::changes::ChangesMessage;
 pub use protocol::confirm::Confirmation;
 pub(crate) use protocol::consensus::{Body, Task};
 pub use protocol::consensus::{Envelope, EnvelopeExt};
+pub use protocol::content_check::ContentMessage;
 pub use protocol::search::{SearchMessage, SearchMessageExt};
 pub use protocol::{
     ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, ChunkRequest, Counters, HINT_BUCKET, Input, Late, Message,

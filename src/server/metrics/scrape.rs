@@ -221,6 +221,9 @@ fn replication(out: &mut Exposition, shared: &Shared) {
     out.gauge("peerage_anti_entropy_lag_partitions", help, lag(|shard| shard.partitions));
     let synced = sum(|shard| shard.synced.load(Ordering::Relaxed));
     out.counter("peerage_anti_entropy_keys_total", "Keys that anti-entropy sent.", synced);
+    let help = "Keys that this node repaired because their data differed despite equal clocks.";
+    let repairs = sum(|shard| shard.content_repairs.load(Ordering::Relaxed));
+    out.counter("peerage_anti_entropy_content_repairs_total", help, repairs);
 
     let help = "Reads that found siblings.";
     out.counter("peerage_sibling_reads_total", help, sum(|shard| shard.sibling_reads.get()));

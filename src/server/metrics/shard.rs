@@ -14,6 +14,7 @@ use peerage_core::wire::stats::Tally;
 pub(crate) struct ShardMetrics {
     pub(super) read_repairs: AtomicU64,
     pub(super) synced: AtomicU64,
+    pub(super) content_repairs: AtomicU64,
     pub(super) hedges: AtomicU64,
     pub(super) expired: AtomicU64,
     pub(super) corrupt_records: AtomicU64,
@@ -30,6 +31,7 @@ impl ShardMetrics {
         self.corrupt_records.store(worker.corrupt_records(), Ordering::Relaxed);
         self.read_repairs.store(counters.read_repairs, Ordering::Relaxed);
         self.synced.store(counters.synced, Ordering::Relaxed);
+        self.content_repairs.store(worker.shard().content_repairs(), Ordering::Relaxed);
         self.hedges.store(counters.hedges, Ordering::Relaxed);
         self.expired.store(counters.expired, Ordering::Relaxed);
     }

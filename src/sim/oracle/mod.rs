@@ -24,6 +24,8 @@
 //!   ranges) without reads, and stay equal; counts and scans are then exact.
 //! * C4: where all replicas have the same events, a node keeps at most two clock entries for its
 //!   earlier starts.
+//! * C2, C3: a replica restores a value that it has silently lost or altered; the content check
+//!   repairs nothing else.
 //! * Q1: a majority read sees what a majority acknowledged; a scan lists each key once.
 //! * Q2: during and after ring changes, every majority read that any coordinator could make meets
 //!   every write that a majority acknowledged, of all replicas or of one site.
@@ -113,6 +115,7 @@ pub(super) mod availability;
 pub(super) mod catch_up;
 pub(super) mod clock_size;
 pub(super) mod cluster;
+pub(super) mod contents;
 pub(super) mod converged;
 pub(super) mod durable_output;
 mod hints;

@@ -73,6 +73,7 @@ impl PendingCalls {
             | Message::Fenced { .. }
             | Message::Settled(_)
             | Message::Confirm(_)
+            | Message::Content(_)
             | Message::Chunks(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }
@@ -171,6 +172,7 @@ impl PendingCalls {
             | Message::Ring(_)
             | Message::Settled(_)
             | Message::Confirm(_)
+            | Message::Content(_)
             | Message::Chunks(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }

@@ -39,6 +39,8 @@ pub(crate) struct GroundTruth {
     pub(crate) values: BTreeMap<(Key, Bytes), WriteId>,
     /// The batches that clients sent, for the atomicity check.
     pub(crate) batches: Vec<Vec<WriteId>>,
+    /// The copy that was silently changed, until its node repairs it.
+    pub(crate) tampered: Option<(Place, Key)>,
     /// The results of the final reads.
     pub(crate) final_values: BTreeMap<Key, Vec<Bytes>>,
 }

@@ -325,6 +325,7 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
         | Message::Used { .. }
         | Message::Changes(_)
         | Message::Confirm(_)
+        | Message::Content(_)
         | Message::Chunks(_)
         | Message::Release { .. } => {}
     }
@@ -380,6 +381,7 @@ fn name_of(message: &Message) -> (&'static str, Option<CallId>, bool) {
         | Message::Changes(_) => ("ring change", None, false),
         Message::Search(_) => ("search", None, false),
         Message::Chunks(_) => ("read chunks", None, false),
+        Message::Content(_) => ("compare contents", None, false),
         Message::Confirm(_) => ("shared read", None, false),
         Message::CompareKeys { .. } => ("compare keys", None, false),
         Message::ClockSummary { wants_answer, .. } => ("clock", None, !wants_answer),

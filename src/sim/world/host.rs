@@ -281,6 +281,7 @@ impl Host {
         let page_bytes = Some(options.log.extras.page_bytes).filter(|&bytes| bytes > 0);
         let journal_bytes = Some(options.log.extras.journal_bytes).filter(|&bytes| bytes > 0);
         let evictable_keys_max = (options.log.extras.cachers > 0).then_some(KEYS_PER_SHARD);
+        let content_check_ms = options.log.extras.content_check_us.div_ceil(1_000);
         let has_primary = options.log.mode == Mode::PrimarySecondary;
         let has_keyspace_events = options.log.extras.subscribers > 0;
         let first_level = options.old_level().unwrap_or(cluster::LEVEL_MAX);
@@ -298,6 +299,7 @@ impl Host {
             page_bytes,
             evictable_keys_max,
             journal_bytes,
+            content_check_ms: (content_check_ms > 0).then_some(content_check_ms),
             has_keyspace_events,
             config,
             options,

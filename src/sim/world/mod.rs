@@ -30,7 +30,7 @@ use super::clients::io::{Connection, Io};
 use super::faults::{Fault, Operator, Planner, Stopping};
 use super::oracle::cluster::{levels, ring_watch};
 use super::oracle::write_observer::WriteObserver;
-use super::oracle::{Fate, GroundTruth, Layouts, Promises, quorums, recovery};
+use super::oracle::{Fate, GroundTruth, Layouts, Promises, contents, quorums, recovery};
 use super::scenario::{Operation, Scenario};
 use super::trace::payload::{Details, Facts};
 use super::trace::{Lane, payload};
@@ -475,6 +475,7 @@ impl World {
                     });
                 }
             }
+            Effect::Repaired(key) => contents::on_repair(&mut self.truth, place, &key),
             Effect::RolledBack => self.truth.forget(place),
             Effect::Rebuilt(shard) => {
                 quorums::on_rebuilt(&mut self.truth, &self.hosts, place, shard);

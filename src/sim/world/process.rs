@@ -13,12 +13,13 @@ use peerage_core::cluster::message::{Ballot, CODE_STARTING, Extent};
 use peerage_core::cluster::ring::Command;
 use peerage_core::cluster::{self, Cluster, ClusterExt, Hello, Recall, Settings, View};
 use peerage_core::config::Config;
-use peerage_core::hash::{PartitionId, Token};
+use peerage_core::hash::{Key, PartitionId, Token};
 use peerage_core::limits::{CHANGE_TIMEOUT_MS, TURN_INPUTS_MAX};
 use peerage_core::redis::pubsub::{Change, Subscriber};
 use peerage_core::shard::message::Route;
 use peerage_core::shard::{
-    Batch, Direct, HintBytes, Input, Message, Seq, Shard, ShardConfig, ShardId, SyncConfig, Ticket,
+    Batch, Direct, HintBytes, Input, Message, Record, Seq, Shard, ShardConfig, ShardId, SyncConfig,
+    Ticket,
 };
 use peerage_core::store::{
     CorruptionExt, Damage, DiskDone, DiskError, DiskOp, Event, IoId, LogConfig, ReadId, ReadRequest,
@@ -50,6 +51,8 @@ pub(crate) struct Setup {
     pub(crate) evictable_keys_max: Option<u64>,
     /// The size of the journal of the change feed, if it is not the usual one.
     pub(crate) journal_bytes: Option<usize>,
+    /// The pause of the content check, if that is enabled.
+    pub(crate) content_check_ms: Option<u64>,
     pub(crate) has_keyspace_events: bool,
     pub(crate) config: Config,
     pub(crate) options: cluster::Options,
@@ -82,6 +85,8 @@ pub(crate) enum Effect {
     Recovered(Box<Damage>, BTreeMap<PartitionId, PartitionClock>),
     /// Peers told the node that its disk was rolled back, so its clocks are void.
     RolledBack,
+    /// The content check has repaired a key.
+    Repaired(Key),
     /// A shard has rebuilt what the disk had lost.
     Rebuilt(u16),
     /// The control plane sent a Paxos promise: the instance and the ballot.
@@ -276,6 +281,7 @@ impl Process {
         running.index.push(now.mono, lane.worker.take_index_jobs());
         let definitions = lane.worker.take_index_changes();
         out.extend(lane.worker.take_observed().map(|(seq, batch)| Effect::Put(shard, seq, batch)));
+        out.extend(lane.worker.shard_mut().take_repaired_keys().into_iter().map(Effect::Repaired));
         if !lane.inbox.is_empty() || lane.worker.has_work() {
             out.push(Effect::Turn(shard));
         }
@@ -475,6 +481,20 @@ impl Process {
         });
     }
 
+    /// Silently replaces a record, and gives the content check of its shard another pause.
+    pub(crate) fn tamper(&mut self, record: Record, pause_ms: u64, out: &mut Vec<Effect>) {
+        let Some(running) = &mut self.running else { return };
+        let shard = record.partition.0 % self.setup.shards;
+        let worker = &mut running.lanes[usize::from(shard)].worker;
+        worker.tamper(record);
+        worker.shard_mut().set_content_check_pause_ms(Some(pause_ms));
+        out.push(Effect::Turn(shard));
+    }
+
+    pub(crate) fn stop_content_checks(&mut self, out: &mut Vec<Effect>) {
+        self.with_workers(out, |worker| worker.shard_mut().set_content_check_pause_ms(None));
+    }
+
     /// Whether the process is stopping or out of memory.
     pub(crate) fn is_impaired(&self) -> bool {
         self.is_stopping || self.is_memory_full
@@ -594,6 +614,7 @@ impl Process {
             if setup.has_keyspace_events {
                 shard.set_keyspace_events("KEA".parse().expect("these letters are valid"));
             }
+            shard.set_content_check_pause_ms(setup.content_check_ms);
             shard.set_journal_bytes(setup.journal_bytes);
             shard.set_evictable_keys_max(setup.evictable_keys_max);
             Lane::new(Worker::new(shard, recovered.store).observed())

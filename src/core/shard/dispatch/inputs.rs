@@ -23,13 +23,14 @@ use crate::shard::protocol::{CallId, Input, Message, Nack, Relay};
 use crate::shard::replica::Forwards;
 use crate::shard::replication::batch::locks::Address;
 use crate::shard::replication::batch::log_recovery::LogRecoveryOp;
+use crate::shard::replication::content_check::compare;
 use crate::shard::replication::convergent::chunks::serving;
 use crate::shard::replication::dedup::outcome;
 use crate::shard::replication::read::count;
 use crate::shard::replication::ring::fence;
 use crate::shard::replication::{
-    AntiEntropy, BatchLocks, BatchLogs, Hints, Ownership, Pages, Ring, SharedReads, Sweeper, batch,
-    expiry, ownership, relay, serve,
+    AntiEntropy, BatchLocks, BatchLogs, ContentCheck, Hints, Ownership, Pages, Ring, SharedReads,
+    Sweeper, batch, expiry, ownership, relay, serve,
 };
 
 /// The features of a shard that have state of their own. Only the router sees all of them.
@@ -43,6 +44,7 @@ pub(crate) struct Features {
     pub(crate) pages: Pages,
     pub(crate) reads: SharedReads,
     pub(crate) anti_entropy: AntiEntropy,
+    pub(crate) content_check: ContentCheck,
     pub(crate) hints: Hints,
     pub(crate) ring: Ring,
     pub(crate) consensus: Consensus,
@@ -139,6 +141,7 @@ impl Features {
         self.sweeper.on_timer(cx);
         self.observers.with(cx, |cx, it| notifications::run(cx, &mut it.notifier, &mut self.redis));
         self.anti_entropy.on_timer(cx, &self.ring);
+        self.content_check.on_timer(cx);
         self.hints.on_timer(cx);
         self.observers.with(cx, |cx, it| feed::on_timer(cx, &mut it.feed));
         self.observers.with(cx, |cx, it| changes::on_timer(cx, &mut it.journal));
@@ -222,6 +225,7 @@ impl Features {
                 }
             }
             Message::Chunks(request) => serving::on_request(cx, from, request),
+            Message::Content(message) => compare::on_request(cx, from, &message),
             Message::Relay(relay) => self.on_relay(cx, from, *relay),
             // The fence unwraps a message once, and no shard wraps one twice.
             Message::Fenced { .. } => {}
@@ -393,6 +397,7 @@ impl Features {
             self.hints.recover(cx);
         }
         self.hints.on_view_change(cx.now.mono);
+        self.content_check.on_view(cx);
         self.consensus.on_view(cx);
         self.reads.review(cx);
         sentinel::on_view(cx, &mut self.redis, &self.consensus);
@@ -446,12 +451,14 @@ impl Features {
     }
 }
 
-/// The call that a message of search or of the change feed answers, if it is a response.
+/// The call that a message of search, the change feed or the content check answers, if any.
 fn answered_call(message: &Message) -> Option<CallId> {
     if let Message::Search(search) = message {
         search.answered_call()
     } else if let Message::Changes(changes) = message {
         changes.answered_call()
+    } else if let Message::Content(content) = message {
+        content.answered_call()
     } else {
         None
     }

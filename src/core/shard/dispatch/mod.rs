@@ -16,7 +16,7 @@ use crate::api::Replication;
 use crate::causality::{NodeId, PartitionClock};
 use crate::cluster::RoundTrips;
 use crate::cluster::ring::ShardReport;
-use crate::hash::{PartitionId, Token};
+use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{CATCH_UP_SEGMENT_SHARE, FORWARDED_DEDUP_MAX, REQUESTS_REMEMBERED, SHARDS_MAX};
 use crate::prefetch;
 use crate::redis::notifications::EventFlags;
@@ -39,8 +39,8 @@ use crate::shard::replica::{
 use crate::shard::replication::anti_entropy::{Divergence, SyncConfig};
 use crate::shard::replication::hints::{HintBytes, HintsHeld};
 use crate::shard::replication::{
-    AntiEntropy, BatchLocks, BatchLogs, Hints, Ownership, Pages, Rebuilds, Ring, SharedReads,
-    SiteLags, Sweeper,
+    AntiEntropy, BatchLocks, BatchLogs, ContentCheck, Hints, Ownership, Pages, Rebuilds, Ring,
+    SharedReads, SiteLags, Sweeper,
 };
 use crate::shard::view::ShardView;
 use crate::time::{ClockCheck, ClockRange, Mono, Now};
@@ -119,6 +119,7 @@ impl Shard {
             pages: Pages::default(),
             reads: SharedReads::default(),
             anti_entropy: AntiEntropy::new(sync),
+            content_check: ContentCheck::new(sync.range_keys),
             hints: Hints::new(hint_bytes.0 / u64::from(shards)),
             ring,
             consensus: Consensus::default(),
@@ -169,6 +170,7 @@ impl Shard {
             self.shared.partitions.expiring.deadline(),
             self.features.observers.notifier.deadline(),
             self.shared.repairs.deadline(),
+            self.features.content_check.deadline,
             self.features.hints.deadline(),
             self.features.observers.feed.deadline(),
             self.features.observers.journal.deadline(),
@@ -310,6 +312,22 @@ impl Shard {
     /// The keys that this shard has evicted since startup.
     pub(crate) fn evicted(&self) -> u64 {
         self.features.evictor.evicted
+    }
+
+    /// Enables the content check, with this pause between two ranges. Call it before the first
+    /// view. Later calls change the pause, and `None` ends the check for good.
+    pub fn set_content_check_pause_ms(&mut self, pause_ms: Option<u64>) {
+        self.features.content_check.pause_ms = pause_ms;
+    }
+
+    /// The number of keys that the content check has repaired since startup.
+    pub fn content_repairs(&self) -> u64 {
+        self.features.content_check.repairs
+    }
+
+    /// Takes the keys of the latest such repair, for the simulator's oracles.
+    pub fn take_repaired_keys(&mut self) -> Vec<Key> {
+        mem::take(&mut self.features.content_check.last_repaired)
     }
 
     /// Makes a secondary refuse writes with the name of the primary, instead of forwarding them.

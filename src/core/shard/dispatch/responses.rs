@@ -9,7 +9,7 @@ use crate::shard::calls::operations::AnyOperation;
 use crate::shard::calls::{Context, Event, OperationId, Responder};
 use crate::shard::features::{IndexFeed, Journal, Redis};
 use crate::shard::protocol::{CallId, Message, Seq};
-use crate::shard::replication::{AntiEntropy, BatchLogs, Hints};
+use crate::shard::replication::{AntiEntropy, BatchLogs, ContentCheck, Hints};
 
 impl Features {
     /// Routes a response to its operation. Responses to finished operations are dropped.
@@ -61,6 +61,8 @@ impl Features {
             self.observers.with(cx, |cx, it| operation.resume(cx, id, &mut it.journal, event));
         } else if owner == TypeId::of::<IndexFeed>() {
             self.observers.with(cx, |cx, it| operation.resume(cx, id, &mut it.feed, event));
+        } else if owner == TypeId::of::<ContentCheck>() {
+            operation.resume(cx, id, &mut self.content_check, event);
         } else {
             operation.resume(cx, id, &mut (), event);
         }

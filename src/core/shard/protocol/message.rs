@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::changes::ChangesMessage;
 use super::confirm::Confirmation;
 use super::consensus::Envelope;
+use super::content_check::ContentMessage;
 pub use super::relay::{Payload, Relay};
 pub use super::ring::{Requests, RequestsPage, RingMessage};
 use super::search::SearchMessage;
@@ -312,6 +313,8 @@ pub enum Message {
     Confirm(Box<Confirmation>),
     /// Reads chunks of a large convergent collection. Sent from feature level 4 on.
     Chunks(Box<ChunkRequest>),
+    /// Compares the contents of a range of keys. Sent from feature level 5 on.
+    Content(Box<ContentMessage>),
     /// Any other message, with the ring epoch of the shard that sent it.
     Fenced {
         /// The ring epoch; never 0.
@@ -566,6 +569,7 @@ impl Message {
             Self::Fenced { message, .. } | Self::Settled(message) => message.route(),
             Self::Changes(message) => message.route(),
             Self::Confirm(message) => message.route(),
+            Self::Content(message) => message.route(),
             Self::Chunks(request) => Route::Partition(request.partition),
             Self::Relay(relay) => Route::Partition(relay.partition),
         }

@@ -5,6 +5,7 @@ pub(crate) mod changes;
 pub(crate) mod chunks;
 pub(crate) mod confirm;
 pub(crate) mod consensus;
+pub(crate) mod content_check;
 pub(crate) mod copies;
 pub(crate) mod faults;
 mod io;

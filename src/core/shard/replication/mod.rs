@@ -2,6 +2,7 @@
 
 pub(crate) mod anti_entropy;
 pub(crate) mod batch;
+pub(crate) mod content_check;
 pub(crate) mod convergent;
 pub(crate) mod dedup;
 pub(crate) mod expiry;
@@ -19,6 +20,7 @@ pub(crate) use self::ring::{ConsensusLogs, Rebuilds, Ring};
 pub(crate) use anti_entropy::{AntiEntropy, SiteLag, SiteLags};
 pub(crate) use batch::locks::BatchLocks;
 pub(crate) use batch::log::{BatchLog, BatchLogs, Deletion};
+pub(crate) use content_check::ContentCheck;
 pub(crate) use convergent::chunks::sweeper::Sweeper;
 pub(crate) use hints::Hints;
 pub(crate) use ownership::Ownership;

@@ -4,6 +4,7 @@
 
 mod buckets;
 mod collector;
+mod content_check;
 mod feed;
 pub(super) mod harness;
 mod hints;

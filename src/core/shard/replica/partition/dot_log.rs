@@ -11,7 +11,7 @@
 //!
 //! Source: the "dot-key map" of Goncalves et al., "DottedDB", SRDS 2017.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -41,6 +41,8 @@ pub(crate) struct DotLog {
     /// Replicas that may lack events missing from this log: those from before startup, and those
     /// evicted early.
     incomplete_for: ReplicaMask,
+    /// The tokens that a content repair watches. One is removed as soon as it may have changed.
+    pub(crate) unchanged: BTreeSet<Token>,
 }
 
 #[derive(Debug)]
@@ -90,7 +92,7 @@ impl DotLog {
     pub(crate) fn new(replica_set: &[NodeId], me: NodeId, max: usize) -> Self {
         let others = (0..).zip(replica_set).filter(|(_, node)| **node != me);
         let others = others.fold(0, |replicas, (replica, _)| replicas | bit(replica));
-        Self { events: VecDeque::new(), others, max, incomplete_for: 0 }
+        Self { others, max, ..Self::default() }
     }
 
     /// The partition has other holders now, and nothing is known of what they have.
@@ -110,6 +112,7 @@ impl DotLog {
 
     /// Records that this replica has events that are not in the log.
     pub(crate) fn mark_incomplete(&mut self) {
+        self.unchanged.clear();
         self.incomplete_for = self.others;
     }
 
@@ -132,6 +135,9 @@ impl DotLog {
 
     /// Logs the events of a record. They count against `spare`, the room that its shard has left.
     pub(crate) fn track(&mut self, record: &Record, round: u32, spare: &mut usize) {
+        if !self.unchanged.is_empty() {
+            self.unchanged.remove(&record.key.token);
+        }
         if self.others == 0 || record.dots.is_empty() {
             return;
         }

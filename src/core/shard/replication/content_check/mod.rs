@@ -1,0 +1,108 @@
+//! The content check: the part of anti-entropy that finds replicas with equal clocks and different
+//! data. Only a bug, or corruption that no checksum has caught, leaves them so.
+//!
+//! | where | what |
+//! | --- | --- |
+//! | `compare` | finds the keys of a range on which this replica and the next holder differ |
+//! | `repair` | rules out writes in flight, and rewrites this replica's copy |
+//! | `verdict` | decides from all copies what a key should hold |
+//!
+//! Each shard walks around the ring, one short range at a time with a pause between them. So the
+//! cost per second does not depend on the amount of data, and writes maintain no hash. The walk
+//! begins at a random token, so that frequent restarts leave no range out.
+//!
+//! Invariant: a replica repairs only itself, and only after it has heard from every holder.
+
+pub(crate) mod compare;
+mod repair;
+mod verdict;
+
+use rand::RngExt;
+
+use crate::causality::NodeId;
+use crate::hash::{Key, PartitionId, Token};
+use crate::limits::{CONTENT_CHECK_KEYS_MAX, WRITE_TIMEOUT_MS};
+use crate::shard::calls::Context;
+use crate::shard::protocol::content_check::KeyRange;
+use crate::shard::replica::{Duty, Partition};
+use crate::time::Mono;
+use compare::CompareOp;
+
+/// The time limit of a comparison, and that of a repair.
+const TIMEOUT_MS: u32 = 5 * WRITE_TIMEOUT_MS;
+/// A node that has just started has more urgent work, so it first waits for so many pauses.
+const STARTUP_PAUSES: u64 = 12;
+
+/// The content check of one shard.
+#[derive(Debug, Default)]
+pub(crate) struct ContentCheck {
+    /// The pause between two ranges; `None` if the shell has not enabled the check.
+    pub(crate) pause_ms: Option<u64>,
+    range_keys: u16,
+    /// Where the next range begins; `None` until the walk has begun.
+    cursor: Option<Token>,
+    /// When it begins; `None` while a range is being checked.
+    pub(crate) deadline: Option<Mono>,
+    /// The number of keys that were repaired since startup.
+    pub(crate) repairs: u64,
+    /// Those of the last range that had any.
+    pub(crate) last_repaired: Vec<Key>,
+}
+
+impl ContentCheck {
+    pub(crate) fn new(range_keys: u16) -> Self {
+        Self { range_keys: range_keys.min(CONTENT_CHECK_KEYS_MAX), ..Self::default() }
+    }
+
+    /// Begins the walk once there are other nodes, and all of them know its message.
+    pub(crate) fn on_view(&mut self, cx: &mut Context<'_>) {
+        if let (Some(pause_ms), None) = (self.pause_ms, self.cursor)
+            && cx.view.has_level_5()
+            && cx.view.layout().is_some_and(|layout| layout.roles.len() > 1)
+        {
+            self.cursor = Some(Token(cx.random.random()));
+            self.deadline = Some(cx.now.mono.plus_ms(STARTUP_PAUSES * pause_ms));
+        }
+    }
+
+    pub(crate) fn on_timer(&mut self, cx: &mut Context<'_>) {
+        if self.deadline.take_if(|deadline| *deadline <= cx.now.mono).is_none() {
+            return;
+        }
+        let Some((range, peer)) = self.next_range(cx) else { return self.pause(cx) };
+        self.move_past(cx, range);
+        CompareOp::begin(cx, range, peer);
+    }
+
+    /// The first range from the cursor on that can be checked, and the holder to compare it with.
+    fn next_range(&self, cx: &Context<'_>) -> Option<(KeyRange, NodeId)> {
+        let (cursor, partitions) = (self.cursor?, cx.view.layout()?.partitions);
+        let current = cursor.partition(partitions);
+        let ids = || cx.partitions.iter().map(Partition::id);
+        let mut order = ids().filter(|&id| id >= current).chain(ids());
+        let (partition, peer) = order.find_map(|id| Some((id, next_holder(cx, id)?)))?;
+        let start = if partition == current { cursor } else { partition.tokens(partitions).0 };
+        Some((KeyRange { partition, start, end: None, limit: self.range_keys }, peer))
+    }
+
+    /// Sets the cursor to the end of a range. One that cannot be checked waits for the next pass.
+    fn move_past(&mut self, cx: &Context<'_>, range: KeyRange) {
+        let Some(layout) = cx.view.layout() else { return };
+        let (_, last) = range.partition.tokens(layout.partitions);
+        self.cursor = Some(range.end.unwrap_or(Token(last.0.wrapping_add(1))));
+    }
+
+    fn pause(&mut self, cx: &Context<'_>) {
+        self.deadline = self.pause_ms.map(|pause_ms| cx.now.mono.plus_ms(pause_ms));
+    }
+}
+
+/// The holder after this one, if the partition could be repaired now. The holders form a cycle, so
+/// if only some are wrong, one of those compares itself with one that is right.
+fn next_holder(cx: &Context<'_>, partition: PartitionId) -> Option<NodeId> {
+    cx.partitions.able_to(Duty::BeSource, partition)?;
+    let holders = cx.view.holders(partition);
+    let own = holders.iter().position(|&node| cx.view.is_me(node))?;
+    (holders.len() > 1 && holders.iter().all(|&node| cx.view.reaches(node)))
+        .then(|| holders[(own + 1) % holders.len()])
+}
