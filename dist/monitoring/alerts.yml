@@ -114,6 +114,7 @@ groups:
           increase(peerage_storage_corrupt_regions_total[1h]) > 0
             or (peerage_storage_corrupt_regions_total > 0 and time() - process_start_time_seconds < 3600)
             or increase(peerage_storage_corrupt_records_total[1h]) > 0
+            or increase(peerage_anti_entropy_content_repairs_total[1h]) > 0
             or increase(peerage_faults_total{code="damaged"}[1h]) > 0
         labels: {severity: critical}
         annotations:
