@@ -258,6 +258,11 @@ impl Shard {
         self.shared.clocks.median = range.median;
     }
 
+    #[cfg(test)]
+    pub(crate) fn settle_write_clock(&mut self) {
+        self.shared.clocks.write.settle();
+    }
+
     /// Takes the round-trip times to other sites, by which timeouts are extended.
     pub(crate) fn set_round_trips(&mut self, round_trips: RoundTrips) {
         self.shared.latency.round_trips = round_trips;

@@ -101,6 +101,12 @@ impl WriteClock {
         self.is_cut_off || now < self.unsure_until
     }
 
+    /// Ends the doubt, as if every node had had time to notice the fastest clock.
+    #[cfg(test)]
+    pub(crate) fn settle(&mut self) {
+        self.unsure_until = Mono(0);
+    }
+
     pub(crate) fn read(&self, now: Now) -> Hlc {
         let origin_us = self.origin_us.unwrap_or(0) - decay_us(now);
         let unix_us = now.mono.0.saturating_add_signed(origin_us);
