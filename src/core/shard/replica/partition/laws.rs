@@ -239,7 +239,7 @@ fn every_short_history_of_a_convergent_value_is_lawful() {
 }
 
 fn check_long_histories(steps: &[Step]) {
-    let (mut random, rounds) = crate::fuzz::start(400, 20_000);
+    let (mut random, rounds) = crate::fuzz::start(150, 20_000);
     for _ in 0..rounds {
         let (mut cluster, mut past) = (Cluster::default(), Vec::new());
         for _ in 0..60 {

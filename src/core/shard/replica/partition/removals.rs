@@ -1,8 +1,8 @@
 //! The rule for removals: each belongs to an event, unless the version's own expiry causes it.
 //!
-//! Anti-entropy and the change feed learn of changes by their dots. So a replica mints a dot when it
-//! stores a removal that no event is known to carry. Every object is then the join of the events in
-//! its replica's clock, and replicas with equal clocks show equal values; `laws.rs` checks that.
+//! Anti-entropy and the change feed learn of changes by their dots. So a replica mints a dot when
+//! it stores a removal that no event is known to carry. Every object is then the join of the events
+//! in its replica's clock, and replicas with equal clocks show equal values; `laws.rs` checks that.
 //!
 //! A needless dot is harmless. It cannot cause an endless exchange, because each takes a version
 //! that this replica held, or an event that is new to it and still comes with a removed version.
@@ -36,8 +36,8 @@ impl Merge<'_> {
                 && theirs.any(|it| self.is_copy(it, self.held) || !self.has_event_for(it, clock))
     }
 
-    /// Whether a version may have gone as a leftover copy (`causality/copies.rs`): in this merge, or
-    /// at a node that has no dots to give, such as the coordinator of a read.
+    /// Whether a version may have gone as a leftover copy (`causality/copies.rs`): in this merge,
+    /// or at a node that has no dots to give, such as the coordinator of a read.
     fn is_copy(&self, version: &Entry, remover: &Object) -> bool {
         let is_marked = |it: &Object| it.ctx.marks(version);
         let is_attempt = is_marked(self.held) || is_marked(self.sent);
@@ -53,7 +53,7 @@ impl Merge<'_> {
         self.new_dots.is_none_or(|dots| dots.iter().any(is_unseen))
     }
 
-    /// Whether an event has removed a version of the sender here. A purge has no event, and a
+    /// Whether an event has removed a version of the sender here. A purge may have none, and a
     /// context that covers a write before its leader has made it is forged.
     fn has_event_for(&self, version: &Entry, clock: &PartitionClock) -> bool {
         let actor = version.dot.actor;
@@ -66,11 +66,12 @@ impl Merge<'_> {
     }
 }
 
-/// Whether a purge removes a loser that has not expired by itself. A replica that gets the loser
-/// after it has purged the winner would keep it.
+/// Whether a purge removes a value whose expiry depends on other entries: a loser, or a part of a
+/// convergent value. A replica that gets those entries in another order may keep it.
 pub(super) fn purge_needs_event(stored: &Object, removed: &[Dot], unix_ms: u64) -> bool {
-    let is_loser = |it: &Entry| !it.is_expired(unix_ms) && removed.binary_search(&it.dot).is_ok();
-    !stored.has_parts() && stored.entries.iter().any(is_loser)
+    let has_parts = stored.has_parts();
+    let mut purged = stored.values().filter(|it| removed.binary_search(&it.dot).is_ok());
+    purged.any(|it| has_parts || !it.is_expired(unix_ms))
 }
 
 impl Partition {

@@ -6,8 +6,8 @@
 //!
 //! This is not a delete and mints no dot. The partition clock still covers the removed
 //! entry, so a replica that still holds it drops it at the next merge. Only the expired version is
-//! removed; a later write of the key has its own dot and survives. The exception is a loser that
-//! expires with an overwrite: it is removed too, and that removal gets a dot.
+//! removed; a later write of the key has its own dot and survives. The exceptions are losers
+//! that expire with an overwrite, and convergent values (`partition/removals.rs`).
 //!
 //! Invariants: a key with an expiry is examined no later than needed, under the same rules as any
 //! other input, so never while a batch has locked it. The schedule is derived from the table, so it
