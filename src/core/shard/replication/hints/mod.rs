@@ -161,6 +161,8 @@ impl Hint {
         // Include the object's dots: a later write may replace them here before the target sees
         // them.
         dots.extend(object.dots());
+        dots.sort_unstable();
+        dots.dedup();
         Self { version: VERSION, object, dots, stamps: stamp.into_iter().collect() }
     }
 
