@@ -291,6 +291,10 @@ bugs! {
     SecondAttemptSameBallot = "second-attempt-same-ballot",
     /// A replica answers a quorum read without settling its vote. K1.
     ReadIgnoresVote = "read-ignores-vote",
+    /// A plain delete is undone by a write of the log that was undecided when it began. X3.
+    DeleteIgnoresOpenVote = "delete-ignores-open-vote",
+    /// The same, but only if the entry of that write has not reached the delete's site. X3.
+    DeleteKnowsOnlyVotes = "delete-knows-only-votes",
     /// A leader replies on the vote of one other replica, before its own is durable. K1.
     ReplyBeforeLeaderVotes = "reply-before-leader-votes",
     /// A value from the log reappears when the plain write that hid it expires. K1.

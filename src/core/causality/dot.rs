@@ -222,6 +222,9 @@ impl fmt::Debug for VersionVector {
         let events = self.iter().filter(|&(actor, seq)| !Dot { actor, seq }.is_retry_marker());
         f.debug_map().entries(events).finish()?;
         self.retry_markers().try_for_each(|note| {
+            if note.is_round_marker() {
+                return write!(f, " round {:x}:{}", note.actor.0, note.seq - super::retry::DELETED);
+            }
             let state = if note.seq == super::retry::DELETED { "deleted" } else { "retried" };
             write!(f, " {state} {:x}", note.actor.0)
         })

@@ -18,6 +18,7 @@ mod parts;
 mod renewal;
 mod retirement;
 mod retry;
+mod rounds;
 mod session;
 
 pub(crate) use backdating::{backdated, written_ms};
@@ -30,4 +31,5 @@ pub(crate) use object::PART_TAG_MIN;
 pub use object::{Entry, EntryExt, Object, Put, fill, fill_from_siblings, merge, put, strip};
 pub(crate) use overwrite::Overwrite;
 pub(crate) use parts::{CUT_TAG, EXPIRY_TAG, RESET_TAG, TALLY_TAG};
+pub(crate) use rounds::RoundId;
 pub use session::{Ring, SessionPart, SessionToken};

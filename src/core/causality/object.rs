@@ -31,7 +31,8 @@ pub struct Entry {
     pub hlc: Hlc,
     /// The expiry time in milliseconds since the Unix epoch; 0 means never.
     pub expiry_ms: u64,
-    /// The fingerprint of the write's request id; 0 if there is no id to keep.
+    /// The fingerprint of the write's request id; 0 if there is no id to keep. A value from
+    /// the consensus log may name its round instead.
     pub rid: u64,
     /// Kind of value; 0 = plain register.
     pub tag: u8,

@@ -55,9 +55,9 @@ impl Actor {
 }
 
 impl Dot {
-    /// Whether this dot is a retry marker instead of an event.
+    /// Whether this dot is a retry marker, or marks a round of the log, instead of being an event.
     pub fn is_retry_marker(self) -> bool {
-        (RETRIED..=DELETED).contains(&self.seq)
+        (RETRIED..=super::rounds::LAST).contains(&self.seq)
     }
 
     #[doc(hidden)]
@@ -142,9 +142,12 @@ impl VersionVector {
         self.has_retry_markers() && entry.name().is_some_and(|name| self.get(name) != 0)
     }
 
-    /// Whether `entry` is an attempt of a request whose value was deleted.
+    /// Whether `entry` is an attempt of a request whose value was deleted, or was written by a
+    /// round of the log that a delete has overtaken.
     pub fn deletes(&self, entry: &Entry) -> bool {
-        self.has_retry_markers() && entry.name().is_some_and(|name| self.get(name) == DELETED)
+        self.has_retry_markers()
+            && (entry.name().is_some_and(|name| self.get(name) == DELETED)
+                || self.deletes_round_of(entry))
     }
 }
 

@@ -47,17 +47,17 @@ const CONVERGENT: [&str; 12] = [
 const EXTENDED: [&str; 1] = ["SET K old EX 20 | EXPIRE K 9000 | EXISTS K | GET K = old"];
 
 /// The pause between the two sides, and the rest of a short and of a long cut.
-const PAUSE_US: u64 = 3_000_000;
+pub(super) const PAUSE_US: u64 = 3_000_000;
 const LONG_CUT_US: u64 = 80_000_000;
 const DISK_US_MAX: u64 = 2_000;
-const POLL_US: u64 = 2_000;
+pub(super) const POLL_US: u64 = 2_000;
 /// Attempts of the last read, and races between a delete and a write of the log.
 const ATTEMPTS: usize = 6;
 
-struct Case {
-    bucket: &'static str,
-    key: String,
-    text: &'static str,
+pub(super) struct Case {
+    pub(super) bucket: &'static str,
+    pub(super) key: String,
+    pub(super) text: &'static str,
 }
 
 pub(crate) fn check_cut(world: &mut World) {
@@ -80,6 +80,7 @@ pub(crate) fn check_cut(world: &mut World) {
     if has_true_time {
         race_deletes(world, early, &mut random);
     }
+    super::open_votes::check(world, (&minority, late), &mut random);
     let mut cases = cases();
     cases.retain(|case| has_true_time || !case.text.contains("earlier"));
     // A case that gets an error has no certain result. Whether it may get one is V3's concern.
@@ -139,12 +140,12 @@ fn race_deletes(world: &mut World, via: Place, random: &mut Xoshiro256PlusPlus) 
 }
 
 impl Case {
-    fn part(&self, index: usize) -> &'static str {
+    pub(super) fn part(&self, index: usize) -> &'static str {
         self.text.split(['|', '=']).nth(index).expect("a case has all parts").trim()
     }
 
     /// The last reply to a part; `None` after an error. A MULTI is sent with all that follows it.
-    fn run(&self, world: &mut World, to: (Place, &str), part: usize) -> Option<Reply> {
+    pub(super) fn run(&self, world: &mut World, to: (Place, &str), part: usize) -> Option<Reply> {
         let (client, text) = (world.clients.checkers().start, self.part(part));
         let (before, block) = text.split_at(text.find("MULTI").unwrap_or(text.len()));
         [before, block].into_iter().filter(|it| !it.is_empty()).try_fold(Reply::Null, |_, lines| {
@@ -153,7 +154,7 @@ impl Case {
         })
     }
 
-    fn send(
+    pub(super) fn send(
         &self,
         world: &mut World,
         client: usize,
@@ -170,7 +171,7 @@ impl Case {
         })
     }
 
-    fn check(&self, world: &mut World, to: (Place, &str)) {
+    pub(super) fn check(&self, world: &mut World, to: (Place, &str)) {
         let reply = (0..ATTEMPTS).find_map(|attempt| {
             world.run_until(world.env.now_us + attempt as u64 * PAUSE_US);
             self.run(world, to, 3)
@@ -183,7 +184,7 @@ impl Case {
 }
 
 /// The last reply to a pipeline; `None` if any is an error.
-fn receive(world: &mut World, client: usize) -> Option<Reply> {
+pub(super) fn receive(world: &mut World, client: usize) -> Option<Reply> {
     loop {
         match world.with_clients(|_, io| io.poll_resp(client)) {
             Poll::Waiting => world.run_until(world.env.now_us + POLL_US),

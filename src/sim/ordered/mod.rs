@@ -40,6 +40,8 @@ pub use request::{Conditional, LogOptions, Verb};
 const ORDINARY: &str = "log";
 const LINEARIZABLE: &str = "lin";
 
+/// The votes on keys with this prefix are recorded, like those on the causal oracle's keys.
+pub(super) const VOTED_PREFIX: &str = "log:vote";
 const L1: &str = "L1 operations through the log are linearizable";
 
 /// The write that each value belongs to.
@@ -178,6 +180,12 @@ impl Ordered {
         self.voted.get(&(place, event)) == Some(key)
     }
 
+    /// The writes of a key for which a disk has held a vote, each with its node.
+    pub(super) fn votes_on(&self, key: &[u8]) -> impl Iterator<Item = (Place, Dot)> {
+        let votes = self.voted.iter().filter(move |(_, it)| it.bytes == key);
+        votes.map(|(&(place, (_, dot)), _)| (place, dot))
+    }
+
     /// Whether a node has put a vote with this write, and has not been told that it is durable.
     pub(super) fn has_unreported_vote(&self, place: Place, (partition, dot): Event) -> bool {
         let mut votes = self.votes.iter().filter(|(put, it)| (put.0, it.0) == (place, partition));
@@ -251,7 +259,9 @@ pub(super) fn create_buckets(world: &mut World) {
 pub(super) fn check_vote(truth: &mut GroundTruth, put: PutId) {
     let place: Place = put.0;
     let Some((partition, slot)) = truth.ordered.votes.remove(&put) else { return };
-    for item in slot.items.iter().filter(|item| truth.history.has_key(&item.key)) {
+    let is_followed =
+        |key: &Key| truth.history.has_key(key) || key.bytes.starts_with(VOTED_PREFIX.as_bytes());
+    for item in slot.items.iter().filter(|item| is_followed(&item.key)) {
         truth
             .ordered
             .voted

@@ -42,8 +42,8 @@ pub(crate) enum Continuation {
     Outcome { origin: Origin, plain: Option<Settled> },
     /// Tells the collector of pages.
     Swept(PartitionId),
-    /// Nobody waits for a nudge.
-    Nothing,
+    /// Ends a nudge, which is also the barrier with this number for the round markers here.
+    Nudged(PartitionId, u32),
 }
 
 /// A client's request, kept for the plain path.

@@ -10,6 +10,7 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::shard::calls::{COLD_READS_MAX, Context, Fetch, Reader, fetch};
 use crate::shard::protocol::consensus::{Body, Envelope, LogEntry};
 use crate::shard::protocol::{Message, PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq};
+use crate::shard::replica::partition::open_rounds::OpenRounds;
 use crate::shard::replica::partition::undo::has_head;
 use crate::shard::replica::{Duty, Partition, Records, is_in_index};
 use crate::shard::replication::serve::Local;
@@ -57,6 +58,19 @@ impl Env<'_, '_> {
 
     pub(super) fn reaches_majority(&self) -> bool {
         Quorum::majority(self.quorums.current).is_reachable(self.cx.view)
+    }
+
+    /// Whether values name their rounds, so that plain writes can outlast them.
+    pub(super) fn names_rounds(&self) -> bool {
+        !self.quorums.has_primary && self.cx.view.has_level_5()
+    }
+
+    /// Where this replica notes the rounds that it hears of, if they have names.
+    pub(super) fn open_rounds(&mut self) -> Option<&mut OpenRounds> {
+        if !self.names_rounds() {
+            return None;
+        }
+        self.cx.partitions.owned_mut(self.partition).map(|owned| &mut owned.open_rounds)
     }
 
     /// The first and the last token of the partition.

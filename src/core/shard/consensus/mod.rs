@@ -40,7 +40,7 @@
 //!
 //! # One order per key
 //!
-//! Plain writes bypass the log. In a bucket with the view `winner`, five rules still order them
+//! Plain writes bypass the log. In a bucket with the view `winner`, six rules still order them
 //! with it:
 //!
 //! 1. Whatever depends on the old value uses the log.
@@ -53,6 +53,8 @@
 //! 4. A replica or coordinator that has not learned an entry's fate asks after `LOG_QUIET_MS`, and
 //!    a replica also after a restart.
 //! 5. Plain writes are timestamped by the fastest clock, so a later one wins through any node.
+//! 6. A delete that bypasses the log also removes the values of the rounds that are under way
+//!    (`causality/rounds.rs`).
 //!
 //! Expiry is not decided by consensus: the leader judges it by its own clock.
 
@@ -227,6 +229,7 @@ impl Consensus {
         }
         client::on_timer(cx, &mut self.client);
         self.client.collector.on_timer(cx);
+        self.client.nudges.request_barriers(cx);
         self.snapshots.expire(cx.now.mono);
     }
 

@@ -9,6 +9,7 @@ use super::log::ConsensusLog;
 use super::{Consensus, routing};
 use crate::hash::PartitionId;
 use crate::shard::calls::Context;
+use crate::shard::view::Quorum;
 
 /// The nudges of one shard that may be in flight.
 const RUNNING_MAX: usize = 32;
@@ -37,13 +38,31 @@ impl Nudges {
         self.request(partition);
     }
 
+    /// Asks the logs for which round markers wait (`replica/partition/retry_markers.rs`).
+    pub(super) fn request_barriers(&mut self, cx: &mut Context<'_>) {
+        while let Some(partition) = cx.partitions.awaiting_barrier.pop() {
+            if Quorum::majority(cx.view.replicas(partition)).is_reachable(cx.view) {
+                self.request_after_silence(partition);
+            }
+        }
+    }
+
     pub(crate) fn can_start(&self) -> bool {
         self.running < RUNNING_MAX && !self.queue.is_empty()
     }
 
     /// A nudge was answered, refused or timed out.
-    pub(super) fn on_end(&mut self) {
+    pub(super) fn on_end(
+        &mut self,
+        cx: &mut Context<'_>,
+        (partition, barrier): (PartitionId, u32),
+        is_answered: bool,
+    ) {
         self.running -= 1;
+        let owned = cx.partitions.owned_mut(partition);
+        if owned.is_some_and(|it| it.retries.end_barrier(barrier, is_answered)) {
+            cx.repairs.wake(cx.now.mono);
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{CallId, Copies, ReplicaItem, Route};
 use crate::api::transaction::Arrival;
 use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
-use crate::causality::{Dot, Dots, NodeId, Object, PartitionClock, VersionVector};
+use crate::causality::{Actor, Dot, Dots, NodeId, Object, PartitionClock, RoundId, VersionVector};
 use crate::hash::{Fingerprint, HashedKey, Key, PartitionId, Token};
 use crate::redis::Arguments;
 use crate::redis::eval::relocation;
@@ -260,6 +260,14 @@ pub(crate) enum VoterStatus {
     /// It is starting or being rebuilt.
     #[default]
     NotReady,
+}
+
+impl Ballot {
+    /// The id of the round that broadcast number `serial` shows.
+    pub(crate) fn round_id(self, serial: u64) -> RoundId {
+        let process = Actor::new(self.node.tag(), self.incarnation);
+        RoundId::new([self.epoch, self.round, process.0], serial)
+    }
 }
 
 impl Envelope {

@@ -110,7 +110,8 @@ pub enum Message {
         /// The events of this partition that the reader's session has seen, if it has one.
         session: Option<Box<PartitionClock>>,
         /// For a read before a write, that write's id. A replica that has already applied the write
-        /// reports that instead of the object.
+        /// reports that instead of the object. Any other adds its open rounds of the log to the
+        /// context; the id 0 asks only for those.
         write: Option<RequestId>,
     },
     /// The response to `Read`.

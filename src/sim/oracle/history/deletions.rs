@@ -9,7 +9,7 @@
 //! per key, documented there, excuses a value that was attempted twice; such keys are counted.
 
 use bytes::Bytes;
-use peerage_core::causality::{Dot, Entry, EntryExt, Object};
+use peerage_core::causality::{ActorExt, Dot, Entry, EntryExt, Object};
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::limits::RETRY_MARKERS_MAX;
 
@@ -74,6 +74,23 @@ impl History {
         facts.deleted.contains(&dot)
             || taken.any(knows)
             || self.void_renewals(partition, facts).any(knows)
+            || facts
+                .entries
+                .values()
+                .any(|it| self.was_overtaken(partition, facts, it) && knows(&it.dot))
+    }
+
+    /// Whether a plain delete has marked a value from the log, after its request had begun.
+    fn was_overtaken(&self, partition: PartitionId, facts: &Facts, entry: &Entry) -> bool {
+        if !entry.dot.actor.is_log() || !facts.notes.deletes(entry) {
+            return false;
+        }
+        let event = |dot: &Dot| self.events.get(&(partition, *dot));
+        let Some(own) = event(&entry.dot) else { return false };
+        let began_us =
+            own.write.and_then(|id| self.writes.get(&id)).map_or(own.at_us, |it| it.began_us);
+        let mut plain = facts.dots.iter().filter(|dot| !dot.actor.is_log()).filter_map(event);
+        plain.any(|it| it.value.is_none() && it.at_us >= began_us)
     }
 
     /// The changes of expiry whose value a delete or another value has replaced. They count as

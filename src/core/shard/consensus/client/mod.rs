@@ -192,7 +192,7 @@ impl Submission {
 
     fn attempt(mut self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient) {
         let (now, quorums) = (cx.now.mono, self.quorums(cx.view));
-        let is_nudge = matches!(self.continuation, Continuation::Nothing);
+        let is_nudge = matches!(self.continuation, Continuation::Nudged(..));
         let quorum = if is_nudge { Quorum::one } else { Quorum::majority }(quorums.current);
         if let Err(fault) = quorum.check_reachable(cx.view) {
             return self.on_refusal(cx, client, without_level_advice(fault));
@@ -399,7 +399,7 @@ impl Submission {
         let is_unanswered = self.is_uncertain || !self.open.is_empty();
         if is_unanswered
             && !quorums.has_primary
-            && !matches!(self.continuation, Continuation::Nothing)
+            && !matches!(self.continuation, Continuation::Nudged(..))
             && !planted(ExtraBug::LogSlotLeftPending)
             && Quorum::majority(quorums.current).is_reachable(cx.view)
         {

@@ -66,7 +66,9 @@ pub(crate) fn begin(
 pub(crate) fn nudge(cx: &mut Context<'_>, partition: PartitionId) {
     let distance_ms = REQUEST_ROUND_TRIPS * cx.latency.round_trips.longest_ms();
     let left_ms = NUDGE_MS + u32::try_from(distance_ms).expect("round trips are bounded");
-    submit(cx, (partition, left_ms), Job::internal(Task::Barrier, 0), Continuation::Nothing);
+    let number = cx.partitions.owned_mut(partition).map_or(0, |it| it.retries.begin_barrier());
+    let continuation = Continuation::Nudged(partition, number);
+    submit(cx, (partition, left_ms), Job::internal(Task::Barrier, 0), continuation);
 }
 
 /// Sends a request of the collector of pages.
@@ -113,7 +115,9 @@ pub(super) fn finish(
         Continuation::Swept(partition) => {
             client.collector.on_answer(cx, partition, Swept::in_reply(&reply));
         }
-        Continuation::Nothing => client.nudges.on_end(),
+        Continuation::Nudged(partition, number) => {
+            client.nudges.on_end(cx, (partition, number), !matches!(reply, Reply::Fault(_)));
+        }
     }
 }
 
@@ -143,7 +147,9 @@ pub(super) fn fail(
             cx.answer(origin, Seq(0), Reply::Outcome(settled));
         }
         Continuation::Swept(partition) => client.collector.on_answer(cx, partition, None),
-        Continuation::Nothing => client.nudges.on_end(),
+        Continuation::Nudged(partition, number) => {
+            client.nudges.on_end(cx, (partition, number), false);
+        }
     }
 }
 

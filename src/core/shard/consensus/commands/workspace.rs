@@ -19,7 +19,7 @@ use super::deletions::Deletions;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Head;
 use crate::api::{Fault, collection};
-use crate::causality::{Dot, Entry, Object, Overwrite, VersionVector, backdated};
+use crate::causality::{Dot, Entry, Object, Overwrite, RoundId, VersionVector, backdated};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId, fold};
 use crate::limits::COLLECTION_PAGE_BYTES;
@@ -82,6 +82,8 @@ pub(crate) struct Workspace {
     pub(crate) meets_plain_writes: bool,
     /// The keys that it sets without looking at them, sorted. Those rank like plain writes.
     pub(crate) blind: Vec<Bytes>,
+    /// The round that values name (`causality/rounds.rs`).
+    pub(crate) round: Option<RoundId>,
     pub(crate) deletions: Deletions,
     /// The keyspace events of the current command; `None` if they are not wanted.
     pub(crate) key_events: Option<Vec<KeyEvent>>,
@@ -308,6 +310,9 @@ impl Workspace {
             && self.layout.as_deref().is_some_and(Layout::has_level_5)
         {
             entry.mark_as(Overwrite::AllValues);
+        }
+        if let Some(round) = self.round.filter(|_| !key.bucket.is_internal()) {
+            entry.set_round(round);
         }
         let entry = Some(entry).filter(|entry| !entry.is_expired(self.unix_ms));
         self.adds |= entry.is_some();

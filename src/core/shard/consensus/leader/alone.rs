@@ -44,7 +44,7 @@ impl Leader {
             return AtOnce::Declined;
         };
         let state = (Room::default(), std::mem::take(&mut self.deletions));
-        let mut evaluation = Evaluation::new(env, replica, head, (snapshot, false), state);
+        let mut evaluation = Evaluation::new(env, replica, (head, None), (snapshot, false), state);
         let result = evaluation.run(env, waiter, &BTreeSet::new(), &mut self.requests.blocked);
         self.deletions = evaluation.end_requests(env);
         let Ok(Some(mut reply)) = result else { return AtOnce::Declined };

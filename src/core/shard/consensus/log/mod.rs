@@ -148,6 +148,7 @@ impl ConsensusLog {
             .then(|| last_vote::doubt(&replica.acceptor, &replica.follower));
         if let Some(owned) = env.cx.partitions.owned_mut(env.partition) {
             owned.doubt = doubt.unwrap_or_default();
+            owned.close_rounds(replica.follower.latest());
         }
         let settling = match replica.last_vote {
             LastVote::Recent(due) => Some(due),
@@ -262,6 +263,9 @@ impl ConsensusLog {
 
 impl Replica {
     fn new(env: &mut Env<'_, '_>, acceptor: Acceptor) -> Self {
+        if let Some((open, (ballot, entry))) = env.open_rounds().zip(acceptor.vote()) {
+            open.on_entry(*ballot, entry);
+        }
         Self {
             highest: acceptor.promised(),
             acceptor,
@@ -466,6 +470,9 @@ impl Replica {
         mut append: Append,
         basis: Option<Arc<Basis>>,
     ) {
+        if let Some(open) = env.open_rounds() {
+            open.on_append(&append);
+        }
         if !self.follows(env, from, append.ballot) {
             return;
         }

@@ -14,6 +14,7 @@ mod expired;
 pub(crate) mod expiry;
 #[cfg(test)]
 mod laws;
+pub(crate) mod open_rounds;
 pub(crate) mod owned;
 mod removals;
 mod retry_markers;
@@ -42,6 +43,7 @@ use dot_log::DotLog;
 use doubt::Doubt;
 use dropped::DroppedHeads;
 use expiry::Horizon;
+use open_rounds::OpenRounds;
 use removals::{Merge, purge_needs_event};
 use retry_markers::RetryMarkers;
 use stability::Stability;
@@ -103,6 +105,7 @@ pub(crate) struct Partition {
     pub(crate) missed: Option<(Dot, NodeId)>,
     /// The writes that the log may have acknowledged without this replica having applied them.
     pub(crate) doubt: Doubt,
+    pub(crate) open_rounds: OpenRounds,
     pub(crate) dropped: DroppedHeads,
     pub(crate) undo: UndoLog,
     /// The ring epoch in which this shard took the partition over.

@@ -35,6 +35,8 @@ pub(crate) struct Partitions {
     pub(crate) unclaimed: BTreeSet<Token>,
     /// The partitions whose trees were just torn or became whole, until their logs are woken.
     pub(crate) torn: Vec<PartitionId>,
+    /// The partitions whose round markers need a barrier, until their logs are asked for one.
+    pub(crate) awaiting_barrier: Vec<PartitionId>,
     /// The current anti-entropy round, which separates old events from those still in flight.
     pub(crate) round: u32,
     /// The events that the dot logs may still take until the next round, all together.
@@ -211,6 +213,9 @@ impl Partitions {
     /// Schedules a purge for the records whose contexts may have become redundant.
     pub(crate) fn schedule_garbage(&mut self) {
         for partition in self.by_index.iter_mut().flatten() {
+            if partition.retries.needs_barrier() {
+                self.awaiting_barrier.push(partition.id());
+            }
             for token in partition.take_collectable() {
                 self.expiring.schedule(token, 0);
             }

@@ -7,6 +7,9 @@
 //! the retry has then met the marker here. No time limit is involved, so a replica may be down for
 //! a year.
 //!
+//! A round marker (`causality/rounds.rs`) first waits for a *barrier*, an empty request to the
+//! consensus log. Its round is then either applied by the log's leader, or can never be decided.
+//!
 //! This state lives only in memory. Startup finds the markers again, as it does expiry times. A
 //! marker that exceeds the tracking limit stays in its record until a restart, or a write to its
 //! key, finds room for it.
@@ -33,10 +36,14 @@ const TIMEOUT_ROUNDS: u8 = 120;
 pub(crate) struct RetryMarkers {
     markers: BTreeMap<(Token, Dot), Stage>,
     check: Option<Box<StabilityCheck>>,
+    /// The number of the last barrier that has begun, and whether it is still under way.
+    barrier: (u32, bool),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
+    /// The marker's round may be undecided, until a barrier with a higher number succeeds.
+    Open(u32),
     /// The marker waits for the next stability check.
     New,
     /// The current stability check covers the marker.
@@ -61,8 +68,14 @@ impl RetryMarkers {
     /// Tracks the markers in the context of a stored record.
     pub(crate) fn watch(&mut self, token: Token, ctx: &VersionVector) {
         for marker in ctx.retry_markers() {
+            let mut stage = Stage::New;
+            if marker.is_round_marker() {
+                stage = Stage::Open(self.barrier.0);
+                let replaced = (token, Dot { seq: 0, ..marker })..(token, marker);
+                self.markers.extract_if(replaced, |_, _| true).for_each(drop);
+            }
             if self.markers.len() < RETRY_MARKERS_WATCHED_MAX {
-                self.markers.entry((token, marker)).or_insert(Stage::New);
+                self.markers.entry((token, marker)).or_insert(stage);
             }
         }
     }
@@ -87,6 +100,31 @@ impl RetryMarkers {
                 matches!(self.markers.get(&(token, marker)), Some(Stage::Settled(_)))
             });
         }
+    }
+
+    pub(crate) fn needs_barrier(&self) -> bool {
+        !self.barrier.1 && self.markers.values().any(|stage| matches!(stage, Stage::Open(_)))
+    }
+
+    /// Returns the number of the barrier.
+    pub(crate) fn begin_barrier(&mut self) -> u32 {
+        self.barrier = (self.barrier.0 + 1, true);
+        self.barrier.0
+    }
+
+    /// Returns whether any marker was waiting for a barrier.
+    pub(crate) fn end_barrier(&mut self, number: u32, has_succeeded: bool) -> bool {
+        self.barrier.1 &= number != self.barrier.0;
+        let mut was_awaited = false;
+        for stage in self.markers.values_mut() {
+            if let Stage::Open(after) = *stage {
+                was_awaited = true;
+                if has_succeeded && after < number {
+                    *stage = Stage::New;
+                }
+            }
+        }
+        was_awaited
     }
 
     /// The holders of the partition have changed, so every marker needs a new stability check.
@@ -132,7 +170,7 @@ impl RetryMarkers {
                     Stage::Settled(SETTLED_ROUNDS)
                 }
                 Stage::Settled(left) => Stage::Settled(left - 1),
-                Stage::New | Stage::Checking => *stage,
+                Stage::Open(_) | Stage::New | Stage::Checking => *stage,
             };
             *stage != Stage::Settled(0)
         });
@@ -186,6 +224,25 @@ mod tests {
             (1..3).for_each(|replica| retries.on_clock(replica, &clock(&[1])));
             retries.on_round(&clock(&[1]), OTHERS) == [Token(1)]
         }));
+    }
+
+    #[test]
+    fn a_round_marker_waits_for_a_barrier_that_began_after_it() {
+        let mut retries = RetryMarkers::default();
+        let settles =
+            |it: &mut RetryMarkers| (0..3).any(|_| it.on_round(&clock(&[]), 0).len() == 1);
+        let early = retries.begin_barrier();
+        for serial in 1..1_000 {
+            let marker = crate::causality::RoundId::new([1; 3], serial).deleting_marker();
+            retries.watch(Token(1), &[marker].into_iter().collect());
+        }
+        retries.end_barrier(early, true);
+        for has_succeeded in [false, true] {
+            assert!(!settles(&mut retries) && retries.needs_barrier());
+            let number = retries.begin_barrier();
+            retries.end_barrier(number, has_succeeded);
+        }
+        assert!(settles(&mut retries));
     }
 
     #[test]

@@ -25,6 +25,11 @@ pub(crate) fn of(
     (key, object): (&Key, &Object),
 ) -> Horizon {
     let (view, now) = (cx.view, cx.now);
+    if object.ctx.has_pending_markers() {
+        // An expired value must still hide what an open round of the log writes.
+        let is_due = object.expiries().any(|at_ms| at_ms <= now.unix_ms);
+        return Horizon { retry_ms: is_due.then_some(CLOCK_RETRY_MS_MAX), ..Horizon::at(0) };
+    }
     let purge_ms = cx.clocks.purge_ms(now);
     let due_ms = purge_ms.saturating_sub(EXPIRED_KEPT_MS);
     let mut horizon = Horizon::at(due_ms);

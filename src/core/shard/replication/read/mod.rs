@@ -365,7 +365,7 @@ impl ReadOp {
             full_up_to,
             left_ms: self.replicas.left_ms(now),
             session: self.session.clone(),
-            write: self.pending_write.as_ref().and_then(PendingWrite::id),
+            write: self.pending_write.as_ref().and_then(|write| write.id(cx.view)),
         };
         cx.send(Seq(0), self.replicas[request_index].node, cx.view.settled_if(is_settled, message));
     }
@@ -388,7 +388,10 @@ impl ReadOp {
         }
         let first =
             self.replicas.iter().position(|it| matches!(it.answer(), Some(Answer::Object(_))));
-        let needs_contexts = self.pending_write.as_ref().is_some_and(PendingWrite::needs_contexts);
+        let needs_contexts = self.pending_write.as_ref().is_some_and(|write| {
+            write.needs_contexts()
+                || self.replicas.answers().filter_map(object).any(|it| it.ctx.has_pending_markers())
+        });
         if let Some(first) = first
             && !needs_contexts
             && self.agrees(first)

@@ -20,7 +20,7 @@ use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Fetch, Waiting, fetch};
 use crate::shard::protocol::{Message, Nack, PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq, Witness};
 use crate::shard::replica::partition::undo::has_head;
-use crate::shard::replica::{Condition, Duty, Record, Records, Table, is_in_index};
+use crate::shard::replica::{Condition, Duty, Partition, Record, Records, Table, is_in_index};
 
 /// The limit on undurable bytes above which replicated writes are refused. It is twice the limit
 /// for client writes, so a node that applies backpressure to clients still serves its peers.
@@ -190,14 +190,24 @@ pub(crate) fn on_read(cx: &mut Context<'_>, from: NodeId, message: Message) {
         unreachable!("the caller matched a Read");
     };
     if let Some(owned) = cx.partitions.owned(partition)
-        && write.is_some_and(|id| cx.requests.is_done(key.token, id))
+        && write.is_some_and(|id| id.0 != 0 && cx.requests.is_done(key.token, id))
     {
         let (answer, depends_on) = (ReadAnswer::Refused(Nack::Done), owned.newest());
         let message = Message::ReadReply { call, answer, witness: None };
         return cx.send(depends_on, from, message);
     }
+    let is_open = |owned: &Partition| owned.open_rounds.concern(key.token);
+    let reports_rounds = write.is_some() && cx.partitions.owned(partition).is_some_and(is_open);
+    // A digest has no room for markers.
+    let full_up_to = if reports_rounds && full_up_to > 0 { u32::MAX } else { full_up_to };
     match read_local(cx, partition, key, full_up_to, true) {
-        Local::Answer(answer, depends_on) => {
+        Local::Answer(mut answer, depends_on) => {
+            if reports_rounds
+                && let ReadAnswer::Object(object) = &mut answer
+                && let Some(owned) = cx.partitions.owned(partition)
+            {
+                owned.open_rounds.mark(key.token, object);
+            }
             let (witness, clocks_at) = session_clocks(cx, partition, key, session.as_deref());
             let message = Message::ReadReply { call, answer, witness };
             cx.send(depends_on.max(clocks_at), from, message);

@@ -1,6 +1,6 @@
 //! A delete at `local` of a value that the log has written.
 //!
-//! On the plain path it would miss a write of the log that is under way, and that write contains
+//! On the plain path it could miss a write of the log that is under way, and that write contains
 //! the old value. So it goes through the log, and stays in its site only if the log does not
 //! answer. The log then refuses it after a deadline, so that a late attempt cannot remove later
 //! writes.
@@ -38,7 +38,9 @@ pub(super) fn goes_to_log(
     if plan_at_leader(request, cx.view, (found, cx.now.unix_ms), may_be_in_log) == Path::Plain {
         return false;
     }
-    let (found, left_ms) = (fill_from_siblings(found.clone()), request.left_ms);
+    let (mut found, left_ms) = (fill_from_siblings(found.clone()), request.left_ms);
+    // A round that begins later may follow this very delete in the log.
+    owned.open_rounds.mark(super::parts(&request.op).0.token, &mut found);
     let (request, deadline) = (Box::new(request.clone()), cx.now.mono.plus_ms(left_ms.into()));
     let delete = Box::new(LocalDelete { routing, request, found, deadline });
     log_requests::submit_local_delete(cx, delete, left_ms - FALLBACK_MS.min(left_ms / 2)).is_ok()

@@ -282,7 +282,7 @@ pub(crate) fn merge_pre_read(
     partition: PartitionId,
     key: &Key,
     is_deletion: bool,
-    local: Versions,
+    mut local: Versions,
     found: Object,
 ) -> Versions {
     if is_deletion {
@@ -301,6 +301,7 @@ pub(crate) fn merge_pre_read(
             return Versions { object, ..local };
         }
     } else if found.dots().eq(local.object.dots()) {
+        found.ctx.pending_markers().for_each(|marker| local.object.ctx.raise_to(marker));
         return local;
     }
     let item = ReplicaItem::of_state(key.clone(), found);
@@ -333,9 +334,11 @@ impl PendingWrite {
         self.request.op.key().expect("the request has a key").token
     }
 
-    /// The write's request id, which other replicas may already know.
-    pub(crate) fn id(&self) -> Option<RequestId> {
-        self.request.request_id.filter(|_| self.applied_by.is_empty())
+    /// The write's request id, which other replicas may already know. Without one, 0 asks them for
+    /// their open rounds of the log.
+    pub(crate) fn id(&self, view: &ShardView) -> Option<RequestId> {
+        let id = self.request.request_id.filter(|_| self.applied_by.is_empty());
+        id.or_else(|| (!self.is_convergent && view.has_level_5()).then_some(RequestId(0)))
     }
 
     /// Notes that a replica has applied an attempt. Returns whether its object is still wanted: a

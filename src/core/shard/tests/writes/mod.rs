@@ -4,6 +4,7 @@ mod batch;
 mod contexts;
 mod expire;
 mod logged;
+mod open_votes;
 mod overwrite;
 mod previous;
 pub(super) mod requests;

@@ -130,6 +130,10 @@ impl Proposer {
         if planted(Bug::LogAppliedBeforeDecided) {
             apply(env, replica, Arc::clone(&entry));
         }
+        // An offer is not sent to the leader's own replica.
+        if let Some(open) = env.open_rounds() {
+            open.on_entry(self.term.ballot, &entry);
+        }
         let phase = if self.phase().is_none() { Phase::Establishing } else { Phase::Proposed };
         // A fresh search compares partition clocks, and those do not include votes.
         let is_searchable = |layout: &Layout| {

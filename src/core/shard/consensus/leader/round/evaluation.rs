@@ -8,7 +8,7 @@ use super::majority_read::Snapshot;
 use super::snapshot_requests;
 use crate::api::transaction::Wait;
 use crate::api::{Command, Fault, Reply, Transaction};
-use crate::causality::{NodeId, Object, reconcile};
+use crate::causality::{NodeId, Object, RoundId, reconcile};
 use crate::hash::Key;
 use crate::limits::{BATCH_KEYS_MAX, LOG_SLOT_BYTES, TURN_STEPS};
 use crate::marks::sometimes;
@@ -51,7 +51,7 @@ impl<'a> Evaluation<'a> {
     pub(crate) fn new(
         env: &mut Env<'_, '_>,
         replica: &'a Replica,
-        head: Head,
+        (head, round): (Head, Option<RoundId>),
         (mut snapshot, is_offer): (Snapshot, bool),
         (room, deletions): (Room, Deletions),
     ) -> Self {
@@ -62,7 +62,7 @@ impl<'a> Evaluation<'a> {
         let mut workspace = Workspace::new(env.partition, time, head.last, objects);
         (workspace.room, workspace.deletions) = (room, deletions);
         workspace.layout = env.cx.view.get().and_then(|view| view.layout.clone());
-        workspace.page_bytes = env.page_bytes;
+        (workspace.page_bytes, workspace.round) = (env.page_bytes, round);
         if env.has_snapshots() {
             env.snapshots.begin_round(env.partition, head.id);
             workspace.replaced = Some(BTreeMap::new());

@@ -39,6 +39,8 @@ pub(crate) struct Snapshot {
     pub(crate) unsettled: BTreeSet<Key>,
     /// The result of the second read, for the keys that had one.
     pub(crate) later: BTreeMap<Key, Object>,
+    /// Whether commands see a winner that may be newer than the last read's broadcast.
+    pub(crate) has_late_versions: bool,
     /// The keys of a bucket before the round, if its first request needs them.
     pub(crate) listing: Option<Arc<Listing>>,
 }
@@ -228,8 +230,12 @@ impl MajorityRead {
                 snapshot.unsettled.insert(key.clone());
             }
             let is_new = |dot: Dot| !own.ctx.covers(dot);
-            if merged.dots().any(is_new) && env.cx.view.orders_writes(key) {
-                changed.push(key.clone());
+            if merged.dots().any(is_new) {
+                if env.cx.view.orders_writes(key) {
+                    changed.push(key.clone());
+                } else {
+                    snapshot.has_late_versions = true;
+                }
             }
             *own = merged;
         }

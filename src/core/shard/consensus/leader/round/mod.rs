@@ -18,9 +18,10 @@ mod snapshot_requests;
 use std::collections::BTreeSet;
 
 use super::offer::Offer;
-use super::proposer::Term;
+use super::proposer::{Proposer, Term};
 use super::replies::PendingReply;
 use super::requests::{Requests, Waiter};
+use crate::causality::RoundId;
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::shard::consensus::commands;
@@ -211,6 +212,25 @@ impl Round {
 }
 
 impl Check {
+    /// The id that the round's values get, if plain writes can bypass it. It is that of the read,
+    /// unless the answers show a write that may follow a delete which knows that id.
+    pub(super) fn round_id(
+        &self,
+        env: &Env<'_, '_>,
+        proposer: &Proposer,
+        snapshot: &Snapshot,
+    ) -> Option<RoundId> {
+        if matches!(self, Self::Unneeded) || !env.names_rounds() {
+            return None;
+        }
+        let ballot = proposer.term.ballot;
+        let of_read = self.read_serial().map(|serial| ballot.round_id(serial)).filter(|id| {
+            !snapshot.has_late_versions
+                && !snapshot.objects.values().any(|it| it.ctx.covers(id.deleting_marker()))
+        });
+        Some(of_read.unwrap_or_else(|| ballot.round_id(proposer.next_serial())))
+    }
+
     pub(super) fn read_serial(&self) -> Option<u64> {
         if let Self::Majority(read) = self { Some(read.serial) } else { None }
     }

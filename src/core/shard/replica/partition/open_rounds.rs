@@ -1,0 +1,129 @@
+//! The rounds of the consensus log that a replica has heard of, and whose writes it may yet get.
+//!
+//! A replica hears of a round by its majority read or by its entry, whether it votes or not. So it
+//! also knows of an entry that only the far side of a network partition has voted for. Plain writes
+//! record these rounds in their keys (`causality/rounds.rs`). Keeping a round too long is harmless.
+
+use smallvec::SmallVec;
+
+use super::Partition;
+use super::write::Seen;
+use crate::causality::{Dot, Object, RoundId};
+use crate::hash::Token;
+use crate::planted::{ExtraBug, planted};
+use crate::shard::protocol::consensus::{Append, Ballot, LogEntry, Phase};
+
+/// The most that are kept. Only the newest can be undecided, with two reads and one entry.
+const ROUNDS_MAX: usize = 8;
+
+/// Sorted by position.
+#[derive(Debug, Default)]
+pub(crate) struct OpenRounds(Vec<Round>);
+
+#[derive(Debug)]
+struct Round {
+    /// The ballot and the index of its entry.
+    position: (Ballot, u64),
+    /// The last dot of its entry; `None` for a read.
+    last: Option<Dot>,
+    /// The keys that it may give a value.
+    keys: SmallVec<[(Token, RoundId); 2]>,
+}
+
+impl OpenRounds {
+    /// Notes the read and the entry of a broadcast.
+    pub(crate) fn on_append(&mut self, append: &Append) {
+        if let Some(entry) = &append.entry {
+            self.on_entry(append.ballot, entry);
+        }
+        let Some((serial, keys)) = &append.read else { return };
+        if planted(ExtraBug::DeleteKnowsOnlyVotes) {
+            return;
+        }
+        let position = (append.ballot, append.head.id.index + 1);
+        let id = append.ballot.round_id(*serial);
+        // A second read names only some keys, but gives its id to the whole round.
+        let reads = self.0.iter_mut().filter(|it| it.position == position && it.last.is_none());
+        for (_, earlier) in reads.flat_map(|it| &mut it.keys) {
+            *earlier = id.max(*earlier);
+        }
+        let keys = keys.iter().map(|(key, _)| (key.token, id)).collect();
+        self.insert(Round { position, last: None, keys });
+    }
+
+    pub(crate) fn on_entry(&mut self, ballot: Ballot, LogEntry { head, items, .. }: &LogEntry) {
+        let mut keys = SmallVec::new();
+        for item in items {
+            for value in item.object.entries.iter().filter(|it| item.dots.last() == Some(&it.dot)) {
+                if let Some(id) = value.round() {
+                    keys.push((item.key.token, id));
+                }
+            }
+        }
+        self.insert(Round { position: (ballot, head.id.index), last: Some(head.last), keys });
+    }
+
+    /// Adds a pending marker for each round that may write a key.
+    pub(crate) fn mark(&self, token: Token, object: &mut Object) {
+        self.of(token).for_each(|id| object.ctx.raise_to(id.pending_marker()));
+    }
+
+    pub(crate) fn concern(&self, token: Token) -> bool {
+        self.of(token).next().is_some()
+    }
+
+    fn of(&self, token: Token) -> impl Iterator<Item = RoundId> {
+        self.0.iter().flat_map(|it| &it.keys).filter(move |it| it.0 == token).map(|it| it.1)
+    }
+
+    fn insert(&mut self, round: Round) {
+        if round.keys.is_empty() || self.0.iter().any(|it| it.keys == round.keys) {
+            return;
+        }
+        self.0.insert(self.0.partition_point(|it| it.position <= round.position), round);
+        if self.0.len() > ROUNDS_MAX {
+            self.0.remove(0);
+        }
+    }
+}
+
+impl Partition {
+    /// Forgets the rounds that are applied here or can no longer be decided, given the `latest`
+    /// broadcast of a leader.
+    pub(crate) fn close_rounds(&mut self, latest: Option<&Append>) {
+        let has_applied = |dot: Dot| self.clock.base_of(dot.actor) >= dot.seq;
+        let applied = || {
+            let latest = latest.filter(|it| has_applied(it.decided()))?;
+            match latest.phase {
+                Phase::Establishing => None,
+                Phase::Proposed => Some((latest.ballot, latest.head.parent?.index)),
+                Phase::Decided => Some((latest.ballot, latest.head.id.index)),
+            }
+        };
+        let is_open =
+            |it: &Round| !it.last.is_some_and(has_applied) && applied() < Some(it.position);
+        self.open_rounds.0.retain(is_open);
+    }
+
+    /// Prepares the object of a delete, or of a value with a TTL. Any other value needs no marker,
+    /// because it stays and outranks the value of an open round.
+    pub(super) fn outlast_open_rounds(
+        &self,
+        (token, held): (Token, &mut Object),
+        seen: &Seen,
+        is_delete: bool,
+    ) {
+        if self.open_rounds.0.is_empty() && !held.ctx.has_pending_markers() {
+            return;
+        }
+        // Any other write says exactly what it replaces.
+        if matches!(seen, Seen::All | Seen::Only(_)) {
+            self.open_rounds.mark(token, held);
+        }
+        let spares_siblings =
+            seen.vector().is_some() && !held.entries.iter().all(|it| seen.replaces(it));
+        if is_delete && !spares_siblings && !planted(ExtraBug::DeleteIgnoresOpenVote) {
+            held.delete_pending_rounds();
+        }
+    }
+}

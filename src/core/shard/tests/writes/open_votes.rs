@@ -1,0 +1,176 @@
+//! Plain writes beside an entry that a cut has left undecided.
+
+use std::sync::Arc;
+
+use crate::api::{
+    BatchKind, Command, Consistency, Expiry, Item, OnlyIf, Op, Request, WriteContext,
+};
+use crate::cluster::{LEVEL_5, Layout, qualified_zone};
+use crate::hash::{Key, PartitionId};
+use crate::limits::EXPIRED_KEPT_MS;
+use crate::shard::tests::harness::world::{Faults, World, delete, expire, put};
+
+/// Sites of three nodes, with a counter of 1.
+fn world(sites: usize, seed: u64) -> World {
+    let faults = Faults { delay_us: 300, sync_us: 100, ..Faults::default() };
+    let mut world = World::new(seed, 3 * sites, 1, 3, 1, faults);
+    if sites > 1 {
+        let mut roles = world.layout.roles.clone();
+        for (index, role) in roles.values_mut().enumerate() {
+            role.zone = qualified_zone(&format!("s{}", index / 3), "z");
+        }
+        world.layout = Arc::new(Layout::bootstrap(world.layout.cluster, 1, 3, roles));
+        (0..3 * sites).for_each(|node| world.crash(node));
+    }
+    Arc::make_mut(&mut world.layout).feature_level = LEVEL_5;
+    world.heal();
+    assert!(world.call(0, increment()).has_written());
+    pass(&mut world, 4_000);
+    world
+}
+
+fn counter() -> Key {
+    Key::plain("counter")
+}
+
+fn increment() -> Request {
+    Request::new(Op::Conditional(Box::new(Command::Increment { key: counter(), by: 1 })))
+}
+
+fn pass(world: &mut World, ms: u64) {
+    world.run_until(world.now.mono.plus_ms(ms));
+}
+
+fn value(world: &mut World, node: usize) -> Option<String> {
+    let object = world.table(node, &counter()).holds(&counter());
+    object.live_winner(world.now.unix_ms).map(|it| it.payload.escape_ascii().to_string())
+}
+
+fn at(level: Consistency, mut request: Request) -> Request {
+    request.set_consistency(level);
+    request
+}
+
+fn cut(world: &mut World, side: impl Fn(usize) -> usize) {
+    for high in 0..world.nodes.len() {
+        world.cut.extend((0..high).filter(|&low| side(low) != side(high)).map(|low| (low, high)));
+    }
+}
+
+fn has_vote(world: &World, node: usize) -> bool {
+    world.nodes[node].units[0].shard.is_in_doubt(PartitionId(0), counter().token)
+}
+
+/// Each plain write, with the value that it leaves.
+fn writes() -> [(Request, Option<&'static str>); 5] {
+    let (context, expiry) = (WriteContext::Known, Expiry::After(1_000));
+    let batch = |expiry| {
+        let items = vec![Item { expiry, ..Item::new(counter(), "7") }];
+        Request::new(Op::Batch { items, kind: BatchKind::Any })
+    };
+    [
+        (delete(&counter()), None),
+        (put(&counter(), "7", WriteContext::Known), Some("7")),
+        (Request::new(Op::Put { key: counter(), value: "7".into(), context, expiry }), None),
+        (batch(Expiry::Never), Some("7")),
+        (batch(expiry), None),
+    ]
+}
+
+/// Heals the cut once expired values are due for their purge. No marker may be left in the end.
+#[track_caller]
+fn check_after_cut(world: &mut World, expected: Option<&str>, case: &str) {
+    pass(world, EXPIRED_KEPT_MS + 10_000);
+    world.heal();
+    for node in 0..world.nodes.len() {
+        assert_eq!(value(world, node).as_deref(), expected, "node {node}, {case}");
+        let held = world.table(node, &counter()).holds(&counter());
+        assert!(!held.ctx.has_retry_markers(), "node {node}, {case}: {held:?}");
+    }
+}
+
+/// Three nodes that are cut off from each other, after node 1 has voted for an offer of node 0.
+fn with_open_offer(request: Request) -> World {
+    let mut world = world(1, 1);
+    world.cut.insert((0, 2));
+    world.ask(0, 0, request);
+    while !has_vote(&world, 1) {
+        assert!(world.step_once());
+    }
+    cut(&mut world, |node| node);
+    pass(&mut world, 10_000);
+    world.publish();
+    world
+}
+
+#[test]
+fn a_write_at_one_outlasts_an_offer_at_its_voter_and_at_its_leader() {
+    let renewal = expire(&counter(), Expiry::After(1 << 30), OnlyIf { ends: None, later: None });
+    for (via, restarts) in [(0, false), (1, false), (1, true)] {
+        for (write, expected) in writes() {
+            let (case, mut world) = (format!("{via} {write:?}"), with_open_offer(increment()));
+            if restarts {
+                world.crash(via);
+                world.restart(via);
+                pass(&mut world, 100);
+            }
+            assert!(world.call(via, at(Consistency::One, write)).has_written());
+            check_after_cut(&mut world, expected, &case);
+        }
+        let mut world = with_open_offer(renewal.clone());
+        assert!(world.call(via, at(Consistency::One, delete(&counter()))).has_written());
+        world.cut.clear();
+        world.publish();
+        pass(&mut world, 10_000);
+        assert!((0..3).all(|node| value(&mut world, node).is_none()), "a renewal, {via}");
+    }
+}
+
+#[test]
+fn a_write_to_a_majority_outlasts_the_vote_of_the_third_replica() {
+    for level in [Consistency::Sloppy, Consistency::Quorum] {
+        for (write, expected) in writes() {
+            let (case, mut world) = (format!("{level:?} {write:?}"), with_open_offer(increment()));
+            world.cut.remove(&(0, 2));
+            world.publish();
+            assert!(world.call(2, at(level, write)).has_written());
+            check_after_cut(&mut world, expected, &case);
+        }
+    }
+}
+
+/// Node 0 leads the log, and node 5 hears nothing from it.
+#[test]
+fn a_write_at_local_outlasts_a_vote_in_either_site() {
+    let mut sides = std::collections::BTreeSet::new();
+    for events in 0..40 {
+        for (index, (write, expected)) in writes().into_iter().enumerate() {
+            let (case, mut world) = (format!("{events} {write:?}"), world(2, 1));
+            world.cut.insert((0, 5));
+            world.ask(3, 0, at(Consistency::Local, increment()));
+            (0..events).for_each(|_| _ = world.step_once());
+            cut(&mut world, |node| node / 3);
+            pass(&mut world, 10);
+            let votes = (has_vote(&world, 1), has_vote(&world, 4));
+            if votes == (false, false) || !sides.insert((votes, index)) {
+                break;
+            }
+            world.publish();
+            pass(&mut world, 10_000);
+            assert!(world.call(5, at(Consistency::Local, write)).has_written());
+            check_after_cut(&mut world, expected, &case);
+        }
+    }
+    assert!(sides.contains(&((true, false), 0)) && sides.contains(&((true, true), 0)), "{sides:?}");
+}
+
+/// The later increment has the same dot and the same value as the vote.
+#[test]
+fn a_delete_spares_what_a_majority_writes_afterwards() {
+    let mut world = with_open_offer(increment());
+    assert!(world.call(1, at(Consistency::One, delete(&counter()))).has_written());
+    world.cut.remove(&(0, 2));
+    world.publish();
+    assert!(world.call(0, increment()).has_written());
+    check_after_cut(&mut world, Some("2"), "a later increment");
+}

@@ -1,0 +1,80 @@
+//! A part of X3: a site is cut off during a write of the log, and then removes the key.
+//!
+//! The write is at `local`, so its round has read a majority of that site. A removal at `local`
+//! must therefore stay, wherever the vote is. One at `one` must stay if its own node has voted.
+//! Otherwise that node may have heard nothing of the write, and a key that returns is counted.
+
+use rand::RngExt as _;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::seq::IndexedRandom as _;
+
+use super::cut::{Case, PAUSE_US, POLL_US, receive};
+use crate::ordered::VOTED_PREFIX;
+use crate::resp::replies::Reply;
+use crate::world::{Place, World};
+
+const UNHEARD: &str = "a delete at one ran on a node without the open vote";
+
+/// The setup, the write that stays open, the removal, and the check with its reply.
+const CASES: [&str; 5] = [
+    "HSET K old 1 a 2 b 3 | HSET K new 1 | DEL K | HEXISTS K old = 0",
+    "RPUSH K a b c | LSET K 0 d | DEL K | RPUSH K later; LINDEX K 0 = later",
+    "SET K 1 | SET K 2 XX | SET K 3; DEL K | EXISTS K = 0",
+    "SADD K old | SADD K new | SET K 3; EXPIRE K 0 | SISMEMBER K old = 0",
+    "SADD K old | SADD K new | DEL K | SADD K later; SISMEMBER K later = 1",
+];
+/// The first feature level with this guarantee.
+const LEVEL: u32 = 5;
+
+/// `site` is cut off, and `far` is a node of another site.
+pub(super) fn check(
+    world: &mut World,
+    (site, far): (&[Place], Place),
+    random: &mut Xoshiro256PlusPlus,
+) {
+    if !world.truth.history.has_level_since(LEVEL, world.env.now_us) {
+        return;
+    }
+    let text = CASES.choose(random).expect("there are cases");
+    let case =
+        Case { bucket: "db1", key: format!("{VOTED_PREFIX}{}", random.random::<u8>()), text };
+    let [near, via] = [(); 2].map(|()| *site.choose(random).expect("a site has nodes"));
+    let (writer, first) =
+        (world.clients.checkers().start + 1, if random.random() { near } else { far });
+    if case.run(world, (first, "all"), 0).is_none() {
+        return;
+    }
+    let key = case.key.as_bytes();
+    let earlier = world.truth.ordered.votes_on(key).map(|(_, dot)| dot).max();
+    let voters = |world: &World| -> Vec<Place> {
+        world.truth.ordered.votes_on(key).filter(|it| Some(it.1) > earlier).map(|it| it.0).collect()
+    };
+    if !case.send(world, writer, (near, "local"), case.part(1)) {
+        return;
+    }
+    // Messages in flight still arrive, so only an early cut keeps the entry from the site.
+    let longest_us =
+        if random.random() { PAUSE_US } else { 4 * world.truth.sites.latency_max_us() };
+    let end_us = world.env.now_us + random.random_range(longest_us / 2..=longest_us);
+    while voters(world).is_empty() && world.env.now_us < end_us {
+        world.run_until(world.env.now_us + POLL_US);
+    }
+    let others = (0..world.hosts.len()).filter(|place| !site.contains(place)).collect();
+    world.env.network.partition(&[site.to_vec(), others], world.hosts.len());
+    world.env.keep_cuts();
+    receive(world, writer);
+    let is_open = !voters(world).is_empty();
+    let level = if random.random_ratio(1, 3) { "one" } else { "local" };
+    let may_miss = level == "one" && !voters(world).contains(&via);
+    let is_removed = case.run(world, (via, level), 2).is_some();
+    world.env.network.heal();
+    world.env.keep_cuts();
+    world.run_until(world.env.now_us + 2 * PAUSE_US);
+    if is_open && is_removed && may_miss {
+        let is_back = |reply| reply != Reply::Text(case.part(4).to_owned());
+        let is_back = case.run(world, (far, "all"), 3).is_some_and(is_back);
+        world.env.books.excuses(UNHEARD, is_back);
+    } else if is_open && is_removed {
+        case.check(world, (far, "all"));
+    }
+}
