@@ -56,6 +56,8 @@ struct Sent {
     call: usize,
     id: Option<RequestId>,
     attempt: u8,
+    /// Whether the feature level allowed an expiry when the first attempt was sent.
+    may_expire: bool,
 }
 
 impl Mergers {
@@ -79,7 +81,8 @@ impl Mergers {
             has_id.then(|| RequestId::of_time(UNIX_MS_START + now_us / 1_000, random.random()));
         let history = self.histories.entry(subject).or_insert_with(|| History::new(subject));
         let call = history.begin(action, scope, now_us);
-        self.send(io, index, Sent { subject, call, id, attempt: 1 });
+        let may_expire = io.truth.history.has_level_since(4, now_us);
+        self.send(io, index, Sent { subject, call, id, attempt: 1, may_expire });
     }
 
     /// Sends an attempt through any node of its scope.
@@ -98,8 +101,11 @@ impl Mergers {
             Some(format!("KV.CONSISTENCY LEVEL {}", call.scope.level())),
             sent.id.map(|id| format!("KV.ID {id}{first}")),
         ];
-        let lines =
-            lines.into_iter().flatten().chain(sent.subject.commands(&call.action, sent.call));
+        let lines = lines.into_iter().flatten().chain(sent.subject.commands(
+            &call.action,
+            sent.call,
+            sent.may_expire,
+        ));
         let commands: Vec<Words> = lines.map(|line| words(&line)).collect();
         let has_bucket = io.hosts[via].has_bucket(BUCKET);
         if has_bucket && io.send_resp(self.connections.start + index, via, &commands) {
@@ -216,6 +222,11 @@ pub(super) fn check_final_state(world: &mut World) {
         }
         Some(subject.key())
     });
+    for history in world.clients.mergers.histories.values_mut() {
+        let applies =
+            history.excuse_old_shares(|at_us| world.truth.history.has_level_since(4, at_us));
+        world.env.books.excuses("below feature level 4 the reset of a counter is inexact", applies);
+    }
     let Mergers { histories, .. } = &world.clients.mergers;
     for (subject, history) in histories.iter().filter(|_| is_read) {
         world.env.books.check("X1 X2");

@@ -51,6 +51,8 @@ pub(super) struct History {
     pub(super) calls: Vec<Call>,
     /// A reply that nothing explains.
     nonsense: Option<String>,
+    /// So many calls, the first ones, began below feature level 4.
+    old_calls: usize,
 }
 
 impl Scope {
@@ -92,7 +94,7 @@ impl Call {
 
 impl History {
     pub(super) fn new(subject: Subject) -> Self {
-        Self { subject, calls: Vec::new(), nonsense: None }
+        Self { subject, calls: Vec::new(), nonsense: None, old_calls: 0 }
     }
 
     /// Adds a call, and returns its index.
@@ -133,6 +135,15 @@ impl History {
             self.nonsense = Some(format!("{call:?} got {reply:?}"));
         }
         fate
+    }
+
+    /// Below feature level 4, a node's increments are one share, which an increment brings back
+    /// whole if it is concurrent with a reset. Allows that, and returns whether it has happened.
+    pub(super) fn excuse_old_shares(&mut self, has_level_4: impl Fn(u64) -> bool) -> bool {
+        let old_calls = self.calls.partition_point(|call| !has_level_4(call.began_us));
+        let fails = old_calls > 0 && self.check(false).is_err();
+        self.old_calls = old_calls;
+        fails && self.check(false).is_ok()
     }
 
     /// Checks every read. If a fault has destroyed the last copy of an event of the key, writes may
@@ -195,7 +206,7 @@ impl History {
         let replaces = |call: &&Call| call.removes(name) || is_field && call.adds(name);
         self.calls.iter().filter(replaces).filter(|it| read.must_see(it)).any(|removal| {
             if is_counter {
-                return removal.must_see(add);
+                return removal.must_see(add) && index >= self.old_calls;
             }
             let has_shown = |it: &Call| removal.must_see(it) && self.sources(it, name) == [index];
             removal.must_see(add) || self.reads().any(has_shown)
