@@ -1,4 +1,4 @@
-"""Fails unless a simulation summary has checked and injected enough.
+"""Fails unless a simulation summary has checked, injected and acknowledged enough.
 
 peerage sim run --seeds N -o json | python3 .ci/floors.py PEERAGE
 """
@@ -12,6 +12,10 @@ from typing import Any
 CHECKED_SHARE = 0.95
 # Of all runs, so many must inject each kind of fault.
 INJECTED_SHARE = 0.03
+# Of all operations, so many must be acknowledged. The reply `not_found` may count as refused.
+ACKNOWLEDGED_SHARE = 0.72
+# And so many must still be refused, because refusals are under test too.
+REFUSED_SHARE = 0.08
 
 
 def shortfalls(summary: dict[str, Any], faults: list[str]) -> list[str]:
@@ -25,6 +29,12 @@ def shortfalls(summary: dict[str, Any], faults: list[str]) -> list[str]:
         runs = account["faults"].get(name, {}).get("runs", 0)
         if runs < INJECTED_SHARE * summary["seeds"]:
             found.append(f"{name} was injected in only {runs} of {summary['seeds']} runs")
+    operations, refused = summary["operations"], summary["refused"]
+    acknowledged = operations - refused - summary["outcome_unknown"]
+    if acknowledged < ACKNOWLEDGED_SHARE * operations:
+        found.append(f"only {acknowledged} of {operations} operations were acknowledged")
+    if refused < REFUSED_SHARE * operations:
+        found.append(f"only {refused} of {operations} operations were refused")
     return found
 
 
