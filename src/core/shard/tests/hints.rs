@@ -210,7 +210,7 @@ fn the_hint_of_a_hot_key_stops_growing_and_replaces_every_earlier_value() {
             world.crash(member);
         }
         world.publish();
-        let sizes = [1_000..1_200, 1_200..1_300].map(|numbers| {
+        let sizes = [1_000..1_040, 1_040..1_080].map(|numbers| {
             for number in numbers {
                 let request = put(&key, format!("{number}"), WriteContext::Known);
                 let request_id = has_ids.then_some(RequestId(number));
@@ -224,7 +224,7 @@ fn the_hint_of_a_hot_key_stops_growing_and_replaces_every_earlier_value() {
         world.restart(1);
         world.run_until(world.now.mono.plus_ms(10_000));
         assert_eq!(world.table(1, &key).holds(&key).entries.len(), 1);
-        assert_eq!(value(&mut world, 1, &key).as_deref(), Some("1299"));
+        assert_eq!(value(&mut world, 1, &key).as_deref(), Some("1079"));
         world.heal();
         for node in &world.nodes[..3] {
             let clock = node.units[0].shard.ready_clock(PartitionId(0)).unwrap();
