@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | a string | part of a batch of one partition; a backup is in ring order, so batches are large |
 //! | a collection | one SET with its type, or if it is large an upload in parts |
-//! | siblings, or a string under `allow_mult` | one read, then a SET for each sibling, the oldest first |
+//! | siblings, or `allow_mult` | one read, then a SET for each sibling, the oldest first |
 //!
 //! The first sibling is written with the context of the read, which replaces whatever the key held.
 //! The others are written with an empty context, which replaces nothing. The winner comes last, so
