@@ -9,8 +9,8 @@
 //! requests run again with a majority read.
 //!
 //! After a disagreement, all requests of the partition read a majority for 200 ms. A leader also
-//! reads first during a ring change or a backup, when it is short of space, and at the levels
-//! `all`, `local` and `each`.
+//! reads first during a ring change or a backup, when a replica is short of space, and at the
+//! levels `all`, `local` and `each`.
 
 use std::sync::Arc;
 
@@ -116,6 +116,7 @@ impl OfferPolicy {
             && env.now() >= self.backoff_until
             && term.member(env.me).status == VoterStatus::Voter
             && !env.is_full()
+            && !term.is_short_of_room()
             && !env.has_snapshots()
             && env.cx.table.headroom().is_none()
             && waiters.iter().all(|it| needs_only_majority(it) && !it.was_withdrawn)

@@ -157,11 +157,15 @@ impl Term {
         is_complete
     }
 
+    /// Whether some replica was last short of room. Only an answer shows that it has room again.
+    pub(crate) fn is_short_of_room(&self) -> bool {
+        self.members.values().any(|it| it.is_full || it.headroom.is_some())
+    }
+
     /// Limits the next broadcast to the majority that answered broadcast `serial` first, if any.
     /// Should one of those replicas fail to answer, the following poll asks the others.
     pub(super) fn skip_slowest(&mut self, env: &Env<'_, '_>, serial: u64) {
-        // Only an answer shows that a replica has room again.
-        if self.members.values().any(|it| it.is_full || it.headroom.is_some()) {
+        if self.is_short_of_room() {
             return;
         }
         let others = env.quorums.current.iter().copied().filter(|&node| node != env.me);
