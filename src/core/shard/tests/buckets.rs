@@ -39,11 +39,9 @@ fn a_bucket_change_is_acknowledged_once_it_is_in_the_layout() {
     assert!(matches!(world.call(1, get(&carts)), Reply::Read(_)));
 }
 
-/// Commits a new bucket at feature level 3. The last shard of the last node does not learn of it.
+/// Commits a new bucket. The last shard of the last node does not learn of it.
 fn create_with_a_lagging_shard() -> (World, Ticket) {
     let mut world = World::new(1, 3, 2, 3, 8, CALM);
-    Arc::make_mut(&mut world.layout).feature_level = 3;
-    world.publish();
     let request =
         Request { left_ms: 10_000, ..Request::new(Op::Define(Box::new(create("carts")))) };
     // A node that is down gets no view.

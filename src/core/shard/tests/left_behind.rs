@@ -106,7 +106,8 @@ fn the_context_of_a_retry_deletes_a_leftover_attempt_but_no_concurrent_write() {
 
 #[test]
 fn a_leftover_attempt_may_come_from_a_failover_past_a_slow_leader() {
-    let mut world = World::new(1, 4, 1, 3, 1, CALM);
+    // From level 3 on, a second leader writes only after it has read a majority.
+    let mut world = World::new(1, 4, 1, 3, 1, CALM).at_level(2);
     let (_, replica_set) = world.place(&key());
     let outside = (0..4).find(|node| !replica_set.contains(node)).unwrap();
     world.cut = [replica_set[0], replica_set[2]]
@@ -147,7 +148,8 @@ fn an_attempt_that_arrives_after_its_value_was_replaced_changes_nothing() {
 /// left a permanent gap in the clocks of all replicas.
 #[test]
 fn a_retry_that_cannot_return_the_replaced_value_leaves_no_gap_in_the_clocks() {
-    let mut world = three_nodes();
+    // From level 2 on, a write that returns the old value goes through the log.
+    let mut world = three_nodes().at_level(1);
     world.crash(0);
     world.publish();
     world.call(1, forwarded(set("v")));
@@ -201,7 +203,8 @@ fn a_retry_marker_is_dropped_after_all_replicas_restart() {
 
 #[test]
 fn a_settled_retry_marker_is_renewed_when_the_expiry_changes() {
-    let mut world = three_nodes();
+    // From level 3 on, this retry of EXPIRE goes through the log, which sets no marker.
+    let mut world = three_nodes().at_level(2);
     written(world.call(0, again(with_id(7, set("v")))));
     world.run_until(world.now.mono.plus_ms(20_000));
     assert!(!held(&mut world, 2).ctx.has_retry_markers());

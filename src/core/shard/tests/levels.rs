@@ -4,6 +4,7 @@
 use super::LEVELS;
 use super::harness::world::{Faults, World, delete, get, node_id, put};
 use crate::api::{Consistency, Expiry, Fault, Op, Outcome, Reply, Request, WriteContext};
+use crate::cluster::LEVEL_MAX;
 use crate::hash::Key;
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
@@ -74,8 +75,9 @@ impl Case {
         if self.up() >= self.needed() { Outcomes::Fine } else { Outcomes::Refused }
     }
 
-    fn world(self, key: &Key) -> World {
-        let mut world = World::new(1, NODES, 1, self.replica_set, 1, FAULTS);
+    fn world(self, key: &Key, feature_level: u32) -> World {
+        let mut world =
+            World::new(1, NODES, 1, self.replica_set, 1, FAULTS).at_level(feature_level);
         let before = world.call(0, put(key, "before", WriteContext::Known));
         assert!(matches!(before, Reply::Written(_)), "{before:?}");
         world.run();
@@ -122,8 +124,12 @@ fn every_level_is_met_exactly_when_enough_replicas_can_be_reached() {
     let key = Key::plain("k");
     for case in cases() {
         let put = put(&key, "after", WriteContext::Known);
-        for (request, expected) in [(put, case.write()), (delete(&key), case.delete())] {
-            let mut world = case.world(&key);
+        // From feature level 3 on a delete uses the log, and silent replicas leave its fate open.
+        let of_delete = if case.known { LEVEL_MAX } else { 2 };
+        for (request, expected, feature_level) in
+            [(put, case.write(), LEVEL_MAX), (delete(&key), case.delete(), of_delete)]
+        {
+            let mut world = case.world(&key, feature_level);
             let reply = world.call(case.coordinator, Request { level: case.level, ..request });
             assert_eq!(outcome(&reply), expected, "{case:?}: {reply:?}");
             // Bound the run: anti-entropy never stops polling a replica whose failure is
@@ -138,7 +144,7 @@ fn every_level_is_met_exactly_when_enough_replicas_can_be_reached() {
                 }
             }
         }
-        let mut world = case.world(&key);
+        let mut world = case.world(&key, LEVEL_MAX);
         let reply = world.call(case.coordinator, Request { level: case.level, ..get(&key) });
         assert_eq!(outcome(&reply), case.read(), "{case:?}: {reply:?}");
         if let Reply::Read(read) = &reply {

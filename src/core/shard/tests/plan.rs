@@ -40,8 +40,7 @@ fn writes(key: &Key) -> Vec<(Request, Option<usize>)> {
 #[test]
 fn every_write_takes_the_path_that_the_table_gives() {
     let key = Key::new(BucketId(0), Bytes::from_static(b"k"));
-    let mut world = World::new(1, 4, 1, 3, 4, FAULTS);
-    Arc::make_mut(&mut world.layout).feature_level = 4;
+    let world = World::new(1, 4, 1, 3, 4, FAULTS);
     for flags in 0..64 {
         let [is_cut_off, is_r_low, is_w_low, has_id, was_plain, is_idle] =
             std::array::from_fn(|bit| flags >> bit & 1 == 1);

@@ -1,9 +1,9 @@
 //! The ring of a test world, which assigns partitions to nodes round-robin.
 
 use super::harness::world::node_id;
-use crate::cluster::{ClusterId, Layout, Role};
+use crate::cluster::{ClusterId, LEVEL_MAX, Layout, Role};
 
-/// A layout of `nodes` nodes with `replica_set` replicas per partition.
+/// A layout at the newest feature level, of `nodes` nodes with `replica_set` replicas per partition.
 pub(super) fn layout(nodes: usize, replica_set: usize, partitions: u16) -> Layout {
     let roles = (0..nodes).map(|index| {
         let role = Role {
@@ -23,7 +23,7 @@ pub(super) fn layout(nodes: usize, replica_set: usize, partitions: u16) -> Layou
         epoch: 1,
         previous: [0; 32],
         cluster: ClusterId([1; 16]),
-        feature_level: 1,
+        feature_level: LEVEL_MAX,
         extension: crate::cluster::Extension::default(),
         buckets: crate::api::Buckets::default(),
         partitions,

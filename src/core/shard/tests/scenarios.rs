@@ -54,6 +54,11 @@ fn nothing_seen() -> WriteContext {
     WriteContext::Token(Bytes::new())
 }
 
+/// A request for the old value, at the level that keeps it out of the log.
+fn showing_at_one(request: Request) -> Request {
+    Request { level: Consistency::One, ..showing(request) }
+}
+
 #[test]
 fn a_put_is_readable_and_a_delete_removes_it() {
     for mut world in [one_node(), three_nodes()] {
@@ -80,7 +85,7 @@ fn a_get_sees_the_set_before_it_though_the_record_is_cold() {
     world.call(0, put(&key, "old", WriteContext::Known));
     world.run();
     world.table(0, &key).cold_percent = 100;
-    let set = world.ask(0, 0, showing(put(&key, "new", WriteContext::Known)));
+    let set = world.ask(0, 0, showing_at_one(put(&key, "new", WriteContext::Known)));
     let get = world.ask(0, 0, get(&key));
     assert_eq!(world.nodes[0].units[0].shard.waiting(), (1, 2), "both are parked");
     world.run();
@@ -96,7 +101,7 @@ fn a_parked_input_times_out_and_changes_nothing() {
     world.run();
     world.table(0, &key).cold_percent = 100;
     world.faults.sync_us = 1 << 40;
-    let late = world.ask(0, 0, showing(put(&key, "new", WriteContext::Known)));
+    let late = world.ask(0, 0, showing_at_one(put(&key, "new", WriteContext::Known)));
     let reading = world.ask(0, 0, get(&key));
     let due = world.now.mono.plus_ms(5_000);
     world.run_until(due);
@@ -113,10 +118,10 @@ fn inputs_beyond_the_bound_of_parked_ones_are_refused_as_overloaded() {
     world.run();
     world.table(0, &key).cold_percent = 100;
     for _ in 0..PARKED_INPUTS_MAX {
-        world.ask(0, 0, showing(put(&key, "w", WriteContext::Known)));
+        world.ask(0, 0, showing_at_one(put(&key, "w", WriteContext::Known)));
     }
     for request in [put(&key, "x", WriteContext::Known), get(&key), delete(&key)] {
-        let ticket = world.ask(0, 0, showing(request));
+        let ticket = world.ask(0, 0, showing_at_one(request));
         assert_eq!(fault(world.replies[&ticket].clone()).code(), "overloaded");
     }
     world.run();
@@ -274,7 +279,8 @@ fn the_last_copy_takes_a_new_value_over_a_corrupt_record() {
 
 #[test]
 fn a_rebuilding_replica_stores_writes_but_counts_for_no_read() {
-    let mut world = three_nodes();
+    // From level 2 on, the log keeps asking the silent replica, so the world never rests.
+    let mut world = three_nodes().at_level(1);
     let key = Key::plain("k");
     world.call(0, put(&key, "v", WriteContext::Known));
     world.run();

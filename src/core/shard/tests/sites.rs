@@ -8,7 +8,7 @@ use crate::api::{
     WriteContext,
 };
 use crate::causality::{PartitionClock, SessionToken};
-use crate::cluster::{LEVEL_3, LEVEL_4, Layout, qualified_zone};
+use crate::cluster::{Layout, qualified_zone};
 use crate::hash::{BucketId, Key};
 use crate::shard::view::ShardView;
 
@@ -22,7 +22,7 @@ fn world(sites: usize, size: usize, partitions: u16) -> World {
         role.zone = qualified_zone(&format!("s{}", index / size), "z");
     }
     let mut layout = Layout::bootstrap(world.layout.cluster, partitions, 3, roles);
-    layout.feature_level = LEVEL_3;
+    layout.feature_level = world.layout.feature_level;
     world.layout = Arc::new(layout);
     for node in 0..world.nodes.len() {
         world.crash(node);
@@ -100,8 +100,6 @@ fn a_site_that_is_cut_off_serves_every_plain_request_without_delay() {
 #[test]
 fn a_delete_at_local_that_two_replicas_send_to_the_log_is_applied_once() {
     let (mut world, key) = (world(2, 3, 1), Key::plain("k"));
-    Arc::make_mut(&mut world.layout).feature_level = LEVEL_4;
-    world.publish();
     assert!(world.call(0, increment(&key)).has_written());
     let request_id = Some(RequestId::of_node(world.now.unix_ms, 7));
     let attempt = local(Request { request_id, ..delete(&key) });

@@ -1,18 +1,15 @@
 //! VERIFY finds replicas whose contents have diverged, and tells them from those that only lag.
 
-use std::sync::Arc;
-
 use super::harness::world::{Faults, World, delete, put};
 use crate::api::{Op, Reply, Request, Variation, WriteContext};
+use crate::cluster::LEVEL_MAX;
 use crate::hash::{Key, PartitionId};
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
 
 /// Three nodes at a feature level, with two partitions.
 fn world(level: u32, keys: &[Key], value: &str) -> World {
-    let mut world = World::new(7, 3, 2, 3, 2, CALM);
-    Arc::make_mut(&mut world.layout).feature_level = level;
-    world.publish();
+    let mut world = World::new(7, 3, 2, 3, 2, CALM).at_level(level);
     for key in keys {
         world.call(0, put(key, value.to_owned(), WriteContext::Known));
     }
@@ -44,7 +41,7 @@ fn keys(count: usize) -> Vec<Key> {
 #[test]
 fn another_value_under_the_same_dot_is_found_at_every_level() {
     let keys = keys(20);
-    for level in 1..=3 {
+    for level in 1..=LEVEL_MAX {
         let mut world = world(level, &keys, "old");
         assert_eq!(differing(&mut world, true).0, [0, 0, 0]);
         world.table(1, &keys[3]).alter(&keys[3], "odd");
@@ -69,7 +66,7 @@ fn a_long_comparison_continues_at_a_hash_slot_and_counts_each_key_once() {
 #[test]
 fn a_replica_that_only_lags_has_not_diverged() {
     let keys = keys(20);
-    let mut world = world(3, &keys, "old");
+    let mut world = world(LEVEL_MAX, &keys, "old");
     (world.gossips, world.loses_syncs) = (false, true);
     world.cut.extend([(0, 2), (1, 2)]);
     world.publish();

@@ -1,12 +1,9 @@
 //! Leaders that are full, stop or crash, and what they leave behind.
 
-use std::sync::Arc;
-
 use super::{count, counter, increment, leaders, pass, upgraded_world, upgraded_world_of, value};
 use crate::api::{
     Attempt, Command, Condition, Expiry, Fault, OnlyIf, Op, Reply, Request, RequestId, WriteContext,
 };
-use crate::cluster::LEVEL_3;
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::REQUEST_MEMORY_MS;
 use crate::shard::protocol::consensus::{Body, Envelope, Job, Task};
@@ -53,8 +50,6 @@ fn a_full_candidate_that_is_behind_yields_to_a_replica_that_is_not() {
 fn a_request_that_timed_out_keeps_the_next_one_from_the_silent_replica() {
     let faults = Faults { delay_us: 40_000, sync_us: 200, ..Faults::default() };
     let mut world = World::new(1, 3, 2, 3, 1, faults);
-    Arc::make_mut(&mut world.layout).feature_level = LEVEL_3;
-    world.publish();
     world.cut.extend([(0, 1), (0, 2)]);
     let replies = [(); 2].map(|()| {
         let ticket = world.ask(2, 1, Request { left_ms: 1_525, ..increment() });
@@ -106,6 +101,9 @@ fn a_full_leader_learns_that_a_second_replica_has_room_again() {
         for node in [0, 2] {
             world.table(node, &counter()).full = true;
         }
+        // The leader offers this write before it has heard that the others are full.
+        world.call(1, increment());
+        pass(&mut world, 1);
         for _ in 0..3 {
             assert_eq!(world.call(1, increment()), Reply::Fault(Fault::DiskFull));
         }

@@ -4,26 +4,20 @@ mod leaders;
 mod one_order;
 mod one_round;
 
-use std::sync::Arc;
-
 use super::leader::POLL_MS;
 use crate::api::{Command, Expiry, OnlyIf, Op, Reply, Request, RequestId, WriteContext};
-use crate::cluster::{LEVEL_2, LEVEL_3};
 use crate::hash::{Key, PartitionId};
 use crate::shard::protocol::consensus::{Ballot, Body, Envelope};
 use crate::shard::protocol::{Input, Message};
 use crate::shard::tests::harness::world::{Faults, World, expire, get, node_id, put};
 
-/// Three nodes with one partition, at the feature level that has the log.
+/// Three nodes with one partition.
 fn world(sync_us: u64) -> World {
     let faults = Faults { delay_us: 200, sync_us, ..Faults::default() };
-    let mut world = World::new(1, 3, 1, 3, 1, faults);
-    Arc::make_mut(&mut world.layout).feature_level = LEVEL_2;
-    world.publish();
-    world
+    World::new(1, 3, 1, 3, 1, faults)
 }
 
-/// The same at the newest level, with a counter of 1 whose log node 0 leads, and settled clocks.
+/// The same with a counter of 1 whose log node 0 leads, and settled clocks.
 fn upgraded_world(seed: u64) -> World {
     upgraded_world_of(seed, 1)
 }
@@ -31,8 +25,6 @@ fn upgraded_world(seed: u64) -> World {
 fn upgraded_world_of(seed: u64, partitions: u16) -> World {
     let faults = Faults { delay_us: 200, sync_us: 200, ..Faults::default() };
     let mut world = World::new(seed, 3, 1, 3, partitions, faults);
-    Arc::make_mut(&mut world.layout).feature_level = LEVEL_3;
-    world.publish();
     assert_eq!(count(&world.call(0, increment())), 1);
     pass(&mut world, 4_000);
     assert_eq!(leaders(&world), [0]);
@@ -133,7 +125,8 @@ fn leaders_on_slow_disks_do_not_outbid_each_other_for_ever() {
 /// An earlier attempt may have gone through the log, and was then acknowledged before the SET.
 #[test]
 fn a_stalled_expire_leaves_a_later_value_alone() {
-    let (mut world, key) = (world(200), Key::plain("counter"));
+    // From level 3 on, EXPIRE goes straight to the log and is not forwarded.
+    let (mut world, key) = (world(200).at_level(2), Key::plain("counter"));
     assert!(matches!(world.call(0, increment()), Reply::Written(_)));
     let request_id = Some(RequestId::of_node(world.now.unix_ms, 7));
     world.run_until(world.now.mono.plus_ms(1_000));

@@ -1,13 +1,10 @@
 //! The short ways to a decision at feature level 4.
 
 use super::*;
-use crate::cluster::LEVEL_MAX;
 
 #[test]
 fn an_uncontended_write_takes_one_offer_and_one_notice_for_each_other_replica() {
     let mut world = upgraded_world(1);
-    Arc::make_mut(&mut world.layout).feature_level = LEVEL_MAX;
-    world.publish();
     world.sent.clear();
     assert_eq!(count(&world.call(0, increment())), 2);
     pass(&mut world, 1_000);
@@ -20,8 +17,6 @@ fn an_uncontended_write_takes_one_offer_and_one_notice_for_each_other_replica() 
 #[test]
 fn a_lone_leader_that_was_elected_on_a_full_disk_writes_once_it_has_room() {
     let mut world = World::new(1, 1, 1, 1, 1, Faults::default());
-    Arc::make_mut(&mut world.layout).feature_level = LEVEL_MAX;
-    world.publish();
     for (is_full, id) in [(true, 1), (false, 2)] {
         world.table(0, &counter()).full = is_full;
         let request = Request { request_id: Some(RequestId(id << 64)), ..increment() };

@@ -20,7 +20,11 @@ impl World {
             for &dot in dots {
                 let is_durable =
                     self.is_durable_at(from, key, dot) || self.is_kept_at(from, key, dot);
-                assert!(is_durable, "{dot} was acknowledged too early");
+                assert!(
+                    is_durable,
+                    "node {from} acknowledged {dot} to {to} too early: {}",
+                    self.oracle.trace(key)
+                );
             }
         }
     }
@@ -48,7 +52,11 @@ impl World {
             let held = units[usize::from(partition.0) % units.len()].table.holds_durably(key);
             request.attempt == Attempt::Again && held.ctx.covers(dot)
         };
-        let counts = |&&node: &&usize| self.is_durable_at(node, key, dot) || has_replaced(node);
+        let has_vote =
+            |node: usize| self.nodes[node].units.iter().any(|it| it.table.has_vote(partition, dot));
+        let counts = |&&node: &&usize| {
+            self.is_durable_at(node, key, dot) || has_vote(node) || has_replaced(node)
+        };
         let durable = replica_set.iter().filter(counts).count();
         assert!(durable > 0, "{dot} is on no member");
         assert!(durable + kept >= needed, "{dot} is durable on {durable} of {needed} members");

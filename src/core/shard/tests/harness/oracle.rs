@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::causality::{Actor, Dot, Entry};
+use crate::causality::{Actor, ActorExt, Dot, Entry};
 use crate::hash::{Key, PartitionId};
 use crate::limits::LOSERS_MAX;
 use crate::shard::replica::Record;
@@ -43,6 +43,8 @@ pub(crate) struct Oracle {
     /// By value, which is unique.
     writes: BTreeMap<Bytes, Written>,
     acknowledged: BTreeMap<Key, BTreeMap<Dot, usize>>,
+    /// By value, the writes that its context names singly. They stay if the leader cannot get them.
+    pub(super) named_singly: BTreeMap<Bytes, Vec<Dot>>,
 }
 
 impl Oracle {
@@ -53,6 +55,7 @@ impl Oracle {
 
     /// A table was given a record: where its leader minted a dot, this is a new event.
     pub(crate) fn on_record(&mut self, record: &Record, actor: Actor) {
+        self.on_log_record(record);
         let Some(&dot) = record.dots.iter().find(|dot| dot.actor == actor) else { return };
         let event = (record.partition, dot);
         let value = record.object.entries.iter().find(|entry| entry.dot == dot);
@@ -61,6 +64,10 @@ impl Oracle {
         if let Some(write) = value.as_ref().and_then(|value| self.writes.get(value))
             && let Some(seen) = write.seen.clone()
         {
+            let singles = value.as_ref().and_then(|value| self.named_singly.get(value));
+            let covered =
+                seen.iter().copied().filter(|dot| singles.is_none_or(|it| !it.contains(dot)));
+            past.extend(self.closure(record.partition, covered));
             let seen = self.closure(record.partition, seen.into_iter());
             let values: BTreeSet<_> =
                 seen.iter().filter_map(|&dot| self.value(record.partition, dot)).collect();
@@ -79,11 +86,24 @@ impl Oracle {
                 unseen.is_empty() || crowded,
                 "{dot} replaced {unseen:?}, which its writer had not seen"
             );
-            past.extend(seen);
         }
         let minted = Minted { key: record.key.clone(), value, past };
         let before = self.events.insert(event, minted);
         assert!(before.is_none(), "{dot} was minted twice in {:?}", record.partition);
+    }
+
+    /// A write of the log is an event once a replica applies it. It replaces what it covers.
+    fn on_log_record(&mut self, record: &Record) {
+        let Record { partition, key, object, .. } = record;
+        for &dot in record.dots.iter().filter(|dot| dot.actor.is_log()) {
+            let value = object.entries.iter().find(|it| it.dot == dot).map(|it| it.payload.clone());
+            let past = self.closure(*partition, record.removed.iter().copied());
+            let minted = Minted { key: key.clone(), value, past: BTreeSet::new() };
+            let known = self.events.entry((*partition, dot)).or_insert(minted);
+            if record.dots.len() == 1 {
+                known.past.extend(past);
+            }
+        }
     }
 
     /// Forgets the event of a record that a crash lost before it was durable.

@@ -8,7 +8,7 @@ use rand::RngExt;
 
 use super::world::{Faults, World, delete, get, put};
 use crate::api::{Op, Reply, Request, WriteContext};
-use crate::causality::{Dot, decode_context};
+use crate::causality::{CausalContext, Dot};
 use crate::hash::{Key, PartitionId};
 use crate::shard::protocol::Ticket;
 use crate::shard::tests::LEVELS;
@@ -46,7 +46,10 @@ fn history(seed: u64) -> World {
                 Op::Put { context: WriteContext::Token(token), .. } if token.is_empty() => {
                     Some(BTreeSet::new())
                 }
-                Op::Put { context: WriteContext::Token(_), .. } => {
+                Op::Put { context: WriteContext::Token(token), value, .. } => {
+                    let (sent, _) = CausalContext::with_partition(token).expect("a node made it");
+                    let singles = sent.dots.iter().copied().filter(|&dot| !sent.vector.covers(dot));
+                    world.oracle.named_singly.insert(value.clone(), singles.collect());
                     Some(known[index].events.clone())
                 }
                 _ => None,
@@ -79,9 +82,10 @@ fn learn(known: &mut Known, waiting: &Waiting, reply: &Reply, partition: Partiti
             known.shown = read.siblings.first().map(|entry| entry.dot);
         }
         Reply::Written(written) => {
-            let seen = decode_context(partition, &written.context).expect("a token is well-formed");
+            let seen =
+                CausalContext::decode(partition, &written.context).expect("a token is well-formed");
             known.events = waiting.events.clone().unwrap_or_default();
-            if seen.covers(written.dot) {
+            if seen.vector.covers(written.dot) || seen.dots.contains(&written.dot) {
                 known.events.insert(written.dot);
             }
             known.token = written.context.clone();

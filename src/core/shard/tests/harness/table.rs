@@ -14,6 +14,7 @@ use crate::seq::Seq;
 use crate::shard::protocol::{REFUSED_BUCKET, Recovered};
 use crate::shard::replica::{Batch, Group, IndexEntry, Lookup, Record, Table};
 use crate::shard::replication::hints::hinted;
+use crate::shard::{ACCEPTOR_BUCKET, AcceptedEntry};
 
 /// Storage of one shard of the test world.
 #[derive(Debug)]
@@ -141,6 +142,15 @@ impl MemoryTable {
             || self.adopted.iter().any(|(seq, of, clock)| {
                 *seq <= self.durable && *of == partition && clock.contains(dot)
             })
+    }
+
+    /// Whether a vote for the log's write with this dot would survive a crash.
+    pub(crate) fn has_vote(&self, partition: PartitionId, dot: Dot) -> bool {
+        let durable = self.log.iter().filter(|(seq, _)| *seq <= self.durable).map(|it| &it.1);
+        durable
+            .filter(|it| (it.partition, it.key.bucket) == (partition, ACCEPTOR_BUCKET))
+            .filter_map(AcceptedEntry::of)
+            .any(|vote| vote.items.iter().any(|item| item.dots.contains(&dot)))
     }
 
     /// Whether a hint with this dot would survive a crash.

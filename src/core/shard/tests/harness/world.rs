@@ -192,7 +192,22 @@ impl World {
             world.nodes.push(Node { id: node_id(index), epoch: 1, is_up: true, units });
         }
         world.publish();
+        world.settle_clocks();
         world
+    }
+
+    /// A new world at an old feature level, in place of the newest.
+    pub(crate) fn at_level(mut self, level: u32) -> Self {
+        Arc::make_mut(&mut self.layout).feature_level = level;
+        self.publish();
+        self
+    }
+
+    /// Skips the seconds after a change of the members, in which writes read a majority first.
+    fn settle_clocks(&mut self) {
+        for unit in self.nodes.iter_mut().flat_map(|node| &mut node.units) {
+            unit.shard.settle_write_clock();
+        }
     }
 
     fn unit(&mut self, shards: u16, number: u16, table: MemoryTable, from: Recovered) -> Unit {
@@ -568,6 +583,12 @@ impl World {
     pub(crate) fn transmit(&mut self, from: usize, to: NodeId, message: Message) {
         self.check_departure(from, &message);
         match &message {
+            // The pre-reads of a batch share a call, so their acknowledgements look alike.
+            Message::Replicate { call, .. }
+                if to == node_id(from) && self.replicates.contains_key(&(to, *call)) =>
+            {
+                self.replicates.insert((to, *call), Vec::new());
+            }
             Message::Replicate { call, items, .. } => {
                 let merged = items.iter().map(merged).collect();
                 self.replicates.insert((node_id(from), *call), merged);

@@ -96,7 +96,8 @@ fn expire_conditions_compare_with_the_current_expiry() {
 
 #[test]
 fn a_retried_expire_gets_the_first_reply_after_an_overwrite() {
-    let mut world = World::new(1, 3, 1, 3, 1, CALM);
+    // From level 3 on, EXPIRE goes through the log.
+    let mut world = World::new(1, 3, 1, 3, 1, CALM).at_level(2);
     let key = Key::plain("k");
     world.call(0, put(&key, "1", WriteContext::Known));
     let request = with_id(9, expire(&key, HOUR, NO_EXPIRY));
@@ -299,7 +300,8 @@ fn a_persisted_value_is_not_hidden_by_its_earlier_expiry() {
 /// EXPIRE reads from other replicas first, and later requests used to overtake it.
 #[test]
 fn a_request_sent_after_an_expire_runs_after_it() {
-    let mut world = World::new(1, 3, 1, 3, 1, CALM);
+    // From level 3 on, EXPIRE goes through the log.
+    let mut world = World::new(1, 3, 1, 3, 1, CALM).at_level(2);
     let key = Key::plain("k");
     world.call(0, put(&key, "v", WriteContext::Known));
     let one = |request: Request| Request { level: Consistency::One, ..request };
@@ -320,7 +322,8 @@ fn a_request_sent_after_an_expire_runs_after_it() {
 /// The pre-read fails, and the queued requests proceed.
 #[test]
 fn a_request_sent_after_a_failed_expire_still_runs() {
-    let mut world = World::new(1, 3, 1, 3, 1, CALM);
+    // From level 3 on, EXPIRE goes through the log.
+    let mut world = World::new(1, 3, 1, 3, 1, CALM).at_level(2);
     let key = Key::plain("k");
     world.call(0, put(&key, "v", WriteContext::Known));
     settle(&mut world);

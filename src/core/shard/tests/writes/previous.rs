@@ -48,7 +48,8 @@ fn a_write_returns_the_value_that_it_replaced_if_any() {
 
 #[test]
 fn a_write_returns_the_winner_of_the_siblings_that_it_replaced() {
-    let mut world = World::new(1, 1, 1, 1, 4, CALM);
+    // From level 2 on, a write that returns the old value goes through the log.
+    let mut world = World::new(1, 1, 1, 1, 4, CALM).at_level(1);
     let key = Key::plain("k");
     for value in ["a", "b"] {
         world.call(0, put(&key, value, WriteContext::Token(Bytes::new())));
@@ -65,7 +66,8 @@ fn a_write_returns_the_winner_of_the_siblings_that_it_replaced() {
 
 #[test]
 fn a_write_that_returns_the_old_value_does_not_fail_over() {
-    let mut world = World::new(1, 4, 1, 3, 1, CALM);
+    // From level 2 on, a write that returns the old value goes through the log.
+    let mut world = World::new(1, 4, 1, 3, 1, CALM).at_level(1);
     let key = Key::plain("k");
     world.call(3, put(&key, "v", WriteContext::Known));
     world.run();
@@ -82,7 +84,8 @@ fn a_write_that_returns_the_old_value_does_not_fail_over() {
 
 #[test]
 fn a_repeated_write_does_not_say_that_it_replaced_nothing() {
-    let mut world = World::new(1, 3, 1, 3, 1, CALM);
+    // From level 2 on, a write that returns the old value goes through the log.
+    let mut world = World::new(1, 3, 1, 3, 1, CALM).at_level(1);
     let key = Key::plain("k");
     world.call(0, put(&key, "1", WriteContext::Known));
     world.run();

@@ -181,7 +181,8 @@ fn a_slow_leader_does_not_reapply_a_write_that_another_applied() {
 /// own.
 #[test]
 fn a_leader_whose_record_was_cold_brings_no_deleted_value_back() {
-    let mut world = World::new(1, 10, 1, 3, 1, CALM);
+    // From level 2 on, a write that returns the old value goes through the log.
+    let mut world = World::new(1, 10, 1, 3, 1, CALM).at_level(1);
     let key = Key::plain("k");
     let (_, replica_set) = world.place(&key);
     world.call(replica_set[1], put(&key, "0", WriteContext::Known));
@@ -208,7 +209,8 @@ fn a_leader_whose_record_was_cold_brings_no_deleted_value_back() {
 
 #[test]
 fn a_slow_leader_backdates_its_write_below_writes_that_it_missed() {
-    let mut world = World::new(1, 10, 1, 3, 1, CALM);
+    // From level 3 on, a late write reads a majority first.
+    let mut world = World::new(1, 10, 1, 3, 1, CALM).at_level(2);
     let key = Key::plain("k");
     let (_, replica_set) = world.place(&key);
     let request = of_coordinator(&world, &key);
