@@ -43,7 +43,7 @@ pub impl Options {
 impl Options {
     pub(super) fn draw_level(&mut self) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ LEVEL_STREAM);
-        if rng.random_ratio(0, 3) {
+        if rng.random_ratio(1, 3) {
             self.begin_at_level(OLD_LEVELS[rng.random_range(0..OLD_LEVELS.len())]);
         }
     }

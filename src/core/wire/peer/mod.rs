@@ -53,6 +53,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
 
 pub use crate::cluster::Refusal;
+pub use crate::legacy::level_of_message;
 use crate::limits::LINK_FRAME_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::{cluster, legacy};

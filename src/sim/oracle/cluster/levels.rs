@@ -5,7 +5,6 @@
 
 use bytes::BytesMut;
 use peerage_core::cluster::LEVEL_MAX;
-use peerage_core::legacy::level_of_message;
 use peerage_core::wire::peer::{self, Frame};
 
 use crate::world::process::Process;
@@ -18,7 +17,7 @@ pub(crate) fn check_frame(world: &mut World, place: Place, bytes: &[u8]) {
         return;
     }
     let Ok(Some(Frame::Shard(message))) = peer::decode(&mut BytesMut::from(bytes)) else { return };
-    let needed = level_of_message(&message);
+    let needed = peer::level_of_message(&message);
     if needed > level {
         let (node, message) = (place + 1, format!("{message:?}"));
         let text = format!("at level {level}, n{node} sent this of level {needed}: {message:.200}");
