@@ -40,7 +40,8 @@ pub(crate) fn check_repair(world: &mut World) {
     let place = *places.choose(&mut rng).expect("a key has replicas");
     let (key, right) = (record.key.clone(), record.object.entries.clone());
     if places.len() > 2 && rng.random() {
-        record.object.entries[0].payload = "tampered".into();
+        // Another payload would violate W3 when a peer reads this copy for its own verdict.
+        record.object.entries[0].hlc.0 ^= 1;
     } else {
         record.object.entries.remove(0);
     }
