@@ -11,7 +11,7 @@
 //!
 //! A round marker is stored, joined and collected like a retry marker (`retry.rs`). Its actor is a
 //! hash of the ballot, and its number grows with the rounds, so a busy key has few of them. A
-//! *pending* marker removes nothing. It carries a round to the leader of a delete, and it delays the
+//! *pending* marker removes nothing. It carries a round to the leader of a delete, and delays the
 //! purge of an expired value, which has to hide the round's value when that arrives.
 //!
 //! A delete misses a round that none of the replicas that it reads has heard of: to them, that

@@ -39,8 +39,8 @@ pub(super) fn check(
     let case =
         Case { bucket: "db1", key: format!("{VOTED_PREFIX}{}", random.random::<u8>()), text };
     let [near, via] = [(); 2].map(|()| *site.choose(random).expect("a site has nodes"));
-    let (writer, first) =
-        (world.clients.checkers().start + 1, if random.random() { near } else { far });
+    let (writer, is_led_afar) = (world.clients.checkers().start + 1, random.random_ratio(2, 3));
+    let first = if is_led_afar { far } else { near };
     if case.run(world, (first, "all"), 0).is_none() {
         return;
     }
@@ -52,10 +52,11 @@ pub(super) fn check(
     if !case.send(world, writer, (near, "local"), case.part(1)) {
         return;
     }
-    // Messages in flight still arrive, so only an early cut keeps the entry from the site.
-    let longest_us =
-        if random.random() { PAUSE_US } else { 4 * world.truth.sites.latency_max_us() };
-    let end_us = world.env.now_us + random.random_range(longest_us / 2..=longest_us);
+    // Messages in flight still arrive. To keep a far leader's entry from the site, the cut comes
+    // while the answers to its read are on their way.
+    let is_early = is_led_afar && random.random_ratio(2, 3);
+    let wait_us = if is_early { world.truth.sites.delay_us(near, far) * 11 / 4 } else { PAUSE_US };
+    let end_us = world.env.now_us + wait_us;
     while voters(world).is_empty() && world.env.now_us < end_us {
         world.run_until(world.env.now_us + POLL_US);
     }

@@ -80,7 +80,9 @@ fn writes() -> [(Request, Option<&'static str>); 5] {
 /// Heals the cut once expired values are due for their purge. No marker may be left in the end.
 #[track_caller]
 fn check_after_cut(world: &mut World, expected: Option<&str>, case: &str) {
-    pass(world, EXPIRED_KEPT_MS + 10_000);
+    let has_expiry = (0..world.nodes.len())
+        .any(|node| world.table(node, &counter()).holds(&counter()).has_expiry());
+    pass(world, if has_expiry { EXPIRED_KEPT_MS + 10_000 } else { 3_000 });
     world.heal();
     for node in 0..world.nodes.len() {
         assert_eq!(value(world, node).as_deref(), expected, "node {node}, {case}");
