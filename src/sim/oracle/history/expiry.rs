@@ -46,7 +46,7 @@ impl History {
     }
 
     /// Treats a value from the log as expired once it loses against a concurrent overwrite, which
-    /// is ordered after it. A plain loser expires with the overwrite. `new` may be either of the two.
+    /// is ordered after it. A plain loser expires with the overwrite. `new` may be either one.
     pub(super) fn expire_overwritten(&mut self, key: &Key, new: &Entry) {
         let Some((facts, home)) = self.keys.get(key).and_then(|it| Some((it, it.home?))) else {
             return;

@@ -11,10 +11,12 @@ use rand::seq::IndexedRandom as _;
 
 use super::*;
 use crate::api::{Attempt, Expiry, RequestId};
-use crate::causality::{EXPIRY_TAG, NodeTag, Overwrite, PART_TAG_MIN, merge};
+use crate::causality::{EXPIRY_TAG, NodeTag, Overwrite, PART_TAG_MIN, RoundId, merge};
 use crate::shard::replica::requests::WriteIdentity;
 use crate::time::Hlc;
-use Step::{Add, Delete, Extend, Purge, Remove, Renew, Repair, Retry, Set, Sync};
+use Step::{
+    Add, Decide, Delete, DeleteRound, Extend, Purge, Remove, Renew, Repair, Retry, Set, Sync,
+};
 
 /// All writes happen at time 0, and all purges between these two expiries.
 const SOON_MS: u64 = 10;
@@ -26,6 +28,7 @@ const TWO_REQUESTS: &[Step] = &[Retry(0), Retry(1), Delete];
 const RENEWALS: &[Step] = &[Retry(0), Renew(SOON_MS), Renew(LATER_MS), Delete, Purge];
 const EXPIRIES: &[Step] = &[Set(0), Set(SOON_MS), Renew(LATER_MS), Purge];
 const PARTS: &[Step] = &[Add, Remove, Extend(SOON_MS), Extend(LATER_MS), Purge];
+const ROUNDS: &[Step] = &[Decide, DeleteRound, Set(SOON_MS), Purge];
 const SYNCS: &[Step] = &[Sync(1), Sync(2)];
 
 /// What one replica does. Another is named by its distance in the ring of three.
@@ -37,6 +40,9 @@ enum Step {
     Delete,
     Renew(u64),
     Purge,
+    /// It applies the one entry of the log, or deletes the key and the round of that entry.
+    Decide,
+    DeleteRound,
     /// The writes of a convergent set.
     Add,
     Remove,
@@ -82,16 +88,23 @@ impl Cluster {
     }
 
     fn record(&mut self, replica: &mut Partition, index: usize, step: Step) -> Option<Record> {
-        let stored = self.stored[index].clone();
+        let (stored, round) = (self.stored[index].clone(), RoundId::new([1; 3], 1));
         let item = match step {
             Purge => return replica.purged(key(), &stored, &Horizon::at(PURGE_MS)),
             Add | Remove | Extend(_) => return edit_parts(replica, &stored, step),
             Set(_) | Retry(_) | Delete | Renew(_) => {
                 let write = self.write(&stored, step)?;
-                return match replica.mint(stored, write, 0).effect {
-                    WriteEffect::Change(record) => Some(*record),
-                    WriteEffect::Nothing(_, marked) => marked.map(|record| *record),
-                };
+                return mint(replica, stored, write);
+            }
+            Decide => {
+                let mut object = Object::of_event(Dot { actor: Actor::of_log(1), seq: 1 });
+                object.entries[0].set_round(round);
+                ReplicaItem::of_state(key(), fill_from_siblings(object))
+            }
+            DeleteRound => {
+                let mut marked = stored;
+                marked.ctx.raise_to(round.pending_marker());
+                return mint(replica, marked, Write::new(key(), None, Expiry::Never, Hlc(0)));
             }
             Sync(distance) => {
                 let other = (index + distance) % 3;
@@ -99,8 +112,12 @@ impl Cluster {
                 let events =
                     |actor| (1..=theirs.highest_of(actor)).map(move |seq| Dot { actor, seq });
                 let is_missing = |dot: &Dot| theirs.contains(*dot) && !ours.contains(*dot);
-                let dots: Vec<Dot> =
-                    (0..3).map(actor).flat_map(events).filter(is_missing).collect();
+                let dots: Vec<Dot> = (0..3)
+                    .map(actor)
+                    .chain([Actor::of_log(1)])
+                    .flat_map(events)
+                    .filter(is_missing)
+                    .collect();
                 dots.first()?;
                 ReplicaItem { dots, ..ReplicaItem::of_state(key(), self.object(other)) }
             }
@@ -173,6 +190,13 @@ impl Cluster {
     }
 }
 
+fn mint(replica: &mut Partition, stored: Object, write: Write) -> Option<Record> {
+    match replica.mint(stored, write, 0).effect {
+        WriteEffect::Change(record) => Some(*record),
+        WriteEffect::Nothing(_, marked) => marked.map(|record| *record),
+    }
+}
+
 fn edit_parts(replica: &mut Partition, stored: &Object, step: Step) -> Option<Record> {
     let record = replica.rewrite((key(), stored), |entries, next_dot| {
         let mut part = |tag, expiry_ms| Entry {
@@ -236,6 +260,11 @@ fn every_short_history_with_expiries_is_lawful() {
 #[test]
 fn every_short_history_of_a_convergent_value_is_lawful() {
     check_short_histories(PARTS);
+}
+
+#[test]
+fn every_short_history_with_an_open_round_is_lawful() {
+    check_short_histories(ROUNDS);
 }
 
 fn check_long_histories(steps: &[Step]) {
