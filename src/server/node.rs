@@ -285,7 +285,7 @@ impl Node {
             let mut core = Shard::new(config);
             core.set_loss_fingerprint(found.damage.fingerprint());
             core.set_segment_bytes(self.shared.config.segment_bytes);
-            core.set_content_check_pause_ms(Some(peerage_core::limits::CONTENT_CHECK_PAUSE_MS));
+            core.set_content_check_pause_ms(Some(limits::CONTENT_CHECK_PAUSE_MS));
             core.set_redirect(extras.redirect);
             core.set_page_bytes(extras.page_bytes);
             core.set_keyspace_events(extras.keyspace_events);

@@ -38,12 +38,15 @@ impl Overwrite {
         if loser.dot.actor.is_log() {
             return self != Self::None && !winner.dot.actor.is_log();
         }
+        // A copy without its payload keeps only its name.
+        let has_same_name = || {
+            winner.payload.is_empty() != loser.payload.is_empty()
+                && winner.name().is_some_and(|name| loser.name() == Some(name))
+        };
         self == Self::AllValues
             && !loser.is_part()
             && !winner.is_copy_of(loser)
-            // A copy without its payload keeps only its name.
-            && !(winner.payload.is_empty() != loser.payload.is_empty()
-                && winner.name().is_some_and(|name| loser.name() == Some(name)))
+            && !has_same_name()
             && !planted(ExtraBug::LoserOutlivesExpiry)
     }
 }

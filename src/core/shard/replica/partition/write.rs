@@ -341,8 +341,8 @@ impl Partition {
         // A value that is already expired leaves only its dot behind.
         let register = |payload| Entry { expiry_ms, rid, ..Entry::register(dot, hlc, payload) };
         let mut entry = value.map(register).filter(|entry| !entry.is_expired(unix_ms));
-        if !keeps_losers {
-            entry.iter_mut().for_each(|entry| entry.mark_as(overwrite));
+        if let Some(entry) = entry.as_mut().filter(|_| !keeps_losers) {
+            entry.mark_as(overwrite);
         }
         entry.iter_mut().zip(write.origin).for_each(|(entry, origin)| entry.set_origin(origin));
         let by_token = matches!(&seen, Seen::Upto(known) if !known.is_empty());
