@@ -137,16 +137,21 @@ impl VersionVector {
         self.add_retry_marker(name);
     }
 
+    /// Whether any marker names a request, and not a round.
+    fn has_names(&self) -> bool {
+        self.retry_markers().any(|marker| !marker.is_round_marker())
+    }
+
     /// Whether `entry` is an attempt of a request that was retried.
     pub(crate) fn marks(&self, entry: &Entry) -> bool {
-        self.has_retry_markers() && entry.name().is_some_and(|name| self.get(name) != 0)
+        self.has_names() && entry.name().is_some_and(|name| self.get(name) != 0)
     }
 
     /// Whether `entry` is an attempt of a request whose value was deleted, or was written by a
     /// round of the log that a delete has overtaken.
     pub fn deletes(&self, entry: &Entry) -> bool {
         self.has_retry_markers()
-            && (entry.name().is_some_and(|name| self.get(name) == DELETED)
+            && (self.has_names() && entry.name().is_some_and(|name| self.get(name) == DELETED)
                 || self.deletes_round_of(entry))
     }
 }

@@ -73,6 +73,18 @@ impl Entry {
         (id != 0 && self.dot.actor.is_log()).then_some(RoundId(id))
     }
 
+    /// [`Entry::leave_out_value`], which changes the request id. With `keeps_round`, which needs
+    /// feature level 5, the round moves out of that field first.
+    pub(crate) fn shorten(&mut self, keeps_round: bool) {
+        if keeps_round
+            && !self.is_part()
+            && let Some(round) = self.round()
+        {
+            self.set_round(round);
+        }
+        self.leave_out_value();
+    }
+
     /// Stores the round in place of a request id. A change of expiry needs that field, and uses its
     /// `path`, unless it has an origin there, which keeps it from reviving anything (`renewal.rs`).
     pub(crate) fn set_round(&mut self, RoundId(id): RoundId) {
@@ -169,5 +181,15 @@ mod tests {
     fn the_rounds_of_one_leader_share_a_marker() {
         let join = |all, serial| merge(&all, &deleted(round(1, serial)));
         assert_eq!((1..1_000).fold(Object::default(), join).ctx.len(), 1);
+    }
+
+    #[test]
+    fn a_copy_without_its_value_is_deleted_with_its_round() {
+        for keeps_round in [false, true] {
+            let mut short = value(1, 0, round(1, 5));
+            short.entries[0].shorten(keeps_round);
+            assert_eq!(short.entries[0].path.is_empty(), !keeps_round);
+            assert_eq!(merge(&short, &deleted(round(1, 5))).entries.is_empty(), keeps_round);
+        }
     }
 }

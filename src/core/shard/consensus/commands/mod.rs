@@ -8,6 +8,7 @@ mod deletions;
 mod directory;
 mod pages;
 mod parts;
+mod round_ids;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -24,6 +25,7 @@ pub(super) use deletions::Deletions;
 pub(super) use directory::{OWNERS_MAX, Swept, has_checked, run_sweep};
 pub(super) use pages::{drop_stale_names, read_contents};
 pub(super) use parts::{charge_part, part_of, read_part, write_part};
+pub(super) use round_ids::RoundIds;
 pub(super) use transaction::run as run_transaction;
 pub(super) use workspace::{Room, Workspace};
 

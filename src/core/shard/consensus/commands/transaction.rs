@@ -67,6 +67,9 @@ pub(crate) fn run(
     if !late.is_empty() {
         transaction.keys.extend(late.iter().map(|(key, _)| key.clone()));
         transaction.keys.sort_unstable();
+        if let Some(ids) = &mut workspace.round {
+            ids.begin_command(transaction.keys.iter());
+        }
         late.into_iter()
             .filter_map(|(key, read)| Some((key, read?)))
             .for_each(|(key, read)| workspace.insert(key, read));

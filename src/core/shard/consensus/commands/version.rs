@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::Workspace;
 use crate::api::{Command, Condition, Fault, Mode};
-use crate::causality::{CausalContext, Dot, Object};
+use crate::causality::{CausalContext, Dot, Object, VersionVector};
 use crate::cluster::LayoutExt;
 use crate::hash::Key;
 use crate::time::Hlc;
@@ -58,6 +58,7 @@ impl<'a> Expected<'a> {
             });
         let mut object = keeps_siblings.then(|| workspace.object(self.key).clone())?;
         object.hide_expired(workspace.unix_ms);
+        object.delete_attempts(|entry| self.context.covers(entry), &VersionVector::new());
         object.entries.retain(|entry| !self.context.covers(entry));
         (!object.entries.is_empty()).then_some(object)
     }

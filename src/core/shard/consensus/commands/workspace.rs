@@ -16,10 +16,11 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::deletions::Deletions;
+use super::round_ids::RoundIds;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Head;
 use crate::api::{Fault, collection};
-use crate::causality::{Dot, Entry, Object, Overwrite, RoundId, VersionVector, backdated};
+use crate::causality::{Dot, Entry, Object, Overwrite, VersionVector, backdated};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId, fold};
 use crate::limits::COLLECTION_PAGE_BYTES;
@@ -83,7 +84,7 @@ pub(crate) struct Workspace {
     /// The keys that it sets without looking at them, sorted. Those rank like plain writes.
     pub(crate) blind: Vec<Bytes>,
     /// The round that values name (`causality/rounds.rs`).
-    pub(crate) round: Option<RoundId>,
+    pub(crate) round: Option<RoundIds>,
     pub(crate) deletions: Deletions,
     /// The keyspace events of the current command; `None` if they are not wanted.
     pub(crate) key_events: Option<Vec<KeyEvent>>,
@@ -311,9 +312,6 @@ impl Workspace {
         {
             entry.mark_as(Overwrite::AllValues);
         }
-        if let Some(round) = self.round.filter(|_| !key.bucket.is_internal()) {
-            entry.set_round(round);
-        }
         let entry = Some(entry).filter(|entry| !entry.is_expired(self.unix_ms));
         self.adds |= entry.is_some();
         self.bytes += key.bytes.len() + entry.as_ref().map_or(0, |entry| entry.payload.len());
@@ -354,7 +352,13 @@ impl Workspace {
         self.written.into_iter().map(item).collect()
     }
 
-    fn replace(&mut self, key: &Key, entry: Option<Entry>) -> Dot {
+    fn replace(&mut self, key: &Key, mut entry: Option<Entry>) -> Dot {
+        if let Some(ids) = self.round.as_mut().filter(|_| !key.bucket.is_internal()) {
+            let round = ids.on_write(key);
+            if let Some(entry) = &mut entry {
+                entry.set_round(round);
+            }
+        }
         if entry.is_none() && !key.bucket.is_internal() && self.value(key).is_some() {
             self.deletions.record(Dot { seq: self.last.seq + 1, ..self.last }, key.token);
         }

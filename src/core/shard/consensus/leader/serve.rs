@@ -170,10 +170,10 @@ impl Leader {
         let may_pause = check.read_serial().is_some() && round.is_worth_pausing(env);
         let snapshot =
             if may_pause { round.snapshot.clone() } else { std::mem::take(&mut round.snapshot) };
-        let id = check.round_id(env, &self.proposer, &snapshot);
+        let ids = check.round_ids(env, &self.proposer, &snapshot);
         let read = (snapshot, matches!(check, Check::Offer));
         let state = (term.room(env), std::mem::take(&mut self.deletions));
-        let mut evaluation = Evaluation::new(env, replica, (head, id), read, state);
+        let mut evaluation = Evaluation::new(env, replica, (head, ids), read, state);
         let pending = round.run(env, (&mut evaluation, &check), &mut self.requests, term);
         self.requests.on_pages_written(evaluation.seal_pages(env));
         self.deletions = evaluation.end_requests(env);

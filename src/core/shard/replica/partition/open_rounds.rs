@@ -42,25 +42,20 @@ impl OpenRounds {
         }
         let position = (append.ballot, append.head.id.index + 1);
         let id = append.ballot.round_id(*serial);
-        // A second read names only some keys, but gives its id to the whole round.
+        // A second read names only some keys, but a command may pass its id on to the others.
         let reads = self.0.iter_mut().filter(|it| it.position == position && it.last.is_none());
         for (_, earlier) in reads.flat_map(|it| &mut it.keys) {
             *earlier = id.max(*earlier);
         }
-        let keys = keys.iter().map(|(key, _)| (key.token, id)).collect();
-        self.insert(Round { position, last: None, keys });
+        self.insert(position, None, keys.iter().map(|(key, _)| (key.token, id)));
     }
 
     pub(crate) fn on_entry(&mut self, ballot: Ballot, LogEntry { head, items, .. }: &LogEntry) {
-        let mut keys = SmallVec::new();
-        for item in items {
-            for value in item.object.entries.iter().filter(|it| item.dots.last() == Some(&it.dot)) {
-                if let Some(id) = value.round() {
-                    keys.push((item.key.token, id));
-                }
-            }
-        }
-        self.insert(Round { position: (ballot, head.id.index), last: Some(head.last), keys });
+        let keys = items.iter().filter_map(|item| {
+            let value = item.object.entries.iter().find(|it| item.dots.last() == Some(&it.dot))?;
+            Some((item.key.token, value.round()?))
+        });
+        self.insert((ballot, head.id.index), Some(head.last), keys);
     }
 
     /// Adds a pending marker for each round that may write a key.
@@ -76,8 +71,17 @@ impl OpenRounds {
         self.0.iter().flat_map(|it| &it.keys).filter(move |it| it.0 == token).map(|it| it.1)
     }
 
-    fn insert(&mut self, round: Round) {
-        if round.keys.is_empty() || self.0.iter().any(|it| it.keys == round.keys) {
+    fn insert(
+        &mut self,
+        position: (Ballot, u64),
+        last: Option<Dot>,
+        keys: impl Iterator<Item = (Token, RoundId)> + Clone,
+    ) {
+        if self.0.iter().any(|it| keys.clone().eq(it.keys.iter().copied())) {
+            return;
+        }
+        let round = Round { position, last, keys: keys.collect() };
+        if round.keys.is_empty() {
             return;
         }
         self.0.insert(self.0.partition_point(|it| it.position <= round.position), round);

@@ -71,8 +71,11 @@ impl RetryMarkers {
             let mut stage = Stage::New;
             if marker.is_round_marker() {
                 stage = Stage::Open(self.barrier.0);
-                let replaced = (token, Dot { seq: 0, ..marker })..(token, marker);
-                self.markers.extract_if(replaced, |_, _| true).for_each(drop);
+                // A settled marker that is stored again needs another collection.
+                let upto = (token, Dot { seq: 0, ..marker })..=(token, marker);
+                self.markers
+                    .extract_if(upto, |it, old| it.1 != marker || matches!(old, Stage::Settled(_)))
+                    .for_each(drop);
             }
             if self.markers.len() < RETRY_MARKERS_WATCHED_MAX {
                 self.markers.entry((token, marker)).or_insert(stage);
@@ -243,6 +246,9 @@ mod tests {
             retries.end_barrier(number, has_succeeded);
         }
         assert!(settles(&mut retries));
+        let settled: VersionVector = retries.of(Token(1)).collect();
+        retries.watch(Token(1), &settled);
+        assert!(retries.needs_barrier(), "it was stored again");
     }
 
     #[test]

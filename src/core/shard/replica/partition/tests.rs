@@ -310,3 +310,15 @@ fn a_write_keeps_the_context_that_a_key_comparison_established() {
     let minted = leader.mint(Object::default(), write("new", Expiry::Never), 0);
     assert!(stored(&minted).ctx.covers(seen_elsewhere));
 }
+
+#[test]
+fn a_delete_with_a_context_spares_an_open_round_where_siblings_are_kept() {
+    let (mut leader, round) = (ready(7), crate::causality::RoundId::new([1; 3], 1));
+    let set = leader.mint(Object::default(), write("v", Expiry::After(50)), 0);
+    let mut held = stored(&set);
+    held.ctx.raise_to(round.pending_marker());
+    let seen = Seen::from(set.context(&leader));
+    let delete = Write { value: None, seen, keeps_losers: true, ..write("", Expiry::Never) };
+    let left = stored(&leader.mint(held, delete, 0));
+    assert!(left.entries.is_empty() && !left.ctx.covers(round.deleting_marker()));
+}

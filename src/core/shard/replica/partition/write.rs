@@ -346,7 +346,8 @@ impl Partition {
         }
         entry.iter_mut().zip(write.origin).for_each(|(entry, origin)| entry.set_origin(origin));
         let by_token = matches!(&seen, Seen::Upto(known) if !known.is_empty());
-        if (entry.is_none() || expiry_ms != 0) && !is_repeated {
+        let deletes_unseen = entry.is_none() && !(write.keeps_losers && seen.vector().is_some());
+        if (deletes_unseen || expiry_ms != 0 && !keeps_losers) && !is_repeated {
             self.outlast_open_rounds((key.token, &mut held), &seen, entry.is_none());
         }
         let attempts = (entry.is_none() && !is_repeated)

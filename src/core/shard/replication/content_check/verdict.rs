@@ -5,7 +5,7 @@
 //!
 //! * A version stays unless most copies lack it. A tie keeps it, because a value that returns can
 //!   be deleted again, and a lost one is gone.
-//! * One copy is enough to remove a version if its context shows a cause: a retry marker, or an
+//! * One copy is enough to remove a version if its context shows a cause: a marker for it, or an
 //!   event that is in no clock. Losing a record adds nothing to a context.
 //! * Of different contents under one dot, the most frequent wins. In a tie each replica keeps its
 //!   own, since either may be the only right one.
@@ -15,7 +15,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::causality::{Dot, Entry, Object, PartitionClock};
+use crate::causality::{Dot, Entry, Object, PartitionClock, VersionVector};
 use crate::planted::{ExtraBug, planted};
 
 /// The object that must replace the first of the filled `copies`, if that one is wrong. `clock` has
@@ -43,9 +43,14 @@ pub(super) fn corrected(copies: &[Object], clock: &PartitionClock) -> Option<Obj
 fn elected<'a>(copies: &'a [Object], dot: Dot, clock: &PartitionClock) -> Option<&'a Entry> {
     let held = || copies.iter().filter_map(|copy| version(copy, dot));
     let lacking = || copies.iter().filter(|copy| version(copy, dot).is_none());
+    let concerns_version = |marker: Dot| {
+        let ctx: VersionVector = [marker].into_iter().collect();
+        held().any(|entry| ctx.deletes(entry) || ctx.marks(entry))
+    };
     let is_cause = |(actor, seq)| {
         let event = Dot { actor, seq };
         !clock.contains(event)
+            && (!event.is_retry_marker() || concerns_version(event))
             && !copies.iter().any(|copy| copy.ctx.covers(event) && version(copy, dot).is_some())
     };
     let has_cause =
@@ -123,5 +128,16 @@ mod tests {
         assert_eq!(verdict([&purged, &held, &held]), None);
         assert_eq!(verdict([&held, &purged, &purged]), None);
         assert_eq!(verdict([&stale, &held, &held]), Some(held));
+    }
+
+    #[test]
+    fn only_a_marker_for_the_version_explains_its_absence() {
+        let (mut lacking, mut held) = (copy(&[]), copy(&[(2, "new")]));
+        held.entries[0].rid = 7;
+        lacking.ctx.raise_to(crate::causality::RoundId::new([1; 3], 1).pending_marker());
+        lacking.ctx.add_retry_marker(Actor::of_attempts(8, b"new"));
+        assert_eq!(verdict([&held, &held, &lacking]), None);
+        lacking.ctx.add_retry_marker(Actor::of_attempts(7, b"new"));
+        assert_eq!(verdict([&held, &held, &lacking]), Some(lacking));
     }
 }

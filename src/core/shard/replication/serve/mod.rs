@@ -280,7 +280,7 @@ pub(crate) fn read_local(
         return Local::Answer(ReadAnswer::Object(stored), depends_on);
     }
     if full_up_to == 0 {
-        stored.entries.iter_mut().for_each(Entry::leave_out_value);
+        stored.entries.iter_mut().for_each(|entry| entry.shorten(cx.view.has_level_5()));
     }
     let bytes: usize = stored.entries.iter().map(Entry::bytes).sum();
     let answer = if full_up_to == 0 || u32::try_from(bytes).is_ok_and(|it| it <= full_up_to) {

@@ -349,9 +349,9 @@ impl Pages {
                 Some((key, Lookup::Found(stored))) => {
                     let owned = cx.partitions.owned(page.partition).expect("it stays owned");
                     let wanted = page.filter.takes(&key, &stored);
-                    Prefetched::Read(
-                        wanted.then(|| (key, page.filter.prepare(owned, token, stored))),
-                    )
+                    Prefetched::Read(wanted.then(|| {
+                        (key, page.filter.prepare(owned, token, stored, cx.view.has_level_5()))
+                    }))
                 }
                 Some((_, Lookup::Absent)) => Prefetched::Read(None),
                 Some((_, Lookup::Unknown)) => on_corrupt_record(cx, page, token)?,
@@ -465,7 +465,7 @@ impl Filter {
 
     /// Prepares an object for sending. It is filled, except in a comparison, whose receiver has the
     /// clock.
-    fn prepare(&self, owned: &Partition, token: Token, stored: Object) -> Object {
+    fn prepare(&self, owned: &Partition, token: Token, stored: Object, has_rounds: bool) -> Object {
         let is_listed = self.compares() && (!self.scan.values || self.digests);
         let mut object = if is_listed { stored } else { owned.filled(token, stored) };
         if self.of == PageOf::Remains && owned.has_lost_context(token) {
@@ -474,7 +474,7 @@ impl Filter {
         if self.digests {
             object.entries.iter_mut().for_each(replace_value_by_digest);
         } else if !self.scan.values {
-            object.entries.iter_mut().for_each(Entry::leave_out_value);
+            object.entries.iter_mut().for_each(|it| it.shorten(has_rounds && !self.compares()));
         }
         object
     }

@@ -23,7 +23,7 @@ use super::{
 use crate::api::collection::Kind;
 use crate::api::convergent::Edit;
 use crate::api::{ConvergentWrite, Expiry, Fault, Op, Rejection, Request, RequestId, WriteContext};
-use crate::causality::{Entry, Object};
+use crate::causality::{Entry, Object, Overwrite};
 use crate::hash::{Key, PartitionId};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
@@ -281,13 +281,14 @@ fn prepare(
         None => cx.new_request_id(),
     };
     let (key, value) = take_parts(&mut request.op);
-    let (mut hlc, overwrite) = (cx.timestamp(), cx.view.overwrite(&key));
+    let (mut hlc, expiry) = (cx.timestamp(), request.op.expiry());
+    let overwrite = if expiry == Expiry::Never { Overwrite::None } else { cx.view.overwrite(&key) };
     // A pre-read would have reported another attempt that was acknowledged.
     if !(has_read && cx.view.orders_writes(&key)) {
         hlc = dated(hlc, cx.now.unix_ms, request, stored);
     }
     let (rid, attempt) = (request_id.mark(), request.attempt);
-    let plain = Write::new(key, value, request.op.expiry(), hlc);
+    let plain = Write::new(key, value, expiry, hlc);
     let write = Write { seen, rid, identity, attempt, done, keeps_losers, overwrite, ..plain };
     let Request { left_ms, previous, context, .. } = *request;
     let consistency = Demand::of_write(request);

@@ -118,13 +118,10 @@ pub(crate) fn begin(
     let quorum = Quorum::of_write(cx.view, &request, &place.replica_set)?;
     let token = key.token;
     if let Op::Put { context: WriteContext::Token(bytes), .. }
-    | Op::Delete { context: WriteContext::Token(bytes), .. } = &mut request.op
+    | Op::Delete { context: WriteContext::Token(bytes), .. } = &request.op
     {
-        let context = decode(place.partition, bytes)?;
-        if context.has_unseen {
-            // A leader of an older release would replace all that the vector covers.
-            *bytes = context.only_seen().encode(place.partition).into();
-        }
+        // Only the leader narrows a token. An older release would replace nothing with the result.
+        decode(place.partition, bytes)?;
     }
     quorum.check_writable(cx.view, place.partition)?;
     let mut refusal = None;

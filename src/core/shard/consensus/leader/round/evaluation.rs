@@ -8,7 +8,7 @@ use super::majority_read::Snapshot;
 use super::snapshot_requests;
 use crate::api::transaction::Wait;
 use crate::api::{Command, Fault, Reply, Transaction};
-use crate::causality::{NodeId, Object, RoundId, reconcile};
+use crate::causality::{NodeId, Object, reconcile};
 use crate::hash::Key;
 use crate::limits::{BATCH_KEYS_MAX, LOG_SLOT_BYTES, TURN_STEPS};
 use crate::marks::sometimes;
@@ -51,7 +51,7 @@ impl<'a> Evaluation<'a> {
     pub(crate) fn new(
         env: &mut Env<'_, '_>,
         replica: &'a Replica,
-        (head, round): (Head, Option<RoundId>),
+        (head, round): (Head, Option<commands::RoundIds>),
         (mut snapshot, is_offer): (Snapshot, bool),
         (room, deletions): (Room, Deletions),
     ) -> Self {
@@ -113,6 +113,9 @@ impl<'a> Evaluation<'a> {
         corrupt: &BTreeSet<Key>,
         blocked: &mut BlockedClients,
     ) -> Result<Option<Reply>, Fault> {
+        if let Some(ids) = &mut self.workspace.round {
+            ids.begin_command(job.task.keys());
+        }
         let listing = self.snapshot.listing.take();
         if let Some(reply) = self.results.replay(job)
             && !planted(Bug::LogResultForgotten)
@@ -173,10 +176,8 @@ impl<'a> Evaluation<'a> {
         if !is_blind {
             self.seen.extend(command.keys().filter(|key| !self.workspace.is_written(key)).cloned());
         }
-        if !job.has_session
-            && let Reply::BatchWritten { events, .. } = &mut reply
-        {
-            *events = Vec::new();
+        if !job.has_session {
+            drop_events(&mut reply);
         }
         self.results.remember(job, &reply);
         Ok(Some(reply))
@@ -348,4 +349,10 @@ fn wake_if_blocked(blocked: &mut BlockedClients, (node, task): (NodeId, &Task), 
 /// Whether a blocking command has found nothing.
 fn is_blocked(reply: &Reply) -> bool {
     matches!(Evaluated::in_reply(reply).map(|it| &it.value), Some(Value::Blocked(..)))
+}
+
+fn drop_events(reply: &mut Reply) {
+    if let Reply::BatchWritten { events, .. } = reply {
+        *events = Vec::new();
+    }
 }

@@ -39,8 +39,8 @@ pub(crate) struct Snapshot {
     pub(crate) unsettled: BTreeSet<Key>,
     /// The result of the second read, for the keys that had one.
     pub(crate) later: BTreeMap<Key, Object>,
-    /// Whether commands see a winner that may be newer than the last read's broadcast.
-    pub(crate) has_late_versions: bool,
+    /// Keys whose winner may be newer than the last read's broadcast.
+    pub(crate) late: BTreeSet<Key>,
     /// The keys of a bucket before the round, if its first request needs them.
     pub(crate) listing: Option<Arc<Listing>>,
 }
@@ -50,6 +50,8 @@ pub(crate) struct Snapshot {
 pub(crate) struct MajorityRead {
     /// The first broadcast that carries the read.
     pub(crate) serial: u64,
+    /// The same for the round's first read.
+    pub(super) first_serial: u64,
     began: Mono,
     keys: ReadSet,
     /// The leader, if the snapshot holds its answer already, as in the first read.
@@ -103,7 +105,7 @@ impl MajorityRead {
         let keys = objects.map(|(key, object)| (key.clone(), object.dots().collect())).collect();
         proposer.send_to_all(now);
         let (serial, answers) = (proposer.next_serial(), BTreeMap::new());
-        Self { serial, began: now, keys: Arc::new(keys), included, answers }
+        Self { serial, first_serial: serial, began: now, keys: Arc::new(keys), included, answers }
     }
 
     /// The read, unless `node` has answered it.
@@ -191,7 +193,7 @@ impl MajorityRead {
         }
         sometimes!("the leader of a log read a key a second time");
         let objects = changed.iter().map(|key| (key, &snapshot.objects[key]));
-        *self = Self::ask(env.now(), proposer, objects, None);
+        *self = Self { first_serial: self.serial, ..Self::ask(env.now(), proposer, objects, None) };
         false
     }
 
@@ -234,7 +236,7 @@ impl MajorityRead {
                 if env.cx.view.orders_writes(key) {
                     changed.push(key.clone());
                 } else {
-                    snapshot.has_late_versions = true;
+                    snapshot.late.insert(key.clone());
                 }
             }
             *own = merged;

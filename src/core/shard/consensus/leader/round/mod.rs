@@ -15,16 +15,15 @@ mod local_read;
 mod majority_read;
 mod snapshot_requests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::offer::Offer;
 use super::proposer::{Proposer, Term};
 use super::replies::PendingReply;
 use super::requests::{Requests, Waiter};
-use crate::causality::RoundId;
 use crate::hash::Key;
 use crate::marks::sometimes;
-use crate::shard::consensus::commands;
+use crate::shard::consensus::commands::{self, RoundIds};
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::consensus::{Done, EntryId, Job, Task};
 pub(super) use evaluation::Evaluation;
@@ -212,23 +211,28 @@ impl Round {
 }
 
 impl Check {
-    /// The id that the round's values get, if plain writes can bypass it. It is that of the read,
-    /// unless the answers show a write that may follow a delete which knows that id.
-    pub(super) fn round_id(
+    /// The ids that the round's values get, if plain writes can bypass it.
+    pub(super) fn round_ids(
         &self,
         env: &Env<'_, '_>,
         proposer: &Proposer,
         snapshot: &Snapshot,
-    ) -> Option<RoundId> {
+    ) -> Option<RoundIds> {
         if matches!(self, Self::Unneeded) || !env.names_rounds() {
             return None;
         }
-        let ballot = proposer.term.ballot;
-        let of_read = self.read_serial().map(|serial| ballot.round_id(serial)).filter(|id| {
-            !snapshot.has_late_versions
-                && !snapshot.objects.values().any(|it| it.ctx.covers(id.deleting_marker()))
-        });
-        Some(of_read.unwrap_or_else(|| ballot.round_id(proposer.next_serial())))
+        let (ballot, next) = (proposer.term.ballot, proposer.next_serial());
+        let mut late = BTreeMap::new();
+        let Self::Majority(read) = self else { return Some(RoundIds::new(ballot, next, late)) };
+        for (key, object) in &snapshot.objects {
+            let is_deleted = |serial| object.ctx.covers(ballot.round_id(serial).deleting_marker());
+            if snapshot.late.contains(key) || is_deleted(read.serial) {
+                late.insert(key.clone(), next);
+            } else if snapshot.later.contains_key(key) || is_deleted(read.first_serial) {
+                late.insert(key.clone(), read.serial);
+            }
+        }
+        Some(RoundIds::new(ballot, read.first_serial, late))
     }
 
     pub(super) fn read_serial(&self) -> Option<u64> {
