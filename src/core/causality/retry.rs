@@ -10,11 +10,12 @@
 //! `DELETED`. Markers are thus joined, stored and sent like any context entry, and no clock ever
 //! covers one. `partition/retry_markers.rs` describes their garbage collection.
 //!
-//! Only deletes and the log flag markers. If every write did, two requests applied in opposite
-//! orders on two replicas would remove each other and leave nothing. But an object with a marker
-//! and no value of that name has replaced the request too. It drops the attempts that rank below
-//! one of its values, so the highest value always stays. Of two requests that may have replaced
-//! each other, the higher one stays too. The scheme is original to Peerage.
+//! Only deletes, the log and a write whose context names the request flag markers. If every write
+//! did, two requests applied in opposite orders on two replicas would remove each other and leave
+//! nothing. But an object with a marker and no value of that name has replaced the request too. It
+//! drops the attempts that rank below one of its values, so the highest value always stays. Of two
+//! requests that may have replaced each other, the higher one stays too. The scheme is original to
+//! Peerage.
 //!
 //! Retry markers do not cover these cases:
 //!
@@ -140,6 +141,14 @@ impl VersionVector {
     /// Whether any marker names a request, and not a round.
     fn has_names(&self) -> bool {
         self.retry_markers().any(|marker| !marker.is_round_marker())
+    }
+
+    /// Marks the request `name` as deleted, unless the marker limit is reached.
+    pub(crate) fn flag_retry_marker(&mut self, name: Actor) {
+        self.add_retry_marker(name);
+        if self.get(name) == RETRIED {
+            self.raise(name, DELETED);
+        }
     }
 
     /// Whether `entry` is an attempt of a request that was retried.

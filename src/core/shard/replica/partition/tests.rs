@@ -3,8 +3,9 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::api::{Attempt, Expiry};
+use crate::api::{Attempt, Expiry, RequestId};
 use crate::causality::{NodeId, NodeTag, Overwrite};
+use crate::shard::replica::WriteIdentity;
 use crate::time::Hlc;
 
 /// A read repaired a replica whose record was corrupt. The replica filled the empty object with its
@@ -321,4 +322,23 @@ fn a_delete_with_a_context_spares_an_open_round_where_siblings_are_kept() {
     let delete = Write { value: None, seen, keeps_losers: true, ..write("", Expiry::Never) };
     let left = stored(&leader.mint(held, delete, 0));
     assert!(left.entries.is_empty() && !left.ctx.covers(round.deleting_marker()));
+}
+
+#[test]
+fn the_context_of_a_retried_write_also_replaces_an_attempt_that_is_applied_later() {
+    let (mut leader, mut paused) = (ready(7), ready(8));
+    leader.dot_log.others = 1;
+    let identity = WriteIdentity { id: RequestId(5), fingerprint: 1, in_logged_batch: false };
+    let first = Write { rid: 5, identity: Some(identity), ..write("first", Expiry::Never) };
+    let retry =
+        leader.mint(Object::default(), Write { attempt: Attempt::Again, ..first.clone() }, 0);
+    let second = Write {
+        seen: retry.context(&leader).into(),
+        hlc: Hlc(2),
+        ..write("second", Expiry::Never)
+    };
+    let held = stored(&leader.mint(stored(&retry), second, 0));
+    let late = paused.mint(Object::default(), Write { hlc: Hlc(3), ..first }, 0);
+    let merged = leader.absorb(Some(held.clone()), replicated(&paused, &late), false);
+    assert_eq!(merged.expect("its dot is new").object.entries, held.entries);
 }

@@ -134,7 +134,7 @@ impl Minted {
             context.dots.push(self.dot);
         }
         if let Some(own) = own
-            && (object.ctx.marks(own) || others.any(|other| other.rid == own.rid))
+            && (object.ctx.marks(own) || others.next().is_some() && !own.is_part())
             && let Some(name) = own.name()
         {
             context.vector.raise(name, object.ctx.get(name));
@@ -184,6 +184,18 @@ impl Write {
             .as_ref()
             .filter(|_| self.rid != 0)
             .map(|value| Actor::of_attempts(self.rid, value))
+    }
+
+    /// Flags the marker of the retried request that the writer's token names, so that even an
+    /// attempt with a later timestamp goes. The token shows which of the two requests came first.
+    fn flag_seen_request(&self, ctx: &mut VersionVector, of_token: &VersionVector) {
+        if let Seen::Context(context) = &self.seen
+            && let Some(name) = context.attempts
+            && of_token.get(name) != 0
+            && self.name() != Some(name)
+        {
+            ctx.flag_retry_marker(name);
+        }
     }
 
     fn deletes_named_siblings(&self) -> bool {
@@ -274,7 +286,7 @@ impl Seen {
         }
     }
 
-    /// Removes and returns the retry markers of a context token. Only deletes use them.
+    /// Removes and returns the retry markers of a context token.
     fn take_retry_markers(&mut self) -> VersionVector {
         let known = match self {
             Self::Upto(known) => known,
@@ -327,6 +339,7 @@ impl Partition {
         self.retries.strip(write.key.token, &mut held.ctx);
         self.add_retry_marker(&mut held, &write, || write.name());
         let of_token = write.seen.take_retry_markers();
+        write.flag_seen_request(&mut held.ctx, &of_token);
         let dot = self.next_dot();
         let shown = held.live_winner(unix_ms);
         let existed = shown.is_some() || write.deletes_named_siblings();
