@@ -19,8 +19,8 @@
 //!
 //! Retry markers do not cover these cases:
 //!
-//! * A plain overwrite never removes an attempt with a later timestamp than its own. That takes a
-//!   wrong clock on the replica that was cut off.
+//! * A plain overwrite that was itself retried, or did not know of the retry, may not remove an
+//!   attempt with a later timestamp than its own. That takes a wrong clock or a paused replica.
 //! * A key holds a limited number of markers. The first attempt of any further retry **can outlive
 //!   a delete**.
 //! * So can a write that had no acknowledged attempt before the delete began, or that the client
@@ -197,9 +197,13 @@ impl Object {
                 || !other.supersedes(it.dot)
                     && (it.dot.actor.is_log() || it.rid == renamed(attempt.rid))
         };
+        // A paused node dates its attempt too late. Rank matters only if it may have replaced ours.
+        let is_untouched =
+            |it: &Entry| !other.supersedes(it.dot) && !other.ctx.marks(it) && !self.ctx.marks(it);
+        let is_one_sided = || self.ctx.get(name) != 0 && self.entries.iter().all(is_untouched);
         knew_it
             && !self.entries.iter().any(|it| is_attempt(&it))
-            && (self.entries.is_empty() || self.entries.iter().any(is_successor))
+            && (self.entries.is_empty() || self.entries.iter().any(is_successor) || is_one_sided())
             && !planted(ExtraBug::FirstAttemptSurvives)
     }
 
@@ -297,6 +301,21 @@ mod tests {
         };
         let entries = vec![copy(2, 7), copy(3, first.renewed_fingerprint(&first.entries[0]))];
         assert_eq!(Object { entries, ..Object::default() }.visible().len(), 1);
+    }
+
+    #[test]
+    fn an_overwrite_removes_an_attempt_that_a_paused_node_dates_later() {
+        let [n1, n2] = [1, 2].map(|tag| tag << 32);
+        let retry = retried(&Object::default(), n1, 7, "old");
+        let dot = Dot { actor: Actor(n1), seq: 9 };
+        let new = Entry::register(dot, Hlc(100), Bytes::from_static(b"new"));
+        let overwritten = put(retry.clone(), dot, &retry.cover(), Some(new)).object;
+        let mut late = retried(&Object::default(), n2, 7, "old");
+        late.ctx.drop_retry_markers(|_| true);
+        for entry in &mut late.entries {
+            entry.hlc = Hlc(200);
+        }
+        assert_eq!(reconcile(&late, &overwritten).entries, overwritten.entries);
     }
 
     #[test]
