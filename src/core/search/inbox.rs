@@ -105,12 +105,14 @@ impl Document {
         let mut values: Vec<(Bytes, u64)> = Vec::with_capacity(entries.len());
         for entry in entries.iter().filter(|entry| !entry.is_metadata()) {
             let text = searchable(entry);
+            let until_ms =
+                merged.as_ref().map_or_else(|| object.expiry_ms_of(entry), |it| it.expiry_ms);
             match values.iter_mut().find(|(value, _)| *value == text) {
                 // Equal siblings are one document, which lives as long as any of them.
                 Some((_, 0)) => {}
-                Some((_, expiry_ms)) if entry.expiry_ms == 0 => *expiry_ms = 0,
-                Some((_, expiry_ms)) => *expiry_ms = entry.expiry_ms.max(*expiry_ms),
-                None => values.push((text, entry.expiry_ms)),
+                Some((_, expiry_ms)) if until_ms == 0 => *expiry_ms = 0,
+                Some((_, expiry_ms)) => *expiry_ms = until_ms.max(*expiry_ms),
+                None => values.push((text, until_ms)),
             }
         }
         let has_head = entries.iter().any(|entry| Head::of(entry).is_some());
@@ -245,5 +247,24 @@ impl Inbox {
     /// The position of the next item.
     fn end(&self) -> usize {
         self.taken + self.feed.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::causality::{Actor, Dot, Entry, NodeTag, Overwrite};
+    use crate::time::Hlc;
+
+    #[test]
+    fn a_loser_expires_with_its_winner() {
+        let dot = |seq| Dot { actor: Actor::new(NodeTag(1), 1), seq };
+        let loser = Entry::register(dot(1), Hlc(1), Bytes::from("old"));
+        let mut winner = Entry::register(dot(2), Hlc(2), Bytes::from("new"));
+        winner.expiry_ms = 100;
+        winner.mark_as(Overwrite::AllValues);
+        let object = Object { entries: vec![loser, winner], ..Object::default() };
+        let document = Document::new(Key::new(BucketId(0), Bytes::from("k")), &object);
+        assert_eq!(document.values, [(Bytes::from("old"), 100), (Bytes::from("new"), 100)]);
     }
 }
