@@ -13,9 +13,9 @@
 //! Only deletes, the log and a write whose context names the request flag markers. If every write
 //! did, two requests applied in opposite orders on two replicas would remove each other and leave
 //! nothing. But an object with a marker and no value of that name has replaced the request too. It
-//! drops the attempts that rank below one of its values, so the highest value always stays. Of two
-//! requests that may have replaced each other, the higher one stays too. The scheme is original to
-//! Peerage.
+//! drops the attempts that rank below one of its values, or that cannot have replaced any of them.
+//! Of two requests that may have replaced each other, the higher one stays. The scheme is original
+//! to Peerage.
 //!
 //! Retry markers do not cover these cases:
 //!
@@ -187,19 +187,15 @@ impl Object {
                     .any(|it| self.supersedes(it.dot));
         // Two replicas may have applied `attempt` and a lower request in opposite orders. A higher
         // value here may then be concurrent, so its rank does not show that it replaced `attempt`.
-        let may_be_mutual = |it: &Entry| {
-            it.rank() < attempt.rank()
-                && other.ctx.marks(it)
-                && other.entries.iter().all(|theirs| theirs.rid != it.rid)
-        };
+        let is_retried = |it: &Entry| self.ctx.marks(it) || other.ctx.marks(it);
+        let may_be_mutual = |it: &Entry| it.rank() < attempt.rank() && is_retried(it);
         let is_successor = |it: &Entry| {
             it.rank() > attempt.rank() && !self.entries.iter().any(may_be_mutual)
                 || !other.supersedes(it.dot)
                     && (it.dot.actor.is_log() || it.rid == renamed(attempt.rid))
         };
         // A paused node dates its attempt too late. Rank matters only if it may have replaced ours.
-        let is_untouched =
-            |it: &Entry| !other.supersedes(it.dot) && !other.ctx.marks(it) && !self.ctx.marks(it);
+        let is_untouched = |it: &Entry| !other.supersedes(it.dot) && !is_retried(it);
         let is_one_sided = || self.ctx.get(name) != 0 && self.entries.iter().all(is_untouched);
         knew_it
             && !self.entries.iter().any(|it| is_attempt(&it))
@@ -252,7 +248,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::causality::{put, reconcile};
+    use crate::causality::{merge, put, reconcile};
     use crate::time::Hlc;
 
     /// `held` after `leader` has overwritten it with a retry of the request `rid`.
@@ -316,6 +312,16 @@ mod tests {
             entry.hlc = Hlc(200);
         }
         assert_eq!(reconcile(&late, &overwritten).entries, overwritten.entries);
+    }
+
+    #[test]
+    fn a_concurrent_value_does_not_remove_the_higher_of_two_mutual_requests() {
+        let [n1, n2, n3] = [1, 2, 3].map(|tag| tag << 32);
+        let lower = retried(&retried(&Object::default(), n1, 7, "b"), n1, 8, "c");
+        let higher = retried(&retried(&Object::default(), n2, 8, "c"), n2, 7, "b");
+        let third = merge(&lower, &retried(&Object::default(), n3, 9, "concurrent"));
+        let merged = reconcile(&merge(&lower, &higher), &third);
+        assert!(merged.entries.iter().any(|it| it.payload == "b"));
     }
 
     #[test]
