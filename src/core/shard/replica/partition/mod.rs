@@ -72,6 +72,9 @@ pub(crate) struct Partition {
     actor: Option<Actor>,
     /// The number of the last dot minted under `actor`.
     minted: u64,
+    /// The newest put when events last left the dot log because all other replicas had them. A
+    /// session may forget them only once it is durable: until then, this replica can lose them.
+    settled_at: Seq,
     /// The partition's newest put. It must be durable before the whole clock is reported.
     newest: Seq,
     /// The newest put that adopted other replicas' clocks. It may be the only record of an event.
@@ -252,8 +255,17 @@ impl Partition {
 
     /// Records that the replica at index `member` has exactly this replica's events.
     pub(crate) fn on_equal(&mut self, member: usize) {
-        self.dot_log.learn(member, &self.clock);
+        self.learn(member, &self.clock.clone());
         self.dot_log.mark_complete_for(member);
+    }
+
+    /// Records the clock of the replica at index `member`.
+    pub(crate) fn learn(&mut self, member: usize, theirs: &PartitionClock) {
+        let (before, _) = self.dot_log.usage();
+        self.dot_log.learn(member, theirs);
+        if self.dot_log.usage().0 < before {
+            self.settled_at = self.newest;
+        }
     }
 
     /// The session clocks for a read of `key`, and the put that must be durable before they are
@@ -265,7 +277,7 @@ impl Partition {
             PartitionClock::new()
         };
         if let Some(unsettled) = self.dot_log.unsettled(key, seen) {
-            return (Witness { known, unsettled }, Seq(0));
+            return (Witness { known, unsettled }, self.settled_at);
         }
         // The dot log cannot single out this key's events, so the session takes the whole clock.
         let unsettled = self.clock.clone();

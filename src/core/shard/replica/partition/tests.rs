@@ -120,6 +120,19 @@ fn a_session_remembers_an_event_that_came_before_an_earlier_one() {
 }
 
 #[test]
+fn a_session_forgets_an_event_only_once_it_is_durable_here_too() {
+    let mut replica = ready(7);
+    let replica_set = [1, 2].map(|byte| NodeId([byte; 16]));
+    replica.dot_log = DotLog::new(&replica_set, replica_set[0], 10);
+    let minted = replica.mint(Object::default(), write("v", Expiry::Never), 100);
+    replica.dot_log.track(record(&minted), 0, &mut 10);
+    replica.newest = Seq(5);
+    replica.on_equal(1);
+    let (witness, depends_on) = replica.witness(&Key::plain("other"), replica.clock());
+    assert_eq!((witness.unsettled.events(), depends_on), (0, Seq(5)));
+}
+
+#[test]
 fn a_plain_write_wins_against_a_sibling_that_a_wrong_clock_dated_in_the_future() {
     let mut replica = ready(7);
     let future = Write { hlc: Hlc::from_unix_ms(1 << 40), ..write("future", Expiry::Never) };

@@ -232,12 +232,13 @@ impl AntiEntropy {
             return;
         }
         cx.partitions.begin_round();
-        self.retire_actors(cx);
         cx.partitions.schedule_garbage();
         let has_unpublished = self.publish_digests(cx);
         let different = self.diverged_pairs(cx);
         let has_retry_markers = cx.partitions.iter().any(|owned| owned.retries.wants_round());
         cx.repairs.is_awake = has_unpublished || has_retry_markers || !different.is_empty();
+        // This may be the last round, and its digests may have completed an agreement.
+        self.retire_actors(cx);
         self.measure(cx);
         self.measure_sites(cx);
         cx.repairs.next_round = cx.now.mono.plus_ms(ROUND_MS);
@@ -401,10 +402,14 @@ impl AntiEntropy {
             let replica_set = cx.view.holders(owned.id());
             // Computed lazily: a single-node cluster never needs the count.
             let events = LazyCell::new(|| owned.clock().events());
+            let next = retirement::next_retirement(owned).filter(|_| cx.view.has_level_4());
             for (member, &node) in replica_set.iter().enumerate().filter(|it| Some(*it.1) != me) {
                 let pair = (owned.id(), node);
                 let peer_state = self.pairs.entry(pair).or_default();
+                // They may have been found equal before this start had its actor.
+                let must_agree = next.is_some() && peer_state.agreed_retirement != next;
                 if peer_state.equal != Some(*events)
+                    || must_agree && !peer_state.is_rebuilding
                     || owned.retries.awaits(member)
                     || owned.stability.awaits(member)
                 {
@@ -465,7 +470,11 @@ impl AntiEntropy {
         peer_state.known = owned.clock().events();
         peer_state.equal = Some(peer_state.known);
         peer_state.equal_ms = cx.now.unix_ms;
-        peer_state.agreed_retirement = retirement::next_retirement(owned);
+        let agreed = retirement::next_retirement(owned);
+        if agreed.is_some() && agreed != peer_state.agreed_retirement {
+            cx.repairs.wake(cx.now.mono);
+        }
+        peer_state.agreed_retirement = agreed;
         peer_state.due = None;
         peer_state.is_rebuilding = false;
         peer_state.remote = Remote::default();
@@ -521,7 +530,7 @@ impl AntiEntropy {
         if they_lack == 0 && we_lack == 0 {
             return self.on_equal(cx, pair);
         }
-        owned.dot_log.learn(member, theirs);
+        owned.learn(member, theirs);
         peer_state.equal = None;
         peer_state.known = events.saturating_sub(they_lack);
         let missing = owned.dot_log.missing(theirs, settled);
