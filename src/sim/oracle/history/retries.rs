@@ -6,7 +6,7 @@
 //! return one of the two results (docs/protocols.md#request-ids).
 
 use peerage_core::api::RequestId;
-use peerage_core::causality::Dot;
+use peerage_core::causality::{Dot, Entry};
 use peerage_core::hash::{Key, PartitionId};
 
 use super::{History, Mint, WriteId};
@@ -94,10 +94,17 @@ impl History {
     /// removed. Such a retry writes nothing, and reports the copies of its empty event.
     pub(crate) fn empty_retries(&self, partition: PartitionId, key: &Key, dot: Dot) -> Vec<Dot> {
         let first = self.events.get(&(partition, dot)).filter(|event| event.is_removed);
-        let Some(request) = first.and_then(|event| event.request) else { return Vec::new() };
+        let Some((first, facts)) = first.zip(self.keys.get(key)) else { return Vec::new() };
+        // An id that a coordinator made is not stored, so only its marker shows such a retry.
+        let name = facts.entries.get(&dot).and_then(Entry::name);
+        let is_marked = name.is_some_and(|name| facts.notes.get(name) != 0);
         let is_retry = |other: &Dot| {
-            let event = self.events.get(&(partition, *other));
-            event.is_some_and(|event| event.request == Some(request) && event.value.is_none())
+            self.events.get(&(partition, *other)).is_some_and(|event| {
+                event.request == first.request
+                    && event.value.is_none()
+                    && (first.request.is_some()
+                        || is_marked && event.past.is_empty() && event.at_us > first.at_us)
+            })
         };
         self.events_of(key).into_iter().filter(is_retry).collect()
     }
