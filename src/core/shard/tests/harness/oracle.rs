@@ -8,7 +8,9 @@ use bytes::Bytes;
 use crate::causality::{Actor, ActorExt, Dot, Entry};
 use crate::hash::{Key, PartitionId};
 use crate::limits::LOSERS_MAX;
+use crate::shard::protocol::ReplicaItem;
 use crate::shard::replica::Record;
+use crate::shard::{ACCEPTOR_BUCKET, AcceptedEntry};
 
 /// An event of one partition.
 pub(crate) type Event = (PartitionId, Dot);
@@ -45,6 +47,8 @@ pub(crate) struct Oracle {
     acknowledged: BTreeMap<Key, BTreeMap<Dot, usize>>,
     /// By value, the writes that its context names singly. They stay if the leader cannot get them.
     pub(super) named_singly: BTreeMap<Bytes, Vec<Dot>>,
+    /// The writes that replicas have voted for. One may replace a version that none of them held.
+    voted: Vec<ReplicaItem>,
 }
 
 impl Oracle {
@@ -77,7 +81,9 @@ impl Oracle {
             };
             // A version that another write had already replaced is no loss either.
             let is_harmless = |dot: &Dot| {
-                seen.contains(dot) || is_attempt(*dot) || self.is_replaced(record.partition, *dot)
+                seen.contains(dot)
+                    || is_attempt(*dot)
+                    || self.may_be_replaced(record.partition, *dot)
             };
             let unseen: Vec<Dot> =
                 record.removed.iter().copied().filter(|dot| !is_harmless(dot)).collect();
@@ -95,6 +101,11 @@ impl Oracle {
     /// A write of the log is an event once a replica applies it. It replaces what it covers.
     fn on_log_record(&mut self, record: &Record) {
         let Record { partition, key, object, .. } = record;
+        if key.bucket == ACCEPTOR_BUCKET
+            && let Some(vote) = AcceptedEntry::of(record)
+        {
+            self.voted.extend(vote.items.iter().cloned());
+        }
         for &dot in record.dots.iter().filter(|dot| dot.actor.is_log()) {
             let value = object.entries.iter().find(|it| it.dot == dot).map(|it| it.payload.clone());
             let past = self.closure(*partition, record.removed.iter().copied());
@@ -187,8 +198,9 @@ impl Oracle {
                 // A write that replaces one attempt of a request may be meant to replace the others
                 // too.
                 let attempts = self.events.iter().filter(|(_, other)| other.value == event.value);
-                let replaced =
-                    attempts.map(|((_, dot), _)| *dot).any(|dot| self.is_replaced(partition, dot));
+                let replaced = attempts
+                    .map(|((_, dot), _)| *dot)
+                    .any(|dot| self.may_be_replaced(partition, dot));
                 let twin =
                     siblings.iter().any(|entry| Some(&entry.payload) == event.value.as_ref());
                 assert!(replaced || twin, "{acknowledged} was acknowledged and is lost: {whole}");
@@ -210,7 +222,9 @@ impl Oracle {
         }
         for (value, &(all, live)) in &twins {
             // Retries that became several events count as one; one of them may be known alone.
-            assert!(live < all || shown.contains(*value), "{value:?} is lost; shown: {shown:?}");
+            let may_be_gone =
+                live < all || self.dots_of(value).any(|dot| self.may_be_replaced(partition, dot));
+            assert!(may_be_gone || shown.contains(*value), "{value:?} is lost; shown: {shown:?}");
             assert!(live > 0 || !shown.contains(*value), "{value:?} came back: {shown:?}");
         }
         for value in shown {
@@ -245,6 +259,17 @@ impl Oracle {
 
     fn is_replaced(&self, partition: PartitionId, dot: Dot) -> bool {
         self.events.iter().any(|(event, minted)| event.0 == partition && minted.past.contains(&dot))
+    }
+
+    /// The same, or a write of the log that was applied had read this version.
+    fn may_be_replaced(&self, partition: PartitionId, dot: Dot) -> bool {
+        let replaces = |item: &ReplicaItem| {
+            let is_event = |dot: &Dot| {
+                self.events.get(&(partition, *dot)).is_some_and(|it| it.key == item.key)
+            };
+            is_event(&dot) && item.dots.iter().any(is_event) && item.object.supersedes(dot)
+        };
+        self.is_replaced(partition, dot) || self.voted.iter().any(replaces)
     }
 
     fn closure(&self, partition: PartitionId, dots: impl Iterator<Item = Dot>) -> BTreeSet<Dot> {
