@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::causality::{Actor, ActorExt, Dot, Entry};
+use crate::causality::{Actor, ActorExt, Dot, Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::LOSERS_MAX;
 use crate::shard::protocol::ReplicaItem;
@@ -113,6 +113,13 @@ impl Oracle {
             let known = self.events.entry((*partition, dot)).or_insert(minted);
             if record.dots.len() == 1 {
                 known.past.extend(past);
+            } else {
+                // One of the record's writes replaced these, and a lone replica stores no vote.
+                let object = Object { ctx: past.into_iter().collect(), ..object.clone() };
+                self.voted.push(ReplicaItem {
+                    dots: vec![dot],
+                    ..ReplicaItem::of_state(key.clone(), object)
+                });
             }
         }
     }
