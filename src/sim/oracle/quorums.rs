@@ -71,7 +71,8 @@ fn stale_read(truth: &GroundTruth, hosts: &Hosts, id: WriteId) -> Option<(Key, S
         }
         // A replica that knows a successor of the write need not know the write itself.
         let expired = dots.iter().flat_map(|&dot| truth.history.expired_attempts(partition, dot));
-        let attempts = dots.iter().copied().chain(expired);
+        let empty = dots.iter().flat_map(|&dot| truth.history.empty_retries(partition, key, dot));
+        let attempts = dots.iter().copied().chain(expired).chain(empty);
         let descendants = attempts.flat_map(|dot| truth.history.descendants(partition, key, dot));
         let descendants: Vec<Dot> = descendants.collect();
         let stale = readable_without(truth, hosts, read, &descendants);
