@@ -49,7 +49,8 @@ fn field(name: &str, shape: Shape) -> String {
 }
 
 fn settings(page: &mut Page) {
-    let text = [&file("settings"), &file("literals"), limits::SOURCE].map(read).concat();
+    let levels = "src/core/cluster/layout/extension.rs";
+    let text = [&file("settings"), &file("literals"), limits::SOURCE, levels].map(read).concat();
     let table = between(&text, "const SETTINGS:", "\n];");
     let renamed: Vec<_> = literals(definition(&text, "RENAMED")).collect();
     let defaults = defaults();

@@ -152,7 +152,9 @@ pub(crate) fn by_name<'a>(
     for entry in
         entries.clone().filter(|it| kind_of(it) == kind && !it.is_metadata() && !is_span(it))
     {
-        named.entry(&entry.path).or_default().push(entry);
+        // The path of a string is no name: it may mark an overwrite.
+        let name: &[u8] = if entry.is_part() { &entry.path } else { &[] };
+        named.entry(name).or_default().push(entry);
     }
     for reset in entries.filter(|entry| entry.tag == RESET_TAG) {
         named.entry(&reset.path).and_modify(|entries| entries.push(reset));
