@@ -195,10 +195,12 @@ impl Object {
                     && (it.dot.actor.is_log() || it.rid == renamed(attempt.rid))
         };
         // A paused node dates its attempt too late. Rank matters only if it may have replaced ours.
-        let is_untouched = |it: &Entry| !other.supersedes(it.dot) && !is_retried(it);
+        // A stand-in (`Object::of_event`) has no timestamp and no name, and may be the attempt.
+        let is_untouched =
+            |it: &Entry| it.hlc.0 != 0 && !other.supersedes(it.dot) && !is_retried(it);
         let is_one_sided = || self.ctx.get(name) != 0 && self.entries.iter().all(is_untouched);
         knew_it
-            && !self.entries.iter().any(|it| is_attempt(&it))
+            && !self.entries.iter().any(|it| it.dot == attempt.dot || is_attempt(&it))
             && (self.entries.is_empty() || self.entries.iter().any(is_successor) || is_one_sided())
             && !planted(ExtraBug::FirstAttemptSurvives)
     }
@@ -322,6 +324,14 @@ mod tests {
         let third = merge(&lower, &retried(&Object::default(), n3, 9, "concurrent"));
         let merged = reconcile(&merge(&lower, &higher), &third);
         assert!(merged.entries.iter().any(|it| it.payload == "b"));
+    }
+
+    #[test]
+    fn a_stand_in_does_not_replace_the_attempt_that_it_stands_for() {
+        let whole = retried(&Object::default(), 1 << 32, 7, "v");
+        let stand_in =
+            Object { ctx: whole.ctx.clone(), ..Object::of_event(whole.dots().next().unwrap()) };
+        assert_eq!(reconcile(&whole, &stand_in), whole);
     }
 
     #[test]
