@@ -4,7 +4,8 @@
 //! events of them. The others take the entry over from its clock.
 //!
 //! The ordinary exchange of clocks usually shows that. But it takes many seconds to reach every
-//! partition and begins anew at each start, so a node asks at once where its actors have piled up.
+//! partition and starts again after each restart. So a node asks at once about the partitions in
+//! which it has several old actors.
 
 use super::{AntiEntropy, Pair, RETRY_MS};
 use crate::causality::{Dot, NodeId, PartitionClock};
