@@ -89,7 +89,7 @@ class EventSource(Case):
         cls.limited = subprocess.check_output(create, stderr=subprocess.DEVNULL, text=True).strip()
         cls.tokens_text = cls.tokens_file.read_text()
         # A whole cursor of this many partitions does not fit into a header.
-        flags += ["--partitions", 2048, "--replicas", 1, "--durability", "os"]
+        flags += ["--partitions", 4096, "--replicas", 1, "--durability", "os"]
         cls.first, cls.second = cls.cluster(2, *flags)
         cls.stored = {}
         for start in range(0, 3000, 500):
