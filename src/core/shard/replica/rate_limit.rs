@@ -1,4 +1,7 @@
 //! The rate limit for anti-entropy: a fixed number of bytes per second, shared by all peers.
+//!
+//! Pushes go first: they count towards the limit, but wait only for other pushes. A consensus log
+//! may stand still until one arrives, and a single page of a transfer can use up many seconds.
 
 use crate::time::Mono;
 
@@ -12,11 +15,13 @@ pub(crate) struct RateLimit {
     bytes_per_s: u64,
     /// The time at which everything sent so far would have finished at the configured rate.
     paid: Mono,
+    /// The same for pushes alone.
+    pushes_paid: Mono,
 }
 
 impl RateLimit {
     pub(crate) fn new(bytes_per_s: u64) -> Self {
-        Self { bytes_per_s: bytes_per_s.max(1), paid: Mono(0) }
+        Self { bytes_per_s: bytes_per_s.max(1), paid: Mono(0), pushes_paid: Mono(0) }
     }
 
     /// When the next send is allowed; `None` means now.
@@ -24,12 +29,28 @@ impl RateLimit {
         (self.paid.0 > now.0 + SLACK_US).then_some(self.paid)
     }
 
+    /// The same for a push.
+    pub(crate) fn wait_to_push(&self, now: Mono) -> Option<Mono> {
+        (self.pushes_paid.0 > now.0 + SLACK_US).then_some(self.pushes_paid)
+    }
+
     /// Accounts for sent bytes.
     pub(crate) fn spend(&mut self, now: Mono, bytes: usize) {
+        self.paid = self.finish_time(self.paid, now, bytes);
+    }
+
+    /// The same for a push.
+    pub(crate) fn spend_on_push(&mut self, now: Mono, bytes: usize) {
+        self.spend(now, bytes);
+        self.pushes_paid = self.finish_time(self.pushes_paid, now, bytes);
+    }
+
+    /// When `bytes` would have been sent, after earlier ones that take until `paid`.
+    fn finish_time(&self, paid: Mono, now: Mono, bytes: usize) -> Mono {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         let us = bytes.saturating_mul(1_000_000) / self.bytes_per_s;
-        let begin = self.paid.0.max(now.0.saturating_sub(SLACK_US));
-        self.paid = Mono(begin.saturating_add(us));
+        let begin = paid.0.max(now.0.saturating_sub(SLACK_US));
+        Mono(begin.saturating_add(us))
     }
 }
 
@@ -54,5 +75,15 @@ mod tests {
         let later = Mono(now.0 + 60_000_000);
         rate_limit.spend(later, 100_000);
         assert!(rate_limit.wait(later).is_some(), "what was not sent in time is not saved up");
+    }
+
+    #[test]
+    fn a_push_overtakes_a_transfer_and_delays_it() {
+        let (mut rate_limit, now) = (RateLimit::new(1_000), Mono(0));
+        rate_limit.spend(now, 60_000);
+        assert_eq!(rate_limit.wait_to_push(now), None);
+        rate_limit.spend_on_push(now, 1_000);
+        assert_eq!(rate_limit.wait_to_push(now), Some(now.plus_ms(1_000)));
+        assert_eq!(rate_limit.wait(now), Some(now.plus_ms(61_000)));
     }
 }

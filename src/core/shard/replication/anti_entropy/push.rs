@@ -169,7 +169,7 @@ impl PushOp {
             if self.ready.items.is_empty() || !self.ready.is_full() && !self.reading.is_empty() {
                 break;
             }
-            self.next = cx.repairs.rate_limit.wait(cx.now.mono);
+            self.next = cx.repairs.rate_limit.wait_to_push(cx.now.mono);
             if self.next.is_some() {
                 if self.sent.is_empty() && self.reading.is_empty() {
                     // Only the rate limit is holding this push back, so do not time out.
@@ -249,7 +249,7 @@ impl PushOp {
     fn send(&mut self, cx: &mut Context<'_>) {
         let Draft { items, changes, bytes, depends_on, .. } = mem::take(&mut self.ready);
         cx.counters.synced += u64::try_from(items.len()).expect("a message holds few keys");
-        cx.repairs.rate_limit.spend(cx.now.mono, MESSAGE_BYTES + bytes);
+        cx.repairs.rate_limit.spend_on_push(cx.now.mono, MESSAGE_BYTES + bytes);
         let request_index = self.next_index();
         self.sent.insert(request_index, changes);
         let (partition, to) = self.pair;
