@@ -16,6 +16,8 @@
 //!   their partition.
 //! - Any node may crash at any moment. The change goes on when it is back, and a partition that was
 //!   received is not copied again.
+//! - While one node is down, quorum reads and writes go on, and so do the consensus logs
+//!   (`shard/consensus/quorums.rs`).
 //! - One change runs at a time. Joins and replacements queue behind it; a second command is
 //!   refused.
 //!
@@ -25,7 +27,7 @@
 //!   had.
 //! * `force-remove` loses the writes that no survivor has. The removed nodes must not run again
 //!   with their old directories.
-//! * A write needs a quorum of both replica sets, so while one node grows to two, both must be up.
+//! * A write needs a quorum of both replica sets, so all members of a set of one or two must be up.
 //! * For a request id made before a change or within a minute after it, `OUTCOME` says `unknown`
 //!   instead of `not_applied`.
 //! * With a replication factor of 1, a read during a change may see part of an unacknowledged

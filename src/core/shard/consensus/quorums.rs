@@ -1,13 +1,40 @@
 //! Which replicas count for the log of a partition, also while the ring changes.
 //!
-//! Promises come from the current replica set alone. While data is copied to a new replica set, the
-//! log first goes on in the current one, so that it does not wait for the copy. Once a majority of
-//! the new set is ready, the leader takes a *joint* ballot, whose entries need a majority of both
-//! sets. When the new majority has accepted and applied such an entry, the log is *handed over*,
-//! and only then may the ring change go on and make the new set the current one.
+//! Promises come from the current replica set alone. While data is copied to a *target* set, the
+//! log goes on in the current one. Once every new owner has its copy and can vote, the leader takes
+//! a *joint* ballot, whose entries need a majority of both sets. When a majority of the target has
+//! accepted and applied such an entry, the log is *handed over*, and only then may the ring change
+//! move, which makes the target the current set.
 //!
 //! The epoch of a ballot is twice the ring epoch, plus one if the ballot is joint. So each of these
 //! stages outbids all leaders of the stages before it.
+//!
+//! # Safety
+//!
+//! The promises of every ballot must reveal whatever a lower ballot has decided or can decide.
+//!
+//! * Before the move, every entry needs a majority of the current set, and all promises meet that
+//!   majority. A cancelled change keeps the current set, so it may end at any point before the
+//!   move. A later change has a higher ring epoch, in which no earlier copy or handover counts.
+//! * The promises of a joint ballot end all ballots that ignore the target, and its first entry
+//!   continues their log. Later entries of this ring epoch are all joint. So from the handover on,
+//!   a majority of the target holds every decided entry, and promises after the move meet it.
+//! * A leader that has missed the move either has no joint ballot, and is outbid in the old set, or
+//!   needs a majority of the target, where any newer leader has outbid it. A leader that has missed
+//!   the start or the cancellation needs the current set, as every newer leader does. A replica
+//!   whose layout is too old for the highest ballot that it knows does not lead.
+//! * The copy may miss a plain write that was never acknowledged. So a round that has seen one
+//!   writes it back, unless a majority of both sets has it, and the handover carries it along.
+//!
+//! None of this depends on when the joint ballot begins, so replicas need not agree on that rule.
+//!
+//! # Availability
+//!
+//! There is no way back from a joint ballot, because the change may already have moved. So it waits
+//! for every new owner, even if the owners that stay are a majority of the target: the failure of
+//! one of those would stop the log until the copy ends. It does not wait for every old owner, or a
+//! dead one could never be removed. If both sets have at least three replicas, one failure thus
+//! leaves a quorum in every stage.
 
 use crate::causality::NodeId;
 use crate::cluster::ring::Stage;
@@ -69,6 +96,17 @@ impl<'a> Quorums<'a> {
     pub(super) fn members(&self) -> impl Iterator<Item = NodeId> + use<'a> {
         let (current, target) = (self.current, self.target.unwrap_or_default());
         current.iter().chain(target.iter().filter(move |node| !current.contains(node))).copied()
+    }
+
+    /// The members of the target set that are not in the current one.
+    pub(super) fn new_owners(&self) -> impl Iterator<Item = NodeId> + use<'a> {
+        self.members().skip(self.current.len())
+    }
+
+    /// Whether the ring change waits until `node` has heard of the handover.
+    pub(super) fn reports_handover(&self, node: NodeId) -> bool {
+        self.layout.must_receive(node, self.partition)
+            || self.layout.must_confirm_log(node, self.partition)
     }
 
     /// Whether there is no other copy to learn from.

@@ -38,7 +38,7 @@ const BACK_OFF_MS: u64 = 1_000;
 const NEW_BALLOT_GRACE_MS: u64 = 3_000;
 /// Time between two requests for a ballot, by a replica that needs one, in milliseconds.
 pub(super) const NUDGE_MS: u32 = 1_000;
-/// The same for an old owner while new owners copy the partition, in milliseconds. They ask as soon
+/// The same for an old owner that must hear of a handover, in milliseconds. New owners ask as soon
 /// as they are ready, so this only makes up for lost messages.
 const OLD_OWNER_NUDGE_MS: u64 = 4_000;
 /// The round trips of a request to a log without a leader: to the candidate, its campaign, its
@@ -564,7 +564,10 @@ impl Replica {
         let awaits_owners = self.acceptor.ticket().is_none()
             && !is_pending
             && quorums.current.contains(&env.me)
-            && quorums.members().count() > quorums.current.len();
+            && quorums.new_owners().next().is_some();
+        if awaits_owners && !quorums.reports_handover(env.me) {
+            return None;
+        }
         let interval_ms = if awaits_owners { OLD_OWNER_NUDGE_MS } else { NUDGE_MS.into() };
         let interval_ms = interval_ms + REQUEST_ROUND_TRIPS * env.round_trip_ms();
         if awaits_owners && self.awaits_owners_in != quorums.joint_epoch() {

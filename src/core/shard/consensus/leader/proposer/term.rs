@@ -129,10 +129,16 @@ impl Term {
         })
     }
 
+    /// Whether every new owner has its vote, and has caught up to where this ballot began.
     pub(crate) fn is_ready_for_joint_ballot(&self, env: &Env<'_, '_>) -> bool {
         let is_ready = |node| self.member(node).status != VoterStatus::NotReady;
+        let can_vote = |node| {
+            let member = self.member(node);
+            member.status == VoterStatus::Voter && member.applied >= self.handover_seq
+        };
         self.ballot.epoch == env.quorums.lowest_epoch()
             && env.quorums.covers_target_sites(env.cx.view, is_ready)
+            && (env.quorums.new_owners().all(can_vote) || planted(ExtraBug::JointBallotBeforeCopy))
     }
 
     /// Sets how far a new replica set must apply a log whose recovered end is `last`.

@@ -27,6 +27,8 @@ use crate::time::{Hlc, Mono};
 /// How long a round waits for a site that only some of its requests need, in milliseconds. It
 /// exceeds the round trip between continents.
 const SITE_WAIT_MS: u64 = 500;
+/// How long a round waits for the target set of a ring change, in milliseconds.
+const TARGET_WAIT_MS: u64 = 20;
 
 /// What a round knows about its keys.
 #[derive(Clone, Debug, Default)]
@@ -145,6 +147,15 @@ impl MajorityRead {
         term.member(env.me).confirmed >= self.serial
             && env.quorums.is_quorum(term.ballot, has_answered)
             && !lacks_some
+            && !self.awaits_target(env, term)
+    }
+
+    /// Whether a majority of the target set may soon have answered, which saves a write-back.
+    fn awaits_target(&self, env: &Env<'_, '_>, term: &Term) -> bool {
+        let may_answer = |node| term.member(node).confirmed > 0 && env.cx.view.reaches(node);
+        env.quorums.is_target_majority(may_answer)
+            && !env.quorums.is_target_majority(|node| self.has_answered(node))
+            && env.now().ms_since(self.began) < TARGET_WAIT_MS + env.round_trip_ms()
     }
 
     /// Whether the answers cover the sites that the requests need. A request goes back to its
@@ -214,7 +225,7 @@ impl MajorityRead {
         snapshot: &mut Snapshot,
     ) -> Vec<Key> {
         let mut changed = Vec::new();
-        if self.answers.is_empty() {
+        if self.answers.is_empty() && env.quorums.target.is_none() {
             return changed;
         }
         for (index, (key, own)) in snapshot.objects.iter_mut().enumerate() {
@@ -228,7 +239,12 @@ impl MajorityRead {
                         && (is_exact || object.ctx.dominates(&merged.ctx))
                 })
             };
-            if !env.quorums.is_quorum(ballot, agrees) && !planted(Bug::LogReadNotWrittenBack) {
+            // The handover brings the target set the writes of the log, but no plain ones.
+            let survives_move = env.quorums.target.is_none()
+                || !merged.entries.is_empty() && merged.dots().all(|dot| dot.actor.is_log())
+                || env.quorums.is_target_majority(agrees);
+            let is_settled = env.quorums.is_quorum(ballot, agrees) && survives_move;
+            if !is_settled && !planted(Bug::LogReadNotWrittenBack) {
                 snapshot.unsettled.insert(key.clone());
             }
             let is_new = |dot: Dot| !own.ctx.covers(dot);
