@@ -210,3 +210,18 @@ pub(crate) fn delayed_since(unix_ms: u64, request: &Request) -> Option<u64> {
     let created_ms = request.request_id?.unix_ms_of_node()?;
     (unix_ms.saturating_sub(created_ms) >= TIMEOUT_MS_MIN).then_some(created_ms)
 }
+
+/// Whether the coordinator of a write may have retried it elsewhere by `unix_ms`.
+///
+/// A client's clock can be wrong by any amount, so it never dates a write. A forwarded write with a
+/// client's id counts as delayed unless that id shows the current time.
+pub(crate) fn may_be_delayed(unix_ms: u64, origin: Origin, request: &Request) -> bool {
+    let is_current = |created_ms: u64| unix_ms.abs_diff(created_ms) < TIMEOUT_MS_MIN;
+    match request.request_id {
+        Some(id) if id.is_given() => {
+            matches!(origin, Origin::Peer { .. }) && !id.unix_ms().is_some_and(is_current)
+        }
+        Some(_) => delayed_since(unix_ms, request).is_some(),
+        None => false,
+    }
+}

@@ -55,7 +55,7 @@ pub(super) fn coordinate(
     }
     if is_new
         && matches!(asked, Asked::Nothing | Asked::EarlierAttempts)
-        && pre_read::needs_pre_read(cx, request, &place, false)?
+        && pre_read::needs_pre_read(cx, request, (origin, &place), false)?
     {
         return pre_read::begin_pre_read(cx, origin, place, request);
     }

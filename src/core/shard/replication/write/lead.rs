@@ -197,11 +197,10 @@ fn consult(
         return Ok(Consult::Nobody(None));
     }
     let is_late = || write.needed > 1 && may_be_done(cx, request, &write.place);
+    let route = (write.origin, &write.place);
     Ok(match asked {
         Asked::Versions(found) | Asked::Unordered(found) => Consult::Nobody(Some(found)),
-        Asked::Nothing
-            if pre_read::needs_pre_read(cx, request, &write.place, write.keeps_losers)? =>
-        {
+        Asked::Nothing if pre_read::needs_pre_read(cx, request, route, write.keeps_losers)? => {
             Consult::Versions
         }
         Asked::Nothing | Asked::Unanswered if is_late() => Consult::EarlierAttempts,

@@ -12,8 +12,8 @@
 //! as available as any other. It makes no other request wait, so a hot key keeps its group commit.
 //!
 //! Any other plain write makes that read only if its timestamp might lose against an acknowledged
-//! write: its leader is unsure of its clock (`replica/write_clock.rs`), or it was forwarded and has
-//! come late. An unsure leader refuses a write to a majority if no majority serves that read,
+//! write: its leader is unsure of its clock (`replica/write_clock.rs`), or it was forwarded and may
+//! be late. An unsure leader refuses a write to a majority if no majority serves that read,
 //! because replicas that are starting or rebuilding serve no reads and still acknowledge writes.
 //!
 //! At `local`, every one of these reads asks a majority of the leader's site.
@@ -35,7 +35,7 @@ use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::calls::{Context, Suspended, Waiting};
 use crate::shard::protocol::{Message, Nack, Origin, ReplicaItem, Seq, remaining_ms_floor};
 use crate::shard::replication::convergent::chunks::writing::Gathered;
-use crate::shard::replication::dedup::late_writes::{self, LATE_MS, delayed_since};
+use crate::shard::replication::dedup::late_writes::{self, LATE_MS, may_be_delayed};
 use crate::shard::replication::{read, serve};
 use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, ShardView};
 use crate::time::Mono;
@@ -142,7 +142,7 @@ pub(crate) fn majority_for(request: &Request) -> Demand {
 pub(super) fn needs_pre_read(
     cx: &Context<'_>,
     request: &Request,
-    place: &KeyPlacement,
+    (origin, place): (Origin, &KeyPlacement),
     keeps_losers: bool,
 ) -> Result<bool, Fault> {
     if !makes_others_wait(request) && cx.view.is_convergent(parts(&request.op).0.bucket) {
@@ -152,7 +152,7 @@ pub(super) fn needs_pre_read(
     if let Op::Put { key, expiry, .. } = &request.op {
         let expires = *expiry != Expiry::Never && !planted(Bug::OverwrittenReturns);
         let majority = Quorum::new(cx.view, majority_for(request), replica_set);
-        let may_have_rival = delayed_since(cx.now.unix_ms, request).is_some()
+        let may_have_rival = may_be_delayed(cx.now.unix_ms, origin, request)
             || request.attempt == Attempt::Again
                 && request.request_id.is_some_and(|id| !id.is_given());
         let may_lose = (cx.is_timestamp_uncertain(key)

@@ -2,7 +2,8 @@
 //! arrives.
 
 use crate::api::{
-    BatchKind, Fault, Item, Known, Op, Read, Reply, Request, RequestId, WriteContext, Written,
+    Attempt, BatchKind, Fault, Item, Known, Op, Read, Reply, Request, RequestId, WriteContext,
+    Written,
 };
 use crate::hash::Key;
 use crate::shard::protocol::{CallId, Input, Message};
@@ -205,6 +206,43 @@ fn a_leader_whose_record_was_cold_brings_no_deleted_value_back() {
     for node in replica_set {
         assert!(world.table(node, &key).holds(&key).entries.is_empty());
     }
+}
+
+/// The values after a coordinator has failed over with `first` from a paused replica, the client
+/// has written "2", and that replica has resumed.
+fn after_a_pause(mut world: World, first: &Request) -> Vec<Vec<u8>> {
+    let key = first.op.key().unwrap();
+    let [paused, second, third] = world.place(key).1[..] else { panic!("three replicas") };
+    let again = |request| Request { attempt: Attempt::Again, ..request };
+    world.cut.extend([second, third].map(|it| (it.min(paused), it.max(paused))));
+    forward(&mut world, second, 6, &again(first.clone()));
+    world.run_until(world.now.mono.plus_ms(400));
+    let next = again(with_id(8, put(key, "2", WriteContext::Known)));
+    assert!(written(world.call(second, next)).existed);
+    world.run_until(world.now.mono.plus_ms(10));
+    world.cut.clear();
+    forward(&mut world, paused, 5, first);
+    world.heal();
+    values(world.call(third, get(key)))
+}
+
+#[test]
+fn a_paused_leader_does_not_repeat_a_write_with_a_clients_id_whatever_its_clock() {
+    let world = || World::new(1, 10, 1, 3, 1, CALM);
+    let now_ms = world().now.unix_ms;
+    let timed = [now_ms, now_ms - 200, now_ms + 5_000].map(|ms| RequestId::of_time(ms, 7).0);
+    for id in timed.into_iter().chain([7]) {
+        let first = with_id(id, put(&Key::plain("k"), "1", WriteContext::Known));
+        assert_eq!(after_a_pause(world(), &first), [b"2"], "{id:x}");
+    }
+}
+
+#[test]
+fn a_forwarded_write_with_a_current_id_reads_no_other_replica() {
+    let (mut world, key) = (World::new(1, 10, 1, 3, 1, CALM), Key::plain("k"));
+    let (id, leader) = (RequestId::of_time(world.now.unix_ms, 7), world.place(&key).1[0]);
+    forward(&mut world, leader, 5, &with_id(id.0, put(&key, "1", WriteContext::Known)));
+    assert!(world.table(leader, &key).holds(&key).has_value());
 }
 
 #[test]
